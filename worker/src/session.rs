@@ -4,19 +4,28 @@
 use crate::certificate::Renewal;
 use crate::config::WorkerConfig;
 use crate::join::Identity;
+use muster_agent::{Instruction, Thinning};
+use muster_model::ids::{Token, WorkerId};
+use muster_model::training::vitals::Vitals;
 use muster_model::workers::lease::{
     FAILOVER_P99_MS, RECONNECT_P99_MS, RENEW_MS, TERM_BEFORE_MS, WORKER_LEASE_MS,
 };
+use muster_model::workers::telemetry::Telemetry;
 use muster_proto::caller::{WORKER_REVOKED, retry_after};
 use muster_proto::channel::{Bearer, ChannelError, MESSAGE_BYTES_MAX, Tls, dial};
+use muster_proto::convert::{BadBytes, pack_tagged, unpack};
 use muster_proto::tls::Fault;
 use muster_proto::worker::member_message::Kind as Down;
 use muster_proto::worker::worker_api_client::WorkerApiClient;
 use muster_proto::worker::worker_message::Kind as Up;
-use muster_proto::worker::{MemberMessage, Refused, Register, Registered, WorkerMessage};
+use muster_proto::worker::{
+    self as wire, MemberMessage, Refused, Register, Registered, VitalsMessage, WorkerMessage,
+};
+use parking_lot::Mutex;
 use rand::Rng;
 use rand::seq::SliceRandom;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::{Sender, UnboundedSender, channel, unbounded_channel};
 use tokio_stream::wrappers::{ReceiverStream, UnboundedReceiverStream};
@@ -136,17 +145,50 @@ pub struct Session {
     pub incoming: Streaming<MemberMessage>,
 }
 
+impl Session {
+    /// The instructions in a message. Also follows the member's wish for fewer measurements.
+    ///
+    /// # Errors
+    /// The instructions are unreadable.
+    pub fn read(&self, message: &wire::Instructions) -> Result<Vec<Instruction>, BadBytes> {
+        let mut instructions: Vec<Instruction> = unpack(&message.instructions)?;
+        instructions.iter_mut().try_for_each(Instruction::unpack_hosts).map_err(BadBytes)?;
+        let mut thinning = self.outbox.thinning.lock();
+        thinning.on_asked(message.thinning);
+        for instruction in &instructions {
+            if let Instruction::Renewed { term, .. } = instruction {
+                thinning.on_renewed(*term);
+            }
+        }
+        Ok(instructions)
+    }
+}
+
 /// The sending end. Control messages never wait behind log pieces.
 #[derive(Debug, Clone)]
 pub struct Outbox {
     control: UnboundedSender<WorkerMessage>,
     pub logs: Sender<WorkerMessage>,
+    thinning: Arc<Mutex<Thinning>>,
 }
 
 impl Outbox {
     /// Sends a message. If the session has just ended, the message is lost.
     pub fn send(&self, message: Up) {
         let _ = self.control.send(WorkerMessage { kind: Some(message) });
+    }
+
+    /// Sends vitals, unless the member can do without them.
+    pub fn send_vitals(&self, vitals: &[Vitals]) {
+        if self.thinning.lock().admits_vitals(vitals) {
+            self.send(Up::Vitals(VitalsMessage { vitals: pack_tagged(&vitals) }));
+        }
+    }
+
+    /// Whether the member needs this measurement, as [`Thinning::admits_telemetry`] decides.
+    #[must_use]
+    pub fn admits_telemetry(&self, measured: &Telemetry, attempts: &[Token], is_needed: bool) -> bool {
+        self.thinning.lock().admits_telemetry(measured, attempts, is_needed)
     }
 }
 
@@ -179,10 +221,9 @@ pub async fn open_over(
         .max_decoding_message_size(MESSAGE_BYTES_MAX);
     let (control, control_queue) = unbounded_channel();
     let (logs, log_queue) = channel::<WorkerMessage>(LOGS_QUEUED);
-    let outbox = Outbox { control, logs };
     // The registration is queued before the call, because the member may answer the call only after
     // it has received the registration.
-    outbox.send(Up::Register(register));
+    let _ = control.send(WorkerMessage { kind: Some(Up::Register(register)) });
     let control_first = |_: &mut ()| futures::stream::PollNext::Left;
     let outgoing = futures::stream::select_with_strategy(
         UnboundedReceiverStream::new(control_queue),
@@ -199,7 +240,8 @@ pub async fn open_over(
     };
     let (registered, incoming) =
         tokio::time::timeout(REGISTER_TIMEOUT, registration).await.map_err(|_| SessionError::Silent)??;
-    Ok(Session { member, connection, registered, outbox, incoming })
+    let thinning = Arc::new(Mutex::new(Thinning::new(WorkerId(registered.worker))));
+    Ok(Session { member, connection, registered, outbox: Outbox { control, logs, thinning }, incoming })
 }
 
 /// A revoked worker is like a removed one: no member accepts it again.

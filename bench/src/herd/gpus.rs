@@ -5,9 +5,10 @@ use muster_model::ids::Token;
 use muster_model::training::vitals::{Rhythm, VITALS_MS, Vitals};
 use muster_model::workers::telemetry::{DeviceProcess, DeviceSample, RemappedRows, Telemetry};
 use muster_model::workers::worker::{Device, Link, LinkClass};
-use muster_proto::convert::{pack, pack_tagged};
+use muster_proto::convert::pack;
+use muster_proto::worker as wire;
 use muster_proto::worker::worker_message::Kind as Up;
-use muster_proto::worker::{self as wire, VitalsMessage};
+use muster_worker::session::Outbox;
 
 /// A worker measures its devices in every fifth round of vitals.
 const TELEMETRY_ROUNDS: u64 = 5;
@@ -30,22 +31,22 @@ pub fn devices(worker: &str, count: u16) -> Vec<Device> {
     (0..count).map(device).collect()
 }
 
-/// The messages of one round. Each task makes a step in every round.
-#[must_use]
-pub fn measurements(round: u64, format: Format, devices: &[Device], running: &[Token]) -> Vec<Up> {
-    let mut messages = Vec::new();
+/// Sends the measurements of one round. Each task makes a step in every round.
+pub fn measure(outbox: &Outbox, round: u64, format: Format, devices: &[Device], running: &[Token]) {
     if !running.is_empty() {
         let steps = Some(Rhythm { count: round, age_ms: 0, longest_ms: VITALS_MS });
         let of = |token: &Token| Vitals { token: *token, step: Some(round), steps, ..Vitals::default() };
         let vitals: Vec<Vitals> = running.iter().map(of).collect();
-        messages.push(Up::Vitals(VitalsMessage { vitals: pack_tagged(&vitals) }));
+        outbox.send_vitals(&vitals);
     }
     if round.is_multiple_of(TELEMETRY_ROUNDS) {
         let devices = devices.iter().map(|device| sample(device, !running.is_empty())).collect();
-        let telemetry = pack(format, &Telemetry { devices, ..Telemetry::default() });
-        messages.push(Up::Telemetry(wire::Telemetry { telemetry, ..wire::Telemetry::default() }));
+        let measured = Telemetry { devices, ..Telemetry::default() };
+        if outbox.admits_telemetry(&measured, running, false) {
+            let telemetry = pack(format, &measured);
+            outbox.send(Up::Telemetry(wire::Telemetry { telemetry, ..wire::Telemetry::default() }));
+        }
     }
-    messages
 }
 
 fn sample(device: &Device, is_busy: bool) -> DeviceSample {

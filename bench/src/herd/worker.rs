@@ -18,7 +18,6 @@ use muster_model::ids::Token;
 use muster_model::training::vitals::VITALS_MS;
 use muster_model::workers::worker::WorkerSpec;
 use muster_proto::channel::{Tls, dial_lazy};
-use muster_proto::convert::unpack;
 use muster_proto::worker::member_message::Kind as Down;
 use muster_proto::worker::worker_message::Kind as Up;
 use muster_proto::worker::{Heartbeat, MemberMessage, Register};
@@ -194,9 +193,14 @@ impl<'a> Machine<'a> {
         self.measure_at = Some(now.max(due + VITALS_MS));
         // Real workers do not measure their devices at the same time.
         let round = due / VITALS_MS + self.config.seen.number as u64;
-        for message in gpus::measurements(round, self.format, &self.config.spec.devices, &self.tasks.tokens())
-        {
-            self.say(message);
+        if let Some(session) = &self.session {
+            gpus::measure(
+                &session.outbox,
+                round,
+                self.format,
+                &self.config.spec.devices,
+                &self.tasks.tokens(),
+            );
         }
     }
 
@@ -236,7 +240,7 @@ impl<'a> Machine<'a> {
 
     fn heard_message(&mut self, message: MemberMessage, inputs: &mut Vec<Input>) {
         let Some(Down::Instructions(message)) = message.kind else { return };
-        let Ok(instructions) = unpack::<Vec<Instruction>>(&message.instructions) else { return };
+        let Some(Ok(instructions)) = self.session.as_ref().map(|it| it.read(&message)) else { return };
         self.format = Format::of(&message.instructions);
         for instruction in &instructions {
             if let Instruction::Renewed { term, .. } = instruction {

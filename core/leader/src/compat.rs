@@ -1,9 +1,12 @@
-//! Workers of 0.2.0, which can also join or return after the cluster version has risen. Ends with 0.4.0.
+//! Workers of earlier releases, which can also join or return after the cluster version has risen. The part for
+//! 0.2.0 ends with 0.4.0, and that for 0.3.0 with 0.5.0.
 
+use crate::training::large_gangs::is_large;
 use crate::{Leader, SessionId};
 use muster_format::Format;
 use muster_model::compat::{order, version::understood_by};
 use muster_model::ids::WorkerId;
+use muster_model::jobs::attempt::Attempt;
 use muster_model::workers::instruction::LaunchOrder;
 
 impl Leader {
@@ -12,6 +15,12 @@ impl Leader {
     pub fn format_of(&self, session: SessionId) -> Format {
         let program = self.sessions.get(session).map_or("", |session| self.program_of(session.worker));
         understood_by(program).min(self.view.version).rules().format()
+    }
+
+    /// Whether the worker gets the hosts of this gang packed. A worker of 0.3.0 would see a gang without hosts.
+    pub(crate) fn packs_hosts(&self, attempt: &Attempt, worker: WorkerId) -> bool {
+        is_large(attempt)
+            && understood_by(self.program_of(worker)).min(self.view.version).rules().has_additions_of_0_4()
     }
 
     /// Refuses an order with a setting that the worker would ignore.

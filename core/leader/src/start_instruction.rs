@@ -5,7 +5,7 @@ use crate::step::Leader;
 use crate::training::large_gangs::Shared;
 use muster_model::artifacts::reuse::WITHOUT_TIMES;
 use muster_model::automation::mlflow::{EXPERIMENT_NAME, Tracking};
-use muster_model::ids::Token;
+use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::Attempt;
 use muster_model::jobs::job_spec::{CheckpointSpec, OutputSpec, Run, TaskCommon};
 use muster_model::jobs::placement::Share;
@@ -115,7 +115,7 @@ impl Leader {
             },
             signal: common.stop.signal,
             grace_ms: common.stop.grace_ms,
-            gang: common.gang.is_some().then(|| self.gang_order(attempt, common, shared)),
+            gang: common.gang.is_some().then(|| self.gang_order(attempt, common, seat.worker, shared)),
             group: crate::training::group_starts::order(&self.view, attempt, rank),
             process: ProcessSpec { container: rendered.container.map(Box::new), ..common.process.clone() },
             terms: (attempt.lease_ms > LEASE_MS).then_some(Terms { lease_ms: attempt.lease_ms, timeout_ms }),
@@ -162,8 +162,23 @@ impl Leader {
         (names.iter().copied().map(str::to_owned).collect(), compress(&names))
     }
 
-    /// The hosts of a gang. A host has one slot for each GPU, or for each whole CPU if it has no GPUs.
-    fn gang_order(&self, attempt: &Attempt, common: &TaskCommon, shared: &Shared) -> Arc<GangOrder> {
+    /// The hosts of a gang, in the form for this worker.
+    fn gang_order(
+        &self,
+        attempt: &Attempt,
+        common: &TaskCommon,
+        worker: WorkerId,
+        shared: &Shared,
+    ) -> Arc<GangOrder> {
+        let plain = shared.gang.get_or_init(|| Arc::new(self.plain_gang_order(attempt, common)));
+        if self.packs_hosts(attempt, worker) {
+            return shared.packed_gang.get_or_init(|| Arc::new(plain.packed())).clone();
+        }
+        plain.clone()
+    }
+
+    /// A host has one slot for each GPU, or for each whole CPU if it has no GPUs.
+    fn plain_gang_order(&self, attempt: &Attempt, common: &TaskCommon) -> GangOrder {
         let cpus = u32::try_from(common.resources.cpu_milli / 1000).unwrap_or(u32::MAX);
         let hosts = attempt.seats.iter().map(|seat| {
             let spec = self.view.workers.get(&seat.worker).map(|w| &w.worker.spec);
@@ -173,6 +188,6 @@ impl Leader {
                 slots: if seat.devices.is_empty() { cpus.max(1) } else { seat.devices.len() as u32 },
             }
         });
-        shared.gang.get_or_init(|| Arc::new(GangOrder { hosts: hosts.collect(), port: attempt.port })).clone()
+        GangOrder { hosts: hosts.collect(), port: attempt.port, packed_hosts: Vec::new() }
     }
 }

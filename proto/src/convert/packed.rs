@@ -6,7 +6,7 @@ use serde::{Serialize, de::DeserializeOwned};
 /// The bytes have an unknown format or contain another type.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("unreadable message: {0}")]
-pub struct BadBytes(Unreadable);
+pub struct BadBytes(pub Unreadable);
 
 /// Encodes a value in a format that its receiver reads.
 #[must_use]

@@ -140,7 +140,9 @@ fn start_is_journaled_then_launched_with_lease_deadline() {
 fn start_of_a_large_gang_is_confirmed_at_once() {
     for (ranks, expected) in [(128, vec![]), (129, vec![beat(2, &[5])])] {
         let (mut rig, mut order) = (Rig::new(), start(5));
-        order.0.launch.gang = Some(GangOrder { hosts: vec![GangHost::default(); ranks], port: 1 }.into());
+        order.0.launch.gang = Some(
+            GangOrder { hosts: vec![GangHost::default(); ranks], port: 1, ..GangOrder::default() }.into(),
+        );
         rig.told(1001, order.build());
         assert_eq!(rig.at(1001, Input::Tick), expected);
     }

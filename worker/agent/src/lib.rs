@@ -14,6 +14,7 @@ mod lease;
 mod repairs;
 mod replicas;
 mod saving;
+mod thinning;
 
 #[cfg(test)]
 mod agent_test;
@@ -27,3 +28,4 @@ pub use health::HealthWatch;
 pub use input::{Action, Adopted, Input, Instruction, Journaled, StartOrder};
 pub use lease::deadline;
 pub use repairs::{RepairAction, RepairOrders};
+pub use thinning::Thinning;

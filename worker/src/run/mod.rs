@@ -509,7 +509,7 @@ impl Worker {
         self.runner.sample_attempts(&measured);
         if let Some(session) = &self.session {
             let given_up = self.given_up.recent();
-            session.outbox.send(Up::Telemetry(Telemetry {
+            let message = Telemetry {
                 telemetry: pack(self.runner.format, &measured),
                 given_up,
                 certificate_ends: ends_first(),
@@ -517,7 +517,15 @@ impl Worker {
                 resumes: self.runner.resume_news().map(|all| muster_proto::convert::pack_tagged(&all)),
                 unsaved: self.runner.unsaved().into_iter().collect(),
                 divergences: self.runner.divergences().map(|all| pack(self.runner.format, &all)),
-            }));
+            };
+            // A member may drop a fault and wait for its repetition. Services scale by the load of their GPUs.
+            let is_needed = !message.given_up.is_empty()
+                || !message.unsaved.is_empty()
+                || message.divergences.is_some()
+                || self.runner.has_replicas();
+            if session.outbox.admits_telemetry(&measured, &self.agent.held(), is_needed) {
+                session.outbox.send(Up::Telemetry(message));
+            }
         }
     }
 }

@@ -152,7 +152,7 @@ fn gang_rank_0_checks_the_port_and_ranks_get_all_hosts() {
     let taken = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
     let host = |address: &str| GangHost { address: address.into(), slots: 2 };
     let port = taken.local_addr().unwrap().port();
-    let gang = GangOrder { hosts: vec![host("10.0.0.1"), host("10.0.0.2")], port };
+    let gang = GangOrder { hosts: vec![host("10.0.0.1"), host("10.0.0.2")], port, ..GangOrder::default() };
     let what = LaunchOrder { argv: vec!["true".into()], gang: Some(gang.into()), ..LaunchOrder::default() };
     let refused = rig.preparer.prepare_quick(&order(what.clone(), &[]));
     let reason = format!("cannot bind port {port}");

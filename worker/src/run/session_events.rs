@@ -9,7 +9,7 @@ use muster_agent::Input;
 use muster_format::Format;
 use muster_model::compat::version::ClusterVersion;
 use muster_model::jobs::usage::SAMPLES_TOKEN;
-use muster_proto::convert::{pack_tagged, unpack};
+use muster_proto::convert::pack_tagged;
 use muster_proto::worker::member_message::Kind as Down;
 use muster_proto::worker::worker_message::Kind as Up;
 use muster_proto::worker::{MemberMessage, Register, RepairMessage};
@@ -120,7 +120,8 @@ impl Worker {
     pub(super) fn heard_message(&mut self, message: MemberMessage, inputs: &mut Vec<Input>) {
         match message.kind {
             Some(Down::Instructions(message)) => {
-                match unpack::<Vec<muster_agent::Instruction>>(&message.instructions) {
+                let Some(session) = &self.session else { return };
+                match session.read(&message) {
                     Ok(instructions) => {
                         self.runner.format = Format::of(&message.instructions);
                         if instructions.iter().any(|i| matches!(i, muster_agent::Instruction::Renewed { .. }))

@@ -18,6 +18,7 @@ use crate::leader::thread::{Down, LeaderHandle, Line, ToSession, Up};
 use crate::peers::Leadership;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::workers::lease::RENEW_MS;
+use muster_model::workers::telemetry::THINNING_MAX;
 use muster_model::workers::worker::Incarnation;
 use muster_proto::supervise;
 use muster_proto::worker::{Instructions, MemberMessage, member_message};
@@ -36,6 +37,10 @@ const RETRY: Duration = Duration::from_millis(50);
 /// Maximum age of a heartbeat that is repeated to the next leader. A live worker has sent a newer
 /// one by then.
 const BEAT_IS_FRESH: Duration = Duration::from_millis(2 * RENEW_MS);
+
+/// A member gets all measurements of this many workers. More workers send fewer each, so that leases keep
+/// their share of its time.
+const FULLY_MEASURED_MAX: usize = 1_500;
 
 /// The sending side for sessions. Cloning it is cheap.
 #[derive(Clone)]
@@ -304,11 +309,12 @@ impl Table {
     }
 
     fn deliver(&mut self, downs: impl Iterator<Item = ToSession>) {
+        let thinning = thinning(self.sessions.len());
         for ToSession { session: number, down } in downs {
             let Some(session) = self.sessions.get(&number) else { continue };
             match down {
                 // A session whose stream has ended reports its end itself.
-                Some(instructions) => drop(session.send.send(Ok(instructed(instructions)))),
+                Some(instructions) => drop(session.send.send(Ok(instructed(instructions, thinning)))),
                 None => {
                     session.over.cancel();
                     self.sessions.remove(&number);
@@ -331,8 +337,16 @@ impl Session {
     }
 }
 
-fn instructed(instructions: Down) -> MemberMessage {
-    MemberMessage { kind: Some(member_message::Kind::Instructions(Instructions { instructions })) }
+/// Of how many measurements without news each worker sends one. 0 for all, which takes no space in a message.
+fn thinning(sessions: usize) -> u32 {
+    match sessions.div_ceil(FULLY_MEASURED_MAX) {
+        ..=1 => 0,
+        one_in => u32::try_from(one_in).unwrap_or(u32::MAX).min(THINNING_MAX),
+    }
+}
+
+fn instructed(instructions: Down, thinning: u32) -> MemberMessage {
+    MemberMessage { kind: Some(member_message::Kind::Instructions(Instructions { instructions, thinning })) }
 }
 
 #[cfg(test)]
@@ -375,10 +389,15 @@ mod tests {
 
         table.deliver([ToSession { session: 7, down: Some(Bytes::from_static(b"x")) }].into_iter());
         let message = told.try_recv().expect("told").expect("no error");
-        assert_eq!(message, instructed(Bytes::from_static(b"x")));
+        assert_eq!(message, instructed(Bytes::from_static(b"x"), 0));
         assert_eq!(table.take(7, Message::Closed), Some((7, Up::Closed)));
         assert_eq!(table.everything(3), []);
         assert_eq!(table.take(7, Message::Up(beat(3, &[]))), None);
+    }
+
+    #[test]
+    fn thinning_grows_with_the_sessions_of_a_member() {
+        assert_eq!([0, 1_500, 1_501, 4_500, 60_000].map(thinning), [0, 0, 2, 3, 4]);
     }
 
     #[test]

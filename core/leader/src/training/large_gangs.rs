@@ -24,6 +24,8 @@ const WINDOW_HOSTS: usize = 2 * ROUND_HOSTS;
 pub(crate) const UNCONFIRMED_MS: u64 = 5_000;
 /// A part of a checkpoint has the size of this many hosts.
 const HOSTS_PER_PART: usize = 3;
+/// This many packed hosts have the size of one that is not packed.
+const PACKED_PER_HOST: usize = 3;
 
 pub(crate) fn is_large(attempt: &Attempt) -> bool {
     attempt.seats.len() > SMALL_MAX
@@ -33,6 +35,7 @@ pub(crate) fn is_large(attempt: &Attempt) -> bool {
 #[derive(Default)]
 pub(crate) struct Shared {
     pub gang: OnceCell<Arc<GangOrder>>,
+    pub packed_gang: OnceCell<Arc<GangOrder>>,
     /// The names of the workers, and their list in the notation of Slurm.
     pub nodes: OnceCell<(Vec<String>, String)>,
     pub mtbf_ms: OnceCell<Option<u64>>,
@@ -114,7 +117,9 @@ impl Leader {
         let live = self.view.live.get(&token)?;
         let (rank, _) = live.attempt.seat_on(worker)?;
         let resumed = live.kept.iter().find(|kept| Some(kept.step) == live.attempt.progress.resumed);
-        let size = live.attempt.seats.len() + resumed.map_or(0, |kept| kept.parts.len() * HOSTS_PER_PART);
+        let per_host = if self.packs_hosts(&live.attempt, worker) { PACKED_PER_HOST } else { 1 };
+        let size =
+            live.attempt.seats.len() / per_host + resumed.map_or(0, |kept| kept.parts.len() * HOSTS_PER_PART);
         (state_of(&live.attempt, rank) == AttemptState::Starting).then_some(size)
     }
 }

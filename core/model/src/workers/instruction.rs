@@ -236,10 +236,13 @@ pub struct ResumeOrder {
 /// The connection data of a gang.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct GangOrder {
-    /// The hosts in the order of the ranks.
+    /// The hosts in the order of the ranks. Empty while they are packed.
     pub hosts: Vec<GangHost>,
     /// The port on the first host where the ranks connect.
     pub port: u16,
+    /// The hosts of a large gang on their way to a worker, see [`super::packed_hosts`].
+    #[serde(skip)]
+    pub packed_hosts: Vec<u8>,
 }
 
 /// The host of a rank.

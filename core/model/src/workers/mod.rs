@@ -17,6 +17,7 @@ pub mod lease;
 pub mod network;
 pub mod notice;
 pub mod offer;
+pub mod packed_hosts;
 pub mod pool;
 pub mod repair;
 pub mod resources;

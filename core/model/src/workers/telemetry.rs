@@ -8,6 +8,10 @@ use crate::ids::Token;
 use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
+/// In a large cluster, a worker sends at least one of this many measurements. That is one in 20 s, and the
+/// leader uses a measurement for 30 s.
+pub const THINNING_MAX: u32 = 4;
+
 /// One measurement of a worker.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Telemetry {

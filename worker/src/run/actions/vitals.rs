@@ -9,9 +9,6 @@ use muster_format::Format;
 use muster_host::clock::boot_ms;
 use muster_model::ids::Token;
 use muster_model::training::vitals::{VITALS_MS, Vitals};
-use muster_proto::convert::pack_tagged;
-use muster_proto::worker::VitalsMessage;
-use muster_proto::worker::worker_message::Kind as Up;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Mutex;
@@ -63,6 +60,11 @@ fn subject(local: &Local, now: u64) -> Option<Subject> {
 }
 
 impl ActionRunner {
+    /// Whether an attempt is the replica of a service.
+    pub fn has_replicas(&self) -> bool {
+        self.attempts.values().any(|local| local.more.replica.is_some())
+    }
+
     /// Starts a round of samples if one is due. The rhythms are also learned without a session.
     pub fn report_vitals(&self, now: u64, outbox: Option<&Outbox>) {
         let Ok(mut monitors) = self.monitors.clone().try_lock_owned() else { return };
@@ -92,7 +94,7 @@ impl ActionRunner {
                 Some(Vitals { token: Token(token), start, ..Vitals::default() })
             }));
             if let Some(outbox) = outbox.filter(|_| !vitals.is_empty()) {
-                outbox.send(Up::Vitals(VitalsMessage { vitals: pack_tagged(&vitals) }));
+                outbox.send_vitals(&vitals);
             }
         });
     }

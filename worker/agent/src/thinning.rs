@@ -1,0 +1,207 @@
+//! Which measurements a worker sends when its member asks for fewer. In a large cluster they cost more than
+//! the leases, and most of them repeat the previous one. A measurement with news is always sent, so the leader
+//! learns of stalls, idle GPUs and faults as early as in a small cluster.
+
+use muster_model::ids::{Token, WorkerId};
+use muster_model::training::vitals::{VITALS_MS, Vitals};
+use muster_model::workers::network::PortSample;
+use muster_model::workers::telemetry::{DeviceSample, THINNING_MAX, Telemetry};
+
+/// The leader judges an attempt only with vitals of the last 5 s, and they may be delayed.
+const VITALS_THINNING_MAX: u32 = 3;
+
+/// The measurements of one session.
+#[derive(Debug)]
+pub struct Thinning {
+    /// One of this many measurements without news is sent.
+    one_in: u32,
+    term: u64,
+    vitals: Series,
+    telemetry: Series,
+    /// What the leader of `term` has.
+    sent: Option<Telemetry>,
+    sent_attempts: Vec<Token>,
+    /// The last measurement had news. The leader believes in a foreign process only after a second one.
+    must_confirm: bool,
+}
+
+/// The messages of one kind.
+#[derive(Debug)]
+struct Series {
+    /// It starts at the worker's ID, so that workers which connect together do not send together.
+    count: u64,
+    /// Number of messages that were left out since the last one.
+    skipped: u32,
+}
+
+impl Series {
+    fn admits(&mut self, one_in: u32, is_needed: bool) -> bool {
+        self.count += 1;
+        // The count alone would leave a longer gap when `one_in` changes.
+        let is_sent = is_needed || self.count.is_multiple_of(one_in.into()) || self.skipped + 1 >= one_in;
+        self.skipped = if is_sent { 0 } else { self.skipped + 1 };
+        is_sent
+    }
+}
+
+impl Thinning {
+    #[must_use]
+    pub fn new(worker: WorkerId) -> Self {
+        let series = || Series { count: worker.0, skipped: 0 };
+        Self {
+            one_in: 1,
+            term: 0,
+            vitals: series(),
+            telemetry: series(),
+            sent: None,
+            sent_attempts: Vec::new(),
+            must_confirm: false,
+        }
+    }
+
+    /// The member asks for one of this many measurements. 0 means all of them.
+    pub fn on_asked(&mut self, one_in: u32) {
+        self.one_in = one_in.clamp(1, THINNING_MAX);
+    }
+
+    /// The leader of this term has renewed the lease. A new leader has no measurement.
+    pub fn on_renewed(&mut self, term: u64) {
+        if std::mem::replace(&mut self.term, term) != term {
+            self.sent = None;
+        }
+    }
+
+    /// Whether these vitals are sent.
+    pub fn admits_vitals(&mut self, vitals: &[Vitals]) -> bool {
+        self.vitals.admits(self.one_in.min(VITALS_THINNING_MAX), !vitals.iter().all(only_advances))
+    }
+
+    /// Whether this measurement of a worker with these attempts is sent. It is if the caller knows that it
+    /// `is_needed`.
+    pub fn admits_telemetry(&mut self, telemetry: &Telemetry, attempts: &[Token], is_needed: bool) -> bool {
+        let has_news =
+            self.sent_attempts != attempts || self.sent.as_ref().is_none_or(|sent| differs(sent, telemetry));
+        // The ledger books idle GPUs of an attempt only between two measurements that show them.
+        let may_hold_idle = !attempts.is_empty() && telemetry.devices.iter().any(is_idle);
+        let confirms = std::mem::replace(&mut self.must_confirm, has_news);
+        let is_needed = is_needed || has_news || confirms || may_hold_idle || !telemetry.entered.is_empty();
+        if has_news {
+            self.sent = Some(telemetry.clone());
+            attempts.clone_into(&mut self.sent_attempts);
+        }
+        self.telemetry.admits(self.one_in, is_needed)
+    }
+}
+
+/// Whether the rank has just made progress, and has nothing else to tell.
+fn only_advances(vitals: &Vitals) -> bool {
+    vitals.steps.or(vitals.output).is_some_and(|sign| sign.age_ms < 2 * VITALS_MS)
+        && vitals.suspended_ms.is_none()
+        && vitals.probe.is_none()
+        && vitals.curve.is_none()
+}
+
+fn is_idle(device: &DeviceSample) -> bool {
+    device.utilization_permille == Some(0)
+}
+
+/// Whether a decision or a warning can follow from the difference.
+fn differs(sent: &Telemetry, new: &Telemetry) -> bool {
+    let is_same_device = |(a, b): (&DeviceSample, &DeviceSample)| {
+        a.uuid == b.uuid
+            && a.processes.is_empty() == b.processes.is_empty()
+            && is_idle(a) == is_idle(b)
+            && a.unhealthy == b.unhealthy
+            && a.fabric == b.fabric
+            && a.conditions() == b.conditions()
+    };
+    let is_same_port = |(a, b): (&PortSample, &PortSample)| {
+        a.name == b.name && a.state == b.state && a.is_good == b.is_good && a.warning == b.warning
+    };
+    sent.devices.len() != new.devices.len()
+        || sent.ports.len() != new.ports.len()
+        || !sent.devices.iter().zip(&new.devices).all(is_same_device)
+        || !sent.ports.iter().zip(&new.ports).all(is_same_port)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_model::training::vitals::Rhythm;
+
+    fn load(permille: u32) -> Telemetry {
+        let device = DeviceSample { utilization_permille: Some(permille), ..DeviceSample::default() };
+        Telemetry { devices: vec![device], ..Telemetry::default() }
+    }
+
+    fn thinning(worker: u64, one_in: u32) -> Thinning {
+        let mut thinning = Thinning::new(WorkerId(worker));
+        thinning.on_asked(one_in);
+        thinning
+    }
+
+    /// A `+` for each measurement that is sent.
+    fn sent(thinning: &mut Thinning, loads: &[u32], attempts: &[Token]) -> String {
+        let mark = |permille: &u32| {
+            if thinning.admits_telemetry(&load(*permille), attempts, false) { '+' } else { '-' }
+        };
+        loads.iter().map(mark).collect()
+    }
+
+    /// It leaves out the next three measurements without news.
+    fn settled() -> Thinning {
+        let mut thinning = thinning(0, 4);
+        assert_eq!(sent(&mut thinning, &[900; 4], &[]), "++-+");
+        thinning
+    }
+
+    #[test]
+    fn thinning_leaves_out_only_repetitions() {
+        let steady = [900, 950, 920, 990, 900, 950, 920, 990];
+        assert_eq!(sent(&mut thinning(0, 0), &steady, &[]), "++++++++");
+        assert_eq!(sent(&mut thinning(0, 4), &steady, &[]), "++-+---+");
+        assert_eq!(sent(&mut thinning(1, 1_000), &steady, &[]), "+++---+-");
+        assert_eq!(sent(&mut settled(), &[0; 5], &[]), "++-+-", "a free GPU becomes idle");
+        assert_eq!(sent(&mut settled(), &[900; 5], &[Token(1)]), "++-+-", "an attempt starts");
+        assert_eq!(sent(&mut settled(), &[0; 5], &[Token(1)]), "+++++", "its GPU is idle");
+    }
+
+    #[test]
+    fn thinning_leaves_no_longer_gap_when_the_member_asks_for_fewer() {
+        let mut thinning = thinning(0, 3);
+        assert_eq!(sent(&mut thinning, &[900; 8], &[]), "+++--+--");
+        thinning.on_asked(4);
+        assert_eq!(sent(&mut thinning, &[900; 4], &[]), "-+-+");
+    }
+
+    #[test]
+    fn thinning_keeps_back_nothing_that_a_leader_needs() {
+        let mut lost = load(900);
+        lost.devices[0].unhealthy = Some("lost".to_owned());
+        let entered = Telemetry { entered: vec![Token(1)], ..load(900) };
+        let with_port = Telemetry { ports: vec![PortSample::default()], ..load(900) };
+        for telemetry in [lost, entered, with_port] {
+            assert!(settled().admits_telemetry(&telemetry, &[], false), "{telemetry:?}");
+        }
+        assert!(settled().admits_telemetry(&load(900), &[], true));
+        for (term, expected) in [(0, "-"), (1, "+")] {
+            let mut thinning = settled();
+            thinning.on_renewed(term);
+            assert_eq!(sent(&mut thinning, &[900], &[]), expected);
+        }
+    }
+
+    #[test]
+    fn thinning_sends_all_vitals_of_a_rank_that_stands_still() {
+        let stepped =
+            |age_ms| Vitals { steps: Some(Rhythm { count: 9, age_ms, longest_ms: 1 }), ..Vitals::default() };
+        let count = |vitals: &[Vitals]| {
+            let mut thinning = thinning(0, 4);
+            (0..12).filter(|_| thinning.admits_vitals(vitals)).count()
+        };
+        assert_eq!(count(&[stepped(500)]), 4);
+        assert_eq!(count(&[stepped(500), stepped(2_000)]), 12);
+        assert_eq!(count(&[Vitals { suspended_ms: Some(1), ..stepped(500) }]), 12);
+        assert_eq!(count(&[Vitals::default()]), 12, "it starts, or has no signs");
+    }
+}
