@@ -14,4 +14,4 @@ pub mod text;
 pub use histogram::{Histogram, LONG, SHORT, Snapshot};
 #[cfg(target_os = "linux")]
 pub use process::write_process;
-pub use text::{Exposition, Format, Kind};
+pub use text::{Exposition, Format, Kind, LabelText};

@@ -4,6 +4,11 @@
 
 use crate::histogram::Snapshot;
 use std::borrow::Cow;
+use std::fmt::Write as _;
+
+const INFINITY: &str = "+Inf";
+/// Below this value, a float can hold each integer.
+const EXACT_MAX: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
 
 /// The format of a scrape.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,6 +56,20 @@ pub struct Exposition {
 /// Names and values of labels.
 pub type Labels<'a> = &'a [(&'a str, &'a str)];
 
+/// Labels in their written form, for an object that has a sample in many families.
+#[derive(Debug)]
+pub struct LabelText(String);
+
+impl LabelText {
+    #[must_use]
+    pub fn new(labels: Labels<'_>) -> Self {
+        let bytes = labels.iter().map(|(name, value)| name.len() + value.len() + ",=\"\"}".len()).sum();
+        let mut text = String::with_capacity(bytes);
+        write_labels(&mut text, labels.iter().copied());
+        Self(text)
+    }
+}
+
 /// A metric family. Its header is written with its first sample, so a family without samples is
 /// omitted.
 #[derive(Debug)]
@@ -65,6 +84,11 @@ impl Exposition {
     #[must_use]
     pub fn new(format: Format) -> Self {
         Self { text: String::new(), format }
+    }
+
+    /// Makes room for this many further bytes, so that a long text is not copied while it grows.
+    pub fn reserve(&mut self, bytes: usize) {
+        self.text.reserve(bytes);
     }
 
     /// Starts a family. The name of a counter ends with `_total`. `help` is one line without a
@@ -101,6 +125,13 @@ impl Family<'_> {
         self.line("", labels, None, value)
     }
 
+    /// As [`Self::sample`], with labels that are written already.
+    pub fn sample_of(&mut self, labels: &LabelText, value: f64) -> &mut Self {
+        self.begin_line();
+        self.text.push_str(&labels.0);
+        self.end_line(value)
+    }
+
     /// Writes one sample with an integer value.
     pub fn count(&mut self, labels: Labels<'_>, value: u64) -> &mut Self {
         self.line("", labels, None, value as f64)
@@ -116,26 +147,47 @@ impl Family<'_> {
     }
 
     fn line(&mut self, suffix: &str, labels: Labels<'_>, le: Option<f64>, value: f64) -> &mut Self {
-        self.text.push_str(&self.head.take().unwrap_or_default());
-        self.text.push_str(self.name);
+        self.begin_line();
         self.text.push_str(suffix);
         // OpenMetrics requires bounds such as `1.0`. The older format accepts them, too.
-        let le = le.map(|le| if le.is_finite() { format!("{le:?}") } else { number(le) });
-        let all = labels.iter().copied().chain(le.iter().map(|le| ("le", le.as_str())));
-        for (at, (name, value)) in all.enumerate() {
-            self.text.push(if at == 0 { '{' } else { ',' });
-            self.text.extend([name, "=\"", &*escaped(value), "\""]);
+        let le = le.map(|le| if le.is_finite() { format!("{le:?}") } else { INFINITY.to_owned() });
+        write_labels(self.text, labels.iter().copied().chain(le.iter().map(|le| ("le", le.as_str()))));
+        self.end_line(value)
+    }
+
+    fn begin_line(&mut self) {
+        if let Some(head) = self.head.take() {
+            self.text.push_str(&head);
         }
-        if !labels.is_empty() || le.is_some() {
-            self.text.push('}');
-        }
-        self.text.extend([" ", number(value).as_str(), "\n"]);
+        self.text.push_str(self.name);
+    }
+
+    fn end_line(&mut self, value: f64) -> &mut Self {
+        self.text.push(' ');
+        // Most values are integers, which are written several times as fast. A string accepts every write.
+        let integer = value as i64;
+        let _ = if value.abs() < EXACT_MAX && integer as f64 == value {
+            write!(self.text, "{integer}")
+        } else if value == f64::INFINITY {
+            self.text.write_str(INFINITY)
+        } else {
+            write!(self.text, "{value}")
+        };
+        self.text.push('\n');
         self
     }
 }
 
-fn number(value: f64) -> String {
-    if value == f64::INFINITY { "+Inf".to_owned() } else { value.to_string() }
+fn write_labels<'a>(text: &mut String, labels: impl Iterator<Item = (&'a str, &'a str)>) {
+    let mut separator = '{';
+    for (name, value) in labels {
+        text.push(separator);
+        text.extend([name, "=\"", &*escaped(value), "\""]);
+        separator = ',';
+    }
+    if separator == ',' {
+        text.push('}');
+    }
 }
 
 fn escaped(value: &str) -> Cow<'_, str> {
@@ -169,6 +221,19 @@ mod tests {
         assert_eq!(written(Format::Prometheus), prometheus);
         let open = prometheus.replace("HELP a_total", "HELP a").replace("TYPE a_total", "TYPE a") + "# EOF\n";
         assert_eq!(written(Format::OpenMetrics), open);
+    }
+
+    #[test]
+    fn metrics_text_is_equal_with_written_labels_and_for_all_numbers() {
+        let labels = [("worker", "w\"1"), ("uuid", "GPU-a")];
+        let mut all = Exposition::new(Format::Prometheus);
+        let mut family = all.family(Kind::Gauge, "a", "A.");
+        let values = [0.0, -3.0, 0.95, 85_899_345_920.0, 1e19, f64::NAN];
+        for value in values {
+            family.sample(&labels, value).sample_of(&LabelText::new(&labels), value);
+        }
+        let lines = values.map(|value| format!("a{{worker=\"w\\\"1\",uuid=\"GPU-a\"}} {value}\n").repeat(2));
+        assert_eq!(all.finish(), format!("# HELP a A.\n# TYPE a gauge\n{}", lines.concat()));
     }
 
     #[test]

@@ -16,7 +16,9 @@ mod workers;
 use crate::Service;
 use crate::workers::gpu_use::gpus_by_class;
 use muster_metrics::{Exposition, Format, Kind, write_process};
+use muster_node::error::ApiError;
 use muster_proto::supervise::write_panics;
+use muster_proto::tasks::blocking;
 use muster_raft::Role;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -41,7 +43,10 @@ fn bounded<'a, V>(known: &BTreeMap<String, V>, name: &'a str, limit: usize) -> &
 
 impl Service {
     /// The metrics of this member.
-    pub async fn metrics(&self, format: Format) -> String {
+    ///
+    /// # Errors
+    /// The member stops.
+    pub async fn metrics(&self, format: Format) -> Result<String, ApiError> {
         let signals = tokio::time::timeout(SIGNALS_WITHIN, self.signals(None, Duration::ZERO));
         let (measured, heard, signals) = tokio::join!(self.telemetry(), self.last_heard.all(), signals);
         let (seen, gpus, waits, failed_scale_outs) = self.forward.read_now(|state, now| {
@@ -91,14 +96,19 @@ impl Service {
         if let Ok(Ok(signals)) = &signals {
             pools::write_pools(&mut all, &signals.pools, &failed_scale_outs);
         }
-        workers::write_gpus(&mut all, &seen.names, &measured.workers);
-        workers::write_hardware(&mut all, &seen.names, &measured.workers, &measured.warnings);
-        workers::write_worker_disks(&mut all, &seen.names, &measured.workers);
-        workers::write_heard(&mut all, &seen.names, &heard);
         self.forward.read_now(|state, now| self.counters.settle_crashes(state, now, &[]));
         let failures = self.counters.attempts().failures(seen.names.keys());
-        workers::write_failures(&mut all, &seen.names, &failures);
+        // A large cluster has millions of these samples, and the threads of the runtime also renew leases.
+        let of_workers = blocking(move || {
+            workers::write_gpus(&mut all, &seen.names, &measured.workers);
+            workers::write_hardware(&mut all, &seen.names, &measured.workers, &measured.warnings);
+            workers::write_worker_disks(&mut all, &seen.names, &measured.workers);
+            workers::write_heard(&mut all, &seen.names, &heard);
+            workers::write_failures(&mut all, &seen.names, &failures);
+            all
+        });
+        let mut all = of_workers.await.map_err(|error| ApiError::Stopped(error.to_string()))?;
         counters::write_counters(&mut all, &self.counters);
-        all.finish()
+        Ok(all.finish())
     }
 }

@@ -1,6 +1,6 @@
 //! What the leader knows about each worker: measurements, certificate, last heartbeat and failures.
 
-use muster_metrics::{Exposition, Kind};
+use muster_metrics::{Exposition, Kind, LabelText};
 use muster_model::ids::WorkerId;
 use muster_model::workers::network::PortSample;
 use muster_model::workers::telemetry::{DeviceSample, Telemetry};
@@ -8,21 +8,27 @@ use muster_node::leader::heartbeats::Heard;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// The size of all samples of one GPU, with some reserve.
+const GPU_BYTES: usize = 1_500;
+
 /// Writes the measurements of the GPUs.
 pub fn write_gpus(
     all: &mut Exposition,
     names: &BTreeMap<WorkerId, String>,
     measured: &BTreeMap<WorkerId, Arc<Telemetry>>,
 ) {
+    let mut devices: Vec<(LabelText, &DeviceSample)> = Vec::new();
+    for (worker, telemetry) in named(names, measured) {
+        let labelled = |device: &DeviceSample| LabelText::new(&[("worker", worker), ("uuid", &device.uuid)]);
+        devices.extend(telemetry.devices.iter().map(|device| (labelled(device), device)));
+    }
+    all.reserve(devices.len() * GPU_BYTES);
     let mut each = |name: &'static str, help: &str, value: &dyn Fn(&DeviceSample) -> Option<f64>| {
         let kind = if name.ends_with("_total") { Kind::Counter } else { Kind::Gauge };
         let mut family = all.family(kind, name, help);
-        for (worker, telemetry) in measured {
-            let Some(worker) = names.get(worker) else { continue };
-            for device in &telemetry.devices {
-                if let Some(value) = value(device) {
-                    family.sample(&[("worker", worker), ("uuid", &device.uuid)], value);
-                }
+        for (labels, device) in &devices {
+            if let Some(value) = value(device) {
+                family.sample_of(labels, value);
             }
         }
     };

@@ -1,6 +1,7 @@
 //! `/metrics`: the metrics of this member. A user token is required, as for other calls, or a token with
 //! the role `metrics`.
 
+use crate::rest::Problem;
 use crate::rest::accept::preferred;
 use crate::rest::artifacts::transfer::live;
 use crate::rest::openapi::Api;
@@ -31,9 +32,9 @@ pub(crate) fn routes(api: Api) -> Api {
     )
 }
 
-async fn get(State(service): State<Service>, headers: HeaderMap) -> Response {
+async fn get(State(service): State<Service>, headers: HeaderMap) -> Result<Response, Problem> {
     let format = Format::accepted(Some(preferred(&headers, &FORMATS)));
-    let mut response = live(service.metrics(format).await);
+    let mut response = live(service.metrics(format).await?);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(format.content_type()));
-    response
+    Ok(response)
 }
