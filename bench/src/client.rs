@@ -131,7 +131,10 @@ pub async fn jobs(api: &mut Api) -> Result<Vec<JobSummary>> {
 pub async fn workers(api: &mut Api) -> Result<WorkersDoc> {
     let (mut workers, mut after) = (Vec::new(), String::new());
     loop {
-        let page = api.list_workers_page(PageRequest { limit: PAGE, after, brief: true }).await?.into_inner();
+        let page = api
+            .list_workers_page(PageRequest { limit: PAGE, after, brief: true, as_rows: false })
+            .await?
+            .into_inner();
         workers.extend(serde_json::from_str::<WorkersDoc>(&page.json)?.workers);
         if page.next.is_empty() {
             return Ok(WorkersDoc { workers });

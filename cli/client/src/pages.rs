@@ -3,7 +3,7 @@
 
 use crate::failure::Failure;
 use crate::{Api, Client, parse};
-use muster_documents::{WorkerCriterion, WorkerDoc};
+use muster_documents::{WorkerCriterion, WorkerDoc, WorkerRowDoc};
 use muster_proto::api::{Page, PageRequest};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -60,21 +60,51 @@ pub struct Listed {
     pub workers: Vec<WorkerDoc>,
 }
 
+/// A page of workers. A member of 0.3.0 sends no rows.
+#[derive(Deserialize)]
+struct WorkerPage {
+    #[serde(default)]
+    stale: bool,
+    #[serde(default)]
+    workers: Vec<WorkerDoc>,
+    #[serde(default)]
+    rows: Vec<WorkerRowDoc>,
+}
+
+impl From<WorkerPage> for Listed {
+    fn from(WorkerPage { stale, mut workers, rows }: WorkerPage) -> Self {
+        workers.extend(rows.into_iter().map(WorkerDoc::from));
+        Self { stale, workers }
+    }
+}
+
 /// Fetches all workers without their ports, and without the links and samples of their GPUs.
 ///
 /// # Errors
 /// As for [`fetch`].
 pub async fn brief_workers(client: &mut Client, trust: Trust) -> Result<Listed, Failure> {
-    let (mut parts, mut after) = (Vec::new(), String::new());
+    workers(client, trust, PageRequest { limit: PAGE, brief: true, ..PageRequest::default() }).await
+}
+
+/// As [`brief_workers`], for a table that only counts GPUs: their UUIDs may be empty.
+///
+/// # Errors
+/// As for [`fetch`].
+pub async fn table_of_workers(client: &mut Client, trust: Trust) -> Result<Listed, Failure> {
+    workers(client, trust, PageRequest { limit: PAGE, brief: true, as_rows: true, after: String::new() })
+        .await
+}
+
+async fn workers(client: &mut Client, trust: Trust, mut request: PageRequest) -> Result<Listed, Failure> {
+    let mut parts = Vec::new();
     loop {
-        let Page { json, next } =
-            page(client, List::Workers, trust, PageRequest { limit: PAGE, after, brief: true }).await?;
+        let Page { json, next } = page(client, List::Workers, trust, request.clone()).await?;
         // Meanwhile, the member writes the next page.
-        parts.push(tokio::task::spawn_blocking(move || parse::<Listed>(&json)));
+        parts.push(tokio::task::spawn_blocking(move || parse::<WorkerPage>(&json).map(Listed::from)));
         if next.is_empty() {
             break;
         }
-        after = next;
+        request.after = next;
     }
     let mut all = Listed::default();
     for part in parts {
@@ -103,7 +133,8 @@ async fn page(client: &mut Client, list: List, trust: Trust, request: PageReques
 pub async fn json(client: &mut Client, list: List, trust: Trust) -> Result<String, Failure> {
     let (mut pages, mut after) = (Vec::new(), String::new());
     loop {
-        let page = page(client, list, trust, PageRequest { limit: PAGE, after, brief: false }).await?;
+        let page =
+            page(client, list, trust, PageRequest { limit: PAGE, after, ..PageRequest::default() }).await?;
         pages.push(page.json);
         if page.next.is_empty() {
             return merged(list.field(), pages);

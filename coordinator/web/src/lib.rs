@@ -139,6 +139,7 @@ async fn show(mut visit: Visit, render: Render, live: Live, headers: HeaderMap) 
         return live.follow(visit, render);
     }
     let is_json = wants_json(&headers, Some(visit.query()));
+    visit.wants_data = is_json;
     // The updates of a page bring an estimate that takes longer.
     visit.patience = if is_json { Patience::CALL } else { Patience::PAGE };
     let answer = async {

@@ -87,6 +87,8 @@ pub struct Visit {
     pub fields: Fields,
     /// For the estimates of starts.
     pub patience: Patience,
+    /// Whether the answer has the documents of the page, which may then need more than the page shows.
+    pub wants_data: bool,
     /// The names in the path, such as a job and its task.
     names: Vec<String>,
     /// Whether a read of output is in the audit log. The updates of a page do not add it again.
@@ -105,6 +107,7 @@ impl Visit {
             fields: Fields::parse(query.as_bytes()),
             query,
             patience: Patience::CALL,
+            wants_data: false,
             names: Vec::new(),
             is_noted: Arc::default(),
         }

@@ -82,6 +82,7 @@ pub use workers::device::{BreakerDoc, DeviceDoc, DeviceNoteDoc, DevicesDoc, Hold
 pub use workers::filter::{UnknownWorkerState, WorkerCriterion};
 pub use workers::pool::{PoolDoc, PoolsDoc};
 pub use workers::repair::RepairDoc;
+pub use workers::row::{WorkerRowDoc, WorkerRowsDoc};
 pub use workers::sample::{GpuProcessDoc, GpuSampleDoc, MachineDoc, NetworkPortDoc};
 pub use workers::signal::{PoolSignalDoc, SignalsDoc, UnmetDoc, UseDoc};
 pub use workers::state::WorkerStateWord;

@@ -49,7 +49,7 @@ impl Args {
             let json = pages::json(&mut client, List::Workers, Trust::MayBeStale).await?;
             output::document(&pages::selected_workers(json, &self.state)?)?;
         } else {
-            let mut listed = pages::brief_workers(&mut client, Trust::MayBeStale).await?;
+            let mut listed = pages::table_of_workers(&mut client, Trust::MayBeStale).await?;
             listed.workers.retain(|worker| worker.is_selected_by(&self.state));
             let workers = known(listed);
             output::data(&text(&workers, time::now_ms()))?;

@@ -5,6 +5,7 @@ use super::restart;
 use super::settings::SharedSettings;
 use crate::access::{audit, identities, users};
 use crate::guard::Guard;
+use crate::workers::outline::outlines;
 use crate::workers::signals::{self, WAIT_MAX};
 use crate::workers::{heartbeats, worker_credentials};
 use futures::stream::{self, BoxStream, StreamExt};
@@ -264,10 +265,18 @@ impl MemberApi for Members {
             return Ok(Response::new(stream::iter([Ok(TelemetryReply { telemetry })]).boxed()));
         }
         let fresh = self.leader.telemetries().fresh(Instant::now());
+        if call.get_ref().outlines {
+            let measured = fresh.into_iter().collect();
+            let all = self.forward.read_now(|state, now| outlines(state, now, &measured));
+            let parts = stream::iter(all).chunks(MEASURED_MAX);
+            return Ok(Response::new(
+                parts.map(|part| Ok(TelemetryReply { telemetry: pack_tagged(&part) })).boxed(),
+            ));
+        }
         let format = self.forward.format();
         // Each part is encoded when the connection has room for it.
         let parts = stream::iter(fresh).chunks(MEASURED_MAX).map(move |part| {
-            let part: Vec<_> = part.into_iter().map(|(id, it)| (id, Arc::unwrap_or_clone(it))).collect();
+            let part: Vec<_> = part.iter().map(|(id, it)| (*id, &**it)).collect();
             Ok(TelemetryReply { telemetry: pack(format, &part) })
         });
         Ok(Response::new(parts.boxed()))

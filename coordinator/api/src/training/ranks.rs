@@ -185,8 +185,11 @@ impl Service {
             return Some(self.telemetries.vitals().of(token));
         }
         let mut peer = self.forward.peers().on(Lane::Bulk, &address).ok()?;
-        let mut parts =
-            peer.telemetry(TelemetryRequest { vitals_of: Some(token.0) }).await.ok()?.into_inner();
+        let mut parts = peer
+            .telemetry(TelemetryRequest { vitals_of: Some(token.0), outlines: false })
+            .await
+            .ok()?
+            .into_inner();
         unpack_tagged(&parts.message().await.ok()??.telemetry).ok()
     }
 

@@ -15,6 +15,7 @@ use muster_model::jobs::placement::Share;
 use muster_model::time::{Stamp, Tick, Wall};
 use muster_model::workers::notice::Noticed;
 use muster_model::workers::task_paths::PATHS_LABEL;
+use muster_model::workers::used_resources::Used;
 use muster_model::workers::worker::AMD_PREFIX;
 use muster_model::workers::worker::{ARCH_LABEL, Device, Worker, WorkerState};
 use muster_node::error::ApiError;
@@ -30,11 +31,14 @@ pub enum Detail {
     Full,
     /// No ports, and no links and samples of GPUs. They are most of a document, and no table has them.
     Brief,
+    /// As `Brief`, but each GPU has a sample with only its utilization.
+    Loads,
 }
 
 fn worker_doc(state: &State, now: Tick, worker: &Worker, detail: Detail) -> WorkerDoc {
     let spec = &worker.spec;
-    let used = state.used(worker.id);
+    let unused = Used::default();
+    let used = state.used_ref(worker.id).unwrap_or(&unused);
     let mut holders = BTreeMap::new();
     let mut leases = Vec::new();
     for token in state.tokens_of(worker.id) {

@@ -7,7 +7,7 @@ use muster_model::ids::WorkerId;
 use muster_model::time::Tick;
 use muster_model::workers::network::{PortSample, UNMET_PORTS_LABEL, rate_text};
 use muster_model::workers::telemetry::{DeviceSample, Telemetry};
-use muster_model::workers::worker::{AMD_PREFIX, WorkerSpec};
+use muster_model::workers::worker::{AMD_PREFIX, Device, WorkerSpec};
 use muster_state::State;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,25 +47,38 @@ pub(crate) fn warnings(
 
 fn of_gpus(state: &State, now: Tick, spec: &WorkerSpec, samples: &[DeviceSample]) -> Vec<String> {
     let mut all = Vec::new();
+    let samples = in_order_of_devices(spec, samples);
+    let mut alike: Vec<&DeviceSample> = Vec::new();
     for (number, device) in spec.devices.iter().enumerate() {
         let mut warn = |text: String| all.push(format!("GPU {number}: {text}"));
         let outages = state.devices().get(&device.uuid).map_or(0, |record| record.recent_outages(now));
         if outages > 1 {
             warn(format!("it fails repeatedly, with {outages} faults within a day"));
         }
-        let Some(sample) = samples.iter().find(|sample| sample.uuid == device.uuid) else { continue };
+        let Some(sample) = samples[number] else { continue };
         if device.absent && device.uuid.starts_with(AMD_PREFIX) {
             sample.unhealthy.iter().cloned().for_each(&mut warn);
         }
         sample.conditions().into_iter().for_each(|(_, text)| warn(text));
         sample.fabric.iter().filter_map(|fabric| fabric.unready.clone()).for_each(&mut warn);
-        let is_alike = |other: &&DeviceSample| {
-            spec.devices.iter().any(|it| it.uuid == other.uuid && it.model == device.model)
-        };
-        let alike: Vec<&DeviceSample> = samples.iter().filter(is_alike).collect();
+        let of_model = spec.devices.iter().zip(&samples).filter(|(other, _)| other.model == device.model);
+        alike.clear();
+        alike.extend(of_model.filter_map(|(_, sample)| *sample));
         lacking_links(sample, &alike).into_iter().for_each(&mut warn);
     }
     all
+}
+
+/// The sample of each device of the worker.
+pub(super) fn in_order_of_devices<'a>(
+    spec: &WorkerSpec,
+    samples: &'a [DeviceSample],
+) -> Vec<Option<&'a DeviceSample>> {
+    // Usually the order is the same, and the first comparison finds it.
+    let of_device = |(number, device): (usize, &Device)| {
+        samples.get(number).into_iter().chain(samples).find(|sample| sample.uuid == device.uuid)
+    };
+    spec.devices.iter().enumerate().map(of_device).collect()
 }
 
 /// The workers with fewer or slower good ports than half of them have.

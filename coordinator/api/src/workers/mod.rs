@@ -8,6 +8,7 @@ pub(crate) mod hardware;
 pub mod heartbeats;
 pub(crate) mod lease_ends;
 mod missing_gpus;
+pub(crate) mod outline;
 pub mod repairs;
 mod shim_ends;
 pub mod signals;

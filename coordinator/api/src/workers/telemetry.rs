@@ -1,6 +1,7 @@
 //! Measurements of workers for the views. Any member returns them after requesting them from the
 //! leader.
 
+use super::outline::{Outlines, outlines};
 use crate::cluster::at_second;
 use crate::service::Service;
 use crate::views::Detail;
@@ -10,7 +11,7 @@ use muster_model::values::rfc3339::rfc3339;
 use muster_model::workers::telemetry::Telemetry;
 use muster_node::error::ApiError;
 use muster_node::peers::Lane;
-use muster_proto::convert::unpack;
+use muster_proto::convert::{BadBytes, unpack, unpack_tagged};
 use muster_proto::member::TelemetryRequest;
 use muster_storage::util::clock::wall_ms;
 use std::collections::BTreeMap;
@@ -28,6 +29,9 @@ const SHARED_ABOVE: u64 = 500;
 /// How long they are shared: the interval at which workers measure.
 const SHARED_FOR: Duration = Duration::from_secs(5);
 
+/// Decodes one message of the leader's answer.
+type ReadPart<T> = fn(&[u8]) -> Result<Vec<(WorkerId, T)>, BadBytes>;
+
 /// The last measurements by worker, and the warnings that follow from them.
 pub struct Measured {
     pub workers: BTreeMap<WorkerId, Arc<Telemetry>>,
@@ -37,57 +41,116 @@ pub struct Measured {
 /// What the calls for the pages of a list share, so that a page costs no pass over all workers.
 #[derive(Default)]
 pub struct ListCache {
-    measured: tokio::sync::Mutex<Option<(Instant, Arc<Measured>)>>,
+    measured: SharedValue<Measured>,
+    outlines: SharedValue<Outlines>,
     /// The workers at which the last pages of devices have ended, newest first.
     pub(super) page_ends: parking_lot::Mutex<Vec<WorkerId>>,
+}
+
+/// A value that calls share for a while, and when it was fetched.
+struct SharedValue<T>(tokio::sync::Mutex<Option<(Instant, Arc<T>)>>);
+
+impl<T> Default for SharedValue<T> {
+    fn default() -> Self {
+        Self(tokio::sync::Mutex::new(None))
+    }
+}
+
+impl<T> SharedValue<T> {
+    async fn get(&self, workers: u64, fetch: impl Future<Output = T>) -> Arc<T> {
+        let shared = if workers > SHARED_ABOVE { Some(self.0.lock().await) } else { None };
+        if let Some(Some((at, value))) = shared.as_deref()
+            && at.elapsed() < SHARED_FOR
+        {
+            return value.clone();
+        }
+        let value = Arc::new(fetch.await);
+        if let Some(mut shared) = shared {
+            *shared = Some((Instant::now(), value.clone()));
+        }
+        value
+    }
 }
 
 impl Service {
     /// The measurements. Empty, without an error, if there is no leader or it does not respond.
     pub async fn telemetry(&self) -> Arc<Measured> {
-        let count = self.forward.read(|state| state.workers().size_hint().0) as u64;
-        let shared = if count > SHARED_ABOVE { Some(self.lists.measured.lock().await) } else { None };
-        if let Some(Some((at, measured))) = shared.as_deref()
-            && at.elapsed() < SHARED_FOR
-        {
-            return measured.clone();
-        }
-        let workers = self.leader_telemetry(WITHIN + Duration::from_micros(count * MICROS_PER_WORKER)).await;
-        let warnings = self.forward.read_now(|state, now| super::hardware::warnings(state, now, &workers));
-        let measured = Arc::new(Measured { workers, warnings });
-        if let Some(mut shared) = shared {
-            *shared = Some((Instant::now(), measured.clone()));
-        }
-        measured
+        let fetch = async {
+            let workers = self.leader_telemetry().await;
+            let warnings =
+                self.forward.read_now(|state, now| super::hardware::warnings(state, now, &workers));
+            Measured { workers, warnings }
+        };
+        self.lists.measured.get(self.worker_count(), fetch).await
     }
 
-    async fn leader_telemetry(&self, within: Duration) -> BTreeMap<WorkerId, Arc<Telemetry>> {
+    /// What lists show of the measurements. Without the leader, only the warnings that need none.
+    async fn outlines(&self) -> Arc<Outlines> {
+        let fetch = async {
+            let leader = self
+                .other_leader()
+                .filter(|_| self.forward.read(|state| state.rules().has_additions_of_0_4()));
+            let measured = match leader {
+                Some(address) => {
+                    let request = TelemetryRequest { vitals_of: None, outlines: true };
+                    match self.ask_leader(&address, request, unpack_tagged).await {
+                        Some(outlines) => return outlines,
+                        None => BTreeMap::new(),
+                    }
+                }
+                None => self.leader_telemetry().await,
+            };
+            self.forward.read_now(|state, now| outlines(state, now, &measured))
+        };
+        self.lists.outlines.get(self.worker_count(), fetch).await
+    }
+
+    fn worker_count(&self) -> u64 {
+        self.forward.read(|state| state.workers().size_hint().0) as u64
+    }
+
+    /// The address of the leader, if that is another member.
+    fn other_leader(&self) -> Option<String> {
         let leader = self.forward.leadership().borrow().leader.clone();
-        let Some((id, address)) = leader.filter(|(id, _)| *id != self.forward.member()) else {
+        leader.filter(|(id, _)| *id != self.forward.member()).map(|(_, address)| address)
+    }
+
+    async fn leader_telemetry(&self) -> BTreeMap<WorkerId, Arc<Telemetry>> {
+        let Some(address) = self.other_leader() else {
             return self.telemetries.fresh(Instant::now()).into_iter().collect();
         };
-        match tokio::time::timeout(within, self.ask_telemetry(&address)).await {
-            Ok(Ok(all)) => all.into_iter().map(|(id, telemetry)| (id, Arc::new(telemetry))).collect(),
-            Ok(Err(error)) => {
-                tracing::debug!(leader = id, %error, "no measurements of workers from the leader");
-                BTreeMap::new()
-            }
-            Err(_) => BTreeMap::new(),
-        }
+        let all = self.ask_leader::<Telemetry>(&address, TelemetryRequest::default(), unpack).await;
+        all.into_iter().flatten().map(|(id, telemetry)| (id, Arc::new(telemetry))).collect()
     }
 
-    async fn ask_telemetry(&self, address: &str) -> Result<Vec<(WorkerId, Telemetry)>, ApiError> {
-        let unreachable = |error: &dyn std::fmt::Display| ApiError::NoLeader(error.to_string());
-        let mut peer = self.forward.peers().on(Lane::Bulk, address).map_err(|error| unreachable(&error))?;
-        let reply = peer
-            .telemetry(TelemetryRequest::default())
-            .await
-            .map_err(|status| unreachable(&status.message()))?;
-        let (mut parts, mut all) = (reply.into_inner(), Vec::new());
-        while let Some(part) = parts.message().await.map_err(|status| unreachable(&status.message()))? {
-            all.extend(unpack::<Vec<_>>(&part.telemetry)?);
+    /// A value for each worker. `None` if the leader does not answer in time.
+    async fn ask_leader<T>(
+        &self,
+        address: &str,
+        request: TelemetryRequest,
+        read: ReadPart<T>,
+    ) -> Option<BTreeMap<WorkerId, T>> {
+        let ask = async {
+            let unreachable = |error: &dyn std::fmt::Display| ApiError::NoLeader(error.to_string());
+            let mut peer =
+                self.forward.peers().on(Lane::Bulk, address).map_err(|error| unreachable(&error))?;
+            let reply = peer.telemetry(request).await.map_err(|status| unreachable(&status.message()))?;
+            let mut parts = reply.into_inner();
+            let mut all = Vec::new();
+            while let Some(part) = parts.message().await.map_err(|status| unreachable(&status.message()))? {
+                all.extend(read(&part.telemetry)?);
+            }
+            Ok::<_, ApiError>(all)
+        };
+        let within = WITHIN + Duration::from_micros(self.worker_count() * MICROS_PER_WORKER);
+        match tokio::time::timeout(within, ask).await {
+            Ok(Ok(all)) => Some(all.into_iter().collect()),
+            Ok(Err(error)) => {
+                tracing::debug!(leader = address, %error, "no measurements of workers from the leader");
+                None
+            }
+            Err(_) => None,
         }
-        Ok(all)
     }
 
     /// Adds what the state does not have to the documents of workers: the measurements, the time since the last
@@ -99,7 +162,13 @@ impl Service {
         self.mark_revoked(workers).await;
         let ids = workers.iter().map(|worker| worker.id).collect();
         let heard = async { (self.last_heard.among(ids).await, wall_ms()) };
-        let (all, (heard, now)) = tokio::join!(self.telemetry(), heard);
+        let samples = async {
+            match detail {
+                Detail::Full => Samples::Whole(self.telemetry().await),
+                Detail::Brief | Detail::Loads => Samples::Outlined(self.outlines().await),
+            }
+        };
+        let (samples, (heard, now)) = tokio::join!(samples, heard);
         for worker in workers {
             tokio::task::coop::consume_budget().await;
             let id = WorkerId(worker.id);
@@ -109,16 +178,39 @@ impl Service {
             let certificate = heard.get(&id).and_then(|heard| heard.certificate);
             worker.certificate_ends = certificate.map(|end| at_second(end.at));
             worker.certificate_ends_soon = certificate.is_some_and(|end| end.is_soon);
-            worker.hardware_warnings = all.warnings.get(&id).cloned().unwrap_or_default();
-            let Some(telemetry) = all.workers.get(&id) else { continue };
-            worker.machine = Some(MachineDoc::of(telemetry));
-            if detail == Detail::Brief {
-                continue;
+            match &samples {
+                Samples::Whole(all) => add_measurement(worker, all),
+                Samples::Outlined(all) => add_outline(worker, all, detail),
             }
-            worker.ports = telemetry.ports.iter().map(NetworkPortDoc::of).collect();
-            for gpu in &mut worker.gpus {
-                gpu.sample = GpuSampleDoc::of(telemetry, &gpu.uuid);
-            }
+        }
+    }
+}
+
+/// As much of the measurements as a [`Detail`] needs.
+enum Samples {
+    Whole(Arc<Measured>),
+    Outlined(Arc<Outlines>),
+}
+
+fn add_measurement(worker: &mut WorkerDoc, all: &Measured) {
+    let id = WorkerId(worker.id);
+    worker.hardware_warnings = all.warnings.get(&id).cloned().unwrap_or_default();
+    let Some(telemetry) = all.workers.get(&id) else { return };
+    worker.machine = Some(MachineDoc::of(telemetry));
+    worker.ports = telemetry.ports.iter().map(NetworkPortDoc::of).collect();
+    for gpu in &mut worker.gpus {
+        gpu.sample = GpuSampleDoc::of(telemetry, &gpu.uuid);
+    }
+}
+
+fn add_outline(worker: &mut WorkerDoc, all: &Outlines, detail: Detail) {
+    let Some(outline) = all.get(&WorkerId(worker.id)) else { return };
+    worker.hardware_warnings.clone_from(&outline.warnings);
+    let Some(machine) = outline.machine.clone() else { return };
+    worker.machine = Some(MachineDoc::of(&Telemetry { at: outline.at, machine, ..Telemetry::default() }));
+    if detail == Detail::Loads {
+        for (gpu, load) in worker.gpus.iter_mut().zip(&outline.loads) {
+            gpu.sample = Some(GpuSampleDoc { utilization_permille: *load, ..GpuSampleDoc::default() });
         }
     }
 }

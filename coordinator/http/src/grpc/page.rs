@@ -2,6 +2,7 @@
 
 use muster_api::service::Service;
 use muster_api::views::Detail;
+use muster_documents::{WorkerRowDoc, WorkerRowsDoc};
 use muster_node::error::ApiError;
 use muster_node::stale;
 use muster_proto::api::{Page, PageRequest};
@@ -56,6 +57,10 @@ pub async fn workers(service: &Service, request: PageRequest) -> Result<Response
     let has_more = doc.workers.len() > limit;
     doc.workers.truncate(limit);
     service.drills.mark(&mut doc.workers);
+    if request.as_rows {
+        let doc = WorkerRowsDoc { rows: doc.workers.into_iter().map(WorkerRowDoc::from).collect() };
+        return answer(doc, has_more, |doc| &mut doc.rows, |row| row.id().to_string());
+    }
     answer(doc, has_more, |doc| &mut doc.workers, |worker| worker.id.to_string())
 }
 

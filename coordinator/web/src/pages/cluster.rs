@@ -11,7 +11,7 @@ use crate::visit::Visit;
 use crate::words::{self, count, number};
 use maud::{Markup, html};
 use muster_api::cluster::events::EventFilter;
-use muster_api::views::JobFilter;
+use muster_api::views::{Detail, JobFilter};
 use muster_documents::{
     ClusterDoc, EventsDoc, ExplainDoc, JobSummary, JobsDoc, ShownJobState, StateCriterion, WorkerStateWord,
 };
@@ -91,7 +91,8 @@ fn events(doc: &EventsDoc) -> Markup {
 
 pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let (service, now) = (&visit.service, wall_ms());
-    let workers = visit.read("GET /v1/workers", service.list_workers()).await?;
+    let detail = if visit.wants_data { Detail::Full } else { Detail::Loads };
+    let workers = visit.read("GET /v1/workers", service.workers_after(0, usize::MAX, detail, &[])).await?;
     let cluster = visit.read("GET /v1/cluster", async { Ok(service.cluster().await) }).await?;
     let pools = visit.read("GET /v1/pools", service.list_pools()).await?;
     let budgets = visit.read_if_allowed("GET /v1/budgets", service.budgets()).await?.unwrap_or_default();

@@ -4,6 +4,7 @@ pub(crate) mod device;
 pub(crate) mod filter;
 pub(crate) mod pool;
 pub(crate) mod repair;
+pub(crate) mod row;
 pub(crate) mod sample;
 pub(crate) mod signal;
 pub(crate) mod state;

@@ -25,6 +25,10 @@ pub fn doubt(worker: &Worker, samples: &[DeviceSample]) -> Option<String> {
 pub fn lacking_links(sample: &DeviceSample, alike: &[&DeviceSample]) -> Option<String> {
     let links = || alike.iter().filter_map(|it| it.nvlinks);
     let most = sample.most_nvlinks;
+    // The usual case, which must be quick: each list of workers asks for all GPUs of the cluster.
+    if links().all(|links| links <= most) {
+        return None;
+    }
     let is_board = alike.iter().any(|it| it.has_board_links || it.fabric.is_some());
     // A board gives each GPU the same number, even if most have lost some. A card may have no bridge.
     let usual = if is_board { links().max()? } else { median(links()) };

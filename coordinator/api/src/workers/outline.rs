@@ -1,0 +1,75 @@
+//! What a list of workers shows of their measurements. The leader derives it, so that a follower fetches a
+//! twentieth of the bytes, and reads no sample of a GPU.
+
+use super::hardware::{in_order_of_devices, warnings};
+use muster_format::Stored;
+use muster_model::ids::WorkerId;
+use muster_model::time::Tick;
+use muster_model::workers::telemetry::{MachineSample, Telemetry};
+use muster_state::State;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub(crate) type Outlines = BTreeMap<WorkerId, Outline>;
+
+/// The outline of one worker.
+#[derive(Debug, Default, PartialEq, Eq, Stored)]
+pub(crate) struct Outline {
+    /// As [`Telemetry::at`].
+    pub at: i64,
+    /// `None` for a worker that has warnings, but no measurement.
+    pub machine: Option<MachineSample>,
+    /// The utilization of its GPUs in thousandths, by their numbers.
+    pub loads: Vec<Option<u32>>,
+    pub warnings: Vec<String>,
+}
+
+pub(crate) fn outlines(state: &State, now: Tick, measured: &BTreeMap<WorkerId, Arc<Telemetry>>) -> Outlines {
+    let outline = |(id, warnings): (WorkerId, Vec<String>)| {
+        let Some((telemetry, worker)) = measured.get(&id).zip(state.worker(id)) else {
+            return (id, Outline { warnings, ..Outline::default() });
+        };
+        let samples = in_order_of_devices(&worker.spec, &telemetry.devices);
+        let loads = samples.into_iter().map(|sample| sample?.utilization_permille).collect();
+        (id, Outline { at: telemetry.at, machine: Some(telemetry.machine.clone()), loads, warnings })
+    };
+    // Each measured worker has a list of warnings, which is usually empty.
+    warnings(state, now, measured).into_iter().map(outline).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_model::command::Command;
+    use muster_model::time::Stamp;
+    use muster_model::workers::telemetry::DeviceSample;
+    use muster_model::workers::worker::{Device, Incarnation, WorkerSpec};
+    use muster_state::Entry;
+
+    #[test]
+    fn outline_has_loads_and_warnings_by_the_numbers_of_the_gpus() {
+        let device = |uuid: &str| Device { uuid: uuid.to_owned(), ..Device::default() };
+        let devices = ["a", "b", "c"].map(device).into();
+        let spec = Box::new(WorkerSpec { name: "w1".to_owned(), devices, ..WorkerSpec::default() });
+        let register = Command::Register { spec, incarnation: Incarnation("a".to_owned()), held: Vec::new() };
+        let mut state = State::new();
+        state.apply(Entry { index: 1, stamp: Stamp::default(), command: &register });
+        let sample = |uuid: &str, permille, links| DeviceSample {
+            uuid: uuid.to_owned(),
+            utilization_permille: Some(permille),
+            nvlinks: Some(links),
+            most_nvlinks: links,
+            ..DeviceSample::default()
+        };
+        let devices = vec![sample("c", 30, 12), sample("a", 10, 18)];
+        let measured = [(WorkerId(1), Arc::new(Telemetry { at: 7, devices, ..Telemetry::default() }))].into();
+
+        let expected = Outline {
+            at: 7,
+            machine: Some(MachineSample::default()),
+            loads: vec![Some(10), None, Some(30)],
+            warnings: vec!["GPU 2: it has 12 active NVLinks, and the other GPUs have 18".to_owned()],
+        };
+        assert_eq!(outlines(&state, Tick(0), &measured), [(WorkerId(1), expected)].into());
+    }
+}
