@@ -96,7 +96,7 @@ impl Cluster {
     /// Shows the scheduler the record of the server that a worker stands for at the moment.
     pub fn set_record(&mut self, position: usize, record: &FaultRecord) {
         if let Some(it) = self.view.workers.get_mut(&self.ids[position]) {
-            it.worker.faults.incidents.clone_from(&record.incidents);
+            std::sync::Arc::make_mut(&mut it.worker).faults.incidents.clone_from(&record.incidents);
         }
     }
 
