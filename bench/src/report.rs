@@ -200,6 +200,6 @@ mod tests {
         let ranges = Ranges::of("dispatch").expect("ranges");
         let report = Report::new("dispatch", 1, Machine::default(), recorder, &ranges);
         let table = report.table();
-        assert!(table.contains("0.250") && table.contains(">= 0.75") && table.contains("missed"), "{table}");
+        assert!(table.contains("0.250") && table.contains(">= 0.85") && table.contains("missed"), "{table}");
     }
 }
