@@ -5,7 +5,7 @@ use super::convert::time;
 use super::peer_work::PeerWork;
 use super::untimed::UntimedWork;
 use muster_documents::{EffectiveTimeDoc, InterruptionDoc, TimePartDoc};
-use muster_model::ids::{IndexRef, TaskNo};
+use muster_model::ids::{IndexRef, TaskNo, Token};
 use muster_model::jobs::attempt::{Attempt, Cause, StopReason};
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::placement::Seat;
@@ -44,6 +44,17 @@ struct Row<'a> {
     /// Only in a group: the part of its stall time after which it made steps again, ms. It has then waited for
     /// peers, whose interruptions have that time already.
     paused_ms: u64,
+    /// Only of a replaced attempt: the heir whose end has lost its work later.
+    lost_by: Option<Token>,
+    /// The part of its lost work that belongs to the interruption of that heir, ms.
+    passed_ms: u64,
+}
+
+/// Work that a replaced attempt has passed on, and that the end of an heir has lost.
+pub(super) struct PassedLoss {
+    pub heir: Token,
+    pub ms: u64,
+    pub usd: Option<f64>,
 }
 
 impl<'a> Row<'a> {
@@ -64,6 +75,8 @@ impl<'a> Row<'a> {
             untimed: UntimedWork::default(),
             price_of_rest: 0,
             paused_ms: 0,
+            lost_by: None,
+            passed_ms: 0,
         }
     }
 
@@ -143,6 +156,26 @@ impl<'a> Row<'a> {
         }
     }
 
+    /// Leaves its lost work to the interruption of the heir that has lost it.
+    fn pass_on_loss(&mut self) {
+        if self.lost_by.is_none() {
+            return;
+        }
+        // A hang after its last step was part of its own interruption while its work was kept, and remains so.
+        let kept = splits(&[Stint { is_whole: true, ..self.stint }], false);
+        let hung_ms = kept.first().filter(|_| self.stint.verdicts.stall.is_none()).map_or(0, |it| it.finish);
+        self.passed_ms = self.split.lost.saturating_sub(hung_ms);
+    }
+
+    /// Sets the wait until `next`. `is_undecided`: its index has failed, which its group may still excuse.
+    fn set_wait(&mut self, next: Option<Tick>, peers: &PeerWork, is_undecided: bool) {
+        // The history is written before the group excuses a crash, so `is_retried` misses that restart. Another
+        // attempt alone is no evidence: the time until a `muster rerun` does not count.
+        let waits =
+            |next: &Tick| self.is_retried || is_undecided || peers.has_restarted(self.stint.placed, *next);
+        self.wait_ms = next.filter(waits).map_or(0, |next| next.since(self.stint.until));
+    }
+
     fn usd(&self, ms: u64) -> Option<f64> {
         self.stint.sheet.price.map(|micro| micro as f64 / 1e6 * seconds(ms) / 3_600.0)
     }
@@ -208,7 +241,7 @@ impl<'a> Row<'a> {
             && !self.stint.verdicts.is_failed_load
             && !matches!(cause, Cause::Evicted(_));
         let worker = rank.or(is_alone.then_some(0)).and_then(|rank| self.worker_name(state, rank as usize));
-        let heard_ms = self.split.lost + self.split.stall.saturating_sub(self.paused_ms);
+        let heard_ms = self.split.lost - self.passed_ms + self.split.stall.saturating_sub(self.paused_ms);
         let own_ms = heard_ms + self.split.unreachable;
         let heard_usd = self.usd(heard_ms);
         let own_usd = heard_usd.zip(self.unreachable_usd()).map(|(heard, silent)| heard + silent);
@@ -299,6 +332,10 @@ impl<'a> IndexAttempts<'a> {
         Self { at, ended: ended.collect(), live }
     }
 
+    pub fn is_live(&self) -> bool {
+        self.live.is_some()
+    }
+
     pub fn has_saves(&self) -> bool {
         self.live.is_some_and(|it| it.progress.step().is_some())
             || self.ended.iter().any(|it| it.committed.is_some())
@@ -320,6 +357,8 @@ impl<'a> IndexAttempts<'a> {
             let is_final = Some(it.number) == last && it.verdicts.heir.is_none();
             let mut row = Row::ended(state, it, is_final || peers.keeps(it))?;
             row.cut.take_if(|_| is_final);
+            // An attempt that stops its group has caused the loss itself.
+            row.lost_by = peers.lost_by(it).filter(|_| it.retried && !job.common(no).restarts_group());
             Some(row)
         });
         let mut rows: Vec<Row<'a>> =
@@ -334,8 +373,12 @@ impl<'a> IndexAttempts<'a> {
             Some(IndexState::Pending) => Some(now),
             // A replacement that never got room has waited until the end of its group.
             Some(IndexState::Succeeded | IndexState::Skipped) => peers.last_end,
+            // The time of a failed index runs on with that of its group.
+            Some(IndexState::Failed) if peers.is_live => Some(now),
+            Some(IndexState::Failed) => peers.last_end,
             _ => None,
         };
+        let failed = rows.last().map(|row| row.number).filter(|_| index_state == Some(IndexState::Failed));
         for (row, split) in rows.iter_mut().zip(splits(&stints, !is_watched)).rev() {
             row.set_split(split, peers, job.spec.group_of(no).is_some());
             if row.stint.verdicts.heir.is_some() {
@@ -354,7 +397,8 @@ impl<'a> IndexAttempts<'a> {
             }
             row.price_of_rest =
                 row.find_price_of_rest(state, job.common(no).resources.cpu_milli).unwrap_or(0);
-            row.wait_ms = next.filter(|_| row.is_retried).map_or(0, |next| next.since(row.stint.until));
+            row.pass_on_loss();
+            row.set_wait(next, peers, Some(row.number) == failed);
             next = Some(row.stint.placed);
         }
         rows
@@ -363,6 +407,14 @@ impl<'a> IndexAttempts<'a> {
     /// The lost work of each attempt by its number, ms.
     pub fn lost_ms(&self, state: &State, job: &Job, peers: &PeerWork, now: Tick) -> BTreeMap<u32, u64> {
         self.rows(state, job, peers, now).iter().map(|row| (row.number, row.split.lost)).collect()
+    }
+
+    /// The lost work that its own interruptions leave out.
+    pub fn passed_losses(&self, state: &State, job: &Job, peers: &PeerWork, now: Tick) -> Vec<PassedLoss> {
+        let loss = |row: &Row<'_>| {
+            row.lost_by.map(|heir| PassedLoss { heir, ms: row.passed_ms, usd: row.usd(row.passed_ms) })
+        };
+        self.rows(state, job, peers, now).iter().filter_map(loss).collect()
     }
 
     /// The times from the last step before each interruption to the first step after it.
@@ -480,6 +532,50 @@ mod tests {
         let doc = row.interruption(&State::new(), None).expect("interrupted");
         assert_eq!(row.split.stall, 24_000);
         assert!((doc.seconds - 81.0).abs() < 1e-6, "{doc:?}");
+    }
+
+    /// An attempt that crashes after 30 s, with all its work lost.
+    fn crashed(verdicts: &Verdicts) -> Row<'_> {
+        let stint = Stint {
+            placed: Tick(0),
+            started: Some(Tick(0)),
+            until: Tick(30_000),
+            is_whole: false,
+            verdicts,
+            sheet: Timesheet::default(),
+            silent_since: None,
+            is_live: false,
+        };
+        let cut = Some((Stamp::default(), Cause::Exit(1)));
+        Row { cut, split: Split { lost: 30_000, ..Split::default() }, ..Row::new(1, &[], stint) }
+    }
+
+    #[test]
+    fn group_interruption_leaves_out_work_that_an_heir_has_lost() {
+        let verdicts = Verdicts::default();
+        for (lost_by, expected) in [(None, 38.0), (Some(Token(9)), 8.0)] {
+            let mut row = Row { lost_by, wait_ms: 8_000, ..crashed(&verdicts) };
+            row.pass_on_loss();
+            let doc = document(&State::new(), &[row], 0);
+            let parts: f64 = doc.parts.iter().map(|it| it.seconds).sum();
+            assert!((doc.interruptions[0].seconds - expected).abs() < 1e-6, "{doc:?}");
+            assert!((parts - 38.0).abs() < 1e-6 && (doc.total_seconds - 38.0).abs() < 1e-6, "{doc:?}");
+        }
+    }
+
+    #[test]
+    fn group_total_includes_the_wait_after_an_excused_crash() {
+        let verdicts = Verdicts::default();
+        // A restart at 0 precedes the attempt, so the next attempt is a rerun.
+        let cases = [(90_000, false, 100.0), (0, true, 100.0), (0, false, 30.0)];
+        for (restart, is_undecided, expected) in cases {
+            let mut peers = PeerWork::default();
+            peers.restarts.insert(Tick(restart));
+            let mut row = crashed(&verdicts);
+            row.set_wait(Some(Tick(100_000)), &peers, is_undecided);
+            let doc = document(&State::new(), &[row], 0);
+            assert!((doc.total_seconds - expected).abs() < 1e-6, "{doc:?}");
+        }
     }
 
     #[test]

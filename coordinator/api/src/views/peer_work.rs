@@ -11,14 +11,18 @@ use std::ops::Range;
 
 #[derive(Debug, Default)]
 pub(super) struct PeerWork {
-    /// The attempts whose unsaved work was lost with that of their heirs.
-    lost: BTreeSet<Token>,
+    /// The attempts whose unsaved work was lost with that of their heirs, each with its last heir.
+    lost: BTreeMap<Token, Token>,
     /// When an index was down, in order and without overlaps.
     outages: Vec<Range<Tick>>,
     /// From the start of each ended attempt with a checkpoint to its last one.
     saved: Vec<Range<Tick>>,
     /// When the last attempt ended. `None` outside of groups.
     pub last_end: Option<Tick>,
+    /// Whether an attempt of the group is live.
+    pub is_live: bool,
+    /// The ends of the attempts that show a restart of the whole group.
+    pub restarts: BTreeSet<Tick>,
 }
 
 fn saved_span(attempt: &History) -> Option<Range<Tick>> {
@@ -38,23 +42,34 @@ impl PeerWork {
             saved.extend(saved_span(attempt));
             match attempt.verdicts.heir {
                 Some(heir) => passed.entry(heir).or_default().push(attempt),
-                None if attempt.cause.kind() != CauseKind::Success => work.push(attempt),
+                None if attempt.cause.kind() != CauseKind::Success => work.push((attempt, attempt.token)),
                 None => {}
             }
         }
-        let mut lost = BTreeSet::new();
-        while let Some(heir) = work.pop() {
-            lost.insert(heir.token);
+        let mut lost = BTreeMap::new();
+        while let Some((heir, last)) = work.pop() {
+            lost.insert(heir.token, last);
             let span = saved_span(heir);
             let earlier = passed.remove(&heir.token).into_iter().flatten();
-            work.extend(earlier.filter(|it| span.as_ref().is_none_or(|span| span.end < it.ended.tick)));
+            let unsaved = earlier.filter(|it| span.as_ref().is_none_or(|span| span.end < it.ended.tick));
+            work.extend(unsaved.map(|it| (it, last)));
         }
-        Self { lost, outages: Vec::new(), saved, last_end }
+        Self { lost, saved, last_end, ..Self::default() }
     }
 
     /// Whether the work of an interrupted attempt counts up to its last step.
     pub fn keeps(&self, ended: &History) -> bool {
-        ended.verdicts.heir.is_some() && !self.lost.contains(&ended.token)
+        ended.verdicts.heir.is_some() && !self.lost.contains_key(&ended.token)
+    }
+
+    /// The attempt whose end has lost the work that this one had passed on. `None` if there is no such loss.
+    pub fn lost_by(&self, ended: &History) -> Option<Token> {
+        self.lost.get(&ended.token).copied().filter(|last| *last != ended.token)
+    }
+
+    /// Whether the whole group has restarted after `placed`, and until `next`.
+    pub fn has_restarted(&self, placed: Tick, next: Tick) -> bool {
+        self.restarts.range(placed.plus(1)..).next().is_some_and(|restart| *restart <= next)
     }
 
     /// Until when the checkpoints of others have saved the work of an auxiliary attempt.
