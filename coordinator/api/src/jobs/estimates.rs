@@ -346,6 +346,10 @@ fn why_none(state: &State, job: &Job, why: NoEstimate) -> String {
             let slice = if shares_slices { "; its time slice can end at a checkpoint" } else { "" };
             return format!("the task waits for {}{slice}", described(state, job, &holder));
         }
+        NoEstimate::SilentPeer(peer) => {
+            let name = &job.spec.tasks[peer.0 as usize].name;
+            return format!("the task waits until the worker of task {name} responds, or its lease ends");
+        }
         NoEstimate::Bound => "more tasks start before this one than a forecast can follow",
         NoEstimate::TooNew => "the job is newer than the last forecast; ask again in some seconds",
         NoEstimate::Machine => "the task waits for a new machine of a pool",

@@ -84,6 +84,8 @@ pub enum NoEstimate {
     Machine,
     /// It can start when a time slice ends at a checkpoint, whose time is unknown.
     Slice,
+    /// Its group starts nothing while the worker of this needed task does not respond.
+    SilentPeer(TaskNo),
     /// It does not start when all tasks with a known end have ended.
     Never,
 }
@@ -145,7 +147,7 @@ impl Forecast {
     /// When a waiting index starts, or the next index of a task.
     ///
     /// # Errors
-    /// It does not start in all scenarios, or its start depends on a checkpoint.
+    /// It does not start in all scenarios, or its start depends on a checkpoint or on a silent worker.
     pub fn estimate(
         &self,
         state: &State,
@@ -155,6 +157,10 @@ impl Forecast {
     ) -> Result<Estimate, NoEstimate> {
         if job.id > self.last_job {
             return Err(NoEstimate::TooNew);
+        }
+        // This comes before the search for a holder, because free resources would not start the task.
+        if let Some(peer) = silent_peer(state, job, no) {
+            return Err(NoEstimate::SilentPeer(peer));
         }
         let is_ready = job.task(no).phase == Phase::Open;
         if is_ready
@@ -238,6 +244,13 @@ fn end_of_backoff(job: &Job, no: TaskNo, index: Option<u32>) -> Tick {
     let ends: Vec<Tick> = retries.map(|(_, memory)| memory.not_before).collect();
     let has_first_attempts = ends.len() < indices.count(IndexState::Pending) as usize;
     ends.into_iter().min().filter(|_| !has_first_attempts).unwrap_or(Tick(0))
+}
+
+/// A task that the group of `no` needs, and that has an attempt on an unreachable worker.
+fn silent_peer(state: &State, job: &Job, no: TaskNo) -> Option<TaskNo> {
+    let group = job.spec.group_of(no)?;
+    let silent = state.live_of_group(job, group).filter(|attempt| state.is_unreachable(attempt));
+    silent.map(|attempt| attempt.at.task).find(|peer| job.common(*peer).restarts_group())
 }
 
 /// The task on which the start depends most. In a waiting group that is one that is not ready, or the largest.

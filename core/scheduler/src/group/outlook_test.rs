@@ -10,6 +10,7 @@ use muster_model::jobs::attempt::Outcome;
 use muster_model::queues::queue::{ALL_QUEUES, Counted, QueueSetting};
 use muster_model::time::Tick;
 use muster_model::workers::fleet::{Fleet, PoolSpec};
+use muster_model::workers::worker::Incarnation;
 use muster_state::Job;
 use muster_state::test_state::{TestJob, at, worker_spec};
 use std::collections::{BTreeMap, BTreeSet};
@@ -195,6 +196,20 @@ fn group_reason_names_a_replacement_without_room_and_a_restart() {
     assert_eq!(rig.cycle(), [1]);
     rig.end(at(1, 0, 0), Outcome::Fenced);
     assert_eq!(rig.reason(1), "the group g0 restarts when all its attempts have stopped");
+}
+
+#[test]
+fn group_estimate_names_a_silent_peer_instead_of_an_unrelated_holder() {
+    let mut rig = GroupRig::new(&[2, 2]);
+    let job = single(1).lease(600_000).task(&[]).gpus(1).retry(2, 30_000);
+    rig.submit(&job.group(&[0, 1], Some(0), &[1]));
+    rig.submit(&single(1));
+    rig.cycle();
+    rig.end(at(1, 1, 0), Outcome::Exit(1));
+    assert!(rig.estimate(1, 1).is_ok());
+    let worker = rig.test.state.attempt_of(at(1, 0, 0)).expect("live").first_worker();
+    rig.apply(Command::LoseWorker { worker, incarnation: Incarnation("a".to_owned()) });
+    assert_eq!(rig.estimate(1, 1), Err(NoEstimate::SilentPeer(TaskNo(0))));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! own test decides where the task had room. Out of scope: the order of the queue and quotas, whose
 //! inputs of that time are not kept.
 
+use super::backoff::PastBackoff;
 use super::tasks::{Allowed, Progress, Tasks};
 use super::workers::{Conditions, KnownWorker};
 use super::{Owner, Span, Subject};
@@ -210,7 +211,8 @@ impl<'a> Rebuilt<'a> {
         let spec = &moment.job.spec;
         let task = &spec.tasks[no.0 as usize];
         let name = &task.name;
-        let progress = Progress::at(moment.time, &self.tasks.spans(no, index));
+        let spans = self.tasks.spans(no, index);
+        let progress = Progress::at(moment.time, &spans);
         let count = if index.is_some() { 1 } else { task.count() };
         let mut doc = TaskExplainDoc { task: name.to_string(), ..TaskExplainDoc::default() };
         if progress.was_rerun {
@@ -244,9 +246,15 @@ impl<'a> Rebuilt<'a> {
             (Allowed::Yes, None) => ("waiting", self.wait_for_peers(no)),
         };
         doc.state = state.into();
-        match reason {
-            Some(reason) => doc.blockers.push(whole(reason)),
-            None => self.add_workers(&mut doc, no),
+        let waiting = count - progress.running - progress.ended;
+        let stopped = spec.group_of(no).and_then(|group| self.tasks.last_stop(&group.tasks, moment.time));
+        let backoff = PastBackoff::at(moment.time, spec.common(task), &spans, waiting, stopped);
+        // Room on the workers only matters if the task may have been free to start.
+        let is_blocked = reason.is_some() || backoff.is_some_and(|backoff| backoff.is_certain(moment.time));
+        doc.blockers.extend(reason.map(whole));
+        doc.blockers.extend(backoff.map(|backoff| whole(backoff.reason(moment.time))));
+        if !is_blocked {
+            self.add_workers(&mut doc, no);
         }
         if progress.was_held {
             self.not_known(format!("task {name} had no retry after a failure of the platform; the time of a release is not recorded"));
@@ -268,8 +276,14 @@ impl<'a> Rebuilt<'a> {
         let name = &group.name;
         if self.tasks.runs_any(&group.tasks) {
             let is_needed = job.spec.role_of(no).is_some_and(|role| !role.is_replaced);
-            return is_needed
-                .then(|| format!("it waited until all attempts of the group {name} had stopped"));
+            if is_needed {
+                return Some(format!("it waited until all attempts of the group {name} had stopped"));
+            }
+            let silent = group.tasks.iter().find(|peer| self.is_silent_peer(**peer))?;
+            let peer = &job.spec.tasks[silent.0 as usize].name;
+            return Some(format!(
+                "the group {name} started no replacement: the worker of its task {peer} stopped responding"
+            ));
         }
         let unready = group.tasks.iter().find_map(|peer| {
             let what = match self.tasks.allowed(*peer) {
@@ -287,6 +301,23 @@ impl<'a> Rebuilt<'a> {
         unready.or_else(|| {
             was_last.then(|| format!("the group {name} did not start again, and may have ended by then"))
         })
+    }
+
+    /// Whether the group needs this task, and an attempt of it was live on a lost worker. The end of its
+    /// lease would restart the group, so the scheduler starts no replacement meanwhile.
+    fn is_silent_peer(&self, no: TaskNo) -> bool {
+        let moment = self.moment;
+        let has_lost_worker = |span: &Span| {
+            span.seats.iter().enumerate().any(|(rank, seat)| {
+                let known = moment.workers.iter().find(|worker| worker.id == seat.worker);
+                // Only the attempt still has the name of a worker that was removed since.
+                let name = known.map(|worker| &worker.spec.name).or(span.worker_names.get(rank));
+                name.is_some_and(|name| self.conditions.was_lost(name, known))
+            })
+        };
+        let spans = self.tasks.spans(no, None);
+        moment.job.spec.role_of(no).is_some_and(|role| !role.is_replaced)
+            && spans.into_iter().any(|span| span.covers(moment.time) && has_lost_worker(span))
     }
 
     /// Adds what each worker had against a task that could run otherwise.

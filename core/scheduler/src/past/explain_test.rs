@@ -1,12 +1,12 @@
 //! Explanations of past times, from the attempts and events that a real state has produced.
 
-use super::{KnownWorker, Moment, Owner, Span, Subject, explain_at};
+use super::{End, KnownWorker, Moment, Owner, Span, Subject, explain_at};
 use muster_documents::ExplainDoc;
 use muster_model::cluster_event::{ClusterEvent, ClusterEventKind as Kind, Happened};
 use muster_model::command::{Command, Placement, Report, ReportKind, Request};
 use muster_model::compat::version::CURRENT;
 use muster_model::ids::{IndexRef, JobId, WorkerId};
-use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::attempt::{Cause, Outcome};
 use muster_model::jobs::placement::Seat;
 use muster_model::time::{Stamp, Tick, Wall};
 use muster_model::workers::worker::Incarnation;
@@ -58,13 +58,12 @@ impl Recorded {
     }
 
     pub fn succeed(&mut self, time: i64, index: IndexRef) {
+        self.end(time, index, Outcome::Exit(0));
+    }
+
+    fn end(&mut self, time: i64, index: IndexRef, outcome: Outcome) {
         let token = self.state.attempt_of(index).expect("a live attempt").token;
-        let kind = ReportKind::Ended {
-            outcome: Outcome::Exit(0),
-            artifacts: Vec::new(),
-            ran_ms: 5,
-            remnants: Vec::new(),
-        };
+        let kind = ReportKind::Ended { outcome, artifacts: Vec::new(), ran_ms: 5, remnants: Vec::new() };
         let reports = vec![Report { token, rank: 0, at: index, kind }];
         let incarnation = Incarnation("a".to_owned());
         self.apply(time, &Command::Reports { worker: WorkerId(1), incarnation, reports });
@@ -207,4 +206,65 @@ fn explain_at_names_the_group_of_a_task_that_had_room_alone() {
     let doc = test.explain(1, 25);
     assert_eq!(reasons(&doc), ["the group g0 needed room for all its tasks at the same time"; 2]);
     assert!(is_unknown(&doc, "whole group g0") && !is_unknown(&doc, "enough workers had room"));
+}
+
+/// The head of a group runs on `w2`. Its replica on `w1` fails at 1 s, and has this backoff.
+fn failed_replica(backoff_ms: u64) -> Recorded {
+    let mut test = Recorded::new();
+    test.join(0, "w2");
+    let job = TestJob::new().task(&[]).lease(600_000).task(&[]).retry(3, backoff_ms);
+    test.submit(5, &job.group(&[0, 1], Some(0), &[1]));
+    let placements = vec![
+        Placement::single(at(1, 0, 0), Seat::whole(WorkerId(2), &[])),
+        Placement::single(at(1, 1, 0), Seat::whole(WorkerId(1), &[])),
+    ];
+    test.apply(10, &Command::ApplyPlan { placements });
+    test.end(1_000, at(1, 1, 0), Outcome::Exit(1));
+    test
+}
+
+#[test]
+fn explain_at_names_the_lost_worker_that_blocked_a_replacement() {
+    let mut test = failed_replica(100);
+    let lose = Command::LoseWorker { worker: WorkerId(2), incarnation: Incarnation("a".to_owned()) };
+    test.apply(2_000, &lose);
+    assert!(reasons(&test.explain(1, 1_500)).is_empty());
+    let doc = test.explain(1, 2_500);
+    assert_eq!(
+        reasons(&doc),
+        ["the group g0 started no replacement: the worker of its task t0 stopped responding"]
+    );
+    assert_eq!(doc.tasks[0].fitting_workers, 0);
+}
+
+#[test]
+fn explain_at_names_the_backoff_before_a_retry() {
+    let test = failed_replica(16_000);
+    let doc = test.explain(1, 16_999);
+    let expected = "an attempt failed at 1970-01-01T00:00:01.000Z, and the backoff before its retry lasted \
+                    until at least 1970-01-01T00:00:17.000Z";
+    assert_eq!((reasons(&doc), doc.tasks[0].fitting_workers), (vec![expected], 0));
+    let doc = test.explain(1, 17_000);
+    assert_eq!((reasons(&doc).len(), doc.tasks[0].fitting_workers), (0, 2));
+}
+
+#[test]
+fn explain_at_is_unsure_of_a_backoff_whose_count_may_have_been_reset() {
+    let mut test = failed_replica(1_000);
+    test.place(3_000, at(1, 1, 0), &[]);
+    test.end(4_000, at(1, 1, 0), Outcome::Exit(1));
+    assert!(reasons(&test.explain(1, 5_500))[0].contains("lasted until at least"));
+    test.ended[1].has_saved = true;
+    let doc = test.explain(1, 5_500);
+    assert!(reasons(&doc)[0].contains("may have lasted until at most"), "{doc:?}");
+    assert_eq!(doc.tasks[0].fitting_workers, 2);
+}
+
+#[test]
+fn explain_at_is_unsure_of_a_backoff_that_the_group_may_have_taken_back() {
+    let mut moment = failed_replica(16_000).moment(1, 3_000);
+    let head = moment.spans.iter_mut().find(|span| span.end.is_none()).expect("the head runs");
+    head.end = Some(End { at: Wall(2_000), cause: Cause::Lost, retried: true });
+    let doc = explain_at(&moment, "1", &whole(1));
+    assert!(doc.tasks[1].blockers[0].reason.contains("may have lasted until at most"), "{doc:?}");
 }

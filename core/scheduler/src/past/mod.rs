@@ -1,11 +1,13 @@
 //! The past of a cluster, rebuilt from what members keep: attempts, jobs and events. Out of scope: reading
 //! those from disk.
 //!
+//! - `backoff`: whether an index waited before a retry
 //! - `explain`: why a job waited at a past time
 //! - `recording`: the work that ran, for a replay with another policy
 //! - `tasks`: how far the tasks of a job were
 //! - `workers`: which workers accepted tasks
 
+mod backoff;
 mod explain;
 #[cfg(test)]
 mod explain_test;

@@ -96,6 +96,19 @@ impl<'a> Tasks<'a> {
         tasks.iter().any(|no| self.progress(*no).running > 0)
     }
 
+    /// The last time up to `time` at which the only remaining attempt of these tasks ended.
+    pub fn last_stop(&self, tasks: &[TaskNo], time: Wall) -> Option<Wall> {
+        let mut spans: Vec<&Span> = tasks.iter().flat_map(|no| self.spans(*no, None)).collect();
+        spans.order_by_key(|span| span.placed);
+        let mut stop = None;
+        let mut busy_until: Option<Wall> = None;
+        for span in spans.into_iter().take_while(|span| span.placed <= time) {
+            stop = busy_until.filter(|until| *until <= span.placed).or(stop);
+            busy_until = busy_until.max(Some(span.end.as_ref().map_or(Wall(i64::MAX), |end| end.at)));
+        }
+        busy_until.filter(|until| *until <= time).or(stop)
+    }
+
     pub fn allowed(&self, no: TaskNo) -> Allowed {
         if self.progress(no).had_begun {
             return Allowed::Yes;

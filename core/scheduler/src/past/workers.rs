@@ -145,6 +145,12 @@ impl<'a> Conditions<'a> {
         OF_WORKERS.into_iter().find(|(closed, _)| was(*closed)).map(|(_, text)| text)
     }
 
+    /// Whether the worker with this name was lost. `known` is `None` if the worker was removed since.
+    pub fn was_lost(&self, name: &str, known: Option<&KnownWorker>) -> bool {
+        let told = self.closed.get(&(Closed::Lost, name)).copied();
+        told.unwrap_or_else(|| known.is_some_and(|worker| worker.closed.contains(&Closed::Lost)))
+    }
+
     /// The worker with the GPUs that were in service.
     pub fn in_service(&self, worker: &KnownWorker) -> WorkerSpec {
         let mut spec = worker.spec.clone();
