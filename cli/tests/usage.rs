@@ -314,6 +314,9 @@ fn contexts_are_listed_and_selected() {
     let a = home.run(&["context", "show", "a", "--output", "json"]).out;
     assert!(!a.contains("secret"), "{a}");
     assert_eq!(home.run(&["context", "show", "a", "--token"]).out, "secret\n");
+    assert_eq!(home.run(&["context", "show", "--context", "a", "--token"]).out, "secret\n");
+    let by_variable = home.command(&["context", "show", "--token"]).env("MUSTER_CONTEXT", "a").output();
+    assert_eq!(Ran::of(by_variable.unwrap()).out, "secret\n");
     home.run(&["context", "show", "--token"]).assert(1, &["context `b` has no token", "hint: "]);
     let mode = std::os::unix::fs::PermissionsExt::mode(
         &std::fs::metadata(home.0.join("config/contexts.toml")).unwrap().permissions(),

@@ -36,7 +36,7 @@ impl Args {
             Verb::Create(args) => block_on(args.run(global)),
             Verb::List(args) => args.run(),
             Verb::Use(args) => args.run(),
-            Verb::Show(args) => args.run(),
+            Verb::Show(args) => args.run(global),
         }
     }
 }

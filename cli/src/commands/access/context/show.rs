@@ -1,7 +1,8 @@
 //! `muster context show [NAME]`.
 
-use muster_client::context::Contexts;
+use muster_client::context::{Contexts, env};
 use muster_client::failure::{DONE, Done, Failure};
+use muster_client::global::Global;
 use muster_client::output::{self, OutputArgs};
 use serde_json::json;
 
@@ -22,9 +23,10 @@ pub struct Args {
 impl Args {
     /// # Errors
     /// The context does not exist, or has no token.
-    pub fn run(self) -> Done {
+    pub fn run(self, global: &Global) -> Done {
         let contexts = Contexts::load()?;
-        let name = self.name.or_else(|| contexts.current.clone()).ok_or_else(|| {
+        let asked = self.name.or_else(|| global.context.clone()).or_else(|| env("MUSTER_CONTEXT"));
+        let name = asked.or_else(|| contexts.current.clone()).ok_or_else(|| {
             Failure::new("NO_CONTEXT", "there is no current context")
                 .hint("`muster dev` writes one; `muster context list` shows all")
         })?;
