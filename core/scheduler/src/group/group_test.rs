@@ -267,7 +267,7 @@ fn groups_in_a_deadlock_stop_the_one_that_loses_least_and_say_why() {
     assert_eq!(rig.cycle(), [2]);
     let stopped = rig.test.state.job(JobId(1)).expect("there").task(at(1, 0, 0).task);
     assert_eq!(stopped.indices.memory(0).map(|it| it.charged), Some(0));
-    assert!(stopped.reason.as_deref().is_some_and(|it| it.contains("deadlock with job 2")));
+    assert!(stopped.reason.as_deref().is_some_and(|it| it.contains("deadlock with another group")));
 }
 
 #[test]

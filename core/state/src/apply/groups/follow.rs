@@ -113,9 +113,8 @@ impl Apply<'_> {
             if self.stop_attempt(token, StopReason::Preemption(at.job)) {
                 // The cause says only "preempted", which no priority or quota explains here.
                 let reason = format!(
-                    "attempt {number} was stopped to end a deadlock with job {}: both groups waited for \
-                     replacements, and this one held the room; this does not count as a retry",
-                    at.job
+                    "attempt {number} was stopped to end a deadlock with another group: both waited for \
+                     replacements, and this one held the room; this does not count as a retry"
                 );
                 self.job_mut(stopped.job).task_mut(stopped.task).reason = Some(reason.into());
                 count += 1;
