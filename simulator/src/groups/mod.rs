@@ -23,6 +23,8 @@ pub(crate) struct GroupRecords {
     interrupted: BTreeSet<GroupId>,
     /// Those of them whose working indices all wait, and since when.
     starved: BTreeMap<GroupId, u64>,
+    /// Their needed attempts whose workers are silent.
+    silent: BTreeMap<GroupId, Vec<Token>>,
 }
 
 fn id_of(world: &World, at: IndexRef) -> Option<GroupId> {
@@ -63,6 +65,7 @@ impl World {
         }
         for (id, group) in self.oracle.reference.open_groups() {
             let live = self.oracle.reference.of_group(id.job, &group, Place::Live);
+            self.follow_silences(m, id, &group, &live);
             if live.is_empty() {
                 self.judge_group(m, id, &group);
             } else {
@@ -87,6 +90,33 @@ impl World {
             } else if let Entry::Vacant(entry) = oracle.groups.starved.entry(id) {
                 entry.insert(self.now);
                 self.squeeze_rivals();
+            }
+        }
+    }
+
+    /// The return of a silent worker may take back the crashes in the groups that need it, and only then may a
+    /// running group do so.
+    fn follow_silences(&mut self, m: usize, id: GroupId, group: &TaskGroup, live: &[IndexRef]) {
+        let state = &self.members[m].state;
+        let oracle = &mut self.oracle;
+        let needed = live.iter().filter(|at| oracle.reference.is_needed(**at));
+        let attempts = needed.filter_map(|at| state.attempt_of(*at));
+        let silent = attempts.filter(|it| it.verdicts.silent_since.is_some()).map(|it| it.token).collect();
+        let before = oracle.groups.silent.insert(id, silent).unwrap_or_default();
+        let has_returned = before
+            .iter()
+            .filter_map(|token| state.attempt(*token))
+            .any(|it| it.verdicts.silent_since.is_none());
+        let Some(job) = state.job(id.job).filter(|_| has_returned) else { return };
+        for (at, charged) in &mut oracle.charged {
+            if at.job == id.job && group.tasks.contains(&at.task) {
+                let counted = job.task(at.task).indices.memory(at.index).map_or(0, |memory| memory.charged);
+                *charged = counted.min(*charged);
+            }
+        }
+        for at in oracle.reference.of_group(id.job, group, Place::Failed) {
+            if job.task(at.task).indices.state(at.index) == Some(IndexState::Pending) {
+                oracle.reference.excuse_crash(at);
             }
         }
     }

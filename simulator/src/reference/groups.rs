@@ -126,6 +126,16 @@ impl Reference {
         if has_fault { replaced } else { Vec::new() }
     }
 
+    /// Lets a failed index wait for the restart of its running group, if it has crashed.
+    pub(crate) fn excuse_crash(&mut self, at: IndexRef) {
+        let Some(job) = self.jobs.get_mut(&at.job) else { return };
+        let task = &mut job.tasks[at.task.0 as usize];
+        if let Some(cause @ (Cause::Exit(_) | Cause::Signal(_))) = task.causes.get_mut(&at.index) {
+            *cause = BYSTANDER;
+            task.places[at.index as usize] = Place::Waiting;
+        }
+    }
+
     /// Ends or restarts a group without live attempts. The failures of `excused` do not count. Returns the
     /// indices that had succeeded and run again.
     pub(crate) fn judge_group(&mut self, id: JobId, group: &TaskGroup, excused: &[IndexRef]) -> Repeated {

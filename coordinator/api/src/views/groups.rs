@@ -5,7 +5,7 @@ use super::effective::{IndexAttempts, SHOWN_MAX, rounded, sums};
 use super::peer_work::PeerWork;
 use crate::service::Service;
 use muster_documents::{EffectiveTimeDoc, GroupDoc, InterruptionDoc, TaskDoc, TimePartDoc};
-use muster_model::ids::{IndexRef, JobId, TaskNo};
+use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::attempt::{Cause, EXIT_SAVED, StopReason};
 use muster_model::jobs::flaw::Remnant;
 use muster_model::jobs::job::IndexState;
@@ -15,7 +15,7 @@ use muster_model::time::Tick;
 use muster_model::training::first_failure::{FailureKind, RankFailure, failed_first};
 use muster_model::training::group::TaskGroup;
 use muster_node::error::ApiError;
-use muster_state::{History, Job, State};
+use muster_state::{History, Job, State, missed_since};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of groups in a document.
@@ -84,6 +84,13 @@ impl<'a> GroupAttempts<'a> {
             }
         }
         let mut peers = PeerWork::new(indices.iter().flat_map(|index| index.ended.iter().copied()));
+        let shows_restart = |it: &&History| {
+            it.retried
+                && (job.common(it.at.task).restarts_group() || it.cause == Cause::Evicted(StopReason::Group))
+        };
+        let ended = indices.iter().flat_map(|index| index.ended.iter().copied());
+        peers.restarts = ended.filter(shows_restart).map(|it| it.ended.tick).collect();
+        peers.is_live = indices.iter().any(IndexAttempts::is_live);
         peers.set_outages(indices.iter().flat_map(|index| index.outages(state, job, now)).collect());
         Self { state, job, group, now, indices, peers }
     }
@@ -178,6 +185,33 @@ impl<'a> GroupAttempts<'a> {
         }
     }
 
+    /// Adds the work of replaced attempts to the interruptions of the heirs that have lost it.
+    fn add_passed_losses(&self, all: &mut [Interruption<'_>]) {
+        let places: BTreeMap<Token, usize> =
+            all.iter().enumerate().filter_map(|(place, it)| Some((it.ended?.token, place))).collect();
+        let mut lost_ms: BTreeMap<usize, BTreeMap<IndexRef, u64>> = BTreeMap::new();
+        for index in &self.indices {
+            for loss in index.passed_losses(self.state, self.job, &self.peers, self.now) {
+                // A cancelled heir has no interruption.
+                let Some(&place) = places.get(&loss.heir) else { continue };
+                let doc = &mut all[place].doc;
+                doc.usd = doc.usd.zip(loss.usd).map(|(sum, usd)| rounded(sum + usd));
+                *lost_ms.entry(place).or_default().entry(index.at).or_default() += loss.ms;
+            }
+        }
+        for (place, mut by_index) in lost_ms {
+            let Some(heir) = all[place].ended else { continue };
+            let Some(index) = self.indices.iter().find(|it| it.at == heir.at) else { continue };
+            let by_number = index.lost_ms(self.state, self.job, &self.peers, self.now);
+            let own_ms = by_number.get(&heir.number).copied().unwrap_or(0);
+            *by_index.entry(heir.at).or_default() += own_ms;
+            // Indices work at the same time, so only the longest loss counts. The heir's own is there already.
+            let longest_ms = by_index.into_values().max().unwrap_or(own_ms);
+            let doc = &mut all[place].doc;
+            doc.seconds = rounded(doc.seconds + (longest_ms - own_ms) as f64 / 1e3);
+        }
+    }
+
     fn effective_time(&self) -> Option<EffectiveTimeDoc> {
         let spec = &self.job.spec;
         let training = self.training_tasks();
@@ -210,6 +244,7 @@ impl<'a> GroupAttempts<'a> {
                 serving.push((weight, doc));
             }
         }
+        self.add_passed_losses(&mut all);
         let trained = mean(&weighted).effective_seconds;
         weighted.extend(serving.into_iter().map(|(weight, doc)| (weight, capped(doc, trained))));
         let mut interruptions = by_cause(without_victims(all, &starts));
@@ -258,15 +293,22 @@ fn without_victims<'a>(mut all: Vec<Interruption<'a>>, starts: &[Tick]) -> Vec<I
     };
     let mut victims: BTreeSet<usize> = BTreeSet::new();
     for mut ends in by_start.into_values() {
-        // A needed index on a lost machine is gone from its last heartbeat on.
+        let is_missed = |place: usize, it: &History| !all[place].is_replaced && it.cause.is_lost();
         let gone = |place: usize, it: &History| {
-            let silent = it.verdicts.silent_since.filter(|_| !all[place].is_replaced && it.cause.is_lost());
-            silent.unwrap_or(it.ended).tick
+            if is_missed(place, it) {
+                missed_since(it.verdicts.silent_since, it.placed.tick, it.ended.tick)
+            } else {
+                it.ended.tick
+            }
         };
         ends.sort_by_key(|&(place, it)| gone(place, it));
         let stopping = ends.iter().find(|(place, it)| !all[*place].is_replaced || !it.retried);
         let Some(first) = stopping.map(|&(place, it)| gone(place, it)) else { continue };
-        ends.retain(|(place, it)| !all[*place].has_returned && first <= it.ended.tick.plus(RELATED_MS));
+        // A replacement can join before the loss of a needed index is known.
+        let is_loss = stopping.is_some_and(|&(place, it)| is_missed(place, it));
+        ends.retain(|(place, it)| {
+            (is_loss || !all[*place].has_returned) && first <= it.ended.tick.plus(RELATED_MS)
+        });
         if ends.is_empty() {
             continue;
         }

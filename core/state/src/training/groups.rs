@@ -13,8 +13,9 @@ use crate::{Job, State};
 use muster_model::ids::{IndexRef, TaskNo};
 use muster_model::jobs::attempt::{Attempt, StopReason};
 use muster_model::jobs::job::{IndexState, TaskOutcome};
-use muster_model::time::Tick;
+use muster_model::time::{Stamp, Tick};
 use muster_model::training::group::{GroupId, Peer, PeerEndKind, PeerMemory, PeerState, TaskGroup};
+use muster_model::workers::lease::LEADER_LEASE_MS;
 use std::sync::Arc;
 
 /// The longest time between two checkpoints that a deadlock is waited out for, ms. With `keep: 1`, the interval
@@ -44,6 +45,14 @@ pub struct GroupDelta {
     pub starved_since: Option<Tick>,
     /// In the order of tasks, indices and ranks.
     pub peers: Arc<Vec<Peer>>,
+}
+
+/// Since when the peers of a lost attempt may have missed it: from the last heartbeat of its worker on. The log
+/// learns of no silence that is shorter than the leader's lease, so without one that much is assumed.
+#[must_use]
+pub fn missed_since(silent_since: Option<Stamp>, placed: Tick, ended: Tick) -> Tick {
+    let unnoticed = placed.plus(ended.since(placed).saturating_sub(LEADER_LEASE_MS));
+    silent_since.map_or(unnoticed, |stamp| stamp.tick)
 }
 
 impl Job {

@@ -181,6 +181,50 @@ fn group_gives_back_a_crash_whose_replacement_was_placed() {
     }
 }
 
+/// A replica crashes. Then the worker is silent for the leader's lease, and returns with its attempts.
+fn crash_before_silence(attempts: u32, before_ms: u64) -> TestState {
+    let hub = TestJob::new().task(&[]).lease(60_000);
+    let job = hub.task(&[]).lease(60_000).retry(attempts, 0).array(2, None);
+    let mut test = running(&job.group(&[0, 1], Some(1), &[1]));
+    test.tick += 60_000;
+    end(&mut test, indices()[1], Outcome::Exit(1));
+    test.tick += before_ms;
+    test.lose("a");
+    let held: Vec<u64> = test.state.live().map(|attempt| attempt.token.0).collect();
+    test.register("w1", 0, "a", &held);
+    test
+}
+
+#[test]
+fn group_gives_back_a_crash_when_the_silent_worker_returns() {
+    for (before_ms, expected) in [(3_000, 0), (30_000, 1)] {
+        let test = crash_before_silence(2, before_ms);
+        assert_eq!((states(&test), charged(&test)), ([Live, Pending, Live], [0, expected, 0]));
+        assert_eq!(stops(&test), [None, None]);
+    }
+}
+
+#[test]
+fn group_restarts_if_a_silence_has_cost_the_last_attempt() {
+    let [hub, _, second] = indices();
+    let mut test = crash_before_silence(1, 3_000);
+    end(&mut test, hub, Outcome::Exit(0));
+    end(&mut test, second, Outcome::Exit(0));
+    assert_eq!((states(&test), charged(&test)), ([Pending; 3], [0; 3]));
+}
+
+#[test]
+fn group_gives_back_a_crash_when_a_restarted_worker_reports_the_cause() {
+    let [hub, first, second] = indices();
+    let mut test = running(&training(1));
+    test.tick += 60_000;
+    end(&mut test, first, Outcome::Exit(1));
+    end(&mut test, second, STOPPED);
+    test.tick += 4_000;
+    assert_eq!(end(&mut test, hub, Outcome::ShimEnded), Some(Cause::ShimEnded));
+    assert_eq!((states(&test), charged(&test)), ([Pending; 3], [0; 3]));
+}
+
 #[test]
 fn group_is_not_starved_while_its_head_reports_steps() {
     let [head, first, second] = indices();

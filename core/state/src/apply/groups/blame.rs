@@ -2,11 +2,11 @@
 //! lost machine is known only after its lease. So the group judges when its last attempt has ended, and gives
 //! the other indices their attempts back.
 
-use crate::Job;
 use crate::apply::Apply;
 use crate::apply::jobs::gang::may_be_of_victim;
 use crate::jobs::job::indices::Memory;
 use crate::rows::PeerCrash;
+use crate::{Job, missed_since};
 use muster_model::ids::IndexRef;
 use muster_model::jobs::attempt::{Attempt, Cause, StopReason};
 use muster_model::jobs::flaw::Remnant;
@@ -40,13 +40,54 @@ impl Apply<'_> {
         let failures =
             attempt.remnants.iter().filter_map(Remnant::failure).filter(|it| it.kind != FailureKind::Left);
         let failure = failures.min_by_key(|it| (it.kind == FailureKind::LostPeer, it.at()));
-        // Peers miss a machine from its last heartbeat on, long before its lease is over.
         let is_needed = self.state.job(at.job).is_some_and(|job| job.common(at.task).restarts_group());
-        let silent = attempt.verdicts.silent_since.filter(|_| is_needed && cause.is_lost());
-        let end = PeerEnd { at: silent.unwrap_or(self.stamp).tick, kind, is_charged, failure };
+        let gone = if is_needed && cause.is_lost() {
+            missed_since(attempt.verdicts.silent_since, attempt.placed.tick, self.stamp.tick)
+        } else {
+            self.stamp.tick
+        };
+        let end = PeerEnd { at: gone, kind, is_charged, failure };
         let memory = self.job_mut(at.job).remember(at.task, at.index);
         memory.attempts = attempt.number;
         memory.peer.get_or_insert_default().end = Some(end);
+    }
+
+    /// The worker of an index has returned within its lease. If its group needs it, the crashes during its silence
+    /// are taken back now: its attempt continues, so the group will find no fault to explain them.
+    pub(crate) fn excuse_silence(&mut self, silent: IndexRef, since: Tick) {
+        let Some(job) = self.state.job(silent.job) else { return };
+        let spec = job.spec.clone();
+        let Some(group) = spec.group_of(silent.task).filter(|_| job.common(silent.task).restarts_group())
+        else {
+            return;
+        };
+        let peers: Vec<(IndexRef, Option<PeerEnd>)> =
+            job.peer_memories(group).map(|(at, peer)| (at, peer.end)).collect();
+        let is_victim = |end: &PeerEnd| end.kind == PeerEndKind::Crashed && since <= end.at.plus(RELATED_MS);
+        let job = self.job_mut(silent.job);
+        let mut excused = Vec::new();
+        for (at, end) in peers {
+            let memory = job.remember(at.task, at.index);
+            for crash in memory.replaced_crashes.extract_if(.., |crash| is_victim(crash)) {
+                memory.charged = memory.charged.saturating_sub(crash.is_charged.into());
+                excused.push(PeerCrash { at, ended: crash.at });
+            }
+            let has_failed = job.task(at.task).indices.state(at.index) == Some(IndexState::Failed);
+            if let Some(end) = end.filter(is_victim)
+                && let Some(crash) = excuse(job, group, at, end)
+            {
+                excused.push(crash);
+                // The failure has begun to stop all others, so all must start again, even if one ends with 0.
+                let kind = if has_failed { PeerEndKind::Stopped } else { end.kind };
+                let peer = job.remember(at.task, at.index).peer.get_or_insert_default();
+                peer.end = Some(PeerEnd { kind, is_charged: false, ..end });
+            }
+        }
+        self.changes.excused.append(&mut excused);
+        for no in &group.tasks {
+            self.changes.reread(silent.job, *no);
+        }
+        self.mark_group(silent);
     }
 }
 
@@ -106,27 +147,29 @@ pub(super) fn excuse_victims(
         failed_first(&failures).unwrap_or(0) as usize
     });
     related.remove(culprit);
-    let mut excused = Vec::new();
-    for (at, end) in related.into_iter().filter(|(_, end)| end.kind == PeerEndKind::Crashed) {
-        let state = job.task(at.task).indices.state(at.index);
-        if job.cancels(at.task) || !matches!(state, Some(IndexState::Pending | IndexState::Failed)) {
-            continue;
-        }
-        excused.push(PeerCrash { at: *at, ended: end.at });
-        job.set_index(at.task, at.index, IndexState::Pending);
-        let memory = job.remember(at.task, at.index);
-        memory.charged = memory.charged.saturating_sub(end.is_charged.into());
-        memory.not_before = Tick(0);
-        // This also ends the doubt about its checkpoint.
-        memory.cause = Some(Cause::Evicted(StopReason::Group));
-        let number = memory.attempts;
-        if job.task(at.task).indices.count(IndexState::Failed) == 0 {
-            let reason = format!(
-                "attempt {number} failed after a peer in the group {} was gone; this does not count as a retry",
-                group.name
-            );
-            job.task_mut(at.task).reason = Some(reason.into());
-        }
+    let crashes = related.into_iter().filter(|(_, end)| end.kind == PeerEndKind::Crashed);
+    crashes.filter_map(|(at, end)| excuse(job, group, *at, *end)).collect()
+}
+
+/// Takes back the crash of the last attempt of an index. `None` if the index will not run again anyway.
+fn excuse(job: &mut Job, group: &TaskGroup, at: IndexRef, end: PeerEnd) -> Option<PeerCrash> {
+    let state = job.task(at.task).indices.state(at.index);
+    if job.cancels(at.task) || !matches!(state, Some(IndexState::Pending | IndexState::Failed)) {
+        return None;
     }
-    excused
+    job.set_index(at.task, at.index, IndexState::Pending);
+    let memory = job.remember(at.task, at.index);
+    memory.charged = memory.charged.saturating_sub(end.is_charged.into());
+    memory.not_before = Tick(0);
+    // This also ends the doubt about its checkpoint.
+    memory.cause = Some(Cause::Evicted(StopReason::Group));
+    let number = memory.attempts;
+    if job.task(at.task).indices.count(IndexState::Failed) == 0 {
+        let reason = format!(
+            "attempt {number} failed after a peer in the group {} was gone; this does not count as a retry",
+            group.name
+        );
+        job.task_mut(at.task).reason = Some(reason.into());
+    }
+    Some(PeerCrash { at, ended: end.at })
 }

@@ -483,7 +483,7 @@ pub(crate) fn cause_of(outcome: &Outcome, remnants: &[Remnant], attempt: &Attemp
     let is_own =
         |it: RankFailure| matches!(it.kind, FailureKind::Error | FailureKind::Killed | FailureKind::Exited);
     let has_failed = || match outcome {
-        Outcome::Oom => true,
+        Outcome::Oom | Outcome::ShimEnded | Outcome::Fenced => true,
         Outcome::Exit(_) | Outcome::Signal(_) => remnants.iter().filter_map(Remnant::failure).any(is_own),
         _ => false,
     };

@@ -56,9 +56,14 @@ impl Apply<'_> {
             };
             if self.state.live.get(&token).is_some_and(is_back)
                 && let Some(attempt) = self.state.live.get_mut(&token)
+                && let Some(since) = attempt.verdicts.silent_since.take()
             {
-                attempt.verdicts.silent_since = None;
+                let at = attempt.at;
+                self.excuse_silence(at, since.tick);
             }
+        }
+        if !self.marked_groups.is_empty() {
+            self.follow_jobs();
         }
     }
 }
