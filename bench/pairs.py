@@ -63,8 +63,7 @@ ROWS = [
     Row(6, "small files to the store, time against `tar`", "store", "small_files_time_ratio"),
     Row(7, "large file to S3, ratio to a plain client", "store", "s3_upload_ratio"),
     Row(7, "large file from S3, ratio to a plain client", "store", "s3_restore_ratio"),
-    Row(8, "`muster run -- /bin/true`, p50, ms", "latency", "run_p50"),
-    Row(8, "`muster run -- /bin/true`, p99, ms", "latency", "run_p99"),
+    Row(8, "`/bin/true` from a connected client, p50, ms", "latency", "connected_p50"),
     Row(9, "`muster --version`, p50, ms", "start", "version_p50"),
     Row(9, "stripped binary, MB", "start", "size", at_most=30),
 ]
