@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::format::Format;
-use super::parse::parse;
+use super::parse::{json, parse};
 use crate::error::{SpecCode, SpecError, SpecErrors};
 use crate::file::{JobFile, TaskFile};
 
@@ -77,7 +77,7 @@ fn merged(template: &TaskFile, own: &TaskFile) -> serde_json::Result<TaskFile> {
         |task: &TaskFile| serde_json::to_value(TaskFile { array: None, search: None, ..task.clone() });
     let mut fields = value(template)?;
     merge(&mut fields, value(own)?);
-    let task: TaskFile = serde_json::from_str(&fields.to_string())?;
+    let task: TaskFile = json(&fields.to_string())?;
     Ok(TaskFile {
         array: own.array.clone().or_else(|| template.array.clone()),
         search: own.search.clone().or_else(|| template.search.clone()),

@@ -9,7 +9,7 @@ use crate::fields::param_file;
 use crate::file::JobFile;
 use crate::syntax::format::{Format, yaml_options};
 use muster_model::jobs::limits;
-use serde::de::IgnoredAny;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 /// A file with more values gets only its first error.
 const DIAGNOSED_VALUES: usize = 500_000;
@@ -92,11 +92,12 @@ fn empty_service(text: &str) -> Option<SpecError> {
     })
 }
 
-pub(super) fn json(text: &str) -> serde_json::Result<JobFile> {
+/// Reads a job or a task from JSON. Each further kind of parser would compile the readers of all fields again.
+pub(super) fn json<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
     let mut parser = serde_json::Deserializer::from_str(text);
-    let job = tables::read(&mut parser)?;
+    let value = tables::read(&mut parser)?;
     parser.end()?;
-    Ok(job)
+    Ok(value)
 }
 
 /// Parses JSON in which a number or truth value stands for a text, as in `"env": {"A": 1.50}`. The

@@ -29,7 +29,7 @@ pub(crate) fn faults(root: &Node, known: &[SpecError]) -> Vec<SpecError> {
             }
         }
     }
-    let Ok(job) = serde_json::from_value::<JobFile>(Value::Object(job)) else { return Vec::new() };
+    let Ok(job) = super::parse::json::<JobFile>(&Value::Object(job).to_string()) else { return Vec::new() };
     if super::imports::unresolved(&job).is_some() {
         return Vec::new();
     }
