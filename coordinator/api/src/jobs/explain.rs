@@ -3,6 +3,7 @@
 
 use super::estimates::Patience;
 use super::failed_resume;
+use super::silent_peer::{self, LateWorkers};
 use super::unmet::why_skipped;
 use crate::access::visible::sees_queue;
 use crate::automation::mlflow::notes::awaits_run;
@@ -22,7 +23,7 @@ use muster_model::time::Tick;
 use muster_node::error::ApiError;
 use muster_node::membership::record::fold_events;
 use muster_node::stale;
-use muster_scheduler::{Blocker, Explanation, KeptReservation, explain_to};
+use muster_scheduler::{Blocker, Explanation, KeptReservation, advice, explain_to};
 use muster_state::{Job, State};
 use std::collections::BTreeMap;
 
@@ -50,7 +51,7 @@ const RUNNING_MAX: usize = 20;
 
 impl Service {
     /// What the state does not say.
-    async fn known(&self) -> Known {
+    async fn known(&self, job: JobId) -> Known {
         let has_lost = self.forward.read(unreachable::any);
         // The list of events is long, so it is only read if it is needed.
         let leases = if has_lost {
@@ -59,12 +60,14 @@ impl Service {
             LeaseEnds::default()
         };
         let kept = self.kept_reservations().await;
+        let late = Box::pin(self.late_workers(job)).await;
         Known {
             leases,
             outage: self.store.outages().current().map(|outage| outage.to_string()),
             has_majority: stale::current().is_none(),
             notes: BTreeMap::new(),
             kept,
+            late,
         }
     }
 
@@ -84,7 +87,7 @@ impl Service {
     pub async fn explain_with(&self, id: &str, patience: Patience) -> Result<ExplainDoc, ApiError> {
         let found = self.find(id).await?;
         let target = &found.target;
-        let mut known = self.known().await;
+        let mut known = self.known(target.job).await;
         // Ended attempts are on disk, so they are only read if they may have a note.
         if self.forward.read(|state| found.job(state).map(|job| may_lack_saves(state, job)))? {
             let page = TaskPage { limit: NOTED_MAX, ..TaskPage::default() };
@@ -130,7 +133,8 @@ impl Service {
         })?;
         let blockers = doc.tasks.iter_mut().flat_map(|task| &mut task.blockers).chain(&mut doc.blockers);
         self.add_pool_states(blockers.map(|blocker| &mut blocker.reason).collect()).await;
-        if known.has_majority {
+        // The forecast knows only the state, so it would start a replacement that a late worker blocks.
+        if known.has_majority && known.late.is_empty() {
             self.add_estimates(&mut doc, target, patience).await?;
         }
         if !has_failed && doc.part_state.as_deref().unwrap_or(doc.state.as_str()) != "cancelled" {
@@ -157,6 +161,7 @@ struct Known {
     notes: BTreeMap<String, Vec<String>>,
     /// The reservations of waiting tasks.
     kept: Vec<KeptReservation>,
+    late: LateWorkers,
 }
 
 /// Whether tasks of the job have had other attempts before or have to stop, so that they may have
@@ -315,6 +320,26 @@ fn waits(task: &TaskExplainDoc) -> bool {
     !task.blockers.is_empty() || task.position.is_some() || !task.notes.is_empty()
 }
 
+/// The scheduler's explanation, unless a silent worker of the group makes room and backoffs irrelevant.
+fn explanation(
+    state: &State,
+    now: Tick,
+    job: &Job,
+    no: TaskNo,
+    index: Option<u32>,
+    known: &Known,
+) -> Explanation {
+    let Some(reason) = silent_peer::reason(state, job, no, index, &known.late, now) else {
+        return explain_to(state, job, no, index, now, &known.kept, &|other| {
+            sees_queue(state, &other.spec.queue)
+        });
+    };
+    let mut notes = advice(state, job, no, now);
+    notes.extend(state.verdict_notes(job, no, index, now));
+    let blockers = vec![Blocker { reason, count: 0, holders: Vec::new() }];
+    Explanation { blockers, position: None, fitting: 0, workers: 0, smallest_change: None, notes }
+}
+
 fn task(
     state: &State,
     now: Tick,
@@ -324,7 +349,7 @@ fn task(
     known: &Known,
 ) -> TaskExplainDoc {
     let Explanation { blockers, position, fitting, workers, smallest_change, mut notes } =
-        explain_to(state, job, no, index, now, &known.kept, &|other| sees_queue(state, &other.spec.queue));
+        explanation(state, now, job, no, index, known);
     let is_asked = |attempt: &&Attempt| index.is_none_or(|index| attempt.at.index == index);
     let live = || state.live_of_task(job.id, no).filter(is_asked);
     let times = (state.tick(), &known.leases);

@@ -21,6 +21,7 @@ mod plan;
 pub mod rerun;
 pub(crate) mod resume_news;
 mod signal;
+pub(crate) mod silent_peer;
 pub mod submit;
 pub(crate) mod turn;
 pub(crate) mod unmet;

@@ -3,6 +3,7 @@
 use super::convert::user_index;
 use super::effective::{IndexAttempts, SHOWN_MAX, rounded, sums};
 use super::peer_work::PeerWork;
+use crate::jobs::silent_peer::RELATED_MS;
 use crate::service::Service;
 use muster_documents::{EffectiveTimeDoc, GroupDoc, InterruptionDoc, TaskDoc, TimePartDoc};
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
@@ -22,8 +23,6 @@ use std::collections::{BTreeMap, BTreeSet};
 const GROUPS_MAX: usize = 20;
 /// The end of a program reaches the log, and stops its group, within this time, ms.
 const REPORTED_MS: u64 = 60_000;
-/// The end of a victim can be recorded this long before that of its culprit, ms.
-const RELATED_MS: u64 = 2_000;
 
 /// All ended attempts of some groups. The lists of their tasks can have gaps.
 pub(super) type GroupHistory = BTreeMap<IndexRef, Vec<History>>;

@@ -11,6 +11,7 @@ use super::task_page::{Part, TaskPage, ends, parts, unread};
 use super::timeline::timeline;
 use super::transfer::{image, transfers};
 use crate::jobs::archived::Found;
+use crate::jobs::silent_peer::{self, LateWorkers};
 use crate::jobs::unmet::why_skipped;
 use crate::queues::kept_reservations::is_ready;
 use crate::service::Service;
@@ -136,6 +137,7 @@ impl Service {
         // 2. Read their ended attempts from disk.
         let mut ended = self.ended(id, parts, wanted).await?;
         let history = Box::pin(self.group_history(id, &groups)).await?;
+        let late = if groups.is_empty() { LateWorkers::new() } else { Box::pin(self.late_workers(id)).await };
         // 3. Fill the document.
         let outage = self.store.outages().current().map(|outage| outage.to_string());
         self.forward.read_now(|state, now| {
@@ -169,6 +171,12 @@ impl Service {
                 };
                 groups.iter().for_each(|group| group.add_losses(*no, &mut doc));
                 doc.notes.extend(groups.iter().find_map(|group| group.early_exit_note(*no)));
+                let index = wanted.filter(|at| at.task == *no).map(|at| at.index);
+                if !is_brief && let Some(why) = silent_peer::reason(state, job, *no, index, &late, now) {
+                    // Clients show the blocker only for a task without a reason.
+                    doc.reason = doc.reason.take().map(|reason| format!("{reason}; {why}"));
+                    doc.blocker = Some(why);
+                }
                 if has_settings && target.task == Some(*no) {
                     let names = job.spec.env.keys().chain(job.common(*no).env.keys());
                     let own: BTreeSet<&String> = names.collect();

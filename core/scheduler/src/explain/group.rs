@@ -19,7 +19,7 @@ use muster_model::time::Tick;
 use muster_model::training::group::TaskGroup;
 use muster_model::workers::used_resources::Used;
 use muster_model::workers::worker::{Worker, WorkerState};
-use muster_state::{Job, State};
+use muster_state::{GroupEnd, Job, State};
 use std::cell::OnceCell;
 
 fn name(job: &Job, no: TaskNo) -> &str {
@@ -61,7 +61,12 @@ pub(super) fn interruption(state: &State, job: &Job, group: &TaskGroup) -> Optio
         let no = silent.find(|no| job.common(*no).restarts_group())?;
         return Some(format!("the group {} starts no replacement: {}", group.name, text(no)));
     }
-    let next = if job.group_end(group).is_some() { "ends" } else { "restarts" };
+    let next = match job.group_end(group) {
+        // The failure may still turn out to be that of a peer's worker.
+        Some(GroupEnd::Failed(_)) if !job.cancelled => "fails or restarts",
+        Some(_) => "ends",
+        None => "restarts",
+    };
     let delay = silent.next().map_or_else(String::new, |no| format!("; {}", text(no)));
     Some(format!("the group {} {next} when all its attempts have stopped{delay}", group.name))
 }

@@ -1,0 +1,193 @@
+//! What a task waits for while the worker of an index that its group needs is silent. The scheduler stops
+//! replacements after two missed heartbeats, long before the state has the loss, so this asks the leader. Out of
+//! scope: silences that have ended (`views::silences`).
+
+use crate::service::Service;
+use muster_model::ids::{JobId, TaskNo, WorkerId};
+use muster_model::jobs::attempt::Attempt;
+use muster_model::jobs::job::IndexState;
+use muster_model::time::Tick;
+use muster_model::training::group::{PeerEnd, PeerEndKind, TaskGroup};
+use muster_scheduler::Silence;
+use muster_state::{GroupEnd, Job, State};
+use std::collections::BTreeMap;
+
+/// The end of a victim can be recorded this long before that of its culprit, ms.
+pub(crate) const RELATED_MS: u64 = 2_000;
+
+/// Workers that miss heartbeats and are not lost yet, each with the age of its last one, ms.
+pub(crate) type LateWorkers = BTreeMap<WorkerId, u64>;
+
+impl Service {
+    /// The late workers that the interrupted groups of a job need. Empty if the leader does not answer.
+    pub(crate) async fn late_workers(&self, id: JobId) -> LateWorkers {
+        let ids = self.forward.read(|state| awaited_workers(state, id));
+        let mut late = LateWorkers::new();
+        if ids.is_empty() {
+            return late;
+        }
+        for (worker, heard) in self.last_heard.among(ids).await {
+            let age_ms = u64::try_from(heard.age.as_millis()).unwrap_or(u64::MAX);
+            if Silence::after(age_ms) >= Silence::Late {
+                late.insert(worker, age_ms);
+            }
+        }
+        late
+    }
+}
+
+/// The workers of the reachable attempts that groups with a waiting or failed index need.
+fn awaited_workers(state: &State, id: JobId) -> Vec<u64> {
+    let Some(job) = state.job(id) else { return Vec::new() };
+    let interrupted = job.spec.groups.iter().filter(|group| {
+        job.count_in(group, IndexState::Pending) + job.count_in(group, IndexState::Failed) > 0
+    });
+    let needed = interrupted.flat_map(|group| needed_attempts(state, job, group));
+    needed.filter(|it| !state.is_unreachable(it)).flat_map(|it| &it.seats).map(|seat| seat.worker.0).collect()
+}
+
+fn needed_attempts<'a>(
+    state: &'a State,
+    job: &'a Job,
+    group: &'a TaskGroup,
+) -> impl Iterator<Item = &'a Attempt> {
+    state.live_of_group(job, group).filter(move |it| job.common(it.at.task).restarts_group())
+}
+
+/// A needed task with a silent worker.
+struct SilentPeer {
+    task: TaskNo,
+    worker: WorkerId,
+    since: Tick,
+}
+
+impl SilentPeer {
+    fn of(state: &State, attempt: &Attempt, late: &LateWorkers, now: Tick) -> Option<Self> {
+        attempt.seats.iter().map(|seat| seat.worker).find_map(|worker| {
+            let since = if state.is_unreachable_on(attempt, worker) {
+                attempt.verdicts.silent_since?.tick
+            } else {
+                let age_ms = late.get(&worker).filter(|_| attempt.lives_on(worker))?;
+                Tick(now.0.saturating_sub(*age_ms))
+            };
+            Some(Self { task: attempt.at.task, worker, since })
+        })
+    }
+
+    /// Whether the group would end only because of crashes that this silence can excuse.
+    fn may_excuse(&self, job: &Job, group: &TaskGroup) -> bool {
+        let is_victim =
+            |end: PeerEnd| end.kind == PeerEndKind::Crashed && self.since <= end.at.plus(RELATED_MS);
+        let mut failed = job
+            .peer_memories(group)
+            .filter(|(at, _)| job.task(at.task).indices.state(at.index) == Some(IndexState::Failed));
+        !job.cancelled
+            && matches!(job.group_end(group), Some(GroupEnd::Failed(_)))
+            && failed.all(|(_, peer)| peer.end.is_some_and(is_victim))
+    }
+}
+
+/// Why the replacement or the verdict of a task or index waits. `None` if no silent worker is the reason.
+pub(crate) fn reason(
+    state: &State,
+    job: &Job,
+    no: TaskNo,
+    index: Option<u32>,
+    late: &LateWorkers,
+    now: Tick,
+) -> Option<String> {
+    let group = job.spec.group_of(no)?;
+    let silent = needed_attempts(state, job, group).filter_map(|it| SilentPeer::of(state, it, late, now));
+    let peer = silent.min_by_key(|it| it.since)?;
+    let run = job.task(no);
+    let has = |wanted: IndexState| match index {
+        Some(index) => run.indices.state(index) == Some(wanted),
+        None => run.indices.count(wanted) > 0,
+    };
+    let name = &group.name;
+    let worker = &state.worker(peer.worker)?.spec.name;
+    let task = &job.spec.task(peer.task)?.name;
+    if has(IndexState::Failed) && peer.may_excuse(job, group) {
+        return Some(format!(
+            "the failure is not final: the group {name} waits for worker {worker} of its task {task}, which \
+             stopped responding; a crash during a silence of more than 10 s uses no retry"
+        ));
+    }
+    let waits = has(IndexState::Pending) && !job.held && !run.held && state.group_stop(job, group).is_none();
+    waits.then(|| {
+        format!(
+            "the group {name} starts no replacement: worker {worker} of its task {task} stopped responding"
+        )
+    })
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use muster_model::command::{Command, Placement, Report, ReportKind};
+    use muster_model::compat::version::CURRENT;
+    use muster_model::jobs::attempt::Outcome;
+    use muster_model::jobs::placement::Seat;
+    use muster_model::workers::worker::Incarnation;
+    use muster_state::History;
+    use muster_state::test_state::{TestJob, TestState, at};
+
+    /// A group whose head `t0` runs on `w1`. Its replica `t1` on `w2` has just crashed.
+    pub(crate) struct CrashedGroup {
+        pub test: TestState,
+        pub ended: Vec<History>,
+    }
+
+    impl CrashedGroup {
+        pub fn new(attempts: u32) -> Self {
+            let mut test = TestState::with_worker(0);
+            test.apply(Command::SetVersion { version: CURRENT });
+            test.register("w2", 0, "a", &[]);
+            let job = TestJob::new().task(&[]).lease(60_000).task(&[]).retry(attempts, 0);
+            test.submit(&job.group(&[0, 1], Some(1), &[1]));
+            let replica = at(1, 1, 0);
+            let placements = vec![
+                Placement::single(at(1, 0, 0), Seat::whole(WorkerId(1), &[])),
+                Placement::single(replica, Seat::whole(WorkerId(2), &[])),
+            ];
+            test.apply(Command::ApplyPlan { placements });
+            let token = test.state.attempt_of(replica).expect("live").token;
+            test.start(2, token.0, replica);
+            test.tick += 60_000;
+            let outcome = Outcome::Exit(1);
+            let kind =
+                ReportKind::Ended { outcome, artifacts: Vec::new(), ran_ms: 60_000, remnants: Vec::new() };
+            let reports = vec![Report { token, rank: 0, at: replica, kind }];
+            let incarnation = Incarnation("a".to_owned());
+            let applied = test.apply(Command::Reports { worker: WorkerId(2), incarnation, reports });
+            Self { test, ended: applied.changes.history }
+        }
+    }
+
+    fn of_replica(test: &TestState, late: &LateWorkers) -> Option<String> {
+        let job = test.state.job(JobId(1)).expect("a job");
+        reason(&test.state, job, TaskNo(1), None, late, Tick(test.tick))
+    }
+
+    #[test]
+    fn group_failure_during_a_silence_is_not_final() {
+        for (before_ms, expected) in [(3_000, Some(true)), (30_000, None)] {
+            let mut test = CrashedGroup::new(1).test;
+            test.tick += before_ms;
+            test.lose("a");
+            let found = of_replica(&test, &LateWorkers::new());
+            assert_eq!(found.map(|it| it.contains("not final: the group g0 waits for worker w1")), expected);
+        }
+    }
+
+    #[test]
+    fn group_replacement_names_a_late_worker_before_it_is_lost() {
+        let test = CrashedGroup::new(2).test;
+        assert_eq!(awaited_workers(&test.state, JobId(1)), [1]);
+        assert_eq!(of_replica(&test, &LateWorkers::new()), None);
+        assert_eq!(
+            of_replica(&test, &LateWorkers::from([(WorkerId(1), 5_000)])).as_deref(),
+            Some("the group g0 starts no replacement: worker w1 of its task t0 stopped responding")
+        );
+    }
+}
