@@ -1,8 +1,9 @@
 //! The groups in the document of a job, each with the effective time of its indices together.
 
-use super::convert::user_index;
+use super::convert::{time, user_index};
 use super::effective::{IndexAttempts, SHOWN_MAX, rounded, sums};
 use super::peer_work::PeerWork;
+use super::silences::{PastSilence, PastSilences};
 use crate::jobs::silent_peer::RELATED_MS;
 use crate::service::Service;
 use muster_documents::{EffectiveTimeDoc, GroupDoc, InterruptionDoc, TaskDoc, TimePartDoc};
@@ -16,6 +17,7 @@ use muster_model::time::Tick;
 use muster_model::training::first_failure::{FailureKind, RankFailure, failed_first};
 use muster_model::training::group::TaskGroup;
 use muster_node::error::ApiError;
+use muster_node::membership::record::fold_events;
 use muster_state::{History, Job, State, missed_since};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,6 +57,14 @@ impl Service {
             Ok::<_, std::io::Error>(all)
         });
         Ok(read.await??)
+    }
+
+    /// The list of events is long, so it is only read if there is a crash to explain.
+    pub(super) async fn past_silences(&self, history: &GroupHistory) -> Result<PastSilences, ApiError> {
+        if !history.values().flatten().any(has_crashed) {
+            return Ok(PastSilences::default());
+        }
+        fold_events(&self.forward, PastSilences::default(), PastSilences::learn).await
     }
 }
 
@@ -101,7 +111,7 @@ impl<'a> GroupAttempts<'a> {
         index.document(self.state, self.job, &self.peers, self.now).map(Box::new)
     }
 
-    pub fn document(&self) -> GroupDoc {
+    pub fn document(&self, silences: &PastSilences) -> GroupDoc {
         let name = |no: &TaskNo| self.job.spec.tasks[no.0 as usize].name.to_string();
         let tasks = &self.group.tasks;
         GroupDoc {
@@ -109,7 +119,7 @@ impl<'a> GroupAttempts<'a> {
             tasks: tasks.iter().map(name).collect(),
             ends_with: self.group.ends_with.as_ref().map(name),
             replace: tasks.iter().filter(|no| !self.job.common(**no).restarts_group()).map(name).collect(),
-            effective_time: self.effective_time(),
+            effective_time: self.effective_time(silences),
         }
     }
 
@@ -211,8 +221,61 @@ impl<'a> GroupAttempts<'a> {
         }
     }
 
-    fn effective_time(&self) -> Option<EffectiveTimeDoc> {
+    /// The task with its index, as in `replica[2]`.
+    fn index_name(&self, at: IndexRef) -> String {
         let spec = &self.job.spec;
+        let number = user_index(spec, at.task, at.index).map_or_else(String::new, |i| format!("[{i}]"));
+        format!("{}{number}", spec.tasks[at.task.0 as usize].name)
+    }
+
+    /// The attempts of the indices outside `replace`.
+    fn needed_attempts(&self) -> Vec<NeededAttempt> {
+        let mut all = Vec::new();
+        for index in self.indices.iter().filter(|it| self.job.common(it.at.task).restarts_group()) {
+            all.extend(index.ended.iter().map(|it| NeededAttempt {
+                at: it.at,
+                number: it.number,
+                workers: it.worker_names.clone(),
+                placed: it.placed.tick,
+                heard: it.verdicts.silent_since.unwrap_or(it.ended).tick,
+            }));
+            let Some(live) = self.state.attempt_of(index.at) else { continue };
+            let workers = live.seats.iter().map(|seat| self.state.worker(seat.worker));
+            all.push(NeededAttempt {
+                at: live.at,
+                number: live.number,
+                workers: workers.map(|it| it.map_or_else(String::new, |it| it.spec.name.clone())).collect(),
+                placed: live.placed.tick,
+                heard: live.verdicts.silent_since.map_or(self.now, |since| since.tick),
+            });
+        }
+        all
+    }
+
+    /// Lists the crashes during a silence that a needed attempt has survived as one interruption of that attempt.
+    /// This follows the rule of `excuse_silence` in the state.
+    fn blame_silences(&self, all: &mut Vec<Interruption<'_>>, silences: &PastSilences) {
+        for needed in self.needed_attempts() {
+            let lifetime = needed.placed..=needed.heard;
+            for (rank, worker) in (0_u32..).zip(&needed.workers) {
+                for silence in silences.of(worker).iter().filter(|it| lifetime.contains(&it.lost.tick)) {
+                    let Some(mut merged) = take_victims(all, &needed, *silence) else { continue };
+                    merged.doc = InterruptionDoc {
+                        time: time(silence.since(needed.placed)),
+                        task: Some(self.index_name(needed.at)),
+                        attempt: needed.number,
+                        cause: "unreachable".to_owned(),
+                        rank: (needed.workers.len() > 1).then_some(rank),
+                        worker: Some(worker.clone()),
+                        ..merged.doc
+                    };
+                    all.push(merged);
+                }
+            }
+        }
+    }
+
+    fn effective_time(&self, silences: &PastSilences) -> Option<EffectiveTimeDoc> {
         let training = self.training_tasks();
         let mut weighted = Vec::new();
         let starts = self.starts();
@@ -223,8 +286,7 @@ impl<'a> GroupAttempts<'a> {
             let Some(mut doc) = index.document(self.state, self.job, &self.peers, self.now) else { continue };
             let no = index.at.task;
             let common = self.job.common(no);
-            let number = user_index(spec, no, index.at.index).map_or_else(String::new, |i| format!("[{i}]"));
-            let task = format!("{}{number}", spec.tasks[no.0 as usize].name);
+            let task = self.index_name(index.at);
             all.extend(doc.interruptions.drain(..).map(|own| Interruption {
                 ended: index.ended.iter().copied().rfind(|it| it.number == own.attempt),
                 is_replaced: !common.restarts_group(),
@@ -244,6 +306,7 @@ impl<'a> GroupAttempts<'a> {
             }
         }
         self.add_passed_losses(&mut all);
+        self.blame_silences(&mut all, silences);
         let trained = mean(&weighted).effective_seconds;
         weighted.extend(serving.into_iter().map(|(weight, doc)| (weight, capped(doc, trained))));
         let mut interruptions = by_cause(without_victims(all, &starts));
@@ -267,6 +330,46 @@ struct Interruption<'a> {
     has_returned: bool,
 }
 
+/// A live or ended attempt that its group cannot do without.
+struct NeededAttempt {
+    at: IndexRef,
+    number: u32,
+    /// The names of its workers, by rank.
+    workers: Vec<String>,
+    placed: Tick,
+    /// Its last sign of life.
+    heard: Tick,
+}
+
+fn has_crashed(ended: &History) -> bool {
+    matches!(ended.cause, Cause::Exit(_) | Cause::Signal(_))
+        && !matches!(ended.cause, Cause::Exit(0 | EXIT_SAVED))
+}
+
+/// Removes the crashes during a silence, and returns one of them with the cost of all.
+fn take_victims<'a>(
+    all: &mut Vec<Interruption<'a>>,
+    needed: &NeededAttempt,
+    silence: PastSilence,
+) -> Option<Interruption<'a>> {
+    let since = silence.since(needed.placed).tick;
+    let is_victim = |it: &History| {
+        has_crashed(it)
+            && it.at != needed.at
+            && needed.placed <= it.placed.tick
+            && since <= it.ended.tick.plus(RELATED_MS)
+            && it.ended.tick <= silence.returned
+    };
+    let mut victims: Vec<Interruption<'a>> =
+        all.extract_if(.., |it| it.ended.is_some_and(is_victim)).collect();
+    // `by_cause` adds the cost of a restart to the crash that has stopped the group, so that one stays.
+    victims.sort_by_key(|it| it.ended.map(|ended| (it.is_replaced && ended.retried, ended.ended.tick)));
+    victims.into_iter().reduce(|mut first, other| {
+        add_cost(&mut first.doc, &other.doc);
+        first
+    })
+}
+
 fn add_cost(doc: &mut InterruptionDoc, other: &InterruptionDoc) {
     doc.seconds = doc.seconds.max(other.seconds);
     doc.usd = doc.usd.zip(other.usd).map(|(sum, usd)| rounded(sum + usd));
@@ -287,9 +390,6 @@ fn without_victims<'a>(mut all: Vec<Interruption<'a>>, starts: &[Tick]) -> Vec<I
                 .push((place, ended));
         }
     }
-    let has_crashed = |it: &History| {
-        matches!(it.cause, Cause::Exit(_) | Cause::Signal(_)) && it.cause != Cause::Exit(EXIT_SAVED)
-    };
     let mut victims: BTreeSet<usize> = BTreeSet::new();
     for mut ends in by_start.into_values() {
         let is_missed = |place: usize, it: &History| !all[place].is_replaced && it.cause.is_lost();
@@ -394,6 +494,34 @@ fn mean(all: &[(f64, EffectiveTimeDoc)]) -> EffectiveTimeDoc {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::jobs::silent_peer::tests::CrashedGroup;
+    use muster_model::cluster_event::{ClusterEvent, ClusterEventKind as Kind, Happened};
+    use muster_model::time::Stamp;
+
+    #[test]
+    fn group_interruption_names_the_silent_worker_after_its_return() {
+        for (before_ms, expected) in [(3_000, ["t0", "unreachable", "w1"]), (30_000, ["t1", "exit(1)", "w2"])]
+        {
+            let CrashedGroup { test, ended } = CrashedGroup::new(2);
+            let lost = Tick(test.tick + before_ms);
+            let now = lost.plus(5_000);
+            let mut silences = PastSilences::default();
+            for (kind, tick) in [(Kind::WorkerLost, lost), (Kind::WorkerReturned, now)] {
+                let at = Stamp { tick, ..Stamp::default() };
+                let what = Happened::new(kind, "w1", "");
+                silences.learn(&ClusterEvent { number: 0, at, user: String::new(), what });
+            }
+            let history = GroupHistory::from([(ended[0].at, ended)]);
+            let job = test.state.job(JobId(1)).expect("a job");
+            let group = GroupAttempts::new(&test.state, job, &job.spec.groups[0], &history, now);
+            let all = group.effective_time(&silences).expect("attempts").interruptions;
+            let found: Vec<_> = all
+                .iter()
+                .map(|it| [it.task.as_deref(), Some(it.cause.as_str()), it.worker.as_deref()])
+                .collect();
+            assert_eq!(found, [expected.map(Some)]);
+        }
+    }
 
     #[test]
     fn group_time_counts_absent_generators_and_none_beyond_the_training() {

@@ -137,6 +137,7 @@ impl Service {
         // 2. Read their ended attempts from disk.
         let mut ended = self.ended(id, parts, wanted).await?;
         let history = Box::pin(self.group_history(id, &groups)).await?;
+        let silences = Box::pin(self.past_silences(&history)).await?;
         let late = if groups.is_empty() { LateWorkers::new() } else { Box::pin(self.late_workers(id)).await };
         // 3. Fill the document.
         let outage = self.store.outages().current().map(|outage| outage.to_string());
@@ -197,7 +198,7 @@ impl Service {
                 tasks_omitted: (order.len() - tasks.len()) as u64,
                 tasks,
                 params: params.map(|(name, value)| (name.clone(), value.plain())).collect(),
-                groups: groups.iter().map(GroupAttempts::document).collect(),
+                groups: groups.iter().map(|group| group.document(&silences)).collect(),
                 ..head(state, job)
             };
             for flaw in doc.tasks.iter().flat_map(|task| super::partial_outputs::flaws(&job.spec, task)) {

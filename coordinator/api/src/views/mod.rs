@@ -25,6 +25,7 @@ mod queues;
 pub(crate) mod reuse;
 mod saving;
 mod search;
+mod silences;
 mod slurm;
 mod task_page;
 mod task_paths;
