@@ -5,15 +5,17 @@
 use crate::access::visible::sees_queue;
 use crate::service::Service;
 use muster_documents::ExplainDoc;
-use muster_model::cluster_event::ClusterEvent;
+use muster_model::cluster_event::{ClusterEvent, ClusterEventKind};
 use muster_model::ids::{JobId, WorkerId};
 use muster_model::jobs::job::JobState;
 use muster_model::time::{Stamp, Wall};
 use muster_model::values::duration::Millis;
 use muster_model::values::rfc3339::{parse_rfc3339, rfc3339};
+use muster_model::workers::lease::LEADER_LEASE_MS;
 use muster_node::error::ApiError;
 use muster_node::history::HistoryReader;
 use muster_node::membership::record::fold_events;
+use muster_scheduler::Silence;
 use muster_scheduler::past::{KnownWorker, Moment, Owner, Span, Subject, explain_at};
 use muster_state::State;
 use muster_storage::util::clock::wall_ms;
@@ -55,12 +57,14 @@ impl Service {
         });
         let live = live.await?;
         let add = |all: &mut Vec<ClusterEvent>, event: &ClusterEvent| all.push(event.clone());
-        let events = fold_events(&self.forward, Vec::new(), add).await?;
+        let mut events = fold_events(&self.forward, Vec::new(), add).await?;
         check_events(time, events.first())?;
         let (jobs, history) = (self.jobs_at(time, own).await?, self.history.clone());
         // The turn lasts until the work ends, even if the caller gives up.
         let (spans, turn) = blocking(move || (spans(&history, (own, &jobs), time, live), turn)).await?;
         let spans = spans?;
+        let needed = self.forward.read(|state| needed_workers(state, &job, &spans, time));
+        backdate_losses(&mut events, &needed, time);
         let (mut owners, mut hidden) = (BTreeMap::new(), BTreeSet::new());
         let holders: BTreeSet<JobId> = spans.iter().map(|span| span.at.job).collect();
         for holder in holders {
@@ -211,6 +215,32 @@ fn spans(
     Ok(all.into_values().collect())
 }
 
+/// The names of the workers that the groups of the job could not do without at this time.
+fn needed_workers(state: &State, job: &Subject, spans: &[Span], time: Wall) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for span in spans.iter().filter(|span| span.at.job == job.id && span.covers(time)) {
+        if job.spec.role_of(span.at.task).is_some_and(|role| !role.is_replaced) {
+            let known = span.seats.iter().filter_map(|seat| state.worker(seat.worker));
+            names.extend(known.map(|worker| worker.spec.name.clone()));
+            names.extend(span.worker_names.iter().cloned());
+        }
+    }
+    names
+}
+
+/// Moves the loss of a needed worker to `time` if its silence blocked replacements by then. The event comes
+/// a whole lease after the last heartbeat.
+fn backdate_losses(events: &mut [ClusterEvent], needed: &BTreeSet<String>, time: Wall) {
+    for event in
+        events.iter_mut().filter(|it| it.what.kind == ClusterEventKind::WorkerLost && it.at.wall > time)
+    {
+        let age_ms = LEADER_LEASE_MS.saturating_sub(event.at.wall.0.abs_diff(time.0));
+        if Silence::after(age_ms) >= Silence::Late && needed.contains(&event.what.subject) {
+            event.at.wall = time;
+        }
+    }
+}
+
 fn bad_time(message: String, hint: impl Into<String>) -> ApiError {
     ApiError::BadTime { message, hint: hint.into() }
 }
@@ -252,7 +282,7 @@ fn past_time(text: &str, now_ms: i64) -> Result<Wall, ApiError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_model::cluster_event::{ClusterEventKind, Happened};
+    use muster_model::cluster_event::Happened;
 
     fn stamp(time: i64) -> Stamp {
         Stamp { wall: Wall(time), ..Stamp::default() }
@@ -268,6 +298,19 @@ mod tests {
         {
             let error = past_time(text, now).expect_err(text);
             assert!(error.to_string().contains(part) && error.hint().is_some(), "{error}");
+        }
+    }
+
+    #[test]
+    fn explain_at_counts_a_needed_worker_as_silent_before_its_loss() {
+        let needed = BTreeSet::from(["w1".to_owned()]);
+        let cases =
+            [("w1", 15_000, 15_000), ("w1", 12_000, 20_000), ("w1", 21_000, 20_000), ("w2", 15_000, 20_000)];
+        for (worker, time, expected) in cases {
+            let what = Happened::new(ClusterEventKind::WorkerLost, worker, "");
+            let mut events = [ClusterEvent { number: 1, at: stamp(20_000), user: String::new(), what }];
+            backdate_losses(&mut events, &needed, Wall(time));
+            assert_eq!(events[0].at.wall, Wall(expected), "{worker} at {time}");
         }
     }
 
