@@ -11,7 +11,8 @@
 
 use crate::{Job, State};
 use muster_model::ids::{IndexRef, TaskNo};
-use muster_model::jobs::attempt::{Attempt, StopReason};
+use muster_model::jobs::attempt::{Attempt, Cause, StopReason};
+use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::job::{IndexState, TaskOutcome};
 use muster_model::time::{Stamp, Tick};
 use muster_model::training::group::{GroupId, Peer, PeerEndKind, PeerMemory, PeerState, TaskGroup};
@@ -107,6 +108,22 @@ impl Job {
                 self.spec.group_of(no).and_then(|group| self.group_end(group)),
                 Some(GroupEnd::Done(_))
             )
+    }
+
+    /// Removes the reason that an earlier attempt has left. All indices share it, so it stays if it may explain
+    /// the hold, the failure or the older checkpoint of one.
+    pub(crate) fn clear_outdated_reason(&mut self, no: TaskNo) {
+        let run = self.task(no);
+        let goes_back = |cause: &Cause| {
+            matches!(cause, Cause::BadCheckpoint { .. }) || cause.kind() == CauseKind::NotFinite
+        };
+        let is_outdated = run.reason.is_some()
+            && !run.held
+            && run.indices.count(IndexState::Held) + run.indices.count(IndexState::Failed) == 0
+            && !run.indices.memories().any(|(_, memory)| memory.cause.as_ref().is_some_and(goes_back));
+        if is_outdated {
+            self.task_mut(no).reason = None;
+        }
     }
 
     /// Whether the task has to stay open for its group: a restart runs its finished indices again.

@@ -205,6 +205,21 @@ fn group_gives_back_a_crash_when_the_silent_worker_returns() {
 }
 
 #[test]
+fn group_reason_of_a_refund_ends_with_a_start_or_a_charged_failure() {
+    let [_, first, second] = indices();
+    let has_reason =
+        |test: &TestState| test.state.job(JobId(1)).expect("there").task(TaskNo(1)).reason.is_some();
+    let mut test = crash_before_silence(2, 3_000);
+    assert!(has_reason(&test));
+    assert_eq!(start(&mut test, &[first]), 1);
+    assert!(!has_reason(&test));
+
+    let mut test = crash_before_silence(2, 3_000);
+    end(&mut test, second, Outcome::Exit(1));
+    assert!(!has_reason(&test));
+}
+
+#[test]
 fn group_restarts_if_a_silence_has_cost_the_last_attempt() {
     let [hub, _, second] = indices();
     let mut test = crash_before_silence(1, 3_000);

@@ -4,6 +4,7 @@ use super::blame::keep_replaced_crash;
 use crate::apply::Apply;
 use muster_model::command::Placement;
 use muster_model::ids::{IndexRef, Token, WorkerId};
+use muster_model::jobs::attempt::{Cause, StopReason};
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::placement::GANG_PORTS;
 use muster_model::jobs::retry::mix;
@@ -98,6 +99,9 @@ impl Apply<'_> {
             let before = memory.peer.take().filter(|_| !is_whole);
             if let Some(end) = before.as_ref().and_then(|peer| peer.end) {
                 keep_replaced_crash(memory, end);
+            }
+            if matches!(memory.cause, Some(Cause::Evicted(StopReason::Group | StopReason::Preemption(_)))) {
+                self.job_mut(at.job).clear_outdated_reason(at.task);
             }
             let mut endpoints = Vec::with_capacity(attempt.seats.len());
             for (rank, seat) in attempt.seats.iter().enumerate() {

@@ -155,6 +155,9 @@ impl Apply<'_> {
             facts.lost += u64::from(cause.is_lost());
             facts.retried += u64::from(retried);
         }
+        if is_peer && cause.is_charged() {
+            job.clear_outdated_reason(at.task);
+        }
         job.set_index(at.task, at.index, next.state);
         if let Some(reason) = &next.reason {
             job.task_mut(at.task).reason = Some(reason.as_str().into());
