@@ -53,6 +53,7 @@ mod workers;
 
 pub use batch::{check_directory, resolve_batch};
 pub use explain::checkpoint::advice;
+pub use explain::deadlock::deadlock_note;
 pub use explain::pool_order::{add_pool_state, awaited_pool};
 pub use explain::reason::Reasons;
 pub use explain::request::request_warnings;

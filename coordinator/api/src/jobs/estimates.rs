@@ -350,6 +350,7 @@ fn why_none(state: &State, job: &Job, why: NoEstimate) -> String {
             let name = &job.spec.tasks[peer.0 as usize].name;
             return format!("the task waits until the worker of task {name} responds, or its lease ends");
         }
+        NoEstimate::Deadlock => "the start depends on which group is restarted to end a deadlock",
         NoEstimate::Bound => "more tasks start before this one than a forecast can follow",
         NoEstimate::TooNew => "the job is newer than the last forecast; ask again in some seconds",
         NoEstimate::Machine => "the task waits for a new machine of a pool",

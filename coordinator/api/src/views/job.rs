@@ -343,6 +343,7 @@ fn task_doc<'a>(
         doc.notes.extend(job.common(no).approval.as_deref().map(|approval| approval.advice(&id)));
     }
     doc.notes.extend(state.verdict_notes(job, no, wanted.map(|at| at.index), reasons.now()));
+    doc.notes.extend(muster_scheduler::deadlock_note(state, job, no, reasons.now()));
     doc.notes.extend(super::flaws::inputs_note(job, no));
     doc.notes.extend(job.absent_notes(no));
     doc.notes.extend(super::search::overtaken_note(job, no));

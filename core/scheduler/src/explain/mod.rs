@@ -9,6 +9,7 @@ pub(crate) mod blocker;
 pub(crate) mod checkpoint;
 #[cfg(test)]
 mod checkpoint_test;
+pub(crate) mod deadlock;
 mod excluded;
 #[cfg(test)]
 mod explain_test;
@@ -113,6 +114,7 @@ pub fn explain_to(
     let mut notes = advice(state, job, no, now);
     notes.extend(state.verdict_notes(job, no, index, now));
     notes.extend(own_preemption(state, job, no, index).or_else(|| past_preemption(job, no, index)));
+    notes.extend(deadlock::deadlock_note(state, job, no, now));
     // 1. Blockers in the job itself.
     if let Some((blockers, smallest_change)) = of_job(state, job, no, index, now) {
         return Explanation { blockers, position: None, fitting: 0, workers: 0, smallest_change, notes };

@@ -28,6 +28,7 @@ use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_spec::TaskCommon;
 use muster_model::queues::{InUse, WHOLE_SHARE, share_now};
 use muster_model::time::Tick;
+use muster_model::training::group::GroupId;
 use muster_state::{Job, Phase, State};
 use scenario::Outcome;
 
@@ -86,6 +87,8 @@ pub enum NoEstimate {
     Slice,
     /// Its group starts nothing while the worker of this needed task does not respond.
     SilentPeer(TaskNo),
+    /// Its group is in a deadlock. Each checkpoint or step can delay the end, and change which group stops.
+    Deadlock,
     /// It does not start when all tasks with a known end have ended.
     Never,
 }
@@ -147,7 +150,7 @@ impl Forecast {
     /// When a waiting index starts, or the next index of a task.
     ///
     /// # Errors
-    /// It does not start in all scenarios, or its start depends on a checkpoint or on a silent worker.
+    /// It does not start in all scenarios, or its start depends on a checkpoint, a silent worker or a deadlock.
     pub fn estimate(
         &self,
         state: &State,
@@ -161,6 +164,10 @@ impl Forecast {
         // This comes before the search for a holder, because free resources would not start the task.
         if let Some(peer) = silent_peer(state, job, no) {
             return Err(NoEstimate::SilentPeer(peer));
+        }
+        let group = job.spec.role_of(no).map(|role| GroupId { job: job.id, number: role.number });
+        if group.is_some_and(|id| self.outcomes.iter().any(|outcome| outcome.deadlocked.contains(&id))) {
+            return Err(NoEstimate::Deadlock);
         }
         let is_ready = job.task(no).phase == Phase::Open;
         if is_ready

@@ -56,6 +56,8 @@ pub(super) struct Outcome {
     pub unknown_on: BTreeMap<(WorkerId, bool, Option<GroupId>), Holder>,
     /// The same for each job.
     pub unknown_of: BTreeMap<JobId, Holder>,
+    /// The groups on both sides of each deadlock that the scheduler has ended.
+    pub deadlocked: BTreeSet<GroupId>,
     /// The workers of the first index of each task of the planned job.
     pub workers: BTreeMap<TaskNo, Vec<WorkerId>>,
     /// The jobs that the planned job preempts.
@@ -282,6 +284,7 @@ impl Scenario<'_> {
             if self.snapshot.planned == Some(preemption.at.job) {
                 self.outcome.preempted.extend(self.view.live.get(token).map(|live| live.attempt.at.job));
             }
+            self.record_deadlock(preemption.at, *token);
             self.stop(*token, StopReason::Preemption(preemption.at.job), delta);
         }
     }

@@ -248,7 +248,7 @@ fn groups_in_a_deadlock_let_the_first_one_continue() {
 }
 
 /// Starts the jobs, ends the replicas of the first two, and limits their user to what is left.
-fn starved_rivals(jobs: &[TestJob]) -> GroupRig {
+pub(super) fn starved_rivals(jobs: &[TestJob]) -> GroupRig {
     let mut rig = GroupRig::new(&[5]);
     jobs.iter().for_each(|job| rig.submit(job));
     rig.cycle();

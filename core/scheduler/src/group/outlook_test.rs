@@ -1,6 +1,6 @@
 //! Tests of what a waiting group causes: machines, estimates, reasons and warnings.
 
-use super::group_test::{GroupRig, pair, single, training};
+use super::group_test::{GroupRig, pair, single, starved_rivals, training};
 use crate::autoscale::{Machine, MachineState, Situation, decide};
 use crate::forecast::{Estimate, Forecast, NoEstimate, RunTimes, Snapshot};
 use crate::{Reasons, explain, request_warnings};
@@ -210,6 +210,35 @@ fn group_estimate_names_a_silent_peer_instead_of_an_unrelated_holder() {
     let worker = rig.test.state.attempt_of(at(1, 0, 0)).expect("live").first_worker();
     rig.apply(Command::LoseWorker { worker, incarnation: Incarnation("a".to_owned()) });
     assert_eq!(rig.estimate(1, 1), Err(NoEstimate::SilentPeer(TaskNo(0))));
+}
+
+#[test]
+fn deadlock_warning_names_the_time_and_the_task_without_a_checkpoint() {
+    let warning = |rig: &GroupRig| {
+        let found = explain(&rig.test.state, rig.job(1), TaskNo(1), None, Tick(rig.test.tick));
+        found.notes.into_iter().find(|note| note.contains("deadlock"))
+    };
+    let rest = "the group g0 may be restarted to end a deadlock with another group that waits for \
+                replacements; task t0 has no checkpoint and would lose its work";
+    let mut rig = GroupRig::new(&[4]);
+    rig.submit(&pair());
+    rig.submit(&pair());
+    rig.cycle();
+    rig.end(at(1, 1, 0), Outcome::Exit(1));
+    assert_eq!(warning(&rig), None);
+    rig.test.tick += 10_000;
+    rig.end(at(2, 1, 0), Outcome::Exit(1));
+    assert_eq!(warning(&rig), Some(format!("in 60 s at the earliest, {rest}")));
+    rig.test.tick += HOUR;
+    assert_eq!(warning(&rig), Some(format!("from now on, {rest}")));
+}
+
+#[test]
+fn deadlock_leaves_both_groups_without_an_estimate() {
+    let rig = starved_rivals(&[pair(), pair()]);
+    assert_eq!([1, 2].map(|job| rig.estimate(job, 1)), [Err(NoEstimate::Deadlock); 2]);
+    let with_other_work = starved_rivals(&[pair(), pair(), single(1)]);
+    assert_ne!(with_other_work.estimate(1, 1), Err(NoEstimate::Deadlock));
 }
 
 #[test]

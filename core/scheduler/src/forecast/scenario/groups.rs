@@ -5,7 +5,7 @@ use crate::forecast::Holder;
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::StopReason;
 use muster_model::time::Tick;
-use muster_model::training::group::GroupId;
+use muster_model::training::group::{GroupId, STARVED_MS};
 use muster_model::training::seating::KEEP_MS;
 use muster_state::{Delta, GroupEnd, TaskDelta};
 use std::collections::BTreeSet;
@@ -47,6 +47,22 @@ impl Scenario<'_> {
             return;
         }
         self.view.groups.entry(id).and_modify(|group| group.state.ended += 1);
+    }
+
+    /// Records both groups if the victim stops for the index `at` to end a deadlock.
+    pub(super) fn record_deadlock(&mut self, at: IndexRef, victim: Token) {
+        let Some(own) = self.starved_group(at) else { return };
+        let rival = self.view.live.get(&victim).and_then(|live| self.starved_group(live.attempt.at));
+        if let Some(rival) = rival {
+            self.outcome.deadlocked.extend([own, rival]);
+        }
+    }
+
+    /// The group of the index, if it has been starved for long enough to stop.
+    fn starved_group(&self, at: IndexRef) -> Option<GroupId> {
+        let id = self.view.group_id(at.job, at.task)?;
+        let since = self.view.groups.get(&id)?.state.starved_since?;
+        (since.plus(STARVED_MS) <= self.now).then_some(id)
     }
 
     fn is_needed(&self, at: IndexRef) -> bool {
