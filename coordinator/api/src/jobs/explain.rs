@@ -3,6 +3,7 @@
 
 use super::estimates::Patience;
 use super::failed_resume;
+use super::hidden_holders;
 use super::silent_peer::{self, LateWorkers};
 use super::unmet::why_skipped;
 use crate::access::visible::sees_queue;
@@ -367,6 +368,7 @@ fn task(
     let is_new = |note: &&String| !notes.iter().any(|own| is_same_note(own, note));
     let more: Vec<String> = shown.into_iter().flatten().filter(is_new).cloned().collect();
     notes.extend(more);
+    notes.extend(hidden_holders::note(&blockers, |id| sees_holder(state, id)));
     let explained = TaskExplainDoc {
         task: job.spec.task(no).map_or_else(String::new, |task| task.name.to_string()),
         state: job.task_state(no).into(),
@@ -457,9 +459,13 @@ fn skipped(job: &Job, no: TaskNo, reason: String) -> TaskExplainDoc {
     }
 }
 
+fn sees_holder(state: &State, id: JobId) -> bool {
+    state.job(id).is_none_or(|job| sees_queue(state, &job.spec.queue))
+}
+
 fn blocker(state: &State, blocker: Blocker) -> BlockerDoc {
     let Blocker { reason, count, holders } = blocker;
-    let is_visible = |id: &JobId| state.job(*id).is_none_or(|job| sees_queue(state, &job.spec.queue));
+    let is_visible = |id: &JobId| sees_holder(state, *id);
     BlockerDoc { reason, count, holders: holders.into_iter().filter(is_visible).map(|job| job.0).collect() }
 }
 

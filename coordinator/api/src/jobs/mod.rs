@@ -11,6 +11,7 @@ pub mod explain;
 mod explain_at;
 mod failed_resume;
 mod from_step;
+mod hidden_holders;
 pub(crate) mod ignored;
 pub mod job_change;
 mod kept_files;

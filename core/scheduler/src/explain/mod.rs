@@ -73,6 +73,12 @@ impl Blocker {
     fn new(reason: impl Into<String>, count: u64) -> Self {
         Self { reason: reason.into(), count, holders: Vec::new() }
     }
+
+    /// Whether `holders` has its maximum length, so that more jobs may hold the resources.
+    #[must_use]
+    pub fn may_omit_holders(&self) -> bool {
+        self.holders.len() >= NAMED_MAX
+    }
 }
 
 /// Why a task or one of its indices does not run.
