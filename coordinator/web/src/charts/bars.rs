@@ -75,7 +75,8 @@ pub fn classes(doc: &ClassesDoc) -> [(&'static str, &'static str, f64); 7] {
         ("violet", "waiting for peers", doc.waiting_for_peers),
         ("bad", "lost work", doc.lost),
         ("dark", "unhealthy", doc.unhealthy),
-        ("calm", "free", doc.idle),
+        // This includes the GPUs of drained workers, which are not free.
+        ("calm", "not allocated", doc.idle),
     ]
 }
 
@@ -99,6 +100,13 @@ pub fn classes_legend(seconds: &ClassesDoc) -> Markup {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn dashboard_does_not_call_idle_gpu_time_free() {
+        let seconds = ClassesDoc { idle: 3_600.0, total: 3_600.0, ..ClassesDoc::default() };
+        let text = classes_legend(&seconds).into_string();
+        assert!(text.contains("not allocated") && !text.contains("free"), "{text}");
+    }
 
     #[test]
     fn dashboard_bar_shows_one_failure_among_many_tasks() {
