@@ -249,16 +249,13 @@ pub fn notice(notice: &NoticeDoc, now_ms: i64) -> String {
 }
 
 /// For example `3/8 H100 (simulated)`: used GPUs, all GPUs, model. MIG instances are counted for each
-/// profile, as in `1/7 H100 1g.10gb`, and quarantined GPUs apart.
+/// profile, as in `1/7 H100 1g.10gb`, and the total includes quarantined GPUs.
 #[must_use]
 pub fn gpus(worker: &WorkerDoc) -> String {
     let mut models: BTreeMap<String, (u64, u64, u64)> = BTreeMap::new();
     for gpu in &worker.gpus {
         let (used, all, quarantined) = models.entry(model(gpu)).or_default();
-        if gpu.health == "quarantined" {
-            *quarantined += 1;
-            continue;
-        }
+        *quarantined += u64::from(gpu.health == "quarantined");
         *used += u64::from(gpu.held_by.is_some());
         *all += 1;
     }
@@ -356,7 +353,19 @@ mod tests {
         assert_eq!(gpus(&worker), "0/2 H100 1g.10gb");
         let mut worker = worker;
         worker.gpus[0].health = "quarantined".into();
-        assert_eq!(gpus(&worker), "0/1 H100 1g.10gb (1 quarantined)");
+        assert_eq!(gpus(&worker), "0/2 H100 1g.10gb (1 quarantined)");
+    }
+
+    #[test]
+    fn gpu_totals_include_quarantined_and_drained_gpus() {
+        let gpu = |health: &str| GpuDoc { model: "H100".into(), health: health.into(), ..GpuDoc::default() };
+        let workers = ["ready", "drained"].map(|state| WorkerDoc {
+            state: state.into(),
+            gpus: vec![gpu("healthy"), gpu("quarantined")],
+            ..WorkerDoc::default()
+        });
+        assert_eq!(gpus(&workers[0]), "0/2 H100 (1 quarantined)");
+        assert_eq!(free_line(&workers), "1 of 4 GPUs are free; the columns show used/total\n");
     }
 
     #[test]
