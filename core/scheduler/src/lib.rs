@@ -5,12 +5,14 @@
 //! | question | module |
 //! |---|---|
 //! | What does the leader know? | `view` |
+//! | Which indices may be placed now? | `view::ready` |
 //! | Whose turn is it? | [`mod@plan`], `queues`, `slices` |
 //! | What happens in the turn of an index? | `placing` |
 //! | Which workers does it keep away from, and why? | `exclusions` |
 //! | Which worker suits it, and which is best? | `workers`, `replicas` |
 //! | What starts together or not at all? | `gang`, `group` |
-//! | Which attempts stop for it? | `preempt`, `victims` |
+//! | Which attempts stop for it? | `preempt::search`, `victims` |
+//! | How does it keep their resources? | `preempt` |
 //! | Which workers wait for it? | `reserving` |
 //! | Why does it wait, and until when? | [`mod@explain`], [`forecast`], [`past`] |
 //! | How many machines does a pool need? | [`autoscale`] |
