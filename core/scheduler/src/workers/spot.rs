@@ -18,6 +18,8 @@ use crate::view::View;
 use crate::workers::spot_pools::Outlook;
 use crate::workers::spot_pools::Pool;
 use muster_model::command::Placement;
+use muster_model::compat::version::CURRENT;
+use muster_model::cost::accounting::price::price_of;
 use muster_model::ids::IndexRef;
 use muster_model::jobs::job_spec::Deadline;
 use muster_model::time::Tick;
@@ -28,8 +30,6 @@ use std::cmp::Reverse;
 /// Maximum number of indices with a deadline in one cycle. Further ones wait for the next cycle.
 pub(crate) const DEADLINES_MAX: usize = 4_096;
 
-/// Label with the price of a worker in USD per hour.
-const PRICE: &str = "usd_per_hour";
 /// The constraint of a task with `spot: require`.
 pub(crate) const SPOT: &str = "worker.spot";
 /// The constraint of a task with `spot: avoid`.
@@ -61,12 +61,6 @@ impl View {
     }
 }
 
-/// Price of the worker in millionths of a USD per hour. `None` if it has no valid price label.
-fn price(spec: &WorkerSpec) -> Option<u64> {
-    let usd: f64 = spec.labels.get(PRICE)?.parse().ok()?;
-    (usd.is_finite() && usd >= 0.0).then_some((usd * 1e6) as u64)
-}
-
 impl Cycle {
     pub(crate) fn outlook(&mut self, view: &View, ask: &Ask) -> Outlook {
         if let Some(outlook) = self.outlooks.get(ask) {
@@ -79,6 +73,7 @@ impl Cycle {
         };
         let mut could =
             |spec: &WorkerSpec| fits_empty(&ask.resources, spec) && self.facts.hold_of_kind(ask, spec);
+        let price = |spec: &WorkerSpec| price_of(spec, &view.fleet, CURRENT.rules());
         let pools: Vec<&Pool> = view.spot.spot.values().filter(|pool| could(&pool.like)).collect();
         let others = view.spot.on_demand.values().filter(|spec| price(spec).is_some() && could(spec));
         let on_demand = others.filter_map(price).min();

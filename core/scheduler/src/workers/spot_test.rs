@@ -73,9 +73,12 @@ fn deadline_waits_for_spot_while_there_is_slack() {
 
 #[test]
 fn deadline_does_not_wait_for_expensive_spot_workers() {
-    for (spot, on_demand, expected) in
-        [("3.2", "9.8", vec![]), ("9.8", "9.8", vec![1]), ("dear", "9.8", vec![])]
-    {
+    for (spot, on_demand, expected) in [
+        ("3.2", "9.8", vec![]),
+        ("9.8", "9.8", vec![1]),
+        ("$9.80/h", "9.8", vec![1]),
+        ("dear", "9.8", vec![]),
+    ] {
         let mut test = TestState::new();
         for (name, price, is_spot) in [("w1", on_demand, false), ("w2", spot, true)] {
             let labels = [("usd_per_hour".to_owned(), price.to_owned())].into();
