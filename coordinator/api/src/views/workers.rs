@@ -1,7 +1,7 @@
 //! Documents of workers and their devices.
 
 use super::convert::{attempt_name, attempt_state, devices, time};
-use crate::access::visible::name_of;
+use crate::access::visible::{id_of, name_of};
 use crate::queues::reservations::wall_of;
 use crate::service::Service;
 use crate::workers::devices::{breaker_doc, health};
@@ -61,7 +61,7 @@ fn worker_doc(state: &State, now: Tick, worker: &Worker, detail: Detail) -> Work
         }
         leases.push(LeaseDoc {
             attempt: name,
-            job: attempt.at.job.0,
+            job: id_of(state, attempt.at.job),
             token: token.0,
             state: attempt_state(attempt.state).to_owned(),
             devices: devices(Some(worker), held),
@@ -261,10 +261,29 @@ impl Service {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::jobs::silent_peer::tests::CrashedGroup;
+    use muster_model::access::grants::{Grant, Role};
     use muster_model::command::{Command, Request};
     use muster_model::compat::version::CURRENT;
     use muster_model::workers::worker::{Incarnation, WorkerSpec};
+    use muster_security::access::call::{Call, Identity, within};
+    use muster_security::access::rule_of;
     use muster_state::Entry;
+    use std::sync::Arc;
+
+    #[tokio::test]
+    async fn lease_hides_the_job_of_another_namespace() {
+        let state = CrashedGroup::new(2).test.state;
+        let worker = state.worker(WorkerId(1)).expect("a worker");
+        for (namespace, job) in [("default", 1), ("speech", 0)] {
+            let (name, rule) = rule_of("Api/ListWorkers").expect("a call");
+            let grants = vec![Grant { role: Role::Viewer, namespace: Some(namespace.to_owned()) }];
+            let caller = Identity { user: "bob".to_owned(), grants, is_shared: false, token: None };
+            let call = Arc::new(Call::new(name, rule, caller, String::new()));
+            let doc = within(call, async { worker_doc(&state, state.tick(), worker, Detail::Full) }).await;
+            assert_eq!(doc.leases[0].job, job, "{namespace}");
+        }
+    }
 
     #[test]
     fn drained_worker_that_is_off_is_not_lost() {
