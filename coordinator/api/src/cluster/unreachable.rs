@@ -54,7 +54,7 @@ pub(crate) fn kept(state: &State, now: Tick, ends: &LeaseEnds) -> impl Iterator<
             several => format!("jobs {}", several.join(", ")),
         };
         let note = note(worker, &attempts, (now, ends));
-        Some(format!("{note} (its resources are kept for {of})"))
+        Some(format!("about {of}: {note} (until then, its resources are kept)"))
     })
 }
 
@@ -154,7 +154,7 @@ mod tests {
         let found = holders_of(&state, job, attempt, (Tick(21_000), &ends));
         assert_eq!(found, Some(format!("1.train#1: {expected}")));
         let kept: Vec<String> = kept(&state, Tick(21_000), &ends).collect();
-        assert_eq!(kept, [format!("{expected} (its resources are kept for job 1)")]);
+        assert_eq!(kept, [format!("about job 1: {expected} (until then, its resources are kept)")]);
         let found = holders_of(&state, job, attempt, (Tick(95_000), &ends)).expect("a note");
         assert!(found.contains("can start elsewhere when the lease of 1m is over"), "{found}");
     }

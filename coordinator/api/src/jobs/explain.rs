@@ -52,7 +52,7 @@ const RUNNING_MAX: usize = 20;
 
 impl Service {
     /// What the state does not say.
-    async fn known(&self, job: JobId) -> Known {
+    async fn known(&self) -> Known {
         let has_lost = self.forward.read(unreachable::any);
         // The list of events is long, so it is only read if it is needed.
         let leases = if has_lost {
@@ -61,14 +61,13 @@ impl Service {
             LeaseEnds::default()
         };
         let kept = self.kept_reservations().await;
-        let late = Box::pin(self.late_workers(job)).await;
         Known {
             leases,
             outage: self.store.outages().current().map(|outage| outage.to_string()),
             has_majority: stale::current().is_none(),
             notes: BTreeMap::new(),
             kept,
-            late,
+            late: LateWorkers::new(),
         }
     }
 
@@ -88,7 +87,7 @@ impl Service {
     pub async fn explain_with(&self, id: &str, patience: Patience) -> Result<ExplainDoc, ApiError> {
         let found = self.find(id).await?;
         let target = &found.target;
-        let mut known = self.known(target.job).await;
+        let mut known = self.known().await;
         // Ended attempts are on disk, so they are only read if they may have a note.
         if self.forward.read(|state| found.job(state).map(|job| may_lack_saves(state, job)))? {
             let page = TaskPage { limit: NOTED_MAX, ..TaskPage::default() };
@@ -99,6 +98,8 @@ impl Service {
                 known.notes.entry(flaw.task).or_default().push(flaw.text);
             }
         }
+        // This comes last: it skips intact groups, and an index can crash during the slow reads above.
+        known.late = Box::pin(self.late_workers(target.job)).await;
         let (mut doc, has_failed) = self.forward.read_now(|state, now| {
             let job = found.job(state)?;
             let all = 0..u32::try_from(job.tasks().len()).unwrap_or(u32::MAX);
@@ -356,6 +357,7 @@ fn task(
     let times = (state.tick(), &known.leases);
     let held = live().filter_map(|attempt| unreachable::holders_of(state, job, attempt, times));
     notes.extend(held.take(LOST_MAX));
+    notes.extend(silent_peer::hanging_shim(state, job, no));
     if position.is_some() && fitting == 0 {
         notes.extend(unreachable::kept(state, state.tick(), &known.leases).take(LOST_MAX));
     }

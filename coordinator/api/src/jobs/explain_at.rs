@@ -4,7 +4,7 @@
 
 use crate::access::visible::sees_queue;
 use crate::service::Service;
-use muster_documents::ExplainDoc;
+use muster_documents::{ExplainDoc, TaskExplainDoc};
 use muster_model::cluster_event::{ClusterEvent, ClusterEventKind};
 use muster_model::ids::{JobId, WorkerId};
 use muster_model::jobs::job::JobState;
@@ -81,7 +81,12 @@ impl Service {
         }
         let moment = Moment { time, job, spans, owners, hidden, workers, events };
         let (id, target) = (id.to_owned(), found.target);
-        Ok(blocking(move || (explain_at(&moment, &id, &target), turn)).await?.0)
+        let explain = move || {
+            let mut doc = explain_at(&moment, &id, &target);
+            note_lost_workers(&mut doc, &lost_workers(&moment.events, time));
+            (doc, turn)
+        };
+        Ok(blocking(explain).await?.0)
     }
 
     async fn known_workers(&self) -> Vec<KnownWorker> {
@@ -241,6 +246,48 @@ fn backdate_losses(events: &mut [ClusterEvent], needed: &BTreeSet<String>, time:
     }
 }
 
+/// The names of the workers that the events have as lost at this time.
+fn lost_workers(events: &[ClusterEvent], time: Wall) -> BTreeSet<&str> {
+    let mut lost = BTreeSet::new();
+    for event in events.iter().filter(|it| it.at.wall <= time) {
+        let name = event.what.subject.as_str();
+        match event.what.kind {
+            ClusterEventKind::WorkerLost => {
+                lost.insert(name);
+            }
+            ClusterEventKind::WorkerReturned
+            | ClusterEventKind::WorkerReplaced
+            | ClusterEventKind::WorkerJoined => {
+                lost.remove(name);
+            }
+            _ => {}
+        }
+    }
+    lost
+}
+
+/// Adds a note to the task of each listed attempt that had a lost worker.
+fn note_lost_workers(doc: &mut ExplainDoc, lost: &BTreeSet<&str>) {
+    for running in &doc.running {
+        let mut workers = std::iter::once(&running.worker).chain(&running.workers);
+        let Some(worker) = workers.find(|it| lost.contains(it.as_str())) else { continue };
+        // The ID has the form `42.train[7]#2`.
+        let Some((_, rest)) = running.attempt.split_once('.') else { continue };
+        let name = rest.split(['[', '#']).next().unwrap_or(rest);
+        let note = format!("{}: worker {worker} did not respond at that time", running.attempt);
+        if let Some(task) = doc.tasks.iter_mut().find(|it| it.task == name) {
+            task.notes.push(note);
+        } else {
+            doc.tasks.push(TaskExplainDoc {
+                task: name.to_owned(),
+                state: "running".into(),
+                notes: vec![note],
+                ..TaskExplainDoc::default()
+            });
+        }
+    }
+}
+
 fn bad_time(message: String, hint: impl Into<String>) -> ApiError {
     ApiError::BadTime { message, hint: hint.into() }
 }
@@ -282,6 +329,7 @@ fn past_time(text: &str, now_ms: i64) -> Result<Wall, ApiError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use muster_documents::RunningDoc;
     use muster_model::cluster_event::Happened;
 
     fn stamp(time: i64) -> Stamp {
@@ -311,6 +359,30 @@ mod tests {
             let mut events = [ClusterEvent { number: 1, at: stamp(20_000), user: String::new(), what }];
             backdate_losses(&mut events, &needed, Wall(time));
             assert_eq!(events[0].at.wall, Wall(expected), "{worker} at {time}");
+        }
+    }
+
+    #[test]
+    fn explain_at_names_the_lost_worker_of_a_running_attempt() {
+        let event = |number, time, kind| ClusterEvent {
+            number,
+            at: stamp(time),
+            user: String::new(),
+            what: Happened::new(kind, "h", ""),
+        };
+        let events =
+            [event(1, 10, ClusterEventKind::WorkerLost), event(2, 20, ClusterEventKind::WorkerReturned)];
+        let noted = vec![("head", "3.head#1: worker h did not respond at that time")];
+        for (time, expected) in [(9, Vec::new()), (10, noted), (20, Vec::new())] {
+            let head = RunningDoc {
+                attempt: "3.head#1".to_owned(),
+                worker: "h".to_owned(),
+                ..RunningDoc::default()
+            };
+            let mut doc = ExplainDoc { running: vec![head], ..ExplainDoc::default() };
+            note_lost_workers(&mut doc, &lost_workers(&events, Wall(time)));
+            let found: Vec<_> = doc.tasks.iter().map(|it| (it.task.as_str(), it.notes[0].as_str())).collect();
+            assert_eq!(found, expected, "at {time}");
         }
     }
 

@@ -121,6 +121,22 @@ pub(crate) fn reason(
     })
 }
 
+/// A note on the first worker with a hanging shim that the task's group needs. Its agent still sends
+/// heartbeats, so no silence excuses the crashes of the other tasks.
+pub(crate) fn hanging_shim(state: &State, job: &Job, no: TaskNo) -> Option<String> {
+    let group = job.spec.group_of(no)?;
+    needed_attempts(state, job, group).filter(|it| !state.is_unreachable(it)).find_map(|attempt| {
+        let mut workers = attempt.seats.iter().filter_map(|seat| state.worker(seat.worker));
+        let worker = &workers.find(|it| it.shim_hangs && attempt.lives_on(it.id))?.spec.name;
+        let task = &job.spec.task(attempt.at.task)?.name;
+        let name = &group.name;
+        Some(format!(
+            "the group {name} needs its task {task} on worker {worker}, whose shim hangs; crashes that this \
+             causes still use retries; see `muster worker show {worker}`"
+        ))
+    })
+}
+
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
@@ -167,6 +183,18 @@ pub(crate) mod tests {
     fn of_replica(test: &TestState, late: &LateWorkers) -> Option<String> {
         let job = test.state.job(JobId(1)).expect("a job");
         reason(&test.state, job, TaskNo(1), None, late, Tick(test.tick))
+    }
+
+    #[test]
+    fn group_names_a_hanging_shim_only_on_a_needed_worker() {
+        for (id, expected) in [(1, Some(true)), (2, None)] {
+            let mut test = CrashedGroup::new(2).test;
+            let incarnation = Incarnation("a".to_owned());
+            test.apply(Command::SetWorkerShim { worker: WorkerId(id), incarnation, hangs: true });
+            let job = test.state.job(JobId(1)).expect("a job");
+            let found = hanging_shim(&test.state, job, TaskNo(1));
+            assert_eq!(found.map(|it| it.contains("task t0 on worker w1, whose shim hangs")), expected);
+        }
     }
 
     #[test]
