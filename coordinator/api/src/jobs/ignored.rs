@@ -54,6 +54,11 @@ fn of_task(state: &State, spec: &JobSpec, task: &TaskSpec) -> Vec<Ignored> {
     if let Some(why) = crate::automation::mlflow::notes::renamed(state, spec, common) {
         found.push(Ignored { field: "env", why, is_partly: true });
     }
+    if common.group.is_some_and(|role| role.is_replaced) && common.retry.attempts == 1 {
+        let why = "the task is in `replace` but has only one attempt, so its first crash fails the whole \
+                   group; set `retry: {attempts: 3}`";
+        found.push(Ignored { field: "retry", why: why.to_owned(), is_partly: true });
+    }
     if let Some(wish_ms) = common.lease_ms {
         let fleet = state.fleet();
         let pools: BTreeSet<&String> = able().map(|worker| &worker.pool).chain(fleet.pools.keys()).collect();
@@ -75,4 +80,22 @@ fn of_task(state: &State, spec: &JobSpec, task: &TaskSpec) -> Vec<Ignored> {
         found.push(Ignored { field: "resources.memory", why: why.to_owned(), is_partly: true });
     }
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::jobs::silent_peer::tests::CrashedGroup;
+    use muster_model::ids::JobId;
+
+    #[test]
+    fn group_replacement_without_a_retry_has_a_warning() {
+        for (attempts, expected) in [(1, vec!["tasks.t1.retry"]), (2, Vec::new())] {
+            let test = CrashedGroup::new(attempts).test;
+            let job = test.state.job(JobId(1)).expect("a job");
+            let warnings = check(&test.state, &job.spec).expect("accepted");
+            let found = warnings.iter().filter(|it| it.message.contains("`replace`"));
+            assert_eq!(found.map(|it| it.field.as_str()).collect::<Vec<_>>(), expected);
+        }
+    }
 }
