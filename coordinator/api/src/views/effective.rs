@@ -48,6 +48,15 @@ struct Row<'a> {
     lost_by: Option<Token>,
     /// The part of its lost work that belongs to the interruption of that heir, ms.
     passed_ms: u64,
+    /// Only in a group.
+    unbilled: Vec<UnbilledSeat>,
+}
+
+/// A seat on a worker that was lost and has returned. The ledger does not bill that time.
+struct UnbilledSeat {
+    during: Range<Tick>,
+    /// In millionths of a USD per hour.
+    price: u64,
 }
 
 /// Work that a replaced attempt has passed on, and that the end of an heir has lost.
@@ -77,6 +86,7 @@ impl<'a> Row<'a> {
             paused_ms: 0,
             lost_by: None,
             passed_ms: 0,
+            unbilled: Vec::new(),
         }
     }
 
@@ -180,6 +190,40 @@ impl<'a> Row<'a> {
         self.stint.sheet.price.map(|micro| micro as f64 / 1e6 * seconds(ms) / 3_600.0)
     }
 
+    fn find_unbilled(&self, state: &State, peers: &PeerWork, cpu_milli: u64) -> Vec<UnbilledSeat> {
+        let share = self.stint.sheet.price.unwrap_or(0) / self.seats.len().max(1) as u64;
+        let mut all = Vec::new();
+        for (rank, seat) in self.seats.iter().enumerate() {
+            let Some(worker) = self.worker_name(state, rank) else { continue };
+            all.extend(peers.silences.of(&worker).iter().map(|it| UnbilledSeat {
+                during: it.lost.tick..it.returned,
+                price: state.price_of_seats(std::slice::from_ref(seat), cpu_milli).unwrap_or(share),
+            }));
+        }
+        all
+    }
+
+    /// The billed cost of `ms` that end `later_ms` before the attempt does.
+    fn billed_usd(&self, ms: u64, later_ms: u64) -> Option<f64> {
+        let end = Tick(self.stint.until.0.saturating_sub(later_ms));
+        let start = Tick(end.0.saturating_sub(ms));
+        let mut usd = self.usd(ms)?;
+        for seat in &self.unbilled {
+            let free_ms = seat.during.end.min(end).since(seat.during.start.max(start));
+            usd -= seat.price as f64 / 1e6 * seconds(free_ms) / 3_600.0;
+        }
+        Some(usd.max(0.0))
+    }
+
+    fn start_usd(&self) -> Option<f64> {
+        self.billed_usd(self.split.start, self.stint.until.since(self.stint.placed.plus(self.split.start)))
+    }
+
+    fn passed_usd(&self) -> Option<f64> {
+        let Split { lost, stall, unreachable, finish, .. } = self.split;
+        self.billed_usd(self.passed_ms, lost - self.passed_ms + stall + unreachable + finish)
+    }
+
     /// See the field. A worker that has since returned or was removed is only known as the culprit.
     fn find_price_of_rest(&self, state: &State, cpu_milli: u64) -> Option<u64> {
         let (since, price) = (self.stint.silent_since?, self.stint.sheet.price?);
@@ -202,14 +246,16 @@ impl<'a> Row<'a> {
 
     fn parts(&self) -> impl Iterator<Item = TimePartDoc> {
         let Split { start, effective, saving, lost, stall, unreachable, finish, .. } = self.split;
+        // The split has only sums, so its parts are priced as if they came in this order.
+        let tail_ms = stall + unreachable + finish;
         let held = [
-            ("start", start, self.usd(start)),
-            ("effective", effective, self.usd(effective)),
-            ("saving", saving, self.usd(saving)),
-            ("lost_work", lost, self.usd(lost)),
-            ("stall", stall, self.usd(stall)),
+            ("start", start, self.start_usd()),
+            ("effective", effective, self.billed_usd(effective, saving + lost + tail_ms)),
+            ("saving", saving, self.billed_usd(saving, lost + tail_ms)),
+            ("lost_work", lost, self.billed_usd(lost, tail_ms)),
+            ("stall", stall, self.billed_usd(stall, unreachable + finish)),
             ("unreachable", unreachable, self.unreachable_usd()),
-            ("finish", finish, self.usd(finish)),
+            ("finish", finish, self.billed_usd(finish, 0)),
         ];
         let held = held.map(|(kind, ms, usd)| part(kind, ms, usd));
         held.into_iter().chain([part(WAITING, self.wait_ms, None)]).flatten()
@@ -243,10 +289,9 @@ impl<'a> Row<'a> {
         let worker = rank.or(is_alone.then_some(0)).and_then(|rank| self.worker_name(state, rank as usize));
         let heard_ms = self.split.lost - self.passed_ms + self.split.stall.saturating_sub(self.paused_ms);
         let own_ms = heard_ms + self.split.unreachable;
-        let heard_usd = self.usd(heard_ms);
+        let heard_usd = self.billed_usd(heard_ms, self.split.unreachable + self.split.finish);
         let own_usd = heard_usd.zip(self.unreachable_usd()).map(|(heard, silent)| heard + silent);
-        let (start_ms, start_usd) =
-            next.map_or((0, Some(0.0)), |it| (it.split.start, it.usd(it.split.start)));
+        let (start_ms, start_usd) = next.map_or((0, Some(0.0)), |it| (it.split.start, it.start_usd()));
         Some(InterruptionDoc {
             time: time(*at),
             task: None,
@@ -397,6 +442,9 @@ impl<'a> IndexAttempts<'a> {
             }
             row.price_of_rest =
                 row.find_price_of_rest(state, job.common(no).resources.cpu_milli).unwrap_or(0);
+            if job.spec.group_of(no).is_some() {
+                row.unbilled = row.find_unbilled(state, peers, job.common(no).resources.cpu_milli);
+            }
             row.pass_on_loss();
             row.set_wait(next, peers, Some(row.number) == failed);
             next = Some(row.stint.placed);
@@ -412,7 +460,7 @@ impl<'a> IndexAttempts<'a> {
     /// The lost work that its own interruptions leave out.
     pub fn passed_losses(&self, state: &State, job: &Job, peers: &PeerWork, now: Tick) -> Vec<PassedLoss> {
         let loss = |row: &Row<'_>| {
-            row.lost_by.map(|heir| PassedLoss { heir, ms: row.passed_ms, usd: row.usd(row.passed_ms) })
+            row.lost_by.map(|heir| PassedLoss { heir, ms: row.passed_ms, usd: row.passed_usd() })
         };
         self.rows(state, job, peers, now).iter().filter_map(loss).collect()
     }
@@ -589,5 +637,16 @@ mod tests {
     fn any_interrupted_gang_is_a_training() {
         let ends = [(2, Cause::Exit(1)), (1, Cause::Exit(1)), (2, Cause::Exit(0)), (2, Cause::Cancelled)];
         assert_eq!(ends.map(|(ranks, cause)| interrupts_gang(ranks, &cause)), [true, false, false, false]);
+    }
+
+    #[test]
+    fn group_interruption_does_not_price_the_time_of_a_lost_worker() {
+        let verdicts = Verdicts::default();
+        let price = 3_600_000_000;
+        let mut row = crashed(&verdicts);
+        row.stint.sheet.price = Some(price);
+        row.unbilled.push(UnbilledSeat { during: Tick(10_000)..Tick(29_000), price });
+        let doc = document(&State::new(), &[row], 0);
+        assert_eq!((doc.interruptions[0].usd, doc.parts[0].usd), (Some(11.0), Some(11.0)));
     }
 }

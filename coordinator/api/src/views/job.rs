@@ -146,8 +146,10 @@ impl Service {
             if !is_brief && !is_last && ends(job, &order[..limit], wanted) != before {
                 return Ok(None);
             }
-            let groups: Vec<GroupAttempts<'_>> =
-                groups.iter().map(|group| GroupAttempts::new(state, job, group, &history, now)).collect();
+            let groups: Vec<GroupAttempts<'_>> = groups
+                .iter()
+                .map(|group| GroupAttempts::new(state, job, group, &history, &silences, now))
+                .collect();
             let mut reasons = Reasons::new(state, now).with_reservations(kept);
             // They have no size limit that a message of gRPC could rely on.
             let has_settings = page.is_none_or(|page| !page.fits_message && !page.brief);
@@ -170,7 +172,10 @@ impl Service {
                         ..task_doc(state, job, *no, &mut reasons, (&listed, wanted), outage.as_deref())
                     }
                 };
-                groups.iter().for_each(|group| group.add_losses(*no, &mut doc));
+                for group in &groups {
+                    group.add_losses(*no, &mut doc);
+                    group.explain_ends(*no, &mut doc);
+                }
                 doc.notes.extend(groups.iter().find_map(|group| group.early_exit_note(*no)));
                 let index = wanted.filter(|at| at.task == *no).map(|at| at.index);
                 if !is_brief && let Some(why) = silent_peer::reason(state, job, *no, index, &late, now) {
@@ -198,7 +203,7 @@ impl Service {
                 tasks_omitted: (order.len() - tasks.len()) as u64,
                 tasks,
                 params: params.map(|(name, value)| (name.clone(), value.plain())).collect(),
-                groups: groups.iter().map(|group| group.document(&silences)).collect(),
+                groups: groups.iter().map(GroupAttempts::document).collect(),
                 ..head(state, job)
             };
             for flaw in doc.tasks.iter().flat_map(|task| super::partial_outputs::flaws(&job.spec, task)) {

@@ -1,6 +1,7 @@
 //! What the other attempts of a group mean for the time of one: whether they have kept its unsaved work, and how
 //! long it has waited for them.
 
+use super::silences::PastSilences;
 use muster_model::ids::Token;
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::time::Tick;
@@ -23,6 +24,8 @@ pub(super) struct PeerWork {
     pub is_live: bool,
     /// The ends of the attempts that show a restart of the whole group.
     pub restarts: BTreeSet<Tick>,
+    /// Empty outside of groups.
+    pub silences: PastSilences,
 }
 
 fn saved_span(attempt: &History) -> Option<Range<Tick>> {

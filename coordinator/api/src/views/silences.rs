@@ -22,7 +22,7 @@ impl PastSilence {
 }
 
 /// The silences by the name of their worker.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct PastSilences {
     lost: BTreeMap<String, Stamp>,
     ended: BTreeMap<String, Vec<PastSilence>>,

@@ -31,6 +31,7 @@ pub(super) fn timeline(state: &State, job: &Job, numbers: &[TaskNo], tasks: &[Ta
             let is_overdue = had_limit && is_overdue(attempt, job.common(*no).timeout_ms);
             let stop = match stop {
                 None | Some(StopReason::Cancel) if is_overdue => Some(StopReason::Timeout),
+                None if is_stopped_by_peer(job, *no, attempt, tasks) => Some(StopReason::Group),
                 stop => stop,
             };
             let saved = Saved { kept: kept(state, job, *no, attempt), file: watched_file(job, *no) };
@@ -98,6 +99,17 @@ fn guessed_stop(state: &State, attempt: &AttemptDoc) -> Option<StopReason> {
     noticed.map(|_| StopReason::Notice)
 }
 
+/// Whether a failure in its group has asked an attempt to stop that succeeded nevertheless.
+fn is_stopped_by_peer(job: &Job, no: TaskNo, attempt: &AttemptDoc, tasks: &[TaskDoc]) -> bool {
+    let Some(group) = job.spec.group_of(no) else { return false };
+    let peers = tasks.iter().filter(|it| job.spec.find(&it.name).is_some_and(|no| group.tasks.contains(&no)));
+    attempt.cause.as_deref() == Some("exit(0)")
+        && attempt.asked_to_stop.is_some()
+        && peers
+            .flat_map(|it| &it.attempts)
+            .any(|it| it.state == "failed" && it.ended == attempt.asked_to_stop)
+}
+
 /// Whether the attempt was asked to stop because its timeout was over. A cancel that comes later
 /// replaces this reason in the state.
 fn is_overdue(attempt: &AttemptDoc, timeout_ms: Option<u64>) -> bool {
@@ -151,7 +163,16 @@ fn of_attempt(
         let stop = stop.map(|stop| cause_of(stop).to_string());
         let is_told = attempt.state != "cancelled" && attempt.cause.as_deref() != Some("exit(0)");
         let cause = attempt.cause.clone().filter(|_| is_told).or(stop);
-        let (event, why) = reason_of(cause.as_deref());
+        let (event, why) = match cause.as_deref() {
+            // The history does not tell whether it was only storing its outputs by then.
+            Some("evicted(group)") if attempt.state == "succeeded" => {
+                ("stop_asked", ", unless it had already exited: another index of its group had failed")
+            }
+            _ if attempt.cause_text.as_deref() == Some(super::groups::FINISHED) => {
+                reason_of(Some("stopped(group ended)"))
+            }
+            other => reason_of(other),
+        };
         // A gang stops as a whole, and the reason may be about any of its workers.
         let place = if attempt.ranks.len() > 1 { String::new() } else { format!(" on {worker}") };
         all.push(entry(asked, event, format!("{name}{place} was asked to stop{why}")));
@@ -357,5 +378,18 @@ mod tests {
         ] {
             assert_eq!(reason_of(Some(&cause_of(stop).to_string())), (event, why), "{stop:?}");
         }
+    }
+
+    #[test]
+    fn timeline_explains_a_stop_during_the_success_of_a_group() {
+        let attempt = AttemptDoc {
+            state: "succeeded".into(),
+            cause: Some("exit(0)".into()),
+            asked_to_stop: Some("2026-01-01T00:00:00Z".into()),
+            ..AttemptDoc::default()
+        };
+        let mut all = Vec::new();
+        of_attempt(&mut all, &TaskDoc::default(), &attempt, Some(StopReason::Group), &Saved::default());
+        assert!(all[0].text.ends_with("already exited: another index of its group had failed"));
     }
 }
