@@ -16,9 +16,11 @@ use muster_model::training::group::{GroupId, PeerState, STARVED_MS};
 use std::collections::BTreeSet;
 
 /// What a group loses by its stop. The group with the least loss stops.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct StopLoss {
-    /// Whether its queue forbids a preemption. Such a group stops only if nothing else ends the deadlock.
+    /// Whether its running tasks have a result of their own. Otherwise they only serve the waiting replicas.
+    has_own_work: bool,
+    /// Whether its queue forbids a preemption.
     is_protected: bool,
     /// As [`Victim::cost`].
     work: u64,
@@ -45,14 +47,12 @@ impl View {
     /// The loss of a starved group with these live attempts.
     fn stop_loss(&self, id: GroupId, attempts: &[Victim]) -> StopLoss {
         let spec = &self.jobs[&id.job].spec;
-        if served_task(spec, id).is_some() {
-            return StopLoss::default();
-        }
+        let has_own_work = served_task(spec, id).is_none();
         let is_unsaved = attempts.iter().any(|it| self.live[&it.token].kept.is_empty());
         let is_protected = !self.specs.is_preemptible(&spec.queue)
             || (is_unsaved && self.specs.protects_unsaved(&spec.queue));
         // The cost of each needed attempt is already that of the whole group.
-        StopLoss { is_protected, work: attempts.iter().map(|it| it.cost).max().unwrap_or(0) }
+        StopLoss { has_own_work, is_protected, work: attempts.iter().map(|it| it.cost).max().unwrap_or(0) }
     }
 
     /// One index of each task with which a starved group could continue, if it waits only for room.

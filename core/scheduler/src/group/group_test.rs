@@ -271,6 +271,15 @@ fn groups_in_a_deadlock_stop_the_one_that_loses_least_and_say_why() {
 }
 
 #[test]
+fn groups_in_a_deadlock_also_compare_the_work_of_heads_that_only_serve() {
+    let larger = single(2).task(&[]).gpus(1).retry(2, 30_000).group(&[0, 1], Some(1), &[1]);
+    let mut rig = starved_rivals(&[pair(), larger]);
+    rig.set("default", QueueSetting::UserLimit(Counted::Gpus, Some(3_000)));
+    assert_eq!((rig.cycle(), rig.obey()), (vec![], vec![1]));
+    assert_eq!(rig.cycle(), [2]);
+}
+
+#[test]
 fn groups_are_in_no_deadlock_while_other_work_can_free_their_room() {
     let mut rig = starved_rivals(&[pair(), pair(), single(1)]);
     assert_eq!((rig.cycle(), rig.obey()), (vec![], vec![]));
