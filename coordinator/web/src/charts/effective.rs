@@ -5,7 +5,7 @@ use super::percent;
 use crate::parts::{card_with, table, time};
 use crate::words;
 use maud::{Markup, html};
-use muster_documents::{EffectiveTimeDoc, GroupDoc, InterruptionDoc, TaskDoc, TimePartDoc};
+use muster_documents::{EffectiveTimeDoc, GroupDoc, TaskDoc, TimePartDoc};
 
 fn span(seconds: f64) -> String {
     words::duration((seconds * 1e3).round() as i64)
@@ -67,7 +67,7 @@ fn time_card(name: &str, doc: &EffectiveTimeDoc, introduction: &Markup) -> Marku
                 td { (time(&it.time)) }
                 td.num { (it.attempt_name()) }
                 td { (words::shortened(&it.cause, 100)) }
-                td { (culprit(it)) }
+                td { (it.culprit()) }
                 td.num { (span(it.seconds)) }
                 td.num { (it.usd.map_or_else(|| "-".to_owned(), words::usd)) }
             }
@@ -86,29 +86,4 @@ fn time_card(name: &str, doc: &EffectiveTimeDoc, introduction: &Markup) -> Marku
         @if doc.interruptions_omitted > 0 { p.muted { (words::count(doc.interruptions_omitted, "earlier one")) } }
     };
     card_with(&format!("Effective time of {name}"), html! { strong { (summary) } }, content)
-}
-
-/// A silence is a fault of the worker, also if its task has survived it.
-fn culprit(doc: &InterruptionDoc) -> String {
-    match (doc.rank, &doc.worker) {
-        (None, Some(worker)) if doc.cause == "unreachable" => format!("worker {worker}"),
-        _ => doc.culprit(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn culprit_of_a_silence_is_the_worker() {
-        for (cause, expected) in [("unreachable", "worker h"), ("exit(1)", "the task on h")] {
-            let doc = InterruptionDoc {
-                cause: cause.into(),
-                worker: Some("h".into()),
-                ..InterruptionDoc::default()
-            };
-            assert_eq!(culprit(&doc), expected);
-        }
-    }
 }

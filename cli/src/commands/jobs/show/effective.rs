@@ -4,7 +4,7 @@ use muster_client::output::money::usd;
 use muster_client::output::table::Table;
 use muster_client::output::time;
 use muster_client::output::zone::Zone;
-use muster_documents::{EffectiveTimeDoc, GroupDoc, InterruptionDoc, TaskDoc};
+use muster_documents::{EffectiveTimeDoc, GroupDoc, TaskDoc};
 use std::fmt::Write;
 
 /// Maximum number of interruptions in the text.
@@ -47,7 +47,7 @@ fn lines(name: &str, doc: &EffectiveTimeDoc, zone: Zone) -> String {
             zone.time(&it.time),
             it.attempt_name(),
             it.cause.clone(),
-            culprit(it),
+            it.culprit(),
             span(it.seconds),
             cost,
         ]);
@@ -60,29 +60,4 @@ fn lines(name: &str, doc: &EffectiveTimeDoc, zone: Zone) -> String {
         let _ = writeln!(out, "… and {count} before these (`--output json` shows up to 100)");
     }
     out
-}
-
-/// A silence is a fault of the worker, also if its task has survived it.
-fn culprit(doc: &InterruptionDoc) -> String {
-    match (doc.rank, &doc.worker) {
-        (None, Some(worker)) if doc.cause == "unreachable" => format!("worker {worker}"),
-        _ => doc.culprit(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn culprit_of_a_silence_is_the_worker() {
-        for (cause, expected) in [("unreachable", "worker h"), ("exit(1)", "the task on h")] {
-            let doc = InterruptionDoc {
-                cause: cause.into(),
-                worker: Some("h".into()),
-                ..InterruptionDoc::default()
-            };
-            assert_eq!(culprit(&doc), expected);
-        }
-    }
 }

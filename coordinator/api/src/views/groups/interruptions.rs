@@ -137,7 +137,7 @@ impl GroupAttempts<'_> {
                         time: time(silence.since(needed.placed)),
                         task: Some(self.index_name(needed.at)),
                         attempt: needed.number,
-                        cause: "unreachable".to_owned(),
+                        cause: "lost(returned)".to_owned(),
                         rank: (needed.workers.len() > 1).then_some(rank),
                         worker: Some(worker.clone()),
                         ..merged.doc
@@ -319,7 +319,8 @@ mod tests {
 
     #[test]
     fn group_interruption_names_the_silent_worker_after_its_return() {
-        for (before_ms, expected) in [(3_000, ["t0", "unreachable", "w1"]), (30_000, ["t1", "exit(1)", "w2"])]
+        for (before_ms, expected) in
+            [(3_000, ["t0", "lost(returned)", "w1"]), (30_000, ["t1", "exit(1)", "w2"])]
         {
             let CrashedGroup { test, ended } = CrashedGroup::new(2);
             let lost = Tick(test.tick + before_ms);
