@@ -5,7 +5,7 @@ workdir: .
 env: {OPTIONS: --object-store-memory 80000000 --disable-usage-stats}
 groups:
   ray: {tasks: [head, small, large], ends_with: head, replace: [small, large]}
-defaults: {lease: 30s}
+defaults: {lease: 30s, retry: {attempts: 3}}
 tasks:
   head:
     run: |
