@@ -273,8 +273,14 @@ fn groups_in_a_deadlock_stop_the_one_that_loses_least_and_say_why() {
 #[test]
 fn groups_in_a_deadlock_also_compare_the_work_of_heads_that_only_serve() {
     let larger = single(2).task(&[]).gpus(1).retry(2, 30_000).group(&[0, 1], Some(1), &[1]);
-    let mut rig = starved_rivals(&[pair(), larger]);
+    let mut rig = GroupRig::new(&[5]);
+    rig.submit(&pair());
+    rig.submit(&larger);
+    rig.cycle();
+    rig.end(at(1, 1, 0), Outcome::Exit(1));
+    rig.end(at(2, 1, 0), Outcome::Exit(1));
     rig.set("default", QueueSetting::UserLimit(Counted::Gpus, Some(3_000)));
+    rig.test.tick += 2 * STARVED_MS;
     assert_eq!((rig.cycle(), rig.obey()), (vec![], vec![1]));
     assert_eq!(rig.cycle(), [2]);
 }
