@@ -5,8 +5,8 @@ use crate::rng::Rng;
 
 /// Number of members of the modelled cluster.
 pub const MEMBERS: usize = 3;
-/// Time after the heal within which everything must finish, ms of virtual time. Jobs that still advance
-/// get it twice.
+/// Time after the heal within which everything must finish, ms of virtual time. Jobs that still advance,
+/// or wait for a reboot, get it twice.
 pub const LIVENESS_MS: u64 = 20 * 60 * 1000;
 /// Time after the last job within which idle machines of pools must be removed, ms: slightly more
 /// than the longest time that a pool waits at its minimum after its machines failed to start.

@@ -18,7 +18,7 @@ impl World {
             self.end_services();
         }
         self.run_until(self.now + LIVENESS_MS, Self::is_finished);
-        if invariants::i11_liveness::advances(self) {
+        if invariants::i11_liveness::advances(self) || invariants::i11_liveness::awaits_reboot(self) {
             self.run_until(self.now + LIVENESS_MS, Self::is_finished);
         }
         invariants::i11_liveness::check(self);

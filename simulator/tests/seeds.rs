@@ -62,7 +62,8 @@ fn repairs_under_faults_hold_every_property() {
 }
 
 /// Each of these seeds once violated a property: a device granted in quarantine, an idle instance
-/// that stayed, a row that was not written, a task of an earlier boot that kept its lease.
+/// that stayed, a row that was not written, a task of an earlier boot that kept its lease, a reboot
+/// that never began.
 #[test]
 fn seeds_of_past_failures_hold_every_property() {
     let as_then = |options| Options { groups: false, ..options };
@@ -71,6 +72,7 @@ fn seeds_of_past_failures_hold_every_property() {
     hold_every_property(
         &[705_384, 706_045, 708_353, 9_006_895, 11_019_434].map(Options::hostile).map(as_then),
     );
+    hold_every_property(&[Options::new(32_000_052)]);
 }
 
 /// The seeds are fixed, so that the gate has the same result on each day. `make sim` runs new ones.

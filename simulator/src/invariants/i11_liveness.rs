@@ -4,6 +4,7 @@
 use crate::world::World;
 use muster_model::ids::IndexRef;
 use muster_model::jobs::attempt::Cause;
+use muster_model::workers::repair::RepairPhase;
 
 pub(crate) fn on_ended(world: &mut World, at: IndexRef, cause: &Cause) {
     if !cause.is_charged() {
@@ -58,6 +59,15 @@ const RECENT_MS: u64 = 120_000;
 pub(crate) fn advances(world: &World) -> bool {
     let state = &world.members[world.most_applied()].state;
     state.live().any(|attempt| state.tick().since(attempt.placed.tick) < RECENT_MS)
+}
+
+/// Whether jobs may only wait for a reboot that never began, because the agent died after it had recorded the
+/// order. The leader cannot tell that from a slow shutdown, and gives up after 30 minutes.
+pub(crate) fn awaits_reboot(world: &World) -> bool {
+    let state = &world.members[world.most_applied()].state;
+    let mut repairs = state.workers().filter_map(|worker| worker.repair());
+    repairs.any(|repair| repair.phase == RepairPhase::Rebooting)
+        && state.jobs().any(|job| !job.state().is_terminal())
 }
 
 /// Checks the end of the liveness phase.
