@@ -111,6 +111,9 @@ impl World {
     pub(crate) fn end_services(&mut self) {
         let is_settled = |world: &Self| invariants::i27_services::unsettled(world).is_none();
         self.run_until(self.now + LIVENESS_MS, is_settled);
+        if !is_settled(self) && invariants::i11_liveness::awaits_reboot(self) {
+            self.run_until(self.now + LIVENESS_MS, is_settled);
+        }
         invariants::i27_services::check(self);
         self.serving.ends = true;
     }
