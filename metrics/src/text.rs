@@ -7,8 +7,8 @@ use std::borrow::Cow;
 use std::fmt::Write as _;
 
 const INFINITY: &str = "+Inf";
-/// Below this value, a float can hold each integer.
-const EXACT_MAX: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
+/// A decimal number with at most 15 digits is the shortest text of the float that is nearest to it.
+const THOUSANDTHS_MAX: i64 = 999_999_999_999_999;
 
 /// The format of a scrape.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,20 +56,6 @@ pub struct Exposition {
 /// Names and values of labels.
 pub type Labels<'a> = &'a [(&'a str, &'a str)];
 
-/// Labels in their written form, for an object that has a sample in many families.
-#[derive(Debug)]
-pub struct LabelText(String);
-
-impl LabelText {
-    #[must_use]
-    pub fn new(labels: Labels<'_>) -> Self {
-        let bytes = labels.iter().map(|(name, value)| name.len() + value.len() + ",=\"\"}".len()).sum();
-        let mut text = String::with_capacity(bytes);
-        write_labels(&mut text, labels.iter().copied());
-        Self(text)
-    }
-}
-
 /// A metric family. Its header is written with its first sample, so a family without samples is
 /// omitted.
 #[derive(Debug)]
@@ -86,27 +72,15 @@ impl Exposition {
         Self { text: String::new(), format }
     }
 
-    /// Makes room for this many further bytes, so that a long text is not copied while it grows.
-    pub fn reserve(&mut self, bytes: usize) {
-        self.text.reserve(bytes);
+    /// Removes and returns the text so far, so that other families can follow it.
+    pub fn take(&mut self) -> String {
+        std::mem::take(&mut self.text)
     }
 
     /// Starts a family. The name of a counter ends with `_total`. `help` is one line without a
     /// backslash.
     pub fn family(&mut self, kind: Kind, name: &'static str, help: &str) -> Family<'_> {
-        let word = match kind {
-            Kind::Gauge => "gauge",
-            Kind::Counter => "counter",
-            Kind::Histogram => "histogram",
-        };
-        debug_assert_eq!(kind == Kind::Counter, name.ends_with("_total"), "{name}");
-        // In OpenMetrics, the family of a counter has no `_total` suffix, but its sample does.
-        let head = match self.format {
-            Format::OpenMetrics => name.strip_suffix("_total").unwrap_or(name),
-            Format::Prometheus => name,
-        };
-        let head = Some(format!("# HELP {head} {help}\n# TYPE {head} {word}\n"));
-        Family { text: &mut self.text, name, head }
+        Family { text: &mut self.text, name, head: Some(head(self.format, kind, name, help)) }
     }
 
     /// The complete text.
@@ -125,13 +99,6 @@ impl Family<'_> {
         self.line("", labels, None, value)
     }
 
-    /// As [`Self::sample`], with labels that are written already.
-    pub fn sample_of(&mut self, labels: &LabelText, value: f64) -> &mut Self {
-        self.begin_line();
-        self.text.push_str(&labels.0);
-        self.end_line(value)
-    }
-
     /// Writes one sample with an integer value.
     pub fn count(&mut self, labels: Labels<'_>, value: u64) -> &mut Self {
         self.line("", labels, None, value as f64)
@@ -147,38 +114,67 @@ impl Family<'_> {
     }
 
     fn line(&mut self, suffix: &str, labels: Labels<'_>, le: Option<f64>, value: f64) -> &mut Self {
-        self.begin_line();
-        self.text.push_str(suffix);
-        // OpenMetrics requires bounds such as `1.0`. The older format accepts them, too.
-        let le = le.map(|le| if le.is_finite() { format!("{le:?}") } else { INFINITY.to_owned() });
-        write_labels(self.text, labels.iter().copied().chain(le.iter().map(|le| ("le", le.as_str()))));
-        self.end_line(value)
-    }
-
-    fn begin_line(&mut self) {
         if let Some(head) = self.head.take() {
             self.text.push_str(&head);
         }
         self.text.push_str(self.name);
-    }
-
-    fn end_line(&mut self, value: f64) -> &mut Self {
+        self.text.push_str(suffix);
+        // OpenMetrics requires bounds such as `1.0`. The older format accepts them, too.
+        let le = le.map(|le| if le.is_finite() { format!("{le:?}") } else { INFINITY.to_owned() });
+        write_labels(self.text, labels.iter().copied().chain(le.iter().map(|le| ("le", le.as_str()))));
         self.text.push(' ');
-        // Most values are integers, which are written several times as fast. A string accepts every write.
-        let integer = value as i64;
-        let _ = if value.abs() < EXACT_MAX && integer as f64 == value {
-            write!(self.text, "{integer}")
-        } else if value == f64::INFINITY {
-            self.text.write_str(INFINITY)
-        } else {
-            write!(self.text, "{value}")
-        };
+        write_value(self.text, value);
         self.text.push('\n');
         self
     }
 }
 
-fn write_labels<'a>(text: &mut String, labels: impl Iterator<Item = (&'a str, &'a str)>) {
+/// The lines before the first sample of a family.
+pub(crate) fn head(format: Format, kind: Kind, name: &str, help: &str) -> String {
+    let word = match kind {
+        Kind::Gauge => "gauge",
+        Kind::Counter => "counter",
+        Kind::Histogram => "histogram",
+    };
+    debug_assert_eq!(kind == Kind::Counter, name.ends_with("_total"), "{name}");
+    // In OpenMetrics, the family of a counter has no `_total` suffix, but its sample does.
+    let head = match format {
+        Format::OpenMetrics => name.strip_suffix("_total").unwrap_or(name),
+        Format::Prometheus => name,
+    };
+    format!("# HELP {head} {help}\n# TYPE {head} {word}\n")
+}
+
+pub(crate) fn write_value(text: &mut String, value: f64) {
+    // Most values are integers or thousandths, which are written several times as fast without `fmt`.
+    let thousandths = (value * 1_000.0 + 0.5) as i64;
+    if (0..=THOUSANDTHS_MAX).contains(&thousandths) && thousandths as f64 / 1_000.0 == value {
+        write_digits(text, thousandths / 1_000);
+        let mut rest = thousandths % 1_000;
+        if rest > 0 {
+            text.push('.');
+        }
+        while rest > 0 {
+            write_digits(text, rest / 100);
+            rest = rest % 100 * 10;
+        }
+    } else if value == f64::INFINITY {
+        text.push_str(INFINITY);
+    } else {
+        // A string accepts every write.
+        let _ = write!(text, "{value}");
+    }
+}
+
+/// Writes a number that is not negative.
+fn write_digits(text: &mut String, number: i64) {
+    if number >= 10 {
+        write_digits(text, number / 10);
+    }
+    text.push(char::from(b'0' + (number % 10) as u8));
+}
+
+pub(crate) fn write_labels<'a>(text: &mut String, labels: impl Iterator<Item = (&'a str, &'a str)>) {
     let mut separator = '{';
     for (name, value) in labels {
         text.push(separator);
@@ -224,16 +220,13 @@ mod tests {
     }
 
     #[test]
-    fn metrics_text_is_equal_with_written_labels_and_for_all_numbers() {
-        let labels = [("worker", "w\"1"), ("uuid", "GPU-a")];
-        let mut all = Exposition::new(Format::Prometheus);
-        let mut family = all.family(Kind::Gauge, "a", "A.");
-        let values = [0.0, -3.0, 0.95, 85_899_345_920.0, 1e19, f64::NAN];
-        for value in values {
-            family.sample(&labels, value).sample_of(&LabelText::new(&labels), value);
+    fn metrics_value_is_the_shortest_text_of_its_number() {
+        let special = [-3.0, -0.000_4, 0.000_4, 0.1 + 0.2, 85_899_345_920.0, 1e12, 1e19, f64::NAN];
+        for value in (0..3_000).map(|it| f64::from(it) / 1_000.0).chain(special) {
+            let mut text = String::new();
+            write_value(&mut text, value);
+            assert_eq!(text, value.to_string());
         }
-        let lines = values.map(|value| format!("a{{worker=\"w\\\"1\",uuid=\"GPU-a\"}} {value}\n").repeat(2));
-        assert_eq!(all.finish(), format!("# HELP a A.\n# TYPE a gauge\n{}", lines.concat()));
     }
 
     #[test]

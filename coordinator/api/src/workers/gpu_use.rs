@@ -32,6 +32,10 @@ pub(crate) fn gpus_by_class(state: &State, measured: &BTreeMap<WorkerId, Arc<Tel
 
 /// Thousandths of the worker's GPUs that a running task holds without using them.
 fn held_empty(state: &State, worker: &Worker, telemetry: &Telemetry) -> u64 {
+    // The usual case needs no copies of UUIDs.
+    if telemetry.devices.iter().all(|device| device.utilization_permille != Some(0)) {
+        return 0;
+    }
     let empty = Looked::of(telemetry).empty;
     let is_empty = |number: u16| {
         let device = worker.spec.devices.get(usize::from(number));

@@ -35,6 +35,15 @@ const SIGNALS_WITHIN: Duration = Duration::from_secs(1);
 /// The name for everything beyond a limit. It never equals a real queue or pool, because names
 /// cannot contain brackets.
 const OTHER: &str = "(other)";
+/// The text of a scrape is large with more measured workers than this: 4 MB with eight GPUs each.
+const LARGE_ABOVE: usize = 500;
+
+/// The text of one scrape.
+pub struct Scrape {
+    /// Whether the text should not be in memory as a whole.
+    pub is_large: bool,
+    pub parts: Box<dyn Iterator<Item = String> + Send>,
+}
 
 /// The key under which `name` is counted, depending on the number of known names.
 fn bounded<'a, V>(known: &BTreeMap<String, V>, name: &'a str, limit: usize) -> &'a str {
@@ -46,14 +55,17 @@ impl Service {
     ///
     /// # Errors
     /// The member stops.
-    pub async fn metrics(&self, format: Format) -> Result<String, ApiError> {
+    pub async fn metrics(&self, format: Format) -> Result<Scrape, ApiError> {
         let signals = tokio::time::timeout(SIGNALS_WITHIN, self.signals(None, Duration::ZERO));
         let (measured, heard, signals) = tokio::join!(self.telemetry(), self.last_heard.all(), signals);
-        let (seen, gpus, waits, failed_scale_outs) = self.forward.read_now(|state, now| {
+        let is_large = measured.workers.len() > LARGE_ABOVE;
+        // Log entries are applied between the passes over all workers.
+        let gpus = self.forward.read(|state| gpus_by_class(state, &measured.workers));
+        let (seen, waits, failed_scale_outs) = self.forward.read_now(|state, now| {
             let seen = cluster::seen(state);
             let failed: BTreeMap<String, u32> =
                 state.scales().iter().map(|(pool, scale)| (pool.clone(), scale.failures)).collect();
-            (seen, gpus_by_class(state, &measured.workers), self.counters.queue_waits(state, now), failed)
+            (seen, self.counters.queue_waits(state, now), failed)
         });
         let node = self.forward.node();
         let status = node.status().borrow().clone();
@@ -98,17 +110,19 @@ impl Service {
         }
         self.forward.read_now(|state, now| self.counters.settle_crashes(state, now, &[]));
         let failures = self.counters.attempts().failures(seen.names.keys());
+        let before_gpus = all.take();
         // A large cluster has millions of these samples, and the threads of the runtime also renew leases.
         let of_workers = blocking(move || {
-            workers::write_gpus(&mut all, &seen.names, &measured.workers);
+            let grid = workers::write_gpus(&mut all, format, &seen.names, &measured.workers);
             workers::write_hardware(&mut all, &seen.names, &measured.workers, &measured.warnings);
             workers::write_worker_disks(&mut all, &seen.names, &measured.workers);
             workers::write_heard(&mut all, &seen.names, &heard);
             workers::write_failures(&mut all, &seen.names, &failures);
-            all
+            (grid, all)
         });
-        let mut all = of_workers.await.map_err(|error| ApiError::Stopped(error.to_string()))?;
+        let (grid, mut all) = of_workers.await.map_err(|error| ApiError::Stopped(error.to_string()))?;
         counters::write_counters(&mut all, &self.counters);
-        Ok(all.finish())
+        let parts = std::iter::once(before_gpus).chain(grid.into_parts()).chain([all.finish()]);
+        Ok(Scrape { is_large, parts: Box::new(parts) })
     }
 }

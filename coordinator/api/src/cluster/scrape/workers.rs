@@ -1,6 +1,6 @@
 //! What the leader knows about each worker: measurements, certificate, last heartbeat and failures.
 
-use muster_metrics::{Exposition, Kind, LabelText};
+use muster_metrics::{Exposition, Format, Grid, Kind};
 use muster_model::ids::WorkerId;
 use muster_model::workers::network::PortSample;
 use muster_model::workers::telemetry::{DeviceSample, Telemetry};
@@ -8,69 +8,55 @@ use muster_node::leader::heartbeats::Heard;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The size of all samples of one GPU, with some reserve.
-const GPU_BYTES: usize = 1_500;
+/// The name of a family, its help, and its value for a GPU.
+type GpuFamily = (&'static str, &'static str, fn(&DeviceSample) -> Option<f64>);
 
-/// Writes the measurements of the GPUs.
+const GPU_FAMILIES: [GpuFamily; 13] = [
+    ("muster_gpu_utilization_ratio", "Fraction of the time in which the GPU was computing.", |d| {
+        d.utilization_permille.map(|permille| f64::from(permille) / 1_000.0)
+    }),
+    ("muster_gpu_sm_active_ratio", "Fraction of the streaming multiprocessors that were busy.", |d| {
+        d.sm_permille.map(|permille| f64::from(permille) / 1_000.0)
+    }),
+    ("muster_gpu_tensor_active_ratio", "Fraction of the time in which the tensor cores were busy.", |d| {
+        d.tensor_permille.map(|permille| f64::from(permille) / 1_000.0)
+    }),
+    ("muster_gpu_memory_used_bytes", "GPU memory in use.", |d| d.memory_used.map(|bytes| bytes as f64)),
+    ("muster_gpu_temperature_celsius", "GPU temperature.", |d| d.temperature.map(f64::from)),
+    ("muster_gpu_power_watts", "GPU power draw.", |d| d.power_mw.map(|mw| f64::from(mw) / 1_000.0)),
+    ("muster_gpu_ecc_corrected_total", "Corrected memory errors.", |d| Some(d.ecc_corrected? as f64)),
+    ("muster_gpu_ecc_uncorrected_total", "Uncorrected memory errors.", |d| Some(d.ecc_uncorrected? as f64)),
+    ("muster_gpu_remapped_rows", "Memory rows that spare ones replace.", |d| {
+        d.remapped.map(|rows| f64::from(rows.correctable) + f64::from(rows.uncorrectable))
+    }),
+    ("muster_gpu_remapping_failed", "1 if a row remapping has failed.", |d| Some(d.remapped?.failed.into())),
+    ("muster_gpu_nvlinks", "Active NVLinks.", |d| d.nvlinks.map(f64::from)),
+    ("muster_gpu_nvlink_errors_total", "Errors of the active NVLinks.", |d| Some(d.nvlink_errors? as f64)),
+    ("muster_gpu_fabric_ready", "1 if the GPU has joined its NVLink fabric.", |d| {
+        Some(d.fabric.as_ref()?.unready.is_none().into())
+    }),
+];
+
+/// Returns the measurements of the GPUs, and writes the reasons of reduced clocks.
 pub fn write_gpus(
     all: &mut Exposition,
+    format: Format,
     names: &BTreeMap<WorkerId, String>,
     measured: &BTreeMap<WorkerId, Arc<Telemetry>>,
-) {
-    let mut devices: Vec<(LabelText, &DeviceSample)> = Vec::new();
-    for (worker, telemetry) in named(names, measured) {
-        let labelled = |device: &DeviceSample| LabelText::new(&[("worker", worker), ("uuid", &device.uuid)]);
-        devices.extend(telemetry.devices.iter().map(|device| (labelled(device), device)));
-    }
-    all.reserve(devices.len() * GPU_BYTES);
-    let mut each = |name: &'static str, help: &str, value: &dyn Fn(&DeviceSample) -> Option<f64>| {
-        let kind = if name.ends_with("_total") { Kind::Counter } else { Kind::Gauge };
-        let mut family = all.family(kind, name, help);
-        for (labels, device) in &devices {
-            if let Some(value) = value(device) {
-                family.sample_of(labels, value);
-            }
-        }
-    };
-    each("muster_gpu_utilization_ratio", "Fraction of the time in which the GPU was computing.", &|d| {
-        d.utilization_permille.map(|permille| f64::from(permille) / 1_000.0)
-    });
-    each("muster_gpu_sm_active_ratio", "Fraction of the streaming multiprocessors that were busy.", &|d| {
-        d.sm_permille.map(|permille| f64::from(permille) / 1_000.0)
-    });
-    each(
-        "muster_gpu_tensor_active_ratio",
-        "Fraction of the time in which the tensor cores were busy.",
-        &|d| d.tensor_permille.map(|permille| f64::from(permille) / 1_000.0),
-    );
-    each("muster_gpu_memory_used_bytes", "GPU memory in use.", &|d| d.memory_used.map(|bytes| bytes as f64));
-    each("muster_gpu_temperature_celsius", "GPU temperature.", &|d| d.temperature.map(f64::from));
-    each("muster_gpu_power_watts", "GPU power draw.", &|d| d.power_mw.map(|mw| f64::from(mw) / 1_000.0));
-    each("muster_gpu_ecc_corrected_total", "Corrected memory errors.", &|d| Some(d.ecc_corrected? as f64));
-    each("muster_gpu_ecc_uncorrected_total", "Uncorrected memory errors.", &|d| {
-        Some(d.ecc_uncorrected? as f64)
-    });
-    each("muster_gpu_remapped_rows", "Memory rows that spare ones replace.", &|d| {
-        d.remapped.map(|rows| f64::from(rows.correctable) + f64::from(rows.uncorrectable))
-    });
-    each("muster_gpu_remapping_failed", "1 if a row remapping has failed.", &|d| {
-        Some(d.remapped?.failed.into())
-    });
-    each("muster_gpu_nvlinks", "Active NVLinks.", &|d| d.nvlinks.map(f64::from));
-    each("muster_gpu_nvlink_errors_total", "Errors of the active NVLinks.", &|d| {
-        Some(d.nvlink_errors? as f64)
-    });
-    each("muster_gpu_fabric_ready", "1 if the GPU has joined its NVLink fabric.", &|d| {
-        Some(d.fabric.as_ref()?.unready.is_none().into())
-    });
+) -> Grid {
+    let kind = |name: &str| if name.ends_with("_total") { Kind::Counter } else { Kind::Gauge };
+    let mut grid = Grid::new(format, &GPU_FAMILIES.map(|(name, help, _)| (kind(name), name, help)));
     let mut family = all.family(Kind::Gauge, "muster_gpu_throttled", "1 for each reason of reduced clocks.");
     for (worker, telemetry) in named(names, measured) {
         for device in &telemetry.devices {
+            let values = GPU_FAMILIES.map(|(_, _, value)| value(device));
+            grid.row(&[("worker", worker), ("uuid", &device.uuid)], &values);
             for reason in device.throttle.iter().filter(|reason| *reason != "gpu_idle") {
                 family.count(&[("worker", worker), ("uuid", &device.uuid), ("reason", reason)], 1);
             }
         }
     }
+    grid
 }
 
 /// Writes the ports for RDMA, and the number of warnings about the hardware.

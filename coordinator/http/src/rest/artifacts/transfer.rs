@@ -33,6 +33,23 @@ pub(crate) fn live(response: impl IntoResponse) -> Response {
     response
 }
 
+/// The parts of a text, which are created on demand.
+type TextParts = Box<dyn Iterator<Item = String> + Send>;
+
+/// As [`live`], for a text that is too large to be in memory as a whole. `asked`: the request's headers.
+pub(crate) async fn in_parts(asked: &HeaderMap, parts: TextParts) -> io::Result<Response> {
+    let mut headers = HeaderMap::new();
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+    if !accepts_gzip(asked) {
+        return Ok(live((headers, Body::from_stream(stream::iter(parts.map(Ok::<_, io::Error>))))));
+    }
+    set_gzip(&mut headers);
+    // The threads of the runtime also renew leases.
+    let packed =
+        muster_proto::tasks::blocking(move || compressed_parts(parts)).await.map_err(io::Error::other)??;
+    Ok(live((headers, Body::from(packed))))
+}
+
 /// Answers a read with 304 if the client has the document, and compresses text.
 pub async fn reduce(request: Request, next: Next) -> Response {
     let is_read = [Method::GET, Method::HEAD].contains(request.method());
@@ -122,6 +139,14 @@ fn accepts_gzip(headers: &HeaderMap) -> bool {
 fn compressed(bytes: &[u8]) -> io::Result<Vec<u8>> {
     let mut encoder = GzEncoder::new(Vec::with_capacity(bytes.len() / 8), Compression::fast());
     encoder.write_all(bytes)?;
+    encoder.finish()
+}
+
+fn compressed_parts(parts: TextParts) -> io::Result<Vec<u8>> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    for part in parts {
+        encoder.write_all(part.as_bytes())?;
+    }
     encoder.finish()
 }
 
@@ -217,5 +242,18 @@ mod tests {
         assert_eq!(read("/json", &[("if-none-match", "\"other\"")]).await.0, StatusCode::OK);
         // Its tag would be another one at each call.
         assert!(!read("/live", &[]).await.1.contains_key(ETAG));
+    }
+
+    #[tokio::test]
+    async fn text_in_parts_is_compressed_only_on_request() {
+        for (coding, expected) in [("identity", b"a\nb\n".to_vec()), ("gzip", compressed(b"a\nb\n").unwrap())]
+        {
+            let mut asked = HeaderMap::new();
+            asked.insert(ACCEPT_ENCODING, HeaderValue::from_static(coding));
+            let parts = ["a\n", "b\n"].map(str::to_owned);
+            let response = in_parts(&asked, Box::new(parts.into_iter())).await.unwrap();
+            assert_eq!(response.headers().contains_key(CONTENT_ENCODING), coding == "gzip");
+            assert_eq!(to_bytes(response.into_body(), usize::MAX).await.unwrap(), expected);
+        }
     }
 }

@@ -3,7 +3,7 @@
 
 use crate::rest::Problem;
 use crate::rest::accept::preferred;
-use crate::rest::artifacts::transfer::live;
+use crate::rest::artifacts::transfer::{in_parts, live};
 use crate::rest::openapi::Api;
 use axum::extract::State;
 use axum::http::HeaderValue;
@@ -12,6 +12,7 @@ use axum::response::Response;
 use muster_api::service::Service;
 use muster_calls::operation::Operation;
 use muster_metrics::Format;
+use muster_node::error::ApiError;
 
 /// The only path for tokens with the role `metrics`.
 pub(crate) const PATH: &str = "/metrics";
@@ -34,7 +35,12 @@ pub(crate) fn routes(api: Api) -> Api {
 
 async fn get(State(service): State<Service>, headers: HeaderMap) -> Result<Response, Problem> {
     let format = Format::accepted(Some(preferred(&headers, &FORMATS)));
-    let mut response = live(service.metrics(format).await?);
+    let scrape = service.metrics(format).await?;
+    let mut response = if scrape.is_large {
+        in_parts(&headers, scrape.parts).await.map_err(|error| ApiError::Stopped(error.to_string()))?
+    } else {
+        live(scrape.parts.collect::<String>())
+    };
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(format.content_type()));
     Ok(response)
 }
