@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 
 /// Maximum number of entries in a page. Members send fewer if they are large.
 const PAGE: u32 = 1_000;
+/// Maximum number of rows in a page. A member of 0.3.0 sends at most [`PAGE`] workers instead.
+const ROWS: u32 = 2_500;
 
 /// A list that members send in pages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,12 +88,12 @@ pub async fn brief_workers(client: &mut Client, trust: Trust) -> Result<Listed, 
     workers(client, trust, PageRequest { limit: PAGE, brief: true, ..PageRequest::default() }).await
 }
 
-/// As [`brief_workers`], for a table that only counts GPUs: their UUIDs may be empty.
+/// As [`brief_workers`], for the table of `muster workers`: fields that it does not show may be empty.
 ///
 /// # Errors
 /// As for [`fetch`].
 pub async fn table_of_workers(client: &mut Client, trust: Trust) -> Result<Listed, Failure> {
-    workers(client, trust, PageRequest { limit: PAGE, brief: true, as_rows: true, after: String::new() })
+    workers(client, trust, PageRequest { limit: ROWS, brief: true, as_rows: true, after: String::new() })
         .await
 }
 

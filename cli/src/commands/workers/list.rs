@@ -253,11 +253,15 @@ pub fn notice(notice: &NoticeDoc, now_ms: i64) -> String {
 #[must_use]
 pub fn gpus(worker: &WorkerDoc) -> String {
     let mut models: BTreeMap<String, (u64, u64, u64)> = BTreeMap::new();
-    for gpu in &worker.gpus {
-        let (used, all, quarantined) = models.entry(model(gpu)).or_default();
-        *quarantined += u64::from(gpu.health == "quarantined");
-        *used += u64::from(gpu.held_by.is_some());
-        *all += 1;
+    for alike in
+        worker.gpus.chunk_by(|a, b| (&a.model, &a.mig, a.simulated) == (&b.model, &b.mig, b.simulated))
+    {
+        let (used, all, quarantined) = models.entry(model(&alike[0])).or_default();
+        for gpu in alike {
+            *quarantined += u64::from(gpu.health == "quarantined");
+            *used += u64::from(gpu.held_by.is_some());
+            *all += 1;
+        }
     }
     let texts = models.iter().map(|(model, counts)| match counts {
         (used, all, 0) => format!("{used}/{all} {model}"),

@@ -7,7 +7,7 @@ use crate::access::{audit, identities, users};
 use crate::guard::Guard;
 use crate::workers::outline::outlines;
 use crate::workers::signals::{self, WAIT_MAX};
-use crate::workers::{heartbeats, worker_credentials};
+use crate::workers::{heartbeats, pass, worker_credentials};
 use futures::stream::{self, BoxStream, StreamExt};
 use muster_format::Format;
 use muster_model::access::identity::{Authority, JoinRole, JoinTokenFault};
@@ -267,7 +267,7 @@ impl MemberApi for Members {
         let fresh = self.leader.telemetries().fresh(Instant::now());
         if call.get_ref().outlines {
             let measured = fresh.into_iter().collect();
-            let all = self.forward.read_now(|state, now| outlines(state, now, &measured));
+            let all = pass::run(&self.forward, measured, outlines).await;
             let parts = stream::iter(all).chunks(MEASURED_MAX);
             return Ok(Response::new(
                 parts.map(|part| Ok(TelemetryReply { telemetry: pack_tagged(&part) })).boxed(),

@@ -31,12 +31,16 @@ pub enum Detail {
     Full,
     /// No ports, and no links and samples of GPUs. They are most of a document, and no table has them.
     Brief,
-    /// As `Brief`, but each GPU has a sample with only its utilization.
+    /// As `Brief`, for a view that only counts GPUs. They lack UUIDs, names and compute capabilities, and the
+    /// worker lacks `machine`, `joined` and `changed`.
+    Rows,
+    /// As `Rows`, but each GPU has a sample with only its utilization.
     Loads,
 }
 
 fn worker_doc(state: &State, now: Tick, worker: &Worker, detail: Detail) -> WorkerDoc {
     let spec = &worker.spec;
+    let has_details = matches!(detail, Detail::Full | Detail::Brief);
     let unused = Used::default();
     let used = state.used_ref(worker.id).unwrap_or(&unused);
     let mut holders = BTreeMap::new();
@@ -64,7 +68,7 @@ fn worker_doc(state: &State, now: Tick, worker: &Worker, detail: Detail) -> Work
             job: id_of(state, attempt.at.job),
             token: token.0,
             state: attempt_state(attempt.state).to_owned(),
-            devices: devices(Some(worker), held),
+            devices: if has_details { devices(Some(worker), held) } else { Vec::new() },
             unreachable: state.is_unreachable_on(attempt, worker.id),
             lease_seconds: attempt.lease_ms.div_ceil(1_000),
         });
@@ -73,13 +77,13 @@ fn worker_doc(state: &State, now: Tick, worker: &Worker, detail: Detail) -> Work
     kept.retain(|number, _| !holders.contains_key(number));
     holders.extend(kept.iter().map(|(number, holder)| (*number, holder.attempt.clone())));
     let gpu = |(number, device): (usize, &Device)| GpuDoc {
-        uuid: device.uuid.clone(),
+        uuid: if has_details { device.uuid.clone() } else { String::new() },
         model: device.model.clone(),
-        name: Some(device.name.clone()).filter(|name| !name.is_empty()),
+        name: (has_details && !device.name.is_empty()).then(|| device.name.clone()),
         memory: device.memory,
         compute_capability: match device.compute_capability {
-            0 => String::new(),
-            both => format!("{}.{}", both / 10, both % 10),
+            both @ 1.. if has_details => format!("{}.{}", both / 10, both % 10),
+            _ => String::new(),
         },
         simulated: device.simulated,
         numa: device.numa.map(u32::from),
@@ -87,7 +91,7 @@ fn worker_doc(state: &State, now: Tick, worker: &Worker, detail: Detail) -> Work
         mig: device.mig.clone(),
         health: if state.is_quarantined(&device.uuid) { "quarantined" } else { health(device) }.to_owned(),
         reason: state.quarantine_reason(device),
-        held_by: u16::try_from(number).ok().and_then(|number| holders.get(&number).cloned()),
+        held_by: u16::try_from(number).ok().and_then(|number| holders.remove(&number)),
         sample: None,
         spare: u16::try_from(number).is_ok_and(|number| kept.contains_key(&number)),
     };
@@ -133,8 +137,8 @@ fn worker_doc(state: &State, now: Tick, worker: &Worker, detail: Detail) -> Work
         breaker: breaker_doc(state, now, worker.id),
         drill: None,
         heartbeat_seconds: None,
-        joined: time(worker.joined),
-        changed: time(worker.changed),
+        joined: if has_details { time(worker.joined) } else { String::new() },
+        changed: if has_details { time(worker.changed) } else { String::new() },
         last_heartbeat: None,
         lost_since: (worker.state == WorkerState::Lost && !is_off).then(|| time(worker.changed)),
         certificate_ends: None,
@@ -215,6 +219,30 @@ impl Service {
             self.forward.read(super::cost_gaps::warn_of_prices);
         }
         Ok(WorkersDoc { workers })
+    }
+
+    /// Passes all workers to `look`, a few at a time, so that a sum does not need all documents in memory.
+    /// They have [`Detail::Loads`], and lack `revoked`.
+    ///
+    /// # Errors
+    /// There is no leader.
+    pub async fn scan_workers(&self, mut look: impl FnMut(&[WorkerDoc])) -> Result<(), ApiError> {
+        self.forward.catch_up().await?;
+        let known = self.known_to_leader(Vec::new(), Detail::Loads).await;
+        let mut workers: Vec<WorkerDoc> = Vec::new();
+        let mut first = WorkerId(0);
+        loop {
+            self.forward.read_now(|state, now| {
+                let next = state.workers_from(first).take(AT_ONCE);
+                workers.extend(next.map(|worker| worker_doc(state, now, worker, Detail::Loads)));
+            });
+            let Some(last) = workers.last() else { return Ok(()) };
+            first = WorkerId(last.id + 1);
+            workers.iter_mut().for_each(|worker| known.add_to(worker));
+            look(&workers);
+            workers.clear();
+            tokio::task::yield_now().await;
+        }
     }
 
     /// The first `limit` documents of the workers from `first` on. Log entries and other calls are

@@ -1,46 +1,47 @@
 //! Warnings about hardware that makes tasks slow without an error. They follow from the last
 //! measurements, and decide nothing.
 
+use super::pass::{EachWorker, Measurements};
 use muster_leader::burn_in::warnings::{lacking_links, median};
 use muster_model::compat::order::knows_fields;
 use muster_model::ids::WorkerId;
 use muster_model::time::Tick;
 use muster_model::workers::network::{PortSample, UNMET_PORTS_LABEL, rate_text};
-use muster_model::workers::telemetry::{DeviceSample, Telemetry};
+use muster_model::workers::telemetry::DeviceSample;
 use muster_model::workers::worker::{AMD_PREFIX, Device, WorkerSpec};
 use muster_state::State;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 /// The warnings of each worker that has a measurement, or misses GPUs.
 pub(crate) fn warnings(
-    state: &State,
-    now: Tick,
-    measured: &BTreeMap<WorkerId, Arc<Telemetry>>,
+    each_worker: EachWorker<'_>,
+    measured: &Measurements,
 ) -> BTreeMap<WorkerId, Vec<String>> {
-    let (mut all, mut alike) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
-    for (id, telemetry) in measured {
-        let Some(spec) = state.worker(*id).map(|worker| &worker.spec) else { continue };
+    let mut all: BTreeMap<WorkerId, Vec<String>> = BTreeMap::new();
+    let mut alike = BTreeMap::<_, Vec<_>>::new();
+    each_worker(&mut |state, now, worker| {
+        if worker.gpu_tallies.iter().any(|it| it.missing() > 0) {
+            all.entry(worker.id).or_default().extend(super::missing_gpus::of_worker(worker));
+        }
+        let Some(telemetry) = measured.get(&worker.id) else { return };
+        let spec = &worker.spec;
         let of_port = |port: &PortSample| Some(format!("port {} {}", port.name, port.warning.as_ref()?));
         // Lists show only the first warning.
         let mut ports: Vec<&PortSample> = telemetry.ports.iter().collect();
         ports.sort_by_key(|port| (port.is_good, port.is_active()));
-        let mut own: Vec<String> = ports.into_iter().filter_map(of_port).collect();
+        let own = all.entry(worker.id).or_default();
+        own.extend(ports.into_iter().filter_map(of_port));
         let unmet = spec.labels.get(UNMET_PORTS_LABEL);
         own.extend(unmet.map(|least| format!("it has fewer than {least} good ports, and gets no gangs")));
         own.extend(of_gpus(state, now, spec, &telemetry.devices));
-        all.insert(*id, own);
         // A pool can have several kinds of machines.
-        let kind = (&spec.pool, spec.devices.len(), spec.devices.first().map(|device| &device.model));
+        let kind = (spec.pool.clone(), spec.devices.len(), spec.devices.first().map(|it| it.model.clone()));
         if knows_fields(&spec.version) {
-            alike.entry(kind).or_default().push((*id, &telemetry.ports[..]));
+            alike.entry(kind).or_default().push((worker.id, &telemetry.ports[..]));
         }
-    }
+    });
     for (id, warning) in alike.values().flat_map(|workers| behind(workers)) {
         all.entry(id).or_default().push(warning);
-    }
-    for worker in state.workers().filter(|worker| worker.gpu_tallies.iter().any(|it| it.missing() > 0)) {
-        all.entry(worker.id).or_default().splice(..0, super::missing_gpus::of_worker(worker));
     }
     all
 }
@@ -49,6 +50,7 @@ fn of_gpus(state: &State, now: Tick, spec: &WorkerSpec, samples: &[DeviceSample]
     let mut all = Vec::new();
     let samples = in_order_of_devices(spec, samples);
     let mut alike: Vec<&DeviceSample> = Vec::new();
+    let mut model: Option<&String> = None;
     for (number, device) in spec.devices.iter().enumerate() {
         let mut warn = |text: String| all.push(format!("GPU {number}: {text}"));
         let outages = state.devices().get(&device.uuid).map_or(0, |record| record.recent_outages(now));
@@ -61,9 +63,12 @@ fn of_gpus(state: &State, now: Tick, spec: &WorkerSpec, samples: &[DeviceSample]
         }
         sample.conditions().into_iter().for_each(|(_, text)| warn(text));
         sample.fabric.iter().filter_map(|fabric| fabric.unready.clone()).for_each(&mut warn);
-        let of_model = spec.devices.iter().zip(&samples).filter(|(other, _)| other.model == device.model);
-        alike.clear();
-        alike.extend(of_model.filter_map(|(_, sample)| *sample));
+        // Usually all GPUs have one model, and the list of the previous one still holds.
+        if model.replace(&device.model) != Some(&device.model) {
+            let of_model = spec.devices.iter().zip(&samples).filter(|(other, _)| other.model == device.model);
+            alike.clear();
+            alike.extend(of_model.filter_map(|(_, sample)| *sample));
+        }
         lacking_links(sample, &alike).into_iter().for_each(&mut warn);
     }
     all

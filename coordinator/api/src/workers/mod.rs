@@ -9,6 +9,7 @@ pub mod heartbeats;
 pub(crate) mod lease_ends;
 mod missing_gpus;
 pub(crate) mod outline;
+pub(crate) mod pass;
 pub mod repairs;
 mod shim_ends;
 pub mod signals;

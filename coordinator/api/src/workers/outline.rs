@@ -2,20 +2,18 @@
 //! twentieth of the bytes, and reads no sample of a GPU.
 
 use super::hardware::{in_order_of_devices, warnings};
+use super::pass::{EachWorker, Measurements};
 use muster_format::Stored;
 use muster_model::ids::WorkerId;
-use muster_model::time::Tick;
-use muster_model::workers::telemetry::{MachineSample, Telemetry};
-use muster_state::State;
+use muster_model::workers::telemetry::MachineSample;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 pub(crate) type Outlines = BTreeMap<WorkerId, Outline>;
 
 /// The outline of one worker.
 #[derive(Debug, Default, PartialEq, Eq, Stored)]
 pub(crate) struct Outline {
-    /// As [`Telemetry::at`].
+    /// As [`muster_model::workers::telemetry::Telemetry::at`].
     pub at: i64,
     /// `None` for a worker that has warnings, but no measurement.
     pub machine: Option<MachineSample>,
@@ -24,27 +22,32 @@ pub(crate) struct Outline {
     pub warnings: Vec<String>,
 }
 
-pub(crate) fn outlines(state: &State, now: Tick, measured: &BTreeMap<WorkerId, Arc<Telemetry>>) -> Outlines {
-    let outline = |(id, warnings): (WorkerId, Vec<String>)| {
-        let Some((telemetry, worker)) = measured.get(&id).zip(state.worker(id)) else {
-            return (id, Outline { warnings, ..Outline::default() });
+pub(crate) fn outlines(each_worker: EachWorker<'_>, measured: Measurements) -> Outlines {
+    // Each measured worker has a list of warnings, which is usually empty.
+    let warned = warnings(each_worker, &measured).into_iter();
+    let mut all: Outlines =
+        warned.map(|(id, warnings)| (id, Outline { warnings, ..Outline::default() })).collect();
+    each_worker(&mut |_, _, worker| {
+        let Some((telemetry, outline)) = measured.get(&worker.id).zip(all.get_mut(&worker.id)) else {
+            return;
         };
         let samples = in_order_of_devices(&worker.spec, &telemetry.devices);
-        let loads = samples.into_iter().map(|sample| sample?.utilization_permille).collect();
-        (id, Outline { at: telemetry.at, machine: Some(telemetry.machine.clone()), loads, warnings })
-    };
-    // Each measured worker has a list of warnings, which is usually empty.
-    warnings(state, now, measured).into_iter().map(outline).collect()
+        outline.at = telemetry.at;
+        outline.machine = Some(telemetry.machine.clone());
+        outline.loads = samples.into_iter().map(|sample| sample?.utilization_permille).collect();
+    });
+    all
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use muster_model::command::Command;
-    use muster_model::time::Stamp;
-    use muster_model::workers::telemetry::DeviceSample;
+    use muster_model::time::{Stamp, Tick};
+    use muster_model::workers::telemetry::{DeviceSample, Telemetry};
     use muster_model::workers::worker::{Device, Incarnation, WorkerSpec};
-    use muster_state::Entry;
+    use muster_state::{Entry, State};
+    use std::sync::Arc;
 
     #[test]
     fn outline_has_loads_and_warnings_by_the_numbers_of_the_gpus() {
@@ -70,6 +73,7 @@ mod tests {
             loads: vec![Some(10), None, Some(30)],
             warnings: vec!["GPU 2: it has 12 active NVLinks, and the other GPUs have 18".to_owned()],
         };
-        assert_eq!(outlines(&state, Tick(0), &measured), [(WorkerId(1), expected)].into());
+        let all = outlines(&|visit| state.workers().for_each(|it| visit(&state, Tick(0), it)), measured);
+        assert_eq!(all, [(WorkerId(1), expected)].into());
     }
 }

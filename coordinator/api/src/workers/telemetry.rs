@@ -2,6 +2,7 @@
 //! leader.
 
 use super::outline::{Outlines, outlines};
+use super::pass::{self, EachWorker, Measurements};
 use crate::cluster::at_second;
 use crate::service::Service;
 use crate::views::Detail;
@@ -10,6 +11,7 @@ use muster_model::ids::WorkerId;
 use muster_model::values::rfc3339::rfc3339;
 use muster_model::workers::telemetry::Telemetry;
 use muster_node::error::ApiError;
+use muster_node::leader::heartbeats::Heard;
 use muster_node::peers::Lane;
 use muster_proto::convert::{BadBytes, unpack, unpack_tagged};
 use muster_proto::member::TelemetryRequest;
@@ -33,9 +35,16 @@ const SHARED_FOR: Duration = Duration::from_secs(5);
 type ReadPart<T> = fn(&[u8]) -> Result<Vec<(WorkerId, T)>, BadBytes>;
 
 /// The last measurements by worker, and the warnings that follow from them.
+#[derive(Default)]
 pub struct Measured {
     pub workers: BTreeMap<WorkerId, Arc<Telemetry>>,
     pub warnings: BTreeMap<WorkerId, Vec<String>>,
+}
+
+impl Measured {
+    fn of(each_worker: EachWorker<'_>, workers: Measurements) -> Self {
+        Self { warnings: super::hardware::warnings(each_worker, &workers), workers }
+    }
 }
 
 /// What the calls for the pages of a list share, so that a page costs no pass over all workers.
@@ -77,9 +86,7 @@ impl Service {
     pub async fn telemetry(&self) -> Arc<Measured> {
         let fetch = async {
             let workers = self.leader_telemetry().await;
-            let warnings =
-                self.forward.read_now(|state, now| super::hardware::warnings(state, now, &workers));
-            Measured { workers, warnings }
+            pass::run(&self.forward, workers, Measured::of).await
         };
         self.lists.measured.get(self.worker_count(), fetch).await
     }
@@ -100,7 +107,7 @@ impl Service {
                 }
                 None => self.leader_telemetry().await,
             };
-            self.forward.read_now(|state, now| outlines(state, now, &measured))
+            pass::run(&self.forward, measured, outlines).await
         };
         self.lists.outlines.get(self.worker_count(), fetch).await
     }
@@ -161,27 +168,48 @@ impl Service {
         }
         self.mark_revoked(workers).await;
         let ids = workers.iter().map(|worker| worker.id).collect();
+        let known = self.known_to_leader(ids, detail).await;
+        for worker in workers {
+            tokio::task::coop::consume_budget().await;
+            known.add_to(worker);
+        }
+    }
+
+    /// What the leader knows about the workers with these IDs. Without IDs, about all workers.
+    pub(crate) async fn known_to_leader(&self, ids: Vec<u64>, detail: Detail) -> KnownToLeader {
         let heard = async { (self.last_heard.among(ids).await, wall_ms()) };
         let samples = async {
             match detail {
                 Detail::Full => Samples::Whole(self.telemetry().await),
-                Detail::Brief | Detail::Loads => Samples::Outlined(self.outlines().await),
+                Detail::Brief | Detail::Rows | Detail::Loads => Samples::Outlined(self.outlines().await),
             }
         };
         let (samples, (heard, now)) = tokio::join!(samples, heard);
-        for worker in workers {
-            tokio::task::coop::consume_budget().await;
-            let id = WorkerId(worker.id);
-            let age_ms = heard.get(&id).map(|heard| i64::try_from(heard.age.as_millis()).unwrap_or(i64::MAX));
-            worker.heartbeat_seconds = age_ms.map(|ms| ms as f64 / 1_000.0);
-            worker.last_heartbeat = age_ms.map(|ms| rfc3339(now.saturating_sub(ms)));
-            let certificate = heard.get(&id).and_then(|heard| heard.certificate);
-            worker.certificate_ends = certificate.map(|end| at_second(end.at));
-            worker.certificate_ends_soon = certificate.is_some_and(|end| end.is_soon);
-            match &samples {
-                Samples::Whole(all) => add_measurement(worker, all),
-                Samples::Outlined(all) => add_outline(worker, all, detail),
-            }
+        KnownToLeader { samples, heard, now, detail }
+    }
+}
+
+/// The measurements and heartbeats of workers.
+pub(crate) struct KnownToLeader {
+    samples: Samples,
+    heard: BTreeMap<WorkerId, Heard>,
+    /// The time to which the ages of heartbeats refer, ms since 1970.
+    now: i64,
+    detail: Detail,
+}
+
+impl KnownToLeader {
+    pub(crate) fn add_to(&self, worker: &mut WorkerDoc) {
+        let heard = self.heard.get(&WorkerId(worker.id));
+        let age_ms = heard.map(|heard| i64::try_from(heard.age.as_millis()).unwrap_or(i64::MAX));
+        worker.heartbeat_seconds = age_ms.map(|ms| ms as f64 / 1_000.0);
+        worker.last_heartbeat = age_ms.map(|ms| rfc3339(self.now.saturating_sub(ms)));
+        let certificate = heard.and_then(|heard| heard.certificate);
+        worker.certificate_ends = certificate.map(|end| at_second(end.at));
+        worker.certificate_ends_soon = certificate.is_some_and(|end| end.is_soon);
+        match &self.samples {
+            Samples::Whole(all) => add_measurement(worker, all),
+            Samples::Outlined(all) => add_outline(worker, all, self.detail),
         }
     }
 }
@@ -199,7 +227,7 @@ fn add_measurement(worker: &mut WorkerDoc, all: &Measured) {
     worker.machine = Some(MachineDoc::of(telemetry));
     worker.ports = telemetry.ports.iter().map(NetworkPortDoc::of).collect();
     for gpu in &mut worker.gpus {
-        gpu.sample = GpuSampleDoc::of(telemetry, &gpu.uuid);
+        gpu.sample = GpuSampleDoc::of(telemetry, &gpu.uuid).map(Box::new);
     }
 }
 
@@ -207,10 +235,12 @@ fn add_outline(worker: &mut WorkerDoc, all: &Outlines, detail: Detail) {
     let Some(outline) = all.get(&WorkerId(worker.id)) else { return };
     worker.hardware_warnings.clone_from(&outline.warnings);
     let Some(machine) = outline.machine.clone() else { return };
-    worker.machine = Some(MachineDoc::of(&Telemetry { at: outline.at, machine, ..Telemetry::default() }));
-    if detail == Detail::Loads {
+    if detail == Detail::Brief {
+        worker.machine = Some(MachineDoc::of(&Telemetry { at: outline.at, machine, ..Telemetry::default() }));
+    } else if detail == Detail::Loads {
         for (gpu, load) in worker.gpus.iter_mut().zip(&outline.loads) {
-            gpu.sample = Some(GpuSampleDoc { utilization_permille: *load, ..GpuSampleDoc::default() });
+            gpu.sample =
+                Some(Box::new(GpuSampleDoc { utilization_permille: *load, ..GpuSampleDoc::default() }));
         }
     }
 }

@@ -13,6 +13,8 @@ use tonic::{Response, Status};
 const ENTRIES: u32 = 100;
 /// Maximum number of entries, as over REST.
 const ENTRIES_MAX: u32 = 1_000;
+/// Maximum number of rows, which are small. Each page costs a follower two calls to the leader.
+const ROWS_MAX: u32 = 2_500;
 /// Maximum size of the entries in bytes. Clients accept messages of 4 MiB by default.
 const BYTES_MAX: usize = (4 << 20) - (64 << 10);
 
@@ -45,14 +47,19 @@ fn answer<D: Serialize, T>(
 /// # Errors
 /// `after` is not the ID of a worker, or there is no leader.
 pub async fn workers(service: &Service, request: PageRequest) -> Result<Response<Page>, Status> {
-    let limit = limit(request.limit) as usize;
+    let rows = if request.as_rows { request.limit.min(ROWS_MAX) } else { 0 };
+    let limit = limit(request.limit).max(rows) as usize;
     let after: u64 = match request.after.as_str() {
         "" => 0,
         text => text.parse().map_err(|_| {
             ApiError::BadRequest(format!("after: {text:?} is not the ID of a worker; use `next` of a page"))
         })?,
     };
-    let detail = if request.brief { Detail::Brief } else { Detail::Full };
+    let detail = match (request.as_rows, request.brief) {
+        (true, _) => Detail::Rows,
+        (false, true) => Detail::Brief,
+        (false, false) => Detail::Full,
+    };
     let mut doc = service.workers_after(after, limit + 1, detail, &[]).await?;
     let has_more = doc.workers.len() > limit;
     doc.workers.truncate(limit);

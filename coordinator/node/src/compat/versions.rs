@@ -119,7 +119,8 @@ pub async fn outdated(forward: &Forward) -> Vec<Outdated> {
     let members = if is_raised { Vec::new() } else { other_members(forward.node(), forward.peers()).await };
     let workers: Vec<Outdated> = forward.read(|state| {
         let there = state.workers().filter(|worker| worker.state != WorkerState::Lost);
-        let named = there.map(|worker| Outdated {
+        let old = there.filter(|worker| understood_by(&worker.spec.version) < CURRENT);
+        let named = old.map(|worker| Outdated {
             name: format!("worker {}", worker.spec.name),
             program: Some(worker.spec.version.clone()),
         });
@@ -127,7 +128,7 @@ pub async fn outdated(forward: &Forward) -> Vec<Outdated> {
     });
     let is_old =
         |one: &Outdated| one.program.as_deref().is_none_or(|program| understood_by(program) < CURRENT);
-    members.into_iter().chain(workers).filter(is_old).collect()
+    members.into_iter().filter(is_old).chain(workers).collect()
 }
 
 async fn other_members(node: &Node<CoreMachine>, peers: &Peers) -> Vec<Outdated> {

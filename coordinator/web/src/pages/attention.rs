@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 pub struct Findings {
     pub faults: Vec<Markup>,
     pub warnings: Vec<Markup>,
+    /// The number of idle GPUs by holder, until all workers are known.
+    idle: BTreeMap<String, u64>,
 }
 
 impl Findings {
@@ -33,17 +35,29 @@ impl Findings {
     }
 
     pub fn of_workers(&mut self, workers: &[WorkerDoc]) {
-        let mut idle: BTreeMap<&str, u64> = BTreeMap::new();
+        let mut own = Self::default();
+        own.of_some_workers(workers);
+        self.append(own);
+    }
+
+    /// As [`Self::of_workers`], for a part of the workers. [`Self::append`] completes the findings.
+    pub fn of_some_workers(&mut self, workers: &[WorkerDoc]) {
         for worker in workers {
             self.of_worker(worker);
             let unused = worker.gpus.iter().filter(|gpu| GpuState::of(worker, gpu) == GpuState::Idle);
             for holder in unused.filter_map(|gpu| gpu.held_by.as_deref()) {
-                *idle.entry(holder).or_default() += 1;
+                *self.idle.entry(holder.to_owned()).or_default() += 1;
             }
         }
-        for (holder, gpus) in idle {
+    }
+
+    /// Adds other findings, with a warning for each holder of their idle GPUs.
+    pub fn append(&mut self, other: Self) {
+        self.faults.extend(other.faults);
+        self.warnings.extend(other.warnings);
+        for (holder, gpus) in other.idle {
             self.warnings.push(
-                html! { (attempt_link(holder)) " holds " a href="gpus" { (count(gpus, "idle GPU")) } "." },
+                html! { (attempt_link(&holder)) " holds " a href="gpus" { (count(gpus, "idle GPU")) } "." },
             );
         }
     }
@@ -149,5 +163,31 @@ impl Findings {
 
     pub fn is_empty(&self) -> bool {
         self.faults.is_empty() && self.warnings.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_documents::{GpuDoc, GpuSampleDoc};
+
+    #[test]
+    fn idle_gpus_of_a_gang_are_counted_across_parts_of_the_workers() {
+        let gpu = GpuDoc {
+            health: "healthy".to_owned(),
+            held_by: Some("1.a#1".to_owned()),
+            sample: Some(Box::new(GpuSampleDoc { utilization_permille: Some(0), ..GpuSampleDoc::default() })),
+            ..GpuDoc::default()
+        };
+        let part = [WorkerDoc { state: WorkerStateWord::Ready, gpus: vec![gpu], ..WorkerDoc::default() }];
+        let mut of_workers = Findings::default();
+        of_workers.of_some_workers(&part);
+        of_workers.of_some_workers(&part);
+        let mut all = Findings::default();
+
+        all.append(of_workers);
+
+        assert_eq!(all.warnings.len(), 1);
+        assert!(all.list(1).into_string().contains("2 idle GPUs"));
     }
 }

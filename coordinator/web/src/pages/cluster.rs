@@ -11,9 +11,10 @@ use crate::visit::Visit;
 use crate::words::{self, count, number};
 use maud::{Markup, html};
 use muster_api::cluster::events::EventFilter;
-use muster_api::views::{Detail, JobFilter};
+use muster_api::views::JobFilter;
 use muster_documents::{
-    ClusterDoc, EventsDoc, ExplainDoc, JobSummary, JobsDoc, ShownJobState, StateCriterion, WorkerStateWord,
+    ClusterDoc, EventsDoc, ExplainDoc, JobSummary, JobsDoc, ShownJobState, StateCriterion, WorkerDoc,
+    WorkerStateWord,
 };
 use muster_http::rest::Problem;
 use muster_model::values::rfc3339::rfc3339;
@@ -89,10 +90,42 @@ fn events(doc: &EventsDoc) -> Markup {
     }
 }
 
+/// What the page shows of the workers.
+#[derive(Default)]
+struct WorkerSums {
+    all: usize,
+    ready: usize,
+    gpus: Tally,
+    findings: Findings,
+    /// Empty unless the client asks for the data of the page.
+    docs: Vec<WorkerDoc>,
+}
+
+impl WorkerSums {
+    fn include(&mut self, workers: &[WorkerDoc]) {
+        self.all += workers.len();
+        self.ready += workers.iter().filter(|worker| worker.state == WorkerStateWord::Ready).count();
+        self.gpus.include(workers);
+        self.findings.of_some_workers(workers);
+    }
+}
+
+async fn worker_sums(visit: &Visit) -> Result<WorkerSums, Problem> {
+    let mut sums = WorkerSums::default();
+    if visit.wants_data {
+        let docs = visit.read("GET /v1/workers", visit.service.list_workers()).await?.workers;
+        sums.include(&docs);
+        sums.docs = docs;
+    } else {
+        let scan = visit.service.scan_workers(|workers: &[WorkerDoc]| sums.include(workers));
+        visit.read("GET /v1/workers", scan).await?;
+    }
+    Ok(sums)
+}
+
 pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let (service, now) = (&visit.service, wall_ms());
-    let detail = if visit.wants_data { Detail::Full } else { Detail::Loads };
-    let workers = visit.read("GET /v1/workers", service.workers_after(0, usize::MAX, detail, &[])).await?;
+    let WorkerSums { all, ready, gpus, findings: of_workers, docs } = worker_sums(&visit).await?;
     let cluster = visit.read("GET /v1/cluster", async { Ok(service.cluster().await) }).await?;
     let pools = visit.read("GET /v1/pools", service.list_pools()).await?;
     let budgets = visit.read_if_allowed("GET /v1/budgets", service.budgets()).await?.unwrap_or_default();
@@ -121,13 +154,11 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
 
     let mut findings = Findings::default();
     findings.of_members(&cluster);
-    findings.of_workers(&workers.workers);
+    findings.append(of_workers);
     findings.of_approvals(&approvals);
     findings.of_objectives(&objectives);
     findings.of_pools(&pools.pools);
     findings.of_budgets(&budgets.budgets);
-    let gpus = Tally::of(&workers.workers);
-    let ready = workers.workers.iter().filter(|worker| worker.state == WorkerStateWord::Ready).count();
     let reason = |job: &JobSummary| {
         html! {
             @if let Some(reason) = &job.reason { span.sub { (words::shortened(reason, 300)) } }
@@ -149,7 +180,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
             p.muted {
                 @if let Some(leader) = cluster.leader { "Member " (leader) " leads" } @else { "No leader" }
                 " · " (cluster.answering) " of " (count(u64::from(cluster.voters), "member")) " up · "
-                (ready) " of " (count(workers.workers.len() as u64, "worker")) " ready"
+                (ready) " of " (count(all as u64, "worker")) " ready"
             }
         }
         div.tiles id="tiles" {
@@ -183,7 +214,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     };
     Ok(Page::new("Cluster", body, move || {
         json!({
-            "cluster": cluster, "workers": workers.workers, "pools": pools.pools, "budgets": budgets.budgets,
+            "cluster": cluster, "workers": docs, "pools": pools.pools, "budgets": budgets.budgets,
             "running": running, "waiting": waiting, "failed": failed, "explanations": explained, "cost": cost,
             "events": happened, "approvals": approvals, "objectives": objectives, "queued": queued,
         })

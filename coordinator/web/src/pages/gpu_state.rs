@@ -72,12 +72,17 @@ impl GpuState {
 }
 
 /// The states of all GPUs of some workers.
+#[derive(Default)]
 pub struct Tally(Vec<GpuState>);
 
 impl Tally {
     pub fn of<'a>(workers: impl IntoIterator<Item = &'a WorkerDoc>) -> Self {
         let states = |worker: &'a WorkerDoc| worker.gpus.iter().map(move |gpu| GpuState::of(worker, gpu));
         Self(workers.into_iter().flat_map(states).collect())
+    }
+
+    pub fn include(&mut self, workers: &[WorkerDoc]) {
+        self.0.extend(Self::of(workers).0);
     }
 
     pub fn total(&self) -> u64 {
@@ -118,7 +123,10 @@ mod tests {
             let gpu = GpuDoc {
                 health: "healthy".to_owned(),
                 held_by: is_held.then(|| "1.a#1".to_owned()),
-                sample: Some(GpuSampleDoc { utilization_permille: load, ..GpuSampleDoc::default() }),
+                sample: Some(Box::new(GpuSampleDoc {
+                    utilization_permille: load,
+                    ..GpuSampleDoc::default()
+                })),
                 ..GpuDoc::default()
             };
             GpuState::of(&WorkerDoc { state: worker.into(), ..WorkerDoc::default() }, &gpu)

@@ -2,7 +2,8 @@
 //! that is less than half of the document.
 
 use super::worker::{GpuDoc, WorkerDoc};
-use serde::{Deserialize, Serialize};
+use serde::ser::SerializeMap;
+use serde::{Deserialize, Serialize, Serializer};
 
 /// A page of rows.
 #[derive(Debug, Serialize)]
@@ -14,6 +15,7 @@ pub struct WorkerRowsDoc {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct WorkerRowDoc {
     /// It lacks its GPUs.
+    #[serde(serialize_with = "shown_fields")]
     worker: WorkerDoc,
     gpus: Vec<EqualGpus>,
 }
@@ -23,6 +25,31 @@ pub struct WorkerRowDoc {
 struct EqualGpus {
     gpu: GpuDoc,
     count: u16,
+}
+
+/// Writes the fields that a reader requires, and those that `muster workers` shows or selects by, unless they
+/// have their defaults. That is less than half of the fields.
+fn shown_fields<S: Serializer>(worker: &WorkerDoc, serializer: S) -> Result<S::Ok, S::Error> {
+    let mut map = serializer.serialize_map(None)?;
+    macro_rules! required {
+        ($($field:ident),*) => { $(map.serialize_entry(stringify!($field), &worker.$field)?;)* };
+    }
+    macro_rules! optional {
+        ($($field:ident),*) => { $(unless_default(&mut map, stringify!($field), &worker.$field)?;)* };
+    }
+    required!(id, name, state, pool, cpus, memory, disk, gpus, isolation, leases, version);
+    optional!(spot, labels, cpu_milli, used_cpu_milli, used_memory, task_isolation, task_isolation_reason);
+    optional!(heartbeat_seconds, last_heartbeat, certificate_ends, certificate_ends_soon, revoked, off_since);
+    optional!(notice, breaker, disk_full, shim_hangs, hardware_warnings, suspect, spare_of, repair);
+    map.end()
+}
+
+fn unless_default<M: SerializeMap, T: Serialize + Default + PartialEq>(
+    map: &mut M,
+    name: &str,
+    value: &T,
+) -> Result<(), M::Error> {
+    if *value == T::default() { Ok(()) } else { map.serialize_entry(name, value) }
 }
 
 impl WorkerRowDoc {
@@ -79,5 +106,14 @@ mod tests {
         let row = WorkerRowDoc::from(worker(["a", "b", "c", "d"]));
         assert_eq!(row.gpus.iter().map(|equal| equal.count).collect::<Vec<_>>(), [1, 2, 1]);
         assert_eq!(WorkerDoc::from(row), worker([""; 4]));
+    }
+
+    #[test]
+    fn worker_row_is_read_without_defaults_and_fields_that_no_table_shows() {
+        let shown = WorkerDoc { id: 7, state: "ready".into(), disk_full: true, ..WorkerDoc::default() };
+        let row = WorkerRowDoc::from(WorkerDoc { host: "h".to_owned(), ..shown.clone() });
+        let json = serde_json::to_string(&row).unwrap();
+        assert!(!json.contains("null"), "{json}");
+        assert_eq!(WorkerDoc::from(serde_json::from_str::<WorkerRowDoc>(&json).unwrap()), shown);
     }
 }

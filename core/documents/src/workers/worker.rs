@@ -219,7 +219,8 @@ pub struct GpuDoc {
     pub held_by: Option<String>,
     /// Last measurement. `null` until there is one.
     #[serde(default)]
-    pub sample: Option<GpuSampleDoc>,
+    // Boxed, because it is larger than all other fields, and the lists of large clusters lack it.
+    pub sample: Option<Box<GpuSampleDoc>>,
     /// The attempt in `held_by` does not run here, but keeps the idle device on a spare.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub spare: bool,
