@@ -10,6 +10,8 @@ use super::worker_credentials::{address, revoked};
 use super::worker_faults::WorkerFaults;
 use crate::access::secrets::Secrets;
 use crate::jobs::name_conflict::Names;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use muster_format::Format;
 use muster_model::cluster_event::{ClusterEventKind as Kind, Happened};
 use muster_model::command::Command;
@@ -19,6 +21,7 @@ use muster_model::reply::{Rejection, Reply};
 use muster_model::training::copies::Question;
 use muster_model::values::name::{NAME_MAX, is_name};
 use muster_model::workers::device_event::carried_by;
+use muster_model::workers::lease::RENEW_MS;
 use muster_model::workers::worker::{Device, Incarnation, WorkerSpec, WorkerState};
 use muster_node::audit::{Reads, record_join};
 use muster_node::drills::Silences;
@@ -47,7 +50,7 @@ use muster_state::State;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, mpsc};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::sleep;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -55,8 +58,9 @@ use tonic::{Request, Response, Status, Streaming};
 const REGISTER_WITHIN: Duration = Duration::from_secs(10);
 /// How long to wait for a leader during an election.
 const LEADER_WITHIN: Duration = Duration::from_secs(5);
-/// Interval between two looks whether the credentials of a connected worker were revoked.
-const REVOKED_WITHIN: Duration = Duration::from_secs(2);
+/// Longest time between two looks whether the credentials of a connected worker were revoked. Each heartbeat
+/// causes a look, and comes earlier, so that no timer has to wake the session.
+const REVOKED_WITHIN: Duration = Duration::from_millis(RENEW_MS + 500);
 /// Results that were given up are recorded one after another. All workers give up at about the same time, and
 /// each record reads the list of events.
 static GIVEN_UP: Semaphore = Semaphore::const_new(1);
@@ -124,35 +128,40 @@ impl Workers {
         // 3. Forward messages in both directions until one side ends.
         let mut given_up = String::new();
         let mut quarantined = None;
-        let mut look = interval(REVOKED_WITHIN);
-        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut silenced, mut closed) = (pin!(self.silences.begins(name)), pin!(send.closed()));
-        let (mut over, mut replaced) = (pin!(linked.over.cancelled()), pin!(seat.replaced.cancelled()));
+        let mut look = pin!(sleep(Duration::ZERO));
+        // This set polls only what was woken. Each of these futures would else take a lock for each message.
+        let ended = || Status::unavailable("the leader ended the session; register again");
+        let replaced = || Status::aborted("the worker opened another session");
+        let mut ends = FuturesUnordered::from_iter([
+            self.silences.begins(name).map(|()| Err(ignored_by_drill())).boxed(),
+            linked.over.cancelled().map(|()| Err(ended())).boxed(),
+            seat.replaced.cancelled().map(|()| Err(replaced())).boxed(),
+            send.closed().map(Ok).boxed(),
+        ]);
+        let mut check_session = || {
+            // An older version lacks fields of the registration and of reports.
+            if version < CURRENT && self.forward.read(State::version) != version {
+                return Err(Status::unavailable("the cluster version was raised; register again"));
+            }
+            if self.is_revoked(subject) {
+                return Err(revoked(subject));
+            }
+            let next = self.next_token(subject, &mut token);
+            if !next.is_empty() {
+                let _ = send.send(Ok(self.registered(worker, next)));
+            }
+            Ok(tokio::time::Instant::now() + REVOKED_WITHIN)
+        };
         loop {
             tokio::select! {
                 // The order of the branches matters. The worker's messages are last, so that none
                 // of them is accepted after a silence has begun.
                 biased;
-                () = &mut silenced => return Err(ignored_by_drill()),
-                () = &mut over => return Err(Status::unavailable("the leader ended the \
-                    session; register again")),
-                () = &mut replaced => return Err(Status::aborted("the worker opened another session")),
-                () = &mut closed => return Ok(()),
-                _ = look.tick() => {
-                    // An older version lacks fields of the registration and of reports.
-                    if version < CURRENT && self.forward.read(State::version) != version {
-                        return Err(Status::unavailable("the cluster version was raised; register again"));
-                    }
-                    if self.is_revoked(subject) {
-                        return Err(revoked(subject));
-                    }
-                    let next = self.next_token(subject, &mut token);
-                    if !next.is_empty() {
-                        let _ = send.send(Ok(self.registered(worker, next)));
-                    }
-                },
+                Some(end) = ends.next() => return end,
+                () = &mut look => look.as_mut().reset(check_session()?),
                 message = inbound.message() => match message?.and_then(|message| message.kind) {
                     Some(worker_message::Kind::Heartbeat(beat)) => {
+                        look.as_mut().reset(check_session()?);
                         self.tell_quarantined(worker, &mut quarantined, send);
                         faults.heard(&self.forward, &beat);
                         linked.up(Up::Heartbeat { seq: beat.seq, held: beat.held.into_iter().map(Token).collect() });
