@@ -360,8 +360,11 @@ impl Service {
         self.forward.read(|state| {
             let has_budget = |scope: &Scope| state.ledger().budgets().contains_key(scope);
             let asked = spec.budget.is_some() || state.budget_scopes(&spec.queue).iter().any(has_budget);
+            if !asked {
+                return None;
+            }
             let workers: Vec<_> = state.workers().map(|worker| &worker.spec).collect();
-            asked.then(|| forecast(spec, &workers, state.fleet())).flatten()
+            forecast(spec, &workers, state.fleet())
         })
     }
 
