@@ -23,8 +23,9 @@ use std::time::{Duration, Instant};
 /// Timeout for the measurements of the leader. After that they are omitted, because they are not
 /// essential.
 const WITHIN: Duration = Duration::from_secs(1);
-/// Further time for each worker, whose measurement has some kilobytes.
-const MICROS_PER_WORKER: u64 = 50;
+/// Further time for each worker, whose measurement has some kilobytes. It allows for a leader without free
+/// cores, because a late answer is better than one without GPUs.
+const MICROS_PER_WORKER: u64 = 200;
 /// With more workers than this, calls share the measurements. Each page of a list needs all of them,
 /// because warnings compare workers.
 const SHARED_ABOVE: u64 = 500;
