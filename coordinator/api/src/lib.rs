@@ -13,6 +13,7 @@ pub mod cluster;
 pub mod guard;
 pub mod handler;
 pub mod jobs;
+pub mod loops;
 pub mod queues;
 pub mod records;
 pub mod requests;

@@ -7,7 +7,6 @@ mod copied;
 mod error;
 mod identity;
 mod last_end;
-mod loops;
 mod port;
 
 mod routes;
@@ -22,7 +21,6 @@ mod signals_test;
 use crate::config::{ConfigError, CoordinatorConfig};
 use futures::future::LocalBoxFuture;
 use identity::{Identity, identify};
-use loops::Loops;
 use muster_api::access::secrets::Secrets;
 use muster_api::cluster::drill::Drills;
 use muster_api::cluster::member::Members;
@@ -30,6 +28,7 @@ use muster_api::guard::{Guard, Uses};
 use muster_api::handler::GrpcServices;
 use muster_api::jobs::estimates::Forecasts;
 use muster_api::jobs::name_conflict::Names;
+use muster_api::loops::Loops;
 use muster_api::service::{Parts, Service};
 use muster_api::workers::heartbeats::LastHeard;
 use muster_api::workers::tunnels::TunnelCalls;
@@ -366,11 +365,11 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
     let forward = Forward::new(node.clone(), proposer, peers, leadership, member, room);
     // Only a CA that was created together with its cluster has this setting.
     let is_upgraded = authority.get().is_none_or(|authority| !authority.record().isolates);
-    let loops = Loops { config: &config, forward: forward.clone(), dir: dir.clone() };
+    let loops = Loops { forward: forward.clone(), dir: dir.clone() };
     loops.start_disk();
-    loops.start_store(&store);
+    loops.start_store(&store, config.store.keep, config.health.clone());
     loops.start_clock(clock, &leader);
-    loops.start_membership(&standing, is_upgraded);
+    loops.start_membership(&standing, config.join.clone(), is_upgraded);
     let last_end = last_end::replace(&dir);
     tracing::info!(
         member,
@@ -382,7 +381,7 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
     let gate = shared_secret.gate().clone();
     let uses = Uses::read(&dir);
     let denials = Denials::default();
-    loops.start_access(&uses, &denials);
+    loops.start_access(&uses, &denials, &config.oidc, config.audit_keep);
     let connections = Connections::new(config.limits.of_connections());
     let limits = Limits::new(&config.limits, connections.clone());
     let reads = if config.audit_reads {
@@ -450,7 +449,7 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
         settings: shared_settings::of(&config),
         providers,
     });
-    loops.start_use_cases(&service);
+    loops.start_use_cases(&service, config.mlflow.clone());
     let workers = Workers {
         forward: forward.clone(),
         sessions: sessions.clone(),
@@ -490,9 +489,9 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
         muster_http::grpc::services(&service),
     );
     let mut for_machines = GrpcServices::default();
+    OwnJobCalls::add_to(&mut for_machines, service, workers.clone());
     for_machines
         .serve(TunnelCalls::server(workers.clone()))
-        .serve(OwnJobCalls::server(service, workers.clone()))
         .serve(workers.server())
         .serve(members.server())
         .serve(node.service());

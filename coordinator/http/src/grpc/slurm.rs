@@ -1,6 +1,7 @@
 //! The gRPC adapter of `muster.worker.v1.OwnJob`, with which a job for Slurm acts on itself.
 
 use super::methods::document;
+use muster_api::handler::GrpcServices;
 use muster_api::jobs::job_change::signal;
 use muster_api::service::{Service, Verb, request};
 use muster_api::views::SlurmFilter;
@@ -31,10 +32,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 pub struct OwnJobCalls(Service, Workers);
 
 impl OwnJobCalls {
-    /// Creates the service in a form that can be added to a server. It checks the worker itself.
-    #[must_use]
-    pub fn server(service: Service, workers: Workers) -> OwnJobServer<Self> {
-        OwnJobServer::new(Self(service, workers)).max_decoding_message_size(REQUEST_BYTES_MAX)
+    /// Adds the service, which checks the worker itself. A caller that did this would compile its use cases again.
+    pub fn add_to(services: &mut GrpcServices, service: Service, workers: Workers) {
+        services
+            .serve(OwnJobServer::new(Self(service, workers)).max_decoding_message_size(REQUEST_BYTES_MAX));
     }
 }
 

@@ -1,16 +1,19 @@
 //! The background loops of a member, each with its name. They are supervised, and end when the member stops:
 //! otherwise they would keep the data directory locked.
 //!
+//! An `async fn` is compiled in each crate that spawns it. This one has most of their code anyway.
+//!
 //! Out of scope: the loops that a part starts for itself, such as those of Raft and the leader's thread.
 
-use crate::config::CoordinatorConfig;
-use muster_api::access::users::accounts;
-use muster_api::automation::definitions::firings;
-use muster_api::automation::mlflow;
-use muster_api::guard::Uses;
-use muster_api::service::Service;
-use muster_api::services::replica_metrics;
-use muster_api::workers::burn_in;
+use crate::access::users::accounts;
+use crate::automation::definitions::firings;
+use crate::automation::mlflow;
+use crate::guard::Uses;
+use crate::service::Service;
+use crate::services::replica_metrics;
+use crate::workers::burn_in;
+use muster_model::values::duration::Millis;
+use muster_model::workers::health::XidPolicy;
 use muster_node::audit::{self, Denials};
 use muster_node::compat::versions;
 use muster_node::forward::Forward;
@@ -18,12 +21,14 @@ use muster_node::leader::thread::LeaderHandle;
 use muster_node::leader::{outages, standstill};
 use muster_node::membership::removal::Standing;
 use muster_node::membership::{absences, leaderless, own_events, unreachable};
+use muster_node::notify::MlflowConfig;
 use muster_node::sessions::certificates::{self, Certificates};
 use muster_node::sessions::registry::Sessions;
 use muster_node::store::{Store, cache_retention, checkpoint_gc, events, marker, outage, retention};
 use muster_node::{disk_handover, disk_report};
 use muster_proto::supervise::{self, Task};
 use muster_raft::Role;
+use muster_security::oidc::ProviderConfig;
 use muster_storage::scrub;
 use muster_storage::util::clock::TermClock;
 use std::path::PathBuf;
@@ -31,14 +36,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Starts the loops of one member, by subject.
-pub(super) struct Loops<'a> {
-    pub config: &'a CoordinatorConfig,
+pub struct Loops {
     pub forward: Forward,
     /// The data directory.
     pub dir: PathBuf,
 }
 
-impl Loops<'_> {
+impl Loops {
     pub fn start_disk(&self) {
         self.start("disk_space", |forward| forward.room().clone().watch());
         self.start("disk_scrub", |forward| scrub::run(forward.node().disks().to_vec()));
@@ -49,8 +53,8 @@ impl Loops<'_> {
         self.start("disk_handover", disk_handover::run);
     }
 
-    pub fn start_store(&self, store: &Store) {
-        let keep = self.config.store.keep.map(|keep| Duration::from_millis(keep.0));
+    pub fn start_store(&self, store: &Store, keep: Option<Millis>, policy: XidPolicy) {
+        let keep = keep.map(|keep| Duration::from_millis(keep.0));
         self.start_with("checkpoint_gc", store.clone(), |forward, store| {
             checkpoint_gc::run(forward.node().clone(), store)
         });
@@ -65,9 +69,8 @@ impl Loops<'_> {
         });
         self.start_with("store_events", store.clone(), events::run);
         self.start_with("cache_retention", keep, cache_retention::run);
-        let policy = self.config.health.clone();
         self.start_with("repairs", store.clone(), move |forward, store| {
-            muster_api::workers::repairs::run(forward, store, policy.clone())
+            crate::workers::repairs::run(forward, store, policy.clone())
         });
     }
 
@@ -78,8 +81,8 @@ impl Loops<'_> {
         self.start_with("outages", clock, outages::run);
     }
 
-    pub fn start_membership(&self, standing: &Standing, is_upgraded: bool) {
-        let known = self.config.join.clone();
+    /// `known`: the addresses of other members in the configuration.
+    pub fn start_membership(&self, standing: &Standing, known: Vec<String>, is_upgraded: bool) {
         self.start_with("member_removal", standing.clone(), move |forward, standing| {
             standing.watch(forward.node().clone(), forward.peers().clone(), known.clone())
         });
@@ -100,12 +103,18 @@ impl Loops<'_> {
         }));
     }
 
-    pub fn start_access(&self, uses: &Uses, denials: &Denials) {
-        for provider in &self.config.oidc {
+    pub fn start_access(
+        &self,
+        uses: &Uses,
+        denials: &Denials,
+        providers: &[ProviderConfig],
+        audit_keep: Millis,
+    ) {
+        for provider in providers {
             self.start_with("role_expiry", provider.clone(), accounts::end_roles);
         }
         self.start_with("audit_denials", denials.clone(), |forward, denials| denials.keep(forward));
-        let keep = Duration::from_millis(self.config.audit_keep.0);
+        let keep = Duration::from_millis(audit_keep.0);
         self.start_with("audit_retention", keep, audit::retention::run);
         let dir = self.dir.clone();
         self.start_with("token_uses", uses.clone(), move |forward, uses| {
@@ -123,12 +132,11 @@ impl Loops<'_> {
         });
     }
 
-    pub fn start_use_cases(&self, service: &Service) {
+    pub fn start_use_cases(&self, service: &Service, config: MlflowConfig) {
         self.until_stopped(supervise::restarting("schedules", service.clone(), firings::run));
         self.until_stopped(supervise::restarting("replica_metrics", service.clone(), replica_metrics::run));
         self.until_stopped(supervise::restarting("burn_in", service.clone(), burn_in::run));
-        self.until_stopped(supervise::restarting("job_records", service.clone(), muster_api::records::run));
-        let config = self.config.mlflow.clone();
+        self.until_stopped(supervise::restarting("job_records", service.clone(), crate::records::run));
         self.until_stopped(supervise::restarting("mlflow", service.clone(), move |service| {
             mlflow::run(service, config.clone())
         }));
