@@ -76,24 +76,27 @@ fn worker_doc(state: &State, now: Tick, worker: &Worker, detail: Detail) -> Work
     let mut kept = spares::kept_gpus(state, worker.id);
     kept.retain(|number, _| !holders.contains_key(number));
     holders.extend(kept.iter().map(|(number, holder)| (*number, holder.attempt.clone())));
-    let gpu = |(number, device): (usize, &Device)| GpuDoc {
-        uuid: if has_details { device.uuid.clone() } else { String::new() },
-        model: device.model.clone(),
-        name: (has_details && !device.name.is_empty()).then(|| device.name.clone()),
-        memory: device.memory,
-        compute_capability: match device.compute_capability {
-            both @ 1.. if has_details => format!("{}.{}", both / 10, both % 10),
-            _ => String::new(),
-        },
-        simulated: device.simulated,
-        numa: device.numa.map(u32::from),
-        links: if detail == Detail::Full { links(device) } else { Vec::new() },
-        mig: device.mig.clone(),
-        health: if state.is_quarantined(&device.uuid) { "quarantined" } else { health(device) }.to_owned(),
-        reason: state.quarantine_reason(device),
-        held_by: u16::try_from(number).ok().and_then(|number| holders.remove(&number)),
-        sample: None,
-        spare: u16::try_from(number).is_ok_and(|number| kept.contains_key(&number)),
+    let gpu = |(number, device): (usize, &Device)| {
+        let reason = state.quarantine_reason(device);
+        GpuDoc {
+            uuid: if has_details { device.uuid.clone() } else { String::new() },
+            model: device.model.clone(),
+            name: (has_details && !device.name.is_empty()).then(|| device.name.clone()),
+            memory: device.memory,
+            compute_capability: match device.compute_capability {
+                both @ 1.. if has_details => format!("{}.{}", both / 10, both % 10),
+                _ => String::new(),
+            },
+            simulated: device.simulated,
+            numa: device.numa.map(u32::from),
+            links: if detail == Detail::Full { links(device) } else { Vec::new() },
+            mig: device.mig.clone(),
+            health: if reason.is_some() { "quarantined" } else { health(device) }.to_owned(),
+            reason,
+            held_by: u16::try_from(number).ok().and_then(|number| holders.remove(&number)),
+            sample: None,
+            spare: u16::try_from(number).is_ok_and(|number| kept.contains_key(&number)),
+        }
     };
     let deadline = worker
         .drain

@@ -45,6 +45,11 @@ pub(crate) fn holders(state: &State, worker: WorkerId) -> BTreeMap<u16, Vec<Hold
     all
 }
 
+/// Whether the ledger counts no device of the worker as absent or quarantined.
+pub(crate) fn has_all_in_service(state: &State, worker: WorkerId) -> bool {
+    state.ledger().meter(worker).is_some_and(|meter| meter.ill.is_empty())
+}
+
 /// The devices of a worker that only an operator returns to service. `None` if the worker has no
 /// devices.
 pub(crate) fn awaiting_operator(state: &State, worker: WorkerId) -> Option<Vec<String>> {

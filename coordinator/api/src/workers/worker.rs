@@ -5,7 +5,7 @@
 //! reconnects with an unchanged registration opens a session without a log entry. This matters when
 //! a member dies, because thousands of unchanged workers then reconnect at once.
 
-use super::devices::awaiting_operator;
+use super::devices::{awaiting_operator, has_all_in_service};
 use super::worker_credentials::{address, revoked};
 use super::worker_faults::WorkerFaults;
 use crate::access::secrets::Secrets;
@@ -61,6 +61,9 @@ const LEADER_WITHIN: Duration = Duration::from_secs(5);
 /// Longest time between two looks whether the credentials of a connected worker were revoked. Each heartbeat
 /// causes a look, and comes earlier, so that no timer has to wake the session.
 const REVOKED_WITHIN: Duration = Duration::from_millis(RENEW_MS + 500);
+/// If the ledger has all devices of a worker in service, only one of this many heartbeats searches their UUIDs
+/// among those of the cluster. That finds a GPU whose quarantine was booked on its former worker.
+const SEARCH_EVERY: u64 = 15;
 /// Results that were given up are recorded one after another. All workers give up at about the same time, and
 /// each record reads the list of events.
 static GIVEN_UP: Semaphore = Semaphore::const_new(1);
@@ -162,7 +165,10 @@ impl Workers {
                 message = inbound.message() => match message?.and_then(|message| message.kind) {
                     Some(worker_message::Kind::Heartbeat(beat)) => {
                         look.as_mut().reset(check_session()?);
-                        self.tell_quarantined(worker, &mut quarantined, send);
+                        let is_due = quarantined != Some(Vec::new()) || beat.seq.is_multiple_of(SEARCH_EVERY);
+                        if is_due || !self.forward.read(|state| has_all_in_service(state, worker)) {
+                            self.tell_quarantined(worker, &mut quarantined, send);
+                        }
                         faults.heard(&self.forward, &beat);
                         linked.up(Up::Heartbeat { seq: beat.seq, held: beat.held.into_iter().map(Token).collect() });
                     }
