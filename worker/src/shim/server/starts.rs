@@ -23,8 +23,8 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// The smallest number of starts that is worth waking the other threads.
 pub(super) const BURST_MIN: usize = 4;
-/// Number of threads besides the event loop.
-const STARTERS: usize = 3;
+/// Maximum number of threads besides the event loop.
+const STARTERS_MAX: usize = 3;
 
 /// An attempt that has everything except its process.
 pub(super) struct Start {
@@ -97,7 +97,9 @@ impl Starters {
     /// receive none.
     pub fn new(spawner: &Spawner) -> Arc<Self> {
         let starters = Arc::new(Self::default());
-        for mut spawner in (0..STARTERS).map_while(|_| spawner.another().ok()) {
+        // With more threads than CPUs, the children only displace each other.
+        let cpus = std::thread::available_parallelism().map_or(usize::MAX, usize::from);
+        for mut spawner in (0..(cpus - 1).clamp(1, STARTERS_MAX)).map_while(|_| spawner.another().ok()) {
             let shared = starters.clone();
             // A panic must end the shim, as it does in the event loop.
             let serve = supervise::vital_thread("shim_starter", move || shared.serve(&mut spawner));
