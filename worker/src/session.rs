@@ -5,6 +5,7 @@ use crate::certificate::Renewal;
 use crate::config::WorkerConfig;
 use crate::join::Identity;
 use muster_agent::{Instruction, Thinning};
+use muster_host::clock::boot_ms;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::training::vitals::Vitals;
 use muster_model::workers::lease::{
@@ -35,6 +36,8 @@ use tonic::transport::Channel;
 /// Timeout of a registration. A member without a leader delays its answer, so another member is
 /// tried afterwards.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(3);
+/// The timeout of a worker without attempts doubles up to this value.
+const REGISTER_TIMEOUT_MAX: Duration = Duration::from_secs(12);
 /// Maximum number of queued log pieces. A slow reader delays only log pieces.
 const LOGS_QUEUED: usize = 64;
 /// First and maximum delay after all members have failed. The first is short because an election
@@ -151,13 +154,25 @@ impl Session {
     /// # Errors
     /// The instructions are unreadable.
     pub fn read(&self, message: &wire::Instructions) -> Result<Vec<Instruction>, BadBytes> {
+        self.read_with(message, Instruction::unpack_hosts)
+    }
+
+    /// Like [`Session::read`], for workers in one process that share the hosts of a gang.
+    ///
+    /// # Errors
+    /// The instructions are unreadable.
+    pub fn read_with(
+        &self,
+        message: &wire::Instructions,
+        unpack_hosts: fn(&mut Instruction) -> muster_format::Read<()>,
+    ) -> Result<Vec<Instruction>, BadBytes> {
         let mut instructions: Vec<Instruction> = unpack(&message.instructions)?;
-        instructions.iter_mut().try_for_each(Instruction::unpack_hosts).map_err(BadBytes)?;
+        instructions.iter_mut().try_for_each(unpack_hosts).map_err(BadBytes)?;
         let mut thinning = self.outbox.thinning.lock();
         thinning.on_asked(message.thinning);
         for instruction in &instructions {
-            if let Instruction::Renewed { term, .. } = instruction {
-                thinning.on_renewed(*term);
+            if let Instruction::Renewed { seq, term } = instruction {
+                thinning.on_renewed(boot_ms(), *seq, *term);
             }
         }
         Ok(instructions)
@@ -175,6 +190,9 @@ pub struct Outbox {
 impl Outbox {
     /// Sends a message. If the session has just ended, the message is lost.
     pub fn send(&self, message: Up) {
+        if let Up::Heartbeat(beat) = &message {
+            self.thinning.lock().on_heartbeat(boot_ms(), beat.seq);
+        }
         let _ = self.control.send(WorkerMessage { kind: Some(message) });
     }
 
@@ -201,9 +219,10 @@ pub async fn open(
     token: String,
     tls: Option<Tls>,
     register: Register,
+    patience: Duration,
 ) -> Result<Session, SessionError> {
     let connection = dial(&member, tls.as_ref()).await?;
-    let opened = open_over(connection, member.clone(), &token, register).await;
+    let opened = open_over(connection, member.clone(), &token, register, patience).await;
     opened.map_err(|error| error.with_fault(member))
 }
 
@@ -216,6 +235,7 @@ pub async fn open_over(
     member: String,
     token: &str,
     register: Register,
+    patience: Duration,
 ) -> Result<Session, SessionError> {
     let mut client = WorkerApiClient::with_interceptor(connection.clone(), Bearer::new(token))
         .max_decoding_message_size(MESSAGE_BYTES_MAX);
@@ -239,7 +259,7 @@ pub async fn open_over(
         }
     };
     let (registered, incoming) =
-        tokio::time::timeout(REGISTER_TIMEOUT, registration).await.map_err(|_| SessionError::Silent)??;
+        tokio::time::timeout(patience, registration).await.map_err(|_| SessionError::Silent)??;
     let thinning = Arc::new(Mutex::new(Thinning::new(WorkerId(registered.worker))));
     Ok(Session { member, connection, registered, outbox: Outbox { control, logs, thinning }, incoming })
 }
@@ -264,6 +284,7 @@ pub struct Members {
     all: BTreeSet<String>,
     round: Vec<String>,
     pause: Duration,
+    idle_patience: Duration,
     /// Renews the certificate for connections to the members.
     renewal: Option<Renewal>,
 }
@@ -274,6 +295,7 @@ impl Members {
             all: all.into_iter().filter(|m| !m.is_empty()).collect(),
             round: Vec::new(),
             pause: RETRY_FIRST,
+            idle_patience: REGISTER_TIMEOUT,
             renewal: None,
         }
     }
@@ -313,9 +335,17 @@ impl Members {
         self.round.pop().unwrap_or_default()
     }
 
+    /// How long the answer to this registration may take. When thousands register at once, a fixed timeout
+    /// makes them discard and repeat each other's work. A worker with attempts cannot wait: its leases run out.
+    #[must_use]
+    pub fn patience(&self, register: &Register) -> Duration {
+        if register.held.is_empty() { self.idle_patience } else { REGISTER_TIMEOUT }
+    }
+
     /// Records an open session with `member`. After its loss, the other members are tried first.
     pub fn opened(&mut self, member: &str) {
         self.pause = RETRY_FIRST;
+        self.idle_patience = REGISTER_TIMEOUT;
         self.round = self.all.iter().filter(|m| *m != member).cloned().collect();
         self.round.shuffle(&mut rand::rng());
         self.round.insert(0, member.to_owned());
@@ -336,6 +366,9 @@ impl Members {
     pub fn failed(&mut self, error: &SessionError) -> Duration {
         if let (Some(renewal), true) = (&self.renewal, error.is_unauthenticated()) {
             renewal.request();
+        }
+        if matches!(error, SessionError::Silent) {
+            self.idle_patience = (self.idle_patience * 2).min(REGISTER_TIMEOUT_MAX);
         }
         if !self.round.is_empty() {
             return match error {
@@ -378,6 +411,19 @@ mod tests {
         assert_eq!(hint(refused.clone()), None);
         refused.metadata_mut().insert("muster-code", "UNAUTHENTICATED".parse().unwrap());
         assert!(hint(refused).is_some_and(|hint| hint.starts_with("this worker belongs to cluster 625e; ")));
+    }
+
+    #[test]
+    fn only_a_worker_without_attempts_waits_longer_for_a_busy_member() {
+        let mut members = Members::new(["a:1".to_owned()]);
+        let idle = Register::default();
+        let busy = Register { held: vec![7], ..Register::default() };
+        for seconds in [3, 6, 12, 12] {
+            assert_eq!([&idle, &busy].map(|it| members.patience(it).as_secs()), [seconds, 3]);
+            members.failed(&SessionError::Silent);
+        }
+        members.opened("a:1");
+        assert_eq!(members.patience(&idle), REGISTER_TIMEOUT);
     }
 
     #[test]

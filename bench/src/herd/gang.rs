@@ -21,7 +21,11 @@ pub async fn measure(fleet: &Fleet, api: &mut Api, ranks: u32, record: &mut Reco
     let file = json!({"name": "gang", "tasks": {"t": task}});
     let (harm, unheard, began) = (fleet.tally.harm(), fleet.tally.unheard.load(Relaxed), Instant::now());
     let job = client::submit(api, &file.to_string(), false).await?.job;
-    until("the start of all ranks", LIMIT, || (fleet.holds() >= u64::from(ranks)).then_some(())).await?;
+    until("the start of all ranks", LIMIT, || (fleet.holds() >= u64::from(ranks)).then_some(()))
+        .await
+        .with_context(|| {
+            format!("{} ranks run, and {} were lost", fleet.holds(), fleet.tally.harm() - harm)
+        })?;
     let start = began.elapsed().as_secs_f64();
     record.figure("gang_start", start, "s");
     tokio::time::sleep(REST).await;

@@ -8,12 +8,13 @@
 //!
 //! Code map: `fleet` all workers · `worker` one of them · `tasks` its tasks · `tally` measurements
 //! · `load` submissions at a constant rate · `failover`, `loss` lost members and workers
-//! · `gang` one large gang · `gpus` devices and measurements · `views` lists and pages.
+//! · `gang` one large gang · `hosts` its hosts · `gpus` devices and measurements · `views` lists and pages.
 
 mod failover;
 mod fleet;
 mod gang;
 mod gpus;
+mod hosts;
 mod load;
 mod loss;
 mod tally;
@@ -117,6 +118,8 @@ pub async fn run(args: HerdArgs, env: &Env<'_>, record: &mut Recorder) -> Result
     let took = grow(&mut fleet, count).await?;
     record.figure("register", took.as_secs_f64(), "s");
     say(&format!("{count} workers registered in {:.2} s: {} sessions", took.as_secs_f64(), fleet.spread()));
+    let at_start = fleet.tally.unheard.load(Relaxed);
+    record.figure("register_sessions_timed_out", at_start as f64, "sessions");
     // 4. Measure the cluster at rest, and a gang.
     rest(&cluster, &fleet, &empty, record).await?;
     if args.gang > 0 {
@@ -140,6 +143,8 @@ pub async fn run(args: HerdArgs, env: &Env<'_>, record: &mut Recorder) -> Result
     let calm = load.samples().into_iter().filter(|sample| sample.began >= from);
     let calm: Vec<f64> = calm.map(|sample| sample.took.as_secs_f64() * 1e3).collect();
     percentiles(record, "submit_calm", &sorted(calm), "ms");
+    let timed_out = fleet.tally.unheard.load(Relaxed);
+    record.figure("sessions_timed_out", (timed_out - at_start) as f64, "sessions");
     // 6. Kill members.
     if args.failovers > 0 {
         let (took, follower_lost) = failover::follower(&mut cluster, &fleet).await?;
@@ -152,6 +157,8 @@ pub async fn run(args: HerdArgs, env: &Env<'_>, record: &mut Recorder) -> Result
         percentiles(record, "submit_failover", &sorted(cost.submits), "ms");
         record.figure("false_losses", (cost.false_losses + follower_lost) as f64, "attempts and workers");
         record.figure("submits_failed", load.failed() as f64, "calls");
+        let in_failovers = fleet.tally.unheard.load(Relaxed) - timed_out;
+        record.figure("failover_sessions_timed_out", in_failovers as f64, "sessions");
         record.note(format!(
             "{} failovers; sessions that workers closed without an answer: {}",
             args.failovers,

@@ -20,23 +20,42 @@ pub async fn measure(cluster: &Cluster, record: &mut Recorder) -> Result<()> {
     }
     // The client needs one, although it does not use TLS.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let http = reqwest::Client::builder().no_proxy().timeout(LIMIT).build()?;
     for (name, view) in VIEWS {
         let mut slowest = Duration::ZERO;
+        let mut sizes = Vec::new();
         for address in &target.addresses {
             let began = Instant::now();
             if view.starts_with('/') {
-                let accept = if view == "/" { "text/html" } else { "text/plain" };
-                let request = http.get(format!("http://{address}{view}")).header("accept", accept);
-                let mut answer = request.bearer_auth(&target.token).send().await?.error_for_status()?;
-                while answer.chunk().await?.is_some() {}
+                let url = format!("http://{address}{view}");
+                let token = target.token.clone();
+                sizes.push(tokio::task::spawn_blocking(move || fetch(&url, &token)).await??);
             } else {
                 cluster.run(&[view, "--address", address.as_str()]).await?;
             }
             slowest = slowest.max(began.elapsed());
         }
         record.figure(name, slowest.as_secs_f64(), "s");
+        // A follower omits the measurements if the leader is late. Such an answer would only look fast.
+        if let Some(smallest) = sizes.into_iter().min() {
+            record.figure(format!("{name}_size_min"), smallest as f64 / 1e6, "MB");
+        }
     }
     record.note("view: one call to each member, until the last byte; the slowest counts");
     Ok(())
+}
+
+/// Reads a page, and returns its size in bytes. In the runtime of the workers, each part of it would wait
+/// behind thousands of their messages.
+fn fetch(url: &str, token: &str) -> Result<usize> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        let http = reqwest::Client::builder().no_proxy().timeout(LIMIT).build()?;
+        let accept = if url.ends_with('/') { "text/html" } else { "text/plain" };
+        let request = http.get(url).header("accept", accept).bearer_auth(token);
+        let mut answer = request.send().await?.error_for_status()?;
+        let mut size = 0;
+        while let Some(chunk) = answer.chunk().await? {
+            size += chunk.len();
+        }
+        Ok(size)
+    })
 }

@@ -7,6 +7,7 @@
 
 use super::fleet::{Gate, name};
 use super::gpus;
+use super::hosts::unpack_once;
 use super::tally::{Launch, Tally, Worker};
 use super::tasks::Tasks;
 use futures::future::{BoxFuture, OptionFuture};
@@ -23,6 +24,7 @@ use muster_proto::worker::worker_message::Kind as Up;
 use muster_proto::worker::{Heartbeat, MemberMessage, Register};
 use muster_worker::session::{Members, Session, SessionError, UNHEARD, open, open_over};
 use std::collections::HashMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -132,21 +134,22 @@ impl<'a> Machine<'a> {
     async fn serve(&mut self, modes: &mut watch::Receiver<Mode>) -> Option<()> {
         let mut opening: Option<Opening> = None;
         let mut retry_at = Instant::now();
+        let mut gone = pin!(async { modes.wait_for(|mode| *mode == Mode::Gone).await.map(drop).ok() });
+        let mut timer = pin!(sleep_until(retry_at));
         loop {
             if self.session.is_none() && opening.is_none() && retry_at <= Instant::now() {
                 opening = Some(self.dial());
             }
             let wake = self.wake(opening.is_none().then_some(retry_at));
+            // As in a real worker, the timer is not set in each turn. `wake` is exact to a millisecond.
+            if timer.is_elapsed() || wake + Duration::from_millis(1) < timer.deadline() {
+                timer.as_mut().reset(wake);
+            }
             let mut inputs = Vec::new();
             let message: OptionFuture<_> = self.session.as_mut().map(|s| s.incoming.message()).into();
             let opened: OptionFuture<_> = opening.as_mut().into();
             tokio::select! {
-                changed = modes.changed() => {
-                    changed.ok()?;
-                    if *modes.borrow_and_update() == Mode::Gone {
-                        return Some(());
-                    }
-                }
+                end = &mut gone => return end,
                 Some(message) = message => match message {
                     Ok(Some(message)) => self.heard_message(message, &mut inputs),
                     Ok(None) => retry_at = self.lost(&SessionError::Ended, &mut inputs),
@@ -159,7 +162,7 @@ impl<'a> Machine<'a> {
                         Err(error) => retry_at = Instant::now() + self.members.failed(&error),
                     }
                 }
-                () = sleep_until(wake) => {
+                () = &mut timer => {
                     if self.session.is_some() && self.heard + UNHEARD <= Instant::now() {
                         self.config.tally.unheard.fetch_add(1, Relaxed);
                         retry_at = self.lost(&SessionError::Silent, &mut inputs);
@@ -179,7 +182,8 @@ impl<'a> Machine<'a> {
     /// Time of the next action. `retry_at` counts if no session is being opened.
     fn wake(&self, retry_at: Option<Instant>) -> Instant {
         let boot = boot_ms();
-        let at = |ms: u64| Instant::now() + Duration::from_millis(ms.saturating_sub(boot));
+        let now = Instant::now();
+        let at = |ms: u64| now + Duration::from_millis(ms.saturating_sub(boot));
         let beat = self.agent.next_wake().map(at);
         let fence = self.tasks.fence_at().map(at);
         let session = if self.session.is_some() { Some(self.heard + UNHEARD) } else { retry_at };
@@ -209,13 +213,14 @@ impl<'a> Machine<'a> {
         let register = Register { incarnation: self.incarnation.clone(), held, ..Register::default() }
             .with_spec(&self.config.spec);
         let (member, token) = (self.members.pick(), self.config.token.clone());
+        let patience = self.members.patience(&register);
         match &self.config.connections {
-            Connections::Own => Box::pin(open(member, token, self.config.tls.clone(), register)),
+            Connections::Own => Box::pin(open(member, token, self.config.tls.clone(), register, patience)),
             Connections::Shared(channels) => {
                 let channel = channels.get(&member).cloned();
                 Box::pin(async move {
                     let channel = channel.ok_or(SessionError::Ended)?;
-                    open_over(channel, member, &token, register).await
+                    open_over(channel, member, &token, register, patience).await
                 })
             }
         }
@@ -240,7 +245,8 @@ impl<'a> Machine<'a> {
 
     fn heard_message(&mut self, message: MemberMessage, inputs: &mut Vec<Input>) {
         let Some(Down::Instructions(message)) = message.kind else { return };
-        let Some(Ok(instructions)) = self.session.as_ref().map(|it| it.read(&message)) else { return };
+        let Some(session) = &self.session else { return };
+        let Ok(instructions) = session.read_with(&message, unpack_once) else { return };
         self.format = Format::of(&message.instructions);
         for instruction in &instructions {
             if let Instruction::Renewed { term, .. } = instruction {

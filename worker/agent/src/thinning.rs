@@ -1,6 +1,9 @@
 //! Which measurements a worker sends when its member asks for fewer. In a large cluster they cost more than
-//! the leases, and most of them repeat the previous one. A measurement with news is always sent, so the leader
+//! the leases, and most of them repeat the previous one. A measurement with news is sent at once, so the leader
 //! learns of stalls, idle GPUs and faults as early as in a small cluster.
+//!
+//! If heartbeats are also answered late, the members are overloaded. The measurements that all workers would
+//! send at once then wait for their regular turn, so that the leases get through.
 
 use muster_model::ids::{Token, WorkerId};
 use muster_model::training::vitals::{VITALS_MS, Vitals};
@@ -9,6 +12,10 @@ use muster_model::workers::telemetry::{DeviceSample, THINNING_MAX, Telemetry};
 
 /// The leader judges an attempt only with vitals of the last 5 s, and they may be delayed.
 const VITALS_THINNING_MAX: u32 = 3;
+/// The same during an overload. The leader then judges an attempt only after all its ranks have stopped.
+const VITALS_THINNING_LATE: u32 = 10;
+/// A heartbeat whose answer takes longer shows an overload, ms. Members gather heartbeats for up to 100 ms.
+const LATE_MS: u64 = 300;
 
 /// The measurements of one session.
 #[derive(Debug)]
@@ -23,6 +30,16 @@ pub struct Thinning {
     sent_attempts: Vec<Token>,
     /// The last measurement had news. The leader believes in a foreign process only after a second one.
     must_confirm: bool,
+    /// The last heartbeat, until it is answered.
+    unanswered: Option<SentBeat>,
+    /// Whether the last answer was late, or is overdue.
+    is_late: bool,
+}
+
+#[derive(Debug)]
+struct SentBeat {
+    seq: u64,
+    at: u64,
 }
 
 /// The messages of one kind.
@@ -56,6 +73,8 @@ impl Thinning {
             sent: None,
             sent_attempts: Vec::new(),
             must_confirm: false,
+            unanswered: None,
+            is_late: false,
         }
     }
 
@@ -64,8 +83,22 @@ impl Thinning {
         self.one_in = one_in.clamp(1, THINNING_MAX);
     }
 
-    /// The leader of this term has renewed the lease. A new leader has no measurement.
-    pub fn on_renewed(&mut self, term: u64) {
+    /// The worker has sent this heartbeat. `now` is in ms.
+    pub fn on_heartbeat(&mut self, now: u64, seq: u64) {
+        if let Some(previous) = self.unanswered.replace(SentBeat { seq, at: now }) {
+            self.is_late |= now > previous.at + LATE_MS;
+        }
+    }
+
+    fn is_overloaded(&self) -> bool {
+        self.is_late && self.one_in > 1
+    }
+
+    /// The leader of this term has answered a heartbeat. A new leader has no measurement.
+    pub fn on_renewed(&mut self, now: u64, seq: u64, term: u64) {
+        if let Some(beat) = self.unanswered.take_if(|beat| beat.seq == seq) {
+            self.is_late = now > beat.at + LATE_MS;
+        }
         if std::mem::replace(&mut self.term, term) != term {
             self.sent = None;
         }
@@ -73,23 +106,31 @@ impl Thinning {
 
     /// Whether these vitals are sent.
     pub fn admits_vitals(&mut self, vitals: &[Vitals]) -> bool {
-        self.vitals.admits(self.one_in.min(VITALS_THINNING_MAX), !vitals.iter().all(only_advances))
+        let one_in =
+            if self.is_overloaded() { VITALS_THINNING_LATE } else { self.one_in.min(VITALS_THINNING_MAX) };
+        self.vitals.admits(one_in, !vitals.iter().all(only_advances))
     }
 
     /// Whether this measurement of a worker with these attempts is sent. It is if the caller knows that it
     /// `is_needed`.
     pub fn admits_telemetry(&mut self, telemetry: &Telemetry, attempts: &[Token], is_needed: bool) -> bool {
-        let has_news =
-            self.sent_attempts != attempts || self.sent.as_ref().is_none_or(|sent| differs(sent, telemetry));
+        let is_first = self.sent.is_none() || self.sent_attempts != attempts;
+        let has_news = is_first || self.sent.as_ref().is_some_and(|sent| differs(sent, telemetry));
         // The ledger books idle GPUs of an attempt only between two measurements that show them.
         let may_hold_idle = !attempts.is_empty() && telemetry.devices.iter().any(is_idle);
-        let confirms = std::mem::replace(&mut self.must_confirm, has_news);
-        let is_needed = is_needed || has_news || confirms || may_hold_idle || !telemetry.entered.is_empty();
+        // After an election or the start of a large job, this is the first measurement of thousands of workers.
+        let is_urgent =
+            if self.is_overloaded() { has_news && !is_first } else { has_news || self.must_confirm };
+        let is_needed = is_needed || is_urgent || may_hold_idle || !telemetry.entered.is_empty();
+        if !self.telemetry.admits(self.one_in, is_needed) {
+            return false;
+        }
+        self.must_confirm = has_news;
         if has_news {
             self.sent = Some(telemetry.clone());
             attempts.clone_into(&mut self.sent_attempts);
         }
-        self.telemetry.admits(self.one_in, is_needed)
+        true
     }
 }
 
@@ -186,8 +227,39 @@ mod tests {
         assert!(settled().admits_telemetry(&load(900), &[], true));
         for (term, expected) in [(0, "-"), (1, "+")] {
             let mut thinning = settled();
-            thinning.on_renewed(term);
+            thinning.on_renewed(0, 1, term);
             assert_eq!(sent(&mut thinning, &[900], &[]), expected);
+        }
+    }
+
+    fn answer(thinning: &mut Thinning, after_ms: u64) {
+        thinning.on_heartbeat(0, 1);
+        thinning.on_renewed(after_ms, 1, 0);
+    }
+
+    #[test]
+    fn overload_postpones_the_first_measurement_but_no_change() {
+        let mut late = settled();
+        answer(&mut late, 1_000);
+        assert_eq!(sent(&mut late, &[900; 5], &[Token(1)]), "---+-");
+        assert_eq!(sent(&mut late, &[0, 900], &[Token(1)]), "++");
+
+        let mut recovered = settled();
+        recovered.on_heartbeat(0, 1);
+        recovered.on_heartbeat(2_000, 2);
+        assert_eq!(sent(&mut recovered, &[900], &[Token(1)]), "-");
+        answer(&mut recovered, 50);
+        assert_eq!(sent(&mut recovered, &[900; 2], &[Token(1)]), "++");
+    }
+
+    #[test]
+    fn overload_thins_only_the_progress_of_a_large_cluster() {
+        for (one_in, age_ms, expected) in [(4, 500, 2), (4, 2_000, 20), (0, 500, 20)] {
+            let vitals =
+                [Vitals { steps: Some(Rhythm { count: 9, age_ms, longest_ms: 1 }), ..Vitals::default() }];
+            let mut thinning = thinning(0, one_in);
+            answer(&mut thinning, 1_000);
+            assert_eq!((0..20).filter(|_| thinning.admits_vitals(&vitals)).count(), expected);
         }
     }
 

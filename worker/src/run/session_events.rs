@@ -20,11 +20,13 @@ impl Worker {
         let held = self.agent.held().into_iter().map(|token| token.0).collect();
         let register = Register { held, ..self.register.clone() };
         self.dialed = self.members.pick();
+        let patience = self.members.patience(&register);
         let opening = crate::session::open(
             self.dialed.clone(),
             self.identity.token.clone(),
             self.members.tls(),
             register,
+            patience,
         );
         within(self.thread.clone(), Box::pin(opening))
     }
