@@ -1,5 +1,6 @@
 //! All simulated workers: they join, run, disappear and return.
 
+use super::lane::Lane;
 use super::tally::{Tally, Worker};
 use super::worker::{Config, Connections, Mode, run};
 use crate::client::Target;
@@ -22,6 +23,8 @@ use tonic::transport::Channel;
 pub const BIG_SLOTS: u64 = 16;
 /// Workers that request their token at the same time.
 const JOINING: usize = 64;
+/// Number of threads for the workers.
+const LANES: usize = 2;
 /// Pause between two checks.
 const LOOK: Duration = Duration::from_millis(20);
 
@@ -36,6 +39,7 @@ pub struct Fleet {
     pub workers: Vec<Arc<Worker>>,
     modes: Vec<watch::Sender<Mode>>,
     running: JoinSet<()>,
+    lanes: Vec<Lane>,
 }
 
 impl Fleet {
@@ -46,7 +50,11 @@ impl Fleet {
     pub fn new(target: &Target, join_token_file: &Path, connections: usize, gpus: u16) -> Result<Self> {
         let join_token = std::fs::read_to_string(join_token_file).context("no join token")?;
         let channel = dial_lazy(&target.addresses[0], target.tls.as_ref())?;
-        let shared = |_| Connections::shared(&target.addresses, target.tls.as_ref());
+        let lanes: Vec<Lane> = (0..LANES).map(|_| Lane::start()).collect::<Result<_, _>>()?;
+        let shared = |number: usize| {
+            let _entered = lanes[number % LANES].runtime.enter();
+            Connections::shared(&target.addresses, target.tls.as_ref())
+        };
         let connections = match connections {
             0 => vec![Connections::Own],
             count => (0..count).map(shared).collect::<Result<_>>()?,
@@ -60,6 +68,7 @@ impl Fleet {
             workers: Vec::new(),
             modes: Vec::new(),
             running: JoinSet::new(),
+            lanes,
         })
     }
 
@@ -91,7 +100,7 @@ impl Fleet {
                 tally: self.tally.clone(),
             };
             let (send, modes) = watch::channel(Mode::Run);
-            self.running.spawn(run(config, modes));
+            self.running.spawn_on(run(config, modes), &self.lanes[number % LANES].runtime);
             self.workers.push(seen);
             self.modes.push(send);
         }

@@ -6,8 +6,8 @@
 //! shim is simulated, and the tasks that it would kill are counted. Out of scope: a network between
 //! the workers and the members.
 //!
-//! Code map: `fleet` all workers · `worker` one of them · `tasks` its tasks · `tally` measurements
-//! · `load` submissions at a constant rate · `failover`, `loss` lost members and workers
+//! Code map: `fleet` all workers · `lane` their threads · `worker` one of them · `tasks` its tasks
+//! · `tally` measurements · `load` submissions at a constant rate · `failover`, `loss` lost members and workers
 //! · `gang` one large gang · `hosts` its hosts · `gpus` devices and measurements · `views` lists and pages.
 
 mod failover;
@@ -15,6 +15,7 @@ mod fleet;
 mod gang;
 mod gpus;
 mod hosts;
+mod lane;
 mod load;
 mod loss;
 mod tally;
