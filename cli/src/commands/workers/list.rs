@@ -53,6 +53,8 @@ impl Args {
             listed.workers.retain(|worker| worker.is_selected_by(&self.state));
             let workers = known(listed);
             output::data(&text(&workers, time::now_ms()))?;
+            // The process ends. For 20,000 workers, freeing the documents takes an eighth of its time.
+            std::mem::forget(workers);
         }
         Ok(DONE)
     }
