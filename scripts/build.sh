@@ -10,7 +10,7 @@ cd "$(dirname "$0")/.."
 
 programs=(muster muster-bench muster-cloud-metadata)
 case "${1:-}" in
-release) profile=release dir=release minutes=30 ;;
+release) profile=release dir=release minutes=45 ;;
 debug) profile=dev dir=debug minutes=15 ;;
 demo) profile=dev dir=debug minutes=15 programs=(muster) ;;
 *)

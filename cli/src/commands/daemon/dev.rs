@@ -90,7 +90,7 @@ pub struct Args {
     /// Memory that each worker offers; may exceed what the machine has.
     #[arg(long, value_name = "SIZE")]
     memory: Option<Size>,
-    /// Simulated GPUs of each worker, e.g. 8xH100-80GB; lists of GPUs mark them as simulated.
+    /// Simulated GPUs of each worker, e.g. 8xH100-80GB; lists mark them as simulated.
     #[arg(long, value_name = "SPEC")]
     gpus: Option<String>,
     /// Replay the GPUs and network ports of this file, from `muster doctor --gpus --record`, in each
