@@ -20,15 +20,20 @@ type Visitor<'a> = &'a mut dyn FnMut(&State, Tick, &Worker);
 pub(crate) type EachWorker<'a> = &'a dyn Fn(Visitor<'_>);
 
 /// Runs `pass` on another thread.
-pub(crate) async fn run<T: Default + Send + 'static>(
+pub(crate) async fn run<T: Send + 'static>(
     forward: &Forward,
     measured: Measurements,
     pass: fn(EachWorker<'_>, Measurements) -> T,
 ) -> T {
     let forward = forward.clone();
     let done = blocking(move || pass(&|visit: Visitor<'_>| each_worker(&forward, visit), measured));
-    // Views do without measurements, as they do without a leader.
-    done.await.unwrap_or_default()
+    match done.await {
+        Ok(result) => result,
+        // The call has to fail. An empty result would show a cluster without warnings.
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        // Only a runtime that shuts down cancels the pass, and it drops this task too.
+        Err(_) => std::future::pending().await,
+    }
 }
 
 fn each_worker(forward: &Forward, visit: Visitor<'_>) {
