@@ -147,10 +147,13 @@ async fn serve(config: CoordinatorConfig, name: String, compare: impl Fn() -> Re
         muster_client::context::directory().is_ok_and(|dir| dir.starts_with(&config.data_dir));
     let creates_context = config.bootstrap || has_own_context;
     let (start, dir) = (systemd::Start::begin(), config.data_dir.clone());
+    // One listener for the whole life: the member already answers when its start ends, and a signal between
+    // two listeners would be lost.
+    let mut stop_signal = std::pin::pin!(asked_to_stop());
     // The start waits for ports, disks and other members, so a signal must end it too.
     let mut running = tokio::select! {
         running = muster_coordinator::start(config) => running.map_err(member_failure)?,
-        _ = asked_to_stop() => return Ok(DONE),
+        _ = &mut stop_signal => return Ok(DONE),
     };
     introduce(&running, &name, creates_context)?;
     start.without_limit().ends_after(running.caught_up(systemd::PATIENCE));
@@ -158,7 +161,7 @@ async fn serve(config: CoordinatorConfig, name: String, compare: impl Fn() -> Re
     let (death, restart) = (running.asked_to_die(), restart::asked(running.restart_requests(), dir, compare));
     let mut restarts = false;
     let failed = tokio::select! {
-        how = asked_to_stop() => {
+        how = stop_signal => {
             running.ends_after(format!("a stop by {}", how.signal()));
             None
         }

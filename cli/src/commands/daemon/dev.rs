@@ -205,10 +205,12 @@ impl Args {
             ..GatewaySection::default()
         });
         let ports = settings.as_ref().map(gateway::open).transpose()?;
+        // One listener from here on, because a signal between two listeners would be lost.
+        let mut stop_signal = std::pin::pin!(ending_with_terminal());
         // 2. Start the member and write the context with its address.
         let mut running = tokio::select! {
             running = muster_coordinator::start(config) => running.map_err(|error| not_started(error, dir))?,
-            _ = ending() => return Ok(DONE),
+            _ = &mut stop_signal => return Ok(DONE),
         };
         running.ready().await;
         let address = running.address.to_string();
@@ -263,7 +265,7 @@ impl Args {
         });
         let failed = tokio::select! {
             Err(failure) = &mut serving => Some(failure),
-            how = ending_with_terminal() => {
+            how = stop_signal => {
                 let how = match how {
                     Ending::Interrupt => {
                         // The token changes with the secret of the cluster.

@@ -3,6 +3,7 @@
 use crate::scaled;
 use muster_tests::cluster::kill_all_under;
 use muster_tests::{Cli, free_port, until};
+use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::collections::BTreeMap;
@@ -65,6 +66,33 @@ fn dev_continues_its_job_after_sigkill() {
         assert!(mine > 1, "index {index} ran twice, and the job has only one attempt of it\n{log}");
     }
     assert_eq!((next.code, ids), (Some(0), Some(id + 1)));
+}
+
+#[test]
+fn daemon_obeys_a_signal_that_comes_while_it_writes_its_context() {
+    for verb in [&["dev"][..], &["coordinator", "--bootstrap"]] {
+        let dir = tempfile::Builder::new().prefix("mu").tempdir().unwrap();
+        let cli = Cli { config_dir: dir.path().join("config") };
+        std::fs::create_dir(&cli.config_dir).unwrap();
+        let lock = cli.config_dir.canonicalize().unwrap().join("contexts.lock");
+        let held = Flock::lock(std::fs::File::create(&lock).unwrap(), FlockArg::LockExclusive).unwrap();
+        let data = dir.path().join("d").display().to_string();
+        let listen = format!("127.0.0.1:{}", free_port());
+        let args = [verb, &["--data-dir", &data, "--listen", &listen]].concat();
+        let log = dir.path().join("log");
+        let mut daemon = cli.daemon(&args, &log);
+        until("the wait for the lock", Duration::from_secs(60), || {
+            let has_started = dir.path().join("d").exists();
+            let mut open = std::fs::read_dir(format!("/proc/{}/fd", daemon.id())).unwrap().flatten();
+            let waits = has_started && open.any(|file| file.path().read_link().is_ok_and(|to| to == lock));
+            waits.then_some(()).ok_or_else(|| std::fs::read_to_string(&log))
+        });
+        kill(Pid::from_raw(daemon.id().cast_signed()), Signal::SIGTERM).unwrap();
+        drop(held);
+        let ended = until("the end", Duration::from_secs(60), || daemon.try_wait().unwrap().ok_or(verb));
+        kill_all_under(dir.path());
+        assert!(ended.success(), "{verb:?}: {ended:?}");
+    }
 }
 
 #[test]
