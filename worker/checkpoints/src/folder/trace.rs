@@ -1,12 +1,13 @@
 //! How a program has written one file: whether it appends, overwrites or replaces it, and whether it has it
 //! open. Everything here blocks.
 
-use super::scan::{Node, ms, name_of};
+use super::scan::{Node, ms, ms_of, name_of};
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fs::File;
 use std::hash::{DefaultHasher, Hasher};
 use std::os::unix::fs::{DirEntryExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
+use std::time::SystemTime;
 
 /// Size of the two pieces of a file that show what has changed, bytes.
 const PIECE: u64 = 256;
@@ -46,6 +47,8 @@ pub struct Trace {
     pub look: u64,
     /// When the program began this version, ms since 1970.
     pub begun_ms: i64,
+    /// When the program changed it last, ms since 1970.
+    pub changed_ms: i64,
     pub used: Use,
     /// The last search has found this version open, and it has changed since.
     pub was_open: bool,
@@ -68,6 +71,8 @@ pub struct Trace {
     /// Its earlier name.
     pub former: Option<String>,
     ends: Option<Ends>,
+    /// The program has removed its content, and has written nothing since.
+    is_emptied: bool,
 }
 
 impl Trace {
@@ -80,6 +85,19 @@ impl Trace {
         let before = std::mem::replace(&mut self.ends, ends_at(new.size()));
         let used = std::mem::take(&mut self.used);
         let same = old.filter(|old| old.is_same_file(new));
+        self.changed_ms = ms(new.changed);
+        // A file that is opened to be overwritten is empty at once. On ext4 it keeps its old times until its
+        // blocks are free, which takes about a second for each GB, and no process has it open meanwhile.
+        let emptied = same.filter(|old| new.size() == 0 && (old.size() > 0 || self.is_emptied));
+        self.is_emptied = emptied.is_some();
+        match emptied {
+            Some(old) if old.size() == 0 => {
+                self.was_open = used == Use::Open;
+                return How::Continued;
+            }
+            Some(old) if old.modified == new.modified => self.changed_ms = ms_of(SystemTime::now()),
+            _ => {}
+        }
         let has_grown = same.is_some_and(|old| {
             old.size() < new.size() && (old.size() == 0 || before.is_some() && before == ends_at(old.size()))
         });
@@ -89,7 +107,7 @@ impl Trace {
         self.is_rewritten |= old.is_some_and(|old| {
             !has_grown && (new.size() < old.size() || (before.is_some() && before != ends_at(old.size())))
         });
-        self.is_overwritten |= same.is_some_and(|old| old.modified != new.modified);
+        self.is_overwritten |= self.is_emptied || same.is_some_and(|old| old.modified != new.modified);
         self.is_renamed =
             same.is_none() && (old.is_some() || new.changed != new.modified) && !self.is_overwritten;
         self.has_old_end = same.is_some_and(|old| old.size() == new.size())
@@ -99,13 +117,13 @@ impl Trace {
             self.appends += u32::from(has_grown);
             self.updates += u32::from(!has_grown);
             if self.begun_ms == 0 {
-                self.begun_ms = ms(new.changed);
+                self.begun_ms = self.changed_ms;
             }
             return How::Continued;
         }
         // A renamed file was begun under another name, and takes its place in the save only now.
         let born = new.born.filter(|_| same.is_none() && new.changed == new.modified);
-        self.begun_ms = ms(born.unwrap_or(new.changed));
+        self.begun_ms = born.map_or(self.changed_ms, ms);
         self.appends = 0;
         self.updates = 0;
         if old.is_some() { How::Again } else { How::New }
@@ -160,4 +178,36 @@ pub fn open_among<'a>(
     let links =
         processes.flat_map(|process| std::fs::read_dir(process.path().join("fd")).into_iter().flatten());
     links.flatten().filter_map(written).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The states are those that ext4 shows while a program opens a large file to overwrite it.
+    #[test]
+    fn folder_file_that_is_empty_before_its_times_change_is_one_new_version() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("weights.bin");
+        let write = |content: &str| {
+            std::fs::write(&file, content).unwrap();
+            Node::at(&file).unwrap()
+        };
+        let long_ago = (1_000, 0);
+        let with_old_times = |node| Node { modified: long_ago, changed: long_ago, born: None, ..node };
+        let with_new_times = |node| Node { born: None, ..node };
+        let mut trace = Trace::default();
+        let saved = with_old_times(write("step 30"));
+        assert_eq!(trace.change(None, &saved, Some(&file)), How::New);
+
+        let emptied = with_old_times(write(""));
+        assert_eq!(trace.change(Some(&saved), &emptied, Some(&file)), How::Again);
+        assert!(trace.begun_ms > ms(long_ago), "a file that grows since the last save counts as a log");
+        assert!(trace.changed_ms > ms(long_ago));
+
+        let opened = with_new_times(write(""));
+        assert_eq!(trace.change(Some(&emptied), &opened, Some(&file)), How::Continued);
+        let written = with_new_times(write("step 40"));
+        assert_eq!(trace.change(Some(&opened), &written, Some(&file)), How::Continued);
+    }
 }

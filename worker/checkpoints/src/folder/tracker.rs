@@ -198,7 +198,7 @@ impl Tracker {
             if let Some(before) = before.filter(|before| **before != path) {
                 trace.former = Some(String::clone(before));
             }
-            let times = [trace.begun_ms.min(ms(node.changed)), ms(node.changed)];
+            let times = [trace.begun_ms.min(trace.changed_ms), trace.changed_ms];
             if how == How::Again && was_seen {
                 self.history.logs.remove(path);
             }

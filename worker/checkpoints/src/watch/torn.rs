@@ -8,7 +8,7 @@ use super::whole_copy::is_open;
 use std::cmp::Ordering;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
@@ -28,6 +28,8 @@ const HDF5_HEAD: usize = 52;
 /// lacks only a few bytes, such as a digit in a text.
 const LACKS_FRACTION: u64 = 50;
 const LACKS_BYTES: u64 = 16;
+/// An empty file can have this many blocks of 512 bytes for its attributes.
+const EMPTY_BLOCKS_MAX: u64 = 256;
 
 /// What the content of a file says about itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,6 +61,11 @@ pub fn is_torn(path: &Path, usual: Option<u64>, save: Save) -> bool {
         let file = File::open(path)?;
         let found = file.metadata()?;
         let modified = found.modified()?;
+        // The program is opening the file to overwrite it. On ext4 it is empty at once, but until its blocks
+        // are free, it has its old times and no process has it open.
+        if found.len() == 0 && found.blocks() > EMPTY_BLOCKS_MAX && usual.is_some_and(|usual| usual > 0) {
+            return Ok(true);
+        }
         if modified < save.since {
             return Ok(false);
         }
@@ -310,6 +317,20 @@ mod tests {
                 assert_eq!(content_of("w.h5", &bytes), expected, "{version} {is_open} {end}");
             }
         }
+    }
+
+    #[test]
+    fn torn_file_is_empty_and_still_has_its_blocks() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let settle = Duration::from_secs(5);
+        let save = Save { since: SystemTime::now() + settle, stopped: None, settle };
+        let size = 1 << 20;
+        assert!(!is_torn(file.path(), Some(size), save), "a program may save an empty file");
+        if let Err(error) = rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, size) {
+            return muster_skip::skip(format!("this file system cannot reserve blocks: {error}"));
+        }
+        assert!(is_torn(file.path(), Some(size), save));
+        assert!(!is_torn(file.path(), Some(0), save), "it is empty in each save");
     }
 
     #[test]
