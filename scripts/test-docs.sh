@@ -20,7 +20,8 @@ scripts/container-tools.sh
 
 # The pages call these scripts too, but without the user's settings for pip and npm.
 PATH="$(scripts/python-env.sh):$PATH"
-scripts/python-env.sh moto >/dev/null
+# This one also has uv.
+PATH+=:$(scripts/python-env.sh moto)
 scripts/node-env.sh oidc >/dev/null || true
 [ "${1:-}" != --long ] || scripts/python-env.sh torch >/dev/null
 if tools=$(scripts/python-env.sh clients); then PATH+=:$tools; fi
