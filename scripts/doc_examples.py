@@ -422,7 +422,7 @@ class Page:
             return self.stopped("exit code 0", f"exit code {code}")
         for block in self.examples:
             compared = block.language == "console" and not block.varies
-            if compared and not block.output.fullmatch(self.printed(block.line).strip()):
+            if compared and not block.output.fullmatch(self.printed(block.line, whole=True).strip()):
                 return Failure(block.line, block.text.split("\n")[0], block.text, self.printed(block.line))
         return None
 
@@ -439,12 +439,12 @@ class Page:
         block = started[-1] if started else Block(0, "", "start of the cluster\n")
         return Failure(block.line, block.text.split("\n")[0], expected, actual + self.printed(block.line))
 
-    def printed(self, line: int) -> str:
-        """The end of the output of the example with this line."""
+    def printed(self, line: int, whole: bool = False) -> str:
+        """The output of the example with this line: all of it, or its end for a report."""
         first = max((block.line for block in self.examples if block.line <= line), default=0)
         file = self.home / f"output-{first}"
         text = file.read_text(errors="replace").splitlines() if file.exists() else []
-        return "".join(f"\n    {row}" for row in text[-30:])
+        return "".join(f"\n    {row}" for row in (text if whole else text[-30:]))
 
 
 def stop(directory: Path) -> None:
