@@ -23,7 +23,7 @@ pub(super) const NONE: &str = "no checkpoint was committed: ";
 /// Minimum time between two looks. A shared file system serves many machines.
 const EVERY: Duration = Duration::from_millis(100);
 const EVERY_SHARED: Duration = Duration::from_millis(500);
-/// The pause after a look or a hold is this many times its processor time, so that they need little of a core.
+/// The pause after a look is this many times its processor time, so that looks need little of a core.
 const REST: u32 = 20;
 /// Just after a change, the next one may follow soon. Most of the work is then the search for open files.
 const REST_IN_SAVES: u32 = 5;
@@ -43,6 +43,8 @@ pub(super) struct Looker {
     /// The look of the last hold, and when the next one may be made.
     held: u64,
     next_hold: Instant,
+    /// The processor time of the holds of saves in this look.
+    holds_took: Duration,
     /// When the results of a program without saves are held next.
     next_results: Instant,
     doubts: Doubts,
@@ -90,8 +92,13 @@ impl Looker {
         let name = format!("{HELD}{}-{}-{}", ms_of(SystemTime::now()), self.tracker.looks, self.made.len());
         let dir = saver.whose.dir.join(name);
         let is_gang = self.tracker.place.ranks > 1;
-        let hold = Arc::new(self.tracker.hold(dir, scope, &holding, is_gang)?);
-        self.next_hold = Instant::now() + cpu_time().saturating_sub(began) * REST_IN_SAVES;
+        let hold = self.tracker.hold(dir, scope, &holding, is_gang);
+        let took = cpu_time().saturating_sub(began);
+        self.next_hold = Instant::now() + took * REST_IN_SAVES;
+        if scope == Scope::LastSave {
+            self.holds_took += took;
+        }
+        let hold = Arc::new(hold?);
         self.held = hold.look;
         self.made.push(hold.clone());
         if let Some(save) = &mut self.tracker.save {
@@ -278,8 +285,10 @@ impl Saver {
             if !is_over && let Err(error) = saver.look_now(&mut looker, moment) {
                 saver.on_unreadable(&error);
             }
+            // Holds of saves have their own pause. After the copy of 1 GB, no look would be made for 20 s.
+            let holds_took = looker.as_mut().map_or(Duration::ZERO, |it| std::mem::take(&mut it.holds_took));
             // On a busy machine, a look takes long without any work. A save may be missed then.
-            let took = cpu_time().saturating_sub(began_cpu);
+            let took = cpu_time().saturating_sub(began_cpu + holds_took);
             // Looks at many files are slow and rare, so a change that this one has found counts as recent.
             let idle = looker
                 .as_ref()
@@ -331,6 +340,7 @@ impl Saver {
             made: Vec::new(),
             held: 0,
             next_hold: Instant::now(),
+            holds_took: Duration::ZERO,
             next_results: Instant::now() + PACE,
             doubts: Doubts::default(),
         }))
