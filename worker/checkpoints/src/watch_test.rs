@@ -275,7 +275,8 @@ async fn watched_file_that_never_settled_is_named_with_the_next_step() {
     assert!(rig.saver.finish(false, Duration::from_secs(60)).await);
     assert_eq!(
         why(&rig).await,
-        "last.pth was not committed: it was never unchanged for 5s (`settle`), and may be incomplete; set a \
+        "last.pth was not committed: it was never unchanged for 5s (`settle`), and may be incomplete; if the \
+         program saves that often, set a \
          shorter `settle`, or write a new file for each save; the task has no checkpoint; the last line \
          names the place of the files"
     );

@@ -87,6 +87,8 @@ fn cleanups(job: &JobDoc) -> Vec<String> {
 }
 
 fn line(job: &JobDoc, task: &TaskDoc) -> Option<String> {
+    // The document of an attempt has its exit status only after the upload.
+    const UNLESS: &str = " (unless the program had failed)";
     let index = task.selected.as_ref().map(|selected| selected.index);
     let is_kept = |attempt: &&AttemptDoc| {
         attempt.state == "storing"
@@ -101,11 +103,11 @@ fn line(job: &JobDoc, task: &TaskDoc) -> Option<String> {
             let index = attempt.index.map_or_else(String::new, |index| format!("[{index}]"));
             let worker = &attempt.worker;
             Some(format!(
-                "{name}{index} had finished and is not cancelled; {worker} still stores its results"
+                "{name}{index} had finished and is not cancelled; {worker} still stores its results{UNLESS}"
             ))
         }
         kept => Some(format!(
-            "{} of {name} had finished and are not cancelled; their results are still being stored",
+            "{} of {name} had finished and are not cancelled; their results are still being stored{UNLESS}",
             plural(kept.len() as u64, "index")
         )),
     }
@@ -127,10 +129,11 @@ mod tests {
             let task = TaskDoc { name: "fit".into(), attempts, ..TaskDoc::default() };
             line(&JobDoc { id: 4, ..JobDoc::default() }, &task)
         };
-        let one = "4.fit had finished and is not cancelled; w1 still stores its results";
+        let one = "4.fit had finished and is not cancelled; w1 still stores its results \
+                   (unless the program had failed)";
         assert_eq!(text(vec![attempt(None, "storing")]).as_deref(), Some(one));
-        let two =
-            "2 indices of 4.fit had finished and are not cancelled; their results are still being stored";
+        let two = "2 indices of 4.fit had finished and are not cancelled; their results are still being stored \
+             (unless the program had failed)";
         let indices = [(1, "storing"), (2, "stopping"), (3, "storing")];
         let attempts = indices.map(|(index, state)| attempt(Some(index), state)).to_vec();
         assert_eq!(text(attempts).as_deref(), Some(two));

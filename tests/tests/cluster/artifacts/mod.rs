@@ -188,7 +188,8 @@ tasks:
     let ran = cluster.cli.run(&["cancel", &job]);
     let expected = format!(
         "cancelled job {job} (1 index)\n\
-         {job}.make had finished and is not cancelled; w1 still stores its results\n"
+         {job}.make had finished and is not cancelled; w1 still stores its results \
+         (unless the program had failed)\n"
     );
     assert_eq!((ran.code, ran.stderr.as_str()), (Some(0), expected.as_str()));
     wait_for(["storing", "cancelled"]);

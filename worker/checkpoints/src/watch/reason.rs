@@ -154,7 +154,8 @@ impl Watch {
                 format!("not all ranks had saved the same step when the task ended; {REMEDY}")
             }
             _ if was_written_again => format!(
-                "it was never unchanged for {settle} (`settle`), and may be incomplete; {}",
+                "it was never unchanged for {settle} (`settle`), and may be incomplete; if the program saves \
+                 that often, {}",
                 self.advice()
             ),
             _ => reason(format!(
