@@ -111,10 +111,11 @@ const KEPT_LINES: usize = 5;
 pub fn kept_text(tasks: &[TaskDoc], now_ms: i64) -> String {
     let attempts = tasks.iter().flat_map(|task| task.attempts.iter().rev().map(move |one| (task, one)));
     let mut all = attempts
-        .flat_map(|(task, attempt)| attempt.kept.iter().map(move |kept| (attempt_name(task, attempt), kept)))
-        .filter(|(_, kept)| parse_rfc3339(&kept.until).is_ok_and(|until| until > now_ms));
+        .flat_map(|(task, attempt)| attempt.kept.iter().map(move |kept| (task, attempt, kept)))
+        .filter(|(_, _, kept)| parse_rfc3339(&kept.until).is_ok_and(|until| until > now_ms));
     let mut out = String::new();
-    for (name, kept) in all.by_ref().take(KEPT_LINES) {
+    for (task, attempt, kept) in all.by_ref().take(KEPT_LINES) {
+        let name = attempt_name(task, attempt);
         let (zone, size) = (Zone::of(&kept.until), time::size(kept.size));
         let (files, place) = (visible(&kept.files), visible(&format!("{}:{}", kept.worker, kept.path)));
         let _ = writeln!(
@@ -123,6 +124,12 @@ pub fn kept_text(tasks: &[TaskDoc], now_ms: i64) -> String {
              {zone}",
             zone.time(&kept.until)
         );
+        // A cancellation does not wait for the worker's check of the last save.
+        if attempt.state == "cancelled" && attempt.checkpoint_step.or(attempt.resumed_step).is_some() {
+            out.push_str(
+                "note: a save among them may be incomplete; `muster checkpoint get` fetches a complete one\n",
+            );
+        }
     }
     if all.next().is_some() {
         out.push_str("note: more attempts left files; `--output json` lists them as `kept`\n");
