@@ -549,6 +549,7 @@ class CheckpointDoc(TypedDict):
     holders: list[str]
     index: int | None
     job: int
+    lag_seconds: float
     local_only: bool
     ranks: int
     resumed_by: int | None

@@ -21,6 +21,7 @@ pub mod folder;
 #[cfg(test)]
 mod golden;
 mod known;
+mod lag;
 mod listing;
 pub mod local;
 mod manifest;

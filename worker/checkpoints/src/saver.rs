@@ -7,6 +7,7 @@
 use crate::collect::Garbage;
 use crate::folder::Folder;
 use crate::known::Base;
+use crate::lag::FoundSave;
 use crate::listing::Listing;
 use crate::local::Shelf;
 use crate::manifest::Of;
@@ -110,6 +111,8 @@ pub struct Saver {
     pub(crate) folder: Folder,
     /// The files whose links the watch commits.
     pub(crate) parts: Mutex<Parts>,
+    /// The watched save that is being committed.
+    pub(crate) found: Mutex<Option<FoundSave>>,
     /// When the task was asked to stop.
     pub(crate) stopped: Mutex<Option<SystemTime>>,
     /// A file that the task was saving when a stop looked last, see `watch`.
@@ -177,6 +180,7 @@ impl Saver {
             watched: tokio::sync::Mutex::default(),
             folder: Folder::default(),
             parts: Mutex::default(),
+            found: Mutex::default(),
             stopped: Mutex::default(),
             unfinished: Mutex::default(),
             ended: Mutex::default(),
@@ -398,9 +402,10 @@ impl Saver {
         }
         self.wait_for("the coordinators have not answered yet");
         let single = ask.single || self.whose.spec.is_single;
+        let lag_ms = self.take_lag_ms(step);
         (self.tell)(
             self.whose.token,
-            Saved { step, part: stored.part, single, took_ms, mark: Mark::default() },
+            Saved { step, part: stored.part, single, took_ms, mark: Mark { lag_ms, ..Mark::default() } },
         );
         loop {
             self.patience.asked();

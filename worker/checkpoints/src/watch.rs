@@ -377,6 +377,19 @@ impl Watch {
         }
     }
 
+    /// When the program finished this save.
+    fn written(&self, next: &Next) -> Option<SystemTime> {
+        let modified = crate::lag::time_of(next.due.saved.1);
+        if next.is_copied {
+            return modified;
+        }
+        let (unchanged_since, _) = self.seen.settles(&next.due)?;
+        let seen = SystemTime::now().checked_sub(unchanged_since.elapsed())?;
+        // A look comes a little later than the change. A much older time is that of a copied original.
+        let is_own = |at: &SystemTime| seen.duration_since(*at).is_ok_and(|ago| ago <= self.settle);
+        modified.filter(is_own).or(Some(seen))
+    }
+
     fn committed(&mut self, whose: &Whose, next: &Next) {
         self.has_committed = true;
         self.pace.committed();
@@ -501,6 +514,7 @@ impl Saver {
             };
             // The commit records them, even if this future ends before.
             *self.parts.lock() = parts;
+            self.set_written(step, watch.written(&next));
             watch.first_tried.get_or_insert(step);
             self.resuming.note_save(numbering::number_of_save(&self.whose.dir, &next.due));
             let bytes: u64 = watch.seen.files(&next.due).iter().map(|(_, _, size)| size).sum();

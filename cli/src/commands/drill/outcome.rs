@@ -18,24 +18,32 @@ pub struct Held {
     pub token: u64,
 }
 
-/// The newest step that an attempt committed, and its time in ms since 1970.
-pub type Saved = (u64, i64);
+/// The newest step that an attempt committed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct NewestCommit {
+    step: u64,
+    /// Its time in ms since 1970.
+    at: i64,
+    /// The work before that time which the checkpoint lacks.
+    lag_ms: i64,
+}
 
 /// Newest commit by job, task, index (0 without an array) and attempt. It is kept here because the
 /// cluster may delete old checkpoints during a drill.
 #[derive(Debug, Clone, Default)]
-pub struct Commits(BTreeMap<(u64, String, u32, u32), Saved>);
+pub struct Commits(BTreeMap<(u64, String, u32, u32), NewestCommit>);
 
 impl Commits {
     pub fn add(&mut self, job: u64, doc: CheckpointsDoc) {
         for one in doc.checkpoints {
             let Ok(at) = parse_rfc3339(&one.committed) else { continue };
             let newest = self.0.entry((job, one.task, one.index.unwrap_or(0), one.attempt)).or_default();
-            *newest = (*newest).max((one.step, at));
+            let lag_ms = (one.lag_seconds * 1_000.0) as i64;
+            *newest = (*newest).max(NewestCommit { step: one.step, at, lag_ms });
         }
     }
 
-    fn of(&self, name: &TargetName, attempt: u32) -> Option<Saved> {
+    fn of(&self, name: &TargetName, attempt: u32) -> Option<NewestCommit> {
         let task = name.task.clone().unwrap_or_default();
         self.0.get(&(name.job, task, name.index.unwrap_or(0), attempt)).copied()
     }
@@ -114,7 +122,7 @@ pub fn outcome(doc: &JobDoc, held: &Held, commits: &Commits) -> Option<Outcome> 
     let ended = millis(hit.ended.as_ref());
     let saved = commits.of(&held.name, hit.number);
     let started = millis(hit.started.as_ref());
-    let from = saved.map(|(_, at)| at).or(started);
+    let from = saved.map(|commit| commit.at - commit.lag_ms).or(started);
     let lost_ms = match (ended, from) {
         (Some(ended), Some(from)) if hit.state != "succeeded" => u64::try_from(ended - from).ok(),
         _ => None,
@@ -128,8 +136,8 @@ pub fn outcome(doc: &JobDoc, held: &Held, commits: &Commits) -> Option<Outcome> 
         is_unstarted: hit.cause.is_some() && !hit.kind().0.has_run(),
         ended,
         gpus: hit.devices.len() as u64,
-        committed_step: saved.map(|(step, _)| step),
-        committed: saved.map(|(_, at)| at),
+        committed_step: saved.map(|commit| commit.step),
+        committed: saved.map(|commit| commit.at),
         lost_ms,
         next: next.map(|next| {
             let stem = held.attempt.split('#').next().unwrap_or_default();

@@ -246,7 +246,8 @@ fn lost_gpu_ms(ended: &History) -> Option<u64> {
     let milli: u64 = ended.seats.iter().flat_map(|seat| &seat.devices).map(|it| u64::from(it.milli)).sum();
     let ms =
         ended.asked.unwrap_or(ended.ended).tick.since(since.tick) + UntimedWork::of(ended, false).lost_ms;
-    Some(ms.saturating_mul(milli) / 1_000).filter(|ms| *ms > 0)
+    let lag_ms = ended.timesheet.as_ref().map_or(0, |sheet| sheet.lag_ms);
+    Some(ms.saturating_add(lag_ms).saturating_mul(milli) / 1_000).filter(|ms| *ms > 0)
 }
 
 #[cfg(test)]

@@ -103,6 +103,7 @@ fn checkpoint_doc(
         ranks: kept.parts.len() as u64,
         committed: time(kept.committed),
         took_seconds: kept.took_ms as f64 / 1_000.0,
+        lag_seconds: kept.protection.mark.lag_ms as f64 / 1_000.0,
         resumed_by: resumed.last().copied(),
         resumed_by_all: resumed,
         local_only: !kept.is_stored(),

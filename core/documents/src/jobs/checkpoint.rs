@@ -34,6 +34,9 @@ pub struct CheckpointDoc {
     pub committed: String,
     /// Duration of the upload in seconds, for the slowest rank.
     pub took_seconds: f64,
+    /// How long the program worked on between the save and its commit. The checkpoint lacks that work.
+    #[serde(default)]
+    pub lag_seconds: f64,
     /// Number of the last attempt that resumed from the checkpoint.
     pub resumed_by: Option<u32>,
     /// Numbers of all attempts that resumed from the checkpoint.

@@ -77,7 +77,7 @@ impl Pace {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Stored)]
 pub struct SavedStep {
     pub step: u64,
-    /// The run time of the attempt at the commit.
+    /// The run time of the attempt at the commit, without the wait for the beginning of the upload.
     pub ms: u64,
 }
 

@@ -68,6 +68,8 @@ pub struct Mark {
     pub bearing: Bearing,
     /// The outputs that have bytes outside `checkpoint.dir`, which a resume loses. Bit 0 is the task's first one.
     pub begun_outputs: u64,
+    /// How long the program ran on from the save to its report. The checkpoint lacks that work.
+    pub lag_ms: u64,
 }
 
 impl Mark {
@@ -82,6 +84,7 @@ impl Mark {
             has_metrics: self.has_metrics || other.has_metrics,
             bearing: self.bearing.with(other.bearing),
             begun_outputs: self.begun_outputs | other.begun_outputs,
+            lag_ms: self.lag_ms.max(other.lag_ms),
         }
     }
 }

@@ -28,6 +28,8 @@ pub struct Timesheet {
     pub price: Option<u64>,
     /// `None` unless its saves have steps.
     pub steps: Option<SavedSteps>,
+    /// The work before its last commit that the checkpoint lacks. 0 before cluster version 4.
+    pub lag_ms: u64,
 }
 
 /// An attempt, live or ended.
@@ -100,12 +102,12 @@ impl Stint<'_> {
     fn kept_until_ms(&self, context: &Context<'_>) -> u64 {
         let sheet = &self.sheet;
         let committed = context.kept_ms.saturating_sub(sheet.from_ms).min(sheet.saved_ms);
-        let uploaded = committed.saturating_sub(self.upload_ms(context));
+        let uploaded = committed.saturating_sub(self.upload_ms(context).max(sheet.lag_ms));
         let pace = self.verdicts.pace.as_deref();
         match pace.zip(context.next).and_then(|(own, next)| own.reached_ms(next)) {
             Some(reached) => reached.clamp(uploaded.saturating_sub(NOTICED_MS), committed),
             None if self.begun_ms(context).is_some() => uploaded,
-            None => committed,
+            None => committed.saturating_sub(sheet.lag_ms),
         }
     }
 
@@ -221,6 +223,15 @@ mod tests {
         };
         assert_eq!(splits(&[failed(&verdicts, 0)], true), [split]);
         assert_eq!(splits(&[failed(&verdicts, 0)], false), [Split { effective: 600, saving: 0, ..split }]);
+    }
+
+    #[test]
+    fn timesheet_loses_the_work_between_the_last_save_and_its_commit() {
+        let none = Verdicts::default();
+        let mut stint = failed(&none, 0);
+        stint.sheet.lag_ms = 150;
+        let split = splits(&[stint], false)[0];
+        assert_eq!((split.effective, split.lost), (450, 550));
     }
 
     #[test]

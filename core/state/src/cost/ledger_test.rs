@@ -174,6 +174,31 @@ fn ledger_counts_unsaved_work_as_lost() {
 }
 
 #[test]
+fn ledger_counts_the_work_between_a_save_and_its_commit_as_unsaved() {
+    // The attempt runs from 300 to 1,300, and has commits at 800 and 1,000.
+    for (version, lags_ms, outcome, useful_ms) in [
+        (CURRENT, [100, 50], Outcome::Signal(9), 650),
+        (CURRENT, [100, 250], Outcome::Signal(9), 450),
+        (CURRENT, [100, u64::MAX], Outcome::Signal(9), 400),
+        (CURRENT, [100, 50], Outcome::Exit(0), 1_000),
+        // Members of 0.3.0 do not know the lag, and all members must book the same.
+        (3, [100, 50], Outcome::Signal(9), 700),
+    ] {
+        let (mut test, token) = running();
+        test.apply(Command::SetVersion { version });
+        for (tick, lag_ms) in [800, 1_000].into_iter().zip(lags_ms) {
+            let mut saved = stored(tick, 1);
+            saved.mark.lag_ms = lag_ms;
+            test.tick = tick;
+            assert!(test.save(1, token, 0, at(1, 0, 0), saved));
+        }
+        test.tick = 1_300;
+        test.end(token, at(1, 0, 0), outcome);
+        assert_eq!(counted(&test)["useful"], (useful_ms, useful_ms), "{lags_ms:?}");
+    }
+}
+
+#[test]
 fn ledger_counts_waiting_for_peers_for_each_rank() {
     let mut test = TestState::new();
     comes(&mut test, priced("w1", 1), "a");

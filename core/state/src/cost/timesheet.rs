@@ -61,7 +61,7 @@ impl State {
     }
 
     /// Enters the checkpoint that the attempt has just committed.
-    pub(crate) fn enter_save(&mut self, token: Token, now: Tick) {
+    pub(crate) fn enter_save(&mut self, token: Token, now: Tick, lag_ms: u64) {
         let newest = self.live.get(&token).and_then(|attempt| self.checkpoints(attempt.at).last());
         let newest = newest.filter(|_| self.rules().is_tagged());
         let Some((worked_ms, took_ms)) = newest.map(|it| (it.worked_ms, it.took_ms)) else { return };
@@ -72,10 +72,14 @@ impl State {
         sheet.from_ms = worked_ms.saturating_sub(sheet.saved_ms);
         let lasting = attempt.verdicts.stall.as_ref().map_or(0, |stall| now.since(stall.since.tick));
         sheet.stalled_ms = attempt.verdicts.stalled_ms.saturating_add(lasting);
+        sheet.lag_ms = lag_ms;
         sheet.saves += 1;
         sheet.saving_ms = sheet.saving_ms.saturating_add(took_ms);
         if let Some((from, step)) = saved {
-            let own = SavedStep { step, ms: sheet.saved_ms.saturating_sub(sheet.stalled_ms) };
+            // A first save waits for `settle` and later ones do not, which would make the steps seem faster.
+            let waited_ms = lag_ms.saturating_sub(took_ms);
+            let ms = sheet.saved_ms.saturating_sub(sheet.stalled_ms).saturating_sub(waited_ms);
+            let own = SavedStep { step, ms };
             let steps = sheet.steps.get_or_insert(SavedSteps { from, first: own, last: own });
             if step > steps.last.step {
                 steps.last = own;

@@ -102,6 +102,7 @@ fn checkpoint_encoding_is_stable() {
         next_ms: 6,
         price: Some(7),
         steps: None,
+        lag_ms: 0,
     };
     let steps = Some(SavedSteps {
         from: 8,
@@ -110,6 +111,11 @@ fn checkpoint_encoding_is_stable() {
     });
     let timesheet = Some(Box::new(Timesheet { steps, ..sheet }));
     golden.value("progress_with_steps", &Progress { timesheet, ..progress() });
+    let timesheet = Some(Box::new(Timesheet { lag_ms: 13, ..sheet }));
+    golden.value("progress_with_lag", &Progress { timesheet, ..progress() });
+    let mut lagging = checkpoint();
+    lagging.protection.mark.lag_ms = 14;
+    golden.value("checkpoint_with_lag", &lagging);
     let pace = Pace {
         ran_ms: 1,
         begun_ms: 2,

@@ -1,6 +1,7 @@
 //! The effective time of a training.
 
-use muster_tests::Cluster;
+use muster_tests::{Cluster, until};
+use serde_json::Value;
 use std::time::Duration;
 
 /// The first attempt of `train` saves, works on and fails.
@@ -38,5 +39,48 @@ fn effective_time_adds_up_and_has_the_cost_of_an_interruption() {
             text.contains("effective time of train: ") && text.contains("unpriced") != is_priced,
             "{text}"
         );
+    }
+}
+
+/// A first save is committed only after `settle`, while the program works on.
+#[test]
+fn work_between_a_watched_save_and_its_commit_is_lost() {
+    let cluster = Cluster::start(1, 1, &["--gpus", "1xH100-80GB"]);
+    let within = Duration::from_secs(60);
+    let json = |args: &[&str]| -> Value {
+        serde_json::from_str(&cluster.cli.run(&[args, &["--output", "json"]].concat()).stdout).unwrap()
+    };
+    for (field, dir) in [("dir: out", "out"), ("watch: '*.bin'", "$MUSTER_CHECKPOINT_DIR")] {
+        let go = cluster.dir.path().join("go");
+        let job = format!(
+            "
+tasks:
+  train:
+    resources: {{gpus: 1}}
+    checkpoint: {{{field}, settle: 2s}}
+    run: |
+      until rm {} 2>/dev/null; do sleep 0.05; done
+      mkdir -p {dir}; echo w > {dir}/weights.bin; echo left > notes; sleep 600
+",
+            go.display()
+        );
+        let id = cluster.submit(&cluster.file("job.yaml", &job));
+        let name = id.to_string();
+        until("the start", within, || {
+            let started = json(&["show", &name])["tasks"][0]["attempts"][0]["started"].is_string();
+            started.then_some(()).ok_or("it has not started")
+        });
+        std::fs::write(&go, "").unwrap();
+        let lag = until("a checkpoint", within, || {
+            json(&["checkpoint", "list", &name])["checkpoints"][0]["lag_seconds"].as_f64().ok_or("none")
+        });
+        assert!(lag > 1.5, "{field}: {lag}");
+        let _ = cluster.cli.run(&["cancel", &name]).ok();
+        let doc = cluster.finished(id, within);
+        let parts = doc["tasks"][0]["effective_time"]["parts"].as_array().unwrap();
+        let lost = parts.iter().find(|part| part["kind"] == "lost_work").unwrap();
+        assert!(lost["seconds"].as_f64().unwrap() > 1.5, "{field}: {doc}");
+        let text = cluster.cli.run(&["show", &name]).stdout;
+        assert!(text.contains("a save among them may be incomplete"), "{field}: {text}");
     }
 }

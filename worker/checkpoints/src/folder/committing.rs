@@ -108,6 +108,7 @@ impl Saver {
     ) -> Result<(), CommitError> {
         let single = is_single && self.has_folder_peers();
         let ask = Commit { path: String::new(), step, single, timeout: Some(TIMEOUT_MAX.as_secs()) };
+        self.set_written(step, Some(hold.written));
         self.commit_in_time(&ask, Some(&hold.listing)).await.map(drop)
     }
 

@@ -17,7 +17,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 /// Begin of the names of these directories.
 pub(super) const HELD: &str = ".muster-held-";
@@ -37,6 +37,8 @@ pub(super) struct Hold {
     /// The last file of the save, and when it was written, ms since 1970.
     pub name: String,
     pub ended_ms: i64,
+    /// It has the work of the program up to this time.
+    pub written: SystemTime,
     /// The last look that had found a change.
     pub look: u64,
     pub made: Instant,
@@ -111,11 +113,15 @@ impl Tracker {
             (original.size == stamp.size).then(|| (entry.path.clone(), *original))
         };
         let originals = listing.entries.iter().filter_map(original).collect();
+        let saved = save
+            .filter(|save| scope == Scope::LastSave && save.ended_ms > 0)
+            .map(|save| SystemTime::UNIX_EPOCH + Duration::from_millis(save.ended_ms.unsigned_abs()));
         Ok(Hold {
             id: save.map(|save| save.id.clone()).unwrap_or_default(),
             reported: save.and_then(|save| save.reported),
             name: last.map(|(path, _)| path).or(self.results.keys().next_back()).cloned().unwrap_or_default(),
             ended_ms: save.map_or(0, |save| save.ended_ms),
+            written: saved.unwrap_or_else(SystemTime::now),
             look: if is_all { self.changed } else { self.changed - 1 },
             made: Instant::now(),
             listing: Arc::new(listing),

@@ -108,6 +108,7 @@ impl ActionRunner {
         let dir = local.kept.checkpoint.dir.clone().filter(|_| local.kept.rank == 0);
         let outputs = local.kept.outputs.clone();
         let saver = local.saver.clone();
+        let lag_ms = saved.mark.lag_ms;
         let mark = move || {
             let mut mark = watch.mark(step);
             let good_ms = crate::usage::tensorboard::good_ms(&saver.whose.root);
@@ -115,7 +116,7 @@ impl ActionRunner {
             let doubtful = good_ms.and_then(|good_ms| saver.first_guessed_since(good_ms));
             mark.step = mark.step.into_iter().chain(doubtful).min();
             let begun_outputs = dir.map_or(0, |dir| crate::artifacts::begun::outputs(&dirs, &dir, &outputs));
-            Mark { bearing: resuming.bearing(step, watch.steps()), begun_outputs, ..mark }
+            Mark { bearing: resuming.bearing(step, watch.steps()), begun_outputs, lag_ms, ..mark }
         };
         let earlier = OptionFuture::from(local.guarding.reading.take());
         local.guarding.reading = Some(tokio::spawn(async move {

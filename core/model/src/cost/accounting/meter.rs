@@ -147,7 +147,13 @@ impl Meter {
 /// may hold more than the worker has. An attempt that only stores its results holds none.
 #[must_use]
 pub fn weight(meter: &Meter, worker: &Worker, attempt: &Attempt, seat: &Seat, cpu_milli: u64) -> u64 {
-    if attempt.is_storing() || meter.is_undivided() {
+    if attempt.is_storing() { 0 } else { running_weight(meter, worker, attempt, seat, cpu_milli) }
+}
+
+/// The [`weight`] of the seat while its program runs.
+#[must_use]
+pub fn running_weight(meter: &Meter, worker: &Worker, attempt: &Attempt, seat: &Seat, cpu_milli: u64) -> u64 {
+    if meter.is_undivided() {
         return 0;
     }
     if !meter.gpus {

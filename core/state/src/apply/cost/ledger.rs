@@ -4,10 +4,13 @@
 use crate::apply::{Answer, Apply};
 use crate::cost::accounting::owner;
 use muster_model::command::EmptyClaim;
+use muster_model::cost::accounting::meter::running_weight;
 use muster_model::cost::accounting::month::split;
-use muster_model::cost::accounting::{Class, CpuMeter, Meter, Spell, Tab};
+use muster_model::cost::accounting::{Amount, Class, CpuMeter, Meter, Spell, Tab};
+use muster_model::cost::month::Month;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, Cause};
+use muster_model::jobs::placement::Seat;
 use muster_model::reply::Reply;
 use muster_model::workers::used_resources::Used;
 
@@ -87,16 +90,46 @@ impl Apply<'_> {
     }
 
     /// A checkpoint was committed: the useful time until now stays useful, even if the attempt
-    /// fails later.
-    pub(crate) fn count_saved(&mut self, token: Token) {
-        self.state.enter_save(token, self.stamp.tick);
+    /// fails later. Only the last `lag_ms` of its work stay open, because they came after the save.
+    pub(crate) fn count_saved(&mut self, token: Token, lag_ms: u64) {
+        self.state.enter_save(token, self.stamp.tick, lag_ms);
         self.count_repeated(token);
+        let unsaved = self.take_last_work(token, lag_ms);
         for token in self.state.saved_with(token).into_iter().chain([token]) {
             let Some(mut tab) = self.state.ledger.tabs.remove(&token) else { continue };
             self.decide(token, &mut tab, Class::Useful);
             tab.inherited.clear();
             self.state.ledger.tabs.insert(token, tab);
         }
+        if !unsaved.is_empty()
+            && let Some(tab) = self.state.ledger.tabs.get_mut(&token)
+        {
+            for (spell, open) in tab.spells.iter_mut().zip(unsaved) {
+                spell.open = open;
+            }
+        }
+    }
+
+    /// Takes the last `ms` out of the attempt's open useful time. Returns them by rank, each like `Spell::open`.
+    fn take_last_work(&mut self, token: Token, ms: u64) -> Vec<Vec<(Month, Amount)>> {
+        let Self { state, stamp, .. } = self;
+        let Some(attempt) = state.live.get(&token).filter(|_| ms > 0) else { return Vec::new() };
+        let Some(job) = state.jobs.get(&attempt.at.job) else { return Vec::new() };
+        let Some(tab) = state.ledger.tabs.get_mut(&token) else { return Vec::new() };
+        let cpu_milli = job.common(attempt.at.task).resources.cpu_milli;
+        let take = |(spell, seat): (&mut Spell, &Seat)| {
+            let Some(meter) = state.ledger.meters.get(&seat.worker) else { return Vec::new() };
+            let Some(worker) = state.workers.get(&seat.worker) else { return Vec::new() };
+            if spell.class == Class::Useful {
+                let (lasted_ms, amount) = spell.turn(spell.class, spell.units, Some(meter), stamp.tick);
+                spell.keep_open(lasted_ms, amount, *stamp);
+            }
+            // A program that has ended during the upload no longer holds its units.
+            let units = running_weight(meter, worker, attempt, seat, cpu_milli);
+            let taken = spell.take_newest(meter.amount_for(units, ms));
+            taken.into_iter().rev().filter(|(_, part)| !part.is_none()).collect()
+        };
+        tab.spells.iter_mut().zip(&attempt.seats).map(take).collect()
     }
 
     /// Passes the unsaved work of an interrupted attempt on to its heir. Without one, what it has inherited is lost.

@@ -14,6 +14,7 @@ use muster_model::jobs::checkpoint::{Checkpoint, Saved};
 use muster_model::jobs::job_spec::CheckpointSpec;
 use muster_model::jobs::saving::{known, whole};
 use muster_model::reply::Reply;
+use muster_model::time::Tick;
 use muster_model::training::bearing::Bearing;
 use muster_model::training::copies::pinned;
 use muster_model::training::protection::{Mark, Protection, hold, protect};
@@ -22,6 +23,17 @@ use muster_model::training::setback::drop_skipped;
 /// Marks a cancelled attempt that still stores its last save. No result makes it a success (I10), and a
 /// rerun queues its index again.
 pub(super) const INTERRUPTED: Cause = Cause::Evicted(StopReason::Hold);
+
+/// The part of a reported lag that was unsaved work. A stall is lost already. No save is older than the one
+/// `before` it, whatever the clock of a file server says.
+fn lacking_work_ms(lag_ms: u64, before: Option<&Checkpoint>, attempt: &Attempt, now: Tick) -> u64 {
+    let unsaved_ms = match before.filter(|it| it.token == attempt.token) {
+        Some(own) => now.since(own.committed.tick).saturating_add(own.protection.mark.lag_ms),
+        None => attempt.started.map_or(0, |started| now.since(started.tick)),
+    };
+    let stalled_ms = attempt.verdicts.stall.as_ref().map_or(0, |stall| now.since(stall.since.tick));
+    lag_ms.min(unsaved_ms).saturating_sub(stalled_ms)
+}
 
 impl Apply<'_> {
     /// Records the part of a checkpoint that a rank has stored. The part of the last rank commits
@@ -32,6 +44,7 @@ impl Apply<'_> {
         if !self.state.rules().resumes_are_judged() {
             saved.mark.bearing = Bearing::default();
             saved.mark.begun_outputs = 0;
+            saved.mark.lag_ms = 0;
         }
         let saved = &saved;
         let Some(attempt) = self.state.live.get_mut(&token) else { return };
@@ -56,6 +69,7 @@ impl Apply<'_> {
         let before = kept.iter().rfind(|checkpoint| Some(checkpoint.step) <= attempt.progress.step());
         let before = before.filter(|it| it.token == token || !attempt.verdicts.has_started_over());
         let worked_ms = Checkpoint::worked(before, attempt, self.stamp.tick);
+        mark.lag_ms = lacking_work_ms(mark.lag_ms, before, attempt, self.stamp.tick);
         if let Some(before) = before {
             let old = before.protection.mark.bearing;
             mark.bearing = mark.bearing.after(old);
@@ -86,7 +100,7 @@ impl Apply<'_> {
         self.protect_checkpoints(at, mark, has_unheard_ranks);
         self.rotate(at);
         self.forget_doubt(at);
-        self.count_saved(token);
+        self.count_saved(token, mark.lag_ms);
         self.events.push(Event::CheckpointCommitted { at, number, token, step });
     }
 
