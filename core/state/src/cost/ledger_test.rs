@@ -3,7 +3,7 @@
 
 use crate::test_state::{TestJob, TestState, at, stored, worker_spec};
 use muster_model::command::{Command, Placement, Report, ReportKind};
-use muster_model::compat::version::CURRENT;
+use muster_model::compat::version::{CURRENT, ClusterVersion};
 use muster_model::cost::accounting::{Amount, Class};
 use muster_model::cost::month::Month;
 use muster_model::ids::{JobId, Token, WorkerId};
@@ -182,7 +182,7 @@ fn ledger_counts_the_work_between_a_save_and_its_commit_as_unsaved() {
         (CURRENT, [100, u64::MAX], Outcome::Signal(9), 400),
         (CURRENT, [100, 50], Outcome::Exit(0), 1_000),
         // Members of 0.3.0 do not know the lag, and all members must book the same.
-        (3, [100, 50], Outcome::Signal(9), 700),
+        (ClusterVersion(3), [100, 50], Outcome::Signal(9), 700),
     ] {
         let (mut test, token) = running();
         test.apply(Command::SetVersion { version });
