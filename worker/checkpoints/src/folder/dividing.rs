@@ -5,7 +5,8 @@ use super::naming::Class;
 use super::round::{Next, Round, Written};
 use super::scan::{ms, ms_of};
 use super::trace::{How, Trace};
-use super::tracker::{Change, Save, Tracker};
+use super::tracker::{Change, RoundStep, Save, Tracker};
+use crate::watch::group::PAUSE;
 use std::collections::HashSet;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -147,6 +148,24 @@ impl Tracker {
         self.round.has_data || (!self.history.has_recurring_data && self.round.last().is_some())
     }
 
+    /// Notes the step of a first save. When it has settled, the program is several steps further.
+    pub fn note_first_step(&mut self) {
+        let ended_ms = self.round.ended_ms();
+        // Many programs report a step just after its save.
+        let is_due = self.save.is_none() && self.round.since.elapsed() >= PAUSE;
+        if is_due && self.round_step.is_none_or(|noted| noted.ended_ms != ended_ms) {
+            self.round_step = Some(RoundStep { ended_ms, step: self.present_step() });
+        }
+    }
+
+    fn present_step(&self) -> Option<u64> {
+        // With an older step, a save that holds a NaN would count as one from before it.
+        if let Some(copy) = self.copy_metrics {
+            copy(&self.root);
+        }
+        super::signs::reported_step(&self.root)
+    }
+
     /// Makes the round the last complete save.
     pub fn accept(&mut self) {
         self.accept_as(self.round.layout(false));
@@ -161,11 +180,8 @@ impl Tracker {
         let id = self.counter.identify(&round, &layout, number, before);
         self.history.has_recurring_data |= round.has_data && round.told().is_some();
         self.history.learn(layout, is_sequel);
-        // With an older step, a save that holds a NaN would count as one from before it.
-        if let Some(copy) = self.copy_metrics {
-            copy(&self.root);
-        }
-        let reported = super::signs::reported_step(&self.root);
+        let noted = self.round_step.take().filter(|noted| noted.ended_ms == round.ended_ms());
+        let reported = noted.and_then(|noted| noted.step).or_else(|| self.present_step());
         self.save = Some(Save {
             id,
             ended_ms: round.ended_ms(),

@@ -112,7 +112,12 @@ impl Looker {
         let mut unsaved = None;
         if self.tracker.is_save() {
             match self.tracker.doubt(moment, self.steps.at_ms) {
-                Some(doubt) => unsaved = self.tracker.round.last().map(|(path, _)| (path.clone(), doubt)),
+                Some(doubt) => {
+                    if matches!(doubt, Doubt::Unsettled { .. }) {
+                        self.tracker.note_first_step();
+                    }
+                    unsaved = self.tracker.round.last().map(|(path, _)| (path.clone(), doubt));
+                }
                 None => {
                     self.hold_before_next(saver, moment)?;
                     self.tracker.accept();
@@ -248,7 +253,8 @@ impl Looker {
             ),
             (None, _) if tracker.now.top.is_none() => {
                 format!(
-                    "the task has not created {dir:?}; set `checkpoint.dir` to the folder in which it saves"
+                    "the task has not created {dir:?}; let the program create it, or set `checkpoint.dir` \
+                     to the folder in which it saves"
                 )
             }
             (None, _) => format!("the task has saved nothing in {dir:?}"),

@@ -3,6 +3,7 @@
 use super::hold::Hold;
 use super::judge::Moment;
 use super::place::{Place, Start, committed_files};
+use super::tracker::Tracker;
 use crate::Savers;
 use crate::saver::{Saver, Whose};
 use muster_blobs::Store;
@@ -76,6 +77,22 @@ async fn folder_files_count_as_committed_until_they_change() {
     assert_eq!(committed_files(top.path()), HashSet::from([file(2), file(3)]));
     fs::write(file(2), "another random state").unwrap();
     assert_eq!(committed_files(top.path()), HashSet::from([file(3)]));
+}
+
+#[test]
+fn folder_first_save_has_the_step_from_before_it_settled() {
+    let top = tempfile::tempdir().unwrap();
+    let mut tracker = Tracker::new(&second_rank(top.path()).whose).unwrap();
+    fs::create_dir_all(top.path().join("work/out")).unwrap();
+    fs::write(top.path().join("work/out/model.bin"), "weights").unwrap();
+    tracker.look(false).unwrap();
+    tracker.round.since -= crate::watch::group::PAUSE;
+    for step in [20, 24] {
+        fs::write(top.path().join("metrics.jsonl"), format!("{{\"step\": {step}}}\n")).unwrap();
+        tracker.note_first_step();
+    }
+    tracker.accept();
+    assert_eq!(tracker.save.unwrap().reported, Some(20));
 }
 
 #[test]

@@ -33,6 +33,13 @@ pub(super) struct Save {
     pub is_superseded: bool,
 }
 
+/// The step of the metrics just after the round that ended at this time, ms since 1970.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct RoundStep {
+    pub ended_ms: i64,
+    pub step: Option<u64>,
+}
+
 /// All that is known about the folder of an attempt.
 #[derive(Debug)]
 pub(super) struct Tracker {
@@ -63,6 +70,7 @@ pub(super) struct Tracker {
     pub removed: BTreeSet<String>,
     pub history: History,
     pub round: Round,
+    pub round_step: Option<RoundStep>,
     pub save: Option<Save>,
     pub counter: Counter,
     /// What the last hold of results has.
@@ -111,6 +119,7 @@ impl Tracker {
             touched: HashSet::new(),
             removed: BTreeSet::new(),
             round: Round::new(now),
+            round_step: None,
             save: None,
             counter: Counter::new(committed.is_none()),
             results: Portions::new(),
