@@ -14,6 +14,8 @@ const LINES_MAX: usize = 32;
 const SEEN: u64 = 4 << 10;
 /// The time for a step is the median of this many samples, so that an evaluation does not change it.
 const TIMES_MAX: usize = 7;
+/// A step that the program has printed can reach the metrics file this much later, ms.
+const COPIED_MS: u64 = 3_000;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Stored)]
 pub struct Steps {
@@ -47,6 +49,7 @@ impl Steps {
         // Other metrics of the last known step may come first.
         let oldest = steps.iter().map(|step| *step as u64).find(|step| *step > 0 && Some(*step) != earlier);
         if let Some(newest) = self.step() {
+            let at = Interval { from: interval.from.saturating_sub(COPIED_MS), ..interval }.written(&found);
             self.clock.add(StepBatch { oldest: oldest.unwrap_or(newest), newest, at });
         }
         let took_us = at.saturating_sub(std::mem::replace(&mut self.written, at)).saturating_mul(1_000);

@@ -86,17 +86,29 @@ impl Progress {
         let pattern = RegexBuilder::new(&self.pattern).size_limit(PATTERN_COMPILED_MAX).build();
         let pattern = Patterns::new(pattern.map_err(io::Error::other)?);
         let Some(mut out) = copying::open_metrics(&root.join(METRICS_FILE), is_last)? else { return Ok(()) };
+        let before = out.metadata()?.modified()?;
+        let mut printed = None;
         for (stream, (path, end)) in paths.iter().zip(ends).enumerate() {
             while self.offsets[stream] < end {
                 let piece = self.piece(path, self.offsets[stream])?;
                 let mut lines = String::new();
                 let used = self.search(&pattern, &piece, is_last, &mut lines);
                 out.write_all(lines.as_bytes())?;
+                if !lines.is_empty() {
+                    printed = printed.max(path.metadata().and_then(|log| log.modified()).ok());
+                }
                 self.offsets[stream] = piece.offset + used as u64;
                 if used == 0 {
                     break;
                 }
             }
+        }
+        // The time of the file is that of its last step. A late copy would look like a pause of the program. The
+        // first file of a long log no longer changes, and its time is too old.
+        if let Some(printed) = printed.filter(|printed| *printed > before)
+            && let Err(error) = out.set_modified(printed)
+        {
+            tracing::debug!(%error, "steps have the time of their copy");
         }
         Ok(())
     }
@@ -187,6 +199,20 @@ mod tests {
         let points: Vec<_> = file.docs().0[0].points.iter().map(|it| (it.step, it.value)).collect();
         assert_eq!(points, [(1.0, 4.0), (2.0, 3.0), (3.0, 2.5), (4.0, 1.0)]);
         assert_eq!(note(root), None);
+    }
+
+    #[test]
+    fn pattern_gives_a_step_the_time_at_which_it_was_printed() {
+        let top = tempfile::tempdir().unwrap();
+        let root = top.path();
+        prepare(root, r"epoch (?P<step>\d+)", 64 << 20, 0).unwrap();
+        std::fs::write(root.join(STREAMS[0]), "epoch 1\n").unwrap();
+        let at = |seconds| std::time::UNIX_EPOCH + std::time::Duration::from_secs(seconds);
+        for (name, seconds) in [(METRICS_FILE, 100), (STREAMS[0], 200)] {
+            std::fs::File::open(root.join(name)).unwrap().set_modified(at(seconds)).unwrap();
+        }
+        copy(root, false);
+        assert_eq!(root.join(METRICS_FILE).metadata().unwrap().modified().unwrap(), at(200));
     }
 
     #[test]
