@@ -37,7 +37,7 @@ pub fn note(attempt: &str, end: &str, is_repeated: bool, has_diverged: bool) -> 
     let why = why.strip_suffix(PLACE_FOLLOWS).unwrap_or(why);
     let next = match (is_repeated, why.contains(NO_CHECKPOINT)) {
         (false, _) => "",
-        (true, false) => "; the next attempt has continued from there",
+        (true, false) => "; the next attempt has run without this save",
         (true, true) => "; the next attempt has started from the beginning",
     };
     let is_incomplete = INCOMPLETE.iter().any(|reason| why.contains(reason));
@@ -70,7 +70,7 @@ mod tests {
             "; its files are kept for up to 24 hours on worker w1, in /data/kept/42.train-1/checkpoints";
         let advice =
             "; to continue from them, copy this directory, and start a new job whose program loads the copy";
-        let next = "; the next attempt has continued from there";
+        let next = "; the next attempt has run without this save";
         for (reason, is_repeated, expected) in [
             ("the store is away", false, format!("{kept}{advice}")),
             ("the store is away", true, format!("{next}{kept}")),
