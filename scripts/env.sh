@@ -10,10 +10,20 @@ if ! command -v cargo >/dev/null 2>&1 && [ -x "${CARGO_HOME:-$HOME/.cargo}/bin/c
     export PATH="${CARGO_HOME:-$HOME/.cargo}/bin:$PATH"
 fi
 
-# Incremental state makes a build from nothing slower, and takes 3 GB. A checkout in which plain cargo has left
-# such state keeps using it.
-if [ -z "$(ls -A "${CARGO_TARGET_DIR:-target}/debug/incremental" 2>/dev/null)" ]; then
-    export CARGO_INCREMENTAL="${CARGO_INCREMENTAL:-0}"
+# Incremental state makes a build from nothing slower, and takes 3 GB, so a checkout has none until a Rust file is
+# edited or plain cargo has built in it. From then on it keeps using that state. MUSTER_INCREMENTAL=0 or 1 decides
+# otherwise. Neither choice makes Cargo compile a crate again.
+wants_incremental_state() {
+    case "${MUSTER_INCREMENTAL:-}" in
+    0) return 1 ;;
+    1) return 0 ;;
+    esac
+    [ -n "$(ls -A "${CARGO_TARGET_DIR:-target}/debug/incremental" 2>/dev/null)" ] \
+        || [ -n "$(git --no-optional-locks status --porcelain -- '*.rs' 2>/dev/null)" ]
+}
+# A caller's own choice of Cargo's variables stays.
+if [ -z "${CARGO_INCREMENTAL:-}${RUSTC_WRAPPER:-}" ] && ! wants_incremental_state; then
+    export RUSTC_WRAPPER="$PWD/scripts/rustc-without-state.sh"
 fi
 
 # Sets MUSTER_BIN to a new build of this checkout, unless the caller has chosen a program.
