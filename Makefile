@@ -31,69 +31,69 @@ demo: setup ## run a DAG on three members and two workers, and kill the leader m
 	@scripts/demo.sh
 
 test: setup ## run the quick tests, and real clusters for each subject; needs no root
-	@scripts/test.sh
+	@scripts/suites/test.sh
 
 test-system: setup ## run the slow Rust tests and a short case of each suite; as root, installs Slurm, podman and more
-	@scripts/test-system.sh
+	@scripts/suites/test-system.sh
 
 test-all: setup ## run the gate and each suite in full, before a release; takes hours
-	@scripts/test-all.sh
+	@scripts/suites/test-all.sh
 
 $(SUITES) chaos soak: export MUSTER_BIN = $(CURDIR)/target/release/muster
 
 test-upgrade: build ## upgrade clusters of the released programs; builds each of them once
 	@for commit in tests/released/*/; do scripts/released.sh "$$(basename "$$commit")"; done
-	@scripts/test-rust.sh upgrade::
+	@scripts/suites/test-rust.sh upgrade::
 
 test-full: build ## run the long versions of the Rust tests, with optimisation
 	@seed=$$(date +%s); echo "property tests: PROPTEST_RNG_SEED=$${PROPTEST_RNG_SEED:=$$seed}"; \
-		PROPTEST_RNG_SEED=$$PROPTEST_RNG_SEED MUSTER_SCALE=full scripts/test-rust.sh --release
+		PROPTEST_RNG_SEED=$$PROPTEST_RNG_SEED MUSTER_SCALE=full scripts/suites/test-rust.sh --release
 
 test-counts: build ## compare the system calls, bytes and allocations of one task with their budget
 	@scripts/count-tools.sh
 	@bench/counts.py
 
 test-wheel: build ## install the wheel, and run the quick start of the README; needs PyPI and Hugging Face
-	@scripts/test-wheel.sh
+	@scripts/suites/test-wheel.sh
 
 test-packages: build ## install, upgrade and remove the packages in an empty directory; needs root
 	@packaging/test.sh
 
 test-machine-files: ## replay recorded and published GPU machines through one list of checks
-	@scripts/test-machine-files.sh
+	@scripts/suites/test-machine-files.sh
 
 test-gpu: build ## run the GPU tests with this machine's driver; skipped without a GPU
-	@scripts/test-gpu.sh
+	@scripts/suites/test-gpu.sh
 
 test-real: build ## run torchrun, Ray, Jupyter and others as jobs; installs 6 GB once
-	@scripts/test-real.sh
+	@scripts/suites/test-real.sh
 
 test-resume: build ## interrupt six programs with checkpoint.dir; needs GROMACS, and installs 6 GB once
-	@scripts/test-real.sh resume
+	@scripts/suites/test-real.sh resume
 
 test-faults: build ## cause seven faults in the Trainer, Lightning, FSDP2 and JAX; FRAMEWORKS, FAULTS and SEED select
-	@scripts/test-real.sh faults
+	@scripts/suites/test-real.sh faults
 
 test-faults-repeated: build ## cause six faults in each of RUNS=20 trainings with torchrun; takes 90 minutes
-	@scripts/test-real.sh faults_repeated
+	@scripts/suites/test-real.sh faults_repeated
 
 test-torchft: build ## train examples/torchft through ten faults, and print the pauses; installs 5 GB once
-	@scripts/test-real.sh torchft
+	@scripts/suites/test-real.sh torchft
 
 test-tune: build ## run examples/tune with Optuna and an MLflow server, and with faults; installs 900 MB once
-	@scripts/test-tune.sh
+	@scripts/suites/test-tune.sh
 
 test-loop: build ## run examples/loop with NATS, Feast and Evidently; installs 1 GB once
-	@scripts/test-loop.sh
+	@scripts/suites/test-loop.sh
 
 test-docs: build ## run all examples of the documentation, also the long ones; installs 6 GB once
-	@scripts/test-docs.sh --long
+	@scripts/suites/test-docs.sh --long
 
 test-clients: build ## generate clients in Go, Java and Python, and run a job with them
-	@scripts/test-clients.sh
+	@scripts/suites/test-clients.sh
 
 test-serving: build ## run uvicorn, grpcio and an embedding model as services; installs 800 MB once
-	@scripts/test-serving.sh all
+	@scripts/suites/test-serving.sh all
 
 test-slurm: build ## run the same scripts on Slurm and on Muster, and print the differences; needs root
 	@scripts/slurm-tools.sh all
@@ -102,13 +102,13 @@ test-slurm: build ## run the same scripts on Slurm and on Muster, and print the 
 	@tests/slurm/public.py
 
 test-ui: build ## test the dashboard with large clusters and a failover, and write its screenshots
-	@scripts/test-ui.sh --long
+	@scripts/suites/test-ui.sh --long
 
 test-ansible: build ## install, upgrade and repair clusters on test hosts with the Ansible collection; needs root
-	@scripts/test-ansible.sh
+	@scripts/suites/test-ansible.sh
 
 test-machines: build ## test the package, repairs, docker, podman and apptainer in virtual machines with cgroup v2; needs root
-	@scripts/test-ansible.sh virtual
+	@scripts/suites/test-ansible.sh virtual
 
 SEEDS ?= 10000
 sim: FROM := $(or $(FROM),$(shell date +%s)000)
@@ -123,10 +123,10 @@ sim-plants: setup ## check that the simulator detects every planted bug within 5
 
 DURATION ?= 10m
 chaos: build ## inject faults into a real cluster for DURATION=10m; SEED is random by default, and printed
-	@scripts/chaos.sh --duration $(DURATION) $(if $(SEED),--seed $(SEED))
+	@scripts/suites/chaos.sh --duration $(DURATION) $(if $(SEED),--seed $(SEED))
 
 soak: build ## run `make chaos` for an hour
-	@scripts/chaos.sh --duration 1h $(if $(SEED),--seed $(SEED))
+	@scripts/suites/chaos.sh --duration 1h $(if $(SEED),--seed $(SEED))
 
 model: setup ## check the lease protocol in every order of events, and that planted bugs are detected
 	@source scripts/env.sh && cargo run --release --quiet -p muster-lease-model -- --large
@@ -135,7 +135,7 @@ model: setup ## check the lease protocol in every order of events, and that plan
 
 MINUTES ?= 10
 fuzz: setup ## run parsers and decoders with damaged inputs, each for MINUTES=10
-	@scripts/fuzz.sh $(MINUTES)
+	@scripts/suites/fuzz.sh $(MINUTES)
 
 check: setup ## check format, lints, rustdoc, dependencies, spelling and repository rules; edits nothing
 	@scripts/check.sh

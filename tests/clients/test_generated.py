@@ -1,6 +1,6 @@
 """Clients of openapi-generator in Go, Java, Python and TypeScript, generated from coordinator/openapi.json.
 
-`scripts/test-clients.sh` installs the tools and sets PATH. The client of openapi-python-client is tested by
+`scripts/suites/test-clients.sh` installs the tools and sets PATH. The client of openapi-python-client is tested by
 `make test-system`, and that of openapi-typescript by its guide.
 """
 

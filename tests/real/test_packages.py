@@ -55,7 +55,7 @@ class Projects(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         if not UV.exists():
-            raise unittest.SkipTest("MUSTER_TEST_UV names no directory with uv; scripts/test-real.sh sets it")
+            raise unittest.SkipTest("MUSTER_TEST_UV names no directory with uv; scripts/suites/test-real.sh sets it")
         cls.served = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
         server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(Handler, directory=cls.served))
         cls.requests = server.requests = []

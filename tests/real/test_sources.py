@@ -59,7 +59,7 @@ class Sources(unittest.TestCase):
     def google(self):
         program = os.environ.get("MUSTER_TEST_GCS")
         if not program:
-            self.skipTest("MUSTER_TEST_GCS does not name fake-gcs-server; scripts/test-real.sh installs it")
+            self.skipTest("MUSTER_TEST_GCS does not name fake-gcs-server; scripts/suites/test-real.sh installs it")
         host = f"127.0.0.1:{self.port}"
         options = f"-scheme http -backend memory -host 127.0.0.1 -port {self.port} -public-host {host}"
         self.serve(program, *options.split())

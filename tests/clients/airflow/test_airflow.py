@@ -1,4 +1,4 @@
-"""examples/airflow with the real Airflow, which `scripts/test-clients.sh` installs."""
+"""examples/airflow with the real Airflow, which `scripts/suites/test-clients.sh` installs."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""examples/messages with a real NATS server. `scripts/test-messages.sh` installs it."""
+"""examples/messages with a real NATS server. `scripts/suites/test-messages.sh` installs it."""
 
 import asyncio
 import json

@@ -2,11 +2,11 @@
 # Runs the commands of `muster compat slurm install` as scripts do, and unchanged clients of Slurm from
 # PyPI with them.
 #
-#   scripts/test-slurm-clients.sh        the commands, submitit and simple-slurm
-#   scripts/test-slurm-clients.sh short  only the commands; part of `make test-system`
-#   scripts/test-slurm-clients.sh all    also Snakemake and ten other tools; part of `make test-clients`
+#   scripts/suites/test-slurm-clients.sh        the commands, submitit and simple-slurm
+#   scripts/suites/test-slurm-clients.sh short  only the commands; part of `make test-system`
+#   scripts/suites/test-slurm-clients.sh all    also Snakemake and ten other tools; part of `make test-clients`
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . scripts/env.sh
 
 use_program

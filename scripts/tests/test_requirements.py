@@ -7,7 +7,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-SCRIPT = Path(__file__).resolve().parent.parent / "packaging" / "requirements.py"
+SCRIPT = Path(__file__).resolve().parents[2] / "packaging" / "requirements.py"
 PLAIN = "int main(void) { return 0; }\n"
 CALLER = "void feature(void);\nint main(void) { feature(); return 0; }\n"
 

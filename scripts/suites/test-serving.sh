@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # Runs unchanged servers from PyPI as services.
 #
-#   scripts/test-serving.sh        examples/serve, WebSockets, events and gRPC
-#   scripts/test-serving.sh short  only WebSockets and events; part of `make test-system`
-#   scripts/test-serving.sh all    also an embedding model from Hugging Face; `make test-serving`
+#   scripts/suites/test-serving.sh        examples/serve, WebSockets, events and gRPC
+#   scripts/suites/test-serving.sh short  only WebSockets and events; part of `make test-system`
+#   scripts/suites/test-serving.sh all    also an embedding model from Hugging Face; `make test-serving`
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . scripts/env.sh
 
 use_program

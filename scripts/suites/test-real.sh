@@ -2,10 +2,10 @@
 # Runs unchanged public programs as jobs, interrupts them, and compares the results with a run outside of
 # Muster. Arguments are names of programs (tests/real/test_NAME.py):
 #
-#   scripts/test-real.sh                  all (installs about 6 GB once)
-#   scripts/test-real.sh joblib make      only these
+#   scripts/suites/test-real.sh                  all (installs about 6 GB once)
+#   scripts/suites/test-real.sh joblib make      only these
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . scripts/env.sh
 
 named=$#

@@ -2,15 +2,15 @@
 # Tests the dashboard with Chromium against real clusters on loopback. As root, it installs a missing
 # Chromium. If a tool is missing and cannot be installed, it prints the reason and exits with 0.
 #
-#   scripts/test-ui.sh          each page, markup as text, keyboard, accessibility, updates, roles
-#   scripts/test-ui.sh --short  only each page; part of `make test-system`
-#   scripts/test-ui.sh --long   also the death of the leader and large clusters; writes the screenshots
-#   scripts/test-ui.sh --results  only the first screens of jobs; screenshots go to MUSTER_SCREENSHOTS,
+#   scripts/suites/test-ui.sh          each page, markup as text, keyboard, accessibility, updates, roles
+#   scripts/suites/test-ui.sh --short  only each page; part of `make test-system`
+#   scripts/suites/test-ui.sh --long   also the death of the leader and large clusters; writes the screenshots
+#   scripts/suites/test-ui.sh --results  only the first screens of jobs; screenshots go to MUSTER_SCREENSHOTS,
 #                               or to target/screenshots
 #
 # MUSTER_BIN selects another binary, and MUSTER_FAKE_NVML another build of the emulated GPU driver.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . scripts/env.sh
 
 skip() {

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # `make test-all`: the gate and each suite in full, before a release. It takes hours.
 set -uo pipefail
-cd "$(dirname "$0")/.." || exit 1
+cd "$(dirname "$0")/../.." || exit 1
 . scripts/steps.sh
 
 for target in check test test-{system,upgrade,full,docs,real,resume,faults,faults-repeated,torchft,tune,loop,clients,serving,slurm,counts,wheel,packages,ui,ansible,machines,machine-files,gpu} \

@@ -2,7 +2,7 @@
 # Runs the GPU tests with the NVML library of this machine. Without a GPU it prints the reason and
 # exits with 0.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 skip() {
     printf 'test-gpu: skipped: %s\n' "$1" >&2

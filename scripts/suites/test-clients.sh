@@ -8,7 +8,7 @@
 #
 #   MUSTER_MAVEN=1     also compiles the Java client, whose packages Maven downloads
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . scripts/env.sh
 
 use_program
@@ -21,10 +21,10 @@ if airflow=$(scripts/python-env.sh airflow); then
 fi
 
 # --- The relay for NATS ---
-scripts/test-messages.sh || failed=1
+scripts/suites/test-messages.sh || failed=1
 
 # --- The clients of Slurm ---
-scripts/test-slurm-clients.sh all || failed=1
+scripts/suites/test-slurm-clients.sh all || failed=1
 
 # --- grpcurl, and the clients of openapi-generator ---
 missing=()

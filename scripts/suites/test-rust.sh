@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # Runs Rust tests, also those of clusters, and installs the peers that they use.
 #
-#   scripts/test-rust.sh failover   those with this word; arguments are passed to the test runner
-#   scripts/test-rust.sh --quick    for `make test`: not tests/slow-tests.txt, and only tests/quick-clusters.txt
-#   scripts/test-rust.sh --system   for `make test-system`: all others
+#   scripts/suites/test-rust.sh failover   those with this word; arguments are passed to the test runner
+#   scripts/suites/test-rust.sh --quick    for `make test`: not tests/slow-tests.txt, and only tests/quick-clusters.txt
+#   scripts/suites/test-rust.sh --system   for `make test-system`: all others
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . scripts/env.sh
 
 provide_peers() {

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Tests examples/messages with a real NATS server.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . scripts/env.sh
 
 use_program

@@ -3,7 +3,7 @@
 # Examples whose tool cannot be installed are skipped with a reason.
 # Arguments are passed to scripts/doc_examples.py.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . scripts/env.sh
 use_program
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs muster-chaos with these arguments.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . scripts/env.sh
 
 scripts/chaos-tools.sh

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # `make test`: the quick tests, and real clusters for each subject. It needs neither root nor more system packages
-# than the build. scripts/test-system.sh has the rest of the gate.
+# than the build. scripts/suites/test-system.sh has the rest of the gate.
 set -uo pipefail
-cd "$(dirname "$0")/.." || exit 1
+cd "$(dirname "$0")/../.." || exit 1
 . scripts/env.sh
 . scripts/steps.sh
 
@@ -12,7 +12,7 @@ compile_tests
 
 step scripts python3 -m unittest discover --verbose --start-directory scripts
 step python python3 -m unittest discover --verbose --start-directory python/tests --top-level-directory python
-step rust scripts/test-rust.sh --quick
+step rust scripts/suites/test-rust.sh --quick
 summary || exit
 
 if [ -n "${MUSTER_NO_SKIPS:-}" ] && [ -s "$steps/skips" ]; then

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # `make test-loop`: examples/loop with a NATS server on loopback, Feast and Evidently.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . scripts/env.sh
 
 use_program

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # `make test-tune`: the sampler with Optuna, and examples/tune with an MLflow server on loopback.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . scripts/env.sh
 
 MUSTER_TUNE=$(scripts/python-env.sh tune)
