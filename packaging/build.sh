@@ -42,13 +42,8 @@ case "$arch" in
     *) die "unknown architecture: $arch" "use amd64 or arm64" ;;
 esac
 command -v dpkg-deb >/dev/null || die "dpkg-deb is missing" "apt-get install dpkg, or dnf install dpkg"
-if ! command -v rpmbuild >/dev/null && [ "$(id -u)" -eq 0 ] && command -v apt-get >/dev/null; then
-    echo "package: installing rpm (apt)" >&2
-    apt() { DEBIAN_FRONTEND=noninteractive apt-get -qq -o Dpkg::Use-Pty=0 -o DPkg::Lock::Timeout=300 "$@"; }
-    install=(install -y --no-install-recommends rpm)
-    { apt "${install[@]}" || { apt update && apt "${install[@]}"; }; } >/dev/null || true
-fi
-command -v rpmbuild >/dev/null || die "rpmbuild is missing" "apt-get install rpm, or dnf install rpm-build"
+has_program rpmbuild || install_packages "no package can be built" rpm \
+    || die "rpmbuild is missing" "apt-get install rpm, or dnf install rpm-build"
 objcopy=$(command -v "$machine-linux-gnu-objcopy" || command -v objcopy) \
     || die "objcopy is missing" "apt-get install binutils"
 

@@ -21,7 +21,7 @@ kubernetes-validate) PATH="$(scripts/python-env.sh k8s):$PATH" ;;
         elif [ "$name" = cargo-deny ]; then
             cargo install --quiet --locked --debug --root "$prefix" cargo-deny
         else
-            apt-get -qq update && apt-get -qq install --yes "$name"
+            install_packages "the linter cannot run" "$name"
         fi >&2 || true
     fi
     ;;

@@ -9,7 +9,7 @@ folder="$MUSTER_CACHE/nats"
 PATH="$PATH:/usr/sbin:$folder/usr/sbin:$folder/usr/bin"
 if ! command -v nats-server >/dev/null 2>&1; then
     mkdir -p "$folder"
-    (cd "$folder" && apt-get -qq download nats-server && dpkg -x nats-server_*.deb . && rm nats-server_*.deb) >&2
+    (cd "$folder" && apt_get download nats-server && dpkg -x nats-server_*.deb . && rm nats-server_*.deb) >&2
 fi
 program=$(command -v nats-server)
 dirname "$program"

@@ -22,7 +22,7 @@ if ! [ -x "$tools/promtool" ] || ! [ -x "$tools/prometheus" ]; then
     echo "promtool: downloading Debian's prometheus (20 MB, once); nothing is installed or started" >&2
     # apt downloads as another user, who needs access to the directory.
     chmod 755 "$dir"
-    (cd "$dir" && apt-get -qq download prometheus >/dev/null 2>&1) \
+    (cd "$dir" && apt_get download prometheus) \
         || { echo "promtool: apt could not download prometheus" >&2; exit 1; }
     mkdir -p "$dir/all" "$tools"
     dpkg-deb --extract "$dir"/prometheus_*.deb "$dir/all"

@@ -43,19 +43,8 @@ if [ "${#packages[@]}" -gt 0 ]; then
         # Without a terminal no password can be entered, so sudo must not wait for one.
         if [ -t 0 ]; then as_root=(sudo); else as_root=(sudo -n); fi
     fi
-    log=$(mktemp)
-    trap 'rm -f "$log"' EXIT
-    apt() { "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get -qq -o Dpkg::Use-Pty=0 -o DPkg::Lock::Timeout=300 "$@" >>"$log" 2>&1; }
-    info "installing ${packages[*]} (apt)"
-    # The package lists are updated only if the installation fails, because this takes time and
-    # needs the network.
-    if ! apt install -y --no-install-recommends "${packages[@]}"; then
-        if ! apt update || ! apt install -y --no-install-recommends "${packages[@]}"; then
-            tail -n 15 "$log" >&2
-            die "apt could not install: ${packages[*]}" \
-                "if this machine is offline, install them manually (apt-get install ${packages[*]}), then run the same command again"
-        fi
-    fi
+    install_packages "Muster cannot be built" "${packages[@]}" || die "apt could not install: ${packages[*]}" \
+        "if this machine is offline, install them manually (apt-get install ${packages[*]}), then run the same command again"
     info "installed"
 fi
 

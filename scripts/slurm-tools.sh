@@ -3,6 +3,8 @@
 # script prints the reason and exits with 0, and the tests are skipped. It prints nothing if Slurm
 # is installed. With `all`, it also installs Open MPI and the other tools of tests/slurm.
 set -euo pipefail
+cd "$(dirname "$0")/.."
+. scripts/env.sh
 
 programs=(slurmctld slurmd sbatch munged)
 packages=(slurmctld slurmd slurm-client munge)
@@ -14,22 +16,9 @@ if [ "${1:-}" = all ]; then
     mpicc.openmpi -E -include mpi.h -x c /dev/null >/dev/null 2>&1 || missing+=(mpi.h)
 fi
 for program in "${programs[@]}"; do
-    PATH="$PATH:/usr/sbin:/sbin" command -v "$program" >/dev/null 2>&1 || missing+=("$program")
+    has_program "$program" || missing+=("$program")
 done
 [ "${#missing[@]}" -gt 0 ] || exit 0
 
-leave() {
-    echo "slurm: missing ${missing[*]}, and not installed: $1; the tests of the driver slurm are skipped" >&2
-    exit 0
-}
-[ "$(id -u)" -eq 0 ] || leave "slurmd needs root to start jobs"
-command -v apt-get >/dev/null 2>&1 || leave "there is no apt-get"
 # With systemd the packages start their daemons, which could disturb a machine that is in use.
-[ ! -d /run/systemd/system ] || leave "systemd would start its daemons (run apt-get install ${packages[*]} to accept that)"
-
-echo "slurm: installing ${packages[*]} (apt)" >&2
-apt() { DEBIAN_FRONTEND=noninteractive apt-get -qq -o Dpkg::Use-Pty=0 -o DPkg::Lock::Timeout=300 "$@" >/dev/null 2>&1; }
-if ! apt install -y --no-install-recommends "${packages[@]}"; then
-    apt update || true
-    apt install -y --no-install-recommends "${packages[@]}" || leave "apt could not install them"
-fi
+install_packages --services "the tests of the driver slurm are skipped" "${packages[@]}" || true

@@ -60,14 +60,9 @@ else
     for program in "${programs[@]}"; do
         command -v "$program" >/dev/null || missing=1
     done
-    if [ "$missing" -eq 1 ] && [ "$(id -u)" -eq 0 ] && command -v apt-get >/dev/null; then
-        echo "ansible: installing ${packages[*]} (apt)" >&2
-        apt() { DEBIAN_FRONTEND=noninteractive apt-get -qq -o Dpkg::Use-Pty=0 -o DPkg::Lock::Timeout=300 "$@"; }
-        install=(install -y --no-install-recommends "${packages[@]}")
-        { apt "${install[@]}" || { apt update && apt "${install[@]}"; }; } >/dev/null || true
-    fi
+    [ "$missing" -eq 0 ] || install_packages "tests with hosts are skipped" "${packages[@]}" || true
     # The tests run in a network of their own, so their downloads come first: promtool, and the crates
-    # that the bill of materials reads. `make build` does not download the crates of tests.
+    # that the bill of materials reads. A build of the program does not download the crates of tests.
     if [ "$suite" != repair ]; then
         scripts/promtool.sh >/dev/null || true
         packaging/sbom.py "$(uname -m)-unknown-linux-gnu" 0 >/dev/null || true

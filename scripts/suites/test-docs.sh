@@ -8,14 +8,7 @@ cd "$(dirname "$0")/../.."
 use_program
 
 # With systemd, the package would start nginx on port 80.
-if ! PATH="$PATH:/usr/sbin" command -v nginx >/dev/null 2>&1 &&
-    [ "$(id -u)" -eq 0 ] && [ ! -d /run/systemd/system ] && command -v apt-get >/dev/null 2>&1; then
-    echo "docs: installing nginx (apt)" >&2
-    apt() { DEBIAN_FRONTEND=noninteractive apt-get -qq -o DPkg::Lock::Timeout=300 "$@" >/dev/null 2>&1; }
-    # At run level 1, the package does not start its daemon.
-    RUNLEVEL=1 apt install -y --no-install-recommends nginx ||
-        { apt update && RUNLEVEL=1 apt install -y --no-install-recommends nginx; } || true
-fi
+has_program nginx || install_packages --services "its examples are skipped" nginx || true
 scripts/container-tools.sh
 
 # The pages call these scripts too, but without the user's settings for pip and npm.

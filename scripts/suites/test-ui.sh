@@ -18,15 +18,8 @@ skip() {
     exit 0
 }
 
-if ! command -v chromium >/dev/null 2>&1; then
-    if [ "$(id -u)" -ne 0 ] || ! command -v apt-get >/dev/null 2>&1; then
-        skip "chromium is missing (apt-get install chromium)"
-    fi
-    echo "test-ui: installing chromium (apt)" >&2
-    apt() { DEBIAN_FRONTEND=noninteractive apt-get -qq -o Dpkg::Use-Pty=0 -o DPkg::Lock::Timeout=300 "$@" >/dev/null 2>&1; }
-    packages=(install -y --no-install-recommends chromium fonts-liberation pngquant)
-    apt "${packages[@]}" || { apt update && apt "${packages[@]}"; } || skip "apt could not install chromium"
-fi
+has_program chromium || install_packages "the tests of the dashboard are skipped" chromium fonts-liberation pngquant \
+    || exit 0
 MUSTER_UI_MODULES=$(scripts/node-env.sh ui) || skip "playwright-core and axe-core are missing"
 [ "$(node -p 'parseInt(process.versions.node)')" -ge 20 ] || skip "playwright-core needs Node.js 20 or later"
 MUSTER_CHROMIUM=$(command -v chromium)
