@@ -8,14 +8,6 @@ cd "$(dirname "$0")/.." || exit 1
 # shellcheck disable=SC2206  # the flags must be split into words
 flags=(${MUSTER_CARGO_FLAGS:-} --workspace --quiet --keep-going)
 
-# `-D warnings` would stop at the first crate, and share no results with a plain `cargo clippy`.
-no_warnings() {
-    local output status=0
-    output=$("$@" --color never 2>&1) || status=$?
-    [ -z "$output" ] || echo "$output"
-    ! grep -q '^warning' <<<"$output" && return "$status"
-}
-
 step rules scripts/repository_rules.sh
 step links scripts/doc_links.py
 step format cargo fmt --all --check
@@ -34,7 +26,7 @@ step rustdoc no_warnings env CLIPPY_ARGS= RUSTC_WORKSPACE_WRAPPER="$(rustc --pri
 mkdir -p target
 step sbom packaging/sbom.py "$(uname -m)-unknown-linux-gnu" dev target/muster.cdx.json
 
-summary || {
+summary_with_listed_skips || {
     echo "hint: make fix corrects the format and some lints"
     exit 1
 }

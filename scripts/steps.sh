@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Runs the steps of `make check` and of the targets of tests. A failure does not prevent later steps.
+# Runs the steps of `make check`, `make quick` and the targets of tests. A failure does not prevent later steps.
 
 steps=$(mktemp -d)
 trap 'rm -rf "$steps"' EXIT
@@ -28,6 +28,14 @@ step() { # step NAME COMMAND…
         | sed "s/^ */$name: /" >>"$steps/skips"
 }
 
+# `-D warnings` would stop at the first crate, and share no results with a plain `cargo clippy`.
+no_warnings() {
+    local output status=0
+    output=$("$@" --color never 2>&1) || status=$?
+    [ -z "$output" ] || echo "$output"
+    ! grep -q '^warning' <<<"$output" && return "$status"
+}
+
 # Compiles the Rust tests and the programs, and sets MUSTER_BIN. Needs scripts/env.sh.
 compile_tests() {
     # shellcheck disable=SC2086  # the flags must be split into words
@@ -47,4 +55,12 @@ summary() {
     printf '\nFAILED:\n'
     cut -c 1-200 "$steps/failures"
     return 1
+}
+
+# Like `summary`, but also fails on a skip that tests/allowed-skips.txt lacks.
+summary_with_listed_skips() {
+    local status=0
+    summary || status=1
+    scripts/skips/allowed.py <"$steps/skips" || status=1
+    return "$status"
 }

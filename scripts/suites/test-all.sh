@@ -4,8 +4,12 @@ set -uo pipefail
 cd "$(dirname "$0")/../.." || exit 1
 . scripts/steps.sh
 
+# `make test-upgrade` builds only the last release, and upgrades from each one that is built.
+for release in tests/released/*/; do
+    step released scripts/released.sh "$(basename "$release")"
+done
 for target in check test test-{system,upgrade,full,docs,real,resume,faults,faults-repeated,torchft,tune,loop,clients,serving,slurm,counts,wheel,packages,ui,ansible,machines,machine-files,gpu} \
     check-macos sim sim-plants model fuzz chaos; do
     step "$target" make "$target"
 done
-summary
+summary_with_listed_skips

@@ -16,10 +16,10 @@ step real scripts/suites/test-real.sh make packages
 step slurm scripts/suites/test-slurm-clients.sh short
 step serving scripts/suites/test-serving.sh short
 step machine-files scripts/suites/test-machine-files.sh vgpu-a100 rtx4080-kde-desktop
-scripts/count-tools.sh
+step count-tools scripts/count-tools.sh
 step counts bench/counts.py --short
 step wheel scripts/suites/test-wheel.sh short
 step packages packaging/test.sh /usr/bin/true "$MUSTER_BIN"
 step ui scripts/suites/test-ui.sh --short
 step ansible scripts/suites/test-ansible.sh short
-summary
+summary_with_listed_skips
