@@ -1,5 +1,5 @@
-# The entry point for development. Targets install missing tools with scripts/setup.sh. The demo and the
-# gate share their results with plain cargo. The suites of `make test-all` use the optimised program.
+# The entry point for development. Targets install missing tools with scripts/setup.sh. The demo, the gate and the
+# suites share their results with plain cargo. Only targets that measure or ship the program optimise it.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -7,7 +7,7 @@ SHELL := /bin/bash
 MAKEFLAGS += --no-print-directory
 
 SUITES := $(addprefix test-,upgrade full counts wheel packages gpu real resume faults faults-repeated torchft tune loop docs clients serving slurm ui ansible machines machine-files)
-.PHONY: help setup build wheel package profile demo test test-system test-all $(SUITES) sim sim-plants model fuzz chaos soak check check-macos fix bench bench-pairs bench-pipelines bench-serving docs clean
+.PHONY: help setup build wheel package profile demo quick test test-system test-all $(SUITES) sim sim-plants model fuzz chaos soak check check-macos fix bench bench-pairs bench-pipelines bench-serving docs clean
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 17
@@ -30,6 +30,9 @@ profile: setup ## record target/muster.profdata; `make package PROFILE=target/mu
 demo: setup ## run a DAG on three members and two workers, and kill the leader meanwhile
 	@scripts/demo.sh
 
+quick: setup ## check and test what you have changed, in minutes; BASE=COMMIT compares with that one, DRY=1 only lists
+	@scripts/suites/quick.sh $(if $(DRY),--dry-run) $(if $(BASE),--base "$(BASE)")
+
 test: setup ## run the quick tests, and real clusters for each subject; needs no root
 	@scripts/suites/test.sh
 
@@ -39,75 +42,77 @@ test-system: setup ## run the slow Rust tests and a short case of each suite; as
 test-all: setup ## run the gate and each suite in full, before a release; takes hours
 	@scripts/suites/test-all.sh
 
-$(SUITES) chaos soak: export MUSTER_BIN = $(CURDIR)/target/release/muster
+# These suites test the optimised program, unless MUSTER_BIN selects another. The scripts of all other suites build
+# the unoptimised one.
+OPTIMISED := $(if $(MUSTER_BIN),setup,build)
+test-full test-counts test-wheel test-packages: export MUSTER_BIN := $(or $(MUSTER_BIN),$(CURDIR)/target/release/muster)
 
-test-upgrade: build ## upgrade clusters of the released programs; builds each of them once
-	@for commit in tests/released/*/; do scripts/released.sh "$$(basename "$$commit")"; done
-	@scripts/suites/test-rust.sh upgrade::
+LAST_RELEASE := fa83d5f
+test-upgrade: setup ## upgrade clusters of the last release, which it builds once, and of older ones that are built
+	@scripts/released.sh $(LAST_RELEASE)
+	@scripts/suites/test-rust.sh --selected --workspace --test cluster upgrade::
 
-test-full: build ## run the long versions of the Rust tests, with optimisation
+test-full: $(OPTIMISED) ## run the long versions of the Rust tests, with optimisation
 	@seed=$$(date +%s); echo "property tests: PROPTEST_RNG_SEED=$${PROPTEST_RNG_SEED:=$$seed}"; \
 		PROPTEST_RNG_SEED=$$PROPTEST_RNG_SEED MUSTER_SCALE=full scripts/suites/test-rust.sh --release
 
-test-counts: build ## compare the system calls, bytes and allocations of one task with their budget
+test-counts: $(OPTIMISED) ## compare the system calls, bytes and allocations of one task with their budget
 	@scripts/count-tools.sh
 	@bench/counts.py
 
-test-wheel: build ## install the wheel, and run the quick start of the README; needs PyPI and Hugging Face
+test-wheel: $(OPTIMISED) ## install the wheel, and run the quick start of the README; needs PyPI and Hugging Face
 	@scripts/suites/test-wheel.sh
 
-test-packages: build ## install, upgrade and remove the packages in an empty directory; needs root
-	@packaging/test.sh
+test-packages: $(OPTIMISED) ## install, upgrade and remove the packages in an empty directory; needs root
+	@source scripts/env.sh && { has_program rpmbuild || install_packages "the tests are skipped" rpm || true; }
+	@packaging/test.sh "$$MUSTER_BIN"
 
-test-machine-files: ## replay recorded and published GPU machines through one list of checks
+test-machine-files: setup ## replay recorded and published GPU machines through one list of checks
 	@scripts/suites/test-machine-files.sh
 
-test-gpu: build ## run the GPU tests with this machine's driver; skipped without a GPU
+test-gpu: setup ## run the GPU tests with this machine's driver; skipped without a GPU
 	@scripts/suites/test-gpu.sh
 
-test-real: build ## run torchrun, Ray, Jupyter and others as jobs; installs 6 GB once
+test-real: setup ## run torchrun, Ray, Jupyter and others as jobs; installs 6 GB once
 	@scripts/suites/test-real.sh
 
-test-resume: build ## interrupt six programs with checkpoint.dir; needs GROMACS, and installs 6 GB once
+test-resume: setup ## interrupt six programs with checkpoint.dir; needs GROMACS, and installs 6 GB once
 	@scripts/suites/test-real.sh resume
 
-test-faults: build ## cause seven faults in the Trainer, Lightning, FSDP2 and JAX; FRAMEWORKS, FAULTS and SEED select
+test-faults: setup ## cause seven faults in the Trainer, Lightning, FSDP2 and JAX; FRAMEWORKS, FAULTS and SEED select
 	@scripts/suites/test-real.sh faults
 
-test-faults-repeated: build ## cause six faults in each of RUNS=20 trainings with torchrun; takes 90 minutes
+test-faults-repeated: setup ## cause six faults in each of RUNS=20 trainings with torchrun; takes 90 minutes
 	@scripts/suites/test-real.sh faults_repeated
 
-test-torchft: build ## train examples/torchft through ten faults, and print the pauses; installs 5 GB once
+test-torchft: setup ## train examples/torchft through ten faults, and print the pauses; installs 5 GB once
 	@scripts/suites/test-real.sh torchft
 
-test-tune: build ## run examples/tune with Optuna and an MLflow server, and with faults; installs 900 MB once
+test-tune: setup ## run examples/tune with Optuna and an MLflow server, and with faults; installs 900 MB once
 	@scripts/suites/test-tune.sh
 
-test-loop: build ## run examples/loop with NATS, Feast and Evidently; installs 1 GB once
+test-loop: setup ## run examples/loop with NATS, Feast and Evidently; installs 1 GB once
 	@scripts/suites/test-loop.sh
 
-test-docs: build ## run all examples of the documentation, also the long ones; installs 6 GB once
+test-docs: setup ## run all examples of the documentation, also the long ones; installs 6 GB once
 	@scripts/suites/test-docs.sh --long
 
-test-clients: build ## generate clients in Go, Java and Python, and run a job with them
+test-clients: setup ## generate clients in Go, Java and Python, and run a job with them
 	@scripts/suites/test-clients.sh
 
-test-serving: build ## run uvicorn, grpcio and an embedding model as services; installs 800 MB once
+test-serving: setup ## run uvicorn, grpcio and an embedding model as services; installs 800 MB once
 	@scripts/suites/test-serving.sh all
 
-test-slurm: build ## run the same scripts on Slurm and on Muster, and print the differences; needs root
-	@scripts/slurm-tools.sh all
-	@scripts/container-tools.sh
-	@tests/slurm/compare.py
-	@tests/slurm/public.py
+test-slurm: setup ## run the same scripts on Slurm and on Muster, and print the differences; needs root
+	@scripts/suites/test-slurm.sh
 
-test-ui: build ## test the dashboard with large clusters and a failover, and write its screenshots
+test-ui: setup ## test the dashboard with large clusters and a failover, and write its screenshots
 	@scripts/suites/test-ui.sh --long
 
-test-ansible: build ## install, upgrade and repair clusters on test hosts with the Ansible collection; needs root
+test-ansible: setup ## install, upgrade and repair clusters on test hosts with the Ansible collection; needs root
 	@scripts/suites/test-ansible.sh
 
-test-machines: build ## test the package, repairs, docker, podman and apptainer in virtual machines with cgroup v2; needs root
+test-machines: setup ## test the package, repairs, docker, podman and apptainer in virtual machines with cgroup v2; needs root
 	@scripts/suites/test-ansible.sh virtual
 
 SEEDS ?= 10000
@@ -122,10 +127,10 @@ sim-plants: setup ## check that the simulator detects every planted bug within 5
 	@source scripts/env.sh && cargo run --release --quiet -p muster-sim -- --plants --seeds 0..500
 
 DURATION ?= 10m
-chaos: build ## inject faults into a real cluster for DURATION=10m; SEED is random by default, and printed
+chaos: setup ## inject faults into a real cluster for DURATION=10m; SEED is random by default, and printed
 	@scripts/suites/chaos.sh --duration $(DURATION) $(if $(SEED),--seed $(SEED))
 
-soak: build ## run `make chaos` for an hour
+soak: setup ## run `make chaos` for an hour
 	@scripts/suites/chaos.sh --duration 1h $(if $(SEED),--seed $(SEED))
 
 model: setup ## check the lease protocol in every order of events, and that planted bugs are detected

@@ -2,8 +2,13 @@
 # Runs Rust tests, also those of clusters, and installs the peers that they use.
 #
 #   scripts/suites/test-rust.sh failover   those with this word; arguments are passed to the test runner
-#   scripts/suites/test-rust.sh --quick    for `make test`: not tests/slow-tests.txt, and only tests/quick-clusters.txt
-#   scripts/suites/test-rust.sh --system   for `make test-system`: all others
+#
+# A first argument selects another mode:
+#
+#   --quick      for `make test`: not tests/slow-tests.txt, and only tests/quick-clusters.txt
+#   --system     for `make test-system`: all others
+#   --selected   only the packages and targets that further arguments select; installs no system package
+#   --units      the same in the sizes of `cargo test`, and without a build of the program
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . scripts/env.sh
@@ -30,7 +35,7 @@ provide_peers() {
 
 run() { # run ARGUMENT…: for the test runner
     # shellcheck disable=SC2206  # the flags must be split into words
-    local flags=(${MUSTER_CARGO_FLAGS:-} --workspace --no-fail-fast)
+    local flags=(${MUSTER_CARGO_FLAGS:-} --no-fail-fast)
     # Tests with processes mostly wait, so there are more of them than cores.
     local threads=$(($(nproc) + 3))
     if ! cargo nextest --version >/dev/null 2>&1; then
@@ -48,13 +53,13 @@ names() { # names LIST [OPTION]: the lines of a list as arguments, each after th
     awk -v option="${2:-}" 'NF && !/^#/ { if (option) print option; print }' "tests/$1.txt"
 }
 
-export MUSTER_SCALE="${MUSTER_SCALE:-gate}"
+[ "${1:-}" = --units ] || export MUSTER_SCALE="${MUSTER_SCALE:-gate}"
 # The long versions of tests take longer than the default time limit of a test.
-[ "$MUSTER_SCALE" != full ] || export NEXTEST_PROFILE="${NEXTEST_PROFILE:-full}"
+[ "${MUSTER_SCALE:-}" != full ] || export NEXTEST_PROFILE="${NEXTEST_PROFILE:-full}"
 PATH="$(scripts/python-env.sh):$PATH"
 MUSTER_MOTO="$(scripts/python-env.sh moto)/moto_server"
 export PATH MUSTER_MOTO MUSTER_TEST_UV="${MUSTER_MOTO%/*}"
-use_program
+[ "${1:-}" = --units ] || use_program
 
 # Each list selects at one level and excludes at the other, so each test belongs to exactly one of them.
 # `--tests` are all targets but `cluster` and `chaos`.
@@ -62,17 +67,24 @@ status=0
 # shellcheck disable=SC2046  # the names must be split into words
 case "${1:-}" in
 --quick)
-    run --tests "${@:2}" -- $(names slow-tests --skip)
-    run --test cluster "${@:2}" -- $(names quick-clusters)
+    run --workspace --tests "${@:2}" -- $(names slow-tests --skip)
+    run --workspace --test cluster "${@:2}" -- $(names quick-clusters)
     ;;
 --system)
     provide_peers
-    run --tests "${@:2}" -- $(names slow-tests)
-    run --test cluster --test chaos "${@:2}" -- $(names quick-clusters --skip)
+    run --workspace --tests "${@:2}" -- $(names slow-tests)
+    run --workspace --test cluster --test chaos "${@:2}" -- $(names quick-clusters --skip)
+    ;;
+--units)
+    # A crate may have no unit tests.
+    NEXTEST_NO_TESTS=pass run "${@:2}"
+    ;;
+--selected)
+    run "${@:2}"
     ;;
 *)
     provide_peers
-    run --lib --bins --test '*' "$@"
+    run --workspace --lib --bins --test '*' "$@"
     ;;
 esac
 exit "$status"
