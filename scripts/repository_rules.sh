@@ -113,6 +113,10 @@ report "restore these lines of $tags; its head explains how to record a change" 
 report "examples in doc comments are not run: mark this one as text, or make it a test" "$(
     git grep --untracked -nE '^\s*//[/!] *```' -- '*.rs' | awk 'NR % 2 && !/```text$/'
 )"
+# 10. A test that does nothing on this machine says so, and the gate then compares the reason with its list.
+report "a test returns early without a reason: call muster_skip::skip first, or fail" "$(
+    git ls-files -co --exclude-standard -- '*.rs' | xargs -r -d '\n' scripts/skips/silent.py 2>&1
+)"
 
 long=$(git ls-files -co --exclude-standard -- '*.rs' | xargs -r -d '\n' wc -l 2>/dev/null | awk '$2 != "total" && $1 > 500 {print "  " $1 " " $2}' | sort -rn)
 [ -z "$long" ] || printf 'rules: warning: files over 500 lines: does each still have one purpose?\n%s\n' "$long"

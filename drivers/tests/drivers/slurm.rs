@@ -146,7 +146,7 @@ async fn slurm_jobs_of_others_are_kept_and_errors_are_distinguished() {
 #[tokio::test(flavor = "multi_thread")]
 async fn slurm_job_joins_as_a_worker_with_its_job_id() {
     let Some(muster) = std::env::var_os("MUSTER_BIN").filter(|path| Path::new(path).is_file()) else {
-        muster_skip::skip("MUSTER_BIN names no binary (scripts/test-rust.sh does)");
+        muster_skip::skip("MUSTER_BIN names no binary (scripts/suites/test-rust.sh does)");
         return;
     };
     let Some(mut cluster) = Cluster::start() else { return };

@@ -299,9 +299,7 @@ mod tests {
             let ran = std::process::Command::new("git").arg("-C").arg(top.path()).args(args).output();
             ran.is_ok_and(|ran| ran.status.success())
         };
-        if !git(&["init", "--quiet"]) {
-            return;
-        }
+        assert!(git(&["init", "--quiet"]), "the test needs git");
         std::fs::write(top.path().join(".gitignore"), "*.pyc\nbuild/\n").unwrap();
         assert!(git(&["add", "--force", "pre.pyc", "build/lib/a.so", "src"]));
         let ships = |ignore: &[&str]| {

@@ -520,7 +520,7 @@ async fn a_denied_device_cannot_be_opened(kind: Kind) {
     let mut shims = Shims::start(kind).await;
     let dir = shims.dir.path().to_owned();
     if let Some(why) = &shims.client.backend().devices_open {
-        return skip(why);
+        return skip(&format!("this machine cannot deny devices: {why}"));
     }
     let nodes: Vec<String> = (0..2u32).map(|minor| node(&dir, minor)).collect();
     let script = r#"for node in "$@"; do (exec 3<"$node") 2>&1 | grep -o 'No such device\|not permitted' || echo open; done"#;

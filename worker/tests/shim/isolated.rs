@@ -45,7 +45,7 @@ impl Lab {
         match trial(&dir) {
             _ if kind == Kind::None => skip("a sandbox needs cgroups"),
             Ok(()) => levels.push(Level::Sandbox),
-            Err(why) => skip(&why),
+            Err(why) => skip(&format!("this machine cannot isolate tasks: {why}")),
         }
         Some(Self { shims, dir, levels })
     }
@@ -202,7 +202,7 @@ pub async fn a_hostile_task_opens_no_devices_of_others(kind: Kind) {
     open(Path::new(&device), 0o666);
     for (token, level) in (2..).zip(lab.levels.clone()) {
         if let (Level::User, Some(why)) = (level, &devices_open) {
-            skip(why);
+            skip(&format!("this machine cannot deny devices: {why}"));
             continue;
         }
         // Without a driver, an allowed device has the error "No such device".
@@ -263,7 +263,7 @@ pub async fn a_hostile_task_leaves_no_process_outside_its_session(kind: Kind) {
 pub async fn an_isolated_task_cannot_reach_blocked_addresses(kind: Kind) {
     let Some(mut lab) = Lab::new(kind).await else { return };
     if let Err(why) = network::check(kind) {
-        return skip(&why);
+        return skip(&format!("this machine cannot filter connections: {why}"));
     }
     if !Path::new("/bin/bash").exists() {
         return skip("the test needs bash");
@@ -342,7 +342,7 @@ pub async fn an_isolated_task_ends_with_its_shim(kind: Kind) {
     if kind == Kind::None {
         return skip("each attempt has its own shim");
     }
-    let Some(level) = lab.levels.last().copied() else { return };
+    let level = *lab.levels.last().expect("a lab has the level `user`");
     let pid = lab.start_victim(level).await;
     crate::support::signal(lab.shims.shim_pid(), libc::SIGKILL);
     until("the end of the task", || (!alive(pid)).then_some(())).await;

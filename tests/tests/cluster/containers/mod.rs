@@ -36,7 +36,10 @@ pub(crate) fn contained(level: &str) -> Option<Cluster> {
         return None;
     }
     if worker["task_isolation"] != level {
-        muster_tests::skip(&worker["task_isolation_reason"]);
+        muster_tests::skip(format_args!(
+            "this machine cannot isolate tasks: {}",
+            worker["task_isolation_reason"]
+        ));
         return None;
     }
     Some(cluster)

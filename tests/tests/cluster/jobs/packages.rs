@@ -26,7 +26,7 @@ fn publish(dir: &Path, version: &str) {
 /// Adds a worker that has uv. Without it, the test is skipped.
 fn add_worker(cluster: &mut Cluster, name: &str, level: &str) -> bool {
     let Ok(uv) = std::env::var("MUSTER_TEST_UV") else {
-        muster_tests::skip("uv is missing; scripts/test-rust.sh installs it");
+        muster_tests::skip("uv is missing; scripts/suites/test-rust.sh installs it");
         return false;
     };
     cluster.add_worker_with(name, &["--isolation", level], &[("PATH", &format!("/usr/bin:/bin:{uv}"))]);

@@ -23,7 +23,10 @@ pub(crate) fn isolated(level: &str, env: &[(&str, &str)]) -> Option<Cluster> {
     if worker["task_isolation"] == level {
         return Some(cluster);
     }
-    muster_tests::skip(&worker["task_isolation_reason"]);
+    muster_tests::skip(format_args!(
+        "this machine cannot isolate tasks: {}",
+        worker["task_isolation_reason"]
+    ));
     None
 }
 

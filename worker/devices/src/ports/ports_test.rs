@@ -127,12 +127,11 @@ fn ports_of_gangs_are_named_as_for_nccl() {
     }
 }
 
-#[expect(clippy::print_stderr, reason = "a skipped test prints why")]
 fn real(name: &str) -> Option<Vec<PortSample>> {
     let traces = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/traces/sysfs-infiniband");
     let (file, dir) = (traces.join(format!("{name}.tar.gz")), tempfile::tempdir().unwrap());
     if !file.exists() {
-        eprintln!("skipped: {} is missing", file.display());
+        muster_skip::skip(format_args!("{} is missing", file.display()));
         return None;
     }
     assert!(
