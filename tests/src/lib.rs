@@ -26,3 +26,6 @@ pub use ports::free_port;
 pub use process::{Cli, Ran, in_checkout};
 pub use scripted_task::ScriptedTask;
 pub use wait::{freeze, until};
+
+/// The cluster version of the current program.
+pub const CLUSTER_VERSION: u64 = 5;

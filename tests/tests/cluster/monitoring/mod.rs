@@ -6,7 +6,7 @@ pub mod prometheus;
 pub mod traces;
 
 use muster_tests::cluster::pids_with;
-use muster_tests::{Cluster, Http, free_port, in_checkout, until};
+use muster_tests::{CLUSTER_VERSION, Cluster, Http, free_port, in_checkout, until};
 use nix::sys::signal::{Signal, kill};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -151,7 +151,7 @@ fn metrics_show_faults_of_tasks_shims_workers_and_the_store() {
     let mut cluster = Cluster::start(1, 1, &worker);
     until("the current version", SOON, || {
         let status = cluster.status()?;
-        if status["cluster_version"] == 4 { Ok(()) } else { Err(status.to_string()) }
+        if status["cluster_version"] == CLUSTER_VERSION { Ok(()) } else { Err(status.to_string()) }
     });
     let (address, bearer) = (cluster.member_address(0), format!("Bearer {}", cluster.user_token()));
     let member = || Http::new(&address, "GET", "/metrics").header("authorization", &bearer).send().text();

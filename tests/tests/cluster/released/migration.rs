@@ -2,7 +2,7 @@
 
 use super::{DataCopy, V0_2, WITHIN, check_dev_data, restored, start_new_workers};
 use muster_failpoint::{Place, Point, VARIABLE};
-use muster_tests::{free_port, until};
+use muster_tests::{CLUSTER_VERSION, free_port, until};
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::Child;
@@ -50,9 +50,10 @@ impl Members {
     }
 
     fn wait_voters(&self, count: usize) {
-        until(&format!("{count} voters with cluster version 3"), WITHIN, || {
+        until(&format!("{count} voters with cluster version {CLUSTER_VERSION}"), WITHIN, || {
             let status = self.copy.cli.json(&["cluster", "status"])?;
-            let is_so = muster_tests::cluster::voters(&status) == count && status["cluster_version"] == 4;
+            let is_so = muster_tests::cluster::voters(&status) == count
+                && status["cluster_version"] == CLUSTER_VERSION;
             is_so.then_some(()).ok_or_else(|| status.to_string() + &self.copy.logs())
         });
     }

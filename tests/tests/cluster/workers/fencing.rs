@@ -2,7 +2,7 @@
 //! verifies this.
 
 use crate::scaled;
-use muster_tests::{Cluster, until};
+use muster_tests::{CLUSTER_VERSION, Cluster, until};
 use nix::sys::signal::{Signal, kill};
 use std::time::{Duration, Instant};
 
@@ -68,7 +68,7 @@ fn start_elsewhere_after_a_hanging_agent(lease: &str, round: u64) {
 fn wait_for_the_newest_version(cluster: &Cluster) {
     until("the newest cluster version", Duration::from_secs(60), || {
         let status = cluster.status()?;
-        (status["cluster_version"] == 4).then_some(()).ok_or_else(|| status.to_string())
+        (status["cluster_version"] == CLUSTER_VERSION).then_some(()).ok_or_else(|| status.to_string())
     });
 }
 

@@ -20,7 +20,7 @@ pub mod pools;
 mod repairs;
 pub mod shims;
 
-use muster_tests::{Cluster, until};
+use muster_tests::{CLUSTER_VERSION, Cluster, until};
 use nix::sys::signal::{Signal, kill};
 use std::process::Child;
 use std::time::Duration;
@@ -31,7 +31,7 @@ pub(crate) const WORKER: [&str; 4] = ["--cpus", "4", "--notice-sources", ""];
 pub(crate) fn wait_upgraded(cluster: &Cluster) {
     until("the newest cluster version", SOON, || {
         let status = cluster.status()?;
-        (status["cluster_version"] == 4).then_some(()).ok_or_else(|| status.to_string())
+        (status["cluster_version"] == CLUSTER_VERSION).then_some(()).ok_or_else(|| status.to_string())
     });
 }
 
