@@ -1,4 +1,4 @@
-//! Messages of a session from or to a program of 0.2.0. Ends with 0.4.0.
+//! Messages of a session from or to a program of 0.2.0.
 
 use crate::convert::{BadBytes, pack, unpack};
 use crate::worker::{Register, Reports};

@@ -1,4 +1,4 @@
-//! The journal of an agent of 0.2.0, which ends with 0.4.0, and errors in version 2 of the shim's protocol.
+//! The journal of an agent of 0.2.0, and errors in version 2 of the shim's protocol.
 
 use muster_format::{Decode, Encode, Format, Read, Reader, TAGGED, Unreadable, Writer, compat::append};
 use serde::{Serialize, de::DeserializeOwned};

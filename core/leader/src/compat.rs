@@ -1,5 +1,4 @@
-//! Workers of earlier releases, which can also join or return after the cluster version has risen. The part for
-//! 0.2.0 ends with 0.4.0, and that for 0.3.0 with 0.5.0.
+//! Workers of earlier releases, which can also join or return after the cluster version has risen.
 
 use crate::training::large_gangs::is_large;
 use crate::{Leader, SessionId};

@@ -80,7 +80,7 @@ macro_rules! as_message {
 
 as_message!(Unstarted, BadOutput);
 
-/// The kind and the subject of a failure in a document of a 0.2.0 member. Ends with 0.4.0.
+/// The kind and the subject of a failure in a document of a 0.2.0 member.
 #[must_use]
 pub fn kind_of_cause(cause: &str) -> (CauseKind, Option<String>) {
     let cause = match cause.strip_suffix(')').and_then(|text| text.split_once('(')).unwrap_or((cause, "")) {

@@ -4,7 +4,7 @@ use crate::workers::gpu_model::shortened;
 use crate::workers::resources::GpuRequest;
 use crate::workers::worker::WorkerSpec;
 
-/// Removes what such a member would drop from a registration. Ends with 0.5.0.
+/// Removes what such a member would drop from a registration.
 pub fn lower_worker(spec: &mut WorkerSpec) {
     spec.gpu_counts.clear();
     spec.repair = None;

@@ -1,5 +1,5 @@
 //! What exists only for an earlier release. Readers of stored data, and rules that replay an old log, stay
-//! for ever. Code for a running peer stays for one release, and names the one that ends it.
+//! for ever. Code for a running peer names its release, and stays while [`version::OLDEST`] admits it.
 
 mod causes;
 pub mod gpus;

@@ -1,4 +1,4 @@
-//! A start order from or to a program of 0.2.0: its settings are variables. Ends with 0.4.0.
+//! A start order from or to a program of 0.2.0: its settings are variables.
 
 use super::settings::{Variables, from_json, json, parsed};
 use super::version::understood_by;

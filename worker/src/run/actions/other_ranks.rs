@@ -1,5 +1,4 @@
-//! Tells a rank above 0 that its outputs are not stored, while the cluster version has no flaws. Ends with
-//! 0.4.0.
+//! Tells a rank above 0 that its outputs are not stored, while the cluster version has no flaws.
 
 use std::path::Path;
 use walkdir::WalkDir;
