@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-RELEASE = "605b647"
+RELEASE = "fa83d5f"
 Figures = dict[str, float]
 
 # The options of each benchmark for both binaries: in a full run, and in a short one.
@@ -133,7 +133,7 @@ def main() -> None:
     parser.add_argument("--short", action="store_true", help="small sizes; the goals are for the full ones")
     parser.add_argument("--ours", default=os.environ.get("MUSTER_BIN", str(HERE.parent / "target/release/muster")))
     parser.add_argument("--package", metavar="BINARY", help="a third binary, such as that of a package")
-    parser.add_argument("--released", help=f"default: the binary of scripts/released.sh {RELEASE}")
+    parser.add_argument("--released", help=f"default: the binary of scripts/released.sh --optimised {RELEASE}")
     parser.add_argument("--dir", default=tempfile.gettempdir(), help="directory on a disk for clusters and files")
     parser.add_argument("--pause", type=float, default=0, help="seconds before each run, for a throttled disk")
     parser.add_argument("--json", type=Path, metavar="FILE", help="also write all figures of all rounds")
@@ -142,7 +142,7 @@ def main() -> None:
         parser.error(f"unknown benchmark: {', '.join(sorted(unknown))}")
     benches = args.benches or list(OPTIONS)
     rounds = args.rounds or (1 if args.short else 5)
-    script = [str(HERE.parent / "scripts/released.sh"), RELEASE]
+    script = [str(HERE.parent / "scripts/released.sh"), "--optimised", RELEASE]
     binaries = {"released": args.released or subprocess.check_output(script, text=True).strip(), "ours": args.ours}
     if args.package:
         binaries["package"] = args.package

@@ -59,7 +59,8 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--ours", type=os.path.abspath, default=str(HERE.parent / "target/release/muster"))
     args = parser.parse_args()
-    released = subprocess.check_output([HERE.parent / "scripts/released.sh", RELEASE], text=True).strip()
+    script = [str(HERE.parent / "scripts/released.sh"), "--optimised", RELEASE]
+    released = subprocess.check_output(script, text=True).strip()
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
     with tempfile.TemporaryDirectory() as folder:
