@@ -1,10 +1,12 @@
 //! Rolling upgrades: members and workers of a released program and of the current program in one
-//! cluster.
+//! cluster. The tests here begin at the last release, and those in [`earlier`] at the others.
+
+mod earlier;
 
 use crate::access::teams::User;
 use crate::{access::secrets, services::serving};
 use muster_tests::process::binary;
-use muster_tests::{Cluster, job_ids, until};
+use muster_tests::{CLUSTER_VERSION, Cluster, job_ids, until};
 use nix::sys::signal::{Signal, kill};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -19,9 +21,6 @@ const STRICT: &str = "strict: true\ntasks: {t: {run: 'false; true'}}";
 /// A job with a field that 0.3.0 lacks.
 const WITH_DIR: &str = "tasks: {t: {run: 'true', checkpoint: {dir: out}}}";
 
-/// The cluster version of the current program.
-const CLUSTER_VERSION: u64 = 4;
-
 /// The old side of an upgrade.
 struct Release {
     commit: &'static str,
@@ -32,22 +31,21 @@ struct Release {
 const V0_1: Release = Release { commit: "931d86d", version: "0.1.0", cluster_version: 1 };
 const V0_2: Release = Release { commit: "93e3b41", version: "0.2.0", cluster_version: 2 };
 const V0_3: Release = Release { commit: "605b647", version: "0.3.0", cluster_version: 3 };
+const V0_4: Release = Release { commit: "fa83d5f", version: "0.4.0", cluster_version: 4 };
 
 impl Release {
-    /// The released program. Reports the test as skipped if it is not in the cache.
+    /// The released program, unoptimised. Reports the test as skipped if it is not in the cache.
     fn program(&self) -> Option<PathBuf> {
         let folder = |name: &str| std::env::var_os(name).filter(|path| !path.is_empty()).map(PathBuf::from);
         let cache = folder("MUSTER_CACHE")
             .unwrap_or_else(|| folder("HOME").unwrap_or_default().join(".cache/muster"));
-        let path = cache.join("released").join(self.commit).join("muster");
+        let path = cache.join("released").join(self.commit).join("debug/muster");
         if path.is_file() {
             return Some(path);
         }
         muster_tests::skip(format_args!(
-            "no program of {} at {}; scripts/released.sh {} builds it",
-            self.version,
-            path.display(),
-            self.commit
+            "no program of {} in the cache; scripts/released.sh {} builds it",
+            self.version, self.commit
         ));
         None
     }
@@ -55,12 +53,7 @@ impl Release {
 
 #[test]
 fn rolling_upgrade_loses_no_job_and_keeps_running_tasks() {
-    check_rolling_upgrade(&V0_3);
-}
-
-#[test]
-fn rolling_upgrade_from_0_2_loses_no_job_and_keeps_running_tasks() {
-    check_rolling_upgrade(&V0_2);
+    check_rolling_upgrade(&V0_4);
 }
 
 fn check_rolling_upgrade(old: &Release) {
@@ -106,7 +99,11 @@ fn check_rolling_upgrade(old: &Release) {
     assert_eq!(run_cached(&cluster), 1);
     let upgraded = cluster.member_address(2);
     bob.does(&format!("submit team.yaml --wait --address {upgraded}"), "");
-    check_checkpoint_dir_is_refused(&cluster, old);
+    if old.cluster_version < V0_4.cluster_version {
+        check_checkpoint_dir_is_refused(&cluster, old);
+    } else {
+        check_checkpoint_dir_works(&cluster, 2);
+    }
     if old.cluster_version < V0_3.cluster_version {
         check_additions_are_refused(&cluster, old);
     } else {
@@ -206,144 +203,56 @@ fn check_strict_job_fails(cluster: &Cluster) {
     assert_eq!(doc["tasks"][0]["attempts"][0]["cause"], "exit(1)", "{doc:#}{}", cluster.logs());
 }
 
+/// A job with `checkpoint.dir` is accepted by the member at this position, and succeeds.
+fn check_checkpoint_dir_works(cluster: &Cluster, at: usize) {
+    let file = cluster.file("dir.yaml", WITH_DIR);
+    let ran = cluster.cli.run(&["submit", &file, "--wait", "--address", &cluster.member_address(at)]);
+    assert_eq!(ran.code, Some(0), "{ran:?}{}", cluster.logs());
+}
+
 #[test]
-fn upgraded_cluster_accepts_a_worker_of_0_3_but_no_such_member() {
-    let old = &V0_3;
+fn upgraded_cluster_accepts_a_worker_of_the_last_release_but_no_such_member() {
+    let old = &V0_4;
     let Some(released) = old.program() else { return };
-    let mut cluster = Cluster::start_with(&released, 1, 0, &[]);
-    cluster.program = binary();
-    let new = cluster.join_member(None, &[]);
-    cluster.wait_voters(&[1, 2]);
-    // Until the version rises, a member can return to the old program.
-    cluster.program.clone_from(&released);
-    restart_member(&mut cluster, new);
-    cluster.program = binary();
-    restart_member(&mut cluster, new);
-    restart_member(&mut cluster, 0);
-    wait_versions(&cluster, old, &[], &[]);
+    let mut cluster = upgraded_pair(old, &released);
 
     cluster.program = released;
     cluster.add_worker("w1", &WORKER);
     cluster.wait_workers(1);
-    check_strict_job_fails(&cluster);
-    let job = cluster.submit(&cluster.file("dir.yaml", WITH_DIR));
-    let why = cluster.cli.run(&["explain", &job.to_string()]).ok();
-    assert!(why.contains("too old for a field") && why.contains("upgrade worker w1"), "{why}");
 
-    assert_eq!(cluster.stop_member(new), Some(0));
-    cluster.restart_member(new);
-    assert_eq!(cluster.ended_member(new), Some(1));
-    assert!(cluster.member_log(new).contains("has format 4"), "{}", cluster.member_log(new));
-    cluster.program = binary();
-    cluster.restart_member(new);
-    cluster.wait_voters(&[1, 2]);
-    upgrade_worker(&mut cluster, "w1");
-    assert_eq!(cluster.finished(job, WITHIN)["state"], "succeeded");
+    check_checkpoint_dir_works(&cluster, 0);
+    assert_eq!(cluster.status().unwrap()["outdated"][0], format!("worker w1 runs version {}", old.version));
+    check_member_cannot_return(&mut cluster, 1);
 }
 
-#[test]
-fn old_shim_is_replaced_when_it_has_no_tasks() {
-    let Some(released) = V0_3.program() else { return };
-    let mut cluster = Cluster::start_with(&released, 1, 1, &WORKER);
-    cluster.program = binary();
-    restart_member(&mut cluster, 0);
-    let long = start_long_task(&cluster, "w1");
-    upgrade_worker(&mut cluster, "w1");
-    let dir = cluster.dir.path().display().to_string();
-
-    // These tasks need the whole worker, so each start follows the end of the previous task.
-    let task = format!("{{array: '0-5', resources: {{cpus: 8}}, run: 'echo $MUSTER_INDEX >> {dir}/ledger'}}");
-    let next = cluster.submit(&cluster.file("next.yaml", &format!("name: next\ntasks: {{t: {task}}}\n")));
-    end_long_task(&cluster, "w1", long);
-    let doc = cluster.finished(next, WITHIN);
-    assert_eq!(doc["state"], "succeeded", "{doc:#}{}", cluster.logs());
-    let ledger = std::fs::read_to_string(format!("{dir}/ledger")).unwrap();
-    let mut indexes: Vec<&str> = ledger.lines().collect();
-    indexes.sort_unstable();
-    assert_eq!(indexes, ["0", "1", "2", "3", "4", "5"]);
-
-    // The parent of a task is its shim.
-    let text = format!("name: shim\ntasks: {{t: {{run: 'readlink /proc/$PPID/exe > {dir}/shim'}}}}\n");
-    let (file, expected) = (cluster.file("shim.yaml", &text), binary().canonicalize().unwrap());
-    until(&format!("a task under the shim {}", expected.display()), WITHIN, || {
-        let doc = cluster.finished(cluster.submit(&file), WITHIN);
-        assert_eq!(doc["state"], "succeeded", "{doc:#}{}", cluster.logs());
-        let shim = std::fs::read_to_string(format!("{dir}/shim")).unwrap();
-        (Path::new(shim.trim()) == expected).then_some(()).ok_or_else(|| shim + &cluster.logs())
-    });
-    let logs = cluster.logs();
-    assert!(!logs.contains("the connection to the shim was lost"), "{logs}");
-}
-
-#[test]
-fn upgraded_cluster_accepts_old_workers_and_rejects_old_members() {
-    let old = &V0_2;
-    let Some(released) = old.program() else { return };
-    let mut cluster = Cluster::start_with(&released, 1, 0, &[]);
+/// Two members without workers, whose cluster the released program has created. The version has risen.
+fn upgraded_pair(old: &Release, released: &Path) -> Cluster {
+    let mut cluster = Cluster::start_with(released, 1, 0, &[]);
     cluster.program = binary();
     let new = cluster.join_member(None, &[]);
     cluster.wait_voters(&[1, 2]);
     wait_versions(&cluster, old, &[0], &[]);
     // Until the version rises, a member can return to the old program.
-    cluster.program.clone_from(&released);
+    cluster.program = released.to_owned();
     restart_member(&mut cluster, new);
     cluster.program = binary();
     restart_member(&mut cluster, new);
     restart_member(&mut cluster, 0);
     wait_versions(&cluster, old, &[], &[]);
-
-    cluster.program = released;
-    let late = cluster.join_member(None, &[]);
-
-    assert_eq!(cluster.ended_member(late), Some(4));
-    let log = cluster.member_log(late);
-    let reason =
-        format!("program version {} cannot join: the cluster has version {CLUSTER_VERSION}", old.version);
-    assert!(log.contains(&reason), "{log}");
-
-    cluster.add_worker("w1", &WORKER);
-    let job = cluster.submit(&cluster.file("j.yaml", "name: j\ntasks: {t: {run: 'true'}}\n"));
-    let doc = cluster.finished(job, WITHIN);
-    assert_eq!(doc["state"], "succeeded", "{doc:#}{}", cluster.logs());
-    assert_eq!(cluster.status().unwrap()["cluster_version"], CLUSTER_VERSION);
-
-    // That worker gets the settings that it knows, and ignores no other one.
-    secrets::set(&cluster, "KEY", "only-an-example");
-    assert_eq!(run_cached(&cluster), 1);
-    let job = cluster.submit(&cluster.file("strict.yaml", STRICT));
-    let why = cluster.cli.run(&["explain", &job.to_string()]).ok();
-    assert!(why.contains("too old for a field") && why.contains("upgrade worker w1"), "{why}");
-    assert_eq!(cluster.status().unwrap()["outdated"][0], "worker w1 runs version 0.2.0");
-
-    // The old program refuses migrated data, and leaves it whole.
-    assert_eq!(cluster.stop_member(new), Some(0));
-    cluster.restart_member(new);
-    assert_eq!(cluster.ended_member(new), Some(1));
-    assert!(cluster.member_log(new).contains("has format 4"), "{}", cluster.member_log(new));
-    cluster.program = binary();
-    cluster.restart_member(new);
-    cluster.wait_voters(&[1, 2]);
-    upgrade_worker(&mut cluster, "w1");
-    assert_eq!(cluster.finished(job, WITHIN)["tasks"][0]["attempts"][0]["cause"], "exit(1)");
+    cluster
 }
 
-#[test]
-fn programs_of_0_1_are_refused_with_the_next_step() {
-    let Some(released) = V0_1.program() else { return };
-    let mut cluster = Cluster::start_with(&released, 3, 1, &WORKER);
+/// The released `cluster.program` refuses the data of this member of a pair, and leaves it whole. The
+/// member then runs the current program again.
+fn check_member_cannot_return(cluster: &mut Cluster, at: usize) {
+    assert_eq!(cluster.stop_member(at), Some(0));
+    cluster.restart_member(at);
+    assert_eq!(cluster.ended_member(at), Some(1));
+    let log = cluster.member_log(at);
+    assert!(log.contains(&format!("has format {CLUSTER_VERSION}")), "{log}");
     cluster.program = binary();
-    assert_eq!(cluster.stop_member(2), Some(0));
-    cluster.restart_member(2);
-    assert_eq!(cluster.ended_member(2), Some(1));
-    assert!(cluster.member_log(2).contains("to 0.2.0 first"), "{}", cluster.member_log(2));
-
-    // All members together can skip a release, but the worker has to follow.
-    (0..2).for_each(|at| cluster.kill_member(at));
-    (0..3).for_each(|at| cluster.restart_member(at));
-    until("the refusal of the worker", WITHIN, || {
-        let log = std::fs::read_to_string(cluster.dir.path().join("w1.log")).unwrap();
-        log.contains("to 0.2.0 first").then_some(()).ok_or(log)
-    });
+    cluster.restart_member(at);
+    cluster.wait_voters(&[1, 2]);
 }
 
 /// Runs a job whose cache key depends on several settings. Returns how often its task has ever run.
