@@ -12,6 +12,7 @@ DECISIONS = [
     "rust: skipped: a test: this machine cannot isolate tasks: &quot;no namespaces&quot;",
     "packages: packages: skipped, rpmbuild is missing (apt-get install dpkg rpm binutils systemd)",
     "ansible: test_one_host (OneHost) ... skipped 'systemd-nspawn is not installed (apt-get install systemd)'",
+    "rust: skipped: upgrade::a: no program of 0.3.0 in the cache; scripts/released.sh 605b647 builds it",
     "deny: skipped: advisories, because their database cannot be reached: no answer in 60 s",
 ]
 FAILED_INSTALLATIONS = [

@@ -186,7 +186,7 @@ class Faults(RealProgram):
         self.frameworks = selected("FRAMEWORKS", FRAMEWORKS)
         self.faults = selected("FAULTS", [*FAULTS, *CHECKS])
         if "jax" in self.frameworks and "MUSTER_TEST_JAX" not in os.environ:
-            self.skipTest("MUSTER_TEST_JAX names no directory with a Python that has JAX; scripts/suites/test-real.sh sets it")
+            self.skipTest("MUSTER_TEST_JAX has no Python with JAX; scripts/suites/test-real.sh sets it")
 
     def test_culprits_effective_time_and_healthy_pauses(self) -> None:
         say(f"\nSEED={SEED}; the evidence of each miss goes to {MISSES}")
