@@ -44,8 +44,10 @@ impl Release {
             return Some(path);
         }
         muster_tests::skip(format_args!(
-            "no program of {} in the cache; scripts/released.sh {} builds it",
-            self.version, self.commit
+            "no program of {} at {}; scripts/released.sh {} builds it",
+            self.version,
+            path.display(),
+            self.commit
         ));
         None
     }
