@@ -2,6 +2,7 @@
 //! the data and the output of the released command line about it.
 
 mod migration;
+mod resumed_jobs;
 
 use muster_tests::cluster::kill_all_under;
 use muster_tests::documents::keeps;
@@ -46,6 +47,7 @@ const V0_2: Release = Release {
     recovery_key: Some("data/member/recovery-key"),
 };
 const V0_3: Release = Release { commit: "605b647", ..V0_2 };
+const V0_4: Release = Release { commit: "fa83d5f", ..V0_2 };
 
 impl Release {
     fn file(&self, name: &str) -> PathBuf {
@@ -185,6 +187,11 @@ fn start_dev(release: &Release) -> DataCopy {
 
 #[test]
 fn released_dev_directory_still_works() {
+    check_dev_data(&V0_4, &start_dev(&V0_4));
+}
+
+#[test]
+fn released_dev_directory_of_0_3_still_works() {
     check_dev_data(&V0_3, &start_dev(&V0_3));
 }
 
@@ -200,6 +207,11 @@ fn released_dev_directory_of_0_1_still_works() {
 
 #[test]
 fn released_jobs_on_hold_run_with_their_settings() {
+    check_jobs_on_hold(&V0_4);
+}
+
+#[test]
+fn released_jobs_on_hold_of_0_3_run_with_their_settings() {
     check_jobs_on_hold(&V0_3);
 }
 
@@ -230,22 +242,6 @@ fn check_jobs_on_hold(release: &Release) {
     wait_tasks(settings, &["succeeded", "failed", "succeeded", "succeeded"]);
     // The first task prints its secret and the date of the run.
     assert_eq!(copy.cli.run(&["logs", &format!("{settings}.secret")]).ok(), "ONLY-AN-EXAMPLE 2026-11-30\n");
-}
-
-#[test]
-fn released_training_on_hold_resumes_after_its_stall() {
-    let copy = start_dev(&V0_3);
-    let training = "10";
-
-    until("the release of the job", WITHIN, || copy.cli.json(&["release", training]));
-
-    // The first attempt saves step 4 and hangs, until its setting `stall` restarts it.
-    until("the end of the training", WITHIN, || {
-        let doc = copy.cli.json(&["show", training])?;
-        (doc["tasks"][0]["state"] == "succeeded").then_some(()).ok_or_else(|| doc.to_string() + &copy.logs())
-    });
-    let printed = copy.cli.run(&["logs", &format!("{training}.train")]).ok();
-    assert!(printed.contains("resumed at 4"), "{printed}");
 }
 
 #[test]
@@ -297,6 +293,11 @@ fn released_cluster_is_secured_step_by_step() {
 
 #[test]
 fn released_backup_restores_to_a_cluster() {
+    check_backup(&V0_4);
+}
+
+#[test]
+fn released_backup_of_0_3_restores_to_a_cluster() {
     check_backup(&V0_3);
 }
 
@@ -348,6 +349,11 @@ fn start_new_workers(copy: &mut DataCopy, address: &str) {
 
 #[test]
 fn released_cluster_of_three_still_works() {
+    check_cluster_of_three(&V0_4);
+}
+
+#[test]
+fn released_cluster_of_three_of_0_3_still_works() {
     check_cluster_of_three(&V0_3);
 }
 
