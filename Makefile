@@ -76,7 +76,7 @@ test-gpu: setup ## run the GPU tests with this machine's driver; skipped without
 test-real: setup ## run torchrun, Ray, Jupyter and others as jobs; installs 6 GB once
 	@scripts/suites/test-real.sh
 
-test-resume: setup ## interrupt six programs with checkpoint.dir; needs GROMACS, and installs 6 GB once
+test-resume: setup ## interrupt eleven programs with checkpoint.dir; needs GROMACS and LAMMPS, and installs 6 GB once
 	@scripts/suites/test-real.sh resume
 
 test-faults: setup ## cause seven faults in the Trainer, Lightning, FSDP2 and JAX; FRAMEWORKS, FAULTS and SEED select

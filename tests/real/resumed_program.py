@@ -8,6 +8,7 @@ gives the program its pace, and holds it in a save.
 from __future__ import annotations
 
 import contextlib
+import fnmatch
 import os
 import pathlib
 import re
@@ -32,7 +33,11 @@ class ResumedProgram(RealProgram):
     # Steps between two saves, and lines of progress in this time.
     save_steps: ClassVar[int] = 5
     save_lines: ClassVar[int] = 5
-    half_written: ClassVar[str]  # the path of the file in which a save is killed, as a pattern
+    save_every: ClassVar[float] = SAVE_EVERY
+    # The path of the file in which a save is killed, as a pattern. With None, the kill comes between two saves.
+    half_written: ClassVar[str | None]
+    left_by_kill: ClassVar[str] = ""  # names that the kill in a save leaves in `out` for good, as a pattern
+    checkpoint: ClassVar[Json] = {}  # further fields of `checkpoint`
     is_gang: ClassVar[bool] = False  # two workers with two processes each
 
     def setUp(self) -> None:
@@ -63,7 +68,7 @@ class ResumedProgram(RealProgram):
         """The results that the program has printed, and the saves that it has kept."""
         lines = [line for line in printed.splitlines() if line.startswith("result")]
         self.assertTrue(lines, printed)
-        return lines, sorted(path.name for path in out.iterdir())
+        return lines, sorted(path.name for path in out.iterdir() if not fnmatch.fnmatch(path.name, self.left_by_kill))
 
     def set_pace(self, seconds_per_save: float) -> None:
         # A program that reads an empty file would not pause.
@@ -79,14 +84,14 @@ class ResumedProgram(RealProgram):
         )
         task: Json = {
             "run": (launcher if self.is_gang else "") + self.command,
-            "checkpoint": {"dir": "out"},
+            "checkpoint": {"dir": "out"} | self.checkpoint,
             # These serve the test: its pace, a quick loss, an attempt after the kill, and a look at the folder.
             "env": self.env,
             "lease": "10s",
             "retry": {"attempts": 2, "backoff": {"initial": "100ms"}},
             "outputs": {"out": {"path": "out", "per_rank": self.is_gang}},
         }
-        self.set_pace(SAVE_EVERY)
+        self.set_pace(self.save_every)
         return self.cluster.submit({"train": task | ({"workers": 2} if self.is_gang else {})}, self.workdir)
 
     def interrupt(self, job: str) -> list[int]:
@@ -99,15 +104,13 @@ class ResumedProgram(RealProgram):
         second = self.saved(job, 2)
         cluster.muster("worker", "notice", noticed, "--withdraw")
         cluster.muster("drill", "lose-worker", (second.get("ranks") or [second])[-1]["worker"], codes=(0, 1))
-        # 3. A kill in a save.
+        # 3. A kill.
         self.saved(job, 3)
-        (self.control / "hold").write_text(self.half_written)
-        cluster.before_end(job, "a half-written save", (self.control / "held").exists, seconds=START)
-        time.sleep(HANG)
-        (self.control / "hold").unlink()
-        self.set_pace(0)
+        if self.half_written is not None:
+            self.hang_in_save(job, self.half_written)
         for pid in cluster.processes():
             kill(pid)
+        self.set_pace(0)
         until("the end of the job", lambda: cluster.json("show", job)["state"] != "running", START, pause=1)
         self.assertEqual(cluster.end(job), 0)
 
@@ -117,9 +120,17 @@ class ResumedProgram(RealProgram):
         self.assertEqual(first[0], 0)
         self.assertGreater(second_steps[0], first[-1] - self.save_steps, "the notice has lost a complete save")
         self.assertGreater(third[0], second_steps[0], "the loss has lost a committed save")
-        self.assertTrue(third[-1] - self.save_steps < last[0] <= third[-1], f"{last[0]} is not the last save: {third}")
+        # A kill between two saves can come after a step and before its line.
+        done = third[-1] + (self.half_written is None)
+        self.assertTrue(third[-1] - self.save_steps < last[0] <= done, f"{last[0]} is not the last save: {third}")
         self.assertNotIn("other paths", cluster.muster("show", job).stdout)
         return [first[0], second_steps[0], third[0], last[0]]
+
+    def hang_in_save(self, job: str, half_written: str) -> None:
+        (self.control / "hold").write_text(half_written)
+        self.cluster.before_end(job, "a half-written save", (self.control / "held").exists, seconds=START)
+        time.sleep(HANG)
+        (self.control / "hold").unlink()
 
     def saved(self, job: str, number: int) -> Json:
         """Waits until this attempt has committed a save of its own, and returns the attempt."""
@@ -145,8 +156,13 @@ class ResumedProgram(RealProgram):
         printed = ""
         for start, end in zip(starts, [*starts[1:], None], strict=True):
             self.set_pace(0 if end is None else 1)
+            command = self.command
+            if start > 0 and "resume" in self.checkpoint:
+                command = self.checkpoint["resume"]
+                done = (folder / "out").glob(self.checkpoint["done"])
+                env["MUSTER_RESUME_SAVE"] = str(max(done, key=lambda file: file.stat().st_mtime))
             with subprocess.Popen(
-                ["/bin/sh", "-c", launcher + self.command], cwd=folder, env=env | self.env | {"PYTHONUNBUFFERED": "1"},
+                ["/bin/sh", "-c", launcher + command], cwd=folder, env=env | self.env | {"PYTHONUNBUFFERED": "1"},
                 stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
             ) as program:
                 printed = self.follow(program, end)
@@ -167,7 +183,7 @@ class ResumedProgram(RealProgram):
                     kill(pid)
                 break
             if end is not None and done >= end - self.save_steps:
-                self.set_pace(3)
+                self.set_pace(min(3, self.save_every))
         return printed
 
 

@@ -1,10 +1,12 @@
-"""Six programs that know nothing of Muster resume with `checkpoint.dir`. resumed_program.py has the method."""
+"""Eleven programs that know nothing of Muster resume with `checkpoint.dir`. resumed_program.py has the method."""
 
 import pathlib
 import subprocess
 import unittest
 
 from resumed_program import SAVE_EVERY, ResumedProgram
+
+OFTEN = 2.0  # seconds between two saves of a program that saves more often than `settle`
 
 
 class XGBoost(ResumedProgram):
@@ -63,6 +65,84 @@ class Lightning(ResumedProgram):
     half_written = "/tmp/tmp????????"  # it moves each complete file into the folder
 
     def test_resume_lightning(self) -> None:
+        self.assert_survives()
+
+
+class Optuna(ResumedProgram):
+    """Keeps an SQLite database open. The kill comes in a transaction, which its journal must undo."""
+
+    modules = ("optuna",)
+    project = "optuna"
+    command = "python3 search.py"
+    save_every = OFTEN
+    half_written = "*/out/study.db"
+
+    def test_resume_optuna(self) -> None:
+        self.assert_survives()
+
+
+class Hdf5(ResumedProgram):
+    """Never closes its only file. A save is a flush."""
+
+    modules = ("h5py",)
+    project = "hdf5"
+    command = "python3 simulate.py"
+    save_every = OFTEN
+    half_written = None  # HDF5 has no journal, so a kill in a flush can destroy the file on one disk too
+
+    def test_resume_hdf5(self) -> None:
+        self.assert_survives()
+
+
+class Lammps(ResumedProgram):
+    """Needs another input script for a resume, and the path of the save."""
+
+    programs = ("lmp",)
+    project = "lammps"
+    command = "lmp -screen none -in start.in"
+    checkpoint = {
+        "done": "step-*/DONE",
+        "resume": 'lmp -screen none -in continue.in -var save "$(dirname "$MUSTER_RESUME_SAVE")"',
+    }
+    save_every = OFTEN
+    half_written = "*/melt.restart"
+
+    def setUp(self) -> None:
+        super().setUp()
+        # Open MPI would start a daemon, and leave its files in /tmp after a kill.
+        self.env |= {"OMPI_MCA_ess_singleton_isolated": "1", "OMPI_MCA_orte_tmpdir_base": str(self.control)}
+
+    def test_resume_lammps(self) -> None:
+        self.assert_survives()
+
+
+class CatBoost(ResumedProgram):
+    """Writes each snapshot under a temporary name, beside logs that stay open."""
+
+    modules = ("catboost",)
+    project = "catboost"
+    command = "python3 train.py"
+    save_steps = 1
+    save_lines = 2
+    save_every = OFTEN
+    half_written = "*/out/*.tmp"
+    left_by_kill = "*.tmp"
+
+    def test_resume_catboost(self) -> None:
+        self.assert_survives()
+
+
+class OpenMm(ResumedProgram):
+    """Replaces one checkpoint, beside a trajectory that stays open and whose header changes with each frame."""
+
+    modules = ("openmm",)
+    project = "openmm"
+    command = "python3 simulate.py"
+    save_every = OFTEN
+    half_written = "*/out/*.tmp"
+    left_by_kill = "*.tmp"
+
+    def test_resume_openmm(self) -> None:
         self.assert_survives()
 
 
