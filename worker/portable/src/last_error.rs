@@ -2,7 +2,7 @@
 //! launchers say about their children. The worker reports its kind, and clients print its line.
 
 use crate::peer_messages::{is_about_peer, is_library_exception, is_library_frame, is_library_log};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Exceptions of launchers and signal handlers, which only follow the real one.
 const WRAPPERS: [&str; 5] = [
@@ -89,6 +89,8 @@ impl LastError {
         // The tracebacks of several processes can be mixed.
         let mut tracebacks = BTreeMap::<Prefix, Traceback>::new();
         let mut last = None;
+        // The processes that have begun a warning of Python, and not yet printed its source line.
+        let mut warning = BTreeSet::<Prefix>::new();
         for (at, line) in lines {
             // A progress bar overwrites its line.
             let (prefix, line) = without_prefix(line.trim_end().rsplit('\r').next().unwrap_or_default());
@@ -101,7 +103,11 @@ impl LastError {
             if errors.iter_mut().any(|it| it.prefix() == prefix && it.takes_reason(line, at)) {
                 continue;
             }
-            last = Some((line, at, prefix));
+            let is_source_of_warning = line.starts_with("  ") && warning.remove(&prefix);
+            if begins_python_warning(line) {
+                warning.insert(prefix);
+            }
+            last = (!is_source_of_warning).then_some((line, at, prefix));
             let traceback = tracebacks.entry(prefix).or_default();
             if let Some(child) = failed_child(line, at) {
                 found.child = Some(child);
@@ -229,6 +235,15 @@ fn failed_child(line: &str, at: u64) -> Option<(i32, ErrorLine)> {
     Some((code, ErrorLine { text: format!("its process {text}"), at, local, pid, ..ErrorLine::default() }))
 }
 
+/// Whether the line is like `train.py:7: FutureWarning: text`. The text can have more lines. The next indented
+/// line is the statement that has caused the warning.
+fn begins_python_warning(line: &str) -> bool {
+    let mut parts = line.split(": ");
+    let has_line_number = parts.next().is_some_and(|place| place.ends_with(|c: char| c.is_ascii_digit()));
+    has_line_number
+        && parts.next().is_some_and(|category| category.trim_end_matches(':').ends_with("Warning"))
+}
+
 /// Whether the line is a warning, or a frame of the C++ stack that c10 prints after one.
 fn is_warning(line: &str) -> bool {
     line.starts_with("[W") || line.starts_with("frame #") || line.to_ascii_lowercase().contains("warn")
@@ -312,6 +327,21 @@ mod tests {
         ] {
             let found = LastError::of(text.lines().map(|line| (0, line))).exception;
             assert_eq!(found.as_ref().map(|it| (it.text.as_str(), it.is_about_peer)), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn last_line_is_not_the_source_line_of_a_warning() {
+        const WARNING: &str = "/work/train.py:196: FutureWarning: `GradScaler(args...)` is deprecated.";
+        for (rest, expected) in [
+            ("  scaler = GradScaler()", None),
+            ("Use another one.\n  scaler = GradScaler()", None),
+            ("  scaler = GradScaler()\n  no data", Some("no data")),
+            ("no data", Some("no data")),
+        ] {
+            let text = format!("{WARNING}\n{rest}");
+            let found = LastError::of(text.lines().map(|line| (0, line))).last_line;
+            assert_eq!(found.as_ref().map(|it| it.text.as_str()), expected, "{text}");
         }
     }
 }

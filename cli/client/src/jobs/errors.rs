@@ -27,6 +27,9 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(3);
 
 /// In place of the kind of a failure, for the culprit of a stall.
 const STALLED: &str = "stalled";
+/// The cause of an attempt that was killed, also in place of the kind of a failure. Its last line is no error,
+/// because a program cannot report this signal.
+const SIGKILL: &str = "signal(9)";
 
 fn is_of_program(kind: CauseKind) -> bool {
     matches!(kind, CauseKind::Exit | CauseKind::Signal)
@@ -105,7 +108,8 @@ pub(super) async fn of_attempt(
     let mut ranks: Vec<(Option<u32>, &str)> =
         attempt.rank_failures.iter().map(|it| (Some(it.rank), it.kind.as_str())).collect();
     if ranks.is_empty() && is_of_program(attempt.kind().0) {
-        ranks.push((attempt.failed_rank.filter(|_| attempt.ranks.len() > 1), ""));
+        let kind = if attempt.cause.as_deref() == Some(SIGKILL) { SIGKILL } else { "" };
+        ranks.push((attempt.failed_rank.filter(|_| attempt.ranks.len() > 1), kind));
     }
     if attempt.kind().0 == CauseKind::Stalled {
         let culprit = attempt.failed_rank.filter(|_| attempt.ranks.len() > 1);
@@ -173,6 +177,8 @@ fn error_in(stderr: &str, kind: &str) -> Option<String> {
     let child = child.map(|(_, line)| line);
     let line = if kind == FailureKind::Killed.word() {
         return Some(child.map_or_else(|| "killed by a signal".to_owned(), |line| shown(&line.text)));
+    } else if kind == SIGKILL {
+        exception.or(child)
     } else if kind == FailureKind::Exited.word() && !has_raised {
         child.or(last_line)
     } else {
@@ -219,5 +225,11 @@ mod tests {
             grouped(vec![error(2, "KeyError: \x1b[2J\nbye"), error(0, "EOFError"), error(1, "EOFError")]);
         assert_eq!(lines, ["  rank 2: KeyError: \\u{1b}[2J", "  ranks 0, 1: EOFError"]);
         assert!(beyond(&["EOFError".to_owned()], lines[1..].to_vec()).is_empty());
+    }
+
+    #[test]
+    fn last_line_before_sigkill_is_no_error() {
+        assert_eq!(error_in("epoch 3", SIGKILL), None);
+        assert_eq!(error_in("no data", "").as_deref(), Some("no data"));
     }
 }
