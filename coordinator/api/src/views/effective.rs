@@ -10,6 +10,7 @@ use muster_model::jobs::attempt::{Attempt, Cause, StopReason};
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::placement::Seat;
 use muster_model::time::{Stamp, Tick};
+use muster_model::training::first_failure::shares_error;
 use muster_model::training::timesheet::{Split, Stint, Timesheet, splits};
 use muster_model::workers::lease::LEADER_LEASE_MS;
 use muster_model::workers::spot::interval_ms;
@@ -144,7 +145,9 @@ impl<'a> Row<'a> {
         };
         let is_of_checkpoint =
             ended.verdicts.is_failed_load || matches!(ended.cause, Cause::BadCheckpoint { .. });
-        let has_no_culprit = is_of_checkpoint || ended.cause.server_outage().is_some();
+        let is_of_program = matches!(ended.cause, Cause::Exit(_) | Cause::Signal(_))
+            && ended.failed_rank.is_some_and(|rank| shares_error(&ended.remnants, rank));
+        let has_no_culprit = is_of_checkpoint || is_of_program || ended.cause.server_outage().is_some();
         // A preemption has no culprit. A requeue is the user's answer to a stall.
         let culprit = match ended.cause {
             Cause::Evicted(reason) => row.culprit.filter(|_| reason == StopReason::Hold),

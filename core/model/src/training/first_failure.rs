@@ -120,6 +120,16 @@ pub fn failed_alone(remnants: &[Remnant], rank: u32) -> bool {
     !all().any(|it| it.rank != rank && alike.contains(&it.kind) && it.at().0.abs_diff(own.at().0) <= DOUBT_MS)
 }
 
+/// Whether the rank and another one have each ended with an error of their own at about the same time. That
+/// is an error of their program, so neither is its culprit.
+#[must_use]
+pub fn shares_error(remnants: &[Remnant], rank: u32) -> bool {
+    let own = remnants.iter().filter_map(Remnant::failure).find(|it| it.rank == rank);
+    let has_error =
+        own.is_some_and(|it| matches!(it.kind, FailureKind::Error | FailureKind::ErrorThenStopped));
+    has_error && !failed_alone(remnants, rank)
+}
+
 /// The process of `rank` that failed.
 #[must_use]
 pub fn failed_process(remnants: &[Remnant], rank: u32) -> Option<ProcessName> {
@@ -180,6 +190,21 @@ mod tests {
         ] {
             let both = [RankFailure::new(0, own, 0), RankFailure::new(1, other, 0)].map(Remnant::Failure);
             assert_eq!(failed_alone(&both, 0), expected, "{own:?}, {other:?}");
+        }
+    }
+
+    #[test]
+    fn shared_error_needs_two_ranks_with_errors_at_about_the_same_time() {
+        for (own, other, later_ms, expected) in [
+            (Error, Error, 900, true),
+            (Error, ErrorThenStopped, 0, true),
+            (Error, Error, 3_000, false),
+            (Error, LostPeer, 0, false),
+            (Exited, Exited, 0, false),
+        ] {
+            let other = RankFailure { reported: Tick(later_ms), ..RankFailure::new(1, other, 0) };
+            let both = [RankFailure::new(0, own, 0), other].map(Remnant::Failure);
+            assert_eq!(shares_error(&both, 0), expected, "{both:?}");
         }
     }
 }

@@ -42,6 +42,28 @@ fn effective_time_adds_up_and_has_the_cost_of_an_interruption() {
     }
 }
 
+#[test]
+fn interruption_by_an_error_of_all_ranks_has_no_culprit() {
+    const JOB: &str = r#"
+tasks:
+  train:
+    workers: 2
+    resources: {gpus: 1}
+    retry: {attempts: 2}
+    run: |
+      [ -n "$MUSTER_RESUME_FROM" ] && exit 0
+      trap '' TERM
+      echo w > "$MUSTER_CHECKPOINT_DIR/w"
+      muster checkpoint commit "$MUSTER_CHECKPOINT_DIR" --step 1
+      echo 'ValueError: no data' >&2; sleep 0.5; exit 1
+"#;
+    let cluster = Cluster::start(1, 2, &["--gpus", "1xH100-80GB"]);
+    let id = cluster.submit(&cluster.file("job.yaml", JOB));
+    let job = cluster.finished(id, Duration::from_secs(60));
+    let cut = &job["tasks"][0]["effective_time"]["interruptions"][0];
+    assert!(cut["cause"] == "exit(1)" && cut["rank"].is_null() && cut["worker"].is_null(), "{job}");
+}
+
 /// A first save is committed only after `settle`, while the program works on.
 #[test]
 fn work_between_a_watched_save_and_its_commit_is_lost() {
