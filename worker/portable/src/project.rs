@@ -107,7 +107,7 @@ impl Project {
         let mut warnings: Vec<String> = unread.iter().map(|lock| warning(lock, lock)).collect();
         let settings = [
             ("pixi.lock", "the dependencies of pixi", of_pixi.as_table().is_some_and(|it| !it.is_empty())),
-            ("pdm.lock", "[tool.pdm]", has("tool.pdm.dev-dependencies") || has("tool.pdm.resolution")),
+            ("pdm.lock", "[tool.pdm]", has_pdm_group_for_tasks(&project) || has("tool.pdm.resolution")),
         ];
         for (lock, what, holds) in settings {
             if holds && matches!(kind, Kind::Project | Kind::Lock) && !unread.contains(&lock) {
@@ -274,6 +274,13 @@ pub fn decoded(bytes: &[u8]) -> String {
     }
 }
 
+/// Whether PDM installs a group that a task may need. Those for tests, linters and manuals make no difference to it.
+fn has_pdm_group_for_tasks(project: &Value) -> bool {
+    const OF_DEVELOPERS: [&str; 7] = ["dev", "test", "lint", "doc", "typ", "format", "tox"];
+    let is_of_developers = |group: &str| OF_DEVELOPERS.iter().any(|start| group.starts_with(start));
+    keys(project, "tool.pdm.dev-dependencies").iter().any(|group| !is_of_developers(group))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -325,6 +332,14 @@ mod tests {
             ("pyproject.toml", "", "poetry.lock", 0),
             ("pyproject.toml", "tool.pixi.dependencies.a = '*'", "pixi.lock", 1),
             ("pyproject.toml", "tool.pixi.dependencies.a = '*'", "none", 1),
+            (
+                "pyproject.toml",
+                "tool.pdm = {version.source = 'scm', dev-dependencies.test = ['a']}",
+                "none",
+                0,
+            ),
+            ("pyproject.toml", "tool.pdm.dev-dependencies = {test = ['a'], train = ['b']}", "none", 1),
+            ("pyproject.toml", "tool.pdm.resolution.overrides.a = '1'", "none", 1),
             ("r.txt", "a>=1", "poetry.lock", 1),
             ("r.txt", "# exported\na==1 \\\n  --hash=b", "poetry.lock", 0),
         ] {
