@@ -4,14 +4,14 @@
 
 use super::plain;
 use crate::shim::client::AttemptDirs;
-use crate::shim::client::launch::{placed_at, restored_folder};
+use crate::shim::client::launch::{placed_at, restored_at, restored_folder};
 use muster_format::Stored;
 use muster_isolation::with_rights_of;
 use muster_model::workers::instruction::LaunchOrder;
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use walkdir::WalkDir;
+use walkdir::{DirEntry, WalkDir};
 
 /// The `directory` of a job.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Stored)]
@@ -82,11 +82,45 @@ impl Places {
         self.top(below).join(plain(below))
     }
 
+    /// The files of an output that this attempt has written, if the others may be restored ones. `None` for an
+    /// output that has nothing of `checkpoint.dir`. Blocks.
+    pub fn written_after_restore(&self, below: &str) -> Option<Vec<String>> {
+        let root = self.out.parent().filter(|_| self.is_in_start(below))?;
+        let restored = restored_at(root)?;
+        let output = self.path(below);
+        if !has_restored(root, &self.start, &output) {
+            return None;
+        }
+        let is_written =
+            |entry: &DirEntry| entry.path().metadata().is_ok_and(|it| is_written_after(&it, restored));
+        let name = |entry: DirEntry| {
+            let below = entry.path().strip_prefix(&output).ok().filter(|_| entry.depth() > 0);
+            below.map_or(entry.file_name(), Path::as_os_str).to_string_lossy().into_owned()
+        };
+        let all = WalkDir::new(&output).sort_by_file_name().into_iter();
+        let all = all.filter_entry(|entry| entry.file_name() != "__pycache__").flatten();
+        Some(with_rights_of(&self.out, || all.filter(is_written).map(name).collect()))
+    }
+
     /// The path of an output in messages.
     pub fn shown(&self, below: &str, part: &Path) -> String {
         let top = if self.is_in_start(below) { "$MUSTER_WORKDIR" } else { "$MUSTER_OUTPUT_DIR" };
         format!("{top}/{}", part.display())
     }
+}
+
+/// Whether the path of an `output` is in the restored `checkpoint.dir` of the attempt in `root`, or contains it.
+fn has_restored(root: &Path, start: &Path, output: &Path) -> bool {
+    let Some(folder) = restored_folder(root).map(|folder| start.join(folder)) else { return false };
+    output.starts_with(&folder) || (folder.starts_with(output) && folder.exists())
+}
+
+/// Whether this is a file whose content is from after the time `restored`. One of its times would not show that:
+/// a restored file has the time of modification of another machine, and the hard link of a commit changes the other.
+fn is_written_after(found: &std::fs::Metadata, restored: (i64, i64)) -> bool {
+    let modified = (found.mtime(), found.mtime_nsec());
+    let changed = (found.ctime(), found.ctime_nsec());
+    !found.is_dir() && modified.min(changed) > restored
 }
 
 /// Whether an output of the attempt in `root` is `below` the directory `start` instead of at `in_out`. Files that were only
@@ -97,10 +131,7 @@ pub(crate) fn is_in_start(root: &Path, in_out: &Path, start: &Path, below: &str)
         return false;
     }
     let in_start = start.join(below);
-    let is_restored =
-        |folder: PathBuf| in_start.starts_with(&folder) || (folder.starts_with(&in_start) && folder.exists());
-    let has_earlier = restored_folder(root).map(|folder| start.join(folder)).is_some_and(is_restored);
-    let since = if has_earlier { (0, 0) } else { placed_at(root) };
+    let since = if has_restored(root, start, &in_start) { (0, 0) } else { placed_at(root) };
     // Unlike the time of modification, this one is also new for files that were unpacked or moved.
     let is_new = |found: std::fs::Metadata| !found.is_dir() && (found.ctime(), found.ctime_nsec()) >= since;
     let below = WalkDir::new(&in_start).into_iter().filter_entry(|entry| entry.file_name() != "__pycache__");
@@ -172,5 +203,29 @@ mod tests {
         assert!(in_start(&dirs, Some(&shared), "new").is_empty());
         let remark = shared.remark(&dirs.out, &[("model".to_owned(), "new".to_owned())]).unwrap();
         assert!(remark.starts_with("muster: output model is not taken from "), "{remark}");
+    }
+
+    #[tokio::test]
+    async fn restored_file_is_written_by_the_attempt_only_if_it_has_changed() {
+        let top = tempfile::tempdir().unwrap();
+        let dirs = AttemptDirs::below(top.path(), 1);
+        let work = dirs.work();
+        write(&work, &["out/best", "out/last", "out/step-1/shard"]);
+        symlink("step-1", work.join("out/latest")).unwrap();
+        mark_restored(&dirs, "out").unwrap();
+        mark(&dirs, "1.main-2").await.unwrap();
+        write(&work, &["out/last", "out/step-2/shard", "report"]);
+        std::fs::hard_link(work.join("out/best"), dirs.root.join("committed")).unwrap();
+        for (path, expected) in [
+            ("out", Some("last step-2/shard")),
+            ("out/last", Some("last")),
+            ("out/best", Some("")),
+            ("out/latest", Some("")),
+            ("report", None),
+        ] {
+            let places = Places::find(&dirs, None, &[(String::new(), path.to_owned())]);
+            let written = places.written_after_restore(path).map(|names| names.join(" "));
+            assert_eq!(written.as_deref(), expected, "{path}");
+        }
     }
 }

@@ -16,15 +16,31 @@ pub(crate) fn in_background(root: &Path) -> Option<Remnant> {
     (!programs.is_empty()).then_some(Remnant::Flaw(Flaw::Background { programs }))
 }
 
-/// What a rank above 0 has at the paths of the `outputs` that only rank 0 stores.
+/// What a rank above 0 has at the paths of the `outputs` that only rank 0 stores. A restored file that the rank has
+/// not changed is not its output: rank 0 has got it too.
 pub(crate) async fn unstored(rank: u32, places: &Places, outputs: &[(String, String)]) -> Vec<Remnant> {
     let mut all = Vec::new();
     for (name, path) in outputs {
-        if let Ok(packed) = super::packed(name, places, path, None).await {
-            all.extend(content(name, rank, &packed, places.is_in_start(path)));
+        let written = written_after_restore(places, path).await;
+        if written.as_ref().is_some_and(Vec::is_empty) {
+            continue;
         }
+        let Ok(packed) = super::packed(name, places, path, None).await else { continue };
+        // The digest is that of all files, because ranks that write the same files also have the same older ones.
+        let mut found = content(name, rank, &packed, places.is_in_start(path));
+        if let (Some(Remnant::Content { files, .. }), Some(written)) = (&mut found, written) {
+            *files = listed(written.into_iter());
+        }
+        all.extend(found);
     }
     all
+}
+
+/// See [`Places::written_after_restore`]. After an error, all files count as written, so that no loss is hidden.
+async fn written_after_restore(places: &Places, below: &str) -> Option<Vec<String>> {
+    let places = places.clone();
+    let below = below.to_owned();
+    muster_proto::tasks::blocking(move || places.written_after_restore(&below)).await.ok()?
 }
 
 /// Identifies the files of an output, without their times and modes. `None` if it has none.

@@ -12,7 +12,7 @@ pub(crate) mod stray;
 mod untouched;
 
 pub use left::{begin_preparing, end_preparing, mark, mark_resumed};
-pub(crate) use left::{mark_restored, placed_at, restored_folder};
+pub(crate) use left::{mark_restored, placed_at, restored_at, restored_folder};
 
 use std::collections::BTreeSet;
 use std::io;

@@ -134,6 +134,11 @@ pub(crate) fn restored_folder(root: &Path) -> Option<PathBuf> {
     std::fs::read_link(root.join(RESTORED)).ok()
 }
 
+/// The time of [`mark_restored`] for the attempt in `root`. `None` if it has no restored folder.
+pub(crate) fn restored_at(root: &Path) -> Option<(i64, i64)> {
+    root.join(RESTORED).symlink_metadata().ok().map(|mark| (mark.mtime(), mark.mtime_nsec()))
+}
+
 async fn write_mark(file: PathBuf, name: &str) -> io::Result<()> {
     let written = || -> io::Result<(i64, i64)> {
         std::fs::write(&file, name)?;
