@@ -154,7 +154,7 @@ impl Loaded {
         if let Some(dir) = &self.workdir {
             let files =
                 muster_blobs::Workdir { dir, ignore: &self.ignore, gitignore: self.gitignore, times: false };
-            let message = ignored::warning(&files, ignored::PatternPlace::JobFile);
+            let message = ignored::warning(&files, ignored::PatternPlace::JobFile, Some(source));
             let old = stale::warnings(&self.spec, &files, ignored::PatternPlace::JobFile);
             let messages = message.into_iter().chain(old);
             self.warnings

@@ -45,6 +45,10 @@ pub struct Rendered {
     pub container: Option<Container>,
     /// `checkpoint.dir`, which can differ between the indices of an array.
     pub checkpoint_dir: Option<String>,
+    /// `checkpoint.done`.
+    pub checkpoint_done: Option<String>,
+    /// The command of `checkpoint.resume`.
+    pub resume: Option<Run>,
 }
 
 /// Why a template is invalid.
@@ -190,10 +194,12 @@ impl Renderer {
             let context = context.get_or_insert_with(|| self.context(spec, job, found, position));
             self.late_text(place, text, context, common.late.as_deref())
         };
-        let run = match &found.run {
-            Run::Shell(command) => Run::Shell(text("run", command)?.into()),
-            Run::Exec(words) => Run::Exec(words.iter().map(|w| text("run", w)).collect::<Result<_, _>>()?),
+        let mut command = |place: &str, run: &Run| match run {
+            Run::Shell(script) => text(place, script).map(|script| Run::Shell(script.into())),
+            Run::Exec(words) => words.iter().map(|w| text(place, w)).collect::<Result<_, _>>().map(Run::Exec),
         };
+        let run = command("run", &found.run)?;
+        let resume = common.resume_command().map(|run| command("checkpoint.resume", run)).transpose()?;
         let mut env = BTreeMap::new();
         // The job can set this variable, which has become a setting of each task.
         let of_job = spec
@@ -215,7 +221,9 @@ impl Renderer {
         }
         let dir = common.checkpoint.as_deref().and_then(|checkpoint| checkpoint.dir.as_deref());
         let checkpoint_dir = dir.map(|dir| text("checkpoint.dir", dir)).transpose()?;
-        Ok(Rendered { run, env, container, checkpoint_dir })
+        let done = common.checkpoint.as_deref().and_then(|checkpoint| checkpoint.done.as_deref());
+        let checkpoint_done = done.map(|done| text("checkpoint.done", done)).transpose()?;
+        Ok(Rendered { run, env, container, checkpoint_dir, checkpoint_done, resume })
     }
 
     /// The name of an artifact. The job has no ID yet, so the renderer must be used for one job only.

@@ -376,6 +376,14 @@ impl JobFile {
         serde_json::to_string(self).expect("a job file is JSON")
     }
 
+    /// Whether the file has a field that members of 0.4.0 cannot parse.
+    #[must_use]
+    pub fn needs_version_5(&self) -> bool {
+        let usual = self.defaults.iter().filter_map(|defaults| defaults.checkpoint.as_ref());
+        let own = self.tasks.0.iter().filter_map(|(_, task)| task.checkpoint.as_deref());
+        usual.chain(own).any(|checkpoint| checkpoint.done.is_some() || checkpoint.resume.is_some())
+    }
+
     /// Whether the file has a field that members of 0.3.0 cannot parse.
     #[must_use]
     pub fn needs_version_4(&self) -> bool {

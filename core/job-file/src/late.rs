@@ -191,6 +191,14 @@ pub(crate) fn resolve(file: &JobFile, spec: &mut JobSpec) -> Result<(), SpecErro
     Ok(())
 }
 
+/// The metrics that the templates of a command name.
+fn in_command(command: &Run) -> BTreeSet<Named> {
+    match command {
+        Run::Shell(text) => in_template(text),
+        Run::Exec(words) => words.iter().flat_map(in_template).collect(),
+    }
+}
+
 fn of_task(
     file: &JobFile,
     spec: &JobSpec,
@@ -200,11 +208,10 @@ fn of_task(
     let error = |code, field: &str, fault: ArtifactFault| -> SpecErrors {
         SpecError::at(code, format!("tasks.{}.{field}", task.name), fault.message).hint(fault.hint).into()
     };
-    let in_run = match &task.run {
-        Run::Shell(text) => in_template(text),
-        Run::Exec(words) => words.iter().flat_map(in_template).collect(),
-    };
-    let (question, is_in_command) = (question(file, written), !in_run.is_empty() || !in_env.is_empty());
+    let in_run = in_command(&task.run);
+    let in_resume = spec.common(task).resume_command().map(in_command).unwrap_or_default();
+    let question = question(file, written);
+    let is_in_command = !in_run.is_empty() || !in_resume.is_empty() || !in_env.is_empty();
     let mut late = Late { is_in_command, question: question.map(str::to_owned), ..Late::default() };
     for (name, input) in &written.inputs {
         let Some(rule) = input.uncertain() else { continue };
@@ -221,6 +228,7 @@ fn of_task(
     for (code, field, all) in [
         (SpecCode::InvalidExpression, "when", &in_expression(task.when().unwrap_or_default())),
         (SpecCode::InvalidTemplate, "run", &in_run),
+        (SpecCode::InvalidTemplate, crate::checks::resume::RESUME, &in_resume),
         (SpecCode::InvalidTemplate, "env", in_env),
         (SpecCode::InvalidTemplate, "approve.message", &in_template(question.unwrap_or_default())),
     ] {

@@ -45,6 +45,7 @@ pub use fields::array_file::{ArrayFile, AxisFile, MatrixFile};
 pub use fields::automation::{BackfillFile, ScheduleFile, TriggerFile};
 pub use fields::budget::BudgetFile;
 pub use fields::catalog::{CATALOG_USES_MAX, render_artifacts};
+pub use fields::checkpoint_dir::first_dir as first_checkpoint_dir;
 pub use fields::container::{ContainerFile, ContainerPull, ContainerRuntime};
 pub use fields::contract::{ColumnFile, RowsFile};
 pub use fields::gang::{ElasticFile, TopologyFile};

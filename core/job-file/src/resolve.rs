@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use crate::checks::expansion;
 use crate::checks::{
-    cache_use, graph, hidden, ignored, names, rule_use, run_text, shell_use, unsupported, when_trial,
+    cache_use, command, graph, hidden, ignored, names, rule_use, run_text, shell_use, unsupported, when_trial,
 };
 use crate::error::{SpecCode, SpecError, SpecErrors};
 use crate::fields::budget::BudgetFile;
@@ -20,8 +20,8 @@ use crate::syntax::format::Format;
 use crate::syntax::imports::{self, ReadImport};
 use crate::syntax::parse::parse;
 use crate::syntax::text::{explain_lookalikes, read_text};
-use crate::syntax::{joined_lines, tree, valid_rest};
-use crate::value::{RunFile, WhenEnd};
+use crate::syntax::{tree, valid_rest};
+use crate::value::WhenEnd;
 use muster_expr::expr::{self, ExprError, Names, Scope};
 use muster_expr::template::{Checker, TemplateError};
 use muster_expr::template_numbers::NEEDS_NUMBER;
@@ -37,7 +37,7 @@ use muster_model::jobs::limits;
 use muster_model::jobs::warning::SpecWarning;
 use muster_model::sort::Order;
 use muster_model::values::nearest::nearest;
-use muster_model::values::plain_text::{is_template, typed};
+use muster_model::values::plain_text::is_template;
 
 /// Maximum number of tasks in a hint.
 const TASKS_SHOWN: usize = 10;
@@ -150,6 +150,7 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
     faults.extend(crate::checks::packages::faults(file, workdir.is_some()));
     faults.extend(crate::fields::contract::schema_faults(file, workdir.is_some()));
     faults.extend(crate::fields::automation::faults(file));
+    faults.extend(crate::checks::resume::misplaced(file));
     if let Some(error) = imports::unresolved(file) {
         return Err(error.into());
     }
@@ -220,6 +221,8 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
     warnings.extend(hidden::hidden_failures(&spec, spec.is_strict()));
     warnings.extend(ignored::budget_warning(&spec));
     warnings.extend(shell_use::warnings(file));
+    warnings.extend(crate::checks::replaced_env::warning(&spec));
+    warnings.extend(crate::fields::checkpoint_dir::warning(&spec));
     warnings.extend(crate::groups::warnings(&spec));
     warnings.extend(crate::search::warnings(file));
     warnings.extend(crate::checks::input_use::warning(file, &spec));
@@ -375,12 +378,8 @@ impl<'a> Resolver<'a> {
     }
 
     fn run(&mut self, name: &str, task: &TaskFile) -> Run {
-        let path = || format!("tasks.{name}.run");
-        let mut fault = |code, message: String, hint: &str| {
-            let error = SpecError::at(code, path(), message);
-            self.faults.push(if hint.is_empty() { error } else { error.hint(hint) });
-        };
         match &task.run {
+            Some(written) => command::resolve(written, || format!("tasks.{name}.run"), &mut self.faults),
             None if task.approve.is_some() => Run::Shell("".into()),
             None => {
                 let error = SpecError::at(
@@ -391,54 +390,6 @@ impl<'a> Resolver<'a> {
                 self.faults
                     .push(error.hint("add run: with a string for /bin/sh, or with a list of arguments"));
                 Run::Shell("".into())
-            }
-            Some(RunFile::Shell(written)) => {
-                let text = typed(written);
-                if text.trim().is_empty() {
-                    fault(SpecCode::InvalidValue, "the command is empty".into(), "");
-                } else if joined_lines::is_one_comment(&text) {
-                    let message = "the command is one line that begins with `#`, so it is only a comment";
-                    fault(SpecCode::InvalidValue, message.into(), joined_lines::HINT);
-                } else if text.len() > limits::SCRIPT_BYTES {
-                    let message = format!(
-                        "the script has {} bytes; an inline script has at most {} (4 MiB)",
-                        text.len(),
-                        limits::SCRIPT_BYTES
-                    );
-                    fault(SpecCode::TooLarge, message, "put it into a file in `workdir`");
-                } else if text.contains('\0') {
-                    fault(SpecCode::InvalidValue, "the command has a NUL byte".into(), "");
-                }
-                Run::Shell(written.as_str().into())
-            }
-            Some(RunFile::Exec(written)) => {
-                let words: Vec<_> = written.iter().map(|word| typed(word)).collect();
-                if words.first().is_none_or(|w| w.trim().is_empty()) {
-                    fault(
-                        SpecCode::InvalidValue,
-                        "the command does not name a program".into(),
-                        "the first item of the list is the program",
-                    );
-                }
-                if words.iter().any(|w| w.contains('\0')) {
-                    fault(SpecCode::InvalidValue, "the command has a NUL byte".into(), "");
-                }
-                if let Some(long) = words.iter().map(|w| w.len()).find(|l| *l >= limits::ENV_STRING_BYTES) {
-                    let message = format!(
-                        "one argument of the command has {long} bytes; it must have fewer than {} (128 KiB)",
-                        limits::ENV_STRING_BYTES
-                    );
-                    fault(SpecCode::TooLarge, message, "put it into a file in `workdir`");
-                }
-                let total: usize = words.iter().map(|w| w.len() + 1).sum();
-                if total > limits::EXEC_BYTES {
-                    let message = format!(
-                        "the command has {total} bytes in total; the maximum is {} (1 MiB)",
-                        limits::EXEC_BYTES
-                    );
-                    fault(SpecCode::TooLarge, message, "put it into a file in `workdir`");
-                }
-                Run::Exec(written.iter().collect())
             }
         }
     }
@@ -520,10 +471,8 @@ impl<'a> Resolver<'a> {
                 found.push((field.to_owned(), error));
             }
         };
-        match &task.run {
-            Some(RunFile::Shell(text)) => check("run", "run", text),
-            Some(RunFile::Exec(words)) => words.iter().for_each(|w| check("run", "run", w)),
-            None => {}
+        for (field, command) in task.commands() {
+            command.texts().iter().for_each(|text| check(field, field, text));
         }
         for (variable, value) in &task.env {
             check("env", &format!("env {variable}"), value);
@@ -533,9 +482,12 @@ impl<'a> Resolver<'a> {
             check("container", "container", &container.image);
         }
         let usual = self.file.defaults.as_ref().and_then(|defaults| defaults.checkpoint.as_ref());
-        if let Some(dir) = task.checkpoint.as_deref().into_iter().chain(usual).find_map(|it| it.dir.as_ref())
-        {
+        let checkpoints = || task.checkpoint.as_deref().into_iter().chain(usual);
+        if let Some(dir) = checkpoints().find_map(|it| it.dir.as_ref()) {
             check("checkpoint.dir", "checkpoint.dir", dir);
+        }
+        if let Some(done) = checkpoints().find_map(|it| it.done.as_ref()) {
+            check("checkpoint.done", "checkpoint.done", done);
         }
         if let Some(name) = task.service.as_ref().and_then(|service| service.name.as_ref()) {
             check("service.name", "the name", name);

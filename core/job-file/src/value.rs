@@ -76,12 +76,22 @@ where
 }
 
 /// The command of a task.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RunFile {
     /// A script for `/bin/sh -c`.
     Shell(String),
     /// Arguments that are executed without a shell.
     Exec(Vec<String>),
+}
+
+impl RunFile {
+    /// The script, or each argument.
+    pub(crate) fn texts(&self) -> &[String] {
+        match self {
+            Self::Shell(text) => std::slice::from_ref(text),
+            Self::Exec(words) => words,
+        }
+    }
 }
 
 impl Serialize for RunFile {

@@ -42,7 +42,8 @@ impl Lookups {
             indices += positions.end.saturating_sub(first);
             let own = |i: u32| {
                 let rendered = renderer.render(spec, job, no, i).ok()?;
-                Own::of(spec, common, &rendered.run, rendered.env, rendered.container)
+                let own = Own::of(spec, common, &rendered.run, rendered.env, rendered.container)?;
+                Some(own.with_resume(rendered.resume.as_ref()))
             };
             let own = if common.reuse.is_cached { positions.map(own).collect() } else { Vec::new() };
             commands.push(Command::Cache(CacheCommand::LookUp { job, task: no, chunk, own }));

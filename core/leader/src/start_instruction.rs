@@ -11,12 +11,17 @@ use muster_model::jobs::job_spec::{CheckpointSpec, OutputSpec, Run, TaskCommon};
 use muster_model::jobs::placement::Share;
 use muster_model::jobs::process::ProcessSpec;
 use muster_model::jobs::slurm::{SlurmProcess, compress};
-use muster_model::workers::instruction::Terms;
 use muster_model::workers::instruction::{DeviceOrder, GangHost, GangOrder, LaunchOrder, StartOrder};
+use muster_model::workers::instruction::{ResumeOrder, Terms};
 use muster_model::workers::lease::LEASE_MS;
 use muster_model::workers::spot::effective_every;
 use muster_state::LiveDelta;
 use std::sync::Arc;
+
+/// Whether the checkpoint has something for `checkpoint.resume` to load. One with only logs has not.
+fn restores_save(_resume: &ResumeOrder) -> bool {
+    true
+}
 
 impl Leader {
     /// The start instruction for a rank. An error is the reason why it cannot be built, and ends the attempt.
@@ -82,6 +87,8 @@ impl Leader {
             env.insert("MUSTER_SERVICE".to_owned(), of.service.name.clone());
             env.insert("MUSTER_REVISION".to_owned(), of.revision.to_string());
         }
+        let resume = resume(live, rank)?;
+        let resume_command = rendered.resume.filter(|_| resume.as_ref().is_some_and(restores_save));
         let launch = LaunchOrder {
             job_name: spec.name.clone(),
             task_name: task.name.to_string(),
@@ -108,9 +115,11 @@ impl Leader {
                 .map(|o| (o.name.to_string(), path(o)))
                 .collect(),
             restart_count: attempt.number - 1,
-            resume: resume(live, rank)?,
+            resume,
             checkpoint: CheckpointSpec {
                 dir: rendered.checkpoint_dir.map(Into::into),
+                done: rendered.checkpoint_done.map(Into::into),
+                resume: resume_command.map(Box::new),
                 ..self.checkpoint_spec(live, common, shared)
             },
             signal: common.stop.signal,

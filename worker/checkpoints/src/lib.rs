@@ -14,7 +14,8 @@
 mod collect;
 pub mod committed;
 pub mod deadline;
-pub mod download;
+pub mod done;
+mod download;
 mod error;
 mod fetch;
 pub mod folder;
@@ -49,6 +50,7 @@ mod stopped_test;
 #[cfg(test)]
 mod watch_test;
 
+pub use done::newest_done;
 pub use error::CommitError;
 pub use resume_all::DIRECTORY as RESUME_ALL;
 pub use resuming::Resuming;

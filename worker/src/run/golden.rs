@@ -26,6 +26,8 @@ fn kept() -> Kept {
             is_unmerged: false,
             is_local: false,
             dir: None,
+            done: None,
+            resume: None,
         },
         signal: 10,
         resumed: Some(309),

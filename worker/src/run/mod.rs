@@ -27,6 +27,7 @@ mod package_build;
 mod packages;
 mod pause;
 mod prepare;
+mod resume_command;
 mod session_events;
 mod shim_events;
 mod shutdown;

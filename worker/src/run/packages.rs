@@ -366,6 +366,8 @@ fn for_build(order: &StartOrder, content: &Content) -> StartOrder {
     what.env.retain(|(name, _)| settings::is_for_build(name, content));
     (what.shell, what.gang, what.batch, what.directory, what.resume, what.listening) = Default::default();
     what.group = None;
+    what.checkpoint.done = None;
+    what.checkpoint.resume = None;
     (what.outputs, what.cpu_milli) = Default::default();
     what.memory = if what.memory == 0 { 0 } else { what.memory.max(MEMORY_MIN) };
     order

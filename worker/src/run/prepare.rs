@@ -5,6 +5,7 @@ use super::containing::{Contained, socket};
 use super::gpu_cleanup::HeldDevice;
 use super::index_paths::{IndexPaths, Surroundings};
 use super::isolating::{add_files, login_of, with_groups};
+use super::resume_command::ChosenCommand;
 use crate::container::Containers;
 use crate::container::images::Image;
 use crate::container::tools::Tools;
@@ -85,6 +86,8 @@ struct Files {
     resume: Option<(PathBuf, u64)>,
     /// The merged parts of all ranks.
     resume_all: Option<PathBuf>,
+    /// The newest restored file that matches `checkpoint.done`.
+    resume_save: Option<PathBuf>,
     secrets: secrets::Values,
     /// The variables of the submitter of a batch job.
     exported: Vec<(String, String)>,
@@ -183,6 +186,10 @@ impl Preparer {
             vec![dirs.root.join("in"), dirs.resume(), dirs.root.join(muster_checkpoints::RESUME_ALL)],
         )
         .await?;
+        // A rank may lack the file of `done` in its own part, if only rank 0 writes it.
+        let restored = files.resume.iter().map(|(own, _)| own).chain(&files.resume_all).cloned().collect();
+        files.resume_save = Box::pin(self.newest_save(order, restored, cancel)).await?;
+        self.announce_command(order, &dirs)?;
         if files.resume.is_some() && folder.is_none() {
             mark_resumed(&dirs).await.map_err(|e| refused("its directories", e))?;
             self.savers.observe_resume(order.token).await;
@@ -241,13 +248,14 @@ impl Preparer {
         let what = &order.launch;
         // A script with a `#!` line selects its own interpreter. Any other text is passed to the
         // shell.
-        let run = match what.shell.as_deref() {
+        let command = ChosenCommand::of(what);
+        let run = match command.script {
             Some(script) if script.starts_with("#!") => Run::Script(script),
             Some(text) => Run::Shell(text),
-            None => Run::Exec(&what.argv),
+            None => Run::Exec(&command.words),
         };
         let mut argv = argv(run, &dirs).map_err(|e| refused("its script", e))?;
-        if what.process.is_strict && what.shell.as_deref().is_some_and(takes_strict_shell) {
+        if what.process.is_strict && command.script.is_some_and(takes_strict_shell) {
             // The strict shell replaces /bin/sh, or gets the path of the script.
             argv.splice(..usize::from(matches!(run, Run::Shell(_))), STRICT_SHELL.map(str::to_owned));
         }
@@ -309,7 +317,7 @@ impl Preparer {
         });
         let slurm = place(&what.env, what.batch.is_some(), &root, muster.as_deref(), workers.as_ref());
         let slurm = slurm.map_err(|error| refused("its `srun`", error))?;
-        let slurm = slurm.map(|slurm| slurm.for_script(what.shell.as_deref()));
+        let slurm = slurm.map(|slurm| slurm.for_script(command.script));
         let surroundings = match self.isolator.level() {
             _ if files.image.is_some() => Surroundings::Container,
             // A task that uses MPS has no sandbox.
@@ -332,6 +340,7 @@ impl Preparer {
             inputs: files.inputs,
             resume: files.resume,
             resume_all: files.resume_all,
+            resume_save: what.checkpoint.done.is_some().then(|| files.resume_save.unwrap_or_default()),
             resume_ranks: what.resume.as_ref().map(|resume| resume.parts.len()).filter(|ranks| *ranks > 0),
             socket: Some(socket),
             restart_count: what.restart_count,

@@ -3,6 +3,7 @@
 use super::ignored::PatternPlace;
 use crate::output::visible::visible;
 use muster_blobs::Workdir;
+use muster_job_file::first_checkpoint_dir;
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::values::shell::in_quotes;
 use std::collections::BTreeSet;
@@ -11,8 +12,10 @@ use std::path::Path;
 /// One text for each `checkpoint.dir` and each folder of an output that has shipped files.
 #[must_use]
 pub fn warnings(spec: &JobSpec, workdir: &Workdir<'_>, place: PatternPlace) -> Vec<String> {
-    let saves: BTreeSet<&str> =
-        spec.tasks.iter().filter_map(|task| spec.common(task).checkpoint.as_ref()?.dir.as_deref()).collect();
+    let mut seen = BTreeSet::new();
+    let distinct = spec.tasks.iter().filter(|task| seen.insert(task.common));
+    let folders: Vec<String> = distinct.filter_map(|task| first_checkpoint_dir(spec, task)).collect();
+    let saves: BTreeSet<&str> = folders.iter().map(String::as_str).collect();
     let outputs = spec.tasks.iter().flat_map(|task| task.outputs().iter().map(|output| &*output.path));
     let results: BTreeSet<&str> = outputs.filter(|path| !saves.contains(path)).collect();
     let warning = |folder: &str| {
@@ -34,4 +37,31 @@ pub fn warnings(spec: &JobSpec, workdir: &Workdir<'_>, place: PatternPlace) -> V
         )))
     };
     saves.iter().chain(&results).copied().filter_map(warning).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_job_file::{Format, load};
+
+    #[test]
+    fn shipped_checkpoint_dir_gets_a_warning_until_it_is_ignored() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(dir.path().join("runs/a")).unwrap();
+        std::fs::write(dir.path().join("runs/a/last.pt"), "").unwrap();
+        for (saves, ignore, count) in [
+            ("runs/a", None, 1),
+            ("runs/{{ params.name }}", None, 1),
+            ("runs/a", Some("/runs/a/*".to_owned()), 0),
+            ("runs/b", None, 0),
+        ] {
+            let text =
+                format!("params: {{name: a}}\ntasks: {{t: {{run: x, checkpoint: {{dir: {saves:?}}}}}}}");
+            let (_, job) = load(text.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]).unwrap();
+            let workdir =
+                Workdir { dir: dir.path(), ignore: ignore.as_slice(), gitignore: false, times: false };
+            let found = warnings(&job.spec, &workdir, PatternPlace::JobFile);
+            assert_eq!(found.len(), count, "{saves}: {found:?}");
+        }
+    }
 }

@@ -221,7 +221,7 @@ impl Args {
         let mut client = Client::new(global)?;
         let of = |dir| ship::Workdir { dir, ignore: &ignore, gitignore, times };
         let files = dir.as_deref().map(of);
-        if let Some(warning) = files.and_then(|files| ignored::warning(&files, PatternPlace::Options)) {
+        if let Some(warning) = files.and_then(|files| ignored::warning(&files, PatternPlace::Options, None)) {
             output::talk(&format!("warning: --gitignore: {warning}"));
         }
         if let Some(files) = &files {

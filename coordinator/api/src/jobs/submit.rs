@@ -259,6 +259,9 @@ impl Service {
             deploys.for_each(|deploy| deploy.service.has_stated_drain = false);
             spec.commons.iter_mut().for_each(|common| common.stop.has_stated_sigterm = false);
         }
+        if spec.commons.iter().any(muster_model::compat::order::needs_version_5) {
+            Box::pin(muster_node::compat::versions::check_version_5(&self.forward)).await?;
+        }
         // `--keep` shows only in this constraint.
         let knows = muster_model::compat::order::KNOWS_VERSION_4;
         if spec.commons.iter().any(|common| {

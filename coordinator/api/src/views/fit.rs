@@ -28,8 +28,10 @@ fn shorten(text: &mut String) {
 /// first, then attempts are left out, and then needed tasks.
 pub(super) fn fit_task(task: &mut TaskDoc) -> usize {
     shorten(&mut task.run);
+    task.resume.iter_mut().for_each(shorten);
     if let Some(selected) = &mut task.selected {
         shorten(&mut selected.run);
+        selected.resume.iter_mut().for_each(shorten);
         selected.matrix.values_mut().chain(selected.params.values_mut()).for_each(shorten);
     }
     let needs = task.needs.len();

@@ -33,6 +33,7 @@ pub(super) fn selected(job: &Job, at: IndexRef) -> Option<IndexDoc> {
     Some(IndexDoc {
         index: array.index(at.index)?,
         pruned: job.is_pruned(at),
+        resume: rendered.iter().find_map(|rendered| rendered.resume.as_ref()).map(command),
         run: rendered.map_or_else(|error| error.to_string(), |rendered| command(&rendered.run)),
         matrix: matrix(&job.spec, at.task, at.index),
         params: job.spec.params.iter().map(|(name, value)| (name.clone(), value.plain())).collect(),

@@ -333,6 +333,7 @@ fn task_doc<'a>(
             .or_else(|| reasons.of_task(job, no))
             .or_else(|| why_skipped(job, no)),
         run: command(&spec.tasks[no.0 as usize].run),
+        resume: job.common(no).resume_command().map(command),
         image: image(job, no).map(str::to_owned),
         packages: job.common(no).process.packages.as_deref().map(str::to_owned),
         requests: requests_text(job.common(no)),

@@ -9,7 +9,7 @@ use crate::peers::Peers;
 use muster_format::Format;
 use muster_model::command::Command;
 use muster_model::compat::version::OLDEST;
-use muster_model::compat::version::{CURRENT, understood_by};
+use muster_model::compat::version::{CURRENT, Rules, understood_by};
 use muster_model::workers::worker::WorkerState;
 use muster_proto::member::StandingRequest;
 use muster_proto::supervise;
@@ -193,7 +193,19 @@ pub async fn check(forward: &Forward, commands: &[Command]) -> Result<(), ApiErr
 /// # Errors
 /// [`ApiError::ClusterTooOld`] with the name of an outdated member or worker.
 pub async fn check_version_4(forward: &Forward) -> Result<(), ApiError> {
-    let is_raised = || forward.read(|state| state.rules().has_additions_of_0_4());
+    check_rule(forward, Rules::has_additions_of_0_4).await
+}
+
+/// As [`check_version_4`], for members of 0.4.0.
+///
+/// # Errors
+/// [`ApiError::ClusterTooOld`] with the name of an outdated member or worker.
+pub async fn check_version_5(forward: &Forward) -> Result<(), ApiError> {
+    check_rule(forward, Rules::has_additions_of_0_5).await
+}
+
+async fn check_rule(forward: &Forward, holds: fn(Rules) -> bool) -> Result<(), ApiError> {
+    let is_raised = || forward.read(|state| holds(state.rules()));
     if !is_raised() {
         // This member may not have applied the entry that raised the version.
         forward.catch_up().await?;

@@ -90,6 +90,9 @@ impl JobResult {
         let reporting = ranks.find(|measured| !measured.metrics.is_empty());
         let content = html! {
             pre.command role="group" aria-label="Command" tabindex="0" { (words::shortened(&task.run, 4_000)) }
+            @if let Some(resume) = &task.resume {
+                p.muted { "with a restored save: " code { (words::shortened(resume, 4_000)) } }
+            }
             @if let Some(packages) = &task.packages { p.muted { "packages: " (packages) } }
             @if let Some(measured) = reporting {
                 ul.figures { @for metric in measured.metrics.iter().take(METRICS_MAX) {

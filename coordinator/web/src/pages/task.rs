@@ -149,10 +149,15 @@ fn checkpoints(all: &[CheckpointDoc]) -> Markup {
 
 fn environment(job: &JobDoc, task: &TaskDoc, attempt: Option<&AttemptDoc>) -> Markup {
     let run = task.selected.as_ref().map_or(&task.run, |index| &index.run);
+    let resume = task.selected.as_ref().map_or(&task.resume, |index| &index.resume);
     card(
         "Environment",
         html! {
             pre { (words::shortened(run, 4_000)) }
+            @if let Some(resume) = resume {
+                p.muted { "With a restored save:" }
+                pre { (words::shortened(resume, 4_000)) }
+            }
             dl {
                 @if let Some(requests) = &task.requests { dt { "Requests" } dd { (requests) } }
                 @if let Some(packages) = &task.packages { dt { "Packages" } dd { code { (packages) } } }

@@ -180,6 +180,9 @@ pub struct TaskDoc {
     /// The command as in the job file.
     #[serde(default)]
     pub run: String,
+    /// The command of `checkpoint.resume`, which runs in its place if a save was restored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resume: Option<String>,
     /// The image of its container, as in the job file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
@@ -240,6 +243,9 @@ pub struct IndexDoc {
     pub index: u32,
     /// The command with the parameters of this index.
     pub run: String,
+    /// The command of `checkpoint.resume` with these parameters.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resume: Option<String>,
     /// Values of the matrix for this index, as templates insert them.
     pub matrix: BTreeMap<String, String>,
     /// Parameters of the job, as templates insert them.

@@ -1,6 +1,7 @@
 //! Warnings about failures that count as successes, in a shell or for a rule. A job gets one of each kind.
 
 use super::lost_exits::{self, Loss};
+use crate::checks::resume::RESUME;
 use muster_model::ids::TaskNo;
 use muster_model::jobs::dag::is_stopped_by_failure;
 use muster_model::jobs::job_spec::{JobSpec, Need, NeedWhen, Run, TaskSpec, TriggerRule};
@@ -17,26 +18,40 @@ const EDGES_MAX: usize = 20;
 /// The warnings that depend on whether the job is strict, which its queue may decide.
 #[must_use]
 pub fn hidden_failures(spec: &JobSpec, is_strict: bool) -> Vec<SpecWarning> {
-    let (mut background, mut exits) = (Vec::new(), Vec::new());
+    let of_run = lost_exit_codes(spec, is_strict, "run", |task| Some(&task.run));
+    let of_resume = lost_exit_codes(spec, is_strict, RESUME, |task| spec.common(task).resume_command());
+    let watching = |task: &&TaskSpec| !is_strict && task.needs.iter().any(|need| watches(spec, task, need));
+    let rules = spec.tasks.iter().filter(watching).take(RULES_MAX);
+    let rules = rules.filter_map(|task| Some((task, missed(spec, task)?)));
+    of_run.into_iter().chain(of_resume).chain([once("needs", rules)]).flatten().collect()
+}
+
+/// The warnings about the commands in `field`: work in the background, and other exit codes that get lost.
+fn lost_exit_codes<'a>(
+    spec: &'a JobSpec,
+    is_strict: bool,
+    field: &str,
+    command_of: impl Fn(&'a TaskSpec) -> Option<&'a Run>,
+) -> [Option<SpecWarning>; 2] {
+    let mut background = Vec::new();
+    let mut exits = Vec::new();
     // A script for Slurm runs as it does there.
     for task in spec.tasks.iter().filter(|_| !spec.compat_slurm && !spec.is_batch()) {
-        match lost_exits::find(&task.run, is_strict) {
+        let Some(command) = command_of(task) else { continue };
+        match lost_exits::find(command, is_strict) {
             Some(loss @ Loss::Background(_)) => background.push((task, loss.text())),
             Some(loss) => {
-                let remedy = loss.remedy().unwrap_or_else(|| remedy(&task.run));
+                let remedy = loss.remedy().unwrap_or_else(|| remedy(command));
                 exits.push((task, format!("{}; {remedy}", loss.text())));
             }
             None => {}
         }
     }
-    let watching = |task: &&TaskSpec| !is_strict && task.needs.iter().any(|need| watches(spec, task, need));
-    let rules = spec.tasks.iter().filter(watching).take(RULES_MAX);
-    let rules = rules.filter_map(|task| Some((task, missed(spec, task)?)));
-    [once("run", background), once("run", exits), once("needs", rules)].into_iter().flatten().collect()
+    [once(field, background), once(field, exits)]
 }
 
 /// One warning with the message of the first task, and the names of the others.
-pub(super) fn once<'a>(
+pub(crate) fn once<'a>(
     field: &str,
     found: impl IntoIterator<Item = (&'a TaskSpec, String)>,
 ) -> Option<SpecWarning> {

@@ -1,6 +1,7 @@
 //! Checks and warnings that concern several fields.
 
 pub(crate) mod cache_use;
+pub(crate) mod command;
 pub(crate) mod credentials;
 pub(crate) mod expansion;
 pub(crate) mod graph;
@@ -11,6 +12,8 @@ mod lost_exits;
 pub(crate) mod names;
 pub(crate) mod open_schema;
 pub(crate) mod packages;
+pub(crate) mod replaced_env;
+pub(crate) mod resume;
 pub(crate) mod rule_use;
 pub(crate) mod run_text;
 pub(crate) mod shell_use;

@@ -14,16 +14,20 @@ use muster_model::jobs::warning::SpecWarning;
 pub(crate) fn warnings(job: &JobFile, text: &str, format: Format) -> Vec<SpecWarning> {
     let cut: BTreeSet<&str> =
         if format == Format::Yaml { text.lines().filter_map(cut_command).collect() } else { BTreeSet::new() };
-    let found = job.tasks.iter().filter_map(|(name, task)| {
-        let Some(RunFile::Shell(command)) = &task.run else { return None };
+    let commands =
+        job.tasks.iter().flat_map(|(name, task)| task.commands().map(move |(field, run)| (name, field, run)));
+    let found = commands.filter_map(|(name, field, run)| {
+        let RunFile::Shell(command) = run else { return None };
         let message = if cut.contains(command.as_str()) {
-            "YAML reads ` #` as the start of a comment, so the command ends inside quotes: write `run: |`, \
-             and the command on the next line"
-                .to_owned()
+            format!(
+                "YAML reads ` #` as the start of a comment, so the command ends inside quotes: write `{}: |`, \
+                 and the command on the next line",
+                field.trim_start_matches("checkpoint.")
+            )
         } else {
             format!("in the command, {}", late_interpreter(command)?)
         };
-        Some(SpecWarning { field: format!("tasks.{name}.run"), message })
+        Some(SpecWarning { field: format!("tasks.{name}.{field}"), message })
     });
     found.take(limits::ERRORS).collect()
 }
@@ -32,7 +36,8 @@ pub(crate) fn warnings(job: &JobFile, text: &str, format: Format) -> Vec<SpecWar
 fn cut_command(line: &str) -> Option<&str> {
     let (before, comment) = line.split_once(" #")?;
     let before = before.trim();
-    let command = before.strip_prefix("run:").unwrap_or(before).trim_start();
+    let command =
+        before.strip_prefix("run:").or_else(|| before.strip_prefix("resume:")).unwrap_or(before).trim_start();
     comment.contains(open_quote(command)?).then_some(command)
 }
 

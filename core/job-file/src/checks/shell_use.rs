@@ -35,10 +35,10 @@ pub(crate) fn warnings(job: &JobFile) -> Vec<SpecWarning> {
                 found.push(unrendered(format!("tasks.{name}.array.matrix.{axis}")));
             }
         }
-        if task.run.as_ref().is_some_and(has_dollar_template) {
+        for (field, _) in task.commands().filter(|(_, command)| has_dollar_template(command)) {
             let message = "the `$` of `${{ … }}` stays in the command, so a shell reads the value as the name \
                            of a variable: write `{{ … }}` without `$`";
-            found.push(SpecWarning { field: format!("tasks.{name}.run"), message: message.to_owned() });
+            found.push(SpecWarning { field: format!("tasks.{name}.{field}"), message: message.to_owned() });
         }
     }
     found.truncate(limits::ERRORS);
@@ -83,11 +83,7 @@ pub(crate) fn has_variable(text: &str) -> bool {
 
 /// Whether the command has a template in the notation of GitHub Actions and dstack, `${{ params.x }}`.
 fn has_dollar_template(run: &RunFile) -> bool {
-    let has = |text: &String| text.split("${{").skip(1).any(begins_with_template_name);
-    match run {
-        RunFile::Shell(text) => has(text),
-        RunFile::Exec(words) => words.iter().any(has),
-    }
+    run.texts().iter().any(|text| text.split("${{").skip(1).any(begins_with_template_name))
 }
 
 fn begins_with_template_name(text: &str) -> bool {
@@ -124,7 +120,7 @@ mod tests {
 
     #[test]
     fn cuda_visible_devices_with_numbers_gets_a_warning() {
-        let text = "tasks:\n  a: {run: x, env: {CUDA_VISIBLE_DEVICES: '1'}}\n  \
+        let text = "tasks:\n  a: {run: x, resources: {gpus: 1}, env: {CUDA_VISIBLE_DEVICES: '1'}}\n  \
                     b: {run: x, env: {CUDA_VISIBLE_DEVICES: ''}}\n";
         assert_eq!(fields(text), ["tasks.a.env.CUDA_VISIBLE_DEVICES"]);
     }

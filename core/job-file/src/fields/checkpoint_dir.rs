@@ -1,7 +1,13 @@
 //! The field `checkpoint.dir`. Out of scope: links and shared file systems, which only workers know.
 
 use super::faults::Faults;
+use crate::checks::hidden::once;
 use crate::error::SpecCode;
+use muster_expr::template::Renderer;
+use muster_model::jobs::job_spec::{JobSpec, TaskSpec};
+use muster_model::jobs::warning::SpecWarning;
+use muster_model::values::plain_text::is_template;
+use std::collections::BTreeSet;
 
 /// `PATH_MAX` of Linux.
 const BYTES_MAX: usize = 4_096;
@@ -48,6 +54,70 @@ pub(super) fn shared_part(dir: &str) -> Option<&str> {
     fixed.starts_with('/').then_some(fixed)
 }
 
+/// The text with a letter in place of each template.
+pub(crate) fn without_templates(text: &str) -> String {
+    let mut parts = text.split("{{");
+    let mut plain = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        plain.push('x');
+        plain.push_str(part.split_once("}}").map_or("", |(_, after)| after));
+    }
+    plain
+}
+
+/// The warning about a URL or a pattern as the folder. Both are valid names of folders, so a strict job can
+/// have them too.
+pub(crate) fn warning(spec: &JobSpec) -> Option<SpecWarning> {
+    let mut seen = BTreeSet::new();
+    let distinct =
+        spec.tasks.iter().filter(|task| spec.common(task).checkpoint.is_some() && seen.insert(task.common));
+    once(
+        "checkpoint.dir",
+        distinct.filter_map(|task| Some((task, misreading(&first_dir(spec, task)?)?.to_owned()))),
+    )
+}
+
+/// The folder of the first index of a task, as far as it is known at the submission.
+#[must_use]
+pub fn first_dir(spec: &JobSpec, task: &TaskSpec) -> Option<String> {
+    let dir = spec.common(task).checkpoint.as_deref()?.dir.as_deref()?;
+    if !is_template(dir) {
+        return Some(dir.to_owned());
+    }
+    // The values of an index can come from another task.
+    Some(Renderer::new().at_submission(spec, task, 0, dir).unwrap_or_else(|_| without_templates(dir)))
+}
+
+/// What Muster does with a folder that its user probably means in another way.
+fn misreading(dir: &str) -> Option<&'static str> {
+    if is_url(dir) {
+        Some(
+            "a URL is read as the name of a local folder, so Muster finds no save in it; let the program save in \
+             a folder such as `out`, which Muster uploads, or remove `dir` if the program resumes from the URL",
+        )
+    } else if is_pattern(dir) {
+        Some(
+            "a pattern is read as the name of one folder, so Muster finds no save in those that match; name the \
+             folder that contains them all, as in `runs` for `runs/*/saves`",
+        )
+    } else {
+        None
+    }
+}
+
+/// Whether the path begins with a scheme such as `s3:`. [`resolve`] has merged the slashes after it.
+fn is_url(dir: &str) -> bool {
+    let is_of_scheme = |c: char| c.is_ascii_alphanumeric() || "+-.".contains(c);
+    dir.split_once(":/").is_some_and(|(scheme, _)| scheme.len() > 1 && scheme.chars().all(is_of_scheme))
+}
+
+/// Whether the path has a wildcard, a class such as `[0-9]`, or alternatives such as `{a,b}`.
+fn is_pattern(dir: &str) -> bool {
+    let encloses =
+        |open: char, close: char| dir.split_once(open).is_some_and(|(_, rest)| rest.contains(close));
+    dir.contains(['*', '?']) || encloses('[', ']') || (encloses('{', '}') && dir.contains(','))
+}
+
 #[cfg(test)]
 mod tests {
     use crate::{Format, load};
@@ -89,6 +159,38 @@ mod tests {
         ] {
             let error = task(dir).unwrap_err();
             assert!(error.contains("checkpoint.dir") && error.contains(why), "{dir}: {error}");
+        }
+    }
+
+    #[test]
+    fn checkpoint_dir_gets_a_warning_if_it_is_a_url_or_a_pattern() {
+        for (dir, expected) in [
+            ("s3://bucket/run", Some("a URL")),
+            ("{{ params.to }}/run", Some("a URL")),
+            ("runs/*/saves", Some("a pattern")),
+            ("runs/{a,b}", Some("a pattern")),
+            ("runs/{{ 2 * 3 }}", None),
+            ("runs/12:30/saves", None),
+        ] {
+            let text = format!(
+                "strict: true\nparams: {{to: 'gs://b'}}\ntasks: {{a: {{run: x, checkpoint: {{dir: {dir:?}}}}}}}"
+            );
+            let (_, job) = load(text.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]).expect(dir);
+            let found = job.warnings.first().and_then(|warning| warning.message.split(" is read").next());
+            assert_eq!(found, expected, "{dir}");
+        }
+    }
+
+    #[test]
+    fn checkpoint_in_another_form_gets_a_hint_that_names_dir() {
+        for (checkpoint, hint) in [
+            ("out", "write checkpoint: {dir: out}"),
+            ("{directory: out}", "checkpoint: {dir: …}"),
+            ("{path: out}", "checkpoint: {dir: …}"),
+        ] {
+            let text = format!("tasks: {{a: {{run: x, checkpoint: {checkpoint}}}}}");
+            let errors = load(text.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]).expect_err(checkpoint);
+            assert!(errors.0[0].hint.as_deref().is_some_and(|it| it.ends_with(hint)), "{errors:?}");
         }
     }
 }

@@ -5,6 +5,7 @@ use super::policy::{self, BackoffFile, CheckpointFile, LogActionFile, RetryFile,
 use super::resources::resources;
 use super::timeout::TimeoutFile;
 use super::{cache, container, contract, deadline, gang, lease, request, secrets, service, speeds};
+use crate::checks::resume;
 use crate::error::{SpecCode, SpecError};
 use crate::fields::faults::Faults;
 use crate::file::{DefaultsFile, TaskFile};
@@ -344,6 +345,8 @@ fn checkpoint(file: &CheckpointFile, faults: &mut Faults) -> Option<Box<Checkpoi
         && file.every.is_none()
         && file.watch.is_none()
         && file.dir.is_none()
+        && file.done.is_none()
+        && file.resume.is_none()
         && file.settle.is_none()
         && file.keep.is_none()
     {
@@ -381,6 +384,8 @@ fn checkpoint(file: &CheckpointFile, faults: &mut Faults) -> Option<Box<Checkpoi
         is_unmerged,
         is_local: file.local == Some(true),
         dir: file.dir.as_deref().and_then(|dir| super::checkpoint_dir::resolve(dir, faults)),
+        done: resume::done(file, faults),
+        resume: file.resume.as_ref().map(|written| Box::new(resume::command(written, faults))),
     }))
 }
 

@@ -1,5 +1,6 @@
 //! Trigger rules, retries and checkpoints in a job file, and their combination with the defaults.
 
+use crate::value::RunFile;
 use muster_model::automation::mlflow::RunMode;
 use muster_model::jobs::process::ExitZero;
 use schemars::JsonSchema;
@@ -170,6 +171,13 @@ pub struct CheckpointFile {
     /// next attempt finds it as it was after the last complete save.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dir: Option<String>,
+    /// Glob for the file that the program writes last in each save, such as `step-*/DONE`. It is relative
+    /// to `dir`, or with `watch` to `$MUSTER_CHECKPOINT_DIR`. `$MUSTER_RESUME_SAVE` is the newest such file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub done: Option<String>,
+    /// The command that runs in place of `run` if a save was restored, in the same forms. Only in a task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resume: Option<RunFile>,
     /// Interval at which the task is asked to save, by `signal` unless that is SIGTERM. Default:
     /// the task decides when to save.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -267,6 +275,8 @@ pub(crate) fn merge_checkpoint(
     };
     CheckpointFile {
         dir: own.dir.as_ref().or(defaults.dir.as_ref()).cloned(),
+        done: own.done.as_ref().or(defaults.done.as_ref()).cloned(),
+        resume: own.resume.clone(),
         every: own.every.or(defaults.every),
         grace: own.grace.or(defaults.grace),
         signal: own.signal.as_ref().or(defaults.signal.as_ref()).cloned(),

@@ -302,7 +302,7 @@ fn example(field: Option<&str>) -> Option<&'static str> {
     Some(match field {
         None | Some("tasks") => TASKS,
         Some("budget") => "budget: {usd: 25}",
-        Some("checkpoint") => "checkpoint: {every: 10m}",
+        Some("checkpoint") => "checkpoint: {dir: out}",
         Some("container") => "container: {image: python:3.12}",
         Some("defaults") => "defaults: {retry: {attempts: 3}}",
         Some("deploy") => "deploy: {canary: {weight: 10, for: 15m}}",
@@ -361,6 +361,12 @@ fn unknown_hint(
     }
     if is_task && ["replicas", "port", "health"].contains(&key) {
         return error.hint(format!("`{key}` belongs below `service`: service: {{{key}: …}}"));
+    }
+    if ["directory", "folder", "path", "workdir"].contains(&key) && known.contains_key("resume_all") {
+        return error.hint("name the folder in which the program saves with checkpoint: {dir: …}");
+    }
+    if is_task && key == "resume" {
+        return error.hint("`resume` belongs below `checkpoint`: checkpoint: {resume: …}");
     }
     // In a task, `after` most likely means `needs`.
     if !is_job && key != "after" && fields(&crate::schema::inlined()).contains(&key) {

@@ -60,19 +60,23 @@ pub(crate) fn correct_line_ends(job: &mut JobFile) {
     environments.into_iter().flatten().for_each(in_env);
     for (_, task) in &mut job.tasks.0 {
         in_env(&mut task.env);
-        match &mut task.run {
-            Some(RunFile::Shell(text)) => in_text(text),
-            Some(RunFile::Exec(words)) => {
-                // The argument after `-c` is a script. Others stay as they are.
-                let mut is_script = false;
-                for word in words {
-                    if is_script {
-                        in_text(word);
-                    }
-                    is_script = word == "-c";
+        let resume = task.checkpoint.as_mut().and_then(|checkpoint| checkpoint.resume.as_mut());
+        task.run.iter_mut().chain(resume).for_each(in_command);
+    }
+}
+
+fn in_command(command: &mut RunFile) {
+    match command {
+        RunFile::Shell(text) => in_text(text),
+        RunFile::Exec(words) => {
+            // The argument after `-c` is a script. Others stay as they are.
+            let mut is_script = false;
+            for word in words {
+                if is_script {
+                    in_text(word);
                 }
+                is_script = word == "-c";
             }
-            None => {}
         }
     }
 }

@@ -68,6 +68,13 @@ impl Own {
         }
         Some(Self { command: Digest::of(run), environment, image: Digest::of(&image) })
     }
+
+    /// Adds the rendered `checkpoint.resume` to the command, because that command may produce the result.
+    #[must_use]
+    pub fn with_resume(self, resume: Option<&Run>) -> Self {
+        let command = resume.map_or(self.command, |resume| Digest::of(&(self.command, Digest::of(resume))));
+        Self { command, ..self }
+    }
 }
 
 /// Whether the name of an image always means the same files.

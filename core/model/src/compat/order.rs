@@ -72,8 +72,26 @@ pub fn require_version_4(task: &mut TaskCommon) {
     }
 }
 
-/// Adds one of these constraints if the task needs it.
+/// The constraint of a task with a setting that 0.4.0 lacks. It is a part of stored cache keys.
+pub const KNOWS_VERSION_5: &str = "worker of version 0.5.0";
+
+/// Whether the task has a setting that a member or worker of 0.4.0 would ignore.
+#[must_use]
+pub fn needs_version_5(task: &TaskCommon) -> bool {
+    task.checkpoint.as_deref().is_some_and(|spec| spec.done.is_some() || spec.resume.is_some())
+}
+
+/// Whether a worker with this program satisfies [`KNOWS_VERSION_5`]. The template of a pool names no program.
+#[must_use]
+pub fn knows_version_5(program: &str) -> bool {
+    program.is_empty() || understood_by(program).rules().has_additions_of_0_5()
+}
+
+/// Adds the constraints for the versions that the task needs.
 pub fn keep_from_old_workers(task: &mut TaskCommon) {
+    if needs_version_5(task) {
+        task.constraints.push(KNOWS_VERSION_5.to_owned());
+    }
     if needs_version_4(task) {
         task.constraints.push(KNOWS_VERSION_4.to_owned());
         return;

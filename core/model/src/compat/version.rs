@@ -143,6 +143,10 @@ rules! {
         /// A culprit has its process, and a launch error that other ranks may share has no culprit.
         culprits_are_processes,
     }
+    5: {
+        /// Jobs can have the fields of 0.5.0, and workers and leaders can send what it has added.
+        has_additions_of_0_5,
+    }
 }
 
 impl Rules {

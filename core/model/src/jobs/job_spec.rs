@@ -117,7 +117,7 @@ pub struct TaskSpec {
 }
 
 /// The command of a task; its text may be a template.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Stored)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
 pub enum Run {
     /// A script for `/bin/sh -c`.
     Shell(Box<str>),
@@ -269,6 +269,12 @@ pub struct TaskCommon {
 }
 
 impl TaskCommon {
+    /// The command of `checkpoint.resume`.
+    #[must_use]
+    pub fn resume_command(&self) -> Option<&Run> {
+        self.checkpoint.as_deref()?.resume.as_deref()
+    }
+
     /// The service that the task deploys.
     #[must_use]
     pub fn service(&self) -> Option<&ServiceSpec> {
@@ -347,6 +353,14 @@ pub struct CheckpointSpec {
     /// relative to the directory in which the task starts, or an absolute path on a shared file system.
     #[serde(skip)]
     pub dir: Option<Box<str>>,
+    /// Glob for the file that the program writes last in each save. It is relative to `dir`, with which it may
+    /// begin, or else to the checkpoint directory.
+    #[serde(skip)]
+    pub done: Option<Box<str>>,
+    /// The command that runs in place of [`TaskSpec::run`] if a save was restored. A start order has it only
+    /// in that case.
+    #[serde(skip)]
+    pub resume: Option<Box<Run>>,
 }
 
 impl CheckpointSpec {
@@ -369,6 +383,8 @@ impl Default for CheckpointSpec {
             is_unmerged: false,
             is_local: false,
             dir: None,
+            done: None,
+            resume: None,
         }
     }
 }

@@ -211,5 +211,9 @@ fn golden_flaws() {
     golden.value("wanted", &trial);
     trial.process.pattern = Some("(?P<loss>.+)".into());
     golden.value("pattern", &trial);
+    let saves = trial.checkpoint.get_or_insert_default();
+    saves.done = Some("step-*/DONE".into());
+    saves.resume = Some(Box::new(muster_model::jobs::job_spec::Run::Shell("train --resume".into())));
+    golden.value("resume", &trial);
     golden.finish();
 }

@@ -39,6 +39,8 @@ pub fn checkpoint_spec() -> CheckpointSpec {
         is_unmerged: false,
         is_local: false,
         dir: None,
+        done: None,
+        resume: None,
     }
 }
 

@@ -5,6 +5,8 @@ pub mod evictions;
 pub mod folders;
 pub mod gangs;
 pub mod notices;
+pub mod restored_outputs;
+pub mod resume_command;
 pub mod spot;
 pub mod started_over;
 pub mod watched_saves;

@@ -67,6 +67,8 @@ pub struct TaskEnv {
     /// The merged parts of that checkpoint, and the number of ranks that saved them.
     pub resume_all: Option<PathBuf>,
     pub resume_ranks: Option<usize>,
+    /// The newest restored file that matches `checkpoint.done`, or else an empty path. `None` without that field.
+    pub resume_save: Option<PathBuf>,
     /// The worker's socket for tasks.
     pub socket: Option<PathBuf>,
     /// The directory with the files of secrets. `None` if the task has none.
@@ -329,6 +331,9 @@ fn places(task: &TaskEnv, env: &mut Environment) {
     env.set("MUSTER_RESUME_STEP", step);
     env.path("MUSTER_RESUME_ALL", task.resume_all.as_deref().unwrap_or(Path::new("")));
     env.set("MUSTER_RESUME_RANKS", task.resume_ranks.map(|ranks| ranks.to_string()).unwrap_or_default());
+    if let Some(file) = &task.resume_save {
+        env.path("MUSTER_RESUME_SAVE", file);
+    }
     env.path("MUSTER_SOCKET", task.socket.as_deref().unwrap_or(Path::new("")));
 }
 

@@ -85,7 +85,7 @@ fn draft(dir: &Path) -> Draft {
     let Shipping { ignore, has_git, notes: mut warnings } =
         Shipping::of(&project, packages.as_slice(), is_built);
     let workdir = Workdir { dir, ignore: &ignore, gitignore: true, times: false };
-    warnings.extend(ignored::warning(&workdir, PatternPlace::JobFile));
+    warnings.extend(ignored::warning(&workdir, PatternPlace::JobFile, Some(&dir.join("job.yaml"))));
     if entry.is_none() {
         warnings.push("found no script that starts the project; write your command in `run`".to_owned());
     }
@@ -152,8 +152,13 @@ tasks:
     stall: {{early: true}}
     # timeout: 12h
     # retry: {{attempts: 3}}
-    # The folder in which the program saves. After an interruption, it finds its last save there.
-    # checkpoint: {{dir: checkpoints}}
+    # checkpoint:
+    #   # The folder in which the program saves. After an interruption, it finds its last save there.
+    #   dir: checkpoints
+    #   # Optional: the file in that folder that the program writes last in each save.
+    #   # done: \"step-*/DONE\"
+    #   # Optional: the command that runs in place of `run` if a save was restored.
+    #   # resume: python3 train.py --resume
     # Files and folders that the program writes, and that are stored as its results.
     # outputs: {{model: {{path: model.pt}}}}
 "
@@ -325,5 +330,16 @@ mod tests {
     #[test]
     fn init_makes_a_valid_name() {
         assert_eq!(["My_Model (2)", "2026", "模型"].map(job_name), ["my-model-2", "job-2026", "job"]);
+    }
+
+    #[test]
+    fn init_has_the_fields_of_checkpoint_as_comments() {
+        let dir = tempfile::tempdir().unwrap();
+        let text = draft(dir.path()).text.replace("# checkpoint:", "checkpoint:").replace("#   ", "  ");
+        let text = text.replace("# done:", "done:").replace("# resume:", "resume:");
+        let loaded =
+            muster_job_file::load(text.as_bytes(), muster_job_file::Format::Yaml, "x", &[] as &[&str]);
+        let saves = loaded.unwrap().1.spec.commons[0].checkpoint.clone().unwrap();
+        assert!(saves.dir.is_some() && saves.done.is_some() && saves.resume.is_some(), "{text}");
     }
 }

@@ -72,18 +72,18 @@ fn reason(task: &TaskDoc) -> String {
 }
 
 /// The complete command. One with several lines begins below `run`.
-pub fn command(run: &str) -> String {
+pub fn command(label: &str, run: &str) -> String {
     // The indentation of a script can consist of tabs.
     let shown = |line: &str| line.split('\t').map(visible).collect::<Vec<_>>().join("\t");
     let run = run.trim_end().trim_start_matches(['\n', '\r']);
     let mut out = String::new();
     if run.contains('\n') {
-        out.push_str("run\n");
+        let _ = writeln!(out, "{label}");
         for line in run.lines() {
             let _ = writeln!(out, "{}", format!("  {}", shown(line)).trim_end());
         }
     } else if !run.is_empty() {
-        let _ = writeln!(out, "run {}", shown(run));
+        let _ = writeln!(out, "{label} {}", shown(run));
     }
     out
 }
@@ -153,7 +153,7 @@ mod tests {
             ("set -e\n\n\ttrain\x1b\n", "run\n  set -e\n\n  \ttrain\\u{1b}\n"),
             ("", ""),
         ] {
-            assert_eq!(command(run), expected, "{run:?}");
+            assert_eq!(command("run", run), expected, "{run:?}");
         }
     }
 

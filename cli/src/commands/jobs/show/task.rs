@@ -33,7 +33,9 @@ pub(super) fn task_text(
     }
     out.extend(super::job::search_line(task));
     let run = task.selected.as_ref().map_or(&task.run, |selected| &selected.run);
-    out.push_str(&command(run));
+    out.push_str(&command("run", run));
+    let resume = task.selected.as_ref().map_or(&task.resume, |selected| &selected.resume);
+    out.extend(resume.as_deref().map(|resume| command("with a restored save, run", resume)));
     out.extend(reuse::origin(task).map(|origin| origin + "\n"));
     if let Some(requests) = &task.requests {
         let _ = writeln!(out, "{}", visible(requests));
@@ -127,6 +129,7 @@ mod tests {
         let selected = IndexDoc {
             index: 37,
             run: "train --lr 0.1".into(),
+            resume: None,
             matrix: values(&[("lr", "0.1"), ("seed", "3")]),
             params: values(&[("epochs", "20")]),
             pruned: Default::default(),

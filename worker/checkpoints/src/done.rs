@@ -1,0 +1,81 @@
+//! Finds the newest file of a restored checkpoint that matches `checkpoint.done`, for `$MUSTER_RESUME_SAVE`.
+//! Out of scope: the decision when a save is complete.
+
+use globset::{GlobBuilder, GlobMatcher};
+use muster_model::jobs::job_spec::CheckpointSpec;
+use std::path::{Path, PathBuf};
+use walkdir::WalkDir;
+
+/// The matching file that was modified last. `restored` is the directory of `$MUSTER_RESUME_FROM`. Blocks.
+#[must_use]
+pub fn newest_done(restored: &Path, spec: &CheckpointSpec) -> Option<PathBuf> {
+    let patterns = patterns(spec.done.as_deref()?, spec.dir.as_deref());
+    let depth = patterns.iter().map(|pattern| depth_of(pattern)).max()?;
+    let matchers: Vec<GlobMatcher> = patterns.into_iter().filter_map(matcher).collect();
+    let is_done = |path: &Path| {
+        path.strip_prefix(restored).is_ok_and(|below| matchers.iter().any(|it| it.is_match(below)))
+    };
+    // The program could not load a save whose files cannot be listed either.
+    let entries = WalkDir::new(restored).min_depth(1).max_depth(depth).into_iter().flatten();
+    let files = entries.filter(|entry| !entry.file_type().is_dir() && is_done(entry.path()));
+    let dated = files.filter_map(|file| Some((file.metadata().ok()?.modified().ok()?, file.into_path())));
+    // Of two files with the same time, `step-10` comes after `step-9`.
+    let newest = dated.max_by_key(|(modified, path)| (*modified, path.as_os_str().len(), path.clone()));
+    newest.map(|(_, path)| path)
+}
+
+/// The forms of the pattern for paths in the restored directory. It may begin with `dir`. Without `dir`, the
+/// restored copy lacks the directories that all its files had in common.
+fn patterns<'a>(done: &'a str, dir: Option<&str>) -> Vec<&'a str> {
+    let Some(dir) = dir else {
+        let ends = done.match_indices('/').map(|(at, _)| &done[at + 1..]);
+        return std::iter::once(done).chain(ends).collect();
+    };
+    let below_dir = Path::new(done).strip_prefix(dir.trim_start_matches("./")).ok().and_then(Path::to_str);
+    std::iter::once(done).chain(below_dir).collect()
+}
+
+fn depth_of(pattern: &str) -> usize {
+    if pattern.contains("**") { usize::MAX } else { pattern.split('/').count() }
+}
+
+/// `None` for an invalid pattern, such as the end of one that was cut between two braces.
+fn matcher(pattern: &str) -> Option<GlobMatcher> {
+    GlobBuilder::new(pattern).literal_separator(true).build().ok().map(|glob| glob.compile_matcher())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::{Duration, UNIX_EPOCH};
+
+    #[test]
+    fn newest_done_is_the_last_modified_file_that_matches() {
+        let steps = [("step-9/DONE", 2), ("step-10/DONE", 2), ("step-20/DONE", 1), ("step-30/weights", 3)];
+        for (dir, done, files, expected) in [
+            (Some("out"), "step-*/DONE", &steps[..], Some("step-10/DONE")),
+            (Some("runs/a"), "runs/a/step-*/DONE", &steps, Some("step-10/DONE")),
+            (Some("out"), "**/DONE", &steps, Some("step-10/DONE")),
+            (Some("out"), "DONE", &steps, None),
+            (Some("out"), "step-*", &steps, None),
+            (Some("out"), "step-*/DONE", &[("DONE", 1)], None),
+            (None, "run/step-*/DONE", &[("DONE", 1), ("weights", 2)], Some("DONE")),
+            (None, "run/step-*/DONE", &steps, Some("step-10/DONE")),
+        ] {
+            let restored = tempfile::tempdir().unwrap();
+            for (name, seconds) in files {
+                let path = restored.path().join(name);
+                std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+                let modified = UNIX_EPOCH + Duration::from_secs(*seconds);
+                std::fs::File::create(path).unwrap().set_modified(modified).unwrap();
+            }
+            let spec = CheckpointSpec {
+                dir: dir.map(Into::into),
+                done: Some(done.into()),
+                ..CheckpointSpec::default()
+            };
+            let expected = expected.map(|name| restored.path().join(name));
+            assert_eq!(newest_done(restored.path(), &spec), expected, "{dir:?}, {done}");
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! What `checkpoint.resume` and `checkpoint.done` change in a launch: the command, and `$MUSTER_RESUME_SAVE`.
+//! Out of scope: whether the attempt runs that command, which the leader decides for all ranks.
+
+use super::prepare::{Preparer, refused};
+use crate::shim::client::{AttemptDirs, logs};
+use muster_agent::StartOrder;
+use muster_checkpoints::newest_done;
+use muster_isolation::with_rights;
+use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::job_spec::Run;
+use muster_model::workers::instruction::LaunchOrder;
+use std::borrow::Cow;
+use std::path::PathBuf;
+use tokio_util::sync::CancellationToken;
+
+/// The command that an attempt runs.
+pub(super) struct ChosenCommand<'a> {
+    /// `None` for a command without a shell.
+    pub script: Option<&'a str>,
+    pub words: Cow<'a, [String]>,
+}
+
+impl<'a> ChosenCommand<'a> {
+    /// The order keeps `run` beside `checkpoint.resume`, so that both get the same packages.
+    pub fn of(order: &'a LaunchOrder) -> Self {
+        match order.checkpoint.resume.as_deref() {
+            None => Self { script: order.shell.as_deref(), words: Cow::Borrowed(&order.argv) },
+            Some(Run::Shell(script)) => Self { script: Some(script), words: Cow::Borrowed(&[]) },
+            Some(Run::Exec(words)) => Self { script: None, words: words.iter().map(str::to_owned).collect() },
+        }
+    }
+}
+
+impl Preparer {
+    /// The newest file of `checkpoint.done` in the first of the `restored` directories that has one.
+    ///
+    /// # Errors
+    /// The outcome of the attempt, which then does not start.
+    pub(super) async fn newest_save(
+        &self,
+        order: &StartOrder,
+        restored: Vec<PathBuf>,
+        cancel: &CancellationToken,
+    ) -> Result<Option<PathBuf>, Outcome> {
+        if order.launch.checkpoint.done.is_none() || restored.is_empty() {
+            return Ok(None);
+        }
+        let spec = order.launch.checkpoint.clone();
+        let account = self.account(order)?;
+        let search = move || restored.iter().find_map(|dir| newest_done(dir, &spec));
+        // A shared folder can be closed to the worker, and can have files that the task may not see.
+        let searched = tokio::task::spawn_blocking(move || match &account {
+            Some(account) => with_rights(account, search),
+            None => search(),
+        });
+        let found = cancel.run_until_cancelled(searched).await.ok_or(Outcome::Fenced)?;
+        found.map_err(|error| refused("$MUSTER_RESUME_SAVE", std::io::Error::other(error)))
+    }
+
+    /// Says in the log of the attempt that it does not run `run`.
+    ///
+    /// # Errors
+    /// The outcome of the attempt, which then does not start.
+    pub(super) fn announce_command(&self, order: &StartOrder, dirs: &AttemptDirs) -> Result<(), Outcome> {
+        const LINE: &str =
+            "[muster] a checkpoint was restored, so `checkpoint.resume` runs in place of `run`";
+        if order.launch.checkpoint.resume.is_none() {
+            return Ok(());
+        }
+        logs::append(&dirs.stderr(), self.log_cap, LINE).map_err(|error| refused("its log", error))
+    }
+}
