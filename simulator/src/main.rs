@@ -14,10 +14,11 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const USAGE: &str = "\
 usage: muster-sim --seed N [--hostile | --plant NAME] [--trace]
-       muster-sim --seeds A..B [--hostile | --plant NAME | --plants]
+       muster-sim --seeds A..B [--hostile | --plant NAME | --plants | --saves]
 
   --hostile     more faults, and longer tasks
   --plants      tests every planted bug until its invariant reports it; prints a table
+  --saves       grades the saves of modelled programs, with late looks and a stop at each point
   --plant NAME  runs with a planted bug; the run must fail:";
 
 fn main() -> ExitCode {
@@ -51,6 +52,7 @@ fn main() -> ExitCode {
         .and_then(|(a, b)| Some((a.parse().ok()?, b.parse().ok()?)));
     match range {
         Some((from, to)) if has("--plants") => plants(&(from..to)),
+        Some((from, to)) if has("--saves") => saves(from..to),
         Some((from, to)) => many(from..to, &options),
         None => wrong("--seed or --seeds is missing"),
     }
@@ -123,6 +125,17 @@ fn on_all_cores<T: Send>(numbers: Range<u64>, work: impl Fn(&dyn Fn() -> Option<
         let handles: Vec<_> = (0..threads).map(|_| scope.spawn(|| work(&take))).collect();
         handles.into_iter().filter_map(|h| h.join().ok()).collect()
     })
+}
+
+fn saves(seeds: Range<u64>) -> ExitCode {
+    let found = on_all_cores(seeds.clone(), |next| {
+        let faults =
+            std::iter::from_fn(next).filter_map(|seed| Some((seed, muster_sim::saves::check(seed, None)?)));
+        faults.inspect(|(seed, fault)| println!("seed {seed} FAILED\n  {fault}")).count()
+    });
+    let failed: usize = found.into_iter().sum();
+    println!("seeds {seeds:?}: {failed} failed");
+    ExitCode::from(u8::from(failed > 0))
 }
 
 /// Runs the seeds `from..to` on all cores.

@@ -5,14 +5,14 @@ use crate::fetch::fetch_within;
 use crate::manifest::Of;
 use crate::protocol::{Answer, Commit, Request};
 use crate::saver::Whose;
-use crate::{Saver, Savers, socket};
+use crate::{Manner, Saver, Savers, socket};
 use muster_blobs::{STORE_PATIENCE, Store};
+use muster_model::compat::version::CURRENT;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::checkpoint::{Checkpoint, Saved, Verdict};
 use muster_model::jobs::job_spec::CheckpointSpec;
-use muster_model::time::Stamp;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fs;
@@ -38,23 +38,24 @@ pub(crate) struct Log {
 
 impl Log {
     fn take(&mut self, token: Token, saved: Saved) -> Option<Verdict> {
-        self.told.push(saved);
+        self.told.push(saved.clone());
+        let Saved { step, part, grade, .. } = saved;
         let newest = self.kept.last();
-        if newest.is_none_or(|n| (n.token, n.step, n.parts[0]) != (token, saved.step, saved.part)) {
-            if newest.is_some_and(|newest| newest.step >= saved.step) {
-                return Some(Verdict::Refused(format!("step {} is not new", saved.step)));
+        if newest.is_none_or(|n| (n.token, n.step, n.parts[0]) != (token, step, part)) {
+            if part.revision > 0 {
+                self.kept.pop_if(|newest| newest.step == step);
+            } else if newest.is_some_and(|newest| newest.step >= step) {
+                return Some(Verdict::Refused(format!("step {step} is not new")));
             }
-            let (parts, committed) = (vec![saved.part], Stamp::default());
+            let parts = vec![part];
             self.kept.push(Checkpoint {
-                step: saved.step,
+                step,
                 token,
                 attempt: 2,
                 parts,
-                committed,
                 took_ms: 1,
-                worked_ms: 0,
-                origin: None,
-                protection: Default::default(),
+                grade,
+                ..Checkpoint::default()
             });
             let drop = self.kept.len().saturating_sub(2);
             self.kept.drain(..drop);
@@ -68,7 +69,7 @@ pub(crate) struct Rig {
     pub(crate) top: Arc<tempfile::TempDir>,
     store: Store,
     pub(crate) log: Arc<Mutex<Log>>,
-    savers: Arc<Savers>,
+    pub(crate) savers: Arc<Savers>,
     pub(crate) saver: Arc<Saver>,
 }
 
@@ -121,19 +122,32 @@ impl Rig {
         let all: Arc<OnceLock<Weak<Savers>>> = Arc::default();
         let (answers, decides) = (all.clone(), log.clone());
         let tell = move |token, saved: Saved| {
+            let step = saved.step;
+            let revision = saved.part.revision;
             let Some(savers) = answers.get().and_then(Weak::upgrade) else { return };
             let mut log = decides.lock();
             if std::mem::take(&mut log.waits) {
-                savers.answer(token, saved.step, Verdict::Waits);
+                savers.answer(token, step, revision, Verdict::Waits);
             }
             if let Some(verdict) = log.take(token, saved) {
-                savers.answer(token, saved.step, verdict);
+                savers.answer(token, step, revision, verdict);
             }
         };
         let savers = Arc::new(Savers::new(store.clone(), top.path().join("tasks.sock"), Box::new(tell)));
+        savers.set_rules(CURRENT.rules());
         all.set(Arc::downgrade(&savers)).unwrap();
         let (root, dir) = (top.path().to_owned(), top.path().join("ckpt"));
-        let saver = savers.add(Whose { at: at(), attempt: 2, token, rank: 0, spec, resumed, root, dir });
+        let saver = savers.add(Whose {
+            at: at(),
+            attempt: 2,
+            token,
+            rank: 0,
+            spec,
+            resumed,
+            highest_kept: resumed,
+            root,
+            dir,
+        });
         Self { top, store, log, savers, saver }
     }
 
@@ -157,8 +171,15 @@ impl Rig {
     }
 
     async fn resume_within(&self, patience: Duration) -> Result<(u64, BTreeMap<String, String>), Outcome> {
-        let newest = self.log.lock().kept.last().cloned().unwrap();
-        let of = Of { at: at(), token: newest.token, rank: 0, step: newest.step };
+        let kept = self.log.lock().kept.clone();
+        let newest = kept.iter().max_by_key(|it| it.grade.doubt.is_none()).unwrap();
+        let of = Of {
+            at: at(),
+            token: newest.token,
+            rank: 0,
+            step: newest.step,
+            revision: newest.parts[0].revision,
+        };
         let to = self.top.path().join("resume");
         fetch_within(patience, &self.store, of, &newest.parts[0], &to).await?;
         Ok((newest.step, read(&to)))
@@ -190,7 +211,7 @@ fn read(top: &Path) -> BTreeMap<String, String> {
 }
 
 /// Waits until a condition holds. The collection of old objects runs in parallel to the commits.
-async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+pub(crate) async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     for _ in 0..1_000 {
         if is_so() {
             return;
@@ -242,6 +263,7 @@ async fn checkpoint_round_trips_and_unchanged_files_are_sent_once() {
         part: newest.parts[0],
         parts: Vec::new(),
         origin: None,
+        doubt: None,
     };
     next.savers.fetch(Token(99), at(), &order, &rig.top.path().join("resume")).await.unwrap();
     assert_eq!(next.code(commit("t", 30)).await, "STEP_BACK");
@@ -425,7 +447,7 @@ async fn checkpoint_with_damaged_or_missing_objects_is_rejected() {
     // A manifest that was committed for another index, token, rank or step.
     let newest = rig.log.lock().kept[0].clone();
     let to = rig.top.path().join("resume");
-    let of = Of { at: at(), token: newest.token, rank: 0, step: 10 };
+    let of = Of { at: at(), token: newest.token, rank: 0, step: 10, revision: 0 };
     let other = IndexRef { index: 4, ..at() };
     for of in
         [Of { at: other, ..of }, Of { token: Token(18), ..of }, Of { rank: 1, ..of }, Of { step: 11, ..of }]
@@ -504,8 +526,8 @@ async fn attempt_end_waits_for_commits_and_complete_directories() {
     rig.saver.watch();
     // The directory has not settled and the task was killed, so it may be incomplete.
     assert!(rig.saver.is_busy());
-    rig.saver.finish(false, Duration::from_secs(60)).await;
-    assert!(rig.log.lock().kept.is_empty() && !rig.saver.is_busy());
+    rig.saver.finish(Manner::Killed, Duration::from_secs(60)).await;
+    assert!(rig.log.lock().kept[0].grade.doubt.is_some() && !rig.saver.is_busy());
 
     let rig = Rig::new();
     rig.saver.watch();
@@ -514,7 +536,7 @@ async fn attempt_end_waits_for_commits_and_complete_directories() {
     // The target is removed with the attempt.
     rig.write("shared/w.pt", "weights");
     symlink("../shared/w.pt", rig.top.path().join("ckpt/checkpoint-500/w.pt")).unwrap();
-    rig.saver.finish(true, Duration::from_secs(60)).await;
+    rig.saver.finish(Manner::Finished, Duration::from_secs(60)).await;
     let files = [("a", "one"), ("w.pt", "weights")].map(|(name, text)| (name.to_owned(), text.to_owned()));
     assert_eq!(rig.resume().await.unwrap(), (500, BTreeMap::from(files)));
 
@@ -526,9 +548,9 @@ async fn attempt_end_waits_for_commits_and_complete_directories() {
     until("the commit at the log", || !rig.log.lock().told.is_empty()).await;
     assert!(rig.saver.is_busy());
     let kept = rig.log.lock().kept.clone();
-    let answer = async { rig.saver.answer(7, Verdict::Committed { kept }) };
+    let answer = async { rig.saver.answer(7, 0, Verdict::Committed { kept }) };
     // The verdict arrives while `finish` is waiting.
-    tokio::join!(biased; rig.saver.finish(false, Duration::from_secs(60)), answer);
+    tokio::join!(biased; rig.saver.finish(Manner::Killed, Duration::from_secs(60)), answer);
     assert_eq!((asked.await.unwrap().unwrap(), rig.log.lock().kept.len()), (7, 1));
 }
 

@@ -87,13 +87,6 @@ pub fn read(root: &Path) -> BTreeMap<String, String> {
     rows(root).into_iter().map(|(path, digest, _)| (path, digest)).collect()
 }
 
-/// The paths of the newest committed step.
-pub fn newest(root: &Path) -> BTreeSet<String> {
-    let rows = rows(root);
-    let newest = rows.iter().map(|(_, _, step)| *step).max();
-    rows.into_iter().filter(|(_, _, step)| Some(*step) == newest).map(|(path, ..)| path).collect()
-}
-
 /// Forgets the paths that are in none of the newest `keep` checkpoints, so that their files are
 /// kept on the worker. Some programs save their best model only once.
 pub fn forget_older(root: &Path, keep: u32) {
@@ -166,7 +159,6 @@ mod tests {
             forget_older(top.path(), 2);
             assert_eq!(unchanged(top.path(), &dir), ["20.pt", "30.pt", "best.pt"]);
         }
-        assert!(newest(top.path()).iter().eq(["30.pt", "best.pt"]));
     }
 
     #[test]

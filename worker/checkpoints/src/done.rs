@@ -1,7 +1,7 @@
 //! Finds the newest file of a restored checkpoint that matches `checkpoint.done`, for `$MUSTER_RESUME_SAVE`.
 //! Out of scope: the decision when a save is complete.
 
-use globset::{GlobBuilder, GlobMatcher};
+use muster_grading::names::Pattern;
 use muster_model::jobs::job_spec::CheckpointSpec;
 use std::path::{Path, PathBuf};
 use walkdir::WalkDir;
@@ -10,10 +10,10 @@ use walkdir::WalkDir;
 #[must_use]
 pub fn newest_done(restored: &Path, spec: &CheckpointSpec) -> Option<PathBuf> {
     let patterns = patterns(spec.done.as_deref()?, spec.dir.as_deref());
-    let depth = patterns.iter().map(|pattern| depth_of(pattern)).max()?;
-    let matchers: Vec<GlobMatcher> = patterns.into_iter().filter_map(matcher).collect();
+    let depth = patterns.iter().map(|pattern| depth_of(pattern.text())).max()?;
     let is_done = |path: &Path| {
-        path.strip_prefix(restored).is_ok_and(|below| matchers.iter().any(|it| it.is_match(below)))
+        let below = path.strip_prefix(restored).ok().and_then(Path::to_str);
+        below.is_some_and(|below| patterns.iter().any(|pattern| pattern.is_match(below)))
     };
     // The program could not load a save whose files cannot be listed either.
     let entries = WalkDir::new(restored).min_depth(1).max_depth(depth).into_iter().flatten();
@@ -24,24 +24,15 @@ pub fn newest_done(restored: &Path, spec: &CheckpointSpec) -> Option<PathBuf> {
     newest.map(|(_, path)| path)
 }
 
-/// The forms of the pattern for paths in the restored directory. It may begin with `dir`. Without `dir`, the
-/// restored copy lacks the directories that all its files had in common.
-fn patterns<'a>(done: &'a str, dir: Option<&str>) -> Vec<&'a str> {
-    let Some(dir) = dir else {
-        let ends = done.match_indices('/').map(|(at, _)| &done[at + 1..]);
-        return std::iter::once(done).chain(ends).collect();
-    };
-    let below_dir = Path::new(done).strip_prefix(dir.trim_start_matches("./")).ok().and_then(Path::to_str);
-    std::iter::once(done).chain(below_dir).collect()
+/// The forms of the pattern for paths in the restored directory. Without `dir`, the restored copy lacks the
+/// directories that all its files had in common. An end that is cut between two braces is no pattern.
+fn patterns(done: &str, dir: Option<&str>) -> Vec<Pattern> {
+    let ends = done.match_indices('/').filter(|_| dir.is_none()).map(|(at, _)| &done[at + 1..]);
+    std::iter::once(done).chain(ends).filter_map(|text| Pattern::new(text, dir).ok()).collect()
 }
 
 fn depth_of(pattern: &str) -> usize {
     if pattern.contains("**") { usize::MAX } else { pattern.split('/').count() }
-}
-
-/// `None` for an invalid pattern, such as the end of one that was cut between two braces.
-fn matcher(pattern: &str) -> Option<GlobMatcher> {
-    GlobBuilder::new(pattern).literal_separator(true).build().ok().map(|glob| glob.compile_matcher())
 }
 
 #[cfg(test)]

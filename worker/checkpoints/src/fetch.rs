@@ -11,6 +11,7 @@ use crate::local::Nearest;
 use crate::manifest::{FileRow, Manifest, Of};
 use futures::{StreamExt, TryStreamExt};
 use muster_blobs::{BlobError, Store, Trouble, outage_reason, patiently, times};
+use muster_grading::Habits;
 use muster_host::clock::wall_ms;
 use muster_model::artifacts::tree::times::Modified;
 use muster_model::jobs::attempt::Outcome;
@@ -34,6 +35,7 @@ const WHAT: &str = "the checkpoint";
 pub struct Brought {
     /// The files of the checkpoint, so that the next checkpoint need not upload unchanged ones.
     pub base: Base,
+    pub habits: Option<Habits>,
 }
 
 #[cfg(test)]
@@ -77,7 +79,7 @@ pub(crate) async fn fetch_nearest(
         futures::stream::iter(brings).buffer_unordered(FILES_AT_ONCE).try_collect().await?;
     // 4. Set links and modes last, because a directory may be read-only.
     finish(to, &manifest).map_err(|error| unwritten(&error))?;
-    Ok(Brought { base: Base::new(of.token, of.step, files) })
+    Ok(Brought { base: Base::new(of, files), habits: manifest.habits })
 }
 
 /// Reads a manifest, which must be the committed one.

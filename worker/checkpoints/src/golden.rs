@@ -14,7 +14,13 @@ fn open(family: &str) -> Golden {
 }
 
 fn of() -> Of {
-    Of { at: IndexRef::new(JobId(301), TaskNo(302), 303), token: Token(304), rank: 305, step: 306 }
+    Of {
+        at: IndexRef::new(JobId(301), TaskNo(302), 303),
+        token: Token(304),
+        rank: 305,
+        step: 306,
+        revision: 0,
+    }
 }
 
 #[test]

@@ -1,12 +1,12 @@
 //! Finds files that are already in the store: files of the current step from an interrupted upload,
 //! and unchanged files of the newest kept checkpoint.
 //!
-//! Only the bytes prove that a file is unchanged: a program can reset the modification time, a write
-//! to a memory map need not change any time, and the links of `watch` alter the change time. Path or
-//! stamp select the candidates, and the digest of three pieces rules out most changed files at once.
+//! Only the bytes prove that a file is unchanged: a program can reset the modification time, and a write
+//! to a memory map need not change any time. Path or stamp select the candidates, and the digest of three
+//! pieces rules out most changed files at once.
 
 use crate::listing::Stamp;
-use crate::manifest::{FileRow, Manifest, from_hex, optional_hex, sha256, to_hex};
+use crate::manifest::{FileRow, Manifest, Of, from_hex, optional_hex, sha256, to_hex};
 use muster_model::artifacts::blob::BlobId;
 use muster_model::ids::Token;
 use muster_model::jobs::checkpoint::Sha256;
@@ -48,6 +48,7 @@ pub struct KnownFile {
 pub struct Base {
     pub token: Token,
     pub step: u64,
+    pub revision: u32,
     by_path: HashMap<String, KnownFile>,
     /// Path by device and inode.
     by_inode: HashMap<(u64, u64), String>,
@@ -56,8 +57,8 @@ pub struct Base {
 
 impl Base {
     /// Creates the base from files with known stamps and samples.
-    pub fn new(token: Token, step: u64, files: impl IntoIterator<Item = KnownFile>) -> Self {
-        let mut base = Self { token, step, ..Self::default() };
+    pub fn new(of: Of, files: impl IntoIterator<Item = KnownFile>) -> Self {
+        let mut base = Self { token: of.token, step: of.step, revision: of.revision, ..Self::default() };
         for file in files {
             if let Some(stamp) = &file.stamp {
                 base.by_inode.insert((stamp.dev, stamp.ino), file.path.clone());
@@ -70,7 +71,7 @@ impl Base {
 
     /// Creates the base from a manifest alone. Its files are compared by their bytes.
     pub fn of_manifest(manifest: &Manifest) -> Self {
-        Self::new(Token(manifest.token), manifest.step, manifest.files.iter().map(KnownFile::untold))
+        Self::new(manifest.named(), manifest.files.iter().map(KnownFile::untold))
     }
 
     /// Whether the checkpoint names this object.
@@ -200,10 +201,15 @@ mod tests {
         KnownFile::of(&row, &file, stamp, now_ms).unwrap()
     }
 
+    fn of() -> Of {
+        let at = muster_model::ids::IndexRef::new(7.into(), 1.into(), 3);
+        Of { at, token: Token(1), rank: 0, step: 1, revision: 0 }
+    }
+
     fn is(known: &KnownFile, path: &std::path::Path) -> bool {
         let mut file = File::open(path).unwrap();
         let stamp = Stamp::of_file(&file).unwrap();
-        let base = Base::new(Token(1), 1, [known.clone()]);
+        let base = Base::new(of(), [known.clone()]);
         base.candidates("x", &stamp).any(|known| known.is(&mut file, &stamp).unwrap())
     }
 
@@ -238,7 +244,7 @@ mod tests {
         // The inode and the time are the same, but not the content.
         let other = KnownFile { sample: sha256(b"x"), sha256: sha256(b"x"), ..old.clone() };
         for (known, expected) in [(old, true), (other, false)] {
-            let base = Base::new(Token(1), 1, [known]);
+            let base = Base::new(of(), [known]);
             let is_found = base.candidates("y", &stamp).any(|known| known.is(&mut file, &stamp).unwrap());
             assert_eq!(is_found, expected);
         }

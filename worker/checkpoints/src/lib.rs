@@ -1,10 +1,10 @@
-//! Checkpoints on the worker: commits over the task socket, watched directories, uploads,
-//! downloads, and removal of old objects.
+//! Checkpoints on the worker: commits over the task socket, snapshots of the saves that a program makes by itself,
+//! uploads, downloads, and removal of old objects.
 //!
 //! ```text
 //! task ── socket ──► savers ──► saver ──► listing ──► upload (files, then manifest) ──► agent ──► log
-//!                                 ▲ watch                                                          │
-//!                                 └──────────── collect ◄──────────── verdict ◄────────────────────┘
+//!   │                             ▲ ▲                                                              │
+//!   └─► folder (grading, snapshot)┘ └────────── collect ◄──────────── verdict ◄────────────────────┘
 //! next attempt: fetch (manifest by the log's digest, files by the manifest's) ──► $MUSTER_RESUME_FROM
 //! ```
 //!
@@ -14,15 +14,18 @@
 mod collect;
 pub mod committed;
 pub mod deadline;
-pub mod done;
-mod download;
+mod done;
+pub mod download;
 mod error;
+#[cfg(target_os = "linux")]
+mod events;
 mod fetch;
 pub mod folder;
+mod formats;
 #[cfg(test)]
 mod golden;
+mod grace;
 mod known;
-mod lag;
 mod listing;
 pub mod local;
 mod manifest;
@@ -36,9 +39,10 @@ mod rhythm;
 mod saver;
 mod savers;
 mod sent;
+mod snapshot;
 pub mod socket;
+mod uncommitted;
 mod upload;
-mod watch;
 pub mod writing;
 
 #[cfg(test)]
@@ -46,16 +50,14 @@ mod checkpoint_test;
 #[cfg(test)]
 mod gang_test;
 #[cfg(test)]
-mod stopped_test;
-#[cfg(test)]
 mod watch_test;
 
 pub use done::newest_done;
 pub use error::CommitError;
+pub use grace::GraceOver;
+pub use muster_grading::Manner;
 pub use resume_all::DIRECTORY as RESUME_ALL;
 pub use resuming::Resuming;
 pub use saver::{Saver, Tell, Whose};
 pub use savers::Savers;
-pub use watch::links::is_own as is_own_directory;
-pub use watch::reason::GraceOver;
-pub use watch::remembered::FILE as SAVES;
+pub use snapshot::held::is_own_directory;

@@ -8,11 +8,14 @@
 
 use crate::CommitError;
 use crate::folder::notes::FolderNotes;
+use crate::snapshot::held::HeldFile;
 use muster_blobs::Warning;
 use muster_blobs::links::{Lead, Root};
+use muster_grading::Habits;
 use muster_host::task_paths;
 use muster_model::artifacts::tree::times::Modified;
 use muster_model::jobs::checkpoint::Sha256;
+use muster_model::training::grade::Doubt;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat, fstat, openat, readlinkat, statat};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
@@ -22,6 +25,7 @@ use std::fs::File;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
 
 /// Maximum number of files, directories and links in one checkpoint.
 pub const FILES_MAX: usize = 100_000;
@@ -80,18 +84,21 @@ pub struct Listing {
     held: Option<Box<Held>>,
 }
 
-/// The entries of a folder at one moment. Its files are in one directory of the worker, or in the store.
-#[derive(Debug, Default)]
+/// The entries of a snapshot. The worker holds its files, or the store has them.
+#[derive(Debug, Clone, Default)]
 pub struct Held {
     pub entries: Vec<Entry>,
     pub dir_times: HashMap<String, Modified>,
     pub warnings: Vec<Warning>,
-    /// By path: the name in that directory, or the digest of an unchanged file of the last checkpoint.
-    pub names: HashMap<String, String>,
+    /// By path: the content, or the digest of an unchanged file of the last checkpoint.
+    pub files: HashMap<String, Arc<HeldFile>>,
     pub stored: HashMap<String, Sha256>,
     /// The earlier paths of renamed files.
     pub former: HashMap<String, String>,
-    pub notes: FolderNotes,
+    /// For the manifest. Only a whole folder has notes.
+    pub notes: Option<FolderNotes>,
+    pub habits: Option<Habits>,
+    pub doubt: Option<Doubt>,
 }
 
 impl Stamp {
@@ -193,12 +200,12 @@ impl Listing {
         }
     }
 
-    /// The listing of a folder whose files are held in `dir`. `shown`: the path of the folder.
+    /// The listing of a snapshot. `dir`: the directory of the attempt. `shown`: the path of the folder.
     ///
     /// # Errors
     /// `dir` cannot be opened.
     pub fn held(dir: &Path, shown: &Path, mut held: Held) -> std::io::Result<Self> {
-        let root = rustix::fs::open(dir, DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?;
+        let root = rustix::fs::open(dir, DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
         Ok(Self {
             attempt: root.try_clone()?,
             root,
@@ -206,7 +213,7 @@ impl Listing {
             single: None,
             links: Root::default(),
             attempt_path: dir.to_owned(),
-            copied: std::mem::take(&mut held.names),
+            copied: HashMap::new(),
             entries: std::mem::take(&mut held.entries),
             dir_times: std::mem::take(&mut held.dir_times),
             warnings: std::mem::take(&mut held.warnings),
@@ -214,8 +221,9 @@ impl Listing {
         })
     }
 
-    pub fn notes(&self) -> Option<&FolderNotes> {
-        self.held.as_ref().map(|held| &held.notes)
+    /// What a snapshot has besides its entries.
+    pub fn snapshot(&self) -> Option<&Held> {
+        self.held.as_deref()
     }
 
     /// The digest of a file that is not held, because the store has it.
@@ -271,7 +279,10 @@ impl Listing {
     /// # Errors
     /// [`CommitError::Changed`], or [`CommitError::Read`] if the file cannot be read.
     pub fn open(&self, path: &str, listed: &Stamp) -> Result<File, CommitError> {
-        let opened = self.open_at(path, OFlags::RDONLY | OFlags::NONBLOCK);
+        let opened = match &self.held {
+            Some(held) => held.files.get(path).map_or(Err(Errno::NOENT), |file| file.open()),
+            None => self.open_at(path, OFlags::RDONLY | OFlags::NONBLOCK),
+        };
         let file = File::from(opened.map_err(|error| match error {
             Errno::ACCESS | Errno::PERM | Errno::MFILE | Errno::NFILE | Errno::IO => {
                 self.unreadable(path, error.into())

@@ -2,13 +2,15 @@
 //! the log.
 
 use crate::folder::notes::FolderNotes;
-use crate::folder::scan::ENTRIES_MAX;
 use crate::listing::{FILES_MAX, PATH_MAX};
+use crate::snapshot::scan::ENTRIES_MAX;
+use muster_grading::Habits;
 use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::tree::stays_inside;
 use muster_model::artifacts::tree::times::Modified;
 use muster_model::ids::{IndexRef, Token};
-use muster_model::jobs::checkpoint::{Sha256, manifest_key, prefix, step_prefix};
+use muster_model::jobs::checkpoint::{Sha256, manifest_key, prefix};
+use muster_model::training::grade::Doubt;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::Digest as _;
 use std::collections::BTreeSet;
@@ -25,6 +27,8 @@ pub struct Of {
     pub token: Token,
     pub rank: u32,
     pub step: u64,
+    /// Above 0 if it replaces an earlier checkpoint of the same step.
+    pub revision: u32,
 }
 
 /// The content of the manifest.
@@ -39,6 +43,8 @@ pub struct Manifest {
     pub token: u64,
     pub rank: u32,
     pub step: u64,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub revision: u32,
     pub files: Vec<FileRow>,
     #[serde(default)]
     pub dirs: Vec<DirRow>,
@@ -54,6 +60,16 @@ pub struct Manifest {
     /// Only with `checkpoint.dir`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub folder: Option<FolderNotes>,
+    /// What the saves of the program look like, for the next attempt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub habits: Option<Habits>,
+    /// Why it is doubtful. A restore from a backup has no other source for that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub doubt: Option<Doubt>,
+}
+
+fn is_zero(revision: &u32) -> bool {
+    *revision == 0
 }
 
 /// A file and the key of its object.
@@ -112,14 +128,15 @@ pub enum BadManifest {
 impl Of {
     /// The key of the manifest.
     pub fn manifest_key(&self) -> String {
-        manifest_key(self.at, self.token, self.step, self.rank)
+        manifest_key(self.at, self.token, self.step, self.rank, self.revision)
     }
 
     /// The key of the file at `path`, if this checkpoint uploads it. Each upload of the same path
     /// has the same key, so a retry overwrites the objects of an interrupted upload.
     pub fn file_key(&self, path: &str) -> String {
         let name = sha256(path.as_bytes()).to_string();
-        format!("{}/rank-{}/{}", step_prefix(self.at, self.token, self.step), self.rank, &name[..32])
+        let manifest = self.manifest_key();
+        format!("{}/{}", manifest.trim_end_matches(".json"), &name[..32])
     }
 }
 
@@ -135,12 +152,15 @@ impl Manifest {
             token: of.token.0,
             rank: of.rank,
             step: of.step,
+            revision: of.revision,
             files: Vec::new(),
             dirs: Vec::new(),
             links: Vec::new(),
             outside: Vec::new(),
             times: Vec::new(),
             folder: None,
+            habits: None,
+            doubt: None,
         }
     }
 
@@ -181,6 +201,7 @@ impl Manifest {
             token: Token(self.token),
             rank: self.rank,
             step: self.step,
+            revision: self.revision,
         }
     }
 
@@ -274,7 +295,7 @@ mod tests {
     use super::*;
 
     fn of() -> Of {
-        Of { at: IndexRef::new(7.into(), 1.into(), 3), token: Token(99), rank: 0, step: 500 }
+        Of { at: IndexRef::new(7.into(), 1.into(), 3), token: Token(99), rank: 0, step: 500, revision: 0 }
     }
 
     fn manifest() -> Manifest {

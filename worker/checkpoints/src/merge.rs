@@ -135,7 +135,8 @@ mod tests {
 
     #[test]
     fn merged_checkpoint_keeps_what_differs_by_rank_and_nothing_below_a_link() {
-        let of = Of { at: IndexRef::new(JobId(1), TaskNo(0), 0), token: Token(1), rank: 0, step: 1 };
+        let of =
+            Of { at: IndexRef::new(JobId(1), TaskNo(0), 0), token: Token(1), rank: 0, step: 1, revision: 0 };
         let file = |(path, text): (&str, &str)| FileRow {
             path: path.to_owned(),
             size: 1,

@@ -88,11 +88,6 @@ impl Patience {
         }
     }
 
-    /// Whether a commit waits for an answer of the coordinators.
-    pub fn is_unanswered(&self) -> bool {
-        self.0.borrow().asked.is_some()
-    }
-
     fn change(&self, change: impl FnOnce(&mut Limits)) {
         self.0.send_if_modified(|limits| {
             let before = *limits;

@@ -13,6 +13,7 @@ use muster_host::capacity::free_disk;
 use muster_host::running_stderr;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::checkpoint::{Sha256, other_ranks_note, stored_at};
+use muster_model::training::grade::DoubtKind;
 use muster_model::workers::instruction::{ResumeOrder, StartOrder};
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -50,16 +51,23 @@ impl Savers {
                 token: resume.token,
                 rank: resume.rank,
                 step: resume.step,
+                revision: resume.part.revision,
             };
             if !fetch_merged(self, of, resume, own, &to).await? {
                 note = Some(NO_SPACE.to_owned());
             }
         }
         if let Some(saver) = self.get(order.token) {
-            *saver.resume_note.lock() = note;
+            *saver.resume_note.lock() = doubt_note(resume).or(note);
         }
         Ok((!is_unmerged).then_some(to))
     }
+}
+
+/// What the log of a task says if it gets a doubtful checkpoint.
+pub(crate) fn doubt_note(resume: &ResumeOrder) -> Option<String> {
+    let doubt = resume.doubt.as_ref().filter(|doubt| doubt.kind != DoubtKind::NoSave)?;
+    Some(format!("this attempt gets checkpoint {}, which is doubtful, because {doubt}", resume.step))
 }
 
 /// Files with the same name, mode and content can be links to each other.
@@ -130,8 +138,7 @@ impl Saver {
         let Some(note) = self.take_resume_note() else { return };
         let saver = self.clone();
         tokio::task::spawn_blocking(move || {
-            let variable = format!("MUSTER_CHECKPOINT_DIR={}", saver.whose.dir.display());
-            if running_stderr::write(&variable, &format!("[muster] {note}")).is_err() {
+            if running_stderr::write(&saver.whose.variable(), &format!("[muster] {note}")).is_err() {
                 *saver.resume_note.lock() = Some(note);
             }
         });

@@ -13,79 +13,147 @@ mod opens {
     pub(super) enum Opens {}
 
     impl Opens {
-        pub fn watch(_: Vec<std::path::PathBuf>) -> Option<Self> {
+        pub fn watch(_: &super::Restored) -> Option<Self> {
             None
         }
 
-        pub fn take_events(&self) -> bool {
+        pub fn look(&mut self, _: bool) -> super::Use {
             match *self {}
         }
 
-        pub fn has_moved(&self) -> bool {
-            match *self {}
+        pub fn skip(&self) {}
+
+        pub fn is_of_folder(&self) -> bool {
+            false
         }
     }
 }
 
+use crate::folder::place::{SavesRecord, Start};
+use crate::folder::restore::order_changes;
 use crate::resume_all;
 use crate::saver::Whose;
 use crate::savers::Savers;
-use crate::watch::ends_of;
 use best::Best;
+use muster_grading::Habits;
+use muster_grading::names::{FileClass, role_of};
 use muster_model::ids::Token;
 use muster_model::training::bearing::{Bearing, MetricSteps, ResumeNews, SaveNumber};
 use opens::Opens;
 use parking_lot::Mutex;
-use std::path::Path;
+use std::io;
+use std::path::PathBuf;
+
+/// What a program has done with its checkpoint. A later finding never returns to an earlier one.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Use {
+    Unread,
+    /// It has overwritten or removed a save in its folder without reading any.
+    Replaced,
+    #[default]
+    Unknown,
+    Read,
+}
+
+/// Where a checkpoint was put.
+#[derive(Debug)]
+struct Restored {
+    tops: Vec<PathBuf>,
+    /// Only for the folder of `checkpoint.dir`, in which the program also writes.
+    habits: Option<Habits>,
+}
+
+impl Restored {
+    /// Whether the program would lose work by replacing this file.
+    fn is_save(&self, path: &str) -> bool {
+        match self.habits.as_ref().filter(|habits| habits.has_save()) {
+            Some(habits) => habits.is_usual(&role_of(path)),
+            None => FileClass::of(path) == FileClass::Data,
+        }
+    }
+}
+
+/// The observation of a checkpoint, until its result is final.
+#[derive(Debug, Default)]
+struct Observation {
+    opens: Option<Opens>,
+    found: Use,
+    /// A program can also resume by listing its folder, so only a replaced save shows that it does not.
+    needs_replacement: bool,
+}
+
+impl Observation {
+    fn look(&mut self, is_thorough: bool) {
+        if let Some(opens) = &mut self.opens {
+            self.found = opens.look(is_thorough);
+        }
+        self.opens.take_if(|_| self.found == Use::Read);
+    }
+
+    fn add_to(&self, bearing: Bearing) -> Bearing {
+        let is_unopened =
+            self.found == Use::Replaced || (self.found == Use::Unread && !self.needs_replacement);
+        Bearing { is_unopened, is_opened: self.found == Use::Read, ..bearing }
+    }
+}
 
 /// The observations about one rank.
 #[derive(Debug, Default)]
 pub struct Resuming {
-    /// `None` once a file may have been opened.
-    opens: Mutex<Option<Opens>>,
-    /// Which files of the checkpoint have formats that show their ends.
-    ends: Mutex<Option<Vec<(String, bool)>>>,
+    observation: Mutex<Observation>,
     best: Mutex<Option<Best>>,
     saves: Mutex<Bearing>,
 }
 
 impl Resuming {
     /// Begins to observe a downloaded checkpoint, just before the program starts. Blocks.
-    fn begin(&self, whose: &Whose) {
-        // The folder comes back whole, and the worker itself reads it all the time.
-        if whose.spec.dir.is_some() {
-            return;
-        }
-        let own = whose.root.join("resume");
-        // The worker reads what it needs now, because its opens look like those of the program.
-        *self.ends.lock() = whose.pattern().map(|_| ends_of(&own));
-        let copies = [own, whose.root.join(resume_all::DIRECTORY)];
-        *self.best.lock() =
-            muster_isolation::with_rights_of(&whose.dir, || Best::missing(&copies, &whose.root));
-        *self.opens.lock() = Opens::watch(copies.to_vec());
-    }
-
-    /// What [`ends_of`] has found in the resumed checkpoint `dir`. Blocks.
-    pub(crate) fn ends(&self, dir: &Path) -> Vec<(String, bool)> {
-        let known = self.ends.lock().take();
-        known.unwrap_or_else(|| self.unobserved(|| ends_of(dir)))
+    fn begin(&self, whose: &Whose) -> io::Result<()> {
+        let restored = if whose.spec.dir.is_some() {
+            let place = Start::read(&whose.root)?.place;
+            // Other machines read a shared folder unnoticed.
+            if place.is_shared {
+                return Ok(());
+            }
+            place.with_rights(|| order_changes(&place.path))?;
+            Restored { tops: vec![place.path], habits: Some(SavesRecord::read(&whose.root).habits) }
+        } else {
+            // The worker reads what it needs now, because its opens look like those of the program.
+            let copies = vec![whose.root.join("resume"), whose.root.join(resume_all::DIRECTORY)];
+            *self.best.lock() =
+                muster_isolation::with_rights_of(&whose.dir, || Best::missing(&copies, &whose.root));
+            Restored { tops: copies, habits: None }
+        };
+        let opens = Opens::watch(&restored);
+        let found = if opens.is_some() { Use::Unread } else { Use::Unknown };
+        // A rank that saves nothing replaces nothing either.
+        let needs_replacement = restored.habits.is_some() && whose.rank == 0;
+        *self.observation.lock() = Observation { opens, found, needs_replacement };
+        Ok(())
     }
 
     /// Runs `work`, in which the worker opens files of the checkpoint. Blocks.
     pub(crate) fn unobserved<T>(&self, work: impl FnOnce() -> T) -> T {
         self.look();
-        let observed = self.opens.lock().take();
+        let opens = self.observation.lock().opens.take();
         let result = work();
-        if let Some(opens) = observed {
-            opens.take_events();
-            *self.opens.lock() = Some(opens);
-        }
+        opens.iter().for_each(Opens::skip);
+        self.observation.lock().opens = opens;
         result
     }
 
-    /// Ends the observation if the program has opened a file. Blocks.
+    /// Ends the observation if the program has read a file. Blocks.
     pub fn look(&self) {
-        self.opens.lock().take_if(|opens| opens.take_events());
+        self.observation.lock().look(false);
+    }
+
+    /// Ends the observation with what is known now, because the worker is about to read the files.
+    pub(crate) fn conclude(&self) {
+        let mut observation = self.observation.lock();
+        // The copies of a checkpoint are no outputs, and no snapshot reads them.
+        if observation.opens.as_ref().is_some_and(Opens::is_of_folder) {
+            observation.look(false);
+            observation.opens = None;
+        }
     }
 
     /// Records the number of the save that is committed next.
@@ -107,27 +175,27 @@ impl Resuming {
         let saves = *self.saves.lock();
         // Another request may be waiting already.
         let newest = if saves.commits_itself { Some(stated(step)) } else { saves.newest };
-        Bearing { newest, steps, is_unopened: self.is_unopened(), ..saves }
-    }
-
-    fn is_unopened(&self) -> bool {
-        let mut opens = self.opens.lock();
-        opens.take_if(|opens| opens.take_events() || opens.has_moved());
-        opens.is_some()
+        let mut observation = self.observation.lock();
+        observation.look(true);
+        observation.add_to(Bearing { newest, steps, ..saves })
     }
 
     /// What is known while the program runs.
     pub fn news(&self, steps: Option<MetricSteps>) -> ResumeNews {
         let missing_best =
             self.best.lock().as_ref().filter(|best| !best.is_resumed).map(|best| best.name.clone());
-        ResumeNews { bearing: Bearing { steps, ..*self.saves.lock() }, missing_best }
+        let is_opened = self.observation.try_lock().is_some_and(|it| it.found == Use::Read);
+        ResumeNews { bearing: Bearing { steps, is_opened, ..*self.saves.lock() }, missing_best }
     }
 
     /// What is known after its end. Blocks.
     pub fn last_news(&self, whose: &Whose, steps: Option<MetricSteps>) -> ResumeNews {
         let mut news = self.news(steps);
-        news.bearing.is_unopened = self.is_unopened();
-        self.opens.lock().take();
+        let mut observation = self.observation.lock();
+        observation.look(true);
+        observation.opens = None;
+        news.bearing = observation.add_to(news.bearing);
+        drop(observation);
         let best = self.best.lock().clone();
         let is_lacking =
             |best: &Best| muster_isolation::with_rights_of(&whose.dir, || best.is_lacking_in(&whose.dir));
@@ -144,7 +212,8 @@ impl Savers {
     /// Observes what the program of this attempt does with its checkpoint. The worker has finished with it.
     pub async fn observe_resume(&self, token: Token) {
         let Some(saver) = self.get(token) else { return };
-        if let Err(error) = muster_proto::tasks::blocking(move || saver.resuming.begin(&saver.whose)).await {
+        let begun = muster_proto::tasks::blocking(move || saver.resuming.begin(&saver.whose)).await;
+        if let Err(error) = begun.unwrap_or_else(|error| Err(io::Error::other(error))) {
             tracing::warn!(%token, %error, "cannot observe whether a task opens its checkpoint");
         }
     }

@@ -6,8 +6,8 @@
 
 use crate::collect::Garbage;
 use crate::folder::Folder;
+use crate::folder::place::SavesRecord;
 use crate::known::Base;
-use crate::lag::FoundSave;
 use crate::listing::Listing;
 use crate::local::Shelf;
 use crate::manifest::Of;
@@ -15,22 +15,24 @@ use crate::patience::Patience;
 use crate::protocol::Commit;
 use crate::rhythm::Rhythm;
 use crate::sent::Sent;
+use crate::uncommitted::Looks;
 use crate::upload::{Have, Stored, What, store_checkpoint};
-use crate::watch::looks::Looks;
-use crate::watch::{Parts, Watch, When, links};
 use crate::{CommitError, committed};
 use muster_blobs::Store;
+use muster_grading::{Habits, Manner};
 use muster_host::clock::boot_ms;
-use muster_model::artifacts::tree::times::Modified;
+use muster_model::compat::version::Rules;
 use muster_model::ids::{IndexRef, Token};
-use muster_model::jobs::checkpoint::{Checkpoint, Saved, Sha256, Verdict};
+use muster_model::jobs::checkpoint::{Checkpoint, Saved, Verdict};
 use muster_model::jobs::job_spec::CheckpointSpec;
+use muster_model::training::grade::{Grade, StepSource};
 use muster_model::training::protection::Mark;
+use muster_model::workers::instruction::ResumeOrder;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -59,6 +61,8 @@ pub struct Whose {
     pub spec: CheckpointSpec,
     /// The step from which the attempt resumed.
     pub resumed: Option<u64>,
+    /// The highest step of all kept checkpoints of the index at the start, also of skipped ones.
+    pub highest_kept: Option<u64>,
     /// The attempt's directory, and its checkpoint directory.
     pub root: PathBuf,
     pub dir: PathBuf,
@@ -69,6 +73,23 @@ impl Whose {
     pub(crate) fn pattern(&self) -> Option<&str> {
         self.spec.watch.as_deref().filter(|_| self.rank == 0 || !self.spec.is_single)
     }
+
+    /// The variable that identifies the processes of the attempt.
+    pub(crate) fn variable(&self) -> String {
+        format!("MUSTER_CHECKPOINT_DIR={}", self.dir.display())
+    }
+}
+
+/// A save that the worker has found by itself.
+#[derive(Debug)]
+pub(crate) struct FoundSave {
+    pub listing: Arc<Listing>,
+    pub revision: u32,
+    pub grade: Grade,
+    /// When the program finished it. The checkpoint lacks the work since then.
+    pub written: SystemTime,
+    /// It is a complete save, and so a sign of life. Logs and rows are not.
+    pub is_save: bool,
 }
 
 /// The committer of one attempt.
@@ -76,15 +97,18 @@ pub struct Saver {
     pub whose: Whose,
     pub(crate) store: Store,
     tell: Arc<Tell>,
+    rules: Arc<Mutex<Rules>>,
     pub(crate) copy_metrics: Option<fn(&std::path::Path)>,
     state: tokio::sync::Mutex<Option<State>>,
     /// The checkpoint from which the attempt resumed, until the first commit takes it.
     resumed: Mutex<Option<Base>>,
+    /// The same for a folder, until the first look takes it.
+    pub(crate) folder_base: Mutex<Option<Base>>,
     garbage: tokio::sync::Mutex<Garbage>,
     /// Objects were stored that will not be committed.
     pub(crate) has_left: AtomicBool,
-    /// Verdicts by step that no commit has read yet.
-    verdicts: Mutex<BTreeMap<u64, Verdict>>,
+    /// Verdicts by step and revision that no commit has read yet.
+    verdicts: Mutex<BTreeMap<(u64, u32), Verdict>>,
     answered: Notify,
     /// What the last stored checkpoint lacks, and its step.
     warnings: Mutex<(u64, Vec<String>)>,
@@ -93,10 +117,12 @@ pub struct Saver {
     /// The current obstacle of the commit in progress, for its error message.
     waits_for: Mutex<String>,
     /// The last upload failed because the store cannot be used.
-    lacks_store: AtomicBool,
+    pub(crate) lacks_store: AtomicBool,
     commits: TaskTracker,
     /// Held for reading while the files of a commit are stored.
     storing: tokio::sync::RwLock<()>,
+    /// These are not those of a save.
+    is_adding: AtomicBool,
     /// There was a request to commit. Without `checkpoint.watch`, the program made it.
     pub(crate) has_asked: AtomicBool,
     /// The looks for saves that nothing commits.
@@ -106,28 +132,18 @@ pub struct Saver {
     /// Stops only the watch.
     pub(crate) unwatched: CancellationToken,
     pub(crate) is_watched: AtomicBool,
-    pub(crate) watched: tokio::sync::Mutex<Option<Watch>>,
-    /// The watch of `checkpoint.dir`.
+    /// The watch of `checkpoint.dir` or `checkpoint.watch`.
     pub(crate) folder: Folder,
-    /// The files whose links the watch commits.
-    pub(crate) parts: Mutex<Parts>,
-    /// The watched save that is being committed.
-    pub(crate) found: Mutex<Option<FoundSave>>,
     /// When the task was asked to stop.
     pub(crate) stopped: Mutex<Option<SystemTime>>,
-    /// A file that the task was saving when a stop looked last, see `watch`.
-    pub(crate) unfinished: Mutex<Option<PathBuf>>,
     /// When its last process had ended.
-    pub(crate) ended: Mutex<Option<Modified>>,
-    /// See [`Saver::set_failed`] and [`Saver::set_killed`].
+    pub(crate) ended: Mutex<Option<SystemTime>>,
+    /// See [`Saver::set_failed`].
     pub(crate) has_failed: AtomicBool,
-    pub(crate) was_killed: AtomicBool,
     /// Boot time (ms) of the last commit. 0 before the first.
     saved_at: AtomicU64,
     pub(crate) rhythm: Mutex<Rhythm>,
     patience: Patience,
-    /// The first step that has waited for a rank of the gang, and since when.
-    pub(crate) awaited: OnceLock<(u64, Instant)>,
     /// What the log of the task still has to say about its resume.
     pub(crate) resume_note: Mutex<Option<String>>,
     pub(crate) has_tried_note: AtomicBool,
@@ -141,8 +157,9 @@ struct State {
     sent: Mutex<Sent>,
     /// The newest kept checkpoint, if known, and those without a verdict.
     bases: Vec<Base>,
-    /// The newest step of the index.
+    /// The newest step of the index, and the last revision of it that this agent has seen committed.
     newest: Option<u64>,
+    revision: u32,
     /// How long the last save without a retry took, ms. 0 before the first.
     usual_ms: u64,
 }
@@ -154,14 +171,16 @@ impl std::fmt::Debug for Saver {
 }
 
 impl Saver {
-    pub(crate) fn new(whose: Whose, store: Store, tell: Arc<Tell>) -> Self {
+    pub(crate) fn new(whose: Whose, store: Store, tell: Arc<Tell>, rules: Arc<Mutex<Rules>>) -> Self {
         Self {
             whose,
             store,
             tell,
+            rules,
             copy_metrics: None,
             state: tokio::sync::Mutex::default(),
             resumed: Mutex::default(),
+            folder_base: Mutex::default(),
             garbage: tokio::sync::Mutex::default(),
             has_left: AtomicBool::new(false),
             verdicts: Mutex::default(),
@@ -172,24 +191,19 @@ impl Saver {
             lacks_store: AtomicBool::new(false),
             commits: TaskTracker::new(),
             storing: tokio::sync::RwLock::default(),
+            is_adding: AtomicBool::new(false),
             has_asked: AtomicBool::new(false),
             looks: Mutex::default(),
             over: CancellationToken::new(),
             unwatched: CancellationToken::new(),
             is_watched: AtomicBool::new(false),
-            watched: tokio::sync::Mutex::default(),
             folder: Folder::default(),
-            parts: Mutex::default(),
-            found: Mutex::default(),
             stopped: Mutex::default(),
-            unfinished: Mutex::default(),
             ended: Mutex::default(),
             has_failed: AtomicBool::new(false),
-            was_killed: AtomicBool::new(false),
             saved_at: AtomicU64::new(0),
             rhythm: Mutex::default(),
             patience: Patience::new(),
-            awaited: OnceLock::new(),
             resume_note: Mutex::default(),
             has_tried_note: AtomicBool::new(false),
             resuming: Arc::default(),
@@ -197,26 +211,45 @@ impl Saver {
         }
     }
 
-    /// Records the files of the checkpoint from which the attempt resumes.
-    pub fn begins_from(&self, base: Base) {
+    /// Records the checkpoint from which the attempt resumes.
+    pub(crate) fn begins_from(&self, resume: &ResumeOrder, base: Base, habits: Option<&Habits>) {
+        SavesRecord::begin(&self.whose.root, habits);
+        // A manifest cannot name the files of another job.
+        if resume.origin.is_some() {
+            return;
+        }
+        if self.whose.spec.dir.is_some() {
+            self.folder.resumes(resume.step, resume.doubt.as_ref());
+            *self.folder_base.lock() = Some(base.clone()).filter(|_| !self.whose.spec.is_local);
+        }
         *self.resumed.lock() = Some(base);
     }
 
+    pub(crate) fn rules(&self) -> Rules {
+        *self.rules.lock()
+    }
+
+    /// Whether a checkpoint can be replaced by another one of the same step.
+    pub(crate) fn has_revisions(&self) -> bool {
+        self.rules().saves_are_graded() && !self.whose.spec.is_local
+    }
+
     /// Handles the log's verdict on a step.
-    pub fn answer(&self, step: u64, verdict: Verdict) {
+    pub fn answer(&self, step: u64, revision: u32, verdict: Verdict) {
         if verdict == Verdict::Waits {
-            self.awaited.get_or_init(|| (step, Instant::now()));
-            self.folder.awaits(step);
+            self.folder.awaits(step, revision);
         }
-        if let Verdict::Committed { .. } = verdict {
-            self.saved_at.store(boot_ms(), Ordering::Relaxed);
-            self.rhythm.lock().committed(step, Instant::now());
+        if let Verdict::Committed { kept } = &verdict {
+            let own = kept.iter().find(|it| it.token == self.whose.token && it.step == step);
+            if revision == 0 && own.is_none_or(|own| own.grade.doubt.is_none()) {
+                self.on_saved(step);
+            }
             if let Some(shelf) = &self.shelf {
                 shelf.changed.notify_one();
             }
         }
         let mut verdicts = self.verdicts.lock();
-        verdicts.insert(step, verdict);
+        verdicts.insert((step, revision), verdict);
         // A rank gets the verdicts on all steps of its gang, even if it commits none itself.
         if verdicts.len() > VERDICTS_MAX {
             verdicts.pop_first();
@@ -225,13 +258,23 @@ impl Saver {
         self.answered.notify_one();
     }
 
-    /// Boot time (ms) of the last commit.
+    fn on_saved(&self, step: u64) {
+        self.saved_at.store(boot_ms(), Ordering::Relaxed);
+        self.rhythm.lock().committed(step, Instant::now());
+    }
+
+    /// Boot time (ms) of the last commit of a complete save.
     pub fn saved_at(&self) -> Option<u64> {
         Some(self.saved_at.load(Ordering::Relaxed)).filter(|at| *at > 0)
     }
 
-    /// Whether the files of a commit are being stored. The wait for other ranks does not count.
+    /// Whether the files of a save are being stored. The wait for other ranks does not count.
     pub fn is_storing(&self) -> bool {
+        self.is_uploading() && !self.is_adding.load(Ordering::Relaxed)
+    }
+
+    /// The same for any commit.
+    pub(crate) fn is_uploading(&self) -> bool {
         self.storing.try_write().is_err()
     }
 
@@ -255,19 +298,15 @@ impl Saver {
 
     /// The last process of the attempt ended at this wall time, ms.
     pub fn set_ended(&self, wall_ms: u64) {
-        let seconds = i64::try_from(wall_ms / 1_000).unwrap_or(i64::MAX);
-        *self.ended.lock() = Some((seconds, (wall_ms % 1_000) as u32 * 1_000_000));
+        *self.ended.lock() = SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(wall_ms));
+        // The worker itself reads the outputs now.
+        self.resuming.conclude();
     }
 
     /// The task has failed by itself. The other ranks of a gang may wait for this one, so its end does
     /// not wait for their saves.
     pub fn set_failed(&self) {
         self.has_failed.store(true, Ordering::Relaxed);
-    }
-
-    /// A signal has ended the task wherever it was, so that no error of its own has interrupted a save.
-    pub fn set_killed(&self) {
-        self.was_killed.store(true, Ordering::Relaxed);
     }
 
     /// Whether the end of the attempt must wait for a commit, or for a line in its log.
@@ -277,16 +316,13 @@ impl Saver {
     }
 
     /// Handles the end of the attempt's last process: waits for the commits in progress, and
-    /// commits the last watched checkpoint if its content is `complete`. This takes at most
+    /// stores the watched saves as the task has left them. This takes at most
     /// `within` while coordinators and store answer, and ends when the machine may be gone. Returns
     /// whether there was enough time.
-    pub async fn finish(self: &Arc<Self>, complete: bool, within: Duration) -> bool {
+    pub async fn finish(self: &Arc<Self>, manner: Manner, within: Duration) -> bool {
         self.unwatched.cancel();
         let work = async {
-            if self.whose.spec.dir.is_some() {
-                self.finish_folder(complete).await;
-            }
-            self.commit_watched(When::Ended { complete }).await;
+            Box::pin(self.finish_folder(manner)).await;
             self.commits.close();
             self.commits.wait().await;
             if self.whose.spec.watch.is_some() {
@@ -305,7 +341,6 @@ impl Saver {
             }
         };
         self.end();
-        self.release_held().await;
         self.release_folder().await;
         is_over
     }
@@ -346,15 +381,15 @@ impl Saver {
         self.commit_in_time(&ask, None).await
     }
 
-    /// `held`: the files to commit in place of those at the path.
+    /// `found`: the files to commit in place of those at the path.
     pub(crate) async fn commit_in_time(
         self: &Arc<Self>,
         ask: &Commit,
-        held: Option<&Arc<Listing>>,
+        found: Option<&FoundSave>,
     ) -> Result<u64, CommitError> {
         let within = ask.within();
         tokio::select! {
-            done = self.commit_now(ask, held, Instant::now() + within) => done,
+            done = self.commit_now(ask, found, Instant::now() + within) => done,
             () = self.over.cancelled() => Err(CommitError::Over),
             () = self.patience.timeout(within) => {
                 self.note_given_up();
@@ -369,25 +404,27 @@ impl Saver {
     async fn commit_now(
         self: &Arc<Self>,
         ask: &Commit,
-        held: Option<&Arc<Listing>>,
+        found: Option<&FoundSave>,
         end: Instant,
     ) -> Result<u64, CommitError> {
         let mut guard = self.state.lock().await;
         let state = guard.get_or_insert_with(|| self.begin());
         // 1. Handle verdicts that arrived after their commit had ended.
         let late = std::mem::take(&mut *self.verdicts.lock());
-        for (step, verdict) in late {
-            drop(self.settle(state, step, verdict));
+        for ((step, revision), verdict) in late {
+            drop(self.settle(state, step, revision, verdict));
         }
         // 2. Steps can only increase. A repeated commit of the newest own step is allowed.
         let step = ask.step;
-        let is_own = state.sent.lock().committed() == Some(step);
+        let revision = found.map_or(0, |found| found.revision);
+        let is_own = revision > 0 || state.sent.lock().committed() == Some(step);
         if let Some(newest) = state.newest.filter(|newest| step < *newest || (step == *newest && !is_own)) {
             return Err(CommitError::StepBack { step, newest });
         }
         // 3. Store the checkpoint, however long that takes.
         self.patience.answered();
-        let stored = self.store(state, ask, held, end).await;
+        self.is_adding.store(found.is_some_and(|found| !found.is_save), Ordering::Relaxed);
+        let stored = self.store(state, ask, found, end).await;
         self.patience.set_lacks_store(false);
         let (stored, took_ms) = stored?;
         let mark = stored.mark;
@@ -397,19 +434,24 @@ impl Saver {
             self.warnings.lock().1.push(format!("the commit has waited for the store, because {why}"));
         }
         // 4. Report the checkpoint to the log. From here on, it may be the newest kept one.
-        if state.bases.iter().all(|base| base.step != step) {
+        if state.bases.iter().all(|base| !self.is_own(base, step, revision)) {
             state.bases.push(stored.base);
         }
         self.wait_for("the coordinators have not answered yet");
         let single = ask.single || self.whose.spec.is_single;
-        let lag_ms = self.take_lag_ms(step);
-        (self.tell)(
-            self.whose.token,
-            Saved { step, part: stored.part, single, took_ms, mark: Mark { lag_ms, ..Mark::default() } },
-        );
+        let stated = Grade { step_source: StepSource::Program, ..Grade::default() };
+        let saved = Saved {
+            step,
+            part: stored.part,
+            single,
+            took_ms,
+            mark: Mark { lag_ms: found.map_or(0, |found| self.lag_ms(found)), ..Mark::default() },
+            grade: found.map_or(stated, |found| found.grade.clone()),
+        };
+        (self.tell)(self.whose.token, saved);
         loop {
             self.patience.asked();
-            let verdict = self.verdicts.lock().remove(&step);
+            let verdict = self.verdicts.lock().remove(&(step, revision));
             if verdict.is_some() {
                 self.patience.answered();
             }
@@ -430,9 +472,11 @@ impl Saver {
                         );
                         self.warnings.lock().1.push(text);
                     }
-                    self.settle(state, step, verdict)?;
-                    if held.is_none() {
-                        self.record(&ask.path, mark, step);
+                    self.settle(state, step, revision, verdict)?;
+                    match found {
+                        Some(found) if found.is_save && revision > 0 => self.on_saved(step),
+                        Some(_) => {}
+                        None => committed::record(&self.whose.root, &ask.path, mark, step),
                     }
                     return Ok(step);
                 }
@@ -440,12 +484,16 @@ impl Saver {
         }
     }
 
-    /// Records a committed path. If it has links to the files of a checkpoint, these are recorded.
-    fn record(&self, path: &str, mark: Sha256, step: u64) {
-        let is_linked = links::is_own(path);
-        let parts =
-            if is_linked { std::mem::take(&mut *self.parts.lock()) } else { vec![(path.to_owned(), mark)] };
-        committed::record_all(&self.whose.root, &parts, step);
+    /// The run time of the program since a save. A program that commits by itself waits for that, and has none.
+    fn lag_ms(&self, found: &FoundSave) -> u64 {
+        let until = self.ended.lock().unwrap_or_else(SystemTime::now);
+        // The clock may have been set back.
+        let lag = until.duration_since(found.written).unwrap_or_default();
+        u64::try_from(lag.as_millis()).unwrap_or(u64::MAX)
+    }
+
+    fn is_own(&self, base: &Base, step: u64, revision: u32) -> bool {
+        base.token == self.whose.token && base.step == step && base.revision == revision
     }
 
     /// Retries until the checkpoint is stored, or until an error is not temporary. Also returns how
@@ -456,11 +504,18 @@ impl Saver {
         &self,
         state: &mut State,
         ask: &Commit,
-        held: Option<&Arc<Listing>>,
+        found: Option<&FoundSave>,
         end: Instant,
     ) -> Result<(Stored, u64), CommitError> {
         let Whose { at, attempt, token, rank, dir, .. } = &self.whose;
-        let of = Of { at: *at, token: *token, rank: *rank, step: ask.step };
+        let of = Of {
+            at: *at,
+            token: *token,
+            rank: *rank,
+            step: ask.step,
+            revision: found.map_or(0, |it| it.revision),
+        };
+        let held = found.map(|found| &found.listing);
         let what = What { of, attempt: *attempt, dir, path: Path::new(&ask.path), held };
         let _storing = self.storing.read().await;
         state.sent.lock().begin(ask.step);
@@ -504,19 +559,29 @@ impl Saver {
     }
 
     /// Applies the log's verdict on a step.
-    fn settle(self: &Arc<Self>, state: &mut State, step: u64, verdict: Verdict) -> Result<(), CommitError> {
+    fn settle(
+        self: &Arc<Self>,
+        state: &mut State,
+        step: u64,
+        revision: u32,
+        verdict: Verdict,
+    ) -> Result<(), CommitError> {
         match verdict {
             Verdict::Waits => Ok(()),
+            // An answer can be repeated after a later one.
+            Verdict::Committed { .. } if (Some(step), revision) < (state.newest, state.revision) => Ok(()),
             Verdict::Refused(why) => {
-                state.bases.retain(|base| base.step != step || Some(step) == state.newest);
+                let is_newest = (Some(step), revision) == (state.newest, state.revision);
+                state.bases.retain(|base| is_newest || !self.is_own(base, step, revision));
                 Err(CommitError::Refused(why))
             }
             Verdict::Committed { kept } => {
-                let newest = kept.last().map(|newest| (newest.token, newest.step));
-                state.bases.retain(|base| Some((base.token, base.step)) == newest);
-                state.newest = state.newest.max(Some(step));
+                let is_new = (Some(step), revision) > (state.newest, state.revision);
+                state.bases.retain(|base| self.is_own(base, step, revision));
+                state.newest = Some(step);
+                state.revision = revision;
                 let mut sent = state.sent.lock();
-                if sent.committed() < Some(step) {
+                if is_new || sent.committed() < Some(step) {
                     sent.commit(step);
                 }
                 self.collect(kept);
@@ -554,6 +619,7 @@ impl Saver {
         let sent = Sent::load(&self.whose.root);
         State {
             newest: self.whose.resumed.max(sent.committed()),
+            revision: 0,
             bases: self.resumed.lock().take().into_iter().collect(),
             sent: Mutex::new(sent),
             usual_ms: 0,
@@ -585,11 +651,6 @@ impl Saver {
         if matches!(error, CommitError::Over) && !why.is_empty() { why } else { error.to_string() }
     }
 
-    /// Whether the commit in progress waits for the store or the coordinators.
-    pub(crate) fn is_held_up(&self) -> bool {
-        self.patience.is_unanswered() || self.lacks_store.load(Ordering::Relaxed)
-    }
-
     fn wait_for(&self, what: &str) {
         what.clone_into(&mut self.waits_for.lock());
     }
@@ -599,6 +660,11 @@ impl Saver {
         let state = self.state.lock().await;
         let state = state.as_ref()?;
         state.bases.iter().rev().find(|base| Some(base.step) == state.newest).cloned()
+    }
+
+    /// The same as [`Self::newest`], if no commit is in progress.
+    pub(crate) fn committed_step(&self) -> Option<u64> {
+        self.state.try_lock().ok()?.as_ref()?.newest
     }
 
     /// The newest step that is known to be committed.

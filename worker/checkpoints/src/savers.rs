@@ -9,6 +9,7 @@ use crate::saver::{Saver, Tell, Whose};
 use muster_blobs::{STORE_PATIENCE, Store};
 use muster_failpoint::{Point, pass};
 use muster_host::own_job::Member;
+use muster_model::compat::version::{ClusterVersion, Rules};
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::checkpoint::{Verdict, stored_at};
@@ -24,6 +25,7 @@ pub struct Savers {
     socket: PathBuf,
     tell: Arc<Tell>,
     all: Mutex<HashMap<Token, Arc<Saver>>>,
+    rules: Arc<Mutex<Rules>>,
     /// Answers the other requests on the socket.
     pub member: OnceLock<Member>,
     /// The directories that this worker has in common with other machines.
@@ -50,6 +52,7 @@ impl Savers {
             socket,
             tell: Arc::new(tell),
             all: Mutex::default(),
+            rules: Arc::new(Mutex::new(ClusterVersion::default().rules())),
             member: OnceLock::new(),
             shared: OnceLock::new(),
             copy_metrics: None,
@@ -66,7 +69,7 @@ impl Savers {
     /// Adds an attempt, which may then commit checkpoints.
     pub fn add(&self, whose: Whose) -> Arc<Saver> {
         let token = whose.token;
-        let mut saver = Saver::new(whose, self.store.clone(), self.tell.clone());
+        let mut saver = Saver::new(whose, self.store.clone(), self.tell.clone(), self.rules.clone());
         saver.shelf = self.shelf.get().filter(|_| saver.whose.spec.is_local).cloned();
         saver.copy_metrics = self.copy_metrics;
         let saver = Arc::new(saver);
@@ -81,11 +84,16 @@ impl Savers {
         }
     }
 
+    /// Sets the rules of the cluster.
+    pub fn set_rules(&self, rules: Rules) {
+        *self.rules.lock() = rules;
+    }
+
     /// Passes the verdict on a checkpoint to its attempt.
-    pub fn answer(&self, token: Token, step: u64, verdict: Verdict) {
+    pub fn answer(&self, token: Token, step: u64, revision: u32, verdict: Verdict) {
         if let Some(saver) = self.get(token) {
             pass(Point::CheckpointVerdict);
-            saver.answer(step, verdict);
+            saver.answer(step, revision, verdict);
         }
     }
 
@@ -100,14 +108,14 @@ impl Savers {
         order: &ResumeOrder,
         to: &Path,
     ) -> Result<(), Outcome> {
+        let at = stored_at(at, order.origin);
         let of =
-            Of { at: stored_at(at, order.origin), token: order.token, rank: order.rank, step: order.step };
+            Of { at, token: order.token, rank: order.rank, step: order.step, revision: order.part.revision };
         let near = Nearest::of(self.shelf.get(), of, &order.part);
-        let Brought { base } =
+        let Brought { base, habits } =
             fetch_nearest(STORE_PATIENCE, &self.store, near.as_ref(), of, &order.part, to).await?;
-        // A manifest cannot name the files of another job.
-        if let Some(saver) = self.get(token).filter(|_| order.origin.is_none()) {
-            saver.begins_from(base);
+        if let Some(saver) = self.get(token) {
+            saver.begins_from(order, base, habits.as_ref());
         }
         Ok(())
     }
@@ -115,7 +123,11 @@ impl Savers {
     /// The tokens of the attempts whose saves cannot be committed, with the reasons.
     #[must_use]
     pub fn obstacles(&self) -> Vec<(u64, String)> {
-        self.all.lock().iter().filter_map(|(token, saver)| Some((token.0, saver.obstacle()?))).collect()
+        self.all
+            .lock()
+            .iter()
+            .filter_map(|(token, saver)| Some((token.0, saver.folder.obstacle()?)))
+            .collect()
     }
 
     /// Executes a task's request.

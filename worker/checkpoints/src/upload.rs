@@ -199,9 +199,15 @@ pub async fn store_checkpoint(store: &Store, what: What<'_>, have: Have<'_>) -> 
     hit(Point::CheckpointStored).map_err(CommitError::Failpoint)?;
     let count = u32::try_from(manifest.files.len()).unwrap_or(u32::MAX);
     Ok(Stored {
-        part: Part { manifest: digest, size: manifest.size(), files: count, ..Part::default() },
+        part: Part {
+            manifest: digest,
+            size: manifest.size(),
+            files: count,
+            revision: what.of.revision,
+            ..Part::default()
+        },
         mark: mark(&listing.entries),
-        base: Base::new(what.of.token, what.of.step, files.into_iter().map(|(_, file)| file)),
+        base: Base::new(what.of, files.into_iter().map(|(_, file)| file)),
         warnings: listing.warnings.iter().map(ToString::to_string).collect(),
     })
 }
@@ -336,7 +342,11 @@ fn manifest_of(what: &What<'_>, listing: &Listing, files: &[(u32, KnownFile)]) -
         key: file.key.clone(),
     });
     manifest.files = rows.collect();
-    manifest.folder = listing.notes().cloned();
+    if let Some(snapshot) = listing.snapshot() {
+        manifest.folder.clone_from(&snapshot.notes);
+        manifest.habits.clone_from(&snapshot.habits);
+        manifest.doubt.clone_from(&snapshot.doubt);
+    }
     // Both are sorted by path.
     manifest.times = listing.files().map(|(_, _, stamp)| stamp.modified).collect();
     let mut dir_times = Vec::new();

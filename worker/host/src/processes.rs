@@ -17,7 +17,9 @@ pub fn parent(pid: i32) -> i32 {
     field(&status(pid), "PPid:").and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
-fn has_variable(pid: i32, variable: &str) -> bool {
+/// Whether [`with_variable`] finds this process. Blocks.
+#[must_use]
+pub fn has_variable(pid: i32, variable: &str) -> bool {
     let environment = std::fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
     let root = variable.split_once('=').and_then(|(_, value)| value.rsplit_once('/'));
     let of_attempt = root.map(|(root, _)| format!("{ROOT_VARIABLE}={root}"));

@@ -57,16 +57,29 @@ impl Preparer {
         found.map_err(|error| refused("$MUSTER_RESUME_SAVE", std::io::Error::other(error)))
     }
 
-    /// Says in the log of the attempt that it does not run `run`.
+    /// Says in the log of the attempt that it does not run `run`, and if it `lacks_save` although it has resumed.
     ///
     /// # Errors
     /// The outcome of the attempt, which then does not start.
-    pub(super) fn announce_command(&self, order: &StartOrder, dirs: &AttemptDirs) -> Result<(), Outcome> {
+    pub(super) fn announce_command(
+        &self,
+        order: &StartOrder,
+        dirs: &AttemptDirs,
+        lacks_save: bool,
+    ) -> Result<(), Outcome> {
         const LINE: &str =
             "[muster] a checkpoint was restored, so `checkpoint.resume` runs in place of `run`";
-        if order.launch.checkpoint.resume.is_none() {
-            return Ok(());
-        }
-        logs::append(&dirs.stderr(), self.log_cap, LINE).map_err(|error| refused("its log", error))
+        let spec = &order.launch.checkpoint;
+        let command = spec.resume.as_ref().map(|_| LINE.to_owned());
+        let warning = spec.done.as_ref().filter(|_| lacks_save).map(|done| {
+            format!(
+                "[muster] warning: $MUSTER_RESUME_SAVE is empty, because no restored file matches `checkpoint.done` \
+                 ({done:?}); name the file that the program writes last"
+            )
+        });
+        let mut lines = command.into_iter().chain(warning);
+        lines
+            .try_for_each(|line| logs::append(&dirs.stderr(), self.log_cap, &line))
+            .map_err(|error| refused("its log", error))
     }
 }

@@ -123,7 +123,7 @@ fn folder_comes_back_as_after_the_last_whole_save() {
         training.equals(&outside, 1);
         assert_eq!(told(&training.told, "times-found0"), told(&training.told, "times-saved0"));
         let log = cluster.cli.run(&["logs", &format!("{}.t#1", training.job), "--stderr"]).stdout;
-        assert!(log.contains("weights.bin was not committed: it is incomplete"), "{log}");
+        assert!(log.contains(" is doubtful, because "), "{log}");
     }
 }
 
@@ -221,7 +221,7 @@ fn folder_without_a_save_has_the_reason_in_the_log() {
 }
 
 #[test]
-fn watched_save_that_hangs_half_way_is_not_committed() {
+fn watched_save_that_hangs_half_way_is_not_resumed() {
     let cluster = Cluster::start(1, 1, &["--cpus", "2"]);
     let script = "cd $MUSTER_CHECKPOINT_DIR; [ $MUSTER_ATTEMPT = 1 ] || exec test -e $MUSTER_RESUME_FROM/b.bin; \
                   for s in 1 2 3; do mkdir step-$s; echo > step-$s/a.bin; [ $s != 3 ] || sleep 600; \

@@ -7,6 +7,7 @@ pub mod gangs;
 pub mod notices;
 pub mod restored_outputs;
 pub mod resume_command;
+pub mod snapshots;
 pub mod spot;
 pub mod started_over;
 pub mod watched_saves;
@@ -370,7 +371,7 @@ fn checkpoint_torn_by_a_stop_is_not_resumed() {
     let size = "(pathlib.Path(os.environ['MUSTER_RESUME_FROM']) / 'ckpt.pt').stat().st_size";
     assert_eq!(task.ask(3, size), "400");
     let log = cluster.cli.run(&["logs", &format!("{}.t#2", task.job), "--stderr"]);
-    assert!(log.stdout.contains("[muster] ckpt.pt was not committed: it is incomplete"), "{log:?}");
+    assert!(log.stdout.contains("[muster] checkpoint 1 is doubtful, because "), "{log:?}");
     // The program cannot load the only checkpoint, so it starts from the beginning.
     task.exit(3, 1);
     assert_eq!(task.started(4, 0)["MUSTER_RESUME_FROM"], "");
@@ -402,7 +403,7 @@ fn checkpoint_interrupted_between_two_files_is_not_resumed() {
     let files = "sorted(os.listdir(os.environ['MUSTER_RESUME_FROM']))";
     assert_eq!(task.ask(3, files), "['D_10.pth', 'G_10.pth']");
     let log = cluster.cli.run(&["logs", &format!("{}.t#2", task.job), "--stderr"]);
-    assert!(log.stdout.contains("[muster] G_20.pth was not committed"), "{log:?}");
+    assert!(log.stdout.contains("[muster] checkpoint 20 is doubtful, because it has no new file"), "{log:?}");
     task.exit(3, 0);
     assert_eq!(task.ends().0["state"], "succeeded");
 }

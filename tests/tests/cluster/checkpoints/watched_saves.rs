@@ -214,8 +214,7 @@ fn watched_save_before_an_interrupted_one_is_resumed() {
     task.exit(2, 0);
     assert_eq!(task.ends().0["state"], "succeeded");
     let log = stderr(&cluster, &task, 1);
-    assert!(log.contains("[muster] step-30 was not committed: the task was still writing"), "{log}");
-    assert!(log.contains("the newest one is checkpoint 25"), "{log}");
+    assert!(log.contains("[muster] checkpoint 30 is doubtful, because the task was still writing"), "{log}");
 }
 
 #[test]
@@ -369,18 +368,13 @@ fn watched_files_that_never_settle_are_committed_between_two_saves() {
     ];
     // This one never closes its file.
     let open = script("open", "1s", "test $save -gt 1 || exec 3<>state.bin; echo $save >&3");
-    for job in whole {
+    for job in whole.into_iter().chain([open]) {
         until("the commit", SOON, || {
             let doc = cluster.cli.json(&["checkpoint", "list", &job.to_string()])?;
             let is_committed = doc["checkpoints"].as_array().is_some_and(|all| !all.is_empty());
             is_committed.then_some(()).ok_or_else(|| cluster.logs())
         });
     }
-    until("the hint in the log of the running task", SOON, || {
-        let log = cluster.cli.run(&["logs", &open.to_string(), "--stderr"]).stdout;
-        let hint = "no checkpoint is committed yet: the program keeps state.bin open for writing";
-        log.contains(hint).then_some(()).ok_or_else(|| format!("{log}{}", cluster.logs()))
-    });
     std::fs::write(end, "").unwrap();
     for job in whole {
         let doc = cluster.finished(job, SOON);
@@ -430,21 +424,10 @@ fn overwritten_saves_since_a_crash_of_all_daemons_are_kept() {
     let epochs = std::fs::read_to_string(jobs[0].1.join("epochs")).unwrap();
     let last: u64 = epochs.lines().last().unwrap().parse().unwrap();
     assert!(whole[0] >= last && whole[0] == whole[1], "{whole:?} of {last}{}", cluster.logs());
-    // 2. The last save was interrupted. The user learns where its files are.
+    // 2. The last save was interrupted. It is kept, and the user learns of it.
     assert_eq!(cut[0], cut[1], "the files are from one save");
-    let id = jobs[1].0.to_string();
-    for command in ["show", "explain"] {
-        let shown = cluster.cli.run(&[command, &id]).ok();
-        let (_, note) = shown.split_once(&format!("{id}.t#1: model.pkl was not committed: ")).expect(&shown);
-        assert!(
-            note.contains("; it was saved at ") && note.contains("; the newest one is checkpoint"),
-            "{note}"
-        );
-        let place =
-            note.split_once(" on worker w1, in ").and_then(|(_, place)| place.split([';', '\n']).next());
-        let file = Path::new(place.expect(note)).join("model.pkl");
-        until("the kept file", SOON, || file.exists().then_some(()).ok_or_else(|| file.clone()));
-    }
+    let shown = cluster.cli.run(&["show", &jobs[1].0.to_string()]).ok();
+    assert!(shown.contains("doubtful") && shown.contains("model.pkl"), "{shown}");
     for (job, told) in &jobs {
         std::fs::write(told.join("end"), "").unwrap();
         let doc = cluster.finished(*job, SOON);

@@ -1,172 +1,330 @@
-//! Commits the held saves of a single rank, or of rank 0 of a gang.
+//! Commits the snapshots of a single rank, of rank 0 of a gang with `dir`, or of each rank of a gang with `watch`.
 
-use super::hold::Hold;
-use super::place::{Committed, Start};
-use crate::CommitError;
+use super::capture::Snapshot;
+use super::holding::StoredFile;
+use super::lead::Leader;
+use super::looks::Demand;
+use super::numbering::{Address, NewestCommit, Placement, SnapshotFacts, UsedSteps, place};
+use super::place::{SavesRecord, Start};
+use super::reason::UnsavedWork;
+use crate::listing::{Held, Listing};
 use crate::protocol::{Commit, TIMEOUT_MAX};
-use crate::saver::Saver;
-use crate::watch::group::PAUSE;
-use crate::watch::names::STEP_MAX;
+use crate::saver::{FoundSave, Saver};
+use crate::snapshot::held::is_changed;
+use crate::{CommitError, committed};
+use muster_grading::names::{save_number, told_step};
+use muster_grading::{CandidateKind, Weight};
+use muster_model::training::grade::{Grade, StepSource};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
-/// Maximum time for which a save waits for what the program adds to it or removes after it.
-const GATHER_MAX: Duration = Duration::from_secs(2);
+/// A program that saves all the time gets a commit after half of `settle`, but at least this often.
+const BETWEEN_MAX: Duration = Duration::from_secs(1);
+/// Maximum number of doubtful files that a report names.
+const NAMED_MAX: usize = 4;
+/// How often the commit command tries to find the folder at rest.
+const DECLARED_TRIES: usize = 3;
 
-/// The step of a new checkpoint: the first of the program's numbers that is greater than the `newest` step.
-fn step_of(numbers: [Option<u64>; 3], newest: Option<u64>) -> u64 {
-    let own = numbers.into_iter().flatten().find(|number| Some(*number) > newest && *number <= STEP_MAX);
-    own.unwrap_or_else(|| newest.map_or(0, |newest| newest.saturating_add(1)))
-}
-
-/// The step of the metrics, or the `number` in the name if they only lag behind it: event files are written
-/// late. They have then come at least half of the way from the `newest` step.
-fn caught_up(reported: u64, number: Option<u64>, newest: Option<u64>) -> u64 {
-    let come = reported.saturating_sub(newest.unwrap_or(0));
-    number.filter(|number| number.checked_sub(reported).is_some_and(|lag| lag <= come)).unwrap_or(reported)
+/// What the commits of one attempt remember.
+#[derive(Default)]
+struct Committer {
+    tried: Option<Address>,
+    began: Option<Instant>,
+    /// The number in the names of the last save.
+    number: Option<u64>,
+    leader: Leader,
 }
 
 impl Saver {
-    /// Commits saves until the last one of the ended task.
+    /// Commits snapshots until the last one of the ended task.
     pub(super) async fn commit_saves(self: &Arc<Self>) {
-        if self.whose.rank > 0 {
+        if self.whose.rank > 0 && self.whose.spec.dir.is_some() {
             return self.follow().await;
         }
-        // A step that the store has, although it is not committed.
-        let mut taken = None;
-        let mut is_alone = false;
-        while let Some(hold) = self.next_hold().await {
-            let is_gang = self.folder.status.lock().ranks > 1;
-            let likely = hold.id.told.or(hold.id.number);
-            self.resuming.note_save(crate::watch::number_in_folder(&hold.name, likely));
-            let (step, done) = loop {
-                let newest = self.newest().await.max(taken);
-                // The metrics and the numbers of an addition are not those of a new save.
-                let is_addition = hold.id.told.is_some() && hold.id.told <= newest;
-                let reported = hold.reported.map(|reported| caught_up(reported, hold.id.number, newest));
-                let numbers = [hold.id.told, reported.filter(|_| !is_addition), hold.id.number];
-                let step = step_of(numbers, newest);
-                taken = Some(step);
-                if likely != Some(step) {
-                    self.folder.status.lock().guessed.add(step, hold.ended_ms);
+        let mut committer = Committer { number: self.whose.resumed, ..Committer::default() };
+        loop {
+            let Some(snapshot) = self.next_snapshot(&mut committer).await else {
+                if self.has_last_news(&mut committer.leader).await {
+                    continue;
                 }
-                let done = if is_gang {
-                    Box::pin(self.lead(&hold, step, &mut is_alone)).await
-                } else {
-                    self.commit_hold(&hold, step, true).await
-                };
-                if !matches!(done, Err(CommitError::StepTaken { .. } | CommitError::StepBack { .. })) {
-                    break (step, done);
-                }
+                break;
             };
-            self.on_commit(&hold, step, done).await;
+            committer.began = Some(Instant::now());
+            let mut done = self.commit_next(&snapshot, &mut committer).await;
+            // A file has changed during its upload, or the last checkpoint lacks one. The folder may still have it.
+            if matches!(done, Err(CommitError::Changed { .. })) && self.folder.status.lock().queue.is_empty()
+            {
+                let demand = if snapshot.doubt.is_none() { Demand::Complete } else { Demand::Any };
+                if let Ok(Some(again)) = self.snapshot_now(demand).await {
+                    done = self.commit_next(&again, &mut committer).await;
+                }
+            }
+            self.report_failure(&snapshot, done).await;
+            self.folder.status.lock().is_committing = false;
         }
         self.end_lead().await;
     }
 
-    /// Waits for the next save to commit. `None` after the last one.
-    async fn next_hold(&self) -> Option<Arc<Hold>> {
-        let settle = Duration::from_millis(self.whose.spec.settle_ms);
+    /// Waits for the next snapshot to commit. `None` after the last one.
+    async fn next_snapshot(self: &Arc<Self>, committer: &mut Committer) -> Option<Arc<Snapshot>> {
+        let between = (Duration::from_millis(self.whose.spec.settle_ms) / 2).min(BETWEEN_MAX);
         loop {
-            let due = {
+            let due = committer.began.map_or_else(Instant::now, |began| began + between);
+            let wake = {
                 let mut status = self.folder.status.lock();
-                let gathered = status.holds.back().zip(status.waiting_since);
-                let due =
-                    gathered.map(|(newest, since)| (newest.made + PAUSE).min(since + settle.min(GATHER_MAX)));
-                let hold = if status.ended.is_some() {
-                    // The other ranks may have an older save, and not the newest.
-                    Some(status.holds.pop_front()?)
-                } else if due.is_some_and(|due| due <= Instant::now() || status.stops_until().is_some()) {
-                    status.holds.drain(..).next_back()
-                } else {
-                    None
-                };
-                if hold.is_some() {
-                    status.waiting_since = None;
-                    status.is_committing = true;
-                    return hold;
+                let has_ended = status.ended.is_some();
+                if has_ended || (!status.queue.is_empty() && (due <= Instant::now() || status.stop.is_some()))
+                {
+                    let complete = status.queue.iter().rposition(|it| it.doubt.is_none());
+                    // At the end, the other ranks may have an older save, and not the newest.
+                    status.queue.drain(..complete.filter(|_| !self.unwatched.is_cancelled()).unwrap_or(0));
+                    status.is_committing = !status.queue.is_empty();
+                    return status.queue.pop_front();
                 }
-                due
+                (!status.queue.is_empty()).then_some(due)
             };
             let news = self.folder.news.notified();
-            match due {
+            match wake {
                 Some(due) => drop(tokio::time::timeout_at(due.into(), news).await),
-                None => news.await,
+                None => self.await_news(news, &mut committer.leader).await,
             }
         }
     }
 
-    /// `is_single`: the part is the checkpoint of all ranks.
-    pub(super) async fn commit_hold(
+    async fn commit_next(
         self: &Arc<Self>,
-        hold: &Hold,
-        step: u64,
+        snapshot: &Snapshot,
+        committer: &mut Committer,
+    ) -> Result<(), CommitError> {
+        let is_folder = self.whose.spec.dir.is_some();
+        let is_gang = !is_folder && self.has_peers() && !self.whose.spec.is_single;
+        let facts = self.facts_of(snapshot, std::mem::replace(&mut committer.number, snapshot.save.number));
+        if is_gang && let Some(why) = self.why_unshared(snapshot, facts, committer.tried).await {
+            return Err(CommitError::Refused(why));
+        }
+        if snapshot.kind == CandidateKind::Save {
+            self.resuming.note_save(save_number(&snapshot.save.name));
+        }
+        let mut has_revisions = self.has_revisions() && !is_gang;
+        loop {
+            let committed = self.newest().await.map(|step| Address { step, revision: 0 });
+            let newest = self.folder.status.lock().newest;
+            let tried = committer.tried.max(committed).max(newest.map(|newest| newest.address));
+            let placement = place(
+                facts,
+                UsedSteps { newest, tried, highest_kept: self.whose.highest_kept, has_revisions },
+            );
+            committer.tried = Some(placement.address);
+            let is_folder_gang = self.folder.status.lock().ranks > 1;
+            let done = if is_folder_gang {
+                Box::pin(self.lead(snapshot, placement, &mut committer.leader)).await
+            } else {
+                self.commit_snapshot(snapshot, snapshot.content.clone(), placement, is_folder).await
+            };
+            match done {
+                // An earlier try has stored other content, or the task has committed by itself.
+                Err(CommitError::StepTaken { .. } | CommitError::StepBack { .. }) if !is_gang => {}
+                // Another job continues from the checkpoint, which therefore stays as it is.
+                Err(CommitError::Refused(_)) if placement.address.revision > 0 && !is_folder_gang => {
+                    if snapshot.weight < Weight::Rows {
+                        return Ok(());
+                    }
+                    has_revisions = false;
+                }
+                done => return done,
+            }
+        }
+    }
+
+    /// `before`: the number in the names of the last save.
+    fn facts_of(&self, snapshot: &Snapshot, before: Option<u64>) -> SnapshotFacts {
+        let save = &snapshot.save;
+        let is_folder = self.whose.spec.dir.is_some();
+        // The 50 in `resnet50.pt` is no step. With `watch` alone, each number in a name counts.
+        let is_glued = told_step(&save.name).is_none() && is_glued_to_word(&save.name, save.number);
+        let has_risen = before.is_some() && save.number > before;
+        SnapshotFacts {
+            kind: snapshot.kind,
+            quality: SnapshotFacts::quality_of(snapshot),
+            serial: save.serial,
+            told: save.told.or(save.number.filter(|_| !is_folder && self.has_peers() && has_risen)),
+            reported: save.reported.filter(|_| is_folder),
+            number: save.number.filter(|_| !is_folder || !is_glued || has_risen),
+        }
+    }
+
+    /// Why the ranks of a gang with `watch` cannot commit this save. They agree only by the step in its name.
+    async fn why_unshared(
+        self: &Arc<Self>,
+        snapshot: &Snapshot,
+        facts: SnapshotFacts,
+        tried: Option<Address>,
+    ) -> Option<String> {
+        let newest = self.newest().await.max(tried.map(|address| address.step));
+        let why = match facts.told {
+            // The other ranks may wait for this one in a collective, until they hear of its failure.
+            _ if self.has_failed.load(Ordering::Relaxed) => return Some("this rank has failed".to_owned()),
+            Some(step) if Some(step) > newest => return None,
+            Some(_) if snapshot.save.told.is_some() => {
+                return Some("the gang has passed its step".to_owned());
+            }
+            None if facts.number.is_some() && snapshot.save.serial <= 1 => {
+                return Some(
+                    "a first save does not show yet that the number in its name is a step; a later save with a \
+                     greater number is committed, and names like `step-1.pt` count from the first save"
+                        .to_owned(),
+                );
+            }
+            _ => {
+                "its name does not tell the ranks of the gang that their files are from the same step; put the step \
+                 number in the name, as in `step-500.pt`"
+            }
+        };
+        self.tell_user(
+            Self::report_obstacle,
+            format!("{} was not committed: {why}", snapshot.save.name.escape_debug()),
+        )
+        .await;
+        Some(why.to_owned())
+    }
+
+    /// Commits `content`, which is that of the snapshot or a part of it. `is_single`: it stands for all ranks.
+    pub(super) async fn commit_snapshot(
+        self: &Arc<Self>,
+        snapshot: &Snapshot,
+        content: Held,
+        placement: Placement,
         is_single: bool,
     ) -> Result<(), CommitError> {
-        let single = is_single && self.has_folder_peers();
-        let ask = Commit { path: String::new(), step, single, timeout: Some(TIMEOUT_MAX.as_secs()) };
-        self.set_written(step, Some(hold.written));
-        self.commit_in_time(&ask, Some(&hold.listing)).await.map(drop)
+        let single = is_single && self.has_peers();
+        let ask = Commit {
+            path: String::new(),
+            step: placement.address.step,
+            single,
+            timeout: Some(TIMEOUT_MAX.as_secs()),
+        };
+        self.commit_as(&ask, snapshot, content, placement).await
     }
 
-    /// Records the result of a commit.
-    pub(super) async fn on_commit(
+    async fn commit_as(
         self: &Arc<Self>,
-        hold: &Arc<Hold>,
-        step: u64,
-        done: Result<(), CommitError>,
-    ) {
-        let error = match done {
-            Ok(()) => return self.on_committed(hold, step).await,
-            Err(error) => error,
+        ask: &Commit,
+        snapshot: &Snapshot,
+        content: Held,
+        placement: Placement,
+    ) -> Result<(), CommitError> {
+        let Placement { address, source, is_amendment } = placement;
+        let delay = self.folder.status.lock().delay;
+        let grade = Grade {
+            doubt: content.doubt.clone(),
+            doubtful_files: snapshot.doubtful_files.iter().take(NAMED_MAX).cloned().collect(),
+            step_source: source,
+            is_amendment,
+            delay_ms: u64::try_from(delay.as_millis()).unwrap_or(u64::MAX),
         };
-        self.has_left.store(true, Ordering::Relaxed);
-        tracing::warn!(token = %self.whose.token, step, %error, "cannot commit the folder of a task");
-        let hint = Some(error.hint())
-            .filter(|_| matches!(error, CommitError::Store(_) | CommitError::LargeManifest { .. }));
-        let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
-        let why = format!("{} was not committed: {error}{hint}", hold.name.escape_debug());
-        let is_lasting = {
-            let mut status = self.folder.status.lock();
-            status.is_committing = false;
-            status.failure = Some(why.clone());
-            let is_changed = matches!(error, CommitError::Changed { .. });
-            let was_copied = status.holding.copies_all;
-            if is_changed {
-                status.holding.stored = None;
-                status.holding.copies_all = true;
-                status.wants_hold = !was_copied;
-            }
-            // A gang skips a save now and then.
-            status.ended.is_none()
-                && if is_changed { was_copied } else { !matches!(error, CommitError::Refused(_)) }
-        };
-        if is_lasting {
-            self.give_folder_hint(why).await;
+        let shown = Path::new(self.whose.spec.dir.as_deref().unwrap_or_default());
+        let listing = Listing::held(&self.whose.root, shown, content);
+        let listing = Arc::new(listing.map_err(|source| CommitError::Read { path: shown.into(), source })?);
+        let is_save = snapshot.kind == CandidateKind::Save && grade.doubt.is_none();
+        if source != StepSource::Program && !is_amendment {
+            self.folder.status.lock().guessed.add(address.step, snapshot.save.ended_ms);
         }
+        let written = SystemTime::UNIX_EPOCH + Duration::from_millis(snapshot.save.ended_ms.unsigned_abs());
+        let found = FoundSave { listing, revision: address.revision, grade: grade.clone(), written, is_save };
+        let done = self.commit_in_time(ask, Some(&found)).await;
+        match &done {
+            Ok(_) => self.on_committed(snapshot, placement, &grade).await,
+            Err(error) => {
+                self.has_left.store(true, Ordering::Relaxed);
+                let mut status = self.folder.status.lock();
+                if matches!(error, CommitError::Changed { .. }) {
+                    status.stored = None;
+                    status.copies_all = true;
+                }
+            }
+        }
+        done.map(drop)
     }
 
-    pub(super) async fn give_folder_hint(self: &Arc<Self>, hint: String) {
-        let saver = self.clone();
-        let _ = muster_proto::tasks::blocking(move || saver.hint(hint)).await;
-    }
-
-    async fn on_committed(&self, hold: &Arc<Hold>, step: u64) {
+    async fn on_committed(self: &Arc<Self>, snapshot: &Snapshot, placement: Placement, grade: &Grade) {
+        let step = placement.address.step;
         let base = self.newest_files().await.filter(|base| base.step == step && !self.whose.spec.is_local);
-        *self.lacks.lock() =
-            hold.listing.warnings.first().map(|first| format!("checkpoint {step} is not complete: {first}"));
-        let history = hold.listing.notes().map(|notes| notes.history.clone()).unwrap_or_default();
-        let record = Committed { ended_ms: hold.ended_ms, history, files: hold.originals.clone() };
-        let root = self.whose.root.clone();
-        let _ = muster_proto::tasks::blocking(move || record.write(&root)).await;
-        let mut status = self.folder.status.lock();
-        status.holding.stored = base.map(|base| (Arc::new(base), hold.look));
-        status.committed = Some((hold.made, hold.look));
-        status.is_committing = false;
-        status.failure = None;
+        let stored = base.map(|base| {
+            let files = snapshot.sources.iter().filter_map(|(path, (name, node))| {
+                Some((
+                    path.clone(),
+                    StoredFile { name: name.clone(), node: node.clone(), sha256: base.file(name)?.sha256 },
+                ))
+            });
+            Arc::new(files.collect())
+        });
+        *self.lacks.lock() = snapshot
+            .content
+            .warnings
+            .first()
+            .map(|first| format!("checkpoint {step} is not complete: {first}"));
+        let is_complete = grade.doubt.is_none();
+        let newest = {
+            let mut status = self.folder.status.lock();
+            let is_resumed = placement.is_amendment && status.newest.is_some_and(|newest| newest.is_resumed);
+            let newest = NewestCommit::of(snapshot, grade, placement.address, is_resumed);
+            status.newest = Some(newest);
+            status.stored = stored;
+            status.delay = status.delay.saturating_sub(Duration::from_millis(grade.delay_ms));
+            status.unsaved = grade.doubt.clone().map(|doubt| UnsavedWork::Doubtful { step, doubt });
+            status.stored_look = Some(snapshot.look);
+            if is_complete {
+                status.complete_step = Some(step);
+                status.saved = Some(snapshot.made).filter(|_| !placement.is_amendment).or(status.saved);
+            }
+            newest
+        };
+        let files =
+            snapshot.sources.iter().filter_map(|(path, (_, node))| Some((path.clone(), *node.stamp()?)));
+        let files = is_complete.then(|| files.collect());
+        let habits = snapshot.content.habits.clone().unwrap_or_default();
+        let (root, marks) = (self.whose.root.clone(), snapshot.marks.clone());
+        let record = move || {
+            let files = files.unwrap_or_else(|| SavesRecord::read(&root).files);
+            SavesRecord { habits, files, newest: Some(newest) }.write(&root);
+            if !marks.is_empty() {
+                committed::record_all(&root, &marks, step);
+            }
+        };
+        // Without the record, a restarted agent commits the save again.
+        let _ = muster_proto::tasks::blocking(record).await;
+        self.tell_doubt(step, grade).await;
+    }
+
+    /// Tells the user why a snapshot is no checkpoint.
+    pub(super) async fn report_failure(self: &Arc<Self>, snapshot: &Snapshot, done: Result<(), CommitError>) {
+        let Err(error) = done else { return };
+        tracing::warn!(token = %self.whose.token, name = snapshot.save.name, %error, "cannot commit a save");
+        let has_hint = matches!(
+            error,
+            CommitError::Store(_) | CommitError::LargeManifest { .. } | CommitError::TooMany { .. }
+        );
+        let hint = if has_hint { format!("; {}", error.hint()) } else { String::new() };
+        let failure = UnsavedWork::Failed {
+            name: snapshot.save.name.clone(),
+            why: format!("{}{hint}", self.why_over(&error)),
+        };
+        let line = failure.line();
+        let has_ended = {
+            let mut status = self.folder.status.lock();
+            // The reason for a save is not replaced by that for its logs.
+            if snapshot.weight > Weight::Log {
+                status.unsaved = Some(failure);
+            }
+            status.ended.is_some()
+        };
+        // A gang skips a save now and then, and the next one follows a file that has changed.
+        if !has_ended && !matches!(error, CommitError::Refused(_) | CommitError::Changed { .. }) {
+            self.tell_user(Self::report_obstacle, line).await;
+        }
     }
 
     /// `muster checkpoint commit` of a task with a folder: the program says that its save is complete.
@@ -180,45 +338,48 @@ impl Saver {
             return Err(CommitError::BesideFolder { path: ask.path.clone().into(), dir: dir.to_owned() });
         }
         self.has_asked.store(true, Ordering::Relaxed);
-        self.folder.status.lock().holds.clear();
+        self.folder.status.lock().queue.clear();
         if self.whose.rank >= place.ranks {
             // Rank 0 commits for all.
             return Ok(ask.step);
         }
-        let hold = self.hold_folder(true).await.map_err(|source| match source.kind() {
-            io::ErrorKind::Interrupted | io::ErrorKind::NotFound => CommitError::Changed { path: dir.into() },
-            _ => unreadable(source),
-        })?;
-        let mut ask =
-            Commit { single: ask.single || (place.ranks == 1 && self.has_folder_peers()), ..ask.clone() };
+        let mut taken = Ok(None);
+        for _ in 0..DECLARED_TRIES {
+            taken = self.snapshot_now(Demand::Declared).await;
+            if !taken.as_ref().is_err_and(is_changed) {
+                break;
+            }
+        }
+        let snapshot = match taken {
+            Ok(Some(snapshot)) => snapshot,
+            Err(error) if !is_changed(&error) => return Err(unreadable(error)),
+            _ => return Err(CommitError::Changed { path: dir.into() }),
+        };
+        let mut ask = Commit { single: ask.single || (place.ranks == 1 && self.has_peers()), ..ask.clone() };
+        let mut source = StepSource::Program;
         // The watch may have committed this save already, without knowing the step.
         let newest = self.newest().await;
-        if newest > self.whose.resumed && place.ranks == 1 {
-            ask.step = step_of([Some(ask.step), None, None], newest);
+        if let Some(newest) =
+            newest.filter(|it| Some(*it) > self.whose.resumed && *it >= ask.step && place.ranks == 1)
+        {
+            ask.step = newest.saturating_add(1);
+            source = StepSource::Counter;
         }
-        let step = self.commit_in_time(&ask, Some(&hold.listing)).await?;
-        self.on_committed(&hold, step).await;
-        Ok(step)
+        let placement =
+            Placement { address: Address { step: ask.step, revision: 0 }, source, is_amendment: false };
+        self.commit_as(&ask, &snapshot, snapshot.content.clone(), placement).await.map(|()| ask.step)
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn folder_step_is_the_number_in_the_name_if_the_metrics_lag_behind_it() {
-        assert_eq!(caught_up(4, Some(5), None), 5);
-        assert_eq!(caught_up(8, Some(10), Some(5)), 10);
-        assert_eq!(caught_up(4, Some(2024), None), 4);
-        assert_eq!(caught_up(400, Some(2), Some(200)), 400);
-    }
-
-    #[test]
-    fn folder_step_is_the_first_number_of_the_program_that_has_grown() {
-        assert_eq!(step_of([Some(20), Some(23), None], Some(10)), 20);
-        assert_eq!(step_of([None, Some(23), Some(42)], Some(10)), 23);
-        assert_eq!(step_of([None, Some(10), Some(7)], Some(10)), 11);
-        assert_eq!(step_of([None; 3], None), 0);
-    }
+/// Whether the number directly follows a word that does not count saves.
+fn is_glued_to_word(path: &str, number: Option<u64>) -> bool {
+    const COUNTERS: [&str; 10] =
+        ["e", "ep", "it", "ckpt", "chk", "checkpoint", "save", "snapshot", "gen", "round"];
+    let is_count = |word: &str| {
+        let digits = word.trim_start_matches(char::is_alphabetic);
+        let letters = word[..word.len() - digits.len()].to_ascii_lowercase();
+        digits.parse().ok() == number
+            && (letters.is_empty() || COUNTERS.contains(&letters.as_str()) || number <= Some(1))
+    };
+    !path.split(|c: char| !c.is_alphanumeric()).any(is_count)
 }

@@ -1,27 +1,25 @@
 //! Tells whether two ranks of a gang have made the same save. They cannot see each other's files.
 
-use super::history::Layout;
-use super::naming::is_first_part;
-use super::round::Round;
+use muster_grading::SaveFacts;
+use muster_model::training::bearing::SLOT_MAX;
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, HashMap};
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 /// Maximum number of roles that identify a save.
 const ROLES_MAX: usize = 32;
 
-/// One save of one rank.
+/// One save of one rank. Workers of 0.4.0 exchange the same fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SaveId {
+pub(super) struct SaveId {
     /// The step in the names, and a number in them that may be one.
     pub told: Option<u64>,
     pub number: Option<u64>,
-    /// How many saves of the attempt had each role of this one.
+    /// How often the rank has written a file of each role of this save.
     pub counts: BTreeMap<String, u32>,
-    /// No save can have been missed.
+    /// No version can have been missed.
     pub is_counted: bool,
-    /// When it ended, ms since 1970, and for how long the rank had saved nothing before it, ms.
+    /// When it ended, ms since 1970, and for how long the rank had certainly saved nothing before it, ms.
     pub ended_ms: i64,
     pub idle_ms: u64,
     pub has_data: bool,
@@ -30,85 +28,79 @@ pub struct SaveId {
 }
 
 impl SaveId {
+    /// `counts`: those of its roles, if they are exact.
+    pub fn of(save: &SaveFacts, counts: Option<BTreeMap<String, u32>>) -> Self {
+        let count = |role: &String| counts.as_ref().and_then(|all| all.get(role).copied()).unwrap_or(1);
+        Self {
+            told: save.told,
+            number: save.number,
+            counts: save.roles.iter().take(ROLES_MAX).map(|role| (role.clone(), count(role))).collect(),
+            is_counted: counts.is_some(),
+            ended_ms: save.ended_ms,
+            idle_ms: save.idle_ms.unsigned_abs(),
+            has_data: save.has_data,
+            has_parts: save.has_parts,
+        }
+    }
+
+    /// Whether it identifies a save. The progress in busy files has none.
+    pub fn is_save(&self) -> bool {
+        !self.counts.is_empty() || self.told.is_some()
+    }
+
     pub fn shares_role(&self, other: &Self) -> bool {
         self.counts.keys().any(|role| other.counts.contains_key(role))
     }
 
     /// Whether this save is before or after the `other` one of another rank.
-    pub fn compare(&self, other: &Self, settle: Duration) -> Ordering {
+    pub fn compare(&self, other: &Self, settle_ms: u64) -> Ordering {
         if let (Some(own), Some(other)) = (self.told, other.told) {
             return own.cmp(&other);
         }
-        let is_counted = self.is_counted && other.is_counted;
-        let common = self.counts.iter().filter_map(|(role, own)| Some((own, other.counts.get(role)?))).max();
-        match common {
-            Some(_) if self.number.is_some() && self.number == other.number => return Ordering::Equal,
-            Some((own, other)) if is_counted => return own.cmp(other),
-            _ => {}
-        }
-        // Ranks that train together save at the same time, and rarely compared with the error of a clock.
-        let apart = self.ended_ms.abs_diff(other.ended_ms);
+        // Neither rank can have made another save so close to these, also with the error of a clock.
+        let apart_ms = self.ended_ms.abs_diff(other.ended_ms);
         let idle_ms = self.idle_ms.min(other.idle_ms);
-        let has_same_count = is_counted && self.counts.values().max() == other.counts.values().max();
-        if apart < idle_ms / 4
-            || (has_same_count && u128::from(apart) <= settle.as_millis().max(idle_ms.into()))
-        {
+        if apart_ms < idle_ms / 4 {
             return Ordering::Equal;
         }
-        self.ended_ms.cmp(&other.ended_ms).then(Ordering::Greater)
+        let common = self.counts.iter().filter_map(|(role, own)| Some((own, other.counts.get(role)?))).max();
+        match common {
+            Some((own, other_count)) if self.is_counted && other.is_counted => own.cmp(other_count),
+            // Both were in their folders until they had rested.
+            _ if apart_ms < settle_ms.min(idle_ms / 2) && idle_ms >= settle_ms => Ordering::Equal,
+            Some(_) if self.number == other.number && self.number > Some(SLOT_MAX) && apart_ms < idle_ms => {
+                Ordering::Equal
+            }
+            _ => self.ended_ms.cmp(&other.ended_ms).then(Ordering::Greater),
+        }
     }
 }
 
-/// Counts the saves of an attempt.
-#[derive(Debug)]
-pub struct Counter {
-    counts: HashMap<String, u32>,
-    /// The looks have seen each save.
-    pub is_exact: bool,
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-impl Counter {
-    pub fn new(is_exact: bool) -> Self {
-        Self { counts: HashMap::new(), is_exact }
-    }
-
-    /// The identity of a complete save. What only adds to the one `before`, such as the best model, has the
-    /// identity of that one.
-    pub fn identify(
-        &mut self,
-        round: &Round,
-        layout: &Layout,
-        number: Option<u64>,
-        before: Option<SaveId>,
-    ) -> SaveId {
-        let told = round.told();
-        if let Some(before) = before.as_ref().filter(|before| told.is_some() && told == before.told) {
-            return before.clone();
-        }
-        let mut counts = BTreeMap::new();
-        let main = layout
-            .iter()
-            .filter(|(name, role)| role.is_data == round.has_data && !super::naming::is_occasional(name));
-        for (name, _) in main.take(ROLES_MAX) {
-            let count = self.counts.entry(name.clone()).or_default();
-            *count += 1;
-            counts.insert(name.clone(), *count);
-        }
-        // A file that comes only once after several saves is the result of the run.
-        let is_addition = |before: &SaveId| {
-            let has_recurred = before.told.is_some() || before.counts.values().any(|count| *count > 1);
-            let is_single = told.is_none() && counts.values().all(|count| *count == 1);
-            is_single && (counts.is_empty() || (has_recurred && (before.has_data || !round.has_data)))
-        };
-        before.filter(is_addition).unwrap_or_else(|| SaveId {
+    #[test]
+    fn saves_of_two_ranks_are_paired_by_step_time_or_count() {
+        let save = |told: Option<u64>, count: Option<u32>, ended_ms: i64, idle_ms: u64| SaveId {
             told,
-            number,
-            counts,
-            is_counted: self.is_exact,
-            ended_ms: round.ended_ms(),
-            idle_ms: u64::try_from(round.idle.as_millis()).unwrap_or(u64::MAX),
-            has_data: round.has_data,
-            has_parts: round.files.keys().any(|path| is_first_part(path)),
-        })
+            counts: BTreeMap::from([("shard_#.bin".to_owned(), count.unwrap_or(1))]),
+            is_counted: count.is_some(),
+            ended_ms,
+            idle_ms,
+            ..SaveId::default()
+        };
+        for (own, first, expected) in [
+            (save(Some(5), None, 0, 0), save(Some(5), None, 60_000, 0), Ordering::Equal),
+            (save(Some(4), None, 0, 9_000), save(Some(5), None, 0, 9_000), Ordering::Less),
+            // Rank 0 has made one more save at its start.
+            (save(None, Some(3), 500, 9_000), save(None, Some(4), 0, 9_000), Ordering::Equal),
+            // Saves that follow each other quickly overlap in time with the next one too.
+            (save(None, Some(3), 500, 400), save(None, Some(3), 0, 400), Ordering::Equal),
+            (save(None, Some(3), 500, 400), save(None, Some(4), 900, 400), Ordering::Less),
+            (save(None, None, 500, 400), save(None, None, 0, 400), Ordering::Greater),
+        ] {
+            assert_eq!(own.compare(&first, 1_000), expected, "{own:?} {first:?}");
+        }
     }
 }

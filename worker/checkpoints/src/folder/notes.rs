@@ -4,12 +4,9 @@
 //! After a resume, each rank has copies of the others' files. Those never replace a file that was written
 //! since, and never bring one back that was removed.
 
-use super::history::History;
-use super::naming::role_of;
-use super::scan::ancestors;
 use crate::manifest::{DirRow, LinkRow, Manifest};
-use crate::watch::names::{number_of, tells_step};
 use muster_blobs::times;
+use muster_grading::names::{ancestors, number_of, role_of, tells_step};
 use muster_model::artifacts::tree::times::Modified;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -32,7 +29,6 @@ pub struct FolderNotes {
     /// In a gang: the files and links that the rank has not written in its attempt, and what it has removed.
     pub inherited: BTreeSet<String>,
     pub removed: BTreeSet<String>,
-    pub history: History,
 }
 
 impl FolderNotes {
@@ -103,15 +99,11 @@ pub(crate) fn drop_stale(parts: &mut [Manifest]) -> Option<FolderNotes> {
         }
     }
     let removed: HashSet<&str> = notes.iter().flat_map(|notes| &notes.removed).map(String::as_str).collect();
-    let rotation = Rotation::of(&parts[0]);
+    let dirs = parts[0].dirs.iter().map(|row| (row.path.as_str(), true));
+    let rotation = Rotation::of(dirs.chain(paths(&parts[0]).map(|path| (path, false))), &notes[0].removed);
     for (rank, part) in parts.iter_mut().enumerate() {
         let own = &notes[rank];
-        let is_rotated = |path: &str, is_dir: bool| {
-            let is_removed = |above: &str| (is_dir || above != path) && notes[0].removed.contains(above);
-            rank > 0
-                && ancestors(path)
-                    .any(|above| is_removed(above) || rotation.has_passed(above, is_dir || above != path))
-        };
+        let is_rotated = |path: &str, is_dir: bool| rank > 0 && rotation.drops(path, is_dir);
         let is_stale = |path: &str| {
             own.inherited.contains(path)
                 && (written.contains(path) || ancestors(path).any(|it| removed.contains(it)))
@@ -126,21 +118,34 @@ pub(crate) fn drop_stale(parts: &mut [Manifest]) -> Option<FolderNotes> {
 }
 
 /// The saves that rank 0 keeps. In many programs, it alone removes the old ones of all ranks.
-struct Rotation {
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct Rotation {
     /// The steps of each name with a step, without its numbers.
-    steps: HashMap<String, BTreeSet<u64>>,
+    steps: BTreeMap<String, BTreeSet<u64>>,
+    removed: BTreeSet<String>,
 }
 
 impl Rotation {
-    fn of(first: &Manifest) -> Self {
-        let dirs = first.dirs.iter().map(|row| (row.path.as_str(), true));
-        let mut steps: HashMap<String, BTreeSet<u64>> = HashMap::new();
-        for (path, is_dir) in dirs.chain(paths(first).map(|path| (path, false))) {
-            if let Some((name, step)) = Self::step_of(path, is_dir) {
-                steps.entry(name).or_default().insert(step);
-            }
+    /// `entries`: the paths of rank 0, and whether each is a directory.
+    pub fn of<'a>(entries: impl Iterator<Item = (&'a str, bool)>, removed: &BTreeSet<String>) -> Self {
+        let mut steps: BTreeMap<String, BTreeSet<u64>> = BTreeMap::new();
+        for (name, step) in entries.filter_map(|(path, is_dir)| Self::step_of(path, is_dir)) {
+            steps.entry(name).or_default().insert(step);
         }
-        Self { steps }
+        Self { steps, removed: removed.clone() }
+    }
+
+    /// The outermost path by which an entry of another rank is gone on rank 0.
+    pub fn dropped<'a>(&self, path: &'a str, is_dir: bool) -> Option<&'a str> {
+        let gone = ancestors(path).filter(|above| {
+            let is_dir = is_dir || *above != path;
+            (is_dir && self.removed.contains(*above)) || self.has_passed(above, is_dir)
+        });
+        gone.last()
+    }
+
+    fn drops(&self, path: &str, is_dir: bool) -> bool {
+        self.dropped(path, is_dir).is_some()
     }
 
     fn step_of(path: &str, is_dir: bool) -> Option<(String, u64)> {

@@ -1,10 +1,11 @@
 //! `attempts/TOKEN/folder`: where the folder of an attempt is, and what it had before the program started.
 //! A restarted agent continues from this record, and from `folder-saves`.
 
-use super::history::History;
-use super::scan::{Node, Tree};
-use super::trace::Processes;
-use crate::listing::{Kind, Stamp};
+use super::numbering::NewestCommit;
+use crate::listing::Stamp;
+use crate::saver::Whose;
+use crate::snapshot::scan::{Node, Tree};
+use muster_grading::Habits;
 use muster_host::replace::replace;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -40,7 +41,7 @@ pub struct User {
 
 impl Place {
     /// Runs `work` with the rights of the task, which can replace each name by a link to any file.
-    pub(super) fn with_rights<T>(&self, work: impl FnOnce() -> T) -> T {
+    pub(crate) fn with_rights<T>(&self, work: impl FnOnce() -> T) -> T {
         #[cfg(target_os = "linux")]
         if let Some(User { uid, gid, groups }) = self.user.clone() {
             let account = muster_isolation::Account {
@@ -53,27 +54,34 @@ impl Place {
             };
             return muster_isolation::with_rights(&account, work);
         }
-        work()
+        // The checkpoint directory of an isolated task belongs to its user.
+        muster_isolation::with_rights_of(&self.path, work)
     }
 }
 
 /// The folder before the program started.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Start {
+pub(crate) struct Start {
     pub place: Place,
     /// All entries. Only files have stamps.
     pub entries: BTreeMap<String, Option<Stamp>>,
     /// The files that this rank has written in earlier attempts. Rank 0 stores all, and has none here.
     pub own: BTreeSet<String>,
-    /// The processes of the machine. None of them writes for the task, and most open files are theirs.
-    pub strangers: Processes,
-    pub history: History,
 }
 
 impl Start {
     pub fn entries_of(tree: &Tree) -> BTreeMap<String, Option<Stamp>> {
-        let stamp = |kind: &Kind| if let Kind::File { stamp, .. } = kind { Some(*stamp) } else { None };
-        tree.iter().map(|(path, node)| (path.clone(), stamp(&node.kind))).collect()
+        tree.iter().map(|(path, node)| (path.clone(), node.stamp().copied())).collect()
+    }
+
+    /// The checkpoint directory has no record, because it starts empty.
+    pub fn of(whose: &Whose) -> io::Result<Self> {
+        if whose.spec.dir.is_some() {
+            return Self::read(&whose.root);
+        }
+        // Each rank commits by itself.
+        let place = Place { path: whose.dir.clone(), is_shared: false, ranks: 1, user: None };
+        Ok(Self { place, entries: BTreeMap::new(), own: BTreeSet::new() })
     }
 
     pub fn write(&self, root: &Path) -> io::Result<()> {
@@ -85,28 +93,35 @@ impl Start {
     }
 }
 
-/// What was known at the last commit.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Committed {
-    /// When the last file of the save was written, ms since 1970.
-    pub ended_ms: i64,
-    pub history: History,
-    /// The files of the folder that the checkpoint has.
-    #[serde(default)]
-    pub files: BTreeMap<String, Stamp>,
+/// What was known at the last commit, or in the resumed checkpoint.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SavesRecord {
+    pub habits: Habits,
+    /// The files of the folder that the newest complete checkpoint of this attempt has.
+    pub(super) files: BTreeMap<String, Stamp>,
+    pub(super) newest: Option<NewestCommit>,
 }
 
-impl Committed {
-    pub fn write(&self, root: &Path) {
+impl SavesRecord {
+    /// Passes the habits of a resumed checkpoint on to the watch.
+    pub fn begin(root: &Path, habits: Option<&Habits>) {
+        if let Some(habits) = habits {
+            Self { habits: habits.clone(), ..Self::default() }.write(root);
+        }
+    }
+
+    pub(super) fn write(&self, root: &Path) {
         let bytes = serde_json::to_string(self).map_err(io::Error::from);
         if let Err(error) = bytes.and_then(|bytes| replace(&root.join(SAVES), bytes)) {
             tracing::warn!(%error, "cannot record a save; a restarted agent would commit it again");
         }
     }
 
-    /// `None` before the first commit.
-    pub fn read(root: &Path) -> Option<Self> {
-        serde_json::from_slice(&std::fs::read(root.join(SAVES)).ok()?).ok()
+    /// Without a record, nothing is assumed, and the last save is committed again.
+    pub fn read(root: &Path) -> Self {
+        let bytes = std::fs::read(root.join(SAVES)).unwrap_or_default();
+        serde_json::from_slice(&bytes).unwrap_or_default()
     }
 }
 
@@ -128,12 +143,21 @@ pub fn stored(root: &Path) -> Option<PathBuf> {
 /// before the program started. Blocks.
 #[must_use]
 pub fn committed_files(root: &Path) -> HashSet<PathBuf> {
+    unchanged(root, SavesRecord::read(root).files)
+}
+
+/// The files in the folder of the attempt in `root` that are as they were before the program started. Blocks.
+#[must_use]
+pub fn restored_files(root: &Path) -> HashSet<PathBuf> {
+    unchanged(root, BTreeMap::new())
+}
+
+fn unchanged(root: &Path, committed: BTreeMap<String, Stamp>) -> HashSet<PathBuf> {
     let Some(start) = Start::read(root).ok().filter(|start| !start.place.is_shared) else {
         return HashSet::new();
     };
     let Start { place, entries, .. } = start;
     let restored = entries.into_iter().filter_map(|(path, stamp)| Some((path, stamp?)));
-    let committed = Committed::read(root).into_iter().flat_map(|committed| committed.files);
     let unchanged = |(path, stamp): (String, Stamp)| {
         let file = place.path.join(path);
         (Node::at(&file)?.stamp() == Some(&stamp)).then_some(file)

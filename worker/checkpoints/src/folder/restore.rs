@@ -2,16 +2,17 @@
 
 use super::notes::drop_stale;
 use super::place::{Place, Start, User};
-use super::scan::scan;
-use super::trace::processes;
 use crate::fetch::{FILES_AT_ONCE, download, finish, make, read_manifest, restore, unwritten};
 use crate::known::{Base, KnownFile};
 use crate::local::Nearest;
 use crate::manifest::{FileRow, Manifest, Of};
 use crate::merge::union;
+use crate::resume_all::doubt_note;
 use crate::savers::Savers;
+use crate::snapshot::scan::{Node, scan};
 use futures::{StreamExt, TryStreamExt, stream};
 use muster_blobs::STORE_PATIENCE;
+use muster_grading::Habits;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::checkpoint::stored_at;
@@ -79,6 +80,31 @@ fn own_place(start: &Path, dir: &str) -> Result<PathBuf, Outcome> {
     }
 }
 
+/// Touches the entries of a restored folder in the order in which they were written. Programs pick their newest save
+/// by the time of its last change, which cannot be set. Blocks.
+pub(crate) fn order_changes(folder: &Path) -> io::Result<()> {
+    /// The newest entries wait for the next tick of the kernel's clock, each at most this many times 1 ms.
+    const DISTINCT: usize = 128;
+    const TICKS_MAX: usize = 20;
+    let mut entries: Vec<(String, Node)> = scan(folder)?.tree.into_iter().collect();
+    entries.sort_by_key(|(_, node)| node.modified);
+    let mut last = None;
+    for (position, (path, node)) in entries.iter().enumerate() {
+        let path = folder.join(path);
+        muster_blobs::times::set(&path, node.modified);
+        if position + DISTINCT < entries.len() {
+            continue;
+        }
+        let changed = || Node::at(&path).map(|node| node.changed);
+        for _ in (0..TICKS_MAX).take_while(|_| changed() <= last) {
+            std::thread::sleep(Duration::from_millis(1));
+            muster_blobs::times::set(&path, node.modified);
+        }
+        last = changed();
+    }
+    Ok(())
+}
+
 impl Savers {
     /// Prepares the folder of an attempt with `checkpoint.dir`, and returns its path. `start`: the directory of
     /// the attempt in which the task starts, unless the job names a shared one.
@@ -110,19 +136,11 @@ impl Savers {
             u32::try_from(hosts).unwrap_or(u32::MAX)
         };
         let place = Place { path: path.clone(), is_shared, ranks, user };
-        let mut start = Start {
-            place,
-            entries: Default::default(),
-            own: BTreeSet::new(),
-            strangers: BTreeSet::new(),
-            history: Default::default(),
-        };
+        let mut start = Start { place, entries: Default::default(), own: BTreeSet::new() };
         if let Some(resume) = &launch.resume {
-            let base = Box::pin(self.resume_folder(order, resume, &mut start)).await?;
-            // A manifest cannot name the files of another job.
-            if resume.origin.is_none() {
-                saver.begins_from(base);
-            }
+            let (base, habits) = Box::pin(self.resume_folder(order, resume, &mut start)).await?;
+            saver.begins_from(resume, base, habits.as_ref());
+            *saver.resume_note.lock() = doubt_note(resume);
         }
         let (root, is_watched) = (saver.whose.root.clone(), order.rank < ranks);
         let record = move || {
@@ -132,7 +150,6 @@ impl Savers {
                 start.entries =
                     if is_shared { start.place.with_rights(list) } else { list() }.unwrap_or_default();
             }
-            start.strangers = processes().map(|(id, _)| id).collect();
             start.write(&root)
         };
         let recorded =
@@ -161,15 +178,21 @@ impl Savers {
         Err(Outcome::Launch(CauseKind::Mount.because(format!("checkpoint.dir {dir:?} {why}"))))
     }
 
-    /// Replaces the folder with the merged parts of all ranks. Returns its files.
+    /// Replaces the folder with the merged parts of all ranks. Returns its files, and the habits of this rank.
     async fn resume_folder(
         &self,
         order: &StartOrder,
         resume: &ResumeOrder,
         start: &mut Start,
-    ) -> Result<Base, Outcome> {
+    ) -> Result<(Base, Option<Habits>), Outcome> {
         let at = stored_at(order.at, resume.origin);
-        let of = Of { at, token: resume.token, rank: resume.rank, step: resume.step };
+        let of = Of {
+            at,
+            token: resume.token,
+            rank: resume.rank,
+            step: resume.step,
+            revision: resume.part.revision,
+        };
         let nearest: Vec<Option<Nearest>> = (0..)
             .zip(&resume.parts)
             .map(|(rank, part)| Nearest::of(self.shelf.get(), Of { rank, ..of }, part))
@@ -188,13 +211,13 @@ impl Savers {
             return Err(refused(dir, why));
         }
         let own = parts.get(order.rank as usize);
-        start.history = own.and_then(|part| Some(part.folder.as_ref()?.history.clone())).unwrap_or_default();
+        let habits = own.and_then(|part| part.habits.clone());
         if let Some(own) = own.filter(|_| order.rank > 0) {
             let links = own.links.iter().chain(&own.outside).map(|row| row.path.clone());
             start.own = own.files.iter().map(|row| row.path.clone()).chain(links).collect();
         }
         if start.place.is_shared {
-            return Ok(Base::new(of.token, of.step, []));
+            return Ok((Base::new(of, []), habits));
         }
         let mut sources: HashMap<&str, &Nearest> = HashMap::new();
         for (part, near) in parts.iter().zip(&nearest) {
@@ -221,7 +244,7 @@ impl Savers {
         }
         stream::iter(downloads).buffer_unordered(FILES_AT_ONCE).try_collect::<()>().await?;
         finish(to, &merged).map_err(|error| unwritten(&error))?;
-        Ok(Base::new(of.token, of.step, merged.files.iter().map(KnownFile::untold)))
+        Ok((Base::new(of, merged.files.iter().map(KnownFile::untold)), habits))
     }
 
     async fn bring(

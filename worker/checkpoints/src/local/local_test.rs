@@ -16,8 +16,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
 
-const OF: Of =
-    Of { at: IndexRef { job: JobId(1), task: TaskNo(0), index: 0 }, token: Token(5), rank: 0, step: 10 };
+const OF: Of = Of {
+    at: IndexRef { job: JobId(1), task: TaskNo(0), index: 0 },
+    token: Token(5),
+    rank: 0,
+    step: 10,
+    revision: 0,
+};
 
 /// Two shelves, and a part that the first has saved. The key of `stranger` is not the registered one.
 async fn saved(top: &Path, stranger: Option<u64>) -> (Vec<Arc<Shelf>>, Part) {

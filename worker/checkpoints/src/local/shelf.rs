@@ -113,17 +113,24 @@ pub(super) fn parse(name: &str) -> Option<Of> {
     let numbers: Vec<&str> = name.split('-').collect();
     let [job, task, index, token, rank, step] = numbers[..] else { return None };
     let at = IndexRef::new(JobId(job.parse().ok()?), TaskNo(task.parse().ok()?), index.parse().ok()?);
-    Some(Of { at, token: Token(token.parse().ok()?), rank: rank.parse().ok()?, step: step.parse().ok()? })
+    Some(Of {
+        at,
+        token: Token(token.parse().ok()?),
+        rank: rank.parse().ok()?,
+        step: step.parse().ok()?,
+        revision: 0,
+    })
 }
 
 impl From<Of> for PartId {
-    fn from(Of { at, token, rank, step }: Of) -> Self {
+    fn from(Of { at, token, rank, step, .. }: Of) -> Self {
         Self { at, token, rank, step }
     }
 }
 
+/// Local checkpoints have no revisions.
 impl From<PartId> for Of {
     fn from(PartId { at, token, rank, step }: PartId) -> Self {
-        Self { at, token, rank, step }
+        Self { at, token, rank, step, revision: 0 }
     }
 }

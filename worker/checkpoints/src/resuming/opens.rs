@@ -1,78 +1,144 @@
-//! Notices whether any process opens a file of a resumed checkpoint, with inotify.
+//! Notices whether any process reads a file of a resumed checkpoint.
 //!
 //! Access times would not do: mounts with `noatime`, read-only mounts of containers and copies that share their
-//! blocks leave them alone. Whatever is not certain counts as opened.
+//! blocks leave them alone. The worker itself reads a file only after the program has changed it.
 
-use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
-use std::mem::MaybeUninit;
-use std::os::fd::OwnedFd;
+use super::{Restored, Use};
+use crate::events::{DIRECTORIES_MAX, Event, Events};
+use muster_grading::names::FileClass;
+use rustix::fs::inotify::{ReadFlags, WatchFlags};
+use std::collections::HashMap;
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
-/// A user has 128 instances and at least 8,192 watches, and tasks may run as the user of the worker. Attempts
-/// beyond these limits are not observed.
-static INSTANCES: Semaphore = Semaphore::const_new(32);
-const DIRECTORIES_MAX: usize = 128;
+/// A file that is open for this long without a write is mapped, and so is read.
+const MAPPED_AFTER: Duration = Duration::from_secs(5);
+
+/// A restored file that the program has not changed.
+#[derive(Debug, Clone, Copy)]
+struct File {
+    is_save: bool,
+    only_grows: bool,
+    opened: Option<Instant>,
+}
 
 /// The directories of one checkpoint, under observation.
 #[derive(Debug)]
 pub(super) struct Opens {
-    events: OwnedFd,
-    tops: Vec<PathBuf>,
-    links: u64,
-    _turn: SemaphorePermit<'static>,
+    events: Events,
+    seen: Observations,
+    /// For copies of a checkpoint: the directories, and the sum of the link counts of their files.
+    copies: Option<(Vec<PathBuf>, u64)>,
+}
+
+#[derive(Debug)]
+struct Observations {
+    /// By the number of the directory and the name.
+    files: HashMap<(i32, String), File>,
+    /// Those that have lost their name and have no new one yet, by the cookie of the rename.
+    moved: HashMap<u32, File>,
+    found: Use,
 }
 
 impl Opens {
     /// Observes those of the directories that exist. `None` if that is not possible.
-    pub fn watch(mut tops: Vec<PathBuf>) -> Option<Self> {
-        tops.retain(|top| top.is_dir());
-        let turn = INSTANCES.try_acquire().ok()?;
-        let mut dirs = Vec::new();
-        for entry in tops.iter().flat_map(walkdir::WalkDir::new) {
-            let entry = entry.ok()?;
-            if entry.file_type().is_dir() {
-                dirs.push(entry.into_path());
-            } else if entry.path_is_symlink() && !leads_inside(&entry, &tops) {
-                // The files behind it are not observed.
-                return None;
-            }
+    pub fn watch(restored: &Restored) -> Option<Self> {
+        let tops: Vec<PathBuf> = restored.tops.iter().filter(|top| top.is_dir()).cloned().collect();
+        let entries: Vec<_> = tops.iter().flat_map(walkdir::WalkDir::new).collect::<Result<_, _>>().ok()?;
+        // The files behind a link are not observed.
+        if entries.iter().any(|entry| entry.path_is_symlink() && !leads_inside(entry.path(), &tops)) {
+            return None;
         }
+        let dirs: Vec<&Path> =
+            entries.iter().filter(|it| it.file_type().is_dir()).map(|it| it.path()).collect();
         if dirs.is_empty() || dirs.len() > DIRECTORIES_MAX {
             return None;
         }
-        let links = links(&tops);
-        let events = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).ok()?;
-        let kinds =
-            WatchFlags::OPEN | WatchFlags::MOVED_FROM | WatchFlags::MOVE_SELF | WatchFlags::DONT_FOLLOW;
-        for dir in &dirs {
-            inotify::add_watch(&events, dir.as_path(), kinds).ok()?;
+        let copies = restored.habits.is_none().then(|| (tops.clone(), links(&tops)));
+        let events = Events::new()?;
+        let mut kinds = WatchFlags::OPEN | WatchFlags::MOVE | WatchFlags::MOVE_SELF;
+        if copies.is_none() {
+            kinds |= WatchFlags::ACCESS | WatchFlags::MODIFY | WatchFlags::CLOSE | WatchFlags::DELETE;
         }
-        Some(Self { events, tops, links, _turn: turn })
-    }
-
-    /// Reads the new events. Returns whether a file may have been opened; a listing of a directory is not that.
-    pub fn take_events(&self) -> bool {
-        let mut buffer = [MaybeUninit::uninit(); 4_096];
-        let mut reader = inotify::Reader::new(&self.events, &mut buffer);
-        let mut is_opened = false;
-        loop {
-            match reader.next() {
-                Ok(event) => is_opened |= event.events() != ReadFlags::OPEN | ReadFlags::ISDIR,
-                Err(error) => return is_opened || error != rustix::io::Errno::AGAIN,
+        let watches: HashMap<&Path, i32> =
+            dirs.into_iter().map(|dir| Some((dir, events.watch(dir, kinds)?))).collect::<Option<_>>()?;
+        let mut files = HashMap::new();
+        for entry in entries.iter().filter(|entry| copies.is_none() && entry.file_type().is_file()) {
+            let path = entry.path().strip_prefix(&tops[0]).ok()?.to_string_lossy();
+            let class = FileClass::of(&path);
+            if !matches!(class, FileClass::Log | FileClass::Description) {
+                let is_save = restored.is_save(&path) && entry.metadata().is_ok_and(|found| found.len() > 0);
+                let key =
+                    (*watches.get(entry.path().parent()?)?, entry.file_name().to_string_lossy().into_owned());
+                files.insert(key, File { is_save, only_grows: class.only_grows(), opened: None });
             }
         }
+        Some(Self { events, seen: Observations { files, moved: HashMap::new(), found: Use::Unread }, copies })
     }
 
-    /// Whether a file was linked to another place or removed. An open through a new link causes no event.
-    pub fn has_moved(&self) -> bool {
-        links(&self.tops) != self.links
+    /// Reads the new events. `is_thorough`: also looks for what causes none.
+    pub fn look(&mut self, is_thorough: bool) -> Use {
+        let seen = &mut self.seen;
+        let is_whole = self.events.take(|event| match &self.copies {
+            // A listing of a directory is no use of the checkpoint.
+            Some(_) if event.kinds == ReadFlags::OPEN | ReadFlags::ISDIR => {}
+            Some(_) => seen.found = Use::Read,
+            None => seen.on_event(event),
+        });
+        // An open through a new link causes no event.
+        let is_linked =
+            is_thorough && self.copies.as_ref().is_some_and(|(tops, before)| links(tops) != *before);
+        let mut open = seen.files.values().filter(|file| !file.only_grows).filter_map(|file| file.opened);
+        if is_linked || open.clone().any(|since| since.elapsed() >= MAPPED_AFTER) {
+            seen.found = Use::Read;
+        }
+        if !is_whole {
+            seen.found = seen.found.max(Use::Unknown);
+        }
+        let may_be_read = open.next().is_some() || !seen.moved.is_empty();
+        if may_be_read { seen.found.max(Use::Unknown) } else { seen.found }
+    }
+
+    pub fn is_of_folder(&self) -> bool {
+        self.copies.is_none()
+    }
+
+    /// Forgets the events that the worker has caused.
+    pub fn skip(&self) {
+        self.events.take(drop);
     }
 }
 
-fn leads_inside(link: &walkdir::DirEntry, tops: &[PathBuf]) -> bool {
-    let Ok(target) = link.path().canonicalize() else { return false };
+impl Observations {
+    fn on_event(&mut self, event: Event) {
+        let key = (event.watch, event.name);
+        if event.kinds.contains(ReadFlags::MOVED_TO) {
+            self.on_replaced(&key);
+            self.files.extend(self.moved.remove(&event.cookie).map(|file| (key, file)));
+            return;
+        }
+        let Some(file) = self.files.get_mut(&key) else { return };
+        if event.kinds.contains(ReadFlags::OPEN) {
+            file.opened = Some(Instant::now());
+        } else if event.kinds.contains(ReadFlags::MOVED_FROM) {
+            self.moved.extend(self.files.remove(&key).map(|file| (event.cookie, file)));
+        } else if event.kinds.intersects(ReadFlags::MODIFY | ReadFlags::DELETE) {
+            self.on_replaced(&key);
+        } else if !(file.only_grows && event.kinds.contains(ReadFlags::CLOSE_WRITE)) {
+            self.found = Use::Read;
+        }
+    }
+
+    fn on_replaced(&mut self, key: &(i32, String)) {
+        if self.files.remove(key).is_some_and(|file| file.is_save) {
+            self.found = self.found.max(Use::Replaced);
+        }
+    }
+}
+
+fn leads_inside(link: &Path, tops: &[PathBuf]) -> bool {
+    let Ok(target) = link.canonicalize() else { return !link.exists() };
     tops.iter().any(|top| top.canonicalize().is_ok_and(|top| target.starts_with(top)))
 }
 
@@ -85,25 +151,39 @@ fn links(tops: &[PathBuf]) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use muster_grading::Habits;
     use std::fs;
-    use std::path::Path;
+
+    /// What Muster knows after a program, which gets the checkpoint and another path.
+    fn use_by(habits: Option<Habits>, program: fn(&Path, &Path)) -> Use {
+        let top = tempfile::tempdir().unwrap();
+        let resume = top.path().join("resume");
+        fs::create_dir_all(resume.join("shards")).unwrap();
+        fs::write(resume.join("shards/0.pt"), "weights").unwrap();
+        fs::write(resume.join("train.log"), "step 1\n").unwrap();
+        let tops = vec![resume.clone(), top.path().join("none")];
+        let mut opens = Opens::watch(&Restored { tops, habits }).expect("inotify");
+        program(&resume, &top.path().join("other"));
+        opens.look(true)
+    }
 
     #[test]
     fn checkpoint_is_opened_by_a_read_a_link_or_a_move_but_not_by_a_listing() {
-        let is_opened = |program: fn(&Path, &Path)| {
-            let top = tempfile::tempdir().unwrap();
-            let (resume, other) = (top.path().join("resume"), top.path().join("other"));
-            fs::create_dir_all(resume.join("shards")).unwrap();
-            fs::write(resume.join("shards/0"), "weights").unwrap();
-            let opens = Opens::watch(vec![resume.clone(), top.path().join("none")]).expect("inotify");
-            program(&resume, &other);
-            opens.take_events() || opens.has_moved()
-        };
+        let is_opened = |program| use_by(None, program) == Use::Read;
         assert!(!is_opened(|resume, _| assert_eq!(fs::read_dir(resume.join("shards")).unwrap().count(), 1)));
-        assert!(!is_opened(|resume, _| assert!(resume.join("shards/0").is_file())));
-        assert!(is_opened(|resume, _| drop(fs::File::open(resume.join("shards/0")).unwrap())));
-        assert!(is_opened(|resume, other| fs::hard_link(resume.join("shards/0"), other).unwrap()));
+        assert!(!is_opened(|resume, _| assert!(resume.join("shards/0.pt").is_file())));
+        assert!(is_opened(|resume, _| drop(fs::File::open(resume.join("shards/0.pt")).unwrap())));
+        assert!(is_opened(|resume, other| fs::hard_link(resume.join("shards/0.pt"), other).unwrap()));
         assert!(is_opened(|resume, other| fs::rename(resume.join("shards"), other).unwrap()));
         assert!(is_opened(|resume, other| fs::rename(resume, other).unwrap()));
+    }
+
+    #[test]
+    fn save_in_a_folder_is_read_or_replaced_and_a_log_says_nothing() {
+        let found = |program| use_by(Some(Habits::default()), program);
+        assert_eq!(found(|out, _| drop(fs::read(out.join("shards/0.pt")).unwrap())), Use::Read);
+        assert_eq!(found(|out, _| fs::write(out.join("shards/0.pt"), "new").unwrap()), Use::Replaced);
+        assert_eq!(found(|out, _| fs::remove_dir_all(out.join("shards")).unwrap()), Use::Replaced);
+        assert_eq!(found(|out, _| drop(fs::read(out.join("train.log")).unwrap())), Use::Unread);
     }
 }

@@ -5,10 +5,10 @@ use super::ActionRunner;
 use crate::run::attempt::{Grace, Local, Phase};
 use crate::shim::client::{AttemptDirs, Exit, ExitStatus, logs};
 use crate::shim::signals;
-use muster_checkpoints::{GraceOver, deadline, is_own_directory};
+use muster_checkpoints::Manner;
+use muster_checkpoints::{GraceOver, deadline};
 use muster_host::clock::boot_ms;
 use muster_model::jobs::attempt::{EXIT_SAVED, TERM_TO_KILL_MS};
-use std::path::Path;
 use std::time::{Duration, SystemTime};
 use tokio::sync::watch;
 
@@ -30,8 +30,6 @@ const FATAL: [i32; 8] = [
     libc::SIGSYS,
     libc::SIGTRAP,
 ];
-/// The times of files are this much behind the clock: a tick of the kernel.
-const TICK: Duration = Duration::from_millis(10);
 /// Maximum time for which the signal of a stop waits until it is known which programs handle it. This
 /// usually takes some milliseconds.
 pub(super) const LOOK_MAX: Duration = Duration::from_millis(500);
@@ -123,36 +121,29 @@ pub(super) fn send_when_known(
 /// the log of the task names the reason.
 pub(super) fn last_of(local: &Local, exit: &Exit) -> impl Future<Output = ()> + Send + use<> {
     let saver = local.saver.clone();
-    let (last, grace) = (last_save(exit, local.grace), local.grace);
+    let grace = local.grace;
+    let manner = manner_of(exit, grace);
     saver.set_ended(exit.ended_wall_ms);
     // The shim or an earlier agent has stopped the task, so its exit code does not show that it is done.
-    if local.kept.checkpoint.dir.is_some() && grace.is_none() && (exit.stopped || exit.fenced) {
+    if grace.is_none() && (exit.stopped || exit.fenced) {
         saver.set_stopped(SystemTime::UNIX_EPOCH + Duration::from_millis(exit.ended_wall_ms));
     }
-    if last != LastSave::Complete && !exit.stopped && !exit.fenced {
+    if manner != Some(Manner::Finished) && !exit.stopped && !exit.fenced {
         saver.set_failed();
-    }
-    if exit.oom || signal_of(exit.status).is_some() {
-        saver.set_killed();
     }
     let (can_save, over) = (local.can_save.clone(), grace_over(local, exit));
     let log = local.logs.file(true).clone();
     let is_done = exit.status == ExitStatus::Code(0) && (!exit.stopped || local.more.exit_zero_is_done);
     async move {
-        let whose = &saver.whose;
-        let complete = match (last, grace) {
-            (LastSave::Complete, _) => true,
-            (LastSave::CompleteIfAsked, Some(grace)) if is_handled(can_save).await => {
-                let (dir, saver) = (whose.dir.clone(), saver.clone());
-                let has_saved = move || saver.has_saved_since(grace.since) || has_new(&dir, grace.since);
-                muster_proto::tasks::blocking(has_saved).await.unwrap_or(false)
-            }
-            _ => false,
+        let manner = match manner {
+            Some(manner) => manner,
+            None if is_handled(can_save).await => Manner::Stopped,
+            None => Manner::Killed,
         };
-        let why = if saver.finish(complete, LAST_PATIENCE).await {
+        let why = if saver.finish(manner, LAST_PATIENCE).await {
             // A commit after the signal shows that the time was enough.
             let over = over.filter(|_| saver.saved_at() < grace.map(|grace| grace.begun));
-            let why = saver.why_not_committed(over).await.or_else(|| over.map(GraceOver::without_a_save));
+            let why = saver.why_not_committed(over).or_else(|| over.map(GraceOver::without_a_save));
             match why {
                 None if !is_done => saver.never_committed().await,
                 why => why,
@@ -191,19 +182,6 @@ async fn is_handled(can_save: Option<CanSave>) -> bool {
     can_save.wait_for(Option::is_some).await.is_ok_and(|found| *found == Some(true))
 }
 
-/// Whether the newest files in the checkpoint directory are complete after the end of the task.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum LastSave {
-    /// The program exited by itself, and not because of an error.
-    Complete,
-    /// The signal of the stop ended the program. If it saved after the signal, it has a handler,
-    /// and let the signal end it when the save was complete. Otherwise, it may have died while
-    /// saving.
-    CompleteIfAsked,
-    /// The program may have died while it was saving.
-    Doubtful,
-}
-
 /// The signal that ended the program. `timeout` and shells report it as an exit code.
 fn signal_of(status: ExitStatus) -> Option<i32> {
     match status {
@@ -212,30 +190,18 @@ fn signal_of(status: ExitStatus) -> Option<i32> {
     }
 }
 
-fn last_save(exit: &Exit, grace: Option<Grace>) -> LastSave {
+/// How a program has ended. `None` if the signal of the stop has ended it: with a handler, it has let that happen
+/// after its save, and without one, it may have died while saving.
+fn manner_of(exit: &Exit, grace: Option<Grace>) -> Option<Manner> {
     let is_cut_off = grace.is_some_and(|grace| exit.ended_boot_ms >= grace.until);
     match (exit.status, signal_of(exit.status)) {
-        _ if exit.oom => LastSave::Doubtful,
-        (ExitStatus::Code(0 | EXIT_SAVED), _) => LastSave::Complete,
-        (_, None) if exit.stopped => LastSave::Complete,
-        (_, Some(signal)) if exit.stopped && !FATAL.contains(&signal) && !is_cut_off => {
-            LastSave::CompleteIfAsked
-        }
-        _ => LastSave::Doubtful,
+        _ if exit.oom => Some(Manner::Killed),
+        (ExitStatus::Code(0 | EXIT_SAVED), _) => Some(Manner::Finished),
+        (_, None) if exit.stopped => Some(Manner::Stopped),
+        (_, None) => Some(Manner::Failed),
+        (_, Some(signal)) if exit.stopped && !FATAL.contains(&signal) && !is_cut_off => None,
+        (_, Some(_)) => Some(Manner::Killed),
     }
-}
-
-/// Whether the task has written something below `dir` after `since`. Blocks.
-fn has_new(dir: &Path, since: SystemTime) -> bool {
-    let is_own = |entry: &walkdir::DirEntry| entry.file_name().to_str().is_some_and(is_own_directory);
-    let walk = walkdir::WalkDir::new(dir).min_depth(1).into_iter();
-    let entries = walk.filter_entry(|entry| !is_own(entry)).flatten();
-    // A copy can have the time of its original, and a file that is overwritten is not created
-    // again.
-    let mut written = entries
-        .filter_map(|entry| entry.metadata().ok())
-        .filter_map(|found| found.modified().ok().max(found.created().ok()));
-    written.any(|at| at + TICK >= since)
 }
 
 impl ActionRunner {
@@ -280,7 +246,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn last_checkpoint_is_doubtful_after_a_kill_or_crash() {
+    fn end_is_orderly_unless_a_kill_or_crash_has_caused_it() {
         let exit = |status, stopped, ended_boot_ms| Exit {
             token: 1,
             status,
@@ -296,42 +262,27 @@ mod tests {
         };
         let grace = Some(Grace { since: SystemTime::now(), begun: 0, ms: 100, until: 100 });
         for (status, stopped, ended, expected) in [
-            (ExitStatus::Code(0), false, 50, LastSave::Complete),
-            (ExitStatus::Code(85), false, 50, LastSave::Complete),
-            (ExitStatus::Code(1), false, 50, LastSave::Doubtful),
-            (ExitStatus::Code(1), true, 50, LastSave::Complete),
-            (ExitStatus::Code(143), true, 50, LastSave::CompleteIfAsked),
-            (ExitStatus::Code(143), true, 100, LastSave::Doubtful),
-            (ExitStatus::Code(137), true, 50, LastSave::Doubtful),
-            (ExitStatus::Code(139), true, 50, LastSave::Doubtful),
-            (ExitStatus::Signal(15), true, 50, LastSave::CompleteIfAsked),
-            (ExitStatus::Signal(10), true, 50, LastSave::CompleteIfAsked),
+            (ExitStatus::Code(0), false, 50, Some(Manner::Finished)),
+            (ExitStatus::Code(85), false, 50, Some(Manner::Finished)),
+            (ExitStatus::Code(1), false, 50, Some(Manner::Failed)),
+            (ExitStatus::Code(1), true, 50, Some(Manner::Stopped)),
+            (ExitStatus::Code(143), true, 50, None),
+            (ExitStatus::Code(143), true, 100, Some(Manner::Killed)),
+            (ExitStatus::Code(137), true, 50, Some(Manner::Killed)),
+            (ExitStatus::Code(139), true, 50, Some(Manner::Killed)),
+            (ExitStatus::Signal(15), true, 50, None),
+            (ExitStatus::Signal(10), true, 50, None),
             // SIGTERM at the end of the grace period interrupts a save.
-            (ExitStatus::Signal(15), true, 100, LastSave::Doubtful),
-            (ExitStatus::Signal(15), false, 50, LastSave::Doubtful),
-            (ExitStatus::Signal(9), true, 50, LastSave::Doubtful),
-            (ExitStatus::Signal(11), true, 50, LastSave::Doubtful),
+            (ExitStatus::Signal(15), true, 100, Some(Manner::Killed)),
+            (ExitStatus::Signal(15), false, 50, Some(Manner::Killed)),
+            (ExitStatus::Signal(9), true, 50, Some(Manner::Killed)),
+            (ExitStatus::Signal(11), true, 50, Some(Manner::Killed)),
         ] {
-            let last = last_save(&exit(status, stopped, ended), grace);
+            let last = manner_of(&exit(status, stopped, ended), grace);
             assert_eq!(last, expected, "{status:?} {stopped} {ended}");
         }
         let killed = Exit { oom: true, ..exit(ExitStatus::Code(0), false, 50) };
-        assert_eq!(last_save(&killed, grace), LastSave::Doubtful);
-    }
-
-    #[test]
-    fn checkpoint_saved_after_the_signal_is_new() {
-        let (top, hour) = (tempfile::tempdir().unwrap(), Duration::from_secs(3_600));
-        let now = SystemTime::now();
-        assert!(!has_new(top.path(), now - hour));
-        std::fs::create_dir(top.path().join(".muster-group")).unwrap();
-        assert!(!has_new(top.path(), now - hour), "it is not from the task");
-        let path = top.path().join("step=10.ckpt");
-        std::fs::write(&path, "weights").unwrap();
-        assert!(has_new(top.path(), now - hour) && !has_new(top.path(), now + hour));
-        // It is overwritten.
-        std::fs::File::options().write(true).open(&path).unwrap().set_modified(now + hour * 2).unwrap();
-        assert!(has_new(top.path(), now + hour));
+        assert_eq!(manner_of(&killed, grace), Some(Manner::Killed));
     }
 
     #[tokio::test]

@@ -9,7 +9,7 @@ use crate::logs_upload;
 use crate::shim::background;
 use crate::shim::engine::{PROGRAM, RECORD};
 use crate::shim::protocol::{CONTRACTS_FILE, VERDICT_FILE};
-use muster_checkpoints::{SAVES, committed, folder, writing};
+use muster_checkpoints::{committed, folder, is_own_directory, writing};
 use muster_host::ballast;
 use muster_isolation::{ROOM, with_rights_of};
 use muster_model::jobs::flaw::listed;
@@ -66,7 +66,8 @@ const OWN: &[&str] = &[
     "committed.new",
     writing::FILE,
     writing::INTERRUPTED,
-    SAVES,
+    // An agent of 0.4.0 may have started the attempt.
+    "saves",
     "saves.new",
     logs_upload::UNSENT,
     crate::usage::METRICS_FILE,
@@ -320,6 +321,7 @@ fn beside(dirs: &AttemptDirs) -> Vec<(String, PathBuf)> {
             || matches!(name, "container-files" | "container-adoption")
             || name.starts_with(muster_blobs::CacheEntry::HOLD_PREFIX)
             || name.split(['-', '.']).next() == Some(folder::RECORDS)
+            || is_own_directory(name)
             || OWN.contains(&name)
             || LOGS.iter().any(|log| name.starts_with(log))
     };

@@ -1,0 +1,320 @@
+//! Makes a snapshot of a graded listing: holds each file that the store lacks, and proves that all of them have
+//! existed together. Everything here blocks.
+
+use super::holding::{Capture, Capturer, CommitFacts};
+use super::identity::SaveId;
+use super::notes::FolderNotes;
+use super::selection::SelectedEntry;
+use super::watcher::Watcher;
+use crate::committed;
+use crate::listing::{Entry, Held, Kind};
+use crate::snapshot::busy::{BusyCopies, BusyFile, BusyFiles, Urgency};
+use crate::snapshot::held::{changed, is_changed, is_full};
+use crate::snapshot::scan::{Node, ms};
+use muster_grading::names::{FileClass, ancestors, is_scratch_of_database, is_table, name_of};
+use muster_grading::{Candidate, CandidateKind, SaveFacts, Scope, Weight};
+use muster_model::jobs::checkpoint::Sha256;
+use muster_model::training::grade::Doubt;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::io;
+use std::path::Path;
+use std::time::Instant;
+
+/// The files that SQLite and DuckDB may have beside a database at the instant of a snapshot.
+const DATABASE_FILES: [&str; 5] = ["", "-journal", "-wal", "-shm", ".wal"];
+
+/// The folder at one instant.
+#[derive(Debug)]
+pub(super) struct Snapshot {
+    pub kind: CandidateKind,
+    pub doubt: Option<Doubt>,
+    pub weight: Weight,
+    pub save: SaveFacts,
+    pub id: SaveId,
+    pub content: Held,
+    /// The files that have changed during their copy.
+    pub doubtful_files: Vec<String>,
+    /// The files of the folder that it has whole, as they are there, with their names in it.
+    pub sources: HashMap<String, (String, Node)>,
+    /// With `watch` alone: what [`committed`] records.
+    pub marks: Vec<(String, Sha256)>,
+    /// The last look that it has all of.
+    pub look: u64,
+    pub made: Instant,
+    /// The size of its copies.
+    pub copied: u64,
+}
+
+impl Watcher {
+    /// Makes a snapshot of the last listing. `None` if it would be the last one again, unless it `is_needed`.
+    ///
+    /// # Errors
+    /// [`changed`] if the program has changed the folder since the listing, or errors of the file system.
+    pub fn capture(
+        &self,
+        candidate: &Candidate,
+        id: SaveId,
+        commits: &CommitFacts,
+        is_needed: bool,
+    ) -> io::Result<Option<Snapshot>> {
+        let mut snapshot = self.begin(candidate, id);
+        if self.place.is_shared {
+            let shared = Some(self.place.path.display().to_string());
+            snapshot.content.notes = Some(FolderNotes { shared, ..FolderNotes::default() });
+            return Ok(Some(snapshot));
+        }
+        let capturer = &mut *self.capturer.borrow_mut();
+        capturer.directory.prepare(&capturer.owned);
+        let capture = Capture { capturer, commits, snapshot, open: 0, nodes: BTreeMap::new() };
+        let (snapshot, fingerprint) = self.fill(capture, candidate)?;
+        let still_mapped = self.writers.open.iter().filter(|(_, it)| it.is_mapped && !self.has_ended);
+        capturer.mapped = still_mapped.map(|(path, _)| path.clone()).collect();
+        let is_new = capturer.fingerprint.replace(fingerprint) != Some(fingerprint);
+        Ok((is_needed || is_new).then_some(snapshot))
+    }
+
+    fn begin(&self, candidate: &Candidate, id: SaveId) -> Snapshot {
+        Snapshot {
+            kind: candidate.kind,
+            doubt: candidate.doubt.clone(),
+            weight: candidate.weight,
+            save: candidate.save.clone(),
+            id,
+            content: Held {
+                warnings: self.listing.scan.warnings.clone(),
+                doubt: candidate.doubt.clone(),
+                ..Held::default()
+            },
+            doubtful_files: Vec::new(),
+            sources: HashMap::new(),
+            marks: Vec::new(),
+            look: if candidate.left_out.is_empty() { self.changed } else { self.changed.saturating_sub(1) },
+            made: Instant::now(),
+            copied: 0,
+        }
+    }
+
+    fn fill(&self, mut capture: Capture<'_>, candidate: &Candidate) -> io::Result<(Snapshot, blake3::Hash)> {
+        let top = &self.place.path;
+        let selected = self.place.with_rights(|| self.select(candidate));
+        if self.settings.scope != Scope::Folder && (candidate.doubt.is_none() || self.has_ended) {
+            let tops = self.place.with_rights(|| self.listing.tops(candidate, &self.grader, top));
+            let mark = |path: &str| Some((path.to_owned(), committed::content(top, path)?));
+            capture.snapshot.marks =
+                tops.into_iter().filter_map(|it| mark(if it.is_empty() { "." } else { it })).collect();
+        }
+        let (busy, quiet): (Vec<_>, Vec<_>) =
+            selected.iter().partition(|entry| self.is_changed_in_place(entry, candidate));
+        // 1. A second listing shows that the first one was of one instant.
+        self.verify(&quiet, candidate)?;
+        // 2. Hold the files as they were then.
+        self.place.with_rights(|| quiet.iter().try_for_each(|entry| self.hold(&mut capture, *entry)))?;
+        // 3. The busy files have their own instant, at which the others must still be the same.
+        if !busy.is_empty() {
+            self.hold_busy(&mut capture, &busy, candidate)?;
+            self.verify(&quiet, candidate)?;
+        }
+        Ok(self.finish(capture, &selected))
+    }
+
+    /// The entries of a snapshot.
+    pub fn select(&self, candidate: &Candidate) -> Vec<SelectedEntry<'_>> {
+        if self.settings.scope != Scope::Folder {
+            return self.listing.newest_save(candidate, &self.grader, &self.place.path);
+        }
+        let tree = &self.listing.scan.tree;
+        // The other ranks have only copies of what they have not written, and rank 0 has these too.
+        let is_first = self.settings.rank == 0;
+        let is_own = |path: &String| is_first || self.written.contains(path) || self.own.contains(path);
+        let files = tree
+            .iter()
+            .filter(|(path, it)| !it.is_dir() && is_own(path) && !candidate.left_out.contains(*path));
+        let used: HashSet<&str> = files.clone().flat_map(|(path, _)| ancestors(path).skip(1)).collect();
+        // A program would take the directory of its next save for the newest one, even if it is empty.
+        let is_begun = |path: &str| {
+            let is_later = tree.get(path).is_some_and(|node| ms(node.modified) >= candidate.save.ended_ms);
+            candidate.doubt.is_none()
+                && (is_later || candidate.kind == CandidateKind::Progress)
+                && name_of(path).contains(|c: char| c.is_ascii_digit())
+                && !used.contains(path)
+                && !self.start.contains_key(path)
+        };
+        let dirs = tree.iter().filter(|(path, node)| {
+            let is_new = is_first || !self.start.contains_key(*path);
+            node.is_dir() && (used.contains(path.as_str()) || (is_new && !ancestors(path).any(is_begun)))
+        });
+        files.chain(dirs).map(|(path, node)| SelectedEntry { path, name: path, node }).collect()
+    }
+
+    fn is_changed_in_place(&self, entry: &SelectedEntry<'_>, candidate: &Candidate) -> bool {
+        let is_written = self.grader.is_busy(entry.path)
+            || (candidate.doubt.is_some() && self.grader.is_unfinished(entry.path));
+        !self.has_ended && entry.node.stamp().is_some() && is_written && !self.grader.only_grows(entry.path)
+    }
+
+    /// Fails if a file of a save differs from the listing.
+    fn verify(&self, quiet: &[SelectedEntry<'_>], candidate: &Candidate) -> io::Result<()> {
+        if self.has_ended {
+            return Ok(());
+        }
+        let again = self.place.with_rights(|| self.list())?.scan.tree;
+        let mut saved = quiet.iter().filter(|it| !it.node.is_dir() && !self.grader.only_grows(it.path));
+        let is_same =
+            saved.all(|entry| again.get(entry.path).is_some_and(|now| now.has_same_content(entry.node)));
+        // The listing may have missed a file that is older than one that it has.
+        let is_whole_folder = candidate.doubt.is_none()
+            && candidate.left_out.is_empty()
+            && candidate.kind != CandidateKind::Progress;
+        let mut new =
+            again.iter().filter(|(path, it)| !it.is_dir() && !self.listing.scan.tree.contains_key(*path));
+        let has_missed = is_whole_folder
+            && new.any(|(path, it)| !self.grader.is_busy(path) && ms(it.changed) <= self.grader.changed_ms());
+        if is_same && !has_missed { Ok(()) } else { Err(changed()) }
+    }
+
+    fn hold(&self, capture: &mut Capture<'_>, entry: SelectedEntry<'_>) -> io::Result<()> {
+        if entry.node.stamp().is_none() || capture.known(entry).is_some() {
+            capture.add(entry, None, true);
+            return Ok(());
+        }
+        let place = self.listing.place(&self.place.path, entry.path);
+        let has_lines = self.grader.only_grows(entry.path)
+            && self.grader.is_unfinished(entry.path)
+            && is_table(entry.path);
+        if !has_lines && (self.has_ended || !self.grader.only_grows(entry.path)) {
+            return capture.hold_quiet(
+                entry,
+                &place,
+                !self.has_ended && self.grader.may_be_overwritten(entry.path),
+            );
+        }
+        match capture.hold_beginning(entry, &place, has_lines) {
+            Err(error) if is_full(&error) && capture.hold_quiet(entry, &place, false).is_ok() => {}
+            Err(error)
+                if is_full(&error) || (is_changed(&error) && FileClass::of(entry.path) == FileClass::Log) =>
+            {
+                capture.skip(entry)
+            }
+            held => held?,
+        }
+        Ok(())
+    }
+
+    fn hold_busy(
+        &self,
+        capture: &mut Capture<'_>,
+        busy: &[SelectedEntry<'_>],
+        candidate: &Candidate,
+    ) -> io::Result<()> {
+        let mut files = BusyFiles::new();
+        for entry in busy {
+            let is_database =
+                FileClass::of(entry.path) == FileClass::Database && !is_scratch_of_database(entry.path);
+            for end in DATABASE_FILES.iter().take(if is_database { usize::MAX } else { 1 }) {
+                let path = format!("{}{end}", entry.path);
+                let file = BusyFile {
+                    place: self.listing.place(&self.place.path, &path),
+                    known: capture.known(*entry).filter(|_| end.is_empty()).cloned(),
+                    is_mapped: capture.capturer.mapped.contains(&path),
+                };
+                files.insert(path, file);
+            }
+        }
+        let open = self.writers.open.iter().filter(|(path, _)| files.contains_key(*path));
+        let writers: BTreeSet<i32> = open.flat_map(|(_, writers)| writers.pids.iter().copied()).collect();
+        let urgency = match candidate.kind {
+            CandidateKind::Save if candidate.doubt.is_some() => Urgency::Doubtful,
+            _ if candidate.is_urgent => Urgency::Now,
+            _ => Urgency::Later,
+        };
+        let Capturer { copier, directory, .. } = capture.capturer;
+        let with_rights = |work: &mut dyn FnMut()| self.place.with_rights(work);
+        let copies =
+            match copier.copy(&files, writers.into_iter().collect(), urgency, directory, &with_rights) {
+                Err(error) if is_full(&error) && candidate.kind == CandidateKind::Save => {
+                    busy.iter().for_each(|entry| capture.skip(*entry));
+                    BusyCopies::new()
+                }
+                copies => copies?,
+            };
+        let skipped = busy.first().map_or(0, |entry| entry.path.len() - entry.name.len());
+        for (path, copy) in copies {
+            let name = &path[skipped..];
+            // Without a save, nothing ties the instant of this rank to that of rank 0.
+            let is_untied =
+                self.settings.rank > 0 && candidate.kind == CandidateKind::Progress && copy.held.is_some();
+            capture.snapshot.doubtful_files.extend((copy.is_doubtful || is_untied).then(|| name.to_owned()));
+            capture.add(SelectedEntry { path: &path, name, node: &copy.node }, copy.held, !copy.is_doubtful);
+        }
+        Ok(())
+    }
+
+    /// Completes the description of the files. Also returns what identifies the snapshot.
+    fn finish(&self, capture: Capture<'_>, selected: &[SelectedEntry<'_>]) -> (Snapshot, blake3::Hash) {
+        let Capture { mut snapshot, nodes, capturer, .. } = capture;
+        let content = &mut snapshot.content;
+        let dirs = nodes.iter().filter(|(_, node)| node.is_dir());
+        content.dir_times = dirs.map(|(name, node)| (name.clone(), node.modified)).collect();
+        // The directories above a matching one do not match.
+        let above =
+            nodes.keys().flat_map(|name| ancestors(name).skip(1)).filter(|above| !nodes.contains_key(*above));
+        let above: BTreeSet<&str> = above.collect();
+        content.entries.extend(
+            above.into_iter().map(|path| Entry { path: path.to_owned(), kind: Kind::Dir { mode: 0o755 } }),
+        );
+        content.entries.sort_by(|a, b| a.path.cmp(&b.path));
+        let skipped = selected.first().map_or("", |entry| &entry.path[..entry.path.len() - entry.name.len()]);
+        for entry in &mut content.entries {
+            if let Kind::Link { to } = &mut entry.kind
+                && let Ok(inside) = muster_host::task_paths::on_worker(Path::new(to), &self.root)
+                    .strip_prefix(self.place.path.join(skipped))
+            {
+                // The task has the path of its attempt, which the next one does not have.
+                *to = format!("{}{}", "../".repeat(entry.path.matches('/').count()), inside.display());
+            }
+        }
+        if self.settings.scope == Scope::Folder {
+            content.former = self.differ.former.clone();
+            content.notes = Some(self.notes(&nodes));
+        }
+        let mut identity = blake3::Hasher::new();
+        identity.update(format!("{:?}", snapshot.doubt.as_ref().map(|doubt| doubt.kind)).as_bytes());
+        for (name, node) in nodes.iter().filter(|(_, node)| !node.is_dir()) {
+            let mapped =
+                content.files.get(name).filter(|_| capturer.mapped.contains(&format!("{skipped}{name}")));
+            // A copy that cannot be read fails at its upload.
+            let digest = mapped.and_then(|held| held.digest().ok());
+            identity.update(format!("{name:?}{:?}{:?}{digest:?}", node.kind, node.changed).as_bytes());
+        }
+        (snapshot, identity.finalize())
+    }
+
+    fn notes(&self, nodes: &BTreeMap<String, Node>) -> FolderNotes {
+        let mut notes = FolderNotes::default();
+        let is_gang = self.place.ranks > 1;
+        if let Some(Node { kind: Kind::Dir { mode }, modified, .. }) = &self.listing.scan.top {
+            notes.top = Some((*mode, *modified));
+        }
+        let mut first: HashMap<u64, &String> = HashMap::new();
+        for (path, node) in nodes.iter().filter(|(_, node)| !node.is_dir()) {
+            match node.stamp() {
+                Some(stamp) => {
+                    let original = *first.entry(stamp.ino).or_insert(path);
+                    notes.hard_links.extend((original != path).then(|| (path.clone(), original.clone())));
+                }
+                None => drop(notes.link_times.insert(path.clone(), node.modified)),
+            }
+            if is_gang && !self.written.contains(path) && self.start.contains_key(path) {
+                notes.inherited.insert(path.clone());
+            }
+        }
+        if is_gang {
+            let is_gone = |path: &&String| !self.listing.scan.tree.contains_key(*path);
+            let gone: BTreeSet<&str> =
+                self.start.keys().chain(&self.removed).filter(is_gone).map(String::as_str).collect();
+            let is_outermost = |path: &&&str| !ancestors(path).skip(1).any(|above| gone.contains(above));
+            notes.removed = gone.iter().filter(is_outermost).map(|path| (*path).to_owned()).collect();
+        }
+        notes
+    }
+}

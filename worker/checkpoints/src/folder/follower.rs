@@ -1,0 +1,359 @@
+//! A rank above 0 of a gang with `checkpoint.dir`. It answers each proposal of rank 0 ([`super::lead`]): it stores
+//! its own snapshot of the same save, waits if it lags, and declines if it has passed it. A rank that makes no saves
+//! stores its folder as it is.
+
+use super::capture::Snapshot;
+use super::identity::SaveId;
+use super::lead::{DECLINED, LINGER_BRIEFLY, NEWS, PAUSE_MAX, PAUSE_MIN, PROPOSAL, Proposal, refusal_of};
+use super::looks::Demand;
+use super::numbering::{Address, Placement};
+use super::reason::UnsavedWork;
+use crate::CommitError;
+use crate::listing::{Held, Kind};
+use crate::saver::Saver;
+use crate::snapshot::scan::now_ms;
+use muster_grading::{CandidateKind, End, Manner, PATIENCE};
+use muster_model::training::grade::{Doubt, DoubtKind, StepSource};
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+use tokio::time::{sleep, timeout};
+
+/// How long a rank that has ended in order with a save waits for rank 0 to propose it.
+const LINGER: Duration = Duration::from_secs(60);
+/// Minimum time for which a rank that has never saved may be about to, and for which one that has may lag.
+const FIRST_LAG_MIN: Duration = Duration::from_secs(2);
+const LAG_MIN: Duration = Duration::from_secs(10);
+/// A rank asks for a checkpoint of its own work at most this often.
+const NEWS_EVERY: Duration = Duration::from_secs(30);
+/// The user hears of old saves on a rank's disk from this number on.
+const PILED_UP: usize = 3;
+
+/// What a rank does about a proposal.
+enum Answer {
+    /// It has the same save.
+    Offer(Arc<Snapshot>),
+    /// It stores its folder as it is, which goes with that of rank 0 unless the rank is in the middle of a save.
+    Present,
+    /// The same, although its folder does not go with that of rank 0.
+    Doubtful,
+    Decline,
+    Wait,
+}
+
+#[derive(Default)]
+struct Follower {
+    answered: Option<Address>,
+    /// The next proposal, and when it was first seen.
+    seen: Option<(Address, Instant)>,
+    /// The serial of its last offered save, and the save of rank 0 that went with it.
+    offered: Option<(u64, SaveId)>,
+    /// The last save of rank 0 in which it has taken no part.
+    skipped: Option<SaveId>,
+    /// Whether rank 0 has been told that it makes no saves, and when it last told of its own work.
+    told_silent: Option<bool>,
+    told_news: Option<Instant>,
+    has_stored_work: bool,
+    has_warned: bool,
+}
+
+impl Saver {
+    /// Answers the proposals of rank 0, until this rank has ended.
+    pub(super) async fn follow(self: &Arc<Self>) {
+        let mut follower = Follower::default();
+        let mut pause = PAUSE_MIN;
+        let mut active: Option<Instant> = None;
+        loop {
+            let (ended, is_member, is_asked) = {
+                let status = self.folder.status.lock();
+                let is_member = self.whose.rank < status.ranks && !self.has_asked.load(Relaxed);
+                let is_awaited = status.awaited.map(|(address, _)| address) > follower.answered;
+                let has_work = !status.queue.is_empty() || status.view.has_new_work;
+                (status.ended, is_member, is_member && (has_work || is_awaited || status.ended.is_some()))
+            };
+            if !is_member && ended.is_some() {
+                return;
+            }
+            if ended.is_some() && active.is_none() {
+                active = Some(Instant::now());
+                follower.told_news = None;
+                pause = PAUSE_MIN;
+            }
+            if is_member {
+                self.tell_rank_0(&mut follower, ended).await;
+            }
+            let proposal = if is_asked { self.proposal().await } else { None };
+            let is_over = proposal.as_ref().is_some_and(|proposal| proposal.step.is_none());
+            if let Some(proposal) = proposal.filter(|it| it.address() > follower.answered)
+                && Box::pin(self.answer_proposal(&mut follower, &proposal)).await
+            {
+                active = active.map(|_| Instant::now());
+                pause = PAUSE_MIN;
+                continue;
+            }
+            if let Some((end, active)) = ended.zip(active)
+                && (is_over || active.elapsed() >= self.linger(end, &follower))
+            {
+                return self.note_unoffered(&follower);
+            }
+            let news = self.folder.news.notified();
+            if !is_asked {
+                news.await;
+            } else if timeout(pause, news).await.is_err() {
+                pause = (pause + pause / 4).min(if ended.is_some() { PAUSE_MIN } else { PAUSE_MAX });
+                continue;
+            }
+            pause = PAUSE_MIN;
+        }
+    }
+
+    /// The newest proposal.
+    async fn proposal(&self) -> Option<Proposal> {
+        let read = self.read_note::<Proposal>(PROPOSAL).await;
+        let awaited = self.folder.status.lock().awaited.map(|(address, _)| address.step);
+        // Local checkpoints go on while the store is down, if the names have the step.
+        let is_hidden =
+            self.whose.spec.is_local && read.as_ref().is_none_or(|it| it.step.is_some() && it.step < awaited);
+        match awaited.filter(|_| is_hidden) {
+            Some(step) => Some(Proposal {
+                step: Some(step),
+                id: SaveId { told: Some(step), ..SaveId::default() },
+                ..Proposal::default()
+            }),
+            None => read,
+        }
+    }
+
+    /// Tells rank 0 whether this rank makes saves, and whether it has work for which no proposal comes.
+    async fn tell_rank_0(&self, follower: &mut Follower, ended: Option<End>) {
+        let settle = Duration::from_millis(self.whose.spec.settle_ms);
+        let (is_silent, has_news) = {
+            let status = self.folder.status.lock();
+            let view = &status.view;
+            let is_writing =
+                view.has_round || status.queue.iter().any(|it| it.save.has_data) || view.has_new_work;
+            let has_shown = follower.skipped.is_some()
+                || self.whose.resumed.is_some()
+                || ended.is_some_and(|end| end.manner == Manner::Finished);
+            let has_saved = follower.offered.is_some() || follower.has_stored_work || view.has_recurring_data;
+            let is_saver = has_saved || is_writing;
+            let is_silent = (is_saver || has_shown || follower.told_silent.is_some()).then_some(!is_saver);
+            let is_unasked = |it: &Arc<Snapshot>| {
+                follower.offered.is_none() && it.save.has_data && it.made.elapsed() >= settle * 2
+            };
+            (is_silent, view.has_new_work || status.queue.iter().any(is_unasked))
+        };
+        if let Some(is_silent) = is_silent.filter(|_| is_silent != follower.told_silent)
+            && self.write_note(&self.whose.rank.to_string(), &is_silent).await
+        {
+            follower.told_silent = Some(is_silent);
+        }
+        if has_news
+            && follower.told_news.is_none_or(|at| at.elapsed() >= NEWS_EVERY)
+            && self.write_note(NEWS, &now_ms()).await
+        {
+            follower.told_news = Some(Instant::now());
+        }
+    }
+
+    /// How long this rank waits for rank 0 after its end.
+    fn linger(&self, end: End, follower: &Follower) -> Duration {
+        let status = self.folder.status.lock();
+        let newest = status.queue.back();
+        let has_saved_for_end =
+            newest.is_some_and(|it| end.signalled_ms.is_none_or(|at_ms| it.save.ended_ms >= at_ms));
+        let has_work = newest.is_some() || status.view.has_new_work;
+        match end.manner {
+            Manner::Finished | Manner::Stopped if has_saved_for_end => LINGER,
+            _ if has_work => LINGER_BRIEFLY,
+            // The others hear of a failure only after this wait.
+            _ if self.has_failed.load(Relaxed) || follower.told_silent == Some(true) => Duration::ZERO,
+            _ => LINGER_BRIEFLY,
+        }
+    }
+
+    fn note_unoffered(&self, follower: &Follower) {
+        let mut status = self.folder.status.lock();
+        if let Some(newest) = status.queue.back().filter(|_| follower.told_silent != Some(true)) {
+            let why = "rank 0 has not made the same save".to_owned();
+            status.unsaved = Some(UnsavedWork::Failed { name: newest.save.name.clone(), why });
+        }
+    }
+
+    /// Returns whether the proposal is answered.
+    async fn answer_proposal(self: &Arc<Self>, follower: &mut Follower, proposal: &Proposal) -> bool {
+        let Some(address) = proposal.address() else { return false };
+        let seen = follower.seen.filter(|(seen, _)| *seen == address).map_or_else(Instant::now, |(_, at)| at);
+        follower.seen = Some((address, seen));
+        if address.revision == 0 && Some(address.step) <= self.newest().await {
+            follower.answered = Some(address);
+            return true;
+        }
+        let answer = self.answer_to(follower, proposal, seen.elapsed());
+        let snapshot = match &answer {
+            Answer::Wait => return false,
+            Answer::Decline => None,
+            Answer::Offer(snapshot) => Some(snapshot.clone()),
+            Answer::Present | Answer::Doubtful => {
+                let is_any =
+                    proposal.is_doubtful || matches!(answer, Answer::Doubtful) || !proposal.is_addition;
+                // An error can come from a file that the program has just changed.
+                let Ok(snapshot) =
+                    self.snapshot_now(if is_any { Demand::Any } else { Demand::Complete }).await
+                else {
+                    return false;
+                };
+                snapshot
+            }
+        };
+        let Some(snapshot) = snapshot else {
+            let is_declined = self.write_note(DECLINED, &refusal_of(address)).await;
+            follower.answered = Some(address).filter(|_| is_declined).or(follower.answered);
+            return is_declined;
+        };
+        follower.answered = Some(address);
+        follower.has_stored_work |=
+            snapshot.kind != CandidateKind::Save && snapshot.weight >= muster_grading::Weight::Rows;
+        let mut content = self.without_rotated(&snapshot, proposal, follower).await;
+        match answer {
+            Answer::Offer(_) => follower.offered = Some((snapshot.save.serial, proposal.id.clone())),
+            Answer::Doubtful => {
+                content.doubt = Some(Doubt { kind: DoubtKind::Ranks, file: snapshot.save.name.clone() })
+            }
+            _ if follower.offered.is_none() && !proposal.is_addition => {
+                follower.skipped = Some(proposal.id.clone())
+            }
+            _ => {}
+        }
+        // The logs of a rank without saves go with any save.
+        content.doubt.take_if(|doubt| doubt.kind == DoubtKind::NoSave && !proposal.is_doubtful);
+        self.store_part(&snapshot, content, proposal, address).await;
+        true
+    }
+
+    async fn store_part(
+        self: &Arc<Self>,
+        snapshot: &Snapshot,
+        content: Held,
+        proposal: &Proposal,
+        address: Address,
+    ) {
+        {
+            let mut status = self.folder.status.lock();
+            status.queue.retain(|other| other.made > snapshot.made);
+            status.is_committing = true;
+        }
+        let placement =
+            Placement { address, source: StepSource::Unknown, is_amendment: proposal.is_amendment };
+        let done = tokio::select! {
+            done = self.commit_snapshot(snapshot, content, placement, false) => done,
+            () = self.until_withdrawn(address) => Err(CommitError::Refused("the gang has gone on without it".to_owned())),
+        };
+        if done.as_ref().is_err_and(|error| !matches!(error, CommitError::Refused(_))) {
+            self.write_note(DECLINED, &refusal_of(address)).await;
+        }
+        self.report_failure(snapshot, done).await;
+        self.folder.status.lock().is_committing = false;
+    }
+
+    /// Waits until rank 0 has given a proposal up. Its verdict is on the way if it has gone on after a commit.
+    async fn until_withdrawn(&self, address: Address) {
+        loop {
+            sleep(PAUSE_MAX).await;
+            if self.read_note::<Proposal>(PROPOSAL).await.is_some_and(|it| it.address() > Some(address)) {
+                return sleep(PAUSE_MAX).await;
+            }
+        }
+    }
+
+    /// `waited`: since this rank has known the proposal.
+    fn answer_to(&self, follower: &Follower, proposal: &Proposal, waited: Duration) -> Answer {
+        let id = &proposal.id;
+        let settle_ms = self.whose.spec.settle_ms;
+        let settle = Duration::from_millis(settle_ms);
+        let status = self.folder.status.lock();
+        let view = &status.view;
+        let is_graded = self.rules().saves_are_graded();
+        let same = status.queue.iter().rev().find(|it| {
+            id.is_save()
+                && it.id.compare(id, settle_ms) == Ordering::Equal
+                && (it.id.has_data || !id.has_data)
+        });
+        if let Some(same) = same.filter(|same| same.doubt.is_none() || (is_graded && !proposal.is_addition)) {
+            return Answer::Offer(same.clone());
+        }
+        let own = view.save.as_ref();
+        // It has given its part of this save already, and has made no other since.
+        let is_offered = follower.offered.as_ref().is_some_and(|(serial, with)| {
+            own.is_some_and(|(own, _)| own == serial)
+                && (proposal.is_addition || with.compare(id, settle_ms) == Ordering::Equal)
+        });
+        let is_saver = view.has_recurring_data
+            || id.has_parts
+            || own.is_some_and(|(_, own)| own.told.is_some() || own.shares_role(id))
+            || follower.offered.as_ref().is_some_and(|(_, with)| with.shares_role(id));
+        let has_ended = status.ended.is_some();
+        let is_unchanged = own.is_none() && proposal.is_addition;
+        if (is_offered && !view.has_round)
+            || (proposal.is_addition && (!is_saver || !id.is_save()))
+            || is_unchanged
+        {
+            return Answer::Present;
+        }
+        if proposal.is_doubtful {
+            return Answer::Present;
+        }
+        let is_overdue = waited >= settle.saturating_mul(PATIENCE as u32).max(LAG_MIN);
+        if is_saver {
+            let has_passed = own.is_some_and(|(_, own)| own.compare(id, settle_ms) == Ordering::Greater);
+            let is_stuck = is_overdue && !view.has_round && is_graded;
+            // No better snapshot follows the end, and a refusal would discard the work of both ranks.
+            let is_last_chance = has_ended && (!has_passed || status.complete_step.is_none());
+            if is_last_chance && is_graded && proposal.revision == 0 {
+                return Answer::Doubtful;
+            }
+            if proposal.is_addition || has_passed || has_ended {
+                return Answer::Decline;
+            }
+            return if is_stuck { Answer::Doubtful } else { Answer::Wait };
+        }
+        // A rank that is about to make its first save looks like one that never saves.
+        let lag = if status.stop.is_some() { FIRST_LAG_MIN } else { settle.max(FIRST_LAG_MIN) };
+        let is_known = follower.skipped.as_ref().is_some_and(|skipped| skipped.shares_role(id))
+            || follower.told_silent == Some(true) && self.whose.resumed.is_some();
+        if has_ended && self.has_failed.load(Relaxed) && !is_known {
+            return if is_graded { Answer::Doubtful } else { Answer::Decline };
+        }
+        let is_saving = view.has_round && !has_ended && !(is_overdue && is_graded);
+        let may_begin = !is_known && !has_ended && waited < lag;
+        if is_saving || may_begin { Answer::Wait } else { Answer::Present }
+    }
+
+    /// The files of a snapshot without those of the saves that rank 0 has removed. Warns if these pile up.
+    async fn without_rotated(
+        self: &Arc<Self>,
+        snapshot: &Snapshot,
+        proposal: &Proposal,
+        follower: &mut Follower,
+    ) -> Held {
+        let mut content = snapshot.content.clone();
+        let mut saves = BTreeSet::new();
+        content.entries.retain(|entry| {
+            let dropped = proposal.rotation.dropped(&entry.path, matches!(entry.kind, Kind::Dir { .. }));
+            saves.extend(dropped.filter(|_| matches!(entry.kind, Kind::File { .. })).map(str::to_owned));
+            dropped.is_none()
+        });
+        if let Some(example) = saves.first().filter(|_| saves.len() >= PILED_UP && !follower.has_warned) {
+            follower.has_warned = true;
+            let hint = format!(
+                "warning: rank 0 removes its older saves, but those of rank {} pile up on its disk, such as \
+                 {example:?}; checkpoints leave them out; let each worker remove its own before the disk is full",
+                self.whose.rank
+            );
+            self.tell_user(Self::hint, hint).await;
+        }
+        content
+    }
+}

@@ -1,0 +1,193 @@
+//! Keeps the content of one file for a snapshot: as a copy, as an open file, or by the digest under which the store
+//! has it. Everything here blocks.
+
+use super::capture::Snapshot;
+use super::selection::{FolderListing, SelectedEntry};
+use crate::listing::{Entry, Kind, Stamp};
+use crate::saver::Whose;
+use crate::snapshot::busy::BusyCopier;
+use crate::snapshot::held::{CopyDirectory, HeldFile, changed, is_full, open_original, whole_lines};
+use crate::snapshot::scan::Node;
+use muster_grading::names::FileClass;
+use muster_model::jobs::checkpoint::Sha256;
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A smaller file is always copied, bytes. A larger one is only kept open if the program does not overwrite it.
+const SMALL: u64 = 8 << 20;
+/// Maximum number of files that one snapshot keeps open.
+const OPEN_MAX: usize = 64;
+
+/// The files of the folder that the newest checkpoint has, by path.
+pub(super) type StoredFiles = HashMap<String, StoredFile>;
+
+#[derive(Debug)]
+pub(super) struct StoredFile {
+    pub name: String,
+    pub node: Node,
+    pub sha256: Sha256,
+}
+
+/// What a snapshot needs to know of the commits.
+#[derive(Debug, Default)]
+pub(super) struct CommitFacts {
+    pub stored: Option<Arc<StoredFiles>>,
+    pub copies_all: bool,
+}
+
+/// What one snapshot leaves for the next one.
+#[derive(Debug)]
+pub(super) struct Capturer {
+    pub directory: CopyDirectory,
+    /// The checkpoint directory, whose owner is the user of the task.
+    pub owned: PathBuf,
+    pub copier: BusyCopier,
+    /// The last held version of each file, until the store has it.
+    cache: HashMap<String, (Node, Arc<HeldFile>)>,
+    /// The files that were mapped since the last snapshot. Their times prove nothing.
+    pub mapped: HashSet<String>,
+    /// Identifies the content and the grade of the last snapshot.
+    pub fingerprint: Option<blake3::Hash>,
+}
+
+impl Capturer {
+    pub fn new(whose: &Whose) -> Self {
+        Self {
+            directory: CopyDirectory::new(&whose.root),
+            owned: whose.dir.clone(),
+            copier: BusyCopier::new(),
+            cache: HashMap::new(),
+            mapped: HashSet::new(),
+            fingerprint: None,
+        }
+    }
+
+    /// The sum of all pauses.
+    pub fn delay(&self) -> Duration {
+        self.copier.delay
+    }
+
+    /// Forgets the copies that the store has, or whose originals are gone.
+    pub fn tidy(&mut self, listing: &FolderListing, stored: Option<&StoredFiles>, is_idle: bool) {
+        self.cache.retain(|path, (node, _)| {
+            let is_stored = stored.map_or(is_idle, |all| all.get(path).is_some_and(|it| it.node == *node));
+            !is_stored && listing.scan.tree.get(path) == Some(node)
+        });
+    }
+
+    pub fn close(&mut self) {
+        self.cache.clear();
+        self.directory.remove();
+    }
+}
+
+/// A snapshot in the making.
+pub(super) struct Capture<'a> {
+    pub capturer: &'a mut Capturer,
+    pub commits: &'a CommitFacts,
+    pub snapshot: Snapshot,
+    pub open: usize,
+    /// The entries by their names in the checkpoint, as the folder has them.
+    pub nodes: BTreeMap<String, Node>,
+}
+
+impl Capture<'_> {
+    /// The version of a file that needs no new copy. A new link can hide a write, so all times must be the same.
+    pub fn known(&self, entry: SelectedEntry<'_>) -> Option<&Node> {
+        let stored = self
+            .commits
+            .stored
+            .as_ref()
+            .and_then(|all| all.get(entry.path))
+            .filter(|it| it.name == entry.name);
+        let cached = self
+            .capturer
+            .cache
+            .get(entry.path)
+            .filter(|(_, held)| held.is_copy() || !self.commits.copies_all);
+        let mut known = stored.map(|it| &it.node).into_iter().chain(cached.map(|(node, _)| node));
+        known.find(|known| *known == entry.node).filter(|_| !self.capturer.mapped.contains(entry.path))
+    }
+
+    /// Adds an entry. A file without `held` content is the [`Self::known`] version.
+    pub fn add(&mut self, entry: SelectedEntry<'_>, held: Option<Arc<HeldFile>>, is_whole: bool) {
+        let SelectedEntry { path, name, node } = entry;
+        let content = &mut self.snapshot.content;
+        let mut kind = node.kind.clone();
+        if let Kind::File { stamp, .. } = &mut kind {
+            let stored = self.commits.stored.as_ref().and_then(|all| all.get(path));
+            let stored = stored.filter(|it| held.is_none() && it.name == name && it.node == *node);
+            let cached = || self.capturer.cache.get(path).map(|(_, held)| held.clone());
+            if let Some(stored) = stored {
+                content.stored.insert(name.to_owned(), stored.sha256);
+            } else if let Some(held) = held.or_else(cached) {
+                *stamp = held.stamp;
+                self.snapshot.copied += if held.is_copy() { stamp.size } else { 0 };
+                if is_whole {
+                    self.capturer.cache.insert(path.to_owned(), (node.clone(), held.clone()));
+                }
+                content.files.insert(name.to_owned(), held);
+            }
+            if is_whole {
+                self.snapshot.sources.insert(path.to_owned(), (name.to_owned(), node.clone()));
+            }
+        }
+        content.entries.push(Entry { path: name.to_owned(), kind });
+        self.nodes.insert(name.to_owned(), node.clone());
+    }
+
+    /// Holds a file that no process writes. `is_copied`: its content may not last until the upload.
+    pub fn hold_quiet(&mut self, entry: SelectedEntry<'_>, place: &Path, is_copied: bool) -> io::Result<()> {
+        let file = open_original(place)?;
+        let is_listed =
+            || Node::of(place, &file.metadata().ok()?).filter(|now| now.has_same_content(entry.node));
+        let stamp = is_listed().and_then(|now| now.stamp().copied()).ok_or_else(changed)?;
+        let is_copied = is_copied || self.commits.copies_all || stamp.size < SMALL || self.open >= OPEN_MAX;
+        let copy =
+            match is_copied.then(|| self.capturer.directory.copy(&file, &stamp, &|| is_listed().is_some())) {
+                // Without space for a copy, the upload succeeds if it ends before the next save.
+                Some(Err(error)) if is_full(&error) && self.open < OPEN_MAX => None,
+                copy => copy.transpose()?,
+            };
+        is_listed().ok_or_else(changed)?;
+        self.open += usize::from(copy.is_none());
+        self.add(entry, Some(Arc::new(copy.unwrap_or_else(|| HeldFile::original(file, stamp)))), true);
+        Ok(())
+    }
+
+    /// Holds what a file that only grows had at the listing. `has_lines`: a line without its end is left out.
+    pub fn hold_beginning(
+        &mut self,
+        entry: SelectedEntry<'_>,
+        place: &Path,
+        has_lines: bool,
+    ) -> io::Result<()> {
+        let file = open_original(place)?;
+        let listed = entry.node.stamp().ok_or_else(changed)?;
+        let has_beginning =
+            || Stamp::of_file(&file).is_ok_and(|now| now.ino == listed.ino && now.size >= listed.size);
+        let size = if has_lines { whole_lines(&file, listed.size)? } else { listed.size };
+        let copy = self.capturer.directory.copy(&file, &Stamp { size, ..*listed }, &has_beginning)?;
+        if !has_beginning() {
+            return Err(changed());
+        }
+        self.add(entry, Some(Arc::new(copy)), size == listed.size);
+        Ok(())
+    }
+
+    /// Leaves a file as the last checkpoint has it, because it cannot be copied. A save must not wait for it.
+    pub fn skip(&mut self, entry: SelectedEntry<'_>) {
+        let commits = self.commits;
+        if let Some(stored) =
+            commits.stored.as_ref().and_then(|all| all.get(entry.path)).filter(|it| it.name == entry.name)
+        {
+            self.add(SelectedEntry { node: &stored.node, ..entry }, None, true);
+        }
+        if FileClass::of(entry.path) != FileClass::Log {
+            self.snapshot.doubtful_files.push(entry.name.to_owned());
+        }
+    }
+}

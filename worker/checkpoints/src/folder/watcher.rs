@@ -1,0 +1,314 @@
+//! Follows the folder from look to look, and gives the grader its inputs. Everything here blocks.
+
+use super::holding::Capturer;
+use super::identity::SaveId;
+use super::looks::Moment;
+use super::metrics::reported_step;
+use super::misplaced::SearchPace;
+use super::place::{Place, SavesRecord, Start, mark_stored};
+use super::selection::FolderListing;
+use crate::listing::{Kind, Stamp};
+use crate::saver::Whose;
+use crate::snapshot::changes::{Differ, changed};
+use crate::snapshot::held::open_original;
+use crate::snapshot::scan::{Node, Tree, ms_of, now_ms, scan};
+use crate::snapshot::versions::Versions;
+use crate::snapshot::writers::{Search, Writers};
+use crate::writing::Writing;
+use crate::{committed, formats};
+use muster_grading::names::{Pattern, parent_of};
+use muster_grading::{Candidate, Form, Grader, Look, Manner, OpenFile, SaveFacts, Scope, Settings};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// While only busy files are open, their writers are searched this often.
+const SEARCH_EVERY: Duration = Duration::from_secs(1);
+/// A disk with less free space is full, bytes.
+const FREE_MIN: u64 = 1 << 20;
+
+/// What the last look has found, for those who cannot wait for the next one.
+#[derive(Debug, Clone, Default)]
+pub(super) struct FolderView {
+    /// The size of the save in progress.
+    pub bytes: u64,
+    /// A save has begun that is not complete, and it can be complete before the pending stop.
+    pub has_round: bool,
+    pub is_saving: bool,
+    /// The newest complete save of this attempt, and its serial.
+    pub save: Option<(u64, SaveId)>,
+    /// The program saves data again and again, also in earlier attempts.
+    pub has_recurring_data: bool,
+    pub has_new_work: bool,
+}
+
+/// All that is known about the folder of an attempt.
+#[derive(Debug)]
+pub(super) struct Watcher {
+    pub place: Place,
+    pub root: PathBuf,
+    pub settings: Settings,
+    /// See [`Start`].
+    pub start: BTreeMap<String, Option<Stamp>>,
+    pub own: BTreeSet<String>,
+    /// The files of the last commit of an earlier agent, until the first look.
+    adopted: Option<BTreeMap<String, Stamp>>,
+    pub grader: Grader,
+    pub listing: FolderListing,
+    pub differ: Differ,
+    pub writers: Writers,
+    searched: Instant,
+    /// Only in a gang.
+    versions: Option<Versions>,
+    /// It changes during a snapshot, which reads all the rest.
+    pub capturer: RefCell<Capturer>,
+    copy_metrics: Option<fn(&Path)>,
+    step: Option<u64>,
+    /// The files that the program has written, and the directories that it has removed.
+    pub written: HashSet<String>,
+    pub removed: BTreeSet<String>,
+    /// The number of looks, that of the last one with a change, and the time of the last one.
+    pub looks: u64,
+    pub changed: u64,
+    pub looked_ms: i64,
+    pub has_ended: bool,
+    /// A file that the program was writing outside of its saves during a stop, and when it was seen last.
+    pub elsewhere: Option<(String, i64)>,
+    pub searches: SearchPace,
+}
+
+fn settings(whose: &Whose) -> io::Result<Settings> {
+    let spec = &whose.spec;
+    let pattern = |field: &str, text: Option<&str>| {
+        let invalid = |_| {
+            io::Error::other(format!("checkpoint.{field} {:?} is not a valid glob", text.unwrap_or_default()))
+        };
+        text.map(|text| Pattern::new(text, spec.dir.as_deref())).transpose().map_err(invalid)
+    };
+    let scope = match &spec.dir {
+        Some(_) => Scope::Folder,
+        None if whose.root.join("hostfile").exists() && !spec.is_single => Scope::MatchesOfGang,
+        None => Scope::Matches,
+    };
+    Ok(Settings {
+        settle_ms: i64::try_from(spec.settle_ms).unwrap_or(i64::MAX).min(i64::from(i32::MAX)),
+        scope,
+        watch: pattern("watch", spec.watch.as_deref())?,
+        done: pattern("done", spec.done.as_deref().filter(|_| whose.rank == 0))?,
+        rank: whose.rank,
+    })
+}
+
+impl Watcher {
+    pub fn new(whose: &Whose, record: SavesRecord, copy_metrics: Option<fn(&Path)>) -> io::Result<Self> {
+        let Start { place, entries, own } = Start::of(whose)?;
+        let settings = settings(whose)?;
+        // An earlier agent may have started the task.
+        let prepared = whose.dir.metadata().and_then(|found| found.created().or_else(|_| found.modified()));
+        let started_ms = prepared.map_or_else(|_| now_ms(), ms_of);
+        Ok(Self {
+            root: whose.root.clone(),
+            start: entries,
+            own,
+            adopted: Some(record.files),
+            grader: Grader::new(settings.clone(), record.habits, started_ms),
+            listing: FolderListing::default(),
+            differ: Differ::default(),
+            writers: Writers::new(whose.variable()),
+            searched: Instant::now(),
+            versions: (place.ranks > 1).then(Versions::new),
+            capturer: RefCell::new(Capturer::new(whose)),
+            copy_metrics,
+            step: None,
+            written: HashSet::new(),
+            removed: BTreeSet::new(),
+            looks: 0,
+            changed: 0,
+            looked_ms: started_ms,
+            has_ended: false,
+            elsewhere: None,
+            searches: SearchPace::new(),
+            place,
+            settings,
+        })
+    }
+
+    /// Lists the folder. The caller has the rights of the task.
+    pub fn list(&self) -> io::Result<FolderListing> {
+        let path = &self.place.path;
+        if let Some(pattern) = self.settings.watch.as_ref().filter(|_| self.settings.scope != Scope::Folder) {
+            return FolderListing::matching(scan(path)?, pattern, path, &self.root);
+        }
+        let real = muster_host::task_paths::canonicalize(path, &self.root);
+        let expected = self.root.canonicalize().ok().zip(path.strip_prefix(&self.root).ok());
+        match (real, expected) {
+            (Ok(real), Some((root, below))) if real != root.join(below) && !self.place.is_shared => {
+                Err(io::Error::other("the program has made a link of it; name the folder in which it saves"))
+            }
+            _ => scan(path).map(FolderListing::whole),
+        }
+    }
+
+    /// Returns the states that should become snapshots.
+    pub fn look(&mut self, moment: Moment) -> io::Result<Vec<Candidate>> {
+        let mut look = match moment {
+            Moment::Running => Look { now_ms: now_ms(), ..Look::default() },
+            Moment::Ended { end, at_ms } => Look { now_ms: at_ms, end: Some(end), ..Look::default() },
+        };
+        // 1. List the files, and then find their writers.
+        let listing = self.place.with_rights(|| self.list())?;
+        if let Some(adopted) = self.adopted.take() {
+            self.listing.scan.tree = self.before_first_look(&listing.scan.tree, &adopted);
+        }
+        let search = if look.end.is_none() { self.search(&listing.scan.tree) } else { Search::default() };
+        if search.is_over {
+            // The news of the end follows.
+            return Ok(Vec::new());
+        }
+        // 2. Describe the changes.
+        let old = std::mem::replace(&mut self.listing, listing).scan.tree;
+        let Self { place, listing, differ, .. } = self;
+        let difference = place
+            .with_rights(|| differ.compare(&old, &listing.scan.tree, |it| listing.place(&place.path, it)));
+        look.changes = difference.changes;
+        look.removals = difference.removals;
+        look.abandoned = search.abandoned;
+        self.note_changes(&look, &old);
+        self.complete(&mut look);
+        // 3. Grade.
+        let Self { place, listing, grader, .. } = self;
+        let form = |path: &str| {
+            let file = listing.place(&place.path, path);
+            // The snapshot reports a file that cannot be read.
+            open_original(&file).and_then(|opened| formats::form(&file, &opened)).unwrap_or(Form::Unknown)
+        };
+        Ok(place.with_rights(|| grader.look(&look, &form)))
+    }
+
+    /// The entries that were there at the start, or that an earlier agent has committed.
+    fn before_first_look(&mut self, now: &Tree, adopted: &BTreeMap<String, Stamp>) -> Tree {
+        let mut known = self.start.clone();
+        if !adopted.is_empty() && self.settings.scope == Scope::Folder && self.settings.rank == 0 {
+            known.retain(|_, stamp| stamp.is_none());
+        }
+        known.extend(adopted.iter().map(|(path, stamp)| (path.clone(), Some(*stamp))));
+        // The record of the commit command also has older saves, and those of an agent of 0.4.0.
+        let recorded: BTreeSet<String> =
+            committed::unchanged(&self.root, &self.place.path).into_iter().collect();
+        let is_recorded =
+            |path: &str| muster_grading::names::ancestors(path).any(|above| recorded.contains(above));
+        known.extend(
+            now.iter()
+                .filter(|(path, _)| is_recorded(path))
+                .map(|(path, it)| (path.clone(), it.stamp().copied())),
+        );
+        self.written.extend(
+            adopted
+                .iter()
+                .filter(|(path, it)| self.start.get(*path) != Some(&Some(**it)))
+                .map(|it| it.0.clone()),
+        );
+        let earlier = |(path, stamp): (String, Option<Stamp>)| {
+            let node = match (now.get(&path), stamp) {
+                (Some(node), stamp) if node.stamp() == stamp.as_ref() => node.clone(),
+                (node, Some(stamp)) => Node {
+                    kind: Kind::File { mode: 0, stamp },
+                    modified: stamp.modified,
+                    changed: stamp.modified,
+                    born: node.and_then(|node| node.born),
+                    links: 1,
+                },
+                (_, None) => return None,
+            };
+            Some((path, node))
+        };
+        known.into_iter().filter_map(earlier).collect()
+    }
+
+    /// Searches the writers of the changed and the open files, if that can have news.
+    fn search(&mut self, tree: &Tree) -> Search {
+        let open: Vec<String> = self.writers.open.keys().cloned().collect();
+        let mut files: BTreeMap<&str, &Node> =
+            changed(&self.listing.scan.tree, tree).map(|(path, node)| (path.as_str(), node)).collect();
+        let is_due = files.keys().any(|path| !self.writers.open.contains_key(*path))
+            || open.iter().any(|path| !self.grader.is_busy(path) || self.searched.elapsed() >= SEARCH_EVERY);
+        if !is_due {
+            return Search::default();
+        }
+        files.extend(open.iter().filter_map(|path| Some((path.as_str(), tree.get(path)?))));
+        self.searched = Instant::now();
+        self.writers.search(files.into_iter())
+    }
+
+    fn note_changes(&mut self, look: &Look, old: &Tree) {
+        let tree = &self.listing.scan.tree;
+        self.looks += 1;
+        self.looked_ms = look.now_ms;
+        self.has_ended = look.end.is_some();
+        self.written.extend(look.changes.iter().map(|change| change.path.clone()));
+        for removal in &look.removals {
+            self.written.remove(&removal.path);
+        }
+        let is_outermost = |path: &str| parent_of(path).is_empty() || tree.contains_key(parent_of(path));
+        let gone = old
+            .iter()
+            .filter(|(path, node)| node.is_dir() && !tree.contains_key(*path) && is_outermost(path));
+        self.removed.extend(gone.map(|(path, _)| path.clone()).filter(|_| self.place.ranks > 1));
+        if !look.changes.is_empty() || !look.removals.is_empty() {
+            self.changed = self.looks;
+        }
+        if let Some(versions) = &mut self.versions {
+            versions.observe(&self.place.path, tree, &|path| self.written.contains(path));
+        }
+    }
+
+    /// Adds what is known apart from the listing.
+    fn complete(&mut self, look: &mut Look) {
+        let open = self.writers.open.iter();
+        self.capturer
+            .get_mut()
+            .mapped
+            .extend(open.clone().filter(|(_, it)| it.is_mapped).map(|(path, _)| path.clone()));
+        if look.end.is_none() {
+            look.open =
+                open.map(|(path, it)| OpenFile { path: path.clone(), is_mapped: it.is_mapped }).collect();
+        }
+        let has_save =
+            self.grader.has_round() || look.changes.iter().any(|it| !self.grader.is_busy(&it.path));
+        if has_save {
+            // A step that the program prints reaches the metrics only now and then.
+            self.copy_metrics.iter().filter(|_| !look.changes.is_empty()).for_each(|copy| copy(&self.root));
+            self.step = reported_step(&self.root);
+            let disk = rustix::fs::statvfs(&self.place.path);
+            look.is_disk_full =
+                disk.is_ok_and(|it| it.f_blocks > 0 && it.f_bavail.saturating_mul(it.f_frsize) < FREE_MIN);
+        }
+        look.step = self.step;
+        // The shim records what its signals meet in the checkpoint directory, also while no agent runs.
+        if has_save && self.settings.scope != Scope::Folder {
+            look.interrupted = Writing::interrupted(&self.root, &self.place.path);
+            let signalled =
+                Writing::read(&self.root).filter(|_| look.end.is_some_and(|it| it.manner == Manner::Killed));
+            look.interrupted.extend(signalled.into_iter().flat_map(|it| it.unchanged(&self.place.path)));
+        }
+    }
+
+    /// What identifies a save for the other ranks. The counts are right if the folder is then found unchanged.
+    pub fn identify(&mut self, save: &SaveFacts) -> SaveId {
+        let counts = self.versions.as_mut().and_then(|versions| {
+            versions.count();
+            versions.counts(&save.roles)
+        });
+        SaveId::of(save, counts)
+    }
+
+    /// Removes all copies. `stored`: the last look that a checkpoint has all of.
+    pub fn close(&mut self, stored: Option<u64>) {
+        self.capturer.get_mut().close();
+        if stored >= Some(self.changed) && self.settings.scope == Scope::Folder {
+            mark_stored(&self.root, &self.place);
+        }
+    }
+}

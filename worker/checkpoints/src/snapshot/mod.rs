@@ -1,0 +1,15 @@
+//! Takes snapshots: the files of a folder as they were at one instant. Everything here blocks. Out of scope: which
+//! instant is worth it, which [`muster_grading`] decides.
+//!
+//! The program is not touched: its files get no link, lease or lock. A copy counts if the files were the same
+//! before and after it. Only if a file never rests for that long are its writers paused ([`pause`]).
+
+pub(crate) mod busy;
+pub(crate) mod changes;
+pub(crate) mod held;
+mod pause;
+pub(crate) mod scan;
+#[cfg(test)]
+mod snapshot_test;
+pub(crate) mod versions;
+pub(crate) mod writers;

@@ -1,0 +1,324 @@
+//! The states of the folder that can become snapshots: a save, what follows it, or the progress in busy files.
+
+use super::files::FileState;
+use super::look::{End, Manner, Removal};
+use super::rounds::{Beginning, Round};
+use super::{Grader, Scope};
+use crate::names::{FileClass, is_first_part, is_scratch_of_database, name_of};
+use muster_model::training::grade::{Doubt, DoubtKind};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The progress in a database gets a new checkpoint this often, to which a resume can fall back, ms. In between, it
+/// replaces the newest one.
+const FALLBACK_MS: i64 = 600_000;
+
+/// What identifies a save.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SaveFacts {
+    /// Snapshots with the same serial have the same save, so the later one replaces the earlier one. 0 stands for
+    /// what the folder had before this grader.
+    pub serial: u64,
+    /// Its most important file.
+    pub name: String,
+    /// The step in its names, a number in them that may be one, and the step of the metrics.
+    pub told: Option<u64>,
+    pub number: Option<u64>,
+    pub reported: Option<u64>,
+    /// It has the work of the program up to this time. The program had saved nothing for `idle_ms` before it.
+    pub ended_ms: i64,
+    pub idle_ms: i64,
+    /// The roles that it has each time.
+    pub roles: Vec<String>,
+    pub has_data: bool,
+    /// A name calls a file the part of rank 0, so other ranks save too.
+    pub has_parts: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CandidateKind {
+    Save,
+    /// It only adds what has followed the last save.
+    Amendment,
+    /// The program makes no saves, and its work is in files that it keeps adding to.
+    Progress,
+}
+
+/// The folder as it is now, with its grade.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Candidate {
+    pub kind: CandidateKind,
+    /// `None` if there is evidence that it is complete.
+    pub doubt: Option<Doubt>,
+    pub save: SaveFacts,
+    /// New files that the program has begun after it.
+    pub left_out: BTreeSet<String>,
+    /// What it has that the last snapshot lacks.
+    pub weight: Weight,
+    /// It cannot wait until a pause is allowed.
+    pub is_urgent: bool,
+    /// The round that it completes or doubts.
+    pub(crate) round: Option<u64>,
+}
+
+impl Candidate {
+    fn of_round(round: &Round, doubt: Option<Doubt>, save: SaveFacts, left_out: BTreeSet<String>) -> Self {
+        Self {
+            kind: CandidateKind::Save,
+            doubt,
+            save,
+            left_out,
+            weight: Weight::State,
+            is_urgent: true,
+            round: Some(round.serial),
+        }
+    }
+}
+
+/// How much a change outside of the rounds matters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Weight {
+    Log,
+    Report,
+    Rows,
+    /// A database or another file that is changed in place.
+    State,
+}
+
+/// The changes outside of the rounds that no snapshot has.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Additions {
+    pub weight: Option<Weight>,
+    pub since_ms: i64,
+    /// The sizes of the changed files.
+    pub sizes: BTreeMap<String, u64>,
+    /// A file with work is gone, so the next snapshot does not have all that the last one has.
+    has_loss: bool,
+}
+
+impl Additions {
+    fn add(&mut self, path: &str, size: u64, weight: Weight, at_ms: i64) {
+        if self.weight <= Some(Weight::Log) && Some(weight) > self.weight {
+            self.since_ms = at_ms;
+        }
+        self.weight = self.weight.max(Some(weight));
+        self.sizes.insert(path.to_owned(), size);
+    }
+}
+
+impl Grader {
+    /// A busy file has changed.
+    pub(crate) fn on_addition(&mut self, path: &str, at_ms: i64) {
+        let Some(file) = self.files.get(path) else { return };
+        let weight = match file.class {
+            FileClass::Log | FileClass::Description => Weight::Log,
+            _ if file.size == 0 => Weight::Log,
+            FileClass::Report => Weight::Report,
+            FileClass::Rows => Weight::Rows,
+            FileClass::Data | FileClass::Text | FileClass::Database => Weight::State,
+        };
+        if let Some(round) = self.round.as_mut().filter(|_| matches!(weight, Weight::Report | Weight::Rows))
+            && at_ms - round.last_ms < self.settings.settle_ms
+        {
+            round.followers.insert(file.role.clone());
+        }
+        self.additions.add(path, file.size, weight, at_ms);
+    }
+
+    /// A file that a snapshot may have is gone. `was_there`: it is from before this attempt.
+    pub(crate) fn on_lost_file(&mut self, removal: &Removal, was_there: bool, now_ms: i64) {
+        let path = removal.path.as_str();
+        let is_slight = matches!(self.settings.class_of(path), FileClass::Log | FileClass::Description);
+        let has_work = removal.size > 0 && !is_slight && !is_scratch_of_database(path);
+        self.last.on_loss(path, was_there && has_work);
+        self.additions.has_loss |= has_work;
+        if self.settings.scope == Scope::Folder {
+            self.additions.add(path, 0, Weight::Report, now_ms);
+        }
+    }
+
+    pub(crate) fn candidates(&self, now_ms: i64) -> Vec<Candidate> {
+        let present = self.present(now_ms);
+        let is_complete = present.doubt.is_none() && present.kind == CandidateKind::Save;
+        let needs_passed = !is_complete || self.settings.scope == Scope::MatchesOfGang;
+        let passed = self.passed.iter().filter(|_| needs_passed);
+        let mut all: Vec<Candidate> = passed.filter_map(|round| self.passed_save(round)).collect();
+        if self.end.is_some() && present.doubt.is_some() {
+            all.extend(self.stream(now_ms));
+        }
+        let is_due = self.is_due(&present, now_ms);
+        match self.stream(now_ms).filter(|_| is_due && self.end.is_none() && present.doubt.is_some()) {
+            Some(stream) => all.push(stream),
+            None => all.extend(is_due.then_some(present)),
+        }
+        all
+    }
+
+    /// The grade of the folder as it is now, whether or not a snapshot is due.
+    #[must_use]
+    pub fn present(&self, now_ms: i64) -> Candidate {
+        let Some(round) = self.round.as_ref().filter(|round| !round.is_taken) else {
+            return self.addition(None, now_ms);
+        };
+        match self.doubt(round, now_ms) {
+            None if self.is_minor_round(round) => self.addition(Some(round), now_ms),
+            doubt => {
+                let mut save = self.facts(round);
+                if doubt.is_none() && self.extends_last(round, &save) {
+                    save = SaveFacts { ended_ms: save.ended_ms, ..self.last.facts.clone() };
+                }
+                let left_out = if doubt.is_none() { self.begun_shards() } else { BTreeSet::new() };
+                Candidate::of_round(round, doubt, save, left_out)
+            }
+        }
+    }
+
+    /// Whether a complete round belongs to the last checkpoint, so that it does not use up a step.
+    fn extends_last(&self, round: &Round, save: &SaveFacts) -> bool {
+        let last = &self.last;
+        let is_late_part = self.settings.scope == Scope::Folder
+            && last.lost.is_none()
+            && last.facts.told.is_some()
+            && (save.told == last.facts.told || (save.told.is_none() && save.number.is_none()));
+        // A text that is written all the time may be a status. Its versions would push the real steps aside.
+        let is_status = round.beginning == Beginning::Hasty
+            && self.settings.scope == Scope::Folder
+            && !(save.has_data || last.facts.has_data || save.told.is_some() || round.is_declared)
+            && save.ended_ms - last.since_ms < FALLBACK_MS;
+        last.round > 0 && round.serial != last.round && (is_late_part || is_status)
+    }
+
+    /// The last save with what has followed it, or the progress of a program without saves.
+    fn addition(&self, minor: Option<&Round>, now_ms: i64) -> Candidate {
+        let mut left_out = self.begun_shards();
+        // An empty file may mark a save that the end has interrupted.
+        let is_cut = self.end.is_some_and(|end| end.manner != Manner::Finished);
+        let marks = minor
+            .into_iter()
+            .flat_map(|round| self.files_of(round))
+            .filter(|(_, it)| it.size == 0 && it.was_new);
+        left_out.extend(marks.filter(|_| is_cut).map(|(path, _)| path.clone()));
+        let mut candidate = Candidate {
+            kind: CandidateKind::Amendment,
+            doubt: self.last.lost.clone().map(|file| Doubt { kind: DoubtKind::Lacks, file }),
+            save: self.last.facts.clone(),
+            left_out,
+            weight: self.additions.weight.max(minor.map(|_| Weight::Report)).unwrap_or(Weight::Log),
+            is_urgent: false,
+            round: minor.map(|round| round.serial),
+        };
+        let has_work = self.additions.weight >= Some(Weight::Rows);
+        // A program that is done removes what it has needed for a resume, and its result is complete without that.
+        let is_result = has_work && self.last.lost.is_some() && self.end.is_some_and(End::is_done);
+        let is_known = self.habits.has_progress || self.habits.main.is_some();
+        if !is_result && (self.habits.has_save() || (!has_work && is_known)) {
+            return candidate;
+        }
+        let paths = self.additions.sizes.keys().chain(minor.iter().flat_map(|round| &round.paths));
+        let name =
+            paths.max_by_key(|path| self.files.get(*path).map(|file| file.size)).cloned().unwrap_or_default();
+        let keeps_all = self.additions.weight < Some(Weight::State)
+            || (self.end.is_none() && now_ms - self.last.since_ms < FALLBACK_MS);
+        let replaces = self.last.facts.serial > 0 && keeps_all && !self.additions.has_loss && !is_result;
+        let serial = if replaces { self.last.facts.serial } else { self.serials + 1 };
+        candidate.kind = CandidateKind::Progress;
+        candidate.doubt = match &self.settings.done {
+            _ if !has_work => Some(Doubt { kind: DoubtKind::NoSave, file: name.clone() }),
+            Some(done) if !is_result => {
+                Some(Doubt { kind: DoubtKind::Undeclared, file: done.text().to_owned() })
+            }
+            _ => None,
+        };
+        candidate.save = SaveFacts { serial, name, ended_ms: now_ms, ..SaveFacts::default() };
+        candidate
+    }
+
+    /// New numbered tables that are not finished. The program would take half a shard for a whole one.
+    fn begun_shards(&self) -> BTreeSet<String> {
+        let begun = self
+            .files
+            .iter()
+            .filter(|(_, it)| it.class == FileClass::Rows && it.was_new && it.is_unfinished());
+        let shards = begun.filter(|(_, file)| {
+            let name = name_of(&file.role);
+            name.contains('#') && !name.contains("rank") && self.has_finished(&file.role)
+        });
+        shards.map(|(path, _)| path.clone()).collect()
+    }
+
+    /// Whether the program finishes files of this role one by one, and does not only have a number in one name.
+    fn has_finished(&self, role: &str) -> bool {
+        let is_named = ["part", "shard", "chunk", "batch"].iter().any(|word| name_of(role).contains(word));
+        is_named || self.files.values().any(|file| file.role == role && !file.is_unfinished())
+    }
+
+    /// A save before the current round, if the later ones have only added to the folder.
+    fn passed_save(&self, passed: &Round) -> Option<Candidate> {
+        if self.flaw_in(passed).is_some() {
+            return None;
+        }
+        let mut left_out = self.begun_shards();
+        for path in self.untaken.iter().filter(|path| self.round_of(path) > passed.serial) {
+            let file = self.files.get(path)?;
+            let is_extra = passed.is_declared && !file.is_unfinished() && !self.habits.has_saved(&file.role);
+            if file.was_new && file.versions == 1 {
+                left_out.insert(path.clone());
+            } else if !is_extra {
+                return None;
+            }
+        }
+        let save = self.facts(passed);
+        Some(Candidate::of_round(passed, None, save, left_out))
+    }
+
+    /// The finished files of a round that never rests, because the program adds one result after the other.
+    fn stream(&self, now_ms: i64) -> Option<Candidate> {
+        let round = self.round.as_ref().filter(|round| !round.is_taken && self.is_stream(round))?;
+        if round.last_ms - round.began_ms < self.settings.settle_ms {
+            return None;
+        }
+        let unfinished =
+            self.files_of(round).filter(|(_, it)| it.is_temporary || (it.is_unfinished() && !it.is_renamed));
+        let mut left_out = self.begun_shards();
+        left_out.extend(unfinished.map(|(path, _)| path.clone()));
+        let save = SaveFacts { ended_ms: now_ms, ..self.facts(round) };
+        Some(Candidate {
+            kind: CandidateKind::Progress,
+            doubt: None,
+            save,
+            left_out,
+            weight: Weight::State,
+            is_urgent: false,
+            round: None,
+        })
+    }
+
+    fn facts(&self, round: &Round) -> SaveFacts {
+        let layout = self.layout(round);
+        let has_data = layout.has_data();
+        let told = self.told_in(round);
+        // Rank 0 may write all shards by itself.
+        let is_alone = |file: &FileState| layout.roles.get(&file.role).is_some_and(|files| files.count == 1);
+        let has_parts = self
+            .files_of(round)
+            .any(|(path, file)| is_first_part(path) && (is_alone(file) || path.contains("rank")));
+        let number = self.number_in(round);
+        let largest = self.files_of(round).max_by_key(|(_, file)| (file.class == FileClass::Data, file.size));
+        let name = told.or(number).map(|(_, path)| path).or(largest.map(|(path, _)| path));
+        let usual =
+            layout.roles.into_iter().filter(|(_, files)| files.is_data == has_data && !files.is_optional);
+        // A round that has gone on after its snapshot is still the same save.
+        let is_continued = round.serial == self.last.round;
+        SaveFacts {
+            serial: if is_continued { self.last.facts.serial } else { round.serial },
+            name: name.cloned().unwrap_or_default(),
+            told: told.map(|(step, _)| step),
+            number: number.map(|(number, _)| number),
+            reported: round.reported,
+            ended_ms: round.last_ms,
+            idle_ms: round.idle_ms,
+            roles: usual.map(|(role, _)| role).collect(),
+            has_data,
+            has_parts,
+        }
+    }
+}

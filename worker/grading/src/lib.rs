@@ -1,0 +1,167 @@
+//! Grades the states of a folder, for `checkpoint.dir` and for `checkpoint.watch`. It is pure: files and times are
+//! arguments, so the simulator runs it too. Out of scope: how a state becomes a snapshot, and its commit.
+//!
+//! A grade orders snapshots, and never keeps one from being stored. The changes of a program form *rounds*
+//! (`rounds`), apart from those of *busy* files (`files`), which ride along. A round is a complete save if there
+//! is evidence for that (`evidence`), and doubtful otherwise.
+//!
+//! ```text
+//! Look ──► files ──► rounds ──► evidence ◄── habits ──► Candidate ──► (snapshot) ──► Grader::taken
+//! ```
+
+mod candidates;
+mod evidence;
+mod files;
+mod habits;
+mod last_save;
+mod look;
+pub mod names;
+mod pace;
+mod rounds;
+#[cfg(test)]
+mod rules_test;
+
+pub use candidates::{Candidate, CandidateKind, SaveFacts, Weight};
+pub use habits::Habits;
+pub use look::{Change, End, Form, FormReader, Look, Manner, OpenFile, Removal, Scope, Settings, Writing};
+
+use candidates::Additions;
+use files::FileState;
+use last_save::LastSave;
+use rounds::Round;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A state without evidence is stored as doubtful after this many times `settle`.
+pub const PATIENCE: i64 = 10;
+
+/// All that is known about the saves of one rank.
+#[derive(Debug, Clone)]
+pub struct Grader {
+    settings: Settings,
+    habits: Habits,
+    /// The files that have changed in this attempt.
+    files: BTreeMap<String, FileState>,
+    /// Those of them that are not busy, and that no complete snapshot has yet.
+    untaken: BTreeSet<String>,
+    round: Option<Round>,
+    /// The complete rounds before it that the folder still has, and no snapshot does. The oldest first.
+    passed: Vec<Round>,
+    /// The number of rounds and other serials so far.
+    serials: u64,
+    last: LastSave,
+    additions: Additions,
+    /// The times of the last look, of the last change in a round, and of the last snapshot.
+    looked_ms: i64,
+    changed_ms: i64,
+    taken_ms: i64,
+    /// Since when a round has waited for a complete snapshot.
+    unsaved_ms: i64,
+    /// The last step in the metrics, and since when it is the last.
+    step: Option<u64>,
+    stepped_ms: i64,
+    end: Option<End>,
+}
+
+impl Grader {
+    /// `habits`: what earlier attempts or agents have learned. `started_ms`: when the program started.
+    #[must_use]
+    pub fn new(settings: Settings, habits: Habits, started_ms: i64) -> Self {
+        Self {
+            settings,
+            habits,
+            files: BTreeMap::new(),
+            untaken: BTreeSet::new(),
+            round: None,
+            passed: Vec::new(),
+            serials: 0,
+            last: LastSave::at_start(started_ms),
+            additions: Additions::default(),
+            looked_ms: started_ms,
+            changed_ms: started_ms,
+            taken_ms: started_ms,
+            unsaved_ms: started_ms,
+            step: None,
+            stepped_ms: started_ms,
+            end: None,
+        }
+    }
+
+    /// Returns the states that should become snapshots now, the older one first. The caller confirms each with
+    /// [`Self::taken`]; otherwise a later look returns it again.
+    pub fn look(&mut self, look: &Look, forms: FormReader<'_>) -> Vec<Candidate> {
+        self.end = look.end;
+        if look.step != self.step {
+            self.step = look.step;
+            self.stepped_ms = look.now_ms;
+        }
+        // 1. Divide the changes into rounds.
+        for removal in &look.removals {
+            self.on_removal(removal, look.now_ms);
+        }
+        self.on_changes(look);
+        // 2. Find out which files are finished, and which ones never will be.
+        self.on_writers(look);
+        self.read_forms(forms);
+        self.find_busy(look.now_ms);
+        self.looked_ms = look.now_ms;
+        // 3. Grade.
+        self.close_rested(look.now_ms);
+        self.candidates(look.now_ms)
+    }
+
+    #[must_use]
+    pub fn habits(&self) -> &Habits {
+        &self.habits
+    }
+
+    #[must_use]
+    pub fn end(&self) -> Option<End> {
+        self.end
+    }
+
+    /// Whether no save waits for this file.
+    #[must_use]
+    pub fn is_busy(&self, path: &str) -> bool {
+        match self.files.get(path) {
+            Some(file) => file.is_busy,
+            None => self.begins_busy(path),
+        }
+    }
+
+    /// Whether the program has changed this file, and has only added to its end.
+    #[must_use]
+    pub fn only_grows(&self, path: &str) -> bool {
+        self.files.get(path).map_or_else(|| self.settings.class_of(path), |file| file.class).only_grows()
+    }
+
+    /// Whether a process may be writing this file, or has died while it did.
+    #[must_use]
+    pub fn is_unfinished(&self, path: &str) -> bool {
+        self.files.get(path).is_some_and(FileState::is_unfinished)
+    }
+
+    /// Whether the next save may write into this file, so that only a copy keeps its content.
+    #[must_use]
+    pub fn may_be_overwritten(&self, path: &str) -> bool {
+        let has_new_name = |file: &FileState| file.number.is_some() && file.was_new && file.versions == 1;
+        self.files.get(path).is_some_and(|file| !file.is_renamed && !has_new_name(file))
+    }
+
+    /// The serial of the round that has written this file last. 0 if none has.
+    #[must_use]
+    pub fn round_of(&self, path: &str) -> u64 {
+        self.files.get(path).map_or(0, |file| file.round)
+    }
+
+    /// The size of the save in progress.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.round.iter().flat_map(|round| self.files_of(round)).map(|(_, file)| file.size).sum()
+    }
+
+    /// When a file of a save has changed last.
+    #[must_use]
+    pub fn changed_ms(&self) -> i64 {
+        self.changed_ms
+    }
+}

@@ -1,0 +1,100 @@
+//! When a state becomes a snapshot: a complete save at once, what follows it and the progress in busy files at a
+//! pace, and all else as doubtful after some patience or at the end. Also for how long a stop waits.
+
+use super::evidence::QUIET_MS;
+use super::files::Closing;
+use super::{Candidate, CandidateKind, Grader, Weight};
+use muster_model::training::grade::DoubtKind;
+
+/// The time between two snapshots for rows and other additions, ms.
+const PACE_MS: i64 = 30_000;
+/// Snapshots that no save causes copy and upload at most this many bytes in a ms, on average: 10 MiB/s.
+const BYTES_PER_MS: u64 = 10 << 10;
+/// Rows are stored after this many times `settle`, if that is sooner than [`PACE_MS`].
+const ROWS_SETTLES: i64 = 6;
+/// A stop does not wait for an open file that has not changed for this long, ms.
+const IDLE_MS: i64 = 60_000;
+
+impl Grader {
+    pub(crate) fn is_due(&self, present: &Candidate, now_ms: i64) -> bool {
+        let round = self.round.as_ref().filter(|round| !round.is_taken);
+        let is_new = round.is_some_and(|round| !round.is_stored || present.doubt.is_none());
+        let weight = self.additions.weight.max(is_new.then_some(Weight::Report));
+        let Some(weight) = weight else { return false };
+        let kind = present.doubt.as_ref().map(|doubt| doubt.kind);
+        // Without a byte of its own, a doubtful round has no work to keep.
+        let has_bytes = self.untaken.iter().filter_map(|path| self.files.get(path)).any(|file| file.size > 0);
+        let is_empty = round.is_some() && !has_bytes && self.additions.weight < Some(Weight::Rows);
+        if kind.is_some() && is_empty {
+            return false;
+        }
+        if let Some(end) = self.end {
+            // A program that is done may clean up, and does not come back for its logs.
+            return !(end.is_done()
+                && present.kind != CandidateKind::Save
+                && kind.is_some()
+                && weight < Weight::Rows);
+        }
+        let since_ms = round.map_or(self.additions.since_ms, |round| round.last_ms);
+        let bytes = self.bytes() + self.additions.sizes.values().sum::<u64>();
+        let cost_ms = i64::try_from(bytes / BYTES_PER_MS).unwrap_or(i64::MAX);
+        let has_waited = |pace_ms: i64| now_ms - self.taken_ms >= pace_ms.max(cost_ms);
+        let settle_ms = self.settings.settle_ms;
+        match (present.kind, kind) {
+            (CandidateKind::Save, None) => true,
+            (_, Some(DoubtKind::NoSave)) => has_waited(PACE_MS),
+            (_, Some(_)) if weight == Weight::Log => false,
+            (CandidateKind::Save, Some(_)) if self.is_large_save_growing(now_ms) => false,
+            (CandidateKind::Save, Some(kind)) => {
+                let is_stuck = is_new
+                    && now_ms - since_ms >= self.patience_ms()
+                    && (kind != DoubtKind::Open || has_waited(0));
+                is_stuck || (now_ms - self.unsaved_ms >= self.patience_ms() && has_waited(PACE_MS))
+            }
+            (_, Some(_)) => now_ms - since_ms >= self.patience_ms() && has_waited(PACE_MS),
+            (CandidateKind::Progress, None) if weight == Weight::State => has_waited(settle_ms),
+            (CandidateKind::Progress, None) => {
+                has_waited(PACE_MS.min(settle_ms.saturating_mul(ROWS_SETTLES)))
+            }
+            (CandidateKind::Amendment, None) if weight == Weight::Log => false,
+            (CandidateKind::Amendment, None) => {
+                now_ms - since_ms >= settle_ms && has_waited(if self.last.is_amended { PACE_MS } else { 0 })
+            }
+        }
+    }
+
+    /// Whether the program is making a save that can be complete by `until_ms`, so that a stop should wait.
+    #[must_use]
+    pub fn is_saving(&self, now_ms: i64, until_ms: i64) -> bool {
+        let Some(round) = self.round.as_ref().filter(|round| !round.is_taken) else { return false };
+        let quiet_ms = now_ms - round.last_ms;
+        let settle_ms = self.settings.settle_ms;
+        match self.doubt(round, now_ms).map(|doubt| doubt.kind) {
+            // The end stores such additions too.
+            None => !self.is_minor_round(round),
+            Some(DoubtKind::Open) if self.files_of(round).any(|(_, it)| it.closing == Closing::Open) => {
+                quiet_ms < IDLE_MS
+            }
+            Some(DoubtKind::Unsettled)
+                if self.is_stream(round) && round.last_ms - round.began_ms >= settle_ms =>
+            {
+                false
+            }
+            Some(DoubtKind::Unsettled) => quiet_ms < QUIET_MS || round.last_ms + settle_ms < until_ms,
+            Some(DoubtKind::Lacks | DoubtKind::Undeclared) => quiet_ms < self.patience_ms(),
+            Some(_) => quiet_ms < settle_ms.max(QUIET_MS),
+        }
+    }
+
+    /// Whether a round has begun that no complete snapshot has.
+    #[must_use]
+    pub fn has_round(&self) -> bool {
+        self.round.as_ref().is_some_and(|round| !round.is_taken)
+    }
+
+    /// Whether busy files have work that no snapshot has.
+    #[must_use]
+    pub fn has_new_work(&self) -> bool {
+        self.additions.weight >= Some(Weight::Rows)
+    }
+}
