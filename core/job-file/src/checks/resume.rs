@@ -80,7 +80,7 @@ fn pattern_fault(written: &str) -> Option<String> {
 }
 
 /// The command of `resume`. Adds its errors to `faults`.
-pub(crate) fn command(written: &RunFile, faults: &mut Faults) -> Run {
+pub(crate) fn command(written: &RunFile, file: &CheckpointFile, faults: &mut Faults) -> Run {
     let bytes: usize = written.texts().iter().map(String::len).sum();
     if bytes > COMMAND_BYTES_MAX {
         let message = format!("the command has {bytes} bytes; the maximum is {COMMAND_BYTES_MAX} (64 KiB)");
@@ -90,6 +90,15 @@ pub(crate) fn command(written: &RunFile, faults: &mut Faults) -> Run {
         let hint = "remove it if `run` finds its last save by itself, or write the command that does, as in \
                     `resume: python train.py --resume`";
         faults.push_with(SpecCode::InvalidValue, RESUME, "`resume` is a command, not a switch".into(), hint);
+    }
+    if file.done.is_none() && written.texts().iter().any(|text| text.contains("MUSTER_RESUME_SAVE")) {
+        let message = "$MUSTER_RESUME_SAVE is always empty without `done`";
+        faults.push_with(
+            SpecCode::InvalidValue,
+            RESUME,
+            message.into(),
+            &format!("in `done`, {PATTERN_HINT}"),
+        );
     }
     command::resolve(written, || format!("{}.{RESUME}", faults.path), &mut faults.list)
 }
@@ -182,6 +191,7 @@ mod tests {
             ("tasks: {a: {run: x, checkpoint: {resume: []}}}", "does not name a program"),
             ("tasks: {a: {run: x, checkpoint: {resume: 'y {{ nothing }}'}}}", "does not exist"),
             ("tasks: {a: {run: x, checkpoint: {resume: true}}}", "not a switch"),
+            ("tasks: {a: {run: x, checkpoint: {dir: o, resume: y $MUSTER_RESUME_SAVE}}}", "without `done`"),
             ("tasks: {a: {run: x, service: {}, checkpoint: {resume: y}}}", "`service`"),
             ("tasks: {a: {approve: {}, checkpoint: {resume: y}}}", "needs `run`"),
             ("defaults: {checkpoint: {resume: y}}\ntasks: {a: {run: x}}", "`defaults` cannot have a command"),

@@ -385,7 +385,7 @@ fn checkpoint(file: &CheckpointFile, faults: &mut Faults) -> Option<Box<Checkpoi
         is_local: file.local == Some(true),
         dir: file.dir.as_deref().and_then(|dir| super::checkpoint_dir::resolve(dir, faults)),
         done: resume::done(file, faults),
-        resume: file.resume.as_ref().map(|written| Box::new(resume::command(written, faults))),
+        resume: file.resume.as_ref().map(|written| Box::new(resume::command(written, file, faults))),
     }))
 }
 
