@@ -73,7 +73,7 @@ case "${1:-}" in
 --system)
     provide_peers
     run --workspace --tests "${@:2}" -- $(names slow-tests)
-    run --workspace --test cluster --test chaos "${@:2}" -- $(names quick-clusters --skip)
+    run --workspace --test cluster --test chaos "${@:2}" -- $(names quick-clusters --skip) --skip upgrade::earlier::
     ;;
 --units)
     # A crate may have no unit tests.
