@@ -155,7 +155,14 @@ fn ended() -> ReportKind {
 
 fn saved(step: u64) -> ReportKind {
     let part = Part { manifest: Sha256::default(), size: 1 << 20, files: 1, ..Part::default() };
-    ReportKind::Saved(Saved { step, part, single: false, took_ms: 1, mark: Default::default() })
+    ReportKind::Saved(Saved {
+        step,
+        part,
+        single: false,
+        took_ms: 1,
+        mark: Default::default(),
+        grade: Default::default(),
+    })
 }
 
 impl Session {
@@ -221,7 +228,7 @@ impl Session {
                         kind,
                     }));
                 }
-                Instruction::Checkpoint { token, step, verdict: Verdict::Committed { .. } } => {
+                Instruction::Checkpoint { token, step, verdict: Verdict::Committed { .. }, .. } => {
                     reports.extend(self.committed(token, step));
                 }
                 Instruction::Settled { tokens } => {
@@ -250,6 +257,7 @@ impl Session {
                 | Instruction::TimeLimit { .. }
                 | Instruction::SaveStacks { .. }
                 | Instruction::ExtendDrain { .. }
+                | Instruction::LimitStoring { .. }
                 | Instruction::Drill(_) => {}
             }
         }

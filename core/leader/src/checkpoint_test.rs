@@ -103,6 +103,38 @@ fn checkpoint_report_with_an_ended_token_is_rejected() {
 }
 
 #[test]
+fn checkpoint_revision_is_answered_with_its_number_and_kept_from_older_workers() {
+    let (mut rig, token) = one();
+    rig.apply(Command::SetVersion { version: muster_model::compat::version::CURRENT });
+    save(&mut rig, 1, token, 0, stored(10, 1));
+    rig.told.clear();
+    let mut amendment = stored(10, 2);
+    amendment.part.revision = 3;
+    amendment.grade.is_amendment = true;
+    save(&mut rig, 1, token, 0, amendment);
+    let verdict = Verdict::Committed { kept: rig.test.state.checkpoints(at(1, 0, 0)).to_vec() };
+    let answer = Instruction::Checkpoint { token: Token(token), step: 10, verdict, revision: 3 };
+    assert_eq!(std::mem::take(&mut rig.told), [(1, answer)]);
+
+    // The worker of the rig names no version of its program.
+    let kind = ReportKind::Ended {
+        outcome: Outcome::Fenced,
+        artifacts: Vec::new(),
+        ran_ms: 1,
+        remnants: Vec::new(),
+    };
+    rig.step(Input::Reports { session: SessionId(1), reports: vec![report(token, 0, kind)] });
+    rig.beat(1, &[]);
+    assert!(told(&mut rig).iter().all(|(_, text)| text != "Start"));
+    let job = rig.test.state.job(at(1, 0, 0).job).expect("there");
+    let cause = job.task(at(1, 0, 0).task).indices.memory(0).and_then(|memory| memory.cause.clone());
+    assert!(
+        cause.as_ref().is_some_and(|it| it.to_string().contains("cannot read checkpoint 10")),
+        "{cause:?}"
+    );
+}
+
+#[test]
 fn checkpoint_resume_uses_the_newest_one() {
     let (mut rig, token) = one();
     save(&mut rig, 1, token, 0, stored(10, 1));
@@ -130,9 +162,46 @@ fn checkpoint_resume_uses_the_newest_one() {
         part: stored(20, 2).part,
         parts: vec![stored(20, 2).part],
         origin: None,
+        doubt: None,
     };
     assert!(!orders.is_empty());
     assert!(orders.iter().all(|order| *order == Some(newest.clone())), "{orders:?}");
+}
+
+#[test]
+fn resume_command_is_ordered_only_with_a_restored_save() {
+    use muster_model::training::grade::{Doubt, DoubtKind};
+    for (kind, expected) in [(None, true), (Some(DoubtKind::Open), true), (Some(DoubtKind::NoSave), false)] {
+        let mut rig = Rig::new();
+        rig.test.apply(Command::SetVersion { version: muster_model::compat::version::CURRENT });
+        let mut spec = Box::new(worker_spec("w1", 8, 0));
+        spec.version = env!("CARGO_PKG_VERSION").to_owned();
+        rig.test.apply(Command::Register {
+            spec,
+            incarnation: Incarnation("a".to_owned()),
+            held: Vec::new(),
+        });
+        rig.test.submit(&TestJob::new().task(&[]).dir().resume_command());
+        rig.leader.step(0, Input::Elected { term: 1, state: Box::new(rig.test.state.full_delta()) });
+        rig.open_of(1, 1, "a");
+        let ordered = |rig: &mut Rig| {
+            rig.beat(1, &[]);
+            std::mem::take(&mut rig.told).into_iter().find_map(|(_, instruction)| match instruction {
+                Instruction::Start(order) => Some(order.launch.checkpoint.resume.is_some()),
+                _ => None,
+            })
+        };
+        assert_eq!(ordered(&mut rig), Some(false));
+        let token = rig.test.state.attempt_of(at(1, 0, 0)).expect("placed").token.0;
+        let mut saved = stored(10, 1);
+        saved.grade.doubt = kind.map(|kind| Doubt { kind, file: "log".to_owned() });
+        let outcome = Outcome::Fenced;
+        let ended = ReportKind::Ended { outcome, artifacts: Vec::new(), ran_ms: 1, remnants: Vec::new() };
+        for kind in [ReportKind::Running, ReportKind::Saved(saved), ended] {
+            rig.step(Input::Reports { session: SessionId(1), reports: vec![report(token, 0, kind)] });
+        }
+        assert_eq!(ordered(&mut rig), Some(expected), "{kind:?}");
+    }
 }
 
 #[test]

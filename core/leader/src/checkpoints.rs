@@ -7,9 +7,10 @@ use crate::training::large_gangs::is_large;
 use muster_model::command::{Report, ReportKind};
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::Attempt;
-use muster_model::jobs::checkpoint::{Checkpoint, Part, Saved, Verdict};
+use muster_model::jobs::checkpoint::{Checkpoint, Part, SaveId, Saved, Verdict};
 use muster_model::jobs::job_spec::CheckpointSpec;
 use muster_model::jobs::saving::{is_committed, known};
+use muster_model::training::lineage::Quality;
 use muster_model::workers::instruction::{Instruction, ResumeOrder};
 use muster_state::LiveDelta;
 use std::collections::BTreeMap;
@@ -17,14 +18,12 @@ use std::sync::Arc;
 
 impl Leader {
     /// A worker reports that a rank has stored a checkpoint.
-    pub(crate) fn on_checkpoint_stored(
-        &mut self,
-        session: SessionId,
-        worker: WorkerId,
-        report: Report,
-        saved: &Saved,
-    ) {
+    pub(crate) fn on_checkpoint_stored(&mut self, session: SessionId, worker: WorkerId, mut report: Report) {
         let token = report.token;
+        let ReportKind::Saved(saved) = &mut report.kind else { return };
+        if !self.view.version.rules().saves_are_graded() {
+            saved.forget_grade();
+        }
         let live = self.view.live.get(&token).filter(|live| live.attempt.lives_on(worker));
         let Some(live) = live else {
             let why = format!(
@@ -32,7 +31,7 @@ impl Leader {
                  checkpoint"
             );
             let verdict = Verdict::Refused(why);
-            self.sessions.send(session, Instruction::Checkpoint { token, step: saved.step, verdict });
+            self.sessions.send(session, instruction(token, saved.id(), verdict));
             self.sessions.send(session, Instruction::Kill { token });
             return;
         };
@@ -43,8 +42,7 @@ impl Leader {
                 {
                     abridge(&live.attempt, kept);
                 }
-                let instruction = Instruction::Checkpoint { token, step: saved.step, verdict };
-                self.sessions.send(session, instruction);
+                self.sessions.send(session, instruction(token, saved.id(), verdict));
                 self.tell_awaited(token, report.rank);
             }
             None => self.reports.add(&self.view, worker, report),
@@ -67,11 +65,9 @@ impl Leader {
         }
         for (other, seat) in (0..).zip(&attempt.seats) {
             let lacks_part =
-                attempt.progress.offer(other).is_none_or(|it| is_proposed && it.step < first.step);
+                attempt.progress.offer(other).is_none_or(|it| is_proposed && it.id() < first.id());
             if !attempt.has_ended(other) && lacks_part {
-                let instruction =
-                    Instruction::Checkpoint { token, step: first.step, verdict: Verdict::Waits };
-                self.sessions.send_to(seat.worker, instruction);
+                self.sessions.send_to(seat.worker, instruction(token, first.id(), Verdict::Waits));
             }
         }
     }
@@ -87,7 +83,7 @@ impl Leader {
         let Some(LiveDelta { attempt, kept, .. }) = self.view.live.get(&token).map(Arc::as_ref) else {
             return;
         };
-        let Some(step) = attempt.progress.committed else { return };
+        let Some(id) = attempt.progress.last_save() else { return };
         let seats = (0..).zip(&attempt.seats).filter(|(rank, _)| !attempt.has_ended(*rank));
         let mut abridged = kept.clone();
         abridge(attempt, &mut abridged);
@@ -95,8 +91,7 @@ impl Leader {
             let Some(session) = self.sessions.of_worker(seat.worker) else { continue };
             let verdict =
                 Verdict::Committed { kept: if rank == 0 { kept.clone() } else { abridged.clone() } };
-            let instruction = Instruction::Checkpoint { token, step, verdict };
-            self.sessions.send(session, instruction);
+            self.sessions.send(session, instruction(token, id, verdict));
         }
     }
 
@@ -104,15 +99,14 @@ impl Leader {
     /// other ranks. A commit is announced by [`Leader::on_checkpoint_committed`].
     pub(crate) fn on_checkpoint_applied(&mut self, worker: WorkerId, report: &Report) {
         let ReportKind::Saved(saved) = &report.kind else { return };
-        let (token, rank, step) = (report.token, report.rank, saved.step);
+        let Report { token, rank, .. } = *report;
         let Some(live) = self.view.live.get(&token) else { return };
         let Some(session) = self.sessions.of_worker(worker) else { return };
         if !is_committed(&live.attempt, &live.kept, rank, saved)
             && let Some(verdict @ (Verdict::Waits | Verdict::Refused(_))) =
                 answer(&live.attempt, &live.kept, rank, saved)
         {
-            let instruction = Instruction::Checkpoint { token, step, verdict };
-            self.sessions.send(session, instruction);
+            self.sessions.send(session, instruction(token, saved.id(), verdict));
         }
         self.refuse_hopeless(token, rank);
         if rank == 0 && self.checkpoint_of_attempt(token).is_some_and(|spec| spec.dir.is_some()) {
@@ -142,20 +136,25 @@ impl Leader {
             }
             let find = || answer(&live.attempt, &live.kept, *rank, saved);
             if let Some(verdict @ Verdict::Refused(_)) =
-                answers.entry(saved.step).or_insert_with(find).clone()
+                answers.entry(saved.id()).or_insert_with(find).clone()
             {
-                let instruction = Instruction::Checkpoint { token, step: saved.step, verdict };
-                self.sessions.send_to(seat.worker, instruction);
+                self.sessions.send_to(seat.worker, instruction(token, saved.id(), verdict));
             }
         }
     }
+}
+
+fn instruction(token: Token, SaveId { step, revision }: SaveId, verdict: Verdict) -> Instruction {
+    Instruction::Checkpoint { token, step, verdict, revision }
 }
 
 /// Replaces the parts of a large gang with their sum. Only rank 0 needs each part, to remove old files.
 fn abridge(attempt: &Attempt, kept: &mut [Checkpoint]) {
     for checkpoint in kept.iter_mut().filter(|_| is_large(attempt)) {
         let files = checkpoint.parts.iter().map(|part| part.files).fold(0, u32::saturating_add);
-        checkpoint.parts = vec![Part { size: checkpoint.size(), files, ..Part::default() }];
+        let revision = checkpoint.id().revision;
+        checkpoint.parts = vec![Part { size: checkpoint.size(), files, revision, ..Part::default() }];
+        checkpoint.paths.clear();
     }
 }
 
@@ -166,7 +165,7 @@ fn abridge(attempt: &Attempt, kept: &mut [Checkpoint]) {
 fn answer(attempt: &Attempt, kept: &[Checkpoint], rank: u32, saved: &Saved) -> Option<Verdict> {
     let verdict = known(attempt, kept, rank, saved)?;
     let passed =
-        attempt.progress.offers.iter().find(|(other, offer)| *other != rank && offer.step > saved.step);
+        attempt.progress.offers.iter().find(|(other, offer)| *other != rank && offer.id() > saved.id());
     match (verdict, passed) {
         (Verdict::Waits, Some((other, offer))) => Some(Verdict::Refused(format!(
             "step {} is incomplete, because rank {other} has already stored step {}: commit the same steps \
@@ -177,14 +176,19 @@ fn answer(attempt: &Attempt, kept: &[Checkpoint], rank: u32, saved: &Saved) -> O
     }
 }
 
+/// The step above which a worker counts, so that it replaces no checkpoint. Logs alone are in no save's way.
+pub(crate) fn highest_kept(kept: &[Checkpoint]) -> Option<u64> {
+    kept.iter().filter(|it| it.quality() > Quality::OnlyLogs).map(|it| it.step).max()
+}
+
 /// The checkpoint that a rank resumes from: the newest one when the attempt was placed. `None` if there was
 /// none.
 ///
 /// # Errors
 /// The checkpoint was deleted.
 pub(crate) fn resume(live: &LiveDelta, rank: u32) -> Result<Option<ResumeOrder>, String> {
-    let Some(step) = live.attempt.progress.resumed else { return Ok(None) };
-    let checkpoint = live.kept.iter().find(|kept| kept.step == step);
+    let Some(step) = live.attempt.progress.restored() else { return Ok(None) };
+    let checkpoint = live.attempt.progress.restored_in(&live.kept);
     let found = checkpoint.and_then(|c| Some((c.token, c.part_of(rank)?)));
     let (token, (rank, part)) = found.ok_or_else(|| {
         format!("the checkpoint of step {step}, from which the attempt resumes, was deleted")
@@ -197,5 +201,6 @@ pub(crate) fn resume(live: &LiveDelta, rank: u32) -> Result<Option<ResumeOrder>,
         rank,
         part: *part,
         parts,
+        doubt: checkpoint.and_then(|kept| kept.grade.doubt.clone()),
     }))
 }

@@ -26,6 +26,15 @@ impl Leader {
     pub(crate) fn check_understood(&self, worker: WorkerId, launch: &LaunchOrder) -> Result<(), String> {
         let (program, own) = (self.program_of(worker), env!("CARGO_PKG_VERSION"));
 
+        // It would look for the manifest under another key, and report the checkpoint as damaged.
+        if let Some(resume) = launch.resume.as_ref().filter(|resume| resume.part.revision > 0)
+            && !understood_by(program).rules().saves_are_graded()
+        {
+            return Err(format!(
+                "the worker runs version {program}, which cannot read checkpoint {}; upgrade it to {own}",
+                resume.step
+            ));
+        }
         if understood_by(program).rules().is_tagged() || order::fits(launch) {
             return Ok(());
         }

@@ -96,7 +96,7 @@ impl Leader {
                 if is_smaller && (new.state, new.stop) == (old.state, old.stop) {
                     changes.same.insert(*token);
                 }
-                if new.progress.committed != old.progress.committed {
+                if new.progress.last_save() != old.progress.last_save() {
                     changes.committed.push(*token);
                 }
             }

@@ -84,6 +84,7 @@ fn told(rig: &mut Rig) -> Vec<(u64, String)> {
             | Instruction::TimeLimit { .. }
             | Instruction::SaveStacks { .. }
             | Instruction::ExtendDrain { .. }
+            | Instruction::LimitStoring { .. }
             | Instruction::Drill(_) => return None,
         };
         Some((session, text))

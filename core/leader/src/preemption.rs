@@ -5,6 +5,7 @@ use crate::io::SessionId;
 use crate::proposals::{Pending, Proposals};
 use crate::sessions::{Sessions, is_current};
 use muster_model::command::Command;
+use muster_model::compat::version::understood_by;
 use muster_model::ids::WorkerId;
 use muster_model::jobs::attempt::{Attempt, StopReason};
 use muster_model::time::Tick;
@@ -113,13 +114,34 @@ pub(crate) fn send_current(
     }
 }
 
+/// What becomes of the last save of a cancelled attempt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LastSave {
+    Dropped,
+    /// It is stored unless the store is down.
+    Tried,
+    /// It waits for the store.
+    Awaited,
+}
+
+pub(crate) fn last_save_after_cancel(view: &View, attempt: &Attempt) -> LastSave {
+    let Some(job) = view.job(attempt.at.job) else { return LastSave::Dropped };
+    let task = job.spec.common(&job.spec.tasks[attempt.at.task.0 as usize]);
+    let workers = attempt.seats.iter().filter_map(|seat| view.workers.get(&seat.worker));
+    let oldest = workers.map(|it| understood_by(&it.worker.spec.version)).fold(view.version, Ord::min);
+    if task.process.is_strict && task.checkpoint.is_some() {
+        LastSave::Awaited
+    } else if attempt.may_save(task) && oldest.rules().cancels_keep_saves() {
+        LastSave::Tried
+    } else {
+        LastSave::Dropped
+    }
+}
+
 /// How long the attempt may take to save and stop, ms. `None` if nothing limits it. In a gang the first
 /// deadline of a worker counts for all ranks.
 pub(crate) fn time_left(view: &View, attempt: &Attempt, tick: Tick) -> Option<u64> {
-    let common =
-        view.job(attempt.at.job).map(|job| job.spec.common(&job.spec.tasks[attempt.at.task.0 as usize]));
-    let keeps_last_save = common.is_some_and(|task| task.process.is_strict && task.checkpoint.is_some());
-    if attempt.is_kept() && !keeps_last_save {
+    if attempt.is_kept() && last_save_after_cancel(view, attempt) == LastSave::Dropped {
         // Its outputs are stored nevertheless, but no attempt resumes from its last checkpoint.
         return Some(0);
     }

@@ -173,6 +173,13 @@ impl Leader {
         {
             self.sessions.send(session, Instruction::SaveStacks { token });
         }
+        if let Some(attempt) = self.view.live.get(&token).map(|live| &live.attempt).filter(|it| it.is_kept())
+            && *shared.last_save.get_or_init(|| preemption::last_save_after_cancel(&self.view, attempt))
+                == preemption::LastSave::Tried
+        {
+            let keeps_outputs = !attempt.stores_after_cancel();
+            self.sessions.send(session, Instruction::LimitStoring { token, keeps_outputs });
+        }
         if let Some(drain_ms) = self.view.live.get(&token).and_then(|live| live.finish_ms)
             && self.view.workers.get(&worker).is_some_and(|it| knows_version_4(&it.worker.spec.version))
         {
@@ -214,7 +221,7 @@ impl Leader {
                 self.scaling.on_report(&self.view, attempt.at, &report.kind);
             }
             match report.kind {
-                ReportKind::Saved(saved) => self.on_checkpoint_stored(session, worker, report, &saved),
+                ReportKind::Saved(_) => self.on_checkpoint_stored(session, worker, report),
                 ReportKind::Running if runs => heard.push(report.token),
                 // Workers repeat this until the attempt has ended. It counts once the other ranks have ended.
                 ReportKind::Storing if live && !attempt.is_some_and(|a| a.may_store(report.rank)) => {}

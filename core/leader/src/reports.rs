@@ -55,7 +55,7 @@ impl Reports {
             ReportKind::Ended { .. } => !self.ending.insert(key),
             ReportKind::Running => !self.starting.insert(key),
             ReportKind::Storing => !self.storing.insert(key),
-            ReportKind::Saved(saved) => self.saving.insert(key, saved) == Some(saved),
+            ReportKind::Saved(ref saved) => self.saving.insert(key, saved.clone()).as_ref() == Some(saved),
             ReportKind::Health(ref health) => {
                 self.health.insert(report.token, health.clone()).as_ref() == Some(health)
             }
@@ -174,7 +174,7 @@ impl Reports {
 
     fn forget_saved(&mut self, report: &Report) {
         let key = (report.token, report.rank);
-        if matches!(report.kind, ReportKind::Saved(saved) if self.saving.get(&key) == Some(&saved)) {
+        if matches!(&report.kind, ReportKind::Saved(saved) if self.saving.get(&key) == Some(saved)) {
             self.saving.remove(&key);
         }
     }

@@ -1,6 +1,6 @@
 //! The start instruction of an attempt, with rendered templates. Templates are rendered nowhere else.
 
-use crate::checkpoints::resume;
+use crate::checkpoints::{highest_kept, resume};
 use crate::step::Leader;
 use crate::training::large_gangs::Shared;
 use muster_model::artifacts::reuse::WITHOUT_TIMES;
@@ -11,6 +11,8 @@ use muster_model::jobs::job_spec::{CheckpointSpec, OutputSpec, Run, TaskCommon};
 use muster_model::jobs::placement::Share;
 use muster_model::jobs::process::ProcessSpec;
 use muster_model::jobs::slurm::{SlurmProcess, compress};
+use muster_model::training::grade::DoubtKind;
+use muster_model::training::lineage::newest_save;
 use muster_model::workers::instruction::{DeviceOrder, GangHost, GangOrder, LaunchOrder, StartOrder};
 use muster_model::workers::instruction::{ResumeOrder, Terms};
 use muster_model::workers::lease::LEASE_MS;
@@ -19,8 +21,8 @@ use muster_state::LiveDelta;
 use std::sync::Arc;
 
 /// Whether the checkpoint has something for `checkpoint.resume` to load. One with only logs has not.
-fn restores_save(_resume: &ResumeOrder) -> bool {
-    true
+fn restores_save(resume: &ResumeOrder) -> bool {
+    resume.doubt.as_ref().is_none_or(|doubt| doubt.kind != DoubtKind::NoSave)
 }
 
 impl Leader {
@@ -116,6 +118,7 @@ impl Leader {
                 .collect(),
             restart_count: attempt.number - 1,
             resume,
+            highest_kept: highest_kept(&live.kept).filter(|_| self.view.version.rules().saves_are_graded()),
             checkpoint: CheckpointSpec {
                 dir: rendered.checkpoint_dir.map(Into::into),
                 done: rendered.checkpoint_done.map(Into::into),
@@ -159,7 +162,7 @@ impl Leader {
     fn checkpoint_spec(&self, live: &LiveDelta, common: &TaskCommon, shared: &Shared) -> CheckpointSpec {
         let spec = common.checkpoint.as_deref().cloned().unwrap_or_default();
         let seats = &live.attempt.seats;
-        let save_ms = live.kept.last().map(|checkpoint| checkpoint.took_ms);
+        let save_ms = newest_save(&live.kept).map(|checkpoint| checkpoint.took_ms);
         let mtbf_ms = *shared.mtbf_ms.get_or_init(|| self.view.mtbf_ms(seats.iter().map(|seat| seat.worker)));
         let ranks = u32::try_from(seats.len()).unwrap_or(u32::MAX);
         CheckpointSpec { every_ms: effective_every(spec.every_ms, save_ms, mtbf_ms, ranks), ..spec }

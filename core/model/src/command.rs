@@ -95,6 +95,7 @@ pub struct Report {
 
 /// Type of a report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
+#[allow(clippy::large_enum_variant, reason = "a report lives only until its entry is applied")]
 pub enum ReportKind {
     Running,
     /// The rank has stored a checkpoint, which has to be committed.

@@ -7,6 +7,7 @@ use muster_model::command::{Command, Request};
 use muster_model::ids::{IndexRef, JobId, TaskNo};
 use muster_model::jobs::checkpoint::Checkpoint;
 use muster_model::time::Tick;
+use muster_model::training::lineage::newest_save;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
@@ -20,7 +21,7 @@ impl View {
             let attempt = &live.attempt;
             self.in_time.contains(&attempt.at.job)
                 && !attempt.is_storing()
-                && self.is_late(attempt.at, Checkpoint::worked(live.kept.last(), attempt, now), now)
+                && self.is_late(attempt.at, Checkpoint::worked(newest_save(&live.kept), attempt, now), now)
         });
         let waiting = self.in_time.iter().copied().filter(|id| self.waits_too_long(*id, now));
         let late: BTreeSet<JobId> = live.map(|live| live.attempt.at.job).chain(waiting).collect();

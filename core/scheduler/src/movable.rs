@@ -4,6 +4,7 @@
 use crate::view::View;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::time::Tick;
+use muster_model::training::lineage::newest_complete;
 use muster_model::workers::resources::Resources;
 
 /// The tasks of a worker.
@@ -47,7 +48,7 @@ impl View {
                 (!self.specs.is_preemptible(&spec.queue), "the queue of a task allows no preemption"),
                 (job.held, "the job of a task is held"),
                 (attempt.stop.is_some() || attempt.is_storing(), NOT_RUNNING),
-                (live.kept.is_empty(), "a task has not committed a checkpoint yet"),
+                (newest_complete(&live.kept).is_none(), "a task has not committed a checkpoint yet"),
                 (
                     now.since(started) < self.specs.min_run_ms(&spec.queue),
                     "a task has not had the minimum run time of its queue yet",

@@ -6,6 +6,7 @@ use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::Attempt;
 use muster_model::queues::{Claim, Holder, InUse, QueueTree};
 use muster_model::time::Tick;
+use muster_model::training::lineage::newest_complete;
 use muster_model::workers::spot::RESTART_MS;
 use muster_model::workers::used_resources::Used;
 use muster_state::LiveDelta;
@@ -43,7 +44,7 @@ impl Victim {
 /// The work that an attempt loses if it stops now, in thousandths of GPUs × ms.
 pub(crate) fn lost_work(live: &LiveDelta, in_use: &InUse, now: Tick) -> u64 {
     let attempt = &live.attempt;
-    let own = live.kept.last().filter(|checkpoint| checkpoint.token == attempt.token);
+    let own = newest_complete(&live.kept).filter(|checkpoint| checkpoint.saver() == attempt.token);
     let since = own.map(|checkpoint| checkpoint.committed).or(attempt.started);
     let lost_ms = since.map_or(0, |since| now.since(since.tick)).saturating_add(RESTART_MS);
     let units = in_use.gpu_milli.max(in_use.cpu_milli / CPUS_PER_GPU).max(1);

@@ -23,6 +23,7 @@ use muster_model::services::service::{Replica, Revision, Service, ServiceId};
 use muster_model::services::service_rows::ServiceKey;
 use muster_model::time::Tick;
 use muster_model::training::group::GroupId;
+use muster_model::training::lineage::newest_save;
 use muster_model::training::seating::Seating;
 use muster_model::workers::breaker::{Breaker, BreakerKey};
 use muster_model::workers::device_record::Quarantine;
@@ -317,7 +318,7 @@ impl State {
         if job.common(at.task).deadline.is_none() {
             self.queues.specs().slicing(&job.spec.queue)?;
         }
-        Some((at, self.checkpoints(at).last().map_or(0, |checkpoint| checkpoint.worked_ms)))
+        Some((at, newest_save(self.checkpoints(at)).map_or(0, |checkpoint| checkpoint.worked_ms)))
     }
 
     fn task_delta(&self, id: JobId, no: TaskNo, delta: &mut Delta) {

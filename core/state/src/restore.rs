@@ -21,6 +21,7 @@ use muster_model::jobs::spec_bytes::SpecBytes;
 use muster_model::queues::queue::QueueSpec;
 use muster_model::row_key::Key;
 use muster_model::training::copies::Copies;
+use muster_model::training::lineage::{self, DOUBTFUL_MAX, Quality};
 use muster_model::workers::fleet::Fleet;
 use muster_model::workers::worker::Worker;
 use std::collections::{BTreeMap, BTreeSet};
@@ -405,18 +406,23 @@ impl State {
         let job = self.jobs.get(&at.job).ok_or_else(|| format!("{at:?} has checkpoints and no job"))?;
         let keep =
             job.common(at.task).checkpoint.as_deref().map_or(CheckpointSpec::default().keep, |c| c.keep);
-        let line = muster_model::training::setback::in_line(kept);
+        let line: Vec<&Checkpoint> = lineage::saves(kept).filter(|c| c.grade.doubt.is_none()).collect();
         let forwards =
-            line.windows(2).all(|pair| pair[0].step < pair[1].step && pair[0].token <= pair[1].token);
+            line.windows(2).all(|pair| pair[0].step < pair[1].step && pair[0].saver() <= pair[1].saver());
         let granted = kept.iter().all(|c| c.token <= self.last_token() && !c.parts.is_empty());
         // Local checkpoints pin two more: the newest stored one, and the next upload.
         let is_local = kept.iter().flat_map(|c| &c.parts).any(|part| part.copies != Copies::default());
         // So do ranks without bytes.
         let has_empty = kept.iter().flat_map(|c| &c.parts).any(|part| part.size == 0);
         let keep = keep + 2 * u32::from(is_local) + 2 * u32::from(has_empty);
-        let rotating = kept.iter().filter(|c| !c.protection.keeps()).count();
+        let unprotected =
+            |quality| kept.iter().filter(|c| !c.protection.keeps() && c.quality() == quality).count();
+        let rotating = unprotected(Quality::Complete);
+        let has_few_doubtful = unprotected(Quality::Doubtful) <= keep as usize + DOUBTFUL_MAX
+            && unprotected(Quality::OnlyLogs) <= 1;
         let has_extra = kept.iter().skip(1).flat_map(|c| &c.parts).all(|part| part.files == 0);
-        if kept.is_empty() || rotating > keep as usize + usize::from(has_extra) || !forwards || !granted {
+        let has_few = has_few_doubtful && rotating <= keep as usize + usize::from(has_extra);
+        if kept.is_empty() || !has_few || !forwards || !granted {
             return Err(format!("checkpoints of {at:?}, of which {keep} are kept: {kept:?}"));
         }
         Ok(())
@@ -425,7 +431,7 @@ impl State {
     /// Checks that the newest step that an attempt committed is kept.
     fn check_progress(&self, attempt: &Attempt) -> Result<(), String> {
         let (token, progress) = (attempt.token, &attempt.progress);
-        let newest = self.checkpoints(attempt.at).last();
+        let newest = lineage::newest_save(self.checkpoints(attempt.at));
         let has = |step: u64| newest.is_some_and(|c| (c.step, c.token) == (step, token));
         let forwards = progress.committed.is_none() || progress.committed > progress.resumed;
         if !forwards || progress.committed.is_some_and(|step| !has(step)) {

@@ -30,6 +30,7 @@ use muster_model::jobs::checkpoint::{Checkpoint, next_resume};
 use muster_model::queues::reservation::Reservation;
 use muster_model::row_key::Key;
 use muster_model::time::Tick;
+use muster_model::training::lineage::newest_save;
 use muster_model::workers::breaker::{Breaker, BreakerKey};
 use muster_model::workers::device_record::DeviceRecord;
 use muster_model::workers::fleet::{Fleet, PoolScale};
@@ -155,7 +156,7 @@ impl State {
     /// The newest committed checkpoint of each index of a task.
     pub fn newest_checkpoints(&self, job: JobId, task: TaskNo) -> impl Iterator<Item = &Checkpoint> {
         let range = IndexRef::new(job, task, 0)..=IndexRef::new(job, task, u32::MAX);
-        self.checkpoints.range(range).filter_map(|(_, kept)| kept.last())
+        self.checkpoints.range(range).filter_map(|(_, kept)| newest_save(kept))
     }
 
     /// Observations of each pool's workers, by pool name.

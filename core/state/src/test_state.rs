@@ -191,6 +191,12 @@ impl TestJob {
         self
     }
 
+    /// Gives the last task a `checkpoint.resume`.
+    pub fn resume_command(mut self) -> Self {
+        self.last().checkpoint.get_or_insert_default().resume = Some(Box::new(Run::Shell("resume".into())));
+        self
+    }
+
     /// Lets the last task save when it gets SIGUSR1, which is also sent each hour.
     pub fn saves_on_signal(mut self) -> Self {
         self.last().checkpoint.get_or_insert_default().every_ms = Some(3_600_000);
@@ -326,7 +332,7 @@ pub fn at(job: u64, task: u32, index: u32) -> IndexRef {
 /// A stored part with this step, and a manifest digest that consists of `manifest`.
 pub fn stored(step: u64, manifest: u8) -> Saved {
     let part = Part { manifest: Sha256([manifest; 32]), size: 7, files: 1, ..Part::default() };
-    Saved { step, part, single: false, took_ms: step, mark: Default::default() }
+    Saved { step, part, single: false, took_ms: step, mark: Default::default(), grade: Default::default() }
 }
 
 pub fn worker_spec(name: &str, cpus: u64, gpus: usize) -> WorkerSpec {
@@ -497,6 +503,7 @@ impl TestState {
             worked_ms,
             origin: None,
             protection: Default::default(),
+            ..Checkpoint::default()
         };
         self.state.checkpoints.insert(at, vec![checkpoint]);
     }

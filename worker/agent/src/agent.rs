@@ -18,7 +18,7 @@ use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::batch_change::Reach;
 use muster_model::jobs::cause_kind::CauseKind;
-use muster_model::jobs::checkpoint::{Saved, Verdict};
+use muster_model::jobs::checkpoint::{SaveId, Saved, Verdict};
 use muster_model::jobs::flaw::Remnant;
 use muster_model::jobs::gang::SMALL_MAX;
 use muster_model::services::service::Health;
@@ -140,7 +140,10 @@ impl Agent {
             }
             Input::Notice(notice) => out.extend(self.evictions.noticed(now, notice, self.session)),
             Input::Saved { token, saved } => {
-                self.evictions.saved(now, token, saved.took_ms);
+                // Only a complete save lowers the work at risk, and shows how long one takes.
+                if !saved.grade.is_amendment && saved.grade.doubt.is_none() {
+                    self.evictions.saved(now, token, saved.took_ms);
+                }
                 self.saved(now, token, saved, &mut out);
             }
             Input::DeviceEvents(seen) => self.saw(now, seen, &mut out),
@@ -188,7 +191,9 @@ impl Agent {
             Instruction::StopNow { token, signal, grace_ms, within_ms } => {
                 self.stop(now, token, (signal, grace_ms), (within_ms, false), out);
             }
-            Instruction::Checkpoint { token, step, verdict } => self.answered(token, step, verdict, out),
+            Instruction::Checkpoint { token, step, verdict, revision } => {
+                self.answered(token, SaveId { step, revision }, verdict, out);
+            }
             Instruction::ExtendDrain { token, drain_ms } => self.replicas.extend_drain(token, drain_ms),
             Instruction::NoticeHeard => self.evictions.heard(now),
             Instruction::Notice(notice) => out.extend(self.evictions.told(now, &notice)),
@@ -206,6 +211,7 @@ impl Agent {
             // The runner executes these, and there is nothing to decide.
             Instruction::TimeLimit { .. }
             | Instruction::SaveStacks { .. }
+            | Instruction::LimitStoring { .. }
             | Instruction::Prepare(_)
             | Instruction::Peers { .. }
             | Instruction::Proceed { .. }
@@ -465,7 +471,7 @@ impl Agent {
         let session = self.session;
         let Some(held) = self.held.get_mut(&token).filter(|held| held.is_live()) else {
             let verdict = Verdict::Refused("the attempt has ended".to_owned());
-            out.push(Action::Verdict { token, step: saved.step, verdict });
+            out.push(Action::Verdict { token, step: saved.step, revision: saved.part.revision, verdict });
             return;
         };
         let saving = held.saving.insert(Saving::new(saved));
@@ -476,12 +482,12 @@ impl Agent {
 
     /// Passes the verdict on a checkpoint to the task. The ranks of a gang all get it, whichever
     /// rank reported last.
-    fn answered(&mut self, token: Token, step: u64, verdict: Verdict, out: &mut Vec<Action>) {
+    fn answered(&mut self, token: Token, id: SaveId, verdict: Verdict, out: &mut Vec<Action>) {
         let Some(held) = self.held.get_mut(&token) else { return };
         if verdict != Verdict::Waits {
-            held.saving.take_if(|saving| saving.step() == step);
+            held.saving.take_if(|saving| saving.id() == id);
         }
-        out.push(Action::Verdict { token, step, verdict });
+        out.push(Action::Verdict { token, step: id.step, revision: id.revision, verdict });
     }
 
     /// Returns false if the term belongs to an old leader. A new leader gets all reports again:

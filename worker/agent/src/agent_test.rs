@@ -352,7 +352,7 @@ fn device_event_is_reported_until_settled() {
 
 fn stored(step: u64) -> Saved {
     let part = Part { manifest: Sha256([1; 32]), size: 7, files: 1, ..Part::default() };
-    Saved { step, part, single: false, took_ms: 3, mark: Default::default() }
+    Saved { step, part, single: false, took_ms: 3, mark: Default::default(), grade: Default::default() }
 }
 
 fn saved_report(token: u64, step: u64) -> Report {
@@ -368,8 +368,8 @@ fn checkpoint_is_reported_until_its_verdict() {
     let mut rig = Rig::new().running(5);
     rig.told(1003, Instruction::Heard { tokens: vec![Token(5)] });
     let repeated = |step| Action::Report(vec![saved_report(5, step)]);
-    let told = |step, verdict| Instruction::Checkpoint { token: Token(5), step, verdict };
-    let passed = |step, verdict| vec![Action::Verdict { token: Token(5), step, verdict }];
+    let told = |step, verdict| Instruction::Checkpoint { token: Token(5), step, verdict, revision: 0 };
+    let passed = |step, verdict| vec![Action::Verdict { token: Token(5), step, revision: 0, verdict }];
     assert_eq!(rig.at(1500, saved(5, 10)), vec![repeated(10)]);
     assert_eq!(rig.at(3000, Input::Tick), vec![beat(2, &[5])], "just reported");
     assert_eq!(rig.at(5000, Input::Tick), vec![beat(3, &[5]), repeated(10)]);
@@ -390,9 +390,26 @@ fn checkpoint_is_reported_until_its_verdict() {
     assert_eq!(rig.told(9501, told(20, committed.clone())), passed(20, committed.clone()));
     assert_eq!(rig.at(9500 + RENEW_MS, Input::Tick), vec![beat(6, &[5])]);
     assert_eq!(
-        rig.told(9600, Instruction::Checkpoint { token: Token(9), step: 1, verdict: committed }),
+        rig.told(9600, Instruction::Checkpoint { token: Token(9), step: 1, verdict: committed, revision: 0 }),
         vec![]
     );
+}
+
+#[test]
+fn checkpoint_revision_is_not_settled_by_the_verdict_on_an_earlier_one() {
+    let mut rig = Rig::new().running(5);
+    let token = Token(5);
+    rig.told(1003, Instruction::Heard { tokens: vec![token] });
+    let mut revised = stored(10);
+    revised.part.revision = 2;
+    let report = rig.at(1500, Input::Saved { token, saved: revised }).remove(0);
+    let verdict = Verdict::Committed { kept: Vec::new() };
+    let told = |revision| Instruction::Checkpoint { token, step: 10, verdict: verdict.clone(), revision };
+    let passed = Action::Verdict { token, step: 10, revision: 1, verdict: verdict.clone() };
+    assert_eq!(rig.told(1501, told(1)), vec![passed]);
+    assert_eq!(rig.at(5000, Input::Tick), vec![beat(2, &[5]), report]);
+    rig.told(5001, told(2));
+    assert_eq!(rig.at(9000, Input::Tick), vec![beat(3, &[5])]);
 }
 
 #[test]

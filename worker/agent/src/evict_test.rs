@@ -57,7 +57,14 @@ fn running(gpus: &[u16]) -> Agent {
 }
 
 fn saved(token: u64, took_ms: u64) -> Input {
-    let saved = Saved { step: 1, part: Part::default(), single: false, took_ms, mark: Default::default() };
+    let saved = Saved {
+        step: 1,
+        part: Part::default(),
+        single: false,
+        took_ms,
+        mark: Default::default(),
+        grade: Default::default(),
+    };
     Input::Saved { token: Token(token), saved }
 }
 

@@ -44,6 +44,7 @@ pub struct Adopted {
 
 /// An input of the agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(clippy::large_enum_variant, reason = "an input lives for one step")]
 pub enum Input {
     /// A session is open, and the worker is registered with the held tokens. Heartbeats and
     /// unsettled reports start again.
@@ -138,6 +139,7 @@ pub enum Action {
     Verdict {
         token: Token,
         step: u64,
+        revision: u32,
         verdict: Verdict,
     },
     /// Send a user's signal to the processes of the attempt.

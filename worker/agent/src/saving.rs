@@ -3,7 +3,7 @@
 
 use muster_model::command::{Report, ReportKind};
 use muster_model::ids::{IndexRef, Token};
-use muster_model::jobs::checkpoint::Saved;
+use muster_model::jobs::checkpoint::{SaveId, Saved};
 
 #[derive(Debug, Clone)]
 pub struct Saving {
@@ -16,8 +16,8 @@ impl Saving {
         Self { saved, reported: None }
     }
 
-    pub fn step(&self) -> u64 {
-        self.saved.step
+    pub fn id(&self) -> SaveId {
+        self.saved.id()
     }
 
     /// Time of the last report (boot-time clock, ms).
@@ -28,6 +28,6 @@ impl Saving {
     /// Creates the report and records its time.
     pub fn report(&mut self, token: Token, rank: u32, at: IndexRef, now: u64) -> Report {
         self.reported = Some(now);
-        Report { token, rank, at, kind: ReportKind::Saved(self.saved) }
+        Report { token, rank, at, kind: ReportKind::Saved(self.saved.clone()) }
     }
 }

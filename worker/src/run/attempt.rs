@@ -116,6 +116,9 @@ pub struct KeptMore {
     pub wanted: Option<Box<muster_model::search::table::Wanted>>,
     #[serde(skip)]
     pub shared: Option<crate::artifacts::places::SharedDirectory>,
+    /// The highest step of the kept checkpoints of its index at the start.
+    #[serde(skip)]
+    pub highest_kept: Option<u64>,
 }
 
 impl KeptMore {
@@ -127,6 +130,7 @@ impl KeptMore {
             timeout_ms: order.and_then(|order| order.launch.terms?.timeout_ms),
             grace_ms: order.map_or(0, |order| order.launch.grace_ms),
             replica: None,
+            highest_kept: order.and_then(|order| order.launch.highest_kept),
             shared: order
                 .and_then(|order| crate::artifacts::places::SharedDirectory::of(&order.launch, order.rank)),
             checked: Vec::new(),
@@ -217,6 +221,8 @@ pub struct Local {
     /// The attempt is over, and its directories are empty.
     pub is_untouched: bool,
     pub guarding: Guarding,
+    /// Ends the wait of a cancelled attempt for a store that is down.
+    pub store_watch: Option<AbortOnDropHandle<()>>,
 }
 
 /// The time in which a program that was asked to stop can save.
@@ -277,6 +283,7 @@ impl Local {
             rank: kept.rank,
             spec: kept.checkpoint.clone(),
             resumed: kept.resumed,
+            highest_kept: more.highest_kept.max(kept.resumed),
             root: dirs.root,
             dir: dirs.ckpt,
         });
@@ -299,6 +306,7 @@ impl Local {
             timed_out: false,
             remark: None,
             watching: None,
+            store_watch: None,
             guarding: Guarding::default(),
             is_untouched: false,
         }

@@ -118,6 +118,7 @@ async fn missing_checkpoint_is_reported_and_prevents_the_start() {
         part: Part::default(),
         parts: Vec::new(),
         origin: None,
+        doubt: None,
     };
     let resuming = order(LaunchOrder { resume: Some(resume), ..plain }, &[]);
     assert!(!is_quick(&resuming));

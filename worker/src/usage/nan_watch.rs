@@ -103,6 +103,12 @@ impl NanWatch {
         self.read(false, |onsets| onsets.mark(step))
     }
 
+    /// The same, but the next save gets the mark that it would have got without this one.
+    #[must_use]
+    pub fn preview_mark(&self, step: u64) -> Mark {
+        self.read(false, |onsets| onsets.clone().mark(step))
+    }
+
     /// Reads the new lines of a running task.
     pub fn look(&self, age_ms: u64) {
         let mut tried = self.tried.lock();
@@ -221,6 +227,7 @@ mod tests {
                 rank: 0,
                 spec: CheckpointSpec::default(),
                 resumed,
+                highest_kept: None,
                 root: top.path().to_owned(),
                 dir: top.path().join("ckpt"),
             };

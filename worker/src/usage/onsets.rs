@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 const FOLLOWED_MAX: usize = 1_024;
 
 /// The beginning of a series of values that are not finite.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Onset {
     step: Option<u64>,
     /// The step of the first such series of the metric.
@@ -20,14 +20,14 @@ struct Onset {
     reaching_save: Option<u64>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 struct Followed {
     is_finite: bool,
     onset: Option<Onset>,
 }
 
 /// The metrics of one rank.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Onsets {
     /// The metric of the guard.
     guarded: Option<String>,

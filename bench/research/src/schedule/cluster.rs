@@ -258,6 +258,7 @@ impl Cluster {
             single: false,
             took_ms: 0,
             mark: Default::default(),
+            grade: Default::default(),
         };
         self.report(token, &run, &ReportKind::Saved(saved));
     }

@@ -8,9 +8,9 @@ use crate::store::checkpoint_gc::kept_mark;
 use bytes::Bytes;
 use muster_model::command::Command;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
-use muster_model::jobs::checkpoint::{Checkpoint, Part, Sha256, step_prefix};
+use muster_model::jobs::checkpoint::{Checkpoint, Part, SaveId, Sha256, step_prefix};
 use muster_model::time::{Stamp, Wall};
-use muster_model::training::protection::Protection;
+use muster_model::training::grade::{Doubt, Grade};
 use muster_model::values::rfc3339::parse_rfc3339;
 use muster_state::State;
 use muster_store::Listed;
@@ -24,8 +24,8 @@ use std::time::{Duration, UNIX_EPOCH};
 /// Number of checkpoints in one log entry.
 const AT_ONCE: usize = 200;
 
-/// The manifests of one attempt, by step and rank.
-type Steps = BTreeMap<u64, BTreeMap<u32, Listed>>;
+/// The manifests of one attempt, by save and rank.
+type Steps = BTreeMap<SaveId, BTreeMap<u32, Listed>>;
 
 /// The findings in the store.
 #[derive(Debug, Clone, Default)]
@@ -48,6 +48,8 @@ pub struct Later {
 struct Manifest {
     attempt: u32,
     files: Vec<FileRow>,
+    #[serde(default)]
+    doubt: Option<Doubt>,
 }
 
 #[derive(Deserialize)]
@@ -93,19 +95,22 @@ impl Later {
     ) -> Result<(), StoreError> {
         let mut attempts: BTreeMap<(IndexRef, Token), Steps> = BTreeMap::new();
         for object in store.list_dated(folder).await? {
-            if let Some((at, token, step, rank)) = manifest_of(&object.key) {
-                attempts.entry((at, token)).or_default().entry(step).or_default().insert(rank, object);
+            if let Some((at, token, id, rank)) = manifest_of(&object.key) {
+                attempts.entry((at, token)).or_default().entry(id).or_default().insert(rank, object);
             }
         }
         let tick = machine.read().state().tick();
         for ((at, token), steps) in attempts {
-            let newest = machine.read().state().checkpoints(at).last().cloned();
+            let newest =
+                machine.read().state().checkpoints(at).iter().max_by_key(|it| (it.token, it.id())).cloned();
             let ranks = ranks_of(machine.read().state(), at, &steps);
             let worked_ms = newest.as_ref().map_or(0, |it| it.worked_ms);
-            for (step, manifests) in steps {
-                if newest.as_ref().is_some_and(|it| (it.token, it.step) >= (token, step)) {
+            for (id, manifests) in steps {
+                if newest.as_ref().is_some_and(|it| (it.token, it.id()) >= (token, id)) {
                     continue;
                 }
+                let SaveId { step, revision } = id;
+                let mut grade = Grade::default();
                 let (mut parts, mut attempt, mut written) = (Vec::new(), 0, UNIX_EPOCH);
                 for rank in 0..ranks {
                     let Some(object) = manifests.get(&rank) else { break };
@@ -113,7 +118,14 @@ impl Later {
                     let Ok(read) = serde_json::from_slice::<Manifest>(&bytes) else { break };
                     let size = read.files.iter().map(|file| file.size).fold(0, u64::saturating_add);
                     let manifest = Sha256(sha2::Sha256::digest(&bytes).into());
-                    parts.push(Part { manifest, size, files: read.files.len() as u32, ..Part::default() });
+                    parts.push(Part {
+                        manifest,
+                        size,
+                        files: read.files.len() as u32,
+                        revision,
+                        ..Part::default()
+                    });
+                    grade = grade.with(&Grade { doubt: read.doubt, ..Grade::default() });
                     (attempt, written) = (read.attempt, written.max(object.modified));
                 }
                 if parts.len() < ranks as usize {
@@ -131,9 +143,9 @@ impl Later {
                         parts,
                         committed,
                         took_ms: 0,
-                        protection: Protection::default(),
-                        origin: None,
+                        grade,
                         worked_ms,
+                        ..Checkpoint::default()
                     },
                 ));
             }
@@ -152,13 +164,15 @@ impl Later {
     }
 }
 
-/// Index, token, step and rank in the key of a manifest.
-fn manifest_of(key: &str) -> Option<(IndexRef, Token, u64, u32)> {
+/// Index, token, save and rank in the key of a manifest.
+fn manifest_of(key: &str) -> Option<(IndexRef, Token, SaveId, u32)> {
     let names: Vec<&str> = key.split('/').collect();
     let [_, job, task, index, token, step, file] = names[..] else { return None };
-    let rank = file.strip_prefix("rank-")?.strip_suffix(".json")?.parse().ok()?;
+    let part = file.strip_prefix("rank-")?.strip_suffix(".json")?;
+    let (rank, revision) = part.split_once(".v").unwrap_or((part, "0"));
+    let id = SaveId { step: step.parse().ok()?, revision: revision.parse().ok()? };
     let at = IndexRef::new(JobId(job.parse().ok()?), TaskNo(task.parse().ok()?), index.parse().ok()?);
-    Some((at, Token(token.parse().ok()?), step.parse().ok()?, rank))
+    Some((at, Token(token.parse().ok()?), id, rank.parse().ok()?))
 }
 
 /// The number of parts in a complete checkpoint of an attempt. Of several steps, only the last one can be

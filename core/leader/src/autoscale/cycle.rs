@@ -13,6 +13,7 @@ use crate::io::{Output, PoolUse, Signals};
 use muster_model::command::Command;
 use muster_model::ids::{JobId, Token, WorkerId};
 use muster_model::time::Tick;
+use muster_model::training::lineage::newest_complete;
 use muster_model::workers::burn_in::Grade;
 use muster_model::workers::fleet::{Fleet, PoolSpec, REMOVED};
 use muster_model::workers::lease::LEADER_LEASE_MS;
@@ -306,7 +307,7 @@ fn record(view: &View, decision: &Decision, commands: &mut Vec<Command>) {
 fn at_risk(view: &View, worker: WorkerId, tick: Tick) -> u64 {
     let of = |token: Token| {
         let live = view.live.get(&token)?;
-        let own = live.kept.last().filter(|checkpoint| checkpoint.token == token);
+        let own = newest_complete(&live.kept).filter(|checkpoint| checkpoint.saver() == token);
         let since = own.map(|checkpoint| checkpoint.committed).or(live.attempt.started)?;
         let seats = &live.attempt.seats;
         let devices: usize = seats.iter().map(|seat| seat.devices.len().max(1)).sum();

@@ -6,6 +6,7 @@ use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_spec::StopSpec;
 use muster_model::time::Tick;
 use muster_model::training::group::TaskGroup;
+use muster_model::training::lineage::newest_complete;
 use muster_model::workers::repair::Repair;
 use muster_model::workers::worker::Worker;
 use muster_state::{Job, State};
@@ -111,7 +112,7 @@ impl Tenants<'_> {
         let saves_on_signal = common.stop.signal != usual.signal
             || common.stop.has_stated_sigterm
             || (common.stop.grace_ms > usual.grace_ms && !saves_itself);
-        let newest = self.state.checkpoints(attempt.at).last();
+        let newest = newest_complete(self.state.checkpoints(attempt.at));
         if saves_on_signal || newest.is_some_and(|it| self.is_recent(it.committed.tick)) {
             Departure::Now
         } else if spec.is_some() || newest.is_some() {

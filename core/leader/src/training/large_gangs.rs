@@ -40,6 +40,7 @@ pub(crate) struct Shared {
     pub nodes: OnceCell<(Vec<String>, String)>,
     pub mtbf_ms: OnceCell<Option<u64>>,
     pub within_ms: OnceCell<Option<u64>>,
+    pub last_save: OnceCell<crate::preemption::LastSave>,
     pub lacks_part: OnceCell<bool>,
 }
 
@@ -116,7 +117,7 @@ impl Leader {
     fn start_size(&self, token: Token, worker: WorkerId) -> Option<usize> {
         let live = self.view.live.get(&token)?;
         let (rank, _) = live.attempt.seat_on(worker)?;
-        let resumed = live.kept.iter().find(|kept| Some(kept.step) == live.attempt.progress.resumed);
+        let resumed = live.attempt.progress.restored_in(&live.kept);
         let per_host = if self.packs_hosts(&live.attempt, worker) { PACKED_PER_HOST } else { 1 };
         let size =
             live.attempt.seats.len() / per_host + resumed.map_or(0, |kept| kept.parts.len() * HOSTS_PER_PART);

@@ -31,7 +31,14 @@ fn round(rig: &mut Rig, token: Token, ranks: Range<u32>, kind: &ReportKind) -> V
 
 fn saved(step: u64) -> ReportKind {
     let part = Part { size: 1, files: 1, ..Part::default() };
-    ReportKind::Saved(Saved { step, part, single: false, took_ms: 1, mark: Mark::default() })
+    ReportKind::Saved(Saved {
+        step,
+        part,
+        single: false,
+        took_ms: 1,
+        mark: Mark::default(),
+        grade: Default::default(),
+    })
 }
 
 /// A gang after its first round. Each session has the number of its worker.

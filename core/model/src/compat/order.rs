@@ -31,6 +31,7 @@ pub fn fits(order: &LaunchOrder) -> bool {
                 namespace: order.namespace.clone(),
                 resume: order.resume.clone(),
                 compared: order.compared.clone(),
+                highest_kept: order.highest_kept,
                 ..read
             }
     };

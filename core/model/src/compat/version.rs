@@ -146,6 +146,11 @@ rules! {
     5: {
         /// Jobs can have the fields of 0.5.0, and workers and leaders can send what it has added.
         has_additions_of_0_5,
+        /// Checkpoints have grades and revisions. A resume prefers a complete one, falls back only after a failure
+        /// without progress and under the same paths, and keeps what it skips.
+        saves_are_graded,
+        /// A cancelled attempt stores its last save also without `strict`, and a rerun includes it meanwhile.
+        cancels_keep_saves,
     }
 }
 

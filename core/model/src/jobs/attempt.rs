@@ -4,6 +4,7 @@
 use super::cause_kind::{BadOutput, CauseKind, Retry, Unstarted};
 use super::checkpoint::Progress;
 use super::flaw::Remnant;
+use super::job_spec::TaskCommon;
 use super::placement::Seat;
 use crate::artifacts::artifact::Artifact;
 use crate::ids::{IndexRef, JobId, Token, WorkerId};
@@ -104,6 +105,10 @@ impl RankState {
         matches!(self, Self::Ended | Self::Failed)
     }
 }
+
+/// Marks a cancelled attempt that still stores its last save. No result makes it a success (I10), and a
+/// rerun queues its index again.
+pub const INTERRUPTED: Cause = Cause::Evicted(StopReason::Hold);
 
 /// A live attempt: the lease of its workers on the index, its devices and its resources.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
@@ -218,6 +223,18 @@ impl Attempt {
     #[must_use]
     pub fn is_kept(&self) -> bool {
         self.is_storing() && self.stop == Some(StopReason::Cancel)
+    }
+
+    /// Whether it may have a save that is not committed yet. `task`: its settings.
+    #[must_use]
+    pub fn may_save(&self, task: &TaskCommon) -> bool {
+        task.checkpoint.is_some() || self.progress.step().is_some() || !self.progress.offers.is_empty()
+    }
+
+    /// Whether a cancel has interrupted its work, and it only stores its last save.
+    #[must_use]
+    pub fn stores_after_cancel(&self) -> bool {
+        self.is_kept() && self.failed == Some(INTERRUPTED)
     }
 
     /// Whether the log lacks the report that this rank only stores its results. It may also lack

@@ -7,7 +7,8 @@
 //! the fencing token, turns the report into a [`Checkpoint`].
 //!
 //! All keys are below the prefix of the index. `checkpoints/JOB/TASK/INDEX/TOKEN/STEP/rank-R.json`
-//! is a manifest, with its files beside it. A manifest may reference unchanged files of an older
+//! is a manifest, with its files beside it. A revision replaces the checkpoint of its step, and has the
+//! manifest `rank-R.vN.json`. A manifest may reference unchanged files of an older
 //! checkpoint, but only of the newest one that was kept when the manifest was written. So a file
 //! that no kept manifest references, and that is older than the newest kept checkpoint, is never
 //! referenced again and may be removed at any time. This needs three rules:
@@ -21,7 +22,9 @@ use super::attempt::{Attempt, Cause};
 use crate::ids::{IndexRef, JobId, Token};
 use crate::time::{Stamp, Tick};
 use crate::training::copies::Copies;
+use crate::training::grade::Grade;
 use crate::training::guard::Divergence;
+use crate::training::lineage::{Quality, at_step, candidates};
 use crate::training::protection::{Mark, Protection};
 use crate::training::setback::in_line;
 use crate::training::timesheet::Timesheet;
@@ -56,10 +59,20 @@ pub struct Part {
     /// With `checkpoint.local`: the workers that have it, and whether the store does.
     #[serde(skip)]
     pub copies: Copies,
+    /// Above 0 if the part replaces an earlier one of its step. All ranks report the same number.
+    #[serde(skip)]
+    pub revision: u32,
+}
+
+/// Identifies a save among those of its attempt. Later saves are greater.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Stored)]
+pub struct SaveId {
+    pub step: u64,
+    pub revision: u32,
 }
 
 /// A rank's report of a stored checkpoint: durable in the object store or on two workers, not committed yet.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Stored)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Saved {
     /// The task's own progress counter.
     pub step: u64,
@@ -70,16 +83,32 @@ pub struct Saved {
     pub took_ms: u64,
     #[serde(skip)]
     pub mark: Mark,
+    #[serde(skip)]
+    pub grade: Grade,
+}
+
+impl Saved {
+    #[must_use]
+    pub fn id(&self) -> SaveId {
+        SaveId { step: self.step, revision: self.part.revision }
+    }
+
+    /// Removes what members before cluster version 5 do not read.
+    pub fn forget_grade(&mut self) {
+        self.grade = Grade::default();
+        self.part.revision = 0;
+        self.mark.bearing.is_opened = false;
+    }
 }
 
 /// A committed checkpoint of an index.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Checkpoint {
     pub step: u64,
-    /// Token of the attempt that made the checkpoint. Together with the step it determines the key
-    /// in the object store.
+    /// Token of the attempt that stored the parts. Together with the step and the revision it determines
+    /// their keys in the object store.
     pub token: Token,
-    /// Number of that attempt.
+    /// Number of the attempt that made the save.
     pub attempt: u32,
     /// The parts by rank. Only one if there is a single rank, or if rank 0 committed for all.
     pub parts: Vec<Part>,
@@ -93,14 +122,33 @@ pub struct Checkpoint {
     /// The job that made it and has its files, if that is another one.
     #[serde(skip)]
     pub origin: Option<JobId>,
+    #[serde(skip)]
+    pub grade: Grade,
+    /// The attempt that made the save, if a later one has amended it.
+    #[serde(skip)]
+    pub saved_by: Option<Token>,
+    /// The directories above those of that attempt's ranks, or one for all. Empty if unknown.
+    #[serde(skip)]
+    pub paths: Vec<String>,
 }
 
 impl Checkpoint {
+    /// Token of the attempt whose work the checkpoint has.
+    #[must_use]
+    pub fn saver(&self) -> Token {
+        self.saved_by.unwrap_or(self.token)
+    }
+
+    #[must_use]
+    pub fn id(&self) -> SaveId {
+        SaveId { step: self.step, revision: self.parts.first().map_or(0, |part| part.revision) }
+    }
+
     /// The run time that a checkpoint of this attempt preserves if it is committed now: that of the
     /// newest kept checkpoint, plus the attempt's run time since then.
     #[must_use]
     pub fn worked(newest: Option<&Self>, attempt: &Attempt, now: Tick) -> u64 {
-        let own = newest.filter(|checkpoint| checkpoint.token == attempt.token);
+        let own = newest.filter(|checkpoint| checkpoint.saver() == attempt.token);
         let since = own.map(|checkpoint| checkpoint.committed).or(attempt.started);
         newest.map_or(0, |checkpoint| checkpoint.worked_ms) + since.map_or(0, |since| now.since(since.tick))
     }
@@ -138,20 +186,25 @@ pub const FAILS_WITHOUT: &str = "the program also fails without it";
 /// The checkpoint from which the next attempt resumes, out of the kept ones (oldest first). It is
 /// the newest one, unless `cause`, why the last attempt ended, names a checkpoint that is still
 /// kept. Then this one and all newer ones have failed, and it is the one before that. A task with
-/// `checkpoint.dir` (`has_dir`) never starts without its checkpoints.
+/// `checkpoint.dir` (`has_dir`) never starts without its complete checkpoints. Doubtful ones count only
+/// if none is complete.
 #[must_use]
 pub fn next_resume<'a>(
     kept: &'a [Checkpoint],
     cause: Option<&Cause>,
     has_dir: bool,
 ) -> Option<&'a Checkpoint> {
-    let kept = in_line(kept);
-    let newest = kept.last()?;
+    let kept = candidates(kept);
+    let newest = kept.clone().next_back()?;
     let Some(Cause::BadCheckpoint { step, reason }) = cause else { return Some(newest) };
-    match kept.iter().position(|checkpoint| checkpoint.step == *step) {
-        Some(0) if !has_dir && reason != FAILS_WITHOUT && newest.worked_ms < REPEATED_MAX_MS => None,
+    let is_dispensable =
+        newest.quality() < Quality::Complete || (!has_dir && newest.worked_ms < REPEATED_MAX_MS);
+    // Each attempt replaces the logs of the one before, so their step means nothing.
+    let has_failed = |it: &Checkpoint| it.step == *step || it.quality() == Quality::OnlyLogs;
+    match kept.clone().position(has_failed) {
+        Some(0) if is_dispensable && reason != FAILS_WITHOUT => None,
         None | Some(0) => Some(newest),
-        Some(at) => kept.get(at - 1),
+        Some(at) => kept.clone().nth(at - 1),
     }
 }
 
@@ -176,7 +229,7 @@ pub fn other_ranks_note(step: u64, parts: usize, ranks: usize, is_unmerged: bool
 pub struct Progress {
     /// The step that the attempt resumed from. `None` if it started without a checkpoint.
     pub resumed: Option<u64>,
-    /// The newest step that the attempt committed itself.
+    /// The newest step that the attempt committed itself, and from which the next one can resume.
     pub committed: Option<u64>,
     /// In a gang: reports of ranks, by rank, for a step that other ranks have not stored yet.
     pub offers: Vec<(u32, Saved)>,
@@ -189,9 +242,33 @@ pub struct Progress {
     /// The times of its commits, from the first one on.
     #[serde(skip)]
     pub timesheet: Option<Box<Timesheet>>,
+    /// The last save that the log has taken, also an amendment or a doubtful one. `None` before cluster version 5.
+    #[serde(skip)]
+    pub taken: Option<SaveId>,
+    /// The step of the checkpoint that the attempt got, if that has only logs. It has then not resumed.
+    #[serde(skip)]
+    pub restored_logs: Option<u64>,
 }
 
 impl Progress {
+    /// The step of the checkpoint that the attempt got.
+    #[must_use]
+    pub fn restored(&self) -> Option<u64> {
+        self.resumed.or(self.restored_logs)
+    }
+
+    /// That checkpoint, while it is among the `kept` ones.
+    #[must_use]
+    pub fn restored_in<'a>(&self, kept: &'a [Checkpoint]) -> Option<&'a Checkpoint> {
+        at_step(in_line(kept), self.restored()?)
+    }
+
+    /// The last save of any kind that the log has taken.
+    #[must_use]
+    pub fn last_save(&self) -> Option<SaveId> {
+        self.taken.or(self.committed.map(|step| SaveId { step, revision: 0 }))
+    }
+
     /// The report of this rank that waits for other ranks.
     #[must_use]
     pub fn offer(&self, rank: u32) -> Option<&Saved> {
@@ -238,8 +315,12 @@ pub fn step_prefix(at: IndexRef, token: Token, step: u64) -> String {
 
 /// Key of a rank's manifest.
 #[must_use]
-pub fn manifest_key(at: IndexRef, token: Token, step: u64, rank: u32) -> String {
-    format!("{}/rank-{rank}.json", step_prefix(at, token, step))
+pub fn manifest_key(at: IndexRef, token: Token, step: u64, rank: u32, revision: u32) -> String {
+    let folder = step_prefix(at, token, step);
+    match revision {
+        0 => format!("{folder}/rank-{rank}.json"),
+        _ => format!("{folder}/rank-{rank}.v{revision}.json"),
+    }
 }
 
 /// The index below whose prefix a checkpoint of `at` with this origin is stored.

@@ -25,10 +25,12 @@ impl Slicing {
         let runs = attempt.stop.is_none() && attempt.failed.is_none() && !attempt.is_storing();
         let has_run = attempt.started.is_some_and(|started| started.tick.plus(self.slice_ms) <= now);
         // The checkpoint of one index does not save the rest of its group.
-        let Some(newest) = kept.last().filter(|_| runs && has_run && common.group.is_none()) else {
+        let Some(newest) = crate::training::lineage::newest_complete(kept)
+            .filter(|_| runs && has_run && common.group.is_none())
+        else {
             return false;
         };
-        let is_fresh = newest.token == attempt.token && now.since(newest.committed.tick) <= FRESH_MS;
+        let is_fresh = newest.saver() == attempt.token && now.since(newest.committed.tick) <= FRESH_MS;
         let is_asked = common.checkpoint.as_ref().is_some_and(|spec| spec.every_ms.is_some())
             && common.stop.signal != StopSpec::default().signal;
         is_fresh || (is_asked && attempt.progress.step().is_some())

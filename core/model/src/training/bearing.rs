@@ -42,10 +42,13 @@ pub struct Bearing {
     pub first: Option<SaveNumber>,
     pub newest: Option<SaveNumber>,
     pub steps: Option<MetricSteps>,
-    /// It is certain that no process has opened a file of the resumed checkpoint.
+    /// It is certain that no process has opened a file of the resumed checkpoint. With `checkpoint.dir`: the
+    /// program has replaced a restored save, and has read none.
     pub is_unopened: bool,
     /// The program commits by itself, and so states its steps.
     pub commits_itself: bool,
+    /// It is certain that the program has read a restored save.
+    pub is_opened: bool,
 }
 
 /// What a worker tells about an attempt that has resumed, apart from its saves.
@@ -66,7 +69,17 @@ impl Bearing {
             steps: self.steps.or(other.steps),
             is_unopened: self.is_unopened && other.is_unopened,
             commits_itself: self.commits_itself || other.commits_itself,
+            is_opened: self.is_opened || other.is_opened,
         }
+    }
+
+    /// Whether the metrics show work after the save with the bearing `resumed`. A program that only repeats its
+    /// history reports no step beyond it, and all of them at once.
+    #[must_use]
+    pub fn has_advanced(&self, resumed: &Self) -> bool {
+        let Some(new) = self.steps else { return false };
+        let Some(old) = resumed.steps.filter(|old| old.metric == new.metric) else { return true };
+        new.second > old.second || new.reached > old.reached || new.reached > new.seen
     }
 
     /// The bearing for a checkpoint that follows the one with the bearing `before`.
@@ -98,7 +111,7 @@ impl Bearing {
         let old = resumed.protection.mark.bearing.newest.filter(|old| old.series == new.series)?;
         let numbers: Vec<u64> = kept
             .iter()
-            .filter(|it| it.token == resumed.token)
+            .filter(|it| it.saver() == resumed.saver() && it.quality() == resumed.quality())
             .filter_map(|it| it.protection.mark.bearing.newest)
             .filter(|it| it.series == old.series)
             .map(|it| it.number)
@@ -132,7 +145,6 @@ mod tests {
     use super::*;
     use crate::ids::Token;
     use crate::jobs::checkpoint::Part;
-    use crate::time::Stamp;
     use crate::training::protection::{Mark, Protection};
 
     fn checkpoint(bearing: Bearing) -> Checkpoint {
@@ -141,11 +153,8 @@ mod tests {
             token: Token(1),
             attempt: 1,
             parts: vec![Part { size: 1, files: 1, ..Part::default() }],
-            committed: Stamp::default(),
-            took_ms: 0,
-            worked_ms: 0,
             protection: Protection { mark: Mark { bearing, ..Mark::default() }, ..Protection::default() },
-            origin: None,
+            ..Checkpoint::default()
         }
     }
 

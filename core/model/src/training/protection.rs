@@ -4,6 +4,7 @@
 //! log entry that would rotate the last good checkpoint away also protects it.
 
 use super::bearing::Bearing;
+use super::lineage::best_quality;
 use crate::jobs::checkpoint::Checkpoint;
 use crate::time::Tick;
 use muster_format::Stored;
@@ -104,18 +105,23 @@ pub struct Protection {
     /// It is the furthest one, and the new run counts its steps from the beginning. It precedes all others
     /// in spite of its step, and no attempt resumes from it.
     pub is_set_aside: bool,
+    /// It is set aside because a resume has skipped it, and stays as [`super::lineage`] says.
+    pub is_skipped: bool,
 }
 
 impl Protection {
     #[must_use]
     pub fn keeps(&self) -> bool {
-        self.is_lent || self.is_held || self.is_furthest || !self.precedes.is_empty()
+        self.is_lent || self.is_held || self.is_skipped || self.is_furthest || !self.precedes.is_empty()
     }
 }
 
 /// Protects the last checkpoint before `step`. Returns its position.
 pub fn protect_before(kept: &mut [Checkpoint], step: u64, metrics: Metrics) -> Option<usize> {
-    let place = kept.iter().rposition(|checkpoint| checkpoint.step < step)?;
+    let best = best_quality(kept);
+    let precedes =
+        |it: &Checkpoint| it.step < step && Some(it.quality()) >= best && !it.protection.is_skipped;
+    let place = kept.iter().rposition(precedes)?;
     kept[place].protection.precedes = kept[place].protection.precedes.with(metrics);
     Some(place)
 }

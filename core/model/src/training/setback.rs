@@ -1,6 +1,7 @@
 //! An attempt that does not continue the saved work: what users are told, and which checkpoints stay. The
 //! evidence is in [`super::bearing`].
 
+use super::lineage::best_quality;
 use crate::jobs::checkpoint::Checkpoint;
 use crate::sort::Order;
 use muster_format::Stored;
@@ -29,6 +30,9 @@ pub struct Setback {
     pub symptom: Symptom,
     /// Whether the task has `checkpoint.dir` already.
     pub has_dir: bool,
+    /// Whether the cluster observes reads in that folder, and has `checkpoint.resume`. The text of the verdict is
+    /// stored in notifications, so members of 0.4.0 must make the same one.
+    pub is_graded: bool,
 }
 
 impl Setback {
@@ -50,6 +54,11 @@ impl Setback {
             Symptom::StepsBack { from, to } => {
                 format!("has not continued checkpoint {step}: its steps went back from {from} to {to}")
             }
+            Symptom::Unopened if self.has_dir && self.is_graded => {
+                format!(
+                    "has started from scratch: it has replaced a save of checkpoint {step}, but never read one"
+                )
+            }
             Symptom::Unopened => {
                 format!("has started from scratch: it has saved, but never opened checkpoint {step}")
             }
@@ -63,7 +72,13 @@ impl fmt::Display for Setback {
         let lost = if self.loses_work() { "; the earlier work counts as lost" } else { "" };
         let next = match (self.has_dir, self.symptom) {
             (true, Symptom::Unusable) => "`checkpoint.dir` has none of the earlier saves",
-            (true, _) => "its saves are in `checkpoint.dir`, so give the command its option to resume",
+            (true, _) if !self.is_graded => {
+                "its saves are in `checkpoint.dir`, so give the command its option to resume"
+            }
+            (true, _) => {
+                "its saves are in `checkpoint.dir`, so give the command its option to resume, or set \
+                 `checkpoint.resume` to the command that loads them"
+            }
             (false, _) => {
                 "set `checkpoint.dir` to the folder in which the program saves, or load $MUSTER_RESUME_FROM"
             }
@@ -79,15 +94,17 @@ pub fn keep_furthest(kept: &mut [Checkpoint]) {
         let bearing = kept[*place].protection.mark.bearing;
         (bearing.newest.map(|it| it.number), bearing.steps.map(|it| it.reached), kept[*place].worked_ms)
     };
-    let furthest =
-        [(0..kept.len()).max_by_key(by_steps), (0..kept.len()).max_by_key(|place| kept[*place].worked_ms)];
+    let best = best_quality(kept);
+    let places = (0..kept.len()).filter(|place| Some(kept[*place].quality()) >= best);
+    let furthest = [places.clone().max_by_key(by_steps), places.max_by_key(|place| kept[*place].worked_ms)];
     for (place, checkpoint) in kept.iter_mut().enumerate() {
         checkpoint.protection.is_furthest = furthest.contains(&Some(place));
     }
 }
 
 /// Makes room for the first checkpoint of an attempt, which has `step`. Those that the attempt has skipped are
-/// removed. The furthest ones are set aside instead, until the new run reaches their step.
+/// removed. The furthest ones are set aside instead, until the new run reaches their step. Since cluster version 5,
+/// [`super::lineage::set_skipped_aside`] replaces this.
 pub fn drop_skipped(kept: &mut Vec<Checkpoint>, step: u64, is_skipped: impl Fn(&Checkpoint) -> bool) {
     kept.retain_mut(|checkpoint| {
         if !checkpoint.protection.is_set_aside && !is_skipped(checkpoint) {

@@ -108,9 +108,23 @@ pub struct Verdicts {
     pub silent_since: Option<Stamp>,
     /// The attempt of its group that has continued its unsaved work. That work is lost only with this one's.
     pub heir: Option<crate::ids::Token>,
+    /// `None` if there is nothing to record, and before cluster version 5.
+    pub saves: Option<Box<super::grade::SaveFacts>>,
 }
 
 impl Verdicts {
+    /// Whether it is certain that the program has read a restored save.
+    #[must_use]
+    pub fn has_opened_save(&self) -> bool {
+        self.saves.as_ref().is_some_and(|facts| facts.is_opened)
+    }
+
+    /// How long its workers have paused the program to copy its files, ms.
+    #[must_use]
+    pub fn delay_ms(&self) -> u64 {
+        self.saves.as_ref().map_or(0, |facts| facts.delay_ms)
+    }
+
     /// Whether its program or its start is reported as stalled.
     #[must_use]
     pub fn is_stalled(&self) -> bool {

@@ -138,6 +138,10 @@ impl Stint<'_> {
             let saving = if context.waits_for_saves { sheet.saving_ms.min(steps) } else { 0 };
             (saving, share(kept, saved.saturating_sub(saving), saved))
         };
+        // 3. The worker's pauses are saving time too. A measured pause for saves includes them.
+        let delay = self.verdicts.delay_ms().saturating_sub(saving).min(steps - saving);
+        let kept = kept - share(kept, delay, steps - saving);
+        let saving = saving + delay;
         let work = steps - saving;
         let effective = if self.is_whole { work } else { kept.min(work) };
         Split {
@@ -232,6 +236,14 @@ mod tests {
         stint.sheet.lag_ms = 150;
         let split = splits(&[stint], false)[0];
         assert_eq!((split.effective, split.lost), (450, 550));
+    }
+
+    #[test]
+    fn timesheet_counts_the_pauses_of_the_worker_as_saving() {
+        let facts = crate::training::grade::SaveFacts { delay_ms: 20, ..Default::default() };
+        let delayed = Verdicts { saves: Some(Box::new(facts)), ..Verdicts::default() };
+        let split = splits(&[failed(&delayed, 0)], false)[0];
+        assert_eq!((split.effective, split.saving, split.lost), (588, 20, 392));
     }
 
     #[test]

@@ -12,6 +12,7 @@ use crate::jobs::checkpoint::{Part, Verdict};
 use crate::jobs::job_spec::CheckpointSpec;
 use crate::jobs::{batch::Batch, process::ProcessSpec};
 use crate::services::service::Listening;
+use crate::training::grade::Doubt;
 use crate::training::peers::{GroupOrder, PeerTable};
 use crate::training::seating::PrepareOrder;
 use crate::workers::device_event::DeviceEvent;
@@ -38,7 +39,13 @@ pub enum Instruction {
     /// Device events up to this number are durable on a majority. The worker can delete them.
     EventsSettled { seq: u64 },
     /// The result of the checkpoint that the worker reported as stored.
-    Checkpoint { token: Token, step: u64, verdict: Verdict },
+    Checkpoint {
+        token: Token,
+        step: u64,
+        verdict: Verdict,
+        #[serde(skip)]
+        revision: u32,
+    },
     /// The worker's preemption notice is durable on a majority. The worker stops repeating it.
     NoticeHeard,
     /// An operator sent or withdrew a preemption notice for the worker's machine.
@@ -83,6 +90,10 @@ pub enum Instruction {
     /// All ranks of the attempt's group are prepared, so it may start.
     #[serde(skip)]
     Proceed { token: Token },
+    /// The attempt is cancelled, so its last save does not wait for the end of an outage of the store. Its outputs
+    /// do so only with `keeps_outputs`. Older workers do not get it.
+    #[serde(skip)]
+    LimitStoring { token: Token, keeps_outputs: bool },
 }
 
 /// Everything that an attempt needs, with rendered templates.
@@ -179,6 +190,9 @@ pub struct LaunchOrder {
     pub ignores_checks: bool,
     #[serde(skip)]
     pub group: Option<Box<GroupOrder>>,
+    /// The highest step of all kept checkpoints of the index, also of those that the attempt skips.
+    #[serde(skip)]
+    pub highest_kept: Option<u64>,
 }
 
 /// What a worker enforces by itself while it has no leader.
@@ -231,6 +245,9 @@ pub struct ResumeOrder {
     /// The job that has the files, if that is another one.
     #[serde(skip)]
     pub origin: Option<JobId>,
+    /// Why the checkpoint may be incomplete.
+    #[serde(skip)]
+    pub doubt: Option<Doubt>,
 }
 
 /// The connection data of a gang.

@@ -24,3 +24,14 @@ impl WorkerSpec {
         if top == MOUNTS && self.labels.contains_key(OLD_SHIM_LABEL) { "" } else { top }
     }
 }
+
+/// The paths of the first rank that has other ones `after` than `before`, or its own in each attempt. One entry
+/// stands for all ranks.
+#[must_use]
+pub fn changed<'a>(before: &'a [String], after: &'a [String]) -> Option<(&'a str, &'a str)> {
+    (0..before.len().max(after.len())).find_map(|rank| {
+        let old = before.get(rank).or(before.first().filter(|_| before.len() == 1))?;
+        let new = after.get(rank).or(after.first().filter(|_| after.len() == 1))?;
+        (old != new || old.is_empty()).then_some((old.as_str(), new.as_str()))
+    })
+}

@@ -93,7 +93,7 @@ fn save_ms(state: &State, job: &Job, no: TaskNo) -> Option<u64> {
 
 /// A duration for display, with at most two units.
 fn span(ms: u64) -> String {
-    let seconds = ms.div_ceil(1_000);
+    let seconds = ms.div_ceil(1_000).max(1);
     match seconds {
         0..60 => format!("{seconds} s"),
         60..3_600 if seconds.is_multiple_of(60) => format!("{} min", seconds / 60),

@@ -22,6 +22,7 @@ fn with_save(test: &mut TestState, at: IndexRef, took_ms: u64) {
         worked_ms: 0,
         origin: None,
         protection: Default::default(),
+        ..Checkpoint::default()
     };
     let keys = test.state.keys();
     let rows = keys.into_iter().filter_map(|key| test.state.row(&key).map(|row| (key, row)));

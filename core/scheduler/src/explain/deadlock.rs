@@ -5,6 +5,7 @@ use muster_model::ids::TaskNo;
 use muster_model::jobs::job::IndexState;
 use muster_model::time::Tick;
 use muster_model::training::group::STARVED_MS;
+use muster_model::training::lineage::newest_complete;
 use muster_state::{Job, State};
 
 /// The warning for a task with a waiting replacement, if its group and another one are starved.
@@ -16,7 +17,9 @@ pub fn deadlock_note(state: &State, job: &Job, no: TaskNo, now: Tick) -> Option<
         0 => "from now on".to_owned(),
         seconds => format!("in {seconds} s at the earliest"),
     };
-    let unsaved = state.live_of_group(job, group).find(|attempt| state.checkpoints(attempt.at).is_empty());
+    let unsaved = state
+        .live_of_group(job, group)
+        .find(|attempt| newest_complete(state.checkpoints(attempt.at)).is_none());
     let loss = match unsaved.and_then(|attempt| job.spec.task(attempt.at.task)) {
         Some(task) => format!("task {} has no checkpoint and would lose its work", task.name),
         None => "its tasks would resume from their checkpoints".to_owned(),

@@ -12,6 +12,7 @@ use muster_model::jobs::job_spec::TaskCommon;
 use muster_model::queues::{Claim, Holder, InUse};
 use muster_model::sort::Order;
 use muster_model::time::Tick;
+use muster_model::training::lineage::newest_complete;
 use muster_model::values::duration::Millis;
 use muster_model::workers::worker::Worker;
 use muster_state::{Job, State};
@@ -77,7 +78,7 @@ pub(crate) fn awaits_slice(state: &State, job: &Job, no: TaskNo, now: Tick) -> b
             && other.spec.priority <= job.spec.priority
             && other.common(attempt.at.task).group.is_none()
             && (common.resources.gpus.is_none() || other.common(attempt.at.task).resources.gpus.is_some())
-            && !state.checkpoints(attempt.at).is_empty()
+            && newest_complete(state.checkpoints(attempt.at)).is_some()
     };
     state.workers().any(|worker| {
         attempts_on(state, worker).into_iter().any(takes_turns)
@@ -174,7 +175,7 @@ fn possible_preemption(
                 && !attempt.is_storing()
                 && (as_if_on || specs.is_preemptible(&other.spec.queue))
                 && !(lifted < Lifted::Saved
-                    && state.checkpoints(attempt.at).is_empty()
+                    && newest_complete(state.checkpoints(attempt.at)).is_none()
                     && specs.protects_unsaved(&other.spec.queue))
                 && claim.may_take(&tree, holder)
         });

@@ -45,6 +45,7 @@ use muster_model::jobs::job_spec::TaskCommon;
 use muster_model::queues::InUse;
 use muster_model::sort::Order;
 use muster_model::time::Tick;
+use muster_model::training::lineage::newest_save;
 use muster_model::workers::breaker::Gate;
 use muster_model::workers::worker::Worker;
 use muster_state::{Job, Phase, State, command_key};
@@ -374,7 +375,7 @@ fn of_cluster(
         blockers.push(Blocker::new(reason, 0));
     }
     if let Some(deadline) = common.deadline.as_deref().filter(|_| any_spot && !spot_fits) {
-        let newest = state.checkpoints(IndexRef::new(job.id, no, index.unwrap_or(0))).last();
+        let newest = newest_save(state.checkpoints(IndexRef::new(job.id, no, index.unwrap_or(0))));
         let worked = newest.map_or(0, |checkpoint| checkpoint.worked_ms);
         if would_wait(&standing(deadline, job.submitted.tick, worked, now)) {
             let reason = "no spot worker has room, and the deadline leaves time to wait for one";

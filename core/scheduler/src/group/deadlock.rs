@@ -13,6 +13,7 @@ use muster_model::ids::{IndexRef, TaskNo, Token};
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::queues::QueueTree;
 use muster_model::training::group::{GroupId, PeerState, STARVED_MS};
+use muster_model::training::lineage::newest_complete;
 use std::collections::BTreeSet;
 
 /// What a group loses by its stop. The group with the least loss stops.
@@ -48,7 +49,7 @@ impl View {
     fn stop_loss(&self, id: GroupId, attempts: &[Victim]) -> StopLoss {
         let spec = &self.jobs[&id.job].spec;
         let has_own_work = served_task(spec, id).is_none();
-        let is_unsaved = attempts.iter().any(|it| self.live[&it.token].kept.is_empty());
+        let is_unsaved = attempts.iter().any(|it| newest_complete(&self.live[&it.token].kept).is_none());
         let is_protected = !self.specs.is_preemptible(&spec.queue)
             || (is_unsaved && self.specs.protects_unsaved(&spec.queue));
         // The cost of each needed attempt is already that of the whole group.

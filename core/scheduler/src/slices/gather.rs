@@ -9,6 +9,7 @@ use muster_model::ids::Token;
 use muster_model::jobs::job_spec::TaskCommon;
 use muster_model::queues::Slicing;
 use muster_model::time::Tick;
+use muster_model::training::lineage::saves;
 use muster_state::LiveDelta;
 
 /// Added to the cost of an attempt whose slice cannot end yet. It is above the cost of all that can stop now.
@@ -31,10 +32,11 @@ pub(super) fn ends_on_signal(slicing: Slicing, live: &LiveDelta, common: &TaskCo
 pub(super) fn ends_soon(slicing: Slicing, live: &LiveDelta, common: &TaskCommon, now: Tick) -> bool {
     let attempt = &live.attempt;
     let runs = attempt.stop.is_none() && attempt.failed.is_none() && common.group.is_none();
-    let Some((newest, older)) = live.kept.split_last().filter(|_| runs) else { return false };
+    let mut complete = saves(&live.kept).rev().filter(|it| it.grade.doubt.is_none());
+    let Some(newest) = complete.next().filter(|_| runs) else { return false };
     let began = attempt.started.unwrap_or(attempt.placed).tick;
-    let last = if newest.token == attempt.token { newest.committed.tick } else { began };
-    let interval_ms = older.last().map_or(0, |before| newest.worked_ms.saturating_sub(before.worked_ms));
+    let last = if newest.saver() == attempt.token { newest.committed.tick } else { began };
+    let interval_ms = complete.next().map_or(0, |before| newest.worked_ms.saturating_sub(before.worked_ms));
     let expected = last.plus(interval_ms).max(began.plus(slicing.slice_ms));
     expected.0.abs_diff(now.0) <= soon_ms(slicing) || ends_on_signal(slicing, live, common, now)
 }

@@ -19,6 +19,7 @@ use muster_model::queues::queue_order::stated_run_ms;
 use muster_model::queues::{InUse, Slicing};
 use muster_model::time::Tick;
 use muster_model::training::group::GroupId;
+use muster_model::training::lineage::newest_save;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -129,7 +130,7 @@ impl View {
             let Some(tasks) = all.entry(queue).or_insert_with(|| new(queue)) else { continue };
             let class = (Reverse(job.spec.priority), at.job, job.spec.tasks[at.task.0 as usize].common);
             let common = &job.spec.commons[class.2 as usize];
-            let worked_ms = Checkpoint::worked(live.kept.last(), attempt, now);
+            let worked_ms = Checkpoint::worked(newest_save(&live.kept), attempt, now);
             let standing = standing(common, attempt.seats.len() as u64, worked_ms);
             // A replica has no slices, even if it commits checkpoints.
             let is_usable = self.workers.get(&attempt.first_worker()).is_some_and(Self::is_usable)

@@ -138,6 +138,7 @@ fn checkpoint_run_time_is_summed_over_attempts() {
         worked_ms,
         origin: None,
         protection: Default::default(),
+        ..Checkpoint::default()
     };
     let mut test = two_kinds();
     let job = submit(&mut test, 70 * HOUR, 48 * HOUR);

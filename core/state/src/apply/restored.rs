@@ -11,6 +11,7 @@ use muster_model::jobs::checkpoint::Checkpoint;
 use muster_model::jobs::job_spec::CheckpointSpec;
 use muster_model::reply::Reply;
 use muster_model::time::Wall;
+use muster_model::training::lineage;
 use muster_model::workers::worker::{Incarnation, WorkerState};
 use std::collections::BTreeSet;
 
@@ -66,7 +67,9 @@ impl Apply<'_> {
     pub(super) fn adopt_stored(&mut self, last_job: JobId, checkpoints: &[(IndexRef, Checkpoint)]) -> Reply {
         let state = &mut *self.state;
         state.meta.edit().last_job = state.meta.last_job.max(last_job.0);
+        let is_graded = state.rules().saves_are_graded();
         let mut adopted = BTreeSet::new();
+        let mut doubtful = BTreeSet::new();
         for (at, new) in checkpoints.iter().filter(|(_, new)| !new.parts.is_empty()) {
             let job = state.jobs.get(&at.job).filter(|job| {
                 job.tasks().get(at.task.0 as usize).is_some_and(|task| at.index < task.indices.len())
@@ -78,9 +81,14 @@ impl Apply<'_> {
                 .as_deref()
                 .map_or(CheckpointSpec::default().keep, |it| it.keep);
             let kept = state.checkpoints.entry(*at).or_default();
-            kept.retain(|old| old.step < new.step && old.token <= new.token);
-            kept.push(new.clone());
-            kept.drain(..kept.len().saturating_sub(keep.max(1) as usize));
+            if new.grade.doubt.is_some() && is_graded {
+                lineage::add(kept, new.clone());
+                doubtful.insert(*at);
+            } else {
+                kept.retain(|old| old.step < new.step && old.token <= new.token);
+                kept.push(new.clone());
+                kept.drain(..kept.len().saturating_sub(keep.max(1) as usize));
+            }
             // An earlier restore of the same backup has used the next range of tokens.
             if new.token.0 > state.meta.last_token {
                 state.meta.edit().last_token = new.token.0.saturating_add(TOKENS_SKIPPED);
@@ -91,8 +99,10 @@ impl Apply<'_> {
         for token in behind.map(|attempt| attempt.token).collect::<Vec<Token>>() {
             if let Some(attempt) = state.live.get_mut(&token) {
                 attempt.progress.committed = None;
+                attempt.progress.taken = None;
             }
         }
+        doubtful.into_iter().for_each(|at| self.rotate(at));
         Reply::Done
     }
 

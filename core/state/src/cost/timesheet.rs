@@ -7,6 +7,7 @@ use muster_model::jobs::attempt::Attempt;
 use muster_model::jobs::placement::{Seat, WHOLE};
 use muster_model::time::Tick;
 use muster_model::training::bearing::SLOT_MAX;
+use muster_model::training::lineage::saves;
 use muster_model::training::pace::{SavedStep, SavedSteps};
 use muster_model::training::timesheet::Timesheet;
 
@@ -33,7 +34,7 @@ impl State {
             // Its commits are from before the upgrade.
             None if progress.committed.is_some() => return None,
             None => {
-                let from = self.checkpoints(at).iter().rfind(|kept| Some(kept.step) <= progress.resumed);
+                let from = saves(self.checkpoints(at)).rfind(|kept| Some(kept.step) <= progress.resumed);
                 let from = from.filter(|_| !verdicts.has_started_over());
                 Timesheet { from_ms: from.map_or(0, |from| from.worked_ms), ..Timesheet::default() }
             }

@@ -6,17 +6,20 @@ use muster_golden::every_variant;
 use muster_model::command::Command;
 use muster_model::ids::Token;
 use muster_model::ids::WorkerId;
-use muster_model::jobs::checkpoint::{Checkpoint, Part, Progress, Saved, Sha256, Verdict};
+use muster_model::jobs::checkpoint::{Checkpoint, Part, Progress, SaveId, Saved, Sha256, Verdict};
 use muster_model::jobs::flaw::Remnant;
 use muster_model::training::copies::{
     Answer, Copies, Duty, Fallback, Holder, News, PartId, Peer, PeerPort, Question,
 };
+use muster_model::training::grade::{Doubt, DoubtKind, Grade, SaveFacts, StepSource};
 use muster_model::training::pace::{Pace, SavePause, SavedStep, SavedSteps};
+use muster_model::training::setback::{Setback, Symptom};
 use muster_model::training::stall::{Finding, Verdicts};
 use muster_model::training::timesheet::Timesheet;
+use muster_model::workers::instruction::{Instruction, LaunchOrder, ResumeOrder};
 
 pub fn part(first: u8) -> Part {
-    Part { manifest: Sha256([first; 32]), size: 9_001, files: 12, copies: Copies::default() }
+    Part { manifest: Sha256([first; 32]), size: 9_001, files: 12, ..Part::default() }
 }
 
 pub fn part_id() -> PartId {
@@ -51,7 +54,14 @@ fn questions() -> Vec<(String, Question)> {
 }
 
 pub fn saved() -> Saved {
-    Saved { step: 80, part: part(0xa1), single: true, took_ms: 1_501, mark: Default::default() }
+    Saved {
+        step: 80,
+        part: part(0xa1),
+        single: true,
+        took_ms: 1_501,
+        mark: Default::default(),
+        grade: Default::default(),
+    }
 }
 
 pub fn checkpoint() -> Checkpoint {
@@ -65,6 +75,7 @@ pub fn checkpoint() -> Checkpoint {
         worked_ms: 60_001,
         origin: None,
         protection: Default::default(),
+        ..Checkpoint::default()
     }
 }
 
@@ -76,6 +87,8 @@ pub fn progress() -> Progress {
         obstacle: None,
         divergence: None,
         timesheet: None,
+        taken: None,
+        restored_logs: None,
     }
 }
 
@@ -85,6 +98,58 @@ pub fn verdicts() -> Vec<(String, Verdict)> {
         Verdict::Waits,
         Verdict::Refused("steps only grow".to_owned()),
     ])
+}
+
+#[test]
+fn golden_grades() {
+    use DoubtKind::{DiskFull, Lacks, NoSave, Open, Ranks, Short, Temporary, Torn, Undeclared, Unsettled};
+    let mut golden = super::open("grade");
+    let kinds = [Open, Torn, Short, Lacks, Temporary, Unsettled, Undeclared, DiskFull, Ranks, NoSave];
+    golden.variants("doubt_kind", &every_variant(kinds));
+    let sources = [StepSource::Unknown, StepSource::Program, StepSource::Metrics, StepSource::Counter];
+    let with_source =
+        |(name, step_source)| (name, Saved { grade: Grade { step_source, ..Grade::default() }, ..saved() });
+    golden.variants("step_source", &every_variant(sources).into_iter().map(with_source).collect::<Vec<_>>());
+    let doubt = Some(Doubt { kind: Torn, file: "a".to_owned() });
+    let grade = Grade {
+        doubt: doubt.clone(),
+        doubtful_files: vec!["b".to_owned()],
+        step_source: StepSource::Counter,
+        is_amendment: true,
+        delay_ms: 1,
+    };
+    let revised = Part { revision: 2, ..part(0xa6) };
+    let mut report = Saved { part: revised, grade: grade.clone(), ..saved() };
+    report.mark.bearing.is_opened = true;
+    golden.value("saved", &report);
+    let mut kept =
+        Checkpoint { grade, saved_by: Some(Token(3)), paths: vec!["/c".to_owned()], ..checkpoint() };
+    kept.protection.is_skipped = true;
+    golden.value("checkpoint", &kept);
+    let taken = Some(SaveId { step: 4, revision: 5 });
+    golden.value("progress", &Progress { taken, restored_logs: Some(6), ..progress() });
+    let facts = SaveFacts {
+        restored_doubt: doubt.clone(),
+        restored_source: StepSource::Metrics,
+        is_opened: true,
+        has_advanced: true,
+        committed_source: StepSource::Program,
+        delay_ms: 7,
+    };
+    let setback = Setback { attempt: 1, step: 2, symptom: Symptom::Unopened, has_dir: true, is_graded: true };
+    let verdicts =
+        Verdicts { saves: Some(Box::new(facts)), setback: Some(Box::new(setback)), ..Verdicts::default() };
+    golden.value("history", &History { verdicts, ..super::attempt::history() });
+    let token = Token(8);
+    golden
+        .value("answer", &Instruction::Checkpoint { token, step: 9, verdict: Verdict::Waits, revision: 10 });
+    let resume =
+        ResumeOrder { step: 11, token, rank: 0, part: revised, parts: Vec::new(), origin: None, doubt };
+    golden.value(
+        "launch",
+        &LaunchOrder { resume: Some(resume), highest_kept: Some(12), ..LaunchOrder::default() },
+    );
+    golden.finish();
 }
 
 #[test]

@@ -48,6 +48,7 @@ pub fn resume_news() -> ResumeNews {
         steps: Some(MetricSteps { metric: 5, second: 6, seen: 7, reached: 8 }),
         is_unopened: true,
         commits_itself: true,
+        is_opened: false,
     };
     ResumeNews { bearing, missing_best: Some("a".into()) }
 }
@@ -65,7 +66,7 @@ fn partial() -> Flaw {
 }
 
 fn setback(symptom: Symptom) -> Setback {
-    Setback { attempt: 1, step: 2, symptom, has_dir: true }
+    Setback { attempt: 1, step: 2, symptom, has_dir: true, is_graded: false }
 }
 
 #[test]

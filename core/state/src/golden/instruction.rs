@@ -38,6 +38,7 @@ fn launch_order() -> LaunchOrder {
             part: checkpoint::part(0xa4),
             parts: Vec::new(),
             origin: None,
+            doubt: None,
         }),
         checkpoint: task_common::checkpoint_spec(),
         signal: 12,
@@ -93,12 +94,14 @@ fn instructions() -> Vec<(String, Instruction)> {
         Instruction::TimeLimit { token: Token(1_193), timeout_ms: Some(1_194) },
         Instruction::SaveStacks { token: Token(1_190) },
         Instruction::ExtendDrain { token: Token(1_195), drain_ms: 1_196 },
+        Instruction::LimitStoring { token: Token(1_197), keeps_outputs: true },
     ];
     let verdicts = checkpoint::verdicts().into_iter();
     samples.extend(verdicts.map(|(_, verdict)| Instruction::Checkpoint {
         token: Token(1_140),
         step: 1_141,
         verdict,
+        revision: 0,
     }));
     every_variant(samples)
 }

@@ -68,7 +68,7 @@ fn checkpoint_steps_only_grow_and_repeats_change_nothing() {
     assert!(test.save(1, token, 0, AT, stored(20, 2)));
     let before = test.state.digest();
     for saved in [stored(10, 1), stored(20, 2), stored(20, 3), stored(5, 4)] {
-        assert!(!test.save(1, token, 0, AT, saved), "{saved:?}");
+        assert!(!test.save(1, token, 0, AT, saved.clone()), "{saved:?}");
     }
     assert_eq!(test.state.digest(), before);
     assert_eq!(answer(&test, token, 0, stored(10, 1)), "committed, 2 kept");

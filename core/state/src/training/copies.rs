@@ -8,6 +8,7 @@ use muster_model::jobs::checkpoint::{Checkpoint, Part};
 use muster_model::jobs::job::IndexState;
 use muster_model::sort::Order;
 use muster_model::training::copies::{Answer, Duty, Holder, PartId, Peer, Question};
+use muster_model::training::lineage::newest_save;
 use muster_model::workers::worker::{Worker, WorkerState};
 
 /// Number of workers that are compared as targets of a copy, and that a commit tries.
@@ -109,7 +110,8 @@ impl State {
         let Some(job) = self.job(at.job) else { return false };
         let is_open = (job.open > 0 || job.live > 0)
             && job.task(at.task).indices.state(at.index) != Some(IndexState::Succeeded);
-        let is_newest = self.checkpoints(at).last().is_some_and(|newest| newest.step == checkpoint.step);
+        let is_newest =
+            newest_save(self.checkpoints(at)).is_some_and(|newest| newest.step == checkpoint.step);
         part.copies.is_pending || (is_open && is_newest)
     }
 

@@ -16,6 +16,7 @@ use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::job::{IndexState, TaskOutcome};
 use muster_model::time::{Stamp, Tick};
 use muster_model::training::group::{GroupId, Peer, PeerEndKind, PeerMemory, PeerState, TaskGroup};
+use muster_model::training::lineage::saves;
 use muster_model::workers::lease::LEADER_LEASE_MS;
 use std::sync::Arc;
 
@@ -202,7 +203,7 @@ impl State {
 
     /// When the attempt has not saved for twice its last interval. `None` if it has never saved.
     fn save_overdue_at(&self, attempt: &Attempt) -> Option<Tick> {
-        let own = self.checkpoints(attempt.at).iter().rev().filter(|it| it.token == attempt.token);
+        let own = saves(self.checkpoints(attempt.at)).rev().filter(|it| it.saver() == attempt.token);
         let mut commits = own.map(|it| it.committed.tick);
         let newest = commits.next()?;
         let interval_ms = newest.since(commits.next().unwrap_or(attempt.placed.tick));

@@ -3,6 +3,8 @@
 mod copies;
 #[cfg(test)]
 mod copies_test;
+#[cfg(test)]
+mod grade_test;
 pub(crate) mod groups;
 #[cfg(test)]
 mod groups_test;

@@ -131,7 +131,7 @@ fn fail(test: &mut TestState) -> Option<u64> {
 
 #[test]
 fn start_from_the_beginning_sets_the_furthest_checkpoint_aside() {
-    let mut test = evicted(&watched().retry(2, 0), CURRENT);
+    let mut test = evicted(&watched().retry(2, 0), ClusterVersion(4));
     assert_eq!([fail(&mut test), fail(&mut test)], [Some(900), Some(800)]);
     let token = begin(&mut test);
     save(&mut test, token, &[10, 20, 30]);
@@ -161,7 +161,7 @@ fn task_with_a_folder_stops_if_all_its_checkpoints_fail() {
 fn failed_load_is_no_evidence_against_a_worker() {
     let trained = Bearing { steps: Some(MetricSteps::default()), ..Bearing::default() };
     for (bearing, points) in [(Bearing::default(), 0), (trained, 10)] {
-        let mut test = evicted(&watched(), CURRENT);
+        let mut test = evicted(&watched().retry(2, 0), CURRENT);
         let token = Token(begin(&mut test));
         let remnants = vec![Remnant::Resume(Box::new(ResumeNews { bearing, missing_best: None }))];
         let kind =

@@ -62,7 +62,7 @@ fn doubtful_checkpoints_are_skipped_one_by_one_without_a_charge() {
     assert_eq!(
         reason.as_deref(),
         Some(
-            "attempt 2 failed soon after it had resumed from step 30, so the next one resumes from step 20; \
+            "attempt 2 failed soon after step 30 was restored, so the next one resumes from step 20; \
              this does not count as a retry"
         )
     );
@@ -119,7 +119,7 @@ fn doubtful_checkpoint_is_avoided_until_there_is_a_new_one() {
     let (token, resumed) = begin(&mut test);
     assert_eq!(resumed, Some(20));
     assert!(test.save(1, token, 0, AT, stored(25, 1)));
-    assert_eq!(test.kept(AT), [10, 20, 25]);
+    assert_eq!(test.kept(AT), [30, 10, 20, 25], "the skipped one is set aside");
     stop(&mut test, token);
     assert_eq!([fail(&mut test, SECOND).0, fail(&mut test, SECOND).0], [Some(25), Some(20)]);
 }
@@ -146,8 +146,8 @@ fn doubtful_checkpoints_are_replaced_by_the_first_one_of_a_new_start() {
     test.tick += HOUR;
     assert_eq!((resumed, test.kept(AT)), (None, vec![10, 20, 30]));
     assert!(test.save(1, token, 0, AT, stored(5, 1)));
-    assert_eq!(test.kept(AT), [30, 5], "the furthest one is set aside");
-    assert_eq!(test.state.checkpoints(AT)[1].worked_ms, HOUR);
+    assert_eq!(test.kept(AT), [10, 20, 30, 5], "the others are set aside");
+    assert_eq!(test.state.checkpoints(AT)[3].worked_ms, HOUR);
 }
 
 #[test]

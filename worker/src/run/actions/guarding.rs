@@ -109,8 +109,10 @@ impl ActionRunner {
         let outputs = local.kept.outputs.clone();
         let saver = local.saver.clone();
         let lag_ms = saved.mark.lag_ms;
+        let is_amendment = saved.grade.is_amendment && saved.part.revision > 0;
         let mark = move || {
-            let mut mark = watch.mark(step);
+            // The log ignores the mark of an amendment, unless another rank has new work.
+            let mut mark = if is_amendment { watch.preview_mark(step) } else { watch.mark(step) };
             let good_ms = crate::usage::tensorboard::good_ms(&saver.whose.root);
             // A save may have a bad value that the event files do not show yet, or show with a later step.
             let doubtful = good_ms.and_then(|good_ms| saver.first_guessed_since(good_ms));

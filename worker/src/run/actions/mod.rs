@@ -1,6 +1,7 @@
 //! Executes the agent's actions and returns their results as inputs.
 
 mod ahead;
+mod cancelled;
 mod changes;
 mod checking;
 mod checkpoint;
@@ -232,6 +233,7 @@ impl ActionRunner {
     pub fn follow(&mut self, version: muster_model::compat::version::ClusterVersion) {
         self.rules = version.rules();
         self.format = self.rules.format();
+        self.preparer.savers.set_rules(self.rules);
     }
 
     /// Removes the directories of attempts that the worker does not hold. After a restart of the
@@ -327,8 +329,8 @@ impl ActionRunner {
                         outbox.send(Up::Notice(NoticeMessage { notice: pack(self.format, &notice) }));
                     }
                 }
-                Action::Verdict { token, step, verdict } => {
-                    self.preparer.savers.answer(token, step, verdict);
+                Action::Verdict { token, step, revision, verdict } => {
+                    self.preparer.savers.answer(token, step, revision, verdict);
                 }
                 Action::Signal { token, signal, reach } => self.pass_signal(token.0, signal, reach, outbox),
                 Action::Drain { token } => self.drain(token.0),

@@ -267,7 +267,14 @@ impl Cluster {
             Event::SaveDue { machine, token } => self.save(machine, token),
             Event::Stored { machine, token, step, took_ms } => {
                 let part = Part { manifest: Sha256::default(), size: step, files: 1, ..Part::default() };
-                let saved = Saved { step, part, single: false, took_ms, mark: Default::default() };
+                let saved = Saved {
+                    step,
+                    part,
+                    single: false,
+                    took_ms,
+                    mark: Default::default(),
+                    grade: Default::default(),
+                };
                 self.step(machine, AgentInput::Saved { token, saved });
             }
             Event::Ends { machine, token, killed } => self.ends(machine, token, killed),

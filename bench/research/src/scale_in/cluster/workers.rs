@@ -28,7 +28,7 @@ impl Cluster {
             Action::Launch { order, .. } => self.launch(number, &order),
             Action::Stop { token, grace_ms, .. } => self.stop(number, token, grace_ms),
             Action::Kill { token } => self.at(1, Event::Ends { machine: number, token, killed: true }),
-            Action::Verdict { token, step, verdict } => self.answered(number, token, step, &verdict),
+            Action::Verdict { token, step, verdict, .. } => self.answered(number, token, step, &verdict),
             // The journal is for restarted agents, deadlines are for network failures, and the rest
             // is for faulty devices. None of that occurs here.
             Action::Journal(_)

@@ -1,33 +1,34 @@
 //! Commits checkpoints. This is the only place that does: only for a live attempt with its token,
-//! and only with growing steps. An attempt that was asked to stop may commit until it ends, because
+//! and only with growing steps or revisions. An attempt that was asked to stop may commit until it ends, because
 //! its grace period is meant for that.
 //!
 //! Checkpoints stay after every end of their index, so that a later attempt resumes from the newest
 //! one. They are removed with their job.
 
 use crate::apply::Apply;
+use crate::apply::training::grades::Amendment;
 use muster_model::command::Report;
+use muster_model::compat::version::understood_by;
 use muster_model::event::Event;
 use muster_model::ids::{IndexRef, Token};
-use muster_model::jobs::attempt::{Attempt, Cause, Outcome, StopReason};
+use muster_model::jobs::attempt::{Attempt, Cause, INTERRUPTED, Outcome, StopReason};
 use muster_model::jobs::checkpoint::{Checkpoint, Saved};
 use muster_model::jobs::job_spec::CheckpointSpec;
-use muster_model::jobs::saving::{known, whole};
+use muster_model::jobs::saving::{known, revised, whole};
 use muster_model::reply::Reply;
 use muster_model::time::Tick;
 use muster_model::training::bearing::Bearing;
 use muster_model::training::copies::pinned;
+use muster_model::training::grade::Grade;
+use muster_model::training::lineage::{self, DOUBTFUL_MAX, Quality};
 use muster_model::training::protection::{Mark, Protection, hold, protect};
 use muster_model::training::setback::drop_skipped;
-
-/// Marks a cancelled attempt that still stores its last save. No result makes it a success (I10), and a
-/// rerun queues its index again.
-pub(super) const INTERRUPTED: Cause = Cause::Evicted(StopReason::Hold);
+use std::borrow::Cow;
 
 /// The part of a reported lag that was unsaved work. A stall is lost already. No save is older than the one
 /// `before` it, whatever the clock of a file server says.
 fn lacking_work_ms(lag_ms: u64, before: Option<&Checkpoint>, attempt: &Attempt, now: Tick) -> u64 {
-    let unsaved_ms = match before.filter(|it| it.token == attempt.token) {
+    let unsaved_ms = match before.filter(|it| it.saver() == attempt.token) {
         Some(own) => now.since(own.committed.tick).saturating_add(own.protection.mark.lag_ms),
         None => attempt.started.map_or(0, |started| now.since(started.tick)),
     };
@@ -35,79 +36,173 @@ fn lacking_work_ms(lag_ms: u64, before: Option<&Checkpoint>, attempt: &Attempt, 
     lag_ms.min(unsaved_ms).saturating_sub(stalled_ms)
 }
 
+/// Completes the run time and the mark of a `new` checkpoint from the save before it.
+fn continue_from_last_save(new: &mut Checkpoint, kept: &[Checkpoint], attempt: &Attempt, now: Tick) {
+    // The attempt may have resumed from an older one than the newest, or from none.
+    let before = lineage::saves(kept).rfind(|checkpoint| Some(checkpoint.step) <= attempt.progress.step());
+    let before = before.filter(|it| it.saver() == attempt.token || !attempt.verdicts.has_started_over());
+    if new.quality() > Quality::OnlyLogs {
+        new.worked_ms = Checkpoint::worked(before, attempt, now);
+    }
+    let mark = &mut new.protection.mark;
+    mark.lag_ms = lacking_work_ms(mark.lag_ms, before, attempt, now);
+    if let Some(before) = before {
+        let old = before.protection.mark.bearing;
+        mark.bearing = mark.bearing.after(old);
+        // A folder is also committed for new logs, and then stands where it stood.
+        if mark.bearing.first.is_none() {
+            mark.bearing.newest = old.newest;
+        }
+    }
+}
+
+/// For each of these checkpoints, whether it stays: the last `keep` do, with some exceptions.
+fn survivors(kept: &[Checkpoint], keep: usize, is_tagged: bool) -> Vec<bool> {
+    let old = kept.len().saturating_sub(keep);
+    let mut extra: Vec<Option<usize>> = pinned(kept).to_vec();
+    // Empty checkpoints do not displace the last one with files.
+    let full = kept.iter().rposition(|checkpoint| checkpoint.parts.iter().any(|part| part.files > 0));
+    extra.push(full.filter(|_| is_tagged));
+    // The same for the bytes of each rank. Ranks may write in turn, so only two of these stay.
+    let ranks = kept.last().filter(|_| is_tagged).map_or(0, |newest| newest.parts.len());
+    let written =
+        |rank: usize| kept.iter().rposition(|it| it.parts.get(rank).is_some_and(|part| part.size > 0));
+    let last = (0..ranks).filter_map(written).filter(|position| *position < old);
+    extra.extend([last.clone().min(), last.max()]);
+    let stays = |(position, checkpoint): (usize, &Checkpoint)| {
+        position >= old || extra.contains(&Some(position)) || checkpoint.protection.keeps()
+    };
+    kept.iter().enumerate().map(stays).collect()
+}
+
 impl Apply<'_> {
     /// Records the part of a checkpoint that a rank has stored. The part of the last rank commits
-    /// the checkpoint.
+    /// the checkpoint, or amends one.
     pub(crate) fn saved(&mut self, report: &Report, saved: &Saved) {
-        let (token, rank) = (report.token, report.rank);
-        let mut saved = *saved;
-        if !self.state.rules().resumes_are_judged() {
-            saved.mark.bearing = Bearing::default();
-            saved.mark.begun_outputs = 0;
-            saved.mark.lag_ms = 0;
-        }
-        let saved = &saved;
+        let Report { token, rank, .. } = *report;
+        let saved = &self.as_all_members_read(saved);
+        // 1. Collect the parts.
         let Some(attempt) = self.state.live.get_mut(&token) else { return };
-        let at = attempt.at;
-        let kept = self.state.checkpoints.get(&at).map_or(&[][..], Vec::as_slice);
+        let kept = self.state.checkpoints.get(&attempt.at).map_or(&[][..], Vec::as_slice);
         if known(attempt, kept, rank, saved).is_some() {
             return;
         }
         let offers = &mut attempt.progress.offers;
         offers.retain(|(other, _)| *other != rank);
         let place = offers.partition_point(|(other, _)| *other < rank);
-        offers.insert(place, (rank, *saved));
+        offers.insert(place, (rank, saved.clone()));
         let Some((parts, took_ms)) = whole(attempt, saved) else { return };
-        let (step, number, resumed) = (saved.step, attempt.number, attempt.progress.resumed);
-        // The names of the lowest rank count, whichever rank is the last.
-        let marks = attempt.progress.offers.iter().map(|(_, offer)| offer.mark);
-        let mut mark = marks.reduce(Mark::with).unwrap_or(saved.mark);
-        self.judge_bearing(token, &mark.bearing, true);
-        let Some(attempt) = self.state.live.get_mut(&token) else { return };
-        let kept = self.state.checkpoints.get(&at).map_or(&[][..], Vec::as_slice);
-        // The attempt may have resumed from an older one than the newest, or from none.
-        let before = kept.iter().rfind(|checkpoint| Some(checkpoint.step) <= attempt.progress.step());
-        let before = before.filter(|it| it.token == token || !attempt.verdicts.has_started_over());
-        let worked_ms = Checkpoint::worked(before, attempt, self.stamp.tick);
-        mark.lag_ms = lacking_work_ms(mark.lag_ms, before, attempt, self.stamp.tick);
-        if let Some(before) = before {
-            let old = before.protection.mark.bearing;
-            mark.bearing = mark.bearing.after(old);
-            // A folder is also committed for new logs, and then stands where it stood.
-            if mark.bearing.first.is_none() {
-                mark.bearing.newest = old.newest;
-            }
+        let replaced = revised(attempt, kept, saved).map(|old| old.token);
+        let number = attempt.number;
+        // 2. Combine what the ranks know. The names of the lowest rank count, whichever rank is the last.
+        let offers = std::mem::take(&mut attempt.progress.offers);
+        let mark = offers.iter().map(|(_, offer)| offer.mark).reduce(Mark::with).unwrap_or(saved.mark);
+        let first = offers.first().map_or(saved, |(_, offer)| offer);
+        let of_parts = offers.iter().take(parts.len());
+        let grade = of_parts.fold(first.grade.clone(), |all, (_, offer)| all.with(&offer.grade));
+        self.note_use_of_restored(token, &mark.bearing);
+        self.change_save_facts(token, |facts| facts.delay_ms = facts.delay_ms.saturating_add(grade.delay_ms));
+        // 3. Amend or commit.
+        if let Some(stored_by) = replaced.filter(|_| grade.is_amendment) {
+            self.amend(
+                token,
+                stored_by,
+                saved.step,
+                Amendment { parts, doubtful_files: grade.doubtful_files },
+            );
+        } else {
+            self.commit_checkpoint(Checkpoint {
+                step: saved.step,
+                token,
+                attempt: number,
+                parts,
+                committed: self.stamp,
+                took_ms,
+                protection: Protection { mark, ..Protection::default() },
+                grade: Grade { is_amendment: false, ..grade },
+                ..Checkpoint::default()
+            });
         }
-        attempt.progress.committed = Some(step);
-        let has_unheard_ranks = parts.len() < attempt.seats.len();
-        attempt.progress.offers.clear();
-        attempt.progress.obstacle = None;
+        if self.state.rules().saves_are_graded()
+            && let Some(attempt) = self.state.live.get_mut(&token)
+        {
+            attempt.progress.taken = Some(saved.id());
+        }
+    }
+
+    /// A report without the fields that a member of the cluster's version may lack.
+    fn as_all_members_read(&self, saved: &Saved) -> Saved {
+        let mut saved = saved.clone();
+        if !self.state.rules().resumes_are_judged() {
+            saved.mark.bearing = Bearing::default();
+            saved.mark.begun_outputs = 0;
+            saved.mark.lag_ms = 0;
+        }
+        if !self.state.rules().saves_are_graded() {
+            saved.forget_grade();
+        }
+        saved
+    }
+
+    /// Adds a checkpoint. It is saved work only if the next attempt would resume from it.
+    fn commit_checkpoint(&mut self, mut new: Checkpoint) {
+        let Checkpoint { token, step, attempt: number, .. } = new;
+        let is_graded = self.state.rules().saves_are_graded();
+        self.judge_bearing(token, &new.protection.mark.bearing, new.quality() > Quality::OnlyLogs);
+        let Some(attempt) = self.state.live.get(&token) else { return };
+        let at = attempt.at;
+        let resumed = attempt.progress.resumed;
+        let has_unheard_ranks = new.parts.len() < attempt.seats.len();
+        continue_from_last_save(&mut new, self.state.checkpoints(at), attempt, self.stamp.tick);
+        if is_graded {
+            new.paths = self.state.task_paths(attempt);
+        }
+        let mark = new.protection.mark;
+        let source = new.grade.step_source;
         let kept = self.state.checkpoints.entry(at).or_default();
-        // The attempt may have skipped newer ones, because another attempt had failed with them.
-        let is_skipped = |c: &Checkpoint| c.token != token && Some(c.step) > resumed;
-        drop_skipped(kept, step, is_skipped);
-        kept.push(Checkpoint {
-            step,
-            token,
-            attempt: number,
-            parts,
-            committed: self.stamp,
-            took_ms,
-            worked_ms,
-            protection: Protection { mark, ..Protection::default() },
-            origin: None,
-        });
-        self.protect_checkpoints(at, mark, has_unheard_ranks);
-        self.rotate(at);
-        self.forget_doubt(at);
-        self.count_saved(token, mark.lag_ms);
+        let is_saved_work =
+            new.quality() > Quality::OnlyLogs && Some(new.quality()) >= lineage::best_quality(kept);
+        if is_graded {
+            if is_saved_work {
+                lineage::set_skipped_aside(kept, token, resumed);
+            }
+            lineage::add(kept, new);
+        } else {
+            // The attempt may have skipped newer ones, because another attempt had failed with them.
+            drop_skipped(kept, step, |old| old.token != token && Some(old.step) > resumed);
+            kept.push(new);
+        }
+        if is_saved_work {
+            if let Some(attempt) = self.state.live.get_mut(&token) {
+                attempt.progress.committed = Some(step);
+                attempt.progress.obstacle = None;
+            }
+            self.change_save_facts(token, |facts| facts.committed_source = source);
+            self.protect_checkpoints(at, mark, has_unheard_ranks);
+            self.rotate(at);
+            self.forget_doubt(at);
+            self.count_saved(token, mark.lag_ms);
+        } else {
+            // Only this mark may have a metric that has just stopped being finite.
+            let keep = self.keep_of(at);
+            if let Some(kept) = self.state.checkpoints.get_mut(&at) {
+                protect(kept, keep);
+            }
+            self.rotate(at);
+        }
         self.events.push(Event::CheckpointCommitted { at, number, token, step });
+    }
+
+    /// `checkpoint.keep` of an index.
+    fn keep_of(&self, at: IndexRef) -> usize {
+        let spec = self.state.jobs.get(&at.job).and_then(|job| job.common(at.task).checkpoint.as_deref());
+        spec.map_or(CheckpointSpec::default().keep, |spec| spec.keep) as usize
     }
 
     /// Applies the `mark` of the newest checkpoint. `has_unheard_ranks`: it is not that of all ranks.
     fn protect_checkpoints(&mut self, at: IndexRef, mark: Mark, has_unheard_ranks: bool) {
         let Some(common) = self.state.jobs.get(&at.job).map(|job| job.common(at.task)) else { return };
-        let keep = common.checkpoint.as_deref().map_or(CheckpointSpec::default().keep, |it| it.keep) as usize;
+        let keep = self.keep_of(at);
         let is_guarded = common.process.guard.is_some();
         let may_lag = self.metrics_may_lag(at);
         let Some(kept) = self.state.checkpoints.get_mut(&at) else { return };
@@ -126,23 +221,20 @@ impl Apply<'_> {
 
     /// Removes the checkpoints of an index that are older than its last `keep`, with some exceptions.
     pub(crate) fn rotate(&mut self, at: IndexRef) {
-        let spec = self.state.jobs.get(&at.job).and_then(|job| job.common(at.task).checkpoint.as_deref());
-        let keep = spec.map_or(CheckpointSpec::default().keep, |spec| spec.keep).max(1) as usize;
+        // Of two doubtful checkpoints, the older one may be the whole one.
+        let is_doubtful = lineage::best_quality(self.state.checkpoints(at)) == Some(Quality::Doubtful);
+        let keep = self.keep_of(at).max(if is_doubtful { DOUBTFUL_MAX } else { 1 });
         let is_tagged = self.state.rules().is_tagged();
         let Some(kept) = self.state.checkpoints.get_mut(&at) else { return };
-        let old = kept.len().saturating_sub(keep);
-        let mut extra: Vec<Option<usize>> = pinned(kept).to_vec();
-        // Empty checkpoints do not displace the last one with files.
-        let full = kept.iter().rposition(|checkpoint| checkpoint.parts.iter().any(|part| part.files > 0));
-        extra.push(full.filter(|_| is_tagged));
-        // The same for the bytes of each rank. Ranks may write in turn, so only two of these stay.
-        let ranks = kept.last().filter(|_| is_tagged).map_or(0, |newest| newest.parts.len());
-        let written =
-            |rank: usize| kept.iter().rposition(|it| it.parts.get(rank).is_some_and(|part| part.size > 0));
-        let last = (0..ranks).filter_map(written).filter(|position| *position < old);
-        extra.extend([last.clone().min(), last.max()]);
-        let mut stays = (0..).map(|position| position >= old || extra.contains(&Some(position)));
-        kept.retain(|checkpoint| stays.next() == Some(true) || checkpoint.protection.keeps());
+        let besides = lineage::stay_besides(kept, keep);
+        let rotating: Cow<'_, [Checkpoint]> = if besides.iter().all(Option::is_none) {
+            Cow::Borrowed(kept)
+        } else {
+            kept.iter().zip(&besides).filter(|(_, stays)| stays.is_none()).map(|(it, _)| it.clone()).collect()
+        };
+        let mut survivors = survivors(&rotating, keep, is_tagged).into_iter();
+        let mut stays = besides.into_iter().map(|stays| stays.or_else(|| survivors.next()) == Some(true));
+        kept.retain(|_| stays.next() == Some(true));
     }
 
     /// Records why the saves of an attempt are not committed, and announces it once.
@@ -161,12 +253,20 @@ impl Apply<'_> {
 
     /// Whether a cancellation waits until the last save of this attempt is stored.
     pub(crate) fn keeps_last_save(&self, attempt: &Attempt) -> bool {
-        let common = self.state.jobs.get(&attempt.at.job).map(|job| job.common(attempt.at.task));
-        !attempt.is_outdated()
-            && common.is_some_and(|task| {
-                (task.process.is_strict || task.process.wanted.as_ref().is_some_and(|it| it.search.is_some()))
-                    && task.checkpoint.is_some()
-            })
+        let Some(job) = self.state.jobs.get(&attempt.at.job).filter(|_| !attempt.is_outdated()) else {
+            return false;
+        };
+        let task = job.common(attempt.at.task);
+        let is_trial = task.process.wanted.as_ref().is_some_and(|it| it.search.is_some());
+        ((task.process.is_strict || is_trial) && task.checkpoint.is_some())
+            || (attempt.may_save(task) && self.can_limit_storing(attempt))
+    }
+
+    /// Whether all workers of the attempt end its wait for a store that is down.
+    fn can_limit_storing(&self, attempt: &Attempt) -> bool {
+        let mut workers = attempt.seats.iter().filter_map(|seat| self.state.worker(seat.worker));
+        self.state.rules().cancels_keep_saves()
+            && workers.all(|worker| understood_by(&worker.spec.version).rules().cancels_keep_saves())
     }
 
     /// Lets an attempt whose processes have ended store its last save, and end as cancelled then.
@@ -186,15 +286,16 @@ impl Apply<'_> {
         let Outcome::BadCheckpoint { step, reason } = outcome else { return None };
         let attempt = self.state.live.get(&token)?;
         let (at, stop) = (attempt.at, attempt.stop);
-        if attempt.progress.resumed != Some(*step) || attempt.progress.committed.is_some() {
+        if attempt.progress.restored() != Some(*step) || attempt.progress.committed.is_some() {
             return None;
         }
         // Older local checkpoints usually had the same holders. Each would cost another attempt.
         let lost = self.state.checkpoints(at).iter().filter(|kept| self.state.is_checkpoint_lost(at, kept));
-        let lost: Vec<u64> = lost.map(|kept| kept.step).collect();
+        let bad = lost.chain(self.state.restored_checkpoint(attempt));
+        let bad: Vec<(Token, u64)> = bad.map(|kept| (kept.token, kept.step)).collect();
         if let Some(kept) = self.state.checkpoints.get_mut(&at) {
             // Another rank of the gang may have reported the checkpoint first.
-            kept.retain(|checkpoint| checkpoint.step != *step && !lost.contains(&checkpoint.step));
+            kept.retain(|checkpoint| !bad.contains(&(checkpoint.token, checkpoint.step)));
             if kept.is_empty() {
                 self.state.checkpoints.remove(&at);
             }

@@ -8,6 +8,7 @@ use muster_model::jobs::checkpoint::Checkpoint;
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::reply::Rejection;
 use muster_model::training::copies::Copies;
+use muster_model::training::lineage::at_step;
 use muster_model::training::protection::Protection;
 
 impl State {
@@ -27,7 +28,8 @@ impl Apply<'_> {
             let before = all.len();
             let kept = self.state.checkpoints_of(from.job, Some(no));
             let kept = kept.filter(|(at, it)| it.step == from.step && at.index < task.count());
-            all.extend(kept.map(|(at, it)| (at, it.clone())));
+            let named = kept.filter(|(at, it)| at_step(self.state.checkpoints(*at), from.step) == Some(*it));
+            all.extend(named.map(|(at, it)| (at, it.clone())));
             if all.len() == before {
                 return Err(Rejection::Unchangeable {
                     why: format!("job {} no longer keeps checkpoint {}", from.job, from.step),
@@ -42,7 +44,8 @@ impl Apply<'_> {
     pub(super) fn lend(&mut self, job: JobId, borrowed: Vec<(IndexRef, Checkpoint)>) {
         for (at, checkpoint) in borrowed {
             if let Some(kept) = self.state.checkpoints.get_mut(&at)
-                && let Some(lent) = kept.iter_mut().find(|it| it.step == checkpoint.step)
+                && let Some(lent) =
+                    kept.iter_mut().find(|it| (it.token, it.step) == (checkpoint.token, checkpoint.step))
             {
                 lent.protection.is_lent = true;
             }

@@ -9,7 +9,7 @@ use muster_model::artifacts::artifact::Artifact;
 use muster_model::compat::version::Rules;
 use muster_model::event::Event;
 use muster_model::ids::{Token, WorkerId};
-use muster_model::jobs::attempt::{Attempt, Cause, EXIT_SAVED, Outcome, StopReason};
+use muster_model::jobs::attempt::{Attempt, Cause, EXIT_SAVED, INTERRUPTED, Outcome, StopReason};
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::cause_kind::Retry;
 use muster_model::jobs::checkpoint::next_resume;
@@ -18,6 +18,7 @@ use muster_model::jobs::job::IndexState;
 use muster_model::jobs::retry::ChargedEnd;
 use muster_model::time::Stamp;
 use muster_model::training::first_failure::{FailureKind, RankFailure};
+use muster_model::training::lineage::{Quality, saves};
 use muster_model::workers::worker::WorkerState;
 
 /// Number of consecutive launch failures after which the index fails, because the user's command is
@@ -88,15 +89,14 @@ impl Apply<'_> {
         let doubt = self.doubt(&attempt, &cause);
         let remembered = doubt.as_ref().map_or(&cause, |doubt| &doubt.cause);
         let resumes = next_resume(self.state.checkpoints(at), Some(remembered), self.state.has_dir(at));
-        let resumes = resumes.map(|checkpoint| checkpoint.step);
+        let resumes = resumes.filter(|it| it.quality() > Quality::OnlyLogs).map(|checkpoint| checkpoint.step);
         self.revoke_setback(&attempt, &cause, resumes);
         let by_cluster = self.state.is_from_backup(token) || cause == Cause::NoLeader;
         let starts_elsewhere = self.is_startable_elsewhere(&attempt, &cause);
         if attempt.is_outdated() {
             self.state.checkpoints.remove(&at);
         }
-        let oldest =
-            self.state.checkpoints(at).iter().find(|it| !it.protection.is_set_aside).map(|it| it.step);
+        let oldest = saves(self.state.checkpoints(at)).next().map(|it| it.step);
         let have_all_failed = self.state.has_dir(at)
             && matches!(remembered, Cause::BadCheckpoint { step, .. } if doubt.is_some() && Some(*step) == oldest);
         let Some(job) = self.state.jobs.get_mut(at.job) else { return };
@@ -109,7 +109,7 @@ impl Apply<'_> {
             memory.device = 0;
         }
         let mut next = match failed {
-            Some(step) => try_other(job, &attempt, step, resumes),
+            Some(step) => try_other(job, &attempt, step, resumes, rules),
             None => next_of(job, &attempt, &cause, resumes, by_cluster, starts_elsewhere, rules),
         };
         if cause.kind() == CauseKind::NotFinite && next.state == IndexState::Failed {
@@ -298,15 +298,21 @@ impl Apply<'_> {
 
 /// The next state of an index that has failed with the checkpoint of step `failed`, and resumes
 /// from another one. The failure is not charged, and the retry policy does not matter.
-fn try_other(job: &mut Job, attempt: &Attempt, failed: u64, resumes: Option<u64>) -> Next {
+fn try_other(job: &mut Job, attempt: &Attempt, failed: u64, resumes: Option<u64>, rules: Rules) -> Next {
     let memory = job.remember(attempt.at.task, attempt.at.index);
     memory.attempts = attempt.number;
     (memory.lost, memory.launch, memory.device) = (0, 0, 0);
     let then = resumes
         .map_or_else(|| "starts from the beginning".to_owned(), |older| format!("resumes from step {older}"));
+    let after = if attempt.progress.resumed.is_none() {
+        "the logs of an earlier one were restored".to_owned()
+    } else if attempt.verdicts.has_opened_save() || !rules.saves_are_graded() {
+        format!("it had resumed from step {failed}")
+    } else {
+        format!("step {failed} was restored")
+    };
     let reason = format!(
-        "{}attempt {} failed soon after it had resumed from step {failed}, so the next one {then}; this \
-         does not count as a retry",
+        "{}attempt {} failed soon after {after}, so the next one {then}; this does not count as a retry",
         of_index(job, attempt),
         attempt.number
     );
@@ -493,7 +499,7 @@ pub(crate) fn cause_of(outcome: &Outcome, remnants: &[Remnant], attempt: &Attemp
     let stop = attempt.stop.filter(|stop| *stop != StopReason::Group || !has_failed());
     match (stop, outcome) {
         (Some(StopReason::Cancel), Outcome::Exit(0))
-            if attempt.is_kept() && attempt.failed != Some(super::checkpoint::INTERRUPTED) =>
+            if attempt.is_kept() && attempt.failed != Some(INTERRUPTED) =>
         {
             Cause::Exit(0)
         }

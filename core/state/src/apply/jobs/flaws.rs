@@ -43,9 +43,14 @@ impl Apply<'_> {
                 parts.extend((report.rank > 0).then(|| part.clone()));
             }
         }
+        let is_graded = self.state.rules().saves_are_graded();
         if let Some(attempt) = self.state.live.get_mut(&report.token) {
             attempt.remnants.extend_from_slice(remnants);
             for remnant in attempt.remnants.iter_mut().rev().take(remnants.len()) {
+                if let Remnant::Resume(news) = remnant {
+                    // Members of 0.4.0 store the same row.
+                    news.bearing.is_opened &= is_graded;
+                }
                 if let Remnant::Failure(failure) = remnant {
                     (failure.rank, failure.reported) = (report.rank, self.stamp.tick);
                     failure.gave_cause = attempt.failed.is_none() && attempt.stop.is_none();

@@ -105,19 +105,20 @@ impl Apply<'_> {
         let memory = self.state.jobs.get(&at.job).and_then(|job| job.task(at.task).indices.memory(at.index));
         let is_again = memory.is_some_and(|memory| memory.rollbacks > 0);
         let has_good = kept.iter().any(|it| {
-            it.token == attempt.token
+            it.saver() == attempt.token
                 && !it.protection.mark.is_spoiled
                 && first.is_none_or(|first| it.step < first)
         });
         let has_misled = !has_good && lagged.is_some_and(|found| is_at_once(attempt, found, is_again));
         let misleading = attempt.progress.resumed.filter(|step| has_misled && has_earlier(*step));
         let is_spoiled = |it: &Checkpoint| {
-            it.protection.mark.is_spoiled
-                || misleading == Some(it.step)
-                || (it.token == attempt.token && first.is_some_and(|first| it.step >= first))
+            let is_late = it.saver() == attempt.token && first.is_some_and(|first| it.step >= first);
+            let is_bad = it.protection.mark.is_spoiled || misleading == Some(it.step) || is_late;
+            is_bad && !it.protection.is_skipped
         };
         let good = kept.iter().position(is_spoiled).unwrap_or(kept.len());
-        if good == 0 && kept.last().is_some_and(|newest| newest.worked_ms >= REPEATED_MAX_MS) {
+        let has_none_left = kept[..good].iter().all(|it| it.protection.is_skipped);
+        if has_none_left && kept.last().is_some_and(|newest| newest.worked_ms >= REPEATED_MAX_MS) {
             return false;
         }
         if good == kept.len() && !kept.iter().any(|it| it.protection.is_held) {
@@ -157,10 +158,10 @@ pub(super) fn hold_last_good(kept: &mut [Checkpoint]) {
 /// The first checkpoint of an attempt that may have a bad value that arrives `now`, whatever its step says:
 /// no good value is known to have followed it.
 fn first_doubtful(kept: &[Checkpoint], token: Token, now: Tick) -> Option<u64> {
-    let from = kept.last().filter(|newest| newest.token == token)?.protection.mark.step?;
+    let from = kept.last().filter(|newest| newest.saver() == token)?.protection.mark.step?;
     let is_doubtful = |it: &&Checkpoint| {
         let mark = it.protection.mark;
-        it.token == token
+        it.saver() == token
             && it.step >= from
             && mark.step.is_some()
             && mark.turned.is_empty()

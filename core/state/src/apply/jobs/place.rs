@@ -9,7 +9,6 @@ use muster_model::ids::Token;
 use muster_model::jobs::attempt::{
     Attempt, AttemptState, Cause, RankState, STOP_SLACK_MS, StopReason, first_worker,
 };
-use muster_model::jobs::checkpoint::Progress;
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::placement::{Seat, Share};
 use muster_model::reply::Reply;
@@ -136,7 +135,7 @@ impl Apply<'_> {
         }
         let worker = first_worker(&seats);
         let lease_ms = self.lease_of(placement);
-        let resumed = self.state.next_resume(at).map(|checkpoint| checkpoint.step);
+        let progress = self.state.first_progress(at);
         self.book_queue(at.job);
         self.state.link(Attempt {
             has_new_limit: false,
@@ -153,11 +152,12 @@ impl Apply<'_> {
             asked: None,
             placed: stamp,
             started: None,
-            progress: Progress { resumed, ..Progress::default() },
+            progress,
             lease_ms,
             remnants: Vec::new(),
             verdicts: Verdicts::default(),
         });
+        self.note_restored(token);
         self.judge_start(token);
         self.note_partial_outputs(token);
         self.count_attempt(token);

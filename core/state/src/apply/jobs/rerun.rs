@@ -113,7 +113,11 @@ impl Apply<'_> {
         if !self.state.rules().reruns_include_stopping() {
             return Vec::new();
         }
-        let is_cancelled = |a: &&Attempt| a.stop == Some(StopReason::Cancel) && !a.is_kept();
+        let includes_storing = self.state.rules().cancels_keep_saves();
+        let is_cancelled = |a: &&Attempt| {
+            a.stop == Some(StopReason::Cancel)
+                && (!a.is_kept() || (includes_storing && a.stores_after_cancel()))
+        };
         let live = self.state.live_of_job(target.job).filter(|a| covers(target, a.at)).filter(is_cancelled);
         let stopping: Vec<(Token, IndexRef)> = live.map(|a| (a.token, a.at)).collect();
         for (token, at) in &stopping {

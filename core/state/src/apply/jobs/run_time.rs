@@ -4,6 +4,7 @@
 use crate::apply::Apply;
 use muster_model::jobs::attempt::{Attempt, Cause};
 use muster_model::time::Stamp;
+use muster_model::training::lineage::saves;
 use muster_model::values::duration::Millis;
 
 impl Apply<'_> {
@@ -33,7 +34,7 @@ impl Apply<'_> {
         if !cause.is_interruption() || !self.state.rules().is_tagged() {
             return None;
         }
-        let own = self.state.checkpoints(attempt.at).iter().rfind(|kept| kept.token == attempt.token);
+        let own = saves(self.state.checkpoints(attempt.at)).rfind(|kept| kept.saver() == attempt.token);
         own.map(|kept| kept.committed)
     }
 }

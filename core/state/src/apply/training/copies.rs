@@ -5,6 +5,7 @@ use crate::apply::Apply;
 use muster_model::ids::WorkerId;
 use muster_model::reply::Reply;
 use muster_model::training::copies::{News, PartId};
+use muster_model::training::lineage::newest_save;
 
 impl Apply<'_> {
     pub(crate) fn note_copy(&mut self, worker: WorkerId, id: PartId, news: News) -> Reply {
@@ -27,7 +28,7 @@ impl Apply<'_> {
                 copies.peer.take_if(|holder| holder.worker == worker);
             }
         }
-        let newest = kept.last().map(|newest| newest.step);
+        let newest = newest_save(kept).map(|newest| newest.step);
         // The leader learns of checkpoints with the changes of their live attempt.
         let token = self.state.attempt_of(at).map(|attempt| attempt.token);
         let live = token.and_then(|token| self.state.live.get_mut(&token).map(|it| it.progress.step()));

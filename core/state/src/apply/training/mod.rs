@@ -2,6 +2,7 @@
 
 mod copies;
 mod evictions;
+pub(super) mod grades;
 mod pace;
 mod partial_outputs;
 mod setback;

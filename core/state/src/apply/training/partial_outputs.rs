@@ -10,9 +10,10 @@ impl Apply<'_> {
     pub(crate) fn note_partial_outputs(&mut self, token: Token) {
         let Some(attempt) = self.state.live.get(&token) else { return };
         let at = attempt.at;
-        let Some(step) = attempt.progress.resumed else { return self.forget_partial_outputs(at) };
-        let resumed = self.state.checkpoints(at).iter().rfind(|it| it.step == step);
-        let Some(resumed) = resumed else { return };
+        if attempt.progress.resumed.is_none() {
+            return self.forget_partial_outputs(at);
+        }
+        let Some(resumed) = self.state.restored_checkpoint(attempt) else { return };
         let Some(job) = self.state.job(at.job) else { return };
         let Some(task) = job.spec.task(at.task) else { return };
         let Some(dir) = job.common(at.task).checkpoint.as_deref().and_then(|it| it.dir.as_deref()) else {

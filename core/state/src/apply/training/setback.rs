@@ -9,18 +9,34 @@ use muster_model::jobs::checkpoint::Checkpoint;
 use muster_model::jobs::flaw::{Flaw, JobFlaw, Remnant};
 use muster_model::reply::Reply;
 use muster_model::training::bearing::{Bearing, ResumeNews};
+use muster_model::training::lineage::{Quality, best_quality, newest_save};
 use muster_model::training::setback::{Setback, Symptom, in_line, keep_furthest};
 
 impl State {
     /// The checkpoints up to the one from which the attempt resumed. Empty if that is not kept any more.
     fn resumed_line(&self, attempt: &Attempt) -> &[Checkpoint] {
         let kept = in_line(self.checkpoints(attempt.at));
-        let place = kept.iter().position(|it| Some(it.step) == attempt.progress.resumed);
+        let resumed = self.restored_checkpoint(attempt).filter(|_| attempt.progress.resumed.is_some());
+        let place = resumed.and_then(|resumed| kept.iter().position(|it| std::ptr::eq(it, resumed)));
         place.map_or(&[], |place| &kept[..=place])
     }
 
     /// What this bearing shows, unless the attempt has its verdict already.
     fn new_symptom(&self, attempt: &Attempt, bearing: &Bearing, has_saved: bool) -> Option<Symptom> {
+        let mut bearing = *bearing;
+        let mut has_saved = has_saved;
+        if self.rules().saves_are_graded() {
+            let is_opened = bearing.is_opened || attempt.verdicts.has_opened_save();
+            bearing.is_unopened &= !is_opened;
+            if self.has_dir(attempt.at) {
+                // Some programs load their save, and count from 0 in a new folder.
+                if is_opened {
+                    return None;
+                }
+                // In a folder, only the replacement of a save sets this.
+                has_saved |= bearing.is_unopened;
+            }
+        }
         let symptom = bearing.symptom(self.resumed_line(attempt), has_saved)?;
         // A replacement may get its state from its peers, so only its steps show a setback.
         if !matches!(symptom, Symptom::StepsBack { .. }) && self.has_joined_peers(attempt) {
@@ -38,8 +54,13 @@ impl State {
             let flaw = Flaw::BestMissing { name: best.clone() };
             self.job(at.job).is_some_and(|job| job.takes_flaw(at.task, Some(at.index), &flaw))
         };
+        let lacks_open = news.bearing.is_opened
+            && self.rules().saves_are_graded()
+            && attempt.progress.restored().is_some()
+            && !attempt.verdicts.has_opened_save();
         self.rules().resumes_are_judged()
-            && (self.new_symptom(attempt, &of_one_rank(attempt, news.bearing), false).is_some()
+            && (lacks_open
+                || self.new_symptom(attempt, &of_one_rank(attempt, news.bearing), false).is_some()
                 || news.missing_best.as_ref().is_some_and(lacks_warning))
     }
 }
@@ -59,6 +80,7 @@ impl Apply<'_> {
         if let Some(name) = news.missing_best.clone() {
             self.job_mut(at.job).record_flaw(at.task, Some(at.index), Flaw::BestMissing { name });
         }
+        self.note_use_of_restored(token, &bearing);
         self.judge_bearing(token, &bearing, false);
         Reply::Done
     }
@@ -91,27 +113,32 @@ impl Apply<'_> {
             return;
         };
         let at = attempt.at;
+        // Logs are no work that could be lost.
+        if best_quality(self.state.checkpoints(at)) == Some(Quality::OnlyLogs) {
+            return;
+        }
         let memory = self.state.job(at.job).and_then(|job| job.task(at.task).indices.memory(at.index));
         if let Some(Cause::BadCheckpoint { step, .. }) = memory.and_then(|memory| memory.cause.as_ref()) {
             // Checkpoints that are damaged in the store are not kept.
-            let step = in_line(self.state.checkpoints(at)).last().map_or(*step, |newest| newest.step);
+            let step = newest_save(self.state.checkpoints(at)).map_or(*step, |newest| newest.step);
             self.set_back(token, step, Symptom::Unusable);
         }
     }
 
     fn set_back(&mut self, token: Token, step: u64, symptom: Symptom) {
+        let is_graded = self.state.rules().saves_are_graded();
         let Some(attempt) = self.state.live.get_mut(&token) else { return };
         let at = attempt.at;
         let spec = self.state.jobs.get(&at.job).and_then(|job| job.common(at.task).checkpoint.as_deref());
         let has_dir = spec.is_some_and(|spec| spec.dir.is_some());
-        let setback = Setback { attempt: attempt.number, step, symptom, has_dir };
+        let setback = Setback { attempt: attempt.number, step, symptom, has_dir, is_graded };
         attempt.verdicts.setback = Some(Box::new(setback));
         let has_saved = attempt.progress.committed.is_some();
         // Its own checkpoints, if it has any already, have counted the earlier work.
         let sheet = attempt.progress.timesheet.as_deref_mut().filter(|_| setback.loses_work());
         let lost_ms = sheet.map_or(0, |sheet| std::mem::take(&mut sheet.from_ms));
         if let Some(kept) = self.state.checkpoints.get_mut(&at) {
-            let earlier = kept.iter().take_while(|it| it.token != token).count();
+            let earlier = kept.iter().take_while(|it| it.saver() != token).count();
             let (earlier, own) = kept.split_at_mut(earlier);
             keep_furthest(earlier);
             own.iter_mut().for_each(|it| it.worked_ms = it.worked_ms.saturating_sub(lost_ms));

@@ -1,11 +1,12 @@
-//! Doubtful checkpoints. An attempt that fails right after it has resumed from a checkpoint of
+//! Checkpoints with which an attempt has failed. An attempt that fails right after it has resumed from a checkpoint of
 //! `checkpoint.watch` or `checkpoint.dir` may have been unable to load it, because the program ended while it was
 //! saving. The next attempt then uses the checkpoint before, and the failure is not charged.
 //!
 //! Each checkpoint is tried once, so a program that always fails costs a few attempts more. After
 //! that, the cause is another one: all attempts resume from the newest checkpoint, and their
-//! failures are charged. Nothing is removed until an attempt commits a new checkpoint, which also
-//! ends all doubts.
+//! failures are charged. A new checkpoint ends all doubts, and sets the skipped ones aside.
+//!
+//! Out of scope: the doubt that a worker has about a save, which is in its grade.
 
 use crate::apply::Apply;
 use crate::jobs::job::Job;
@@ -13,6 +14,8 @@ use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::{Attempt, Cause, EXIT_SAVED};
 use muster_model::jobs::checkpoint::{FAILS_WITHOUT, LOADED_MS, next_resume};
 use muster_model::jobs::flaw::Remnant;
+use muster_model::training::lineage::{Quality, best_quality};
+use muster_model::workers::task_paths;
 
 /// What an index remembers of the attempts that failed with its checkpoints.
 #[derive(Debug, PartialEq, Eq)]
@@ -24,17 +27,27 @@ pub(crate) struct Doubt {
     pub failed: Option<u64>,
 }
 
+/// Whether another attempt follows if the one that is ending is charged.
+fn has_retry_left(job: &Job, at: IndexRef) -> bool {
+    let charged = job.task(at.task).indices.memory(at.index).map_or(0, |memory| memory.charged);
+    charged + 1 < job.common(at.task).retry.attempts
+}
+
 impl Apply<'_> {
     /// The doubt after the end of an attempt. `None` if its index has no reason to avoid its newest
     /// checkpoint.
     pub(crate) fn doubt(&self, attempt: &Attempt, cause: &Cause) -> Option<Doubt> {
-        let (at, resumed) = (attempt.at, attempt.progress.resumed);
+        let at = attempt.at;
+        let resumed = attempt.progress.restored();
         if attempt.progress.committed.is_some() || !self.state.rules().older_checkpoints_are_tried() {
             return None;
         }
         let (job, kept) = (self.state.jobs.get(&at.job)?, self.state.checkpoints(at));
         // A user has chosen the checkpoint of another job, so the task never starts without it.
-        let is_kept = |step: u64| kept.iter().any(|it| it.step == step && it.origin.is_none());
+        let own = kept.iter().filter(|it| it.origin.is_none() && !it.protection.is_skipped);
+        // The logs of each attempt replace those of the one before, with another step.
+        let has_only_logs = best_quality(kept) == Some(Quality::OnlyLogs);
+        let is_kept = |step: u64| own.clone().any(|it| it.step == step || has_only_logs);
         let memory = job.task(at.task).indices.memory(at.index);
         let before = memory.and_then(|memory| memory.cause.as_ref());
         // A program that asked for another run had finished its checkpoint. If this failure did not
@@ -68,7 +81,20 @@ impl Apply<'_> {
             || self.state.checkpoints(attempt.at).iter().flat_map(|it| &it.parts).any(|it| it.files > 0);
         let is_watched =
             checkpoint.is_some_and(|spec| spec.is_watched() && (spec.dir.is_none() || is_restored()));
-        is_watched && self.is_early_failure(attempt, cause)
+        let has_advanced = attempt.verdicts.saves.as_ref().is_some_and(|facts| facts.has_advanced);
+        // Before the task ends for good, the save is suspected after all.
+        let is_excused = self.has_other_paths(attempt) && has_retry_left(job, attempt.at);
+        is_watched && self.is_early_failure(attempt, cause) && !has_advanced && !is_excused
+    }
+
+    /// Whether the attempt got a complete checkpoint that was saved under other paths. Absolute paths in it explain
+    /// a failure then. A doubt about the save is the likelier cause, and a start without it has no such paths.
+    fn has_other_paths(&self, attempt: &Attempt) -> bool {
+        let restored = self.state.restored_checkpoint(attempt).filter(|it| it.quality() == Quality::Complete);
+        let paths = self.state.task_paths(attempt);
+        // If each attempt has its own paths, the programs that resume there do not depend on them.
+        let changed = restored.and_then(|it| task_paths::changed(&it.paths, &paths));
+        changed.is_some_and(|(old, new)| !old.is_empty() && !new.is_empty())
     }
 
     fn is_early_failure(&self, attempt: &Attempt, cause: &Cause) -> bool {

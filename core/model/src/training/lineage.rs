@@ -1,0 +1,136 @@
+//! Which of the kept checkpoints of an index an attempt can resume from, and which stay besides `keep`.
+//! Out of scope: the rotation of the others, and what protects them from it.
+//!
+//! ```text
+//! kept:  set aside ...  |  complete ...  |  doubtful, and newer than all complete ones ...
+//!        (--from-step)     (resumed)        (--from-step; resumed only if none is complete)
+//! ```
+
+use super::setback::in_line;
+use crate::ids::Token;
+use crate::jobs::checkpoint::Checkpoint;
+use crate::sort::Order;
+use std::cmp::Reverse;
+
+/// Number of doubtful checkpoints that stay behind the newest complete one, and among the skipped ones.
+pub const DOUBTFUL_MAX: usize = 2;
+/// Number of complete checkpoints that stay after a resume has skipped them.
+pub const SKIPPED_MAX: usize = 3;
+
+/// How much a checkpoint is worth to a resume, worst first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Quality {
+    OnlyLogs,
+    Doubtful,
+    Complete,
+}
+
+impl Checkpoint {
+    #[must_use]
+    pub fn quality(&self) -> Quality {
+        match self.grade.doubt {
+            None => Quality::Complete,
+            Some(_) if self.grade.has_only_logs() => Quality::OnlyLogs,
+            Some(_) => Quality::Doubtful,
+        }
+    }
+}
+
+/// The best quality among the checkpoints that are not set aside.
+#[must_use]
+pub fn best_quality(kept: &[Checkpoint]) -> Option<Quality> {
+    in_line(kept).iter().map(Checkpoint::quality).max()
+}
+
+/// The checkpoints that an attempt can get, oldest first: those of the best quality.
+pub fn candidates(kept: &[Checkpoint]) -> impl DoubleEndedIterator<Item = &Checkpoint> + Clone {
+    let best = best_quality(kept);
+    in_line(kept).iter().filter(move |it| Some(it.quality()) == best)
+}
+
+/// The checkpoints that count as saved work, oldest first.
+pub fn saves(kept: &[Checkpoint]) -> impl DoubleEndedIterator<Item = &Checkpoint> + Clone {
+    candidates(kept).filter(|it| it.quality() > Quality::OnlyLogs)
+}
+
+/// The newest checkpoint that counts as saved work.
+#[must_use]
+pub fn newest_save(kept: &[Checkpoint]) -> Option<&Checkpoint> {
+    saves(kept).next_back()
+}
+
+/// The newest checkpoint without a doubt. A voluntary stop relies only on such a one.
+#[must_use]
+pub fn newest_complete(kept: &[Checkpoint]) -> Option<&Checkpoint> {
+    newest_save(kept).filter(|it| it.quality() == Quality::Complete)
+}
+
+/// The checkpoint that a step names. A later run can reach the step of one that it has skipped; then the better
+/// one counts, or else the later one.
+#[must_use]
+pub fn at_step(kept: &[Checkpoint], step: u64) -> Option<&Checkpoint> {
+    kept.iter().filter(|it| it.step == step).max_by_key(|it| it.quality())
+}
+
+/// Sets aside what the attempt with this token has skipped when it resumed from the step `resumed`.
+pub fn set_skipped_aside(kept: &mut Vec<Checkpoint>, token: Token, resumed: Option<u64>) {
+    kept.retain(|it| it.quality() > Quality::OnlyLogs || it.protection.is_lent);
+    for checkpoint in kept.iter_mut() {
+        let is_skipped = checkpoint.saver() != token && Some(checkpoint.step) > resumed;
+        if is_skipped || checkpoint.protection.is_set_aside {
+            checkpoint.protection.is_set_aside = true;
+            checkpoint.protection.is_skipped = true;
+        }
+    }
+    kept.order_by_key(|checkpoint| !checkpoint.protection.is_set_aside);
+}
+
+/// Adds a new checkpoint. It replaces one of its step that is no better, and one that has only logs. Worse ones
+/// that are neither set aside nor protected are no longer needed.
+pub fn add(kept: &mut Vec<Checkpoint>, new: Checkpoint) {
+    kept.retain(|old| {
+        let is_replaced = old.step == new.step && old.quality() <= new.quality();
+        let is_superseded = old.quality() < new.quality() && !old.protection.keeps();
+        old.protection.is_lent || !(is_replaced || is_superseded || old.quality() == Quality::OnlyLogs)
+    });
+    kept.push(new);
+}
+
+/// For each kept checkpoint: whether it stays besides `keep`, or `None` if the rotation decides.
+#[must_use]
+pub fn stay_besides(kept: &[Checkpoint], keep: usize) -> Vec<Option<bool>> {
+    let best = best_quality(kept);
+    // The newest one that the rotation no longer needs.
+    let rotated = candidates(kept).rev().nth(keep);
+    let stays = |(place, checkpoint): (usize, &Checkpoint)| {
+        if checkpoint.protection.is_skipped {
+            Some(checkpoint.protection.is_lent || skipped_stays(kept, place, rotated))
+        } else if checkpoint.protection.is_set_aside || Some(checkpoint.quality()) == best {
+            None
+        } else {
+            Some(checkpoint.protection.keeps() || doubtful_stays(checkpoint, &kept[place + 1..]))
+        }
+    };
+    kept.iter().enumerate().map(stays).collect()
+}
+
+/// A doubtful checkpoint stays until a better one follows, or too many that are as doubtful.
+fn doubtful_stays(checkpoint: &Checkpoint, later: &[Checkpoint]) -> bool {
+    let quality = checkpoint.quality();
+    later.iter().all(|it| it.quality() <= quality)
+        && later.iter().filter(|it| it.quality() == quality).count() < DOUBTFUL_MAX
+}
+
+/// The furthest skipped checkpoints stay until the run has passed them so far that they would be `rotated` away.
+fn skipped_stays(kept: &[Checkpoint], place: usize, rotated: Option<&Checkpoint>) -> bool {
+    let own = &kept[place];
+    let is_passed = rotated.is_some_and(|it| {
+        it.quality() >= own.quality() && it.step > own.step && it.worked_ms >= own.worked_ms
+    });
+    let mut alike: Vec<usize> = (0..kept.len())
+        .filter(|other| kept[*other].protection.is_skipped && kept[*other].quality() == own.quality())
+        .collect();
+    alike.order_by_key(|other| Reverse((kept[*other].worked_ms, *other)));
+    let most = if own.quality() == Quality::Complete { SKIPPED_MAX } else { DOUBTFUL_MAX };
+    !is_passed && (own.protection.is_furthest || alike.iter().take(most).any(|other| *other == place))
+}
