@@ -186,6 +186,7 @@ class AttemptDoc(TypedDict):
     cause_subject: NotRequired[str | None]
     cause_text: str | None
     checkpoint_step: int | None
+    checkpoint_step_source: NotRequired[str | None]
     devices: list[str]
     ended: str | None
     failed_process: NotRequired[RankProcessDoc | None]
@@ -201,7 +202,10 @@ class AttemptDoc(TypedDict):
     pruned: NotRequired[bool]
     rank_failures: NotRequired[list[RankFailureDoc]]
     ranks: NotRequired[list[RankDoc]]
+    resume_opened: NotRequired[bool]
+    resumed_doubt: NotRequired[str | None]
     resumed_step: int | None
+    resumed_step_source: NotRequired[str | None]
     started: str | None
     state: str
     token: int
@@ -545,17 +549,24 @@ class CheckpointDoc(TypedDict):
     attempt: int
     committed: str
     copies: int
+    doubt: NotRequired[str | None]
+    doubtful_files: NotRequired[list[str]]
     files: int
     holders: list[str]
     index: int | None
     job: int
     lag_seconds: float
     local_only: bool
+    only_logs: NotRequired[bool]
     ranks: int
+    restored_for: NotRequired[list[int]]
     resumed_by: int | None
     resumed_by_all: list[int]
+    revision: int
     size: int
+    skipped: NotRequired[bool]
     step: int
+    step_source: NotRequired[str | None]
     task: str
     token: int
     took_seconds: float
@@ -565,11 +576,13 @@ class CheckpointFile(TypedDict):
     """How a task saves progress, and how it is asked to stop."""
 
     dir: NotRequired[str | None]
+    done: NotRequired[str | None]
     every: NotRequired[Duration | None]
     exit_zero: NotRequired[ExitZeroFile | None]
     grace: NotRequired[Duration | None]
     keep: NotRequired[int | None]
     local: NotRequired[bool | None]
+    resume: NotRequired[Run | None]
     resume_all: NotRequired[bool | None]
     settle: NotRequired[Duration | None]
     signal: NotRequired[str | None]
@@ -996,6 +1009,7 @@ class EffectiveTimeDoc(TypedDict):
     attempts_without_steps: int
     best_interval_seconds: float | None
     between_faults_seconds: float | None
+    delay_seconds: float
     effective_seconds: float
     first_attempt: int
     interruptions: list[InterruptionDoc]
@@ -1300,6 +1314,7 @@ class IndexDoc(TypedDict):
     matrix: dict[str, str]
     params: dict[str, str]
     pruned: NotRequired[bool]
+    resume: NotRequired[str | None]
     run: str
 
 
@@ -2978,6 +2993,7 @@ class TaskDoc(TypedDict):
     packages: NotRequired[str | None]
     reason: str | None
     requests: NotRequired[str | None]
+    resume: NotRequired[str | None]
     reused: int
     reused_from: NotRequired[list[int]]
     rule: str

@@ -48,7 +48,7 @@ pub use cost::{BudgetDoc, BudgetsDoc, ClassesDoc, CostDoc, CostRowDoc};
 pub use event::{EventDoc, EventsDoc};
 pub use jobs::batch::BatchDoc;
 pub use jobs::builds::BuildsDoc;
-pub use jobs::checkpoint::{CheckpointDoc, CheckpointsDoc};
+pub use jobs::checkpoint::{CheckpointDoc, CheckpointsDoc, marked_step, step_remark};
 pub use jobs::comparison::{ComparedMetricDoc, ComparedRunDoc, ComparisonDoc};
 pub use jobs::counts::CountsDoc;
 pub use jobs::effective::{EffectiveTimeDoc, InterruptionDoc, TimePartDoc};

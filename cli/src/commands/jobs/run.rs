@@ -435,7 +435,7 @@ fn output_follows(interrupt: Interrupt) -> &'static str {
 
 /// How to continue a cancelled job that has `saved` its progress. `None` if it has no checkpoint.
 fn to_continue(job: u64, saved: &CheckpointsDoc) -> Option<String> {
-    let newest = saved.checkpoints.last()?;
+    let newest = saved.checkpoints.iter().rfind(|it| !it.only_logs)?;
     let from = if newest.index.is_some() { "its checkpoints" } else { "its newest checkpoint" };
     Some(format!("hint: `muster rerun {job} --failed` continues from {from}"))
 }

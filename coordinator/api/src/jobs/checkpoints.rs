@@ -12,6 +12,7 @@ use muster_model::ids::{IndexRef, TaskNo, Token, WorkerId};
 use muster_model::jobs::checkpoint::{Checkpoint, manifest_key, prefix, stored_at};
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_spec::JobSpec;
+use muster_model::training::lineage::Quality;
 use muster_node::error::ApiError;
 use muster_node::forward::Forward;
 use muster_node::store::StoreError;
@@ -92,7 +93,7 @@ impl Service {
         rank: u32,
     ) -> Result<Option<String>, ApiError> {
         let Some(part) = kept.parts.get(rank as usize) else { return Ok(None) };
-        let key = manifest_key(at, kept.token, kept.step, rank);
+        let key = manifest_key(at, kept.token, kept.step, rank, part.revision);
         if part.copies.is_pending {
             let hint =
                 "wait for its upload, or choose an older step; see `muster checkpoint list`".to_owned();
@@ -112,8 +113,10 @@ impl Service {
 
 /// Whether an object belongs to the checkpoints of this index. The right to see a job opens no others.
 fn is_of_index(key: &str, at: IndexRef) -> bool {
-    let is_name =
-        |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
+    let is_word =
+        |word: &str| !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
+    // The folder of a revision has a dot in its name.
+    let is_name = |name: &str| name.split('.').all(is_word);
     key.strip_prefix(&format!("{}/", prefix(at))).is_some_and(|rest| rest.split('/').all(is_name))
 }
 
@@ -168,7 +171,9 @@ pub(super) fn left_behind(state: &State, old: &Job, new: &JobSpec, from: &BTreeS
                 )
         };
         let kept = state.checkpoints_of(id, Some(no)).filter(|(at, _)| is_open(at.index));
-        let (step, name) = (kept.map(|(_, kept)| kept.step).max()?, &task.name);
+        let saves = kept.map(|(_, kept)| kept).filter(|it| it.quality() > Quality::OnlyLogs);
+        let step = saves.max_by_key(|it| (!it.protection.is_skipped, it.quality(), it.step))?.step;
+        let name = &task.name;
         Some(format!(
             "{name} starts from the beginning, without checkpoint {step} of job {id}; to continue from it, \
              cancel the new job and repeat the command with `--from-step {step}`; a failed job also \
@@ -188,6 +193,7 @@ mod tests {
     fn checkpoint_download_reads_only_objects_of_its_index() {
         let at = IndexRef::new(JobId(1), TaskNo(0), 2);
         assert!(is_of_index("checkpoints/1/0/2/7/500/rank-0/ab12", at));
+        assert!(is_of_index("checkpoints/1/0/2/7/500/rank-0.v3/ab12", at));
         for key in ["checkpoints/1/0/20/7/5/a", "checkpoints/1/0/2/../3/a", "checkpoints/1/0/2/", "logs/1"] {
             assert!(!is_of_index(key, at), "{key}");
         }

@@ -5,6 +5,7 @@ use muster_documents::{AttemptDoc, JobDoc};
 use muster_model::ids::{IndexRef, JobId};
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::checkpoint::LOADED_MS;
+use muster_model::training::lineage::Quality;
 use muster_model::values::rfc3339::parse_rfc3339;
 use muster_state::State;
 
@@ -18,7 +19,8 @@ pub(crate) fn name_checkpoints(state: &State, doc: &mut JobDoc) {
         for attempt in &mut task.attempts {
             let position = attempt.index.and_then(|index| array?.position(index)).unwrap_or(0);
             let kept = state.checkpoints(IndexRef::new(job.id, no, position));
-            let steps: Vec<u64> = kept.iter().map(|checkpoint| checkpoint.step).collect();
+            let steps: Vec<u64> =
+                kept.iter().filter(|it| it.quality() > Quality::OnlyLogs).map(|it| it.step).collect();
             if let (Some(end), Some(text)) = (after_resume(attempt, &steps), &mut attempt.cause_text) {
                 text.push_str(&end);
             }
@@ -42,7 +44,12 @@ fn after_resume(attempt: &AttemptDoc, kept: &[u64]) -> Option<String> {
         [step] => format!("; if that checkpoint is the cause: step {step} is still stored"),
         steps => format!("; if that checkpoint is the cause: steps {} are still stored", steps.join(", ")),
     };
-    Some(format!(", {} s after it had resumed from step {resumed}{stored}", ran_ms.div_ceil(1_000)))
+    let after = if attempt.resume_opened {
+        format!("it had resumed from step {resumed}")
+    } else {
+        format!("step {resumed} was restored")
+    };
+    Some(format!(", {} s after {after}{stored}", ran_ms.div_ceil(1_000)))
 }
 
 #[cfg(test)]
@@ -58,6 +65,7 @@ mod tests {
                 started: Some(rfc3339(0)),
                 ended: Some(rfc3339(ran_ms)),
                 resumed_step: resumed,
+                resume_opened: true,
                 checkpoint_step: committed,
                 ..AttemptDoc::default()
             };

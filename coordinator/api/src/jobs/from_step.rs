@@ -7,6 +7,7 @@ use muster_model::jobs::checkpoint::Checkpoint;
 use muster_model::jobs::job::TaskOutcome;
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::training::guard::Continued;
+use muster_model::training::lineage::at_step;
 use muster_node::error::ApiError;
 use muster_state::{Job, State};
 use std::collections::BTreeSet;
@@ -49,7 +50,10 @@ pub(super) fn continue_from(
             );
             return Err(refused(why, "remove the later saves there, and leave out --from-step".to_owned()));
         }
-        let kept = || state.checkpoints_of(old.id, Some(*no)).map(|(_, it)| it).filter(|it| it.step == step);
+        let kept = || {
+            let of_step = state.checkpoints_of(old.id, Some(*no)).filter(|(_, it)| it.step == step);
+            of_step.filter(|(at, it)| at_step(state.checkpoints(*at), step) == Some(*it)).map(|(_, it)| it)
+        };
         if !kept().all(Checkpoint::is_stored) {
             let why = format!("checkpoint {step} of {name} is only on workers, and not in the store yet");
             return Err(refused(why, format!("`muster checkpoint list {}` shows those that are", old.id)));
@@ -59,6 +63,9 @@ pub(super) fn continue_from(
             warnings.push(format!(
                 "{without} of {count} indices of {name} have no checkpoint {step}, and start from the beginning"
             ));
+        }
+        if let Some(doubt) = kept().find_map(|it| it.grade.doubt.as_ref()) {
+            warnings.push(format!("checkpoint {step} of {name} is doubtful, because {doubt}"));
         }
         if kept().any(|it| !it.protection.mark.not_finite.is_empty()) {
             warnings.push(format!("a metric of {name} was NaN or infinite at checkpoint {step}"));

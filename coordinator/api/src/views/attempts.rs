@@ -1,5 +1,6 @@
 //! Documents of attempts, and the choice of those that a long array lists.
 
+use super::checkpoints::source_name;
 use super::convert::{attempt_state, devices, time, user_index};
 use super::untimed::UntimedWork;
 use muster_documents::{AttemptDoc, EndFacts, LISTED_MAX, RankDoc, TaskDoc};
@@ -9,6 +10,7 @@ use muster_model::jobs::attempt::{Attempt, RankState};
 use muster_model::jobs::job_change::JobNote;
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::jobs::placement::Seat;
+use muster_model::training::stall::Verdicts;
 use muster_state::{History, State};
 use std::collections::{BTreeSet, VecDeque};
 
@@ -204,7 +206,7 @@ pub(super) fn ended_doc(state: &State, spec: &JobSpec, notes: &[JobNote], ended:
         kept: super::flaws::kept(ended),
         pruned: is_pruned,
         worker_removed: ended.seats.iter().any(|seat| state.worker(seat.worker).is_none()),
-        ..AttemptDoc::default()
+        ..with_save_facts(&ended.verdicts)
     };
     with_ranks(doc, ranks, is_gang)
 }
@@ -228,9 +230,21 @@ pub(super) fn live_doc(state: &State, spec: &JobSpec, attempt: &Attempt) -> Atte
         asked_to_stop: attempt.asked.map(time),
         unreachable: state.is_unreachable(attempt),
         failed_rank: super::first_failure::so_far(attempt),
-        ..AttemptDoc::default()
+        ..with_save_facts(&attempt.verdicts)
     };
     with_ranks(doc, ranks, !attempt.ranks.is_empty())
+}
+
+/// A document with only the facts about the checkpoints of an attempt.
+fn with_save_facts(verdicts: &Verdicts) -> AttemptDoc {
+    let Some(facts) = verdicts.saves.as_deref() else { return AttemptDoc::default() };
+    AttemptDoc {
+        resume_opened: facts.is_opened,
+        resumed_doubt: facts.restored_doubt.as_ref().map(ToString::to_string),
+        resumed_step_source: source_name(facts.restored_source),
+        checkpoint_step_source: source_name(facts.committed_source),
+        ..AttemptDoc::default()
+    }
 }
 
 /// Whether it depends on others in its group how much of the attempt's work is lost.

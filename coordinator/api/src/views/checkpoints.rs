@@ -7,6 +7,8 @@ use muster_model::command::Target;
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::Cause;
 use muster_model::jobs::checkpoint::Checkpoint;
+use muster_model::training::grade::StepSource;
+use muster_model::training::lineage::Quality;
 use muster_node::error::ApiError;
 use muster_state::{Job, State};
 use std::collections::BTreeMap;
@@ -14,8 +16,14 @@ use std::collections::BTreeMap;
 /// Maximum number of checkpoints in a list. Further ones are only counted.
 const CHECKPOINTS_MAX: usize = 10_000;
 
-/// The numbers of the attempts that resumed from a step, by their fencing tokens.
-type Resumed = BTreeMap<Token, u32>;
+/// The attempts that resumed from a step, by their fencing tokens.
+type Resumed = BTreeMap<Token, Resumer>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Resumer {
+    number: u32,
+    has_opened: bool,
+}
 
 impl Service {
     /// `muster checkpoint list`: the kept checkpoints of a job, a task or an index.
@@ -33,7 +41,9 @@ impl Service {
                 if let Some(step) =
                     ended.resumed.filter(|_| has_begun(&ended.cause) && !ended.verdicts.has_started_over())
                 {
-                    began.entry((ended.at, step)).or_default().insert(ended.token, ended.number);
+                    let resumer =
+                        Resumer { number: ended.number, has_opened: ended.verdicts.has_opened_save() };
+                    began.entry((ended.at, step)).or_default().insert(ended.token, resumer);
                 }
                 true
             })?;
@@ -47,7 +57,9 @@ impl Service {
             for attempt in state.live_of_job(id) {
                 if let Some(step) = attempt.progress.resumed.filter(|_| !attempt.verdicts.has_started_over())
                 {
-                    began.entry((attempt.at, step)).or_default().insert(attempt.token, attempt.number);
+                    let resumer =
+                        Resumer { number: attempt.number, has_opened: attempt.verdicts.has_opened_save() };
+                    began.entry((attempt.at, step)).or_default().insert(attempt.token, resumer);
                 }
             }
             let on_disk = archived.iter().map(|(at, checkpoint)| (*at, checkpoint));
@@ -61,7 +73,7 @@ impl Service {
                 if doc.checkpoints.len() < CHECKPOINTS_MAX {
                     let by = began.get(&(at, checkpoint.step));
                     let by = by.map_or_else(Vec::new, |all| resumed_from(checkpoint, all));
-                    doc.checkpoints.push(checkpoint_doc(state, job, at, checkpoint, by));
+                    doc.checkpoints.push(checkpoint_doc(state, job, at, checkpoint, &by));
                 } else {
                     doc.omitted += 1;
                 }
@@ -78,8 +90,19 @@ fn has_begun(cause: &Cause) -> bool {
 
 /// The attempts that resumed from this checkpoint, of `all` that resumed from its step. A later
 /// attempt can commit the same step again, after it has resumed from an older one.
-fn resumed_from(kept: &Checkpoint, all: &Resumed) -> Vec<u32> {
-    all.iter().filter(|(token, _)| **token > kept.token).map(|(_, number)| *number).collect()
+fn resumed_from(kept: &Checkpoint, all: &Resumed) -> Vec<Resumer> {
+    all.iter().filter(|(token, _)| **token > kept.saver()).map(|(_, resumer)| *resumer).collect()
+}
+
+/// The source of a step in a document.
+pub(super) fn source_name(source: StepSource) -> Option<String> {
+    let name = match source {
+        StepSource::Unknown => return None,
+        StepSource::Program => "program",
+        StepSource::Metrics => "metrics",
+        StepSource::Counter => "counter",
+    };
+    Some(name.to_owned())
 }
 
 /// `resumed`: the attempts that resumed from it.
@@ -88,7 +111,7 @@ fn checkpoint_doc(
     job: &Job,
     at: IndexRef,
     kept: &Checkpoint,
-    resumed: Vec<u32>,
+    resumed: &[Resumer],
 ) -> CheckpointDoc {
     let (holders, copies) = crate::training::copies::holders(state, at, kept);
     CheckpointDoc {
@@ -104,11 +127,18 @@ fn checkpoint_doc(
         committed: time(kept.committed),
         took_seconds: kept.took_ms as f64 / 1_000.0,
         lag_seconds: kept.protection.mark.lag_ms as f64 / 1_000.0,
-        resumed_by: resumed.last().copied(),
-        resumed_by_all: resumed,
+        resumed_by: resumed.last().map(|it| it.number),
+        resumed_by_all: resumed.iter().map(|it| it.number).collect(),
+        restored_for: resumed.iter().filter(|it| !it.has_opened).map(|it| it.number).collect(),
         local_only: !kept.is_stored(),
         copies: copies as u64,
         holders,
+        revision: kept.id().revision,
+        doubt: kept.grade.doubt.as_ref().map(ToString::to_string),
+        only_logs: kept.quality() == Quality::OnlyLogs,
+        doubtful_files: kept.grade.doubtful_files.clone(),
+        step_source: source_name(kept.grade.step_source),
+        skipped: kept.protection.is_set_aside,
     }
 }
 
@@ -129,12 +159,14 @@ mod tests {
             worked_ms: 0,
             origin: None,
             protection: Default::default(),
+            ..Checkpoint::default()
         };
         // The first attempt has committed the step, and two have resumed from it.
-        let resumed = Resumed::from([(Token(5), 2), (Token(8), 3)]);
-        assert_eq!(resumed_from(&kept(4), &resumed), [2, 3]);
+        let by = |number| Resumer { number, has_opened: true };
+        let resumed = Resumed::from([(Token(5), by(2)), (Token(8), by(3))]);
+        assert_eq!(resumed_from(&kept(4), &resumed), [by(2), by(3)]);
         // The third one has resumed from an older step, and committed this one again.
-        assert_eq!(resumed_from(&kept(7), &resumed), [3]);
+        assert_eq!(resumed_from(&kept(7), &resumed), [by(3)]);
         let bad = Cause::BadCheckpoint { step: 20, reason: "damaged".to_owned() };
         assert!(has_begun(&Cause::Lost) && !has_begun(&bad));
     }

@@ -545,6 +545,7 @@ fn document(state: &State, rows: &[Row<'_>], queued_ms: u64) -> EffectiveTimeDoc
         without_steps: lacks_steps,
         attempts_without_steps: sum(|row| u64::from(row.split.lacks_steps && row.split.effective > 0)),
         save_is_pause: pause_ms.is_some(),
+        delay_seconds: seconds(sum(|row| row.stint.verdicts.delay_ms().min(row.split.saving))),
         save_seconds: save_ms.map(seconds),
         between_faults_seconds: between_ms.map(seconds),
         best_interval_seconds: save_ms

@@ -277,6 +277,7 @@ fn mean(all: &[(f64, EffectiveTimeDoc)]) -> EffectiveTimeDoc {
         let share = |seconds: f64| rounded(seconds * weight / whole);
         sum.effective_seconds = rounded(sum.effective_seconds + share(doc.effective_seconds));
         sum.total_seconds = rounded(sum.total_seconds + share(doc.total_seconds));
+        sum.delay_seconds = rounded(sum.delay_seconds + share(doc.delay_seconds));
         sum.parts.extend(doc.parts.iter().map(|it| TimePartDoc { seconds: share(it.seconds), ..it.clone() }));
         sum.first_attempt = sum.first_attempt.max(doc.first_attempt);
         sum.without_steps &= doc.without_steps;

@@ -365,5 +365,7 @@ fn task_doc<'a>(
     doc.attempts.extend(state.live_of_task(job.id, no).map(|attempt| live_doc(state, spec, attempt)));
     doc.attempts.sort_by_key(|attempt| (attempt.index, attempt.number));
     omit_extra(&mut doc, LISTED_MAX);
+    let doubtful = crate::training::doubtful::notes(state, job, no, wanted, &doc);
+    doc.notes.extend(doubtful);
     doc
 }

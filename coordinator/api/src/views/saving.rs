@@ -3,11 +3,12 @@
 use super::convert::attempt_name;
 use muster_model::ids::{IndexRef, TaskNo};
 use muster_model::jobs::attempt::{Attempt, Cause, StopReason};
-use muster_model::jobs::checkpoint::other_ranks_note;
+use muster_model::jobs::checkpoint::{Checkpoint, other_ranks_note};
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_spec::{StopSpec, TaskCommon};
 use muster_model::sort::Order;
 use muster_model::time::Tick;
+use muster_model::training::lineage::Quality;
 use muster_model::values::duration::Millis;
 use muster_state::{History, Job, State};
 
@@ -48,7 +49,8 @@ pub(super) fn notes<'a>(
             continue;
         }
         short = short_grace(state, common, attempt, &name).or(short);
-        if attempt.committed.is_some() {
+        // A doubtful checkpoint has its own note.
+        if attempt.committed.is_some() || own_saves(state, attempt).next().is_some() {
             // What prevented the checkpoints of earlier attempts is over.
             unsaved = unsaved.filter(|(at, _)| *at != attempt.at);
             continue;
@@ -107,6 +109,16 @@ pub(super) fn notes<'a>(
         .into_iter()
         .flatten()
         .collect()
+}
+
+/// The kept checkpoints with work of this attempt.
+fn own_saves<'a>(
+    state: &'a State,
+    attempt: &History,
+) -> impl DoubleEndedIterator<Item = &'a Checkpoint> + use<'a> {
+    let token = attempt.token;
+    let kept = state.checkpoints(attempt.at).iter();
+    kept.filter(move |it| it.saver() == token && it.quality() > Quality::OnlyLogs)
 }
 
 /// The note about a running attempt whose worker cannot commit its saves.
@@ -186,7 +198,7 @@ fn short_grace(
     if !is_stopped || !saves || passed_ms < common.stop.grace_ms {
         return None;
     }
-    let mut own = state.checkpoints(attempt.at).iter().filter(|kept| kept.token == attempt.token);
+    let mut own = own_saves(state, attempt).filter(|kept| kept.quality() == Quality::Complete);
     // Its checkpoints may have been removed since.
     let has_committed =
         attempt.committed.is_some() && own.next_back().is_none_or(|kept| kept.committed.tick >= asked);

@@ -1,7 +1,7 @@
 //! The timeline of a job: descriptions of its events, ordered by time.
 
 use super::convert::{time, user_index};
-use muster_documents::{AttemptDoc, LISTED_MAX, TaskDoc, TimelineDoc};
+use muster_documents::{AttemptDoc, LISTED_MAX, TaskDoc, TimelineDoc, step_remark};
 use muster_model::cost::budget::{Scope, usd};
 use muster_model::ids::{IndexRef, TaskNo, Token};
 use muster_model::jobs::attempt::{Cause, StopReason};
@@ -9,6 +9,7 @@ use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::checkpoint::Checkpoint;
 use muster_model::jobs::job_change::UpdatedLimits;
 use muster_model::sort::Order;
+use muster_model::training::lineage::{Quality, newest_save};
 use muster_model::values::rfc3339::parse_rfc3339;
 use muster_state::{Job, State};
 
@@ -155,7 +156,10 @@ fn of_attempt(
                 "; this checkpoint was removed since"
             };
             let file = saved.file.map_or_else(String::new, |file| format!(" ({file})"));
-            let text = format!("{name} resumed from checkpoint {step}{file}{since}");
+            let source = source_text(attempt.resumed_step_source.as_deref());
+            let doubtful = if attempt.resumed_doubt.is_some() { ", which is doubtful" } else { "" };
+            let verb = if attempt.resume_opened { "resumed from" } else { "started with restored" };
+            let text = format!("{name} {verb} checkpoint {step}{file}{source}{doubtful}{since}");
             all.push(entry(started, "attempt_resumed", text));
         }
     }
@@ -178,14 +182,15 @@ fn of_attempt(
         all.push(entry(asked, event, format!("{name}{place} was asked to stop{why}")));
     }
     if let (Some(ended), Some(step)) = (&attempt.ended, attempt.checkpoint_step)
-        && !kept.iter().any(|checkpoint| checkpoint.token.0 == attempt.token)
+        && !kept.iter().any(|checkpoint| checkpoint.saver().0 == attempt.token)
     {
         let since = if is_replaced(kept, step) {
             ", since replaced by newer checkpoints"
         } else {
             "; its checkpoints were removed since"
         };
-        let text = format!("{name} had committed step {step}{since}");
+        let source = source_text(attempt.checkpoint_step_source.as_deref());
+        let text = format!("{name} had committed step {step}{source}{since}");
         all.push(entry(ended, "checkpoint_committed", text));
     }
     if let Some(ended) = &attempt.ended {
@@ -200,9 +205,14 @@ fn of_attempt(
     }
 }
 
+/// What follows a step that is not the program's own.
+fn source_text(source: Option<&str>) -> String {
+    step_remark(source).map(|remark| format!(" ({remark})")).unwrap_or_default()
+}
+
 /// Whether a removed checkpoint was no longer needed, because there are newer ones.
 fn is_replaced(kept: &[Checkpoint], step: u64) -> bool {
-    kept.last().is_some_and(|newest| newest.step > step)
+    newest_save(kept).is_some_and(|newest| newest.step > step)
 }
 
 /// The event of a stop, and its reason as text, from the cause of the attempt. The text is in the
@@ -266,7 +276,12 @@ fn of_checkpoints(all: &mut Vec<TimelineDoc>, state: &State, job: &Job) {
     for (at, kept) in state.checkpoints_of(job.id, None).take(CHECKPOINTS_MAX) {
         let task = job.spec.task(at.task).map_or("", |task| &task.name);
         let name = attempt_name(task, user_index(&job.spec, at.task, at.index), kept.attempt);
-        let text = format!("{name} committed step {}", kept.step);
+        let source = source_text(super::checkpoints::source_name(kept.grade.step_source).as_deref());
+        let text = match kept.quality() {
+            Quality::Complete => format!("{name} committed step {}{source}", kept.step),
+            Quality::Doubtful => format!("{name} stored a doubtful save as step {}{source}", kept.step),
+            Quality::OnlyLogs => continue,
+        };
         all.push(entry(&time(kept.committed), "checkpoint_committed", text));
     }
 }
@@ -310,6 +325,7 @@ mod tests {
             asked_to_stop: at(2),
             ended: at(3),
             resumed_step: Some(2),
+            resume_opened: true,
             checkpoint_step: Some(5),
             ..AttemptDoc::default()
         };
@@ -338,6 +354,7 @@ mod tests {
             worked_ms: 0,
             origin: None,
             protection: Default::default(),
+            ..Checkpoint::default()
         };
         all.clear();
         of_attempt(&mut all, &task, &attempt, None, &Saved { kept: &[newest], file: None });

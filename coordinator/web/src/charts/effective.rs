@@ -78,6 +78,7 @@ fn time_card(name: &str, doc: &EffectiveTimeDoc, introduction: &Markup) -> Marku
         (introduction)
         div.thick { (timeline(&doc.timeline, &summary)) }
         (legend(&sums))
+        @if let Some(delay) = doc.delay(span) { p.muted { "Note: " (delay) "." } }
         @if let Some(caveat) = doc.caveat() { p.muted { "Note: " (caveat) "." } }
         @if let Some(interval) = doc.interval(span) { p { "Best interval between checkpoints: " (interval) } }
         @if !doc.interruptions.is_empty() {

@@ -45,7 +45,11 @@ fn sentence(attempt: &AttemptDoc) -> Markup {
 }
 
 fn attempts(visit: &Visit, all: &[AttemptDoc], shown: u32, now: i64) -> Markup {
-    let step = |step: Option<u64>| step.map_or_else(|| "–".to_owned(), |step| format!("step {step}"));
+    let step = |step: Option<u64>, source: Option<&str>| match (step, muster_documents::step_remark(source)) {
+        (None, _) => "–".to_owned(),
+        (Some(step), None) => format!("step {step}"),
+        (Some(step), Some(remark)) => format!("step {step} ({remark})"),
+    };
     html! {
         div.attempts { @for attempt in &all[all.len().saturating_sub(LISTED)..] {
             @let number = attempt.number.to_string();
@@ -78,8 +82,13 @@ fn attempts(visit: &Visit, all: &[AttemptDoc], shown: u32, now: i64) -> Markup {
                         dt { "MLflow" } dd { a href=(url) rel="noreferrer" { "Open the run" } }
                     }
                     @if attempt.resumed_step.or(attempt.checkpoint_step).is_some() {
-                        dt { "Resumed" } dd { (step(attempt.resumed_step)) }
-                        dt { "Saved" } dd { (step(attempt.checkpoint_step)) }
+                        dt { @if attempt.resume_opened { "Resumed" } @else { "Restored" } }
+                        dd {
+                            (step(attempt.resumed_step, attempt.resumed_step_source.as_deref()))
+                            @if let Some(doubt) = &attempt.resumed_doubt { ", doubtful, because " (doubt) }
+                        }
+                        dt { "Saved" }
+                        dd { (step(attempt.checkpoint_step, attempt.checkpoint_step_source.as_deref())) }
                     }
                     @if let Some(cause) = &attempt.cause_text { dt { "End" } dd { (cause) } }
                 }
@@ -133,17 +142,21 @@ fn output(visit: &Visit, job: u64, attempt: &AttemptDoc, stream: &str, log: &Log
 }
 
 fn checkpoints(all: &[CheckpointDoc]) -> Markup {
+    let has_remarks = all.iter().rev().take(LISTED).any(|one| !one.remarks().is_empty());
     let rows = html! {
         @for one in all.iter().rev().take(LISTED) {
             tr {
-                td.num { (one.step) } td.num { (one.attempt) } td { (time(&one.committed)) }
+                td.num { (muster_documents::marked_step(one.step, one.step_source.as_deref())) }
+                td.num { (one.attempt) } td { (time(&one.committed)) }
                 td.num { (words::bytes(one.size)) }
                 td.num { (words::duration((one.took_seconds * 1_000.0) as i64)) }
                 td { (one.place()) }
+                @if has_remarks { td { (one.remarks()) } }
             }
         }
     };
-    let headings = [">Step", ">Attempt", "Committed", ">Size", ">Upload", "Where"];
+    let mut headings = vec![">Step", ">Attempt", "Committed", ">Size", ">Upload", "Where"];
+    headings.extend(has_remarks.then_some("Note"));
     html! { @if !all.is_empty() { (card("Checkpoints", table("Checkpoints", &headings, rows))) } }
 }
 

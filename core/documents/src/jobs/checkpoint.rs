@@ -19,7 +19,7 @@ pub struct CheckpointDoc {
     pub task: String,
     /// Index of the array. `null` for a task without an array.
     pub index: Option<u32>,
-    /// The task's own progress counter.
+    /// The task's own progress counter, unless `step_source` names another source.
     pub step: u64,
     /// Number and fencing token of the attempt that made the checkpoint.
     pub attempt: u32,
@@ -51,9 +51,64 @@ pub struct CheckpointDoc {
     /// The workers that have a local copy of any part.
     #[serde(default)]
     pub holders: Vec<String>,
+    /// Above 0 if the checkpoint has replaced an earlier one of its step.
+    #[serde(default)]
+    pub revision: u32,
+    /// Why the save may be incomplete. A resume takes it only if no complete checkpoint is kept.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub doubt: Option<String>,
+    /// It has no save, but only logs and descriptions.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub only_logs: bool,
+    /// Some of the files that changed while they were copied.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub doubtful_files: Vec<String>,
+    /// `program`, `metrics` (approximate) or `counter` (counted by Muster). Absent if unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub step_source: Option<String>,
+    /// A resume has skipped it, so only `muster rerun --from-step` continues from it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skipped: bool,
+    /// Those of `resumed_by_all` whose programs are not known to have read the checkpoint.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub restored_for: Vec<u32>,
+}
+
+/// The words for a step with this source if it is not the program's own.
+#[must_use]
+pub fn step_remark(source: Option<&str>) -> Option<&'static str> {
+    match source? {
+        "metrics" => Some("approximate, from the metrics"),
+        "counter" => Some("counted by Muster"),
+        _ => None,
+    }
+}
+
+/// A step, with `~` before it if it is not the program's own.
+#[must_use]
+pub fn marked_step(step: u64, source: Option<&str>) -> String {
+    format!("{}{step}", if step_remark(source).is_some() { "~" } else { "" })
 }
 
 impl CheckpointDoc {
+    /// What is unusual about the checkpoint, for a table. Empty if nothing is.
+    #[must_use]
+    pub fn remarks(&self) -> String {
+        let mut all = Vec::new();
+        if self.only_logs {
+            all.push("no save, only logs".to_owned());
+        } else if let Some(doubt) = &self.doubt {
+            all.push(format!("doubtful, because {doubt}"));
+        }
+        if !self.doubtful_files.is_empty() {
+            let files: Vec<String> = self.doubtful_files.iter().map(|file| format!("{file:?}")).collect();
+            all.push(format!("doubtful files: {}", files.join(", ")));
+        }
+        all.extend(self.skipped.then(|| "skipped".to_owned()));
+        all.extend(step_remark(self.step_source.as_deref()).map(|remark| format!("step {remark}")));
+        all.join("; ")
+    }
+
     /// Where the checkpoint is, for a table.
     #[must_use]
     pub fn place(&self) -> &'static str {

@@ -35,6 +35,9 @@ pub struct EffectiveTimeDoc {
     /// Number of attempts with effective time whose steps are unknown.
     #[serde(default)]
     pub attempts_without_steps: u64,
+    /// How long workers have paused the program to copy its files. It is a part of `saving`.
+    #[serde(default)]
+    pub delay_seconds: f64,
 }
 
 // All numbers are finite.
@@ -104,14 +107,30 @@ impl EffectiveTimeDoc {
             .then(|| format!("no steps are known of {count} of the attempts, so their start is an estimate"))
     }
 
+    /// The sentence about the pauses for copies, if there were any.
+    #[must_use]
+    pub fn delay(&self, span: fn(f64) -> String) -> Option<String> {
+        (self.delay_seconds > 0.0).then(|| {
+            format!(
+                "saving includes a delay of {}, in which Muster paused the program to copy its files",
+                span(self.delay_seconds)
+            )
+        })
+    }
+
     /// The best interval with its reasons.
     #[must_use]
     pub fn interval(&self, span: fn(f64) -> String) -> Option<String> {
         let basis = if self.save_is_pause { "" } else { "; no steps show the program's pause for a save" };
+        let save_seconds = self.save_seconds?;
+        let save = if save_seconds > 0.0 {
+            format!("a save takes {}", span(save_seconds))
+        } else {
+            "a save is too short to measure".to_owned()
+        };
         Some(format!(
-            "{} (a save takes {}, a fault comes every {}){basis}",
+            "{} ({save}, a fault comes every {}){basis}",
             span(self.best_interval_seconds?),
-            span(self.save_seconds?),
             span(self.between_faults_seconds?)
         ))
     }

@@ -349,6 +349,18 @@ pub struct AttemptDoc {
     /// Whether a search has stopped it early. Its state is then `cancelled`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub pruned: bool,
+    /// Whether the program is known to have read the checkpoint of `resumed_step`. Otherwise it was only restored.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub resume_opened: bool,
+    /// Why the checkpoint of `resumed_step` may be incomplete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resumed_doubt: Option<String>,
+    /// The `step_source` of the checkpoint of `resumed_step`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resumed_step_source: Option<String>,
+    /// The `step_source` of the checkpoint of `checkpoint_step`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint_step_source: Option<String>,
 }
 
 impl AttemptDoc {

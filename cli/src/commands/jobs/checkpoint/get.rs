@@ -17,6 +17,8 @@ use std::path::{Path, PathBuf};
 
 /// How often a download that gets nothing is continued, on the next member.
 const TRIES: u32 = 5;
+/// How often a download begins again because a revision has replaced the checkpoint.
+const RESTARTS: u32 = 10;
 
 /// Downloads a checkpoint, and prints where it is.
 ///
@@ -32,7 +34,7 @@ pub struct Args {
     /// A directory that is empty or missing [default: checkpoint-STEP].
     #[arg(value_name = "PATH")]
     path: Option<PathBuf>,
-    /// Step of the checkpoint [default: the newest].
+    /// Step of the checkpoint [default: the newest that is not doubtful].
     #[arg(long, value_name = "N")]
     step: Option<u64>,
     #[command(flatten)]
@@ -61,10 +63,13 @@ impl Args {
         }
         let mut interrupts = Interrupts::listen();
         let done = tokio::select! {
-            done = download(&mut client, doc, &to) => Ok(done),
+            done = download_newest_revision(&mut client, doc.clone(), &to) => Ok(done),
             interrupt = interrupts.signal() => Err(interrupt),
         };
-        done.map_err(|interrupt| Failure::silent(interrupt.end_process()))??;
+        let doc = &done.map_err(|interrupt| Failure::silent(interrupt.end_process()))??;
+        if let Some(doubt) = &doc.doubt {
+            output::talk(&format!("warning: checkpoint {} is doubtful, because {doubt}", doc.step));
+        }
         let path = to.display().to_string();
         if self.output.is_json() {
             output::document(&serde_json::json!({ "path": path, "checkpoint": doc }).to_string())?;
@@ -87,10 +92,11 @@ fn name(doc: &CheckpointDoc) -> String {
     format!("{}.{}{index}", doc.job, doc.task)
 }
 
-/// The newest checkpoint, or that of `step`. `all` is sorted by index and age.
+/// The checkpoint that a resume prefers, or that of `step`. `all` is sorted by index and age.
 fn select<'a>(all: &'a [CheckpointDoc], id: &str, step: Option<u64>) -> Result<&'a CheckpointDoc, Failure> {
-    let mut matching = all.iter().rev().filter(|doc| step.is_none_or(|step| doc.step == step));
-    let Some(newest) = matching.next() else {
+    let mut matching = all.iter().filter(|doc| step.is_none_or(|step| doc.step == step));
+    let rank = |doc: &&CheckpointDoc| (!doc.only_logs, step.is_some() || !doc.skipped, doc.doubt.is_none());
+    let Some(newest) = matching.clone().max_by_key(rank) else {
         let of_step = step.map(|step| format!(" of step {step}")).unwrap_or_default();
         return Err(Failure::new("ARTIFACT_NOT_FOUND", format!("{id} has no checkpoint{of_step}"))
             .hint(format!("`muster checkpoint list {id}` lists those that are kept")));
@@ -104,6 +110,33 @@ fn select<'a>(all: &'a [CheckpointDoc], id: &str, step: Option<u64>) -> Result<&
 
 fn unwritten(error: impl std::fmt::Display) -> Failure {
     Failure::new("IO", format!("cannot download the checkpoint: {error}"))
+}
+
+/// The revision that has replaced this checkpoint since it was listed.
+async fn revised(client: &mut Client, doc: &CheckpointDoc) -> Result<Option<CheckpointDoc>, Failure> {
+    let request = GetRequest { id: name(doc) };
+    let (_, found) =
+        client.document::<CheckpointsDoc>(async |api| api.list_checkpoints(request.clone()).await).await?;
+    let same = found.checkpoints.into_iter().find(|it| (it.step, it.attempt) == (doc.step, doc.attempt));
+    Ok(same.filter(|it| (it.token, it.revision) != (doc.token, doc.revision)))
+}
+
+/// Downloads a checkpoint, and begins again if a revision replaces it meanwhile. Returns what was downloaded.
+async fn download_newest_revision(
+    client: &mut Client,
+    mut doc: CheckpointDoc,
+    to: &Path,
+) -> Result<CheckpointDoc, Failure> {
+    let mut restarts = 0;
+    loop {
+        let Err(failure) = download(client, &doc, to).await else { return Ok(doc) };
+        match revised(client, &doc).await {
+            Ok(Some(newer)) if restarts < RESTARTS => doc = newer,
+            // The first failure tells more than that of the list.
+            _ => return Err(failure),
+        }
+        restarts += 1;
+    }
 }
 
 async fn download(client: &mut Client, doc: &CheckpointDoc, to: &Path) -> Result<(), Failure> {
@@ -121,13 +154,19 @@ async fn download(client: &mut Client, doc: &CheckpointDoc, to: &Path) -> Result
         read(client, request(rank, None), |bytes| manifest.write_all(bytes)).await?;
         manifests.push(manifest);
     }
+    // Otherwise the manifests of a gang could be of two revisions.
+    if revised(client, doc).await?.is_some() {
+        return Err(unwritten("the task keeps replacing it").hint("choose an older step, or try again"));
+    }
     if let Some(parent) = to.parent() {
         std::fs::create_dir_all(parent).map_err(unwritten)?;
     }
     let temporary = to.with_file_name(format!(".muster-checkpoint-{}", std::process::id()));
     let files = Download::begin(&manifests, temporary).map_err(unwritten)?;
     let bar = progress::bar("checkpoint", files.size());
-    for (key, path) in files.files() {
+    // What a revision has changed is likely to change again, and its object is removed then.
+    let (changing, lasting): (Vec<_>, Vec<_>) = files.files().partition(|(key, _)| key.contains(".v"));
+    for (key, path) in changing.into_iter().chain(lasting) {
         let mut file = File::create(path).map_err(unwritten)?;
         let write = |bytes: &[u8]| {
             bar.inc(bytes.len() as u64);

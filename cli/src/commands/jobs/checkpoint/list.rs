@@ -12,7 +12,7 @@ use muster_proto::api::GetRequest;
 
 /// Lists the committed checkpoints of a job, a task or an index.
 ///
-/// The next attempt resumes from the last one.
+/// The next attempt resumes from the last one that is not doubtful.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  muster checkpoint list 42\n  muster checkpoint list 42.train[7] --output json"
@@ -46,6 +46,8 @@ fn table(rows: &[CheckpointDoc], now_ms: i64) -> String {
     let has_local = rows.iter().any(|row| row.local_only || row.copies > 0);
     let mut headings = vec!["ATTEMPT", ">STEP", ">SIZE", ">FILES", ">RANKS", ">TOOK", ">AGE", "RESUMED BY"];
     headings.extend(has_local.then_some("WHERE"));
+    let has_remarks = rows.iter().any(|row| !row.remarks().is_empty());
+    headings.extend(has_remarks.then_some("NOTE"));
     let mut table = Table::new(&headings);
     for row in rows {
         let index = row.index.map(|index| format!("[{index}]")).unwrap_or_default();
@@ -59,7 +61,8 @@ fn table(rows: &[CheckpointDoc], now_ms: i64) -> String {
             time::ago(&row.committed, now_ms),
             resumed_by(row),
         ];
-        table.row(cells.into_iter().chain(has_local.then(|| row.place().to_owned())));
+        let place = has_local.then(|| row.place().to_owned());
+        table.row(cells.into_iter().chain(place).chain(has_remarks.then(|| row.remarks())));
     }
     table.render()
 }
@@ -67,7 +70,9 @@ fn table(rows: &[CheckpointDoc], now_ms: i64) -> String {
 /// The attempts that resumed from a checkpoint. Older coordinators list only the last one.
 fn resumed_by(row: &CheckpointDoc) -> String {
     let all = if row.resumed_by_all.is_empty() { row.resumed_by.as_slice() } else { &row.resumed_by_all };
-    all.iter().map(|number| format!("#{number}")).collect::<Vec<_>>().join(", ")
+    let name =
+        |number| format!("#{number}{}", if row.restored_for.contains(number) { " (restored)" } else { "" });
+    all.iter().map(name).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]
@@ -91,5 +96,23 @@ ATTEMPT        STEP    SIZE  FILES  RANKS  TOOK  AGE  RESUMED BY
 42.train#3      600      0B      0      4  0.0s   1m  -
 ";
         assert_eq!(table(&found.checkpoints, 180_000), expected);
+    }
+
+    #[test]
+    fn checkpoint_table_names_doubts_and_foreign_steps_last() {
+        let row = CheckpointDoc {
+            job: 1,
+            task: "t".to_owned(),
+            attempt: 1,
+            step: 900,
+            doubt: Some("\"a\" lacks its end".to_owned()),
+            step_source: Some("counter".to_owned()),
+            resumed_by_all: vec![2],
+            restored_for: vec![2],
+            ..CheckpointDoc::default()
+        };
+        let text = table(&[row], 0);
+        let end = "#2 (restored)  doubtful, because \"a\" lacks its end; step counted by Muster\n";
+        assert!(text.contains("\n1.t#1     900  ") && text.ends_with(end), "{text}");
     }
 }

@@ -33,6 +33,9 @@ fn lines(name: &str, doc: &EffectiveTimeDoc, zone: Zone) -> String {
     if !rest.is_empty() {
         let _ = writeln!(out, "  the rest: {}", rest.join(", "));
     }
+    if let Some(delay) = doc.delay(span) {
+        let _ = writeln!(out, "  {delay}");
+    }
     if let Some(caveat) = doc.caveat() {
         let _ = writeln!(out, "  {caveat}");
     }

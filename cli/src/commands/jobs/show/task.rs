@@ -64,6 +64,7 @@ pub(super) fn task_text(
     out.extend(super::effective::text(task, zone));
     out.push('\n');
     let started = format!(">STARTED ({zone})");
+    let is_read = task.attempts.iter().all(|it| it.resumed_step.is_none() || it.resume_opened);
     let mut table = Table::new(&[
         "ATTEMPT",
         "*STATE",
@@ -73,7 +74,7 @@ pub(super) fn task_text(
         started.as_str(),
         ">TOOK",
         "?TOKEN",
-        ">RESUMED",
+        if is_read { ">RESUMED" } else { ">RESTORED" },
         ">SAVED",
     ]);
     for attempt in &task.attempts {
@@ -90,8 +91,8 @@ pub(super) fn task_text(
             attempt.started.as_deref().map(|time| zone.time(time)).unwrap_or_default(),
             time::took(attempt.started.as_deref(), attempt.ended.as_deref(), now_ms),
             attempt.token.to_string(),
-            attempt.resumed_step.map(|step| step.to_string()).unwrap_or_default(),
-            attempt.checkpoint_step.map(|step| step.to_string()).unwrap_or_default(),
+            step_text(attempt.resumed_step, attempt.resumed_step_source.as_deref()),
+            step_text(attempt.checkpoint_step, attempt.checkpoint_step_source.as_deref()),
         ]);
         for rank in &attempt.ranks {
             let blank = String::new;
@@ -110,10 +111,20 @@ pub(super) fn task_text(
         }
     }
     out.push_str(&table.render());
+    let sources = task.attempts.iter().flat_map(|it| [&it.resumed_step_source, &it.checkpoint_step_source]);
+    if let Some(remark) =
+        sources.filter_map(|source| muster_documents::step_remark(source.as_deref())).next_back()
+    {
+        let _ = writeln!(out, "~: not the program's own step, but {remark}");
+    }
     if task.attempts_omitted > 0 {
         let _ = writeln!(out, "… and {} more", plural(task.attempts_omitted, "attempt"));
     }
     out
+}
+
+fn step_text(step: Option<u64>, source: Option<&str>) -> String {
+    step.map(|step| muster_documents::marked_step(step, source)).unwrap_or_default()
 }
 
 #[cfg(test)]

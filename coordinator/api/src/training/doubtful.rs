@@ -1,0 +1,171 @@
+//! Notes about doubtful and skipped checkpoints: why a resume has taken one or leaves it, and how a user can
+//! continue from it.
+
+use crate::views::attempt_name;
+use muster_documents::TaskDoc;
+use muster_model::ids::{IndexRef, JobId, TaskNo};
+use muster_model::jobs::checkpoint::Checkpoint;
+use muster_model::jobs::job::IndexState;
+use muster_model::training::lineage::{Quality, at_step, newest_save};
+use muster_state::{Job, State};
+
+/// Maximum number of indices of a task that get notes, and of checkpoints that are read to find them.
+const INDICES_MAX: usize = 3;
+const READ_MAX: usize = 10_000;
+
+/// The notes about a task, whose document has its attempts. `wanted`: only about this index.
+pub(crate) fn notes(
+    state: &State,
+    job: &Job,
+    no: TaskNo,
+    wanted: Option<IndexRef>,
+    doc: &TaskDoc,
+) -> Vec<String> {
+    let is_remarkable = |it: &Checkpoint| {
+        it.quality() == Quality::Doubtful || it.protection.is_skipped || !it.grade.doubtful_files.is_empty()
+    };
+    let all = state.checkpoints_of(job.id, Some(no)).take(READ_MAX);
+    let mut indices: Vec<IndexRef> = match wanted.filter(|at| at.task == no) {
+        Some(at) => vec![at],
+        None => all.filter(|(_, it)| is_remarkable(it)).map(|(at, _)| at).collect(),
+    };
+    indices.dedup();
+    let mut notes: Vec<String> = restored_note(job.id, doc).into_iter().collect();
+    for at in indices.into_iter().take(INDICES_MAX) {
+        let index = IndexSaves {
+            job: job.id,
+            kept: state.checkpoints(at),
+            has_succeeded: job.task(no).indices.state(at.index) == Some(IndexState::Succeeded),
+            name: &|number| attempt_name(&job.spec, job.id, no, at.index, number),
+        };
+        notes.extend(index.notes());
+    }
+    notes
+}
+
+/// The note about the last attempt that got a doubtful checkpoint.
+fn restored_note(job: JobId, doc: &TaskDoc) -> Option<String> {
+    doc.attempts.iter().rev().find_map(|attempt| {
+        let doubt = attempt.resumed_doubt.as_ref()?;
+        let step = attempt.resumed_step?;
+        let index = attempt.index.map(|index| format!("[{index}]")).unwrap_or_default();
+        Some(format!(
+            "{job}.{}{index}#{} got checkpoint {step}, as no complete one was kept; it is doubtful, because {doubt}",
+            doc.name, attempt.number
+        ))
+    })
+}
+
+/// The kept checkpoints of an index.
+struct IndexSaves<'a> {
+    job: JobId,
+    kept: &'a [Checkpoint],
+    has_succeeded: bool,
+    /// The name of its attempt with this number.
+    name: &'a dyn Fn(u32) -> String,
+}
+
+impl IndexSaves<'_> {
+    fn notes(&self) -> impl Iterator<Item = String> {
+        let offers = [Quality::Complete, Quality::Doubtful].map(|quality| self.offer(quality));
+        [self.only_doubtful(), self.doubtful_files()].into_iter().chain(offers).flatten()
+    }
+
+    fn title(&self, checkpoint: &Checkpoint) -> String {
+        match checkpoint.origin {
+            Some(origin) => format!("checkpoint {} of job {origin}", checkpoint.step),
+            None => format!("checkpoint {} of {}", checkpoint.step, (self.name)(checkpoint.attempt)),
+        }
+    }
+
+    fn only_doubtful(&self) -> Option<String> {
+        let newest = newest_save(self.kept).filter(|_| !self.has_succeeded)?;
+        let doubt = newest.grade.doubt.as_ref()?;
+        Some(format!(
+            "{} is doubtful, because {doubt}; no complete one is kept, so a resume tries it first",
+            self.title(newest)
+        ))
+    }
+
+    fn doubtful_files(&self) -> Option<String> {
+        let newest = newest_save(self.kept).filter(|it| !it.grade.doubtful_files.is_empty())?;
+        let files: Vec<String> = newest.grade.doubtful_files.iter().map(|file| format!("{file:?}")).collect();
+        Some(format!(
+            "{} has doubtful files, which changed while they were copied: {}",
+            self.title(newest),
+            files.join(", ")
+        ))
+    }
+
+    /// The note about the furthest checkpoint of this quality that no resume takes.
+    fn offer(&self, quality: Quality) -> Option<String> {
+        let taken = newest_save(self.kept);
+        let is_left = |it: &&Checkpoint| {
+            if it.protection.is_skipped {
+                !self.has_succeeded
+            } else {
+                taken.is_some_and(|taken| taken.quality() > it.quality() && taken.step < it.step)
+            }
+        };
+        // `--from-step` names only one checkpoint of a step.
+        let is_named = |it: &&Checkpoint| at_step(self.kept, it.step) == Some(*it);
+        let left = self.kept.iter().filter(|it| it.quality() == quality).filter(is_left).filter(is_named);
+        let offered = left.max_by_key(|it| it.worked_ms)?;
+        let why = match &offered.grade.doubt {
+            Some(doubt) => format!("is doubtful, because {doubt}"),
+            None => "was skipped after a failure".to_owned(),
+        };
+        let instead = taken.map(|it| format!("; a resume takes checkpoint {} instead", it.step));
+        Some(format!(
+            "{} {why}{}; to continue from checkpoint {step}, run `muster rerun {} --from-step {step}`",
+            self.title(offered),
+            instead.unwrap_or_default(),
+            self.job,
+            step = offered.step
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_model::training::grade::{Doubt, DoubtKind, Grade};
+
+    fn checkpoint(step: u64, kind: Option<DoubtKind>) -> Checkpoint {
+        let doubt = kind.map(|kind| Doubt { kind, file: "a.pt".to_owned() });
+        Checkpoint { step, attempt: 1, grade: Grade { doubt, ..Grade::default() }, ..Checkpoint::default() }
+    }
+
+    fn notes_of(kept: &[Checkpoint]) -> Vec<String> {
+        let name = &|number| format!("7.t#{number}");
+        IndexSaves { job: JobId(7), kept, has_succeeded: false, name }.notes().collect()
+    }
+
+    #[test]
+    fn doubtful_checkpoint_is_offered_with_its_reason() {
+        let torn = checkpoint(15, Some(DoubtKind::Torn));
+        let begin = "checkpoint 15 of 7.t#1 is doubtful, because \"a.pt\" lacks its end";
+        assert_eq!(
+            notes_of(&[checkpoint(10, None), torn.clone()]),
+            [format!(
+                "{begin}; a resume takes checkpoint 10 instead; to continue from checkpoint 15, run `muster rerun 7 \
+                 --from-step 15`"
+            )]
+        );
+        assert_eq!(
+            notes_of(&[torn]),
+            [format!("{begin}; no complete one is kept, so a resume tries it first")]
+        );
+    }
+
+    #[test]
+    fn doubtful_files_are_named_and_logs_are_not_offered() {
+        let logs = checkpoint(11, Some(DoubtKind::NoSave));
+        assert_eq!(notes_of(std::slice::from_ref(&logs)), [""; 0]);
+        let mut whole = checkpoint(10, None);
+        whole.grade.doubtful_files = vec!["b.h5".to_owned()];
+        let expected =
+            "checkpoint 10 of 7.t#1 has doubtful files, which changed while they were copied: \"b.h5\"";
+        assert_eq!(notes_of(&[whole, logs]), [expected]);
+    }
+}
