@@ -162,6 +162,12 @@ impl World {
                 matches!(s, IndexState::Live | IndexState::Cancelled)
             });
             self.oracle.cancelled.extend(concerned);
+            let state = &self.members[m].state;
+            for attempt in state.live_of_job(target.job).filter(|it| it.stores_after_cancel()) {
+                if state.rules().cancels_keep_saves() {
+                    self.oracle.reference.cancelled_while_storing(attempt.at);
+                }
+            }
         }
         self.follow_groups(m);
     }

@@ -427,6 +427,19 @@ impl Reference {
         }
     }
 
+    /// A cancel has reached an index that stores the last save of an interrupted attempt.
+    pub(crate) fn cancelled_while_storing(&mut self, at: IndexRef) {
+        if let Some(job) = self.jobs.get_mut(&at.job) {
+            job.stopping.insert((at.task.0 as usize, at.index as usize));
+        }
+    }
+
+    /// Whether a cancel has interrupted the work of this live index.
+    pub(crate) fn is_stopping(&self, at: IndexRef) -> bool {
+        let place = (at.task.0 as usize, at.index as usize);
+        self.jobs.get(&at.job).is_some_and(|job| job.stopping.contains(&place))
+    }
+
     /// The attempt that ends next has written a list of this length.
     pub(crate) fn listed(&mut self, at: IndexRef, length: usize) {
         if let Some(job) = self.jobs.get_mut(&at.job) {

@@ -77,7 +77,7 @@ fn folders_reach_a_setback_and_an_older_checkpoint() {
     // the code changes the runs of the seeds.
     let seeds = [130, 226].into_iter().chain((2..800).step_by(8));
     let runs = seeds.map(|seed| Options { groups: false, ..Options::hostile(seed) });
-    assert_reached(["StartedOver", "OlderFolder"], runs);
+    assert_reached(["StartedOver", "OlderFolder", "DoubtfulSave", "Revised"], runs);
 }
 
 #[test]

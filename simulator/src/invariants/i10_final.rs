@@ -16,8 +16,9 @@ pub(crate) fn on_placed(world: &mut World, at: IndexRef) {
 }
 
 pub(crate) fn on_ended(world: &mut World, at: IndexRef, token: Token, cause: &Cause) {
-    // If the cancel comes first, the attempt ends at once instead of storing its results.
-    let is_late = world.oracle.cancelled.contains(&at) && !has_stored(world, token);
+    // If the cancel comes first, the attempt ends at once, or stores only its last save.
+    let is_first = !has_stored(world, token) || world.oracle.reference.is_stopping(at);
+    let is_late = world.oracle.cancelled.contains(&at) && is_first;
     if is_late && *cause == Cause::Exit(0) {
         world.violate(format!("I10: the success of {at:?} was accepted after it was cancelled"));
     }

@@ -1,5 +1,6 @@
 //! I34: a task with `checkpoint.dir` never gives up its saved work. It starts without a checkpoint only if it has
-//! none, and from an older one only after a failure without a commit. If its steps go back, the attempt is
+//! none that is complete, and from an older one only after a failure without a commit. It gets a doubtful one only
+//! if none is complete. If its steps go back, the attempt is
 //! marked, and the furthest checkpoint stays. I7 leaves the choice of the checkpoint to this file.
 
 use crate::machines::folders::has_dir;
@@ -20,6 +21,8 @@ pub struct Folders {
     pub(crate) names: BTreeMap<(Token, u64), u64>,
     /// The number in the name of the checkpoint that each attempt has got.
     resumed: BTreeMap<Token, u64>,
+    /// The newest step of each attempt that was committed as doubtful beside a complete one.
+    pub(crate) offered: BTreeMap<Token, u64>,
 }
 
 impl Folders {
@@ -32,11 +35,14 @@ impl Folders {
 pub(crate) fn on_placed(world: &mut World, m: usize, at: IndexRef, token: Token) -> Option<(u64, Token)> {
     let state = &world.members[m].state;
     let resumed = state.attempt(token).and_then(|attempt| attempt.progress.resumed);
-    let kept: Vec<Checkpoint> =
+    let mut kept: Vec<Checkpoint> =
         state.checkpoints(at).iter().filter(|it| !it.protection.is_set_aside).cloned().collect();
+    let has_complete = kept.iter().any(|it| it.grade.doubt.is_none());
+    kept.retain(|it| !has_complete || it.grade.doubt.is_none());
     let from = kept.iter().find(|it| Some(it.step) == resumed);
     let newest = kept.last().map(|it| it.step);
-    if resumed != newest && (from.is_none() || !world.oracle.folders.doubted.contains(&at)) {
+    let is_allowed = from.is_some() || (resumed.is_none() && !has_complete);
+    if resumed != newest && (!is_allowed || !world.oracle.folders.doubted.contains(&at)) {
         world.violate(format!(
             "I34: token {token} of {at:?} resumes from {resumed:?}, and not from {newest:?}"
         ));
@@ -52,8 +58,20 @@ pub(crate) fn on_placed(world: &mut World, m: usize, at: IndexRef, token: Token)
     from.map(|from| (from.step, from.token))
 }
 
+/// Whether a new checkpoint is only kept besides a complete one, and so is no saved work.
+pub(crate) fn is_only_offered(kept: &[Checkpoint], token: Token, step: u64) -> bool {
+    let Some(place) = kept.iter().position(|it| (it.token, it.step) == (token, step)) else { return false };
+    let is_complete = |it: &Checkpoint| it.grade.doubt.is_none() && !it.protection.is_set_aside;
+    kept[place].grade.doubt.is_some() && kept[..place].iter().any(is_complete)
+}
+
 pub(crate) fn on_committed(world: &mut World, m: usize, at: IndexRef, token: Token, step: u64) {
     let (folders, state) = (&mut world.oracle.folders, &world.members[m].state);
+    if is_only_offered(state.checkpoints(at), token, step) {
+        folders.offered.insert(token, step);
+        world.oracle.seen.insert("DoubtfulSave".to_owned());
+        return;
+    }
     folders.doubted.remove(&at);
     let Some(attempt) = state.attempt(token) else { return };
     let Some(&before) = folders.resumed.get(&token) else { return };

@@ -38,7 +38,9 @@ pub(crate) fn on_placed(world: &mut World, m: usize, at: IndexRef, token: Token)
 pub(crate) fn on_committed(world: &mut World, m: usize, at: IndexRef, token: Token, step: u64) {
     if has_dir(world, at) {
         world.oracle.saves.all.insert(at, names(world.members[m].state.checkpoints(at)));
-        world.oracle.saves.by_token.insert(token, step);
+        if !i34_folders::is_only_offered(world.members[m].state.checkpoints(at), token, step) {
+            world.oracle.saves.by_token.insert(token, step);
+        }
         return i34_folders::on_committed(world, m, at, token, step);
     }
     // Another rank of the gang may have ended because it could not use the checkpoint from which

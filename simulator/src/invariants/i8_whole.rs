@@ -37,7 +37,8 @@ pub(crate) fn on_committed(world: &mut World, m: usize, at: IndexRef, token: Tok
 
 /// A worker is told the verdict on a step.
 pub(crate) fn on_verdict(world: &mut World, w: usize, token: Token, step: u64, verdict: &Verdict) {
-    let in_log = world.oracle.saves.by_token.get(&token).is_some_and(|newest| step <= *newest);
+    let newest = world.oracle.saves.by_token.get(&token).max(world.oracle.folders.offered.get(&token));
+    let in_log = newest.is_some_and(|newest| step <= *newest);
     if matches!(verdict, Verdict::Committed { .. }) && !in_log {
         world.violate(format!("I8: w{w} was told that step {step} of token {token} is committed"));
     }

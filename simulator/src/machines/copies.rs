@@ -74,9 +74,16 @@ impl World {
         }
         self.store.disks.doubled.extend((other != w).then_some(id));
         let copies = Copies { own: Some(answer.own), peer: Some(peer), is_pending: true, fallback: None };
-        let part = Part { manifest: digest(upload.at, upload.place), size: step, files: 2, copies };
-        let saved =
-            Saved { step, part, single: upload.single, took_ms: upload.took_ms, mark: Mark::default() };
+        let part =
+            Part { manifest: digest(upload.at, upload.place), size: step, files: 2, copies, revision: 0 };
+        let saved = Saved {
+            step,
+            part,
+            single: upload.single,
+            took_ms: upload.took_ms,
+            mark: Mark::default(),
+            grade: Default::default(),
+        };
         self.step_agent(w, Input::Saved { token, saved });
         Some(())
     }

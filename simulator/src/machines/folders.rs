@@ -1,13 +1,16 @@
 //! Tasks with `checkpoint.dir`. Their worker commits the saves, and raises the step if the names go back.
+//! Some saves are doubtful, and some get revisions, which keep their objects in the store.
 
 use crate::machines::habits::{Habit, Upload};
 use crate::mutations::Plant;
 use crate::options::Options;
 use crate::rng::{Rng, mix};
 use crate::world::World;
-use muster_model::ids::IndexRef;
+use muster_model::ids::{IndexRef, Token};
+use muster_model::jobs::checkpoint::Saved;
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::training::bearing::{Bearing, SaveNumber};
+use muster_model::training::grade::{Doubt, DoubtKind, Grade, StepSource};
 use muster_model::training::protection::Mark;
 
 /// Gives some jobs of some runs a folder.
@@ -26,7 +29,31 @@ pub(crate) fn has_dir(world: &World, at: IndexRef) -> bool {
     spec.common(&spec.tasks[at.task.0 as usize]).checkpoint.as_deref().is_some_and(|it| it.dir.is_some())
 }
 
+/// The revision that follows a committed report of a folder, if any. All ranks of a gang find the same.
+pub(crate) fn revision_of(token: Token, mut saved: Saved) -> Option<Saved> {
+    let mut rng = Rng::new(token.0 ^ mix(saved.step << 8 | u64::from(saved.part.revision)), "revisions");
+    if saved.grade.step_source == StepSource::Unknown || !rng.chance(250) {
+        return None;
+    }
+    saved.part.revision += rng.pick(&[1, 2]);
+    saved.grade.is_amendment = rng.chance(600);
+    saved.grade.doubt = None;
+    Some(saved)
+}
+
 impl World {
+    /// The grade of a save.
+    pub(crate) fn grade_of(&self, upload: &Upload) -> Grade {
+        let is_graded = self.members[self.most_applied()].state.rules().saves_are_graded();
+        if !is_graded || !has_dir(self, upload.at) {
+            return Grade::default();
+        }
+        let (token, step, rank) = upload.place;
+        let mut rng = Rng::new(token.0 ^ mix(step << 8 | u64::from(rank)), "grades");
+        let doubt = rng.chance(200).then(|| Doubt { kind: DoubtKind::Torn, file: "model".to_owned() });
+        Grade { doubt, step_source: StepSource::Program, ..Grade::default() }
+    }
+
     /// The mark of a save. A program that ignores its folder counts from 1 in each attempt.
     pub(crate) fn mark_of(&mut self, upload: &Upload) -> Mark {
         let (at, (token, step, _)) = (upload.at, upload.place);

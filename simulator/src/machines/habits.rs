@@ -6,6 +6,7 @@ use crate::rng::{Rng, mix};
 use crate::store::Place;
 use muster_agent::StartOrder;
 use muster_model::ids::{IndexRef, JobId, TaskNo};
+use muster_model::jobs::checkpoint::Saved;
 
 /// How a task saves: the same for all its indices, attempts and ranks.
 #[derive(Debug, Clone)]
@@ -41,6 +42,8 @@ pub struct Saver {
     pub(crate) step: u64,
     /// The step that the process wants to commit, until it is answered.
     pub(crate) asked: Option<u64>,
+    /// The report of the asked step, which a revision repeats with a higher number.
+    pub(crate) reported: Option<Saved>,
     /// The newest kept checkpoint that its worker knows.
     pub(crate) base: Option<Place>,
     /// The process ends with a request to be run again.
@@ -66,6 +69,7 @@ impl Saver {
                 .filter(|_| !habit.forgetful || order.launch.checkpoint.dir.is_some())
                 .map_or(0, |resume| resume.step),
             asked: None,
+            reported: None,
             base: resume.map(|resume| (resume.token, resume.step, resume.rank)),
             exits_saved: rng.chance(150),
             habit,

@@ -4,6 +4,7 @@
 
 use crate::event::Event;
 use crate::invariants;
+use crate::machines::folders::revision_of;
 use crate::machines::habits::{Habit, Saver, Upload};
 use crate::options::Options;
 use crate::rng::{Rng, mix};
@@ -12,7 +13,7 @@ use crate::world::World;
 use muster_agent::{Input, StartOrder};
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::{EXIT_SAVED, Outcome};
-use muster_model::jobs::checkpoint::{Part, Saved, Verdict};
+use muster_model::jobs::checkpoint::{Part, SaveId, Saved, Verdict};
 use muster_model::jobs::job_spec::{CheckpointSpec, JobSpec};
 use muster_model::training::copies::PartId;
 
@@ -64,6 +65,7 @@ impl World {
         let Some(process) = self.machines[w].processes.get_mut(&token) else { return };
         let Some(saver) = process.saver.as_mut() else { return };
         saver.base = None;
+        saver.reported = None;
         if saver.asked.take().is_some() {
             self.saver_begins(w, token);
         }
@@ -127,14 +129,29 @@ impl World {
         let (token, step, _) = upload.place;
         let part =
             Part { manifest: digest(upload.at, upload.place), size: step, files: 2, ..Part::default() };
-        let saved =
-            Saved { step, part, single: upload.single, took_ms: upload.took_ms, mark: self.mark_of(upload) };
+        let saved = Saved {
+            step,
+            part,
+            single: upload.single,
+            took_ms: upload.took_ms,
+            mark: self.mark_of(upload),
+            grade: self.grade_of(upload),
+        };
+        self.report_save(w, token, saved);
+    }
+
+    fn report_save(&mut self, w: usize, token: Token, saved: Saved) {
+        let saver = self.machines[w].processes.get_mut(&token).and_then(|it| it.saver.as_mut());
+        if let Some(saver) = saver {
+            saver.reported = Some(saved.clone());
+        }
         self.step_agent(w, Input::Saved { token, saved });
     }
 
     /// The worker receives the verdict on a step: it removes checkpoints that are not kept, and the
     /// task continues.
-    pub(crate) fn save_answered(&mut self, w: usize, token: Token, step: u64, verdict: &Verdict) {
+    pub(crate) fn save_answered(&mut self, w: usize, token: Token, id: SaveId, verdict: &Verdict) {
+        let step = id.step;
         invariants::i8_whole::on_verdict(self, w, token, step, verdict);
         let machine = &mut self.machines[w];
         let Some((at, rank)) = machine.journal.get(&token).map(|held| (held.at, held.rank)) else { return };
@@ -143,6 +160,10 @@ impl World {
         }
         let Some(process) = machine.processes.get_mut(&token) else { return };
         let Some(saver) = process.saver.as_mut().filter(|saver| saver.asked == Some(step)) else { return };
+        let reported = saver.reported.clone().filter(|it| it.step == step);
+        if reported.as_ref().map_or(0, |it| it.part.revision) != id.revision {
+            return;
+        }
         match verdict {
             Verdict::Waits => return,
             Verdict::Committed { kept } => {
@@ -151,7 +172,13 @@ impl World {
             }
             Verdict::Refused(_) => {}
         }
+        let is_committed = matches!(verdict, Verdict::Committed { .. });
+        if let Some(revision) = reported.filter(|_| is_committed).and_then(|it| revision_of(token, it)) {
+            self.oracle.seen.insert("Revised".to_owned());
+            return self.report_save(w, token, revision);
+        }
         saver.asked = None;
+        saver.reported = None;
         saver.step = step;
         self.saver_begins(w, token);
     }

@@ -17,6 +17,7 @@ use muster_model::cost::accounting::price::PRICE_LABEL;
 use muster_model::ids::Token;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
+use muster_model::jobs::checkpoint::SaveId;
 use muster_model::jobs::placement::Share;
 use muster_model::workers::device_event::{DeviceEvent, DeviceEventKind};
 use muster_model::workers::gpu_count::GpuCount;
@@ -257,7 +258,9 @@ impl World {
                     self.send_up(session, Up::DeviceEvents(events));
                 }
             }
-            Action::Verdict { token, step, verdict } => self.save_answered(w, token, step, &verdict),
+            Action::Verdict { token, step, revision, verdict } => {
+                self.save_answered(w, token, SaveId { step, revision }, &verdict);
+            }
             Action::Notice(notice) => {
                 if let Some(session) = machine.session {
                     self.send_up(session, Up::Preemption(notice));

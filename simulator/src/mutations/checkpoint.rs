@@ -71,6 +71,7 @@ impl World {
                 part: *part,
                 parts: Vec::new(),
                 origin: None,
+                doubt: None,
             });
         }
     }
@@ -98,6 +99,7 @@ impl World {
                 worked_ms: 0,
                 origin: None,
                 protection: Default::default(),
+                ..Checkpoint::default()
             }]);
         }
     }
