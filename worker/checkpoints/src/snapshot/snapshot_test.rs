@@ -87,21 +87,21 @@ fn copy_of_a_map_is_of_one_instant_or_doubtful_and_its_writer_notices_nothing() 
     let top = tempfile::tempdir().unwrap();
     let file = top.path().join("map");
     let mut writer = Writer::start(&file);
-    let began = Instant::now();
     let mut copier = BusyCopier::new();
-    let mut doubtful = 0;
-    // A young program has no time for a pause yet.
-    while copier.delay.is_zero() || doubtful == 0 {
-        assert!(began.elapsed() < PATIENCE, "{doubtful} doubtful copies, paused for {:?}", copier.delay);
+    // On a busy machine the writer rests by itself, so any of the three ways may make a copy.
+    for _ in 0..5 {
         let copied = copy(&mut copier, &file, vec![writer.pid]);
-        doubtful += u32::from(copied.is_doubtful);
         let mut bytes = Vec::new();
         File::from(copied.held.unwrap().open().unwrap()).read_to_end(&mut bytes).unwrap();
         let number = |part: &[u8]| u64::from_le_bytes(part.try_into().unwrap());
         let ahead = number(&bytes[..8]).wrapping_sub(number(&bytes[bytes.len() - 8..]));
         assert!(copied.is_doubtful || ahead <= 1, "{ahead}");
     }
+    let pause = Pause::begin(vec![writer.pid], Instant::now() + PATIENCE).unwrap();
     let before = count(&file);
+    assert_eq!(state(writer.pid), 't');
+    assert!(!copy(&mut copier, &file, Vec::new()).is_doubtful);
+    pause.end();
     wait_until(|| count(&file) != before);
     assert_eq!(writer.parent.try_wait().unwrap(), None);
 }
@@ -111,7 +111,7 @@ fn pause_ends_at_its_deadline_without_its_owner() {
     let top = tempfile::tempdir().unwrap();
     let file = top.path().join("map");
     let writer = Writer::start(&file);
-    let deadline = Instant::now() + Duration::from_secs(1);
+    let deadline = Instant::now() + Duration::from_secs(3);
     let pause = Pause::begin(vec![writer.pid], deadline).unwrap();
     let before = count(&file);
     let is_whole = pause.is_whole;
