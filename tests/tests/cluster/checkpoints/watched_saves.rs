@@ -427,7 +427,7 @@ fn overwritten_saves_since_a_crash_of_all_daemons_are_kept() {
     // 2. The last save was interrupted. It is kept, and the user learns of it.
     assert_eq!(cut[0], cut[1], "the files are from one save");
     let shown = cluster.cli.run(&["show", &jobs[1].0.to_string()]).ok();
-    assert!(shown.contains("doubtful") && shown.contains("model.pkl"), "{shown}");
+    assert!(shown.contains("is doubtful, because") && shown.contains("--from-step"), "{shown}");
     for (job, told) in &jobs {
         std::fs::write(told.join("end"), "").unwrap();
         let doc = cluster.finished(*job, SOON);
