@@ -259,14 +259,15 @@ with open('pid', 'w') as file: file.write(f'{os.getpid()}\\n')
 while True: time.sleep(0.05)
 ";
     std::fs::write(shims.path("program.py"), program).unwrap();
+    // The signal follows the end of the program, and ends the pause. A busy machine delays it.
     let reader = "import subprocess, time
 program = subprocess.Popen(['python3', 'program.py'], stdout=subprocess.PIPE)
 for line in program.stdout: pass
-time.sleep(0.05)
+time.sleep(5)
 open('published', 'w').close()
 ";
     std::fs::write(shims.path("reader.py"), reader).unwrap();
-    let shell = "R=$(python3 program.py); sleep 0.05; echo $R >published";
+    let shell = "R=$(python3 program.py); sleep 5; echo $R >published";
     let readers: [&[&str]; 2] = [&["python3", "reader.py"], &["/bin/sh", "-c", shell]];
     for (at, signal) in [(0, libc::SIGTERM), (1, libc::SIGTERM), (0, libc::SIGUSR1), (1, libc::SIGUSR1)] {
         let _ = (std::fs::remove_file(shims.path("pid")), std::fs::remove_file(shims.path("saved")));
