@@ -25,4 +25,5 @@ pub(crate) mod server_waits;
 mod storing_test;
 mod task_paths;
 pub(crate) mod unfinished;
+pub(crate) mod unit;
 mod verdicts;
