@@ -46,6 +46,7 @@ pub use automation::slo::{SloDoc, SlosDoc};
 pub use cluster::{ClusterDoc, MemberDoc, MlflowServerDoc, NoMajority};
 pub use cost::{BudgetDoc, BudgetsDoc, ClassesDoc, CostDoc, CostRowDoc};
 pub use event::{EventDoc, EventsDoc};
+pub use jobs::alike::{AlikeTasks, FirstReasons, SharedNote, task_names};
 pub use jobs::batch::BatchDoc;
 pub use jobs::builds::BuildsDoc;
 pub use jobs::checkpoint::{CheckpointDoc, CheckpointsDoc, marked_step, step_remark};
@@ -54,7 +55,8 @@ pub use jobs::counts::CountsDoc;
 pub use jobs::effective::{EffectiveTimeDoc, InterruptionDoc, TimePartDoc};
 pub use jobs::end::EndFacts;
 pub use jobs::explain::{
-    BlockerDoc, ChainDoc, EndDoc, ExplainDoc, PastEstimatesDoc, RunningDoc, TaskEndDoc, TaskExplainDoc,
+    BlockerDoc, ChainDoc, EXPLAINED_MAX, EndDoc, ExplainDoc, PastEstimatesDoc, RunningDoc, TaskEndDoc,
+    TaskExplainDoc,
 };
 pub use jobs::filter::{JOB_CRITERIA, StateCriterion, UnknownJobState};
 pub use jobs::flaw::{FlawDoc, KeptFilesDoc};

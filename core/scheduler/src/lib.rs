@@ -54,8 +54,8 @@ mod view;
 mod workers;
 
 pub use batch::{check_directory, resolve_batch};
+pub use explain::by_group::ByGroup;
 pub use explain::checkpoint::advice;
-pub use explain::deadlock::deadlock_note;
 pub use explain::pool_order::{add_pool_state, awaited_pool};
 pub use explain::reason::Reasons;
 pub use explain::request::request_warnings;

@@ -12,8 +12,8 @@ use muster_model::time::Tick;
 use muster_model::values::rfc3339::rfc3339;
 use muster_node::error::ApiError;
 use muster_node::forward::Forward;
-use muster_scheduler::KeptReservation;
-use muster_scheduler::forecast::{Estimate, Forecast, Holder, NoEstimate, Snapshot};
+use muster_scheduler::forecast::{Estimate, Forecast, GroupOutlook, Holder, NoEstimate, Snapshot};
+use muster_scheduler::{ByGroup, KeptReservation};
 use muster_state::{Job, Phase, State};
 use muster_storage::util::clock::wall_ms;
 use std::collections::BTreeSet;
@@ -197,8 +197,9 @@ impl Service {
         let machine = self.forward.node().machine().read();
         let state = machine.state();
         let Some(job) = state.job(target.job) else { return Ok(()) };
+        let groups = ByGroup::default();
         for (at, no) in waiting {
-            let estimate = estimates.describe(state, job, (no, target.index), &mut doc.tasks[at]);
+            let estimate = estimates.describe(state, job, (no, target.index), &mut doc.tasks[at], &groups);
             // A task that starts at once is no test of an estimate.
             let waits = |estimate: &Estimate| estimate.expected > estimates.forecast.now();
             if let Some(estimate) = estimate.filter(waits)
@@ -214,7 +215,7 @@ impl Service {
         doc.earliest_start.clone_from(&next.earliest_start);
         doc.latest_start.clone_from(&next.latest_start);
         doc.estimate_note.clone_from(&next.estimate_note);
-        doc.chain = target.task.map(|no| estimates.chain(state, job, no)).unwrap_or_default();
+        doc.chain = target.task.map(|no| estimates.chain(state, job, no, &groups)).unwrap_or_default();
         Ok(())
     }
 
@@ -250,9 +251,10 @@ impl Estimates {
         job: &Job,
         (no, index): (TaskNo, Option<u32>),
         doc: &mut TaskExplainDoc,
+        groups: &ByGroup<GroupOutlook>,
     ) -> Option<Estimate> {
         doc.queue_share_percent = doc.position.map(|_| self.forecast.share_percent(state, &job.spec.queue));
-        match self.forecast.estimate(state, job, no, index) {
+        match self.forecast.estimate_with(state, job, no, index, groups) {
             Ok(estimate) => {
                 doc.estimated_start = Some(self.time(estimate.expected));
                 doc.earliest_start = Some(self.time(estimate.earliest));
@@ -270,7 +272,7 @@ impl Estimates {
     }
 
     /// The tasks that have to end before this one, the most distant first.
-    fn chain(&self, state: &State, job: &Job, no: TaskNo) -> Vec<ChainDoc> {
+    fn chain(&self, state: &State, job: &Job, no: TaskNo, groups: &ByGroup<GroupOutlook>) -> Vec<ChainDoc> {
         let open = |no: TaskNo| {
             let needs = job.spec.tasks[no.0 as usize].needs.iter().map(|need| need.task);
             needs.filter(move |parent| job.task(*parent).outcome().is_none())
@@ -283,7 +285,7 @@ impl Estimates {
         }
         let name = |no: TaskNo| job.spec.tasks[no.0 as usize].name.to_string();
         let doc = |no: TaskNo| {
-            let estimate = self.forecast.estimate(state, job, no, None).ok();
+            let estimate = self.forecast.estimate_with(state, job, no, None, groups).ok();
             ChainDoc {
                 task: name(no),
                 state: job.task_state(no).into(),

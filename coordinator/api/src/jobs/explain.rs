@@ -4,7 +4,7 @@
 use super::estimates::Patience;
 use super::failed_resume;
 use super::hidden_holders;
-use super::silent_peer::{self, LateWorkers};
+use super::silent_peer::{self, GroupSilences, LateWorkers};
 use super::unmet::why_skipped;
 use crate::access::visible::sees_queue;
 use crate::automation::mlflow::notes::awaits_run;
@@ -12,7 +12,7 @@ use crate::cluster::unreachable;
 use crate::service::{Service, word_for};
 use crate::views::{TaskPage, attempt_name, attempt_state, busy_worker, image, stored, time};
 use crate::workers::lease_ends::LeaseEnds;
-use muster_documents::{AttemptDoc, TaskEndDoc};
+use muster_documents::{AttemptDoc, EXPLAINED_MAX, TaskEndDoc};
 use muster_documents::{BlockerDoc, EndDoc, ExplainDoc, JobDoc, RunningDoc, TaskDoc, TaskExplainDoc};
 use muster_model::command::Target;
 use muster_model::ids::{JobId, TaskNo};
@@ -24,13 +24,12 @@ use muster_model::time::Tick;
 use muster_node::error::ApiError;
 use muster_node::membership::record::fold_events;
 use muster_node::stale;
-use muster_scheduler::{Blocker, Explanation, KeptReservation, advice, explain_to};
+use muster_scheduler::{Blocker, Explanation, KeptReservation, Reasons, advice};
 use muster_state::{Job, State};
 use std::collections::BTreeMap;
 
-/// Maximum number of explained tasks of a job. The first ones are explained.
-const TASKS_MAX: usize = 50;
-/// The same for the ready tasks of a page, which describes no more. Each one can cost several plans.
+/// Maximum number of explained ready tasks for a page, which describes no more. Each one can cost several
+/// plans.
 const PAGE_READY_MAX: usize = 5;
 /// Each ready task is checked against all workers under the lock of the state. No further one follows
 /// after this number of checks.
@@ -109,9 +108,10 @@ impl Service {
             let asked =
                 all.map(TaskNo).filter(|no| target.task.map_or_else(|| matters(*no), |task| task == *no));
             let has_name = target.task.is_some();
+            let shared = SharedFindings::new(state, now, &known.kept);
             let explained = asked.map(|no| match why_skipped(job, no).filter(|_| has_name) {
                 Some(reason) => skipped(job, no, reason),
-                None => task(state, now, job, no, target.index, &known),
+                None => task(state, now, job, no, target.index, &known, &shared),
             });
             let tasks = first_waiting(explained, patience, state.workers().size_hint().0);
             // A task that can run next is more informative than tasks that depend on it.
@@ -164,6 +164,18 @@ struct Known {
     /// The reservations of waiting tasks.
     kept: Vec<KeptReservation>,
     late: LateWorkers,
+}
+
+/// What the explanations of one call share: the reservations of tasks, and the judgement of each group.
+struct SharedFindings<'a> {
+    reasons: Reasons<'a>,
+    silences: GroupSilences,
+}
+
+impl<'a> SharedFindings<'a> {
+    fn new(state: &'a State, now: Tick, kept: &'a [KeptReservation]) -> Self {
+        Self { reasons: Reasons::new(state, now).with_reservations(kept), silences: GroupSilences::default() }
+    }
 }
 
 /// Whether tasks of the job have had other attempts before or have to stop, so that they may have
@@ -299,7 +311,7 @@ fn first_waiting(
     workers: usize,
 ) -> Vec<TaskExplainDoc> {
     let (mut tasks, mut ready) = (Vec::new(), 0);
-    for task in explained.filter(waits).take(TASKS_MAX) {
+    for task in explained.filter(waits).take(EXPLAINED_MAX) {
         ready += usize::from(task.position.is_some());
         tasks.push(task);
         if (patience.is_for_page && ready == PAGE_READY_MAX) || ready * workers >= CHECKS_MAX {
@@ -330,11 +342,10 @@ fn explanation(
     no: TaskNo,
     index: Option<u32>,
     known: &Known,
+    shared: &SharedFindings<'_>,
 ) -> Explanation {
-    let Some(reason) = silent_peer::reason(state, job, no, index, &known.late, now) else {
-        return explain_to(state, job, no, index, now, &known.kept, &|other| {
-            sees_queue(state, &other.spec.queue)
-        });
+    let Some(reason) = silent_peer::reason(state, job, no, index, &known.late, now, &shared.silences) else {
+        return shared.reasons.explain(job, no, index, &|other| sees_queue(state, &other.spec.queue));
     };
     let mut notes = advice(state, job, no, now);
     notes.extend(state.verdict_notes(job, no, index, now));
@@ -349,15 +360,16 @@ fn task(
     no: TaskNo,
     index: Option<u32>,
     known: &Known,
+    shared: &SharedFindings<'_>,
 ) -> TaskExplainDoc {
     let Explanation { blockers, position, fitting, workers, smallest_change, mut notes } =
-        explanation(state, now, job, no, index, known);
+        explanation(state, now, job, no, index, known, shared);
     let is_asked = |attempt: &&Attempt| index.is_none_or(|index| attempt.at.index == index);
     let live = || state.live_of_task(job.id, no).filter(is_asked);
     let times = (state.tick(), &known.leases);
     let held = live().filter_map(|attempt| unreachable::holders_of(state, job, attempt, times));
     notes.extend(held.take(LOST_MAX));
-    notes.extend(silent_peer::hanging_shim(state, job, no));
+    notes.extend(shared.silences.hanging_shim(state, job, no));
     if position.is_some() && fitting == 0 {
         notes.extend(unreachable::kept(state, state.tick(), &known.leases).take(LOST_MAX));
     }
@@ -386,16 +398,17 @@ fn task(
     if known.has_majority { explained } else { without_majority(explained) }
 }
 
-/// The explanation of a task of a job that is not submitted.
-pub(crate) fn task_of_plan(
+/// The explanations of the first tasks of a job that is not submitted.
+pub(crate) fn tasks_of_plan(
     state: &State,
     now: Tick,
     job: &Job,
-    no: TaskNo,
     kept: &[KeptReservation],
-) -> TaskExplainDoc {
-    let known = Known { has_majority: stale::current().is_none(), kept: kept.to_vec(), ..Known::default() };
-    task(state, now, job, no, None, &known)
+) -> Vec<TaskExplainDoc> {
+    let known = Known { has_majority: stale::current().is_none(), ..Known::default() };
+    let shared = SharedFindings::new(state, now, kept);
+    let first = (0..).map(TaskNo).take(job.tasks().len().min(EXPLAINED_MAX));
+    first.map(|no| task(state, now, job, no, None, &known, &shared)).collect()
 }
 
 /// Without a majority, no change of a ready task would start it.
@@ -544,7 +557,7 @@ mod tests {
             count
         };
         let cases = [(Patience::PAGE, 1), (Patience::CALL, 10_000), (Patience::CALL, 50_000)];
-        assert_eq!(cases.map(calculated), [PAGE_READY_MAX, TASKS_MAX, 10]);
+        assert_eq!(cases.map(calculated), [PAGE_READY_MAX, EXPLAINED_MAX, 10]);
     }
 
     #[test]

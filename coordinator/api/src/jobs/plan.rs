@@ -1,12 +1,12 @@
 //! `muster plan`: what would happen to a job if it were submitted now. Nothing is written.
 
-use super::explain::task_of_plan;
+use super::explain::tasks_of_plan;
 use super::submit::Submission;
 use super::turn::Turn;
 use crate::access::rights;
 use crate::access::visible::{check_queue, sees_queue};
 use crate::service::Service;
-use muster_documents::{PlanDoc, PlannedTaskDoc};
+use muster_documents::{PlanDoc, PlannedTaskDoc, TaskExplainDoc};
 use muster_model::artifacts::blob::BlobId;
 use muster_model::command::Command;
 use muster_model::ids::{JobId, TaskNo, WorkerId};
@@ -16,7 +16,7 @@ use muster_model::reply::Reply;
 use muster_model::time::{Stamp, Wall};
 use muster_node::error::ApiError;
 use muster_scheduler::cost_forecast::forecast;
-use muster_scheduler::request_warnings;
+use muster_scheduler::{ByGroup, request_warnings};
 use muster_state::fill_times;
 use muster_state::{Entry, Job, Phase};
 use muster_storage::util::clock::wall_ms;
@@ -24,8 +24,6 @@ use std::sync::Arc;
 
 /// The ID of a planned job. No real job reaches it, so it is the newest one.
 pub(crate) const PLANNED: JobId = JobId(1 << 62);
-/// Maximum number of described tasks.
-const TASKS_MAX: usize = 50;
 
 impl Service {
     /// Plans a job without submitting it. Its working directory is not needed.
@@ -72,13 +70,13 @@ impl Service {
         let past_estimates = self.past_estimates();
         Ok(self.forward.read_now(|state, now| {
             let name = |id: &WorkerId| state.worker(*id).map(|worker| worker.spec.name.clone());
-            let planned = |no: TaskNo| {
-                let mut explanation = task_of_plan(state, now, &job, no, &kept);
+            let groups = ByGroup::default();
+            let planned = |(no, mut explanation): (TaskNo, TaskExplainDoc)| {
                 if job.task(no).phase == Phase::Gated {
                     // The command for the answer needs the ID of a real job.
                     explanation.smallest_change = None;
                 }
-                let estimate = estimates.describe(state, &job, (no, None), &mut explanation);
+                let estimate = estimates.describe(state, &job, (no, None), &mut explanation, &groups);
                 PlannedTaskDoc {
                     explanation,
                     starts_now: estimate.is_some_and(|start| start.expected == estimates.forecast.now()),
@@ -89,7 +87,7 @@ impl Service {
                 }
             };
             let tasks: Vec<PlannedTaskDoc> =
-                (0..job.tasks().len().min(TASKS_MAX) as u32).map(TaskNo).map(planned).collect();
+                (0..).map(TaskNo).zip(tasks_of_plan(state, now, &job, &kept)).map(planned).collect();
             let is_seen = |id: &JobId| state.job(*id).is_some_and(|job| sees_queue(state, &job.spec.queue));
             let (seen, hidden): (Vec<JobId>, Vec<JobId>) = estimates.forecast.preempted().partition(is_seen);
             let workers: Vec<_> = state.workers().map(|worker| &worker.spec).collect();

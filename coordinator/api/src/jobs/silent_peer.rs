@@ -8,7 +8,7 @@ use muster_model::jobs::attempt::Attempt;
 use muster_model::jobs::job::IndexState;
 use muster_model::time::Tick;
 use muster_model::training::group::{PeerEnd, PeerEndKind, TaskGroup};
-use muster_scheduler::Silence;
+use muster_scheduler::{ByGroup, Silence};
 use muster_state::{GroupEnd, Job, State};
 use std::collections::BTreeMap;
 
@@ -54,7 +54,23 @@ fn needed_attempts<'a>(
     state.live_of_group(job, group).filter(move |it| job.common(it.at.task).restarts_group())
 }
 
+/// What one call has found out about the silent workers of groups.
+#[derive(Default)]
+pub(crate) struct GroupSilences {
+    peer: ByGroup<Option<SilentPeer>>,
+    may_excuse: ByGroup<bool>,
+    stops: ByGroup<bool>,
+    hanging_shim: ByGroup<Option<String>>,
+}
+
+impl GroupSilences {
+    pub fn hanging_shim(&self, state: &State, job: &Job, no: TaskNo) -> Option<String> {
+        self.hanging_shim.get(job.id, job.spec.group_of(no)?, || hanging_shim(state, job, no))
+    }
+}
+
 /// A needed task with a silent worker.
+#[derive(Clone)]
 struct SilentPeer {
     task: TaskNo,
     worker: WorkerId,
@@ -95,10 +111,11 @@ pub(crate) fn reason(
     index: Option<u32>,
     late: &LateWorkers,
     now: Tick,
+    known: &GroupSilences,
 ) -> Option<String> {
     let group = job.spec.group_of(no)?;
     let silent = needed_attempts(state, job, group).filter_map(|it| SilentPeer::of(state, it, late, now));
-    let peer = silent.min_by_key(|it| it.since)?;
+    let peer = known.peer.get(job.id, group, || silent.min_by_key(|it| it.since))?;
     let run = job.task(no);
     let has = |wanted: IndexState| match index {
         Some(index) => run.indices.state(index) == Some(wanted),
@@ -107,13 +124,14 @@ pub(crate) fn reason(
     let name = &group.name;
     let worker = &state.worker(peer.worker)?.spec.name;
     let task = &job.spec.task(peer.task)?.name;
-    if has(IndexState::Failed) && peer.may_excuse(job, group) {
+    if has(IndexState::Failed) && known.may_excuse.get(job.id, group, || peer.may_excuse(job, group)) {
         return Some(format!(
             "the failure is not final: the group {name} waits for worker {worker} of its task {task}, which \
              stopped responding; a crash during a silence of more than 10 s uses no retry"
         ));
     }
-    let waits = has(IndexState::Pending) && !job.held && !run.held && state.group_stop(job, group).is_none();
+    let stops = known.stops.get(job.id, group, || state.group_stop(job, group).is_some());
+    let waits = has(IndexState::Pending) && !job.held && !run.held && !stops;
     waits.then(|| {
         format!(
             "the group {name} starts no replacement: worker {worker} of its task {task} stopped responding"
@@ -123,7 +141,7 @@ pub(crate) fn reason(
 
 /// A note on the first worker with a hanging shim that the task's group needs. Its agent still sends
 /// heartbeats, so no silence excuses the crashes of the other tasks.
-pub(crate) fn hanging_shim(state: &State, job: &Job, no: TaskNo) -> Option<String> {
+fn hanging_shim(state: &State, job: &Job, no: TaskNo) -> Option<String> {
     let group = job.spec.group_of(no)?;
     needed_attempts(state, job, group).filter(|it| !state.is_unreachable(it)).find_map(|attempt| {
         let mut workers = attempt.seats.iter().filter_map(|seat| state.worker(seat.worker));
@@ -182,7 +200,7 @@ pub(crate) mod tests {
 
     fn of_replica(test: &TestState, late: &LateWorkers) -> Option<String> {
         let job = test.state.job(JobId(1)).expect("a job");
-        reason(&test.state, job, TaskNo(1), None, late, Tick(test.tick))
+        reason(&test.state, job, TaskNo(1), None, late, Tick(test.tick), &GroupSilences::default())
     }
 
     #[test]

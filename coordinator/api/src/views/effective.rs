@@ -492,10 +492,8 @@ impl<'a> IndexAttempts<'a> {
         let rows = self.rows(state, job, peers, now);
         let first = rows.first()?;
         // The time of the tasks before it, or before its group, is not its own.
-        let own = [self.at.task];
-        let tasks = job.spec.group_of(self.at.task).map_or(&own[..], |group| &group.tasks[..]);
-        let was_ready =
-            first.number == 1 && tasks.iter().all(|no| job.spec.tasks[no.0 as usize].needs.is_empty());
+        let has_parents = peers.has_parents || !job.spec.tasks[self.at.task.0 as usize].needs.is_empty();
+        let was_ready = first.number == 1 && !has_parents;
         let queued_ms = if was_ready { first.stint.placed.since(job.submitted.tick) } else { 0 };
         Some(document(state, &rows, queued_ms))
     }

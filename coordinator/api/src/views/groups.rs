@@ -10,7 +10,7 @@ use super::silences::PastSilences;
 use crate::jobs::silent_peer::RELATED_MS;
 use crate::service::Service;
 use muster_documents::{EffectiveTimeDoc, GroupDoc, InterruptionDoc, TaskDoc, TimePartDoc};
-use muster_model::ids::{IndexRef, JobId, TaskNo};
+use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::attempt::{Cause, StopReason};
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_spec::JobSpec;
@@ -20,6 +20,7 @@ use muster_model::training::group::TaskGroup;
 use muster_node::error::ApiError;
 use muster_node::membership::record::fold_events;
 use muster_state::{History, Job, State};
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of groups in a document.
@@ -49,7 +50,13 @@ impl Service {
         let tasks: Vec<TaskNo> = groups.iter().flat_map(|group| &group.tasks).copied().collect();
         let history = self.history.clone();
         let read = tokio::task::spawn_blocking(move || {
-            for no in tasks {
+            // One look saves a scan for each task of a job that has no ended attempt.
+            let mut has_ended = false;
+            history.visit(id, None, None, &mut |_| {
+                has_ended = true;
+                false
+            })?;
+            for no in tasks.into_iter().filter(|_| has_ended) {
                 history.visit(id, Some(no), None, &mut |ended| {
                     all.entry(ended.at).or_default().push(ended);
                     true
@@ -75,8 +82,11 @@ pub(super) struct GroupAttempts<'a> {
     job: &'a Job,
     group: &'a TaskGroup,
     now: Tick,
+    /// In the order of the tasks.
     indices: Vec<IndexAttempts<'a>>,
     peers: PeerWork,
+    /// The result of `ends_after_success`, which each task needs.
+    after_success: OnceCell<BTreeSet<Token>>,
 }
 
 impl<'a> GroupAttempts<'a> {
@@ -101,10 +111,16 @@ impl<'a> GroupAttempts<'a> {
         };
         let ended = indices.iter().flat_map(|index| index.ended.iter().copied());
         peers.restarts = ended.filter(shows_restart).map(|it| it.ended.tick).collect();
+        peers.has_parents = group.tasks.iter().any(|no| !job.spec.tasks[no.0 as usize].needs.is_empty());
         peers.silences.clone_from(silences);
         peers.is_live = indices.iter().any(IndexAttempts::is_live);
         peers.set_outages(indices.iter().flat_map(|index| index.outages(state, job, now)).collect());
-        Self { state, job, group, now, indices, peers }
+        Self { state, job, group, now, indices, peers, after_success: OnceCell::new() }
+    }
+
+    fn indices_of(&self, no: TaskNo) -> &[IndexAttempts<'a>] {
+        let first = self.indices.partition_point(|it| it.at.task < no);
+        &self.indices[first..self.indices.partition_point(|it| it.at.task <= no)]
     }
 
     /// The effective time of one index, if it is in this group and trains.
@@ -186,7 +202,7 @@ impl<'a> GroupAttempts<'a> {
             return;
         }
         let mut by_token: BTreeMap<u64, u64> = BTreeMap::new();
-        for index in self.indices.iter().filter(|index| index.at.task == no) {
+        for index in self.indices_of(no) {
             let lost_ms = index.lost_ms(self.state, self.job, &self.peers, self.now);
             let interrupted = index.ended.iter().filter(|it| it.cause.is_interruption());
             by_token.extend(interrupted.filter_map(|it| Some((it.token.0, *lost_ms.get(&it.number)?))));

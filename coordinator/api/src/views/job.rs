@@ -11,7 +11,7 @@ use super::task_page::{Part, TaskPage, ends, parts, unread};
 use super::timeline::timeline;
 use super::transfer::{image, transfers};
 use crate::jobs::archived::Found;
-use crate::jobs::silent_peer::{self, LateWorkers};
+use crate::jobs::silent_peer::{self, GroupSilences, LateWorkers};
 use crate::jobs::unmet::why_skipped;
 use crate::queues::kept_reservations::is_ready;
 use crate::service::Service;
@@ -151,6 +151,7 @@ impl Service {
                 .map(|group| GroupAttempts::new(state, job, group, &history, &silences, now))
                 .collect();
             let mut reasons = Reasons::new(state, now).with_reservations(kept);
+            let silent = GroupSilences::default();
             // They have no size limit that a message of gRPC could rely on.
             let has_settings = page.is_none_or(|page| !page.fits_message && !page.brief);
             let params = job.spec.params.iter().filter(|_| has_settings);
@@ -178,7 +179,9 @@ impl Service {
                 }
                 doc.notes.extend(groups.iter().find_map(|group| group.early_exit_note(*no)));
                 let index = wanted.filter(|at| at.task == *no).map(|at| at.index);
-                if !is_brief && let Some(why) = silent_peer::reason(state, job, *no, index, &late, now) {
+                if !is_brief
+                    && let Some(why) = silent_peer::reason(state, job, *no, index, &late, now, &silent)
+                {
                     // Clients show the blocker only for a task without a reason.
                     doc.reason = doc.reason.take().map(|reason| format!("{reason}; {why}"));
                     doc.blocker = Some(why);
@@ -349,7 +352,7 @@ fn task_doc<'a>(
         doc.notes.extend(job.common(no).approval.as_deref().map(|approval| approval.advice(&id)));
     }
     doc.notes.extend(state.verdict_notes(job, no, wanted.map(|at| at.index), reasons.now()));
-    doc.notes.extend(muster_scheduler::deadlock_note(state, job, no, reasons.now()));
+    doc.notes.extend(reasons.deadlock_note(job, no));
     doc.notes.extend(super::flaws::inputs_note(job, no));
     doc.notes.extend(job.absent_notes(no));
     doc.notes.extend(super::search::overtaken_note(job, no));

@@ -22,6 +22,8 @@ pub(super) struct PeerWork {
     pub last_end: Option<Tick>,
     /// Whether an attempt of the group is live.
     pub is_live: bool,
+    /// Whether a task of the group needs another task.
+    pub has_parents: bool,
     /// The ends of the attempts that show a restart of the whole group.
     pub restarts: BTreeSet<Tick>,
     /// Empty outside of groups.

@@ -103,12 +103,12 @@ fn guessed_stop(state: &State, attempt: &AttemptDoc) -> Option<StopReason> {
 /// Whether a failure in its group has asked an attempt to stop that succeeded nevertheless.
 fn is_stopped_by_peer(job: &Job, no: TaskNo, attempt: &AttemptDoc, tasks: &[TaskDoc]) -> bool {
     let Some(group) = job.spec.group_of(no) else { return false };
-    let peers = tasks.iter().filter(|it| job.spec.find(&it.name).is_some_and(|no| group.tasks.contains(&no)));
+    let is_peer = |task: &TaskDoc| job.spec.find(&task.name).is_some_and(|no| group.tasks.contains(&no));
+    let has_asked = |it: &AttemptDoc| it.state == "failed" && it.ended == attempt.asked_to_stop;
     attempt.cause.as_deref() == Some("exit(0)")
         && attempt.asked_to_stop.is_some()
-        && peers
-            .flat_map(|it| &it.attempts)
-            .any(|it| it.state == "failed" && it.ended == attempt.asked_to_stop)
+        // The search for a name comes last, because it reads all tasks.
+        && tasks.iter().any(|task| task.attempts.iter().any(has_asked) && is_peer(task))
 }
 
 /// Whether the attempt was asked to stop because its timeout was over. A cancel that comes later

@@ -7,6 +7,9 @@ use muster_model::jobs::cause_kind::CauseKind;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// Maximum number of explained tasks of a job. The first ones are explained.
+pub const EXPLAINED_MAX: usize = 50;
+
 /// Output of `muster explain ID`. The fields at the top describe the first waiting task; `tasks`
 /// has all of them.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]

@@ -1,5 +1,6 @@
 //! The documents about jobs, their tasks and their attempts.
 
+pub(crate) mod alike;
 pub(crate) mod batch;
 pub(crate) mod builds;
 pub(crate) mod checkpoint;

@@ -79,14 +79,23 @@ pub(super) fn replacement_note(job: &Job, no: TaskNo) -> Option<String> {
 /// What a group lacks whose tasks are all ready, the most important first. Empty if it can start.
 pub(super) fn of_whole(reserved: &Reserved<'_>, job: &Job, group: &TaskGroup) -> Vec<Blocker> {
     let state = reserved.state;
-    let parts = waiting_parts(job, group);
+    let mut parts = waiting_parts(job, group);
     let mut blockers = Vec::from_iter(of_quota(state, job, group, &GroupPart::asked(&parts)));
-    let view = workers_view(state, reserved.now);
-    let packer = GroupPacker::new(&view, &mut Facts::default(), parts, reserved.now);
+    let view = reserved.groups.view.get_or_init(|| workers_view(state, reserved.now));
+    let is_complete = reserved.groups.admit(&mut parts, view.workers.len());
+    if !is_complete && let Some(excess) = exceeds_cluster(state, &job.spec, group) {
+        blockers.push(Blocker::new(format!("the group {} {excess}", group.name), 0));
+        return blockers;
+    }
+    let packer = GroupPacker::new(view, &mut Facts::default(), parts, reserved.now);
     // 1. The room on the workers.
     let packing = packer.pack_some(&UsedByWorker::new(), &|_, _, _| true);
     if let Some(short) = packer.parts.iter().find(|it| packing.lacks(&it.part) > 0) {
         blockers.extend(of_room(reserved, job, group, &packer, short, packing.lacks(&short.part)));
+        return blockers;
+    }
+    if !is_complete {
+        blockers.push(unchecked(group, packer.parts.len()));
         return blockers;
     }
     // 2. What others have reserved of it.
@@ -118,6 +127,16 @@ pub(super) fn of_whole(reserved: &Reserved<'_>, job: &Job, group: &TaskGroup) ->
         ),
     }
     blockers
+}
+
+/// The blocker of a group of which only some tasks were packed, and these have room.
+fn unchecked(group: &TaskGroup, checked: usize) -> Blocker {
+    let reason = format!(
+        "the group {} needs room for all its {} tasks; only the largest {checked} were checked, and they fit",
+        group.name,
+        group.tasks.len()
+    );
+    Blocker::new(reason, 0)
 }
 
 /// The blockers of a group in which `lacking` indices of the part `short` have no room.

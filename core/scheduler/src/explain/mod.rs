@@ -6,6 +6,7 @@ mod avoided_worker;
 mod awaited_server;
 mod away;
 pub(crate) mod blocker;
+pub(crate) mod by_group;
 pub(crate) mod checkpoint;
 #[cfg(test)]
 mod checkpoint_test;
@@ -16,6 +17,7 @@ mod explain_test;
 mod group;
 pub(crate) mod group_size;
 pub(crate) mod holders;
+mod judged_groups;
 mod lifetime;
 pub(crate) mod pool_order;
 mod queue;
@@ -107,7 +109,7 @@ pub fn explain(state: &State, job: &Job, no: TaskNo, index: Option<u32>, now: Ti
 }
 
 /// As [`explain`], for a user who may not see all jobs. `sees`: whether the names of a job's tasks may be
-/// shown. `kept`: the reservations of the leader.
+/// shown. `kept`: the reservations of the leader. For several tasks, use [`crate::Reasons::explain`].
 #[must_use]
 pub fn explain_to(
     state: &State,
@@ -118,21 +120,32 @@ pub fn explain_to(
     kept: &[KeptReservation],
     sees: &dyn Fn(&Job) -> bool,
 ) -> Explanation {
+    of_task(&Reserved::new(state, now, kept), job, no, index, sees)
+}
+
+fn of_task(
+    reserved: &Reserved<'_>,
+    job: &Job,
+    no: TaskNo,
+    index: Option<u32>,
+    sees: &dyn Fn(&Job) -> bool,
+) -> Explanation {
+    let state = reserved.state;
+    let now = reserved.now;
     let mut notes = advice(state, job, no, now);
     notes.extend(state.verdict_notes(job, no, index, now));
     notes.extend(own_preemption(state, job, no, index).or_else(|| past_preemption(job, no, index)));
-    notes.extend(deadlock::deadlock_note(state, job, no, now));
+    notes.extend(reserved.deadlock_note(job, no));
     // 1. Blockers in the job itself.
-    if let Some((blockers, smallest_change)) = of_job(state, job, no, index, now) {
+    if let Some((blockers, smallest_change)) = of_job(reserved, job, no, index) {
         return Explanation { blockers, position: None, fitting: 0, workers: 0, smallest_change, notes };
     }
-    if let Some(group) = job.waiting_group(no) {
-        let reserved = Reserved::new(state, now, kept);
-        let mut blockers = group::of_whole(&reserved, job, group);
-        let found = of_cluster(state, job, no, index, now, &reserved, &FullModels::default());
+    if let Some(group) = reserved.waiting_group(job, no) {
+        let mut blockers = reserved.of_whole(job, group);
+        let found = of_cluster(state, job, no, index, now, reserved, &FullModels::default());
         let fitting = if blockers.is_empty() { found.fitting } else { 0 };
         if !blockers.is_empty() {
-            notes.extend(group::quota_note(state, job, group));
+            notes.extend(reserved.quota_note(job, group));
         }
         blockers.extend(preempted(state, job));
         notes.extend(reserved.own(job, no));
@@ -164,8 +177,7 @@ pub fn explain_to(
         }
     }
     blockers.extend(preempted(state, job));
-    let reserved = Reserved::new(state, now, kept);
-    let found = of_cluster(state, job, no, index, now, &reserved, &full);
+    let found = of_cluster(state, job, no, index, now, reserved, &full);
     let only_lacks_room = blockers.is_empty() && full.is_empty();
     blockers.extend(found.blockers);
     notes.extend(found.note);
@@ -439,13 +451,12 @@ fn of_workers(state: &State, obstacle: &Obstacle, ids: &[WorkerId]) -> Blocker {
 
 /// Blockers that do not depend on workers, and the suggested change. `None` if the task is ready.
 fn of_job(
-    state: &State,
+    reserved: &Reserved<'_>,
     job: &Job,
     no: TaskNo,
     index: Option<u32>,
-    now: Tick,
 ) -> Option<(Vec<Blocker>, Option<String>)> {
-    of_task_alone(state, job, no, index, now).or_else(|| group::of_peers(state, job, no, now))
+    of_task_alone(reserved.state, job, no, index, reserved.now).or_else(|| reserved.of_peers(job, no))
 }
 
 /// The same without the other indices of its group.

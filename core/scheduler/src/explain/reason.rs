@@ -5,7 +5,7 @@ use super::avoided_worker::has_failed;
 use super::blocker::Obstacle;
 use super::queue::{FullModels, models, of_queue};
 use super::reserved::Reserved;
-use super::{Blocker, group, of_cluster, of_command, of_job};
+use super::{Blocker, Explanation, of_cluster, of_command, of_job};
 use crate::reserving::kept_reservations::KeptReservation;
 use muster_documents::EndFacts;
 use muster_model::ids::{IndexRef, TaskNo};
@@ -25,8 +25,8 @@ const CHECKS_MAX: usize = 100_000;
 /// How often the reason of a group checks each worker for each of its tasks.
 const GROUP_PASSES: usize = 10;
 
-/// Finds reasons for one list. Tasks with equal settings wait for the same reason, which is
-/// determined only once.
+/// Finds reasons for one call. Tasks with equal settings wait for the same reason, which is
+/// determined only once. So is that of a group.
 pub struct Reasons<'a> {
     state: &'a State,
     now: Tick,
@@ -62,6 +62,24 @@ impl<'a> Reasons<'a> {
         Self { reserved: Reserved::new(self.state, self.now, kept), ..self }
     }
 
+    /// As [`crate::explain_to`].
+    #[must_use]
+    pub fn explain(
+        &self,
+        job: &Job,
+        no: TaskNo,
+        index: Option<u32>,
+        sees: &dyn Fn(&Job) -> bool,
+    ) -> Explanation {
+        super::of_task(&self.reserved, job, no, index, sees)
+    }
+
+    /// The warning for a task whose group may be stopped to end a deadlock.
+    #[must_use]
+    pub fn deadlock_note(&self, job: &Job, no: TaskNo) -> Option<String> {
+        self.reserved.deadlock_note(job, no)
+    }
+
     /// Why nothing of the job runs or responds, or why it failed. `None` if nothing failed, or if
     /// something runs and nothing is on hold.
     pub fn of_job(&mut self, job: &'a Job) -> Option<String> {
@@ -76,11 +94,9 @@ impl<'a> Reasons<'a> {
                 .or_else(|| self.verdict(job))
                 .or_else(|| all().find_map(|no| self.hold(job, no)))
                 .or_else(|| {
-                    job.spec
-                        .groups
-                        .iter()
-                        .flat_map(|it| &it.tasks)
-                        .find_map(|no| self.in_running_group(job, *no))
+                    job.spec.groups.iter().flat_map(|it| &it.tasks).find_map(|no| {
+                        self.in_running_group(job, *no, &format!(" of {}", job.spec.task(*no)?.name))
+                    })
                 });
         }
         let is_ready = |no: &TaskNo| {
@@ -108,35 +124,40 @@ impl<'a> Reasons<'a> {
         if run.indices.count(IndexState::Live) > 0 {
             return standstill(self.state, self.state.live_of_task(job.id, no))
                 .or_else(|| self.hold(job, no))
-                .or_else(|| self.in_running_group(job, no));
+                .or_else(|| self.in_running_group(job, no, ""));
         }
         self.of_waiting(job, no)
     }
 
-    /// Why indices of the task wait while others of its group are live.
-    fn in_running_group(&mut self, job: &'a Job, no: TaskNo) -> Option<String> {
+    /// Why indices of the task wait while others of its group are live. `of_name` names the task. Its own
+    /// row needs no name, and equal reasons of several tasks then have the same text.
+    fn in_running_group(&mut self, job: &'a Job, no: TaskNo, of_name: &str) -> Option<String> {
         let indices = &job.task(no).indices;
         let waiting = indices.count(IndexState::Pending) + indices.count(IndexState::Held);
-        let group = job.spec.group_of(no).filter(|_| waiting > 0 && job.waiting_group(no).is_none())?;
-        group::interruption(self.state, job, group).or_else(|| {
-            let name = &job.spec.task(no)?.name;
-            Some(format!("a replacement of {name} waits: {}", self.of_waiting(job, no)?))
-        })
+        let group = job
+            .spec
+            .group_of(no)
+            .filter(|_| waiting > 0 && self.reserved.waiting_group(job, no).is_none())?;
+        self.reserved
+            .interruption(job, group)
+            .or_else(|| Some(format!("a replacement{of_name} waits: {}", self.of_waiting(job, no)?)))
     }
 
     /// Why the waiting indices of the task do not start.
     fn of_waiting(&mut self, job: &'a Job, no: TaskNo) -> Option<String> {
-        if let Some((blockers, _)) = of_job(self.state, job, no, None, self.now) {
+        if let Some((blockers, _)) = of_job(&self.reserved, job, no, None) {
             return most_important(blockers);
         }
-        if let Some(group) = job.waiting_group(no) {
-            // The first group of a list always gets its reason.
-            if self.checks == 0 {
-                return Some("waits for resources".to_owned());
+        if let Some(group) = self.reserved.waiting_group(job, no) {
+            if !self.reserved.groups.of_whole.has(job.id, group) {
+                // The first group of a list always gets its reason.
+                if self.checks == 0 {
+                    return Some("waits for resources".to_owned());
+                }
+                let checks = self.state.workers().size_hint().0 * group.tasks.len() * GROUP_PASSES;
+                self.checks = self.checks.saturating_sub(checks);
             }
-            let checks = self.state.workers().size_hint().0 * group.tasks.len() * GROUP_PASSES;
-            self.checks = self.checks.saturating_sub(checks);
-            return most_important(group::of_whole(&self.reserved, job, group));
+            return most_important(self.reserved.of_whole(job, group));
         }
         if let Some(blocker) = of_command(self.state, job, no, self.now) {
             return Some(blocker.reason);
@@ -199,7 +220,7 @@ impl<'a> Reasons<'a> {
         if !job.held && !job.task(no).held {
             return None;
         }
-        most_important(of_job(self.state, job, no, None, self.now)?.0)
+        most_important(of_job(&self.reserved, job, no, None)?.0)
     }
 }
 

@@ -3,6 +3,7 @@
 
 use super::NAMED_MAX;
 use super::blocker::{Obstacle, masked};
+use super::judged_groups::JudgedGroups;
 use super::suggestion::End;
 use crate::forecast::{RunTimes, Snapshot};
 use crate::plan::{Policy, plan};
@@ -62,17 +63,18 @@ pub fn task_reservations(state: &State, now: Tick, kept: &[KeptReservation]) -> 
     view.task_reservations().iter().map(before_its_turn).collect()
 }
 
-/// The reservations of a state. Those of tasks are only calculated if they are needed.
+/// The reservations of a state, for one call. Those of tasks are only calculated if they are needed.
 pub(super) struct Reserved<'a> {
     pub state: &'a State,
     pub now: Tick,
     kept: &'a [KeptReservation],
     of_tasks: OnceCell<Vec<TaskReservation>>,
+    pub groups: JudgedGroups,
 }
 
 impl<'a> Reserved<'a> {
     pub fn new(state: &'a State, now: Tick, kept: &'a [KeptReservation]) -> Self {
-        Self { state, now, kept, of_tasks: OnceCell::new() }
+        Self { state, now, kept, of_tasks: OnceCell::new(), groups: JudgedGroups::default() }
     }
 
     /// The holders of the reservations that restrict the task. Empty as long as no answer has needed them.
@@ -86,7 +88,7 @@ impl<'a> Reserved<'a> {
     /// The workers that the task itself has reserved, and its reserved start. That is no promise: the
     /// forecast also knows the tasks that come first.
     pub fn own(&self, job: &Job, no: TaskNo) -> Option<String> {
-        let is_whole = job.waiting_group(no).is_some();
+        let is_whole = self.waiting_group(job, no).is_some();
         let is_own = |at: IndexRef| {
             (at.job == job.id && at.task == no) || (is_whole && is_peer(&job.spec, job.id, no, at))
         };
@@ -155,7 +157,7 @@ impl<'a> Reserved<'a> {
                 reservation.workers.contains(&worker.spec.name)
                     && !reservation.admits(&job.spec.queue, None, self.now)
             });
-            let asker = asker(job, no);
+            let asker = asker(self, job, no);
             let held = self.of_tasks().iter().filter(|held| held.keeps(worker.id));
             let held = held.filter(|held| held.binds(&asker)).map(|held| held.until);
             let start = refusing.map(|reservation| reservation.start.tick).chain(held).min()?;
@@ -175,7 +177,7 @@ impl<'a> Reserved<'a> {
 
     /// The reservations of tasks that restrict this one.
     fn before(&self, job: &Job, no: TaskNo) -> impl Iterator<Item = &TaskReservation> {
-        let (asker, now) = (asker(job, no), self.now);
+        let (asker, now) = (asker(self, job, no), self.now);
         let all = self.of_tasks().iter();
         all.filter(move |held| {
             held.restricts(&asker, now) && !is_peer(&asker.spec, asker.class.1, no, held.at())
@@ -216,12 +218,12 @@ impl<'a> Reserved<'a> {
 
 /// Whether `other` is in the group of this task.
 fn is_peer(spec: &JobSpec, job: JobId, no: TaskNo, other: IndexRef) -> bool {
-    other.job == job && spec.group_of(no).is_some_and(|group| group.tasks.contains(&other.task))
+    other.job == job && spec.group_of(no).is_some_and(|group| group.tasks.binary_search(&other.task).is_ok())
 }
 
 /// The task as if it borrowed. One that comes first by its quota starts in the next cycle anyway.
-fn asker(job: &Job, no: TaskNo) -> Asker {
+fn asker(reserved: &Reserved<'_>, job: &Job, no: TaskNo) -> Asker {
     let class = (Reverse(job.spec.priority), job.id, job.spec.tasks[no.0 as usize].common);
-    let is_replacement = job.common(no).group.is_some() && job.waiting_group(no).is_none();
+    let is_replacement = job.common(no).group.is_some() && reserved.waiting_group(job, no).is_none();
     Asker { class, spec: job.spec.clone(), borrows: true, is_replacement }
 }

@@ -6,6 +6,7 @@
 mod accuracy;
 #[cfg(test)]
 mod forecast_test;
+mod group_outlook;
 mod group_run;
 mod progress;
 mod queue_change;
@@ -14,10 +15,11 @@ mod scenario;
 mod snapshot;
 
 pub use accuracy::Accuracy;
+pub use group_outlook::GroupOutlook;
 pub use run_times::RunTimes;
 pub use snapshot::Snapshot;
 
-use crate::explain::group_size::exceeds_cluster;
+use crate::explain::by_group::ByGroup;
 use crate::explain::holders::awaits_slice;
 use crate::explain::pool_order::awaits_machine;
 use crate::workers::facts::Facts;
@@ -58,7 +60,8 @@ pub struct Holder {
 impl Holder {
     /// Whether it is in the group of this task. A replacement does not wait for the end of its peers.
     fn is_peer_of(&self, job: &Job, no: TaskNo) -> bool {
-        self.job == job.id && job.spec.group_of(no).is_some_and(|group| group.tasks.contains(&self.task))
+        self.job == job.id
+            && job.spec.group_of(no).is_some_and(|group| group.tasks.binary_search(&self.task).is_ok())
     }
 }
 
@@ -158,11 +161,31 @@ impl Forecast {
         no: TaskNo,
         index: Option<u32>,
     ) -> Result<Estimate, NoEstimate> {
+        self.estimate_with(state, job, no, index, &ByGroup::default())
+    }
+
+    /// As [`Self::estimate`], for one of several tasks. All calls with the same `groups` must have the same
+    /// state.
+    ///
+    /// # Errors
+    /// Those of [`Self::estimate`].
+    pub fn estimate_with(
+        &self,
+        state: &State,
+        job: &Job,
+        no: TaskNo,
+        index: Option<u32>,
+        groups: &ByGroup<GroupOutlook>,
+    ) -> Result<Estimate, NoEstimate> {
         if job.id > self.last_job {
             return Err(NoEstimate::TooNew);
         }
+        let outlook = match job.spec.group_of(no) {
+            Some(group) => groups.get(job.id, group, || GroupOutlook::of(state, job, group)),
+            None => GroupOutlook::default(),
+        };
         // This comes before the search for a holder, because free resources would not start the task.
-        if let Some(peer) = silent_peer(state, job, no) {
+        if let Some(peer) = outlook.silent_peer {
             return Err(NoEstimate::SilentPeer(peer));
         }
         let group = job.spec.role_of(no).map(|role| GroupId { job: job.id, number: role.number });
@@ -171,6 +194,7 @@ impl Forecast {
         }
         let is_ready = job.task(no).phase == Phase::Open;
         if is_ready
+            && outlook.decisive.is_none()
             && awaits_slice(state, job, no, self.now)
             && self.starting_now(job.id, no) == 0
             && has_workers(state, job.common(no))
@@ -179,12 +203,12 @@ impl Forecast {
         }
         let first = IndexRef::new(job.id, no, index.unwrap_or(0));
         let last = IndexRef::new(job.id, no, index.unwrap_or(u32::MAX));
-        let decisive = decisive_task(job, no);
+        let decisive = outlook.decisive.unwrap_or(no);
         let mut starts = Vec::with_capacity(self.outcomes.len());
         for outcome in &self.outcomes {
             match outcome.starts.range(first..=last).map(|(_, tick)| *tick).min() {
                 Some(start) => starts.push(start),
-                None => return Err(why_not(outcome, state, job, decisive)),
+                None => return Err(why_not(outcome, state, job, decisive, outlook)),
             }
         }
         starts.sort_unstable();
@@ -253,25 +277,8 @@ fn end_of_backoff(job: &Job, no: TaskNo, index: Option<u32>) -> Tick {
     ends.into_iter().min().filter(|_| !has_first_attempts).unwrap_or(Tick(0))
 }
 
-/// A task that the group of `no` needs, and that has an attempt on an unreachable worker.
-fn silent_peer(state: &State, job: &Job, no: TaskNo) -> Option<TaskNo> {
-    let group = job.spec.group_of(no)?;
-    let silent = state.live_of_group(job, group).filter(|attempt| state.is_unreachable(attempt));
-    silent.map(|attempt| attempt.at.task).find(|peer| job.common(*peer).restarts_group())
-}
-
-/// The task on which the start depends most. In a waiting group that is one that is not ready, or the largest.
-fn decisive_task(job: &Job, no: TaskNo) -> TaskNo {
-    let tasks = job.waiting_group(no).into_iter().flat_map(|group| &group.tasks).copied();
-    let weight = |no: &TaskNo| {
-        let one = InUse::asked(&job.common(*no).resources, 1);
-        (job.task(*no).phase != Phase::Open, one.gpu_milli, one.cpu_milli)
-    };
-    tasks.max_by_key(weight).unwrap_or(no)
-}
-
 /// Why a task did not start in a scenario.
-fn why_not(outcome: &Outcome, state: &State, job: &Job, no: TaskNo) -> NoEstimate {
+fn why_not(outcome: &Outcome, state: &State, job: &Job, no: TaskNo, outlook: GroupOutlook) -> NoEstimate {
     if outcome.is_cut {
         return NoEstimate::Bound;
     }
@@ -282,8 +289,7 @@ fn why_not(outcome: &Outcome, state: &State, job: &Job, no: TaskNo) -> NoEstimat
     if awaits_machine(state, job.common(no)) {
         return NoEstimate::Machine;
     }
-    let is_too_large = |group| exceeds_cluster(state, &job.spec, group).is_some();
-    if !has_workers(state, job.common(no)) || job.waiting_group(no).is_some_and(is_too_large) {
+    if outlook.is_too_large || !has_workers(state, job.common(no)) {
         return NoEstimate::Never;
     }
     // A task on other workers can use the quota.

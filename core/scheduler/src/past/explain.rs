@@ -6,7 +6,7 @@ use super::backoff::PastBackoff;
 use super::tasks::{Allowed, Progress, Tasks};
 use super::workers::{Conditions, KnownWorker};
 use super::{Owner, Span, Subject};
-use crate::{fit, fits_empty, has_room};
+use crate::{ByGroup, fit, fits_empty, has_room};
 use muster_documents::{
     BlockerDoc, ExplainDoc, JobStateWord, PastDoc, PastHolderDoc, RunningDoc, TaskExplainDoc,
 };
@@ -16,6 +16,7 @@ use muster_model::ids::{JobId, TaskNo, WorkerId};
 use muster_model::jobs::job_spec::{JobSpec, TaskSpec};
 use muster_model::jobs::placement::Seat;
 use muster_model::time::Wall;
+use muster_model::training::group::TaskGroup;
 use muster_model::values::rfc3339::rfc3339;
 use muster_model::workers::resources::Resources;
 use muster_model::workers::used_resources::Used;
@@ -61,11 +62,23 @@ struct Then<'a> {
     holders: Vec<(&'a Span, &'a Seat)>,
 }
 
+/// A group at that time.
+#[derive(Clone)]
+struct PastGroup {
+    runs: bool,
+    last_stop: Option<Wall>,
+    /// A needed task on a lost worker.
+    silent: Option<TaskNo>,
+    /// Why it could not start as a whole, if one of its tasks was the reason.
+    unready: Option<String>,
+}
+
 struct Rebuilt<'a> {
     moment: &'a Moment,
     conditions: Conditions<'a>,
     workers: BTreeMap<WorkerId, Then<'a>>,
     tasks: Tasks<'a>,
+    groups: ByGroup<PastGroup>,
     /// Attempts that were in the way of a task, by job, attempt and worker.
     holders: BTreeMap<(JobId, TaskNo, u32, WorkerId), (&'a Span, &'a Seat)>,
     unknown: Vec<String>,
@@ -197,7 +210,15 @@ impl<'a> Rebuilt<'a> {
             }
         }
         let tasks = Tasks::at(moment.time, &moment.job, &moment.spans);
-        Self { moment, conditions, workers, tasks, holders: BTreeMap::new(), unknown: Vec::new() }
+        Self {
+            moment,
+            conditions,
+            workers,
+            tasks,
+            groups: ByGroup::default(),
+            holders: BTreeMap::new(),
+            unknown: Vec::new(),
+        }
     }
 
     fn not_known(&mut self, text: String) {
@@ -247,7 +268,7 @@ impl<'a> Rebuilt<'a> {
         };
         doc.state = state.into();
         let waiting = count - progress.running - progress.ended;
-        let stopped = spec.group_of(no).and_then(|group| self.tasks.last_stop(&group.tasks, moment.time));
+        let stopped = spec.group_of(no).and_then(|group| self.group(group).last_stop);
         let backoff = PastBackoff::at(moment.time, spec.common(task), &spans, waiting, stopped);
         // Room on the workers only matters if the task may have been free to start.
         let is_blocked = reason.is_some() || backoff.is_some_and(|backoff| backoff.is_certain(moment.time));
@@ -269,23 +290,9 @@ impl<'a> Rebuilt<'a> {
         doc
     }
 
-    /// Why the task's group let no index of it start, whatever the workers had free.
-    fn wait_for_peers(&self, no: TaskNo) -> Option<String> {
+    fn group(&self, group: &TaskGroup) -> PastGroup {
         let job = &self.moment.job;
-        let group = job.spec.group_of(no)?;
-        let name = &group.name;
-        if self.tasks.runs_any(&group.tasks) {
-            let is_needed = job.spec.role_of(no).is_some_and(|role| !role.is_replaced);
-            if is_needed {
-                return Some(format!("it waited until all attempts of the group {name} had stopped"));
-            }
-            let silent = group.tasks.iter().find(|peer| self.is_silent_peer(**peer))?;
-            let peer = &job.spec.tasks[silent.0 as usize].name;
-            return Some(format!(
-                "the group {name} started no replacement: the worker of its task {peer} stopped responding"
-            ));
-        }
-        let unready = group.tasks.iter().find_map(|peer| {
+        let unready = |peer: &TaskNo| {
             let what = match self.tasks.allowed(*peer) {
                 Allowed::Yes => return None,
                 Allowed::Skipped => "was skipped",
@@ -293,8 +300,32 @@ impl<'a> Rebuilt<'a> {
                 Allowed::Unsure(_) => "may not have been ready",
             };
             let peer = &job.spec.tasks[peer.0 as usize].name;
-            Some(format!("the group {name} starts as a whole, and its task {peer} {what}"))
-        });
+            Some(format!("the group {} starts as a whole, and its task {peer} {what}", group.name))
+        };
+        self.groups.get(job.id, group, || PastGroup {
+            runs: self.tasks.runs_any(&group.tasks),
+            last_stop: self.tasks.last_stop(&group.tasks, self.moment.time),
+            silent: group.tasks.iter().copied().find(|peer| self.is_silent_peer(*peer)),
+            unready: group.tasks.iter().find_map(unready),
+        })
+    }
+
+    /// Why the task's group let no index of it start, whatever the workers had free.
+    fn wait_for_peers(&self, no: TaskNo) -> Option<String> {
+        let job = &self.moment.job;
+        let group = job.spec.group_of(no)?;
+        let name = &group.name;
+        let PastGroup { runs, silent, unready, .. } = self.group(group);
+        if runs {
+            let is_needed = job.spec.role_of(no).is_some_and(|role| !role.is_replaced);
+            if is_needed {
+                return Some(format!("it waited until all attempts of the group {name} had stopped"));
+            }
+            let peer = &job.spec.tasks[silent?.0 as usize].name;
+            return Some(format!(
+                "the group {name} started no replacement: the worker of its task {peer} stopped responding"
+            ));
+        }
         let progress = self.tasks.progress(no);
         let has_result = job.tasks[no.0 as usize].0.is_some();
         let was_last = has_result && progress.had_begun && progress.next.is_none();
@@ -362,13 +393,13 @@ impl<'a> Rebuilt<'a> {
         }
         let name = &doc.task;
         let group = moment.job.spec.group_of(no);
-        if let Some(group) = group.filter(|group| self.tasks.runs_any(&group.tasks)) {
+        if let Some(group) = group.filter(|group| self.group(group).runs) {
             self.not_known(format!(
                 "whether the group {} was stopping, or awaited a silent worker",
                 group.name
             ));
         }
-        if let Some(group) = group.filter(|group| !self.tasks.runs_any(&group.tasks)) {
+        if let Some(group) = group.filter(|group| !self.group(group).runs) {
             let group = &group.name;
             doc.blockers
                 .push(whole(format!("the group {group} needed room for all its tasks at the same time")));

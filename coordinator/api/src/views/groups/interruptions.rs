@@ -36,20 +36,23 @@ impl GroupAttempts<'_> {
         if self.group.tasks.binary_search(&no).is_err() {
             return;
         }
-        let after_success = self.ends_after_success();
+        let after_success = self.after_success.get_or_init(|| self.ends_after_success());
         for attempt in &mut doc.attempts {
             if attempt.state == "evicted" && after_success.contains(&Token(attempt.token)) {
                 attempt.cause_text = Some(FINISHED.to_owned());
             }
         }
-        doc.notes.extend(self.late_crash_note(no, &after_success));
+        doc.notes.extend(self.late_crash_note(no, after_success));
     }
 
     /// The note for a crash just after a silence of a needed worker. The state excuses only those during it.
     fn late_crash_note(&self, no: TaskNo, after_success: &BTreeSet<Token>) -> Option<String> {
-        let own = self.indices.iter().filter(|it| it.at.task == no).flat_map(|it| it.ended.iter().copied());
+        let own = self.indices_of(no).iter().flat_map(|it| it.ended.iter().copied());
         let crashes: Vec<&History> =
             own.filter(|it| has_crashed(it) && !after_success.contains(&it.token)).collect();
+        if crashes.is_empty() {
+            return None;
+        }
         for needed in self.needed_attempts().iter().rev() {
             let lifetime = needed.placed..=needed.heard;
             for worker in &needed.workers {

@@ -115,7 +115,7 @@ impl Scenario<'_> {
             }
         }
         // The end of the tasks that it has stopped is known now.
-        let is_other = |holder: &Holder| holder.job != id.job || !tasks.contains(&holder.task);
+        let is_other = |holder: &Holder| holder.job != id.job || tasks.binary_search(&holder.task).is_err();
         self.outcome.unknown_on.retain(|_, holder| is_other(holder));
         self.outcome.unknown_of.retain(|_, holder| is_other(holder));
     }

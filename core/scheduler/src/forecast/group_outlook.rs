@@ -1,0 +1,40 @@
+//! What the estimates of all tasks of a group have in common. Out of scope: the group in a scenario
+//! (`group_run`).
+
+use crate::explain::group_size::exceeds_cluster;
+use muster_model::ids::TaskNo;
+use muster_model::jobs::job::IndexState;
+use muster_model::queues::InUse;
+use muster_model::training::group::TaskGroup;
+use muster_state::{Job, Phase, State};
+
+/// The default is that of a task without a group.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct GroupOutlook {
+    /// A task that the group needs, and that has an attempt on an unreachable worker.
+    pub(super) silent_peer: Option<TaskNo>,
+    /// The task on which the start depends most: one that is not ready, or the largest. `None` unless the
+    /// group waits as a whole.
+    pub(super) decisive: Option<TaskNo>,
+    /// Whether it waits as a whole, and the cluster can never hold it.
+    pub(super) is_too_large: bool,
+}
+
+impl GroupOutlook {
+    pub(super) fn of(state: &State, job: &Job, group: &TaskGroup) -> Self {
+        if job.count_in(group, IndexState::Live) > 0 {
+            let silent = state.live_of_group(job, group).filter(|attempt| state.is_unreachable(attempt));
+            let silent_peer = silent.map(|it| it.at.task).find(|peer| job.common(*peer).restarts_group());
+            return Self { silent_peer, ..Self::default() };
+        }
+        let weight = |no: &TaskNo| {
+            let one = InUse::asked(&job.common(*no).resources, 1);
+            (job.task(*no).phase != Phase::Open, one.gpu_milli, one.cpu_milli)
+        };
+        Self {
+            silent_peer: None,
+            decisive: group.tasks.iter().copied().max_by_key(weight),
+            is_too_large: exceeds_cluster(state, &job.spec, group).is_some(),
+        }
+    }
+}
