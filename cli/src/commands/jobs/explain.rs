@@ -11,7 +11,9 @@ use muster_client::output::plural::plural;
 use muster_client::output::visible::visible;
 use muster_client::output::zone::{localized, stamp};
 use muster_client::output::{OutputArgs, names};
-use muster_documents::{EndDoc, ExplainDoc, JobStateWord, RunningDoc, TaskExplainDoc, TaskStateWord};
+use muster_documents::{
+    AlikeTasks, EXPLAINED_MAX, EndDoc, ExplainDoc, JobStateWord, RunningDoc, TaskExplainDoc, TaskStateWord,
+};
 use muster_proto::api::{ExplainAtRequest, GetRequest};
 use std::fmt::Write;
 
@@ -107,7 +109,8 @@ fn text(doc: &ExplainDoc) -> String {
     if doc.tasks.is_empty() && doc.running.is_empty() && !has_ended {
         out.push_str("no task is waiting\n");
     }
-    for task in &doc.tasks {
+    for tasks in AlikeTasks::of(doc.tasks.iter(), has_same_outlook) {
+        let task = tasks.first;
         match task.blockers.first().filter(|_| task.state == TaskStateWord::Skipped) {
             Some(why) => {
                 let _ = writeln!(out, "{job}.{} was skipped: {}", task.task, visible(&why.reason));
@@ -121,10 +124,16 @@ fn text(doc: &ExplainDoc) -> String {
                     None if state == "held" => TaskStateWord::Held,
                     None => TaskStateWord::Waiting,
                 };
-                of_task(&mut out, &TaskExplainDoc { state: own, ..task.clone() }, "is");
+                of_tasks(&mut out, &AlikeTasks::one(&TaskExplainDoc { state: own, ..task.clone() }), "is");
             }
-            None => of_task(&mut out, task, "is"),
+            None => of_tasks(&mut out, &tasks, if tasks.is_one() { "is" } else { "are" }),
         }
+    }
+    if doc.tasks.len() == EXPLAINED_MAX {
+        let _ = writeln!(
+            out,
+            "\nthese are the first {EXPLAINED_MAX} tasks; `muster explain {job}.TASK` explains any other"
+        );
     }
     out.push_str(&super::reuse::reasons(&doc.reuse));
     estimate::chain(&mut out, &doc.chain);
@@ -185,15 +194,34 @@ fn running_line(attempt: &RunningDoc) -> String {
     }
 }
 
-/// The lines of a waiting task. `verb` stands before its state.
-pub(super) fn of_task(out: &mut String, task: &TaskExplainDoc, verb: &str) {
+/// Whether two tasks have the same hint and the same estimate. Skipped tasks have a line each.
+pub(super) fn has_same_outlook(one: &TaskExplainDoc, other: &TaskExplainDoc) -> bool {
+    one.state != TaskStateWord::Skipped
+        && one.smallest_change == other.smallest_change
+        && one.estimated_start == other.estimated_start
+        && one.earliest_start == other.earliest_start
+        && one.latest_start == other.latest_start
+        && one.estimate_note == other.estimate_note
+}
+
+/// As in `task a` or `tasks a, b`.
+pub(super) fn heading(tasks: &AlikeTasks<'_>) -> String {
+    format!("{} {}", if tasks.is_one() { "task" } else { "tasks" }, tasks.names())
+}
+
+/// The lines of waiting tasks. `verb` stands before their state.
+pub(super) fn of_tasks(out: &mut String, tasks: &AlikeTasks<'_>, verb: &str) {
+    let task = tasks.first;
     // The name of the state `ready` suggests that the task is about to start.
     let is_queued = task.state == TaskStateWord::Ready;
     let state = if is_queued { "queued" } else { task.state.as_str() };
-    let _ = write!(out, "\ntask {} {verb} {state}", task.task);
+    let _ = write!(out, "\n{} {verb} {state}", heading(tasks));
     let mut of_queue = Vec::new();
     match task.position {
         Some(_) if task.has_time_slices => of_queue.push("has time slices".to_owned()),
+        Some(position) if !tasks.is_one() => {
+            let _ = write!(out, ", the first at position {position}");
+        }
         Some(position) if is_queued => {
             let _ = write!(out, " at position {position}");
         }
@@ -206,7 +234,12 @@ pub(super) fn of_task(out: &mut String, task: &TaskExplainDoc, verb: &str) {
         of_queue.push(format!("uses {percent} % of the cluster"));
     }
     if !of_queue.is_empty() {
-        let _ = write!(out, "; its queue {}", of_queue.join(" and "));
+        let _ = write!(
+            out,
+            "; {} queue {}",
+            if tasks.is_one() { "its" } else { "their" },
+            of_queue.join(" and ")
+        );
     }
     out.push('\n');
     for blocker in &task.blockers {
@@ -215,7 +248,7 @@ pub(super) fn of_task(out: &mut String, task: &TaskExplainDoc, verb: &str) {
     if task.blockers.is_empty() && task.fitting_workers > 0 {
         let _ = writeln!(out, "  fits on {} now", plural(task.fitting_workers, "worker"));
     }
-    for note in &task.notes {
+    for note in &tasks.notes() {
         let _ = writeln!(out, "note: {}", localized(note));
     }
     if let Some(change) = &task.smallest_change {
@@ -265,6 +298,42 @@ task train is queued at position 4
   1 of 3 workers: no GPU
 hint: ask for at most 2 GPUs: worker w1 has room for that now
 no estimated start time
+";
+        assert_eq!(text(&doc), expected);
+    }
+
+    #[test]
+    fn explain_says_an_equal_reason_once() {
+        let task = |number: u64| TaskExplainDoc {
+            task: format!("t{number}"),
+            state: "ready".into(),
+            blockers: vec![BlockerDoc {
+                reason: format!("the group g{} lacks room", number / 50),
+                ..BlockerDoc::default()
+            }],
+            position: Some(number),
+            notes: vec![if number == 2 { "own" } else { "common" }.to_owned(), "of all".to_owned()],
+            ..TaskExplainDoc::default()
+        };
+        let tasks = (1..=50).map(task).collect();
+        let doc = ExplainDoc { id: "9".into(), state: "pending".into(), tasks, ..ExplainDoc::default() };
+        let expected = "\
+job 9 is pending
+
+tasks t1, t2, t3, t4, t5, t6, t7, t8 and 41 more are queued, the first at position 1
+  the group g0 lacks room
+note: t1, t3, t4, t5, t6, t7, t8, t9 and 40 more: common
+note: of all
+note: t2: own
+no estimated start time
+
+task t50 is queued at position 50
+  the group g1 lacks room
+note: common
+note: of all
+no estimated start time
+
+these are the first 50 tasks; `muster explain 9.TASK` explains any other
 ";
         assert_eq!(text(&doc), expected);
     }
@@ -372,7 +441,7 @@ hint: for oom
             ..TaskExplainDoc::default()
         };
         let mut out = String::new();
-        of_task(&mut out, &task, "is");
+        of_tasks(&mut out, &AlikeTasks::one(&task), "is");
         let expected = "\ntask t is queued; its queue has time slices and uses 50 % of the cluster\n";
         assert!(out.starts_with(expected), "{out}");
     }

@@ -1,5 +1,6 @@
 //! `muster explain ID --at TIME`: why a job, a task or an index waited at a past time.
 
+use super::explain::heading;
 use super::ps::Since;
 use muster_client::Client;
 use muster_client::failure::{DONE, Done, Failure};
@@ -8,7 +9,7 @@ use muster_client::output::plural::plural;
 use muster_client::output::table::Table;
 use muster_client::output::zone::{localized, stamp};
 use muster_client::output::{OutputArgs, names, time};
-use muster_documents::{ExplainDoc, PastDoc};
+use muster_documents::{AlikeTasks, ExplainDoc, PastDoc};
 use muster_model::values::rfc3339::rfc3339;
 use muster_proto::api::ExplainAtRequest;
 use std::fmt::Write;
@@ -65,8 +66,11 @@ fn text(doc: &ExplainDoc) -> String {
             stamp(&attempt.since)
         );
     }
-    for task in &doc.tasks {
-        let _ = writeln!(out, "\ntask {} {}", task.task, was(task.state.as_str()));
+    for tasks in AlikeTasks::of(doc.tasks.iter(), |_, _| true) {
+        let task = tasks.first;
+        let state = was(task.state.as_str());
+        let state = if tasks.is_one() { state } else { state.replacen("was ", "were ", 1) };
+        let _ = writeln!(out, "\n{} {state}", heading(&tasks));
         for blocker in &task.blockers {
             let _ = writeln!(out, "  {}", line(blocker, task.workers));
         }
@@ -78,7 +82,7 @@ fn text(doc: &ExplainDoc) -> String {
                 plural(task.workers, "worker")
             );
         }
-        for note in &task.notes {
+        for note in &tasks.notes() {
             let _ = writeln!(out, "note: {}", localized(note));
         }
     }

@@ -10,7 +10,7 @@ use muster_client::jobs::submit::parts;
 use muster_client::output::money::usd;
 use muster_client::output::{self, OutputArgs, names};
 use muster_client::{Client, user};
-use muster_documents::{PlanDoc, PlannedTaskDoc};
+use muster_documents::{AlikeTasks, PlanDoc, PlannedTaskDoc, TaskExplainDoc};
 use std::fmt::Write;
 
 /// Shows whether, where and when a job would start, without submitting it.
@@ -86,6 +86,7 @@ fn text(doc: &PlanDoc) -> String {
             "cost: unknown; a task has no `timeout`, or no worker has the resources that it requests"
         ),
     };
+    let mut waiting: Vec<TaskExplainDoc> = Vec::new();
     for PlannedTaskDoc { explanation, starts_now, indices, indices_starting_now, workers, deploys } in
         &doc.tasks
     {
@@ -98,8 +99,8 @@ fn text(doc: &PlanDoc) -> String {
             );
             continue;
         }
-        let workers = names::in_sentence(workers);
         if *starts_now {
+            let workers = names::in_sentence(workers);
             let task = &explanation.task;
             let _ = if *indices > 1 {
                 let part = format!("{indices_starting_now} of {indices} indices");
@@ -114,9 +115,14 @@ fn text(doc: &PlanDoc) -> String {
         if preempts {
             explanation.smallest_change = None;
         }
-        explain::of_task(&mut out, &explanation, "would be");
-        if !workers.is_empty() {
-            let _ = writeln!(out, "it could start on {workers}");
+        waiting.push(explanation);
+    }
+    for tasks in AlikeTasks::of(waiting.iter(), explain::has_same_outlook) {
+        explain::of_tasks(&mut out, &tasks, "would be");
+        let first = doc.tasks.iter().find(|task| task.explanation.task == tasks.first.task);
+        if let Some(first) = first.filter(|task| !task.workers.is_empty()) {
+            let subject = if tasks.is_one() { "it" } else { "the first" };
+            let _ = writeln!(out, "{subject} could start on {}", names::in_sentence(&first.workers));
         }
     }
     if doc.tasks_omitted > 0 {

@@ -11,7 +11,7 @@ use crate::words::{self, number};
 use maud::{Markup, html};
 use muster_api::service::Verb;
 use muster_api::views::{OutputPage, TaskPage};
-use muster_documents::{CostRowDoc, CountsDoc, JobDoc, JobStateWord};
+use muster_documents::{CostRowDoc, CountsDoc, FirstReasons, JobDoc, JobStateWord};
 use muster_http::rest::Problem;
 use muster_storage::util::clock::wall_ms;
 use serde_json::json;
@@ -67,6 +67,7 @@ fn tiles(job: &JobDoc, cost: Option<&CostRowDoc>, now: i64) -> Markup {
 }
 
 fn tasks(visit: &Visit, job: &JobDoc, chosen: &str, next: Option<u32>, is_explained: bool) -> Markup {
+    let mut reasons = FirstReasons::default();
     let rows = html! {
         @for task in &job.tasks {
             @let failure = task.attempts.iter().rev().find(|attempt| attempt.state == "failed");
@@ -77,7 +78,7 @@ fn tasks(visit: &Visit, job: &JobDoc, chosen: &str, next: Option<u32>, is_explai
                 td { (state(task.state.as_str())) }
                 td { (bars::progress(&task.counts)) }
                 td.wide {
-                    @if let Some(remark) = remark { (words::shortened(remark, 300)) }
+                    @if let Some(remark) = remark { (words::shortened(&reasons.text(task, remark), 300)) }
                     @if task.reused > 0 { span.sub { (job_cards::reused(task)) } }
                     @if let Some(requests) = &task.requests { span.sub { (requests) } }
                 }

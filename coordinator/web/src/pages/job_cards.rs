@@ -11,8 +11,8 @@ use crate::words::{self, AttemptId, count};
 use maud::{Markup, html};
 use muster_api::jobs::logs::LogQuery;
 use muster_documents::{
-    ApprovalDoc, AttemptDoc, CostRowDoc, EndDoc, ExplainDoc, JobDoc, OutputsDoc, TaskDoc, TaskStateWord,
-    TimelineDoc,
+    AlikeTasks, ApprovalDoc, AttemptDoc, CostRowDoc, EndDoc, ExplainDoc, JobDoc, OutputsDoc, TaskDoc,
+    TaskStateWord, TimelineDoc,
 };
 use muster_model::ids::JobId;
 use muster_model::jobs::cause_kind::CauseKind;
@@ -120,18 +120,19 @@ pub fn waits(doc: &ExplainDoc, job: &JobDoc, now: i64) -> Markup {
     // A task that waits only for its parents needs no explanation while others are ready.
     let has_ready =
         doc.tasks.iter().any(|task| task.state != TaskStateWord::Waiting && !task.blockers.is_empty());
-    let shown: Vec<_> = doc
+    let waiting = doc
         .tasks
         .iter()
-        .filter(|task| !task.blockers.is_empty() && (task.state != TaskStateWord::Waiting || !has_ready))
-        .take(DESCRIBED)
-        .collect();
+        .filter(|task| !task.blockers.is_empty() && (task.state != TaskStateWord::Waiting || !has_ready));
+    let mut shown = AlikeTasks::of(waiting, |_, _| true);
+    shown.truncate(DESCRIBED);
+    let ready = shown.iter().map(|tasks| tasks.first).filter(|task| task.state == TaskStateWord::Ready);
     html! {
         @if !shown.is_empty() {
             section.callout.warn id="waits" {
                 h2 { "Why it waits" }
                 p { (expected_start(doc, now)) }
-                @for task in shown.iter().filter(|task| task.state == TaskStateWord::Ready) {
+                @for task in ready {
                     @let own = job.tasks.iter().find(|own| own.name == task.task);
                     @if let Some(gpus) = own.and_then(|own| own.requests.as_deref()).and_then(several_gpus) {
                         p {
@@ -140,9 +141,10 @@ pub fn waits(doc: &ExplainDoc, job: &JobDoc, now: i64) -> Markup {
                         }
                     }
                 }
-                ul { @for task in &shown { @for blocker in task.blockers.iter().take(DESCRIBED) {
+                ul { @for tasks in &shown { @for blocker in tasks.first.blockers.iter().take(DESCRIBED) {
+                    @let task = tasks.first;
                     li {
-                        code { (task.task) } ": "
+                        code { (tasks.names()) } ": "
                         @if task.state == TaskStateWord::Ready && blocker.count > 0 {
                             "on " (blocker.count) " of " (count(task.workers, "worker")) ", "
                         }

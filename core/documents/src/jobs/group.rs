@@ -1,5 +1,6 @@
 //! A group of tasks in the document of its job.
 
+use super::alike::task_names;
 use super::effective::EffectiveTimeDoc;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -22,9 +23,9 @@ impl GroupDoc {
     /// As in `lighthouse, replica; ends with replica; replaces replica`.
     #[must_use]
     pub fn summary(&self) -> String {
-        let mut parts = vec![self.tasks.join(", ")];
+        let mut parts = vec![task_names(&self.tasks)];
         parts.extend(self.ends_with.as_ref().map(|task| format!("ends with {task}")));
-        parts.extend((!self.replace.is_empty()).then(|| format!("replaces {}", self.replace.join(", "))));
+        parts.extend((!self.replace.is_empty()).then(|| format!("replaces {}", task_names(&self.replace))));
         parts.join("; ")
     }
 }

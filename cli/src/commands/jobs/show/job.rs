@@ -11,7 +11,10 @@ use muster_client::output::table::Table;
 use muster_client::output::visible::visible;
 use muster_client::output::zone::{Zone, localized};
 use muster_client::output::{names, summary, time};
-use muster_documents::{AttemptDoc, JobDoc, LISTED_MAX, ShownJobState, TaskDoc, TaskStateWord, TimelineDoc};
+use muster_documents::{
+    AttemptDoc, FirstReasons, JobDoc, LISTED_MAX, SharedNote, ShownJobState, TaskDoc, TaskStateWord,
+    TimelineDoc, task_names,
+};
 use muster_model::sort::Order;
 use std::fmt::Write;
 
@@ -80,9 +83,11 @@ pub(super) fn job_text(job: &JobDoc, now_ms: i64) -> String {
     let _ = write!(out, "\n{}\n\n", summary::text(&job.counts));
     let mut table =
         Table::new(&["TASK", "*STATE", ">DONE", ">ATTEMPTS", "~LAST", "~WORKERS", "~NEEDS", "~REASON"]);
+    let mut reasons = FirstReasons::default();
     for task in &job.tasks {
         let last = decisive_attempt(task);
-        let why = task.reason.as_deref().or(task.blocker.as_deref()).map(localized);
+        let why = task.reason.as_deref().or(task.blocker.as_deref());
+        let why = why.map(|why| localized(&reasons.text(task, why)));
         table.row([
             task.name.clone(),
             task.state.to_string(),
@@ -115,10 +120,8 @@ pub(super) fn job_text(job: &JobDoc, now_ms: i64) -> String {
     for image in images.iter().take(NAMES_MAX) {
         let _ = writeln!(out, "image {image}");
     }
-    for task in &job.tasks {
-        for note in &task.notes {
-            let _ = writeln!(out, "note: {}: {}", task.name, localized(note));
-        }
+    for note in SharedNote::all(job.tasks.iter().map(|task| (task.name.as_str(), task.notes.as_slice()))) {
+        let _ = writeln!(out, "note: {}: {}", task_names(&note.tasks), localized(note.text));
     }
     out.push_str(&super::parts::kept_text(&job.tasks, now_ms));
     out.extend(warnings(job, None).into_iter().map(|line| line + "\n"));
@@ -248,6 +251,21 @@ fit[1]#2  exit(1)             w1
 fit[3]#1  exited with code 3  w2
 ";
         assert_eq!(failed_text(&job), expected);
+    }
+
+    #[test]
+    fn show_says_an_equal_reason_once() {
+        let task = |number: u32| TaskDoc {
+            name: format!("t{number}"),
+            state: "ready".into(),
+            blocker: Some("the group lacks room".to_owned()),
+            notes: vec!["it borrows".to_owned()],
+            ..TaskDoc::default()
+        };
+        let text = job_text(&JobDoc { tasks: (0..100).map(task).collect(), ..JobDoc::default() }, 0);
+        let counts =
+            ["the group lacks room", "same as t0", "it borrows"].map(|part| text.matches(part).count());
+        assert_eq!(counts, [1, 99, 1], "{text}");
     }
 
     #[test]
