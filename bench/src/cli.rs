@@ -6,7 +6,8 @@ use crate::faults::{evict, failover, readopt, recover, rolling};
 use crate::measurement::{Finished, Measurement};
 use crate::options::Options;
 use crate::speed::{
-    apply, attach, container, dag, dashboard, dispatch, estimate, gangs, latency, plan, queue, raft, submit,
+    apply, attach, container, dag, dashboard, dispatch, estimate, explain, gangs, latency, plan, queue, raft,
+    submit,
 };
 use crate::{herd, store};
 use anyhow::{Result, bail};
@@ -52,6 +53,8 @@ pub enum Verb {
     Plan(plan::PlanArgs),
     /// Time to estimate starts with 10,000 full workers and 100,000 waiting tasks.
     Estimate(estimate::EstimateArgs),
+    /// Processor time of `explain` and `show` for 4,096 waiting tasks, as a group and without one.
+    Explain(explain::ExplainArgs),
     /// Cost of a submission with an empty queue, and behind 100,000 waiting jobs.
     Queue(queue::QueueArgs),
     /// Transfer of files to the store and back, compared with cp, tar and a plain S3 client.
@@ -95,6 +98,7 @@ pub fn run(verb: Verb, options: &Options, target: Option<Target>) -> Result<Fini
         Verb::Evict(args) => runtime.block_on(evict::run(args, &env, record)),
         Verb::Plan(args) => plan::run(&args, options.seed, record),
         Verb::Estimate(args) => estimate::run(&args, record),
+        Verb::Explain(args) => runtime.block_on(explain::run(args, &env, record)),
         Verb::Queue(args) => runtime.block_on(queue::run(args, &env, record)),
         Verb::Store(args) => runtime.block_on(store::run(args, &env, record)),
         Verb::Container(args) => runtime.block_on(container::run(args, &env, record)),
@@ -122,6 +126,7 @@ impl Verb {
             Self::Evict(_) => "evict",
             Self::Plan(_) => "plan",
             Self::Estimate(_) => "estimate",
+            Self::Explain(_) => "explain",
             Self::Queue(_) => "queue",
             Self::Store(_) => "store",
             Self::Container(_) => "container",

@@ -10,8 +10,7 @@
 //! closed-loop callers · `bare` the bare loop · `etcd` the other store · `pace` open-loop writes ·
 //! `tls` a test CA · `dispatch`, `latency`, `dag`, `submit`, `apply`, `gangs`, `raft`, `failover`,
 //! `rolling`, `recover`, `readopt`, `evict`, `plan`, `queue`, `store`, `container`, `estimate`, `attach`,
-//! `dashboard` one
-//! file for each verb, `herd` a folder.
+//! `dashboard`, `explain` one file for each verb, `herd` a folder.
 //!
 //! Shared with `bench/research`: `options` · `measurement`, `report`, `ranges`, `machine` figures
 //! and their expected ranges · `shapes` the requests of typical tasks · `research` descriptions of

@@ -7,6 +7,7 @@ pub(crate) mod dag;
 pub(crate) mod dashboard;
 pub(crate) mod dispatch;
 pub(crate) mod estimate;
+pub(crate) mod explain;
 pub(crate) mod gangs;
 pub(crate) mod latency;
 pub(crate) mod plan;
