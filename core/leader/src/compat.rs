@@ -22,6 +22,14 @@ impl Leader {
             && understood_by(self.program_of(worker)).min(self.view.version).rules().has_additions_of_0_4()
     }
 
+    /// Whether the attempt can do without the barriers of 0.4.0. One older worker expects marks in the store from
+    /// all ranks of its gang. This ends with the release that no longer runs beside 0.4.0.
+    pub(crate) fn knows_barrier(&self, attempt: &Attempt) -> bool {
+        attempt.seats.iter().all(|seat| {
+            understood_by(self.program_of(seat.worker)).min(self.view.version).rules().barriers_are_recorded()
+        })
+    }
+
     /// Refuses an order with a setting that the worker would ignore.
     pub(crate) fn check_understood(&self, worker: WorkerId, launch: &LaunchOrder) -> Result<(), String> {
         let (program, own) = (self.program_of(worker), env!("CARGO_PKG_VERSION"));

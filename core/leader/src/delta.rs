@@ -16,7 +16,8 @@ struct AttemptChanges {
     ended: Vec<(Token, u32, WorkerId)>,
     /// Attempts that committed a checkpoint.
     committed: Vec<Token>,
-    /// Attempts of which only a rank or the progress has changed. Their workers need no new instructions.
+    /// Attempts of which only a rank, the progress or the readiness has changed. Their workers need no new
+    /// instructions.
     same: BTreeSet<Token>,
 }
 
@@ -92,7 +93,9 @@ impl Leader {
             let Some(old) = self.view.live.get(token).map(|l| &l.attempt) else { continue };
             let new = live.as_ref().map(|l| &l.attempt);
             if let Some(new) = new {
-                let is_smaller = !new.ranks.is_empty() || new.progress != old.progress;
+                let is_smaller = !new.ranks.is_empty()
+                    || new.progress != old.progress
+                    || new.verdicts.readiness != old.verdicts.readiness;
                 if is_smaller && (new.state, new.stop) == (old.state, old.stop) {
                     changes.same.insert(*token);
                 }

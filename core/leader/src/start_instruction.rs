@@ -2,6 +2,7 @@
 
 use crate::checkpoints::{highest_kept, resume};
 use crate::step::Leader;
+use crate::training::barriers::needs_barrier;
 use crate::training::large_gangs::Shared;
 use muster_model::artifacts::reuse::WITHOUT_TIMES;
 use muster_model::automation::mlflow::{EXPERIMENT_NAME, Tracking};
@@ -91,6 +92,7 @@ impl Leader {
         }
         let resume = resume(live, rank)?;
         let resume_command = rendered.resume.filter(|_| resume.as_ref().is_some_and(restores_save));
+        let waits_for_unit = needs_barrier(&self.view, spec, attempt);
         let launch = LaunchOrder {
             job_name: spec.name.clone(),
             task_name: task.name.to_string(),
@@ -128,7 +130,8 @@ impl Leader {
             signal: common.stop.signal,
             grace_ms: common.stop.grace_ms,
             gang: common.gang.is_some().then(|| self.gang_order(attempt, common, seat.worker, shared)),
-            group: crate::training::group_starts::order(&self.view, attempt, rank),
+            group: crate::training::group_starts::order(&self.view, attempt, rank, waits_for_unit),
+            has_barrier: waits_for_unit && *shared.knows_barrier.get_or_init(|| self.knows_barrier(attempt)),
             process: ProcessSpec { container: rendered.container.map(Box::new), ..common.process.clone() },
             terms: (attempt.lease_ms > LEASE_MS).then_some(Terms { lease_ms: attempt.lease_ms, timeout_ms }),
             ignores_checks: self.view.workers.get(&seat.worker).is_some_and(|it| it.worker.ignores_defects()),

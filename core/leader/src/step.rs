@@ -17,8 +17,8 @@ use crate::sessions::Sessions;
 use crate::silences::Silences;
 use crate::timeouts::Timeouts;
 use crate::timers::{KeepJobs, Timers};
+use crate::training::barriers::Barriers;
 use crate::training::group_peers::GroupPeers;
-use crate::training::group_starts::GroupBarriers;
 use crate::training::large_gangs::Rounds;
 use crate::training::stalls::Stalls;
 use muster_expr::template::Renderer;
@@ -49,7 +49,7 @@ pub struct Leader {
     pub(crate) reports: Reports,
     pub(crate) rounds: Rounds,
     pub(crate) group_peers: GroupPeers,
-    pub(crate) barriers: GroupBarriers,
+    pub(crate) barriers: Barriers,
     /// The attempts whose start waits for their MLflow run, with the end of that wait.
     pub(crate) awaiting_runs: std::collections::BTreeSet<(Tick, muster_model::ids::Token)>,
     pub(crate) conditions: Conditions,
@@ -150,7 +150,7 @@ impl Leader {
             }
             Input::Vitals { worker, mut vitals } => {
                 self.pruning.on_vitals(&self.view, worker, &mut vitals);
-                self.barriers.on_vitals(&self.view, now, worker, &vitals);
+                self.barriers.on_vitals(&self.view, now, tick, worker, &vitals);
                 self.stalls.on_vitals(&self.view, now, worker, vitals);
             }
             Input::Drill { worker, event } => self.sessions.send_to(worker, Instruction::Drill(event)),
@@ -252,7 +252,6 @@ impl Leader {
         self.start_without_runs(tick);
         self.serve_large_gangs(now);
         self.group_peers.serve(&self.view, &mut self.sessions, now);
-        self.barriers.serve(&self.view, &mut self.sessions, now);
         self.propose_all(tick, commands, &mut outputs);
         self.sessions.flush(&mut self.view, &mut outputs);
         outputs

@@ -98,6 +98,7 @@ impl Leader {
             commands.push(Command::Settle);
         }
         commands.extend(self.timers.check_budgets(now, tick, self.view.live.len()));
+        commands.extend(self.barriers.due(&self.view, &mut self.sessions, now, tick));
         commands.extend(self.stalls.due(&self.view, now, tick));
         commands.extend(self.idle_gpus.due(&self.view, now, tick));
         commands.extend(self.services.due(&self.view, now, tick));

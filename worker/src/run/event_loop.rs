@@ -109,6 +109,7 @@ impl Worker {
                     // If a device is not clean after a task, this is reported before the task's
                     // end.
                     inputs.extend(self.runner.device_events());
+                    self.runner.report_ready(&results, self.session.as_ref().map(|it| &it.outbox));
                     inputs.extend(results.drain(..).filter_map(|result| self.runner.done(result, boot_ms())));
                 }
                 () = &mut timer => {

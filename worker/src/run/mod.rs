@@ -8,6 +8,7 @@
 
 mod actions;
 mod attempt;
+mod compat;
 mod containing;
 pub mod devices;
 mod error;

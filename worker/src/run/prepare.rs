@@ -105,7 +105,7 @@ pub fn is_quick(order: &StartOrder) -> bool {
     let has_files = has_files || what.directory.is_some() || !what.objects.is_empty();
     let has_files = has_files || what.process.packages.is_some() || what.process.tensorboard.is_some();
     let has_files = has_files || what.process.pattern.is_some();
-    let has_files = has_files || what.checkpoint.dir.is_some() || what.group.is_some();
+    let has_files = has_files || what.checkpoint.dir.is_some() || what.group.is_some() || what.has_barrier;
     !has_files && what.process.secrets.is_empty() && what.process.container.is_none()
 }
 

@@ -136,7 +136,7 @@ impl Worker {
                         self.runner.save_stacks(&instructions);
                         self.runner.limit_storing(&instructions);
                         self.runner.update_limits(&instructions);
-                        self.runner.follow_groups(&instructions);
+                        self.runner.follow_peers(&instructions);
                         self.runner.prepare_ahead(&instructions);
                         self.repair(&instructions);
                         inputs.extend(instructions.into_iter().map(Input::Instruction));

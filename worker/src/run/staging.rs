@@ -1,8 +1,7 @@
 //! What the long steps of a preparation have in common: the variables of the task, a decision that holds
-//! for the whole job, a barrier for gangs, and a line of progress for `muster ps` and `muster run`.
+//! for the whole job, and a line of progress for `muster ps` and `muster run`.
 
-use super::prepare::{Preparer, unplaced, without_directories};
-use crate::shim::client::launch::{begin_preparing, end_preparing};
+use super::prepare::{Preparer, unplaced};
 use bytes::Bytes;
 use futures::TryFutureExt;
 use muster_agent::StartOrder;
@@ -13,8 +12,6 @@ use std::time::Duration;
 
 /// Interval between two reports. Shorter steps report nothing.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
-/// The first and the longest pause of a rank that waits for another one.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(500));
 
 impl Preparer {
     /// The variables of the task, followed by its secrets.
@@ -42,40 +39,6 @@ impl Preparer {
         let create = || self.cache.store().create_at(&key, value.clone());
         let created = patiently(STORE_PATIENCE, "a pin", create).await;
         created.map_err(|error| unplaced("the pinned versions", &error))
-    }
-
-    /// Waits until all ranks are prepared, if a build or a download can delay some of them by hours. If one
-    /// fails, the leader stops the others. Workers without this barrier get no such order.
-    pub(crate) async fn await_ranks(&self, order: &StartOrder) -> Result<(), Outcome> {
-        let what = &order.launch;
-        let ranks = what.gang.as_ref().map_or(1, |gang| gang.hosts.len());
-        let is_slow = what.process.packages.is_some() || what.objects.iter().any(|it| it.outside().is_some());
-        if ranks < 2 || !is_slow {
-            return Ok(());
-        }
-        // After a restart, the agent must know that the program has not run.
-        let dirs = self.dirs.of(order.token.0);
-        begin_preparing(&dirs).map_err(without_directories)?;
-        let name = |rank: usize| format!("prepared {} {rank}", order.token.0);
-        let (own, mark) = (name(order.rank as usize), Bytes::from_static(b"1"));
-        // Rank 0 answers for all, so each of the others reads one object.
-        if order.rank == 0 {
-            for rank in 1..ranks {
-                self.await_pin(order, &name(rank)).await?;
-            }
-        }
-        self.pin(order, &own, mark).await?;
-        self.await_pin(order, &name(0)).await?;
-        end_preparing(&dirs).map_err(without_directories)
-    }
-
-    async fn await_pin(&self, order: &StartOrder, name: &str) -> Result<(), Outcome> {
-        let mut pause = PAUSES.0;
-        while self.pinned(order, name).await?.is_none() {
-            tokio::time::sleep(pause).await;
-            pause = (pause + pause / 4).min(PAUSES.1);
-        }
-        Ok(())
     }
 
     /// Awaits `work`. Meanwhile users see the worker's name and `doing`, as in `is building its packages`.

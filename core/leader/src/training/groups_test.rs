@@ -1,4 +1,4 @@
-//! Tests of groups in the leader: the table of peers, the barrier, and stalls.
+//! Tests of groups in the leader: the table of peers, and stalls.
 
 use crate::Input;
 use crate::leader_test::Rig;
@@ -8,7 +8,6 @@ use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::{Outcome, StopReason};
 use muster_model::jobs::placement::Seat;
 use muster_model::training::group::PeerState;
-use muster_model::training::slow_start::StartVitals;
 use muster_model::training::stall::StallAction;
 use muster_model::training::vitals::{Rhythm, Vitals};
 use muster_model::workers::instruction::Instruction;
@@ -18,7 +17,7 @@ use muster_state::test_state::{TestJob, at, worker_spec};
 const STALLED: Option<StopReason> = Some(StopReason::Stalled);
 
 /// Three replicas with the tokens 11 to 13.
-fn placed() -> Rig {
+pub(super) fn placed() -> Rig {
     let mut rig = Rig::new();
     rig.apply(Command::SetVersion { version: CURRENT });
     let spec =
@@ -40,7 +39,7 @@ fn running() -> Rig {
     rig
 }
 
-fn elect(rig: &mut Rig) {
+pub(super) fn elect(rig: &mut Rig) {
     rig.step(Input::Elected { term: 2, state: Box::new(rig.test.state.full_delta()) });
 }
 
@@ -91,30 +90,6 @@ fn group_without_a_replica_stops_only_one_that_is_left_behind_or_suspended() {
         assert_eq!(stops(&mut rig, &[vitals(11, 50, 60_000), second]), expected);
         assert!(rig.test.state.attempt(Token(11)).expect("live").verdicts.stall.is_some());
     }
-}
-
-#[test]
-fn group_barrier_opens_when_all_are_prepared() {
-    let mut rig = placed();
-    elect(&mut rig);
-    rig.open_of(1, 1, "a");
-    rig.beat(1, &[]);
-    for (token, expected) in [(11, 0), (12, 0), (13, 3)] {
-        let start =
-            StartVitals { step: String::new(), took_ms: 1_000, quiet_ms: 0, limit_ms: None, is_ready: true };
-        let vitals = vec![Vitals { token: Token(token), start: Some(Box::new(start)), ..Vitals::default() }];
-        rig.now += 1_000;
-        rig.step(Input::Vitals { worker: WorkerId(1), vitals });
-        assert_eq!(
-            rig.told.iter().filter(|(_, it)| matches!(it, Instruction::Proceed { .. })).count(),
-            expected
-        );
-    }
-    let has_barrier = |it: &Instruction| match it {
-        Instruction::Start(order) => order.launch.group.as_ref().is_some_and(|group| group.has_barrier),
-        _ => false,
-    };
-    assert!(rig.told.iter().any(|(_, it)| has_barrier(it)));
 }
 
 #[test]

@@ -42,6 +42,7 @@ pub(crate) struct Shared {
     pub within_ms: OnceCell<Option<u64>>,
     pub last_save: OnceCell<crate::preemption::LastSave>,
     pub lacks_part: OnceCell<bool>,
+    pub knows_barrier: OnceCell<bool>,
 }
 
 /// The work for the next round. Heartbeats and repeated reports restore it after an election.

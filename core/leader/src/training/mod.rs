@@ -1,5 +1,8 @@
 //! Verdicts about trainings.
 
+pub(crate) mod barriers;
+#[cfg(test)]
+mod barriers_test;
 pub(crate) mod group_peers;
 mod group_stalls;
 pub(crate) mod group_starts;

@@ -151,6 +151,8 @@ rules! {
         saves_are_graded,
         /// A cancelled attempt stores its last save also without `strict`, and a rerun includes it meanwhile.
         cancels_keep_saves,
+        /// Gangs wait at the barrier of the leader, and the log records which ranks wait at a barrier.
+        barriers_are_recorded,
     }
 }
 

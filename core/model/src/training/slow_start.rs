@@ -1,5 +1,5 @@
-//! A start that does not get on: what its worker measures, and the verdict. It is only reported. The
-//! worker itself enforces `start_timeout`.
+//! A start that does not get on, or waits for its peers: what its worker measures, and the verdicts. They
+//! are only reported. The worker itself enforces `start_timeout`.
 
 use super::stall::StallSpec;
 use crate::time::Tick;
@@ -29,6 +29,19 @@ pub struct SlowStart {
     pub since: Tick,
     /// It makes progress, but has exceeded `stall.start`.
     pub is_overdue: bool,
+}
+
+/// The verdict about an attempt of which ranks wait at the barrier of their gang or group.
+#[derive(Debug, Clone, PartialEq, Eq, Stored)]
+pub struct Readiness {
+    pub ready_ranks: u32,
+    /// The first of the other ranks. If it is empty, the attempt waits for its group.
+    pub late_ranks: Vec<u32>,
+}
+
+impl Readiness {
+    /// Maximum number of late peers that are named.
+    pub const NAMED_MAX: usize = 3;
 }
 
 impl StartVitals {

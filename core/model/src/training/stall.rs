@@ -1,7 +1,7 @@
 //! Stalls: the setting of a task, and the leader's verdicts about an attempt.
 
 use super::evidence::Suspect;
-use super::slow_start::SlowStart;
+use super::slow_start::{Readiness, SlowStart};
 use crate::time::{Stamp, Tick};
 use muster_format::Stored;
 
@@ -69,6 +69,8 @@ pub enum Finding {
     SlowStart(Option<SlowStart>),
     /// The times of its steps.
     Paced(super::pace::Pace),
+    /// Ranks of an attempt that has not started wait at a barrier.
+    Ready(Readiness),
 }
 
 /// A time without progress.
@@ -110,6 +112,8 @@ pub struct Verdicts {
     pub heir: Option<crate::ids::Token>,
     /// `None` if there is nothing to record, and before cluster version 5.
     pub saves: Option<Box<super::grade::SaveFacts>>,
+    /// Set from a wait at the barrier until the start. `None` before cluster version 5.
+    pub readiness: Option<Box<Readiness>>,
 }
 
 impl Verdicts {

@@ -87,7 +87,7 @@ pub enum Instruction {
     /// The current peers of an attempt in a group. It does not start without them.
     #[serde(skip)]
     Peers { token: Token, table: Arc<PeerTable> },
-    /// All ranks of the attempt's group are prepared, so it may start.
+    /// All ranks of the attempt's gang or group are prepared, so it may start.
     #[serde(skip)]
     Proceed { token: Token },
     /// The attempt is cancelled, so its last save does not wait for the end of an outage of the store. Its outputs
@@ -193,6 +193,9 @@ pub struct LaunchOrder {
     /// The highest step of all kept checkpoints of the index, also of those that the attempt skips.
     #[serde(skip)]
     pub highest_kept: Option<u64>,
+    /// Whether the prepared rank waits for [`Instruction::Proceed`].
+    #[serde(skip)]
+    pub has_barrier: bool,
 }
 
 /// What a worker enforces by itself while it has no leader.

@@ -162,6 +162,10 @@ fn golden_stalls() {
     };
     let starting = Verdicts { slow_start: Some(Box::new(slow)), ..Verdicts::default() };
     golden.value("slow_start", &Attempt { verdicts: starting, ..attempt() });
+    let readiness = muster_model::training::slow_start::Readiness { ready_ranks: 6, late_ranks: vec![7] };
+    let ready = Verdicts { readiness: Some(Box::new(readiness.clone())), ..Verdicts::default() };
+    golden.value("at_barrier", &Attempt { verdicts: ready, ..attempt() });
+    golden.value("ready", &Command::JudgeAttempt { token: Token(5), finding: Finding::Ready(readiness) });
     golden.value("named_history", &History { worker_names: vec!["w".to_owned()], ..history() });
     let stalled = Finding::Stalled { since: stamp(4).tick, suspects: vec![suspect.clone()], stops: true };
     for (name, finding) in [("stalled", stalled), ("straggler", Finding::Straggler(Some(suspect)))] {

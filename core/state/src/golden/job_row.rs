@@ -233,6 +233,7 @@ fn golden_groups() {
     golden.value("peers", &Instruction::Peers { token: Token(8), table: table.into() });
     let group = GroupOrder { master: Some(endpoint), free_ports: vec![9], has_barrier: true };
     golden.value("order", &LaunchOrder { group: Some(Box::new(group)), ..LaunchOrder::default() });
+    golden.value("barrier", &LaunchOrder { has_barrier: true, ..LaunchOrder::default() });
     let mut history = super::attempt::history();
     history.verdicts.heir = Some(Token(10));
     golden.value("heir", &history);

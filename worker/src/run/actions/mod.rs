@@ -10,7 +10,6 @@ mod contract;
 mod disk_use;
 mod ending;
 mod forgetting;
-mod groups;
 pub(super) mod guarding;
 mod isolated;
 mod journaling;
@@ -18,6 +17,7 @@ mod leases;
 mod measuring;
 mod mlflow_hints;
 mod other_ranks;
+mod peers;
 mod reading;
 mod reporting;
 mod resuming;
@@ -85,6 +85,10 @@ pub enum Internal {
     Prepared {
         token: u64,
         launch: Result<Box<Launch>, Outcome>,
+    },
+    /// A prepared rank has reached its barrier.
+    Ready {
+        token: u64,
     },
     /// Nothing of the attempt runs any more, and storing its results takes a while.
     Storing {
@@ -155,7 +159,7 @@ pub struct ActionRunner {
     /// The shims that do not answer, by their only attempt.
     hanging: BTreeSet<Option<u64>>,
     ahead: ahead::Ahead,
-    groups: groups::GroupInboxes,
+    peers: peers::PeerInboxes,
     shim_ends: ShimEnds,
     stalled: stacks::Stalled,
     waiting: reporting::Waiting,
@@ -210,7 +214,7 @@ impl ActionRunner {
             kept_for_readers: BTreeSet::new(),
             hanging: BTreeSet::new(),
             ahead: ahead::Ahead::default(),
-            groups: groups::GroupInboxes::default(),
+            peers: peers::PeerInboxes::default(),
             shim_ends: ShimEnds::default(),
             stalled: BTreeMap::new(),
             waiting: reporting::Waiting::default(),
@@ -372,7 +376,7 @@ impl ActionRunner {
             let rules = self.rules;
             let timeout_ms = order.launch.process.start_timeout_ms;
             let server_outages = self.server_outages.clone();
-            let mut group = self.groups.start(&order);
+            let mut joint = self.peers.start(&order);
             tokio::spawn(async move {
                 let work = async {
                     checked.await?;
@@ -386,7 +390,7 @@ impl ActionRunner {
                     });
                     let image = server_outages.watching(at, rules, with_servers).await?;
                     preparer.await_place(&order).await;
-                    let peers: BoxFuture<'_, _> = Box::pin(group.add_variables(&preparer, &mut order));
+                    let peers: BoxFuture<'_, _> = Box::pin(joint.add_variables(&preparer, &mut order));
                     peers.await?;
                     let permit = permits.acquire().await;
                     let step = StartStep::new(token, "placing its files");
@@ -398,10 +402,7 @@ impl ActionRunner {
                         other => other,
                     })?;
                     drop(permit);
-                    let step = StartStep::new(token, "waiting for the other ranks");
-                    let ranks = Box::pin(preparer.await_ranks(&order));
-                    preparer.starts.during(step, || Gauge::Ready, ranks).await?;
-                    let others: BoxFuture<'_, _> = Box::pin(group.await_others(&preparer, &order));
+                    let others: BoxFuture<'_, _> = Box::pin(joint.await_others(&preparer, &order, &internal));
                     others.await.map(|()| launch)
                 };
                 let step = StartStep::new(token, "preparing it");
@@ -492,6 +493,8 @@ impl ActionRunner {
                 }
                 Some(Input::Ended { token: Token(token), outcome, artifacts, ran_ms, remnants })
             }
+            // `report_ready` has told the leader.
+            Internal::Ready { .. } => None,
             Internal::Storing { token } => Some(Input::Storing { token: Token(token) }),
             Internal::Saved { token, saved } => self.mark_save(token, saved),
             Internal::Marked { token, saved } => Some(Input::Saved { token, saved }),

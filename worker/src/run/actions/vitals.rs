@@ -1,7 +1,8 @@
 //! Measures the vitals of running attempts outside of the event loop, and sends them.
 
-use super::ActionRunner;
+use super::{ActionRunner, Internal};
 use crate::run::attempt::{Local, Phase};
+use crate::run::start_watch::StartWatch;
 use crate::session::Outbox;
 use crate::training::vitals::{Monitor, Subject};
 use crate::usage::Processes;
@@ -59,10 +60,28 @@ fn subject(local: &Local, now: u64) -> Option<Subject> {
     })
 }
 
+fn of_start(starts: &StartWatch, token: u64, now: u64) -> Option<Vitals> {
+    let start = Some(Box::new(starts.vitals(token, now)?));
+    Some(Vitals { token: Token(token), start, ..Vitals::default() })
+}
+
 impl ActionRunner {
     /// Whether an attempt is the replica of a service.
     pub fn has_replicas(&self) -> bool {
         self.attempts.values().any(|local| local.more.replica.is_some())
+    }
+
+    /// Reports the ranks among `results` that have reached their barrier, so that it opens before the next round.
+    pub fn report_ready(&self, results: &[Internal], outbox: Option<&Outbox>) {
+        let is_understood = self.format == Format::Tagged && self.rules.has_additions_of_0_4();
+        let ready = results.iter().filter_map(|result| match result {
+            Internal::Ready { token } => of_start(&self.preparer.starts, *token, boot_ms()),
+            _ => None,
+        });
+        let vitals: Vec<Vitals> = ready.collect();
+        if let Some(outbox) = outbox.filter(|_| is_understood && !vitals.is_empty()) {
+            outbox.send_vitals(&vitals);
+        }
     }
 
     /// Starts a round of samples if one is due. The rhythms are also learned without a session.
@@ -89,10 +108,7 @@ impl ActionRunner {
         tokio::task::spawn_blocking(move || {
             let mut vitals = monitors.round(running, now);
             preparer.starts.measure(now);
-            vitals.extend(starting.into_iter().filter_map(|token| {
-                let start = Some(Box::new(preparer.starts.vitals(token, now)?));
-                Some(Vitals { token: Token(token), start, ..Vitals::default() })
-            }));
+            vitals.extend(starting.into_iter().filter_map(|token| of_start(&preparer.starts, token, now)));
             if let Some(outbox) = outbox.filter(|_| !vitals.is_empty()) {
                 outbox.send_vitals(&vitals);
             }

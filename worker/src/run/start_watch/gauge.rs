@@ -19,7 +19,7 @@ const UNKNOWN_MS: u64 = 5 * 60_000;
 pub enum Gauge {
     /// Nothing: the step has its own limit, or waits for a process to end.
     Untimed,
-    /// The rank waits for the other ranks.
+    /// The rank waits at the barrier of its gang or group.
     Ready,
     /// Nothing yet, or no longer. Another attempt may do the same work.
     Unknown,

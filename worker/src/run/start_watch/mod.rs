@@ -129,11 +129,16 @@ impl StartWatch {
         }
     }
 
-    /// Ends when `start_timeout` is over, with the outcome of the attempt. Without one, it never ends.
+    /// Ends when `start_timeout` is over, with the outcome of the attempt. It never ends without one, or if
+    /// the rank is ready by then: the limits of its peers bound the wait at the barrier.
     pub async fn time_out(&self, token: u64, timeout_ms: Option<u64>) -> Outcome {
         let Some(ms) = timeout_ms else { return std::future::pending().await };
         tokio::time::sleep(Duration::from_millis(ms)).await;
-        let step = self.vitals(token, u64::MAX).map(|it| format!(": it was still {}", it.step));
+        let vitals = self.vitals(token, u64::MAX);
+        if vitals.as_ref().is_some_and(|it| it.is_ready) {
+            return std::future::pending().await;
+        }
+        let step = vitals.map(|it| format!(": it was still {}", it.step));
         let why =
             format!("its start exceeded the start_timeout of {}{}", Millis(ms), step.unwrap_or_default());
         CauseKind::StartTimeout.because(why).into()
@@ -159,19 +164,20 @@ impl StartWatch {
         }
     }
 
-    /// `None` unless the attempt has been starting for a while.
+    /// `None` unless the attempt is ready, or has been starting for a while.
     pub fn vitals(&self, token: u64, now: u64) -> Option<StartVitals> {
         let steps = self.steps.lock();
         let mut own = steps.values().filter(|it| it.step.token == token);
         let whole = own.next()?;
         let current = own.next_back().unwrap_or(whole);
         let took_ms = now.saturating_sub(whole.began);
-        (took_ms >= YOUNG_MS).then(|| StartVitals {
+        let is_ready = current.gauge == Gauge::Ready;
+        (is_ready || took_ms >= YOUNG_MS).then(|| StartVitals {
             step: current.step.text.chars().take(200).collect(),
             took_ms,
             quiet_ms: now.saturating_sub(current.headway.moved_at),
             limit_ms: current.gauge.limit_ms(),
-            is_ready: current.gauge == Gauge::Ready,
+            is_ready,
         })
     }
 }
@@ -210,6 +216,15 @@ mod tests {
     fn slow_start_that_advances_is_no_stall_nor_is_the_wait_for_it() {
         assert_eq!(stalled_seconds(70 << 30, 200_000), [0, 0]);
         assert_eq!(stalled_seconds(4 << 20, 2_000), [0, 0]);
+    }
+
+    #[tokio::test]
+    async fn start_timeout_does_not_end_the_wait_at_the_barrier() {
+        let watch = StartWatch::default();
+        let _whole = watch.begin(StartStep::new(1, "preparing it"), Gauge::Untimed, 0);
+        let _wait = watch.begin(StartStep::new(1, "waiting for its peers"), Gauge::Ready, 0);
+        let ended = tokio::time::timeout(Duration::from_millis(20), watch.time_out(1, Some(1))).await;
+        assert!(ended.is_err(), "{ended:?}");
     }
 
     #[tokio::test]

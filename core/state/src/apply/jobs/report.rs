@@ -129,6 +129,7 @@ impl Apply<'_> {
             return self.count_rank(token, rank);
         }
         attempt.started = Some(self.stamp);
+        attempt.verdicts.readiness = None;
         if attempt.state == AttemptState::Starting {
             attempt.state = AttemptState::Running;
         }

@@ -10,7 +10,7 @@ use muster_model::jobs::attempt::{Attempt, AttemptState, StopReason};
 use muster_model::reply::Reply;
 use muster_model::time::{Stamp, Tick, Wall};
 use muster_model::training::evidence::{Evidence, Suspect};
-use muster_model::training::slow_start::SlowStart;
+use muster_model::training::slow_start::{Readiness, SlowStart};
 use muster_model::training::stall::{Finding, STALLS_MAX, Stall, StallAction};
 use muster_model::workers::fault_record::Proof;
 
@@ -19,7 +19,10 @@ impl Apply<'_> {
     pub(crate) fn judge_attempt(&mut self, token: Token, finding: &Finding) -> Reply {
         let is_of_start =
             matches!(finding, Finding::SlowStart(_)) && self.state.rules().has_additions_of_0_4();
-        let judged = if is_of_start { AttemptState::Starting } else { AttemptState::Running };
+        let is_of_barrier =
+            matches!(finding, Finding::Ready(_)) && self.state.rules().barriers_are_recorded();
+        let judged =
+            if is_of_start || is_of_barrier { AttemptState::Starting } else { AttemptState::Running };
         let applies = self.state.live.get(&token).is_some_and(|attempt| attempt.state == judged);
         if !applies || !self.state.rules().is_tagged() {
             return Reply::Changed { indices: 0 };
@@ -29,6 +32,7 @@ impl Apply<'_> {
             Finding::Paced(pace) => self.note_pace(token, *pace),
             Finding::Resumed => self.on_resumed(token),
             Finding::SlowStart(slow) => self.on_slow_start(token, slow.as_ref().filter(|_| is_of_start)),
+            Finding::Ready(readiness) => self.on_ready(token, is_of_barrier.then_some(readiness)),
             Finding::Straggler(suspect) => self.on_straggler(token, suspect.as_ref()),
         }
         self.count_attempt(token);
@@ -76,6 +80,11 @@ impl Apply<'_> {
             (Some(_), None) => self.announce_progress(at, JobEventKind::Recovered, "continues its start"),
             _ => {}
         }
+    }
+
+    fn on_ready(&mut self, token: Token, readiness: Option<&Readiness>) {
+        let Some(attempt) = self.state.live.get_mut(&token) else { return };
+        attempt.verdicts.readiness = readiness.cloned().map(Box::new);
     }
 
     fn on_resumed(&mut self, token: Token) {

@@ -1,8 +1,9 @@
-//! The attempts of groups: their start waits for the table of peers and for the barrier, and later tables
-//! replace their file. Nothing is journaled, because each new session gets the tables again.
+//! The attempts of gangs and groups: their start waits for the barrier. In a group it first waits for the table
+//! of peers, and later tables replace its file. Nothing is journaled, because the leader repeats both.
 
-use super::ActionRunner;
+use super::{ActionRunner, Internal};
 use crate::run::attempt::Phase;
+use crate::run::compat::{has_group_barrier, uses_marks};
 use crate::run::prepare::{Preparer, refused, without_directories};
 use crate::run::start_watch::{Gauge, StartStep};
 use crate::shim::client::launch::{begin_preparing, end_preparing};
@@ -13,21 +14,21 @@ use muster_model::jobs::attempt::Outcome;
 use muster_model::training::peers::PeerTable;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tokio::sync::watch;
+use tokio::sync::{mpsc::UnboundedSender, watch};
 
 /// A table can arrive before the agent has taken its attempt. It is kept for this time, ms.
 const UNCLAIMED_MS: u64 = 30_000;
 
 /// What the leader has told an attempt.
 #[derive(Debug, Default)]
-struct GroupNews {
+struct PeerNews {
     table: Option<Arc<PeerTable>>,
     may_proceed: bool,
 }
 
 #[derive(Debug)]
 struct Inbox {
-    news: watch::Sender<GroupNews>,
+    news: watch::Sender<PeerNews>,
     /// The content of the file.
     written: Option<Arc<PeerTable>>,
     /// Boot time of its creation, ms.
@@ -36,29 +37,29 @@ struct Inbox {
 
 /// The inboxes by token.
 #[derive(Debug, Default)]
-pub(super) struct GroupInboxes(BTreeMap<u64, Inbox>);
+pub(super) struct PeerInboxes(BTreeMap<u64, Inbox>);
 
-impl GroupInboxes {
+impl PeerInboxes {
     fn of(&mut self, token: u64) -> &mut Inbox {
-        let new = || Inbox { news: watch::channel(GroupNews::default()).0, written: None, since: boot_ms() };
+        let new = || Inbox { news: watch::channel(PeerNews::default()).0, written: None, since: boot_ms() };
         self.0.entry(token).or_insert_with(new)
     }
 
-    pub fn start(&mut self, order: &StartOrder) -> GroupStart {
-        GroupStart(order.launch.group.is_some().then(|| self.of(order.token.0).news.subscribe()))
+    pub fn start(&mut self, order: &StartOrder) -> JointStart {
+        JointStart(order.launch.is_distributed().then(|| self.of(order.token.0).news.subscribe()))
     }
 }
 
-/// The steps of a preparation that need the leader. Outside of groups, they do nothing.
-pub(super) struct GroupStart(Option<watch::Receiver<GroupNews>>);
+/// The steps of a preparation that need the leader. Outside of gangs and groups, they do nothing.
+pub(super) struct JointStart(Option<watch::Receiver<PeerNews>>);
 
-impl GroupStart {
+impl JointStart {
     pub async fn add_variables(
         &mut self,
         preparer: &Preparer,
         order: &mut StartOrder,
     ) -> Result<(), Outcome> {
-        let Some(news) = &mut self.0 else { return Ok(()) };
+        let Some(news) = self.0.as_mut().filter(|_| order.launch.group.is_some()) else { return Ok(()) };
         let step = StartStep::new(order.token.0, "waiting for the addresses of its group");
         let table =
             preparer.starts.during(step, || Gauge::Untimed, until(news, |it| it.table.clone())).await?;
@@ -68,22 +69,41 @@ impl GroupStart {
         Ok(())
     }
 
-    pub async fn await_others(&mut self, preparer: &Preparer, order: &StartOrder) -> Result<(), Outcome> {
-        let has_barrier = order.launch.group.as_ref().is_some_and(|group| group.has_barrier);
-        let Some(news) = self.0.as_mut().filter(|_| has_barrier) else { return Ok(()) };
+    /// Waits at the barrier, if the attempt has one. If a peer fails, the leader stops the attempt.
+    pub async fn await_others(
+        &mut self,
+        preparer: &Preparer,
+        order: &StartOrder,
+        internal: &UnboundedSender<Internal>,
+    ) -> Result<(), Outcome> {
+        let token = order.token.0;
+        let awaits_leader = order.launch.has_barrier || has_group_barrier(&order.launch);
+        let awaits_marks = uses_marks(&order.launch);
+        let Some(news) = self.0.as_mut().filter(|_| awaits_leader || awaits_marks) else { return Ok(()) };
         // After a restart, the agent must know that the program has not run.
-        let dirs = preparer.dirs.of(order.token.0);
+        let dirs = preparer.dirs.of(token);
         begin_preparing(&dirs).map_err(without_directories)?;
-        let step = StartStep::new(order.token.0, "waiting for the other tasks of its group");
-        let proceeds = until(news, |it| it.may_proceed.then_some(()));
-        preparer.starts.during(step, || Gauge::Ready, proceeds).await?;
+        let wait = async {
+            let _ = internal.send(Internal::Ready { token });
+            if awaits_marks {
+                let heard = news.clone();
+                let is_open = move || heard.borrow().may_proceed;
+                preparer.exchange_marks(order, &is_open).await?;
+            }
+            if awaits_leader {
+                until(news, |it| it.may_proceed.then_some(())).await?;
+            }
+            Ok::<_, Outcome>(())
+        };
+        let step = StartStep::new(token, "waiting for its peers");
+        preparer.starts.during(step, || Gauge::Ready, wait).await?;
         end_preparing(&dirs).map_err(without_directories)
     }
 }
 
 async fn until<T>(
-    news: &mut watch::Receiver<GroupNews>,
-    find: fn(&GroupNews) -> Option<T>,
+    news: &mut watch::Receiver<PeerNews>,
+    find: fn(&PeerNews) -> Option<T>,
 ) -> Result<T, Outcome> {
     loop {
         if let Some(found) = find(&news.borrow_and_update()) {
@@ -95,16 +115,16 @@ async fn until<T>(
 }
 
 impl ActionRunner {
-    /// Takes the news of groups among the instructions.
-    pub fn follow_groups(&mut self, instructions: &[Instruction]) {
-        self.groups.0.retain(|token, inbox| {
+    /// Takes the news for gangs and groups among the instructions.
+    pub fn follow_peers(&mut self, instructions: &[Instruction]) {
+        self.peers.0.retain(|token, inbox| {
             self.attempts.contains_key(token) || boot_ms() < inbox.since + UNCLAIMED_MS
         });
         for instruction in instructions {
             if let Instruction::Proceed { token } = instruction {
-                self.groups.of(token.0).news.send_modify(|news| news.may_proceed = true);
+                self.peers.of(token.0).news.send_modify(|news| news.may_proceed = true);
             } else if let Instruction::Peers { token, table } = instruction {
-                self.groups.of(token.0).news.send_modify(|news| news.table = Some(table.clone()));
+                self.peers.of(token.0).news.send_modify(|news| news.table = Some(table.clone()));
                 if self.attempts.get(&token.0).is_some_and(|local| matches!(local.phase, Phase::Launched))
                     && let Err(error) = self.write_peers(token.0)
                 {
@@ -116,7 +136,7 @@ impl ActionRunner {
 
     /// Writes the newest table of an attempt, unless its file has it.
     pub(super) fn write_peers(&mut self, token: u64) -> Result<(), Outcome> {
-        let Some(inbox) = self.groups.0.get_mut(&token) else { return Ok(()) };
+        let Some(inbox) = self.peers.0.get_mut(&token) else { return Ok(()) };
         let table = inbox.news.borrow().table.clone();
         if let Some(new) = table.filter(|new| inbox.written.as_ref() != Some(new)) {
             let root = self.preparer.dirs.root(token);
