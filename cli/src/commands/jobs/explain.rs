@@ -74,6 +74,7 @@ fn text(doc: &ExplainDoc) -> String {
         "skipped" if !doc.tasks.is_empty() => String::new(),
         "failed" | "succeeded" => format!("{what} {state}\n"),
         "cancelled" | "skipped" => format!("{what} was {state}\n"),
+        "running" if is_starting(doc) => format!("{what} is starting\n"),
         state => format!("{what} is {state}\n"),
     };
     for end in &doc.ends {
@@ -130,6 +131,11 @@ fn text(doc: &ExplainDoc) -> String {
     estimate::chain(&mut out, &doc.chain);
     estimate::past(&mut out, doc.past_estimates.as_ref());
     out
+}
+
+/// Whether the attempts have their workers, but no program runs yet.
+fn is_starting(doc: &ExplainDoc) -> bool {
+    doc.tasks.iter().any(|task| task.is_starting) && doc.running.iter().all(|it| it.state == "starting")
 }
 
 /// Whether the job has started, but none of its tasks runs. For members up to 0.3.0, whose
@@ -189,7 +195,11 @@ fn running_line(attempt: &RunningDoc) -> String {
 pub(super) fn of_task(out: &mut String, task: &TaskExplainDoc, verb: &str) {
     // The name of the state `ready` suggests that the task is about to start.
     let is_queued = task.state == TaskStateWord::Ready;
-    let state = if is_queued { "queued" } else { task.state.as_str() };
+    let state = match task.state.as_str() {
+        _ if is_queued => "queued",
+        "running" if task.is_starting => "starting",
+        state => state,
+    };
     let _ = write!(out, "\ntask {} {verb} {state}", task.task);
     let mut of_queue = Vec::new();
     match task.position {

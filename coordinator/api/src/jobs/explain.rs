@@ -1,6 +1,7 @@
 //! `muster explain`: why tasks wait, and how failed ones ended. Any member can explain this from its
 //! state.
 
+use super::barrier::BarrierTexts;
 use super::estimates::Patience;
 use super::failed_resume;
 use super::hidden_holders;
@@ -376,6 +377,7 @@ fn task(
         state: job.task_state(no).into(),
         blockers: blockers.into_iter().map(|found| blocker(state, found)).collect(),
         position,
+        is_starting: live().next().is_some() && live().all(|it| it.state == AttemptState::Starting),
         has_time_slices: state.queue_settings().specs().slicing(&job.spec.queue).is_some(),
         fitting_workers: fitting,
         workers,
@@ -422,6 +424,10 @@ fn transfer(state: &State, now: Tick, job: &Job, attempt: &Attempt, outage: Opti
         return Some(format!(
             "{id}: waits for the MLflow server to open its run; it starts without one after at most 5 s"
         ));
+    }
+    if let Some(text) = BarrierTexts::default().of_attempt(state, job, attempt) {
+        let id = attempt_name(&job.spec, job.id, attempt.at.task, attempt.at.index, attempt.number);
+        return Some(format!("{id}: {text}; {}", outage.unwrap_or("`muster ps` shows the progress")));
     }
     let packages = common.process.packages.as_ref();
     let mut hint = "if this takes long, look at `muster cluster check` and the log of that worker".to_owned();

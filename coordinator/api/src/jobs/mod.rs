@@ -1,6 +1,7 @@
 //! The use cases for jobs, their tasks and their attempts.
 
 pub(crate) mod archived;
+pub(crate) mod barrier;
 mod batch_change;
 pub(crate) mod checkpoints;
 mod code;

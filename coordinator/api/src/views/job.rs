@@ -11,6 +11,7 @@ use super::task_page::{Part, TaskPage, ends, parts, unread};
 use super::timeline::timeline;
 use super::transfer::{image, transfers};
 use crate::jobs::archived::Found;
+use crate::jobs::barrier::BarrierTexts;
 use crate::jobs::silent_peer::{self, LateWorkers};
 use crate::jobs::unmet::why_skipped;
 use crate::queues::kept_reservations::is_ready;
@@ -151,6 +152,7 @@ impl Service {
                 .map(|group| GroupAttempts::new(state, job, group, &history, &silences, now))
                 .collect();
             let mut reasons = Reasons::new(state, now).with_reservations(kept);
+            let mut barriers = BarrierTexts::default();
             // They have no size limit that a message of gRPC could rely on.
             let has_settings = page.is_none_or(|page| !page.fits_message && !page.brief);
             let params = job.spec.params.iter().filter(|_| has_settings);
@@ -175,6 +177,11 @@ impl Service {
                 for group in &groups {
                     group.add_losses(*no, &mut doc);
                     group.explain_ends(*no, &mut doc);
+                }
+                if !is_brief && let Some(wait) = barriers.of_task(state, job, *no) {
+                    // Clients show the blocker only for a task without a reason.
+                    doc.reason = doc.reason.take().map(|reason| format!("{reason}; {wait}"));
+                    doc.blocker = Some(wait);
                 }
                 doc.notes.extend(groups.iter().find_map(|group| group.early_exit_note(*no)));
                 let index = wanted.filter(|at| at.task == *no).map(|at| at.index);

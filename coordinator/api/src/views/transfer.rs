@@ -1,5 +1,6 @@
 //! What a task does while none of its programs runs: its workers fetch files or store results.
 
+use crate::jobs::barrier::is_at_barrier;
 use muster_model::ids::TaskNo;
 use muster_model::jobs::attempt::{Attempt, AttemptState, Cause, RankState, StopReason};
 use muster_state::{Job, State};
@@ -63,7 +64,7 @@ pub(super) fn held_up<'a>(
     mut live: impl Iterator<Item = &'a Attempt>,
     outage: &str,
 ) -> Option<String> {
-    let attempt = live.find(|attempt| is_transfer(attempt.state) && !state.is_unreachable(attempt))?;
+    let attempt = live.find(|it| is_transfer(it.state) && !is_at_barrier(it) && !state.is_unreachable(it))?;
     let worker = busy_worker(state, attempt)?;
     let what = match attempt.state {
         AttemptState::Storing => format!("stores its {}", stored(attempt)),
@@ -102,7 +103,12 @@ pub(crate) fn busy_worker<'a>(state: &'a State, attempt: &Attempt) -> Option<&'a
         AttemptState::Running | AttemptState::Stopping => return None,
     };
     // The ranks of a gang are not equally fast. Other attempts list no ranks.
-    let is_busy = |rank: usize| attempt.ranks.get(rank).is_none_or(|state| *state == rank_state);
+    let first_late = attempt.verdicts.readiness.as_ref().and_then(|it| it.late_ranks.first());
+    let is_ready = |rank: usize| {
+        rank_state == RankState::Starting && first_late.is_some_and(|late| rank < *late as usize)
+    };
+    let is_busy =
+        |rank: usize| !is_ready(rank) && attempt.ranks.get(rank).is_none_or(|state| *state == rank_state);
     let (_, seat) = attempt.seats.iter().enumerate().find(|(rank, _)| is_busy(*rank))?;
     state.worker(seat.worker).map(|worker| &*worker.spec.name)
 }

@@ -187,6 +187,9 @@ pub struct TaskExplainDoc {
     /// Findings about the task's checkpoints, also while it runs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
+    /// Whether it has attempts, and all of them are being prepared or wait for their peers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_starting: bool,
 }
 
 /// A reason why a task waits.

@@ -139,6 +139,28 @@ fn start_timeout_ends_a_download_that_hangs() {
 }
 
 #[test]
+fn barrier_is_named_and_does_not_count_for_start_timeout() {
+    let rig = Rig::start(&["w1", "w2"]);
+    rig.write("files/a", "text\n");
+    rig.write("pause", "");
+    let text = "groups: {g: {tasks: [head, fit]}}\ntasks: {head: {run: 'true', start_timeout: 3s}, \
+                fit: {run: 'true', workers: 2, inputs: {d: 's3://data/set/'}}}";
+    let job = rig.cluster.submit(&rig.cluster.file("job.yaml", text));
+    let id = job.to_string();
+    rig.wait_for(&["explain", &id], "head#1: ready; waits for fit in its group");
+    rig.wait_for(&["show", &id, "--output", "json"], "ready; waits for fit in its group");
+    let explained = rig.cluster.cli.run(&["explain", &id]).ok();
+    assert!(!explained.contains("is running"), "{explained}");
+    // This limit begins later than that of the head, and has the same length.
+    let text = "tasks: {a: {run: 'true', start_timeout: 3s, inputs: {d: 's3://data/set/'}}}";
+    let later = rig.cluster.submit(&rig.cluster.file("later.yaml", text));
+    assert_eq!(rig.cluster.finished(later, SOON)["state"], "failed");
+    std::fs::remove_file(rig.cluster.dir.path().join("pause")).expect("the file");
+    let doc = rig.cluster.finished(job, SOON);
+    assert_eq!(doc["state"], "succeeded", "{doc:#}");
+}
+
+#[test]
 fn input_gets_a_secret_under_another_name() {
     let rig = Rig::start(&["w1"]);
     rig.write("files/a", "text\n");
