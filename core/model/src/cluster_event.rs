@@ -122,6 +122,9 @@ pub enum ClusterEventKind {
     /// A repair has failed. The detail has the evidence for a ticket.
     #[serde(skip)]
     NeedsRepair,
+    /// A group and another one each hold the room for the other's replacement. The subject is the ID of its job.
+    #[serde(skip)]
+    JobDeadlocked,
 }
 
 impl ClusterEventKind {
@@ -224,6 +227,7 @@ impl ClusterEvent {
             Kind::RepairStep => format!("repair of worker {subject}"),
             Kind::RepairEnded => format!("the repair of worker {subject} ended"),
             Kind::NeedsRepair => format!("worker {subject} needs repair"),
+            Kind::JobDeadlocked => format!("job {subject} is in a deadlock"),
             Kind::JobStalled => format!("job {subject} has stalled"),
             Kind::WorkerSuspected => format!("worker {subject} is a suspect"),
             Kind::GpusMissing => format!("worker {subject} has too few GPUs"),

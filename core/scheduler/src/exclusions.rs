@@ -1,11 +1,40 @@
-//! The workers that one index keeps away from although they suit its request, each with the reason.
-//! Placement, preemption and `explain` all read this value, so a rule states its effect only here.
+//! The workers that one index keeps away from although they suit its request, each with the reason. A rule
+//! states its condition and its effect only here. Placement, preemption, reservations, spares, pools and
+//! `explain` read the result, for tasks, gangs and groups alike.
 //!
 //! Out of scope: what a request needs (`workers/feasible`), and resources that others hold. Seats that a
 //! gang keeps or a waiting task has reserved are such resources: the rest of their worker stays open.
 
-use muster_model::ids::WorkerId;
+mod known_view;
+
+pub(crate) use known_view::KnownView;
+
+use crate::workers::facts::Facts;
+use muster_model::ids::{IndexRef, WorkerId};
+use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
+use muster_model::queues::reservation::Reservation;
+use muster_model::time::Tick;
+use muster_model::workers::worker::WorkerSpec;
 use std::collections::BTreeMap;
+
+/// What the rules can ask about the cluster. The leader answers from its view, and `explain` from the state.
+pub(crate) trait KnownCluster {
+    fn workers_where(&self, rule: &dyn Fn(&WorkerSpec) -> bool) -> Vec<WorkerId>;
+    /// The reservations of operators.
+    fn reservations(&self) -> Vec<&Reservation>;
+    /// The workers on which another replica has the fixed port of this job.
+    fn with_port(&self) -> Vec<WorkerId>;
+    /// The machines that leave such a task to a cheaper pool.
+    fn spared(&self, facts: &mut Facts, common: &TaskCommon) -> Vec<WorkerId>;
+    fn failed_at_once(&self, at: IndexRef) -> Vec<WorkerId>;
+    fn failed_late(&self, at: IndexRef) -> Vec<WorkerId>;
+}
+
+/// Whether an index waits for another worker after a failure. A gang has its own rules (`gang/again`), and the
+/// other workers of a group may never become free.
+pub(crate) fn may_wait_for_another_worker(common: &TaskCommon) -> bool {
+    common.gang.is_none() && common.group.is_none()
+}
 
 /// Why an index keeps away from a worker. If several reasons apply, the first one counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,6 +80,35 @@ pub(crate) struct Exclusions {
 }
 
 impl Exclusions {
+    /// The workers that all indices of a task exclude.
+    pub fn of_task(
+        cluster: &impl KnownCluster,
+        facts: &mut Facts,
+        spec: &JobSpec,
+        common: &TaskCommon,
+        now: Tick,
+    ) -> Self {
+        let mut excluded = Self::default();
+        excluded.add(Exclusion::PortTaken, &cluster.with_port());
+        let mut closed = cluster.reservations();
+        closed.retain(|reservation| !reservation.admits_task(&spec.queue, common, now));
+        if !closed.is_empty() {
+            let is_closed = |worker: &WorkerSpec| closed.iter().any(|it| it.workers.contains(&worker.name));
+            excluded.add(Exclusion::Reserved, &cluster.workers_where(&is_closed));
+        }
+        if common.gang.is_none() {
+            excluded.add(Exclusion::Spared, &cluster.spared(facts, common));
+        }
+        excluded
+    }
+
+    /// Adds the workers that only this index excludes. `waits`: it waits for a worker where it has not failed.
+    pub fn add_of_index(&mut self, cluster: &impl KnownCluster, at: IndexRef, waits: bool) {
+        let at_once = if waits { Exclusion::FailedAtOnce } else { Exclusion::FailedLate };
+        self.add(at_once, &cluster.failed_at_once(at));
+        self.add(Exclusion::FailedLate, &cluster.failed_late(at));
+    }
+
     pub fn add(&mut self, reason: Exclusion, workers: &[WorkerId]) {
         for worker in workers {
             let known = self.reasons.entry(*worker).or_insert(reason);

@@ -10,8 +10,9 @@
 //! | What happens in the turn of an index? | `placing` |
 //! | Which workers does it keep away from, and why? | `exclusions` |
 //! | Which worker suits it, and which is best? | `workers`, `replicas` |
-//! | What starts together or not at all? | `gang`, `group` |
-//! | Which attempts stop for it? | `preempt::search`, `victims` |
+//! | Which workers can hold all that starts together? | `unit`, `gang` |
+//! | When does a group start or restart? | `group` |
+//! | Which attempts stop for it? | `preempt`, `victims` |
 //! | How does it keep their resources? | `preempt` |
 //! | Which workers wait for it? | `reserving` |
 //! | Why does it wait, and until when? | [`mod@explain`], [`forecast`], [`past`] |
@@ -48,6 +49,7 @@ mod reserving;
 mod scale_first;
 mod slices;
 mod spared;
+mod unit;
 mod unplaced;
 mod victims;
 mod view;

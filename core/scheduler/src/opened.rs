@@ -68,11 +68,9 @@ impl<'a> Opened<'a> {
         let (job, tasks) = (view.jobs.get(&id)?, view.queue.get(&class)?);
         let common = &job.spec.commons[common as usize];
         let workers = common.gang.as_ref().map_or(1, |gang| u64::from(gang.min));
-        let waiting_group = common.group.filter(|role| {
-            view.groups.get(&GroupId { job: id, number: role.number }).is_some_and(|it| it.live.is_empty())
-        });
-        let asked = match waiting_group {
-            Some(role) => job.spec.asked_by(&job.spec.groups[role.number as usize]),
+        let group = common.group.and_then(|role| view.groups.get(&GroupId { job: id, number: role.number }));
+        let asked = match group.filter(|group| group.live.is_empty()) {
+            Some(group) => group.asked.clone(),
             None => InUse::asked(&common.resources, workers),
         };
         let passed = Rc::new(Cell::new(0));

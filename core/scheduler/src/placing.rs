@@ -1,7 +1,7 @@
 //! The turn of one index: its quotas, its excluded workers, its best workers, and what follows if it does
 //! not fit. Out of scope: the order of the turns (`plan`).
 
-use crate::exclusions::{Effect, Exclusion, Exclusions};
+use crate::exclusions::{Effect, Exclusion, Exclusions, KnownView, may_wait_for_another_worker};
 use crate::opened::{ClassFacts, Opened};
 use crate::plan::{Cycle, LOOKS_MAX, Then, names_workers};
 use crate::queues::quotas::within_quotas;
@@ -104,25 +104,20 @@ impl Cycle {
         if is_limited {
             ask.to_mut().resources = common.resources.clone();
         }
-        // 3. The workers that only this index excludes. Gangs have their own rules (`gang/again`).
-        // The other workers of a group may never become free, so a replacement does not wait for one.
-        let may_wait = facts.candidates.is_none() && common.group.is_none();
+        // 3. The workers that only this index excludes.
+        let may_wait = may_wait_for_another_worker(&common);
         let failed: &'a [WorkerId] = if may_wait { self.avoided(view, &ask, at) } else { &[] };
-        if common.group.is_some() {
-            self.excluded.add(Exclusion::FailedLate, view.avoided.of(at));
-        }
         if opened.full_without.contains(failed) {
             opened.pass();
             return Then::NextIndex;
         }
-        self.excluded.add(Exclusion::FailedAtOnce, failed);
-        self.excluded.add(Exclusion::FailedLate, view.failed_late.of(at));
+        self.excluded.add_of_index(&KnownView::of_suitable(view), at, !failed.is_empty());
         self.in_time += usize::from(facts.outlook.is_some());
         if facts.outlook.is_some() && self.in_time > DEADLINES_MAX {
             return Then::NextClass;
         }
         // 4. The best of the other workers.
-        let asker = (!self.reservations.is_empty()).then(|| Asker::of(opened, tree, queue));
+        let asker = (!self.reservations.is_empty()).then(|| Asker::of(view, opened, at, tree, queue));
         let request = IndexRequest { at, queue, facts, common: &common, ask: &ask, is_limited, asker };
         self.replicas.set_current(opened.job.spec.replica.as_deref());
         self.reservations.has_refused = false;
@@ -159,15 +154,16 @@ impl Cycle {
         }
         let common = opened.common;
         let ask = Ask::of(common);
-        let mut excluded = Exclusions::default();
+        let mut with_port = Vec::new();
         if let Some(of) = opened.job.spec.replica.as_deref() {
             let Some(taken) = self.without_port(view, of, opened.request) else { return false };
-            excluded.add(Exclusion::PortTaken, &taken);
+            with_port = taken;
         }
+        let known = KnownView::of_suitable(view).with_port_on(&with_port);
+        let excluded = Exclusions::of_task(&known, &mut self.facts, &opened.job.spec, common, self.now);
         let mut candidates = common.gang.as_ref().map(|_| self.candidates(view, &ask));
-        match &mut candidates {
-            Some(candidates) => candidates.retain(|worker| excluded.admits(*worker)),
-            None => excluded.add(Exclusion::Spared, &self.spared(view, &ask)),
+        if let Some(candidates) = &mut candidates {
+            candidates.retain(|worker| excluded.admits(*worker));
         }
         let has_deadline = common.deadline.is_some() && candidates.is_none();
         let outlook = has_deadline.then(|| self.outlook(view, &ask));
@@ -242,7 +238,6 @@ impl Cycle {
         let may_claim = self.excluded.may_claim_room();
         let awaits_machine = may_claim && self.awaits_machine(view, opened);
         if may_claim && !awaits_machine && self.preempt(view, board, (tree, queue), (opened, common), at) {
-            self.release(view, board, opened.class);
             return Then::NextIndex;
         }
         if may_claim && !awaits_machine && self.end_deadlock(view, board, tree, at) {
@@ -256,7 +251,7 @@ impl Cycle {
             return Then::NextClass;
         }
         if may_claim && !self.first_turns.is_current {
-            let need = Need { at, asker: Asker::of(opened, tree, queue), ask: request.ask.clone() };
+            let need = Need { at, asker: Asker::of(view, opened, at, tree, queue), ask: request.ask.clone() };
             self.reserve_ahead(view, board, (&need, opened.request), placements);
         }
         // An equal request with a shorter time limit, or in another queue, may get a reserved worker.
@@ -287,10 +282,11 @@ impl Cycle {
             Some(asker) => cycle.place_with_reserved(view, board, request, asker),
             None => cycle.place_index(view, board, request),
         };
-        let mut found = self.hiding(view, board, &[Effect::LastChoice], place);
-        if found.is_none() && !self.excluded.workers(&[Effect::LastChoice]).is_empty() {
-            found = place(self, board);
-        }
+        // A gang does not choose from the capacity index, so hiding workers there would only cost time.
+        let has_last_choices =
+            request.facts.candidates.is_none() && !self.excluded.workers(&[Effect::LastChoice]).is_empty();
+        let first = has_last_choices.then(|| self.hiding(view, board, &[Effect::LastChoice], place));
+        let found = first.flatten().or_else(|| place(self, board));
         self.keeping.waits = self.awaits_own(view, tree, request.at, found.as_ref());
         if self.keeping.waits {
             self.undo(view, board, request.common, &found?);

@@ -4,6 +4,7 @@
 use crate::exclusions::Exclusions;
 use crate::gang::kept::Keeping;
 use crate::gang::placement::Gangs;
+use crate::group::deadlock::DeadlockNews;
 use crate::group::turn::GroupTurns;
 use crate::opened::Opened;
 use crate::preempt::{ASKED_MS, Preemption, Preemptions};
@@ -20,6 +21,7 @@ use crate::workers::spot_pools::Outlook;
 use muster_model::command::Placement;
 use muster_model::ids::WorkerId;
 use muster_model::time::Tick;
+use muster_model::training::group::GroupId;
 use muster_model::workers::used_resources::Used;
 use muster_model::workers::worker::INSTANCE_LABEL;
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,6 +88,7 @@ pub fn plan(view: &mut View, now: Tick, policy: &Policy) -> Plan {
         excluded: Exclusions::default(),
         replicas: Replicas::default(),
         awaiting: Vec::new(),
+        deadlocks: BTreeMap::new(),
     };
     let placements = cycle.run(view, &mut board, policy);
     cycle.move_to_faster_models(view);
@@ -98,6 +101,7 @@ pub fn plan(view: &mut View, now: Tick, policy: &Policy) -> Plan {
     view.board = board;
     view.preemptors = cycle.first_turns.next;
     view.scale_first.since.extend(cycle.awaiting.into_iter().map(|class| (class, now)));
+    view.note_deadlocks(cycle.deadlocks);
     let preemptions = cycle.preemptions.planned;
     let asked = preemptions.iter().flat_map(|preemption| &preemption.tokens);
     view.asked.extend(asked.map(|token| (*token, now)));
@@ -163,6 +167,8 @@ pub(crate) struct Cycle {
     pub(crate) replicas: Replicas,
     /// Classes that begin to wait for a new machine.
     pub(crate) awaiting: Vec<Class>,
+    /// The groups that are in a deadlock.
+    pub(crate) deadlocks: BTreeMap<GroupId, DeadlockNews>,
 }
 
 impl Cycle {

@@ -4,26 +4,31 @@
 //! As long as attempts are stopping, each cycle finds again which tasks fit without them, and reserves the
 //! resources: first for the tasks that have preempted them (`first_turns`), then in the order of the queue.
 
-mod search;
+mod one_seat;
+pub(crate) mod several_seats;
 
 use crate::opened::Opened;
 use crate::plan::Cycle;
 use crate::reserving::reservations::Asker;
+use crate::unit::packing::UsedByWorker;
 use crate::victims::Victim;
 use crate::view::View;
 use crate::workers::capacity_index::CapacityIndex;
+use muster_model::command::Placement;
 use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::jobs::job_spec::TaskCommon;
 use muster_model::jobs::placement::Seat;
-use muster_model::queues::{Claim, QueueTree};
+use muster_model::queues::{Claim, InUse, QueueTree};
 use muster_model::workers::used_resources::Used;
 use muster_state::LiveDelta;
+use one_seat::SeatRequest;
+use several_seats::Reach;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of tasks for which a cycle looks for attempts to preempt.
 const SEARCHES_MAX: usize = 64;
 /// Maximum number of attempts that a cycle considers. This takes some milliseconds.
-pub(crate) const CONSIDERED_MAX: usize = 20_000;
+const CONSIDERED_MAX: usize = 20_000;
 /// Time after which attempts that should have been asked to stop are considered again, ms. The log may have
 /// refused it.
 pub(crate) const ASKED_MS: u64 = 2_000;
@@ -43,7 +48,7 @@ pub(crate) struct Preemptions {
     /// Whether tasks of any queue can be preempted. Calculated once, because it looks at all queues.
     is_on: bool,
     /// Attempts that are stopping, or will be.
-    stopping: BTreeSet<Token>,
+    pub stopping: BTreeSet<Token>,
     /// Resources in use on workers once these have stopped, with what is reserved there.
     later: BTreeMap<WorkerId, Used>,
     searches: usize,
@@ -94,10 +99,12 @@ impl Preemptions {
     }
 }
 
-/// A set of attempts to stop, and where the index could start without them.
-struct Choice {
-    victims: Vec<Victim>,
-    seats: Vec<Seat>,
+/// A set of attempts to stop, and where a unit could start without them.
+pub(crate) struct Choice {
+    pub victims: Vec<Victim>,
+    pub placements: Vec<Placement>,
+    /// What the unit then takes of its quotas.
+    pub taken: InUse,
 }
 
 impl Cycle {
@@ -114,7 +121,8 @@ impl Cycle {
         let taker = view.slices.taker(at);
         let is_allowed = taker.is_some() || self.preemptions.is_on;
         let Some(facts) = opened.facts.as_ref().filter(|_| is_allowed) else { return false };
-        if self.preemptions.searches >= SEARCHES_MAX {
+        // A task with a deadline also waits for the right kind of worker, which this does not decide.
+        if common.deadline.is_some() || self.preemptions.searches >= SEARCHES_MAX {
             return false;
         }
         let mut claim = Claim::new(tree, queue, opened.job.spec.priority, opened.asked.clone());
@@ -122,41 +130,58 @@ impl Cycle {
         if !self.preemptions.begin_search(view, &claim) {
             return false;
         }
-        let asker = Asker::of(opened, tree, queue);
+        let asker = Asker::of(view, opened, at, tree, queue);
         self.reservations.bar(&asker, self.now, &mut self.excluded);
-        let is_limited = claim.is_owed()
-            && taker.is_none()
-            && common.deadline.is_none()
-            && tree.room(queue, &opened.job.user, &claim.asked, 1) == 0;
-        let choice = self.after_stops(view, tree, |cycle, tree| {
-            if is_limited {
-                cycle.choose_within_limit(view, tree, &claim, (opened, common, facts), at)
-            } else {
-                cycle.choose_victims(view, tree, &claim, (opened, common, facts), at)
-            }
+        let is_limited =
+            claim.is_owed() && taker.is_none() && tree.room(queue, &opened.job.user, &claim.asked, 1) == 0;
+        let reach = if is_limited { Reach::AllWorkers } else { Reach::SuitableWorkers };
+        let request = SeatRequest { claim: &claim, user: &opened.job.user, common };
+        let choice = self.after_stops(view, tree, |cycle, tree| match &facts.candidates {
+            Some(candidates) => cycle.choose_for_gang(view, tree, request, at, candidates, reach),
+            None => cycle.choose_for_seat(view, tree, request, at, &facts.ask, reach),
         });
-        let Some(Choice { mut victims, seats }) = choice else { return false };
-        victims.sort_by_key(|victim| (victim.cost, victim.token));
+        choice.map(|choice| self.stop_for(view, board, tree, at, &asker, choice)).is_some()
+    }
+
+    /// Asks the victims to stop, and keeps the seats for the unit whose first index is `at`.
+    pub(crate) fn stop_for(
+        &mut self,
+        view: &View,
+        board: &mut CapacityIndex,
+        tree: &mut QueueTree,
+        at: IndexRef,
+        asker: &Asker,
+        choice: Choice,
+    ) {
+        let Choice { mut victims, placements, taken } = choice;
+        victims.sort_by_key(Victim::order);
         let tokens: Vec<Token> = victims.iter().map(|victim| victim.token).collect();
         self.stop_later(view, &tokens);
-        self.hold(view, board, common, &seats);
-        if let Some(of) = opened.job.spec.replica.as_deref() {
-            self.replicas.add(view, of, &seats, true);
+        let job = &view.jobs[&at.job];
+        for placement in &placements {
+            self.hold(view, board, placement);
+            if let Some(of) = job.spec.replica.as_deref() {
+                self.replicas.add(view, of, &placement.seats, true);
+            }
+            let asker = asker.for_task(placement.at.task);
+            if self.reservations.restricts_on(&asker, &placement.seats, self.now) {
+                self.count_in_reservations(view, board, &asker, &placement.seats);
+            } else {
+                self.release(view, board, asker.class);
+            }
         }
-        if seats.iter().any(|seat| self.is_restricted_on(seat.worker)) {
-            self.count_in_reservations(view, board, &asker, &seats);
-        }
-        tree.take(queue, &opened.job.user, &opened.asked);
+        let queue = tree.number(&job.spec.queue);
+        tree.take(queue, &job.user, &taken);
         let tokens = view.slices.stopping_now(&victims);
-        // Within a queue with time slices, only its order decides who gets the resources.
-        let has_slices = view.slices.listed(&opened.job.spec.queue).is_some();
+        // Within a queue with time slices, only its order decides who gets the resources. A group ends no slice.
+        let has_slices = view.slices.listed(&job.spec.queue).is_some() && asker.common().group.is_none();
         let preempts =
             !tokens.is_empty() && victims.iter().any(|victim| !has_slices || victim.queue != queue);
+        let seats: Vec<Seat> = placements.into_iter().flat_map(|placement| placement.seats).collect();
         self.first_turns.on_held(view, at, &seats, preempts);
         if !tokens.is_empty() {
             self.preemptions.planned.push(Preemption { at, tokens });
         }
-        true
     }
 
     /// Calls `choose` with the quotas as they are once all stopping attempts have stopped.
@@ -166,46 +191,62 @@ impl Cycle {
         tree: &mut QueueTree,
         choose: impl FnOnce(&mut Self, &mut QueueTree) -> T,
     ) -> T {
-        let mut stopping: Vec<Victim> = Vec::new();
-        if view.specs.has_limits() {
-            let all = self.preemptions.stopping.iter();
-            stopping.extend(all.filter_map(|token| view.holder(tree, *token, self.now)));
+        if !view.specs.has_limits() {
+            return choose(self, tree);
         }
-        stopping.iter().for_each(|v| tree.give_back(v.queue, &v.user, &v.in_use));
+        // A choice stops nothing yet, so both calls get the same attempts.
+        view.refund_attempts(tree, &self.preemptions.stopping);
         let choice = choose(self, tree);
-        stopping.iter().for_each(|v| tree.take(v.queue, &v.user, &v.in_use));
+        view.charge_attempts(tree, &self.preemptions.stopping);
         choice
     }
 
-    /// The resources in use once all stopping attempts, these and the rest of their groups have stopped.
-    pub(crate) fn used_without(&mut self, view: &View, victims: &[Victim]) -> BTreeMap<WorkerId, Used> {
+    /// The resources in use once all stopping attempts have stopped.
+    fn used_after_stops(&mut self, view: &View) -> UsedByWorker {
         let mut used = self.used.clone();
-        let mut peers = view.stopping_with(victims.iter().map(|victim| victim.token));
-        peers.retain(|token| !self.preemptions.is_stopping(*token));
-        let stopping = self.preemptions.stopping.iter().chain(&peers).copied();
-        let all = stopping.chain(victims.iter().map(|victim| victim.token));
-        let seats = all.filter_map(|token| view.live.get(&token)).flat_map(|live| &live.attempt.seats);
-        let workers: BTreeSet<WorkerId> = seats.map(|seat| seat.worker).collect();
+        let stopping = self.preemptions.stopping.iter().filter_map(|token| view.live.get(token));
+        let workers: BTreeSet<WorkerId> =
+            stopping.flat_map(|live| &live.attempt.seats).map(|seat| seat.worker).collect();
         for worker in workers.into_iter().filter(|worker| view.workers.contains_key(worker)) {
-            let mut left = self.without(view, worker, victims);
-            view.tokens_of(worker)
-                .filter(|token| peers.contains(token))
-                .for_each(|token| view.take_out(token, worker, &mut left));
-            used.insert(worker, left);
+            used.insert(worker, self.later_on(view, worker).clone());
         }
         used
     }
 
-    /// Whether the task has to leave room on the worker for one that has reserved it.
-    fn is_restricted_on(&self, worker: WorkerId) -> bool {
-        self.reservations.restricting_on(worker).next().is_some()
-    }
-
-    /// Resources in use on a worker once all stopping attempts and these have stopped.
-    fn without(&mut self, view: &View, worker: WorkerId, victims: &[Victim]) -> Used {
-        let mut used = self.later_on(view, worker).clone();
-        victims.iter().for_each(|victim| view.take_out(victim.token, worker, &mut used));
-        used
+    /// Workers for which `suits` is true, with attempts that the claim can preempt. Those with the lowest priority
+    /// are first, because a cycle cannot consider all attempts of a large cluster.
+    fn workers_with_victims(
+        &mut self,
+        view: &View,
+        tree: &mut QueueTree,
+        claim: &Claim,
+        mut suits: impl FnMut(&mut Self, WorkerId) -> bool,
+    ) -> BTreeSet<WorkerId> {
+        let mut workers = BTreeSet::new();
+        let mut is_suitable: BTreeMap<WorkerId, bool> = BTreeMap::new();
+        for token in view.levels.values().flatten() {
+            if self.preemptions.considered >= CONSIDERED_MAX {
+                break;
+            }
+            let is_stopping = self.preemptions.is_stopping(*token);
+            let Some(live) = view.live.get(token).filter(|_| !is_stopping) else { continue };
+            if live.attempt.seats.iter().all(|seat| workers.contains(&seat.worker)) {
+                // The known victims on these workers may not be enough without this attempt.
+                self.look_again(view, live, claim);
+                continue;
+            }
+            self.preemptions.considered += 1;
+            if view.victim(tree, claim, *token, &self.preemptions.stopping, self.now).is_none() {
+                self.look_again(view, live, claim);
+                continue;
+            }
+            for seat in &live.attempt.seats {
+                if *is_suitable.entry(seat.worker).or_insert_with(|| suits(self, seat.worker)) {
+                    workers.insert(seat.worker);
+                }
+            }
+        }
+        workers
     }
 
     /// Resources in use on a worker once all stopping attempts have stopped.
@@ -220,7 +261,7 @@ impl Cycle {
     }
 
     /// A task that has just started may be preempted a little later, which no event announces.
-    pub(crate) fn look_again(&mut self, view: &View, live: &LiveDelta, claim: &Claim) {
+    fn look_again(&mut self, view: &View, live: &LiveDelta, claim: &Claim) {
         let Some(job) = view.jobs.get(&live.attempt.at.job) else { return };
         if job.spec.priority >= claim.priority && !claim.is_owed() {
             return;
@@ -248,14 +289,9 @@ impl Cycle {
     }
 
     /// Reserves resources that are partly still in use: no other task can take them in this cycle.
-    pub(crate) fn hold(
-        &mut self,
-        view: &View,
-        board: &mut CapacityIndex,
-        common: &TaskCommon,
-        seats: &[Seat],
-    ) {
-        for seat in seats {
+    pub(crate) fn hold(&mut self, view: &View, board: &mut CapacityIndex, placement: &Placement) {
+        let Some((_, common)) = view.task_of(placement.at) else { return };
+        for seat in &placement.seats {
             self.later_on(view, seat.worker);
             let Some(later) = self.preemptions.later.get_mut(&seat.worker) else { continue };
             later.take(&common.resources, &seat.devices);

@@ -1,6 +1,6 @@
 //! Tests of preemption: which running tasks stop, and who gets their resources.
 
-use crate::victims::lost_work;
+use crate::unit::stake::UnsavedWork;
 use crate::workers::feasible::fit;
 use crate::{Policy, View, plan};
 use muster_model::command::{Command, Report, ReportKind, Request};
@@ -355,7 +355,8 @@ fn exhaustive(test: &TestState, view: &View, priority: u8, gpus: u32, cpus: u64)
             for token in chosen.map(|number| victims[number]) {
                 view.take_out(token, worker, &mut used);
                 let live = &view.live[&token];
-                cost += lost_work(live, &view.in_use(&live.attempt), Tick(test.tick));
+                cost += UnsavedWork::of(&live.attempt, &live.kept, &view.in_use(&live.attempt))
+                    .cost(Tick(test.tick));
             }
             let spec = &test.state.worker(worker)?.spec;
             fit(&request, spec, &used).map(|_| cost)
@@ -397,7 +398,7 @@ fn preemption_matches_the_exhaustive_search() {
         let plan = plan(&mut view_of(&test), Tick(test.tick), &Policy::default());
         let cost = |token: &Token| {
             let live = &view.live[token];
-            lost_work(live, &view.in_use(&live.attempt), Tick(test.tick))
+            UnsavedWork::of(&live.attempt, &live.kept, &view.in_use(&live.attempt)).cost(Tick(test.tick))
         };
         let found = match (plan.placements.len(), plan.preemptions.first()) {
             (1, _) => Some(0),

@@ -4,12 +4,13 @@
 //!
 //! Out of scope: gangs, which rarely run without GPUs.
 
-use crate::plan::Cycle;
 use crate::remembered::Spared;
 use crate::view::View;
+use crate::workers::facts::Facts;
 use crate::workers::feasible::fits_empty;
 use crate::workers::ranking::Ask;
 use muster_model::ids::WorkerId;
+use muster_model::jobs::job_spec::TaskCommon;
 
 impl View {
     /// Sets the machines that the last scaling decision spares. Returns whether they have changed.
@@ -20,18 +21,17 @@ impl View {
         }
         is_new
     }
-}
 
-impl Cycle {
-    /// The workers that the request leaves alone. None if no cheaper pool could run it.
-    pub(crate) fn spared(&mut self, view: &View, ask: &Ask) -> Vec<WorkerId> {
-        let Spared { workers, pools } = &view.spared;
-        if workers.is_empty() || ask.resources.gpus.is_some() {
+    /// The workers that the task leaves alone. None if no cheaper pool could run it.
+    pub(crate) fn spared_for(&self, facts: &mut Facts, common: &TaskCommon) -> Vec<WorkerId> {
+        let Spared { workers, pools } = &self.spared;
+        if workers.is_empty() || common.resources.gpus.is_some() {
             return Vec::new();
         }
+        let ask = Ask::of(common);
         let could_run = |pool: &str| {
-            let machine = view.fleet.machine(pool);
-            machine.is_some_and(|m| fits_empty(&ask.resources, m) && self.facts.hold_of_kind(ask, m))
+            let machine = self.fleet.machine(pool);
+            machine.is_some_and(|m| fits_empty(&ask.resources, m) && facts.hold_of_kind(&ask, m))
         };
         let Some(cheapest) = cheapest(pools, could_run) else { return Vec::new() };
         workers.iter().filter(|(_, price)| *price > cheapest).map(|(worker, _)| *worker).collect()

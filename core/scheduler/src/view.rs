@@ -166,12 +166,14 @@ impl View {
                 self.learn_update(job.id, spec);
                 if !self.jobs.contains_key(&job.id) {
                     self.board.mix().observe_job(spec);
-                    for number in 0..spec.groups.len() as u32 {
-                        self.groups.insert(GroupId { job: job.id, number }, GroupView::default());
-                    }
                     if spec.commons.iter().any(|common| common.deadline.is_some()) {
                         self.in_time.insert(job.id);
                     }
+                }
+                for (number, group) in (0..).zip(&spec.groups) {
+                    let known = self.groups.entry(GroupId { job: job.id, number }).or_default();
+                    known.asked = spec.asked_by(group);
+                    known.stake.take();
                 }
                 let (spec, submitted, user) = (spec.clone(), job.submitted, job.user.clone());
                 let old = self.jobs.insert(job.id, JobView { spec, held: job.held, submitted, user });
@@ -281,6 +283,7 @@ impl View {
 
     /// Adds what a live attempt uses to its queue, or removes it.
     fn count_use(&mut self, attempt: &Attempt, add: bool) {
+        self.outdate_stake(attempt.at);
         let Some(job) = self.jobs.get(&attempt.at.job) else { return };
         let resources = &job.spec.common(&job.spec.tasks[attempt.at.task.0 as usize]).resources;
         let workers = &self.workers;
@@ -300,6 +303,7 @@ impl View {
                 == (new.state, new.stop, &new.failed, &new.seats)
         {
             // The report of a rank changes nothing on the workers of its gang.
+            self.outdate_stake(new.at);
             self.live.extend(live.map(|live| (token, Arc::new(live))));
             return;
         }

@@ -14,6 +14,8 @@ pub const PEERS_MAX: u64 = crate::jobs::gang::RANKS_MAX as u64;
 /// After this time, a group that only waits for replacements gives its workers to another such group that
 /// can then continue, ms. Otherwise each could hold what the other needs.
 pub const STARVED_MS: u64 = 60_000;
+/// The same for a group that its queue or its quota protects from the other one, ms.
+pub const PROTECTED_STARVED_MS: u64 = 30 * 60_000;
 
 /// A group of a job.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Stored)]

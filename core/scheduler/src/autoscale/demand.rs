@@ -22,6 +22,7 @@ mod moves;
 use super::pools::{Left, Pool};
 use super::situation::{Ability, Machine, MachineState, Situation, Unmet};
 use super::{ROUNDS_MAX, TASKS_PER_MACHINE_MAX};
+use crate::unit::domains::share_domain;
 use crate::{Ask, Facts, ReservationSet, Waiting, fit, fits_empty, has_room};
 use kept::Lent;
 use muster_model::ids::{JobId, TaskNo};
@@ -467,12 +468,9 @@ impl<'a> Packer<'a> {
         let offers = suitable.iter().filter_map(|n| {
             let pool = &pools[*n];
             let like = pool.like?;
-            let shares = |spec: &WorkerSpec| match &gang.require {
-                // New instances have the labels of the template. Existing instances with another
-                // value cannot be combined with them.
-                Some(label) => spec.labels.get(label).is_some_and(|v| like.labels.get(label) == Some(v)),
-                None => true,
-            };
+            // New instances have the labels of the template. Existing instances with another value cannot be
+            // combined with them.
+            let shares = |spec: &WorkerSpec| share_domain(gang, spec, like);
             if !shares(like) {
                 return None;
             }
@@ -500,7 +498,7 @@ impl<'a> Packer<'a> {
         let mut ranks = gang.min;
         for at in self.in_order() {
             let bin = &self.bins[at];
-            let is_near = gang.require.as_ref().is_none_or(|l| bin.spec.labels.get(l) == like.labels.get(l));
+            let is_near = share_domain(gang, bin.spec, like);
             if bin.pool == n && bin.count > 0 && is_near && bin.has_seat(demand) {
                 let machines = bin.count.min(ranks);
                 // The gang uses instances that were added for other tasks.

@@ -1,10 +1,11 @@
 //! The warning for a starved group that may be stopped. Out of scope: whether two starved groups need the same
 //! room, and which one stops (`group::deadlock`).
 
+use crate::unit::stake::GroupStake;
 use muster_model::ids::TaskNo;
 use muster_model::jobs::job::IndexState;
 use muster_model::time::Tick;
-use muster_model::training::group::STARVED_MS;
+use muster_model::training::group::TaskGroup;
 use muster_model::training::lineage::newest_complete;
 use muster_state::{Job, State};
 
@@ -12,8 +13,7 @@ use muster_state::{Job, State};
 #[must_use]
 pub fn deadlock_note(state: &State, job: &Job, no: TaskNo, now: Tick) -> Option<String> {
     let group = job.spec.group_of(no).filter(|_| job.task(no).indices.count(IndexState::Pending) > 0)?;
-    let since = state.starved_since(job, group)?.max(rival_starved_since(state, job, no)?);
-    let when = match since.plus(STARVED_MS).since(now).div_ceil(1_000) {
+    let when = match earliest_stop(state, job, group)?.since(now).div_ceil(1_000) {
         0 => "from now on".to_owned(),
         seconds => format!("in {seconds} s at the earliest"),
     };
@@ -31,11 +31,20 @@ pub fn deadlock_note(state: &State, job: &Job, no: TaskNo, now: Tick) -> Option<
     ))
 }
 
-/// The earliest time from which a group other than that of this task is starved.
-fn rival_starved_since(state: &State, job: &Job, no: TaskNo) -> Option<Tick> {
+/// The earliest time at which a starved group may stop for another one. `None` if either is missing.
+fn earliest_stop(state: &State, job: &Job, group: &TaskGroup) -> Option<Tick> {
+    let since = state.starved_since(job, group)?;
+    let stake = GroupStake::of_state(state, job, group);
+    let mut tree = state.queue_tree();
+    let queue = tree.number(&job.spec.queue);
     let open = state.jobs().filter(|other| other.open > 0);
-    open.flat_map(|other| other.spec.groups.iter().map(move |group| (other, group)))
-        .filter(|(other, group)| other.id != job.id || !group.tasks.contains(&no))
-        .filter_map(|(other, group)| state.starved_since(other, group))
-        .min()
+    let others = open.flat_map(|other| other.spec.groups.iter().map(move |rival| (other, rival)));
+    let stops = others.filter(|(other, rival)| other.id != job.id || rival.name != group.name).filter_map(
+        |(other, rival)| {
+            let begin = since.max(state.starved_since(other, rival)?);
+            let of_rival = tree.number(&other.spec.queue);
+            Some(begin.plus(stake.deadlock_wait_ms(state.queue_settings().specs(), &tree, queue, of_rival)))
+        },
+    );
+    stops.min()
 }

@@ -1,30 +1,70 @@
-//! The excluded workers of an index as the state shows them, and the obstacle for each reason. A cycle has
-//! the same value from the leader's view, which other members lack.
+//! The state's answers to the rules that exclude workers, and the obstacle for each reason. A cycle has them
+//! from the leader's view, which other members lack.
 
 use super::avoided_worker::{has_failed, is_avoided};
 use super::blocker::{Obstacle, taken_port};
 use super::reserved::Reserved;
-use crate::exclusions::{Exclusion, Exclusions};
-use muster_model::ids::TaskNo;
-use muster_model::workers::worker::Worker;
-use muster_state::Job;
+use crate::exclusions::{Exclusion, Exclusions, KnownCluster, may_wait_for_another_worker};
+use crate::workers::facts::Facts;
+use muster_model::ids::{IndexRef, TaskNo, WorkerId};
+use muster_model::jobs::job_spec::TaskCommon;
+use muster_model::queues::reservation::Reservation;
+use muster_model::time::Tick;
+use muster_model::workers::worker::{Worker, WorkerSpec};
+use muster_state::{Job, State};
+
+struct KnownState<'a> {
+    state: &'a State,
+    job: &'a Job,
+    /// `None` for any index of the task.
+    index: Option<u32>,
+    now: Tick,
+}
+
+impl KnownState<'_> {
+    fn matching(&self, rule: impl Fn(&Worker) -> bool) -> Vec<WorkerId> {
+        self.state.workers().filter(|worker| rule(worker)).map(|worker| worker.id).collect()
+    }
+}
+
+impl KnownCluster for KnownState<'_> {
+    fn workers_where(&self, rule: &dyn Fn(&WorkerSpec) -> bool) -> Vec<WorkerId> {
+        self.matching(|worker| rule(&worker.spec))
+    }
+
+    fn reservations(&self) -> Vec<&Reservation> {
+        self.state.reservations().values().collect()
+    }
+
+    fn with_port(&self) -> Vec<WorkerId> {
+        self.matching(|worker| taken_port(self.state, worker, self.job).is_some())
+    }
+
+    /// The state has the order of the cheaper pool instead, which `of_cluster` names.
+    fn spared(&self, _: &mut Facts, _: &TaskCommon) -> Vec<WorkerId> {
+        Vec::new()
+    }
+
+    fn failed_at_once(&self, at: IndexRef) -> Vec<WorkerId> {
+        if !has_failed(self.job, at.task, self.index) {
+            return Vec::new();
+        }
+        self.matching(|worker| is_avoided(self.state, self.job, at.task, worker.id, self.now))
+    }
+
+    /// A last choice is no reason for a wait.
+    fn failed_late(&self, _: IndexRef) -> Vec<WorkerId> {
+        Vec::new()
+    }
+}
 
 impl Reserved<'_> {
     pub fn exclusions(&self, job: &Job, no: TaskNo, index: Option<u32>) -> Exclusions {
-        let mut excluded = Exclusions::default();
-        let has_failed =
-            job.common(no).gang.is_none() && job.common(no).group.is_none() && has_failed(job, no, index);
-        for worker in self.state.workers() {
-            if taken_port(self.state, worker, job).is_some() {
-                excluded.add(Exclusion::PortTaken, &[worker.id]);
-            }
-            if self.of_operator(job, no, worker).is_some() {
-                excluded.add(Exclusion::Reserved, &[worker.id]);
-            }
-            if has_failed && is_avoided(self.state, job, no, worker.id, self.now) {
-                excluded.add(Exclusion::FailedAtOnce, &[worker.id]);
-            }
-        }
+        let known = KnownState { state: self.state, job, index, now: self.now };
+        let common = job.common(no);
+        let mut excluded = Exclusions::of_task(&known, &mut Facts::default(), &job.spec, common, self.now);
+        let at = IndexRef::new(job.id, no, index.unwrap_or(0));
+        excluded.add_of_index(&known, at, may_wait_for_another_worker(common));
         excluded
     }
 

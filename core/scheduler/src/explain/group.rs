@@ -1,13 +1,14 @@
 //! Why an index waits for its group, and what the group lacks as a whole.
 
 use super::blocker::{Obstacle, masked, paused};
+use super::gang::of_domains;
 use super::group_size::exceeds_cluster;
 use super::queue::{FullModels, above_quota};
 use super::reserved::Reserved;
 use super::seating::kept_workers;
 use super::{Blocker, away, of_cluster, of_command, of_task_alone, of_workers, pool_order};
-use crate::group::known::GroupPart;
-use crate::group::packing::{GroupPacker, Packing, SuitedPart, UsedByWorker};
+use crate::unit::packing::{Packing, SuitedPart, UnitPacker, UsedByWorker};
+use crate::unit::part::UnitPart;
 use crate::view::{View, WorkerView};
 use crate::workers::facts::Facts;
 use muster_expr::expr::Expressions;
@@ -80,14 +81,14 @@ pub(super) fn replacement_note(job: &Job, no: TaskNo) -> Option<String> {
 pub(super) fn of_whole(reserved: &Reserved<'_>, job: &Job, group: &TaskGroup) -> Vec<Blocker> {
     let state = reserved.state;
     let mut parts = waiting_parts(job, group);
-    let mut blockers = Vec::from_iter(of_quota(state, job, group, &GroupPart::asked(&parts)));
+    let mut blockers = Vec::from_iter(of_quota(state, job, group, &UnitPart::asked(&parts)));
     let view = reserved.groups.view.get_or_init(|| workers_view(state, reserved.now));
     let is_complete = reserved.groups.admit(&mut parts, view.workers.len());
     if !is_complete && let Some(excess) = exceeds_cluster(state, &job.spec, group) {
         blockers.push(Blocker::new(format!("the group {} {excess}", group.name), 0));
         return blockers;
     }
-    let packer = GroupPacker::new(view, &mut Facts::default(), parts, reserved.now);
+    let packer = UnitPacker::new(view, &mut Facts::default(), &job.spec, parts, reserved.now);
     // 1. The room on the workers.
     let packing = packer.pack_some(&UsedByWorker::new(), &|_, _, _| true);
     if let Some(short) = packer.parts.iter().find(|it| packing.lacks(&it.part) > 0) {
@@ -100,7 +101,7 @@ pub(super) fn of_whole(reserved: &Reserved<'_>, job: &Job, group: &TaskGroup) ->
     }
     // 2. What others have reserved of it.
     let kept = kept_workers(state, job, reserved.now);
-    let withheld = |part: &GroupPart<'_>, seat: &Seat, packing: &Packing| {
+    let withheld = |part: &UnitPart<'_>, seat: &Seat, packing: &Packing| {
         let worker = state.worker(seat.worker)?;
         let mut taken = packing.own.get(&seat.worker).cloned().unwrap_or_default();
         taken.take(&part.common.resources, &seat.devices);
@@ -113,7 +114,7 @@ pub(super) fn of_whole(reserved: &Reserved<'_>, job: &Job, group: &TaskGroup) ->
         )
     };
     let first = OnceCell::new();
-    let is_open = |part: &GroupPart<'_>, seat: &Seat, packing: &Packing| {
+    let is_open = |part: &UnitPart<'_>, seat: &Seat, packing: &Packing| {
         let Some(why) = withheld(part, seat, packing) else { return true };
         first.get_or_init(|| why);
         false
@@ -144,7 +145,7 @@ fn of_room(
     reserved: &Reserved<'_>,
     job: &Job,
     group: &TaskGroup,
-    packer: &GroupPacker<'_>,
+    packer: &UnitPacker<'_>,
     short: &SuitedPart<'_>,
     lacking: usize,
 ) -> Vec<Blocker> {
@@ -174,6 +175,7 @@ fn of_room(
     let busy: Vec<WorkerId> =
         short.workers.iter().copied().filter(|id| !state.tokens_of(*id).is_empty()).collect();
     if alone.fitting < u64::from(part.common.ranks()) {
+        blockers.extend(of_domains(state, part.common, alone.fitting).map(|reason| Blocker::new(reason, 0)));
         blockers.extend(alone.blockers.into_iter().filter(|blocker| blocker.count > 0));
     } else if fits_later && !busy.is_empty() {
         blockers.push(of_workers(state, &Obstacle::Busy, &busy));
@@ -183,7 +185,7 @@ fn of_room(
 
 /// Why the group cannot take back the quota of its queue, unless a limit blocks it anyway.
 pub(super) fn quota_note(state: &State, job: &Job, group: &TaskGroup) -> Option<String> {
-    let asked = GroupPart::asked(&waiting_parts(job, group));
+    let asked = UnitPart::asked(&waiting_parts(job, group));
     above_quota(state, job, &format!("the group {}", group.name), &asked)
         .filter(|_| of_quota(state, job, group, &asked).is_none())
 }
@@ -196,11 +198,11 @@ fn of_quota(state: &State, job: &Job, group: &TaskGroup, asked: &InUse) -> Optio
     Some(Blocker::new(format!("{limit}; the group {} needs {amount}", group.name), 0))
 }
 
-fn waiting_parts<'a>(job: &'a Job, group: &TaskGroup) -> Vec<GroupPart<'a>> {
+fn waiting_parts<'a>(job: &'a Job, group: &TaskGroup) -> Vec<UnitPart<'a>> {
     let part = |task: TaskNo| {
         let ranges = job.task(task).indices.ranges(IndexState::Pending);
         let indices = ranges.into_iter().flat_map(|(first, last)| first..=last).collect();
-        GroupPart { job: job.id, task, common: job.common(task), indices }
+        UnitPart { job: job.id, task, common: job.common(task), indices }
     };
     group.tasks.iter().copied().map(part).filter(|part| !part.indices.is_empty()).collect()
 }

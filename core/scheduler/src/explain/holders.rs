@@ -3,6 +3,8 @@
 
 use super::blocker::{Obstacle, masked, obstacle};
 use super::{NAMED_MAX, needed};
+use crate::unit::domains::domain_of;
+use crate::unit::stake::{self, GroupStake};
 use crate::workers::feasible::fit;
 use muster_expr::expr::Expressions;
 use muster_model::ids::{JobId, TaskNo};
@@ -12,20 +14,21 @@ use muster_model::jobs::job_spec::TaskCommon;
 use muster_model::queues::{Claim, Holder, InUse};
 use muster_model::sort::Order;
 use muster_model::time::Tick;
+use muster_model::training::group::GroupId;
 use muster_model::training::lineage::newest_complete;
 use muster_model::values::duration::Millis;
 use muster_model::workers::worker::Worker;
-use muster_state::{Job, State};
-use std::collections::BTreeSet;
+use muster_state::{Job, State, Unit};
+use std::collections::{BTreeMap, BTreeSet};
 
-/// Number of the workers that could take the task now, and the workers where only other attempts are in the
+/// The workers that could take the task now, and the workers where only other attempts are in the
 /// way.
-fn free_and_busy<'a>(state: &'a State, common: &TaskCommon, now: Tick) -> (usize, Vec<&'a Worker>) {
+fn free_and_busy<'a>(state: &'a State, common: &TaskCommon, now: Tick) -> (Vec<&'a Worker>, Vec<&'a Worker>) {
     let mut expressions = Expressions::new();
-    let (mut free, mut busy) = (0, Vec::new());
+    let (mut free, mut busy) = (Vec::new(), Vec::new());
     for worker in state.workers() {
         match obstacle(state, worker, common, now, &mut expressions) {
-            None => free += 1,
+            None => free.push(worker),
             Some(Obstacle::Busy) => busy.push(worker),
             Some(_) => {}
         }
@@ -163,30 +166,47 @@ fn possible_preemption(
         attempt.started.map_or(now, |started| started.tick).plus(specs.min_run_ms(&other.spec.queue))
     };
     let (free, busy) = free_and_busy(state, common, now);
-    let mut found: Vec<(Tick, Vec<JobId>)> = Vec::new();
+    let gang = common.gang.as_deref();
+    let mut stakes: BTreeMap<GroupId, GroupStake> = BTreeMap::new();
+    let mut by_domain: BTreeMap<&str, Vec<(Tick, Vec<JobId>)>> = BTreeMap::new();
     for worker in busy {
+        let Some(domain) = domain_of(gang, &worker.spec) else { continue };
         let mut victims = attempts_on(state, worker);
         victims.retain(|(attempt, other)| {
             let resources = &other.common(attempt.at.task).resources;
             let in_use = InUse::of_attempt(attempt, resources, |id| state.worker(id).map(|w| &w.spec));
             let (queue, asked) = (tree.number(&other.spec.queue), InUse::asked(resources, 1));
             let holder = Holder { queue, priority: other.spec.priority, asked: &asked, in_use: &in_use };
+            let group = other.spec.role_of(attempt.at.task).map(|role| {
+                let known = stakes.entry(GroupId { job: other.id, number: role.number });
+                &*known.or_insert_with(|| {
+                    GroupStake::of_state(state, other, &other.spec.groups[role.number as usize])
+                })
+            });
+            let unit = Unit::stopping_with(&other.spec, attempt.at);
             attempt.stop.is_none()
                 && !attempt.is_storing()
                 && (as_if_on || specs.is_preemptible(&other.spec.queue))
-                && !(lifted < Lifted::Saved
-                    && newest_complete(state.checkpoints(attempt.at)).is_none()
-                    && specs.protects_unsaved(&other.spec.queue))
-                && claim.may_take(&tree, holder)
+                && (lifted >= Lifted::Saved
+                    || !specs.protects_unsaved(&other.spec.queue)
+                    || stake::is_saved(unit, state.checkpoints(attempt.at), group))
+                && stake::may_take(&claim, &tree, holder, group)
         });
         victims.order_by_key(|&(attempt, other)| due(attempt, other));
         if let Some(count) = ends_needed(state, worker, common, &victims) {
             let (last, other) = victims[count - 1];
-            found.push((due(last, other), victims[..count].iter().map(|(_, other)| other.id).collect()));
+            let jobs = victims[..count].iter().map(|(_, other)| other.id).collect();
+            by_domain.entry(domain).or_default().push((due(last, other), jobs));
         }
     }
-    found.sort();
-    let chosen = found.get(..(needed(common) as usize).saturating_sub(free))?;
+    let enough = by_domain.into_iter().filter_map(|(domain, mut found)| {
+        let free = free.iter().filter(|worker| domain_of(gang, &worker.spec) == Some(domain)).count();
+        let lacking = (needed(common) as usize).saturating_sub(free);
+        found.sort();
+        found.truncate(lacking);
+        (found.len() == lacking).then_some(found)
+    });
+    let chosen = enough.min_by_key(|found| found.last().map(|(due, _)| *due))?;
     let wait_s = chosen.last()?.0.since(now).div_ceil(1000);
     let jobs: BTreeSet<JobId> = chosen.iter().flat_map(|(_, jobs)| jobs.iter().copied()).collect();
     Some((wait_s, named(state, &jobs, sees)))
@@ -206,7 +226,8 @@ pub(super) fn endless(
     {
         return None;
     }
-    let (mut able, busy) = free_and_busy(state, common, now);
+    let (free, busy) = free_and_busy(state, common, now);
+    let mut able = free.len();
     let mut blocked: Vec<Vec<JobId>> = Vec::new();
     for worker in busy {
         let stays = |attempt: &Attempt, job: &Job| {

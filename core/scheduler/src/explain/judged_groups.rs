@@ -4,7 +4,7 @@
 use super::by_group::ByGroup;
 use super::reserved::Reserved;
 use super::{Blocker, deadlock, group};
-use crate::group::known::GroupPart;
+use crate::unit::part::UnitPart;
 use crate::view::View;
 use muster_model::ids::TaskNo;
 use muster_model::jobs::job::IndexState;
@@ -37,7 +37,7 @@ pub(super) struct JudgedGroups {
 impl JudgedGroups {
     /// Keeps the parts that the call may still pack on this number of workers, and returns whether that is
     /// all of them. The largest stay, because they are the first to lack room.
-    pub fn admit(&self, parts: &mut Vec<GroupPart<'_>>, workers: usize) -> bool {
+    pub fn admit(&self, parts: &mut Vec<UnitPart<'_>>, workers: usize) -> bool {
         let most = (PAIRS_MAX.saturating_sub(self.pairs.get()) / workers.max(1)).max(PARTS_MIN);
         let is_complete = parts.len() <= most;
         if !is_complete {

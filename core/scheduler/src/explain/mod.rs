@@ -14,6 +14,7 @@ pub(crate) mod deadlock;
 mod excluded;
 #[cfg(test)]
 mod explain_test;
+mod gang;
 mod group;
 pub(crate) mod group_size;
 pub(crate) mod holders;
@@ -32,16 +33,17 @@ mod suggestion_test;
 
 use crate::exclusions::Exclusion;
 use crate::reserving::kept_reservations::KeptReservation;
+use crate::unit::domains::largest_domain;
 use crate::workers::avoided::WORKERS_MAX;
 use crate::workers::spot::{standing, would_wait};
 use blocker::{Obstacle, obstacle, taken_port};
 use checkpoint::advice;
+use gang::of_gang;
 use holders::{awaits_slice, endless, later_preemption, own_preemption, past_preemption, preemption_off};
 use muster_expr::expr::Expressions;
 use muster_model::cost::accounting::price::micro_usd_per_hour;
 use muster_model::cost::budget::{BudgetRow, OnExceed, Scope};
 use muster_model::ids::{IndexRef, JobId, TaskNo, WorkerId};
-use muster_model::jobs::gang::Gang;
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_spec::TaskCommon;
 use muster_model::queues::InUse;
@@ -93,7 +95,8 @@ pub struct Explanation {
     /// Position among the ready tasks, by priority and age, from 1. `None` if the task is not
     /// ready.
     pub position: Option<u64>,
-    /// Number of workers that could take an index now, and number of all workers.
+    /// Number of workers that could take an index now, and number of all workers. With `topology.require`, only
+    /// those of the best domain count.
     pub fitting: u64,
     pub workers: u64,
     pub smallest_change: Option<String>,
@@ -299,7 +302,8 @@ fn of_cluster(
     let common = job.common(no);
     let mut expressions = Expressions::new();
     let mut found: BTreeMap<Obstacle, Vec<WorkerId>> = BTreeMap::new();
-    let (mut blockers, mut workers, mut fitting) = (Vec::new(), 0, 0);
+    let (mut blockers, mut workers) = (Vec::new(), 0);
+    let mut open: Vec<&Worker> = Vec::new();
     let (mut any_spot, mut spot_fits) = (false, false);
     let excluded = reserved.exclusions(job, no, index);
     let mut avoided: Vec<&str> = Vec::new();
@@ -338,7 +342,7 @@ fn of_cluster(
                 found.entry(obstacle).or_default().push(worker.id);
             }
             None => {
-                fitting += 1;
+                open.push(worker);
                 spot_fits |= worker.spec.spot;
                 let price = micro_usd_per_hour(&worker.spec, state.fleet());
                 gpu_price = gpu_price.filter(|_| !worker.spec.devices.is_empty()).map(|low| low.min(price));
@@ -348,6 +352,7 @@ fn of_cluster(
             }
         }
     }
+    let fitting = largest_domain(common.gang.as_deref(), open.iter().map(|worker| &worker.spec));
     // If an existing worker can take the task later, the task does not wait for a machine that is not
     // ordered.
     let may_end = found.keys().any(Obstacle::may_end);
@@ -395,7 +400,7 @@ fn of_cluster(
         }
     }
     let gang = common.gang.as_deref().filter(|_| workers > 0);
-    let reason = gang.and_then(|gang| of_gang(state, gang, workers, fitting));
+    let reason = gang.and_then(|gang| of_gang(state, common, gang, workers, fitting));
     blockers.extend(reason.map(|reason| Blocker::new(reason, 0)));
     if fitting == 0 && found.keys().any(|obstacle| matches!(obstacle, Obstacle::Breaker(_))) {
         blockers.push(Blocker::new("every worker with room is paused by its circuit breaker", 0));
@@ -420,21 +425,6 @@ fn of_cluster(
     }
     let shorter = if fitting == 0 { reserved.change(job, no, &with_room) } else { None };
     Found { blockers, note, may_end, shorter, withheld, fitting, workers }
-}
-
-/// What a gang lacks on all workers together, apart from the obstacles of each worker.
-fn of_gang(state: &State, gang: &Gang, workers: u64, fitting: u64) -> Option<String> {
-    let needed = u64::from(gang.min);
-    if let Some(label) = &gang.require
-        && !state.workers().any(|worker| worker.spec.labels.contains_key(label))
-    {
-        return Some(format!("no worker has the label `{label}`, which `topology` requires"));
-    }
-    let needs = format!("the task needs {needed} workers at the same time");
-    if workers < needed {
-        return Some(format!("{needs}; the cluster has {workers}"));
-    }
-    (1..needed).contains(&fitting).then(|| format!("{needs}; {fitting} of {workers} can take it now"))
 }
 
 fn of_workers(state: &State, obstacle: &Obstacle, ids: &[WorkerId]) -> Blocker {

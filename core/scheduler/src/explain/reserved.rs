@@ -8,7 +8,7 @@ use super::suggestion::End;
 use crate::forecast::{RunTimes, Snapshot};
 use crate::plan::{Policy, plan};
 use crate::reserving::kept_reservations::KeptReservation;
-use crate::reserving::reservations::{Asker, TaskReservation};
+use crate::reserving::reservations::{Arrival, Asker, TaskReservation};
 use crate::view::View;
 use crate::workers::feasible::{can_take, fit, fits_empty};
 use muster_model::ids::{IndexRef, JobId, TaskNo};
@@ -225,5 +225,13 @@ fn is_peer(spec: &JobSpec, job: JobId, no: TaskNo, other: IndexRef) -> bool {
 fn asker(reserved: &Reserved<'_>, job: &Job, no: TaskNo) -> Asker {
     let class = (Reverse(job.spec.priority), job.id, job.spec.tasks[no.0 as usize].common);
     let is_replacement = job.common(no).group.is_some() && reserved.waiting_group(job, no).is_none();
-    Asker { class, spec: job.spec.clone(), borrows: true, is_replacement }
+    let arrival = if is_replacement { arrival_of_replacement(job, no) } else { Arrival::Newcomer };
+    Asker { class, spec: job.spec.clone(), borrows: true, arrival }
+}
+
+/// The first waiting index decides, because a cycle tries no other one of the task after it.
+fn arrival_of_replacement(job: &Job, no: TaskNo) -> Arrival {
+    let first = job.task(no).indices.ranges(IndexState::Pending).first().map(|(first, _)| *first);
+    let has_timed_out = first.is_some_and(|index| job.has_timed_out(IndexRef::new(job.id, no, index)));
+    if has_timed_out { Arrival::AfterTimeout } else { Arrival::Replacement }
 }

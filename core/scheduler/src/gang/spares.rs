@@ -2,6 +2,8 @@
 //! spare of one gang at most. Out of scope: keeping other tasks from them (`keeping`).
 
 use super::topology::labels;
+use crate::exclusions::{Exclusions, KnownView};
+use crate::unit::domains::share_domain;
 use crate::view::{View, WorkerView};
 use crate::workers::facts::Facts;
 use crate::workers::feasible::fit;
@@ -9,12 +11,13 @@ use crate::workers::ranking::Ask;
 use muster_model::command::Command;
 use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::jobs::attempt::Attempt;
-use muster_model::jobs::job_spec::TaskCommon;
+use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
 use muster_model::jobs::placement::{Seat, Share};
 use muster_model::queues::{Claim, Holder, InUse, QueueTree};
 use muster_model::time::Tick;
 use muster_model::training::seating::LENT_GRACE_MS;
 use muster_model::workers::used_resources::Used;
+use muster_state::Unit;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
@@ -29,6 +32,20 @@ struct Check {
     facts: Facts,
     /// Workers that gangs keep, or that waiting tasks have reserved.
     taken: BTreeSet<WorkerId>,
+}
+
+/// How long the attempts that stop with this index may take for it, ms.
+fn longest_grace_ms(spec: &JobSpec, at: IndexRef) -> u64 {
+    let tasks = match Unit::stopping_with(spec, at) {
+        Unit::Group(id) => spec.groups[id.number as usize].tasks.as_slice(),
+        Unit::Index(_) | Unit::Replica(_) => std::slice::from_ref(&at.task),
+    };
+    tasks
+        .iter()
+        .filter_map(|no| spec.task(*no))
+        .map(|task| spec.common(task).stop.grace_ms)
+        .max()
+        .unwrap_or(0)
 }
 
 impl View {
@@ -82,6 +99,8 @@ impl View {
         }
         // 2. Those that could take a rank, the best first.
         let ask = Ask::of(common);
+        let known = KnownView::of_suitable(self);
+        let excluded = Exclusions::of_task(&known, &mut check.facts, &job.spec, common, self.tick);
         let mut found = Vec::new();
         for id in ids {
             let Some(it) = self.workers.get(&id).filter(|it| self.may_keep(at, it)) else { continue };
@@ -92,7 +111,8 @@ impl View {
                 .count();
             let differs =
                 spec.devices.first().map(|gpu| &gpu.model) != near.devices.first().map(|gpu| &gpu.model);
-            if (shared > 0 || gang.require.is_none())
+            if share_domain(gang, spec, near)
+                && !excluded.forbids(id)
                 && let Some((devices, lent)) = self.room_on_spare(&mut check.tree, at, id, &it.used)
                 && check.facts.hold(&ask, id, spec)
             {
@@ -107,14 +127,13 @@ impl View {
         let queue = tree.number(&job.spec.queue);
         let mut chosen = Vec::new();
         for (_, seat, lent) in found.into_iter().take(common.spares()) {
-            let lent: Vec<_> = lent.iter().filter_map(|token| self.holder(tree, *token, self.tick)).collect();
             let in_use = self.use_of_seats(common, std::slice::from_ref(&seat));
-            lent.iter().for_each(|it| tree.give_back(it.queue, &it.user, &it.in_use));
+            self.refund_attempts(tree, &lent);
             if tree.room(queue, &job.user, &in_use, 1) > 0 {
                 tree.take(queue, &job.user, &in_use);
                 chosen.push(seat.worker);
             } else {
-                lent.iter().for_each(|it| tree.take(it.queue, &it.user, &it.in_use));
+                self.charge_attempts(tree, &lent);
             }
         }
         chosen.sort_unstable();
@@ -137,14 +156,17 @@ impl View {
         let is_quick = self.specs.is_preemptible(&job.spec.queue)
             && !self.specs.protects_unsaved(&job.spec.queue)
             && job.spec.replica.is_none()
-            && common.stop.grace_ms <= LENT_GRACE_MS;
+            && longest_grace_ms(&job.spec, to) <= LENT_GRACE_MS;
         if !is_quick {
             return false;
         }
         let (own_queue, queue) = (tree.number(&owner.spec.queue), tree.number(&job.spec.queue));
         let claim = Claim::new(tree, own_queue, owner.spec.priority, InUse::asked(&own.resources, 1));
         let asked = InUse::asked(&common.resources, 1);
-        let holder = Holder { queue, priority: job.spec.priority, asked: &asked, in_use: &asked };
+        // A quota that covers the group also covers each of its tasks.
+        let of_group = self.group_id(to.job, to.task).map(|id| &self.groups[&id].asked);
+        let holder =
+            Holder { queue, priority: job.spec.priority, asked: of_group.unwrap_or(&asked), in_use: &asked };
         claim.may_take(tree, holder) || (borrows && claim.may_recall(tree, holder))
     }
 

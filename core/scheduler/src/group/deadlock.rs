@@ -1,38 +1,46 @@
 //! The end of a deadlock between starved groups. A group stops only if neither can get a replacement in another
 //! way, and if the other one then can. Out of scope: when a group is starved (`State::starved_since`).
 
-use super::known::{GroupPart, GroupStart};
-use super::packing::UsedByWorker;
-use super::preemption::GroupChoice;
-use super::turn::GroupRequest;
+mod news;
+mod returning;
+
+pub(crate) use news::DeadlockNews;
+
+use super::known::GroupStart;
 use crate::plan::Cycle;
+use crate::preempt::Choice;
+use crate::unit::packing::UsedByWorker;
+use crate::unit::part::UnitPart;
+use crate::unit::request::{Moment, UnitRequest};
 use crate::victims::Victim;
 use crate::view::View;
 use crate::workers::capacity_index::CapacityIndex;
 use muster_model::ids::{IndexRef, TaskNo, Token};
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::queues::QueueTree;
-use muster_model::training::group::{GroupId, PeerState, STARVED_MS};
-use muster_model::training::lineage::newest_complete;
+use muster_model::time::Tick;
+use muster_model::training::group::{GroupId, PeerState};
+use muster_state::Unit;
 use std::collections::BTreeSet;
 
-/// What a group loses by its stop. The group with the least loss stops.
+/// What a group loses by its stop for another one. The group with the least loss stops.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct StopLoss {
+    /// How long the deadlock lasts before it may stop, ms. It is longer for a protected group.
+    wait_ms: u64,
     /// Whether its running tasks have a result of their own. Otherwise they only serve the waiting replicas.
     has_own_work: bool,
-    /// Whether its queue forbids a preemption.
-    is_protected: bool,
     /// As [`Victim::cost`].
     work: u64,
 }
 
-/// A group that has been starved for long enough to stop.
+/// A group that holds workers, although all that do its work wait for a replacement.
 struct StarvedGroup {
     id: GroupId,
+    queue: usize,
+    since: Tick,
     /// The cheapest first.
     attempts: Vec<Victim>,
-    loss: StopLoss,
 }
 
 fn is_replaced(spec: &JobSpec, no: TaskNo) -> bool {
@@ -45,25 +53,24 @@ fn served_task(spec: &JobSpec, id: GroupId) -> Option<TaskNo> {
 }
 
 impl View {
-    /// The loss of a starved group with these live attempts.
-    fn stop_loss(&self, id: GroupId, attempts: &[Victim]) -> StopLoss {
-        let spec = &self.jobs[&id.job].spec;
-        let has_own_work = served_task(spec, id).is_none();
-        let is_unsaved = attempts.iter().any(|it| newest_complete(&self.live[&it.token].kept).is_none());
-        let is_protected = !self.specs.is_preemptible(&spec.queue)
-            || (is_unsaved && self.specs.protects_unsaved(&spec.queue));
-        // The cost of each needed attempt is already that of the whole group.
-        StopLoss { has_own_work, is_protected, work: attempts.iter().map(|it| it.cost).max().unwrap_or(0) }
+    /// What a starved group loses if it stops for the other one.
+    fn stop_loss(&self, tree: &QueueTree, group: &StarvedGroup, other: &StarvedGroup, now: Tick) -> StopLoss {
+        let stake = self.stake_of(group.id);
+        StopLoss {
+            wait_ms: stake.deadlock_wait_ms(&self.specs, tree, group.queue, other.queue),
+            has_own_work: served_task(&self.jobs[&group.id.job].spec, group.id).is_none(),
+            work: stake.work.cost(now),
+        }
     }
 
     /// One index of each task with which a starved group could continue, if it waits only for room.
-    fn ready_replacements(&self, id: GroupId) -> Vec<GroupPart<'_>> {
+    fn ready_replacements(&self, id: GroupId) -> Vec<UnitPart<'_>> {
         if !matches!(self.group_start(id), GroupStart::Alone) {
             return Vec::new();
         }
         let job = &self.jobs[&id.job];
         let served = served_task(&job.spec, id);
-        let mut parts = GroupPart::all(&job.spec, id);
+        let mut parts = UnitPart::all(&job.spec, id);
         parts.retain(|part| is_replaced(&job.spec, part.task) && served.is_none_or(|no| no == part.task));
         for part in &mut parts {
             let class = job.class(id.job, part.task);
@@ -98,62 +105,92 @@ impl Cycle {
             return false;
         }
         // 1. The groups that would have to stop.
-        let part = GroupPart { job: at.job, task: at.task, common, indices: vec![at.index] };
-        let request = self.replacement_request(view, tree, part);
+        let now = self.now;
+        rivals.sort_by_cached_key(|rival| (view.stop_loss(tree, rival, &own, now), rival.id));
+        let request = self.replacement_request(view, tree, UnitPart::of_index(at, common));
         let Some(choice) = self.choice_among(view, tree, &request, &rivals) else { return false };
         let chosen: BTreeSet<Token> = choice.victims.iter().map(|victim| victim.token).collect();
         rivals.retain(|rival| rival.attempts.iter().any(|it| chosen.contains(&it.token)));
         // 2. There is no deadlock if this group or one of those can continue after a wait.
-        if !rivals.is_empty() && self.fits_after_other_work(view, tree, &request) {
+        if !rivals.is_empty() && self.fits_after_a_wait(view, tree, &request) {
             return false;
         }
-        let mut of_costlier: Vec<GroupRequest<'_>> = Vec::new();
+        let mut of_costlier: Vec<(&StarvedGroup, UnitRequest<'_>)> = Vec::new();
         for rival in &rivals {
             let parts = view.ready_replacements(rival.id);
             if parts.is_empty() {
                 return false;
             }
+            let is_costlier = view.stop_loss(tree, &own, rival, now) < view.stop_loss(tree, rival, &own, now);
             for part in parts {
                 let other = self.replacement_request(view, tree, part);
-                if self.fits_after_other_work(view, tree, &other) {
+                if self.fits_after_a_wait(view, tree, &other) {
                     return false;
                 }
-                of_costlier.extend((own.loss < rival.loss).then_some(other));
+                of_costlier.extend(is_costlier.then_some((rival, other)));
             }
         }
-        // 3. This group stops instead if it loses less. That cannot wait for the turn of the other replacement,
+        // 3. Both owners are told before anything stops.
+        for rival in &rivals {
+            for (group, other) in [(&own, rival), (rival, &own)] {
+                let wait_ms = view.stop_loss(tree, group, other, now).wait_ms;
+                self.deadlocks.insert(group.id, DeadlockNews::new(group.since, wait_ms));
+            }
+        }
+        // 4. This group stops instead if it loses less. That cannot wait for the turn of the other replacement,
         // because an equal request that has found no room ends the turns of its lane.
-        for other in &of_costlier {
+        for (rival, other) in &of_costlier {
             if let Some(reverse) = self.choice_among(view, tree, other, std::slice::from_ref(&own)) {
-                self.stop_for(view, board, tree, other, &reverse);
-                self.first_turns.served.insert(other.at);
+                if self.has_waited(view, tree, &own, rival) {
+                    self.stop_for(view, board, tree, other.at, &other.asker, reverse);
+                    self.first_turns.served.insert(other.at);
+                }
                 return false;
             }
         }
-        self.stop_for(view, board, tree, &request, &choice);
-        true
+        let is_due = rivals.iter().all(|rival| self.has_waited(view, tree, rival, &own));
+        if is_due {
+            self.stop_for(view, board, tree, at, &request.asker, choice);
+        }
+        is_due
     }
 
-    /// The starved groups for which this cycle has no solution yet, the least loss first.
+    /// Whether the deadlock has lasted long enough to stop `group` for the other one.
+    fn has_waited(
+        &mut self,
+        view: &View,
+        tree: &QueueTree,
+        group: &StarvedGroup,
+        other: &StarvedGroup,
+    ) -> bool {
+        let due = group.since.max(other.since).plus(view.stop_loss(tree, group, other, self.now).wait_ms);
+        if self.now < due {
+            self.plan_again_at(due);
+        }
+        due <= self.now
+    }
+
+    /// The starved groups for which this cycle has no solution yet.
     fn starved_groups(&mut self, view: &View, tree: &mut QueueTree) -> Vec<StarvedGroup> {
         let mut all = Vec::new();
         for (id, group) in &view.groups {
-            let Some(due) = group.state.starved_since.map(|since| since.plus(STARVED_MS)) else { continue };
-            let is_leaving = group.live.iter().any(|token| self.preemptions.is_stopping(*token));
+            let Some((since, job)) = group.state.starved_since.zip(view.jobs.get(&id.job)) else { continue };
+            let stopping = &self.preemptions.stopping;
             // One replacement is enough to end the deadlock.
             let is_served =
                 self.first_turns.next.iter().any(|it| view.group_id(it.at.job, it.at.task) == Some(*id));
-            if self.now < due {
-                self.plan_again_at(due);
-            } else if !is_leaving && !is_served && view.jobs.contains_key(&id.job) {
-                let mut attempts: Vec<Victim> =
-                    group.live.iter().filter_map(|token| view.holder(tree, *token, self.now)).collect();
-                attempts.sort_by_key(|victim| (victim.cost, victim.token));
-                let loss = view.stop_loss(*id, &attempts);
-                all.push(StarvedGroup { id: *id, attempts, loss });
+            if self.now < since {
+                self.plan_again_at(since);
+            } else if group.live.is_disjoint(stopping) && !is_served {
+                let mut attempts: Vec<Victim> = group
+                    .live
+                    .iter()
+                    .filter_map(|token| view.holder(tree, *token, stopping, self.now))
+                    .collect();
+                attempts.sort_by_key(Victim::order);
+                all.push(StarvedGroup { id: *id, queue: tree.number(&job.spec.queue), since, attempts });
             }
         }
-        all.sort_by_key(|group| (group.loss, group.attempts.first().map(|it| it.cost), group.id));
         all
     }
 
@@ -161,11 +198,10 @@ impl Cycle {
         &mut self,
         view: &'a View,
         tree: &mut QueueTree,
-        part: GroupPart<'a>,
-    ) -> GroupRequest<'a> {
-        let mut request = self.group_request(view, tree, vec![part]);
-        request.asker.is_replacement = true;
-        request
+        part: UnitPart<'a>,
+    ) -> UnitRequest<'a> {
+        let parts = vec![part];
+        self.unit_request(view, tree, Unit::Replica(UnitPart::first(&parts)), parts)
     }
 
     /// The attempts of these groups without which the replacement fits.
@@ -173,25 +209,24 @@ impl Cycle {
         &mut self,
         view: &View,
         tree: &mut QueueTree,
-        request: &GroupRequest<'_>,
+        request: &UnitRequest<'_>,
         groups: &[StarvedGroup],
-    ) -> Option<GroupChoice> {
+    ) -> Option<Choice> {
         let possible: Vec<Victim> = groups.iter().flat_map(|group| &group.attempts).cloned().collect();
         self.after_stops(view, tree, |cycle, tree| cycle.fewest_victims(view, tree, request, possible))
     }
 
-    /// Whether the replacement has room when all attempts have ended that end by themselves. Those of services
-    /// do not, and a group that lacks an index may wait for the room of a starved one.
-    fn fits_after_other_work(&self, view: &View, tree: &mut QueueTree, request: &GroupRequest<'_>) -> bool {
+    /// Whether the replacement has room when all attempts have ended that end by themselves, and running repairs
+    /// and boots have. Services do not end, and a group that lacks an index may wait for the room of a starved one.
+    fn fits_after_a_wait(&mut self, view: &View, tree: &mut QueueTree, request: &UnitRequest<'_>) -> bool {
         let mut staying: BTreeSet<Token> = BTreeSet::new();
         for group in view.groups.values() {
             if group.state.peers.iter().any(|peer| peer.state == PeerState::Restarting) {
                 staying.extend(group.live.iter().copied());
             }
         }
-        let has_limits = view.specs.has_limits();
         let mut used = UsedByWorker::new();
-        let mut ending: Vec<Victim> = Vec::new();
+        let mut ending: Vec<Token> = Vec::new();
         for (token, live) in &view.live {
             let is_service =
                 view.jobs.get(&live.attempt.at.job).is_some_and(|job| job.spec.replica.is_some());
@@ -199,13 +234,15 @@ impl Cycle {
                 continue;
             }
             view.free_in(*token, &mut used);
-            if has_limits {
-                ending.extend(view.holder(tree, *token, self.now));
-            }
+            ending.push(*token);
         }
-        ending.iter().for_each(|it| tree.give_back(it.queue, &it.user, &it.in_use));
-        let fits = self.pack_group(view, tree, request, &used).is_some();
-        ending.iter().for_each(|it| tree.take(it.queue, &it.user, &it.in_use));
+        if !view.specs.has_limits() {
+            ending.clear();
+        }
+        view.refund_attempts(tree, &ending);
+        let fits = self.pack_unit(view, tree, request, &used, Moment::AfterOtherWork).is_some()
+            || (request.has_quota_for(tree, &request.asked) && self.fits_on_returning(view, request, &used));
+        view.charge_attempts(tree, &ending);
         fits
     }
 }

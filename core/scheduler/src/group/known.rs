@@ -1,63 +1,34 @@
 //! What the view knows about groups: which one may start as a whole, and which attempts stop together.
 
+use super::deadlock::DeadlockNews;
+use crate::unit::part::UnitPart;
+use crate::unit::stake::GroupStake;
 use crate::view::View;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
-use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
 use muster_model::queues::InUse;
 use muster_model::training::group::GroupId;
 use muster_model::workers::worker::WorkerState;
-use muster_state::GroupDelta;
+use muster_state::{GroupDelta, Unit};
 use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
 
 /// A group of an unfinished job.
 #[derive(Debug, Clone, Default)]
 pub struct GroupView {
     pub state: GroupDelta,
     pub live: BTreeSet<Token>,
-}
-
-/// Indices of one task that start with their group.
-#[derive(Debug, Clone)]
-pub(crate) struct GroupPart<'a> {
-    pub job: JobId,
-    pub task: TaskNo,
-    pub common: &'a TaskCommon,
-    pub indices: Vec<u32>,
-}
-
-impl<'a> GroupPart<'a> {
-    /// All indices of a group.
-    pub fn all(spec: &'a JobSpec, id: GroupId) -> Vec<Self> {
-        let part = |no: &TaskNo| {
-            let task = &spec.tasks[no.0 as usize];
-            Self { job: id.job, task: *no, common: spec.common(task), indices: (0..task.count()).collect() }
-        };
-        spec.groups[id.number as usize].tasks.iter().map(part).collect()
-    }
-
-    /// The index that stands for these parts, which must not be empty.
-    pub fn first(parts: &[Self]) -> IndexRef {
-        IndexRef::new(parts[0].job, parts[0].task, parts[0].indices[0])
-    }
-
-    /// What these parts ask for together.
-    pub fn asked(parts: &[Self]) -> InUse {
-        let mut sum = InUse::default();
-        for part in parts {
-            sum.add(&InUse::asked(
-                &part.common.resources,
-                part.indices.len() as u64 * u64::from(part.common.ranks()),
-            ));
-        }
-        sum
-    }
+    /// What all its indices ask for.
+    pub(crate) asked: InUse,
+    /// Calculated when it is needed, and dropped when an attempt changes.
+    pub(crate) stake: OnceLock<Arc<GroupStake>>,
+    pub(crate) deadlock: Option<DeadlockNews>,
 }
 
 /// How a waiting index of a group can start.
 #[derive(Debug)]
 pub(crate) enum GroupStart<'a> {
     /// With all these.
-    Together(Vec<GroupPart<'a>>),
+    Together(Vec<UnitPart<'a>>),
     /// As a replacement.
     Alone,
     /// Not now: other indices are not ready, or still stop.
@@ -73,6 +44,31 @@ impl View {
         Some(GroupId { job, number: self.jobs.get(&job)?.spec.role_of(task)?.number })
     }
 
+    /// What starts with a waiting index of a known job.
+    pub(crate) fn unit_starting_with(&self, at: IndexRef) -> Unit {
+        let runs = |id| self.groups.get(&id).is_some_and(|group: &GroupView| !group.live.is_empty());
+        Unit::starting_with(&self.jobs[&at.job].spec, at, runs)
+    }
+
+    pub(crate) fn stake_of(&self, id: GroupId) -> Arc<GroupStake> {
+        let group = &self.groups[&id];
+        let stake = group.stake.get_or_init(|| {
+            let mut stake = GroupStake::new(group.asked.clone());
+            for live in group.live.iter().filter_map(|token| self.live.get(token)) {
+                stake.add(&live.attempt, &live.kept, &self.in_use(&live.attempt));
+            }
+            Arc::new(stake)
+        });
+        Arc::clone(stake)
+    }
+
+    /// The attempt of this index, its checkpoints or its GPUs have changed.
+    pub(crate) fn outdate_stake(&mut self, at: IndexRef) {
+        if let Some(group) = self.group_id(at.job, at.task).and_then(|id| self.groups.get_mut(&id)) {
+            group.stake.take();
+        }
+    }
+
     pub(crate) fn group_start(&self, id: GroupId) -> GroupStart<'_> {
         let Some((group, job)) = self.groups.get(&id).zip(self.jobs.get(&id.job)) else {
             return GroupStart::Blocked;
@@ -82,7 +78,7 @@ impl View {
                 group.state.is_stopping || group.live.iter().any(|token| self.is_needed_but_silent(*token));
             return if waits { GroupStart::Blocked } else { GroupStart::Alone };
         }
-        let mut parts = GroupPart::all(&job.spec, id);
+        let mut parts = UnitPart::all(&job.spec, id);
         let mut missing = 0;
         for part in &mut parts {
             let is_queued =
@@ -103,7 +99,7 @@ impl View {
     }
 
     /// The parts of the index's group, if that can start as a whole.
-    pub(crate) fn starts_with(&self, at: IndexRef) -> Option<Vec<GroupPart<'_>>> {
+    pub(crate) fn starts_with(&self, at: IndexRef) -> Option<Vec<UnitPart<'_>>> {
         match self.group_start(self.group_id(at.job, at.task)?) {
             GroupStart::Together(parts) => Some(parts),
             GroupStart::Alone | GroupStart::Blocked => None,

@@ -1,13 +1,11 @@
 //! Groups: the turn in which all indices get their workers or none does. A replacement in a running group is
 //! placed as any other index.
 
-mod deadlock;
+pub(crate) mod deadlock;
 #[cfg(test)]
 mod group_test;
 pub(crate) mod known;
 #[cfg(test)]
 mod outlook_test;
-pub(crate) mod packing;
-mod preemption;
 mod reservation;
 pub(crate) mod turn;

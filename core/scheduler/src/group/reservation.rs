@@ -1,13 +1,13 @@
 //! Chooses the workers that a waiting group reserves: all that it needs, or none. Out of scope: when these
 //! become free, and which tasks may use them until then (`reserving`).
 
-use super::known::GroupPart;
-use super::packing::{GroupPacker, Packing};
-use super::preemption::least;
 use crate::plan::Cycle;
+use crate::preempt::several_seats::least;
 use crate::reserving::backfill::{Holding, planned};
 use crate::reserving::first_free::{Free, Start};
 use crate::reserving::reservations::{Need, TaskReservation};
+use crate::unit::packing::{Packing, UnitPacker};
+use crate::unit::part::UnitPart;
 use crate::view::View;
 use muster_model::command::Placement;
 use muster_model::ids::WorkerId;
@@ -22,17 +22,12 @@ impl Cycle {
         &mut self,
         view: &'a View,
         need: &Need,
-        parts: Vec<GroupPart<'a>>,
+        parts: Vec<UnitPart<'a>>,
         workers: &BTreeSet<WorkerId>,
         placements: &[Placement],
     ) -> (Option<TaskReservation>, usize) {
-        let mut packer = GroupPacker::new(view, &mut self.facts, parts, self.now);
-        for suited in &mut packer.parts {
-            let asker = need.asker.for_part(&suited.part);
-            suited
-                .workers
-                .retain(|id| workers.contains(id) && self.reservations.admits(&asker, *id, self.now));
-        }
+        let mut packer = UnitPacker::new(view, &mut self.facts, &need.asker.spec, parts, self.now);
+        packer.parts.iter_mut().for_each(|suited| suited.workers.retain(|id| workers.contains(id)));
         let held = self.first_free_for_group(view, need, &packer, placements);
         (held, packer.looks.get())
     }
@@ -41,7 +36,7 @@ impl Cycle {
         &self,
         view: &View,
         need: &Need,
-        packer: &GroupPacker<'_>,
+        packer: &UnitPacker<'_>,
         placements: &[Placement],
     ) -> Option<TaskReservation> {
         // 1. The attempts in the order of their ends. Among unknown ends, the workers of the last cycle come
@@ -58,7 +53,7 @@ impl Cycle {
         ends.sort_by_cached_key(|(id, holding)| (holding.end, is_new(id), holdings[id].len(), *id));
         // 2. The first moment at which the group fits, if possible without waiting for earlier reservations.
         let first_fit = |may_follow: bool| {
-            let rule = |_: &GroupPart<'_>, seat: &Seat, _: &Packing| {
+            let rule = |_: &UnitPart<'_>, seat: &Seat, _: &Packing| {
                 may_follow || self.reservations.ahead_on(&need.asker, seat.worker, self.now).next().is_none()
             };
             least(ends.len(), |count| {

@@ -1,21 +1,21 @@
 //! The turn of a group in a cycle. It has the steps of a single index (`placing`), each for the whole group.
 
-use super::known::{GroupPart, GroupStart};
-use super::packing::{GroupPacker, Packing, UsedByWorker};
-use crate::exclusions::Exclusions;
+use super::known::GroupStart;
 use crate::opened::Opened;
 use crate::plan::{Cycle, LOOKS_MAX, Policy, Then};
+use crate::preempt::several_seats::Reach;
 use crate::queues::turns::Turn;
 use crate::reserving::reservations::{Asker, Need};
+use crate::unit::packing::Packing;
+use crate::unit::part::UnitPart;
+use crate::unit::request::{Moment, UnitRequest};
 use crate::view::View;
 use crate::workers::capacity_index::CapacityIndex;
-use crate::workers::feasible::can_take;
 use crate::workers::ranking::Ask;
 use muster_model::command::Placement;
-use muster_model::ids::IndexRef;
-use muster_model::jobs::placement::Seat;
 use muster_model::queues::{Claim, InUse, QueueTree};
 use muster_model::training::group::GroupId;
+use muster_state::Unit;
 use std::collections::BTreeSet;
 
 /// The groups in one cycle.
@@ -23,6 +23,8 @@ use std::collections::BTreeSet;
 pub(crate) struct GroupTurns {
     /// Those that have had their turn.
     served: BTreeSet<GroupId>,
+    /// Those that run, and whose waiting indices start alone.
+    running: BTreeSet<GroupId>,
     /// As [`Cycle::looks`], but apart from it, so that waiting groups do not use up the time of gangs.
     looks: usize,
     /// What was free before the cycle.
@@ -34,25 +36,6 @@ impl GroupTurns {
     fn may_fit(&mut self, view: &View, asked: &InUse) -> bool {
         let free = self.free.get_or_insert_with(|| view.free_resources());
         asked.gpu_milli <= free.gpu_milli && asked.cpu_milli <= free.cpu_milli && asked.memory <= free.memory
-    }
-}
-
-/// A group that asks for workers.
-pub(super) struct GroupRequest<'a> {
-    /// Its first index, which stands for it in preemptions and reservations.
-    pub at: IndexRef,
-    pub asker: Asker,
-    pub queue: usize,
-    pub user: &'a str,
-    pub asked: InUse,
-    pub packer: GroupPacker<'a>,
-}
-
-impl Asker {
-    /// The same for another task of the job.
-    pub(super) fn for_part(&self, part: &GroupPart<'_>) -> Self {
-        let common = self.spec.tasks[part.task.0 as usize].common;
-        Self { class: (self.class.0, self.class.1, common), ..self.clone() }
     }
 }
 
@@ -70,8 +53,14 @@ impl Cycle {
         if self.groups.served.contains(&id) {
             return Some(Then::NextClass);
         }
+        if self.groups.running.contains(&id) {
+            return None;
+        }
         let has_room = match view.group_start(id) {
-            GroupStart::Alone => return None,
+            GroupStart::Alone => {
+                self.groups.running.insert(id);
+                return None;
+            }
             GroupStart::Together(parts) => self.serve_group(view, board, tree, turn, parts, placements),
             GroupStart::Blocked => false,
         };
@@ -88,18 +77,18 @@ impl Cycle {
         board: &mut CapacityIndex,
         tree: &mut QueueTree,
         turn: &Turn<'_>,
-        parts: Vec<GroupPart<'_>>,
+        parts: Vec<UnitPart<'_>>,
         placements: &mut Vec<Placement>,
     ) -> bool {
         let job = turn.opened.job;
-        let at = GroupPart::first(&parts);
-        let claim = Claim::new(tree, turn.queue, job.spec.priority, GroupPart::asked(&parts));
+        let at = UnitPart::first(&parts);
+        let claim = Claim::new(tree, turn.queue, job.spec.priority, UnitPart::asked(&parts));
         let has_quota = tree.room(turn.queue, &job.user, &claim.asked, 1) > 0;
         let may_fit = has_quota && self.groups.looks <= LOOKS_MAX && self.groups.may_fit(view, &claim.asked);
         // Searches in vain leave time for later groups that fit.
         let may_preempt = self.groups.looks <= LOOKS_MAX / 2 && self.preemptions.may_search(view, &claim);
         if may_fit || may_preempt || self.first_turns.is_current {
-            let request = self.group_request(view, tree, parts);
+            let request = self.unit_request(view, tree, view.unit_starting_with(at), parts);
             let has_room = self.try_group(view, board, tree, &turn.opened, &request, placements);
             self.groups.looks += request.packer.looks.get();
             self.close_kept(view, board, tree, None);
@@ -123,13 +112,13 @@ impl Cycle {
         board: &mut CapacityIndex,
         tree: &mut QueueTree,
         opened: &Opened<'_>,
-        request: &GroupRequest<'_>,
+        request: &UnitRequest<'_>,
         placements: &mut Vec<Placement>,
     ) -> bool {
         // 1. Free workers, then those that gangs keep.
-        let mut packing = self.pack_group(view, tree, request, &self.used);
+        let mut packing = self.pack_unit(view, tree, request, &self.used, Moment::Now);
         if packing.is_none() && self.open_for(view, board, (tree, request.queue), opened, request.at) {
-            packing = self.pack_group(view, tree, request, &self.used);
+            packing = self.pack_unit(view, tree, request, &self.used, Moment::Now);
         }
         if let Some(packing) = packing {
             self.take_seats(view, board, tree, request, &packing);
@@ -137,9 +126,20 @@ impl Cycle {
             return true;
         }
         // 2. Workers of attempts that it may preempt.
-        let has_quota = tree.room(request.queue, request.user, &request.asked, 1) > 0;
-        let awaits_machine = has_quota && self.awaits_machine(view, opened);
-        !awaits_machine && self.preempt_for_group(view, board, tree, request)
+        let has_quota = request.has_quota_for(tree, &request.asked);
+        if has_quota && self.awaits_machine(view, opened) {
+            return false;
+        }
+        let claim = Claim::new(tree, request.queue, request.asker.spec.priority, request.asked.clone());
+        if !self.preemptions.begin_search(view, &claim) {
+            return false;
+        }
+        let choice = self.after_stops(view, tree, |cycle, tree| {
+            let is_limited = !request.has_quota_for(tree, &request.asked);
+            let reach = if is_limited { Reach::AllWorkers } else { Reach::SuitableWorkers };
+            cycle.choose_for_seats(view, tree, &claim, request, reach)
+        });
+        choice.map(|choice| self.stop_for(view, board, tree, request.at, &request.asker, choice)).is_some()
     }
 
     /// Gives the groups that restart after a fault the first turn. Their indices stop one after the other, and
@@ -162,15 +162,15 @@ impl Cycle {
             let Some(job) = view.jobs.get(&id.job).filter(|job| !job.held) else { continue };
             let (parts, is_ready) = match view.group_start(*id) {
                 GroupStart::Together(parts) => (parts, true),
-                GroupStart::Alone | GroupStart::Blocked => (GroupPart::all(&job.spec, *id), false),
+                GroupStart::Alone | GroupStart::Blocked => (UnitPart::all(&job.spec, *id), false),
             };
             self.open_kept(view, board, tree, |_, kept| {
                 view.group_id(kept.at.job, kept.at.task) == Some(*id)
             });
-            let request = self.group_request(view, tree, parts);
+            let request = self.unit_request(view, tree, Unit::Group(*id), parts);
             if !is_ready {
-                self.hold_for_restart(view, board, tree, &request);
-            } else if let Some(packing) = self.pack_group(view, tree, &request, &self.used) {
+                self.hold_for_restart(view, board, tree, *id, &request);
+            } else if let Some(packing) = self.pack_unit(view, tree, &request, &self.used, Moment::Now) {
                 self.take_seats(view, board, tree, &request, &packing);
                 placements.extend(packing.placements);
                 self.groups.served.insert(*id);
@@ -183,71 +183,22 @@ impl Cycle {
         }
     }
 
-    /// `parts` must not be empty.
-    pub(super) fn group_request<'a>(
+    /// Keeps seats for a group whose own attempts still stop, or that waits for its backoff.
+    fn hold_for_restart(
         &mut self,
-        view: &'a View,
-        tree: &mut QueueTree,
-        parts: Vec<GroupPart<'a>>,
-    ) -> GroupRequest<'a> {
-        let at = GroupPart::first(&parts);
-        let job = &view.jobs[&at.job];
-        let queue = tree.number(&job.spec.queue);
-        let asked = GroupPart::asked(&parts);
-        let asker = Asker::new(job.class(at.job, at.task), job, &asked, tree, queue);
-        let mut packer = GroupPacker::new(view, &mut self.facts, parts, self.now);
-        for suited in &mut packer.parts {
-            let mut excluded = Exclusions::default();
-            self.reservations.bar(&asker.for_part(&suited.part), self.now, &mut excluded);
-            suited.workers.retain(|worker| excluded.admits(*worker));
-        }
-        GroupRequest { at, asker, queue, user: &job.user, asked, packer }
-    }
-
-    /// Seats for the group beside `used`, within its quotas and the reservations of waiting tasks.
-    pub(super) fn pack_group(
-        &self,
         view: &View,
-        tree: &QueueTree,
-        request: &GroupRequest<'_>,
-        used: &UsedByWorker,
-    ) -> Option<Packing> {
-        let has_quota = |taken: &InUse| tree.room(request.queue, request.user, taken, 1) > 0;
-        if !has_quota(&request.asked) {
-            return None;
-        }
-        let id = view.group_id(request.at.job, request.at.task);
-        // A group that restarts was there before the tasks that have reserved its workers since.
-        let returns = id.and_then(|id| view.groups.get(&id)).is_some_and(|it| self.now < it.state.kept_until);
-        let of_others = self.reservations.of_tasks.iter().filter(|held| {
-            !returns
-                && view.group_id(held.at().job, held.at().task) != id
-                && held.binds(&request.asker)
-                && request
-                    .packer
-                    .parts
-                    .iter()
-                    .any(|it| held.restricts(&request.asker.for_part(&it.part), self.now))
-        });
-        let restricting: Vec<_> = of_others.collect();
-        let counts_models = tree.counts_models(request.queue);
-        let rule = |part: &GroupPart<'_>, seat: &Seat, packing: &Packing| {
-            let leaves_room = restricting.iter().filter(|held| held.keeps(seat.worker)).all(|held| {
-                let mut later = held.later[&seat.worker].clone();
-                later.take(&part.common.resources, &seat.devices);
-                if let Some(own) = packing.own.get(&seat.worker) {
-                    later.add(own);
-                }
-                can_take(held.need_on(seat.worker), &view.workers[&seat.worker].worker.spec, &later)
-            });
-            let has_model = || {
-                let mut taken = view.use_of_seats(part.common, std::slice::from_ref(seat));
-                taken.add(&packing.taken);
-                has_quota(&taken)
-            };
-            leaves_room && (!counts_models || has_model())
-        };
-        request.packer.pack(used, &rule).filter(|packing| has_quota(&packing.taken))
+        board: &mut CapacityIndex,
+        tree: &mut QueueTree,
+        id: GroupId,
+        request: &UnitRequest<'_>,
+    ) {
+        let choice =
+            self.after_stops(view, tree, |cycle, tree| cycle.fewest_victims(view, tree, request, Vec::new()));
+        let Some(mut choice) = choice else { return };
+        choice.placements.iter().for_each(|placement| self.hold(view, board, placement));
+        // Its stopping attempts still count against its quota.
+        choice.taken.remove(&view.use_of_attempts(&view.groups[&id].live));
+        tree.take(request.queue, request.user, &choice.taken);
     }
 
     /// Counts the seats of a group that starts in this cycle.
@@ -256,7 +207,7 @@ impl Cycle {
         view: &View,
         board: &mut CapacityIndex,
         tree: &mut QueueTree,
-        request: &GroupRequest<'_>,
+        request: &UnitRequest<'_>,
         packing: &Packing,
     ) {
         for Placement { at, seats, .. } in &packing.placements {
@@ -267,23 +218,9 @@ impl Cycle {
                 board.update(seat.worker, used);
             }
             self.preemptions.on_placed(common, seats);
+            self.count_in_reservations(view, board, &request.asker.for_task(at.task), seats);
             self.placed += seats.len();
         }
-        self.count_group(view, board, request, packing);
         tree.take(request.queue, request.user, &packing.taken);
-    }
-
-    /// Ends the reservation of a group that has its seats, and counts these in the reservations of others.
-    pub(super) fn count_group(
-        &mut self,
-        view: &View,
-        board: &mut CapacityIndex,
-        request: &GroupRequest<'_>,
-        packing: &Packing,
-    ) {
-        for Placement { at, seats, .. } in &packing.placements {
-            let asker = Asker { class: view.jobs[&at.job].class(at.job, at.task), ..request.asker.clone() };
-            self.count_in_reservations(view, board, &asker, seats);
-        }
     }
 }

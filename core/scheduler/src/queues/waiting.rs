@@ -72,11 +72,7 @@ impl View {
     /// Returns what others do not lend to the rest.
     fn keep_allowed(&self, all: &mut Vec<Waiting<'_>>) -> Kept {
         let mut tree = QueueTree::new(&self.specs, &self.uses, || self.free_resources());
-        for token in &self.stopping {
-            if let Some(victim) = self.holder(&mut tree, *token, self.tick) {
-                tree.give_back(victim.queue, &victim.user, &victim.in_use);
-            }
-        }
+        self.refund_attempts(&mut tree, &self.stopping);
         let mut tasks = BTreeMap::new();
         // The requests of these tasks and their numbers of workers, by queue.
         let mut refused: BTreeMap<usize, BTreeSet<(&Resources, u64)>> = BTreeMap::new();

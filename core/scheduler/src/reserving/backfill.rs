@@ -9,8 +9,10 @@
 
 use super::first_free::{Free, Start, first_free};
 use super::reservations::{Asker, Need, TaskReservation, is_large};
-use crate::group::known::{GroupPart, GroupStart};
+use crate::exclusions::{Exclusions, KnownView};
+use crate::group::known::GroupStart;
 use crate::plan::Cycle;
+use crate::unit::part::UnitPart;
 use crate::view::{Class, View};
 use crate::workers::capacity_index::CapacityIndex;
 use crate::workers::feasible::{can_take, fits_empty};
@@ -150,7 +152,7 @@ impl Cycle {
             let Some(job) = view.jobs.get(&class.1).filter(|job| waits && !job.held) else { continue };
             let queue = tree.number(&job.spec.queue);
             let asked = match view.starts_with(old.at()) {
-                Some(parts) => GroupPart::asked(&parts),
+                Some(parts) => UnitPart::asked(&parts),
                 None => InUse::asked(&old.need.ask.resources, old.need.asker.common().ranks().into()),
             };
             // A changed job asks again in its turn.
@@ -290,6 +292,8 @@ impl Cycle {
             Some(GroupStart::Alone) | None => {}
         }
         let common = need.asker.common();
+        let known = KnownView::of_suitable(view);
+        let excluded = Exclusions::of_task(&known, &mut self.facts, &need.asker.spec, common, self.now);
         let mut planned = planned(view, placements, self.now);
         let mut looks = 1 + placements.len();
         let mut found: Vec<Free<'_>> = Vec::new();
@@ -298,7 +302,7 @@ impl Cycle {
         let mut open = 0;
         for worker in workers {
             looks += 1;
-            if !self.may_reserve(view, need, worker) {
+            if excluded.forbids(worker) || !self.may_reserve(view, need, worker) {
                 continue;
             }
             let mut holdings = view.holdings(worker);
@@ -346,8 +350,10 @@ impl Cycle {
                 follows.extend(earlier.follows.iter().copied());
             }
         }
+        let old = view.backfill.held.iter().find(|held| held.need.asker.class == need.asker.class);
         TaskReservation {
             need: need.clone(),
+            since: old.map_or(self.now, |old| old.since),
             follows,
             later: later.collect(),
             yielded: chosen.iter().map(|free| free.worker).filter(is_yielded).collect(),

@@ -4,6 +4,7 @@
 
 use super::backfill::Holding;
 use super::reservations::{Asker, Reservations};
+use crate::unit::domains::domain_of;
 use crate::view::View;
 use muster_model::ids::WorkerId;
 use muster_model::jobs::job_spec::TaskCommon;
@@ -98,15 +99,11 @@ fn first_offers<'a>(view: &View, common: &TaskCommon, offers: &mut [Offer<'a>]) 
         let Free { unlimited, is_shared, worker, .. } = *offer.free;
         (is_shared && unlimited > 0, unlimited, offer.from, is_shared, worker)
     });
-    let label = common.gang.as_ref().and_then(|gang| gang.require.as_ref());
-    let mut domains: BTreeMap<Option<&String>, Vec<Offer<'a>>> = BTreeMap::new();
+    let mut domains: BTreeMap<&str, Vec<Offer<'a>>> = BTreeMap::new();
     for offer in offers.iter().copied() {
-        let labels = &view.workers[&offer.free.worker].worker.spec.labels;
-        let value = label.and_then(|label| labels.get(label)).filter(|value| !value.is_empty());
-        if label.is_some() && value.is_none() {
-            continue;
-        }
-        let domain = domains.entry(value).or_default();
+        let worker = &view.workers[&offer.free.worker].worker.spec;
+        let Some(name) = domain_of(common.gang.as_deref(), worker) else { continue };
+        let domain = domains.entry(name).or_default();
         domain.push(offer);
         if domain.len() >= common.ranks() as usize {
             return Some(std::mem::take(domain));

@@ -1,7 +1,7 @@
 //! The reservations of waiting tasks as the leader passes them to other members. They depend on earlier
 //! cycles and are not in the state, so a view of the state alone would plan differently from the leader.
 
-use super::reservations::{Asker, Need, TaskReservation};
+use super::reservations::{Arrival, Asker, Need, TaskReservation};
 use crate::view::View;
 use crate::workers::ranking::Ask;
 use muster_format::Stored;
@@ -26,6 +26,9 @@ pub struct KeptReservation {
     is_firm: bool,
     #[serde(skip)]
     of_group: BTreeMap<WorkerId, muster_model::workers::resources::Resources>,
+    /// `None` from a leader of 0.4.0, which lets each replacement pass.
+    #[serde(skip)]
+    since: Option<Tick>,
 }
 
 impl KeptReservation {
@@ -35,7 +38,8 @@ impl KeptReservation {
         let common = spec.common(task);
         let ask = Ask::of(common);
         let class = (Reverse(spec.priority), self.at.job, task.common);
-        let asker = Asker { class, spec: Arc::clone(spec), borrows: self.borrows, is_replacement: false };
+        let asker =
+            Asker { class, spec: Arc::clone(spec), borrows: self.borrows, arrival: Arrival::Newcomer };
         Some(TaskReservation {
             yields_to_quota: false,
             need: Need { at: self.at, asker, ask },
@@ -45,6 +49,7 @@ impl KeptReservation {
             yielded: BTreeSet::new(),
             follows: BTreeSet::new(),
             until: self.until,
+            since: self.since.unwrap_or(Tick(u64::MAX)),
             awaited: self.awaited,
             unlimited: self.unlimited,
             is_firm: self.is_firm,
@@ -63,6 +68,7 @@ impl View {
             of_group: held.of_group.clone(),
             later: held.later.clone(),
             until: held.until,
+            since: Some(held.since),
             awaited: held.awaited,
             unlimited: held.unlimited,
             is_firm: held.is_firm,

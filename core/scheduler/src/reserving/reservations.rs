@@ -10,15 +10,16 @@ use crate::view::{Class, JobView, View};
 use crate::workers::capacity_index::CapacityIndex;
 use crate::workers::feasible::can_take;
 use crate::workers::ranking::Ask;
-use muster_model::ids::{IndexRef, JobId, WorkerId};
+use muster_model::ids::{IndexRef, JobId, TaskNo, WorkerId};
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
-use muster_model::jobs::placement::Share;
+use muster_model::jobs::placement::{Seat, Share};
 use muster_model::queues::reservation::Reservation;
 use muster_model::queues::{InUse, QueueTree};
 use muster_model::time::Tick;
 use muster_model::workers::resources::Resources;
 use muster_model::workers::used_resources::Used;
 use muster_model::workers::worker::WorkerSpec;
+use muster_state::Unit;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -29,21 +30,47 @@ pub(crate) struct Asker {
     pub spec: Arc<JobSpec>,
     /// Whether the task needs more than the quota of its queue.
     pub borrows: bool,
-    /// Whether the rest of its group runs. A reservation may wait for the end of that group, so it must not
-    /// keep the group from continuing.
-    pub is_replacement: bool,
+    pub arrival: Arrival,
+}
+
+/// Why a unit asks for workers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Arrival {
+    /// Nothing of it or its group runs.
+    Newcomer,
+    /// It replaces an attempt of a running group after a fault.
+    Replacement,
+    /// The same for an attempt that has reached its time limit.
+    AfterTimeout,
+}
+
+impl View {
+    pub(crate) fn arrival_of(&self, unit: Unit) -> Arrival {
+        let Unit::Replica(at) = unit else { return Arrival::Newcomer };
+        let group = self.group_id(at.job, at.task).and_then(|id| self.groups.get(&id));
+        if group.is_some_and(|it| it.state.timed_out.contains(&at)) {
+            Arrival::AfterTimeout
+        } else {
+            Arrival::Replacement
+        }
+    }
 }
 
 impl Asker {
     /// For an index that starts alone.
-    pub fn of(opened: &Opened<'_>, tree: &QueueTree, queue: usize) -> Self {
-        let is_replacement = opened.common.group.is_some();
-        Self { is_replacement, ..Self::new(opened.class, opened.job, &opened.asked, tree, queue) }
+    pub fn of(view: &View, opened: &Opened<'_>, at: IndexRef, tree: &QueueTree, queue: usize) -> Self {
+        let arrival = view.arrival_of(Unit::stopping_with(&opened.job.spec, at));
+        Self { arrival, ..Self::new(opened.class, opened.job, &opened.asked, tree, queue) }
+    }
+
+    /// The same for another task of the job.
+    pub fn for_task(&self, no: TaskNo) -> Self {
+        Self { class: (self.class.0, self.class.1, self.spec.tasks[no.0 as usize].common), ..self.clone() }
     }
 
     pub fn new(class: Class, job: &JobView, asked: &InUse, tree: &QueueTree, queue: usize) -> Self {
         let borrows = tree.guaranteed(queue, asked) == 0 && tree.owed_levels(queue, asked) == 0;
-        Self { class, spec: job.spec.clone(), borrows, is_replacement: false }
+        Self { class, spec: job.spec.clone(), borrows, arrival: Arrival::Newcomer }
     }
 
     pub fn common(&self) -> &TaskCommon {
@@ -82,6 +109,8 @@ pub struct TaskReservation {
     pub(crate) follows: BTreeSet<Class>,
     /// When the last of the awaited tasks with a time limit and of the reservations of operators ends.
     pub(crate) until: Tick,
+    /// Since when the task has had a reservation in each cycle.
+    pub(crate) since: Tick,
     /// Number of awaited attempts and reservations, and of those whose end is unknown.
     pub(crate) awaited: usize,
     pub(crate) unlimited: usize,
@@ -148,9 +177,21 @@ impl TaskReservation {
         asker.common().longest_ms().is_some_and(|ms| now.plus(ms) <= self.until)
     }
 
+    /// Whether the asker is a replacement that may delay the reserved start.
+    fn is_passed_by(&self, asker: &Asker, now: Tick) -> bool {
+        match asker.arrival {
+            Arrival::Newcomer => false,
+            // The reserved task may wait for the end of that group, so it must let the group continue.
+            _ if self.start().is_none() => true,
+            Arrival::AfterTimeout => false,
+            // Otherwise replicas that fail in turn, each just before its time limit, would keep the workers.
+            Arrival::Replacement => asker.common().longest_ms().is_none_or(|ms| now < self.since.plus(ms)),
+        }
+    }
+
     /// Whether the asker may only use what the reserved task leaves.
     pub(crate) fn restricts(&self, asker: &Asker, now: Tick) -> bool {
-        !asker.is_replacement
+        !self.is_passed_by(asker, now)
             && self.binds(asker)
             && !self.outlasts(asker, now)
             && (asker.borrows || !self.yields_to_quota)
@@ -269,6 +310,13 @@ impl Reservations {
     pub fn restricting_on(&self, worker: WorkerId) -> impl Iterator<Item = &TaskReservation> {
         let all = self.restricting.iter().filter_map(|number| self.of_tasks.get(*number));
         all.filter(move |held| held.keeps(worker))
+    }
+
+    /// Whether the asker has to leave room for a waiting task on one of these seats.
+    pub fn restricts_on(&self, asker: &Asker, seats: &[Seat], now: Tick) -> bool {
+        self.of_tasks
+            .iter()
+            .any(|held| seats.iter().any(|seat| held.keeps(seat.worker)) && held.restricts(asker, now))
     }
 
     /// The reservations of the tasks that have the worker before the asker.

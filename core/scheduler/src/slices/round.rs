@@ -158,13 +158,15 @@ impl View {
             }
         }
         let limit = (RANKED_MAX / self.lanes.walks().count().max(1)).max(RANKED_MIN);
+        let mut blocked: BTreeMap<GroupId, bool> = BTreeMap::new();
         for (queue, mut walk) in self.lanes.walks() {
             let Some(tasks) = all.entry(queue).or_insert_with(|| new(queue)) else { continue };
             let mut counts: BTreeMap<(u64, &str), usize> = BTreeMap::new();
             while let Some(opened) = Opened::next(self, &mut walk, &BTreeSet::new()) {
                 let Opened { class, request, job, common, indices, .. } = opened;
                 let group = common.group.map(|role| GroupId { job: class.1, number: role.number });
-                if group.is_some_and(|id| matches!(self.group_start(id), GroupStart::Blocked)) {
+                let is_blocked = |id| matches!(self.group_start(id), GroupStart::Blocked);
+                if group.is_some_and(|id| *blocked.entry(id).or_insert_with(|| is_blocked(id))) {
                     continue;
                 }
                 let workers = common.gang.as_ref().map_or(1, |gang| u64::from(gang.min));

@@ -258,6 +258,7 @@ impl Apply<'_> {
             }
             Command::RecordEvent { request, event } => self.once(request, command, |a| {
                 a.recorded.push(event.clone());
+                a.announce_deadlock(event);
                 Ok(Reply::Done)
             }),
             Command::NoteCopy { worker, part, news } => Ok(self.note_copy(*worker, *part, *news)),

@@ -68,6 +68,7 @@ fn kinds() -> Vec<(String, Kind)> {
         Kind::RepairStep,
         Kind::RepairEnded,
         Kind::NeedsRepair,
+        Kind::JobDeadlocked,
     ])
 }
 

@@ -3,7 +3,7 @@
 
 use crate::{Job, State};
 use muster_model::ids::{IndexRef, JobId};
-use muster_model::jobs::attempt::Attempt;
+use muster_model::jobs::attempt::{Attempt, Cause};
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::training::group::GroupId;
@@ -49,6 +49,13 @@ impl Job {
         Unit::starting_with(&self.spec, at, |id| {
             self.count_in(&self.spec.groups[id.number as usize], IndexState::Live) > 0
         })
+    }
+
+    /// Whether the last attempt of the index has reached its time limit.
+    #[must_use]
+    pub fn has_timed_out(&self, at: IndexRef) -> bool {
+        let memory = self.task(at.task).indices.memory(at.index);
+        memory.is_some_and(|memory| memory.cause == Some(Cause::Timeout))
     }
 }
 

@@ -18,6 +18,7 @@ use muster_model::time::{Stamp, Tick};
 use muster_model::training::group::{GroupId, Peer, PeerEndKind, PeerMemory, PeerState, TaskGroup};
 use muster_model::training::lineage::saves;
 use muster_model::workers::lease::LEADER_LEASE_MS;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The longest time between two checkpoints that a deadlock is waited out for, ms. With `keep: 1`, the interval
@@ -45,6 +46,8 @@ pub struct GroupDelta {
     pub kept_until: Tick,
     /// See [`State::starved_since`].
     pub starved_since: Option<Tick>,
+    /// The indices whose last attempt has reached its time limit.
+    pub timed_out: BTreeSet<IndexRef>,
     /// In the order of tasks, indices and ranks.
     pub peers: Arc<Vec<Peer>>,
 }
@@ -258,6 +261,11 @@ impl State {
             ended: job.count_in(group, IndexState::Succeeded) + job.count_in(group, IndexState::Cancelled),
             kept_until: self.group_kept_until(job, group),
             starved_since: self.starved_since(job, group),
+            timed_out: job
+                .peer_memories(group)
+                .map(|(at, _)| at)
+                .filter(|at| job.has_timed_out(*at))
+                .collect(),
             peers: Arc::new(self.peers(job, group)),
         };
         Some((id, delta))

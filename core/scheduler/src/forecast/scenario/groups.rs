@@ -42,6 +42,11 @@ impl Scenario<'_> {
         } else if attempt.stop == Some(StopReason::Cancel) {
             run.on_cancel(at, is_needed);
         } else {
+            let has_timed_out = attempt.stop == Some(StopReason::Timeout);
+            if let Some(timed_out) = self.view.groups.get_mut(&id).map(|group| &mut group.state.timed_out) {
+                timed_out.remove(&at);
+                timed_out.extend(has_timed_out.then_some(at));
+            }
             self.displaced.insert(at);
             delta.returned.push((at, self.now));
             return;

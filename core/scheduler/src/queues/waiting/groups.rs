@@ -2,20 +2,22 @@
 //! leaves out the indices that fit on busy workers or outside of pools.
 
 use super::{Waiting, WaitingGroup};
-use crate::group::known::{GroupPart, GroupStart};
-use crate::group::packing::{GroupPacker, UsedByWorker};
+use crate::group::known::GroupStart;
 use crate::plan::LOOKS_MAX;
+use crate::unit::packing::{UnitPacker, UsedByWorker};
+use crate::unit::part::UnitPart;
 use crate::view::{Class, View};
 use crate::workers::facts::Facts;
 use muster_model::ids::WorkerId;
 use muster_model::training::group::GroupId;
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 /// The groups that a list of waiting tasks has already.
 #[derive(Default)]
 pub(super) struct ListedGroups {
-    listed: BTreeSet<GroupId>,
+    /// With whether each starts as a whole.
+    listed: BTreeMap<GroupId, bool>,
     facts: Facts,
     looks: usize,
 }
@@ -30,18 +32,21 @@ impl ListedGroups {
         let spec = &view.jobs[&class.1].spec;
         let Some(role) = spec.commons[class.2 as usize].group else { return false };
         let id = GroupId { job: class.1, number: role.number };
-        if self.listed.contains(&id) {
-            return true;
+        if let Some(is_whole) = self.listed.get(&id) {
+            return *is_whole;
         }
         let returns = view.groups.get(&id).is_some_and(|group| view.tick < group.state.kept_until);
         let parts = match view.group_start(id) {
-            GroupStart::Alone => return false,
+            GroupStart::Alone => {
+                self.listed.insert(id, false);
+                return false;
+            }
             GroupStart::Together(parts) => parts,
             // As for an evicted gang, the machines boot while it stops.
-            GroupStart::Blocked if returns => GroupPart::all(spec, id),
+            GroupStart::Blocked if returns => UnitPart::all(spec, id),
             GroupStart::Blocked => Vec::new(),
         };
-        self.listed.insert(id);
+        self.listed.insert(id, true);
         if !parts.is_empty() && self.looks <= LOOKS_MAX {
             self.add_lacking(view, id, parts, all);
         }
@@ -53,21 +58,17 @@ impl ListedGroups {
         &mut self,
         view: &'a View,
         id: GroupId,
-        parts: Vec<GroupPart<'a>>,
+        parts: Vec<UnitPart<'a>>,
         all: &mut Vec<Waiting<'a>>,
     ) {
         let job = &view.jobs[&id.job];
-        let group = WaitingGroup { number: id.number, asked: GroupPart::asked(&parts) };
-        let refused_by = |part: &GroupPart<'_>| {
+        let group = WaitingGroup { number: id.number, asked: UnitPart::asked(&parts) };
+        let refused_by = |part: &UnitPart<'_>| {
             view.reservation_set(|it| !it.admits_task(&job.spec.queue, part.common, view.tick))
         };
-        let mut packer = GroupPacker::new(view, &mut self.facts, parts, view.tick);
+        let mut packer = UnitPacker::new(view, &mut self.facts, &job.spec, parts, view.tick);
         for suited in &mut packer.parts {
-            let refusing = refused_by(&suited.part);
-            suited.workers.retain(|worker| {
-                let name = &view.workers[worker].worker.spec.name;
-                is_uncounted(view, id, *worker) && (view.reservations_of(name) & refusing) == 0
-            });
+            suited.workers.retain(|worker| is_uncounted(view, id, *worker));
         }
         let packing = packer.pack_some(&without_own(view, id), &|_, _, _| true);
         self.looks += packer.looks.get();

@@ -8,6 +8,7 @@ use muster_model::automation::notify::{
     Delivery, FailedTry, JobEvent, JobEventKind as Kind, Message, NotifyChange, RETRY_FOR_MS, Receiver,
     SUBSCRIPTIONS_MAX, SUBSCRIPTIONS_OF_ONE_MAX, Subscribed, Subscriber, Subscription,
 };
+use muster_model::cluster_event::{ClusterEventKind, Happened};
 use muster_model::cost::budget::{Scope, usd};
 use muster_model::event::Event;
 use muster_model::ids::IndexRef;
@@ -196,8 +197,26 @@ impl Apply<'_> {
         let array = self.state.jobs.get(&at.job).and_then(|job| job.spec.task(at.task)?.array());
         let index = array.and_then(|array| array.index(at.index));
         let text = index.map_or_else(|| text.to_owned(), |index| format!("{text} (index {index})"));
-        let Some(event) = self.event_of(at.job, kind, Some(at.task), &text) else { return };
-        let all = self.subscriptions_of(at.job).into_iter().map(|(subscription, _)| subscription);
+        self.announce_to_all(at.job, kind, Some(at.task), &text);
+    }
+
+    /// Tells the owner of a job if the leader has found it in a deadlock, in which it makes no progress.
+    pub(crate) fn announce_deadlock(&mut self, found: &Happened) {
+        if found.kind == ClusterEventKind::JobDeadlocked
+            && let Ok(id) = found.subject.parse()
+        {
+            self.announce_to_all(
+                JobId(id),
+                Kind::Stalled,
+                None,
+                &format!("is in a deadlock: {}", found.detail),
+            );
+        }
+    }
+
+    fn announce_to_all(&mut self, id: JobId, kind: Kind, task: Option<TaskNo>, text: &str) {
+        let Some(event) = self.event_of(id, kind, task, text) else { return };
+        let all = self.subscriptions_of(id).into_iter().map(|(subscription, _)| subscription);
         let wanted = all.filter(|one| super::missed::wants(one, kind));
         self.record(event, wanted.map(|one| Subscription { events: [kind].into(), ..one }).collect());
     }

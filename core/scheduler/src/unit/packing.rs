@@ -1,17 +1,21 @@
-//! Finds seats for all indices of a group on a copy of the workers' use, so that a failure holds nothing.
-//! Placement, preemption, reservations, pools and `explain` differ only in the copy that they pass.
+//! Which workers can hold a unit. It finds seats for all its indices on a copy of the workers' use, so that a
+//! failure holds nothing. Placement, preemption, reservations, pools and `explain` differ only in the copy that
+//! they pass.
 //!
-//! This is bin packing, so it tries a few greedy orders and can miss a solution that needs every last GPU.
+//! For a group this is bin packing, so it tries a few greedy orders and can miss a solution that needs every
+//! last GPU.
 
-use super::known::GroupPart;
-use crate::exclusions::{Exclusion, Exclusions};
+use super::domains::domain_of;
+use super::part::UnitPart;
+use crate::exclusions::{Exclusions, KnownView};
 use crate::gang::placement::Gangs;
 use crate::view::View;
 use crate::workers::facts::Facts;
 use crate::workers::feasible::{can_take, fit, fits_empty};
 use crate::workers::ranking::Ask;
 use muster_model::command::Placement;
-use muster_model::ids::{IndexRef, Token, WorkerId};
+use muster_model::ids::{IndexRef, TaskNo, Token, WorkerId};
+use muster_model::jobs::job_spec::JobSpec;
 use muster_model::jobs::placement::Seat;
 use muster_model::queues::InUse;
 use muster_model::time::Tick;
@@ -45,8 +49,10 @@ enum Strategy {
 /// A part with the workers that could run it.
 #[derive(Debug, Clone)]
 pub(crate) struct SuitedPart<'a> {
-    pub part: GroupPart<'a>,
+    pub part: UnitPart<'a>,
     pub workers: Vec<WorkerId>,
+    /// A whole unit cannot wait for the wishes of one task, so the workers that it avoids are its last choice.
+    excluded: Exclusions,
 }
 
 /// The seats that a packing has given so far.
@@ -56,20 +62,31 @@ pub(crate) struct Packing {
     /// What they take on each worker, and in all.
     pub own: UsedByWorker,
     pub taken: InUse,
+    /// Number of the placed indices of each task.
+    placed: BTreeMap<TaskNo, usize>,
 }
 
 impl Packing {
     /// Number of the part's indices without seats.
-    pub fn lacks(&self, part: &GroupPart<'_>) -> usize {
-        part.indices.len() - self.placements.iter().filter(|it| it.at.task == part.task).count()
+    pub fn lacks(&self, part: &UnitPart<'_>) -> usize {
+        part.indices.len() - self.placed.get(&part.task).copied().unwrap_or(0)
+    }
+
+    fn add(&mut self, view: &View, part: &UnitPart<'_>, placement: Placement) {
+        for seat in &placement.seats {
+            self.own.entry(seat.worker).or_default().take(&part.common.resources, &seat.devices);
+        }
+        self.taken.add(&view.use_of_seats(part.common, &placement.seats));
+        *self.placed.entry(part.task).or_default() += 1;
+        self.placements.push(placement);
     }
 }
 
 /// Whether a part may have one more seat besides those of the packing.
-pub(crate) type SeatRule<'r> = &'r dyn Fn(&GroupPart<'_>, &Seat, &Packing) -> bool;
+pub(crate) type SeatRule<'r> = &'r dyn Fn(&UnitPart<'_>, &Seat, &Packing) -> bool;
 
-/// The indices of a group, the hardest to place first.
-pub(crate) struct GroupPacker<'a> {
+/// The indices of a unit, the hardest to place first.
+pub(crate) struct UnitPacker<'a> {
     view: &'a View,
     now: Tick,
     pub parts: Vec<SuitedPart<'a>>,
@@ -92,18 +109,28 @@ struct WorkerRank {
     worker: WorkerId,
 }
 
-impl<'a> GroupPacker<'a> {
-    /// A packer for the workers that take work and meet the constraints.
-    pub fn new(view: &'a View, facts: &mut Facts, parts: Vec<GroupPart<'a>>, now: Tick) -> Self {
+impl<'a> UnitPacker<'a> {
+    /// A packer for the workers that take work, meet the constraints and are not excluded.
+    pub fn new(
+        view: &'a View,
+        facts: &mut Facts,
+        spec: &JobSpec,
+        parts: Vec<UnitPart<'a>>,
+        now: Tick,
+    ) -> Self {
         let looks = Cell::new(parts.len() * view.workers.len());
-        let suited = |part: GroupPart<'a>| {
+        let known = KnownView::new(view);
+        let suited = |part: UnitPart<'a>| {
             let ask = Ask::of(part.common);
+            let excluded = Exclusions::of_task(&known, facts, spec, part.common, now);
             let workers = view.workers.iter().filter(|(id, it)| {
                 View::is_usable(it)
                     && fits_empty(&ask.resources, &it.worker.spec)
+                    && domain_of(part.common.gang.as_deref(), &it.worker.spec).is_some()
+                    && !excluded.forbids(**id)
                     && facts.hold(&ask, **id, &it.worker.spec)
             });
-            SuitedPart { workers: workers.map(|(id, _)| *id).collect(), part }
+            SuitedPart { workers: workers.map(|(id, _)| *id).collect(), part, excluded }
         };
         let mut parts: Vec<SuitedPart<'a>> = parts.into_iter().map(suited).collect();
         parts.sort_by_cached_key(|it| {
@@ -111,6 +138,21 @@ impl<'a> GroupPacker<'a> {
             (it.workers.len(), Reverse((one.gpu_milli, it.part.common.ranks(), one.cpu_milli, one.memory)))
         });
         Self { view, now, parts, looks }
+    }
+
+    /// A packer for one index whose class has found its workers already.
+    pub fn of_index(view: &'a View, part: UnitPart<'a>, workers: Vec<WorkerId>, now: Tick) -> Self {
+        let parts = vec![SuitedPart { part, workers, excluded: Exclusions::default() }];
+        Self { view, now, parts, looks: Cell::new(0) }
+    }
+
+    pub fn count_looks(&self, looks: usize) {
+        self.looks.set(self.looks.get() + looks);
+    }
+
+    /// The gang with the most ranks. It has the least choice of workers.
+    pub fn widest_gang(&self) -> Option<&SuitedPart<'a>> {
+        self.parts.iter().filter(|it| it.part.common.gang.is_some()).max_by_key(|it| it.part.common.ranks())
     }
 
     /// All workers that could run a part.
@@ -160,7 +202,7 @@ struct PackingTrial<'t> {
 }
 
 impl<'t> PackingTrial<'t> {
-    fn new(packer: &'t GroupPacker<'_>, strategy: Strategy, used: &UsedByWorker, rule: SeatRule<'t>) -> Self {
+    fn new(packer: &'t UnitPacker<'_>, strategy: Strategy, used: &UsedByWorker, rule: SeatRule<'t>) -> Self {
         Self {
             view: packer.view,
             looks: &packer.looks,
@@ -174,53 +216,66 @@ impl<'t> PackingTrial<'t> {
     }
 
     /// Returns whether all indices of the part have seats.
-    fn place_part(&mut self, SuitedPart { part, workers }: &SuitedPart<'_>) -> bool {
+    fn place_part(&mut self, suited: &SuitedPart<'_>) -> bool {
+        let SuitedPart { part, workers, .. } = suited;
         self.looks.set(self.looks.get() + workers.len());
+        if part.common.gang.is_some() && part.common.group.is_none() {
+            return self.place_gang_alone(part, workers);
+        }
         let mut ranks: BTreeMap<WorkerId, WorkerRank> =
             workers.iter().filter_map(|id| Some((*id, self.rank(part, *id, 0)?))).collect();
         let mut order: BTreeSet<WorkerRank> = ranks.values().copied().collect();
         for index in &part.indices {
             let at = IndexRef::new(part.job, part.task, *index);
-            let offered = self.offer(part, at, &order, &ranks);
+            let offered = self.offer(suited, at, &order, &ranks);
             let Some(placement) = self.place_index(part, at, &offered) else { return false };
-            for seat in &placement.seats {
-                self.packing.own.entry(seat.worker).or_default().take(&part.common.resources, &seat.devices);
-                let Some(old) = ranks.remove(&seat.worker) else { continue };
+            let taken: Vec<WorkerId> = placement.seats.iter().map(|seat| seat.worker).collect();
+            self.packing.add(self.view, part, placement);
+            for worker in taken {
+                let Some(old) = ranks.remove(&worker) else { continue };
                 order.remove(&old);
-                if let Some(new) = self.rank(part, seat.worker, old.replicas + 1) {
+                if let Some(new) = self.rank(part, worker, old.replicas + 1) {
                     order.insert(new);
-                    ranks.insert(seat.worker, new);
+                    ranks.insert(worker, new);
                 }
             }
-            self.packing.taken.add(&self.view.use_of_seats(part.common, &placement.seats));
-            self.packing.placements.push(placement);
         }
+        true
+    }
+
+    /// A gang outside of groups has no peers to leave room for, so it chooses among all workers.
+    fn place_gang_alone(&mut self, part: &UnitPart<'_>, workers: &[WorkerId]) -> bool {
+        let offered: Vec<WorkerId> =
+            workers.iter().copied().filter(|id| self.seat(part, *id).is_some()).collect();
+        let at = UnitPart::first(std::slice::from_ref(part));
+        let Some(placement) = self.place_index(part, at, &offered) else { return false };
+        self.packing.add(self.view, part, placement);
         true
     }
 
     /// The workers among which an index chooses. Offering all to each of 600 gangs would take seconds.
     fn offer(
         &self,
-        part: &GroupPart<'_>,
+        suited: &SuitedPart<'_>,
         at: IndexRef,
         order: &BTreeSet<WorkerRank>,
         with_room: &BTreeMap<WorkerId, WorkerRank>,
     ) -> Vec<WorkerId> {
+        let part = &suited.part;
         let common = part.common;
         let is_safest = self.strategy == Strategy::Safest;
         let seating = self.view.seatings.of.get(&at).filter(|_| is_safest);
         let mut excluded = Exclusions::default();
         if is_safest {
-            // A whole group cannot wait for the wishes of one index, so each failure only makes a last choice.
-            excluded.add(Exclusion::FailedLate, self.view.avoided.of(at));
-            excluded.add(Exclusion::FailedLate, self.view.failed_late.of(at));
-            excluded.add(Exclusion::FailedLate, seating.and_then(|it| it.suspect()).as_slice());
+            excluded.add_of_index(&KnownView::new(self.view), at, false);
         }
+        let is_first_choice =
+            |id: &WorkerId| !is_safest || excluded.reason(*id).or(suited.excluded.reason(*id)).is_none();
         // Its earlier workers have its files.
         let earlier =
             seating.into_iter().flat_map(|it| &it.workers).copied().filter(|id| with_room.contains_key(id));
         let ordered = || order.iter().map(|rank| rank.worker);
-        let wanted = earlier.chain(ordered()).filter(|id| excluded.reason(*id).is_none());
+        let wanted = earlier.chain(ordered()).filter(is_first_choice);
         let compares_all = common.gang.as_ref().is_some_and(|gang| {
             gang.require.is_some()
                 || !gang.prefer.is_empty()
@@ -234,7 +289,7 @@ impl<'t> PackingTrial<'t> {
         offered
     }
 
-    fn place_index(&mut self, part: &GroupPart<'_>, at: IndexRef, offered: &[WorkerId]) -> Option<Placement> {
+    fn place_index(&mut self, part: &UnitPart<'_>, at: IndexRef, offered: &[WorkerId]) -> Option<Placement> {
         if part.common.gang.is_some() {
             return self.gangs.place(self.view, &mut self.used, offered, part.common, at);
         }
@@ -246,7 +301,7 @@ impl<'t> PackingTrial<'t> {
     }
 
     /// The next seat of the part on a worker, if that has room and the rule allows it.
-    fn seat(&self, part: &GroupPart<'_>, worker: WorkerId) -> Option<Seat> {
+    fn seat(&self, part: &UnitPart<'_>, worker: WorkerId) -> Option<Seat> {
         let known = self.view.workers.get(&worker)?;
         let used = self.used.get(&worker).unwrap_or(&known.used);
         if !can_take(&part.common.resources, &known.worker.spec, used) {
@@ -257,7 +312,7 @@ impl<'t> PackingTrial<'t> {
     }
 
     /// `None` if the worker has no seat. `replicas` is the number of the part's seats there.
-    fn rank(&self, part: &GroupPart<'_>, worker: WorkerId, replicas: u32) -> Option<WorkerRank> {
+    fn rank(&self, part: &UnitPart<'_>, worker: WorkerId, replicas: u32) -> Option<WorkerRank> {
         self.seat(part, worker)?;
         let known = &self.view.workers[&worker];
         let spec = &known.worker.spec;

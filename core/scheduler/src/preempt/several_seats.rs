@@ -1,0 +1,347 @@
+//! The attempts that make room for a gang or a group. They stop only if the whole unit then fits, and only
+//! those that are in the way of its seats or its quota. Out of scope: stopping them (`preempt`).
+
+use super::Choice;
+use super::one_seat::{Room, SeatRequest};
+use crate::exclusions::Exclusions;
+use crate::plan::{Cycle, LOOKS_MAX};
+use crate::unit::domains::domain_of;
+use crate::unit::packing::{Packing, SuitedPart, UnitPacker, UsedByWorker};
+use crate::unit::part::UnitPart;
+use crate::unit::request::{Moment, UnitRequest};
+use crate::victims::Victim;
+use crate::victims::refunds::{Refunds, needed_victims};
+use crate::view::View;
+use muster_model::ids::{IndexRef, Token, WorkerId};
+use muster_model::jobs::job_spec::TaskCommon;
+use muster_model::jobs::placement::WHOLE;
+use muster_model::queues::{Claim, QueueTree};
+use muster_model::workers::used_resources::Used;
+use muster_model::workers::worker::WorkerSpec;
+use muster_state::Unit;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum number of domains in which a search tries to make room. Only quotas make a second one necessary.
+const DOMAINS_MAX: usize = 8;
+/// Number of looks after which a search no longer tries other seats to save single victims.
+const SAVING_LOOKS_MAX: usize = 20_000;
+
+/// Where a unit looks for victims.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reach {
+    SuitableWorkers,
+    /// A limit blocks it, such as that of a queue above. Attempts on any worker free that.
+    AllWorkers,
+}
+
+/// The workers among which all ranks of a gang have to be.
+#[derive(Default)]
+struct Domain {
+    /// Number of those that have a seat without any victim.
+    free: usize,
+    /// The others that can get one, cheapest first.
+    rooms: Vec<Room>,
+}
+
+impl Domain {
+    /// What this number of seats costs. A gang or a group on several of the workers counts once.
+    fn cost(&self, seats: usize) -> u64 {
+        let victims = self.rooms.iter().take(seats.saturating_sub(self.free)).flat_map(|room| &room.victims);
+        let costs: BTreeMap<Unit, u64> = victims.map(|victim| (victim.unit, victim.cost)).collect();
+        costs.into_values().fold(0, u64::saturating_add)
+    }
+}
+
+/// The seats of a unit without some victims, and what the others use then.
+struct Trial {
+    packing: Packing,
+    used: UsedByWorker,
+}
+
+/// The least number up to `most` for which `find` has a result, and that result. More never hurts.
+pub(crate) fn least<T>(most: usize, mut find: impl FnMut(usize) -> Option<T>) -> Option<(usize, T)> {
+    let mut best = (most, find(most)?);
+    let mut low = 0;
+    while low < best.0 {
+        let middle = low.midpoint(best.0);
+        match find(middle) {
+            Some(found) => best = (middle, found),
+            None => low = middle + 1,
+        }
+    }
+    Some(best)
+}
+
+/// The task with the least number of ranks. No attempt stops for the further ranks of an elastic gang.
+fn at_its_smallest(common: &TaskCommon) -> Cow<'_, TaskCommon> {
+    let mut smallest = Cow::Borrowed(common);
+    if common.gang.as_ref().is_some_and(|gang| gang.max > gang.min)
+        && let Some(gang) = &mut smallest.to_mut().gang
+    {
+        gang.max = gang.min;
+    }
+    smallest
+}
+
+impl Cycle {
+    /// The choice for a gang that starts alone. `candidates` are the workers for which its constraints hold.
+    pub(super) fn choose_for_gang(
+        &mut self,
+        view: &View,
+        tree: &mut QueueTree,
+        request: SeatRequest<'_>,
+        at: IndexRef,
+        candidates: &[WorkerId],
+        reach: Reach,
+    ) -> Option<Choice> {
+        let common = at_its_smallest(request.common);
+        let workers = candidates.iter().copied().filter(|id| !self.excluded.forbids(*id)).collect();
+        let packer = UnitPacker::of_index(view, UnitPart::of_index(at, &common), workers, self.now);
+        let unit = UnitRequest::new(view, tree, view.unit_starting_with(at), at, packer);
+        let choice = self.choose_for_seats(view, tree, request.claim, &unit, reach);
+        self.looks += unit.packer.looks.get();
+        choice
+    }
+
+    /// The choice for any unit. The quotas are those after the stopping attempts have stopped.
+    pub(crate) fn choose_for_seats(
+        &mut self,
+        view: &View,
+        tree: &mut QueueTree,
+        claim: &Claim,
+        request: &UnitRequest<'_>,
+        reach: Reach,
+    ) -> Option<Choice> {
+        // 1. Attempts that stop anyway may be enough.
+        if !self.preemptions.stopping.is_empty()
+            && let Some(choice) = self.fewest_victims(view, tree, request, Vec::new())
+        {
+            return Some(choice);
+        }
+        let suitable = request.packer.workers();
+        let workers = self.workers_with_victims(view, tree, claim, |_, id| {
+            reach == Reach::AllWorkers || suitable.contains(&id)
+        });
+        if workers.is_empty() {
+            return None;
+        }
+        // 2. A gang chooses its domain first, and there the workers on which a seat costs least.
+        if let Some(gang) = request.packer.widest_gang() {
+            let seat = SeatRequest { claim, user: request.user, common: gang.part.common };
+            self.reservations.bar(
+                &request.asker.for_task(gang.part.task),
+                self.now,
+                &mut Exclusions::default(),
+            );
+            request.packer.count_looks(gang.workers.len());
+            for domain in self.domains_by_cost(view, tree, seat, gang, &workers).into_iter().take(DOMAINS_MAX)
+            {
+                let lacking = gang.part.seats().saturating_sub(domain.free);
+                if let Some(choice) = self.choose_rooms(view, tree, seat, request, domain.rooms, lacking) {
+                    return Some(choice);
+                }
+            }
+            if !matches!(request.unit, Unit::Group(_)) && reach == Reach::SuitableWorkers {
+                return None;
+            }
+        }
+        // 3. The cheapest attempts on all these workers.
+        let tokens: BTreeSet<Token> = workers.iter().flat_map(|worker| view.tokens_of(*worker)).collect();
+        request.packer.count_looks(tokens.len());
+        let possible =
+            view.victims_among(tree, claim, tokens.into_iter(), &self.preemptions.stopping, self.now);
+        self.allowed_choice(view, tree, claim, request, possible)
+    }
+
+    /// The domains that can hold the gang without some attempts on `with_victims`, cheapest first.
+    fn domains_by_cost(
+        &mut self,
+        view: &View,
+        tree: &mut QueueTree,
+        seat: SeatRequest<'_>,
+        gang: &SuitedPart<'_>,
+        with_victims: &BTreeSet<WorkerId>,
+    ) -> Vec<Domain> {
+        let mut by_name: BTreeMap<&str, Domain> = BTreeMap::new();
+        for worker in gang.workers.iter().copied() {
+            let spec = &view.workers[&worker].worker.spec;
+            let Some(name) = domain_of(seat.common.gang.as_deref(), spec) else { continue };
+            let domain = by_name.entry(name).or_default();
+            if self.devices_without(view, worker, seat.common, &[]).is_some() {
+                domain.free += 1;
+            } else if with_victims.contains(&worker) {
+                domain.rooms.extend(self.cheapest_room(view, tree, seat, worker, &[], u64::MAX));
+            }
+        }
+        let mut domains: Vec<Domain> = by_name.into_values().collect();
+        domains.retain(|it| !it.rooms.is_empty() && it.free + it.rooms.len() >= seat.common.ranks() as usize);
+        domains.iter_mut().for_each(|it| it.rooms.sort_by_key(|room| (room.cost, room.worker)));
+        domains.sort_by_cached_key(|it| it.cost(gang.part.seats()));
+        domains
+    }
+
+    /// The choice among the first of these rooms, of which the unit needs at least `lacking`.
+    fn choose_rooms(
+        &mut self,
+        view: &View,
+        tree: &mut QueueTree,
+        seat: SeatRequest<'_>,
+        request: &UnitRequest<'_>,
+        rooms: Vec<Room>,
+        lacking: usize,
+    ) -> Option<Choice> {
+        let mut victims: Vec<Victim> = Vec::new();
+        let mut known: BTreeSet<Unit> = BTreeSet::new();
+        let last = rooms.len();
+        let mut next_try = lacking;
+        for (count, Room { worker, victims: mut more, .. }) in (1..).zip(rooms) {
+            more.retain(|victim| !known.contains(&victim.unit));
+            // A queue may have lost enough on the other workers.
+            if !view.may_stop_together(tree, seat.claim, seat.user, victims.iter().chain(&more)) {
+                request.packer.count_looks(victims.len());
+                let other = self.cheapest_room(view, tree, seat, worker, &victims, u64::MAX);
+                more = other.map_or_else(Vec::new, |room| room.victims);
+            }
+            known.extend(more.iter().map(|victim| victim.unit));
+            victims.extend(more);
+            let is_last = count == last || request.packer.looks.get() > LOOKS_MAX;
+            if count >= next_try || is_last {
+                let choice = self.allowed_choice(view, tree, seat.claim, request, victims.clone());
+                if choice.is_some() || is_last {
+                    return choice;
+                }
+                // Each try looks at all workers.
+                next_try = 2 * count;
+            }
+        }
+        None
+    }
+
+    /// As [`Self::fewest_victims`], if the claim may preempt them together.
+    fn allowed_choice(
+        &mut self,
+        view: &View,
+        tree: &mut QueueTree,
+        claim: &Claim,
+        request: &UnitRequest<'_>,
+        possible: Vec<Victim>,
+    ) -> Option<Choice> {
+        let choice =
+            self.fewest_victims(view, tree, request, possible).filter(|it| !it.victims.is_empty())?;
+        view.may_stop_together(tree, claim, request.user, choice.victims.iter()).then_some(choice)
+    }
+
+    /// Those of these attempts without which the unit fits. `possible` has the preferred ones first.
+    pub(crate) fn fewest_victims(
+        &mut self,
+        view: &View,
+        tree: &mut QueueTree,
+        request: &UnitRequest<'_>,
+        mut possible: Vec<Victim>,
+    ) -> Option<Choice> {
+        let later = self.used_after_stops(view);
+        let without = |tree: &mut QueueTree, victims: &[Victim]| {
+            self.pack_without(view, tree, request, &later, victims)
+        };
+        // 1. The shortest list of the preferred ones.
+        let (count, Trial { mut packing, mut used }) =
+            least(possible.len(), |count| without(tree, &possible[..count]))?;
+        possible.truncate(count);
+        // 2. Those that are not in the way of its seats or its quota continue.
+        let needed =
+            needed_victims(view, tree, possible.clone(), &self.preemptions.stopping, |tree, tokens| {
+                request.has_quota_for(tree, &packing.taken) && stay_beside(view, tokens, &packing, &mut used)
+            });
+        // 3. Later cycles must find seats again, or they would keep them without ever starting the unit. The
+        //    search for seats is greedy, and may need more room on these workers than the seats take.
+        let mut victims = possible;
+        if needed.len() < victims.len() {
+            let named: BTreeSet<Token> = needed.iter().map(|victim| victim.token).collect();
+            let is_near = |it: &&Victim| named.contains(&it.token) || shares_worker(view, it.token, &packing);
+            let near: Vec<Victim> = victims.iter().filter(is_near).cloned().collect();
+            let found = [needed, near].into_iter().find_map(|fewer| Some((without(tree, &fewer)?, fewer)));
+            if let Some((trial, fewer)) = found {
+                packing = trial.packing;
+                victims = fewer;
+            }
+        }
+        // 4. Other seats may save one more, the most expensive first.
+        victims.sort_by_key(Victim::order);
+        let until = request.packer.looks.get() + SAVING_LOOKS_MAX;
+        for number in (0..victims.len()).rev() {
+            if victims.len() == 1 || request.packer.looks.get() > until {
+                break;
+            }
+            let saved = victims.remove(number);
+            match without(tree, &victims) {
+                Some(trial) => packing = trial.packing,
+                None => victims.insert(number, saved),
+            }
+        }
+        Some(Choice { victims, placements: packing.placements, taken: packing.taken })
+    }
+
+    /// `later` is the use of the workers once the stopping attempts have stopped.
+    fn pack_without(
+        &self,
+        view: &View,
+        tree: &mut QueueTree,
+        request: &UnitRequest<'_>,
+        later: &UsedByWorker,
+        victims: &[Victim],
+    ) -> Option<Trial> {
+        let mut stops: BTreeSet<Token> = victims.iter().map(|victim| victim.token).collect();
+        let peers = view.stopping_with(stops.iter().copied());
+        stops.extend(peers.into_iter().filter(|token| !self.preemptions.is_stopping(*token)));
+        request.packer.count_looks(stops.len());
+        let mut used = later.clone();
+        stops.iter().for_each(|token| view.free_in(*token, &mut used));
+        let refunds = Refunds::of(tree, victims);
+        let packing = self.pack_unit(view, tree, request, &used, Moment::AfterStops(&stops));
+        refunds.undo(tree);
+        Some(Trial { packing: packing?, used })
+    }
+}
+
+fn shares_worker(view: &View, token: Token, packing: &Packing) -> bool {
+    view.live[&token].attempt.seats.iter().any(|seat| packing.own.contains_key(&seat.worker))
+}
+
+/// Whether attempts that `used` lacks have room beside the seats of the unit. If so, they are added again.
+fn stay_beside(view: &View, tokens: &[Token], packing: &Packing, used: &mut UsedByWorker) -> bool {
+    let mut changed = UsedByWorker::new();
+    for attempt in tokens.iter().map(|token| &view.live[token].attempt) {
+        let Some((_, common)) = view.task_of(attempt.at) else { return false };
+        for seat in attempt.seats.iter().filter(|seat| packing.own.contains_key(&seat.worker)) {
+            let Some(others) = used.get(&seat.worker) else { continue };
+            changed.entry(seat.worker).or_insert_with(|| others.clone()).take_seat(
+                attempt,
+                &common.resources,
+                seat,
+            );
+        }
+    }
+    let stays = changed
+        .iter()
+        .all(|(id, others)| holds_both(&view.workers[id].worker.spec, others, &packing.own[id]));
+    if stays {
+        used.extend(changed);
+    }
+    stays
+}
+
+/// Whether the worker has the resources for the seats `own` beside `others`.
+fn holds_both(worker: &WorkerSpec, others: &Used, own: &Used) -> bool {
+    let mut all = others.clone();
+    all.add(own);
+    let has_device = |number: &u16| {
+        let taken = all.device(*number);
+        taken.milli <= WHOLE
+            && worker.devices.get(usize::from(*number)).is_some_and(|it| taken.memory <= it.memory)
+    };
+    all.cpu_milli <= worker.cpu_milli
+        && all.memory <= worker.memory
+        && all.disk <= worker.disk
+        && own.devices.keys().all(has_device)
+}

@@ -1,0 +1,145 @@
+//! A unit that asks for workers in a cycle: its seats within its quotas and the reservations of waiting tasks.
+
+use super::packing::{Packing, UnitPacker, UsedByWorker};
+use super::part::UnitPart;
+use crate::plan::Cycle;
+use crate::reserving::reservations::{Asker, TaskReservation};
+use crate::view::View;
+use crate::workers::feasible::can_take;
+use muster_model::ids::{IndexRef, Token, WorkerId};
+use muster_model::jobs::placement::Seat;
+use muster_model::queues::{InUse, QueueTree};
+use muster_model::workers::used_resources::Used;
+use muster_state::Unit;
+use std::collections::BTreeSet;
+
+/// A unit that asks for workers.
+pub(crate) struct UnitRequest<'a> {
+    pub unit: Unit,
+    /// Its first index, which stands for it in preemptions and reservations.
+    pub at: IndexRef,
+    pub asker: Asker,
+    pub queue: usize,
+    pub user: &'a str,
+    pub asked: InUse,
+    pub packer: UnitPacker<'a>,
+}
+
+impl<'a> UnitRequest<'a> {
+    pub fn new(
+        view: &'a View,
+        tree: &mut QueueTree,
+        unit: Unit,
+        at: IndexRef,
+        packer: UnitPacker<'a>,
+    ) -> Self {
+        let job = &view.jobs[&at.job];
+        let queue = tree.number(&job.spec.queue);
+        let asked = UnitPart::asked(packer.parts.iter().map(|it| &it.part));
+        let newcomer = Asker::new(job.class(at.job, at.task), job, &asked, tree, queue);
+        let asker = Asker { arrival: view.arrival_of(unit), ..newcomer };
+        Self { unit, at, asker, queue, user: &job.user, asked, packer }
+    }
+
+    pub fn has_quota_for(&self, tree: &QueueTree, taken: &InUse) -> bool {
+        tree.room(self.queue, self.user, taken, 1) > 0
+    }
+}
+
+/// When a unit would start.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Moment<'a> {
+    Now,
+    /// When the stopping attempts and these have stopped.
+    AfterStops(&'a BTreeSet<Token>),
+    /// When other work has ended, also that of the tasks that have reserved workers.
+    AfterOtherWork,
+}
+
+impl Cycle {
+    /// `parts` must not be empty.
+    pub(crate) fn unit_request<'a>(
+        &mut self,
+        view: &'a View,
+        tree: &mut QueueTree,
+        unit: Unit,
+        parts: Vec<UnitPart<'a>>,
+    ) -> UnitRequest<'a> {
+        let at = UnitPart::first(&parts);
+        let packer = UnitPacker::new(view, &mut self.facts, &view.jobs[&at.job].spec, parts, self.now);
+        UnitRequest::new(view, tree, unit, at, packer)
+    }
+
+    /// Seats for the unit beside `used`.
+    pub(crate) fn pack_unit(
+        &self,
+        view: &View,
+        tree: &QueueTree,
+        request: &UnitRequest<'_>,
+        used: &UsedByWorker,
+        moment: Moment<'_>,
+    ) -> Option<Packing> {
+        if !request.has_quota_for(tree, &request.asked) {
+            return None;
+        }
+        let restricting = self.restricting_unit(view, request, moment);
+        let counts_models = tree.counts_models(request.queue);
+        let rule = |part: &UnitPart<'_>, seat: &Seat, packing: &Packing| {
+            let leaves_room = restricting.iter().filter(|held| held.keeps(seat.worker)).all(|held| {
+                self.used_at_reserved_start(view, held, seat.worker, used, moment).is_some_and(|mut later| {
+                    later.take(&part.common.resources, &seat.devices);
+                    if let Some(own) = packing.own.get(&seat.worker) {
+                        later.add(own);
+                    }
+                    can_take(held.need_on(seat.worker), &view.workers[&seat.worker].worker.spec, &later)
+                })
+            });
+            let has_model = || {
+                let mut taken = view.use_of_seats(part.common, std::slice::from_ref(seat));
+                taken.add(&packing.taken);
+                request.has_quota_for(tree, &taken)
+            };
+            leaves_room && (!counts_models || has_model())
+        };
+        request.packer.pack(used, &rule).filter(|packing| request.has_quota_for(tree, &packing.taken))
+    }
+
+    /// The reservations of other waiting tasks for which the unit has to leave room.
+    fn restricting_unit(
+        &self,
+        view: &View,
+        request: &UnitRequest<'_>,
+        moment: Moment<'_>,
+    ) -> Vec<&TaskReservation> {
+        let own = view.group_id(request.at.job, request.at.task);
+        // A group that restarts was there before the tasks that have reserved its workers since.
+        let returns =
+            own.and_then(|id| view.groups.get(&id)).is_some_and(|it| self.now < it.state.kept_until);
+        if returns || matches!(moment, Moment::AfterOtherWork) {
+            return Vec::new();
+        }
+        let restricting = self.reservations.of_tasks.iter().filter(|held| {
+            let mut askers = request.packer.parts.iter().map(|it| request.asker.for_task(it.part.task));
+            own.is_none_or(|own| view.group_id(held.at().job, held.at().task) != Some(own))
+                && held.binds(&request.asker)
+                && askers.any(|asker| held.restricts(&asker, self.now))
+        });
+        restricting.collect()
+    }
+
+    /// What other tasks use on a reserved worker when the reserved task starts.
+    fn used_at_reserved_start(
+        &self,
+        view: &View,
+        held: &TaskReservation,
+        worker: WorkerId,
+        used: &UsedByWorker,
+        moment: Moment<'_>,
+    ) -> Option<Used> {
+        let Moment::AfterStops(stops) = moment else { return held.later.get(&worker).cloned() };
+        let used = used.get(&worker).unwrap_or(&view.workers[&worker].used).clone();
+        let staying =
+            view.tokens_of(worker).filter(|it| !self.preemptions.is_stopping(*it) && !stops.contains(it));
+        self.used_at_start(view, held, (worker, used), staying)
+    }
+}

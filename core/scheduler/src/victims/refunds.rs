@@ -1,0 +1,128 @@
+//! What victims give back to their queues. A replica stops with its group, so victims can overlap, and each
+//! attempt must count once.
+
+use super::Victim;
+use crate::view::View;
+use muster_model::ids::Token;
+use muster_model::queues::{Claim, InUse, QueueTree};
+use muster_model::training::group::GroupId;
+use muster_state::Unit;
+use std::borrow::Cow;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The victims whose use is out of a tree of queues until [`Refunds::undo`].
+#[derive(Default)]
+#[must_use]
+pub(crate) struct Refunds<'v> {
+    given: Vec<Refund<'v>>,
+    of_replicas: BTreeMap<GroupId, InUse>,
+    whole_groups: BTreeSet<GroupId>,
+}
+
+struct Refund<'v> {
+    victim: &'v Victim,
+    in_use: Cow<'v, InUse>,
+}
+
+impl<'v> Refunds<'v> {
+    pub fn of(tree: &mut QueueTree, victims: impl IntoIterator<Item = &'v Victim>) -> Self {
+        let mut refunds = Self::default();
+        victims.into_iter().for_each(|victim| refunds.add(tree, victim));
+        refunds
+    }
+
+    /// Whether the victim stops with a group that is given back already.
+    pub fn covers(&self, victim: &Victim) -> bool {
+        victim.group.as_ref().is_some_and(|group| self.whole_groups.contains(&group.id))
+    }
+
+    pub fn add(&mut self, tree: &mut QueueTree, victim: &'v Victim) {
+        if self.covers(victim) {
+            return;
+        }
+        let mut in_use = Cow::Borrowed(victim.freed());
+        match (victim.unit, &victim.group) {
+            (Unit::Group(id), _) => {
+                self.whole_groups.insert(id);
+                if let Some(of_replicas) = self.of_replicas.get(&id) {
+                    in_use.to_mut().remove(of_replicas);
+                }
+            }
+            (Unit::Replica(_), Some(group)) => self.of_replicas.entry(group.id).or_default().add(&in_use),
+            (Unit::Replica(_) | Unit::Index(_), _) => {}
+        }
+        tree.give_back(victim.queue, &victim.user, &in_use);
+        self.given.push(Refund { victim, in_use });
+    }
+
+    pub fn undo(self, tree: &mut QueueTree) {
+        self.given.iter().for_each(|it| tree.take(it.victim.queue, &it.victim.user, &it.in_use));
+    }
+}
+
+/// Cheap attempts among `all` without which the quotas and limits allow the claim of this user. None of them
+/// is superfluous. `None` if all that it can preempt together are not enough.
+pub(crate) fn freeing_limits(
+    view: &View,
+    tree: &mut QueueTree,
+    claim: &Claim,
+    user: &str,
+    mut all: Vec<Victim>,
+    stopping: &BTreeSet<Token>,
+) -> Option<Vec<Victim>> {
+    let fits = |tree: &QueueTree| tree.room(claim.queue, user, &claim.asked, 1) > 0;
+    all.sort_by_key(Victim::order);
+    let mut refunds = Refunds::default();
+    let mut chosen = Vec::new();
+    for victim in &all {
+        if !fits(tree) && !refunds.covers(victim) && victim.is_open_to(claim, tree) {
+            refunds.add(tree, victim);
+            chosen.push(victim.clone());
+        }
+    }
+    let is_enough = fits(tree);
+    refunds.undo(tree);
+    is_enough.then(|| needed_victims(view, tree, chosen, stopping, |tree, _| fits(tree)))
+}
+
+/// The victims that cannot continue, cheapest first. Whole groups and expensive victims get their chance first.
+/// `can_continue` gets the attempts of each, and the quotas with them but without the remaining victims.
+pub(crate) fn needed_victims(
+    view: &View,
+    tree: &mut QueueTree,
+    mut victims: Vec<Victim>,
+    stopping: &BTreeSet<Token>,
+    mut can_continue: impl FnMut(&QueueTree, &[Token]) -> bool,
+) -> Vec<Victim> {
+    // The loop returns the use of those that continue, and the last step that of the others.
+    drop(Refunds::of(tree, &victims));
+    victims.sort_by_key(|victim| Reverse((victim.whole_group().is_some(), victim.order())));
+    let alone: BTreeSet<Token> =
+        victims.iter().filter(|it| it.whole_group().is_none()).map(|it| it.token).collect();
+    let mut judged_groups = BTreeSet::new();
+    let mut stopping_groups = BTreeSet::new();
+    victims.retain(|victim| {
+        let tokens: Vec<Token> = match victim.whole_group() {
+            Some(id) if !judged_groups.insert(id) => return false,
+            Some(id) => {
+                view.groups[&id].live.difference(stopping).filter(|it| !alone.contains(it)).copied().collect()
+            }
+            None if victim.group.as_ref().is_some_and(|group| stopping_groups.contains(&group.id)) => {
+                return false;
+            }
+            None => vec![victim.token],
+        };
+        let in_use = view.use_of_attempts(&tokens);
+        tree.take(victim.queue, &victim.user, &in_use);
+        let stops = !can_continue(tree, &tokens);
+        if stops {
+            tree.give_back(victim.queue, &victim.user, &in_use);
+            stopping_groups.extend(victim.whole_group());
+        }
+        stops
+    });
+    victims.iter().for_each(|victim| tree.take(victim.queue, &victim.user, victim.freed()));
+    victims.sort_by_key(Victim::order);
+    victims
+}
