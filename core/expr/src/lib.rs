@@ -8,6 +8,7 @@ mod expr_syntax;
 pub mod metrics;
 mod param_use;
 pub mod rule;
+mod rule_arithmetic;
 pub mod rule_facts;
 pub mod stop_if;
 pub mod template;

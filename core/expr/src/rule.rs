@@ -1,13 +1,18 @@
-//! The rule of a queue: a CEL expression over `job` and `tasks`. As in constraints, a size or a time that is
-//! compared with a string is compared with its value: `t.memory <= '64GiB'`. Out of scope: the values
+//! The rule of a queue: a CEL expression over `job`, `tasks` and `groups`. As in constraints, a size or a time
+//! that is compared with a string is compared with its value: `t.memory <= '64GiB'`. Out of scope: the values
 //! (`rule_facts`), and when a rule is asked.
 
 use crate::expr::{ExprError, parse, path, truth};
-use crate::rule_facts::{JOB_FIELDS, JobFacts, TASK_FIELDS};
+use crate::rule_arithmetic::{add_functions, allow_fractions};
+use crate::rule_facts::{
+    GROUP_FIELDS, JOB_FIELDS, JobFacts, SUM_FIELDS, TASK_FIELDS, TASK_SIZE_FIELDS, WantedFacts,
+};
 use cel::Value;
 use cel::common::ast::{CallExpr, EntryExpr, Expr, LiteralValue, operators};
 use cel::parser::Expression;
+use muster_model::ids::TaskNo;
 use muster_model::jobs::job_spec::{JobSpec, Run, TaskCommon, TaskSpec};
+use muster_model::training::group::TaskGroup;
 use muster_model::values::duration::Millis;
 use muster_model::values::size::Size;
 use std::collections::BTreeSet;
@@ -18,6 +23,7 @@ pub struct JobRule {
     expression: Expression,
     /// The fields of the job and of its tasks that it reads.
     fields: BTreeSet<&'static str>,
+    reads_sizes: bool,
 }
 
 impl JobRule {
@@ -27,13 +33,19 @@ impl JobRule {
         let mut expression = parse(text)?;
         let mut walk = RuleWalk::default();
         walk.visit(&mut expression.expr)?;
-        Ok(Self { expression, fields: walk.fields })
+        Ok(Self { expression, fields: walk.fields, reads_sizes: walk.reads_sizes })
     }
 
     /// Whether the result can depend on this field of the job or of a task.
     #[must_use]
     pub fn reads(&self, field: &str) -> bool {
         self.fields.contains(field)
+    }
+
+    /// Whether it names the groups, a number of indices or a sum, which 0.4.0 does not have.
+    #[must_use]
+    pub fn reads_sizes(&self) -> bool {
+        self.reads_sizes
     }
 
     /// Tries the rule on a plain job, so that its author sees a wrong type before the users do.
@@ -43,7 +55,9 @@ impl JobRule {
     pub fn try_out(&self) -> Result<(), ExprError> {
         let run = Run::Shell("true".into());
         let task = TaskSpec { name: "main".into(), run, needs: Box::default(), common: 0, extra: None };
-        let spec = JobSpec { tasks: vec![task], commons: vec![TaskCommon::default()], ..JobSpec::default() };
+        let mut spec =
+            JobSpec { tasks: vec![task], commons: vec![TaskCommon::default()], ..JobSpec::default() };
+        spec.add_group(TaskGroup { name: "main".to_owned(), tasks: vec![TaskNo(0)], ends_with: None }, &[]);
         match self.allows(&JobFacts { spec: &spec, user: "", namespace: "" }) {
             Ok(_) | Err(ExprError::Values(_)) => Ok(()),
             Err(error) => Err(error),
@@ -53,17 +67,33 @@ impl JobRule {
     /// # Errors
     /// The evaluation fails, or the rule reads an image that is not known yet. The job has to be refused.
     pub fn allows(&self, job: &JobFacts<'_>) -> Result<bool, ExprError> {
-        let context = job.context(self.reads("image"))?;
+        let wanted = WantedFacts { has_images: self.reads("image"), has_sizes: self.reads_sizes };
+        let mut context = job.context(wanted)?;
+        add_functions(&mut context)?;
         truth(Value::resolve(&self.expression, &context), false)
     }
 }
 
+/// What has fields.
+#[derive(Clone, Copy)]
+enum FieldOwner {
+    Job,
+    Task,
+    Group,
+}
+
+/// A name that a surrounding loop has bound.
+struct LoopVariable {
+    name: String,
+    owner: FieldOwner,
+}
+
 #[derive(Default)]
 struct RuleWalk {
-    /// Names bound by the surrounding loops.
-    bound: Vec<String>,
+    bound: Vec<LoopVariable>,
     loops: usize,
     fields: BTreeSet<&'static str>,
+    reads_sizes: bool,
 }
 
 impl RuleWalk {
@@ -74,6 +104,7 @@ impl RuleWalk {
         match expr {
             Expr::Call(call) => {
                 read_amount(call)?;
+                allow_fractions(call);
                 // A computed key can be any field.
                 if call.func_name == operators::INDEX
                     && let [of, key] = call.args.as_slice()
@@ -93,8 +124,9 @@ impl RuleWalk {
                     return Err(ExprError::TooDeep);
                 }
                 let before = self.bound.len();
-                self.bound.extend([each.iter_var.clone(), each.accu_var.clone()]);
-                self.bound.extend(each.iter_var2.clone());
+                let owner = self.element_of(&each.iter_range.expr);
+                let names = [&each.iter_var, &each.accu_var].into_iter().chain(&each.iter_var2);
+                self.bound.extend(names.map(|name| LoopVariable { name: name.clone(), owner }));
                 for part in [&mut each.accu_init, &mut each.loop_cond, &mut each.loop_step, &mut each.result]
                 {
                     self.visit(&mut part.expr)?;
@@ -112,7 +144,7 @@ impl RuleWalk {
                 }
             }
             Expr::Select(select) => {
-                self.field("a task", &select.field, &TASK_FIELDS)?;
+                self.field(FieldOwner::Task, &select.field)?;
                 self.visit(&mut select.operand.expr)?;
             }
             Expr::Struct(_) | Expr::Ident(_) | Expr::Literal(_) | Expr::Unspecified => {}
@@ -120,30 +152,56 @@ impl RuleWalk {
         Ok(())
     }
 
+    /// What the variable of a loop over this list is. Each field of a group is also one of a task, so a task is
+    /// right for a list that is computed.
+    fn element_of(&self, list: &Expr) -> FieldOwner {
+        let is_groups =
+            matches!(list, Expr::Ident(name) if name == "groups") && self.owner_of("groups").is_none();
+        if is_groups { FieldOwner::Group } else { FieldOwner::Task }
+    }
+
+    /// What a name stands for, if a loop has bound it.
+    fn owner_of(&self, name: &str) -> Option<FieldOwner> {
+        let variable = self.bound.iter().rev().find(|variable| variable.name == name);
+        variable.map(|variable| variable.owner).or(name.starts_with('@').then_some(FieldOwner::Task))
+    }
+
     /// Checks a dotted name, such as `job.labels.team`.
     fn name(&mut self, path: &[String]) -> Result<(), ExprError> {
         let unknown = |hint: &str| Err(ExprError::Unknown { name: path.join("."), hint: hint.to_owned() });
-        let is_bound = self.bound.contains(&path[0]) || path[0].starts_with('@');
+        if let Some(owner) = self.owner_of(&path[0]) {
+            return path.get(1).map_or(Ok(()), |field| self.field(owner, field));
+        }
         match (path[0].as_str(), path.get(1)) {
-            (_, Some(field)) if is_bound => self.field("a task", field, &TASK_FIELDS),
-            (_, None) if is_bound => Ok(()),
-            ("job", Some(field)) => self.field("`job`", field, &JOB_FIELDS),
+            ("job", Some(field)) => self.field(FieldOwner::Job, field),
             // A job can have 100,000 tasks, so their pairs would block a member.
-            ("tasks", None) if self.loops > 0 => {
-                Err(ExprError::Syntax("`tasks` is inside a loop; make `tasks` the outer loop".to_owned()))
+            (list @ ("tasks" | "groups"), None) if self.loops > 0 => {
+                Err(ExprError::Syntax(format!("`{list}` is inside a loop; make `{list}` the outer loop")))
             }
             ("job" | "tasks", None) => Ok(()),
+            ("groups", None) => {
+                self.reads_sizes = true;
+                Ok(())
+            }
             ("tasks", Some(_)) => unknown("`tasks` is a list, as in tasks.all(t, t.gpus <= 8)"),
-            _ => unknown("a rule has `job` and `tasks`, and text needs quotes"),
+            ("groups", Some(_)) => unknown("`groups` is a list, as in groups.all(g, g.gpus <= 8)"),
+            _ => unknown("a rule has `job`, `tasks` and `groups`, and text needs quotes"),
         }
     }
 
-    fn field(&mut self, owner: &str, name: &str, known: &[&'static str]) -> Result<(), ExprError> {
+    fn field(&mut self, owner: FieldOwner, name: &str) -> Result<(), ExprError> {
+        let (noun, plain, sizes): (&str, &[&'static str], &[&'static str]) = match owner {
+            FieldOwner::Job => ("`job`", &JOB_FIELDS, &SUM_FIELDS),
+            FieldOwner::Task => ("a task", &TASK_FIELDS, &TASK_SIZE_FIELDS),
+            FieldOwner::Group => ("a group", &GROUP_FIELDS, &SUM_FIELDS),
+        };
+        let known = [plain, sizes].concat();
         let Some(field) = known.iter().copied().find(|field| *field == name) else {
-            let hint = format!("{owner} has {}", known.join(", "));
+            let hint = format!("{noun} has {}", known.join(", "));
             return Err(ExprError::Unknown { name: name.to_owned(), hint });
         };
         self.fields.insert(field);
+        self.reads_sizes |= sizes.contains(&field);
         Ok(())
     }
 }
@@ -186,6 +244,9 @@ mod tests {
             ("tasks.all(t, t.gpus < 'a')", "failed"),
             ("tasks.all(t, t.memory < 'much')", "not a size"),
             ("tasks.all(a, tasks.all(b, a.gpus == b.gpus))", "inside a loop"),
+            ("tasks.all(t, groups.all(g, g.name == t.group))", "inside a loop"),
+            ("groups.all(g, g.image != '')", "\"image\""),
+            ("groups.all(g, g.gpus < 'a')", "failed"),
         ] {
             let error = JobRule::compile(text).and_then(|rule| rule.try_out()).expect_err(text);
             assert!(error.to_string().contains(expected), "{text}: {error}");

@@ -140,6 +140,51 @@ mod tests {
     }
 
     #[test]
+    fn queue_rule_sees_indices_groups_and_sums() {
+        let file = "groups: {g: {tasks: [head, rest]}}\ntasks:\n  \
+                    head: {run: x, workers: 2, resources: {gpus: 2, memory: 1GiB}}\n  \
+                    rest: {run: x, array: 0-7, resources: {gpus: 1}}\n  \
+                    part: {run: x, array: 0-2, resources: {gpus: {fraction: 0.5}}}";
+        for (rule, expected) in [
+            ("job.indices == 12 && job.gpus == 13.5 && job.cpus == 13 && job.memory == '2GiB'", "passes"),
+            ("size(groups) == 1 && groups.all(g, g.name == 'g' && g.gpus == 12 && g.indices == 9)", "passes"),
+            ("groups.all(g, g.gpus <= 2)", "refuses"),
+            ("tasks.all(t, t.gpus * t.workers * t.indices <= 8)", "passes"),
+            ("tasks.filter(t, t.group == '').map(t, t.name) == ['part']", "passes"),
+        ] {
+            assert_verdict(&check(rule, job(file)), expected);
+        }
+    }
+
+    #[test]
+    fn queue_rule_counts_an_array_from_data_with_its_largest_length() {
+        let file =
+            "tasks:\n  up: {run: x, outputs: {list: {path: l.json}}}\n  t: {run: x, array: {from: up.list}}";
+        assert_verdict(&check("job.indices == 10001", job(file)), "passes");
+    }
+
+    #[test]
+    fn queue_rule_computes_with_fractions_and_keeps_integers() {
+        for (gpus, rule, expected) in [
+            ("{fraction: 0.5}", "t.gpus * t.workers == 0.5 && 1 + t.gpus == 1.5 && t.gpus - 1 < 0", "passes"),
+            ("{fraction: 0.5}", "t.gpus / 2 == 0.25 && t.gpus % 1 != 0", "passes"),
+            ("{fraction: 0.07}", "t.gpus * 100 <= 7", "passes"),
+            ("{fraction: 0.5}", "t.gpus / 0 > 1", "the expression failed"),
+            ("3", "t.gpus * 0.5 == 1.5", "passes"),
+            (
+                "3",
+                "t.gpus / 2 == 1 && t.gpus % 2 == 1 && t.gpus in [1, 3] && [1, 2, 3, 4][t.gpus] == 4",
+                "passes",
+            ),
+            ("3", "string(t.gpus * 2) + 'x' == '6x' && type(t.gpus + 1) == type(1)", "passes"),
+            ("3", "size(job) == 5 && size(t) == 9 && [t].exists_one(groups, groups.gpus == 3)", "passes"),
+        ] {
+            let file = format!("tasks: {{t: {{run: x, resources: {{gpus: {gpus}}}}}}}");
+            assert_verdict(&check(&format!("tasks.all(t, {rule})"), job(&file)), expected);
+        }
+    }
+
+    #[test]
     fn queue_rule_sees_each_image_that_will_run() {
         for (image, more, expected) in [
             ("{{ params.good }}", "", "passes"),
