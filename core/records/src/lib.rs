@@ -13,4 +13,4 @@ mod record;
 mod records_test;
 pub mod report;
 
-pub use record::JobRecord;
+pub use record::{JobRecord, QueueCost};

@@ -4,7 +4,7 @@ use muster_documents::{ClassesDoc, CostRowDoc, SlurmJobDoc};
 use muster_model::cost::accounting::amount::{PER_GPU_SECOND, PER_MICRO_USD, PER_WORKER_MS};
 use muster_model::cost::accounting::{Amount, Amounts, Class};
 use muster_model::cost::month::Month;
-use muster_model::cost::record::{MonthBooks, RecordFacts};
+use muster_model::cost::record::{MonthBooks, QueueBooks, RecordFacts};
 use muster_model::ids::JobId;
 use muster_model::values::rfc3339::rfc3339;
 use serde::{Deserialize, Serialize};
@@ -56,6 +56,43 @@ pub struct JobRecord {
     pub partial: bool,
     /// A [`SlurmJobDoc`], only in the last month. The rows of an array are in a file of their own.
     pub slurm: Option<String>,
+    /// Always has an entry for `queue`, so that DuckDB infers its type. Lines from 0.4.0 lack it.
+    #[serde(default)]
+    pub cost_by_queue: Vec<QueueCost>,
+}
+
+/// The part of a record's cost in one queue. Its fields are those of [`JobRecord`].
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+pub struct QueueCost {
+    pub queue: String,
+    pub gpu_hours: f64,
+    pub usd: f64,
+    pub unpriced_seconds: f64,
+    pub cpu_seconds: f64,
+    pub cpu_share_usd: f64,
+    pub cpu_share_unpriced_seconds: f64,
+}
+
+impl QueueCost {
+    fn of(books: QueueBooks) -> Self {
+        Self {
+            queue: books.queue,
+            gpu_hours: books.amount.gpu_seconds() / 3_600.0,
+            usd: usd(&books.amount),
+            unpriced_seconds: books.amount.unpriced_seconds(),
+            cpu_seconds: books.cpus.gpu_seconds(),
+            cpu_share_usd: usd(&books.cpus),
+            cpu_share_unpriced_seconds: books.cpus.unpriced_seconds(),
+        }
+    }
+
+    fn books(&self) -> QueueBooks {
+        QueueBooks {
+            queue: self.queue.clone(),
+            amount: amount(self.gpu_hours * 3_600.0, self.usd, self.unpriced_seconds),
+            cpus: amount(self.cpu_seconds, self.cpu_share_usd, self.cpu_share_unpriced_seconds),
+        }
+    }
 }
 
 impl JobRecord {
@@ -103,6 +140,7 @@ impl JobRecord {
             cpu_share_usd: usd(&books.cpus),
             cpu_share_unpriced_seconds: books.cpus.unpriced_seconds(),
             partial: facts.is_partial,
+            cost_by_queue: books.by_queue(&facts.queue).into_iter().map(QueueCost::of).collect(),
             ..Self::default()
         }
     }
@@ -143,7 +181,9 @@ impl JobRecord {
         // Reports have only the sum of the time without a price, so its class does not matter.
         amounts.add(Class::Useful, amount(0.0, 0.0, self.unpriced_seconds));
         let cpus = amount(self.cpu_seconds, self.cpu_share_usd, self.cpu_share_unpriced_seconds);
-        MonthBooks { month, pool: self.pool.clone(), amounts, cpus }
+        let former = self.cost_by_queue.iter().filter(|part| part.queue != self.queue);
+        let former_queues = former.map(QueueCost::books).collect();
+        MonthBooks { month, pool: self.pool.clone(), amounts, cpus, former_queues }
     }
 
     pub(crate) fn cost_row(&self) -> CostRowDoc {

@@ -97,3 +97,26 @@ fn job_record_has_the_use_over_all_samples() {
     assert_eq!((record.gpu_utilization, record.memory_peak), (Some(0.75), None));
     assert_eq!(record.details().unwrap(), Some(doc));
 }
+
+#[test]
+fn job_record_has_the_cost_of_each_queue_of_a_moved_job() {
+    let mut facts = facts();
+    let hour = facts.months[1].amounts.total();
+    for queue in ["research", "short", "empty"] {
+        facts.months[1].leave(queue);
+        if queue != "short" {
+            facts.months[1].amounts.add(Class::Useful, hour);
+        }
+    }
+    let record = JobRecord::all_of(JobId(7), &facts).remove(1);
+    let parts: Vec<_> = record.cost_by_queue.iter().map(|it| (&*it.queue, it.gpu_hours, it.usd)).collect();
+    assert_eq!(parts, [("research", 2.0, 4.0), ("short", 1.0, 2.0)]);
+    assert_eq!(record.books(Month(202_612)).former_queues, facts.months[1].former_queues[1..]);
+}
+
+#[test]
+fn job_record_without_the_cost_by_queue_is_read() {
+    let mut line = serde_json::json!(JobRecord::default());
+    assert!(line.as_object_mut().unwrap().remove("cost_by_queue").is_some());
+    assert_eq!(parse(line.to_string().as_bytes()).unwrap(), [JobRecord::default()]);
+}

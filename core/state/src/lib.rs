@@ -48,7 +48,7 @@ pub use jobs::after::index_state;
 pub use jobs::job::{Job, Phase, TaskRun, indices};
 pub use jobs::server_waits::ServerProbe;
 pub use queues::Queues;
-pub use queues::default_times::fill_times;
+pub use queues::default_times::{fill_times, refill_times};
 pub use restore::RestoreError;
 pub use rows::{Admission, Changes, History, Row};
 pub use services::routing::Routing;

@@ -104,7 +104,9 @@ inputs! {
         pub time: Option<String>,
         /// The longest `timeout`.
         pub max_time: Option<String>,
-        /// A CEL expression over `job` and `tasks` that each job has to satisfy.
+        /// How long the grace of a task may last beyond `max_time`. Default: `1h`.
+        pub max_grace: Option<String>,
+        /// A CEL expression over `job`, `tasks` and `groups` that each job has to satisfy.
         pub require: Option<String>,
         /// What a user reads when `require` refuses a job.
         pub require_message: Option<String>,

@@ -54,7 +54,10 @@ pub struct Args {
     /// Longest time limit of a task. Replicas of services are exempt.
     #[arg(long, value_name = "TIME")]
     max_time: Option<String>,
-    /// CEL expression over `job` and `tasks` that each job has to satisfy, as in `has(job.labels.team)`.
+    /// How long the grace of a task may last beyond --max-time. Default: 1h.
+    #[arg(long, value_name = "TIME")]
+    max_grace: Option<String>,
+    /// CEL expression over `job`, `tasks` and `groups` that each job has to satisfy, as in `job.gpus <= 64`.
     #[arg(long, value_name = "EXPRESSION")]
     require: Option<String>,
     /// What a user reads when --require refuses a job.
@@ -182,6 +185,7 @@ impl Args {
             strict: self.strict.clone(),
             time: self.time.clone(),
             max_time: self.max_time.clone(),
+            max_grace: self.max_grace.clone(),
             require: self.require.clone(),
             require_message: self.require_message.clone(),
         }

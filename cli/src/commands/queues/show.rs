@@ -17,7 +17,7 @@ use std::fmt::Write;
 /// Settings that a queue does not get from the queue above it.
 const NOT_INHERITED: [&str; 1] = ["user_jobs"];
 /// Settings that combine with those above, so the text has the result from the member instead.
-const COMBINED: [&str; 4] = ["time", "max_time", "require", "require_message"];
+const COMBINED: [&str; 5] = ["time", "max_time", "max_grace", "require", "require_message"];
 
 /// Shows one queue: its share of the cluster, its quotas and its other settings.
 #[derive(Debug, clap::Args)]
@@ -104,6 +104,7 @@ fn text(queue: &QueueDoc, all: &QueuesDoc) -> String {
         settings.map(|(name, value)| format!("{}: {value}\n", name.replace('_', " "))).collect();
     settings.extend(queue.time_ms.map(|ms| format!("time: {}\n", Millis(ms))));
     settings.extend(queue.max_time_ms.map(|ms| format!("max time: {}\n", Millis(ms))));
+    settings.extend(queue.max_grace_ms.map(|ms| format!("max grace: {}\n", Millis(ms))));
     for rule in &queue.rules {
         settings.push(format!("require: {}\n", rule.expression));
         settings.extend(rule.message.as_ref().map(|text| format!("require message: {text}\n")));

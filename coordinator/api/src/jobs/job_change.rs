@@ -14,6 +14,7 @@ use muster_model::jobs::job_change::{JobChange, JobUpdate};
 use muster_model::reply::Rejection;
 use muster_node::error::ApiError;
 use muster_proto::convert::TargetName;
+use muster_security::access::call;
 use muster_state::State;
 use serde_json::json;
 
@@ -112,6 +113,7 @@ impl Service {
         if let JobChange::Update(update) = &mut change {
             update.may_extend = self.forward.read(|state| admission::is_extension(state, &target, update));
         }
+        let mut warnings = Vec::new();
         // A repeated request gets its first reply.
         if let JobChange::Update(update) = &change
             && self.forward.read(|state| state.answer_to(&request).is_none())
@@ -120,12 +122,15 @@ impl Service {
             self.forward.read(|state| admission::warn_of_shorter_peer(state, &target, update));
             rules::enforce(self.forward.read(|state| admission::update_check(state, &target, update)))
                 .await?;
+            warnings = self.update_warnings(&target, update);
         }
         if let Some(signal) = change.signal() {
             return Ok(changed(&self.send_signal(request, target, signal, change).await?));
         }
         let command = Command::ChangeJob { request, target, change: Box::new(change) };
-        Ok(changed(&self.forward.one(command).await?))
+        let reply = self.forward.one(command).await?;
+        warnings.into_iter().for_each(call::warn);
+        Ok(changed(&reply))
     }
 
     fn check_update(&self, target: &Target, update: &JobUpdate) -> Result<(), ApiError> {

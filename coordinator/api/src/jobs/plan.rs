@@ -52,6 +52,7 @@ impl Service {
         }
         self.refuse_impossible(&spec)?;
         let (mut spec, _) = self.encode_job(spec).await?;
+        let of_times = self.time_warnings(&spec);
         let forecast_micro_usd = self.forecast(&spec);
         let limits = self.forward.read(|state| state.queue_settings().specs().time_limits(&spec.queue));
         fill_times(limits, &mut spec);
@@ -93,7 +94,8 @@ impl Service {
             let is_seen = |id: &JobId| state.job(*id).is_some_and(|job| sees_queue(state, &job.spec.queue));
             let (seen, hidden): (Vec<JobId>, Vec<JobId>) = estimates.forecast.preempted().partition(is_seen);
             let workers: Vec<_> = state.workers().map(|worker| &worker.spec).collect();
-            let warnings = request_warnings(state, &job.spec, |queue| sees_queue(state, queue));
+            let mut warnings = request_warnings(state, &job.spec, |queue| sees_queue(state, queue));
+            warnings.extend(of_times);
             let on_spare = |(no, task): (u32, &PlannedTaskDoc)| {
                 let is_spare = |id: &WorkerId| state.ledger().meter(*id).is_some_and(|it| it.spare.is_some());
                 let planned = estimates.forecast.planned_workers(TaskNo(no));

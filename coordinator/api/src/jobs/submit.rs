@@ -244,6 +244,7 @@ impl Service {
         self.refuse_impossible(spec)?;
         let mut warnings =
             self.forward.read(|state| request_warnings(state, spec, |queue| sees_queue(state, queue)));
+        warnings.extend(self.time_warnings(spec));
         warnings
             .extend(self.forward.read(|state| super::ignored::check(state, spec)).map_err(ApiError::Spec)?);
         Ok(warnings)

@@ -18,8 +18,7 @@ use muster_model::services::service::ServiceId;
 use muster_model::values::duration::Millis;
 use muster_node::error::ApiError;
 use muster_security::access::call;
-use muster_state::fill_times;
-use muster_state::{Job, State};
+use muster_state::{Job, State, fill_times, refill_times};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -55,8 +54,8 @@ pub(crate) fn shorten_copy(state: &State, spec: &mut JobSpec) -> Option<String> 
     limits.shorten(spec).then(|| format!("the time limit is now {max}, the maximum of queue {}", spec.queue))
 }
 
-/// The warning for the rerun of a job that has timed out below today's default. Its limit may be an earlier
-/// default or the user's choice, so it stays.
+/// The warning for the rerun of a job that has timed out below today's default. Only a move to another
+/// queue replaces a default, so its limit stays.
 pub(crate) fn outdated_time(state: &State, job: &Job) -> Option<String> {
     let default_ms = state.queue_settings().specs().time_limits(&job.spec.queue).default_ms?;
     if job.first_failure != Some(Cause::Timeout) {
@@ -105,7 +104,7 @@ pub(crate) fn update_check(state: &State, target: &Target, update: &JobUpdate) -
     let moves = *queue != job.spec.queue;
     let mut spec = update.applied_to(&job.spec, &tasks_of(job, target));
     if moves && update.timeout_ms.is_none() {
-        fill_times(specs.time_limits(queue), &mut spec);
+        refill_times(specs.time_limits(queue), &mut spec);
     }
     let check =
         RuleCheck::new(state, specs, Arc::new(spec), &job.user, format!("this update of job {}", job.id))?;
@@ -121,7 +120,7 @@ pub(crate) fn update_check(state: &State, target: &Target, update: &JobUpdate) -
     Some(if moves { check } else { check.only_for(fields.into_iter().flatten().collect()) })
 }
 
-fn tasks_of(job: &Job, target: &Target) -> Vec<TaskNo> {
+pub(super) fn tasks_of(job: &Job, target: &Target) -> Vec<TaskNo> {
     target.task.map_or_else(|| (0..job.spec.tasks.len() as u32).map(TaskNo).collect(), |no| vec![no])
 }
 

@@ -7,7 +7,7 @@ use super::rules::{RuleCache, RuleCheck};
 use crate::service::Service;
 use muster_job_file::{Format, load};
 use muster_model::queues::Specs;
-use muster_model::queues::queue::{ALL_QUEUES, QueueChange, QueueSetting};
+use muster_model::queues::queue::{ALL_QUEUES, QueueChange, QueueFault, QueueSetting};
 use muster_model::values::duration::Millis;
 use muster_node::error::ApiError;
 use muster_state::State;
@@ -19,8 +19,8 @@ const CHECKED_MAX: usize = 10_000;
 
 /// Whether the setting is a time limit or a rule. Members of 0.3.0 cannot read these.
 pub(super) fn is_site_limit(setting: &QueueSetting) -> bool {
-    use QueueSetting::{MaxTime, Require, RequireMessage, Time};
-    matches!(setting, Time(_) | MaxTime(_) | Require(_) | RequireMessage(_))
+    use QueueSetting::{MaxGrace, MaxTime, Require, RequireMessage, Time};
+    matches!(setting, Time(_) | MaxTime(_) | MaxGrace(_) | Require(_) | RequireMessage(_))
 }
 
 /// The first of these warnings, and the number of the others.
@@ -39,7 +39,16 @@ struct LimitChange {
 
 impl LimitChange {
     fn has_new_maximum(&self, queue: &str) -> bool {
-        self.before.time_limits(queue).max_ms != self.after.time_limits(queue).max_ms
+        let before = self.before.time_limits(queue);
+        let after = self.after.time_limits(queue);
+        before.max_ms != after.max_ms || before.max_grace_ms != after.max_grace_ms
+    }
+
+    /// A warning if the queue has a longest grace of its own, and no time from which it counts.
+    fn unused_grace(&self, queue: &str) -> Option<String> {
+        self.after.get(queue)?.max_grace_ms?;
+        let warning = "--max-grace only has an effect in queues with a --max-time";
+        self.after.time_limits(queue).max_ms.is_none().then(|| warning.to_owned())
     }
 
     fn has_new_rules(&self, queue: &str) -> bool {
@@ -61,6 +70,9 @@ impl LimitChange {
         first_of(jobs.filter_map(|job| {
             let limits = self.after.time_limits(&job.spec.queue);
             let fault = limits.fault(&job.spec, |no, _| job.task(no).outcome().is_none())?;
+            if matches!(fault, QueueFault::LongGrace { .. }) {
+                return Some(format!("job {} continues: {fault}", job.id));
+            }
             let max = Millis(limits.max_ms?);
             Some(format!("job {0} continues: {fault}; to limit it: muster update {0} --time {max}", job.id))
         }))
@@ -93,6 +105,7 @@ impl Service {
         let Ok(after) = self.forward.read(|state| state.queues_after(change)) else { return Ok(Vec::new()) };
         let change = LimitChange { before, after };
         let mut warnings = change.looser_queues(queue);
+        warnings.extend(change.unused_grace(queue));
         warnings.extend(self.way_around(&change.after, settings));
         if !change.has_new_maximum(queue) && !change.has_new_rules(queue) {
             return Ok(warnings);

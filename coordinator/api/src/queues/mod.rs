@@ -7,6 +7,7 @@ mod limit_warnings;
 pub(crate) mod namespaces;
 pub(crate) mod reservations;
 pub(crate) mod rules;
+pub(crate) mod time_warnings;
 pub(crate) mod written;
 
 use crate::service::Service;

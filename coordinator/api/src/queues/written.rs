@@ -5,6 +5,7 @@ use super::namespaces::foreign_parent;
 use crate::service::Service;
 use muster_calls::queues::{QueueUpdate, ReservationRequest};
 use muster_documents::QueueChangeDoc;
+use muster_expr::rule::JobRule;
 use muster_model::command::Request;
 use muster_model::queues::queue::{ALL_QUEUES, Counted, QueueChange, QueueSetting};
 use muster_model::queues::queue_order::QueueOrder;
@@ -35,7 +36,9 @@ impl Service {
     ) -> Result<QueueChangeDoc, ApiError> {
         let settings = settings(asked)?;
         let has_site_limit = settings.iter().any(super::limit_warnings::is_site_limit);
-        if has_site_limit {
+        if settings.iter().any(needs_version_5) {
+            muster_node::compat::versions::check_version_5(&self.forward).await?;
+        } else if has_site_limit {
             muster_node::compat::versions::check_version_4(&self.forward).await?;
         }
         let mut doc = self.change_queue(by, QueueChange::Set { queue, settings }, dry_run).await?;
@@ -52,6 +55,17 @@ impl Service {
             doc.warnings.extend(self.forward.read(|state| foreign_parent(state, &doc.queue, parent)));
         }
         Ok(doc)
+    }
+}
+
+/// Whether a member of 0.4.0 could not read the setting, or would refuse every job because of it.
+fn needs_version_5(setting: &QueueSetting) -> bool {
+    match setting {
+        QueueSetting::MaxGrace(_) => true,
+        QueueSetting::Require(Some(rule)) => {
+            JobRule::compile(&rule.expression).is_ok_and(|it| it.reads_sizes())
+        }
+        _ => false,
     }
 }
 
@@ -93,6 +107,9 @@ fn settings(asked: &QueueUpdate) -> Result<Vec<QueueSetting>, ApiError> {
     }
     if let Some(text) = &asked.max_time {
         all.push(QueueSetting::MaxTime(given(text, run_time)?));
+    }
+    if let Some(text) = &asked.max_grace {
+        all.push(QueueSetting::MaxGrace(given(text, run_time)?));
     }
     if let Some(text) = &asked.require {
         all.push(QueueSetting::Require(given(text, super::rules::requirement)?));

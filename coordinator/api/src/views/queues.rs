@@ -58,6 +58,7 @@ fn settings(spec: &QueueSpec) -> BTreeMap<String, String> {
         ("strict", spec.strict.map(on)),
         ("time", spec.time_ms.map(time)),
         ("max_time", spec.max_time_ms.map(time)),
+        ("max_grace", spec.max_grace_ms.map(time)),
         ("require", spec.require.as_ref().map(|rule| rule.expression.clone())),
         ("require_message", spec.require_message.clone()),
     ];
@@ -132,6 +133,7 @@ fn queues(state: &State) -> Vec<QueueDoc> {
             settings: settings(spec),
             time_ms: times.default_ms,
             max_time_ms: times.max_ms,
+            max_grace_ms: times.max_grace_ms,
             rules: rules
                 .map(|rule| QueueRuleDoc { expression: rule.requirement.expression, message: rule.message })
                 .collect(),

@@ -28,6 +28,7 @@ impl queues_server::Queues for Grpc {
                 strict: it.strict,
                 time: it.time,
                 max_time: it.max_time,
+                max_grace: it.max_grace,
                 require: it.require,
                 require_message: it.require_message,
                 quota: Some(it.quota),

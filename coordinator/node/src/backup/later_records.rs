@@ -70,32 +70,32 @@ impl LaterRecords {
             {
                 // Both sides are records, so that they are rounded alike.
                 let own = JobRecord::all_of(id, facts).into_iter().find(|own| own.month == record.month);
-                let booked = own.unwrap_or_default().books(month);
-                self.book(Some(id), record, &lost_since(&booked, record.books(month)));
+                self.book(Some(id), record, &lost_since(&own.unwrap_or_default(), record, month));
             }
         }
     }
 
     fn book(&mut self, job: Option<JobId>, record: &JobRecord, books: &MonthBooks) {
-        if books.amounts.total().is_none() && books.cpus.is_none() {
-            return;
-        }
         // The cost counts even if its labels cannot be read.
         let labels: BTreeMap<String, String> = serde_json::from_str(&record.labels).unwrap_or_default();
-        let account = AccountKey {
-            month: books.month,
-            pool: books.pool.clone(),
-            queue: record.queue.clone(),
-            user: record.user.clone(),
-            labels: bounded(&labels, true),
-        };
-        let cost = self.costs.entry((job, account.clone())).or_insert(RecordedCost {
-            job,
-            account,
-            ..RecordedCost::default()
-        });
-        cost.amounts.add_all(&books.amounts);
-        cost.cpus += books.cpus;
+        // A record has the sums by class and by queue, but not the classes of each queue.
+        let mut amounts = books.amounts;
+        for part in books.by_queue(&record.queue).into_iter().filter(|part| !part.is_none()) {
+            let account = AccountKey {
+                month: books.month,
+                pool: books.pool.clone(),
+                queue: part.queue,
+                user: record.user.clone(),
+                labels: bounded(&labels, true),
+            };
+            let cost = self.costs.entry((job, account.clone())).or_insert(RecordedCost {
+                job,
+                account,
+                ..RecordedCost::default()
+            });
+            cost.amounts.add_all(&amounts.take(part.amount));
+            cost.cpus += part.cpus;
+        }
     }
 
     /// The commands that book the costs.
@@ -112,11 +112,51 @@ fn may_have_changed(state: &State, file: RecordFile) -> bool {
 }
 
 /// What a job of the backup has spent since. It is lost work, because the new cluster lacks its results.
-fn lost_since(booked: &MonthBooks, mut recorded: MonthBooks) -> MonthBooks {
+fn lost_since(own: &JobRecord, record: &JobRecord, month: Month) -> MonthBooks {
+    let booked = own.books(month);
+    let mut recorded = record.books(month);
     let mut lost = recorded.amounts.total();
     lost -= booked.amounts.total();
     recorded.amounts = Amounts::default();
     recorded.amounts.add(Class::Lost, lost);
     recorded.cpus -= booked.cpus;
+    let known = booked.by_queue(&own.queue);
+    for part in &mut recorded.former_queues {
+        if let Some(before) = known.iter().find(|before| before.queue == part.queue) {
+            part.subtract(before);
+        }
+    }
     recorded
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_records::QueueCost;
+
+    /// A record with these GPU-hours in each queue. The job is in the last one.
+    fn record(hours: &[(&str, f64)]) -> JobRecord {
+        let mut record = JobRecord::default();
+        for (queue, gpu_hours) in hours.iter().copied() {
+            queue.clone_into(&mut record.queue);
+            record.gpu_seconds_by_class.useful += gpu_hours * 3_600.0;
+            record.cost_by_queue.push(QueueCost {
+                queue: queue.to_owned(),
+                gpu_hours,
+                ..QueueCost::default()
+            });
+        }
+        record
+    }
+
+    #[test]
+    fn job_record_after_a_backup_is_booked_in_each_queue() {
+        let recorded = record(&[("short", 3.0), ("long", 4.0)]);
+        let books = lost_since(&record(&[("short", 1.0)]), &recorded, Month(202_611));
+        let mut later = LaterRecords::default();
+        later.book(Some(JobId(1)), &recorded, &books);
+        let hours = |cost: &RecordedCost| cost.amounts.of(Class::Lost).gpu_seconds() / 3_600.0;
+        let costs: Vec<_> = later.costs.values().map(|it| (it.account.queue.as_str(), hours(it))).collect();
+        assert_eq!(costs, [("long", 4.0), ("short", 2.0)]);
+    }
 }

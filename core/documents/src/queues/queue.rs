@@ -51,6 +51,9 @@ pub struct QueueDoc {
     /// The longest `timeout`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_time_ms: Option<u64>,
+    /// How long a grace may last beyond `max_time_ms`. Absent for the default of one hour.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_grace_ms: Option<u64>,
     /// A job has to satisfy all of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rules: Vec<QueueRuleDoc>,

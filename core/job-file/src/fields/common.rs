@@ -166,6 +166,7 @@ impl<'a> Commons<'a> {
             artifacts: None,
             late: None,
             group: None,
+            has_default_time: false,
             mlflow: task.mlflow.and_then(policy::MlflowFile::mode),
             deploy,
         };

@@ -151,6 +151,10 @@ rules! {
         saves_are_graded,
         /// A cancelled attempt stores its last save also without `strict`, and a rerun includes it meanwhile.
         cancels_keep_saves,
+        /// A task remembers that its time limit is from its queue, and gets that of the next one when it moves.
+        default_times_follow_queues,
+        /// The books of a job have the cost in each queue that it has left.
+        books_keep_former_queues,
     }
 }
 

@@ -19,9 +19,63 @@ pub struct MonthBooks {
     pub amounts: Amounts,
     /// See [`super::accounting::Account::cpus`].
     pub cpus: Amount,
+    /// The parts of this cost in queues that the job has left. The rest belongs to its current queue.
+    pub former_queues: Vec<QueueBooks>,
+}
+
+/// The part of a job's cost in one month that belongs to one queue. It has no classes, because work can be
+/// rebooked as lost after the job has left.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Stored)]
+pub struct QueueBooks {
+    pub queue: String,
+    pub amount: Amount,
+    /// See [`super::accounting::Account::cpus`].
+    pub cpus: Amount,
+}
+
+impl QueueBooks {
+    /// Whether it has no cost.
+    #[must_use]
+    pub fn is_none(&self) -> bool {
+        self.amount.is_none() && self.cpus.is_none()
+    }
+
+    /// Takes another part away.
+    pub fn subtract(&mut self, other: &Self) {
+        self.amount -= other.amount;
+        self.cpus -= other.cpus;
+    }
+
+    /// Adds it to a list with one entry for each queue.
+    pub fn add_to(self, all: &mut Vec<Self>) {
+        match all.iter_mut().find(|known| known.queue == self.queue) {
+            Some(known) => {
+                known.amount += self.amount;
+                known.cpus += self.cpus;
+            }
+            None => all.push(self),
+        }
+    }
 }
 
 impl MonthBooks {
+    /// The cost in each queue of a job that is in `current`. That queue has an entry also without a cost.
+    #[must_use]
+    pub fn by_queue(&self, current: &str) -> Vec<QueueBooks> {
+        let mut rest =
+            QueueBooks { queue: current.to_owned(), amount: self.amounts.total(), cpus: self.cpus };
+        self.former_queues.iter().for_each(|former| rest.subtract(former));
+        let mut all = self.former_queues.clone();
+        rest.add_to(&mut all);
+        all
+    }
+
+    /// The job leaves this queue, which keeps the cost that it has had so far.
+    pub fn leave(&mut self, queue: &str) {
+        self.former_queues = self.by_queue(queue);
+        self.former_queues.retain(|part| !part.is_none());
+    }
+
     /// The entry of a month in a list that is sorted by month. Adds it if it is missing.
     pub fn entry<'a>(all: &'a mut Vec<Self>, month: Month, pool: &str) -> &'a mut Self {
         let at = all.partition_point(|books| books.month < month);

@@ -115,6 +115,7 @@ impl JobUpdate {
         if let Some(timeout_ms) = self.timeout_ms {
             common.timeout_ms = timeout_ms;
             common.process.has_no_end = timeout_ms.is_none();
+            common.has_default_time = false;
         }
         let resources = &mut common.resources;
         resources.memory = self.memory.unwrap_or(resources.memory);

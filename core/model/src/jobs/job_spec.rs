@@ -266,6 +266,9 @@ pub struct TaskCommon {
     pub mlflow: Option<crate::automation::mlflow::RunMode>,
     #[serde(skip)]
     pub group: Option<crate::training::group::GroupRole>,
+    /// Whether the queue has set the time limit, because the task has none of its own.
+    #[serde(skip)]
+    pub has_default_time: bool,
 }
 
 impl TaskCommon {

@@ -214,6 +214,9 @@ pub enum QueueSetting {
     /// What a user reads when the rule refuses a job.
     #[serde(skip)]
     RequireMessage(Option<String>),
+    /// How long an attempt may run beyond the longest `timeout`, ms.
+    #[serde(skip)]
+    MaxGrace(Option<u64>),
 }
 
 /// The settings of a queue.
@@ -240,6 +243,7 @@ pub struct QueueSpec {
     pub strict: Option<bool>,
     pub time_ms: Option<u64>,
     pub max_time_ms: Option<u64>,
+    pub max_grace_ms: Option<u64>,
     pub require: Option<Requirement>,
     pub require_message: Option<String>,
 }
@@ -268,6 +272,7 @@ impl Default for QueueSpec {
             strict: None,
             time_ms: None,
             max_time_ms: None,
+            max_grace_ms: None,
             require: None,
             require_message: None,
         }
@@ -318,6 +323,7 @@ impl QueueSpec {
             QueueSetting::Slice(slice_ms) => self.slice_ms = slice_ms,
             QueueSetting::Time(ms) => self.time_ms = ms,
             QueueSetting::MaxTime(ms) => self.max_time_ms = ms,
+            QueueSetting::MaxGrace(ms) => self.max_grace_ms = ms,
             QueueSetting::Require(require) => {
                 if require != self.require {
                     self.require_message = None;
@@ -359,6 +365,7 @@ impl QueueSpec {
         all.extend(self.strict.map(|on| QueueSetting::Strict(Some(on))));
         all.extend(self.time_ms.map(|ms| QueueSetting::Time(Some(ms))));
         all.extend(self.max_time_ms.map(|ms| QueueSetting::MaxTime(Some(ms))));
+        all.extend(self.max_grace_ms.map(|ms| QueueSetting::MaxGrace(Some(ms))));
         all.extend(self.require.clone().map(|rule| QueueSetting::Require(Some(rule))));
         all.extend(self.require_message.clone().map(|text| QueueSetting::RequireMessage(Some(text))));
         all
@@ -496,10 +503,10 @@ pub enum QueueFault {
     TooLong { queue: String, task: String, timeout_ms: Option<u64>, max_ms: u64 },
     #[error(
         "with its grace of {}, task {task:?} can run over {} longer than the {} that queue {queue:?} allows",
-        Millis(*grace_ms), Millis(OVERTIME_MS), Millis(*max_ms)
+        Millis(*grace_ms), Millis(max_grace_ms.unwrap_or(OVERTIME_MS)), Millis(*max_ms)
     )]
     #[serde(skip)]
-    LongGrace { queue: String, task: String, grace_ms: u64, max_ms: u64 },
+    LongGrace { queue: String, task: String, grace_ms: u64, max_ms: u64, max_grace_ms: Option<u64> },
     /// `subject` is as in `the job` or `revision 2 of service web`.
     #[error("queue {queue:?} refuses {subject}: {why}")]
     #[serde(skip)]

@@ -4,12 +4,12 @@
 use super::queue::{ALL_QUEUES, QueueFault, QueueSpec};
 use super::specs::Specs;
 use crate::ids::TaskNo;
-use crate::jobs::job_spec::{JobSpec, TaskCommon, TaskSpec};
+use crate::jobs::job_spec::{JobSpec, StopSpec, TaskCommon, TaskSpec};
 use crate::values::duration::Millis;
 use muster_format::Stored;
 
-/// How far a grace period may reach beyond the longest time, ms. An hour is enough for a large save. Without
-/// a bound, a task could ignore its signal and run on.
+/// How far a grace period may reach beyond the longest time by default, ms. An hour is enough for a large save.
+/// Without a bound, a task could ignore its signal and run on.
 pub const OVERTIME_MS: u64 = 3_600_000;
 /// The shortest default and maximum, ms. Slurm's commands show seconds.
 const TIME_MIN_MS: u64 = 1_000;
@@ -19,7 +19,7 @@ const MESSAGE_MAX: usize = 1_000;
 /// What a job has to satisfy.
 #[derive(Debug, Clone, PartialEq, Eq, Stored)]
 pub struct Requirement {
-    /// CEL over `job` and `tasks`.
+    /// CEL over `job`, `tasks` and `groups`.
     pub expression: String,
     /// Stored, because `apply` parses no expression.
     pub reads_images: bool,
@@ -38,6 +38,14 @@ pub struct TimeLimits {
     /// For tasks without a `timeout`. It is set if `max_ms` is, and not longer.
     pub default_ms: Option<u64>,
     pub max_ms: Option<u64>,
+    /// How far a grace period may reach beyond `max_ms`. `None` for [`OVERTIME_MS`].
+    pub max_grace_ms: Option<u64>,
+}
+
+/// Whether a queue cuts a grace that is too long for it, instead of refusing the job. Most tasks have the default
+/// grace without asking for it. A longer one is what a save needs, so only its user can shorten it.
+fn has_plain_grace(common: &TaskCommon) -> bool {
+    common.stop.grace_ms <= StopSpec::default().grace_ms
 }
 
 /// Whether time limits count for the task. They do not for services and plain approvals.
@@ -66,7 +74,30 @@ impl TimeLimits {
     /// The limits for these settings. As in Slurm, the maximum stands in for a missing default.
     #[must_use]
     pub fn new(default_ms: Option<u64>, max_ms: Option<u64>) -> Self {
-        Self { default_ms: default_ms.into_iter().chain(max_ms).min(), max_ms }
+        Self { default_ms: default_ms.into_iter().chain(max_ms).min(), max_ms, max_grace_ms: None }
+    }
+
+    /// The longest time from the start of an attempt to the end of its grace.
+    fn longest_ms(self) -> Option<u64> {
+        self.max_ms.map(|ms| ms.saturating_add(self.max_grace_ms.unwrap_or(OVERTIME_MS)))
+    }
+
+    /// The grace that the queue leaves to a task, if it cuts it. An extended task and a service keep theirs.
+    #[must_use]
+    pub fn cut_grace_ms(self, common: &TaskCommon) -> Option<u64> {
+        let timeout_ms =
+            common.timeout_ms.filter(|ms| Some(*ms) <= self.max_ms && common.deploy.is_none())?;
+        let left_ms = self.longest_ms()? - timeout_ms;
+        (has_plain_grace(common) && left_ms < common.stop.grace_ms).then_some(left_ms)
+    }
+
+    /// Gives each task the result of [`Self::cut_grace_ms`].
+    pub fn cut_graces(self, job: &mut JobSpec) {
+        for common in &mut job.commons {
+            if let Some(ms) = self.cut_grace_ms(common) {
+                common.stop.grace_ms = ms;
+            }
+        }
     }
 
     /// Gives a limit to the tasks that have asked for none.
@@ -101,7 +132,7 @@ impl TimeLimits {
         (0..).map(TaskNo).zip(&job.tasks).find_map(|(no, task)| {
             let common = job.common(task);
             let is_long = common.timeout_ms.is_none_or(|ms| ms > max_ms);
-            let has_long_grace = common.longest_ms() > Some(max_ms.saturating_add(OVERTIME_MS));
+            let has_long_grace = !has_plain_grace(common) && common.longest_ms() > self.longest_ms();
             if !((is_long || has_long_grace) && is_timed(job, task) && is_checked(no, common)) {
                 return None;
             }
@@ -110,7 +141,13 @@ impl TimeLimits {
             Some(if is_long {
                 QueueFault::TooLong { queue, task, timeout_ms: common.timeout_ms, max_ms }
             } else {
-                QueueFault::LongGrace { queue, task, grace_ms: common.stop.grace_ms, max_ms }
+                QueueFault::LongGrace {
+                    queue,
+                    task,
+                    grace_ms: common.stop.grace_ms,
+                    max_ms,
+                    max_grace_ms: self.max_grace_ms,
+                }
             })
         })
     }
@@ -122,11 +159,12 @@ impl Specs {
         self.above(queue).map(|(_, spec)| spec).chain(self.get(ALL_QUEUES).map(|spec| &**spec))
     }
 
-    /// The nearest default, and the shortest maximum.
+    /// The nearest default, and the shortest maximum and grace.
     #[must_use]
     pub fn time_limits(&self, queue: &str) -> TimeLimits {
         let max_ms = self.levels(queue).filter_map(|spec| spec.max_time_ms).min();
-        TimeLimits::new(self.inherited(queue, |spec| spec.time_ms), max_ms)
+        let max_grace_ms = self.levels(queue).filter_map(|spec| spec.max_grace_ms).min();
+        TimeLimits { max_grace_ms, ..TimeLimits::new(self.inherited(queue, |spec| spec.time_ms), max_ms) }
     }
 
     /// All rules that a job in the queue has to satisfy, the queue's own first.
@@ -179,7 +217,9 @@ impl QueueSpec {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::queues::queue::QueueSetting::{self, MaxTime, Parent, Require, RequireMessage, Time};
+    use crate::queues::queue::QueueSetting::{
+        self, MaxGrace, MaxTime, Parent, Require, RequireMessage, Time,
+    };
     use std::sync::Arc;
 
     fn require(expression: &str) -> QueueSetting {
@@ -190,9 +230,9 @@ mod tests {
     fn site_limits_of_a_child_are_never_looser() {
         let mut specs = Specs::default();
         for (name, settings) in [
-            (ALL_QUEUES, vec![MaxTime(Some(9_000)), require("a")]),
+            (ALL_QUEUES, vec![MaxTime(Some(9_000)), MaxGrace(Some(500)), require("a")]),
             ("lab", vec![Time(Some(2_000)), MaxTime(Some(5_000))]),
-            ("plain", vec![Parent("lab".into())]),
+            ("plain", vec![Parent("lab".into()), MaxGrace(Some(900))]),
             ("loose", vec![Parent("lab".into()), Time(Some(7_000)), MaxTime(Some(8_000)), require("b")]),
         ] {
             specs.put(name.to_owned(), Some(Arc::new(QueueSpec::of(&settings))));
@@ -200,7 +240,8 @@ mod tests {
         for (queue, default_ms, max_ms) in
             [("new", 9_000, 9_000), ("plain", 2_000, 5_000), ("loose", 5_000, 5_000)]
         {
-            let expected = TimeLimits { default_ms: Some(default_ms), max_ms: Some(max_ms) };
+            let expected =
+                TimeLimits { default_ms: Some(default_ms), max_ms: Some(max_ms), max_grace_ms: Some(500) };
             assert_eq!(specs.time_limits(queue), expected, "{queue}");
         }
         let rules = specs.job_rules("loose").into_iter().map(|rule| rule.requirement.expression);
@@ -210,7 +251,7 @@ mod tests {
     #[test]
     fn site_limits_are_checked_and_restored() {
         let message = |text: &str| RequireMessage(Some(text.to_owned()));
-        let all = [Time(Some(1_000)), MaxTime(Some(1_000)), require("a"), message("why")];
+        let all = [Time(Some(1_000)), MaxTime(Some(1_000)), MaxGrace(Some(0)), require("a"), message("why")];
         let mut spec = QueueSpec::of(&all);
         assert_eq!(spec.fault("lab"), None);
         assert_eq!(spec.settings(), all);

@@ -8,6 +8,7 @@ use muster_model::cost::month::Month;
 use muster_model::cost::record::{RecordFacts, RecordNews, WrittenRecord};
 use muster_model::ids::JobId;
 use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::job_change::{JobChange, JobUpdate};
 use muster_model::time::{Stamp, Tick, Wall};
 
 const JOB: JobId = JobId(1);
@@ -99,5 +100,35 @@ fn job_record_is_added_by_the_upgrade() {
         test.apply(Command::Retire { before: Tick(test.tick) });
         assert_eq!((facts(&test).exit_code, facts(&test).is_partial), (Some(3), is_archived));
         assert_eq!(gpu_seconds(&test), Vec::from_iter((!is_archived).then_some((197_001, 5.0))));
+    }
+}
+
+#[test]
+fn job_record_leaves_earlier_cost_with_the_former_queue() {
+    for (version, expected) in
+        [(CURRENT, vec![("default", 5.0), ("long", 2.0)]), (ClusterVersion(4), vec![("long", 7.0)])]
+    {
+        let mut test = TestState::with_worker(1);
+        test.apply(Command::SetVersion { version });
+        test.submit(&TestJob::new().task(&[]).gpus(1).task(&[]).gpus(1));
+        let run = |test: &mut TestState, task: u32, ms: u64| {
+            let token = test.place(at(1, task, 0), &[0]).expect("placed");
+            test.tick += ms;
+            test.end(token, at(1, task, 0), Outcome::Exit(0));
+        };
+        run(&mut test, 0, 5_000);
+        let update = JobUpdate { queue: Some("long".to_owned()), ..JobUpdate::default() };
+        let request = test.request();
+        test.apply(Command::ChangeJob {
+            request,
+            target: whole(1),
+            change: Box::new(JobChange::Update(update)),
+        });
+        run(&mut test, 1, 2_000);
+        let facts = facts(&test);
+        let mut sums = Vec::new();
+        facts.months.iter().flat_map(|it| it.by_queue(&facts.queue)).for_each(|part| part.add_to(&mut sums));
+        let seconds: Vec<_> = sums.iter().map(|it| (it.queue.as_str(), it.amount.gpu_seconds())).collect();
+        assert_eq!(seconds, expected);
     }
 }

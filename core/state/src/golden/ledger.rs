@@ -8,7 +8,7 @@ use muster_model::cost::accounting::{
 };
 use muster_model::cost::month::Month;
 use muster_model::cost::record::{
-    AttemptSize, MonthBooks, RecordFacts, RecordNews, RecordedCost, WaitingRecord, WrittenRecord,
+    AttemptSize, MonthBooks, QueueBooks, RecordFacts, RecordNews, RecordedCost, WaitingRecord, WrittenRecord,
 };
 use muster_model::time::Tick;
 use std::collections::BTreeMap;
@@ -88,6 +88,7 @@ fn month_books() -> MonthBooks {
         pool: "spot".to_owned(),
         amounts: amounts(400),
         cpus: amounts(410).total(),
+        former_queues: Vec::new(),
     }
 }
 
@@ -159,6 +160,9 @@ fn ledger_encoding_is_stable() {
     golden.value("memory_with_saved_work", &memory);
     golden.value("tab_with_saved_work", &Tab { saved, ..tab() });
     golden.value("job_books_with_months", &JobBooks { months: vec![month_books()], ..job_books() });
+    let former_queues = vec![QueueBooks { queue: "short".to_owned(), amount, cpus: amounts(440).total() }];
+    let months = vec![MonthBooks { former_queues, ..month_books() }];
+    golden.value("job_books_with_queues", &JobBooks { months, ..job_books() });
     golden.value("found_records", &muster_model::command::Command::NoteRecords(found_records()));
     golden.finish();
 }

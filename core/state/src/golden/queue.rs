@@ -45,6 +45,7 @@ pub fn settings() -> Vec<(String, QueueSetting)> {
         QueueSetting::MaxTime(Some(1_394)),
         QueueSetting::Require(Some(Requirement { expression: "true".to_owned(), reads_images: true })),
         QueueSetting::RequireMessage(Some("why".to_owned())),
+        QueueSetting::MaxGrace(Some(1_395)),
     ])
 }
 
@@ -84,7 +85,13 @@ fn faults() -> Vec<(String, QueueFault)> {
         QueueFault::NotCreated(queue()),
         QueueFault::HasService { queue: queue(), service: text("web") },
         QueueFault::TooLong { queue: queue(), task: text("fit"), timeout_ms: Some(1_338), max_ms: 1_339 },
-        QueueFault::LongGrace { queue: queue(), task: text("fit"), grace_ms: 1_340, max_ms: 1_341 },
+        QueueFault::LongGrace {
+            queue: queue(),
+            task: text("fit"),
+            grace_ms: 1_340,
+            max_ms: 1_341,
+            max_grace_ms: None,
+        },
         QueueFault::Rule { queue: queue(), subject: text("b"), why: text("c") },
     ])
 }
@@ -96,6 +103,14 @@ fn queue_encoding_is_stable() {
     golden.variants("setting", &settings());
     golden.variants("change", &changes());
     golden.variants("fault", &faults());
+    let grace = QueueFault::LongGrace {
+        queue: "night".to_owned(),
+        task: "fit".to_owned(),
+        grace_ms: 1_342,
+        max_ms: 1_343,
+        max_grace_ms: Some(1_344),
+    };
+    golden.value("fault_with_max_grace", &grace);
     golden.value("past_use", &past_use());
     golden.finish();
 }

@@ -90,5 +90,6 @@ fn task_common_encoding_is_stable() {
     let rules = every_variant(rules);
     golden.variants("rule", &rules);
     golden.value("task_common", &task_common());
+    golden.value("task_common_with_default_time", &TaskCommon { has_default_time: true, ..task_common() });
     golden.finish();
 }

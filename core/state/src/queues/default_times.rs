@@ -2,7 +2,7 @@
 //! not be shorter than the limit of a peer.
 
 use muster_model::ids::TaskNo;
-use muster_model::jobs::job_spec::JobSpec;
+use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
 use muster_model::queues::site_limits::TimeLimits;
 use std::collections::BTreeMap;
 
@@ -10,8 +10,34 @@ use std::collections::BTreeMap;
 /// downloads its image and inputs.
 const HEAD_START_MS: u64 = 3_600_000;
 
-/// Gives the tasks without a limit that of their group, or else the default.
+/// Gives the tasks without a limit that of their group, or else the default, and marks them.
 pub fn fill_times(limits: TimeLimits, spec: &mut JobSpec) {
+    if limits.default_ms.is_none() {
+        return;
+    }
+    let limit = |common: &TaskCommon| (common.timeout_ms, common.process.has_no_end);
+    let before: Vec<_> = spec.tasks.iter().map(|task| limit(spec.common(task))).collect();
+    fill_unmarked(limits, spec);
+    let tasks = spec.tasks.iter().zip(before);
+    let is_filled: Vec<bool> = tasks.map(|(task, old)| limit(spec.common(task)) != old).collect();
+    if is_filled.contains(&true) {
+        spec.edit_tasks(|no| is_filled[no.0 as usize].then_some(()), |(), task| task.has_default_time = true);
+    }
+}
+
+/// Replaces the limits that a job has from its last queue by those of the next one, which may have none.
+pub fn refill_times(limits: TimeLimits, spec: &mut JobSpec) {
+    for common in spec.commons.iter_mut().filter(|common| common.has_default_time) {
+        // A job file without `timeout` has these values.
+        common.timeout_ms = common.total_timeout_ms;
+        common.process.has_no_end = false;
+        common.has_default_time = false;
+    }
+    fill_times(limits, spec);
+}
+
+/// [`fill_times`] without the marks, as a cluster with members of 0.4.0 stores it.
+pub(crate) fn fill_unmarked(limits: TimeLimits, spec: &mut JobSpec) {
     let Some(default_ms) = limits.default_ms else { return };
     let common = |no: TaskNo| spec.task(no).map(|task| spec.common(task));
     // `None` stands for `forever`.
@@ -59,6 +85,24 @@ mod tests {
             let mut spec = head.task(&[]).group(&[0, 1], ends_with, &[]).bytes().decode().expect("a job");
             fill_times(TimeLimits::new(Some(3_000), max_ms), &mut spec);
             assert_eq!([0, 1].map(|at: usize| spec.common(&spec.tasks[at]).timeout_ms), expected);
+        }
+    }
+
+    #[test]
+    fn site_limits_of_the_last_queue_leave_no_trace() {
+        let job = TestJob::new().task(&[]).forever().task(&[]).task(&[]).task(&[]).timeout(500);
+        let job = job.task(&[]).timeout(9_000).total_timeout(9_000).group(&[0, 1], Some(0), &[]);
+        let written = job.bytes().decode().expect("a job");
+        let tasks = |spec: &JobSpec| spec.tasks.iter().map(|it| spec.common(it).clone()).collect::<Vec<_>>();
+        let all =
+            [TimeLimits::default(), TimeLimits::new(Some(3_000), None), TimeLimits::new(None, Some(1_000))];
+        for (first, next) in all.into_iter().flat_map(|first| all.map(|next| (first, next))) {
+            let mut moved = written.clone();
+            fill_times(first, &mut moved);
+            refill_times(next, &mut moved);
+            let mut direct = written.clone();
+            fill_times(next, &mut direct);
+            assert_eq!(tasks(&moved), tasks(&direct), "{first:?} to {next:?}");
         }
     }
 }

@@ -39,6 +39,9 @@ fn times(cluster: &Cluster, admin: &User, ann: &User) {
     slurm_prints(cluster, "sinfo -h -p team -o %L/%l", "0:01/1:00:00");
     slurm_prints(cluster, "scontrol show partition team", "MaxTime=01:00:00");
 
+    admin.does("queue set lab --max-grace 2m", "");
+    ann.does("queue show team", "max time: 1h max grace: 2m");
+
     let forgotten = ann.submit(&json!({"queue": "team", "tasks": {"t": {"run": "exec sleep 600"}}}));
     ann.cannot("run --queue team --time forever -- true", too_long);
     cluster.file("endless.sh", "#!/bin/sh\n#SBATCH -p team -t UNLIMITED\ntrue\n");
@@ -60,6 +63,10 @@ fn times(cluster: &Cluster, admin: &User, ann: &User) {
     assert_eq!(ended["tasks"][0]["attempts"][0]["cause"], "timeout", "{ended}");
     admin.does("queue set lab --time 1m", "");
     ann.does(&format!("rerun {forgotten} --from t"), "keeps the time limit of 1s");
+
+    let waiting = json!({"t": {"run": "true", "constraints": ["worker.name == 'none'"]}});
+    let moved = ann.submit(&json!({"queue": "team", "tasks": waiting}));
+    ann.does(&format!("update {moved} --queue default"), "in queue default is none instead of 1m");
 }
 
 fn rules(cluster: &Cluster, admin: &User, ann: &User) {

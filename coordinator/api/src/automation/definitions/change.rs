@@ -170,6 +170,7 @@ impl Service {
                 spec.subscriptions.clone().iter_mut().try_for_each(|one| self.admit_subscription(one)).err(),
             ];
             warnings.extend(faults.iter().flatten().map(super::firings::reason));
+            warnings.extend(self.time_warnings(spec).into_iter().map(|warning| warning.message));
         }
         let (id, owner, before) = self.forward.read(|state| {
             let namespace = state.access().namespace_of(queue).to_owned();

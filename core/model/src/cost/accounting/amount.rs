@@ -112,6 +112,19 @@ impl Amounts {
         amount
     }
 
+    /// Takes at most `wanted` out of the classes, in their order.
+    #[must_use]
+    pub fn take(&mut self, mut wanted: Amount) -> Self {
+        let mut taken = Self::default();
+        for (own, part) in self.0.iter_mut().zip(&mut taken.0) {
+            *part = *own;
+            *own -= wanted;
+            *part -= *own;
+            wanted -= *part;
+        }
+        taken
+    }
+
     /// Adds all amounts of `other`.
     pub fn add_all(&mut self, other: &Self) {
         Class::ALL.into_iter().for_each(|class| self.add(class, other.of(class)));

@@ -1,11 +1,11 @@
 //! The changes of waiting records that are not the end of a job: their arrival in the store, the upgrade
-//! that begins them, and a restore.
+//! that begins them, a move to another queue, and a restore.
 
 use crate::apply::Apply;
 use muster_model::compat::version::Rules;
 use muster_model::cost::accounting::month::split;
 use muster_model::cost::accounting::{Class, JobBooks, Owner};
-use muster_model::cost::record::{MonthBooks, RecordNews, RecordedCost, WrittenRecord};
+use muster_model::cost::record::{MonthBooks, QueueBooks, RecordNews, RecordedCost, WrittenRecord};
 use muster_model::ids::JobId;
 use muster_model::reply::Reply;
 use muster_model::time::Stamp;
@@ -38,6 +38,29 @@ impl Apply<'_> {
         }
         if !cost.cpus.is_none() {
             ledger.post_cpus(&owner, cost.account.month, cost.cpus);
+        }
+        // The job may have moved after the backup.
+        let account = &cost.account;
+        if let Some(id) = job
+            && self.state.rules().books_keep_former_queues()
+            && self.state.jobs[&id].spec.queue != account.queue
+            && let Some(books) = self.state.ledger.jobs.get_mut(&id)
+        {
+            let part =
+                QueueBooks { queue: account.queue.clone(), amount: cost.amounts.total(), cpus: cost.cpus };
+            part.add_to(
+                &mut MonthBooks::entry(&mut books.months, account.month, &account.pool).former_queues,
+            );
+        }
+    }
+
+    /// Leaves the cost that a job has had so far with the queue that it moves from. All of that cost is booked,
+    /// because a job only moves while it has no live attempt.
+    pub(crate) fn close_books_of_queue(&mut self, id: JobId, queue: &str) {
+        if self.state.rules().books_keep_former_queues()
+            && let Some(books) = self.state.ledger.jobs.get_mut(&id)
+        {
+            books.months.iter_mut().for_each(|month| month.leave(queue));
         }
     }
 

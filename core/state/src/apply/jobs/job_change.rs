@@ -31,10 +31,19 @@ impl Apply<'_> {
         }
         let (name, number) = (name_of(job, target), job.notes.last().map_or(1, |note| note.number + 1));
         let (indices, text) = match change {
-            JobChange::Update(update) => (
-                self.update(target, tasks, update, user)?,
-                format!("{user} updated {name}: {}", update.text()),
-            ),
+            JobChange::Update(update) => {
+                let before = Arc::clone(&job.spec);
+                let indices = self.update(target, tasks, update, user)?;
+                let mut text = format!("{user} updated {name}: {}", update.text());
+                if update.timeout_ms.is_none()
+                    && self.state.rules().default_times_follow_queues()
+                    && has_other_times(&before, &self.state.jobs[&target.job].spec)
+                {
+                    // `UpdatedLimits` finds the word `time`.
+                    text.push_str(", time by its default");
+                }
+                (indices, text)
+            }
             JobChange::Requeue => {
                 // Scripts requeue themselves when they get the signal of their time limit or of an eviction.
                 let can_stop = |attempt: &Attempt| {
@@ -151,6 +160,7 @@ impl Apply<'_> {
         self.check_target(job, target, &tasks, update, moves)?;
         update.batch.as_deref().map_or(Ok(()), |update| check_batch(job, update))?;
         let spec = self.limited_update(job, update, &tasks)?;
+        let former_queue = job.spec.queue.clone();
         let counts = tasks.iter().map(|no| job.task_counts(*no));
         let for_rerun = u64::from(update.changes_tasks());
         let indices: u64 = counts
@@ -181,6 +191,7 @@ impl Apply<'_> {
             self.state.waiters.wake(id);
         }
         if moves {
+            self.close_books_of_queue(id, &former_queue);
             // The forecast cost is now reserved in the budget of the new queue.
             self.look_at_budgets()?;
         }
@@ -284,6 +295,11 @@ impl Apply<'_> {
             devices.all(|device| device.is_some_and(is_wanted))
         })
     }
+}
+
+/// Whether a task has another time limit after an update.
+fn has_other_times(old: &JobSpec, new: &JobSpec) -> bool {
+    old.tasks.iter().zip(&new.tasks).any(|(was, is)| old.common(was).timeout_ms != new.common(is).timeout_ms)
 }
 
 fn check_batch(job: &Job, update: &BatchUpdate) -> Result<(), Rejection> {

@@ -4,7 +4,7 @@
 
 use crate::apply::Apply;
 use crate::jobs::job::Job;
-use crate::queues::default_times::fill_times;
+use crate::queues::default_times::{fill_times, fill_unmarked, refill_times};
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::job_change::JobUpdate;
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
@@ -16,7 +16,12 @@ impl Apply<'_> {
     pub(crate) fn limited_job(&self, mut spec: JobSpec) -> Result<JobSpec, Rejection> {
         let specs = self.state.queues.specs();
         let limits = specs.time_limits(&spec.queue);
-        fill_times(limits, &mut spec);
+        if self.state.rules().default_times_follow_queues() {
+            fill_times(limits, &mut spec);
+        } else {
+            fill_unmarked(limits, &mut spec);
+        }
+        limits.cut_graces(&mut spec);
         specs.fix_images(&mut spec);
         limits.fault(&spec, |_, _| true).map_or(Ok(spec), |fault| Err(Rejection::Queue(fault)))
     }
@@ -36,11 +41,15 @@ impl Apply<'_> {
             specs.fix_images(&mut spec);
         }
         match update.timeout_ms {
-            None if moves => fill_times(limits, &mut spec),
+            None if moves && self.state.rules().default_times_follow_queues() => {
+                refill_times(limits, &mut spec);
+            }
+            None if moves => fill_unmarked(limits, &mut spec),
             None => return Ok(spec),
             Some(Some(_)) if update.may_extend => return Ok(spec),
             Some(_) => {}
         }
+        limits.cut_graces(&mut spec);
         // A job that is above the maximum, as after an extension, can still give time back.
         let is_checked = |no: TaskNo, new: &TaskCommon| {
             let old_ms = job.common(no).timeout_ms.unwrap_or(u64::MAX);
@@ -67,7 +76,7 @@ mod tests {
     use super::*;
     use crate::test_state::{TestJob, TestState, whole};
     use muster_model::command::Command;
-    use muster_model::compat::version::CURRENT;
+    use muster_model::compat::version::{CURRENT, ClusterVersion};
     use muster_model::jobs::job_change::JobChange;
     use muster_model::jobs::spec_bytes::SpecBytes;
     use muster_model::queues::queue::{QueueChange, QueueSetting};
@@ -76,17 +85,25 @@ mod tests {
 
     /// The queue `short` has a default of 2 s, a maximum of 5 s, and a rule for images.
     fn cluster() -> TestState {
+        cluster_of(CURRENT)
+    }
+
+    fn set(test: &mut TestState, queue: &str, settings: Vec<QueueSetting>) {
+        let change = Box::new(QueueChange::Set { queue: queue.to_owned(), settings });
+        let request = test.request();
+        test.apply(Command::ChangeQueue { request, change });
+    }
+
+    fn cluster_of(version: ClusterVersion) -> TestState {
         let mut test = TestState::new();
-        test.apply(Command::SetVersion { version: CURRENT });
+        test.apply(Command::SetVersion { version });
         let rule = Requirement { expression: "true".to_owned(), reads_images: true };
         let settings = vec![
             QueueSetting::Time(Some(2_000)),
             QueueSetting::MaxTime(Some(5_000)),
             QueueSetting::Require(Some(rule)),
         ];
-        let change = Box::new(QueueChange::Set { queue: "short".to_owned(), settings });
-        let request = test.request();
-        test.apply(Command::ChangeQueue { request, change });
+        set(&mut test, "short", settings);
         test
     }
 
@@ -100,7 +117,10 @@ mod tests {
     }
 
     fn submitted(job: TestJob, edit: fn(&mut JobSpec)) -> Option<TaskCommon> {
-        let mut test = cluster();
+        submitted_to(cluster(), job, edit)
+    }
+
+    fn submitted_to(mut test: TestState, job: TestJob, edit: impl Fn(&mut JobSpec)) -> Option<TaskCommon> {
         let mut spec = job.queue("short").bytes().decode().expect("a job");
         edit(&mut spec);
         let spec = SpecBytes::encode(&spec);
@@ -156,6 +176,43 @@ mod tests {
                 expected.map(Some),
                 "{update:?}"
             );
+        }
+    }
+
+    #[test]
+    fn site_limits_cut_the_default_grace_and_refuse_a_longer_one() {
+        for (timeout_ms, max_grace_ms, grace_ms, expected) in [
+            (5_000, 2_000, 10_000, Some(2_000)),
+            (1_000, 2_000, 10_000, Some(6_000)),
+            (5_000, 60_000, 60_000, Some(60_000)),
+            (5_000, 60_000, 60_001, None),
+            (5_000, 2 * OVERTIME_MS, 2 * OVERTIME_MS, Some(2 * OVERTIME_MS)),
+        ] {
+            let mut test = cluster();
+            set(&mut test, "short", vec![QueueSetting::MaxGrace(Some(max_grace_ms))]);
+            let task =
+                submitted_to(test, task().timeout(timeout_ms), |job| job.commons[0].stop.grace_ms = grace_ms);
+            assert_eq!(task.map(|it| it.stop.grace_ms), expected, "{grace_ms} of {max_grace_ms}");
+        }
+    }
+
+    #[test]
+    fn site_limits_replace_a_default_time_when_the_job_moves() {
+        for (version, job, expected) in [
+            (CURRENT, task(), [Some(60_000), None, Some(2_000)]),
+            (CURRENT, task().timeout(2_000), [Some(2_000); 3]),
+            (ClusterVersion(4), task(), [Some(2_000); 3]),
+        ] {
+            let mut test = cluster_of(version);
+            set(&mut test, "long", vec![QueueSetting::Time(Some(60_000))]);
+            test.submit(&job.queue("short"));
+            let limits = ["long", "default", "short"].map(|queue| {
+                let update = JobUpdate { queue: Some(queue.to_owned()), ..JobUpdate::default() };
+                let change = Box::new(JobChange::Update(update));
+                let command = Command::ChangeJob { request: test.request(), target: whole(1), change };
+                task_after(&mut test, command).expect("a move").timeout_ms
+            });
+            assert_eq!(limits, expected, "{version}");
         }
     }
 }
