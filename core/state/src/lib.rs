@@ -49,7 +49,7 @@ pub use jobs::job::{Job, Phase, TaskRun, indices};
 pub use jobs::server_waits::ServerProbe;
 pub use jobs::unit::Unit;
 pub use queues::Queues;
-pub use queues::default_times::fill_times;
+pub use queues::default_times::{fill_times, refill_times};
 pub use restore::RestoreError;
 pub use rows::{Admission, Changes, History, Row};
 pub use services::routing::Routing;

@@ -153,6 +153,10 @@ rules! {
         cancels_keep_saves,
         /// Gangs wait at the barrier of the leader, and the log records which ranks wait at a barrier.
         barriers_are_recorded,
+        /// A task remembers that its time limit is from its queue, and gets that of the next one when it moves.
+        default_times_follow_queues,
+        /// The books of a job have the cost in each queue that it has left.
+        books_keep_former_queues,
     }
 }
 
