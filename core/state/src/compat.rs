@@ -1,11 +1,13 @@
 //! Rows and request IDs of the positional format. They stay for ever, as stored data and logs have them.
 
 use crate::State;
-use crate::rows::{JobRow, Row};
+use crate::rows::{History, JobRow, Row};
+use crate::training::culprits::culprit_of;
 use muster_format::{Format, compat::hashed};
 use muster_model::command::{Command, Request};
 use muster_model::jobs::attempt::Attempt;
 use muster_model::jobs::spec_bytes::SpecBytes;
+use muster_model::training::verdict::Culprit;
 use muster_model::workers::fleet::Fleet;
 use muster_model::workers::lease::LEASE_MS;
 use muster_model::workers::worker::Worker;
@@ -37,6 +39,14 @@ pub fn lift(row: Row) -> Row {
         Row::FleetOffers(it, leases, offers) => Row::Fleet(Box::new(Fleet { leases, offers, ..*it })),
         Row::FleetLeases(it, leases) => Row::Fleet(Box::new(Fleet { leases, ..*it })),
         row => row,
+    }
+}
+
+impl History {
+    /// Where its interruption began. A row from before cluster version 5 has no verdict, and is judged now.
+    #[must_use]
+    pub fn culprit(&self) -> Option<Culprit> {
+        self.verdicts.end.as_ref().map_or_else(|| culprit_of(self), |end| end.culprit.clone())
     }
 }
 

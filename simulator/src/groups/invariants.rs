@@ -54,8 +54,10 @@ pub(super) fn check_running(world: &mut World, m: usize, id: GroupId, group: &Ta
     let attempts: Vec<&Attempt> =
         live.iter().filter_map(|at| world.members[m].state.attempt_of(*at)).collect();
     let cut = attempts.iter().filter(|it| it.is_cut() && !stops_for_group(it)).map(|it| it.at);
+    let cannot_begin = attempts.iter().all(|it| it.started.is_none())
+        && waiting.iter().any(|at| oracle.reference.awaits_server_in_group(*at, group));
     let lacks_needed = cut.chain(waiting).any(|at| oracle.reference.is_needed(at));
-    if lacks_needed || oracle.reference.group_ends(id.job, group) {
+    if lacks_needed || cannot_begin || oracle.reference.group_ends(id.job, group) {
         oracle.groups.interrupted.insert(id);
     }
     let yields = |it: &&Attempt| matches!(it.stop, Some(StopReason::Preemption(by)) if oracle.groups.starved.keys().any(|id| id.job == by));

@@ -88,6 +88,12 @@ impl Reference {
         self.jobs.get(&at.job).is_some_and(|job| job.is_needed(at.task))
     }
 
+    /// Whether the last start of the index has met an outage, and no index of its group has succeeded.
+    pub(crate) fn awaits_server_in_group(&self, at: IndexRef, group: &TaskGroup) -> bool {
+        self.jobs[&at.job].task(at.task).causes.get(&at.index).is_some_and(Cause::is_outage)
+            && self.of_group(at.job, group, Place::Succeeded).is_empty()
+    }
+
     pub(crate) fn group_ends(&self, id: JobId, group: &TaskGroup) -> bool {
         self.jobs[&id].end_of(group).is_some()
     }

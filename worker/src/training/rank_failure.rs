@@ -65,6 +65,10 @@ pub(crate) fn of_rank(
     let until = asked.filter(|_| exit.stopped).map_or(exit.ended_wall_ms, unix_ms);
     let failed = match outcome {
         Outcome::Oom => Failed { kind: FailureKind::Killed, at: until, process: None },
+        // A group compares this time with the failures of the other tasks.
+        Outcome::Exit(0) if rules.verdicts_are_stored() => {
+            Failed { kind: FailureKind::Left, at: exit.ended_wall_ms, process: None }
+        }
         Outcome::Exit(1..) | Outcome::Signal(_) | Outcome::Evicted => {
             // What a rank writes after the order to stop is an effect of that order.
             let last = if exit.stopped { until } else { u64::MAX };

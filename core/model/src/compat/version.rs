@@ -151,6 +151,9 @@ rules! {
         saves_are_graded,
         /// A cancelled attempt stores its last save also without `strict`, and a rerun includes it meanwhile.
         cancels_keep_saves,
+        /// An interruption has a stored verdict. In a group, the first own error is the cause, also that of a
+        /// stopped attempt or before a success, and an outage before the start frees all workers.
+        verdicts_are_stored,
     }
 }
 

@@ -102,6 +102,8 @@ pub enum CauseKind {
     MetricsUnread,
     /// The metric of `guard` is stale or ambiguous.
     GuardBlind,
+    /// A task that its group needs has failed before the success of `ends_with`. It only warns.
+    PeerCrashed,
     /// In a document of a member with another version.
     #[default]
     #[serde(other)]
@@ -205,6 +207,7 @@ impl CauseKind {
                 Never,
                 "if only rank 0 saves, set `checkpoint.single: true`; else its stderr has the reason",
             ),
+            Self::PeerCrashed => (Nothing, Never, "`muster logs JOB --task TASK --stderr` prints its error"),
             Self::BestMissing => (Nothing, Never, ""),
             Self::Evictions => {
                 (Nothing, Never, "set `checkpoint.dir`, save more often, or use machines that stay longer")
@@ -381,6 +384,12 @@ impl fmt::Display for BadOutput {
 }
 
 impl super::attempt::Cause {
+    /// Whether the attempt did not start because the store or another server was unavailable.
+    #[must_use]
+    pub fn is_outage(&self) -> bool {
+        matches!(self.kind().meaning().retry, Retry::AfterStore | Retry::AfterServer)
+    }
+
     /// The outage because of which the attempt did not start.
     #[must_use]
     pub fn server_outage(&self) -> Option<&ServerOutage> {

@@ -101,6 +101,10 @@ pub enum Flaw {
         metric: String,
         why: String,
     },
+    /// The task has failed before `last`, the `ends_with` of its group, succeeded.
+    CrashedPeer {
+        last: String,
+    },
 }
 
 impl Flaw {
@@ -125,6 +129,7 @@ impl Flaw {
             Self::StartedOver(_) => CauseKind::StartedOver,
             Self::BestMissing { .. } => CauseKind::BestMissing,
             Self::Evictions { .. } => CauseKind::Evictions,
+            Self::CrashedPeer { .. } => CauseKind::PeerCrashed,
         }
     }
 
@@ -144,6 +149,7 @@ impl Flaw {
                 | Self::StartedOver(_)
                 | Self::BestMissing { .. }
                 | Self::Evictions { .. }
+                | Self::CrashedPeer { .. }
         )
     }
 
@@ -165,6 +171,7 @@ impl Flaw {
             Self::Undeclared { files } | Self::Misplaced { files } | Self::Uncommitted { files } => files,
             Self::Abandoned { files } => files.first().map_or("", String::as_str),
             Self::BestMissing { name } => name,
+            Self::CrashedPeer { last } => last,
             Self::Partial { path, .. } => path,
             Self::StartedOver(_) | Self::Evictions { .. } => "",
         }
@@ -212,6 +219,12 @@ impl fmt::Display for Flaw {
                     Some(ms) => write!(f, "this can go on until the `total_timeout` of {}", Millis(*ms)),
                     None => f.write_str("only `total_timeout` would end this, and the task has none"),
                 }
+            }
+            Self::CrashedPeer { last } => {
+                write!(
+                    f,
+                    "it had an error before {last} succeeded, so the result of {last} may be incomplete"
+                )
             }
             Self::Unguarded { metric } => {
                 write!(f, "`guard` has no effect, because the task has never reported the metric {metric:?}")

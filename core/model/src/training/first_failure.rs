@@ -29,7 +29,8 @@ pub enum FailureKind {
     ErrorThenStopped,
     /// It lost a connection, or waited too long for another rank.
     LostPeer,
-    /// It exited with 0, which only matters if the others lose a connection. The state records it.
+    /// It exited with 0, which only matters if the others lose a connection. The state records it. A
+    /// worker reports it only for the time of the exit.
     Left,
 }
 
@@ -102,6 +103,46 @@ pub fn failed_first(failures: &[RankFailure]) -> Option<u32> {
     match before.min_by_key(|it| it.at()) {
         Some(stopped) => (stopped.lead_ms(ended) <= CAUSED_MS).then_some(stopped.rank),
         None => Some(ended.rank),
+    }
+}
+
+/// The failure that stands for an attempt among its peers: the earliest own one, or else a lost connection.
+#[must_use]
+pub fn first_failure_of(remnants: &[Remnant]) -> Option<RankFailure> {
+    let failures = remnants.iter().filter_map(Remnant::failure).filter(|it| it.kind != FailureKind::Left);
+    failures.min_by_key(|it| (it.kind == FailureKind::LostPeer, it.at()))
+}
+
+/// The position of the attempt of a group that failed first. Attempts are judged as the ranks of a gang are.
+#[must_use]
+pub fn first_among(attempts: impl Iterator<Item = Option<RankFailure>>) -> Option<usize> {
+    let numbered = (0..).zip(attempts).filter_map(|(rank, failure)| Some(RankFailure { rank, ..failure? }));
+    failed_first(&numbered.collect::<Vec<_>>()).map(|rank| rank as usize)
+}
+
+/// Whether a failure came before the exit with 0 of a peer, which may then have taken it for the end of its work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Precedence {
+    Before,
+    /// The program may have handled its error. That is a reason for a warning, but not for discarding work.
+    Doubtful,
+    /// The exit of the peer explains the failure, or the error was handled long before.
+    Unrelated,
+}
+
+impl Precedence {
+    #[must_use]
+    pub fn of(failure: &RankFailure, exited: Tick) -> Self {
+        use FailureKind::{Error, ErrorThenStopped, Exited, Killed};
+        match (failure.kind, exited.since(failure.at())) {
+            (_, 0) => Self::Unrelated,
+            (Error | Killed, _) => Self::Before,
+            // Without a message, it may have lost a connection that the peer closed just before its exit.
+            (Exited, lead_ms) if lead_ms > SAME_MS => Self::Before,
+            (ErrorThenStopped, lead_ms) if lead_ms <= DOUBT_MS => Self::Before,
+            (ErrorThenStopped, lead_ms) if lead_ms <= CLOSING_MS => Self::Doubtful,
+            _ => Self::Unrelated,
+        }
     }
 }
 

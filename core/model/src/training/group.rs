@@ -2,7 +2,7 @@
 //! has its own attempts, with their own leases and tokens. A *peer* is one rank of such an index.
 
 use super::first_failure::RankFailure;
-use crate::ids::{JobId, TaskNo};
+use crate::ids::{JobId, TaskNo, Token};
 use crate::jobs::job_spec::{JobSpec, TaskCommon};
 use crate::queues::InUse;
 use crate::time::Tick;
@@ -14,6 +14,8 @@ pub const PEERS_MAX: u64 = crate::jobs::gang::RANKS_MAX as u64;
 /// After this time, a group that only waits for replacements gives its workers to another such group that
 /// can then continue, ms. Otherwise each could hold what the other needs.
 pub const STARVED_MS: u64 = 60_000;
+/// The end of a victim can be recorded this long before that of its culprit, ms.
+pub const RELATED_MS: u64 = 2_000;
 
 /// A group of a job.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Stored)]
@@ -68,6 +70,24 @@ pub struct PeerEnd {
     pub is_charged: bool,
     /// What its workers know about its first error.
     pub failure: Option<RankFailure>,
+    /// Its attempt. `None` before cluster version 5.
+    pub token: Option<Token>,
+    /// Only of a success of the task `ends_with`: when its program exited.
+    pub exited: Option<Tick>,
+}
+
+impl PeerEnd {
+    /// Whether this is a crash that the absence of a peer from `gone` on can have caused.
+    #[must_use]
+    pub fn is_crash_after(&self, gone: Tick) -> bool {
+        self.kind == PeerEndKind::Crashed && gone <= self.at.plus(RELATED_MS)
+    }
+
+    /// Whether the attempt was interrupted, and not just stopped for another one.
+    #[must_use]
+    pub fn is_own(&self) -> bool {
+        !matches!(self.kind, PeerEndKind::Finished | PeerEndKind::Stopped)
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Stored)]

@@ -21,4 +21,5 @@ pub mod slow_start;
 pub mod stall;
 pub mod straggler;
 pub mod timesheet;
+pub mod verdict;
 pub mod vitals;

@@ -110,9 +110,19 @@ pub struct Verdicts {
     pub heir: Option<crate::ids::Token>,
     /// `None` if there is nothing to record, and before cluster version 5.
     pub saves: Option<Box<super::grade::SaveFacts>>,
+    /// `None` for the success of an attempt outside of groups, and before cluster version 5.
+    pub end: Option<Box<super::verdict::EndVerdict>>,
+    /// Only of the task `ends_with`: when its first rank exited with 0. Its outputs are stored later.
+    pub exited: Option<Tick>,
 }
 
 impl Verdicts {
+    /// The verdicts on its group that are kept with this attempt.
+    #[must_use]
+    pub fn of_group(&self) -> &[super::verdict::GroupVerdict] {
+        self.end.as_deref().map(|end| end.of_group.as_slice()).unwrap_or_default()
+    }
+
     /// Whether it is certain that the program has read a restored save.
     #[must_use]
     pub fn has_opened_save(&self) -> bool {

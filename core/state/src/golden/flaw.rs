@@ -121,6 +121,7 @@ fn golden_flaws() {
         partial(),
         unread(),
         blind_guard(),
+        Flaw::CrashedPeer { last: "x".into() },
     ]);
     // The bytes of this sample are those of 0.3.0. Later flaws have samples of their own.
     let flaws = flaws.into_iter().take(13);

@@ -203,6 +203,7 @@ fn golden_groups() {
     use muster_model::training::first_failure::{FailureKind, RankFailure};
     use muster_model::training::group::{Endpoint, PeerEnd, PeerEndKind, PeerMemory, PeerState, TaskGroup};
     use muster_model::training::peers::{GroupOrder, PeerEntry, PeerTable, TaskPeers};
+    use muster_model::training::verdict::{Culprit, EndVerdict, GroupCause, GroupVerdict};
     use muster_model::workers::instruction::{Instruction, LaunchOrder};
     let mut golden = super::open("groups");
     let mut spec = super::job_spec::job_spec();
@@ -221,11 +222,18 @@ fn golden_groups() {
         ("faulted", PeerEndKind::Faulted),
         ("displaced", PeerEndKind::Displaced),
     ] {
-        let end = Some(PeerEnd { at: Tick(3), kind, is_charged: true, failure });
+        let end = Some(PeerEnd { at: Tick(3), kind, is_charged: true, failure, token: None, exited: None });
         let peer = PeerMemory { endpoints: vec![endpoint.clone()], end, kept_until: Tick(4) };
         golden.value(name, &Memory { peer: Some(Box::new(peer)), ..Memory::default() });
     }
-    let crash = PeerEnd { at: Tick(3), kind: PeerEndKind::Crashed, is_charged: true, failure };
+    let crash = PeerEnd {
+        at: Tick(3),
+        kind: PeerEndKind::Crashed,
+        is_charged: true,
+        failure,
+        token: None,
+        exited: None,
+    };
     golden.value("replaced", &Memory { replaced_crashes: vec![crash], ..Memory::default() });
     let entry = |state| PeerEntry { index: 5, rank: 6, endpoint: endpoint.clone(), attempt: 7, state };
     let peers = [PeerState::Running, PeerState::Restarting, PeerState::Ended].map(entry).to_vec();
@@ -236,6 +244,19 @@ fn golden_groups() {
     let mut history = super::attempt::history();
     history.verdicts.heir = Some(Token(10));
     golden.value("heir", &history);
+    let causes = [
+        GroupCause::Attempt(Token(12)),
+        GroupCause::Silence { rank: 1, since: stamp(13) },
+        GroupCause::Success,
+    ];
+    let of_group = causes.map(|cause| GroupVerdict { cause, excused: vec![Token(14)] }).to_vec();
+    let culprit = Some(Culprit { rank: 2, gpu: Some("GPU-a".to_owned()) });
+    history.verdicts.end = Some(Box::new(EndVerdict { culprit, of_group }));
+    history.verdicts.exited = Some(Tick(15));
+    golden.value("verdict", &history);
+    // An empty verdict differs from none: it marks a row that the state has judged.
+    history.verdicts.end = Some(Box::default());
+    golden.value("empty_verdict", &history);
     let inherited = vec![SavedWork { account: 11, amount: Default::default() }];
     golden.value("tab", &Tab { inherited, ..Tab::default() });
     golden.finish();

@@ -11,7 +11,7 @@
 
 use crate::{Job, State};
 use muster_model::ids::{IndexRef, TaskNo};
-use muster_model::jobs::attempt::{Attempt, Cause, StopReason};
+use muster_model::jobs::attempt::{Attempt, Cause, RankState, StopReason};
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::job::{IndexState, TaskOutcome};
 use muster_model::time::{Stamp, Tick};
@@ -89,6 +89,12 @@ impl Job {
             let all = self.task(*no).indices.memories();
             all.filter_map(move |(i, memory)| Some((IndexRef::new(self.id, *no, i), memory.peer.as_deref()?)))
         })
+    }
+
+    /// Whether the interruption of this index stops its group: it is not replaced.
+    pub(crate) fn is_missed(&self, at: IndexRef) -> bool {
+        self.common(at.task).restarts_group()
+            || self.task(at.task).indices.state(at.index) == Some(IndexState::Failed)
     }
 
     fn has_peer_end(&self, group: &TaskGroup, kind: PeerEndKind) -> bool {
@@ -173,9 +179,25 @@ impl State {
             Some(_) => Some(StopReason::Group),
             None => (group.tasks.iter().any(lacks_index)
                 || self.live_of_group(job, group).any(interrupts)
-                || has_begun())
+                || has_begun()
+                || self.awaits_server_to_start(job, group))
             .then_some(StopReason::Group),
         }
+    }
+
+    /// Whether an index has met an outage while no program of its group has started. The others would wait for it
+    /// with their GPUs, so the group starts again as a whole.
+    fn awaits_server_to_start(&self, job: &Job, group: &TaskGroup) -> bool {
+        let has_started = |it: &Attempt| it.started.is_some() || it.ranks.contains(&RankState::Running);
+        let has_met_outage = |at: IndexRef| {
+            let indices = &job.task(at.task).indices;
+            let cause = indices.memory(at.index).and_then(|memory| memory.cause.as_ref());
+            indices.state(at.index) == Some(IndexState::Pending) && cause.is_some_and(Cause::is_outage)
+        };
+        self.rules().verdicts_are_stored()
+            && !self.live_of_group(job, group).any(has_started)
+            && job.count_in(group, IndexState::Succeeded) == 0
+            && job.peer_memories(group).any(|(at, peer)| peer.end.is_some() && has_met_outage(at))
     }
 
     /// Since when a group holds workers although all that do its work wait for a replacement: the indices of

@@ -3,6 +3,7 @@
 mod copies;
 #[cfg(test)]
 mod copies_test;
+pub(crate) mod culprits;
 #[cfg(test)]
 mod grade_test;
 pub(crate) mod groups;
@@ -11,3 +12,5 @@ mod groups_test;
 mod heirs;
 #[cfg(test)]
 mod setback_test;
+#[cfg(test)]
+mod verdict_test;

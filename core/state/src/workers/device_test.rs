@@ -41,6 +41,22 @@ fn stop_of(state: &State, token: u64) -> Option<StopReason> {
 }
 
 #[test]
+fn device_fault_is_in_the_verdict_of_a_gang() {
+    use muster_model::command::Placement;
+    use muster_model::jobs::placement::Seat;
+    use muster_model::training::verdict::Culprit;
+    let mut test = TestState::with_worker(1);
+    test.register("w2", 1, "a", &[]);
+    test.apply(Command::SetVersion { version: muster_model::compat::version::CURRENT });
+    let index = at(test.submit(&TestJob::new().task(&[]).gpus(1).workers(2, 2)), 0, 0);
+    let seats = [2, 1].map(|worker| Seat::whole(WorkerId(worker), &[0])).to_vec();
+    let token = test.grant(Placement { at: index, seats, port: 20_000 }).expect("placed");
+    report(&mut test, "a", 7, 0, DeviceEventKind::Xid(79));
+    let verdict = test.state.attempt(Token(token)).and_then(|it| it.verdicts.end.clone()).expect("noted");
+    assert_eq!(verdict.culprit, Some(Culprit { rank: 1, gpu: Some("w1-0".to_owned()) }));
+}
+
+#[test]
 fn device_fault_quarantines_only_the_device_without_charge() {
     let mut test = TestState::with_worker(4);
     let job = test.submit(&TestJob::new().task(&[]).gpus(2).task(&[]).gpus(1));

@@ -1,25 +1,39 @@
 //! Which task has caused the stop of a group. Programs crash within milliseconds when a peer is gone, and a
-//! lost machine is known only after its lease. So the group judges when its last attempt has ended, and gives
-//! the other indices their attempts back.
+//! lost machine is known only after its lease. So the group judges when its last attempt has ended, gives the
+//! other indices their attempts back, and stores that verdict.
 
 use crate::apply::Apply;
 use crate::apply::jobs::gang::may_be_of_victim;
 use crate::jobs::job::indices::Memory;
 use crate::rows::PeerCrash;
-use crate::{Job, missed_since};
-use muster_model::ids::IndexRef;
+use crate::{GroupEnd, Job, missed_since};
+use muster_model::ids::{IndexRef, JobId, Token};
 use muster_model::jobs::attempt::{Attempt, Cause, StopReason};
-use muster_model::jobs::flaw::Remnant;
 use muster_model::jobs::job::IndexState;
-use muster_model::time::Tick;
-use muster_model::training::first_failure::{FailureKind, RankFailure, failed_first};
-use muster_model::training::group::{PeerEnd, PeerEndKind, TaskGroup};
+use muster_model::time::{Stamp, Tick};
+use muster_model::training::first_failure::{first_among, first_failure_of};
+use muster_model::training::group::{PeerEnd, PeerEndKind, RELATED_MS, TaskGroup};
+use muster_model::training::verdict::{GroupCause, GroupVerdict};
 
-/// The end of a replaced index has nothing to do with a stop of its group that comes this much later, ms.
-const RELATED_MS: u64 = 2_000;
 /// Maximum number of replaced crashes that an index keeps. No replacement starts once a needed worker is known to
 /// be silent, so only the newest few can be excused.
 const CRASHES_MAX: usize = 16;
+/// Maximum number of silences whose verdicts an attempt keeps. Views list as many interruptions.
+const SILENCES_MAX: usize = 100;
+
+/// The crashes that are taken back.
+#[derive(Default)]
+struct Excused {
+    crashes: Vec<PeerCrash>,
+    tokens: Vec<Token>,
+}
+
+impl Excused {
+    fn add(&mut self, at: IndexRef, end: PeerEnd) {
+        self.crashes.push(PeerCrash { at, ended: end.at });
+        self.tokens.extend(end.token);
+    }
+}
 
 impl Apply<'_> {
     /// Keeps the end of an attempt for the judgement of its group.
@@ -28,6 +42,7 @@ impl Apply<'_> {
         if !self.mark_group(at) {
             return;
         }
+        let has_verdicts = self.state.rules().verdicts_are_stored();
         let kind = match cause {
             Cause::Exit(0) | Cause::GroupEnded | Cause::Cancelled => PeerEndKind::Finished,
             Cause::Evicted(StopReason::Group) => PeerEndKind::Stopped,
@@ -37,16 +52,20 @@ impl Apply<'_> {
             _ if may_be_of_victim(cause) => PeerEndKind::Crashed,
             _ => PeerEndKind::Faulted,
         };
-        let failures =
-            attempt.remnants.iter().filter_map(Remnant::failure).filter(|it| it.kind != FailureKind::Left);
-        let failure = failures.min_by_key(|it| (it.kind == FailureKind::LostPeer, it.at()));
         let is_needed = self.state.job(at.job).is_some_and(|job| job.common(at.task).restarts_group());
         let gone = if is_needed && cause.is_lost() {
             missed_since(attempt.verdicts.silent_since, attempt.placed.tick, self.stamp.tick)
         } else {
             self.stamp.tick
         };
-        let end = PeerEnd { at: gone, kind, is_charged, failure };
+        let end = PeerEnd {
+            at: gone,
+            kind,
+            is_charged,
+            failure: first_failure_of(&attempt.remnants),
+            token: has_verdicts.then_some(attempt.token),
+            exited: attempt.verdicts.exited.filter(|_| *cause == Cause::Exit(0)),
+        };
         let memory = self.job_mut(at.job).remember(at.task, at.index);
         memory.attempts = attempt.number;
         memory.peer.get_or_insert_default().end = Some(end);
@@ -54,7 +73,8 @@ impl Apply<'_> {
 
     /// The worker of an index has returned within its lease. If its group needs it, the crashes during its silence
     /// are taken back now: its attempt continues, so the group will find no fault to explain them.
-    pub(crate) fn excuse_silence(&mut self, silent: IndexRef, since: Tick) {
+    pub(crate) fn excuse_silence(&mut self, token: Token, rank: u32, since: Stamp) {
+        let Some(silent) = self.state.attempt(token).map(|attempt| attempt.at) else { return };
         let Some(job) = self.state.job(silent.job) else { return };
         let spec = job.spec.clone();
         let Some(group) = spec.group_of(silent.task).filter(|_| job.common(silent.task).restarts_group())
@@ -63,31 +83,82 @@ impl Apply<'_> {
         };
         let peers: Vec<(IndexRef, Option<PeerEnd>)> =
             job.peer_memories(group).map(|(at, peer)| (at, peer.end)).collect();
-        let is_victim = |end: &PeerEnd| end.kind == PeerEndKind::Crashed && since <= end.at.plus(RELATED_MS);
+        let ended =
+            peers.iter().filter_map(|(_, end)| end.filter(|it| it.kind == PeerEndKind::Stopped)?.token);
+        let live = self.state.live_of_group(job, group).filter(|it| it.stop == Some(StopReason::Group));
+        let stopped: Vec<Token> = ended.chain(live.map(|it| it.token)).collect();
         let job = self.job_mut(silent.job);
-        let mut excused = Vec::new();
+        let mut excused = Excused::default();
+        let mut has_stopped_group = false;
         for (at, end) in peers {
             let memory = job.remember(at.task, at.index);
-            for crash in memory.replaced_crashes.extract_if(.., |crash| is_victim(crash)) {
+            for crash in memory.replaced_crashes.extract_if(.., |crash| crash.is_crash_after(since.tick)) {
                 memory.charged = memory.charged.saturating_sub(crash.is_charged.into());
-                excused.push(PeerCrash { at, ended: crash.at });
+                excused.add(at, crash);
             }
             let has_failed = job.task(at.task).indices.state(at.index) == Some(IndexState::Failed);
-            if let Some(end) = end.filter(is_victim)
-                && let Some(crash) = excuse(job, group, at, end)
+            if let Some(end) = end.filter(|end| end.is_crash_after(since.tick))
+                && excuse(job, group, at, end)
             {
-                excused.push(crash);
+                excused.add(at, end);
+                has_stopped_group |= has_failed;
                 // The failure has begun to stop all others, so all must start again, even if one ends with 0.
                 let kind = if has_failed { PeerEndKind::Stopped } else { end.kind };
                 let peer = job.remember(at.task, at.index).peer.get_or_insert_default();
                 peer.end = Some(PeerEnd { kind, is_charged: false, ..end });
             }
         }
-        self.changes.excused.append(&mut excused);
+        if has_stopped_group {
+            excused.tokens.extend(stopped);
+        }
+        self.changes.excused.append(&mut excused.crashes);
+        self.store_silence(token, GroupCause::Silence { rank, since }, excused.tokens);
         for no in &group.tasks {
             self.changes.reread(silent.job, *no);
         }
         self.mark_group(silent);
+    }
+
+    fn store_silence(&mut self, token: Token, cause: GroupCause, excused: Vec<Token>) {
+        if excused.is_empty() || !self.state.rules().verdicts_are_stored() {
+            return;
+        }
+        let Some(attempt) = self.state.live.get_mut(&token) else { return };
+        let verdicts = &mut attempt.verdicts.end.get_or_insert_default().of_group;
+        if verdicts.len() >= SILENCES_MAX {
+            verdicts.remove(0);
+        }
+        verdicts.push(GroupVerdict { cause, excused });
+    }
+
+    /// Judges a group without live attempts. `ends` are those of its last ones. The culprit keeps its charge, so
+    /// crashes alone never restart a group for free.
+    pub(super) fn judge_group(&mut self, id: JobId, group: &TaskGroup, ends: &[(IndexRef, PeerEnd)]) {
+        let job = self.job_mut(id);
+        // 1. Find the causes, before an excuse changes the states of indices.
+        let success = success_verdict(job, group, ends);
+        let mut related = related_ends(job, ends);
+        let culprit = culprit_among(&related).map(|place| related.remove(place).1);
+        let culprit = culprit.or_else(|| stall_of_replaced(job, group, ends));
+        // 2. Take back the crashes that they explain.
+        let mut excused = excuse_replaced(job, ends);
+        for (at, end) in related {
+            if end.kind == PeerEndKind::Crashed && excuse(job, group, at, end) {
+                excused.add(at, end);
+            }
+        }
+        self.changes.excused.append(&mut excused.crashes);
+        // 3. Store the verdicts with the attempt whose end this command has recorded.
+        let stopped = ends.iter().filter(|(_, end)| end.kind == PeerEndKind::Stopped);
+        excused.tokens.extend(stopped.filter_map(|(_, end)| end.token));
+        let interruption = culprit
+            .and_then(|end| end.token)
+            .map(|token| GroupVerdict { cause: GroupCause::Attempt(token), excused: excused.tokens });
+        let mut rows = self.changes.history.iter_mut();
+        let last = rows.rfind(|it| it.at.job == id && group.tasks.binary_search(&it.at.task).is_ok());
+        if let Some(verdict) = last.and_then(|last| last.verdicts.end.as_deref_mut()) {
+            verdict.of_group.extend(interruption.into_iter().chain(success));
+        }
     }
 }
 
@@ -102,60 +173,76 @@ pub(super) fn keep_replaced_crash(memory: &mut Memory, end: PeerEnd) {
     memory.replaced_crashes.push(end);
 }
 
+/// The own ends from the first one on that has stopped the group, in their order.
+fn related_ends(job: &Job, ends: &[(IndexRef, PeerEnd)]) -> Vec<(IndexRef, PeerEnd)> {
+    let own = || ends.iter().filter(|(_, end)| end.is_own());
+    let first = own().filter(|(at, _)| job.is_missed(*at)).map(|(_, end)| end.at).min();
+    let Some(first) = first else { return Vec::new() };
+    let mut related: Vec<(IndexRef, PeerEnd)> =
+        own().filter(|(_, end)| first <= end.at.plus(RELATED_MS)).copied().collect();
+    related.sort_by_key(|(_, end)| end.at);
+    related
+}
+
+/// The position of the cause among related ends. As in a gang, a fault explains all crashes, and otherwise the
+/// first own error does. Without evidence, the first report decides. `None` only without any end.
+fn culprit_among(related: &[(IndexRef, PeerEnd)]) -> Option<usize> {
+    let fault = related.iter().position(|(_, end)| end.kind != PeerEndKind::Crashed);
+    fault
+        .or_else(|| first_among(related.iter().map(|(_, end)| end.failure)))
+        .or((!related.is_empty()).then_some(0))
+}
+
+/// The cause of a restart that no needed index has begun: the leader stops a group that hangs as a whole.
+fn stall_of_replaced(job: &Job, group: &TaskGroup, ends: &[(IndexRef, PeerEnd)]) -> Option<PeerEnd> {
+    let faults = ends.iter().map(|(_, end)| *end).filter(|end| end.kind == PeerEndKind::Faulted);
+    faults.max_by_key(|end| end.at).filter(|_| job.group_end(group).is_none())
+}
+
+/// The attempts that have only ended because `ends_with` had exited. A success is recorded only when its outputs
+/// are stored, so a crash that has stopped the group in vain counts however early it is.
+fn success_verdict(job: &Job, group: &TaskGroup, ends: &[(IndexRef, PeerEnd)]) -> Option<GroupVerdict> {
+    let Some(GroupEnd::Done(last)) = job.group_end(group) else { return None };
+    let done = ends.iter().filter(|(at, _)| at.task == last).map(|(_, end)| end.at).max()?;
+    let follows = |at: IndexRef, end: &PeerEnd| {
+        let has_failed = job.task(at.task).indices.state(at.index) == Some(IndexState::Failed);
+        end.kind == PeerEndKind::Stopped
+            || end.is_crash_after(done)
+            || (end.kind == PeerEndKind::Crashed && has_failed)
+    };
+    let others =
+        ends.iter().filter(|(at, end)| at.task != last && follows(*at, end) && !job.has_warned_of(*at));
+    Some(GroupVerdict {
+        cause: GroupCause::Success,
+        excused: others.filter_map(|(_, end)| end.token).collect(),
+    })
+}
+
 /// Takes back the crashes of replaced attempts that came after the fault of a needed index, and forgets the
-/// others. Returns the former.
-pub(super) fn excuse_replaced(job: &mut Job, ends: &[(IndexRef, PeerEnd)]) -> Vec<PeerCrash> {
+/// others.
+fn excuse_replaced(job: &mut Job, ends: &[(IndexRef, PeerEnd)]) -> Excused {
     let faults = ends
         .iter()
         .filter(|(at, end)| end.kind == PeerEndKind::Faulted && job.common(at.task).restarts_group());
     let gone = faults.map(|(_, end)| end.at).min();
-    let mut excused = Vec::new();
+    let mut excused = Excused::default();
     for (at, _) in ends {
         let memory = job.remember(at.task, at.index);
         for crash in std::mem::take(&mut memory.replaced_crashes) {
-            if gone.is_some_and(|gone| gone <= crash.at.plus(RELATED_MS)) {
+            if gone.is_some_and(|gone| crash.is_crash_after(gone)) {
                 memory.charged = memory.charged.saturating_sub(crash.is_charged.into());
-                excused.push(PeerCrash { at: *at, ended: crash.at });
+                excused.add(*at, crash);
             }
         }
     }
     excused
 }
 
-/// Takes the crashes back that another index has caused, and returns them. `ends` are those of the group's last
-/// attempts.
-pub(super) fn excuse_victims(
-    job: &mut Job,
-    group: &TaskGroup,
-    ends: &[(IndexRef, PeerEnd)],
-) -> Vec<PeerCrash> {
-    let is_own = |end: &PeerEnd| !matches!(end.kind, PeerEndKind::Finished | PeerEndKind::Stopped);
-    let stops_group = |at: IndexRef| {
-        job.common(at.task).restarts_group()
-            || job.task(at.task).indices.state(at.index) == Some(IndexState::Failed)
-    };
-    let first = ends.iter().filter(|(at, end)| is_own(end) && stops_group(*at)).map(|(_, end)| end.at).min();
-    let Some(first) = first else { return Vec::new() };
-    let mut related: Vec<&(IndexRef, PeerEnd)> =
-        ends.iter().filter(|(_, end)| is_own(end) && first <= end.at.plus(RELATED_MS)).collect();
-    related.sort_by_key(|(_, end)| end.at);
-    let culprit = related.iter().position(|(_, end)| end.kind != PeerEndKind::Crashed).unwrap_or_else(|| {
-        let numbered = (0..).zip(&related);
-        let failures: Vec<RankFailure> =
-            numbered.filter_map(|(rank, (_, end))| Some(RankFailure { rank, ..end.failure? })).collect();
-        // Without evidence, the first report decides.
-        failed_first(&failures).unwrap_or(0) as usize
-    });
-    related.remove(culprit);
-    let crashes = related.into_iter().filter(|(_, end)| end.kind == PeerEndKind::Crashed);
-    crashes.filter_map(|(at, end)| excuse(job, group, *at, *end)).collect()
-}
-
-/// Takes back the crash of the last attempt of an index. `None` if the index will not run again anyway.
-fn excuse(job: &mut Job, group: &TaskGroup, at: IndexRef, end: PeerEnd) -> Option<PeerCrash> {
+/// Takes back the crash of the last attempt of an index. `false` if the index will not run again anyway.
+fn excuse(job: &mut Job, group: &TaskGroup, at: IndexRef, end: PeerEnd) -> bool {
     let state = job.task(at.task).indices.state(at.index);
     if job.cancels(at.task) || !matches!(state, Some(IndexState::Pending | IndexState::Failed)) {
-        return None;
+        return false;
     }
     job.set_index(at.task, at.index, IndexState::Pending);
     let memory = job.remember(at.task, at.index);
@@ -171,5 +258,5 @@ fn excuse(job: &mut Job, group: &TaskGroup, at: IndexRef, end: PeerEnd) -> Optio
         );
         job.task_mut(at.task).reason = Some(reason.into());
     }
-    Some(PeerCrash { at, ended: end.at })
+    true
 }

@@ -1,7 +1,7 @@
 //! Brings the groups that a command has touched in line: stops the attempts that cannot continue, and ends or
 //! restarts a group after its last attempt. Commands only mark groups, so none needs rules of its own for them.
 
-use super::blame::{excuse_replaced, excuse_victims};
+use super::first_error::judge_success;
 use crate::apply::Apply;
 use crate::apply::jobs::rerun::{first_cause, run_again};
 use crate::apply::jobs::task_transitions::waits;
@@ -60,8 +60,9 @@ impl Apply<'_> {
         }
         let ends: Vec<(IndexRef, PeerEnd)> =
             job.peer_memories(group).filter_map(|(at, peer)| Some((at, peer.end?))).collect();
-        let mut excused = excuse_replaced(job, &ends);
-        excused.extend(excuse_victims(job, group, &ends));
+        judge_success(job, group, &ends);
+        self.judge_group(id.job, group, &ends);
+        let job = self.job_mut(id.job);
         let end = job.group_end(group);
         let kept_until = if let Some(end) = end {
             end_others(job, group, end);
@@ -79,7 +80,6 @@ impl Apply<'_> {
         {
             self.note_failure(id.job, &cause);
         }
-        self.changes.excused.append(&mut excused);
         for no in &group.tasks {
             self.changes.reread(id.job, *no);
             self.close_if_done(id.job, *no);

@@ -139,8 +139,10 @@ impl Apply<'_> {
             flaws.extend(more.into_iter().chain(self.unpublished(at, &artifacts)));
         }
         let failure = self.judge_flaws(at, &flaws);
+        // A group needs to know whether its memory ran out before the success of `ends_with`.
+        let is_timed = cause == Cause::Oom && self.state.rules().verdicts_are_stored();
         if let Some(attempt) = self.state.live.get_mut(&token) {
-            let has_failed = super::gang::may_be_of_victim(&cause);
+            let has_failed = super::gang::may_be_of_victim(&cause) || (is_timed && attempt.seats.len() == 1);
             attempt.remnants.retain(|remnant| {
                 matches!(remnant, Remnant::Kept(_)) || (has_failed && remnant.failure().is_some())
             });

@@ -44,6 +44,7 @@ impl Apply<'_> {
         let is_tagged = self.state.rules().is_tagged();
         let records_rank = self.state.rules().failed_ranks_are_recorded();
         let shares_launches = self.state.rules().culprits_are_processes();
+        let has_verdicts = self.state.rules().verdicts_are_stored();
         let job = self.state.live.get(&token).and_then(|attempt| self.state.jobs.get(&attempt.at.job));
         let is_batch = job.is_some_and(|job| job.spec.is_batch());
         let Some(attempt) = self.state.live.get_mut(&token) else { return };
@@ -82,7 +83,9 @@ impl Apply<'_> {
             let excuses = cause.is_lost() && was_running;
             // A stop for the group is no cause either, if this rank shows why the group had to stop.
             let replaces = |first: &Cause| {
-                (excuses && first.is_charged()) || *first == Cause::Evicted(StopReason::Group)
+                (excuses && first.is_charged())
+                    || *first == Cause::Evicted(StopReason::Group)
+                    || (*first == Cause::GroupEnded && has_verdicts && cause.is_charged())
             };
             if attempt.failed.as_ref().is_none_or(replaces) {
                 attempt.failed = Some(cause);

@@ -3,6 +3,7 @@
 mod after;
 mod checkpoint;
 mod continued;
+mod final_cause;
 mod finish;
 mod flaws;
 pub(super) mod gang;
@@ -10,6 +11,7 @@ mod guard;
 mod job_actions;
 mod job_change;
 mod late_values;
+mod next_state;
 mod place;
 mod preempt;
 mod report;

@@ -215,6 +215,7 @@ impl Apply<'_> {
             self.end(token, cause, &[], None);
             return true;
         }
+        let culprit = self.state.leaving_rank(attempt, reason);
         let Some(attempt) = self.state.live.get_mut(&token) else { return false };
         if (attempt.stop, reason) == (Some(StopReason::Rerun), StopReason::Cancel) {
             // A later rerun can end the cancel, but the inputs stay outdated.
@@ -224,6 +225,9 @@ impl Apply<'_> {
             before != reason && matches!(reason, StopReason::Cancel | StopReason::Rerun)
         });
         if replaces {
+            if culprit.is_some() {
+                attempt.verdicts.end.get_or_insert_default().culprit = culprit;
+            }
             attempt.stop = Some(reason);
             attempt.asked = attempt.asked.or(Some(self.stamp));
             attempt.state = AttemptState::Stopping;

@@ -1,6 +1,6 @@
 //! Reports of workers. Only reports with the current token are applied.
 
-use super::finish::cause_of;
+use super::final_cause::cause_of;
 use super::place::end_of_storing;
 use crate::apply::workers::failure_evidence::measured;
 use crate::apply::{Answer, Apply};
@@ -42,7 +42,9 @@ impl Apply<'_> {
                         let cause = if self.lacked_a_leader(&cause) { Cause::NoLeader } else { cause };
                         self.count_without_leader(report.token, report.rank);
                         let ran_ms = measured(outcome, *ran_ms);
-                        let artifacts = self.gather(report, artifacts, remnants);
+                        let remnants = self.note_exit(report.token, remnants);
+                        let artifacts = self.gather(report, artifacts, &remnants);
+                        let cause = self.cause_of_stopped(report, outcome, cause);
                         self.rank_ends(report.token, report.rank, cause, &artifacts, ran_ms);
                         self.ran_ms = 0;
                     }

@@ -45,10 +45,10 @@ impl Apply<'_> {
         let mut tokens = Vec::new();
         for event in &self.events {
             if let Event::WorkerChanged { worker } = event {
-                tokens.extend(self.state.tokens_of(*worker));
+                tokens.extend(self.state.tokens_of(*worker).into_iter().map(|token| (token, *worker)));
             }
         }
-        for token in tokens {
+        for (token, worker) in tokens {
             let is_back = |attempt: &Attempt| {
                 attempt.verdicts.silent_since.is_some()
                     && !attempt.failed.as_ref().is_some_and(Cause::is_lost)
@@ -58,8 +58,8 @@ impl Apply<'_> {
                 && let Some(attempt) = self.state.live.get_mut(&token)
                 && let Some(since) = attempt.verdicts.silent_since.take()
             {
-                let at = attempt.at;
-                self.excuse_silence(at, since.tick);
+                let rank = attempt.seat_on(worker).map_or(0, |(rank, _)| rank);
+                self.excuse_silence(token, rank, since);
             }
         }
         if !self.marked_groups.is_empty() {

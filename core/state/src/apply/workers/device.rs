@@ -13,6 +13,7 @@ use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, Cause, StopReason};
 use muster_model::jobs::placement::Share;
 use muster_model::reply::{Rejection, Reply};
+use muster_model::training::verdict::Culprit;
 use muster_model::workers::device_event::{DeviceEventKind, Fault, Judged, Returns, Verdict, cut};
 use muster_model::workers::device_record::{DeviceHealth, DeviceNote, DeviceRecord, NOTES_MAX, Quarantine};
 use muster_model::workers::fault_record::Source;
@@ -196,6 +197,7 @@ impl Apply<'_> {
         }
         let mut evicted = 0;
         for token in self.holders(id, uuid) {
+            self.note_faulty_gpu(token, id, uuid);
             // A rank that failed shortly before most likely failed because of this fault.
             if let Some(attempt) = self.state.live.get_mut(&token)
                 && attempt.failed.as_ref().is_some_and(Cause::is_charged)
@@ -206,6 +208,17 @@ impl Apply<'_> {
         }
         self.events.push(Event::WorkerChanged { worker: id });
         evicted
+    }
+
+    /// Names the GPU in the verdict of an attempt, unless that stops for an earlier reason.
+    fn note_faulty_gpu(&mut self, token: Token, id: WorkerId, uuid: &str) {
+        if self.state.rules().verdicts_are_stored()
+            && let Some(attempt) = self.state.live.get_mut(&token)
+            && (attempt.stop.is_none() || attempt.failed.as_ref().is_some_and(Cause::is_charged))
+        {
+            let culprit = attempt.seat_on(id).map(|(rank, _)| Culprit { rank, gpu: Some(uuid.to_owned()) });
+            attempt.verdicts.end.get_or_insert_default().culprit = culprit;
+        }
     }
 
     /// Whether all devices of the placement are in service.
