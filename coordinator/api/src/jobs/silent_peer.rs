@@ -7,13 +7,10 @@ use muster_model::ids::{JobId, TaskNo, WorkerId};
 use muster_model::jobs::attempt::Attempt;
 use muster_model::jobs::job::IndexState;
 use muster_model::time::Tick;
-use muster_model::training::group::{PeerEnd, PeerEndKind, TaskGroup};
+use muster_model::training::group::TaskGroup;
 use muster_scheduler::Silence;
 use muster_state::{GroupEnd, Job, State};
 use std::collections::BTreeMap;
-
-/// The end of a victim can be recorded this long before that of its culprit, ms.
-pub(crate) const RELATED_MS: u64 = 2_000;
 
 /// Workers that miss heartbeats and are not lost yet, each with the age of its last one, ms.
 pub(crate) type LateWorkers = BTreeMap<WorkerId, u64>;
@@ -76,14 +73,12 @@ impl SilentPeer {
 
     /// Whether the group would end only because of crashes that this silence can excuse.
     fn may_excuse(&self, job: &Job, group: &TaskGroup) -> bool {
-        let is_victim =
-            |end: PeerEnd| end.kind == PeerEndKind::Crashed && self.since <= end.at.plus(RELATED_MS);
         let mut failed = job
             .peer_memories(group)
             .filter(|(at, _)| job.task(at.task).indices.state(at.index) == Some(IndexState::Failed));
         !job.cancelled
             && matches!(job.group_end(group), Some(GroupEnd::Failed(_)))
-            && failed.all(|(_, peer)| peer.end.is_some_and(is_victim))
+            && failed.all(|(_, peer)| peer.end.is_some_and(|end| end.is_crash_after(self.since)))
     }
 }
 

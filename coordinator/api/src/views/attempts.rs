@@ -172,9 +172,17 @@ pub(super) fn ended_doc(state: &State, spec: &JobSpec, notes: &[JobNote], ended:
     let ranks = ended_ranks(state, ended);
     let is_gang = spec.task(ended.at.task).is_some_and(|task| spec.common(task).gang.is_some());
     let rank = ended.failed_rank.filter(|_| ranks.len() > 1);
-    let facts = EndFacts::of(spec, ended.at.task, blamed(&ranks, rank), notes, ended.ended.tick);
+    // Such a cause stops all ranks at once, so only the verdict knows where it began.
+    let culprit = ended.culprit().filter(|_| matches!(ended.cause, Cause::Device(_) | Cause::Evicted(_)));
+    let worker = blamed(&ranks, rank.or(culprit.as_ref().map(|it| it.rank)));
+    let facts = EndFacts::of(spec, ended.at.task, worker, notes, ended.ended.tick);
     let ran_ms = ended.started.zip(ended.asked).map(|(started, asked)| asked.tick.since(started.tick));
     let cause_text = EndFacts { rank, ran_ms, ..facts }.text(&ended.cause);
+    let cause_text = match culprit.as_ref().and_then(|it| it.gpu.as_deref()) {
+        Some(gpu) => format!("{cause_text} ({gpu})"),
+        None => cause_text,
+    };
+    let gpu_rank = culprit.filter(|it| is_gang && it.gpu.is_some()).map(|it| it.rank);
     let stall = ended.verdicts.stall.as_ref().filter(|_| ended.cause == Cause::Stalled);
     let stopped = ended.asked.unwrap_or(ended.ended).tick;
     let cause_text = stall.map_or(cause_text, |stall| state.stall_text(stall, &ended.seats, stopped));
@@ -199,7 +207,7 @@ pub(super) fn ended_doc(state: &State, spec: &JobSpec, notes: &[JobNote], ended:
         resumed_step: ended.resumed.filter(|_| !ended.verdicts.has_started_over()),
         checkpoint_step: ended.committed,
         asked_to_stop: ended.asked.map(time),
-        failed_rank: ended.failed_rank,
+        failed_rank: ended.failed_rank.or(gpu_rank),
         failed_process: super::first_failure::process_doc(ended),
         lost_gpu_ms: lost_gpu_ms(ended).filter(|_| spec.replica.is_none() && !is_covered(spec, ended)),
         flaws: super::flaws::of_attempt(spec, ended),

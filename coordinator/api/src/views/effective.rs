@@ -10,7 +10,6 @@ use muster_model::jobs::attempt::{Attempt, Cause, StopReason};
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::placement::Seat;
 use muster_model::time::{Stamp, Tick};
-use muster_model::training::first_failure::shares_error;
 use muster_model::training::timesheet::{Split, Stint, Timesheet, splits};
 use muster_model::workers::lease::LEADER_LEASE_MS;
 use muster_model::workers::spot::interval_ms;
@@ -35,6 +34,8 @@ struct Row<'a> {
     /// When and why its progress ended, unless it has succeeded or was cancelled.
     cut: Option<(Stamp, Cause)>,
     culprit: Option<u32>,
+    /// The UUID of the GPU whose fault has ended it.
+    gpu: Option<String>,
     is_retried: bool,
     /// Time until the next attempt was placed.
     wait_ms: u64,
@@ -79,6 +80,7 @@ impl<'a> Row<'a> {
             names: &[],
             cut,
             culprit,
+            gpu: None,
             is_retried: false,
             wait_ms: 0,
             split: Split::default(),
@@ -143,18 +145,21 @@ impl<'a> Row<'a> {
                 Some((times.min_by_key(|at| at.tick).unwrap_or(ended.ended), cause.clone()))
             }
         };
-        let is_of_checkpoint =
-            ended.verdicts.is_failed_load || matches!(ended.cause, Cause::BadCheckpoint { .. });
-        let is_of_program = matches!(ended.cause, Cause::Exit(_) | Cause::Signal(_))
-            && ended.failed_rank.is_some_and(|rank| shares_error(&ended.remnants, rank));
-        let has_no_culprit = is_of_checkpoint || is_of_program || ended.cause.server_outage().is_some();
-        // A preemption has no culprit. A requeue is the user's answer to a stall.
-        let culprit = match ended.cause {
-            Cause::Evicted(reason) => row.culprit.filter(|_| reason == StopReason::Hold),
-            _ => ended.failed_rank.or(row.culprit).filter(|_| !has_no_culprit),
-        };
+        // No worker is blamed for a preemption. A requeue is the user's answer to a stall.
+        let is_preempted = matches!(ended.cause, Cause::Evicted(reason) if reason != StopReason::Hold);
+        let verdict = ended.culprit().filter(|_| !is_preempted);
+        let culprit = verdict.as_ref().map(|it| it.rank);
+        let gpu = verdict.and_then(|it| it.gpu);
         let untimed = UntimedWork::of(ended, stint.is_whole);
-        Some(Self { cut, culprit, untimed, names: &ended.worker_names, is_retried: ended.retried, ..row })
+        Some(Self {
+            cut,
+            culprit,
+            gpu,
+            untimed,
+            names: &ended.worker_names,
+            is_retried: ended.retried,
+            ..row
+        })
     }
 
     /// Sets the division of its time. `is_peer`: it is in a group.
@@ -302,6 +307,7 @@ impl<'a> Row<'a> {
             cause: cause.to_string(),
             rank,
             worker,
+            gpu: self.gpu.clone(),
             seconds: seconds(own_ms + self.wait_ms + start_ms),
             usd: own_usd.zip(start_usd).map(|(own, start)| rounded(own + start)),
         })

@@ -4,7 +4,9 @@ use muster_documents::{EndFacts, RankFailureDoc, RankProcessDoc};
 use muster_model::jobs::attempt::{Attempt, Cause};
 use muster_model::jobs::flaw::Remnant;
 use muster_model::training::evidence::ProcessName;
-use muster_model::training::first_failure::{FailureKind, RankFailure, failed_process, left_early};
+use muster_model::training::first_failure::{
+    FailureKind, RankFailure, failed_process, first_failure_of, left_early,
+};
 use muster_state::History;
 
 /// The culprit, and then the other ranks in the order of their failures.
@@ -31,7 +33,17 @@ pub(super) fn cause_text(ended: &History, facts: EndFacts<'_>, usual: String) ->
     let has_crashed = matches!(ended.cause, Cause::Exit(_) | Cause::Signal(_));
     let process =
         ended.failed_rank.filter(|_| has_crashed).and_then(|rank| failed_process(&ended.remnants, rank));
-    text(ended, facts, process).unwrap_or_else(|| ProcessName::after(process, &usual))
+    let text = text(ended, facts, process).or_else(|| stopped_after_error(ended));
+    text.unwrap_or_else(|| ProcessName::after(process, &usual))
+}
+
+/// The sentence for an attempt that its group has stopped, and found to be the cause.
+fn stopped_after_error(ended: &History) -> Option<String> {
+    let Cause::Exit(code) = ended.cause else { return None };
+    let first = first_failure_of(&ended.remnants).filter(|_| ended.asked.is_some())?;
+    (first.kind == FailureKind::ErrorThenStopped).then(|| {
+        format!("had the first error in its group and was then stopped, which counts as exit code {code}")
+    })
 }
 
 /// The cause as a sentence, if it comes from another rank than the culprit.

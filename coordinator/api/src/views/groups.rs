@@ -1,13 +1,13 @@
 //! The groups in the document of a job, each with the effective time of its indices together.
 
+mod compat;
 mod interruptions;
 
-use self::interruptions::{Interruption, by_cause, has_crashed, without_victims};
+use self::interruptions::{Interruption, has_crashed};
 use super::convert::user_index;
 use super::effective::{IndexAttempts, SHOWN_MAX, rounded, sums};
 use super::peer_work::PeerWork;
 use super::silences::PastSilences;
-use crate::jobs::silent_peer::RELATED_MS;
 use crate::service::Service;
 use muster_documents::{EffectiveTimeDoc, GroupDoc, InterruptionDoc, TaskDoc, TimePartDoc};
 use muster_model::ids::{IndexRef, JobId, TaskNo};
@@ -16,7 +16,7 @@ use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::queues::InUse;
 use muster_model::time::Tick;
-use muster_model::training::group::TaskGroup;
+use muster_model::training::group::{RELATED_MS, TaskGroup};
 use muster_node::error::ApiError;
 use muster_node::membership::record::fold_events;
 use muster_state::{History, Job, State};
@@ -136,22 +136,6 @@ impl<'a> GroupAttempts<'a> {
         choices.into_iter().find(|tasks| !tasks.is_empty()).unwrap_or_else(|| with(|_| true))
     }
 
-    /// When the group has started as a whole, in order.
-    fn starts(&self) -> Vec<Tick> {
-        let mut all: Vec<&History> =
-            self.indices.iter().flat_map(|index| index.ended.iter().copied()).collect();
-        all.sort_by_key(|it| it.placed.tick);
-        let mut starts = Vec::new();
-        let mut until = Tick(0);
-        for attempt in all {
-            if until <= attempt.placed.tick {
-                starts.push(attempt.placed.tick);
-            }
-            until = until.max(attempt.ended.tick);
-        }
-        starts
-    }
-
     /// The note for a failed task of the group that has outlived another one.
     pub fn early_exit_note(&self, no: TaskNo) -> Option<String> {
         if self.job.task(no).indices.count(IndexState::Failed) == 0 {
@@ -207,7 +191,6 @@ impl<'a> GroupAttempts<'a> {
     fn effective_time(&self) -> Option<EffectiveTimeDoc> {
         let training = self.training_tasks();
         let mut weighted = Vec::new();
-        let starts = self.starts();
         let mut serving = Vec::new();
         let mut all = Vec::new();
         let mut omitted = 0;
@@ -219,10 +202,6 @@ impl<'a> GroupAttempts<'a> {
             all.extend(doc.interruptions.drain(..).map(|own| Interruption {
                 ended: index.ended.iter().copied().rfind(|it| it.number == own.attempt),
                 is_replaced: !common.restarts_group(),
-                has_returned:
-                    index.ended.iter().any(|it| {
-                        it.number == own.attempt + 1 && starts.binary_search(&it.placed.tick).is_err()
-                    }),
                 doc: InterruptionDoc { task: Some(task.clone()), ..own },
             }));
             omitted += doc.interruptions_omitted;
@@ -237,10 +216,12 @@ impl<'a> GroupAttempts<'a> {
         let after_success = self.ends_after_success();
         all.retain(|it| it.ended.is_none_or(|ended| !after_success.contains(&ended.token)));
         self.add_passed_losses(&mut all);
-        self.blame_silences(&mut all);
         let trained = mean(&weighted).effective_seconds;
         weighted.extend(serving.into_iter().map(|(weight, doc)| (weight, capped(doc, trained))));
-        let mut interruptions = by_cause(without_victims(all, &starts));
+        let (unjudged, judged): (Vec<_>, Vec<_>) =
+            all.into_iter().partition(|it| it.ended.is_some_and(compat::is_unjudged));
+        let mut interruptions = self.by_guessed_cause(unjudged);
+        interruptions.extend(self.by_verdict(judged));
         interruptions.sort_by(|a, b| a.time.cmp(&b.time));
         let earlier = interruptions.len().saturating_sub(SHOWN_MAX);
         (!weighted.is_empty()).then(|| EffectiveTimeDoc {

@@ -15,6 +15,8 @@ use muster_state::{Job, State};
 
 /// Maximum number of listed checkpoints, in the order of the job's indices.
 const CHECKPOINTS_MAX: usize = 1_000;
+/// In place of the message of an outage that has lasted.
+const UNAVAILABLE: &str = "could not start, because a server was unavailable";
 
 /// The timeline of these `tasks`. `numbers` begins with their numbers, in the same order.
 pub(super) fn timeline(state: &State, job: &Job, numbers: &[TaskNo], tasks: &[TaskDoc]) -> Vec<TimelineDoc> {
@@ -199,10 +201,18 @@ fn of_attempt(
             .cause_text
             .as_ref()
             .filter(|_| attempt.state != "succeeded" && attempt.state != "cancelled");
+        let why = why.map(|text| if is_outage_repeated(task, attempt) { UNAVAILABLE } else { text.as_str() });
         let why = why.map_or_else(String::new, |text| format!(": {text}"));
         let pruned = attempt.cause_text.as_ref().filter(|text| text.as_str() == super::attempts::PRUNED);
         all.push(entry(ended, "attempt_ended", format!("{name} {}{why}", pruned.unwrap_or(&attempt.state))));
     }
+}
+
+/// Whether the next try of the index has met an outage too. Only the last one has the long message.
+fn is_outage_repeated(task: &TaskDoc, attempt: &AttemptDoc) -> bool {
+    let has_outage = |it: &AttemptDoc| it.cause_kind == Some(CauseKind::Outage);
+    let is_next = |it: &AttemptDoc| it.index == attempt.index && it.number == attempt.number + 1;
+    has_outage(attempt) && task.attempts.iter().any(|it| is_next(it) && has_outage(it))
 }
 
 /// What follows a step that is not the program's own.

@@ -66,7 +66,7 @@ fn time_card(name: &str, doc: &EffectiveTimeDoc, introduction: &Markup) -> Marku
             tr {
                 td { (time(&it.time)) }
                 td.num { (it.attempt_name()) }
-                td { (words::shortened(&it.cause, 100)) }
+                td { (words::shortened(it.short_cause(), 100)) }
                 td { (it.culprit()) }
                 td.num { (span(it.seconds)) }
                 td.num { (it.usd.map_or_else(|| "-".to_owned(), words::usd)) }

@@ -69,6 +69,9 @@ pub struct InterruptionDoc {
     pub rank: Option<u32>,
     /// The worker of the culprit, or the only worker. `null` for a preemption.
     pub worker: Option<String>,
+    /// Only after the fault of a GPU: its UUID.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gpu: Option<String>,
     /// The stalls, the unreachable time and the lost work of the attempt, and the wait and the start of the
     /// next one until its first new step.
     pub seconds: f64,
@@ -151,14 +154,20 @@ impl InterruptionDoc {
         self.task.as_ref().map_or_else(|| self.attempt.to_string(), |task| format!("{task}#{}", self.attempt))
     }
 
+    /// The cause for a table. That of a failed start loses its message, which the attempt and the timeline have.
+    #[must_use]
+    pub fn short_cause(&self) -> &str {
+        if self.cause.starts_with("launch(") { "launch" } else { &self.cause }
+    }
+
     /// As in `rank 2 on w3`.
     #[must_use]
     pub fn culprit(&self) -> String {
         match (self.rank, &self.worker) {
+            (_, Some(worker)) if self.cause.starts_with("device") => format!("a GPU of {worker}"),
             (Some(rank), Some(worker)) => format!("rank {rank} on {worker}"),
             // The codes `lost(…)` are faults of the machine or its shim.
             (None, Some(worker)) if self.cause.starts_with("lost") => format!("worker {worker}"),
-            (None, Some(worker)) if self.cause.starts_with("device") => format!("a GPU of {worker}"),
             (None, Some(worker)) => format!("the task on {worker}"),
             (_, None) if self.cause.starts_with("evicted") => "none".to_owned(),
             (_, None) => "none known".to_owned(),

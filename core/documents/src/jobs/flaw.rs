@@ -14,7 +14,7 @@ pub struct FlawDoc {
     /// `background` or
     /// `alias_replaced`.
     /// These fail no strict task: `output_undeclared`, `output_abandoned`, `checkpoint_misplaced`,
-    /// `metrics_unread`,
+    /// `metrics_unread`, `peer_crashed`,
     /// `checkpoint_missing`, `not_finite`, `guard_unreported`, `started_over`, `best_missing`, `evictions`.
     #[schemars(with = "String")]
     pub kind: CauseKind,

@@ -49,7 +49,7 @@ fn lines(name: &str, doc: &EffectiveTimeDoc, zone: Zone) -> String {
         table.row([
             zone.time(&it.time),
             it.attempt_name(),
-            it.cause.clone(),
+            it.short_cause().to_owned(),
             it.culprit(),
             span(it.seconds),
             cost,
