@@ -157,6 +157,9 @@ rules! {
         default_times_follow_queues,
         /// The books of a job have the cost in each queue that it has left.
         books_keep_former_queues,
+        /// An interruption has a stored verdict. In a group, the first own error is the cause, also that of a
+        /// stopped attempt or before a success, and an outage before the start frees all workers.
+        verdicts_are_stored,
     }
 }
 
