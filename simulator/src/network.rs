@@ -246,6 +246,11 @@ impl World {
             if let Instruction::Renewed { seq, .. } = &instruction {
                 invariants::i11_liveness::on_renewed(self, number, *seq);
             }
+            if let Instruction::Start(order) = &instruction
+                && order.launch.question.is_some()
+            {
+                self.oracle.questions.insert(order.token);
+            }
             if let Instruction::Settled { tokens } = &instruction {
                 invariants::i2_results::on_settled(self, w, tokens);
             }

@@ -37,6 +37,8 @@ pub struct Oracle {
     /// The jobs as their clients wrote them, and the indices that may run.
     pub reference: Reference,
     pub last_token: Token,
+    /// The tokens of questions to servers. They have no result that could be lost: the leader asks again.
+    pub questions: BTreeSet<Token>,
     /// Every grant of the run.
     pub granted: BTreeMap<Token, (IndexRef, Vec<WorkerId>)>,
     /// Ends that the log has answered, by worker and token.

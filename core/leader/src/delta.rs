@@ -44,6 +44,7 @@ impl Leader {
         let workers: Vec<WorkerId> = delta.workers.iter().map(|(id, _)| *id).collect();
         let signals = std::mem::take(&mut delta.signals);
         let groups = crate::training::group_peers::changed(&self.view, &delta);
+        let asked = self.new_questions(&delta);
         // 2. Learn the new state.
         self.view.learn(delta);
         self.must_plan = true;
@@ -71,6 +72,7 @@ impl Leader {
                 self.instruct(token);
             }
         }
+        asked.into_iter().for_each(|(worker, token)| self.send_question(worker, token));
         signals.into_iter().for_each(|order| self.send_signal(order));
     }
 

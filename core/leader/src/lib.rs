@@ -40,6 +40,7 @@ pub mod repair;
 mod replacements;
 mod reports;
 pub mod rerun;
+mod servers;
 mod services;
 pub mod serving;
 mod sessions;

@@ -63,9 +63,13 @@ impl Leader {
                 self.instruct_on(*token, worker);
             }
         }
+        let questions: Vec<Token> = self.view.questions.tokens_of(worker).collect();
+        for token in questions.iter().filter(|token| held.binary_search(token).is_err()) {
+            self.send_question(worker, *token);
+        }
         self.prepare_spare(session, worker);
         self.open_peer_port(session);
-        let unknown = |t: &&Token| desired.binary_search(t).is_err();
+        let unknown = |t: &&Token| desired.binary_search(t).is_err() && !questions.contains(t);
         for token in held.iter().filter(unknown) {
             self.sessions.send(session, Instruction::Kill { token: *token });
         }
@@ -201,6 +205,9 @@ impl Leader {
         }
         let (mut settled, mut heard) = (Vec::new(), Vec::new());
         for mut report in reports {
+            if self.on_question_report(worker, &report) {
+                continue;
+            }
             // The log of 0.2.0 has no such fields.
             match &mut report.kind {
                 _ if self.view.version.rules().is_tagged() => {}

@@ -132,6 +132,7 @@ impl Leader {
             process: ProcessSpec { container: rendered.container.map(Box::new), ..common.process.clone() },
             terms: (attempt.lease_ms > LEASE_MS).then_some(Terms { lease_ms: attempt.lease_ms, timeout_ms }),
             ignores_checks: self.view.workers.get(&seat.worker).is_some_and(|it| it.worker.ignores_defects()),
+            question: None,
             submitter: job.user.clone(),
             directory: spec.directory.clone(),
             batch: spec.batch.clone(),

@@ -52,6 +52,8 @@ pub struct Leader {
     pub(crate) barriers: GroupBarriers,
     /// The attempts whose start waits for their MLflow run, with the end of that wait.
     pub(crate) awaiting_runs: std::collections::BTreeSet<(Tick, muster_model::ids::Token)>,
+    /// The ends of questions to servers, until the end of the burst.
+    pub(crate) answers: crate::servers::Answers,
     pub(crate) conditions: Conditions,
     pub(crate) lookups: Lookups,
     pub(crate) timeouts: Timeouts,
@@ -241,6 +243,7 @@ impl Leader {
         let mut commands = if self.lacks_majority { Vec::new() } else { self.due(now, tick) };
         commands.extend(self.conditions.resolve(&self.view, &self.renderer));
         commands.extend(self.lookups.take_commands(&self.view, &self.renderer));
+        commands.extend(std::mem::take(&mut self.answers).into_values());
         commands.append(&mut self.pruning.verdicts);
         let waits_for_plan = self.must_plan && self.view.has_ready();
         let cycle = Cycle { now, tick, term, view: &self.view, waits_for_plan };

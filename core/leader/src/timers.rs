@@ -89,6 +89,7 @@ impl Leader {
             commands
                 .extend((!tokens.is_empty()).then_some(Command::Stop { tokens, reason: StopReason::Drain }));
             commands.extend(self.view.missed_deadlines(tick));
+            commands.extend(self.due_questions(tick));
         }
         commands.extend(self.view.due_spares(tick));
         commands.extend(self.timers.retire(now, tick, self.keep_jobs));

@@ -551,4 +551,10 @@ pub enum Command {
     /// The leader has written records of jobs, or a restore has found some.
     #[serde(skip)]
     NoteRecords(crate::cost::record::RecordNews),
+    /// A step of the question whether the servers of a waiting index are back.
+    #[serde(skip)]
+    AskServer {
+        at: IndexRef,
+        step: Box<crate::workers::server_question::QuestionStep>,
+    },
 }

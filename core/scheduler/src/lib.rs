@@ -76,6 +76,7 @@ pub use workers::demand_profile::{Mix, Shape};
 pub(crate) use workers::facts::Facts;
 pub use workers::feasible::{Shortfall, could_ever_fit, fits_empty};
 pub(crate) use workers::feasible::{fit, has_room};
+pub use workers::questions::Questions;
 pub use workers::ranking::Ask;
 pub use workers::silence::Silence;
 pub(crate) use workers::worker_group::kind_key;

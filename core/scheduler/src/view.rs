@@ -152,12 +152,15 @@ pub struct View {
     pub(crate) seatings: Seatings,
     pub(crate) warm: crate::workers::warm::Warm,
     pub groups: BTreeMap<GroupId, GroupView>,
+    /// The indices that wait for the answer of a server. They are not in `queue`.
+    pub questions: crate::Questions,
 }
 
 impl View {
     /// Applies a delta. A full delta initializes an empty view.
     pub fn learn(&mut self, delta: Delta) {
         self.tick = delta.tick;
+        self.questions.learn(&delta);
         for (id, worker) in delta.workers {
             self.learn_worker(id, worker);
         }

@@ -2,6 +2,7 @@
 //! the state is locked only briefly.
 
 use crate::jobs::job::Phase;
+use crate::jobs::server_questions::{OpenQuestion, without_asking};
 use crate::rows::{Changes, SignalOrder};
 use crate::store::State;
 use muster_model::artifacts::artifact::InputOrder;
@@ -84,6 +85,8 @@ pub struct Delta {
     pub seatings: Vec<(IndexRef, Seating)>,
     pub trials: Vec<(IndexRef, IndexState, muster_model::search::trial::Trial)>,
     pub groups: Vec<(GroupId, crate::GroupDelta)>,
+    /// All that the tasks in `tasks` have. Their indices are neither in the ranges nor delayed.
+    pub questions: Vec<OpenQuestion>,
 }
 
 /// A new or changed job. `spec` is `None` if the view no longer needs the job.
@@ -222,6 +225,7 @@ impl State {
             let not_before = self
                 .job(at.job)
                 .filter(|j| j.task(at.task).phase == Phase::Open && !j.task(at.task).held)
+                .filter(|j| j.open_question(at.task, at.index).is_none())
                 .map(|j| &j.task(at.task).indices)
                 .filter(|i| i.state(at.index) == Some(IndexState::Pending))
                 .map(|i| i.memory(at.index).map_or(Tick(0), |m| m.not_before));
@@ -326,9 +330,13 @@ impl State {
         let run = job.task(no);
         let (mut ranges, mut delayed) = (Vec::new(), Vec::new());
         if run.phase == Phase::Open && !run.held {
-            ranges = self.without_held_back(job, no, job.placeable(no));
+            let questions: Vec<OpenQuestion> = job.open_questions(no).collect();
+            ranges = without_asking(self.without_held_back(job, no, job.placeable(no)), &questions);
+            delta.questions.extend(questions);
             let late = run.indices.memories().filter(|(i, m)| {
-                m.not_before > self.tick() && run.indices.state(*i) == Some(IndexState::Pending)
+                m.not_before > self.tick()
+                    && run.indices.state(*i) == Some(IndexState::Pending)
+                    && job.open_question(no, *i).is_none()
             });
             delayed = late.map(|(i, m)| (i, m.not_before)).collect();
             let gangs = run.indices.memories().filter_map(|(i, m)| Some((i, m.seating.as_deref()?)));

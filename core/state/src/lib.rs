@@ -46,6 +46,7 @@ pub use cluster_events::ended_attempts;
 pub use delta::{Delta, JobDelta, LiveDelta, ServiceDelta, TaskDelta, WhenDelta};
 pub use jobs::after::index_state;
 pub use jobs::job::{Job, Phase, TaskRun, indices};
+pub use jobs::server_questions::OpenQuestion;
 pub use jobs::server_waits::ServerProbe;
 pub use queues::Queues;
 pub use queues::default_times::fill_times;

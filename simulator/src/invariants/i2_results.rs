@@ -75,8 +75,9 @@ pub(crate) fn on_settled(world: &mut World, w: usize, tokens: &[Token]) {
         let attempt = state.attempt(*token);
         answered || attempt.zip(worker).is_some_and(|(attempt, worker)| !attempt.lives_on(worker))
     };
+    let of_attempts = tokens.iter().filter(|t| !world.oracle.questions.contains(t));
     let early: Vec<Token> =
-        tokens.iter().filter(|t| !world.oracle.ended.contains(t) && !rank_ended(t)).copied().collect();
+        of_attempts.filter(|t| !world.oracle.ended.contains(t) && !rank_ended(t)).copied().collect();
     for token in early {
         world.violate(format!(
             "I2: w{w} was allowed to forget the end of token {token}, which is not in the log"

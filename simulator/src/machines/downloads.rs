@@ -1,11 +1,13 @@
 //! The servers that starts need, such as hubs and indexes. Their outages come and go until the heal, for all
 //! workers or for one.
 
+use crate::event::Notice;
 use crate::rng::{Rng, mix};
 use crate::world::World;
 use muster_agent::StartOrder;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
+use muster_model::workers::server_question::ANSWERED;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -16,6 +18,14 @@ const PERIOD_MS: u64 = 25_000;
 const SERVERS: [&str; 2] = ["hub", "index"];
 
 impl World {
+    /// A worker asks the server of a waiting index. It starts no process.
+    pub(crate) fn ask_server(&mut self, w: usize, order: &StartOrder) {
+        let outcome = self.server_outage(w, order).unwrap_or(ANSWERED);
+        self.oracle.seen.insert("ServerQuestion".to_owned());
+        self.machines[w].exits.insert(order.token, (outcome, 0));
+        self.notice(w, order.token, Notice::Ended, 1);
+    }
+
     /// The end of a start whose server has a passing fault now.
     pub(crate) fn server_outage(&self, w: usize, order: &StartOrder) -> Option<Outcome> {
         let seed = self.options.seed;

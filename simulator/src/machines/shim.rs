@@ -20,6 +20,9 @@ use muster_model::workers::lease::{KILL_BEFORE_MS, TERM_BEFORE_MS};
 impl World {
     /// The shim starts a process, or records why it cannot.
     pub(crate) fn launch(&mut self, w: usize, local: u64, order: &StartOrder, deadline: u64) {
+        if order.launch.question.is_some() {
+            return self.ask_server(w, order);
+        }
         let token = order.token;
         let fate = Fate::of(&self.options, order.at, order.number, order.rank);
         let server = order.launch.listening.clone().map(|listening| Server::of(&listening));

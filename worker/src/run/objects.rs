@@ -2,8 +2,9 @@
 //! has the digest in the job file. Unlike other inputs from outside, it gets a copy that it may change.
 
 use super::outside::InputProgress;
-use super::prepare::Preparer;
+use super::prepare::{Preparer, without_directories};
 use crate::shim::client::AttemptDirs;
+use crate::shim::client::launch::begin_preparing;
 use muster_agent::StartOrder;
 use muster_model::artifacts::artifact_name::ObjectName;
 use muster_model::artifacts::blob::BlobId;
@@ -37,6 +38,20 @@ impl Preparer {
             placed.push((input.name.clone(), path));
         }
         Ok(placed)
+    }
+
+    /// Downloads the objects if the order is a question. A start does that with its other files.
+    pub(super) async fn ask_for_objects(
+        &self,
+        order: &StartOrder,
+        cancel: &CancellationToken,
+    ) -> Result<(), Outcome> {
+        if order.launch.question.is_none() {
+            return Ok(());
+        }
+        let dirs = self.dirs.prepare(order.token.0).map_err(without_directories)?;
+        begin_preparing(&dirs).map_err(without_directories)?;
+        Box::pin(self.place_objects(order, &dirs, cancel)).await.map(drop)
     }
 
     async fn fetch_object(

@@ -175,8 +175,8 @@ impl Preparer {
     /// The variable for the driver of a task's GPUs.
     fn cuda_of(&self, order: &StartOrder) -> Option<(String, String)> {
         let (major, minor) = self.inventory.borrow().driver.cuda;
-        (major > 0 && !order.devices.is_empty())
-            .then(|| (CUDA_VARIABLE.to_owned(), format!("{major}.{minor}")))
+        let has_gpus = order.launch.question.map_or(!order.devices.is_empty(), |it| it.is_for_gpus);
+        (major > 0 && has_gpus).then(|| (CUDA_VARIABLE.to_owned(), format!("{major}.{minor}")))
     }
 
     /// Adds the directory of `muster.task` to the variables of a task.

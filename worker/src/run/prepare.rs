@@ -106,7 +106,10 @@ pub fn is_quick(order: &StartOrder) -> bool {
     let has_files = has_files || what.process.packages.is_some() || what.process.tensorboard.is_some();
     let has_files = has_files || what.process.pattern.is_some();
     let has_files = has_files || what.checkpoint.dir.is_some() || what.group.is_some();
-    !has_files && what.process.secrets.is_empty() && what.process.container.is_none()
+    !has_files
+        && what.question.is_none()
+        && what.process.secrets.is_empty()
+        && what.process.container.is_none()
 }
 
 impl Preparer {

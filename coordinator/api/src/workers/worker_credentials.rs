@@ -66,7 +66,7 @@ impl Workers {
             return;
         }
         let task = self.forward.read(|state| {
-            let at = state.attempt(token)?.at;
+            let at = state.index_granted(token, state.worker_named(&worker.name)?.id)?;
             let job = state.job(at.job)?;
             Some(format!("{}.{}", at.job, job.spec.task(at.task)?.name))
         });

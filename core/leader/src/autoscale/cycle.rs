@@ -169,7 +169,12 @@ impl Scaling {
                     || worker.admission() == Some(Grade::Failed),
                 state,
                 leaves: worker.leaves(),
-                idle_since: self.idle.get(id).copied(),
+                // A question keeps its machine only until its end, so that an outage does not keep it for hours.
+                idle_since: self
+                    .idle
+                    .get(id)
+                    .copied()
+                    .filter(|_| view.questions.tokens_of(*id).next().is_none()),
                 gpus_idle_since: self.gpus_idle.get(id).copied(),
                 at_risk_ms: at_risk(view, *id, tick),
                 free_at: free_at(view, *id, tick, &self.runs).filter(|_| !is_spare),
@@ -179,7 +184,8 @@ impl Scaling {
         }
         let savings = self.savings(view, tick);
         let runs = &self.runs;
-        let (waiting, kept) = view.waiting(|job, common| runs.get(&(job, common)).copied());
+        let (mut waiting, kept) = view.waiting(|job, common| runs.get(&(job, common)).copied());
+        waiting.extend(view.waiting_to_ask());
         let situation = Situation {
             now: tick,
             fleet: &view.fleet,

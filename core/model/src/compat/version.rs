@@ -151,6 +151,8 @@ rules! {
         saves_are_graded,
         /// A cancelled attempt stores its last save also without `strict`, and a rerun includes it meanwhile.
         cancels_keep_saves,
+        /// An index that has met the outage of a server is not placed until a worker has had an answer from it.
+        servers_are_asked,
     }
 }
 

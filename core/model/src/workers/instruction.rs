@@ -193,6 +193,9 @@ pub struct LaunchOrder {
     /// The highest step of all kept checkpoints of the index, also of those that the attempt skips.
     #[serde(skip)]
     pub highest_kept: Option<u64>,
+    /// Set if the order only asks the servers of the task. Older workers do not get such an order.
+    #[serde(skip)]
+    pub question: Option<super::server_question::QuestionOrder>,
 }
 
 /// What a worker enforces by itself while it has no leader.

@@ -21,6 +21,7 @@ pub mod packed_hosts;
 pub mod pool;
 pub mod repair;
 pub mod resources;
+pub mod server_question;
 pub mod spot;
 pub mod task_paths;
 pub mod telemetry;

@@ -8,6 +8,7 @@
 //! gang are ordered, or none. A decision never terminates an instance whose worker has live
 //! attempts; it only drains the worker.
 
+mod asking;
 pub mod decide;
 #[cfg(test)]
 mod decide_test;

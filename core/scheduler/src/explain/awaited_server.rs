@@ -6,7 +6,8 @@ use muster_model::jobs::attempt::Cause;
 use muster_model::jobs::cause_kind::{AWAITS_SERVER, Unstarted};
 use muster_model::jobs::job::IndexState;
 use muster_model::time::Tick;
-use muster_state::{Job, State};
+use muster_model::workers::server_question::QuestionStage;
+use muster_state::{Job, OpenQuestion, State};
 
 fn text(server: &str, why: &Unstarted) -> String {
     let own = format!("{server} is unavailable: ");
@@ -24,7 +25,47 @@ pub(super) fn of_cause(cause: &Cause) -> Option<String> {
     Some(text(&why.outage.as_deref()?.server, why))
 }
 
-/// The reason of indices that wait until others have reached the server.
+/// What happens next to a question.
+fn next_step(state: &State, open: &OpenQuestion, now: Tick) -> String {
+    let seconds = |tick: Tick| tick.since(now).div_ceil(1000);
+    let question = &open.question;
+    if let QuestionStage::Asked { worker, .. } = question.stage {
+        let name = state.worker(worker).map_or("a worker", |it| it.spec.name.as_str());
+        return format!("{name} asks it now, without GPUs");
+    }
+    if open.due > now {
+        let misled = match question.false_answers {
+            0 => "",
+            _ => "; the pause is longer, because a start has failed after its last answer",
+        };
+        return format!("a worker asks it again in {} s, without GPUs{misled}", seconds(open.due));
+    }
+    let pool = match seconds(question.order_after) {
+        0 => "now".to_owned(),
+        left => format!("in {left} s"),
+    };
+    format!("the next suitable worker asks it; if there is none, a pool may order one {pool}")
+}
+
+/// The reason of indices that wait for the answer to their own question, or to that of another index.
+fn of_question(state: &State, job: &Job, no: TaskNo, index: Option<u32>, now: Tick) -> Option<Blocker> {
+    let indices = &job.task(no).indices;
+    let pending = indices.count(IndexState::Pending);
+    let all: Vec<OpenQuestion> = job.open_questions(no).collect();
+    let first = all.iter().min_by_key(|open| open.due)?;
+    let probes = state.server_probes(job, no);
+    // Other indices wait too: those of its group, and those of its array unless a probe may start.
+    let holds_all = all.len() as u32 == pending
+        || job.waiting_group(no).is_some()
+        || (!probes.is_empty() && probes.len() == all.len());
+    let own = all.iter().find(|open| Some(open.at.index) == index);
+    let open = own.or(holds_all.then_some(first))?;
+    let why = of_cause(indices.memory(open.at.index)?.cause.as_ref()?)?;
+    let count = if index.is_some() { 1 } else { pending };
+    Some(Blocker::new(format!("{why}; {}", next_step(state, open, now)), u64::from(count)))
+}
+
+/// The reason of indices that wait for the answer of a server, or until others have reached it.
 pub(super) fn blocker(
     state: &State,
     job: &Job,
@@ -32,6 +73,9 @@ pub(super) fn blocker(
     index: Option<u32>,
     now: Tick,
 ) -> Option<Blocker> {
+    if let Some(blocker) = of_question(state, job, no, index, now) {
+        return Some(blocker);
+    }
     let probes = state.server_probes(job, no);
     if probes.iter().any(|probe| Some(probe.index) == index) {
         return None;

@@ -478,6 +478,6 @@ fn explain_names_the_server_that_an_array_waits_for() {
     let job = test.submit(&TestJob::new().task(&[]).array(5, None));
     let outage = CauseKind::Input.because("503").during_outage("hub:80", None).under(CURRENT.rules());
     test.run(at(job, 0, 0), Outcome::Launch(outage));
-    let reason = "the task waits for hub:80 (503); the next attempt starts in 2 s";
+    let reason = "the task waits for hub:80 (503); a worker asks it again in 2 s, without GPUs";
     assert_eq!(why(&test, job), (vec![blocker(reason, 5, &[])], None));
 }

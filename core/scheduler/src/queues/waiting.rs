@@ -32,7 +32,7 @@ impl View {
         self.reservation_set(|reservation| reservation.workers.contains(worker))
     }
 
-    fn reservation_set(&self, is_in: impl Fn(&Reservation) -> bool) -> ReservationSet {
+    pub(crate) fn reservation_set(&self, is_in: impl Fn(&Reservation) -> bool) -> ReservationSet {
         let all = self.reservations.values().filter(|reservation| reservation.end.tick > self.tick);
         let mut set: ReservationSet = 0;
         for (bit, reservation) in (0..ReservationSet::BITS).zip(all) {

@@ -11,6 +11,7 @@ pub(crate) mod facts;
 pub(crate) mod feasible;
 mod links;
 mod out_of_service;
+pub(crate) mod questions;
 pub(crate) mod ranking;
 mod scarcity;
 mod score;

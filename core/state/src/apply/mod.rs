@@ -267,6 +267,7 @@ impl Apply<'_> {
             Command::Prune { token, curve } => Ok(self.prune(*token, curve)),
             Command::JudgeAttempt { token, finding } => Ok(self.judge_attempt(*token, finding)),
             Command::NoteRecords(news) => Ok(self.note_records(news)),
+            Command::AskServer { at, step } => Ok(self.ask_server(*at, step)),
             Command::HeldEmpty { claims } => self.held_empty(claims),
             Command::DeviceEvents { worker, incarnation, events } => {
                 self.device_events(*worker, incarnation, events)

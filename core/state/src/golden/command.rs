@@ -187,6 +187,12 @@ fn of_the_cluster() -> Vec<Command> {
         Command::AdoptStored { last_job: muster_model::ids::JobId(1_090), checkpoints: Vec::new() },
         Command::HoldRestored,
         Command::NoteRecords(super::ledger::written_records()),
+        Command::AskServer {
+            at: crate::test_state::at(1_091, 2, 3),
+            step: Box::new(muster_model::workers::server_question::QuestionStep::Ask {
+                worker: muster_model::ids::WorkerId(1_092),
+            }),
+        },
         Command::SetPoolLeases { leases: pool::leases() },
         Command::RecordEvent { request: request(), event: cluster_event::happened() },
         Command::ChargeMachine {

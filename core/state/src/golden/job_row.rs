@@ -53,6 +53,7 @@ fn memory(cause: Cause) -> Memory {
         awaited_ms: 0,
         peer: None,
         replaced_crashes: Vec::new(),
+        question: None,
         saved: Vec::new(),
         last_metrics: Default::default(),
     }
@@ -188,11 +189,22 @@ fn golden_seating() {
 #[test]
 fn golden_server_outage() {
     use muster_model::jobs::cause_kind::{CauseKind, Unstarted};
+    use muster_model::workers::server_question::{QuestionStage, ServerQuestion};
     let wait = Some(std::time::Duration::from_secs(35));
     let why = Unstarted { is_final: true, ..CauseKind::Outage.because("503").during_outage("hub:80", wait) };
     let mut golden = super::open("server_outage");
     golden.value("memory", &Memory { cause: Some(Cause::Launch(why)), ..Memory::default() });
     golden.value("awaited", &Memory { awaited_ms: 35_000, ..Memory::default() });
+    let question = ServerQuestion {
+        stage: QuestionStage::Asked {
+            token: muster_model::ids::Token(731),
+            worker: muster_model::ids::WorkerId(732),
+        },
+        last_worker: muster_model::ids::WorkerId(733),
+        order_after: Tick(734),
+        false_answers: 735,
+    };
+    golden.value("question", &Memory { question: Some(Box::new(question)), ..Memory::default() });
     golden.finish();
 }
 

@@ -20,6 +20,7 @@ mod own_share;
 #[cfg(test)]
 mod rerun_test;
 mod search_variables;
+pub(crate) mod server_questions;
 pub(crate) mod server_waits;
 #[cfg(test)]
 mod storing_test;

@@ -1,10 +1,11 @@
 //! Tasks that wait for a server with a passing fault. Only the indices that have met the fault try the server
-//! again, so that an array does not send it one request for each index. Out of scope: their pauses.
+//! again, so that an array does not send it one request for each index. Out of scope: their pauses, and how
+//! they ask (`server_questions`).
 
 use crate::jobs::job::Job;
 use crate::store::State;
 use muster_model::ids::{IndexRef, TaskNo};
-use muster_model::jobs::attempt::{Attempt, Cause};
+use muster_model::jobs::attempt::Cause;
 use muster_model::jobs::cause_kind::{CauseKind, Unstarted};
 use muster_model::jobs::container::Pull;
 use muster_model::jobs::job::IndexState;
@@ -43,10 +44,14 @@ fn probes_of(job: &Job, no: TaskNo) -> impl Iterator<Item = ServerProbe<'_>> {
 }
 
 impl Job {
-    /// Ends the pause of this index, or of all that have one after an outage. Returns their number.
+    /// Ends the pause of this index, or of all that have one after an outage, and that of their pools. Returns
+    /// their number.
     pub(crate) fn end_server_pauses(&mut self, no: TaskNo, index: Option<u32>, now: Tick) -> u64 {
         let paused: Vec<u32> = probes_of(self, no)
-            .filter(|probe| probe.due.is_some_and(|due| due > now) && index.is_none_or(|i| i == probe.index))
+            .filter(|probe| index.is_none_or(|i| i == probe.index))
+            .filter(|probe| {
+                probe.due.is_some_and(|due| due > now) || self.open_question(no, probe.index).is_some()
+            })
             .map(|probe| probe.index)
             .collect();
         for &i in &paused {
@@ -54,14 +59,22 @@ impl Job {
             // The whole pause was counted when it began.
             memory.awaited_ms = memory.awaited_ms.saturating_sub(memory.not_before.since(now));
             memory.not_before = now;
+            if let Some(question) = &mut memory.question {
+                question.order_after = now;
+            }
         }
         paused.len() as u64
     }
 
-    /// Counts the pause after a start that has met an outage. `false` if the index gives up. The indices that
-    /// were held back have waited too, so they do not begin to count one after the other.
-    pub(crate) fn awaits_server(&mut self, attempt: &Attempt, is_first: bool, pause_ms: u64) -> bool {
-        let (at, placed) = (attempt.at, attempt.placed.tick);
+    /// Counts the pause after a start or a question that has met an outage. `false` if the index gives up. The
+    /// indices that were held back have waited too, so they do not begin to count one after the other.
+    pub(crate) fn awaits_server(
+        &mut self,
+        at: IndexRef,
+        placed: Tick,
+        is_first: bool,
+        pause_ms: u64,
+    ) -> bool {
         let indices = &self.task(at.task).indices;
         let has_other_given_up = indices.memories().any(|(index, memory)| {
             memory.awaited_ms >= AWAITED_MAX_MS
@@ -110,7 +123,7 @@ impl State {
     pub fn server_probes<'a>(&self, job: &'a Job, no: TaskNo) -> Vec<ServerProbe<'a>> {
         let probes: Vec<ServerProbe<'a>> = probes_of(job, no).collect();
         let runs = !probes.is_empty() && self.live_of_task(job.id, no).any(|it| it.started.is_some());
-        // A group has no probe, because it starts as a whole.
+        // No index of a group goes ahead, because the group starts as a whole.
         if runs || job.spec.group_of(no).is_some() { Vec::new() } else { probes }
     }
 
@@ -198,7 +211,7 @@ mod tests {
         let job = test.submit(&TestJob::new().task(&[]).array(1_000, None));
         let index = at(job, 0, 0);
         test.run(index, reported(0));
-        assert_eq!(test.state.full_delta().tasks[0].ranges, [(0, 0)]);
+        assert!(test.state.full_delta().tasks[0].ranges.is_empty());
         assert_eq!(test.state.awaited_servers().get("hub:80"), Some(&1_000));
         test.tick += 2_000;
         let token = test.place(index, &[]).expect("placed");
@@ -236,7 +249,7 @@ mod tests {
         let request = test.request();
         let change = Box::new(JobChange::Requeue);
         let applied = test.apply(Command::ChangeJob { request, target: whole(job), change });
-        assert_eq!(test.state.delta(&applied.changes).tasks[0].ranges, [(0, 0)]);
+        assert_eq!(test.state.delta(&applied.changes).questions[0].due, test.state.tick());
         assert!(test.place(at(job, 0, 0), &[]).is_some());
     }
 

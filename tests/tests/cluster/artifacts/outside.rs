@@ -103,10 +103,18 @@ fn input_waits_for_the_rate_limit_of_a_hub_and_names_it() {
     let rig = Rig::start(&["w1"]);
     rig.write("files/a", "text\n");
     rig.write("down", "");
-    let job = rig.run("--detach --env HF_TOKEN=good --input d=hf://org/model").ok();
-    rig.wait_for(&["explain", job.trim()], "the task waits for 127.0.0.1:");
+    crate::access::secrets::set(&rig.cluster, "HF_TOKEN", "good");
+    let text = "tasks: {a: {run: 'true', secrets: [HF_TOKEN], inputs: {d: 'hf://org/model'}}}";
+    let job = rig.cluster.submit(&rig.cluster.file("job.yaml", text)).to_string();
+    rig.wait_for(&["explain", &job], "the task waits for 127.0.0.1:");
+    // The question downloads with the secret of the task, and is no attempt.
+    rig.write("pause", "");
     std::fs::remove_file(rig.cluster.dir.path().join("down")).expect("the file");
-    let _ = rig.cluster.cli.run(&["wait", job.trim()]).ok();
+    rig.wait_for(&["explain", &job], "w1 asks it now");
+    std::fs::remove_file(rig.cluster.dir.path().join("pause")).expect("the file");
+    let _ = rig.cluster.cli.run(&["wait", &job]).ok();
+    let doc = rig.cluster.cli.json(&["show", &job]).expect("the job");
+    assert_eq!(doc["tasks"][0]["attempts"].as_array().map(Vec::len), Some(2), "{doc:#}");
 }
 
 #[test]

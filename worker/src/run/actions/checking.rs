@@ -17,11 +17,13 @@ impl ActionRunner {
         Heartbeat { defects: defects.unwrap_or_default(), ..Heartbeat::default() }
     }
 
-    /// The variables for the checks around this attempt. Empty without such checks.
+    /// The variables for the checks around this attempt. Empty without such checks, and for a question.
     pub(super) fn check_variables(&self, order: Option<&StartOrder>) -> Variables {
         let preparer = &self.preparer;
         let is_checked = preparer.checks.has(When::BeforeTask) || preparer.checks.has(When::AfterTask);
-        let Some(order) = order.filter(|_| is_checked) else { return Vec::new() };
+        let Some(order) = order.filter(|order| is_checked && order.launch.question.is_none()) else {
+            return Vec::new();
+        };
         let inventory = preparer.inventory.borrow().clone();
         let numbered = inventory.devices.iter().enumerate();
         let own = numbered.filter(|(_, device)| order.devices.iter().any(|it| it.uuid == device.uuid));
@@ -34,6 +36,9 @@ impl ActionRunner {
     }
 
     pub(super) fn check_before(&self, order: &StartOrder) -> BoxFuture<'static, Result<(), Outcome>> {
+        if order.launch.question.is_some() {
+            return Box::pin(std::future::ready(Ok(())));
+        }
         let (checks, task) = (self.preparer.checks.clone(), self.variables_of(order.token.0));
         // An older cluster drains no worker, and would count the refusal.
         let ignores = order.launch.ignores_checks || self.format == Format::Positional;

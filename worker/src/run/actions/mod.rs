@@ -56,6 +56,7 @@ use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::checkpoint::Saved;
 use muster_model::jobs::flaw::Remnant;
+use muster_model::workers::server_question::ANSWERED;
 use muster_proto::convert::pack;
 use muster_proto::supervise;
 use muster_proto::worker::worker_message::Kind as Up;
@@ -382,9 +383,13 @@ impl ActionRunner {
                     let with_servers: BoxFuture<'_, _> = Box::pin(async {
                         let image = preparer.image(&order).await?;
                         preparer.add_packages(&mut order, image.as_ref(), rules, &cancel).await?;
-                        preparer.fetch_outside(&order).await.map(|()| image)
+                        preparer.fetch_outside(&order).await?;
+                        preparer.ask_for_objects(&order, &cancel).await.map(|()| image)
                     });
                     let image = server_outages.watching(at, rules, with_servers).await?;
+                    if order.launch.question.is_some() {
+                        return Err(ANSWERED);
+                    }
                     preparer.await_place(&order).await;
                     let peers: BoxFuture<'_, _> = Box::pin(group.add_variables(&preparer, &mut order));
                     peers.await?;

@@ -4,7 +4,7 @@ use super::{Secrets, missing};
 use futures::future::try_join_all;
 use muster_model::access::owner::{Act, ObjectKind};
 use muster_model::access::secret::{SecretId, SecretValue};
-use muster_model::ids::Token;
+use muster_model::ids::{IndexRef, Token};
 use muster_model::reply::Rejection;
 use muster_node::error::ApiError;
 use muster_node::secret_source::{SecretsConfig, SourceError};
@@ -32,10 +32,13 @@ impl Secrets {
         worker: &str,
     ) -> Result<Vec<(String, SecretValue)>, ApiError> {
         self.forward.catch_up().await?;
-        let found = self.forward.read(|state| granted(state, token, worker).zip(given_names(state, token)));
-        let (ids, names) = found.ok_or(Rejection::Fenced { token })?;
+        let found = self.forward.read(|state| {
+            let at = index_of(state, token, worker)?;
+            Some((at, granted(state, token, worker)?, given_names(state, at)?))
+        });
+        let (at, ids, names) = found.ok_or(Rejection::Fenced { token })?;
         let refusal = self.forward.read(|state| {
-            let job = state.job(state.attempt(token)?.at.job)?;
+            let job = state.job(at.job)?;
             ids.iter().find_map(|id| {
                 state.refusal_of_job(job, Act::Use, &ObjectKind::Secret.of(&id.namespace, &id.name))
             })
@@ -94,17 +97,20 @@ async fn printed(
     }
 }
 
-/// The secrets of an attempt. `None` if it does not run on this worker.
-fn granted(state: &State, token: Token, worker: &str) -> Option<Vec<SecretId>> {
-    let (attempt, worker) = (state.attempt(token)?, state.worker_named(worker)?);
-    attempt.seats.iter().find(|seat| seat.worker == worker.id)?;
-    let spec = &state.job(attempt.at.job)?.spec;
-    Some(state.secrets_of(&spec.queue, spec.common(spec.task(attempt.at.task)?)).collect())
+/// The index for which the worker with this name has the token.
+fn index_of(state: &State, token: Token, worker: &str) -> Option<IndexRef> {
+    state.index_granted(token, state.worker_named(worker)?.id)
 }
 
-/// The names under which the attempt gets these secrets.
-fn given_names(state: &State, token: Token) -> Option<Vec<String>> {
-    let at = state.attempt(token)?.at;
+/// The secrets of an attempt, or of a question to its servers. `None` if this worker does not have it.
+fn granted(state: &State, token: Token, worker: &str) -> Option<Vec<SecretId>> {
+    let at = index_of(state, token, worker)?;
+    let spec = &state.job(at.job)?.spec;
+    Some(state.secrets_of(&spec.queue, spec.common(spec.task(at.task)?)).collect())
+}
+
+/// The names under which the index gets these secrets.
+fn given_names(state: &State, at: IndexRef) -> Option<Vec<String>> {
     let spec = &state.job(at.job)?.spec;
     Some(spec.common(spec.task(at.task)?).process.secrets.keys().cloned().collect())
 }
@@ -114,7 +120,7 @@ mod tests {
     use super::*;
     use muster_job_file::{Format, load};
     use muster_model::command::{Command, Placement, Request};
-    use muster_model::ids::{IndexRef, JobId, TaskNo, WorkerId};
+    use muster_model::ids::{JobId, TaskNo, WorkerId};
     use muster_model::jobs::placement::Seat;
     use muster_model::jobs::spec_bytes::SpecBytes;
     use muster_model::reply::Reply;

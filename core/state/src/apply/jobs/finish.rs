@@ -8,10 +8,10 @@ use crate::rows::History;
 use muster_model::artifacts::artifact::Artifact;
 use muster_model::compat::version::Rules;
 use muster_model::event::Event;
-use muster_model::ids::{Token, WorkerId};
+use muster_model::ids::{JobId, Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, Cause, EXIT_SAVED, INTERRUPTED, Outcome, StopReason};
 use muster_model::jobs::cause_kind::CauseKind;
-use muster_model::jobs::cause_kind::Retry;
+use muster_model::jobs::cause_kind::{Retry, Unstarted};
 use muster_model::jobs::checkpoint::next_resume;
 use muster_model::jobs::flaw::Remnant;
 use muster_model::jobs::job::IndexState;
@@ -182,6 +182,9 @@ impl Apply<'_> {
             }
             IndexState::Pending => {
                 job.remember(at.task, at.index).not_before = self.stamp.tick.plus(next.wait_ms);
+                if rules.servers_are_asked() {
+                    job.question_after(&attempt, &cause, self.stamp.tick);
+                }
                 self.changes.returned.push(at);
             }
             // Logs and kept files have the number in their names, so a rerun must not use it again.
@@ -321,9 +324,25 @@ fn try_other(job: &mut Job, attempt: &Attempt, failed: u64, resumes: Option<u64>
 
 /// The index of the attempt as the begin of a reason. Empty without an array.
 fn of_index(job: &Job, attempt: &Attempt) -> String {
-    let array = job.spec.task(attempt.at.task).and_then(|task| task.array());
-    let index = array.and_then(|array| array.index(attempt.at.index));
-    index.map_or_else(String::new, |index| format!("index {index}: "))
+    super::server_questions::index_prefix(job, attempt.at)
+}
+
+/// The pause after `launch` starts or questions in a row have found the store or another server away, ms.
+pub(super) fn outage_pause_ms(kind: Retry, launch: u8, why: &Unstarted) -> u64 {
+    let earlier = launch.saturating_sub(1);
+    if kind == Retry::AfterStore {
+        return STORE_BACKOFF_MS << earlier.min(STORE_DOUBLINGS);
+    }
+    let own = SERVER_BACKOFF_MS << earlier.min(LAUNCH_DOUBLINGS);
+    let asked = why.outage.as_ref().map_or(0, |outage| outage.wait_ms);
+    own.min(SERVER_BACKOFF_MAX_MS).max(asked)
+}
+
+pub(super) fn given_up_reason(job: JobId, why: &Unstarted) -> String {
+    format!(
+        "the task has waited {AWAITED_HOURS} hours for a server: {why}; check the address, then run \
+         `muster rerun {job} --failed`"
+    )
 }
 
 /// The next state of the index whose attempt ended. `resumes` is the step from which its next
@@ -410,24 +429,16 @@ fn next_of(
         Cause::Contract(_) => kind == Retry::Charged && retry.tries_again(ChargedEnd::Contract, charged),
         Cause::Launch(why) if why.kind == CauseKind::Requirements || why.is_final => false,
         Cause::Launch(why) if kind == Retry::AfterServer => {
-            let own = SERVER_BACKOFF_MS << launch.saturating_sub(1).min(LAUNCH_DOUBLINGS);
-            let asked = why.outage.as_ref().map_or(0, |outage| outage.wait_ms);
-            let wait_ms = own.min(SERVER_BACKOFF_MAX_MS).max(asked);
-            if job.awaits_server(attempt, launch == 1, wait_ms) {
+            let wait_ms = outage_pause_ms(kind, launch, why);
+            if job.awaits_server(at, attempt.placed.tick, launch == 1, wait_ms) {
                 return Next { state: IndexState::Pending, wait_ms, reason: None };
             }
-            let reason = format!(
-                "{}the task has waited {AWAITED_HOURS} hours for a server: {}; check the address, then run \
-                 `muster rerun {} --failed`",
-                of_index(job, attempt),
-                why.detail,
-                job.id
-            );
+            let reason = format!("{}{}", of_index(job, attempt), given_up_reason(job.id, why));
             return Next { state: IndexState::Failed, wait_ms: 0, reason: Some(reason) };
         }
-        Cause::Launch(_) if kind == Retry::AfterStore => {
-            let doublings = launch.saturating_sub(1).min(STORE_DOUBLINGS);
-            return Next { state: IndexState::Pending, wait_ms: STORE_BACKOFF_MS << doublings, reason: None };
+        Cause::Launch(why) if kind == Retry::AfterStore => {
+            let wait_ms = outage_pause_ms(kind, launch, why);
+            return Next { state: IndexState::Pending, wait_ms, reason: None };
         }
         Cause::Launch(_) if launch >= LAUNCHES_MAX && kind != Retry::Endless && !starts_elsewhere => false,
         Cause::Launch(_) => {

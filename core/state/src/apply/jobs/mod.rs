@@ -17,6 +17,7 @@ pub(super) mod rerun;
 mod retire;
 mod run_time;
 mod seating;
+mod server_questions;
 mod submit;
 pub(super) mod task_transitions;
 mod trials;

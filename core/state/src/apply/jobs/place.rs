@@ -109,12 +109,17 @@ impl Apply<'_> {
         Seat { worker: seat.worker, devices: seat.devices.iter().map(|s| s.of(total(s))).collect() }
     }
 
-    /// Creates an attempt. Its fencing token is `max(last + 1, log index)`, so tokens are unique
-    /// and only grow.
-    pub(crate) fn grant(&mut self, placement: &Placement) -> Token {
-        let at = placement.at;
+    /// A new fencing token. It is `max(last + 1, log index)`, so tokens are unique and only grow.
+    pub(crate) fn next_token(&mut self) -> Token {
         let token = Token((self.state.meta.last_token + 1).max(self.index));
         self.state.meta.edit().last_token = token.0;
+        token
+    }
+
+    /// Creates an attempt.
+    pub(crate) fn grant(&mut self, placement: &Placement) -> Token {
+        let at = placement.at;
+        let token = self.next_token();
         let stamp = self.stamp;
         let mut number = 1;
         let seats: Vec<Seat> = placement.seats.iter().map(|seat| self.granted(seat)).collect();

@@ -249,6 +249,7 @@ fn renew_retries(job: &mut Job, no: TaskNo, i: u32) {
         memory.ran_ms = 0;
         memory.rollbacks = 0;
         memory.evicted = 0;
+        memory.question = None;
         memory.not_before = Tick(0);
     }
 }

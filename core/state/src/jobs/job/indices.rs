@@ -63,6 +63,9 @@ pub struct Memory {
     /// Only in a group: the crashes after which it was replaced, until the group has judged them.
     #[serde(skip)]
     pub replaced_crashes: Vec<muster_model::training::group::PeerEnd>,
+    /// Only after the outage of a server.
+    #[serde(skip)]
+    pub question: Option<Box<muster_model::workers::server_question::ServerQuestion>>,
 }
 
 /// States of up to 4,096 consecutive indices.

@@ -1,0 +1,35 @@
+//! The machine that a pool orders to ask a server, if no worker can. The state decides on the pauses.
+
+use crate::Waiting;
+use crate::view::View;
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+impl View {
+    /// One seat for each kind of machine that questions lack, however many tasks, ranks and peers wait.
+    #[must_use]
+    pub fn waiting_to_ask(&self) -> Vec<Waiting<'_>> {
+        let mut kinds = BTreeSet::new();
+        let mut all = Vec::new();
+        for at in &self.questions.without_worker {
+            let Some(job) = self.jobs.get(&at.job).filter(|job| !job.held) else { continue };
+            let Some(common) = job.spec.task(at.task).map(|task| job.spec.common(task)) else { continue };
+            if !kinds.insert((&common.resources.gpus, &common.constraints)) {
+                continue;
+            }
+            all.push(Waiting {
+                job: at.job,
+                task: at.task,
+                resources: &common.resources,
+                constraints: Cow::Borrowed(common.constraints.as_slice()),
+                gang: None,
+                count: 1,
+                run_ms: None,
+                since: job.submitted,
+                refused_by: self.reservation_set(|it| !it.admits_task(&job.spec.queue, common, self.tick)),
+                group: None,
+            });
+        }
+        all
+    }
+}

@@ -1,0 +1,172 @@
+//! Which worker asks the servers of an index that is held back after an outage. A question holds no resources,
+//! so a busy worker asks too.
+
+use crate::view::{View, WorkerView};
+use crate::workers::facts::Facts;
+use crate::workers::feasible::fits_empty;
+use crate::workers::ranking::Ask;
+use muster_model::compat::order::knows_version_5;
+use muster_model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
+use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::job_spec::TaskCommon;
+use muster_model::time::Tick;
+use muster_model::workers::server_question::{QuestionStage, QuestionStep};
+use muster_state::{Delta, OpenQuestion};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+/// The most questions on one worker. Each may download or build beside the worker's tasks.
+const PER_WORKER_MAX: usize = 8;
+
+/// The open questions.
+#[derive(Debug, Clone, Default)]
+pub struct Questions {
+    open: BTreeMap<IndexRef, OpenQuestion>,
+    asked: BTreeMap<(WorkerId, Token), IndexRef>,
+    /// The due ones for which no worker exists, and for which a pool may order one now.
+    pub(crate) without_worker: BTreeSet<IndexRef>,
+}
+
+impl Questions {
+    /// A delta has all questions of the tasks that it names.
+    pub(crate) fn learn(&mut self, delta: &Delta) {
+        if self.open.is_empty() && delta.questions.is_empty() {
+            return;
+        }
+        for task in &delta.tasks {
+            self.forget(task.job, task.first..=task.last);
+        }
+        for open in &delta.questions {
+            if let QuestionStage::Asked { token, worker } = open.question.stage {
+                self.asked.insert((worker, token), open.at);
+            }
+            self.open.insert(open.at, open.clone());
+        }
+        for job in delta.jobs.iter().filter(|job| job.spec.is_none()) {
+            self.forget(job.id, TaskNo(0)..=TaskNo(u32::MAX));
+        }
+    }
+
+    fn forget(&mut self, job: JobId, tasks: RangeInclusive<TaskNo>) {
+        let (first, last) = tasks.into_inner();
+        let range = IndexRef::new(job, first, 0)..=IndexRef::new(job, last, u32::MAX);
+        let indices: Vec<IndexRef> = self.open.range(range).map(|(at, _)| *at).collect();
+        for at in indices {
+            let stage = self.open.remove(&at).map(|open| open.question.stage);
+            if let Some(QuestionStage::Asked { token, worker }) = stage {
+                self.asked.remove(&(worker, token));
+            }
+            self.without_worker.remove(&at);
+        }
+    }
+
+    /// The question that the worker asks under this token.
+    #[must_use]
+    pub fn get(&self, worker: WorkerId, token: Token) -> Option<&OpenQuestion> {
+        self.open.get(self.asked.get(&(worker, token))?)
+    }
+
+    /// The tokens of the questions that the worker asks.
+    pub fn tokens_of(&self, worker: WorkerId) -> impl Iterator<Item = Token> {
+        self.asked.range((worker, Token(0))..=(worker, Token(u64::MAX))).map(|((_, token), _)| *token)
+    }
+}
+
+/// The workers that can ask for a task.
+enum Askers {
+    /// In the order of their IDs.
+    Workers(Vec<WorkerId>),
+    /// Those that could run it are of 0.4.0.
+    TooOld,
+    Missing,
+}
+
+impl View {
+    /// The steps that the open questions need now.
+    pub fn question_steps(&mut self, now: Tick) -> Vec<(IndexRef, QuestionStep)> {
+        let mut steps = Vec::new();
+        if self.questions.open.is_empty() {
+            return steps;
+        }
+        let mut facts = Facts::default();
+        let mut known: BTreeMap<(JobId, u32), Askers> = BTreeMap::new();
+        let mut added: BTreeMap<WorkerId, usize> = BTreeMap::new();
+        let mut without_worker = BTreeSet::new();
+        // The longest wait first, so that many questions of one team do not keep those of another from their turn.
+        let mut all: Vec<&OpenQuestion> = self.questions.open.values().collect();
+        all.sort_by_key(|open| open.due);
+        for OpenQuestion { at, due, question, .. } in all {
+            if let QuestionStage::Asked { token, worker } = question.stage {
+                if !self.workers.get(&worker).is_some_and(|it| it.worker.takes_work()) {
+                    steps.push((*at, QuestionStep::End { token, outcome: Outcome::Fenced }));
+                }
+                continue;
+            }
+            let Some(job) = self.jobs.get(&at.job).filter(|job| !job.held && *due <= now) else { continue };
+            let Some(task) = job.spec.task(at.task) else { continue };
+            let askers = known
+                .entry((at.job, task.common))
+                .or_insert_with(|| self.askers(&mut facts, &job.spec.queue, job.spec.common(task)));
+            match askers {
+                Askers::Workers(workers) => {
+                    let Some(worker) = self.next_asker(workers, question.last_worker, &added) else {
+                        continue;
+                    };
+                    *added.entry(worker).or_default() += 1;
+                    steps.push((*at, QuestionStep::Ask { worker }));
+                }
+                Askers::TooOld => steps.push((*at, QuestionStep::Waive)),
+                Askers::Missing => without_worker.extend((question.order_after <= now).then_some(*at)),
+            }
+        }
+        self.questions.without_worker = without_worker;
+        steps
+    }
+
+    /// Workers take turns, because a fault may concern only some. `added` has the questions of this round.
+    fn next_asker(
+        &self,
+        workers: &[WorkerId],
+        last: WorkerId,
+        added: &BTreeMap<WorkerId, usize>,
+    ) -> Option<WorkerId> {
+        let (earlier, later) = workers.split_at(workers.partition_point(|id| *id <= last));
+        later.iter().chain(earlier).copied().find(|id| {
+            let count = self.questions.tokens_of(*id).count() + added.get(id).copied().unwrap_or(0);
+            count < PER_WORKER_MAX && self.workers.get(id).is_some_and(|it| it.connected && !it.silent)
+        })
+    }
+
+    /// The worker gets the secrets of the task, so the task's constraints and the reservations of operators
+    /// always hold. One that could also run the task is preferred, because the start may find its downloads.
+    fn askers(&self, facts: &mut Facts, queue: &str, common: &TaskCommon) -> Askers {
+        let ask = Ask::of(common);
+        let refused_by = self.reservation_set(|it| !it.admits_task(queue, common, self.tick));
+        let mut allowed: Vec<&WorkerView> = Vec::new();
+        for (id, view) in self.workers.iter().filter(|(_, view)| view.worker.takes_work()) {
+            let spec = &view.worker.spec;
+            if (self.reservations_of(&spec.name) & refused_by) == 0 && facts.hold(&ask, *id, spec) {
+                allowed.push(view);
+            }
+        }
+        let (fitting, others): (Vec<&WorkerView>, Vec<&WorkerView>) =
+            allowed.into_iter().partition(|it| fits_empty(&common.resources, &it.worker.spec));
+        // Images and packages depend on the kind of machine, and their first worker pins them for the job.
+        let is_portable = common.process.container.is_none() && common.process.packages.is_none();
+        let mut workers = able_to_ask(&fitting);
+        if workers.is_empty() && is_portable {
+            workers = able_to_ask(&others);
+        }
+        if !workers.is_empty() {
+            Askers::Workers(workers)
+        } else if fitting.is_empty() {
+            Askers::Missing
+        } else {
+            Askers::TooOld
+        }
+    }
+}
+
+fn able_to_ask(workers: &[&WorkerView]) -> Vec<WorkerId> {
+    workers.iter().filter(|it| knows_version_5(&it.worker.spec.version)).map(|it| it.worker.id).collect()
+}

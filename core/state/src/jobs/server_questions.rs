@@ -1,0 +1,144 @@
+//! Indices that are held back from the scheduler until a worker has had an answer from their servers. So they
+//! preempt nothing, reserve nothing and grow no pool. A group that misses such an index cannot start either.
+
+use crate::jobs::job::Job;
+use crate::store::State;
+use muster_model::ids::{IndexRef, TaskNo, Token, WorkerId};
+use muster_model::jobs::attempt::{Attempt, Cause};
+use muster_model::jobs::job::IndexState;
+use muster_model::time::Tick;
+use muster_model::workers::server_question::{QuestionStage, ServerQuestion};
+
+/// The shortest and the longest time for which a due question waits before a pool orders a machine for it, ms.
+/// In between it waits as long as the index has waited so far, so the pauses double.
+const ORDER_MIN_MS: u64 = 30_000;
+const ORDER_MAX_MS: u64 = 3_600_000;
+/// The least pause after a start has met the outage in spite of an answer, ms. Such a start may have preempted
+/// other work, so each further one makes the pause four times as long: ten starts fit into six hours.
+const FALSE_ANSWER_MS: u64 = 10_000;
+const FALSE_ANSWER_MAX_MS: u64 = 3_600_000;
+
+/// A pending index that waits for the answer of a server.
+#[derive(Debug, Clone)]
+pub struct OpenQuestion {
+    pub at: IndexRef,
+    /// The number of its last attempt.
+    pub number: u32,
+    /// The end of its pause.
+    pub due: Tick,
+    pub question: ServerQuestion,
+}
+
+fn false_answer_pause_ms(false_answers: u32) -> u64 {
+    let Some(earlier) = false_answers.checked_sub(1) else { return 0 };
+    FALSE_ANSWER_MS.saturating_mul(4_u64.saturating_pow(earlier)).min(FALSE_ANSWER_MAX_MS)
+}
+
+impl Job {
+    /// The question that holds this index back.
+    #[must_use]
+    pub fn open_question(&self, no: TaskNo, index: u32) -> Option<OpenQuestion> {
+        let indices = &self.task(no).indices;
+        let memory = indices.memory(index)?;
+        let question = memory.question.as_deref().filter(|it| it.is_open())?;
+        (indices.state(index) == Some(IndexState::Pending)).then(|| OpenQuestion {
+            at: IndexRef::new(self.id, no, index),
+            number: memory.attempts,
+            due: memory.not_before,
+            question: question.clone(),
+        })
+    }
+
+    /// The questions of the task, in the order of its indices.
+    pub fn open_questions(&self, no: TaskNo) -> impl Iterator<Item = OpenQuestion> {
+        let asking = self.task(no).indices.memories().filter(|(_, memory)| memory.question.is_some());
+        asking.filter_map(move |(index, _)| self.open_question(no, index))
+    }
+
+    /// The index waits again after this attempt, and has its pause. Opens a question after an outage.
+    pub(crate) fn question_after(&mut self, attempt: &Attempt, cause: &Cause, now: Tick) {
+        let at = attempt.at;
+        let memory = self.remember(at.task, at.index);
+        let last = memory.question.take();
+        if cause.server_outage().is_none() {
+            // The answer holds if the start was only interrupted, for example by the outage of a peer.
+            memory.question =
+                last.filter(|it| it.stage == QuestionStage::Answered && attempt.started.is_none());
+            return;
+        }
+        let false_answers = last
+            .map_or(0, |it| it.false_answers.saturating_add(u32::from(it.stage == QuestionStage::Answered)));
+        let due = memory.not_before.max(now.plus(false_answer_pause_ms(false_answers)));
+        memory.awaited_ms = memory.awaited_ms.saturating_add(due.since(memory.not_before));
+        memory.question = Some(Box::new(ServerQuestion {
+            stage: QuestionStage::Due,
+            last_worker: attempt.first_worker(),
+            order_after: due,
+            false_answers,
+        }));
+        self.pause_question(at, due);
+    }
+
+    /// The next question is due at this tick.
+    pub(crate) fn pause_question(&mut self, at: IndexRef, due: Tick) {
+        let memory = self.remember(at.task, at.index);
+        memory.not_before = due;
+        let order_after = due.plus(memory.awaited_ms.clamp(ORDER_MIN_MS, ORDER_MAX_MS));
+        if let Some(question) = &mut memory.question {
+            question.stage = QuestionStage::Due;
+            question.order_after = order_after;
+        }
+    }
+
+    pub(crate) fn begin_question(&mut self, at: IndexRef, token: Token, worker: WorkerId, now: Tick) {
+        let memory = self.remember(at.task, at.index);
+        let Some(question) = &mut memory.question else { return };
+        question.stage = QuestionStage::Asked { token, worker };
+        question.last_worker = worker;
+        // The pause of the pools counts, or an index without workers would wait for weeks.
+        let unasked_ms = now.min(question.order_after).since(memory.not_before);
+        memory.awaited_ms = memory.awaited_ms.saturating_add(unasked_ms);
+    }
+
+    pub(crate) fn set_question_stage(&mut self, at: IndexRef, stage: QuestionStage) {
+        if let Some(question) = &mut self.remember(at.task, at.index).question {
+            question.stage = stage;
+        }
+    }
+}
+
+/// The ranges without the indices of these questions, which are in the order of their indices.
+pub(crate) fn without_asking(ranges: Vec<(u32, u32)>, questions: &[OpenQuestion]) -> Vec<(u32, u32)> {
+    if questions.is_empty() {
+        return ranges;
+    }
+    let mut left = Vec::new();
+    for (mut first, last) in ranges {
+        let within = &questions[questions.partition_point(|it| it.at.index < first)..];
+        for index in within.iter().map(|it| it.at.index).take_while(|index| *index <= last) {
+            left.extend((first < index).then(|| (first, index - 1)));
+            first = index + 1;
+        }
+        left.extend((first <= last).then_some((first, last)));
+    }
+    left
+}
+
+impl State {
+    /// The index for which this worker has this token: that of an attempt, or of a question.
+    #[must_use]
+    pub fn index_granted(&self, token: Token, worker: WorkerId) -> Option<IndexRef> {
+        if let Some(attempt) = self.attempt(token) {
+            return attempt.seats.iter().any(|seat| seat.worker == worker).then_some(attempt.at);
+        }
+        let jobs = self.jobs().filter(|job| job.open > 0 && job.retried > 0);
+        let mut questions = jobs
+            .flat_map(|job| (0..job.tasks().len() as u32).flat_map(move |no| job.open_questions(TaskNo(no))));
+        let stage = QuestionStage::Asked { token, worker };
+        questions.find(|it| it.question.stage == stage).map(|it| it.at)
+    }
+}
+
+#[cfg(test)]
+#[path = "server_questions_test.rs"]
+mod tests;

@@ -1,0 +1,110 @@
+//! Tests of the questions to servers.
+
+use crate::test_state::{TestJob, TestState, at, whole};
+use muster_model::command::Command;
+use muster_model::compat::version::{CURRENT, ClusterVersion};
+use muster_model::ids::{IndexRef, Token, WorkerId};
+use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::cause_kind::{CauseKind, Unstarted};
+use muster_model::jobs::job::IndexState;
+use muster_model::jobs::job_change::JobChange;
+use muster_model::workers::server_question::{ANSWERED, QuestionStage, QuestionStep};
+use std::time::Duration;
+
+const WORKER: WorkerId = WorkerId(1);
+
+fn outage(wait_s: u64) -> Outcome {
+    let why = CauseKind::Input.because("503").during_outage("hub:80", Some(Duration::from_secs(wait_s)));
+    Outcome::Launch(why.under(CURRENT.rules()))
+}
+
+/// A cluster with a task whose first start has met an outage.
+fn after_outage(version: ClusterVersion, wait_s: u64) -> (TestState, IndexRef) {
+    let mut test = TestState::with_worker(0);
+    test.apply(Command::SetVersion { version });
+    let index = at(test.submit(&TestJob::new().task(&[])), 0, 0);
+    test.run(index, outage(wait_s));
+    (test, index)
+}
+
+/// `None` if the question is not due.
+fn ask(test: &mut TestState, at: IndexRef) -> Option<Token> {
+    test.apply(Command::AskServer { at, step: Box::new(QuestionStep::Ask { worker: WORKER }) });
+    match test.state.full_delta().questions.first()?.question.stage {
+        QuestionStage::Asked { token, .. } => Some(token),
+        _ => None,
+    }
+}
+
+/// Asks when the pause is over. Returns that pause, s.
+fn ask_when_due(test: &mut TestState, at: IndexRef, outcome: Outcome) -> u64 {
+    let pause_ms = test.state.full_delta().questions[0].due.0 - test.tick;
+    test.tick += pause_ms;
+    let token = ask(test, at).expect("asked");
+    test.apply(Command::AskServer { at, step: Box::new(QuestionStep::End { token, outcome }) });
+    pause_ms / 1_000
+}
+
+fn is_offered(test: &TestState) -> bool {
+    test.state.full_delta().tasks.iter().any(|it| !it.ranges.is_empty() || !it.delayed.is_empty())
+}
+
+#[test]
+fn server_question_holds_an_index_back_until_it_is_answered() {
+    let (mut test, index) = after_outage(CURRENT, 0);
+    assert_eq!(ask(&mut test, index), None);
+    let mut pauses = Vec::new();
+    for outcome in [outage(0), outage(35), Outcome::Fenced, outage(0), ANSWERED] {
+        assert!(!is_offered(&test));
+        pauses.push(ask_when_due(&mut test, index, outcome));
+    }
+    assert_eq!(pauses, [2, 4, 35, 5, 16]);
+    assert!(is_offered(&test));
+}
+
+#[test]
+fn server_question_gives_up_after_six_hours_and_at_a_refusal() {
+    let (mut test, index) = after_outage(CURRENT, 5 * 3_600);
+    ask_when_due(&mut test, index, outage(3_600));
+    assert_eq!(test.index_state(index), IndexState::Pending);
+    ask_when_due(&mut test, index, outage(0));
+    assert_eq!(test.job_state(index.job.0), "failed");
+
+    let (mut test, index) = after_outage(CURRENT, 0);
+    let refusal = Unstarted { is_final: true, ..CauseKind::Input.because("404") };
+    ask_when_due(&mut test, index, Outcome::Launch(refusal));
+    assert_eq!(test.job_state(index.job.0), "failed");
+}
+
+#[test]
+fn server_question_pauses_longer_after_each_false_answer() {
+    let (mut test, index) = after_outage(CURRENT, 0);
+    let mut pauses = Vec::new();
+    for _ in 0..8 {
+        pauses.push(ask_when_due(&mut test, index, ANSWERED));
+        test.run(index, outage(0));
+    }
+    assert_eq!(pauses, [2, 10, 40, 160, 640, 2_560, 3_600, 3_600]);
+}
+
+#[test]
+fn server_question_is_due_after_a_requeue_and_grants_only_its_worker() {
+    let (mut test, index) = after_outage(CURRENT, 3_600);
+    let request = test.request();
+    let change = Box::new(JobChange::Requeue);
+    test.apply(Command::ChangeJob { request, target: whole(index.job.0), change });
+    let token = ask(&mut test, index).expect("asked");
+    assert_eq!(test.state.index_granted(token, WORKER), Some(index));
+    assert_eq!(test.state.index_granted(token, WorkerId(2)), None);
+    test.apply(Command::AskServer {
+        at: index,
+        step: Box::new(QuestionStep::End { token, outcome: ANSWERED }),
+    });
+    assert_eq!(test.state.index_granted(token, WORKER), None);
+}
+
+#[test]
+fn server_question_is_not_asked_with_members_of_0_4() {
+    let (test, _) = after_outage(ClusterVersion(4), 0);
+    assert!(is_offered(&test) && test.state.full_delta().questions.is_empty());
+}
