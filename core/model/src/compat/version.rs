@@ -160,6 +160,8 @@ rules! {
         /// An interruption has a stored verdict. In a group, the first own error is the cause, also that of a
         /// stopped attempt or before a success, and an outage before the start frees all workers.
         verdicts_are_stored,
+        /// An index that has met the outage of a server is not placed until a worker has had an answer from it.
+        servers_are_asked,
     }
 }
 

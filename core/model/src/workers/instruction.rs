@@ -196,6 +196,9 @@ pub struct LaunchOrder {
     /// Whether the prepared rank waits for [`Instruction::Proceed`].
     #[serde(skip)]
     pub has_barrier: bool,
+    /// Set if the order only asks the servers of the task. Older workers do not get such an order.
+    #[serde(skip)]
+    pub question: Option<super::server_question::QuestionOrder>,
 }
 
 /// What a worker enforces by itself while it has no leader.

@@ -195,6 +195,9 @@ impl Apply<'_> {
             }
             IndexState::Pending => {
                 job.remember(at.task, at.index).not_before = self.stamp.tick.plus(next.wait_ms);
+                if rules.servers_are_asked() {
+                    job.question_after(attempt, cause, self.stamp.tick);
+                }
                 self.changes.returned.push(at);
             }
             // Logs and kept files have the number in their names, so a rerun must not use it again.

@@ -6,8 +6,9 @@ use crate::jobs::job::Job;
 use crate::jobs::job::indices::Memory;
 use crate::jobs::server_waits::AWAITED_HOURS;
 use muster_model::compat::version::Rules;
+use muster_model::ids::IndexRef;
 use muster_model::jobs::attempt::{Attempt, Cause, StopReason};
-use muster_model::jobs::cause_kind::{CauseKind, Retry};
+use muster_model::jobs::cause_kind::{CauseKind, Retry, Unstarted};
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::retry::ChargedEnd;
 use muster_model::time::Tick;
@@ -174,15 +175,9 @@ fn spend_allowance(job: &mut Job, ending: &Ending<'_>, counts: FailureCounts, ne
         && ending.rules.retry(why.kind) == Retry::AfterServer
         && ending.failed_step.is_none()
         && next.state == IndexState::Pending
-        && !job.awaits_server(attempt, counts.launch == 1, next.wait_ms)
+        && !job.awaits_server(attempt.at, attempt.placed.tick, counts.launch == 1, next.wait_ms)
     {
-        let reason = format!(
-            "{}the task has waited {AWAITED_HOURS} hours for a server: {}; check the address, then run \
-             `muster rerun {} --failed`",
-            of_index(job, attempt),
-            why.detail,
-            job.id
-        );
+        let reason = given_up_reason(job, attempt.at, why);
         return Next { state: IndexState::Failed, wait_ms: 0, reason: Some(reason) };
     }
     if cause.kind() == CauseKind::NotFinite && next.state == IndexState::Failed {
@@ -217,7 +212,7 @@ fn with_limits(job: &Job, ending: &Ending<'_>, next: Next) -> Next {
     let kept =
         if have_all_failed { "; the program has failed with all checkpoints, which are kept" } else { "" };
     let reason =
-        format!("{}the last attempt ({}) ended: {cause}{kept}", of_index(job, attempt), attempt.number);
+        format!("{}the last attempt ({}) ended: {cause}{kept}", of_index(job, attempt.at), attempt.number);
     Next { reason: Some(reason), ..next }
 }
 
@@ -236,17 +231,38 @@ fn try_other(job: &Job, ending: &Ending<'_>, failed: u64) -> Next {
     };
     let reason = format!(
         "{}attempt {} failed soon after {after}, so the next one {then}; this does not count as a retry",
-        of_index(job, attempt),
+        of_index(job, attempt.at),
         attempt.number
     );
     Next { state: IndexState::Pending, wait_ms: 0, reason: Some(reason) }
 }
 
-/// The index of the attempt as the begin of a reason. Empty without an array.
-fn of_index(job: &Job, attempt: &Attempt) -> String {
-    let array = job.spec.task(attempt.at.task).and_then(|task| task.array());
-    let index = array.and_then(|array| array.index(attempt.at.index));
+/// The index as the begin of a reason. Empty without an array.
+pub(super) fn of_index(job: &Job, at: IndexRef) -> String {
+    let array = job.spec.task(at.task).and_then(|task| task.array());
+    let index = array.and_then(|array| array.index(at.index));
     index.map_or_else(String::new, |index| format!("index {index}: "))
+}
+
+/// The pause after `launch` starts or questions in a row have found the store or another server away, ms.
+pub(super) fn outage_pause_ms(kind: Retry, launch: u8, why: &Unstarted) -> u64 {
+    let earlier = launch.saturating_sub(1);
+    if kind == Retry::AfterStore {
+        return STORE_BACKOFF_MS << earlier.min(STORE_DOUBLINGS);
+    }
+    let own = SERVER_BACKOFF_MS << earlier.min(LAUNCH_DOUBLINGS);
+    let asked = why.outage.as_ref().map_or(0, |outage| outage.wait_ms);
+    own.min(SERVER_BACKOFF_MAX_MS).max(asked)
+}
+
+pub(super) fn given_up_reason(job: &Job, at: IndexRef, why: &Unstarted) -> String {
+    format!(
+        "{}the task has waited {AWAITED_HOURS} hours for a server: {}; check the address, then run \
+         `muster rerun {} --failed`",
+        of_index(job, at),
+        why.detail,
+        job.id
+    )
 }
 
 /// The next state of the index by its cause and its retry policy.
@@ -289,15 +305,12 @@ fn next_of(job: &Job, ending: &Ending<'_>, counts: FailureCounts) -> Next {
         Cause::Timeout | Cause::Idle => retry.tries_again(ChargedEnd::Timeout, charged),
         Cause::Contract(_) => kind == Retry::Charged && retry.tries_again(ChargedEnd::Contract, charged),
         Cause::Launch(why) if why.kind == CauseKind::Requirements || why.is_final => false,
-        Cause::Launch(why) if kind == Retry::AfterServer => {
-            let own = SERVER_BACKOFF_MS << launch.saturating_sub(1).min(LAUNCH_DOUBLINGS);
-            let asked = why.outage.as_ref().map_or(0, |outage| outage.wait_ms);
-            let wait_ms = own.min(SERVER_BACKOFF_MAX_MS).max(asked);
-            return Next { state: IndexState::Pending, wait_ms, reason: None };
-        }
-        Cause::Launch(_) if kind == Retry::AfterStore => {
-            let doublings = launch.saturating_sub(1).min(STORE_DOUBLINGS);
-            return Next { state: IndexState::Pending, wait_ms: STORE_BACKOFF_MS << doublings, reason: None };
+        Cause::Launch(why) if matches!(kind, Retry::AfterServer | Retry::AfterStore) => {
+            return Next {
+                state: IndexState::Pending,
+                wait_ms: outage_pause_ms(kind, launch, why),
+                reason: None,
+            };
         }
         Cause::Launch(_) if launch >= LAUNCHES_MAX && kind != Retry::Endless && !ending.starts_elsewhere => {
             false
@@ -324,7 +337,7 @@ fn next_of(job: &Job, ending: &Ending<'_>, counts: FailureCounts) -> Next {
             return Next { state: IndexState::Held, wait_ms: 0, reason: Some(reason) };
         }
         Cause::BadCheckpoint { step, reason } => {
-            let of = of_index(job, attempt);
+            let of = of_index(job, attempt.at);
             let then = resumes.map_or_else(
                 || "none is left, so the task restarts from the beginning".to_owned(),
                 |older| format!("it resumes from step {older}"),
