@@ -117,11 +117,15 @@ test-machines: setup ## test the package, repairs, docker, podman and apptainer 
 
 SEEDS ?= 10000
 sim: FROM := $(or $(FROM),$(shell date +%s)000)
-sim: setup ## simulate the cluster with SEEDS=10000 new seeds, and half as many hostile ones; FROM=N repeats a run
+sim: setup ## simulate the cluster with SEEDS=10000 new seeds, then hostile and mixed ones; FROM=N repeats a run
 	@echo "seeds: FROM=$(FROM)"
 	@source scripts/env.sh && cargo run --release --quiet -p muster-sim -- --seeds $(FROM)..$$(($(FROM) + $(SEEDS)))
 	@source scripts/env.sh && cargo run --release --quiet -p muster-sim -- --hostile \
 		--seeds $(FROM)..$$(($(FROM) + ($(SEEDS) + 1) / 2))
+	@source scripts/env.sh && cargo run --release --quiet -p muster-sim -- --mixed \
+		--seeds $(FROM)..$$(($(FROM) + ($(SEEDS) + 1) / 2))
+	@source scripts/env.sh && cargo run --release --quiet -p muster-sim -- --mixed --hostile \
+		--seeds $(FROM)..$$(($(FROM) + ($(SEEDS) + 4) / 5))
 
 sim-plants: setup ## check that the simulator detects every planted bug within 500 seeds
 	@source scripts/env.sh && cargo run --release --quiet -p muster-sim -- --plants --seeds 0..500

@@ -254,6 +254,8 @@ pub enum Event {
     Break(Fault),
     Repair(Fault),
     ReleaseHeld,
+    /// The oracle of a mixed run looks at what waits.
+    WatchHarm,
 }
 
 /// The process that an event waits for while that process is stopped (SIGSTOP). The event still
@@ -346,6 +348,7 @@ impl Event {
             Self::Break(fault) => ("break", fault.number(), 0),
             Self::Repair(fault) => ("repair", fault.number(), 0),
             Self::ReleaseHeld => ("release-held", 0, 0),
+            Self::WatchHarm => ("harm", 0, 0),
         }
     }
 }

@@ -68,6 +68,10 @@ impl Faults {
     pub(crate) fn new(options: &Options) -> Self {
         Self { rng: Rng::new(options.seed, "faults"), every_ms: options.fault_every_ms, active: Vec::new() }
     }
+
+    pub(crate) fn is_any_active(&self) -> bool {
+        !self.active.is_empty()
+    }
 }
 
 impl World {

@@ -14,6 +14,7 @@ mod disks;
 mod event;
 mod faults;
 mod groups;
+mod harm;
 mod invariants;
 pub mod linearize;
 #[cfg(test)]
@@ -50,6 +51,7 @@ pub use world::Stats;
 pub struct Outcome {
     pub seed: u64,
     pub hostile: bool,
+    pub mixed: bool,
     pub plant: Option<Plant>,
     pub trace_hash: u64,
     pub stats: Stats,
@@ -65,10 +67,11 @@ impl Outcome {
     /// The command that repeats this run with a trace.
     #[must_use]
     pub fn command(&self) -> String {
+        let hostile = if self.hostile { " --hostile" } else { "" };
         let kind = match self.plant {
             Some(plant) => format!(" --plant {}", plant.name()),
-            None if self.hostile => " --hostile".to_owned(),
-            None => String::new(),
+            None if self.mixed => format!(" --mixed{hostile}"),
+            None => hostile.to_owned(),
         };
         format!("cargo run --release -p muster-sim -- --seed {}{kind} --trace", self.seed)
     }
@@ -84,6 +87,7 @@ pub fn run(seed: u64) -> Outcome {
 #[must_use]
 pub fn run_with(options: Options) -> Outcome {
     let (seed, hostile, plant) = (options.seed, options.hostile, options.plant);
+    let mixed = options.mixed;
     let mut world = world::World::new(options);
     // A panic of the code under test is a failure of this seed, which must be reported.
     if let Err(panic) = catch_unwind(AssertUnwindSafe(|| world.run())) {
@@ -94,6 +98,7 @@ pub fn run_with(options: Options) -> Outcome {
     Outcome {
         seed,
         hostile,
+        mixed,
         plant,
         trace_hash: world.trace.hash(),
         stats: world.stats,

@@ -13,9 +13,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const USAGE: &str = "\
-usage: muster-sim --seed N [--hostile | --plant NAME] [--trace]
-       muster-sim --seeds A..B [--hostile | --plant NAME | --plants | --saves]
+usage: muster-sim --seed N [--mixed] [--hostile | --plant NAME] [--trace]
+       muster-sim --seeds A..B [--mixed] [--hostile | --plant NAME | --plants | --saves]
 
+  --mixed       two teams on two racks, also judged for harm; with --plants, only the bugs that do harm
   --hostile     more faults, and longer tasks
   --plants      tests every planted bug until its invariant reports it; prints a table
   --saves       grades the saves of modelled programs, with late looks and a stop at each point
@@ -35,8 +36,11 @@ fn main() -> ExitCode {
         found => found.and_then(|(_, plant)| plant),
     };
     let hostile = has("--hostile");
+    let mixed = has("--mixed");
     let options = move |seed| match plant {
         Some(plant) => Options::planted(seed, plant),
+        None if mixed && hostile => Options::hostile_and_mixed(seed),
+        None if mixed => Options::mixed(seed),
         None if hostile => Options::hostile(seed),
         None => Options::new(seed),
     };
@@ -51,7 +55,10 @@ fn main() -> ExitCode {
         .and_then(|s| s.split_once(".."))
         .and_then(|(a, b)| Some((a.parse().ok()?, b.parse().ok()?)));
     match range {
-        Some((from, to)) if has("--plants") => plants(&(from..to)),
+        Some((from, to)) if has("--plants") => {
+            let all: Vec<Plant> = Plant::all().filter(|plant| !mixed || plant.does_harm()).collect();
+            plants(&all, &(from..to))
+        }
         Some((from, to)) if has("--saves") => saves(from..to),
         Some((from, to)) => many(from..to, &options),
         None => wrong("--seed or --seeds is missing"),
@@ -171,10 +178,9 @@ fn many(seeds: Range<u64>, options: &(impl Fn(u64) -> Options + Sync)) -> ExitCo
     ExitCode::from(u8::from(sums.failed > 0))
 }
 
-/// Runs every plant with the seeds until its own invariant reports it, and prints a table. All
+/// Runs each plant with the seeds until its own invariant reports it, and prints a table. All
 /// plants must be caught.
-fn plants(seeds: &Range<u64>) -> ExitCode {
-    let all: Vec<Plant> = Plant::all().collect();
+fn plants(all: &[Plant], seeds: &Range<u64>) -> ExitCode {
     let rows = on_all_cores(0..all.len() as u64, |next| {
         let mut rows = Vec::new();
         while let Some(n) = next() {

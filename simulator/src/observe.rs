@@ -169,6 +169,10 @@ impl World {
                 }
             }
         }
+        if let Some(job) = crate::harm::changed_job(command) {
+            crate::groups::retries::on_changed(self, job);
+        }
+        self.judge_harm(m, command, applied);
         self.follow_groups(m);
     }
 }

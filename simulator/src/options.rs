@@ -69,6 +69,8 @@ pub struct Options {
     pub repairs: bool,
     /// Clients also submit groups. Only with an even seed: odd ones begin with an older cluster version.
     pub groups: bool,
+    /// The options were created by [`Options::mixed`]. Such a run has groups with each seed.
+    pub mixed: bool,
     /// Most jobs repeat an earlier one, with cached tasks.
     pub cached: bool,
     /// Jobs publish and read versions of collections, which users change.
@@ -124,6 +126,53 @@ impl Options {
         Self { savings, safety_ms, groups, ..plain }.with_repairs(repairs)
     }
 
+    /// Options for a run that is also judged for harm: two teams share two racks, with groups, outages of servers,
+    /// reservations and time limits, and sometimes repairs and pools. Faults are rare, because each excuses a wait.
+    #[must_use]
+    pub fn mixed(seed: u64) -> Self {
+        let mut rng = Rng::new(seed, "mixed options");
+        let calm = Self::calm_and_mixed(seed);
+        if rng.chance(350) {
+            return calm;
+        }
+        let faulty = Self {
+            fault_every_ms: rng.range(8_000, 30_000),
+            loss_permille: rng.pick(&[0, 0, 1, 5]),
+            late_permille: rng.pick(&[0, 100]),
+            failure_permille: rng.pick(&[0, 50, 150]),
+            ..calm
+        };
+        faulty.clouded(rng.chance(250)).with_repairs(rng.chance(300))
+    }
+
+    /// The same with many faults.
+    #[must_use]
+    pub fn hostile_and_mixed(seed: u64) -> Self {
+        Self::more_hostile(Self::mixed(seed))
+    }
+
+    fn calm_and_mixed(seed: u64) -> Self {
+        Self {
+            mixed: true,
+            groups: true,
+            safety_ms: 75_000,
+            workers: 4,
+            jobs: Rng::new(seed, "urgent jobs").range(3, 5),
+            fault_every_ms: 0,
+            loss_permille: 0,
+            late_permille: 0,
+            failure_permille: 0,
+            quiet_ms: QUIET_MS,
+            cloud: false,
+            full_disks: false,
+            cached: false,
+            publishing: false,
+            automated: false,
+            serving: false,
+            ..Self::without_savings(seed)
+        }
+    }
+
     /// A repair takes a minute. Its machine keeps its disk, or it would count as another one.
     fn with_repairs(self, repairs: bool) -> Self {
         if !repairs {
@@ -162,6 +211,7 @@ impl Options {
             room: None,
             repairs: false,
             groups: false,
+            mixed: false,
             hostile: false,
             plant: None,
         }
@@ -203,6 +253,9 @@ impl Options {
     /// Options for a hostile run of this seed with this planted bug.
     #[must_use]
     pub fn planted(seed: u64, plant: Plant) -> Self {
+        if plant.does_harm() {
+            return Self { plant: Some(plant), ..Self::calm_and_mixed(seed) };
+        }
         if matches!(
             plant,
             Plant::IgnoresMissed | Plant::KeepsRoom | Plant::NoWayBack | Plant::ForgetsServices

@@ -57,6 +57,7 @@ pub struct Oracle {
     pub folders: crate::invariants::i34_folders::Folders,
     pub going: records::Going,
     pub(crate) groups: crate::groups::GroupRecords,
+    pub(crate) harm: crate::harm::HarmRecords,
     pub boots: records::Boots,
     pub capacity: records::Capacity,
     pub leaving: records::Leaving,

@@ -18,6 +18,9 @@ impl World {
             self.end_services();
         }
         self.run_until(self.now + LIVENESS_MS, Self::is_finished);
+        if self.options.mixed && crate::groups::is_any_starved(self) {
+            self.run_until(self.now + crate::harm::PROTECTED_DEADLOCK_MS, Self::is_finished);
+        }
         if invariants::i11_liveness::advances(self) || invariants::i11_liveness::awaits_reboot(self) {
             self.run_until(self.now + LIVENESS_MS, Self::is_finished);
         }
@@ -173,6 +176,7 @@ impl World {
             Event::Break(fault) => self.break_it(fault),
             Event::Repair(fault) => self.repair(fault),
             Event::ReleaseHeld => self.release_held(),
+            Event::WatchHarm => self.watch_harm(),
         }
     }
 

@@ -101,7 +101,7 @@ impl World {
             due: BTreeMap::new(),
             pushed: 0,
             members: (0..MEMBERS).map(|m| Member::new(options.seed, m)).collect(),
-            cluster: Cluster::new(options.seed),
+            cluster: Cluster::new(&options),
             machines: (0..options.workers).map(|w| Machine::new(options.seed, w)).collect(),
             network: Network::new(&options),
             clients: Clients::new(&options),
@@ -133,7 +133,9 @@ impl World {
         for worker in 0..world.machines.len() {
             world.at(50, Event::Connect { worker, agent: 0 });
         }
-        if world.options.room.is_none() {
+        if world.options.mixed {
+            world.plan_mixed_run();
+        } else if world.options.room.is_none() {
             world.plan_workload();
         }
         if world.options.automated {

@@ -18,7 +18,8 @@ fn stride() -> usize {
 
 #[test]
 fn planted_bugs_are_caught_by_their_invariants() {
-    let left = Mutex::new(Plant::all().step_by(stride()).collect::<Vec<_>>());
+    let others = Plant::all().filter(|plant| !plant.does_harm());
+    let left = Mutex::new(others.step_by(stride()).collect::<Vec<_>>());
     let missed = Mutex::new(Vec::new());
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
@@ -45,6 +46,23 @@ fn planted_bugs_are_caught_by_their_invariants() {
             plant.name(),
             plant.invariant()
         );
+    }
+}
+
+#[test]
+fn planted_harm_is_caught_by_its_invariants() {
+    // Each search begins at the "first seed" of `muster-sim --mixed --plants --seeds 0..200`, which saves time.
+    let first_seeds = [
+        (Plant::PreemptsInOutage, 0),
+        (Plant::EmptiesRacks, 0),
+        (Plant::JudgesOneIndex, 0),
+        (Plant::HoldsAtBarrier, 0),
+        (Plant::PassesReservations, 0),
+        (Plant::ExcusesAll, 0),
+    ];
+    assert_eq!(first_seeds.len(), Plant::all().filter(|plant| plant.does_harm()).count());
+    for (plant, first) in first_seeds {
+        assert!(plant.hunt(first..first + CAUGHT_WITHIN).is_some(), "{} is missed", plant.name());
     }
 }
 

@@ -61,6 +61,12 @@ fn repairs_under_faults_hold_every_property() {
     hold_every_property(&all.take(scaled(10)).collect::<Vec<_>>());
 }
 
+#[test]
+fn mixed_seeds_hold_every_property() {
+    hold_every_property(&(0..).take(scaled(10)).map(Options::mixed).collect::<Vec<_>>());
+    hold_every_property(&(100..).take(scaled(4)).map(Options::hostile_and_mixed).collect::<Vec<_>>());
+}
+
 /// Each of these seeds once violated a property: a device granted in quarantine, an idle instance
 /// that stayed, a row that was not written, a task of an earlier boot that kept its lease, a reboot
 /// that never began.

@@ -3,7 +3,8 @@
 
 pub(crate) mod invariants;
 mod plants;
-mod workload;
+pub(crate) mod retries;
+pub(crate) mod workload;
 
 use crate::reference::Place;
 use crate::world::World;
@@ -25,6 +26,7 @@ pub(crate) struct GroupRecords {
     starved: BTreeMap<GroupId, u64>,
     /// Their needed attempts whose workers are silent.
     silent: BTreeMap<GroupId, Vec<Token>>,
+    crashes: retries::CrashRecords,
 }
 
 fn id_of(world: &World, at: IndexRef) -> Option<GroupId> {
@@ -33,7 +35,23 @@ fn id_of(world: &World, at: IndexRef) -> Option<GroupId> {
 }
 
 pub(crate) fn is_starved(world: &World, at: IndexRef) -> bool {
-    id_of(world, at).is_some_and(|id| world.oracle.groups.starved.contains_key(&id))
+    starved_since(world, at).is_some()
+}
+
+/// Since when all working indices of the index's group have waited.
+pub(crate) fn starved_since(world: &World, at: IndexRef) -> Option<u64> {
+    world.oracle.groups.starved.get(&id_of(world, at)?).copied()
+}
+
+pub(crate) fn is_any_starved(world: &World) -> bool {
+    !world.oracle.groups.starved.is_empty()
+}
+
+/// A start of the index has met an outage. That is a reason to stop its group if nothing of it runs yet.
+pub(crate) fn on_outage(world: &mut World, m: usize, at: IndexRef) {
+    let has_begun = world.members[m].state.live_of_job(at.job).any(|it| it.started.is_some() && !it.is_cut());
+    let id = id_of(world, at).filter(|_| !has_begun);
+    world.oracle.groups.interrupted.extend(id);
 }
 
 /// Whether an index of the attempt's group is missing, starts or stops, which excuses a standstill.
@@ -99,6 +117,9 @@ impl World {
     fn follow_silences(&mut self, m: usize, id: GroupId, group: &TaskGroup, live: &[IndexRef]) {
         let state = &self.members[m].state;
         let oracle = &mut self.oracle;
+        if live.iter().filter_map(|at| state.attempt_of(*at)).any(|it| it.verdicts.silent_since.is_some()) {
+            oracle.groups.crashes.excuse(id.job);
+        }
         let needed = live.iter().filter(|at| oracle.reference.is_needed(**at));
         let attempts = needed.filter_map(|at| state.attempt_of(*at));
         let silent = attempts.filter(|it| it.verdicts.silent_since.is_some()).map(|it| it.token).collect();
@@ -108,11 +129,9 @@ impl World {
             .filter_map(|token| state.attempt(*token))
             .any(|it| it.verdicts.silent_since.is_none());
         let Some(job) = state.job(id.job).filter(|_| has_returned) else { return };
-        for (at, charged) in &mut oracle.charged {
-            if at.job == id.job && group.tasks.contains(&at.task) {
-                let counted = job.task(at.task).indices.memory(at.index).map_or(0, |memory| memory.charged);
-                *charged = counted.min(*charged);
-            }
+        let charged = oracle.charged.keys().filter(|at| at.job == id.job && group.tasks.contains(&at.task));
+        for at in charged.copied().collect::<Vec<IndexRef>>() {
+            retries::take_back(oracle, at, u32::MAX);
         }
         for at in oracle.reference.of_group(id.job, group, Place::Failed) {
             if job.task(at.task).indices.state(at.index) == Some(IndexState::Pending) {
@@ -128,12 +147,9 @@ impl World {
         let Some(job) = self.members[m].state.job(id.job) else { return };
         let mut excused = Vec::new();
         for at in oracle.reference.possible_victims(id.job, group) {
+            retries::take_back(oracle, at, 1);
+            // The product chooses among the possible victims, and I45 limits how often.
             let indices = &job.task(at.task).indices;
-            let counted = indices.memory(at.index).map_or(0, |memory| memory.charged);
-            if let Some(charged) = oracle.charged.get_mut(&at).filter(|charged| **charged > counted) {
-                *charged -= 1;
-                oracle.seen.insert("GroupExcused".to_owned());
-            }
             if oracle.reference.place(at) == Some(Place::Failed)
                 && indices.state(at.index) != Some(IndexState::Failed)
             {
@@ -141,15 +157,17 @@ impl World {
             }
         }
         for at in oracle.reference.possible_replaced_victims(id.job, group) {
-            let counted = job.task(at.task).indices.memory(at.index).map_or(0, |memory| memory.charged);
-            if let Some(charged) = oracle.charged.get_mut(&at) {
-                *charged = counted.min(*charged);
-            }
+            retries::take_back(oracle, at, u32::MAX);
         }
+        let mut crashed = oracle.reference.sole_crashes(id.job, group);
         let repeated = oracle.reference.judge_group(id.job, group, &excused);
         if !repeated.ended.is_empty() {
             oracle.seen.insert("GroupRepeated".to_owned());
         }
         oracle.forget(&repeated);
+        if oracle.reference.of_group(id.job, group, Place::Waiting).is_empty() {
+            crashed.clear();
+        }
+        retries::on_judged(self, id, &crashed);
     }
 }

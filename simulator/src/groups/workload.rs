@@ -28,7 +28,7 @@ use muster_model::training::group::TaskGroup;
 use muster_model::workers::resources::{GpuAmount, GpuRequest, Resources};
 
 /// A task that runs until its group stops it.
-const HUB: &str = "hub";
+pub(crate) const HUB: &str = "hub";
 /// The queue of two groups that get into a deadlock. The group that has started last always has room for its
 /// replacements, so a deadlock needs capacity that shrinks for good, which no fault of a run does.
 const RIVALS: &str = "rivals";
@@ -54,7 +54,7 @@ impl World {
         }
     }
 
-    fn plan_group(&mut self, rng: &mut Rng, delay: u64, job: JobSpec) {
+    pub(crate) fn plan_group(&mut self, rng: &mut Rng, delay: u64, job: JobSpec) {
         let job = with_leases(rng, job, self.options.long_leases);
         let request = self.clients.request();
         self.oracle.reference.written(&request.id, &job);
@@ -81,7 +81,11 @@ impl World {
         let rivals = starved.filter(|job| job.queue == RIVALS).count();
         let Some(leader) = self.cluster.leader.filter(|_| rivals == 2) else { return };
         let request = Request { id: format!("queue-{RIVALS}"), user: FIRST_USER.to_owned() };
-        let settings = vec![QueueSetting::UserLimit(Counted::Cpus, Some(2 * RIVAL_CPU_MILLI))];
+        // Only a mixed run has the time for the deadlock of protected groups.
+        let settings = vec![
+            QueueSetting::UserLimit(Counted::Cpus, Some(2 * RIVAL_CPU_MILLI)),
+            QueueSetting::Preemption(Some(!self.options.mixed)),
+        ];
         let change = Box::new(QueueChange::Set { queue: RIVALS.to_owned(), settings });
         let entry = vec![announced(FIRST_USER, String::new(), 1), Command::ChangeQueue { request, change }];
         self.propose(leader, entry, Origin::NoCaller);
@@ -131,7 +135,7 @@ fn pool_job(rng: &mut Rng) -> JobSpec {
 }
 
 /// Its replica fails once, and then waits long enough for the other rival to fail too.
-fn rival_job(number: u64) -> JobSpec {
+pub(crate) fn rival_job(number: u64) -> JobSpec {
     let mut replica = plain(RIVAL_CPU_MILLI);
     replica.retry.backoff = Backoff { initial_ms: 30_000, max_ms: 30_000, ..Backoff::default() };
     with_hub(JobSpec { queue: RIVALS.to_owned(), ..empty_job(format!("rival-{number}"), 50) }, replica, 1)
@@ -147,15 +151,15 @@ fn with_hub(mut job: JobSpec, replica: TaskCommon, count: u32) -> JobSpec {
     job
 }
 
-fn empty_job(name: String, priority: u8) -> JobSpec {
+pub(crate) fn empty_job(name: String, priority: u8) -> JobSpec {
     JobSpec { name, priority, queue: "default".to_owned(), ..JobSpec::default() }
 }
 
-fn gang_of_two() -> Gang {
+pub(crate) fn gang_of_two() -> Gang {
     Gang { min: 2, max: 2, require: None, prefer: Vec::new(), spares: 0 }
 }
 
-fn plain(cpu_milli: u64) -> TaskCommon {
+pub(crate) fn plain(cpu_milli: u64) -> TaskCommon {
     TaskCommon {
         resources: Resources { cpu_milli, memory: 1 << 30, disk: 0, gpus: None },
         retry: RetryPolicy { attempts: 3, ..RetryPolicy::default() },
@@ -168,7 +172,13 @@ fn small(rng: &mut Rng) -> TaskCommon {
     TaskCommon { resources: plain(rng.pick(&[500, 1_000, 1_000])).resources, ..common(rng) }
 }
 
-fn add_task(job: &mut JobSpec, name: &str, common: TaskCommon, count: u32, needs: Option<TaskNo>) -> TaskNo {
+pub(crate) fn add_task(
+    job: &mut JobSpec,
+    name: &str,
+    common: TaskCommon,
+    count: u32,
+    needs: Option<TaskNo>,
+) -> TaskNo {
     let no = job.tasks.len() as u32;
     let indices = Indices::Ranges(vec![IndexRange { first: 0, count, step: 1 }]);
     let array = (count > 1).then_some(ArraySpec { count, indices, max_running: None });

@@ -10,6 +10,7 @@ pub(crate) fn on_ended(world: &mut World, at: IndexRef, cause: &Cause) {
     if !cause.is_charged() {
         return;
     }
+    crate::groups::retries::on_charged(world, at, cause);
     let charged = world.oracle.charged.entry(at).or_default();
     *charged += 1;
     let charged = *charged;

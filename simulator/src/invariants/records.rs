@@ -24,11 +24,11 @@ pub struct Health {
 
 /// The settings of queues.
 #[derive(Debug, Default)]
-pub struct Quotas(pub(super) BTreeMap<String, QueueSpec>);
+pub struct Quotas(pub(crate) BTreeMap<String, QueueSpec>);
 
 /// Reservations by name, with the ticks of their start and end. `None` once one is deleted.
 #[derive(Debug, Default)]
-pub struct Reserved(pub(super) BTreeMap<String, Option<(NewReservation, u64, u64)>>);
+pub struct Reserved(pub(crate) BTreeMap<String, Option<(NewReservation, u64, u64)>>);
 
 /// The record that the checks are based on.
 #[derive(Debug, Default)]

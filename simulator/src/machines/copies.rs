@@ -36,7 +36,11 @@ impl World {
     pub(crate) fn saves_locally(&self) -> bool {
         let seed = self.options.seed;
         let is_chosen = seed % 8 == 6 && self.options.room.is_none();
-        self.options.plant.map_or(is_chosen, |plant| plant.invariant() == "I33" && seed.is_multiple_of(2))
+        !self.options.mixed
+            && self
+                .options
+                .plant
+                .map_or(is_chosen, |plant| plant.invariant() == "I33" && seed.is_multiple_of(2))
     }
 
     pub(crate) fn open_peer_ports(&mut self) {

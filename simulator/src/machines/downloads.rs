@@ -4,6 +4,7 @@
 use crate::rng::{Rng, mix};
 use crate::world::World;
 use muster_agent::StartOrder;
+use muster_model::ids::IndexRef;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
 use std::ops::Range;
@@ -23,11 +24,10 @@ impl World {
             .options
             .plant
             .map_or(SEEDS.contains(&seed) && seed % 8 == 3, |plant| plant.invariant() == "I35");
-        if !is_wanted || self.healed || order.launch.listening.is_some() {
+        if !(is_wanted || self.options.mixed) || self.healed || order.launch.listening.is_some() {
             return None;
         }
-        // A third of the jobs need none.
-        let server = SERVERS.get((mix(seed ^ order.at.job.0) % 3) as usize)?;
+        let server = self.server_of(order.at)?;
         let mut rng = Rng::new(seed ^ mix(self.now / PERIOD_MS), server);
         let is_away = match rng.below(4) {
             0 => false,
@@ -38,5 +38,18 @@ impl World {
         let rules = self.members[self.most_applied()].state.rules();
         let why = CauseKind::Input.because("503").during_outage(server, asked).under(rules);
         (is_away && why.outage.is_some()).then_some(Outcome::Launch(why))
+    }
+
+    /// Whether the server of the index has answered no worker from that time until now.
+    pub(crate) fn is_server_silent_since(&self, at: IndexRef, since: u64) -> bool {
+        let Some(server) = self.server_of(at).filter(|_| !self.healed) else { return false };
+        let mut periods = since / PERIOD_MS..=self.now / PERIOD_MS;
+        periods.all(|period| Rng::new(self.options.seed ^ mix(period), server).below(4) > 1)
+    }
+
+    /// A third of the jobs need none, and neither do the hubs of a mixed run.
+    fn server_of(&self, at: IndexRef) -> Option<&'static str> {
+        let server = SERVERS.get((mix(self.options.seed ^ at.job.0) % 3) as usize).copied();
+        server.filter(|_| !self.is_hub_of_mixed_run(at))
     }
 }

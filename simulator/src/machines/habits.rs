@@ -27,7 +27,8 @@ impl Habit {
         let habit = Self {
             single: rng.chance(300),
             forgetful: rng.chance(150),
-            every_ms: rng.pick(&[150, 500, 2_000]),
+            // The tasks of a mixed run are long, and each save costs a log entry.
+            every_ms: if options.mixed { 4_000 } else { rng.pick(&[150, 500, 2_000]) },
             upload_ms: rng.pick(&[4, 60, 400]),
         };
         saves.then_some(habit)

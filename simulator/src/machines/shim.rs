@@ -24,7 +24,7 @@ impl World {
         let fate = Fate::of(&self.options, order.at, order.number, order.rank);
         let server = order.launch.listening.clone().map(|listening| Server::of(&listening));
         let fate = server.map_or(fate.clone(), |server| server.fate(fate, self.healed));
-        let fate = self.fate_in_group(order, fate);
+        let fate = self.fate_in_group(order, self.fate_in_team(order, fate));
         let devices = self.machines[w].shares(&order.devices);
         let is_late = local + KILL_BEFORE_MS >= deadline;
         if !is_late {
@@ -48,6 +48,7 @@ impl World {
             self.notice(w, token, Notice::Ended, 1);
             return;
         }
+        self.open_barrier(order.at.job);
         invariants::i9_gangs::on_start(self, w, token, order.at);
         invariants::i3_one_process::on_start(self, w, token, order.at);
         invariants::i4_devices::on_start(self, w, token, &devices);

@@ -31,6 +31,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const REBOOTS_LATE: u64 = 3;
 /// Crashed machines in 1,000 that crash again soon after their next boot.
 const CRASHES_AGAIN_PERMILLE: u64 = 400;
+/// Time between two looks of an attempt at the barrier of its group, ms.
+const BARRIER_LOOK_MS: u64 = 500;
 
 /// One machine.
 pub struct Machine {
@@ -336,10 +338,15 @@ impl World {
     /// The working directory is ready: the shim starts the process, unless its deadline has passed.
     pub(crate) fn prepared(&mut self, w: usize, agent: u32, token: Token) {
         let local = self.machines[w].local(self.now);
-        let machine = &mut self.machines[w];
+        let machine = &self.machines[w];
         if !machine.hears(agent) {
             return;
         }
+        let Some(at) = machine.preparing.get(&token).map(|(order, _)| order.at) else { return };
+        if self.waits_at_barrier(w, token, at) {
+            return self.at(BARRIER_LOOK_MS, Event::Prepared { worker: w, agent, token });
+        }
+        let machine = &mut self.machines[w];
         let Some((order, deadline)) = machine.preparing.remove(&token) else { return };
         let lease_ms = order.launch.lease_ms();
         let renewed = machine.renewed.map_or(0, |sent| muster_agent::deadline(sent, lease_ms));

@@ -134,6 +134,12 @@ pub enum Plant {
     KeepsStarved,
     ReplacesAll,
     RestartsAll,
+    PreemptsInOutage,
+    EmptiesRacks,
+    JudgesOneIndex,
+    HoldsAtBarrier,
+    PassesReservations,
+    ExcusesAll,
 }
 
 /// Plant, name, invariant that must catch it, description.
@@ -383,6 +389,27 @@ const TABLE: &[(Plant, &str, &str, &str)] = &[
     (Plant::KeepsStarved, "keeps-starved", "I40", "the leader does not learn that a group only waits"),
     (Plant::ReplacesAll, "replaces-all", "I41", "each index of a group restarts alone"),
     (Plant::RestartsAll, "restarts-all", "I41", "the failure of a replica restarts its group"),
+    (
+        Plant::PreemptsInOutage,
+        "preempts-in-outage",
+        "I42",
+        "a task that waits for a server preempts at each try",
+    ),
+    (Plant::EmptiesRacks, "empties-racks", "I42", "a gang that needs one rack preempts in all of them"),
+    (
+        Plant::JudgesOneIndex,
+        "judges-one-index",
+        "I43",
+        "the checkpoint of one index lets its whole group stop",
+    ),
+    (Plant::HoldsAtBarrier, "holds-at-barrier", "I44", "a group at its barrier keeps its GPUs in an outage"),
+    (
+        Plant::PassesReservations,
+        "passes-reservations",
+        "I44",
+        "a replacement after a timeout passes reservations",
+    ),
+    (Plant::ExcusesAll, "excuses-all", "I45", "the state excuses all crashes of a group"),
 ];
 
 impl Plant {
@@ -407,6 +434,12 @@ impl Plant {
     #[must_use]
     pub fn invariant(self) -> &'static str {
         self.row().2
+    }
+
+    /// Whether the bug needs a mixed run.
+    #[must_use]
+    pub fn does_harm(self) -> bool {
+        ["I42", "I43", "I44", "I45"].contains(&self.invariant())
     }
 
     /// The description of the bug.

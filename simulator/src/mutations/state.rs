@@ -9,7 +9,7 @@ use muster_model::command::{Command, ReportKind, Request, Target};
 use muster_model::cost::accounting::Meter;
 use muster_model::event::Event;
 use muster_model::ids::{JobId, Token};
-use muster_model::jobs::attempt::{AttemptState, Outcome, StopReason};
+use muster_model::jobs::attempt::{AttemptState, Cause, Outcome, StopReason};
 use muster_model::jobs::spec_bytes::SpecBytes;
 use muster_model::reply::Reply;
 use muster_model::row_key::Key;
@@ -28,6 +28,7 @@ impl World {
         for command in commands {
             let command = self.plant_spares(command);
             let command = self.plant_in_groups(command);
+            let command = self.plant_in_victims(command);
             match command {
                 Command::SubmitHeld { request, spec, parts, forecast_micro_usd }
                     if self.planted.is(Plant::StartsHeld) =>
@@ -360,6 +361,7 @@ impl World {
         if self.planted.is(Plant::DropsNewest) {
             self.plant_drops_newest(m, applied);
         }
+        self.plant_excuses_all(m, applied);
         self.plant_keeps_revoked(m, command, applied);
         self.plant_keeps_old_key(m, command, applied);
         self.plant_in_firing(m, command, applied);
@@ -407,6 +409,24 @@ impl World {
         {
             let rows = rows_of(state).into_iter().filter(|(k, _)| !matches!(k, Key::Request(_)));
             self.members[m].state = State::restore(rows).expect("its own rows");
+        }
+    }
+
+    /// The arrays of a group get back the retries of their crashes.
+    fn plant_excuses_all(&mut self, m: usize, applied: &Applied) {
+        if !self.planted.is(Plant::ExcusesAll) {
+            return;
+        }
+        for event in &applied.events {
+            let Event::AttemptEnded { at, cause: Cause::Exit(1..), .. } = event else { continue };
+            let state = &self.members[m].state;
+            let key = Key::Block(at.job, at.task, 0);
+            if state.job(at.job).is_some_and(|job| job.spec.role_of(at.task).is_some())
+                && let Some(Row::Block(mut block)) = state.row(&key)
+            {
+                block.memories.iter_mut().for_each(|(_, memory)| memory.charged = 0);
+                self.members[m].state = rebuilt(state, Some((key, Row::Block(block))), |_| {});
+            }
         }
     }
 

@@ -108,6 +108,21 @@ impl Reference {
         if interrupted > 1 { crashed } else { Vec::new() }
     }
 
+    /// The crashed indices, if a needed one is among them and nothing else has interrupted the group.
+    pub(crate) fn sole_crashes(&self, id: JobId, group: &TaskGroup) -> Vec<IndexRef> {
+        let mut crashed = Vec::new();
+        for no in &group.tasks {
+            for (index, cause) in &self.jobs[&id].task(*no).causes {
+                match cause {
+                    Cause::Exit(0) | Cause::GroupEnded | Cause::Evicted(StopReason::Group) => {}
+                    Cause::Exit(_) | Cause::Signal(_) => crashed.push(IndexRef::new(id, *no, *index)),
+                    _ => return Vec::new(),
+                }
+            }
+        }
+        if crashed.iter().any(|at| self.is_needed(*at)) { crashed } else { Vec::new() }
+    }
+
     /// The replaced indices whose earlier crashes the fault of a needed index may have caused.
     pub(crate) fn possible_replaced_victims(&self, id: JobId, group: &TaskGroup) -> Vec<IndexRef> {
         let job = &self.jobs[&id];

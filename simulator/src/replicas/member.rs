@@ -1,6 +1,7 @@
 //! A member, its term as the leader, and the log that all members share.
 
 use crate::event::Event;
+use crate::options::Options;
 use crate::rng::Rng;
 use muster_leader::Leader;
 use muster_model::command::{Batch, Command};
@@ -89,13 +90,13 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) fn new(seed: u64) -> Self {
+    pub(crate) fn new(options: &Options) -> Self {
         Self {
-            rng: Rng::new(seed, "log"),
+            rng: Rng::new(options.seed, "log"),
 
             log: vec![Arc::new(Batch {
                 stamp: Stamp::default(),
-                commands: vec![Command::SetVersion { version: super::migration::first_version(seed) }],
+                commands: vec![Command::SetVersion { version: super::migration::first_version(options) }],
             })],
             term: 0,
             leader: None,

@@ -1,6 +1,7 @@
 //! The change to the tagged format. With an odd seed, the cluster begins with the version before it, and
 //! migrates between the other faults. In all runs, entries, rows and instructions pass through their bytes.
 
+use crate::options::Options;
 use crate::world::World;
 use muster_format::{Decode, Encode, Format, Kind};
 use muster_model::command::Command;
@@ -11,8 +12,8 @@ use serde::{Serialize, de::DeserializeOwned};
 /// Rows in one step. Few, so that faults happen between the steps.
 const ROWS_AT_ONCE: usize = 6;
 
-pub(super) fn first_version(seed: u64) -> ClusterVersion {
-    if seed % 2 == 1 { OLDEST } else { CURRENT }
+pub(super) fn first_version(options: &Options) -> ClusterVersion {
+    if options.seed % 2 == 1 && !options.mixed { OLDEST } else { CURRENT }
 }
 
 /// The value as its receiver reads it.

@@ -220,6 +220,7 @@ impl World {
             if is_first {
                 self.learn(m, index, &command, &applied);
                 self.plant_after_learning(m, &applied);
+                self.plant_replacements(m, &applied);
             }
             self.plant_after_apply(m, &command, &applied);
             if is_first {

@@ -100,7 +100,11 @@ impl World {
             }
             self.plant_answer(leader, op, via);
             let mut entry = self.accounts.entry(&[op], vec![command], &self.oracle.audited.rows);
-            entry.extend(self.queue_admins.change());
+            entry.extend(if self.options.mixed {
+                self.missing_team_settings(op)
+            } else {
+                self.queue_admins.change()
+            });
             entry.extend(self.reservers.change(&self.members[leader].state));
             entry.extend(self.curators.change(&self.members[leader].state));
             entry.extend(self.secret_admins.change(&self.members[leader].state));

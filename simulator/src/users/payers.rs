@@ -30,6 +30,7 @@ impl Payers {
         let mut rng = Rng::new(options.seed, "payers");
         let is_active = match options.plant {
             Some(plant) => plant.invariant() == "I30",
+            None if options.mixed => false,
             None => options.room.is_none() && (options.fault_every_ms == 0 || rng.chance(200)),
         };
         Self { is_active, rng, budgets: 0 }

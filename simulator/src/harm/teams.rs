@@ -1,0 +1,70 @@
+//! The two teams of a mixed run. The settings of their queues follow from the seed, and never change.
+
+use crate::mutations::Plant;
+use crate::rng::Rng;
+use crate::users::accounts::announced;
+use crate::world::World;
+use muster_model::access::grants::FIRST_USER;
+use muster_model::command::{Command, Request};
+use muster_model::queues::queue::{ALL_QUEUES, Counted, QueueChange, QueueSetting};
+
+/// Operators also reserve workers for `night`.
+pub(super) const TEAMS: [&str; 2] = ["day", "night"];
+/// Half of the cluster.
+pub(super) const QUOTA_GPUS: u32 = 4;
+const MIN_RUN_MS: u64 = 3_000;
+
+/// The work that a queue keeps from preemption.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Protection {
+    Nothing,
+    Unsaved,
+    All,
+}
+
+impl World {
+    pub(super) fn protection_of(&self, queue: &str) -> Protection {
+        if TEAMS.contains(&queue) {
+            let all = [Protection::Nothing, Protection::Nothing, Protection::Unsaved, Protection::All];
+            return Rng::new(self.options.seed, queue).pick(&all);
+        }
+        let is_off = self.oracle.quotas.0.get(queue).is_some_and(|spec| spec.preemption == Some(false));
+        if is_off { Protection::All } else { Protection::Nothing }
+    }
+
+    /// Both teams have a quota, or neither.
+    pub(super) fn has_quota(&self, queue: &str) -> bool {
+        TEAMS.contains(&queue) && Rng::new(self.options.seed, "quotas").chance(400)
+    }
+
+    /// The settings, until the log has them. They share the entry of a call, so no job runs without them.
+    pub(crate) fn missing_team_settings(&self, op: usize) -> Vec<Command> {
+        let mut commands = Vec::new();
+        for queue in [ALL_QUEUES].into_iter().chain(TEAMS) {
+            if self.oracle.quotas.0.contains_key(queue) {
+                continue;
+            }
+            let id = format!("team-{queue}-{op}-{}", self.now);
+            let request = Request { id, user: FIRST_USER.to_owned() };
+            let change =
+                Box::new(QueueChange::Set { queue: queue.to_owned(), settings: self.settings_of(queue) });
+            commands.push(announced(FIRST_USER, String::new(), 1));
+            commands.push(Command::ChangeQueue { request, change });
+        }
+        commands
+    }
+
+    fn settings_of(&self, queue: &str) -> Vec<QueueSetting> {
+        let preemption = match self.protection_of(queue) {
+            Protection::All => QueueSetting::Preemption(Some(false)),
+            // With this bug, `plant_in_victims` decides instead.
+            Protection::Unsaved if !self.planted.is(Plant::JudgesOneIndex) => QueueSetting::PreemptionIfSaved,
+            Protection::Unsaved | Protection::Nothing => QueueSetting::Preemption(Some(true)),
+        };
+        let mut settings = vec![preemption, QueueSetting::MinRun(Some(MIN_RUN_MS))];
+        if self.has_quota(queue) {
+            settings.push(QueueSetting::Nominal(Counted::Gpus, Some(u64::from(QUOTA_GPUS) * 1_000)));
+        }
+        settings
+    }
+}
