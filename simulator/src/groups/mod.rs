@@ -47,13 +47,6 @@ pub(crate) fn is_any_starved(world: &World) -> bool {
     !world.oracle.groups.starved.is_empty()
 }
 
-/// A start of the index has met an outage. That is a reason to stop its group if nothing of it runs yet.
-pub(crate) fn on_outage(world: &mut World, m: usize, at: IndexRef) {
-    let has_begun = world.members[m].state.live_of_job(at.job).any(|it| it.started.is_some() && !it.is_cut());
-    let id = id_of(world, at).filter(|_| !has_begun);
-    world.oracle.groups.interrupted.extend(id);
-}
-
 /// Whether an index of the attempt's group is missing, starts or stops, which excuses a standstill.
 pub(crate) fn awaits_peer(world: &World, token: Token) -> bool {
     let state = &world.members[world.most_applied()].state;

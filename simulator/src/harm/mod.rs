@@ -185,7 +185,6 @@ impl World {
         if cause.server_outage().is_some() {
             self.oracle.harm.unanswered.insert(at, self.now);
             self.oracle.harm.outages.entry(at.job).or_insert(self.members[m].state.tick());
-            crate::groups::on_outage(self, m, at);
         }
     }
 
