@@ -16,7 +16,8 @@ struct AttemptChanges {
     ended: Vec<(Token, u32, WorkerId)>,
     /// Attempts that committed a checkpoint.
     committed: Vec<Token>,
-    /// Attempts of which only a rank or the progress has changed. Their workers need no new instructions.
+    /// Attempts of which only a rank, the progress or the readiness has changed. Their workers need no new
+    /// instructions.
     same: BTreeSet<Token>,
 }
 
@@ -44,6 +45,7 @@ impl Leader {
         let workers: Vec<WorkerId> = delta.workers.iter().map(|(id, _)| *id).collect();
         let signals = std::mem::take(&mut delta.signals);
         let groups = crate::training::group_peers::changed(&self.view, &delta);
+        let asked = self.new_questions(&delta);
         // 2. Learn the new state.
         self.view.learn(delta);
         self.must_plan = true;
@@ -71,6 +73,7 @@ impl Leader {
                 self.instruct(token);
             }
         }
+        asked.into_iter().for_each(|(worker, token)| self.send_question(worker, token));
         signals.into_iter().for_each(|order| self.send_signal(order));
     }
 
@@ -92,7 +95,9 @@ impl Leader {
             let Some(old) = self.view.live.get(token).map(|l| &l.attempt) else { continue };
             let new = live.as_ref().map(|l| &l.attempt);
             if let Some(new) = new {
-                let is_smaller = !new.ranks.is_empty() || new.progress != old.progress;
+                let is_smaller = !new.ranks.is_empty()
+                    || new.progress != old.progress
+                    || new.verdicts.readiness != old.verdicts.readiness;
                 if is_smaller && (new.state, new.stop) == (old.state, old.stop) {
                     changes.same.insert(*token);
                 }

@@ -89,6 +89,8 @@ impl Leader {
             commands
                 .extend((!tokens.is_empty()).then_some(Command::Stop { tokens, reason: StopReason::Drain }));
             commands.extend(self.view.missed_deadlines(tick));
+            commands.extend(self.view.new_deadlocks());
+            commands.extend(self.due_questions(tick));
         }
         commands.extend(self.view.due_spares(tick));
         commands.extend(self.timers.retire(now, tick, self.keep_jobs));
@@ -98,6 +100,7 @@ impl Leader {
             commands.push(Command::Settle);
         }
         commands.extend(self.timers.check_budgets(now, tick, self.view.live.len()));
+        commands.extend(self.barriers.due(&self.view, &mut self.sessions, now, tick));
         commands.extend(self.stalls.due(&self.view, now, tick));
         commands.extend(self.idle_gpus.due(&self.view, now, tick));
         commands.extend(self.services.due(&self.view, now, tick));

@@ -10,8 +10,9 @@
 //! | What happens in the turn of an index? | `placing` |
 //! | Which workers does it keep away from, and why? | `exclusions` |
 //! | Which worker suits it, and which is best? | `workers`, `replicas` |
-//! | What starts together or not at all? | `gang`, `group` |
-//! | Which attempts stop for it? | `preempt::search`, `victims` |
+//! | Which workers can hold all that starts together? | `unit`, `gang` |
+//! | When does a group start or restart? | `group` |
+//! | Which attempts stop for it? | `preempt`, `victims` |
 //! | How does it keep their resources? | `preempt` |
 //! | Which workers wait for it? | `reserving` |
 //! | Why does it wait, and until when? | [`mod@explain`], [`forecast`], [`past`] |
@@ -48,14 +49,15 @@ mod reserving;
 mod scale_first;
 mod slices;
 mod spared;
+mod unit;
 mod unplaced;
 mod victims;
 mod view;
 mod workers;
 
 pub use batch::{check_directory, resolve_batch};
+pub use explain::by_group::ByGroup;
 pub use explain::checkpoint::advice;
-pub use explain::deadlock::deadlock_note;
 pub use explain::pool_order::{add_pool_state, awaited_pool};
 pub use explain::reason::Reasons;
 pub use explain::request::request_warnings;
@@ -76,6 +78,7 @@ pub use workers::demand_profile::{Mix, Shape};
 pub(crate) use workers::facts::Facts;
 pub use workers::feasible::{Shortfall, could_ever_fit, fits_empty};
 pub(crate) use workers::feasible::{fit, has_room};
+pub use workers::questions::Questions;
 pub use workers::ranking::Ask;
 pub use workers::silence::Silence;
 pub(crate) use workers::worker_group::kind_key;

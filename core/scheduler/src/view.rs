@@ -152,12 +152,15 @@ pub struct View {
     pub(crate) seatings: Seatings,
     pub(crate) warm: crate::workers::warm::Warm,
     pub groups: BTreeMap<GroupId, GroupView>,
+    /// The indices that wait for the answer of a server. They are not in `queue`.
+    pub questions: crate::Questions,
 }
 
 impl View {
     /// Applies a delta. A full delta initializes an empty view.
     pub fn learn(&mut self, delta: Delta) {
         self.tick = delta.tick;
+        self.questions.learn(&delta);
         for (id, worker) in delta.workers {
             self.learn_worker(id, worker);
         }
@@ -166,12 +169,14 @@ impl View {
                 self.learn_update(job.id, spec);
                 if !self.jobs.contains_key(&job.id) {
                     self.board.mix().observe_job(spec);
-                    for number in 0..spec.groups.len() as u32 {
-                        self.groups.insert(GroupId { job: job.id, number }, GroupView::default());
-                    }
                     if spec.commons.iter().any(|common| common.deadline.is_some()) {
                         self.in_time.insert(job.id);
                     }
+                }
+                for (number, group) in (0..).zip(&spec.groups) {
+                    let known = self.groups.entry(GroupId { job: job.id, number }).or_default();
+                    known.asked = spec.asked_by(group);
+                    known.stake.take();
                 }
                 let (spec, submitted, user) = (spec.clone(), job.submitted, job.user.clone());
                 let old = self.jobs.insert(job.id, JobView { spec, held: job.held, submitted, user });
@@ -281,6 +286,7 @@ impl View {
 
     /// Adds what a live attempt uses to its queue, or removes it.
     fn count_use(&mut self, attempt: &Attempt, add: bool) {
+        self.outdate_stake(attempt.at);
         let Some(job) = self.jobs.get(&attempt.at.job) else { return };
         let resources = &job.spec.common(&job.spec.tasks[attempt.at.task.0 as usize]).resources;
         let workers = &self.workers;
@@ -300,6 +306,7 @@ impl View {
                 == (new.state, new.stop, &new.failed, &new.seats)
         {
             // The report of a rank changes nothing on the workers of its gang.
+            self.outdate_stake(new.at);
             self.live.extend(live.map(|live| (token, Arc::new(live))));
             return;
         }

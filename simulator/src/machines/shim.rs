@@ -20,11 +20,14 @@ use muster_model::workers::lease::{KILL_BEFORE_MS, TERM_BEFORE_MS};
 impl World {
     /// The shim starts a process, or records why it cannot.
     pub(crate) fn launch(&mut self, w: usize, local: u64, order: &StartOrder, deadline: u64) {
+        if order.launch.question.is_some() {
+            return self.ask_server(w, order);
+        }
         let token = order.token;
         let fate = Fate::of(&self.options, order.at, order.number, order.rank);
         let server = order.launch.listening.clone().map(|listening| Server::of(&listening));
         let fate = server.map_or(fate.clone(), |server| server.fate(fate, self.healed));
-        let fate = self.fate_in_group(order, fate);
+        let fate = self.fate_in_group(order, self.fate_in_team(order, fate));
         let devices = self.machines[w].shares(&order.devices);
         let is_late = local + KILL_BEFORE_MS >= deadline;
         if !is_late {
@@ -48,6 +51,7 @@ impl World {
             self.notice(w, token, Notice::Ended, 1);
             return;
         }
+        self.open_barrier(order.at.job);
         invariants::i9_gangs::on_start(self, w, token, order.at);
         invariants::i3_one_process::on_start(self, w, token, order.at);
         invariants::i4_devices::on_start(self, w, token, &devices);

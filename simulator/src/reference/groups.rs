@@ -88,6 +88,12 @@ impl Reference {
         self.jobs.get(&at.job).is_some_and(|job| job.is_needed(at.task))
     }
 
+    /// Whether the last start of the index has met an outage, and no index of its group has succeeded.
+    pub(crate) fn awaits_server_in_group(&self, at: IndexRef, group: &TaskGroup) -> bool {
+        self.jobs[&at.job].task(at.task).causes.get(&at.index).is_some_and(Cause::is_outage)
+            && self.of_group(at.job, group, Place::Succeeded).is_empty()
+    }
+
     pub(crate) fn group_ends(&self, id: JobId, group: &TaskGroup) -> bool {
         self.jobs[&id].end_of(group).is_some()
     }
@@ -106,6 +112,21 @@ impl Reference {
             }
         }
         if interrupted > 1 { crashed } else { Vec::new() }
+    }
+
+    /// The crashed indices, if a needed one is among them and nothing else has interrupted the group.
+    pub(crate) fn sole_crashes(&self, id: JobId, group: &TaskGroup) -> Vec<IndexRef> {
+        let mut crashed = Vec::new();
+        for no in &group.tasks {
+            for (index, cause) in &self.jobs[&id].task(*no).causes {
+                match cause {
+                    Cause::Exit(0) | Cause::GroupEnded | Cause::Evicted(StopReason::Group) => {}
+                    Cause::Exit(_) | Cause::Signal(_) => crashed.push(IndexRef::new(id, *no, *index)),
+                    _ => return Vec::new(),
+                }
+            }
+        }
+        if crashed.iter().any(|at| self.is_needed(*at)) { crashed } else { Vec::new() }
     }
 
     /// The replaced indices whose earlier crashes the fault of a needed index may have caused.

@@ -1,25 +1,26 @@
 //! The groups in the document of a job, each with the effective time of its indices together.
 
+mod compat;
 mod interruptions;
 
-use self::interruptions::{Interruption, by_cause, has_crashed, without_victims};
+use self::interruptions::{Interruption, has_crashed};
 use super::convert::user_index;
 use super::effective::{IndexAttempts, SHOWN_MAX, rounded, sums};
 use super::peer_work::PeerWork;
 use super::silences::PastSilences;
-use crate::jobs::silent_peer::RELATED_MS;
 use crate::service::Service;
 use muster_documents::{EffectiveTimeDoc, GroupDoc, InterruptionDoc, TaskDoc, TimePartDoc};
-use muster_model::ids::{IndexRef, JobId, TaskNo};
+use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::attempt::{Cause, StopReason};
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::queues::InUse;
 use muster_model::time::Tick;
-use muster_model::training::group::TaskGroup;
+use muster_model::training::group::{RELATED_MS, TaskGroup};
 use muster_node::error::ApiError;
 use muster_node::membership::record::fold_events;
 use muster_state::{History, Job, State};
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of groups in a document.
@@ -49,7 +50,13 @@ impl Service {
         let tasks: Vec<TaskNo> = groups.iter().flat_map(|group| &group.tasks).copied().collect();
         let history = self.history.clone();
         let read = tokio::task::spawn_blocking(move || {
-            for no in tasks {
+            // One look saves a scan for each task of a job that has no ended attempt.
+            let mut has_ended = false;
+            history.visit(id, None, None, &mut |_| {
+                has_ended = true;
+                false
+            })?;
+            for no in tasks.into_iter().filter(|_| has_ended) {
                 history.visit(id, Some(no), None, &mut |ended| {
                     all.entry(ended.at).or_default().push(ended);
                     true
@@ -75,8 +82,11 @@ pub(super) struct GroupAttempts<'a> {
     job: &'a Job,
     group: &'a TaskGroup,
     now: Tick,
+    /// In the order of the tasks.
     indices: Vec<IndexAttempts<'a>>,
     peers: PeerWork,
+    /// The result of `ends_after_success`, which each task needs.
+    after_success: OnceCell<BTreeSet<Token>>,
 }
 
 impl<'a> GroupAttempts<'a> {
@@ -101,10 +111,16 @@ impl<'a> GroupAttempts<'a> {
         };
         let ended = indices.iter().flat_map(|index| index.ended.iter().copied());
         peers.restarts = ended.filter(shows_restart).map(|it| it.ended.tick).collect();
+        peers.has_parents = group.tasks.iter().any(|no| !job.spec.tasks[no.0 as usize].needs.is_empty());
         peers.silences.clone_from(silences);
         peers.is_live = indices.iter().any(IndexAttempts::is_live);
         peers.set_outages(indices.iter().flat_map(|index| index.outages(state, job, now)).collect());
-        Self { state, job, group, now, indices, peers }
+        Self { state, job, group, now, indices, peers, after_success: OnceCell::new() }
+    }
+
+    fn indices_of(&self, no: TaskNo) -> &[IndexAttempts<'a>] {
+        let first = self.indices.partition_point(|it| it.at.task < no);
+        &self.indices[first..self.indices.partition_point(|it| it.at.task <= no)]
     }
 
     /// The effective time of one index, if it is in this group and trains.
@@ -134,22 +150,6 @@ impl<'a> GroupAttempts<'a> {
         let last = self.group.ends_with.into_iter().collect();
         let choices = [with(IndexAttempts::has_saves), with(IndexAttempts::has_steps), last];
         choices.into_iter().find(|tasks| !tasks.is_empty()).unwrap_or_else(|| with(|_| true))
-    }
-
-    /// When the group has started as a whole, in order.
-    fn starts(&self) -> Vec<Tick> {
-        let mut all: Vec<&History> =
-            self.indices.iter().flat_map(|index| index.ended.iter().copied()).collect();
-        all.sort_by_key(|it| it.placed.tick);
-        let mut starts = Vec::new();
-        let mut until = Tick(0);
-        for attempt in all {
-            if until <= attempt.placed.tick {
-                starts.push(attempt.placed.tick);
-            }
-            until = until.max(attempt.ended.tick);
-        }
-        starts
     }
 
     /// The note for a failed task of the group that has outlived another one.
@@ -186,7 +186,7 @@ impl<'a> GroupAttempts<'a> {
             return;
         }
         let mut by_token: BTreeMap<u64, u64> = BTreeMap::new();
-        for index in self.indices.iter().filter(|index| index.at.task == no) {
+        for index in self.indices_of(no) {
             let lost_ms = index.lost_ms(self.state, self.job, &self.peers, self.now);
             let interrupted = index.ended.iter().filter(|it| it.cause.is_interruption());
             by_token.extend(interrupted.filter_map(|it| Some((it.token.0, *lost_ms.get(&it.number)?))));
@@ -207,7 +207,6 @@ impl<'a> GroupAttempts<'a> {
     fn effective_time(&self) -> Option<EffectiveTimeDoc> {
         let training = self.training_tasks();
         let mut weighted = Vec::new();
-        let starts = self.starts();
         let mut serving = Vec::new();
         let mut all = Vec::new();
         let mut omitted = 0;
@@ -219,10 +218,6 @@ impl<'a> GroupAttempts<'a> {
             all.extend(doc.interruptions.drain(..).map(|own| Interruption {
                 ended: index.ended.iter().copied().rfind(|it| it.number == own.attempt),
                 is_replaced: !common.restarts_group(),
-                has_returned:
-                    index.ended.iter().any(|it| {
-                        it.number == own.attempt + 1 && starts.binary_search(&it.placed.tick).is_err()
-                    }),
                 doc: InterruptionDoc { task: Some(task.clone()), ..own },
             }));
             omitted += doc.interruptions_omitted;
@@ -237,10 +232,12 @@ impl<'a> GroupAttempts<'a> {
         let after_success = self.ends_after_success();
         all.retain(|it| it.ended.is_none_or(|ended| !after_success.contains(&ended.token)));
         self.add_passed_losses(&mut all);
-        self.blame_silences(&mut all);
         let trained = mean(&weighted).effective_seconds;
         weighted.extend(serving.into_iter().map(|(weight, doc)| (weight, capped(doc, trained))));
-        let mut interruptions = by_cause(without_victims(all, &starts));
+        let (unjudged, judged): (Vec<_>, Vec<_>) =
+            all.into_iter().partition(|it| it.ended.is_some_and(compat::is_unjudged));
+        let mut interruptions = self.by_guessed_cause(unjudged);
+        interruptions.extend(self.by_verdict(judged));
         interruptions.sort_by(|a, b| a.time.cmp(&b.time));
         let earlier = interruptions.len().saturating_sub(SHOWN_MAX);
         (!weighted.is_empty()).then(|| EffectiveTimeDoc {

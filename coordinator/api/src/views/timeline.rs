@@ -15,6 +15,8 @@ use muster_state::{Job, State};
 
 /// Maximum number of listed checkpoints, in the order of the job's indices.
 const CHECKPOINTS_MAX: usize = 1_000;
+/// In place of the message of an outage that has lasted.
+const UNAVAILABLE: &str = "could not start, because a server was unavailable";
 
 /// The timeline of these `tasks`. `numbers` begins with their numbers, in the same order.
 pub(super) fn timeline(state: &State, job: &Job, numbers: &[TaskNo], tasks: &[TaskDoc]) -> Vec<TimelineDoc> {
@@ -103,12 +105,12 @@ fn guessed_stop(state: &State, attempt: &AttemptDoc) -> Option<StopReason> {
 /// Whether a failure in its group has asked an attempt to stop that succeeded nevertheless.
 fn is_stopped_by_peer(job: &Job, no: TaskNo, attempt: &AttemptDoc, tasks: &[TaskDoc]) -> bool {
     let Some(group) = job.spec.group_of(no) else { return false };
-    let peers = tasks.iter().filter(|it| job.spec.find(&it.name).is_some_and(|no| group.tasks.contains(&no)));
+    let is_peer = |task: &TaskDoc| job.spec.find(&task.name).is_some_and(|no| group.tasks.contains(&no));
+    let has_asked = |it: &AttemptDoc| it.state == "failed" && it.ended == attempt.asked_to_stop;
     attempt.cause.as_deref() == Some("exit(0)")
         && attempt.asked_to_stop.is_some()
-        && peers
-            .flat_map(|it| &it.attempts)
-            .any(|it| it.state == "failed" && it.ended == attempt.asked_to_stop)
+        // The search for a name comes last, because it reads all tasks.
+        && tasks.iter().any(|task| task.attempts.iter().any(has_asked) && is_peer(task))
 }
 
 /// Whether the attempt was asked to stop because its timeout was over. A cancel that comes later
@@ -199,10 +201,18 @@ fn of_attempt(
             .cause_text
             .as_ref()
             .filter(|_| attempt.state != "succeeded" && attempt.state != "cancelled");
+        let why = why.map(|text| if is_outage_repeated(task, attempt) { UNAVAILABLE } else { text.as_str() });
         let why = why.map_or_else(String::new, |text| format!(": {text}"));
         let pruned = attempt.cause_text.as_ref().filter(|text| text.as_str() == super::attempts::PRUNED);
         all.push(entry(ended, "attempt_ended", format!("{name} {}{why}", pruned.unwrap_or(&attempt.state))));
     }
+}
+
+/// Whether the next try of the index has met an outage too. Only the last one has the long message.
+fn is_outage_repeated(task: &TaskDoc, attempt: &AttemptDoc) -> bool {
+    let has_outage = |it: &AttemptDoc| it.cause_kind == Some(CauseKind::Outage);
+    let is_next = |it: &AttemptDoc| it.index == attempt.index && it.number == attempt.number + 1;
+    has_outage(attempt) && task.attempts.iter().any(|it| is_next(it) && has_outage(it))
 }
 
 /// What follows a step that is not the program's own.

@@ -7,6 +7,9 @@ use muster_model::jobs::cause_kind::CauseKind;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// Maximum number of explained tasks of a job. The first ones are explained.
+pub const EXPLAINED_MAX: usize = 50;
+
 /// Output of `muster explain ID`. The fields at the top describe the first waiting task; `tasks`
 /// has all of them.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
@@ -187,6 +190,9 @@ pub struct TaskExplainDoc {
     /// Findings about the task's checkpoints, also while it runs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
+    /// Whether it has attempts, and all of them are being prepared or wait for their peers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_starting: bool,
 }
 
 /// A reason why a task waits.

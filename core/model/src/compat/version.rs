@@ -151,6 +151,17 @@ rules! {
         saves_are_graded,
         /// A cancelled attempt stores its last save also without `strict`, and a rerun includes it meanwhile.
         cancels_keep_saves,
+        /// Gangs wait at the barrier of the leader, and the log records which ranks wait at a barrier.
+        barriers_are_recorded,
+        /// A task remembers that its time limit is from its queue, and gets that of the next one when it moves.
+        default_times_follow_queues,
+        /// The books of a job have the cost in each queue that it has left.
+        books_keep_former_queues,
+        /// An interruption has a stored verdict. In a group, the first own error is the cause, also that of a
+        /// stopped attempt or before a success, and an outage before the start frees all workers.
+        verdicts_are_stored,
+        /// An index that has met the outage of a server is not placed until a worker has had an answer from it.
+        servers_are_asked,
     }
 }
 

@@ -6,6 +6,7 @@ mod avoided_worker;
 mod awaited_server;
 mod away;
 pub(crate) mod blocker;
+pub(crate) mod by_group;
 pub(crate) mod checkpoint;
 #[cfg(test)]
 mod checkpoint_test;
@@ -13,9 +14,11 @@ pub(crate) mod deadlock;
 mod excluded;
 #[cfg(test)]
 mod explain_test;
+mod gang;
 mod group;
 pub(crate) mod group_size;
 pub(crate) mod holders;
+mod judged_groups;
 mod lifetime;
 pub(crate) mod pool_order;
 mod queue;
@@ -30,16 +33,17 @@ mod suggestion_test;
 
 use crate::exclusions::Exclusion;
 use crate::reserving::kept_reservations::KeptReservation;
+use crate::unit::domains::largest_domain;
 use crate::workers::avoided::WORKERS_MAX;
 use crate::workers::spot::{standing, would_wait};
 use blocker::{Obstacle, obstacle, taken_port};
 use checkpoint::advice;
+use gang::of_gang;
 use holders::{awaits_slice, endless, later_preemption, own_preemption, past_preemption, preemption_off};
 use muster_expr::expr::Expressions;
 use muster_model::cost::accounting::price::micro_usd_per_hour;
 use muster_model::cost::budget::{BudgetRow, OnExceed, Scope};
 use muster_model::ids::{IndexRef, JobId, TaskNo, WorkerId};
-use muster_model::jobs::gang::Gang;
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_spec::TaskCommon;
 use muster_model::queues::InUse;
@@ -91,7 +95,8 @@ pub struct Explanation {
     /// Position among the ready tasks, by priority and age, from 1. `None` if the task is not
     /// ready.
     pub position: Option<u64>,
-    /// Number of workers that could take an index now, and number of all workers.
+    /// Number of workers that could take an index now, and number of all workers. With `topology.require`, only
+    /// those of the best domain count.
     pub fitting: u64,
     pub workers: u64,
     pub smallest_change: Option<String>,
@@ -107,7 +112,7 @@ pub fn explain(state: &State, job: &Job, no: TaskNo, index: Option<u32>, now: Ti
 }
 
 /// As [`explain`], for a user who may not see all jobs. `sees`: whether the names of a job's tasks may be
-/// shown. `kept`: the reservations of the leader.
+/// shown. `kept`: the reservations of the leader. For several tasks, use [`crate::Reasons::explain`].
 #[must_use]
 pub fn explain_to(
     state: &State,
@@ -118,21 +123,32 @@ pub fn explain_to(
     kept: &[KeptReservation],
     sees: &dyn Fn(&Job) -> bool,
 ) -> Explanation {
+    of_task(&Reserved::new(state, now, kept), job, no, index, sees)
+}
+
+fn of_task(
+    reserved: &Reserved<'_>,
+    job: &Job,
+    no: TaskNo,
+    index: Option<u32>,
+    sees: &dyn Fn(&Job) -> bool,
+) -> Explanation {
+    let state = reserved.state;
+    let now = reserved.now;
     let mut notes = advice(state, job, no, now);
     notes.extend(state.verdict_notes(job, no, index, now));
     notes.extend(own_preemption(state, job, no, index).or_else(|| past_preemption(job, no, index)));
-    notes.extend(deadlock::deadlock_note(state, job, no, now));
+    notes.extend(reserved.deadlock_note(job, no));
     // 1. Blockers in the job itself.
-    if let Some((blockers, smallest_change)) = of_job(state, job, no, index, now) {
+    if let Some((blockers, smallest_change)) = of_job(reserved, job, no, index) {
         return Explanation { blockers, position: None, fitting: 0, workers: 0, smallest_change, notes };
     }
-    if let Some(group) = job.waiting_group(no) {
-        let reserved = Reserved::new(state, now, kept);
-        let mut blockers = group::of_whole(&reserved, job, group);
-        let found = of_cluster(state, job, no, index, now, &reserved, &FullModels::default());
+    if let Some(group) = reserved.waiting_group(job, no) {
+        let mut blockers = reserved.of_whole(job, group);
+        let found = of_cluster(state, job, no, index, now, reserved, &FullModels::default());
         let fitting = if blockers.is_empty() { found.fitting } else { 0 };
         if !blockers.is_empty() {
-            notes.extend(group::quota_note(state, job, group));
+            notes.extend(reserved.quota_note(job, group));
         }
         blockers.extend(preempted(state, job));
         notes.extend(reserved.own(job, no));
@@ -164,8 +180,7 @@ pub fn explain_to(
         }
     }
     blockers.extend(preempted(state, job));
-    let reserved = Reserved::new(state, now, kept);
-    let found = of_cluster(state, job, no, index, now, &reserved, &full);
+    let found = of_cluster(state, job, no, index, now, reserved, &full);
     let only_lacks_room = blockers.is_empty() && full.is_empty();
     blockers.extend(found.blockers);
     notes.extend(found.note);
@@ -287,7 +302,8 @@ fn of_cluster(
     let common = job.common(no);
     let mut expressions = Expressions::new();
     let mut found: BTreeMap<Obstacle, Vec<WorkerId>> = BTreeMap::new();
-    let (mut blockers, mut workers, mut fitting) = (Vec::new(), 0, 0);
+    let (mut blockers, mut workers) = (Vec::new(), 0);
+    let mut open: Vec<&Worker> = Vec::new();
     let (mut any_spot, mut spot_fits) = (false, false);
     let excluded = reserved.exclusions(job, no, index);
     let mut avoided: Vec<&str> = Vec::new();
@@ -326,7 +342,7 @@ fn of_cluster(
                 found.entry(obstacle).or_default().push(worker.id);
             }
             None => {
-                fitting += 1;
+                open.push(worker);
                 spot_fits |= worker.spec.spot;
                 let price = micro_usd_per_hour(&worker.spec, state.fleet());
                 gpu_price = gpu_price.filter(|_| !worker.spec.devices.is_empty()).map(|low| low.min(price));
@@ -336,6 +352,7 @@ fn of_cluster(
             }
         }
     }
+    let fitting = largest_domain(common.gang.as_deref(), open.iter().map(|worker| &worker.spec));
     // If an existing worker can take the task later, the task does not wait for a machine that is not
     // ordered.
     let may_end = found.keys().any(Obstacle::may_end);
@@ -383,7 +400,7 @@ fn of_cluster(
         }
     }
     let gang = common.gang.as_deref().filter(|_| workers > 0);
-    let reason = gang.and_then(|gang| of_gang(state, gang, workers, fitting));
+    let reason = gang.and_then(|gang| of_gang(state, common, gang, workers, fitting));
     blockers.extend(reason.map(|reason| Blocker::new(reason, 0)));
     if fitting == 0 && found.keys().any(|obstacle| matches!(obstacle, Obstacle::Breaker(_))) {
         blockers.push(Blocker::new("every worker with room is paused by its circuit breaker", 0));
@@ -410,21 +427,6 @@ fn of_cluster(
     Found { blockers, note, may_end, shorter, withheld, fitting, workers }
 }
 
-/// What a gang lacks on all workers together, apart from the obstacles of each worker.
-fn of_gang(state: &State, gang: &Gang, workers: u64, fitting: u64) -> Option<String> {
-    let needed = u64::from(gang.min);
-    if let Some(label) = &gang.require
-        && !state.workers().any(|worker| worker.spec.labels.contains_key(label))
-    {
-        return Some(format!("no worker has the label `{label}`, which `topology` requires"));
-    }
-    let needs = format!("the task needs {needed} workers at the same time");
-    if workers < needed {
-        return Some(format!("{needs}; the cluster has {workers}"));
-    }
-    (1..needed).contains(&fitting).then(|| format!("{needs}; {fitting} of {workers} can take it now"))
-}
-
 fn of_workers(state: &State, obstacle: &Obstacle, ids: &[WorkerId]) -> Blocker {
     let mut holders: BTreeSet<JobId> = BTreeSet::new();
     if *obstacle == Obstacle::Busy {
@@ -439,13 +441,12 @@ fn of_workers(state: &State, obstacle: &Obstacle, ids: &[WorkerId]) -> Blocker {
 
 /// Blockers that do not depend on workers, and the suggested change. `None` if the task is ready.
 fn of_job(
-    state: &State,
+    reserved: &Reserved<'_>,
     job: &Job,
     no: TaskNo,
     index: Option<u32>,
-    now: Tick,
 ) -> Option<(Vec<Blocker>, Option<String>)> {
-    of_task_alone(state, job, no, index, now).or_else(|| group::of_peers(state, job, no, now))
+    of_task_alone(reserved.state, job, no, index, reserved.now).or_else(|| reserved.of_peers(job, no))
 }
 
 /// The same without the other indices of its group.

@@ -32,7 +32,7 @@ impl View {
         self.reservation_set(|reservation| reservation.workers.contains(worker))
     }
 
-    fn reservation_set(&self, is_in: impl Fn(&Reservation) -> bool) -> ReservationSet {
+    pub(crate) fn reservation_set(&self, is_in: impl Fn(&Reservation) -> bool) -> ReservationSet {
         let all = self.reservations.values().filter(|reservation| reservation.end.tick > self.tick);
         let mut set: ReservationSet = 0;
         for (bit, reservation) in (0..ReservationSet::BITS).zip(all) {
@@ -72,11 +72,7 @@ impl View {
     /// Returns what others do not lend to the rest.
     fn keep_allowed(&self, all: &mut Vec<Waiting<'_>>) -> Kept {
         let mut tree = QueueTree::new(&self.specs, &self.uses, || self.free_resources());
-        for token in &self.stopping {
-            if let Some(victim) = self.holder(&mut tree, *token, self.tick) {
-                tree.give_back(victim.queue, &victim.user, &victim.in_use);
-            }
-        }
+        self.refund_attempts(&mut tree, &self.stopping);
         let mut tasks = BTreeMap::new();
         // The requests of these tasks and their numbers of workers, by queue.
         let mut refused: BTreeMap<usize, BTreeSet<(&Resources, u64)>> = BTreeMap::new();

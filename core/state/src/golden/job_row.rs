@@ -53,6 +53,7 @@ fn memory(cause: Cause) -> Memory {
         awaited_ms: 0,
         peer: None,
         replaced_crashes: Vec::new(),
+        question: None,
         saved: Vec::new(),
         last_metrics: Default::default(),
     }
@@ -188,11 +189,22 @@ fn golden_seating() {
 #[test]
 fn golden_server_outage() {
     use muster_model::jobs::cause_kind::{CauseKind, Unstarted};
+    use muster_model::workers::server_question::{QuestionStage, ServerQuestion};
     let wait = Some(std::time::Duration::from_secs(35));
     let why = Unstarted { is_final: true, ..CauseKind::Outage.because("503").during_outage("hub:80", wait) };
     let mut golden = super::open("server_outage");
     golden.value("memory", &Memory { cause: Some(Cause::Launch(why)), ..Memory::default() });
     golden.value("awaited", &Memory { awaited_ms: 35_000, ..Memory::default() });
+    let question = ServerQuestion {
+        stage: QuestionStage::Asked {
+            token: muster_model::ids::Token(731),
+            worker: muster_model::ids::WorkerId(732),
+        },
+        last_worker: muster_model::ids::WorkerId(733),
+        order_after: Tick(734),
+        false_answers: 735,
+    };
+    golden.value("question", &Memory { question: Some(Box::new(question)), ..Memory::default() });
     golden.finish();
 }
 
@@ -203,6 +215,7 @@ fn golden_groups() {
     use muster_model::training::first_failure::{FailureKind, RankFailure};
     use muster_model::training::group::{Endpoint, PeerEnd, PeerEndKind, PeerMemory, PeerState, TaskGroup};
     use muster_model::training::peers::{GroupOrder, PeerEntry, PeerTable, TaskPeers};
+    use muster_model::training::verdict::{Culprit, EndVerdict, GroupCause, GroupVerdict};
     use muster_model::workers::instruction::{Instruction, LaunchOrder};
     let mut golden = super::open("groups");
     let mut spec = super::job_spec::job_spec();
@@ -221,11 +234,18 @@ fn golden_groups() {
         ("faulted", PeerEndKind::Faulted),
         ("displaced", PeerEndKind::Displaced),
     ] {
-        let end = Some(PeerEnd { at: Tick(3), kind, is_charged: true, failure });
+        let end = Some(PeerEnd { at: Tick(3), kind, is_charged: true, failure, token: None, exited: None });
         let peer = PeerMemory { endpoints: vec![endpoint.clone()], end, kept_until: Tick(4) };
         golden.value(name, &Memory { peer: Some(Box::new(peer)), ..Memory::default() });
     }
-    let crash = PeerEnd { at: Tick(3), kind: PeerEndKind::Crashed, is_charged: true, failure };
+    let crash = PeerEnd {
+        at: Tick(3),
+        kind: PeerEndKind::Crashed,
+        is_charged: true,
+        failure,
+        token: None,
+        exited: None,
+    };
     golden.value("replaced", &Memory { replaced_crashes: vec![crash], ..Memory::default() });
     let entry = |state| PeerEntry { index: 5, rank: 6, endpoint: endpoint.clone(), attempt: 7, state };
     let peers = [PeerState::Running, PeerState::Restarting, PeerState::Ended].map(entry).to_vec();
@@ -233,9 +253,23 @@ fn golden_groups() {
     golden.value("peers", &Instruction::Peers { token: Token(8), table: table.into() });
     let group = GroupOrder { master: Some(endpoint), free_ports: vec![9], has_barrier: true };
     golden.value("order", &LaunchOrder { group: Some(Box::new(group)), ..LaunchOrder::default() });
+    golden.value("barrier", &LaunchOrder { has_barrier: true, ..LaunchOrder::default() });
     let mut history = super::attempt::history();
     history.verdicts.heir = Some(Token(10));
     golden.value("heir", &history);
+    let causes = [
+        GroupCause::Attempt(Token(12)),
+        GroupCause::Silence { rank: 1, since: stamp(13) },
+        GroupCause::Success,
+    ];
+    let of_group = causes.map(|cause| GroupVerdict { cause, excused: vec![Token(14)] }).to_vec();
+    let culprit = Some(Culprit { rank: 2, gpu: Some("GPU-a".to_owned()) });
+    history.verdicts.end = Some(Box::new(EndVerdict { culprit, of_group }));
+    history.verdicts.exited = Some(Tick(15));
+    golden.value("verdict", &history);
+    // An empty verdict differs from none: it marks a row that the state has judged.
+    history.verdicts.end = Some(Box::default());
+    golden.value("empty_verdict", &history);
     let inherited = vec![SavedWork { account: 11, amount: Default::default() }];
     golden.value("tab", &Tab { inherited, ..Tab::default() });
     golden.finish();

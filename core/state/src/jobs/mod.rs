@@ -20,9 +20,11 @@ mod own_share;
 #[cfg(test)]
 mod rerun_test;
 mod search_variables;
+pub(crate) mod server_questions;
 pub(crate) mod server_waits;
 #[cfg(test)]
 mod storing_test;
 mod task_paths;
 pub(crate) mod unfinished;
+pub(crate) mod unit;
 mod verdicts;

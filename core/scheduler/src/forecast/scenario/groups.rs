@@ -42,6 +42,11 @@ impl Scenario<'_> {
         } else if attempt.stop == Some(StopReason::Cancel) {
             run.on_cancel(at, is_needed);
         } else {
+            let has_timed_out = attempt.stop == Some(StopReason::Timeout);
+            if let Some(timed_out) = self.view.groups.get_mut(&id).map(|group| &mut group.state.timed_out) {
+                timed_out.remove(&at);
+                timed_out.extend(has_timed_out.then_some(at));
+            }
             self.displaced.insert(at);
             delta.returned.push((at, self.now));
             return;
@@ -115,7 +120,7 @@ impl Scenario<'_> {
             }
         }
         // The end of the tasks that it has stopped is known now.
-        let is_other = |holder: &Holder| holder.job != id.job || !tasks.contains(&holder.task);
+        let is_other = |holder: &Holder| holder.job != id.job || tasks.binary_search(&holder.task).is_err();
         self.outcome.unknown_on.retain(|_, holder| is_other(holder));
         self.outcome.unknown_of.retain(|_, holder| is_other(holder));
     }
