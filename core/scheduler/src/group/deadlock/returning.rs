@@ -34,7 +34,7 @@ impl View {
 
     fn booting_machines(&self, now: Tick) -> impl Iterator<Item = BootingMachines<'_>> {
         self.scales.iter().filter_map(move |(pool, scale)| {
-            let until = scale.grown?.plus(self.fleet.pools.get(pool)?.boot_limit_ms);
+            let until = scale.grown?.plus(self.fleet.pools.get(pool)?.timing.boot_limit_ms);
             let workers = self.workers.values().map(|it| &it.worker);
             let joined = workers.filter(|it| it.spec.pool == *pool && it.state != WorkerState::Lost).count();
             let count = (scale.desired as usize).saturating_sub(joined);

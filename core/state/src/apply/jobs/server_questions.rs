@@ -2,7 +2,6 @@
 
 use super::next_state::{given_up_reason, of_index, outage_pause_ms};
 use crate::apply::Apply;
-use crate::jobs::job::Job;
 use muster_model::ids::{IndexRef, WorkerId};
 use muster_model::jobs::attempt::{Cause, Outcome};
 use muster_model::jobs::cause_kind::{CauseKind, Retry, Unstarted};
