@@ -30,7 +30,12 @@ impl GroupRig {
         rig
     }
 
-    fn elect(&mut self) {
+    pub fn preemptible(mut self) -> Self {
+        self.set(ALL_QUEUES, QueueSetting::Preemption(Some(true)));
+        self
+    }
+
+    pub fn elect(&mut self) {
         self.view = View::default();
         self.view.learn(self.test.state.full_delta());
         self.test.state.workers().for_each(|worker| self.view.set_connected(worker.id, true));
@@ -71,7 +76,7 @@ impl GroupRig {
         plan.placements.iter().map(|it| it.at.job.0).collect()
     }
 
-    fn report(&mut self, at: IndexRef, kind: &ReportKind) {
+    pub fn report(&mut self, at: IndexRef, kind: &ReportKind) {
         let Attempt { token, seats, .. } = self.test.state.attempt_of(at).expect("live").clone();
         for (rank, seat) in (0..).zip(seats) {
             let reports = vec![Report { token, rank, at, kind: kind.clone() }];
@@ -91,7 +96,7 @@ impl GroupRig {
     }
 
     /// Ends the attempts that were asked to stop. Returns the job of each.
-    fn obey(&mut self) -> Vec<u64> {
+    pub fn obey(&mut self) -> Vec<u64> {
         let all: Vec<IndexRef> =
             self.test.state.live().filter(|it| it.stop.is_some()).map(|it| it.at).collect();
         all.iter().for_each(|at| self.end(*at, Outcome::Signal(15)));
@@ -154,8 +159,7 @@ fn group_reserves_all_its_workers() {
 
 #[test]
 fn group_preempts_only_if_the_whole_then_fits() {
-    let mut rig = GroupRig::new(&[1, 1, 1]);
-    rig.set(ALL_QUEUES, QueueSetting::Preemption(Some(true)));
+    let mut rig = GroupRig::new(&[1, 1, 1]).preemptible();
     for priority in [10, 10, 90] {
         rig.submit(&single(1).priority(priority));
     }
@@ -211,7 +215,7 @@ fn group_replacement_passes_a_reservation_that_waits_for_its_group() {
 
 #[test]
 fn groups_with_a_head_end_their_deadlock_unless_it_still_saves() {
-    let mut rig = GroupRig::new(&[4]);
+    let mut rig = GroupRig::new(&[4]).preemptible();
     let job = single(1).task(&[]).gpus(1).retry(2, 30_000).group(&[0, 1], Some(0), &[1]);
     rig.submit(&job);
     rig.submit(&job);
@@ -233,7 +237,7 @@ fn groups_with_a_head_end_their_deadlock_unless_it_still_saves() {
 
 #[test]
 fn groups_in_a_deadlock_let_the_first_one_continue() {
-    let mut rig = GroupRig::new(&[4]);
+    let mut rig = GroupRig::new(&[4]).preemptible();
     rig.submit(&pair());
     rig.submit(&pair());
     rig.cycle();
@@ -249,7 +253,7 @@ fn groups_in_a_deadlock_let_the_first_one_continue() {
 
 /// Starts the jobs, ends the replicas of the first two, and limits their user to what is left.
 pub(super) fn starved_rivals(jobs: &[TestJob]) -> GroupRig {
-    let mut rig = GroupRig::new(&[5]);
+    let mut rig = GroupRig::new(&[5]).preemptible();
     jobs.iter().for_each(|job| rig.submit(job));
     rig.cycle();
     rig.end(at(1, 1, 0), Outcome::Exit(1));
@@ -273,7 +277,7 @@ fn groups_in_a_deadlock_stop_the_one_that_loses_least_and_say_why() {
 #[test]
 fn groups_in_a_deadlock_also_compare_the_work_of_heads_that_only_serve() {
     let larger = single(2).task(&[]).gpus(1).retry(2, 30_000).group(&[0, 1], Some(1), &[1]);
-    let mut rig = GroupRig::new(&[5]);
+    let mut rig = GroupRig::new(&[5]).preemptible();
     rig.submit(&pair());
     rig.submit(&larger);
     rig.cycle();

@@ -4,6 +4,8 @@
 pub(crate) mod deadlock;
 #[cfg(test)]
 mod group_test;
+#[cfg(test)]
+mod harm_test;
 pub(crate) mod known;
 #[cfg(test)]
 mod outlook_test;

@@ -228,6 +228,8 @@ fn deadlock_warning_names_the_time_and_the_task_without_a_checkpoint() {
     assert_eq!(warning(&rig), None);
     rig.test.tick += 10_000;
     rig.end(at(2, 1, 0), Outcome::Exit(1));
+    assert_eq!(warning(&rig), Some(format!("in 1800 s at the earliest, {rest}")));
+    rig = rig.preemptible();
     assert_eq!(warning(&rig), Some(format!("in 60 s at the earliest, {rest}")));
     rig.test.tick += HOUR;
     assert_eq!(warning(&rig), Some(format!("from now on, {rest}")));
