@@ -1344,6 +1344,7 @@ class InterruptionDoc(TypedDict):
 
     attempt: int
     cause: str
+    gpu: NotRequired[str | None]
     rank: int | None
     seconds: float
     task: NotRequired[str | None]
@@ -2019,6 +2020,7 @@ class QueueDoc(TypedDict):
 
     jobs: int
     limits: list[QueueLimitDoc]
+    max_grace_ms: NotRequired[int | None]
     max_time_ms: NotRequired[int | None]
     name: str
     namespace: str
@@ -2066,6 +2068,7 @@ class QueueUpdate(TypedDict):
     lease: NotRequired[str | None]
     lease_max: NotRequired[str | None]
     lend: NotRequired[list[str] | None]
+    max_grace: NotRequired[str | None]
     max_time: NotRequired[str | None]
     min_run: NotRequired[str | None]
     order: NotRequired[str | None]
@@ -3021,6 +3024,7 @@ class TaskExplainDoc(TypedDict):
     estimated_start: NotRequired[str | None]
     fitting_workers: int
     has_time_slices: NotRequired[bool]
+    is_starting: NotRequired[bool]
     latest_start: NotRequired[str | None]
     notes: NotRequired[list[str]]
     position: int | None
