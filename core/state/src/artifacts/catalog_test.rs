@@ -8,16 +8,19 @@ use muster_model::artifacts::artifact_name::{ArtifactName, Selector};
 use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::catalog::{CatalogChange, CollectionId, REPEATS_MAX, Retention};
 use muster_model::artifacts::late::Stage;
-use muster_model::command::{Command, Report, ReportKind};
+use muster_model::command::{Command, Placement, Report, ReportKind};
 use muster_model::compat::version::CURRENT;
 use muster_model::event::Event;
 use muster_model::ids::TaskNo;
-use muster_model::ids::{IndexRef, JobId, Token};
+use muster_model::ids::{IndexRef, JobId, Token, WorkerId};
 use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::flaw::Remnant;
 use muster_model::jobs::job_spec::JobSpec;
+use muster_model::jobs::placement::Seat;
 use muster_model::jobs::spec_bytes::SpecBytes;
 use muster_model::reply::Reply;
 use muster_model::time::Tick;
+use muster_model::training::first_failure::{FailureKind, RankFailure};
 
 const INGEST: &str = "params: {day: d1}
 tasks: {a: {run: x, retry: {attempts: 2}, outputs: {out: {path: o, publish: 'raw@{{ params.day }}'}}}}";
@@ -57,15 +60,15 @@ fn submit(test: &mut TestState, file: &str, params: &[&str]) -> u64 {
     job.0
 }
 
+/// The output `out` with this content.
+fn output(content: u8) -> Vec<Artifact> {
+    let manifest = BlobId([content; 32]);
+    vec![Artifact { name: "out".into(), manifest, size: 10, lacks: None, items: Default::default() }]
+}
+
 /// Reports a success with this content. Returns the new versions.
 fn succeed(test: &mut TestState, token: u64, at: IndexRef, content: u8) -> Vec<u64> {
-    let artifacts = vec![Artifact {
-        name: "out".into(),
-        manifest: BlobId([content; 32]),
-        size: 10,
-        lacks: None,
-        items: Default::default(),
-    }];
+    let artifacts = output(content);
     let kind = ReportKind::Ended { outcome: Outcome::Exit(0), artifacts, ran_ms: 5, remnants: Vec::new() };
     let events = test.report(1, Report { token: Token(token), rank: 0, at, kind }).events;
     let version = |event: Event| match event {
@@ -372,4 +375,35 @@ fn waiting_input_is_pinned_and_protected_when_it_arrives_in_time() {
     let stage = |job| Some(test.state.job(JobId(job))?.common(TaskNo(0)).own_late()?.stage.clone());
     assert_eq!(jobs.map(stage), [Some(Stage::Missed("d".into())), Some(Stage::Settled)]);
     assert_ne!(code(&change(&mut test, CatalogChange::DeleteVersion { number: 1 })), "");
+}
+
+#[test]
+fn strict_group_publishes_only_a_success_that_its_verdict_keeps() {
+    let file = "strict: true
+groups: {g: {tasks: [data, fit], ends_with: fit}}
+tasks: {data: {run: x}, fit: {run: x, outputs: {out: {path: o, publish: model}}}}";
+    // The server has raised an exception 1 s before the exit of the trainer, or has handled one long ago.
+    for (error_age_ms, is_published) in [(1_000, false), (50_000, true)] {
+        let mut test = TestState::with_worker(0);
+        test.apply(Command::SetVersion { version: CURRENT });
+        let job = submit(&mut test, file, &[]);
+        let placements = [0, 1].map(|no| Placement::single(at(job, no, 0), Seat::whole(WorkerId(1), &[])));
+        test.apply(Command::ApplyPlan { placements: placements.to_vec() });
+        test.tick += 100_000;
+        let mut end = |no, outcome, artifacts, failure| {
+            let at = at(job, no, 0);
+            let token = test.state.attempt_of(at).expect("live").token;
+            let kind = ReportKind::Ended {
+                outcome,
+                artifacts,
+                ran_ms: 5,
+                remnants: vec![Remnant::Failure(failure)],
+            };
+            let events = test.report(1, Report { token, rank: 0, at, kind }).events;
+            events.iter().any(|event| matches!(event, Event::ArtifactPublished { .. }))
+        };
+        assert!(!end(1, Outcome::Exit(0), output(1), RankFailure::new(0, FailureKind::Left, 0)));
+        let error = RankFailure::new(0, FailureKind::ErrorThenStopped, error_age_ms);
+        assert_eq!(end(0, Outcome::Signal(15), Vec::new(), error), is_published);
+    }
 }

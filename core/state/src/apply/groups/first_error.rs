@@ -38,6 +38,19 @@ impl Apply<'_> {
         Cow::Owned(remnants.iter().filter(|it| exit_of(it).is_none()).cloned().collect())
     }
 
+    /// Publishes the outputs that have waited for the verdict on their group, if their success still counts.
+    pub(super) fn publish_judged(&mut self, ends: &[(IndexRef, PeerEnd)]) {
+        for (at, end) in ends {
+            let job = self.job_mut(at.job);
+            let indices = &job.task(at.task).indices;
+            let has_waited = job.may_lose_success(at.task, end.exited);
+            if has_waited && indices.state(at.index) == Some(IndexState::Succeeded) {
+                let number = indices.memory(at.index).map(|memory| memory.attempts);
+                self.publish_outputs(*at, number.zip(end.token), None);
+            }
+        }
+    }
+
     /// The cause of a rank that its group has stopped. It has crashed if its own error came first.
     pub(crate) fn cause_of_stopped(&mut self, report: &Report, outcome: &Outcome, cause: Cause) -> Cause {
         let is_stopped = matches!(cause, Cause::Evicted(StopReason::Group) | Cause::GroupEnded);
@@ -110,6 +123,11 @@ fn success_of(job: &Job, group: &TaskGroup) -> Option<GroupSuccess> {
 }
 
 impl Job {
+    /// Whether the verdict on its group can take back a success of the task. `exited` is only set for `ends_with`.
+    pub(crate) fn may_lose_success(&self, no: TaskNo, exited: Option<Tick>) -> bool {
+        exited.is_some() && self.common(no).process.is_strict
+    }
+
     /// Whether the index has a warning that it failed before the success of its group.
     pub(super) fn has_warned_of(&self, at: IndexRef) -> bool {
         let mut own = self.flaws.iter().filter(|it| it.task == at.task && it.index == Some(at.index));

@@ -80,6 +80,7 @@ impl Apply<'_> {
         {
             self.note_failure(id.job, &cause);
         }
+        self.publish_judged(&ends);
         for no in &group.tasks {
             self.changes.reread(id.job, *no);
             self.close_if_done(id.job, *no);

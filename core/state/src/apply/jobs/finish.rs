@@ -52,7 +52,8 @@ impl Apply<'_> {
         let has_sampling = job.sampling(at.task).is_some();
         let is_over = job.task(at.task).indices.is_over();
         let waits = job.task(at.task).phase == Phase::Waiting;
-        if next.state == IndexState::Succeeded && !artifacts.is_empty() {
+        let awaits_verdict = job.may_lose_success(at.task, attempt.verdicts.exited);
+        if next.state == IndexState::Succeeded && !artifacts.is_empty() && !awaits_verdict {
             self.publish_outputs(at, Some((attempt.number, token)), None);
         }
         if next.state == IndexState::Succeeded {
