@@ -166,7 +166,8 @@ impl Cycle {
             let asker = asker.for_task(placement.at.task);
             if self.reservations.restricts_on(&asker, &placement.seats, self.now) {
                 self.count_in_reservations(view, board, &asker, &placement.seats);
-            } else {
+            } else if !victims.is_empty() {
+                // Otherwise it gets no first turn, and only its reservation keeps earlier tasks from the seats.
                 self.release(view, board, asker.class);
             }
         }

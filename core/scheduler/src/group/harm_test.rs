@@ -164,6 +164,30 @@ fn replacement_after_a_timeout_passes_no_reservation() {
 }
 
 #[test]
+fn reservation_lasts_while_the_last_awaited_attempt_stops() {
+    let mut rig = replicas_before_a_gang(60_000).preemptible();
+    for index in 0..2 {
+        rig.obey();
+        let token = rig.test.state.attempt_of(at(1, 0, index)).expect("live").token;
+        rig.apply(Command::Stop { tokens: vec![token], reason: StopReason::Timeout });
+        assert_eq!([rig.cycle(), rig.cycle()], [NONE; 2]);
+    }
+    rig.obey();
+    assert_eq!(rig.cycle(), [2]);
+}
+
+#[test]
+fn replacement_reserves_no_room_that_its_own_group_needs() {
+    let mut rig = GroupRig::new(&[2, 2]);
+    rig.run(&[single(1).task(&[]).gpus(2).retry(2, 30_000).group(&[0, 1], Some(1), &[1])]);
+    let lost = rig.test.state.attempt_of(at(1, 1, 0)).expect("live").first_worker();
+    rig.end(at(1, 1, 0), Outcome::Exit(1));
+    rig.run(&[single(1).array(2, None).constraint(&format!("worker.name == \"w{lost}\""))]);
+    rig.cycle();
+    assert_eq!(rig.view.task_reservations()[0].workers().collect::<Vec<_>>(), [lost]);
+}
+
+#[test]
 fn replacements_after_crashes_pass_a_reservation_for_one_time_limit() {
     let mut rig = replicas_before_a_gang(60_000);
     for (index, started) in [(0, vec![1]), (1, vec![1]), (0, vec![]), (1, vec![2])] {

@@ -24,6 +24,7 @@ use muster_model::queues::{InUse, QueueTree};
 use muster_model::time::Tick;
 use muster_model::workers::resources::Resources;
 use muster_model::workers::used_resources::Used;
+use muster_state::Unit;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of waiting tasks with a reservation.
@@ -110,6 +111,13 @@ impl View {
                 self.tokens_of(id).filter(is_own).for_each(|token| self.take_out(token, id, &mut used));
                 !can_take(of_group.get(&id).unwrap_or(&need.ask.resources), &worker.worker.spec, &used)
             })
+    }
+
+    /// Whether the group of a waiting replacement needs this attempt, so that its end makes no room for it.
+    fn outlives(&self, token: Token, waiting: IndexRef) -> bool {
+        let Some(group) = self.group_id(waiting.job, waiting.task) else { return false };
+        let at = self.live.get(&token).map(|live| live.attempt.at).filter(|at| at.job == waiting.job);
+        at.is_some_and(|at| Unit::stopping_with(&self.jobs[&at.job].spec, at) == Unit::Group(group))
     }
 
     /// The live attempts of a worker that will end.
@@ -305,7 +313,8 @@ impl Cycle {
             if excluded.forbids(worker) || !self.may_reserve(view, need, worker) {
                 continue;
             }
-            let mut holdings = view.holdings(worker);
+            let ending = view.tokens_of(worker).filter(|token| !view.outlives(*token, need.at));
+            let mut holdings = view.holdings_among(worker, ending);
             holdings.extend(planned.remove(&worker).unwrap_or_default());
             looks += holdings.len();
             let free = self.free_on(view, &need.ask.resources, worker, holdings);
