@@ -14,6 +14,12 @@ const WRAPPERS: [&str; 5] = [
 ];
 /// The lines of one message, and what a program prints as it ends, come within this time, ms.
 const TOGETHER_MS: u64 = 1_000;
+/// `logging` writes its message and the traceback at once, and logs have a time for each 100 ms.
+const LOGGED_MS: u64 = 100;
+/// Words of a message that introduces the traceback of a handled exception, in lower case.
+const LOGGED_WORDS: [&str; 4] = ["error", "fail", "critical", "warning"];
+/// The first frame of a one-liner. That is usually a child: a probe, or a process of `multiprocessing`.
+const ONE_LINER: &str = "  File \"<string>\", line 1,";
 
 /// A line with an error.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -33,9 +39,19 @@ pub struct ErrorLine {
     pub is_outermost: bool,
     /// Its process has printed something else than errors and warnings later.
     pub is_followed: bool,
+    /// Its traceback follows a log message, or is that of a one-liner.
+    pub seems_harmless: bool,
 }
 
 impl ErrorLine {
+    /// Whether the exception has ended the main program, as far as a log can tell. Programs catch failed imports
+    /// at their top level, and one that does not has nothing yet that could delay its exit.
+    #[must_use]
+    pub fn is_uncaught(&self) -> bool {
+        let is_import = self.text.starts_with("ImportError") || self.text.starts_with("ModuleNotFoundError");
+        self.has_traceback && self.is_outermost && !self.is_followed && !self.seems_harmless && !is_import
+    }
+
     fn new(text: &str, at: u64, prefix: Prefix) -> Self {
         let Prefix { global, local } = prefix;
         let is_about_peer = is_about_peer(text);
@@ -113,7 +129,7 @@ impl LastError {
                 found.child = Some(child);
             } else if is_library_log(line) {
                 found.lost_peer = Some(ErrorLine::new(line, at, prefix));
-            } else if let Some(ended) = traceback.read(line) {
+            } else if let Some(ended) = traceback.read(line, at) {
                 let mut error = ErrorLine::new(line, at, prefix);
                 error.is_about_peer |=
                     ended.is_receiving || (ended.is_in_library && is_library_exception(line));
@@ -124,10 +140,17 @@ impl LastError {
                     let is_last = own.is_outermost && !own.is_followed && !ended.is_chained;
                     found.hidden = is_last.then(|| own.clone());
                 }
+                let seems_harmless = ended.seems_harmless
+                    || (ended.is_chained && earlier.as_ref().is_some_and(|it| it.seems_harmless));
                 // The first exception of a chain says whether a peer is the reason.
                 let root = earlier.filter(|it| ended.is_chained && it.is_about_peer != error.is_about_peer);
                 let (has_traceback, is_outermost) = (ended.is_open, ended.is_outermost == Some(true));
-                errors.push(ErrorLine { has_traceback, is_outermost, ..root.unwrap_or(error) });
+                errors.push(ErrorLine {
+                    has_traceback,
+                    is_outermost,
+                    seems_harmless,
+                    ..root.unwrap_or(error)
+                });
             } else if !traceback.is_open && !line.starts_with(' ') && !is_warning(line) {
                 for error in errors.iter_mut().filter(|it| it.prefix() == prefix) {
                     error.is_followed |= at.saturating_sub(error.at) > TOGETHER_MS;
@@ -160,16 +183,21 @@ struct Traceback {
     is_in_library: bool,
     /// Whether the first frame is that of the main program.
     is_outermost: Option<bool>,
+    /// When the line before was written, if it can be the message of `logging.exception`.
+    logged: Option<u64>,
+    seems_harmless: bool,
 }
 
 impl Traceback {
     /// Returns the traceback that `line` ends, if the line is an exception that counts.
-    fn read(&mut self, line: &str) -> Option<Self> {
+    fn read(&mut self, line: &str, at: u64) -> Option<Self> {
+        let logged = self.logged.take();
         if line.trim_start().starts_with("what():") {
             return Some(Self::default());
         }
         if line.starts_with("  File ") && self.is_open {
             self.is_in_library = is_library_frame(line);
+            self.seems_harmless |= self.is_outermost.is_none() && line.starts_with(ONE_LINER);
             self.is_outermost
                 .get_or_insert(line.ends_with(" <module>") || line.ends_with(" _run_module_as_main"));
         }
@@ -179,7 +207,13 @@ impl Traceback {
                 && (self.is_receiving || line.contains(".recv("));
             return None;
         }
-        self.is_open |= line.ends_with("Traceback (most recent call last):");
+        if line.ends_with("Traceback (most recent call last):") {
+            self.is_open = true;
+            self.seems_harmless |= logged.is_some_and(|logged| at.saturating_sub(logged) <= LOGGED_MS);
+        } else {
+            let lower = line.to_ascii_lowercase();
+            self.logged = LOGGED_WORDS.iter().any(|word| lower.contains(word)).then_some(at);
+        }
         // The other threads of its process continue.
         if line.starts_with("Exception in thread") {
             self.is_outermost = Some(false);
@@ -270,6 +304,29 @@ mod tests {
                 format!("{trace}\nValueError: x\n{trace}\nConnectionError: a\n{trace}\nConnectionError: b");
             let hidden = LastError::of(text.lines().map(|line| (0, line))).hidden;
             assert_eq!(hidden.as_ref().map(|it| it.text.as_str()), expected);
+        }
+    }
+
+    #[test]
+    fn uncaught_exception_is_told_from_a_handled_one() {
+        const TRACE: &str = "Traceback (most recent call last):\n  File \"a.py\", line 9, in <module>";
+        const CHAIN: &str = "During handling of the above exception, another exception occurred:";
+        const LOG: &str = "ERROR:root:bad request, ignored";
+        const OWN: &str = "ValueError: x";
+        for (why, text, expected) in [
+            ("uncaught", format!("step 7\n{TRACE}\n{OWN}"), true),
+            ("chained", format!("{TRACE}\nKeyError: 1\n{CHAIN}\n{TRACE}\n{OWN}"), true),
+            ("logged and raised again", format!("{LOG}\n{TRACE}\n{OWN}\n{TRACE}\n{OWN}"), true),
+            ("logged", format!("{LOG}\n{TRACE}\n{OWN}"), false),
+            ("logged chain", format!("{LOG}\n{TRACE}\nKeyError: 1\n{CHAIN}\n{TRACE}\n{OWN}"), false),
+            ("one line", OWN.to_owned(), false),
+            ("caught in a function", format!("{}\n{OWN}", TRACE.replace("<module>", "serve")), false),
+            ("optional import", format!("{TRACE}\nModuleNotFoundError: No module named 'x'"), false),
+            ("child", format!("{}\n{OWN}", TRACE.replace("a.py\", line 9", "<string>\", line 1")), false),
+            ("thread", format!("Exception in thread Thread-1:\n{TRACE}\n{OWN}"), false),
+        ] {
+            let found = LastError::of(text.lines().map(|line| (0, line))).exception.unwrap();
+            assert_eq!(found.is_uncaught(), expected, "{why}");
         }
     }
 

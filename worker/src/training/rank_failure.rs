@@ -90,7 +90,12 @@ pub(crate) fn of_rank(
     };
     let process = failed.process.filter(|_| rules.culprits_are_processes());
     let age_ms = wall_ms().saturating_sub(failed.at);
-    Some(Remnant::Failure(RankFailure { process, ..RankFailure::new(rank, failed.kind, age_ms) }))
+    let kind = match failed.kind {
+        // Members of 0.4.0 cannot read it.
+        FailureKind::UncaughtThenStopped if !rules.verdicts_are_stored() => FailureKind::ErrorThenStopped,
+        kind => kind,
+    };
+    Some(Remnant::Failure(RankFailure { process, ..RankFailure::new(rank, kind, age_ms) }))
 }
 
 /// What stderr says up to the time `last`.
@@ -190,6 +195,7 @@ fn classified(said: LastError, end: &Ending) -> Option<Failed> {
             return Some(Failed { kind: FailureKind::LostPeer, at: error.at, process: None });
         }
         (Some(error), _) if has_ended => (FailureKind::Error, error.at),
+        (Some(error), _) if error.is_uncaught() => (FailureKind::UncaughtThenStopped, error.at),
         (Some(error), _) => (FailureKind::ErrorThenStopped, error.at),
         (None, Some(SIGPIPE)) => (FailureKind::LostPeer, until),
         (None, Some(signal)) if signal != SIGABRT => (FailureKind::Killed, until),
@@ -230,7 +236,7 @@ fn last_lines(log: &LogFile) -> Vec<(u64, String)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use FailureKind::{Error, ErrorThenStopped, Exited, Killed, LostPeer};
+    use FailureKind::{Error, ErrorThenStopped, Exited, Killed, LostPeer, UncaughtThenStopped};
 
     #[test]
     fn rank_failure_follows_from_stderr_and_the_end() {
@@ -240,6 +246,11 @@ mod tests {
         for (text, end, expected) in [
             ("ValueError: x", ended(None), Some(Error)),
             ("ValueError: x", stopped(), Some(ErrorThenStopped)),
+            (
+                "Traceback (most recent call last):\n  File \"a.py\", line 9, in <module>\nValueError: x",
+                stopped(),
+                Some(UncaughtThenStopped),
+            ),
             ("ValueError: handled", Ending { worked: 1_500, ..stopped() }, None),
             ("ValueError: old", Ending { until: 90_000, ..stopped() }, None),
             ("ValueError: x\n] failed (exitcode: 1) local_rank: 0", stopped(), Some(Error)),

@@ -1,7 +1,7 @@
 //! The failures of the ranks of a gang in its document. Their messages are only in the logs.
 
 use muster_documents::{EndFacts, RankFailureDoc, RankProcessDoc};
-use muster_model::jobs::attempt::{Attempt, Cause};
+use muster_model::jobs::attempt::{Attempt, Cause, StopReason};
 use muster_model::jobs::flaw::Remnant;
 use muster_model::training::evidence::ProcessName;
 use muster_model::training::first_failure::{
@@ -12,8 +12,9 @@ use muster_state::History;
 /// The culprit, and then the other ranks in the order of their failures.
 pub(super) fn docs(ended: &History) -> Vec<RankFailureDoc> {
     let mut all: Vec<RankFailure> = ended.remnants.iter().filter_map(Remnant::failure).collect();
-    // An index of a group reports its failure also from one worker.
-    all.retain(|it| it.kind != FailureKind::Left && ended.seats.len() > 1);
+    // An index of a group reports its failure also from one worker. Its cause shows that, unless it was stopped.
+    let is_listed = ended.seats.len() > 1 || ended.cause == Cause::Evicted(StopReason::Group);
+    all.retain(|it| it.kind != FailureKind::Left && is_listed);
     all.sort_by_key(|it| (Some(it.rank) != ended.failed_rank, it.at()));
     all.iter().map(|it| RankFailureDoc { rank: it.rank, kind: it.kind.word().to_owned() }).collect()
 }
@@ -41,9 +42,12 @@ pub(super) fn cause_text(ended: &History, facts: EndFacts<'_>, usual: String) ->
 fn stopped_after_error(ended: &History) -> Option<String> {
     let Cause::Exit(code) = ended.cause else { return None };
     let first = first_failure_of(&ended.remnants).filter(|_| ended.asked.is_some())?;
-    (first.kind == FailureKind::ErrorThenStopped).then(|| {
-        format!("had the first error in its group and was then stopped, which counts as exit code {code}")
-    })
+    let had = match first.kind {
+        FailureKind::UncaughtThenStopped => "had",
+        FailureKind::ErrorThenStopped => "may have had",
+        _ => return None,
+    };
+    Some(format!("{had} the first error in its group and was then stopped, which counts as exit code {code}"))
 }
 
 /// The cause as a sentence, if it comes from another rank than the culprit.

@@ -306,6 +306,7 @@ pub struct AttemptDoc {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed_process: Option<RankProcessDoc>,
     /// The ranks that failed before they were stopped: `failed_rank`, then the earliest first.
+    /// Without a gang, only an attempt that its group has stopped lists its rank.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rank_failures: Vec<RankFailureDoc>,
     /// When the attempt got its workers. RFC 3339, UTC.

@@ -223,7 +223,7 @@ impl fmt::Display for Flaw {
             Self::CrashedPeer { last } => {
                 write!(
                     f,
-                    "it had an error before {last} succeeded, so the result of {last} may be incomplete"
+                    "it had an error or a fault before {last} succeeded, so the result of {last} may be incomplete"
                 )
             }
             Self::Unguarded { metric } => {

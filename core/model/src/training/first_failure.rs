@@ -4,6 +4,7 @@
 use super::evidence::ProcessName;
 use crate::jobs::flaw::Remnant;
 use crate::time::Tick;
+use crate::workers::lease::LEADER_LEASE_MS;
 use muster_format::Stored;
 
 /// Failures this close have no known order: logs have a time for each 100 ms, and reports take a while.
@@ -25,13 +26,16 @@ pub enum FailureKind {
     Killed,
     /// It ended without an error that the worker recognises.
     Exited,
-    /// It printed an error of its own, did no more work, and was then stopped.
+    /// It printed an error of its own, did no more work, and was then stopped. It may have handled the error.
     ErrorThenStopped,
     /// It lost a connection, or waited too long for another rank.
     LostPeer,
     /// It exited with 0, which only matters if the others lose a connection. The state records it. A
     /// worker reports it only for the time of the exit.
     Left,
+    /// An uncaught exception ended its main program, and it was stopped before it could exit. From cluster
+    /// version 5 on.
+    UncaughtThenStopped,
 }
 
 impl FailureKind {
@@ -39,11 +43,17 @@ impl FailureKind {
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
-            Self::Error | Self::ErrorThenStopped => "error",
+            Self::Error | Self::ErrorThenStopped | Self::UncaughtThenStopped => "error",
             Self::Killed => "killed",
             Self::Exited | Self::Left => "exited",
             Self::LostPeer => "lost_peer",
         }
+    }
+
+    /// Whether the rank has printed an error of its own.
+    #[must_use]
+    pub fn is_error(self) -> bool {
+        matches!(self, Self::Error | Self::ErrorThenStopped | Self::UncaughtThenStopped)
     }
 }
 
@@ -78,25 +88,51 @@ impl RankFailure {
     fn lead_ms(&self, other: &Self) -> u64 {
         other.at().0.saturating_sub(self.at().0)
     }
+
+    /// Whether the program may have handled this error, if a peer has ended at `ended`. A traceback that is
+    /// printed at the top level looks like an uncaught one, so a program that lives on for long is in doubt too.
+    fn is_doubtful(&self, ended: Tick) -> bool {
+        match self.kind {
+            FailureKind::ErrorThenStopped => true,
+            FailureKind::UncaughtThenStopped => ended.since(self.at()) > CLOSING_MS,
+            _ => false,
+        }
+    }
+
+    /// Whether this failure may be the cause of `crash`, although the evidence points to that.
+    fn may_explain(&self, crash: &Self) -> bool {
+        // An error kills no other program, and a program may close its connections before it prints.
+        let fits = match crash.kind {
+            FailureKind::Killed => false,
+            FailureKind::LostPeer => self.is_doubtful(crash.at()),
+            _ => crash.lead_ms(self) <= SAME_MS,
+        };
+        let is_recent = self.kind != FailureKind::ErrorThenStopped || self.lead_ms(crash) <= CLOSING_MS;
+        self.kind.is_error() && fits && is_recent
+    }
 }
 
 /// The rank that failed first. `None` if the facts do not decide. `failures` are in the order of their
 /// reports.
 #[must_use]
 pub fn failed_first(failures: &[RankFailure]) -> Option<u32> {
-    use FailureKind::{Error, ErrorThenStopped, Exited, Killed, LostPeer};
+    use FailureKind::{Error, ErrorThenStopped, Exited, Killed, LostPeer, UncaughtThenStopped};
     let of = |kinds: &'static [FailureKind]| failures.iter().filter(move |it| kinds.contains(&it.kind));
     let victim = of(&[LostPeer]).min_by_key(|it| it.at());
+    let uncaught = of(&[UncaughtThenStopped]).min_by_key(|it| it.at());
     let Some(earliest) = of(&[Error, Killed, Exited]).min_by_key(|it| it.at()) else {
         // Only a rank that was stopped can explain the lost connection.
         let victim = victim?;
         let within = |ms: u64| of(&[ErrorThenStopped]).filter(move |it| it.lead_ms(victim) <= ms);
         let only = within(CLOSING_MS).next().filter(|_| within(CLOSING_MS).count() == 1);
-        return within(DOUBT_MS).min_by_key(|it| it.at()).or(only).map(|it| it.rank);
+        return uncaught.or(within(DOUBT_MS).min_by_key(|it| it.at())).or(only).map(|it| it.rank);
     };
     let killed = of(&[Killed]).find(|it| earliest.lead_ms(it) <= SAME_MS);
     if let Some(killed) = killed {
         return Some(killed.rank);
+    }
+    if let Some(uncaught) = uncaught.filter(|it| it.at() <= earliest.at()) {
+        return Some(uncaught.rank);
     }
     let ended = of(&[Error, Exited]).find(|it| earliest.lead_ms(it) <= SAME_MS)?;
     let before = of(&[ErrorThenStopped]).filter(|it| (SAME_MS..=DOUBT_MS).contains(&it.lead_ms(ended)));
@@ -120,11 +156,49 @@ pub fn first_among(attempts: impl Iterator<Item = Option<RankFailure>>) -> Optio
     failed_first(&numbered.collect::<Vec<_>>()).map(|rank| rank as usize)
 }
 
+/// An attempt of a group that has crashed, or was stopped after an error.
+#[derive(Debug, Clone, Copy)]
+pub struct CrashedAttempt {
+    pub failure: Option<RankFailure>,
+    /// Whether its index runs again if it is charged.
+    pub has_retry: bool,
+}
+
+/// The position of the attempt that a group charges. That is the one that failed first. A guess must not fail the
+/// job, so if that one has no retry left, another one that may as well be the cause is charged. `None` without any.
+#[must_use]
+pub fn charged_among(attempts: &[CrashedAttempt]) -> Option<usize> {
+    use FailureKind::{ErrorThenStopped, UncaughtThenStopped};
+    let failures = || attempts.iter().map(|it| it.failure);
+    let crashes =
+        failures().flatten().filter(|it| !matches!(it.kind, ErrorThenStopped | UncaughtThenStopped));
+    let crashed = crashes.map(|it| it.at()).min().unwrap_or_default();
+    // 1. The culprit if all doubtful errors were handled. Without evidence, the first report decides.
+    let is_sure = |failure: &RankFailure| !failure.is_doubtful(crashed);
+    let sure = first_among(failures().map(|it| it.filter(is_sure)))
+        .or_else(|| failures().position(|it| it.as_ref().is_none_or(is_sure)))
+        .or((!attempts.is_empty()).then_some(0))?;
+    // 2. A doubtful error just before the crashes is more likely.
+    let counts = |failure: &RankFailure| is_sure(failure) || crashed.since(failure.at()) <= DOUBT_MS;
+    let likely = first_among(failures().map(|it| it.filter(counts))).unwrap_or(sure);
+    // 3. The others that may be the cause.
+    let is_rival = |place: &usize| {
+        attempts[*place]
+            .failure
+            .zip(attempts[sure].failure)
+            .is_some_and(|(own, crash)| own.may_explain(&crash))
+    };
+    let mut plausible = [likely, sure].into_iter().chain((0..attempts.len()).filter(is_rival));
+    Some(plausible.find(|place| attempts[*place].has_retry).unwrap_or(likely))
+}
+
 /// Whether a failure came before the exit with 0 of a peer, which may then have taken it for the end of its work.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The strongest evidence is the least value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Precedence {
     Before,
-    /// The program may have handled its error. That is a reason for a warning, but not for discarding work.
+    /// The program may have handled its error, or the order is not known. That is a reason for a warning, but not
+    /// for discarding work.
     Doubtful,
     /// The exit of the peer explains the failure, or the error was handled long before.
     Unrelated,
@@ -133,14 +207,27 @@ pub enum Precedence {
 impl Precedence {
     #[must_use]
     pub fn of(failure: &RankFailure, exited: Tick) -> Self {
-        use FailureKind::{Error, ErrorThenStopped, Exited, Killed};
+        use FailureKind::{Error, ErrorThenStopped, Exited, Killed, UncaughtThenStopped};
         match (failure.kind, exited.since(failure.at())) {
+            // No exit kills a peer, and the two reports may have taken different times.
+            (Killed, 0) if failure.at().since(exited) <= SAME_MS => Self::Doubtful,
             (_, 0) => Self::Unrelated,
             (Error | Killed, _) => Self::Before,
             // Without a message, it may have lost a connection that the peer closed just before its exit.
             (Exited, lead_ms) if lead_ms > SAME_MS => Self::Before,
-            (ErrorThenStopped, lead_ms) if lead_ms <= DOUBT_MS => Self::Before,
-            (ErrorThenStopped, lead_ms) if lead_ms <= CLOSING_MS => Self::Doubtful,
+            (UncaughtThenStopped, _) if failure.is_doubtful(exited) => Self::Doubtful,
+            (UncaughtThenStopped, _) => Self::Before,
+            (ErrorThenStopped, lead_ms) if lead_ms <= DOUBT_MS => Self::Doubtful,
+            _ => Self::Unrelated,
+        }
+    }
+
+    /// The same for the fault of a machine or a device, which can begin a lease before it is `noticed`.
+    #[must_use]
+    pub fn of_fault(noticed: Tick, exited: Tick) -> Self {
+        match noticed.since(exited) {
+            0 => Self::Before,
+            late_ms if late_ms <= LEADER_LEASE_MS + DOUBT_MS => Self::Doubtful,
             _ => Self::Unrelated,
         }
     }
@@ -149,11 +236,11 @@ impl Precedence {
 /// Whether the rank has failed on its own. An error of several ranks at once is that of their program.
 #[must_use]
 pub fn failed_alone(remnants: &[Remnant], rank: u32) -> bool {
-    use FailureKind::{Error, ErrorThenStopped, Exited, Killed, Left, LostPeer};
+    use FailureKind::{Error, ErrorThenStopped, Exited, Killed, Left, LostPeer, UncaughtThenStopped};
     let all = || remnants.iter().filter_map(Remnant::failure);
     let Some(own) = all().find(|it| it.rank == rank) else { return false };
     let alike: &[FailureKind] = match own.kind {
-        Error | ErrorThenStopped => &[Error, ErrorThenStopped],
+        Error | ErrorThenStopped | UncaughtThenStopped => &[Error, ErrorThenStopped, UncaughtThenStopped],
         Exited => &[Exited],
         Killed => &[Killed],
         LostPeer | Left => return false,
@@ -166,9 +253,7 @@ pub fn failed_alone(remnants: &[Remnant], rank: u32) -> bool {
 #[must_use]
 pub fn shares_error(remnants: &[Remnant], rank: u32) -> bool {
     let own = remnants.iter().filter_map(Remnant::failure).find(|it| it.rank == rank);
-    let has_error =
-        own.is_some_and(|it| matches!(it.kind, FailureKind::Error | FailureKind::ErrorThenStopped));
-    has_error && !failed_alone(remnants, rank)
+    own.is_some_and(|it| it.kind.is_error()) && !failed_alone(remnants, rank)
 }
 
 /// The process of `rank` that failed.
@@ -189,7 +274,7 @@ pub fn left_early(remnants: &[Remnant]) -> Option<u32> {
 
 #[cfg(test)]
 mod tests {
-    use super::FailureKind::{Error, ErrorThenStopped, Exited, Killed, LostPeer};
+    use super::FailureKind::{Error, ErrorThenStopped, Exited, Killed, LostPeer, UncaughtThenStopped};
     use super::*;
 
     #[test]
@@ -207,6 +292,16 @@ mod tests {
             ("an error kills no rank", &[(Killed, 0), (ErrorThenStopped, 300)], Some(0)),
             ("too old", &[(LostPeer, 0), (ErrorThenStopped, 50_000)], None),
             ("two old ones", &[(LostPeer, 0), (ErrorThenStopped, 5_000), (ErrorThenStopped, 9_000)], None),
+            ("uncaught, at once", &[(Error, 0), (UncaughtThenStopped, 10)], Some(1)),
+            ("uncaught, silent victim", &[(Exited, 0), (UncaughtThenStopped, 1_000)], Some(1)),
+            ("uncaught, long before", &[(Error, 0), (UncaughtThenStopped, 40_000)], Some(1)),
+            ("uncaught, but later", &[(Error, 50), (UncaughtThenStopped, 0)], Some(0)),
+            ("uncaught kills no rank", &[(Killed, 0), (UncaughtThenStopped, 300)], Some(0)),
+            (
+                "uncaught beside a handled one",
+                &[(LostPeer, 0), (ErrorThenStopped, 300), (UncaughtThenStopped, 4_000)],
+                Some(2),
+            ),
             ("network", &[(LostPeer, 900), (LostPeer, 0)], None),
         ] {
             let failures: Vec<RankFailure> = (0..)

@@ -76,6 +76,8 @@ pub struct PeerEnd {
     pub token: Option<Token>,
     /// Only of a success of the task `ends_with`: when its program exited.
     pub exited: Option<Tick>,
+    /// When the loss of its worker or the fault of its device was noticed. `None` before cluster version 5.
+    pub fault_noticed: Option<Tick>,
 }
 
 impl PeerEnd {

@@ -403,7 +403,7 @@ tasks: {data: {run: x}, fit: {run: x, outputs: {out: {path: o, publish: model}}}
             events.iter().any(|event| matches!(event, Event::ArtifactPublished { .. }))
         };
         assert!(!end(1, Outcome::Exit(0), output(1), RankFailure::new(0, FailureKind::Left, 0)));
-        let error = RankFailure::new(0, FailureKind::ErrorThenStopped, error_age_ms);
+        let error = RankFailure::new(0, FailureKind::UncaughtThenStopped, error_age_ms);
         assert_eq!(end(0, Outcome::Signal(15), Vec::new(), error), is_published);
     }
 }

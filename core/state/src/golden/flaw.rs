@@ -147,6 +147,7 @@ fn golden_flaws() {
         FailureKind::ErrorThenStopped,
         FailureKind::LostPeer,
         FailureKind::Left,
+        FailureKind::UncaughtThenStopped,
     ]);
     let failure = |kind| {
         Remnant::Failure(RankFailure {
@@ -158,7 +159,10 @@ fn golden_flaws() {
             process: None,
         })
     };
-    let remnants = kinds.into_iter().map(|(_, kind)| failure(kind)).collect();
+    let mut remnants: Vec<Remnant> = kinds.into_iter().map(|(_, kind)| failure(kind)).collect();
+    // The newest kind has its own sample, so that the released one stays as it is.
+    let uncaught = remnants.pop().expect("a kind");
+    golden.value("uncaught", &uncaught);
     golden.value(
         "rank_failed",
         &ReportKind::Ended { outcome: Outcome::Exit(1), artifacts: Vec::new(), ran_ms: 5, remnants },

@@ -234,7 +234,15 @@ fn golden_groups() {
         ("faulted", PeerEndKind::Faulted),
         ("displaced", PeerEndKind::Displaced),
     ] {
-        let end = Some(PeerEnd { at: Tick(3), kind, is_charged: true, failure, token: None, exited: None });
+        let end = Some(PeerEnd {
+            at: Tick(3),
+            kind,
+            is_charged: true,
+            failure,
+            token: None,
+            exited: None,
+            fault_noticed: None,
+        });
         let peer = PeerMemory { endpoints: vec![endpoint.clone()], end, kept_until: Tick(4) };
         golden.value(name, &Memory { peer: Some(Box::new(peer)), ..Memory::default() });
     }
@@ -245,7 +253,10 @@ fn golden_groups() {
         failure,
         token: None,
         exited: None,
+        fault_noticed: None,
     };
+    let lost = PeerEnd { kind: PeerEndKind::Faulted, fault_noticed: Some(Tick(16)), ..crash };
+    golden.value("fault_noticed", &lost);
     golden.value("replaced", &Memory { replaced_crashes: vec![crash], ..Memory::default() });
     let entry = |state| PeerEntry { index: 5, rank: 6, endpoint: endpoint.clone(), attempt: 7, state };
     let peers = [PeerState::Running, PeerState::Restarting, PeerState::Ended].map(entry).to_vec();

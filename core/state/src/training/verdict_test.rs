@@ -10,7 +10,9 @@ use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::flaw::Remnant;
 use muster_model::jobs::job::IndexState::{self, Cancelled, Failed, Pending, Succeeded};
 use muster_model::jobs::placement::Seat;
-use muster_model::training::first_failure::FailureKind::{self, Error, ErrorThenStopped, Left, LostPeer};
+use muster_model::training::first_failure::FailureKind::{
+    self, Error, ErrorThenStopped, Exited, Killed, Left, LostPeer, UncaughtThenStopped,
+};
 use muster_model::training::first_failure::RankFailure;
 use muster_model::training::verdict::{Culprit, GroupCause, GroupVerdict};
 
@@ -99,8 +101,54 @@ fn group_does_not_charge_a_handled_error_or_in_an_older_cluster() {
 }
 
 #[test]
+fn group_charges_a_doubtful_error_only_if_that_fails_no_job() {
+    const RESTART: [IndexState; 2] = [Pending; 2];
+    // The attempts, the error of the server and its age, the crash of the trainer, and who is charged.
+    for (why, attempts, error, age_ms, crash, expected, charges) in [
+        ("uncaught, at once", [2, 1], UncaughtThenStopped, 10, Error, RESTART, [1, 0]),
+        ("uncaught, silent victim", [2, 1], UncaughtThenStopped, 1_000, Exited, RESTART, [1, 0]),
+        ("uncaught, slow exit", [2, 1], UncaughtThenStopped, 4_000, Error, RESTART, [1, 0]),
+        ("uncaught, both can retry", [2, 3], UncaughtThenStopped, 4_000, Error, RESTART, [1, 0]),
+        ("uncaught, no retry", [1, 3], UncaughtThenStopped, 4_000, Error, [Failed, Cancelled], [1, 0]),
+        ("uncaught, order unknown", [1, 3], UncaughtThenStopped, 10, Error, RESTART, [0, 1]),
+        ("old traceback", [1, 3], UncaughtThenStopped, 40_000, Error, RESTART, [0, 1]),
+        ("old traceback, its retry", [2, 1], UncaughtThenStopped, 40_000, Error, RESTART, [1, 0]),
+        ("logged just before", [1, 3], ErrorThenStopped, 300, LostPeer, RESTART, [0, 1]),
+        ("logged", [1, 3], ErrorThenStopped, 3_000, LostPeer, RESTART, [0, 1]),
+        ("logged, both can retry", [2, 3], ErrorThenStopped, 7_000, LostPeer, RESTART, [0, 1]),
+        ("logged, its retry", [2, 1], ErrorThenStopped, 4_000, Error, RESTART, [1, 0]),
+        ("logged, no retry", [1, 1], ErrorThenStopped, 4_000, Error, [Cancelled, Failed], [0, 1]),
+        ("an error kills no peer", [2, 1], ErrorThenStopped, 300, Killed, [Cancelled, Failed], [0, 1]),
+    ] {
+        let job = TestJob::new().task(&[]).retry(attempts[0], 0).task(&[]).retry(attempts[1], 0);
+        let mut test = running(&job.group(&[0, 1], Some(1), &[]), CURRENT);
+        end(&mut test, trainer(), Outcome::Exit(1), crash, 0);
+        end(&mut test, server(), STOPPED, error, age_ms);
+        assert_eq!((states(&test), charged(&test)), (expected, charges), "{why}");
+    }
+}
+
+#[test]
+fn group_success_after_a_lost_worker_is_that_loss_or_a_warning() {
+    // The loss is noticed this long after the exit.
+    for (is_strict, late_ms, expected, is_warned) in [
+        (true, 0, [Pending; 2], false),
+        (false, 0, [Succeeded; 2], true),
+        (true, 9_000, [Succeeded; 2], true),
+        (true, 30_000, [Succeeded; 2], false),
+    ] {
+        let mut test = running(&pair(1, is_strict), CURRENT);
+        let token = token_of(&test, server());
+        test.end(token.0, server(), Outcome::Fenced);
+        end(&mut test, trainer(), Outcome::Exit(0), Left, late_ms);
+        assert_eq!(states(&test), expected, "{late_ms}");
+        assert_eq!(warnings(&test) == [CauseKind::PeerCrashed], is_warned, "{late_ms}");
+    }
+}
+
+#[test]
 fn group_restart_after_crashes_alone_uses_one_retry() {
-    let kinds = [Error, LostPeer, FailureKind::Exited, FailureKind::Killed];
+    let kinds = [Error, LostPeer, Exited, Killed];
     for (first, second) in kinds.into_iter().flat_map(|first| kinds.map(|second| (first, second))) {
         let mut test = running(&pair(3, false), CURRENT);
         end(&mut test, server(), Outcome::Exit(1), first, 0);
@@ -111,20 +159,25 @@ fn group_restart_after_crashes_alone_uses_one_retry() {
 
 #[test]
 fn group_success_after_a_crash_is_that_crash_or_a_warning() {
-    for (attempts, is_strict, age_ms, expected, is_warned) in [
-        (3, true, 1_500, [Pending; 2], false),
-        (1, true, 1_500, [Failed, Cancelled], false),
-        (3, false, 1_500, [Succeeded; 2], true),
-        // The error may have been handled, it was handled, and it came after the exit.
-        (3, true, 9_000, [Succeeded; 2], true),
-        (3, true, 50_000, [Succeeded; 2], false),
-        (3, true, 200, [Succeeded; 2], false),
+    for (attempts, is_strict, error, age_ms, expected, is_warned) in [
+        (3, true, UncaughtThenStopped, 1_500, [Pending; 2], false),
+        (3, true, UncaughtThenStopped, 4_500, [Pending; 2], false),
+        (1, true, UncaughtThenStopped, 1_500, [Failed, Cancelled], false),
+        (3, false, UncaughtThenStopped, 1_500, [Succeeded; 2], true),
+        // The error may have been handled.
+        (3, true, UncaughtThenStopped, 50_000, [Succeeded; 2], true),
+        (3, true, ErrorThenStopped, 1_500, [Succeeded; 2], true),
+        // It was handled, and it came after the exit.
+        (3, true, ErrorThenStopped, 4_500, [Succeeded; 2], false),
+        (3, true, UncaughtThenStopped, 200, [Succeeded; 2], false),
+        // The order of the kill and the exit is not known.
+        (3, true, Killed, 450, [Succeeded; 2], true),
     ] {
         let mut test = running(&pair(attempts, is_strict), CURRENT);
         end(&mut test, trainer(), Outcome::Exit(0), Left, 500);
-        end(&mut test, server(), STOPPED, ErrorThenStopped, age_ms);
-        assert_eq!(states(&test), expected, "{age_ms}");
-        assert_eq!(warnings(&test) == [CauseKind::PeerCrashed], is_warned, "{age_ms}");
+        end(&mut test, server(), STOPPED, error, age_ms);
+        assert_eq!(states(&test), expected, "{error:?}, {age_ms}");
+        assert_eq!(warnings(&test) == [CauseKind::PeerCrashed], is_warned, "{error:?}, {age_ms}");
     }
 }
 

@@ -11,9 +11,10 @@ use muster_model::ids::{IndexRef, JobId, Token};
 use muster_model::jobs::attempt::{Attempt, Cause, StopReason};
 use muster_model::jobs::job::IndexState;
 use muster_model::time::{Stamp, Tick};
-use muster_model::training::first_failure::{first_among, first_failure_of};
+use muster_model::training::first_failure::{CrashedAttempt, charged_among, first_among, first_failure_of};
 use muster_model::training::group::{PeerEnd, PeerEndKind, RELATED_MS, TaskGroup};
 use muster_model::training::verdict::{GroupCause, GroupVerdict};
+use muster_model::workers::lease::LEADER_LEASE_MS;
 
 /// Maximum number of replaced crashes that an index keeps. No replacement starts once a needed worker is known to
 /// be silent, so only the newest few can be excused.
@@ -65,6 +66,7 @@ impl Apply<'_> {
             failure: first_failure_of(&attempt.remnants),
             token: has_verdicts.then_some(attempt.token),
             exited: attempt.verdicts.exited.filter(|_| *cause == Cause::Exit(0)),
+            fault_noticed: fault_noticed(attempt, cause, self.stamp.tick).filter(|_| has_verdicts),
         };
         let memory = self.job_mut(at.job).remember(at.task, at.index);
         memory.attempts = attempt.number;
@@ -134,11 +136,12 @@ impl Apply<'_> {
     /// Judges a group without live attempts. `ends` are those of its last ones. The culprit keeps its charge, so
     /// crashes alone never restart a group for free.
     pub(super) fn judge_group(&mut self, id: JobId, group: &TaskGroup, ends: &[(IndexRef, PeerEnd)]) {
+        let has_verdicts = self.state.rules().verdicts_are_stored();
         let job = self.job_mut(id);
         // 1. Find the causes, before an excuse changes the states of indices.
         let success = success_verdict(job, group, ends);
         let mut related = related_ends(job, ends);
-        let culprit = culprit_among(&related).map(|place| related.remove(place).1);
+        let culprit = culprit_among(job, &related, has_verdicts).map(|place| related.remove(place).1);
         let culprit = culprit.or_else(|| stall_of_replaced(job, group, ends));
         // 2. Take back the crashes that they explain.
         let mut excused = excuse_replaced(job, ends);
@@ -159,6 +162,17 @@ impl Apply<'_> {
         if let Some(verdict) = last.and_then(|last| last.verdicts.end.as_deref_mut()) {
             verdict.of_group.extend(interruption.into_iter().chain(success));
         }
+    }
+}
+
+/// When the loss of the attempt's worker or the fault of its device was noticed.
+fn fault_noticed(attempt: &Attempt, cause: &Cause, now: Tick) -> Option<Tick> {
+    let lost = attempt.verdicts.silent_since.map(|since| since.tick.plus(LEADER_LEASE_MS).min(now));
+    match cause {
+        Cause::Device(_) => Some(attempt.asked.map_or(now, |asked| asked.tick)),
+        // A gang keeps this cause if it loses a rank after another one has stopped.
+        Cause::GroupEnded => lost,
+        _ => cause.is_lost().then_some(lost.unwrap_or(now)),
     }
 }
 
@@ -186,11 +200,24 @@ fn related_ends(job: &Job, ends: &[(IndexRef, PeerEnd)]) -> Vec<(IndexRef, PeerE
 
 /// The position of the cause among related ends. As in a gang, a fault explains all crashes, and otherwise the
 /// first own error does. Without evidence, the first report decides. `None` only without any end.
-fn culprit_among(related: &[(IndexRef, PeerEnd)]) -> Option<usize> {
+fn culprit_among(job: &Job, related: &[(IndexRef, PeerEnd)], has_verdicts: bool) -> Option<usize> {
     let fault = related.iter().position(|(_, end)| end.kind != PeerEndKind::Crashed);
-    fault
-        .or_else(|| first_among(related.iter().map(|(_, end)| end.failure)))
-        .or((!related.is_empty()).then_some(0))
+    if fault.is_some() {
+        return fault;
+    }
+    if !has_verdicts {
+        let first = first_among(related.iter().map(|(_, end)| end.failure));
+        return first.or((!related.is_empty()).then_some(0));
+    }
+    let crashes: Vec<CrashedAttempt> =
+        related.iter().map(|(at, end)| crashed_attempt(job, *at, end)).collect();
+    charged_among(&crashes)
+}
+
+/// A crash that is already charged to its index.
+pub(super) fn crashed_attempt(job: &Job, at: IndexRef, end: &PeerEnd) -> CrashedAttempt {
+    let has_retry = job.task(at.task).indices.state(at.index) != Some(IndexState::Failed);
+    CrashedAttempt { failure: end.failure, has_retry }
 }
 
 /// The cause of a restart that no needed index has begun: the leader stops a group that hangs as a whole.

@@ -1,18 +1,20 @@
 //! Own errors that the stop or the success of a group would hide. A program can print its exception, close its
 //! connections and take seconds to exit, so its peers often end before it. Out of scope: who is excused (`blame`).
 
+use super::blame::crashed_attempt;
 use crate::apply::Apply;
 use crate::apply::jobs::gang::may_be_of_victim;
 use crate::apply::jobs::rerun::run_again;
 use crate::{GroupEnd, Job, State};
 use muster_model::command::Report;
 use muster_model::ids::{IndexRef, TaskNo, Token};
-use muster_model::jobs::attempt::{Cause, EXIT_SAVED, Outcome, StopReason};
+use muster_model::jobs::attempt::{Attempt, Cause, EXIT_SAVED, Outcome, StopReason};
 use muster_model::jobs::flaw::{Flaw, Remnant};
 use muster_model::jobs::job::IndexState;
+use muster_model::jobs::retry::ChargedEnd;
 use muster_model::time::Tick;
 use muster_model::training::first_failure::{
-    FailureKind, Precedence, RankFailure, first_among, first_failure_of,
+    CrashedAttempt, FailureKind, Precedence, RankFailure, charged_among, first_failure_of,
 };
 use muster_model::training::group::{PeerEnd, PeerEndKind, TaskGroup};
 use std::borrow::Cow;
@@ -64,7 +66,9 @@ impl Apply<'_> {
         let Some(job) = self.state.job(at.job) else { return cause };
         let Some(group) = job.spec.group_of(at.task) else { return cause };
         if cause != Cause::GroupEnded {
-            return if explains_stop(self.state, job, group, own) { crash_of(outcome, own) } else { cause };
+            let crash = crash_of(outcome, own);
+            let stopped = CrashedAttempt { failure: Some(own), has_retry: would_retry(job, attempt, &crash) };
+            return if explains_stop(self.state, job, group, stopped) { crash } else { cause };
         }
         let success = success_of(job, group).filter(|_| job.common(at.task).restarts_group());
         let Some(success) = success else { return cause };
@@ -79,22 +83,42 @@ impl Apply<'_> {
     }
 }
 
-/// Whether this failure came before the crashes for which the group stops.
-fn explains_stop(state: &State, job: &Job, group: &TaskGroup, own: RankFailure) -> bool {
+/// Whether the group charges this attempt in place of the crashes for which it stops.
+fn explains_stop(state: &State, job: &Job, group: &TaskGroup, own: CrashedAttempt) -> bool {
     let mut others = Vec::new();
     for (at, peer) in job.peer_memories(group) {
         let Some(end) = peer.end.filter(|end| end.is_own() && job.is_missed(at)) else { continue };
         if end.kind != PeerEndKind::Crashed {
             return false;
         }
-        others.push(end.failure);
+        others.push(crashed_attempt(job, at, &end));
     }
     // A gang stops its group with its first rank.
-    let crashing =
-        state.live_of_group(job, group).filter(|it| it.failed.as_ref().is_some_and(may_be_of_victim));
-    others.extend(crashing.map(|it| first_failure_of(&it.remnants)));
+    for attempt in state.live_of_group(job, group) {
+        if let Some(crash) = attempt.failed.as_ref().filter(|cause| may_be_of_victim(cause)) {
+            let failure = first_failure_of(&attempt.remnants);
+            others.push(CrashedAttempt { failure, has_retry: would_retry(job, attempt, crash) });
+        }
+    }
     let place = others.len();
-    place > 0 && first_among(others.into_iter().chain([Some(own)])) == Some(place)
+    others.push(own);
+    place > 0 && charged_among(&others) == Some(place)
+}
+
+/// Whether the index of a live attempt runs again after this crash. If the end shows otherwise, the verdict on the
+/// group corrects the choice.
+fn would_retry(job: &Job, attempt: &Attempt, crash: &Cause) -> bool {
+    let at = attempt.at;
+    let retry = &job.common(at.task).retry;
+    let is_reset = retry.resets_on_progress && attempt.progress.committed.is_some();
+    let memory = job.task(at.task).indices.memory(at.index).filter(|_| !is_reset);
+    let end = match crash {
+        Cause::Exit(code) => ChargedEnd::Exit(*code),
+        Cause::Signal(signal) => ChargedEnd::Signal(*signal),
+        Cause::Oom => ChargedEnd::Oom,
+        _ => return false,
+    };
+    retry.tries_again(end, memory.map_or(0, |it| it.charged) + 1)
 }
 
 /// The cause with which the rank would have ended without the stop.
@@ -140,18 +164,25 @@ fn warn_of_crash(job: &mut Job, at: IndexRef, last: TaskNo) {
     job.record_flaw(at.task, Some(at.index), Flaw::CrashedPeer { last });
 }
 
-/// Judges a success of `ends_with` that has followed the crash of a needed task. A strict job takes the success
-/// back, so that only the crash is left. Another job gets a warning. `ends` are those of the group's last attempts.
+/// Whether the crash or the fault with which an attempt has ended came before the exit of `ends_with`.
+fn precedence_of(end: &PeerEnd, exited: Tick) -> Precedence {
+    let crash = end.failure.filter(|_| end.is_own()).map(|it| Precedence::of(&it, exited));
+    let fault = end.fault_noticed.map(|noticed| Precedence::of_fault(noticed, exited));
+    crash.into_iter().chain(fault).min().unwrap_or(Precedence::Unrelated)
+}
+
+/// Judges a success of `ends_with` that has followed the crash or the fault of a needed task. A strict job takes
+/// the success back if that is certain, so that only the crash is left. Otherwise the job gets a warning. `ends`
+/// are those of the group's last attempts.
 pub(super) fn judge_success(job: &mut Job, group: &TaskGroup, ends: &[(IndexRef, PeerEnd)]) {
     let Some(success) = success_of(job, group) else { return };
-    let came_first = |end: &PeerEnd| {
-        end.is_own()
-            && end.failure.is_some_and(|it| Precedence::of(&it, success.exited) == Precedence::Before)
-    };
-    let crashed = ends.iter().find(|(at, end)| job.common(at.task).restarts_group() && came_first(end));
-    let Some(&(at, _)) = crashed else { return };
+    let needed = ends.iter().filter(|(at, _)| job.common(at.task).restarts_group());
+    let first = needed.map(|(at, end)| (precedence_of(end, success.exited), *at)).min_by_key(|it| it.0);
+    let Some((precedence, at)) = first.filter(|it| it.0 != Precedence::Unrelated) else { return };
     // Nothing runs again after a cancel.
-    if !job.common(success.task).process.is_strict || group.tasks.iter().any(|no| job.cancels(*no)) {
+    let may_repeat =
+        job.common(success.task).process.is_strict && !group.tasks.iter().any(|no| job.cancels(*no));
+    if precedence == Precedence::Doubtful || !may_repeat {
         warn_of_crash(job, at, success.task);
         return;
     }
