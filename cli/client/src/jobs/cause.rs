@@ -104,7 +104,8 @@ pub async fn print_cause_of(
         let deadline = tokio::time::Instant::now() + errors::PATIENCE;
         let found = errors::of_attempt(client, job, task, attempt, deadline).await;
         let hint = lines.pop();
-        lines.extend(errors::beyond(&written.stderr, found).into_iter().chain(hint));
+        let of_peers = errors::of_peers(client, &page.job, task, attempt).await;
+        lines.extend(errors::beyond(&written.stderr, found).into_iter().chain(of_peers).chain(hint));
     }
     if let Some(hint) = own_path_hint(attempt).filter(|_| sets_path) {
         // It replaces the general hint.

@@ -7,7 +7,7 @@ use super::{cause, failed};
 use crate::Client;
 use crate::failure::Failure;
 use crate::output::visible::visible;
-use muster_documents::{AttemptDoc, EndDoc, TaskDoc, TaskStateWord};
+use muster_documents::{AttemptDoc, EndDoc, JobDoc, TaskDoc, TaskStateWord};
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::flaw::listed;
 use muster_model::training::first_failure::FailureKind;
@@ -30,6 +30,8 @@ const STALLED: &str = "stalled";
 /// The cause of an attempt that was killed, also in place of the kind of a failure. Its last line is no error,
 /// because a program cannot report this signal.
 const SIGKILL: &str = "signal(9)";
+/// The cause of an attempt that was stopped because of another task in its group.
+const STOPPED_BY_GROUP: &str = "evicted(group)";
 
 fn is_of_program(kind: CauseKind) -> bool {
     matches!(kind, CauseKind::Exit | CauseKind::Signal)
@@ -40,23 +42,69 @@ fn may_have_errors(kind: CauseKind) -> bool {
     is_of_program(kind) || kind == CauseKind::Stalled
 }
 
+fn has_crashed(attempt: &AttemptDoc) -> bool {
+    attempt.state == "failed" && may_have_errors(attempt.kind().0)
+}
+
+/// Whether its group has stopped the attempt after an error, which may be the cause of a peer's crash.
+fn is_stopped_after_error(attempt: &AttemptDoc) -> bool {
+    attempt.cause.as_deref() == Some(STOPPED_BY_GROUP)
+        && attempt.rank_failures.iter().any(|it| it.kind == FailureKind::Error.word())
+}
+
 /// For `show`: the errors of the last failed attempts of gangs, and of tasks that have not succeeded.
 pub async fn of_tasks(client: &mut Client, job: u64, tasks: &[TaskDoc]) -> String {
     let last = tasks.iter().filter_map(|task| {
-        let attempt =
-            task.attempts.iter().rfind(|it| it.state == "failed" && may_have_errors(it.kind().0))?;
+        let crashed = task.attempts.iter().rfind(|it| has_crashed(it));
+        let attempt = crashed.or_else(|| task.attempts.iter().rfind(|it| is_stopped_after_error(it)))?;
         (task.state != TaskStateWord::Succeeded || attempt.ranks.len() > 1).then_some((task, attempt))
     });
-    let last: Vec<(&TaskDoc, &AttemptDoc)> = last.take(ATTEMPTS_MAX).collect();
-    let (deadline, mut lines) = (Instant::now() + PATIENCE, Vec::new());
-    for (task, attempt) in last {
+    let mut last: Vec<(&TaskDoc, &AttemptDoc)> = last.collect();
+    last.sort_by_key(|(_, attempt)| !has_crashed(attempt));
+    with_headings(client, job, last).await.into_iter().map(|line| line + "\n").collect()
+}
+
+/// For `wait`: the errors of the other tasks in the group of a failed attempt, if one of them may be the cause.
+pub(super) async fn of_peers(
+    client: &mut Client,
+    job: &JobDoc,
+    task: &TaskDoc,
+    attempt: &AttemptDoc,
+) -> Vec<String> {
+    let Some(group) = job.groups.iter().find(|group| group.tasks.contains(&task.name)) else {
+        return Vec::new();
+    };
+    let request = JobPageRequest { id: job.id.to_string(), ..JobPageRequest::default() };
+    let Ok(page) = fetch(client, &request).await else { return Vec::new() };
+    let is_rival = |other: &AttemptDoc| {
+        let is_victim = attempt.asked_to_stop.is_some() && has_crashed(other);
+        other.token != attempt.token
+            && other.ended >= attempt.placed
+            && (is_victim || is_stopped_after_error(other))
+    };
+    let peers = page.job.tasks.iter().filter(|peer| group.tasks.contains(&peer.name));
+    let last: Vec<(&TaskDoc, &AttemptDoc)> =
+        peers.filter_map(|peer| Some((peer, peer.attempts.iter().rfind(|it| is_rival(it))?))).collect();
+    with_headings(client, job.id, last).await
+}
+
+/// The errors of the first of these attempts, each below its name.
+async fn with_headings(
+    client: &mut Client,
+    job: u64,
+    mut attempts: Vec<(&TaskDoc, &AttemptDoc)>,
+) -> Vec<String> {
+    attempts.truncate(ATTEMPTS_MAX);
+    let deadline = Instant::now() + PATIENCE;
+    let mut lines = Vec::new();
+    for (task, attempt) in attempts {
         let errors = of_attempt(client, job, task, attempt, deadline).await;
         if !errors.is_empty() {
             lines.push(format!("\nerrors of {}#{}:", failed::name(job, task, attempt.index), attempt.number));
             lines.extend(errors);
         }
     }
-    lines.into_iter().map(|line| line + "\n").collect()
+    lines
 }
 
 /// For `explain`: the lines that `wait` prints about these ends.
@@ -105,8 +153,9 @@ pub(super) async fn of_attempt(
     attempt: &AttemptDoc,
     deadline: Instant,
 ) -> Vec<String> {
+    let is_gang = attempt.ranks.len() > 1;
     let mut ranks: Vec<(Option<u32>, &str)> =
-        attempt.rank_failures.iter().map(|it| (Some(it.rank), it.kind.as_str())).collect();
+        attempt.rank_failures.iter().map(|it| (is_gang.then_some(it.rank), it.kind.as_str())).collect();
     if ranks.is_empty() && is_of_program(attempt.kind().0) {
         let kind = if attempt.cause.as_deref() == Some(SIGKILL) { SIGKILL } else { "" };
         ranks.push((attempt.failed_rank.filter(|_| attempt.ranks.len() > 1), kind));

@@ -43,7 +43,10 @@ pub fn warnings(job: &JobDoc, part: Option<(&TaskDoc, Option<u32>)>) -> Vec<Stri
         attempts.any(|attempt| attempt.checkpoint_step.or(attempt.resumed_step).is_some())
     };
     flaws.retain(|flaw| flaw.kind != CauseKind::NotFinite || has_saved(&flaw.task));
-    for hint in flaws.iter().filter_map(|flaw| flaw.kind.meaning().hint) {
+    for flaw in flaws {
+        let Some(hint) = flaw.kind.meaning().hint else { continue };
+        let hint = hint.replace(" JOB.TASK", &format!(" {}.{}", job.id, flaw.task));
+        let hint = hint.replace(" JOB", &format!(" {}", job.id));
         let line = format!("hint: {hint}");
         if !lines.contains(&line) {
             lines.push(line);

@@ -207,7 +207,7 @@ impl CauseKind {
                 Never,
                 "if only rank 0 saves, set `checkpoint.single: true`; else its stderr has the reason",
             ),
-            Self::PeerCrashed => (Nothing, Never, "`muster logs JOB --task TASK --stderr` prints its error"),
+            Self::PeerCrashed => (Nothing, Never, "`muster logs JOB.TASK --stderr` prints its errors"),
             Self::BestMissing => (Nothing, Never, ""),
             Self::Evictions => {
                 (Nothing, Never, "set `checkpoint.dir`, save more often, or use machines that stay longer")
