@@ -161,8 +161,16 @@ fn golden_flaws() {
     };
     let mut remnants: Vec<Remnant> = kinds.into_iter().map(|(_, kind)| failure(kind)).collect();
     // The newest kind has its own sample, so that the released one stays as it is.
-    let uncaught = remnants.pop().expect("a kind");
-    golden.value("uncaught", &uncaught);
+    let uncaught = vec![remnants.pop().expect("a kind")];
+    golden.value(
+        "uncaught",
+        &ReportKind::Ended {
+            outcome: Outcome::Signal(15),
+            artifacts: Vec::new(),
+            ran_ms: 5,
+            remnants: uncaught,
+        },
+    );
     golden.value(
         "rank_failed",
         &ReportKind::Ended { outcome: Outcome::Exit(1), artifacts: Vec::new(), ran_ms: 5, remnants },

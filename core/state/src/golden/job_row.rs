@@ -256,7 +256,7 @@ fn golden_groups() {
         fault_noticed: None,
     };
     let lost = PeerEnd { kind: PeerEndKind::Faulted, fault_noticed: Some(Tick(16)), ..crash };
-    golden.value("fault_noticed", &lost);
+    golden.value("fault_noticed", &Memory { replaced_crashes: vec![lost], ..Memory::default() });
     golden.value("replaced", &Memory { replaced_crashes: vec![crash], ..Memory::default() });
     let entry = |state| PeerEntry { index: 5, rank: 6, endpoint: endpoint.clone(), attempt: 7, state };
     let peers = [PeerState::Running, PeerState::Restarting, PeerState::Ended].map(entry).to_vec();
