@@ -47,7 +47,7 @@ pub use delta::{Delta, JobDelta, LiveDelta, ServiceDelta, TaskDelta, WhenDelta};
 pub use jobs::after::index_state;
 pub use jobs::job::{Job, Phase, TaskRun, indices};
 pub use jobs::server_questions::OpenQuestion;
-pub use jobs::server_waits::ServerProbe;
+pub use jobs::server_waits::{AWAITED_HOURS, ServerProbe};
 pub use jobs::unit::Unit;
 pub use queues::Queues;
 pub use queues::default_times::{fill_times, refill_times};

@@ -4,14 +4,16 @@ use super::checkpoints::source_name;
 use super::convert::{attempt_state, devices, time, user_index};
 use super::untimed::UntimedWork;
 use muster_documents::{AttemptDoc, EndFacts, LISTED_MAX, RankDoc, TaskDoc};
-use muster_model::ids::{IndexRef, WorkerId};
+use muster_model::ids::{IndexRef, TaskNo, WorkerId};
 use muster_model::jobs::attempt::Cause;
 use muster_model::jobs::attempt::{Attempt, RankState};
+use muster_model::jobs::cause_kind::CauseKind;
+use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_change::JobNote;
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::jobs::placement::Seat;
 use muster_model::training::stall::Verdicts;
-use muster_state::{History, State};
+use muster_state::{AWAITED_HOURS, History, Job, State};
 use std::collections::{BTreeSet, VecDeque};
 
 /// The cause of an attempt that `stop_early` has cancelled.
@@ -164,17 +166,83 @@ fn blamed(ranks: &[RankDoc], failed: Option<u32>) -> Option<&str> {
     }
 }
 
+/// The workers of a gang whose start has met an outage or `start_timeout` on more than one. The state names no
+/// rank then. After a request to stop it names none either, however many have failed.
+fn sharing_workers(ended: &History, ranks: &[RankDoc]) -> Option<String> {
+    let is_shared = matches!(ended.cause.kind(), CauseKind::Outage | CauseKind::StartTimeout)
+        && ended.failed_rank.is_none()
+        && ended.asked.is_none();
+    match ranks {
+        [one, other] if is_shared => Some(format!("{} and {}", one.worker, other.worker)),
+        [_, _, ..] if is_shared => Some("several of its workers".to_owned()),
+        _ => None,
+    }
+}
+
 pub(super) fn was_pruned(state: &State, ended: &History) -> bool {
     state.job(ended.at.job).is_some_and(|job| job.has_pruned(ended.at, ended.number, &ended.cause))
 }
 
-pub(super) fn ended_doc(state: &State, spec: &JobSpec, notes: &[JobNote], ended: &History) -> AttemptDoc {
+/// Why an index has failed without a start of its program.
+#[derive(Debug)]
+pub(super) struct LaunchFailure {
+    last_attempt: u32,
+    cause: Cause,
+}
+
+impl LaunchFailure {
+    pub fn of(job: &Job, no: TaskNo, index: u32) -> Option<Self> {
+        let indices = &job.task(no).indices;
+        let memory = indices.memory(index).filter(|_| indices.state(index) == Some(IndexState::Failed))?;
+        let cause = memory.cause.as_ref().filter(|cause| matches!(cause, Cause::Launch(_)))?;
+        Some(Self { last_attempt: memory.attempts, cause: cause.clone() })
+    }
+
+    /// Whether a question to a server has found it after this attempt.
+    fn follows(&self, ended: &History) -> bool {
+        ended.number == self.last_attempt
+            && ended.cause.server_outage().is_some()
+            && (ended.retried || ended.cause != self.cause)
+    }
+
+    /// Questions leave no attempt, and all views take the failure of an index from its last attempt. So that
+    /// one gets the result of the questions that have continued it.
+    fn complete(&self, ended: &History, doc: AttemptDoc) -> AttemptDoc {
+        if !self.follows(ended) {
+            return doc;
+        }
+        let text = EndFacts::default().text(&self.cause);
+        let place = doc.failed_on().map_or_else(String::new, |worker| format!(" on {worker}"));
+        let when = if self.cause.server_outage().is_some() {
+            format!("the task has waited {AWAITED_HOURS} hours")
+        } else {
+            "a worker found this".to_owned()
+        };
+        AttemptDoc {
+            cause: Some(self.cause.to_string()),
+            cause_text: Some(format!("{text}; {when} after the attempt{place} had met an outage")),
+            cause_kind: Some(self.cause.kind()),
+            cause_subject: self.cause.subject(),
+            ..doc
+        }
+    }
+}
+
+/// `failure`: that of the attempt's index.
+pub(super) fn ended_doc(
+    state: &State,
+    spec: &JobSpec,
+    notes: &[JobNote],
+    ended: &History,
+    failure: Option<&LaunchFailure>,
+) -> AttemptDoc {
     let ranks = ended_ranks(state, ended);
     let is_gang = spec.task(ended.at.task).is_some_and(|task| spec.common(task).gang.is_some());
     let rank = ended.failed_rank.filter(|_| ranks.len() > 1);
     // Such a cause stops all ranks at once, so only the verdict knows where it began.
     let culprit = ended.culprit().filter(|_| matches!(ended.cause, Cause::Device(_) | Cause::Evicted(_)));
-    let worker = blamed(&ranks, rank.or(culprit.as_ref().map(|it| it.rank)));
+    let sharing = sharing_workers(ended, &ranks);
+    let worker = sharing.as_deref().or(blamed(&ranks, rank.or(culprit.as_ref().map(|it| it.rank))));
     let facts = EndFacts::of(spec, ended.at.task, worker, notes, ended.ended.tick);
     let ran_ms = ended.started.zip(ended.asked).map(|(started, asked)| asked.tick.since(started.tick));
     let cause_text = EndFacts { rank, ran_ms, ..facts }.text(&ended.cause);
@@ -216,7 +284,11 @@ pub(super) fn ended_doc(state: &State, spec: &JobSpec, notes: &[JobNote], ended:
         worker_removed: ended.seats.iter().any(|seat| state.worker(seat.worker).is_none()),
         ..with_save_facts(&ended.verdicts)
     };
-    with_ranks(doc, ranks, is_gang)
+    let doc = with_ranks(doc, ranks, is_gang);
+    match failure {
+        Some(failure) => failure.complete(ended, doc),
+        None => doc,
+    }
 }
 
 pub(super) fn live_doc(state: &State, spec: &JobSpec, attempt: &Attempt) -> AttemptDoc {
@@ -275,8 +347,10 @@ fn lost_gpu_ms(ended: &History) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_model::ids::{JobId, TaskNo, Token};
+    use muster_model::compat::version::CURRENT;
+    use muster_model::ids::{JobId, Token};
     use muster_model::jobs::attempt::{Cause, StopReason};
+    use muster_model::jobs::cause_kind::Unstarted;
     use muster_model::time::{Stamp, Tick, Wall};
 
     fn ended(index: u32, cause: Cause) -> History {
@@ -390,5 +464,35 @@ mod tests {
         assert_eq!((indices, doc.attempts_omitted), (vec![Some(0), Some(1_999), Some(2_000)], 1_999));
         omit_extra(&mut doc, 1);
         assert_eq!(doc.attempts[0].index, Some(0));
+    }
+
+    #[test]
+    fn last_attempt_has_the_failure_that_a_question_has_found() {
+        let outage = CauseKind::Input.because("503").during_outage("hub:80", None);
+        let outage = Cause::Launch(outage.under(CURRENT.rules()));
+        let refusal = Cause::Launch(Unstarted { is_final: true, ..CauseKind::Input.because("404") });
+        let completed = |cause: &Cause, last_attempt: u32, retried: bool| {
+            let attempt = History { retried, ..ended(0, outage.clone()) };
+            let doc = AttemptDoc { worker: "w1".into(), ..AttemptDoc::default() };
+            LaunchFailure { last_attempt, cause: cause.clone() }.complete(&attempt, doc)
+        };
+        let refused = completed(&refusal, 1, true);
+        let text = refused.cause_text.expect("a text");
+        assert_eq!(refused.cause_kind, Some(CauseKind::Input));
+        assert!(text.contains("404; a worker found this after the attempt on w1"), "{text}");
+        let text = completed(&outage, 1, true).cause_text.expect("a text");
+        assert!(text.contains("has waited 6 hours"), "{text}");
+        assert_eq!(completed(&refusal, 2, true).cause_text, None, "an earlier attempt");
+        assert_eq!(completed(&outage, 1, false).cause_text, None, "the attempt itself gave up");
+    }
+
+    #[test]
+    fn start_that_is_too_slow_on_several_workers_names_them() {
+        let ranks = ["w1", "w2", "w3"].map(|worker| RankDoc { worker: worker.into(), ..RankDoc::default() });
+        let slow = ended(0, Cause::Launch(CauseKind::StartTimeout.because("slow")));
+        assert_eq!(sharing_workers(&slow, &ranks[..1]), None);
+        assert_eq!(sharing_workers(&slow, &ranks[..2]).as_deref(), Some("w1 and w2"));
+        assert_eq!(sharing_workers(&slow, &ranks).as_deref(), Some("several of its workers"));
+        assert_eq!(sharing_workers(&History { failed_rank: Some(1), ..slow }, &ranks), None);
     }
 }

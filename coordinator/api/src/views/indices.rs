@@ -1,7 +1,7 @@
 //! Pages of the indices of one task with all their attempts. The document of a job has only some
 //! attempts of a long array.
 
-use super::attempts::{ended_doc, live_doc};
+use super::attempts::{LaunchFailure, ended_doc, live_doc};
 use super::convert::user_index;
 use super::index::matrix;
 use crate::jobs::archived::Found;
@@ -42,6 +42,7 @@ struct Chosen {
     live: Option<AttemptDoc>,
     failed_upstream: Option<String>,
     pruned: bool,
+    failure: Option<LaunchFailure>,
 }
 
 /// The indices of a page, and what is needed to describe them.
@@ -179,6 +180,7 @@ fn choose(
                 state: word,
                 live,
                 pruned: stored == IndexState::Pruned,
+                failure: LaunchFailure::of(job, no, position),
             });
         }
     }
@@ -217,8 +219,11 @@ fn index_doc(
 ) -> IndexAttemptsDoc {
     let live = index.live.as_ref().map(|attempt| attempt.token);
     let had_ended = |ended: &&History| ended.token <= last_token && Some(ended.token.0) != live;
-    let mut attempts: Vec<AttemptDoc> =
-        ended.iter().filter(had_ended).map(|ended| ended_doc(state, spec, notes, ended)).collect();
+    let mut attempts: Vec<AttemptDoc> = ended
+        .iter()
+        .filter(had_ended)
+        .map(|ended| ended_doc(state, spec, notes, ended, index.failure.as_ref()))
+        .collect();
     attempts.extend(index.live);
     IndexAttemptsDoc {
         index: user_index(spec, no, index.position),

@@ -1,6 +1,6 @@
 //! The document of one job, with all or some of its tasks.
 
-use super::attempts::{Listed, ended_doc, live_doc, omit_extra};
+use super::attempts::{LaunchFailure, Listed, ended_doc, live_doc, omit_extra};
 use super::convert::{counts, split_live};
 use super::fit::{LIST_BYTES_MAX, fit_task};
 use super::groups::{self, GroupAttempts};
@@ -370,7 +370,10 @@ fn task_doc<'a>(
     // An attempt that has just ended may be in the history and in the state.
     let live: BTreeSet<Token> = state.live_of_task(job.id, no).map(|attempt| attempt.token).collect();
     let over = listed.iter().filter(|ended| !live.contains(&ended.token));
-    doc.attempts.extend(over.map(|ended| ended_doc(state, spec, &job.notes, ended)));
+    doc.attempts.extend(over.map(|ended| {
+        let failure = LaunchFailure::of(job, no, ended.at.index);
+        ended_doc(state, spec, &job.notes, ended, failure.as_ref())
+    }));
     doc.attempts_omitted = listed.omitted + unread(job, no, doc.attempts.len() as u64 + listed.omitted);
     doc.attempts.extend(state.live_of_task(job.id, no).map(|attempt| live_doc(state, spec, attempt)));
     doc.attempts.sort_by_key(|attempt| (attempt.index, attempt.number));
