@@ -352,6 +352,11 @@ fn why_none(state: &State, job: &Job, why: NoEstimate) -> String {
             let name = &job.spec.tasks[peer.0 as usize].name;
             return format!("the task waits until the worker of task {name} responds, or its lease ends");
         }
+        NoEstimate::Server(at) => {
+            let name = &job.spec.tasks[at.task.0 as usize].name;
+            let server = job.unavailable_server(at.task, at.index).unwrap_or("a server");
+            return format!("the start depends on when {server} answers, for which task {name} waits");
+        }
         NoEstimate::Deadlock => "the start depends on which group is restarted to end a deadlock",
         NoEstimate::Bound => "more tasks start before this one than a forecast can follow",
         NoEstimate::TooNew => "the job is newer than the last forecast; ask again in some seconds",

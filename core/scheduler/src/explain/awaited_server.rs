@@ -1,6 +1,6 @@
 //! Explains a task that waits for a server with a passing fault.
 
-use super::Blocker;
+use super::{Blocker, pool_order};
 use muster_model::ids::TaskNo;
 use muster_model::jobs::attempt::Cause;
 use muster_model::jobs::cause_kind::{AWAITS_SERVER, Unstarted};
@@ -26,7 +26,7 @@ pub(super) fn of_cause(cause: &Cause) -> Option<String> {
 }
 
 /// What happens next to a question.
-fn next_step(state: &State, open: &OpenQuestion, now: Tick) -> String {
+fn next_step(state: &State, job: &Job, open: &OpenQuestion, now: Tick) -> String {
     let seconds = |tick: Tick| tick.since(now).div_ceil(1000);
     let question = &open.question;
     if let QuestionStage::Asked { worker, .. } = question.stage {
@@ -40,6 +40,9 @@ fn next_step(state: &State, open: &OpenQuestion, now: Tick) -> String {
         };
         return format!("a worker asks it again in {} s, without GPUs{misled}", seconds(open.due));
     }
+    if pool_order::candidate(state, job.common(open.at.task)).is_none() {
+        return "the next suitable worker asks it".to_owned();
+    }
     let pool = match seconds(question.order_after) {
         0 => "now".to_owned(),
         left => format!("in {left} s"),
@@ -47,10 +50,14 @@ fn next_step(state: &State, open: &OpenQuestion, now: Tick) -> String {
     format!("the next suitable worker asks it; if there is none, a pool may order one {pool}")
 }
 
-/// The reason of indices that wait for the answer to their own question, or to that of another index.
-fn of_question(state: &State, job: &Job, no: TaskNo, index: Option<u32>, now: Tick) -> Option<Blocker> {
-    let indices = &job.task(no).indices;
-    let pending = indices.count(IndexState::Pending);
+/// The question of the task that holds back this index, or all its waiting ones.
+pub(crate) fn awaited_question(
+    state: &State,
+    job: &Job,
+    no: TaskNo,
+    index: Option<u32>,
+) -> Option<OpenQuestion> {
+    let pending = job.task(no).indices.count(IndexState::Pending);
     let all: Vec<OpenQuestion> = job.open_questions(no).collect();
     let first = all.iter().min_by_key(|open| open.due)?;
     let probes = state.server_probes(job, no);
@@ -59,10 +66,16 @@ fn of_question(state: &State, job: &Job, no: TaskNo, index: Option<u32>, now: Ti
         || job.waiting_group(no).is_some()
         || (!probes.is_empty() && probes.len() == all.len());
     let own = all.iter().find(|open| Some(open.at.index) == index);
-    let open = own.or(holds_all.then_some(first))?;
+    own.or(holds_all.then_some(first)).cloned()
+}
+
+/// The reason of indices that wait for the answer to their own question, or to that of another index.
+fn of_question(state: &State, job: &Job, no: TaskNo, index: Option<u32>, now: Tick) -> Option<Blocker> {
+    let open = awaited_question(state, job, no, index)?;
+    let indices = &job.task(no).indices;
     let why = of_cause(indices.memory(open.at.index)?.cause.as_ref()?)?;
-    let count = if index.is_some() { 1 } else { pending };
-    Some(Blocker::new(format!("{why}; {}", next_step(state, open, now)), u64::from(count)))
+    let count = if index.is_some() { 1 } else { indices.count(IndexState::Pending) };
+    Some(Blocker::new(format!("{why}; {}", next_step(state, job, &open, now)), u64::from(count)))
 }
 
 /// The reason of indices that wait for the answer of a server, or until others have reached it.

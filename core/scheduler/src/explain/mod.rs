@@ -3,7 +3,7 @@
 //! state, so that every member can answer. Out of scope: the start time (`forecast`).
 
 mod avoided_worker;
-mod awaited_server;
+pub(crate) mod awaited_server;
 mod away;
 pub(crate) mod blocker;
 pub(crate) mod by_group;

@@ -26,7 +26,12 @@ pub(super) fn blockers(state: &State, job: &Job, no: TaskNo, now: Tick) -> (Vec<
             format!("the {kind} has {left} left")
         });
     }
-    parts.extend(unplaced.map(|job| format!("replica {job} waits for a worker")));
+    parts.extend(unplaced.map(|replica| {
+        let asking = state.job(replica).filter(|it| it.open_question(TaskNo(0), 0).is_some());
+        let server = asking.and_then(|it| it.unavailable_server(TaskNo(0), 0));
+        let awaited = server.map_or_else(|| "a worker".to_owned(), |server| format!("the server {server}"));
+        format!("replica {replica} waits for {awaited}")
+    }));
     let failed = state.revision(id, rollout.to).filter(|revision| revision.failures > 0);
     parts.extend(failed.and_then(|revision| revision.last_failure.as_ref()).map(|(_, cause)| cause.clone()));
     let reason = format!("waits for the rollout of service {}: {}", id.name, parts.join("; "));

@@ -2,10 +2,12 @@
 
 use super::{Accuracy, Estimate, Forecast, NoEstimate, RunTimes, Snapshot};
 use crate::{Policy, View, explain, plan};
-use muster_model::command::{Command, Report, ReportKind};
+use muster_model::command::{Command, Placement, Report, ReportKind};
 use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::cause_kind::CauseKind;
+use muster_model::jobs::placement::Seat;
 use muster_model::jobs::retry::mix;
 use muster_model::queues::queue::{ALL_QUEUES, QueueChange, QueueSetting};
 use muster_model::queues::queue_order::QueueOrder;
@@ -45,6 +47,43 @@ fn estimate(test: &TestState, forecast: &Forecast, job: u64, task: u32) -> Resul
 fn planned(job: &TestJob) -> Job {
     let spec = Arc::new(job.bytes().decode().expect("a job"));
     Job::new(JobId(99), spec, String::new(), "ann".to_owned(), Stamp::default())
+}
+
+#[test]
+fn estimate_depends_on_the_server_of_the_task_or_of_a_parent() {
+    let mut test = held_by(&gpus(1));
+    let job = test.submit(&TestJob::new().task(&[]).task(&[0]).task(&[1]).task(&[]));
+    let asking = at(job, 0, 0);
+    let outage = CauseKind::Input.because("503").during_outage("hub:80", None);
+    test.run(asking, Outcome::Launch(outage.under(CURRENT.rules())));
+    let forecast = Forecast::of(&mut snapshot(&test));
+    for task in 0..3 {
+        assert_eq!(estimate(&test, &forecast, job, task), Err(NoEstimate::Server(asking)), "{task}");
+    }
+    assert!(estimate(&test, &forecast, job, 3).is_ok());
+
+    let job = test.state.job(JobId(job)).expect("there");
+    let found = explain(&test.state, job, TaskNo(0), None, Tick(test.tick + MINUTE));
+    assert!(found.blockers[0].reason.ends_with("the next suitable worker asks it"), "{found:?}");
+}
+
+#[test]
+fn estimate_of_a_group_depends_on_the_server_of_a_peer() {
+    let mut test = held_by(&gpus(1));
+    let job = test.submit(&TestJob::new().task(&[]).task(&[]).task(&[1]).group(&[0, 1], None, &[]));
+    let peers = [at(job, 0, 0), at(job, 1, 0)];
+    let placements = peers.map(|at| Placement::single(at, Seat::whole(WorkerId(1), &[]))).to_vec();
+    test.apply(Command::ApplyPlan { placements });
+    let outage = CauseKind::Input.because("503").during_outage("hub:80", None);
+    let outcomes = [Outcome::Launch(outage.under(CURRENT.rules())), Outcome::Signal(15)];
+    for (at, outcome) in peers.into_iter().zip(outcomes) {
+        let token = test.state.attempt_of(at).expect("live").token;
+        test.end(token.0, at, outcome);
+    }
+    let forecast = Forecast::of(&mut snapshot(&test));
+    for task in 0..3 {
+        assert_eq!(estimate(&test, &forecast, job, task), Err(NoEstimate::Server(peers[0])), "{task}");
+    }
 }
 
 #[test]

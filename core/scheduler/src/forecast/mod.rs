@@ -4,6 +4,7 @@
 //! only has a margin.
 
 mod accuracy;
+mod asking_index;
 #[cfg(test)]
 mod forecast_test;
 mod group_outlook;
@@ -25,6 +26,7 @@ use crate::explain::pool_order::awaits_machine;
 use crate::workers::facts::Facts;
 use crate::workers::feasible::fits_empty;
 use crate::workers::ranking::Ask;
+use asking_index::asking_index;
 use muster_model::ids::{IndexRef, JobId, TaskNo, WorkerId};
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_spec::TaskCommon;
@@ -90,6 +92,8 @@ pub enum NoEstimate {
     Slice,
     /// Its group starts nothing while the worker of this needed task does not respond.
     SilentPeer(TaskNo),
+    /// This index, which may be its own, waits for the answer of a server.
+    Server(IndexRef),
     /// Its group is in a deadlock. Each checkpoint or step can delay the end, and change which group stops.
     Deadlock,
     /// It does not start when all tasks with a known end have ended.
@@ -153,7 +157,8 @@ impl Forecast {
     /// When a waiting index starts, or the next index of a task.
     ///
     /// # Errors
-    /// It does not start in all scenarios, or its start depends on a checkpoint, a silent worker or a deadlock.
+    /// It does not start in all scenarios, or its start depends on a checkpoint, a silent worker, a server or
+    /// a deadlock.
     pub fn estimate(
         &self,
         state: &State,
@@ -180,13 +185,13 @@ impl Forecast {
         if job.id > self.last_job {
             return Err(NoEstimate::TooNew);
         }
-        let outlook = match job.spec.group_of(no) {
-            Some(group) => groups.get(job.id, group, || GroupOutlook::of(state, job, group)),
-            None => GroupOutlook::default(),
-        };
+        let outlook = GroupOutlook::of_task(state, job, no, groups);
         // This comes before the search for a holder, because free resources would not start the task.
         if let Some(peer) = outlook.silent_peer {
             return Err(NoEstimate::SilentPeer(peer));
+        }
+        if let Some(at) = asking_index(state, job, no, index, groups) {
+            return Err(NoEstimate::Server(at));
         }
         let group = job.spec.role_of(no).map(|role| GroupId { job: job.id, number: role.number });
         if group.is_some_and(|id| self.outcomes.iter().any(|outcome| outcome.deadlocked.contains(&id))) {

@@ -71,6 +71,8 @@ struct PastGroup {
     silent: Option<TaskNo>,
     /// Why it could not start as a whole, if one of its tasks was the reason.
     unready: Option<String>,
+    /// The reason, if a task of it waited for a server.
+    outage: Option<String>,
 }
 
 struct Rebuilt<'a> {
@@ -274,6 +276,9 @@ impl<'a> Rebuilt<'a> {
         let is_blocked = reason.is_some() || backoff.is_some_and(|backoff| backoff.is_certain(moment.time));
         doc.blockers.extend(reason.map(whole));
         doc.blockers.extend(backoff.map(|backoff| whole(backoff.reason(moment.time))));
+        let of_group = || spec.group_of(no).map(|group| self.group(group)).filter(|it| !it.runs)?.outage;
+        let outage = self.outage(no, index).or_else(of_group);
+        doc.blockers.extend(outage.map(whole));
         if !is_blocked {
             self.add_workers(&mut doc, no);
         }
@@ -307,7 +312,21 @@ impl<'a> Rebuilt<'a> {
             last_stop: self.tasks.last_stop(&group.tasks, self.moment.time),
             silent: group.tasks.iter().copied().find(|peer| self.is_silent_peer(*peer)),
             unready: group.tasks.iter().find_map(unready),
+            outage: group.tasks.iter().find_map(|peer| self.outage(*peer, None)),
         })
+    }
+
+    /// The reason of a task with an index whose last start before that time had met an outage.
+    fn outage(&self, no: TaskNo, index: Option<u32>) -> Option<String> {
+        let time = self.moment.time;
+        let spans = self.tasks.spans(no, index);
+        let server = spans.chunk_by(|a, b| a.at.index == b.at.index).find_map(|own| {
+            let end = own.iter().rfind(|span| span.placed <= time)?.end.as_ref()?;
+            let outage = end.cause.server_outage().filter(|_| end.at <= time && end.retried)?;
+            Some(outage.server.clone())
+        })?;
+        let name = &self.moment.job.spec.tasks[no.0 as usize].name;
+        Some(format!("task {name} waited for the server {server}; the time of its answer is not recorded"))
     }
 
     /// Why the task's group let no index of it start, whatever the workers had free.

@@ -55,6 +55,13 @@ impl Job {
         asking.filter_map(move |(index, _)| self.open_question(no, index))
     }
 
+    /// The server whose outage the last start or question of this index has met.
+    #[must_use]
+    pub fn unavailable_server(&self, no: TaskNo, index: u32) -> Option<&str> {
+        let cause = self.task(no).indices.memory(index)?.cause.as_ref()?;
+        Some(cause.server_outage()?.server.as_str())
+    }
+
     /// The index waits again after this attempt, and has its pause. Opens a question after an outage.
     pub(crate) fn question_after(&mut self, attempt: &Attempt, cause: &Cause, now: Tick) {
         let at = attempt.at;
