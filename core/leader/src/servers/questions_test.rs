@@ -81,3 +81,20 @@ fn server_question_without_a_worker_asks_pools_for_one_seat_after_a_pause() {
     }
     assert_eq!(seats, [0, 1]);
 }
+
+#[test]
+fn server_questions_of_several_jobs_ask_pools_for_one_machine() {
+    let mut rig = after_outage();
+    let job = rig.test.submit(&TestJob::new().task(&[]).array(100, None));
+    rig.test.run(at(job, 0, 0), outage());
+    rig.test.lose("a");
+    elect(&mut rig, 3);
+    for _ in 0..2 {
+        rig.now += 20_000;
+        rig.test.tick += 20_000;
+        rig.step(Input::Tick);
+    }
+    assert_eq!(rig.test.state.full_delta().questions.len(), 2);
+    let seats = rig.leader.view.waiting_to_ask();
+    assert_eq!((seats.len(), seats[0].count), (1, 1));
+}

@@ -1,13 +1,14 @@
 //! Tests of the questions to servers.
 
 use crate::test_state::{TestJob, TestState, at, whole};
-use muster_model::command::Command;
+use muster_model::command::{Command, Placement};
 use muster_model::compat::version::{CURRENT, ClusterVersion};
 use muster_model::ids::{IndexRef, Token, WorkerId};
-use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::attempt::{Cause, Outcome};
 use muster_model::jobs::cause_kind::{CauseKind, Unstarted};
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_change::JobChange;
+use muster_model::jobs::placement::Seat;
 use muster_model::workers::server_question::{ANSWERED, QuestionStage, QuestionStep};
 use std::time::Duration;
 
@@ -107,4 +108,41 @@ fn server_question_is_due_after_a_requeue_and_grants_only_its_worker() {
 fn server_question_is_not_asked_with_members_of_0_4() {
     let (test, _) = after_outage(ClusterVersion(4), 0);
     assert!(is_offered(&test) && test.state.full_delta().questions.is_empty());
+}
+
+#[test]
+fn server_question_of_a_group_is_asked_once_and_its_refusal_fails_the_job() {
+    let mut test = TestState::with_worker(0);
+    test.apply(Command::SetVersion { version: CURRENT });
+    let job = test.submit(&TestJob::new().task(&[]).task(&[]).group(&[0, 1], None, &[]));
+    let peers = [at(job, 0, 0), at(job, 1, 0)];
+    let placements = peers.map(|at| Placement::single(at, Seat::whole(WORKER, &[]))).to_vec();
+    test.apply(Command::ApplyPlan { placements });
+    for (at, outcome) in peers.into_iter().zip([outage(0), Outcome::Signal(15)]) {
+        let token = test.state.attempt_of(at).expect("live").token;
+        test.end(token.0, at, outcome);
+    }
+    let asking: Vec<IndexRef> = test.state.full_delta().questions.iter().map(|it| it.at).collect();
+    assert_eq!(asking, [peers[0]]);
+
+    let refusal = Unstarted { is_final: true, ..CauseKind::Input.because("404") };
+    ask_when_due(&mut test, peers[0], Outcome::Launch(refusal.clone()));
+    assert_eq!(test.job_state(job), "failed");
+    assert_eq!(test.state.job(peers[0].job).expect("there").first_failure, Some(Cause::Launch(refusal)));
+}
+
+#[test]
+fn server_question_of_a_gang_is_asked_once_and_its_answer_frees_the_gang() {
+    let mut test = TestState::with_worker(0);
+    test.apply(Command::SetVersion { version: CURRENT });
+    test.register("w2", 0, "b", &[]);
+    let index = at(test.submit(&TestJob::new().task(&[]).workers(2, 2)), 0, 0);
+    let token = test.gang(index, &[1, 2]).expect("placed");
+    test.end_rank(2, token, 1, index, outage(0));
+    test.end_rank(1, token, 0, index, outage(0));
+    assert_eq!(test.state.full_delta().questions.len(), 1);
+    assert!(!is_offered(&test));
+
+    ask_when_due(&mut test, index, ANSWERED);
+    assert!(is_offered(&test));
 }
