@@ -349,6 +349,29 @@ these are the first 50 tasks; `muster explain 9.TASK` explains any other
     }
 
     #[test]
+    fn explain_names_the_tasks_at_a_barrier_together() {
+        let task = |name: &str, note: &str| TaskExplainDoc {
+            task: name.into(),
+            state: "running".into(),
+            is_starting: true,
+            notes: vec![note.to_owned()],
+            ..TaskExplainDoc::default()
+        };
+        let tasks = vec![task("slow", "fetches"), task("a", "ready"), task("b", "ready")];
+        let doc = ExplainDoc { id: "9".into(), state: "running".into(), tasks, ..ExplainDoc::default() };
+        let expected = "\
+job 9 is starting
+
+task slow is starting
+note: fetches
+
+tasks a, b are starting
+note: ready
+";
+        assert_eq!(text(&doc), expected);
+    }
+
+    #[test]
     fn explain_gives_the_cause_of_a_failed_job_and_the_next_step() {
         let end = |attempt: &str, cause: &str, text: &str| EndDoc {
             attempt: attempt.into(),

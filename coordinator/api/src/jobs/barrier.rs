@@ -46,6 +46,12 @@ pub(crate) fn is_at_barrier(attempt: &Attempt) -> bool {
     readiness(attempt).is_some_and(|it| it.late_ranks.is_empty())
 }
 
+/// Whether the task has attempts, and all wait at the barrier of its group.
+pub(crate) fn awaits_peers(state: &State, job: &Job, no: TaskNo) -> bool {
+    let mut live = state.live_of_task(job.id, no).peekable();
+    live.peek().is_some() && live.all(is_at_barrier)
+}
+
 fn of_gang(state: &State, attempt: &Attempt, readiness: &Readiness) -> String {
     let name = |rank: &u32| {
         let worker = state.worker(attempt.seats.get(*rank as usize)?.worker)?;

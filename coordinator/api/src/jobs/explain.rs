@@ -1,7 +1,7 @@
 //! `muster explain`: why tasks wait, and how failed ones ended. Any member can explain this from its
 //! state.
 
-use super::barrier::BarrierTexts;
+use super::barrier::{BarrierTexts, awaits_peers, is_at_barrier};
 use super::estimates::Patience;
 use super::failed_resume;
 use super::hidden_holders;
@@ -108,6 +108,10 @@ impl Service {
             };
             let asked =
                 all.map(TaskNo).filter(|no| target.task.map_or_else(|| matters(*no), |task| task == *no));
+            // The tasks for which a barrier waits come first, and must not be left out.
+            let (ready, others): (Vec<TaskNo>, Vec<TaskNo>) =
+                asked.partition(|no| awaits_peers(state, job, *no));
+            let asked = others.into_iter().chain(ready);
             let has_name = target.task.is_some();
             let shared = SharedFindings::new(state, now, &known.kept);
             let explained = asked.map(|no| match why_skipped(job, no).filter(|_| has_name) {
@@ -374,7 +378,9 @@ fn task(
     if position.is_some() && fitting == 0 {
         notes.extend(unreachable::kept(state, state.tick(), &known.leases).take(LOST_MAX));
     }
-    let reachable = live().filter(|attempt| !state.is_unreachable(attempt));
+    let (ready, others): (Vec<&Attempt>, Vec<&Attempt>) =
+        live().filter(|attempt| !state.is_unreachable(attempt)).partition(|attempt| is_at_barrier(attempt));
+    let reachable = others.into_iter().chain(ready);
     let outage = known.outage.as_deref();
     notes.extend(
         reachable.filter_map(|attempt| transfer(state, now, job, attempt, outage)).take(TRANSFERS_MAX),
@@ -439,8 +445,13 @@ fn transfer(state: &State, now: Tick, job: &Job, attempt: &Attempt, outage: Opti
         ));
     }
     if let Some(text) = BarrierTexts::default().of_attempt(state, job, attempt) {
+        let text = format!("{text}; {}", outage.unwrap_or("`muster ps` shows the progress"));
+        // Without a name, the tasks of a group have equal notes, which views say once.
+        if is_at_barrier(attempt) && job.task(attempt.at.task).indices.len() == 1 {
+            return Some(text);
+        }
         let id = attempt_name(&job.spec, job.id, attempt.at.task, attempt.at.index, attempt.number);
-        return Some(format!("{id}: {text}; {}", outage.unwrap_or("`muster ps` shows the progress")));
+        return Some(format!("{id}: {text}"));
     }
     let packages = common.process.packages.as_ref();
     let mut hint = "if this takes long, look at `muster cluster check` and the log of that worker".to_owned();

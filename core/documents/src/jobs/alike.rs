@@ -112,9 +112,10 @@ impl<'a> AlikeTasks<'a> {
     }
 }
 
-/// Tasks that run have only notes, and each keeps its own.
+/// Tasks that run have only notes, and each keeps its own. Those at one barrier have equal ones.
 fn waits_alike(one: &TaskExplainDoc, other: &TaskExplainDoc) -> bool {
-    (!one.blockers.is_empty() || one.workers > 0)
+    let starts_alike = one.is_starting && other.is_starting && one.notes == other.notes;
+    (!one.blockers.is_empty() || one.workers > 0 || starts_alike)
         && one.state == other.state
         && one.blockers == other.blockers
         && one.workers == other.workers

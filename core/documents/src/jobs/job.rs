@@ -455,26 +455,35 @@ pub struct TimelineDoc {
 
 impl TimelineDoc {
     /// At most `limit` of these events. Starts and successes of attempts are left out first, so that the
-    /// failures of a large array stay, then the oldest events.
+    /// failures of a large array stay, then the stops that a group has caused, then the oldest events. The last
+    /// failure stays.
     #[must_use]
     pub fn most_important(events: &[Self], limit: usize) -> Vec<&Self> {
         let mut excess = events.len().saturating_sub(limit);
-        let mut kept = Vec::new();
-        for event in events {
-            if excess > 0 && event.is_routine() {
-                excess -= 1;
-            } else {
-                kept.push(event);
-            }
+        let last_failure = events.iter().rposition(|event| event.is_end("failed"));
+        let mut kept: Vec<(usize, &Self)> = events.iter().enumerate().collect();
+        let rounds: [fn(&Self) -> bool; 3] = [Self::is_routine, Self::is_stop_for_peer, |_| true];
+        for may_go in rounds {
+            kept.retain(|(position, event)| {
+                let goes = excess > 0 && Some(*position) != last_failure && may_go(event);
+                excess -= usize::from(goes);
+                !goes
+            });
         }
-        kept.split_off(excess)
+        kept.into_iter().take(limit).map(|(_, event)| event).collect()
+    }
+
+    /// Whether an attempt has ended in this state.
+    fn is_end(&self, state: &str) -> bool {
+        self.event == "attempt_ended" && self.text.split([' ', ':']).nth(1) == Some(state)
+    }
+
+    fn is_stop_for_peer(&self) -> bool {
+        (self.event == "stop_asked" || self.is_end("evicted"))
+            && self.text.contains("another index of its group")
     }
 
     fn is_routine(&self) -> bool {
-        match self.event.as_str() {
-            "attempt_started" => true,
-            "attempt_ended" => self.text.split([' ', ':']).nth(1) == Some("succeeded"),
-            _ => false,
-        }
+        self.event == "attempt_started" || self.is_end("succeeded")
     }
 }

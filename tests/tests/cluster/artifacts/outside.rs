@@ -155,7 +155,7 @@ fn barrier_is_named_and_does_not_count_for_start_timeout() {
                 fit: {run: 'true', workers: 2, inputs: {d: 's3://data/set/'}}}";
     let job = rig.cluster.submit(&rig.cluster.file("job.yaml", text));
     let id = job.to_string();
-    rig.wait_for(&["explain", &id], "head#1: ready; waits for fit in its group");
+    rig.wait_for(&["explain", &id], "note: ready; waits for fit in its group");
     rig.wait_for(&["show", &id, "--output", "json"], "ready; waits for fit in its group");
     let explained = rig.cluster.cli.run(&["explain", &id]).ok();
     assert!(!explained.contains("is running"), "{explained}");

@@ -307,4 +307,16 @@ fit[3]#1  exited with code 3  w2
         assert!(text.contains("fit[0]#1 failed: exit(1)\n… 169 more events"), "{text}");
         assert_eq!(shown_events(&failures), failures[10..].iter().collect::<Vec<_>>());
     }
+
+    #[test]
+    fn show_keeps_the_failure_that_has_stopped_a_large_group() {
+        let end =
+            |text: String| TimelineDoc { event: "attempt_ended".into(), text, ..TimelineDoc::default() };
+        for why in ["stopped because another index of its group was interrupted", "preempted by job 2"] {
+            let mut timeline = vec![end("slow#1 failed: could not start".to_owned())];
+            timeline.extend((0..40).map(|n| end(format!("t{n}#1 evicted: {why}"))));
+            let shown = TimelineDoc::most_important(&timeline, TIMELINE_LINES);
+            assert_eq!((shown.len(), shown[0]), (TIMELINE_LINES, &timeline[0]), "{why}");
+        }
+    }
 }
