@@ -7,7 +7,7 @@ use crate::step::Leader;
 use muster_model::command::{Command, Placement};
 use muster_model::reply::Replies;
 use muster_model::time::Tick;
-use muster_scheduler::{Preemption, plan};
+use muster_scheduler::plan;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of proposals in flight that carry reports. Above it the reports wait and are combined.
@@ -111,10 +111,9 @@ impl Leader {
         if self.must_plan && !self.proposals.has_plan() && self.view.has_ready() {
             self.must_plan = false;
             let plan = plan(&mut self.view, tick, &self.policy);
-            if !plan.placements.is_empty() || !plan.preemptions.is_empty() {
+            let mut commands = self.preempt_or_ask(plan.preemptions, tick);
+            if !plan.placements.is_empty() || !commands.is_empty() {
                 self.view.take(&plan.placements);
-                let preempt = |Preemption { at, tokens }| Command::Preempt { at, tokens };
-                let mut commands: Vec<Command> = plan.preemptions.into_iter().map(preempt).collect();
                 if !plan.placements.is_empty() {
                     commands.insert(0, Command::ApplyPlan { placements: plan.placements.clone() });
                 }

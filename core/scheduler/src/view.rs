@@ -154,12 +154,14 @@ pub struct View {
     pub groups: BTreeMap<GroupId, GroupView>,
     /// The indices that wait for the answer of a server. They are not in `queue`.
     pub questions: crate::Questions,
+    pub(crate) suspicions: crate::workers::suspicions::Suspicions,
 }
 
 impl View {
     /// Applies a delta. A full delta initializes an empty view.
     pub fn learn(&mut self, delta: Delta) {
         self.tick = delta.tick;
+        self.learn_answers(&delta);
         self.questions.learn(&delta);
         for (id, worker) in delta.workers {
             self.learn_worker(id, worker);
@@ -316,6 +318,7 @@ impl View {
         }
         let Some(live) = live else { return };
         self.offer(live.attempt.at, false);
+        self.learn_start(&live.attempt);
         self.preemptors.retain(|preemptor| preemptor.at != live.attempt.at);
         self.count(&live, true);
         self.count_use(&live.attempt, true);

@@ -87,6 +87,8 @@ pub struct Delta {
     pub groups: Vec<(GroupId, crate::GroupDelta)>,
     /// All that the tasks in `tasks` have. Their indices are neither in the ranges nor delayed.
     pub questions: Vec<OpenQuestion>,
+    /// The indices of those tasks whose question is answered or waived.
+    pub answered: Vec<IndexRef>,
 }
 
 /// A new or changed job. `spec` is `None` if the view no longer needs the job.
@@ -331,7 +333,11 @@ impl State {
         let (mut ranges, mut delayed) = (Vec::new(), Vec::new());
         if run.phase == Phase::Open && !run.held {
             let questions: Vec<OpenQuestion> = job.open_questions(no).collect();
-            ranges = without_asking(self.without_held_back(job, no, job.placeable(no)), &questions);
+            // One index asks for all if an outage is only suspected.
+            if questions.iter().all(|open| open.has_met_outage) {
+                ranges = without_asking(self.without_held_back(job, no, job.placeable(no)), &questions);
+            }
+            delta.answered.extend(job.answered_indices(no));
             delta.questions.extend(questions);
             let late = run.indices.memories().filter(|(i, m)| {
                 m.not_before > self.tick()

@@ -243,6 +243,21 @@ impl TestJob {
         self
     }
 
+    /// Adds an input from outside of the cluster.
+    pub fn input(mut self, url: &str, digest: &str) -> Self {
+        let input = muster_model::artifacts::task_artifacts::PinnedInput {
+            name: "data".to_owned(),
+            written: url.to_owned(),
+            source: url.to_owned(),
+            reference: url.to_owned(),
+            digest: digest.to_owned(),
+        };
+        let artifacts = self.last().artifacts.get_or_insert_default();
+        "default".clone_into(&mut artifacts.namespace);
+        artifacts.inputs.push(input);
+        self
+    }
+
     pub fn total_timeout(mut self, ms: u64) -> Self {
         self.last().total_timeout_ms = Some(ms);
         self

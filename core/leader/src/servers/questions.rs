@@ -3,23 +3,37 @@
 
 use crate::step::Leader;
 use muster_model::command::{Command, Report, ReportKind};
-use muster_model::ids::{Token, WorkerId};
+use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::process::ProcessSpec;
 use muster_model::time::Tick;
 use muster_model::workers::instruction::{Instruction, LaunchOrder, StartOrder};
 use muster_model::workers::server_question::{ANSWERED, QuestionOrder, QuestionStage, QuestionStep};
+use muster_scheduler::Preemption;
 use muster_state::{Delta, OpenQuestion};
 use std::collections::BTreeMap;
 
 /// The commands for the ends of questions, by token. A repeated report adds none.
 pub(crate) type Answers = BTreeMap<Token, Command>;
 
+fn commands_of(steps: Vec<(IndexRef, QuestionStep)>) -> Vec<Command> {
+    steps.into_iter().map(|(at, step)| Command::AskServer { at, step: Box::new(step) }).collect()
+}
+
 impl Leader {
     /// The commands for the questions that are due, or whose worker is gone.
     pub(crate) fn due_questions(&mut self, tick: Tick) -> Vec<Command> {
-        let steps = self.view.question_steps(tick);
-        steps.into_iter().map(|(at, step)| Command::AskServer { at, step: Box::new(step) }).collect()
+        let mut steps = self.view.question_steps(tick);
+        steps.extend(self.view.ask_before_growing());
+        commands_of(steps)
+    }
+
+    /// The commands for the preemptions of a plan. A unit with a suspected server gets questions instead.
+    pub(crate) fn preempt_or_ask(&mut self, mut preemptions: Vec<Preemption>, tick: Tick) -> Vec<Command> {
+        let mut commands = commands_of(self.view.ask_before_preempting(&mut preemptions, tick));
+        commands
+            .extend(preemptions.into_iter().map(|Preemption { at, tokens }| Command::Preempt { at, tokens }));
+        commands
     }
 
     /// The questions that have got their worker with this delta, which the view has not learned yet.

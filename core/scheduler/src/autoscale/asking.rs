@@ -11,7 +11,7 @@ impl View {
     pub fn waiting_to_ask(&self) -> Vec<Waiting<'_>> {
         let mut kinds = BTreeSet::new();
         let mut all = Vec::new();
-        for at in &self.questions.without_worker {
+        for at in self.questions.without_worker.union(&self.suspicions.without_worker) {
             let Some(job) = self.jobs.get(&at.job).filter(|job| !job.held) else { continue };
             let Some(common) = job.spec.task(at.task).map(|task| job.spec.common(task)) else { continue };
             if !kinds.insert((&common.resources.gpus, &common.constraints)) {

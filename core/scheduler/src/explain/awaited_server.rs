@@ -9,6 +9,10 @@ use muster_model::time::Tick;
 use muster_model::workers::server_question::QuestionStage;
 use muster_state::{Job, OpenQuestion, State};
 
+/// It names no reason, because that can be the outage of another team's task.
+const SUSPECTED: &str =
+    "a server that it needs may be down, and must answer before it preempts or a pool grows";
+
 fn text(server: &str, why: &Unstarted) -> String {
     let own = format!("{server} is unavailable: ");
     let detail = why.detail.strip_prefix(&own).unwrap_or(&why.detail);
@@ -56,11 +60,13 @@ fn of_question(state: &State, job: &Job, no: TaskNo, index: Option<u32>, now: Ti
     let probes = state.server_probes(job, no);
     // Other indices wait too: those of its group, and those of its array unless a probe may start.
     let holds_all = all.len() as u32 == pending
+        || all.iter().any(|open| !open.has_met_outage)
         || job.waiting_group(no).is_some()
         || (!probes.is_empty() && probes.len() == all.len());
     let own = all.iter().find(|open| Some(open.at.index) == index);
     let open = own.or(holds_all.then_some(first))?;
-    let why = of_cause(indices.memory(open.at.index)?.cause.as_ref()?)?;
+    let cause = indices.memory(open.at.index)?.cause.as_ref();
+    let why = cause.and_then(of_cause).unwrap_or_else(|| SUSPECTED.to_owned());
     let count = if index.is_some() { 1 } else { pending };
     Some(Blocker::new(format!("{why}; {}", next_step(state, open, now)), u64::from(count)))
 }

@@ -64,6 +64,7 @@ impl View {
             }
             self.of_class(*id, job, *common, (None, tokens.len() as u64), &run_ms, &mut all);
         }
+        self.drop_suspected(&mut all);
         let kept = if self.specs.has_limits() { self.keep_allowed(&mut all) } else { Kept::default() };
         (all, kept)
     }

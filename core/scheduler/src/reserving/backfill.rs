@@ -85,7 +85,7 @@ impl View {
         &self.backfill.held
     }
 
-    fn common_at(&self, at: IndexRef) -> Option<&TaskCommon> {
+    pub(crate) fn common_at(&self, at: IndexRef) -> Option<&TaskCommon> {
         let spec = &self.jobs.get(&at.job)?.spec;
         Some(spec.common(spec.task(at.task)?))
     }

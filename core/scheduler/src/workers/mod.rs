@@ -20,5 +20,8 @@ pub(crate) mod spot;
 pub(crate) mod spot_pools;
 #[cfg(test)]
 mod spot_test;
+pub(crate) mod suspicions;
+#[cfg(test)]
+mod suspicions_test;
 pub(crate) mod warm;
 pub(crate) mod worker_group;

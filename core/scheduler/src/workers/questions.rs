@@ -60,6 +60,14 @@ impl Questions {
         }
     }
 
+    pub(super) fn all(&self) -> impl Iterator<Item = &OpenQuestion> {
+        self.open.values()
+    }
+
+    pub(super) fn is_open(&self, at: IndexRef) -> bool {
+        self.open.contains_key(&at)
+    }
+
     /// The question that the worker asks under this token.
     #[must_use]
     pub fn get(&self, worker: WorkerId, token: Token) -> Option<&OpenQuestion> {
@@ -73,12 +81,28 @@ impl Questions {
 }
 
 /// The workers that can ask for a task.
-enum Askers {
+pub(super) enum Askers {
     /// In the order of their IDs.
     Workers(Vec<WorkerId>),
     /// Those that could run it are of 0.4.0.
     TooOld,
     Missing,
+}
+
+impl Askers {
+    /// Those of the workers that suit.
+    pub(super) fn among(workers: &[&WorkerView], suits: impl Fn(&WorkerView) -> bool) -> Self {
+        let suitable: Vec<&WorkerView> = workers.iter().copied().filter(|it| suits(it)).collect();
+        let able = suitable.iter().filter(|it| knows_version_5(&it.worker.spec.version));
+        let able: Vec<WorkerId> = able.map(|it| it.worker.id).collect();
+        if !able.is_empty() {
+            Self::Workers(able)
+        } else if suitable.is_empty() {
+            Self::Missing
+        } else {
+            Self::TooOld
+        }
+    }
 }
 
 impl View {
@@ -124,7 +148,7 @@ impl View {
     }
 
     /// Workers take turns, because a fault may concern only some. `added` has the questions of this round.
-    fn next_asker(
+    pub(super) fn next_asker(
         &self,
         workers: &[WorkerId],
         last: WorkerId,
@@ -138,8 +162,13 @@ impl View {
     }
 
     /// The worker gets the secrets of the task, so the task's constraints and the reservations of operators
-    /// always hold. One that could also run the task is preferred, because the start may find its downloads.
-    fn askers(&self, facts: &mut Facts, queue: &str, common: &TaskCommon) -> Askers {
+    /// always hold.
+    pub(super) fn allowed_askers(
+        &self,
+        facts: &mut Facts,
+        queue: &str,
+        common: &TaskCommon,
+    ) -> Vec<&WorkerView> {
         let ask = Ask::of(common);
         let refused_by = self.reservation_set(|it| !it.admits_task(queue, common, self.tick));
         let mut allowed: Vec<&WorkerView> = Vec::new();
@@ -149,24 +178,19 @@ impl View {
                 allowed.push(view);
             }
         }
-        let (fitting, others): (Vec<&WorkerView>, Vec<&WorkerView>) =
-            allowed.into_iter().partition(|it| fits_empty(&common.resources, &it.worker.spec));
+        allowed
+    }
+
+    /// A worker that could also run the task is preferred, because the start may find its downloads.
+    fn askers(&self, facts: &mut Facts, queue: &str, common: &TaskCommon) -> Askers {
+        let allowed = self.allowed_askers(facts, queue, common);
+        let fitting = Askers::among(&allowed, |it| fits_empty(&common.resources, &it.worker.spec));
         // Images and packages depend on the kind of machine, and their first worker pins them for the job.
         let is_portable = common.process.container.is_none() && common.process.packages.is_none();
-        let mut workers = able_to_ask(&fitting);
-        if workers.is_empty() && is_portable {
-            workers = able_to_ask(&others);
+        if matches!(fitting, Askers::Workers(_)) || !is_portable {
+            return fitting;
         }
-        if !workers.is_empty() {
-            Askers::Workers(workers)
-        } else if fitting.is_empty() {
-            Askers::Missing
-        } else {
-            Askers::TooOld
-        }
+        let any = Askers::among(&allowed, |_| true);
+        if matches!(any, Askers::Workers(_)) { any } else { fitting }
     }
-}
-
-fn able_to_ask(workers: &[&WorkerView]) -> Vec<WorkerId> {
-    workers.iter().filter(|it| knows_version_5(&it.worker.spec.version)).map(|it| it.worker.id).collect()
 }

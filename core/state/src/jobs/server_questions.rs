@@ -1,7 +1,7 @@
 //! Indices that are held back from the scheduler until a worker has had an answer from their servers. So they
 //! preempt nothing, reserve nothing and grow no pool. A group that misses such an index cannot start either.
 
-use crate::jobs::job::Job;
+use crate::jobs::job::{Job, Phase};
 use crate::store::State;
 use muster_model::ids::{IndexRef, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, Cause};
@@ -27,6 +27,8 @@ pub struct OpenQuestion {
     /// The end of its pause.
     pub due: Tick,
     pub question: ServerQuestion,
+    /// Whether its last start or question has met an outage. Otherwise the leader only suspects one.
+    pub has_met_outage: bool,
 }
 
 fn false_answer_pause_ms(false_answers: u32) -> u64 {
@@ -46,6 +48,7 @@ impl Job {
             number: memory.attempts,
             due: memory.not_before,
             question: question.clone(),
+            has_met_outage: memory.cause.as_ref().is_some_and(|cause| cause.server_outage().is_some()),
         })
     }
 
@@ -53,6 +56,37 @@ impl Job {
     pub fn open_questions(&self, no: TaskNo) -> impl Iterator<Item = OpenQuestion> {
         let asking = self.task(no).indices.memories().filter(|(_, memory)| memory.question.is_some());
         asking.filter_map(move |(index, _)| self.open_question(no, index))
+    }
+
+    /// The indices of the task whose question is answered or waived.
+    pub(crate) fn answered_indices(&self, no: TaskNo) -> impl Iterator<Item = IndexRef> {
+        let memories = self.task(no).indices.memories();
+        let answered =
+            memories.filter(|(_, memory)| memory.question.as_ref().is_some_and(|it| !it.is_open()));
+        answered.map(move |(index, _)| IndexRef::new(self.id, no, index))
+    }
+
+    /// Whether a question may open for an index that could start. One such question holds back its whole task.
+    pub(crate) fn may_suspect_server(&self, at: IndexRef, now: Tick) -> bool {
+        let run = self.task(at.task);
+        run.phase == Phase::Open
+            && !run.held
+            && run.indices.state(at.index) == Some(IndexState::Pending)
+            && run.indices.memory(at.index).is_none_or(|memory| memory.not_before <= now)
+            && self.open_questions(at.task).all(|open| open.has_met_outage)
+    }
+
+    /// Opens a question that is due at once.
+    pub(crate) fn suspect_server(&mut self, at: IndexRef, worker: WorkerId, now: Tick) {
+        let memory = self.remember(at.task, at.index);
+        let false_answers = memory.question.as_ref().map_or(0, |it| it.false_answers);
+        memory.not_before = now;
+        memory.question = Some(Box::new(ServerQuestion {
+            stage: QuestionStage::Due,
+            last_worker: worker,
+            order_after: now,
+            false_answers,
+        }));
     }
 
     /// The index waits again after this attempt, and has its pause. Opens a question after an outage.
@@ -131,7 +165,7 @@ impl State {
         if let Some(attempt) = self.attempt(token) {
             return attempt.seats.iter().any(|seat| seat.worker == worker).then_some(attempt.at);
         }
-        let jobs = self.jobs().filter(|job| job.open > 0 && job.retried > 0);
+        let jobs = self.jobs().filter(|job| job.open > 0);
         let mut questions = jobs
             .flat_map(|job| (0..job.tasks().len() as u32).flat_map(move |no| job.open_questions(TaskNo(no))));
         let stage = QuestionStage::Asked { token, worker };

@@ -146,7 +146,7 @@ impl State {
     #[must_use]
     pub fn awaited_servers(&self) -> BTreeMap<&str, u64> {
         let mut all = BTreeMap::new();
-        for job in self.jobs().filter(|job| job.open > 0 && job.retried > 0) {
+        for job in self.jobs().filter(|job| job.open > 0) {
             for no in (0..job.tasks().len() as u32).map(TaskNo) {
                 if let Some(first) = self.server_probes(job, no).first() {
                     let count = |state| u64::from(job.task(no).indices.count(state));

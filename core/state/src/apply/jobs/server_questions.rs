@@ -23,14 +23,24 @@ enum ServerReply {
 }
 
 impl Apply<'_> {
-    /// A step that is late or repeated changes nothing.
+    /// A step that is late or repeated changes nothing. `Ask` also opens a question, for a suspected server.
     pub(crate) fn ask_server(&mut self, at: IndexRef, step: &QuestionStep) -> Reply {
         let Some(job) = self.state.job(at.job).filter(|job| job.spec.task(at.task).is_some()) else {
             return Reply::Done;
         };
         self.changes.reread(at.job, at.task);
-        let Some(open) = job.open_question(at.task, at.index) else { return Reply::Done };
-        let is_due = open.due <= self.stamp.tick;
+        let now = self.stamp.tick;
+        let Some(open) = job.open_question(at.task, at.index) else {
+            if let QuestionStep::Ask { worker } = step
+                && self.state.rules().servers_are_asked()
+                && job.may_suspect_server(at, now)
+            {
+                self.job_mut(at.job).suspect_server(at, *worker, now);
+                self.begin_question(at, *worker);
+            }
+            return Reply::Done;
+        };
+        let is_due = open.due <= now;
         match (step, open.question.stage) {
             (QuestionStep::Ask { worker }, QuestionStage::Due) if is_due => self.begin_question(at, *worker),
             (QuestionStep::Waive, QuestionStage::Due) if is_due => {
