@@ -98,6 +98,17 @@ impl World {
         }
     }
 
+    /// An agent lists a GPU that has returned only after its restart, and the widest gang needs all of them.
+    pub(crate) fn restart_agents_without_gpus(&mut self) {
+        for w in 0..self.options.workers {
+            let machine = &self.machines[w];
+            if self.options.mixed && machine.agent.is_some() && !machine.dead.is_subset(&machine.sick) {
+                self.kill_agent(w);
+                self.start_agent(w);
+            }
+        }
+    }
+
     fn build_racks(&mut self) {
         let model = self.machines[0].spec.devices[0].clone();
         for (w, machine) in self.machines.iter_mut().enumerate() {

@@ -256,6 +256,7 @@ impl World {
             let request = self.clients.request();
             self.plan_op(1, Command::ForgetLost { request, worker }, false);
         }
+        self.restart_agents_without_gpus();
         for uuid in out {
             let request = self.clients.request();
             let reason = "it is well".to_owned();

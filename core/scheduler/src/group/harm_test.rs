@@ -122,6 +122,20 @@ fn unit_that_requires_a_rack_evicts_only_in_that_rack() {
 }
 
 #[test]
+fn preemption_stops_no_further_attempt_for_a_reservation() {
+    let mut rig = GroupRig::new(&[2, 1]).preemptible();
+    rig.set("safe", QueueSetting::Preemption(Some(false)));
+    rig.run(&[
+        single(1).queue("safe").constraint("worker.name == \"w2\""),
+        single(1).priority(10).array(2, None),
+    ]);
+    rig.submit(&single(1).workers(2, 2).priority(90));
+    rig.cycle();
+    assert_eq!(rig.victims_of(&single(1).priority(50)), [2]);
+    assert_eq!(rig.cycle(), [4]);
+}
+
+#[test]
 fn elastic_gang_evicts_only_for_its_least_size() {
     let mut rig = GroupRig::with_racks("aaaa", 1);
     rig.run(&[single(1).array(4, None)]);

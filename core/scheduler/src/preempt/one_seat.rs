@@ -8,7 +8,7 @@ use crate::victims::Victim;
 use crate::victims::cheapest::cheapest;
 use crate::victims::refunds::{Refunds, freeing_limits};
 use crate::view::View;
-use crate::workers::feasible::{can_take, fit};
+use crate::workers::feasible::fit;
 use crate::workers::ranking::Ask;
 use muster_model::command::Placement;
 use muster_model::ids::{IndexRef, Token, WorkerId};
@@ -208,13 +208,9 @@ impl Cycle {
         (common, devices): (&TaskCommon, &[Share]),
     ) -> bool {
         self.reservations.restricting_on(worker).all(|held| {
-            let staying = view
-                .tokens_of(worker)
-                .filter(|token| !self.preemptions.is_stopping(*token) && !stops(*token));
-            self.used_at_start(view, held, (worker, used.clone()), staying).is_some_and(|mut later| {
-                later.take(&common.resources, devices);
-                can_take(held.need_on(worker), &view.workers[&worker].worker.spec, &later)
-            })
+            let mut own = Used::default();
+            own.take(&common.resources, devices);
+            self.leaves_room_after_stops(view, held, worker, used, &own, stops)
         })
     }
 

@@ -22,6 +22,7 @@ use muster_model::jobs::job_spec::TaskCommon;
 use muster_model::jobs::placement::Share;
 use muster_model::queues::{InUse, QueueTree};
 use muster_model::time::Tick;
+use muster_model::training::group::GroupId;
 use muster_model::workers::resources::Resources;
 use muster_model::workers::used_resources::Used;
 use muster_state::Unit;
@@ -77,6 +78,7 @@ pub(crate) struct Holding<'a> {
     pub end: End,
     pub resources: &'a Resources,
     pub devices: &'a [Share],
+    pub group: Option<GroupId>,
 }
 
 impl View {
@@ -134,7 +136,9 @@ impl View {
                 Some(asked) => End::At(asked.tick.plus(common.stop.grace_ms)),
                 None => end_of(common, attempt.started.unwrap_or(attempt.placed).tick)?,
             };
-            Some(Holding { end, resources: &common.resources, devices: &attempt.seat_on(worker)?.1.devices })
+            let devices = &attempt.seat_on(worker)?.1.devices;
+            let group = self.group_id(attempt.at.job, attempt.at.task);
+            Some(Holding { end, resources: &common.resources, devices, group })
         });
         all.collect()
     }
@@ -345,13 +349,7 @@ impl Cycle {
     ) -> TaskReservation {
         let (chosen, until) = (start.workers, start.at);
         let is_yielded = |id: &WorkerId| self.reservations.is_for_others(&need.asker, *id, self.now);
-        let later = chosen.iter().map(|free| {
-            let mut used = free.used.clone();
-            for other in free.others.iter().filter(|other| other.end <= End::At(until)) {
-                used.give_back(other.resources, other.devices);
-            }
-            (free.worker, used)
-        });
+        let later = chosen.iter().map(|free| (free.worker, free.used_at(until)));
         let mut follows = BTreeSet::new();
         for free in chosen.iter().filter(|free| free.is_shared) {
             for earlier in self.reservations.ahead_on(&need.asker, free.worker, self.now) {
@@ -369,6 +367,7 @@ impl Cycle {
             until,
             awaited: start.postponed + chosen.iter().map(|free| free.awaited).sum::<usize>(),
             unlimited: chosen.iter().map(|free| free.unlimited).sum(),
+            open_groups: chosen.iter().flat_map(|free| &free.open_groups).copied().collect(),
             is_firm: false,
             is_renewed: false,
             yields_to_quota: view.yields_to_quota(need, &of_group, chosen.iter().map(|free| free.worker)),
@@ -395,6 +394,7 @@ impl Cycle {
             free.end = free.end.max(end);
             free.awaited += 1;
             free.unlimited += usize::from(!is_known);
+            free.open_groups.extend(&earlier.open_groups);
             free.is_shared = true;
         }
         Some(free)
@@ -411,25 +411,39 @@ impl Cycle {
         Self::free_from(view, resources, (worker, self.used_now(view, worker).clone()), holdings)
     }
 
-    /// What other tasks use on a reserved worker at the reserved start, as the next cycles will calculate it
-    /// if only the attempts in `staying` continue. `used` is without the others.
-    pub(crate) fn used_at_start(
+    /// Whether the reserved task starts in time on a worker if another one takes the seats `own` there, once the
+    /// stopping attempts and those that `stops` names have stopped. `used` is without all these.
+    pub(crate) fn leaves_room_after_stops(
         &self,
         view: &View,
         held: &TaskReservation,
-        (worker, used): (WorkerId, Used),
-        staying: impl Iterator<Item = Token>,
-    ) -> Option<Used> {
-        let holdings = view.holdings_among(worker, staying);
-        let Free { mut used, others, end, .. } =
-            Self::free_from(view, held.need_on(worker), (worker, used), holdings)?;
-        // The start may move forward if this worker is the last to become free.
-        let is_last = view.holdings(worker).iter().any(|holding| holding.end == End::At(held.until));
-        let until = if is_last { end.max(self.now) } else { held.until };
-        for other in others.iter().filter(|other| other.end <= End::At(until)) {
-            used.give_back(other.resources, other.devices);
+        worker: WorkerId,
+        used: &Used,
+        own: &Used,
+        stops: &dyn Fn(Token) -> bool,
+    ) -> bool {
+        let need = held.need_on(worker);
+        let staying = view.tokens_of(worker).filter(|it| !self.preemptions.is_stopping(*it) && !stops(*it));
+        let staying = view.holdings_among(worker, staying);
+        let all = view.holdings(worker);
+        // 1. The next cycles calculate the reservation without the seats. Its start then moves forward if this
+        //    worker is the last to become free.
+        let Some(free) = Self::free_from(view, need, (worker, used.clone()), staying.clone()) else {
+            return false;
+        };
+        let is_last = all.iter().any(|holding| holding.end == End::At(held.until));
+        let mut later = free.used_at(if is_last { free.end.max(self.now) } else { held.until });
+        later.add(own);
+        if can_take(need, &view.workers[&worker].worker.spec, &later) {
+            return true;
         }
-        Some(used)
+        // 2. A preemptor has the first turn, so it need not stop more attempts for that earlier start. The
+        //    taker of a time slice has none.
+        let mut with_own = used.clone();
+        with_own.add(own);
+        let before = self.free_on(view, need, worker, all).map_or(0, |free| free.unlimited);
+        let after = Self::free_from(view, need, (worker, with_own), staying);
+        !view.slices.is_on && after.is_some_and(|after| after.end <= held.until && after.unlimited <= before)
     }
 
     /// Like [`Self::free_on`], with these resources in use.
@@ -449,6 +463,7 @@ impl Cycle {
             worker,
             awaited: 0,
             unlimited: 0,
+            open_groups: Vec::new(),
             end: Tick(0),
             is_shared: false,
             used,
@@ -465,7 +480,10 @@ impl Cycle {
             free.awaited += 1;
             match holding.end {
                 End::At(end) => free.end = free.end.max(end),
-                End::Unknown => free.unlimited += 1,
+                End::Unknown => {
+                    free.unlimited += 1;
+                    free.open_groups.extend(holding.group);
+                }
             }
         }
         Some(free)
@@ -501,8 +519,9 @@ pub(crate) fn planned<'a>(
     for placement in placements {
         let Some(common) = view.common_at(placement.at) else { continue };
         let Some(end) = end_of(common, now) else { continue };
+        let group = view.group_id(placement.at.job, placement.at.task);
         for seat in &placement.seats {
-            let holding = Holding { end, resources: &common.resources, devices: &seat.devices };
+            let holding = Holding { end, resources: &common.resources, devices: &seat.devices, group };
             all.entry(seat.worker).or_default().push(holding);
         }
     }

@@ -2,13 +2,14 @@
 //! of operators must admit the task on all of its workers at the same time. Out of scope: when the attempts on
 //! a worker end (`backfill`).
 
-use super::backfill::Holding;
+use super::backfill::{End, Holding};
 use super::reservations::{Asker, Reservations};
 use crate::unit::domains::domain_of;
 use crate::view::View;
 use muster_model::ids::WorkerId;
 use muster_model::jobs::job_spec::TaskCommon;
 use muster_model::time::Tick;
+use muster_model::training::group::GroupId;
 use muster_model::workers::used_resources::Used;
 use std::collections::BTreeMap;
 
@@ -23,11 +24,24 @@ pub(crate) struct Free<'a> {
     pub awaited: usize,
     pub unlimited: usize,
     pub end: Tick,
+    /// The groups of the awaited attempts whose end is unknown.
+    pub open_groups: Vec<GroupId>,
     /// Whether a waiting task has the worker first.
     pub is_shared: bool,
     /// What is in use without the awaited attempts, and the other attempts.
     pub used: Used,
     pub others: Vec<Holding<'a>>,
+}
+
+impl Free<'_> {
+    /// What the attempts that are not awaited still use at this time.
+    pub fn used_at(&self, start: Tick) -> Used {
+        let mut used = self.used.clone();
+        for other in self.others.iter().filter(|other| other.end <= End::At(start)) {
+            used.give_back(other.resources, other.devices);
+        }
+        used
+    }
 }
 
 /// The workers for all ranks, and the earliest time that suits all of them.

@@ -48,6 +48,7 @@ impl KeptReservation {
             // The next plan calculates these again.
             yielded: BTreeSet::new(),
             follows: BTreeSet::new(),
+            open_groups: BTreeSet::new(),
             until: self.until,
             since: self.since.unwrap_or(Tick(u64::MAX)),
             awaited: self.awaited,

@@ -16,6 +16,7 @@ use muster_model::jobs::placement::{Seat, Share};
 use muster_model::queues::reservation::Reservation;
 use muster_model::queues::{InUse, QueueTree};
 use muster_model::time::Tick;
+use muster_model::training::group::GroupId;
 use muster_model::workers::resources::Resources;
 use muster_model::workers::used_resources::Used;
 use muster_model::workers::worker::WorkerSpec;
@@ -77,6 +78,10 @@ impl Asker {
         &self.spec.commons[self.class.2 as usize]
     }
 
+    fn group(&self) -> Option<GroupId> {
+        self.common().group.map(|role| GroupId { job: self.class.1, number: role.number })
+    }
+
     fn names_model(&self) -> bool {
         self.common().resources.gpus.as_ref().is_some_and(|gpus| !gpus.model.is_empty())
     }
@@ -114,6 +119,8 @@ pub struct TaskReservation {
     /// Number of awaited attempts and reservations, and of those whose end is unknown.
     pub(crate) awaited: usize,
     pub(crate) unlimited: usize,
+    /// The groups of the awaited attempts whose end is unknown.
+    pub(crate) open_groups: BTreeSet<GroupId>,
     /// Whether the task once was the first that waited for such workers. It then keeps its reservation when
     /// the shares of the queues change their order.
     pub(crate) is_firm: bool,
@@ -181,8 +188,8 @@ impl TaskReservation {
     fn is_passed_by(&self, asker: &Asker, now: Tick) -> bool {
         match asker.arrival {
             Arrival::Newcomer => false,
-            // The reserved task may wait for the end of that group, so it must let the group continue.
-            _ if self.start().is_none() => true,
+            // The reserved task waits for the end of that group, so it must let the group continue.
+            _ if asker.group().is_some_and(|id| self.open_groups.contains(&id)) => true,
             Arrival::AfterTimeout => false,
             // Otherwise replicas that fail in turn, each just before its time limit, would keep the workers.
             Arrival::Replacement => asker.common().longest_ms().is_none_or(|ms| now < self.since.plus(ms)),

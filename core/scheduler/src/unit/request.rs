@@ -86,13 +86,9 @@ impl Cycle {
         let counts_models = tree.counts_models(request.queue);
         let rule = |part: &UnitPart<'_>, seat: &Seat, packing: &Packing| {
             let leaves_room = restricting.iter().filter(|held| held.keeps(seat.worker)).all(|held| {
-                self.used_at_reserved_start(view, held, seat.worker, used, moment).is_some_and(|mut later| {
-                    later.take(&part.common.resources, &seat.devices);
-                    if let Some(own) = packing.own.get(&seat.worker) {
-                        later.add(own);
-                    }
-                    can_take(held.need_on(seat.worker), &view.workers[&seat.worker].worker.spec, &later)
-                })
+                let mut own = packing.own.get(&seat.worker).cloned().unwrap_or_default();
+                own.take(&part.common.resources, &seat.devices);
+                self.leaves_room_at(view, held, seat.worker, used, &own, moment)
             });
             let has_model = || {
                 let mut taken = view.use_of_seats(part.common, std::slice::from_ref(seat));
@@ -127,19 +123,24 @@ impl Cycle {
         restricting.collect()
     }
 
-    /// What other tasks use on a reserved worker when the reserved task starts.
-    fn used_at_reserved_start(
+    /// Whether the reserved task starts in time on a worker if the unit takes the seats `own` there.
+    fn leaves_room_at(
         &self,
         view: &View,
         held: &TaskReservation,
         worker: WorkerId,
         used: &UsedByWorker,
+        own: &Used,
         moment: Moment<'_>,
-    ) -> Option<Used> {
-        let Moment::AfterStops(stops) = moment else { return held.later.get(&worker).cloned() };
-        let used = used.get(&worker).unwrap_or(&view.workers[&worker].used).clone();
-        let staying =
-            view.tokens_of(worker).filter(|it| !self.preemptions.is_stopping(*it) && !stops.contains(it));
-        self.used_at_start(view, held, (worker, used), staying)
+    ) -> bool {
+        let known = &view.workers[&worker];
+        if let Moment::AfterStops(stops) = moment {
+            let used = used.get(&worker).unwrap_or(&known.used);
+            return self
+                .leaves_room_after_stops(view, held, worker, used, own, &|token| stops.contains(&token));
+        }
+        let mut later = held.later[&worker].clone();
+        later.add(own);
+        can_take(held.need_on(worker), &known.worker.spec, &later)
     }
 }
