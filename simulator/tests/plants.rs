@@ -53,12 +53,12 @@ fn planted_bugs_are_caught_by_their_invariants() {
 fn planted_harm_is_caught_by_its_invariants() {
     // Each search begins at the "first seed" of `muster-sim --mixed --plants --seeds 0..200`, which saves time.
     let first_seeds = [
-        (Plant::PreemptsInOutage, 0),
-        (Plant::EmptiesRacks, 0),
-        (Plant::JudgesOneIndex, 0),
+        (Plant::PreemptsInOutage, 3),
+        (Plant::EmptiesRacks, 5),
+        (Plant::JudgesOneIndex, 19),
         (Plant::HoldsAtBarrier, 0),
-        (Plant::PassesReservations, 0),
-        (Plant::ExcusesAll, 0),
+        (Plant::PassesReservations, 113),
+        (Plant::ExcusesAll, 2),
     ];
     assert_eq!(first_seeds.len(), Plant::all().filter(|plant| plant.does_harm()).count());
     for (plant, first) in first_seeds {

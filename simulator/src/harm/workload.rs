@@ -98,15 +98,26 @@ impl World {
         }
     }
 
-    /// An agent lists a GPU that has returned only after its restart, and the widest gang needs all of them.
+    /// An agent lists a GPU that has returned only after its restart, and the widest gang needs all of them. A
+    /// late registration of an earlier agent can remove the GPU again.
     pub(crate) fn restart_agents_without_gpus(&mut self) {
+        if !self.options.mixed {
+            return;
+        }
         for w in 0..self.options.workers {
             let machine = &self.machines[w];
-            if self.options.mixed && machine.agent.is_some() && !machine.dead.is_subset(&machine.sick) {
+            let known = self.members[self.most_applied()].state.worker_named(&machine.spec.name);
+            let mut devices = known.into_iter().flat_map(|worker| &worker.spec.devices);
+            if machine.agent.is_some() && devices.any(|it| it.absent && !machine.sick.contains(&it.uuid)) {
                 self.kill_agent(w);
                 self.start_agent(w);
             }
         }
+    }
+
+    /// Whether no pool can hold the gang: their machines have no rack, and are fewer than the fixed ones.
+    pub(crate) fn needs_fixed_machines(&self, gang: &Gang) -> bool {
+        self.options.mixed && (gang.require.is_some() || gang.min as usize >= self.options.workers)
     }
 
     fn build_racks(&mut self) {

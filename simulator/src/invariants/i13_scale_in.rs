@@ -182,7 +182,8 @@ pub(crate) fn at_a_moment(world: &mut World) {
     let waits = state.jobs().filter(|job| !job.state().is_terminal()).find_map(|job| {
         let mut gangs = job.tasks().iter().zip(0..).filter(|(task, no)| {
             let spec = world.oracle.reference.spec(job.id);
-            let is_gang = spec.is_some_and(|spec| spec.common(&spec.tasks[*no as usize]).gang.is_some());
+            let gang = spec.and_then(|spec| spec.common(&spec.tasks[*no as usize]).gang.as_deref());
+            let is_gang = gang.is_some_and(|gang| !world.needs_fixed_machines(gang));
             let indices = &task.indices;
             is_gang && (0..indices.len()).any(|i| indices.state(i) == Some(IndexState::Pending))
         });
