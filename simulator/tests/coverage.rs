@@ -58,7 +58,10 @@ fn workload_reaches_every_command_and_cause() {
     let causes =
         ["Exit", "Signal", "Oom", "Timeout", "Evicted", "Lost", "Launch", "Contract", "Cancelled", "Device"];
     let of_checkpoints = ["AttemptStoring", "CheckpointCommitted", "Resumed", "Saved", "BadCheckpoint"];
-    assert_reached(commands.into_iter().chain(causes).chain(of_checkpoints), (0..40).map(Options::hostile));
+    // The first seven short runs reach all; the others are a reserve, because a change of the code changes the
+    // runs of the seeds.
+    let seeds = [29, 21, 30, 53, 56, 4, 55].into_iter().chain(0..40);
+    assert_reached(commands.into_iter().chain(causes).chain(of_checkpoints), seeds.map(Options::hostile));
 }
 
 #[test]
@@ -92,6 +95,11 @@ fn groups_reach_replacements_restarts_and_the_end_of_a_deadlock() {
     // minute. The first run has one: its trace shows `queue-rivals`, and a `Preempt` a minute later.
     let runs = [21_898, 8_732, 14_792].into_iter().map(Options::new);
     assert_reached(["GroupEnded", "GroupReplaced", "GroupRepeated", "GroupYielded"], runs);
+}
+
+#[test]
+fn mixed_runs_reach_questions_and_evictions() {
+    assert_reached(["AskServer", "EvictionJudged"], (3..40).map(Options::mixed));
 }
 
 #[test]
