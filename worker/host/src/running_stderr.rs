@@ -50,6 +50,10 @@ mod tests {
             let mut task = Command::new("sleep");
             let task = task.arg("1000").env("MUSTER_CHECKPOINT_DIR", &value).stderr(stderr);
             let mut task = task.spawn().unwrap();
+            // `spawn` returns before the kernel has laid out the environment of the new program.
+            while with_variable(&variable).is_empty() {
+                std::thread::yield_now();
+            }
             assert_eq!(write(&variable, "[muster] a hint").is_ok(), is_written);
             task.kill().unwrap();
             task.wait().unwrap();
