@@ -170,6 +170,8 @@ impl Cycle {
         let victims = view.victims_among(tree, claim, others, stopping, self.now);
         let costs: Vec<u64> = victims.iter().map(|victim| victim.cost).collect();
         let spec = &view.workers[&worker].worker.spec;
+        // The quota of a gang is checked with all its victims.
+        let needs_no_quota = common.gang.is_some() || request.has_quota_without(tree, []);
         let tree = RefCell::new(tree);
         let mut is_refused = false;
         let fits = |chosen: &BTreeSet<usize>| {
@@ -183,8 +185,7 @@ impl Cycle {
                 is_refused = true;
                 return false;
             }
-            // The quota of a gang is checked with all its victims.
-            common.gang.is_some() || request.has_quota_without(&mut tree.borrow_mut(), chosen)
+            needs_no_quota || request.has_quota_without(&mut tree.borrow_mut(), chosen)
         };
         let is_allowed = |chosen: &BTreeSet<usize>| {
             let all = taken.iter().chain(chosen.iter().map(|at| &victims[*at]));

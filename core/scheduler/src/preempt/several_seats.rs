@@ -297,7 +297,8 @@ impl Cycle {
         request.packer.count_looks(stops.len());
         let mut used = later.clone();
         stops.iter().for_each(|token| view.free_in(*token, &mut used));
-        let refunds = Refunds::of(tree, victims);
+        let has_limits = view.specs.has_limits();
+        let refunds = Refunds::of(tree, victims.iter().take_while(|_| has_limits));
         let packing = self.pack_unit(view, tree, request, &used, Moment::AfterStops(&stops));
         refunds.undo(tree);
         Some(Trial { packing: packing?, used })
