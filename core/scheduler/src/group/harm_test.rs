@@ -157,9 +157,9 @@ fn explain_names_the_rack_that_is_too_small_or_too_busy() {
 }
 
 /// Two replicas with a time limit have both workers, and a gang has reserved these.
-fn replicas_before_a_gang(limit_ms: u64) -> GroupRig {
+fn replicas_before_a_gang() -> GroupRig {
     let mut rig = GroupRig::new(&[1, 1]);
-    rig.submit(&single(1).timeout(limit_ms).retry(100, 1).array(2, None).group(&[0], None, &[0]));
+    rig.submit(&single(1).timeout(60_000).retry(100, 1).array(2, None).group(&[0], None, &[0]));
     rig.cycle();
     rig.submit(&single(1).workers(2, 2).queue("other"));
     assert_eq!(rig.cycle(), NONE);
@@ -168,7 +168,7 @@ fn replicas_before_a_gang(limit_ms: u64) -> GroupRig {
 
 #[test]
 fn replacement_after_a_timeout_passes_no_reservation() {
-    let mut rig = replicas_before_a_gang(60_000);
+    let mut rig = replicas_before_a_gang();
     for (index, started) in [(0, vec![]), (1, vec![2])] {
         let token = rig.test.state.attempt_of(at(1, 0, index)).expect("live").token;
         rig.apply(Command::Stop { tokens: vec![token], reason: StopReason::Timeout });
@@ -179,7 +179,7 @@ fn replacement_after_a_timeout_passes_no_reservation() {
 
 #[test]
 fn reservation_lasts_while_the_last_awaited_attempt_stops() {
-    let mut rig = replicas_before_a_gang(60_000).preemptible();
+    let mut rig = replicas_before_a_gang().preemptible();
     for index in 0..2 {
         rig.obey();
         let token = rig.test.state.attempt_of(at(1, 0, index)).expect("live").token;
@@ -202,13 +202,15 @@ fn replacement_reserves_no_room_that_its_own_group_needs() {
 }
 
 #[test]
-fn replacements_after_crashes_pass_a_reservation_for_one_time_limit() {
-    let mut rig = replicas_before_a_gang(60_000);
-    for (index, started) in [(0, vec![1]), (1, vec![1]), (0, vec![]), (1, vec![2])] {
-        rig.test.tick += 25_000;
-        rig.end(at(1, 0, index), Outcome::Exit(1));
-        assert_eq!(rig.cycle(), started);
-    }
+fn replacement_after_a_timeout_passes_a_reservation_that_waits_for_its_group() {
+    let mut rig = GroupRig::new(&[1, 1]);
+    rig.run(&[single(1).task(&[]).gpus(1).timeout(60_000).retry(2, 1).group(&[0, 1], Some(1), &[1])]);
+    rig.submit(&single(1).workers(2, 2).priority(90));
+    rig.cycle();
+    let token = rig.test.state.attempt_of(at(1, 1, 0)).expect("live").token;
+    rig.apply(Command::Stop { tokens: vec![token], reason: StopReason::Timeout });
+    rig.obey();
+    assert_eq!(rig.cycle(), [1]);
 }
 
 #[test]

@@ -357,10 +357,8 @@ impl Cycle {
                 follows.extend(earlier.follows.iter().copied());
             }
         }
-        let old = view.backfill.held.iter().find(|held| held.need.asker.class == need.asker.class);
         TaskReservation {
             need: need.clone(),
-            since: old.map_or(self.now, |old| old.since),
             follows,
             later: later.collect(),
             yielded: chosen.iter().map(|free| free.worker).filter(is_yielded).collect(),

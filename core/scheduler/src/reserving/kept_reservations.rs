@@ -26,9 +26,6 @@ pub struct KeptReservation {
     is_firm: bool,
     #[serde(skip)]
     of_group: BTreeMap<WorkerId, muster_model::workers::resources::Resources>,
-    /// `None` from a leader of 0.4.0, which lets each replacement pass.
-    #[serde(skip)]
-    since: Option<Tick>,
 }
 
 impl KeptReservation {
@@ -50,7 +47,6 @@ impl KeptReservation {
             follows: BTreeSet::new(),
             open_groups: BTreeSet::new(),
             until: self.until,
-            since: self.since.unwrap_or(Tick(u64::MAX)),
             awaited: self.awaited,
             unlimited: self.unlimited,
             is_firm: self.is_firm,
@@ -69,7 +65,6 @@ impl View {
             of_group: held.of_group.clone(),
             later: held.later.clone(),
             until: held.until,
-            since: Some(held.since),
             awaited: held.awaited,
             unlimited: held.unlimited,
             is_firm: held.is_firm,

@@ -114,8 +114,6 @@ pub struct TaskReservation {
     pub(crate) follows: BTreeSet<Class>,
     /// When the last of the awaited tasks with a time limit and of the reservations of operators ends.
     pub(crate) until: Tick,
-    /// Since when the task has had a reservation in each cycle.
-    pub(crate) since: Tick,
     /// Number of awaited attempts and reservations, and of those whose end is unknown.
     pub(crate) awaited: usize,
     pub(crate) unlimited: usize,
@@ -185,20 +183,18 @@ impl TaskReservation {
     }
 
     /// Whether the asker is a replacement that may delay the reserved start.
-    fn is_passed_by(&self, asker: &Asker, now: Tick) -> bool {
+    fn is_passed_by(&self, asker: &Asker) -> bool {
         match asker.arrival {
             Arrival::Newcomer => false,
-            // The reserved task waits for the end of that group, so it must let the group continue.
-            _ if asker.group().is_some_and(|id| self.open_groups.contains(&id)) => true,
-            Arrival::AfterTimeout => false,
-            // Otherwise replicas that fail in turn, each just before its time limit, would keep the workers.
-            Arrival::Replacement => asker.common().longest_ms().is_none_or(|ms| now < self.since.plus(ms)),
+            Arrival::Replacement => true,
+            // A task that waits for the end of that group must let the group continue.
+            Arrival::AfterTimeout => asker.group().is_some_and(|id| self.open_groups.contains(&id)),
         }
     }
 
     /// Whether the asker may only use what the reserved task leaves.
     pub(crate) fn restricts(&self, asker: &Asker, now: Tick) -> bool {
-        !self.is_passed_by(asker, now)
+        !self.is_passed_by(asker)
             && self.binds(asker)
             && !self.outlasts(asker, now)
             && (asker.borrows || !self.yields_to_quota)
