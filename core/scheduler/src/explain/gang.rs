@@ -30,17 +30,52 @@ pub(super) fn of_gang(
 pub(super) fn of_domains(state: &State, common: &TaskCommon, fitting: u64) -> Option<String> {
     let gang = common.gang.as_deref().filter(|gang| fitting < u64::from(gang.min))?;
     let label = gang.require.as_ref()?;
-    if largest_domain(Some(gang), state.workers().map(|worker| &worker.spec)) == 0 {
-        return Some(format!("no worker has the label `{label}`, which `topology` requires"));
+    Some(match small_domains(state, common, 0) {
+        Some(DomainShortage::NoLabel) => {
+            format!("no worker has the label `{label}`, which `topology` requires")
+        }
+        Some(shortage) => format!("the task {}", shortage.text(gang, label)),
+        None => format!(
+            "the task {}; at most {fitting} of one {label} can take it now",
+            needs_domain(gang, label)
+        ),
+    })
+}
+
+fn needs_domain(gang: &Gang, label: &str) -> String {
+    format!("needs {} workers with the same `{label}`", gang.min)
+}
+
+/// Why no domain can hold a gang, even when it is empty.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum DomainShortage {
+    NoLabel,
+    TooSmall { largest: u64 },
+}
+
+impl DomainShortage {
+    /// A sentence without its subject.
+    pub fn text(self, gang: &Gang, label: &str) -> String {
+        let needs = needs_domain(gang, label);
+        match self {
+            Self::NoLabel => format!("{needs}, but no worker has that label"),
+            Self::TooSmall { largest } => {
+                format!("{needs}, but the largest {label} has {largest} that could run it")
+            }
+        }
     }
+}
+
+/// `None` if a domain is large enough, when up to `growth` new machines join it.
+pub(super) fn small_domains(state: &State, common: &TaskCommon, growth: u64) -> Option<DomainShortage> {
+    let gang = common.gang.as_deref()?;
     let mut expressions = Expressions::new();
     let present = state.workers().filter(|worker| !away::is_replaced(state, worker));
     let suitable = present.filter(|worker| away::fits(worker, common, &mut expressions));
     let largest = largest_domain(Some(gang), suitable.map(|worker| &worker.spec));
-    let needs = format!("the task needs {} workers with the same `{label}`", gang.min);
-    Some(if largest < u64::from(gang.min) {
-        format!("{needs}, but the largest {label} has {largest} that could run it")
-    } else {
-        format!("{needs}; at most {fitting} of one {label} can take it now")
-    })
+    if largest + growth >= u64::from(gang.min) {
+        return None;
+    }
+    let has_label = largest_domain(Some(gang), state.workers().map(|worker| &worker.spec)) > 0;
+    Some(if has_label { DomainShortage::TooSmall { largest } } else { DomainShortage::NoLabel })
 }

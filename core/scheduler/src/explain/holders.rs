@@ -121,7 +121,8 @@ pub(super) fn preemption_off(
     }
     if let Some((_, jobs)) = without(Lifted::Saved) {
         return Some(format!(
-            "the task cannot preempt {jobs} yet: `--preemption saved` protects tasks without a checkpoint"
+            "the task cannot preempt {jobs} yet: `--preemption saved` protects tasks without a checkpoint, \
+             and their groups"
         ));
     }
     let (_, jobs) = without(Lifted::Off)?;

@@ -2,6 +2,7 @@
 //! typing mistake. The job is accepted anyway, because workers and prices may be added later.
 
 use super::blocker::{broken_constraints, gib, is_accepted};
+use super::gang::small_domains;
 use super::group_size::exceeds_cluster;
 use super::lifetime::outlives_machines;
 use super::needed;
@@ -241,9 +242,14 @@ fn gang(state: &State, common: &TaskCommon) -> Option<String> {
         ));
     }
     let (able, growth) = count(state, |spec| fits_empty(&common.resources, spec) && satisfies(spec));
-    (able + growth < needed).then(|| {
-        format!("needs {needed} workers at the same time; only {able} of {all} workers are large enough")
-    })
+    if able + growth < needed {
+        return Some(format!(
+            "needs {needed} workers at the same time; only {able} of {all} workers are large enough"
+        ));
+    }
+    let gang = common.gang.as_deref()?;
+    let label = gang.require.as_ref()?;
+    Some(small_domains(state, common, growth)?.text(gang, label))
 }
 
 /// The number of workers that `may_run` accepts, and how many more the pools may add.

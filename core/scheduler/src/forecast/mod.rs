@@ -23,6 +23,7 @@ pub use snapshot::Snapshot;
 use crate::explain::by_group::ByGroup;
 use crate::explain::holders::awaits_slice;
 use crate::explain::pool_order::awaits_machine;
+use crate::unit::domains::largest_domain;
 use crate::workers::facts::Facts;
 use crate::workers::feasible::fits_empty;
 use crate::workers::ranking::Ask;
@@ -320,7 +321,10 @@ fn has_workers(state: &State, common: &TaskCommon) -> bool {
             && fits_empty(&ask.resources, &worker.spec)
             && facts.hold(&ask, worker.id, &worker.spec)
     });
-    able.take(needed).count() == needed
+    match common.gang.as_deref().filter(|gang| gang.require.is_some()) {
+        Some(gang) => largest_domain(Some(gang), able.map(|worker| &worker.spec)) >= needed as u64,
+        None => able.take(needed).count() == needed,
+    }
 }
 
 /// A task with an unknown end on a worker that could run the task `no`. With `has_gpus`, a task with GPUs

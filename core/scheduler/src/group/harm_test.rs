@@ -2,7 +2,8 @@
 //! it can keep others waiting.
 
 use super::group_test::{GroupRig, pair, single, starved_rivals};
-use crate::explain;
+use crate::forecast::NoEstimate;
+use crate::{explain, request_warnings};
 use muster_model::cluster_event::{ClusterEventKind, Happened};
 use muster_model::command::{Command, ReportKind};
 use muster_model::ids::{JobId, TaskNo, WorkerId};
@@ -154,6 +155,26 @@ fn explain_names_the_rack_that_is_too_small_or_too_busy() {
     for (job, reason) in [(3, too_small), (4, "at most 1 of one rack can take it now"), (5, too_small)] {
         assert!(rig.reasons(job, 0).contains(reason), "{}", rig.reasons(job, 0));
     }
+}
+
+#[test]
+fn unit_that_fits_no_rack_gets_a_warning_and_blames_no_other_work() {
+    let mut rig = GroupRig::with_racks("aaabbb", 1);
+    rig.run(&[single(1).array(6, None)]);
+    let gang = |ranks| single(1).workers(ranks, ranks).require("rack");
+    for (job, warning) in [
+        (gang(4), "needs 4 workers with the same `rack`, but the largest rack has 3"),
+        (gang(2).require("row"), "needs 2 workers with the same `row`, but no worker has that label"),
+        (gang(2).array(3, None).group(&[0], None, &[]), "can hold at most 2 of 3 indices"),
+    ] {
+        let warnings = request_warnings(&rig.test.state, &job.bytes().decode().expect("a job"), |_| true);
+        assert!(warnings.iter().any(|it| it.message.contains(warning)), "{warnings:?}");
+        let number = rig.test.submit(&job);
+        assert_eq!(rig.estimate(number, 0), Err(NoEstimate::Never), "{warning}");
+    }
+    assert!(
+        request_warnings(&rig.test.state, &gang(3).bytes().decode().expect("a job"), |_| true).is_empty()
+    );
 }
 
 /// Two replicas with a time limit have both workers, and a gang has reserved these.

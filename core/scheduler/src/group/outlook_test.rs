@@ -67,7 +67,7 @@ impl GroupRig {
         decide(&situation).pools[0].desired
     }
 
-    fn estimate(&self, job: u64, task: u32) -> Result<Estimate, NoEstimate> {
+    pub(super) fn estimate(&self, job: u64, task: u32) -> Result<Estimate, NoEstimate> {
         let state = &self.test.state;
         let forecast = Forecast::of(&mut Snapshot::of(state, &RunTimes::default(), Tick(self.test.tick)));
         forecast.estimate(state, self.job(job), TaskNo(task), None)
