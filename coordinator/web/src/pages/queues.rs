@@ -55,6 +55,7 @@ fn queue(queue: &QueueDoc) -> Markup {
                     span.sub {
                         "time limit " (Millis(ms).to_string())
                         @if let Some(ms) = queue.max_time_ms { ", at most " (Millis(ms).to_string()) }
+                        @if let Some(ms) = queue.max_grace_ms { " and a grace of " (Millis(ms).to_string()) }
                     }
                 }
                 @for rule in &queue.rules {
