@@ -167,6 +167,7 @@ impl<'a> Commons<'a> {
             late: None,
             group: None,
             has_default_time: false,
+            uncut_grace_ms: None,
             mlflow: task.mlflow.and_then(policy::MlflowFile::mode),
             deploy,
         };

@@ -269,6 +269,9 @@ pub struct TaskCommon {
     /// Whether the queue has set the time limit, because the task has none of its own.
     #[serde(skip)]
     pub has_default_time: bool,
+    /// The grace of the task, while its queue cuts that in `stop`. Only a grace of a few seconds is cut.
+    #[serde(skip)]
+    pub uncut_grace_ms: Option<u16>,
 }
 
 impl TaskCommon {

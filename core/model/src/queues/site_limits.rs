@@ -91,10 +91,14 @@ impl TimeLimits {
         (has_plain_grace(common) && left_ms < common.stop.grace_ms).then_some(left_ms)
     }
 
-    /// Gives each task the result of [`Self::cut_grace_ms`].
+    /// Gives each task the result of [`Self::cut_grace_ms`], in place of the cut for an earlier queue or limit.
     pub fn cut_graces(self, job: &mut JobSpec) {
         for common in &mut job.commons {
+            if let Some(ms) = common.uncut_grace_ms.take() {
+                common.stop.grace_ms = ms.into();
+            }
             if let Some(ms) = self.cut_grace_ms(common) {
+                common.uncut_grace_ms = u16::try_from(common.stop.grace_ms).ok();
                 common.stop.grace_ms = ms;
             }
         }

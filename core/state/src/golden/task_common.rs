@@ -91,5 +91,6 @@ fn task_common_encoding_is_stable() {
     golden.variants("rule", &rules);
     golden.value("task_common", &task_common());
     golden.value("task_common_with_default_time", &TaskCommon { has_default_time: true, ..task_common() });
+    golden.value("task_common_with_cut_grace", &TaskCommon { uncut_grace_ms: Some(1_345), ..task_common() });
     golden.finish();
 }

@@ -46,10 +46,12 @@ impl Apply<'_> {
             }
             None if moves => fill_unmarked(limits, &mut spec),
             None => return Ok(spec),
-            Some(Some(_)) if update.may_extend => return Ok(spec),
             Some(_) => {}
         }
         limits.cut_graces(&mut spec);
+        if update.may_extend && matches!(update.timeout_ms, Some(Some(_))) {
+            return Ok(spec);
+        }
         // A job that is above the maximum, as after an extension, can still give time back.
         let is_checked = |no: TaskNo, new: &TaskCommon| {
             let old_ms = job.common(no).timeout_ms.unwrap_or(u64::MAX);
@@ -194,6 +196,24 @@ mod tests {
                 submitted_to(test, task().timeout(timeout_ms), |job| job.commons[0].stop.grace_ms = grace_ms);
             assert_eq!(task.map(|it| it.stop.grace_ms), expected, "{grace_ms} of {max_grace_ms}");
         }
+    }
+
+    #[test]
+    fn site_limits_return_a_cut_grace_when_the_job_moves() {
+        let mut test = cluster();
+        set(&mut test, "short", vec![QueueSetting::MaxGrace(Some(2_000))]);
+        let mut spec = task().timeout(5_000).queue("short").bytes().decode().expect("a job");
+        spec.commons[0].stop.grace_ms = 10_000;
+        let spec = SpecBytes::encode(&spec);
+        let request = test.request();
+        test.apply(Command::Submit { request, spec, parts: 0, forecast_micro_usd: None });
+        let graces = ["default", "short"].map(|queue| {
+            let update = JobUpdate { queue: Some(queue.to_owned()), ..JobUpdate::default() };
+            let change = Box::new(JobChange::Update(update));
+            let command = Command::ChangeJob { request: test.request(), target: whole(1), change };
+            task_after(&mut test, command).expect("a move").stop.grace_ms
+        });
+        assert_eq!(graces, [10_000, 2_000]);
     }
 
     #[test]
