@@ -20,6 +20,7 @@ use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::attempt::{Attempt, AttemptState};
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::job::TaskOutcome;
+use muster_model::jobs::job_spec::TaskCommon;
 use muster_model::jobs::placement::Seat;
 use muster_model::time::Tick;
 use muster_node::error::ApiError;
@@ -434,6 +435,13 @@ fn without_majority(mut task: TaskExplainDoc) -> TaskExplainDoc {
     task
 }
 
+/// Where a user sees how far a slow start has come.
+fn progress_hint(job: &Job, common: &TaskCommon) -> String {
+    let packages = common.process.packages.as_ref();
+    let log = packages.map(|_| format!(", and `muster logs {} --build` the build", job.id.0));
+    format!("`muster ps` shows the progress{}", log.unwrap_or_default())
+}
+
 /// What an attempt waits for while its program does not run: its worker fetches or stores files.
 /// `outage`: why that takes long, if it is known.
 fn transfer(state: &State, now: Tick, job: &Job, attempt: &Attempt, outage: Option<&str>) -> Option<String> {
@@ -445,7 +453,7 @@ fn transfer(state: &State, now: Tick, job: &Job, attempt: &Attempt, outage: Opti
         ));
     }
     if let Some(text) = BarrierTexts::default().of_attempt(state, job, attempt) {
-        let text = format!("{text}; {}", outage.unwrap_or("`muster ps` shows the progress"));
+        let text = format!("{text}; {}", outage.unwrap_or(&progress_hint(job, common)));
         // Without a name, the tasks of a group have equal notes, which views say once.
         if is_at_barrier(attempt) && job.task(attempt.at.task).indices.len() == 1 {
             return Some(text);
@@ -458,8 +466,7 @@ fn transfer(state: &State, now: Tick, job: &Job, attempt: &Attempt, outage: Opti
     let is_slow = packages.is_some() || common.pinned_inputs().iter().any(|it| it.outside().is_some());
     let what = match attempt.state {
         AttemptState::Starting if is_slow => {
-            let log = packages.map(|_| format!(", and `muster logs {} --build` the build", job.id.0));
-            hint = format!("`muster ps` shows the progress{}", log.unwrap_or_default());
+            hint = progress_hint(job, common);
             let build = packages.map(|file| format!("builds the packages of {file} or "));
             let wait = if attempt.seats.len() > 1 { ", or waits for a rank that does" } else { "" };
             format!("{}fetches its inputs{wait}", build.unwrap_or_default())
