@@ -2,6 +2,7 @@
 
 use crate::Waiting;
 use crate::view::View;
+use crate::workers::feasible::fits_empty;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
@@ -14,7 +15,10 @@ impl View {
         for at in self.questions.without_worker.union(&self.suspicions.without_worker) {
             let Some(job) = self.jobs.get(&at.job).filter(|job| !job.held) else { continue };
             let Some(common) = job.spec.task(at.task).map(|task| job.spec.common(task)) else { continue };
-            if !kinds.insert((&common.resources.gpus, &common.constraints)) {
+            // A task that is too large for a pool must not stand for one that fits there.
+            let machines = self.fleet.pools.keys().filter_map(|pool| self.fleet.machine(pool));
+            let fits: Vec<bool> = machines.map(|machine| fits_empty(&common.resources, machine)).collect();
+            if !kinds.insert((&common.resources.gpus, &common.constraints, fits)) {
                 continue;
             }
             all.push(Waiting {

@@ -153,3 +153,24 @@ fn suspected_task_grows_a_pool_only_after_its_answer() {
     rig.answer(index, ANSWERED);
     assert_eq!(rig.view.waiting(|_, _| None).0.len(), 1);
 }
+
+#[test]
+fn suspected_task_that_fits_no_pool_hides_no_other_question() {
+    let mut rig = Rig::new();
+    let other = at(rig.submit(&urgent("hf://org/a", UNLISTED)), 0, 0);
+    rig.cycle();
+    rig.answer(other, outage());
+    let jobs =
+        [64_000, 16_000, 17_000].map(|cpu_milli| rig.submit(&urgent("hf://org/b", LISTED).cpus(cpu_milli)));
+    let mut machine = rig.view.workers[&WORKER].worker.spec.clone();
+    machine.cpu_milli = 32_000;
+    let pool = PoolSpec { template: Some(Box::new(machine)), ..PoolSpec::default() };
+    rig.view.fleet.pools.insert("gpu".to_owned(), pool);
+    for _ in 0..2 {
+        assert!(rig.view.ask_before_growing().is_empty());
+    }
+
+    let asking: Vec<u64> = rig.view.waiting_to_ask().iter().map(|it| it.job.0).collect();
+
+    assert_eq!(asking, [jobs[0], jobs[1]]);
+}
