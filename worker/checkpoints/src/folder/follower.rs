@@ -295,11 +295,9 @@ impl Saver {
             || own.is_some_and(|(_, own)| own.told.is_some() || own.shares_role(id))
             || follower.offered.as_ref().is_some_and(|(_, with)| with.shares_role(id));
         let has_ended = status.ended.is_some();
+        let do_both_save = is_saver && (id.is_save() || proposal.makes_saves);
         let is_unchanged = own.is_none() && proposal.is_addition;
-        if (is_offered && !view.has_round)
-            || (proposal.is_addition && (!is_saver || !id.is_save()))
-            || is_unchanged
-        {
+        if (is_offered && !view.has_round) || (proposal.is_addition && !do_both_save) || is_unchanged {
             return Answer::Present;
         }
         if proposal.is_doubtful {
@@ -355,5 +353,31 @@ impl Saver {
             self.tell_user(Self::hint, hint).await;
         }
         content
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::checkpoint_test::Rig;
+
+    #[tokio::test]
+    async fn new_save_of_a_rank_does_not_join_the_restored_one_of_rank_0() {
+        let rig = Rig::watching("*");
+        let answer = |makes_saves: bool| {
+            let addition = Proposal {
+                step: Some(5),
+                revision: 1,
+                is_addition: true,
+                makes_saves,
+                ..Proposal::default()
+            };
+            rig.saver.answer_to(&Follower::default(), &addition, Duration::ZERO)
+        };
+        rig.saver.folder.status.lock().view.has_recurring_data = true;
+        assert!(matches!(answer(true), Answer::Present));
+        rig.saver.folder.status.lock().view.save = Some((1, SaveId::default()));
+        assert!(matches!(answer(true), Answer::Decline));
+        assert!(matches!(answer(false), Answer::Present));
     }
 }

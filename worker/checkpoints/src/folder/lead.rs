@@ -48,6 +48,8 @@ pub(super) struct Proposal {
     pub is_addition: bool,
     pub is_amendment: bool,
     pub is_doubtful: bool,
+    /// Rank 0 makes saves. After a resume, `id` does not show that until the first new one.
+    pub makes_saves: bool,
     pub rotation: Rotation,
 }
 
@@ -142,6 +144,7 @@ impl Saver {
         let entries =
             snapshot.content.entries.iter().map(|it| (it.path.as_str(), matches!(it.kind, Kind::Dir { .. })));
         let removed = snapshot.content.notes.as_ref().map(|notes| notes.removed.clone()).unwrap_or_default();
+        let makes_saves = self.folder.status.lock().view.has_recurring_data;
         let proposal = Proposal {
             step: Some(step),
             revision,
@@ -149,6 +152,7 @@ impl Saver {
             is_addition: snapshot.kind != CandidateKind::Save,
             is_amendment: placement.is_amendment,
             is_doubtful: snapshot.doubt.is_some(),
+            makes_saves,
             rotation: Rotation::of(entries, &removed),
         };
         while !self.write_note(PROPOSAL, &proposal).await {
