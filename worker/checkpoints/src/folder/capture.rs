@@ -18,7 +18,7 @@ use muster_model::training::grade::Doubt;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io;
 use std::path::Path;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The files that SQLite and DuckDB may have beside a database at the instant of a snapshot.
 const DATABASE_FILES: [&str; 5] = ["", "-journal", "-wal", "-shm", ".wal"];
@@ -111,10 +111,32 @@ impl Watcher {
         self.place.with_rights(|| quiet.iter().try_for_each(|entry| self.hold(&mut capture, *entry)))?;
         // 3. The busy files have their own instant, at which the others must still be the same.
         if !busy.is_empty() {
+            let began = Instant::now();
             self.hold_busy(&mut capture, &busy, candidate)?;
-            self.verify(&quiet, candidate)?;
+            if self.is_overtaken(&quiet, candidate, began.elapsed())? {
+                let doubtful = &mut capture.snapshot.doubtful_files;
+                doubtful.extend(busy.iter().map(|entry| entry.name.to_owned()));
+                doubtful.sort();
+                doubtful.dedup();
+            }
         }
         Ok(self.finish(capture, &selected))
+    }
+
+    /// Whether the program has changed a held save during a long copy of the busy files. Each further try could end
+    /// like that, so only a short copy fails.
+    fn is_overtaken(
+        &self,
+        quiet: &[SelectedEntry<'_>],
+        candidate: &Candidate,
+        took: Duration,
+    ) -> io::Result<bool> {
+        let is_save = candidate.kind == CandidateKind::Save && candidate.doubt.is_none();
+        let is_long = took >= Duration::from_millis(self.settings.settle_ms.unsigned_abs());
+        match self.verify(quiet, candidate) {
+            Err(error) if is_changed(&error) && is_save && is_long => Ok(true),
+            verified => verified.map(|()| false),
+        }
     }
 
     /// The entries of a snapshot.
@@ -316,5 +338,28 @@ impl Watcher {
             notes.removed = gone.iter().filter(is_outermost).map(|path| (*path).to_owned()).collect();
         }
         notes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::checkpoint_test::Rig;
+    use crate::folder::looks::Moment;
+    use crate::folder::place::SavesRecord;
+
+    #[tokio::test]
+    async fn held_save_outlasts_the_next_one_during_a_long_copy_of_busy_files() {
+        let rig = Rig::watching("*.pt");
+        rig.write("model.pt", "one");
+        let mut watcher = Watcher::new(&rig.saver.whose, SavesRecord::default(), None).unwrap();
+        watcher.look(Moment::Running).unwrap();
+        let mut save = watcher.grader.present(watcher.looked_ms);
+        save.doubt = None;
+        let quiet = watcher.select(&save);
+        assert!(!watcher.is_overtaken(&quiet, &save, Duration::MAX).unwrap());
+        rig.write("model.pt", "the next one");
+        assert!(watcher.is_overtaken(&quiet, &save, Duration::MAX).unwrap());
+        assert!(is_changed(&watcher.is_overtaken(&quiet, &save, Duration::ZERO).unwrap_err()));
     }
 }
