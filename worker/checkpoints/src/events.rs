@@ -23,8 +23,6 @@ pub(crate) struct Event {
     pub watch: i32,
     pub name: String,
     pub kinds: ReadFlags,
-    /// The same in both events of a rename.
-    pub cookie: u32,
 }
 
 impl Events {
@@ -55,7 +53,6 @@ impl Events {
                         .map(|name| name.to_string_lossy().into_owned())
                         .unwrap_or_default(),
                     kinds: event.events(),
-                    cookie: event.cookie(),
                 }),
                 Err(error) => return is_whole && error == rustix::io::Errno::AGAIN,
             }

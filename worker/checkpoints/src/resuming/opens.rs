@@ -36,8 +36,6 @@ pub(super) struct Opens {
 struct Observations {
     /// By the number of the directory and the name.
     files: HashMap<(i32, String), File>,
-    /// Those that have lost their name and have no new one yet, by the cookie of the rename.
-    moved: HashMap<u32, File>,
     found: Use,
 }
 
@@ -74,7 +72,7 @@ impl Opens {
                 files.insert(key, File { is_save, only_grows: class.only_grows(), opened: None });
             }
         }
-        Some(Self { events, seen: Observations { files, moved: HashMap::new(), found: Use::Unread }, copies })
+        Some(Self { events, seen: Observations { files, found: Use::Unread }, copies })
     }
 
     /// Reads the new events. `is_thorough`: also looks for what causes none.
@@ -96,7 +94,7 @@ impl Opens {
         if !is_whole {
             seen.found = seen.found.max(Use::Unknown);
         }
-        let may_be_read = open.next().is_some() || !seen.moved.is_empty();
+        let may_be_read = open.next().is_some();
         if may_be_read { seen.found.max(Use::Unknown) } else { seen.found }
     }
 
@@ -115,14 +113,19 @@ impl Observations {
         let key = (event.watch, event.name);
         if event.kinds.contains(ReadFlags::MOVED_TO) {
             self.on_replaced(&key);
-            self.files.extend(self.moved.remove(&event.cookie).map(|file| (key, file)));
             return;
+        }
+        // The worker reads each file that has a new path, so a read proves nothing after a rename.
+        if event.kinds.contains(ReadFlags::MOVE_SELF) {
+            self.files.clear();
+            self.found = self.found.max(Use::Unknown);
         }
         let Some(file) = self.files.get_mut(&key) else { return };
         if event.kinds.contains(ReadFlags::OPEN) {
             file.opened = Some(Instant::now());
         } else if event.kinds.contains(ReadFlags::MOVED_FROM) {
-            self.moved.extend(self.files.remove(&key).map(|file| (event.cookie, file)));
+            self.files.remove(&key);
+            self.found = self.found.max(Use::Unknown);
         } else if event.kinds.intersects(ReadFlags::MODIFY | ReadFlags::DELETE) {
             self.on_replaced(&key);
         } else if !(file.only_grows && event.kinds.contains(ReadFlags::CLOSE_WRITE)) {
@@ -176,6 +179,19 @@ mod tests {
         assert!(is_opened(|resume, other| fs::hard_link(resume.join("shards/0.pt"), other).unwrap()));
         assert!(is_opened(|resume, other| fs::rename(resume.join("shards"), other).unwrap()));
         assert!(is_opened(|resume, other| fs::rename(resume, other).unwrap()));
+    }
+
+    #[test]
+    fn read_of_a_renamed_save_may_be_that_of_the_worker() {
+        let file = use_by(Some(Habits::default()), |out, _| {
+            fs::rename(out.join("shards/0.pt"), out.join("old.pt")).unwrap();
+            fs::read(out.join("old.pt")).unwrap();
+        });
+        let directory = use_by(Some(Habits::default()), |out, _| {
+            fs::rename(out.join("shards"), out.join("old")).unwrap();
+            fs::read(out.join("old/0.pt")).unwrap();
+        });
+        assert_eq!([file, directory], [Use::Unknown; 2]);
     }
 
     #[test]
