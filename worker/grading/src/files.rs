@@ -62,6 +62,8 @@ pub(crate) struct FileState {
     /// Its size when it was last seen open, and the number of saves through which it has stayed so.
     open_size: u64,
     pub outlived: u32,
+    /// The last look has found it mapped, so it may have changed since without a trace.
+    was_mapped: bool,
 }
 
 impl FileState {
@@ -126,6 +128,7 @@ impl Grader {
             grown_ms: change.at_ms,
             open_size: 0,
             outlived: 0,
+            was_mapped: false,
         }
     }
 
@@ -202,9 +205,11 @@ impl Grader {
                 }
                 file.outlived = 0;
             }
-            if file.is_busy && open.get(path.as_str()) == Some(&true) {
+            let is_mapped = open.get(path.as_str()) == Some(&true);
+            if file.is_busy && (is_mapped || file.was_mapped) {
                 mapped.push(path.clone());
             }
+            file.was_mapped = is_mapped;
             file.closing = closing;
         }
         for path in mapped {

@@ -254,3 +254,14 @@ fn short_file_on_a_full_disk_is_doubtful() {
         [doubtful(DoubtKind::DiskFull)]
     );
 }
+
+#[test]
+fn end_directly_after_a_snapshot_stores_a_mapped_file_again() {
+    let mut run = Run::new(None);
+    run.write("data.mdb", SIZE).now_ms = 2_000;
+    let open = vec![OpenFile { path: "data.mdb".to_owned(), is_mapped: true }];
+    let look = Look { now_ms: run.now_ms, open, ..std::mem::take(&mut run.next) };
+    let due = run.grader.look(&look, &|_| Form::Unknown);
+    run.grader.taken(&due[0], run.now_ms);
+    assert_eq!(run.end(Manner::Killed), [PROGRESS]);
+}
