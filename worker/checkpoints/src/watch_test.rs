@@ -350,3 +350,16 @@ async fn save_that_was_given_up_names_the_store() {
     let why = rig.saver.why_not_committed(None).unwrap();
     assert!(why.starts_with("epoch-15.pkl was not committed: the checkpoint was not stored: "), "{why}");
 }
+
+#[tokio::test]
+async fn file_of_done_completes_watched_files_although_it_does_not_match() {
+    let top = Arc::new(tempfile::tempdir().unwrap());
+    fs::create_dir(top.path().join("ckpt")).unwrap();
+    let declared = CheckpointSpec { done: Some("DONE".into()), ..spec("*.pt") };
+    let rig = Rig::with(declared, top, Arc::default(), TOKEN, None);
+    rig.write("model.pt", "weights");
+    rig.write("DONE", "1");
+    rig.end(Manner::Killed).await;
+    assert_eq!(rig.grades(), [(0, None)]);
+    assert_eq!(rig.resume().await.unwrap(), (0, files(&[("DONE", "1"), ("model.pt", "weights")])));
+}

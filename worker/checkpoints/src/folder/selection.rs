@@ -41,8 +41,15 @@ impl FolderListing {
         Self { scan, ..Self::default() }
     }
 
-    /// What matches in the checkpoint directory `dir` of the attempt in `root`.
-    pub fn matching(mut scan: Scan, pattern: &Pattern, dir: &Path, root: &Path) -> io::Result<Self> {
+    /// What matches in the checkpoint directory `dir` of the attempt in `root`. The file of `done` belongs to the
+    /// matching files, whatever its name.
+    pub fn matching(
+        mut scan: Scan,
+        pattern: &Pattern,
+        done: Option<&Pattern>,
+        dir: &Path,
+        root: &Path,
+    ) -> io::Result<Self> {
         scan.tree.retain(|path, _| !is_own_directory(path));
         let dirs = scan.tree.iter().filter(|(path, node)| node.is_dir() && pattern.selects(path));
         let units =
@@ -50,7 +57,7 @@ impl FolderListing {
         let is_match = |(path, node): &(String, Node)| {
             // A file next to the directories is a log or a list.
             if units.is_empty() {
-                !node.is_dir() && pattern.selects(path)
+                !node.is_dir() && (pattern.selects(path) || done.is_some_and(|done| done.is_match(path)))
             } else {
                 unit_of(&units, path).is_some()
             }

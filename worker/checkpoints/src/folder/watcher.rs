@@ -139,7 +139,13 @@ impl Watcher {
     pub fn list(&self) -> io::Result<FolderListing> {
         let path = &self.place.path;
         if let Some(pattern) = self.settings.watch.as_ref().filter(|_| self.settings.scope != Scope::Folder) {
-            return FolderListing::matching(scan(path)?, pattern, path, &self.root);
+            return FolderListing::matching(
+                scan(path)?,
+                pattern,
+                self.settings.done.as_ref(),
+                path,
+                &self.root,
+            );
         }
         let real = muster_host::task_paths::canonicalize(path, &self.root);
         let expected = self.root.canonicalize().ok().zip(path.strip_prefix(&self.root).ok());
