@@ -1,5 +1,5 @@
 //! The workers that one index keeps away from although they suit its request, each with the reason. A rule
-//! states its condition and its effect only here. Placement, preemption, reservations, spares, pools and
+//! states its condition and its effect only here, in `of_task`. Placement, preemption, reservations, spares and
 //! `explain` read the result, for tasks, gangs and groups alike.
 //!
 //! Out of scope: what a request needs (`workers/feasible`), and resources that others hold. Seats that a
@@ -102,8 +102,9 @@ impl Exclusions {
         excluded
     }
 
-    /// Adds the workers that only this index excludes. `waits`: it waits for a worker where it has not failed.
-    pub fn add_of_index(&mut self, cluster: &impl KnownCluster, at: IndexRef, waits: bool) {
+    /// Adds the workers on which this index has failed. That never forbids one, so reservations and spares do not
+    /// ask. `waits`: it waits for a worker where it has not failed.
+    pub fn add_failures(&mut self, cluster: &impl KnownCluster, at: IndexRef, waits: bool) {
         let at_once = if waits { Exclusion::FailedAtOnce } else { Exclusion::FailedLate };
         self.add(at_once, &cluster.failed_at_once(at));
         self.add(Exclusion::FailedLate, &cluster.failed_late(at));

@@ -111,7 +111,7 @@ impl Cycle {
             opened.pass();
             return Then::NextIndex;
         }
-        self.excluded.add_of_index(&KnownView::of_suitable(view), at, !failed.is_empty());
+        self.excluded.add_failures(&KnownView::of_suitable(view), at, !failed.is_empty());
         self.in_time += usize::from(facts.outlook.is_some());
         if facts.outlook.is_some() && self.in_time > DEADLINES_MAX {
             return Then::NextClass;

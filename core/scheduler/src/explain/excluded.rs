@@ -64,7 +64,7 @@ impl Reserved<'_> {
         let common = job.common(no);
         let mut excluded = Exclusions::of_task(&known, &mut Facts::default(), &job.spec, common, self.now);
         let at = IndexRef::new(job.id, no, index.unwrap_or(0));
-        excluded.add_of_index(&known, at, may_wait_for_another_worker(common));
+        excluded.add_failures(&known, at, may_wait_for_another_worker(common));
         excluded
     }
 
