@@ -76,6 +76,13 @@ impl GroupRig {
         plan.placements.iter().map(|it| it.at.job.0).collect()
     }
 
+    /// Applies the events of the deadlocks that the cycles have found.
+    pub fn announce_deadlocks(&mut self) {
+        for command in self.view.new_deadlocks() {
+            self.apply(command);
+        }
+    }
+
     pub fn report(&mut self, at: IndexRef, kind: &ReportKind) {
         let Attempt { token, seats, .. } = self.test.state.attempt_of(at).expect("live").clone();
         for (rank, seat) in (0..).zip(seats) {

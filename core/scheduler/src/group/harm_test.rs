@@ -257,6 +257,32 @@ fn deadlock_is_announced_once_and_stops_a_protected_group_after_half_an_hour() {
     assert_eq!((rig.cycle(), rig.obey()), (vec![], vec![2]));
 }
 
+#[test]
+fn deadlock_wait_runs_from_its_event_also_after_a_failover() {
+    for (starved_minutes, has_failover) in [(25, false), (25, true), (45, false)] {
+        let mut rig = starved_rivals(&[pair(), pair(), single(1)]);
+        rig.set(ALL_QUEUES, QueueSetting::Preemption(Some(false)));
+        rig.test.tick += starved_minutes * 60_000;
+        rig.cycle();
+        assert_eq!(rig.view.new_deadlocks(), []);
+        // The third job ends, but a lower limit takes its room.
+        rig.end(at(3, 0, 0), Outcome::Exit(0));
+        rig.set("default", QueueSetting::UserLimit(Counted::Gpus, Some(2_000)));
+        assert_eq!((rig.cycle(), rig.obey()), (vec![], vec![]));
+        rig.test.tick += 5_000;
+        rig.announce_deadlocks();
+        rig.test.tick += PROTECTED_STARVED_MS - 2_000;
+        if has_failover {
+            rig.elect();
+        }
+        assert_eq!((rig.cycle(), rig.obey()), (vec![], vec![]));
+        let job = rig.test.state.job(JobId(2)).expect("there");
+        let notes = explain(&rig.test.state, job, TaskNo(1), None, Tick(rig.test.tick)).notes;
+        assert!(notes.iter().any(|note| note.starts_with("in 1 s at the earliest")), "{notes:?}");
+        assert_eq!((rig.cycle(), rig.obey()), (vec![], vec![2]));
+    }
+}
+
 /// The heads of two groups have the GPUs of worker 1. Their replicas have lost theirs on workers 2 and 3.
 fn rivals_without_gpus() -> GroupRig {
     let mut rig = GroupRig::new(&[2, 1, 1]).preemptible();
