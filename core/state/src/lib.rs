@@ -55,6 +55,6 @@ pub use restore::RestoreError;
 pub use rows::{Admission, Changes, History, Row};
 pub use services::routing::Routing;
 pub use store::State;
-pub use training::groups::{GroupDelta, GroupEnd, missed_since};
+pub use training::groups::{GroupDelta, GroupEnd, deadlock_request, missed_since};
 pub use workers::command_key::command_key;
 pub use workers::repairs::RepairSlots;

@@ -5,7 +5,7 @@ use crate::unit::stake::GroupStake;
 use muster_model::ids::TaskNo;
 use muster_model::jobs::job::IndexState;
 use muster_model::time::Tick;
-use muster_model::training::group::TaskGroup;
+use muster_model::training::group::{GroupId, TaskGroup};
 use muster_model::training::lineage::newest_complete;
 use muster_state::{Job, State};
 
@@ -13,7 +13,7 @@ use muster_state::{Job, State};
 #[must_use]
 pub fn deadlock_note(state: &State, job: &Job, no: TaskNo, now: Tick) -> Option<String> {
     let group = job.spec.group_of(no).filter(|_| job.task(no).indices.count(IndexState::Pending) > 0)?;
-    let when = match earliest_stop(state, job, group)?.since(now).div_ceil(1_000) {
+    let when = match earliest_stop(state, job, group, now)?.since(now).div_ceil(1_000) {
         0 => "from now on".to_owned(),
         seconds => format!("in {seconds} s at the earliest"),
     };
@@ -31,9 +31,20 @@ pub fn deadlock_note(state: &State, job: &Job, no: TaskNo, now: Tick) -> Option<
     ))
 }
 
-/// The earliest time at which a starved group may stop for another one. `None` if either is missing.
-fn earliest_stop(state: &State, job: &Job, group: &TaskGroup) -> Option<Tick> {
+/// When the deadlock of a group began, or can begin at the earliest. `None` if the group is not starved.
+fn earliest_begin(state: &State, job: &Job, group: &TaskGroup, now: Tick) -> Option<Tick> {
     let since = state.starved_since(job, group)?;
+    // A cluster of an older version records no event, so its leader may already count.
+    if !state.rules().has_additions_of_0_5() {
+        return Some(since);
+    }
+    let id = GroupId { job: job.id, number: job.spec.role_of(*group.tasks.first()?)?.number };
+    Some(state.deadlock_announced(id, since).unwrap_or(since.max(now)))
+}
+
+/// The earliest time at which a starved group may stop for another one. `None` if either is missing.
+fn earliest_stop(state: &State, job: &Job, group: &TaskGroup, now: Tick) -> Option<Tick> {
+    let since = earliest_begin(state, job, group, now)?;
     let stake = GroupStake::of_state(state, job, group);
     let mut tree = state.queue_tree();
     let queue = tree.number(&job.spec.queue);
@@ -41,7 +52,7 @@ fn earliest_stop(state: &State, job: &Job, group: &TaskGroup) -> Option<Tick> {
     let others = open.flat_map(|other| other.spec.groups.iter().map(move |rival| (other, rival)));
     let stops = others.filter(|(other, rival)| other.id != job.id || rival.name != group.name).filter_map(
         |(other, rival)| {
-            let begin = since.max(state.starved_since(other, rival)?);
+            let begin = since.max(earliest_begin(state, other, rival, now)?);
             let of_rival = tree.number(&other.spec.queue);
             Some(begin.plus(stake.deadlock_wait_ms(state.queue_settings().specs(), &tree, queue, of_rival)))
         },

@@ -134,7 +134,7 @@ impl Cycle {
         for rival in &rivals {
             for (group, other) in [(&own, rival), (rival, &own)] {
                 let wait_ms = view.stop_loss(tree, group, other, now).wait_ms;
-                self.deadlocks.insert(group.id, DeadlockNews::new(group.since, wait_ms));
+                self.deadlocks.insert(group.id, DeadlockNews::new(group.since, wait_ms, now));
             }
         }
         // 4. This group stops instead if it loses less. That cannot wait for the turn of the other replacement,
@@ -163,7 +163,9 @@ impl Cycle {
         group: &StarvedGroup,
         other: &StarvedGroup,
     ) -> bool {
-        let due = group.since.max(other.since).plus(view.stop_loss(tree, group, other, self.now).wait_ms);
+        let began = view.deadlock_began(group.id).unwrap_or(self.now);
+        let other_began = view.deadlock_began(other.id).unwrap_or(self.now);
+        let due = began.max(other_began).plus(view.stop_loss(tree, group, other, self.now).wait_ms);
         if self.now < due {
             self.plan_again_at(due);
         }

@@ -83,6 +83,13 @@ impl GroupRig {
         }
     }
 
+    /// Runs a cycle that may find a deadlock, and lets the wait of an unprotected group pass.
+    pub fn wait_out_deadlock(&mut self) {
+        assert_eq!((self.cycle(), self.obey()), (vec![], vec![]));
+        self.announce_deadlocks();
+        self.test.tick += STARVED_MS;
+    }
+
     pub fn report(&mut self, at: IndexRef, kind: &ReportKind) {
         let Attempt { token, seats, .. } = self.test.state.attempt_of(at).expect("live").clone();
         for (rank, seat) in (0..).zip(seats) {
@@ -236,8 +243,10 @@ fn groups_with_a_head_end_their_deadlock_unless_it_still_saves() {
         rig.report(at(2, 0, 0), &ReportKind::Saved(stored(2 * step + 1, 1)));
         rig.test.tick += 5 * STARVED_MS;
         assert_eq!((rig.cycle(), rig.obey()), (vec![], vec![]));
+        assert_eq!(rig.view.new_deadlocks(), []);
     }
     rig.test.tick += 6 * STARVED_MS;
+    rig.wait_out_deadlock();
     assert_eq!((rig.cycle(), rig.obey()), (vec![], vec![2]));
     assert_eq!(rig.cycle(), [1]);
 }
@@ -251,9 +260,11 @@ fn groups_in_a_deadlock_let_the_first_one_continue() {
     rig.end(at(1, 1, 0), Outcome::Exit(1));
     rig.end(at(2, 1, 0), Outcome::Exit(1));
     rig.set("default", QueueSetting::UserLimit(Counted::Gpus, Some(2_000)));
+    // The deadlock begins after the backoff. Without an event, the wait runs from the cycle that finds it.
+    rig.test.tick += 2 * STARVED_MS;
+    rig.cycle();
     rig.test.tick += STARVED_MS - 2_000;
     assert_eq!((rig.cycle(), rig.obey()), (vec![], vec![]));
-    rig.cycle();
     assert_eq!((rig.cycle(), rig.obey()), (vec![], vec![2]));
     assert_eq!(rig.cycle(), [1]);
 }
@@ -274,6 +285,7 @@ pub(super) fn starved_rivals(jobs: &[TestJob]) -> GroupRig {
 fn groups_in_a_deadlock_stop_the_one_that_loses_least_and_say_why() {
     let with_head = single(1).task(&[]).gpus(1).retry(2, 30_000).group(&[0, 1], Some(0), &[1]);
     let mut rig = starved_rivals(&[pair(), with_head]);
+    rig.wait_out_deadlock();
     assert_eq!((rig.cycle(), rig.obey()), (vec![], vec![1]));
     assert_eq!(rig.cycle(), [2]);
     let stopped = rig.test.state.job(JobId(1)).expect("there").task(at(1, 0, 0).task);
@@ -292,6 +304,7 @@ fn groups_in_a_deadlock_also_compare_the_work_of_heads_that_only_serve() {
     rig.end(at(2, 1, 0), Outcome::Exit(1));
     rig.set("default", QueueSetting::UserLimit(Counted::Gpus, Some(3_000)));
     rig.test.tick += 2 * STARVED_MS;
+    rig.wait_out_deadlock();
     assert_eq!((rig.cycle(), rig.obey()), (vec![], vec![1]));
     assert_eq!(rig.cycle(), [2]);
 }
@@ -299,6 +312,7 @@ fn groups_in_a_deadlock_also_compare_the_work_of_heads_that_only_serve() {
 #[test]
 fn groups_are_in_no_deadlock_while_other_work_can_free_their_room() {
     let mut rig = starved_rivals(&[pair(), pair(), single(1)]);
+    rig.wait_out_deadlock();
     assert_eq!((rig.cycle(), rig.obey()), (vec![], vec![]));
     rig.end(at(3, 0, 0), Outcome::Exit(0));
     assert_eq!((rig.cycle(), rig.obey()), (vec![1], vec![]));

@@ -251,7 +251,7 @@ fn deadlock_is_announced_once_and_stops_a_protected_group_after_half_an_hour() {
         rig.elect();
         rig.cycle();
     }
-    rig.test.tick += PROTECTED_STARVED_MS - 3 * STARVED_MS;
+    rig.test.tick += PROTECTED_STARVED_MS - STARVED_MS;
     assert_eq!((rig.cycle(), rig.obey()), (vec![], vec![]));
     rig.test.tick += STARVED_MS;
     assert_eq!((rig.cycle(), rig.obey()), (vec![], vec![2]));
@@ -335,6 +335,7 @@ fn running_repair_is_no_deadlock() {
         };
         let worker = Arc::make_mut(&mut rig.view.workers.get_mut(&WorkerId(2)).expect("there").worker);
         worker.repairs = Some(RepairRecord { current: Some(repair), ..RepairRecord::default() }.into());
+        rig.wait_out_deadlock();
         rig.cycle();
         assert_eq!(rig.obey().len(), stops, "{phase:?}");
     }
@@ -350,6 +351,7 @@ fn booting_machine_is_no_deadlock_until_its_boot_has_failed() {
     rig.view.scales.insert("cloud".to_owned(), scale);
     assert_eq!((rig.cycle(), rig.obey()), (vec![], vec![]));
     rig.test.tick += boot_limit_ms;
+    rig.wait_out_deadlock();
     rig.cycle();
     assert_eq!(rig.obey().len(), 1);
 }

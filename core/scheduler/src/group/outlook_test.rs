@@ -232,6 +232,9 @@ fn deadlock_warning_names_the_time_and_the_task_without_a_checkpoint() {
     rig = rig.preemptible();
     assert_eq!(warning(&rig), Some(format!("in 60 s at the earliest, {rest}")));
     rig.test.tick += HOUR;
+    assert_eq!(warning(&rig), Some(format!("in 60 s at the earliest, {rest}")));
+    rig.set("default", QueueSetting::UserLimit(Counted::Gpus, Some(2_000)));
+    rig.wait_out_deadlock();
     assert_eq!(warning(&rig), Some(format!("from now on, {rest}")));
 }
 

@@ -9,7 +9,9 @@
 //!    └─────────────────────restart─────────────────┘
 //! ```
 
+use crate::request_key::RequestKey;
 use crate::{Job, State};
+use muster_model::command::Request;
 use muster_model::ids::{IndexRef, TaskNo};
 use muster_model::jobs::attempt::{Attempt, Cause, RankState, StopReason};
 use muster_model::jobs::cause_kind::CauseKind;
@@ -46,10 +48,19 @@ pub struct GroupDelta {
     pub kept_until: Tick,
     /// See [`State::starved_since`].
     pub starved_since: Option<Tick>,
+    /// See [`State::deadlock_announced`].
+    pub deadlock_announced: Option<Tick>,
     /// The indices whose last attempt has reached its time limit.
     pub timed_out: BTreeSet<IndexRef>,
     /// In the order of tasks, indices and ranks.
     pub peers: Arc<Vec<Peer>>,
+}
+
+/// The request that announces the deadlock of a group. Each leader builds the same one, so the log records one
+/// event per starvation.
+#[must_use]
+pub fn deadlock_request(id: GroupId, starved_since: Tick) -> Request {
+    Request { id: format!("deadlock-{}-{}-{}", id.job, id.number, starved_since.0), user: String::new() }
 }
 
 /// Since when the peers of a lost attempt may have missed it: from the last heartbeat of its worker on. The log
@@ -226,6 +237,13 @@ impl State {
         Some(others.filter_map(overdue_at).fold(since, Tick::max))
     }
 
+    /// When the owner of a starved group was told of its deadlock. The state remembers that request for a day.
+    #[must_use]
+    pub fn deadlock_announced(&self, id: GroupId, starved_since: Tick) -> Option<Tick> {
+        let key = RequestKey::of(&deadlock_request(id, starved_since));
+        self.requests.get(&key).map(|row| row.tick)
+    }
+
     /// When the attempt has not saved for twice its last interval. `None` if it has never saved.
     fn save_overdue_at(&self, attempt: &Attempt) -> Option<Tick> {
         let own = saves(self.checkpoints(attempt.at)).rev().filter(|it| it.saver() == attempt.token);
@@ -278,11 +296,13 @@ impl State {
     pub(crate) fn group_delta(&self, id: GroupId) -> Option<(GroupId, GroupDelta)> {
         let job = self.job(id.job)?;
         let group = job.spec.groups.get(id.number as usize)?;
+        let starved_since = self.starved_since(job, group);
         let delta = GroupDelta {
             is_stopping: self.group_stop(job, group).is_some(),
             ended: job.count_in(group, IndexState::Succeeded) + job.count_in(group, IndexState::Cancelled),
             kept_until: self.group_kept_until(job, group),
-            starved_since: self.starved_since(job, group),
+            starved_since,
+            deadlock_announced: starved_since.and_then(|since| self.deadlock_announced(id, since)),
             timed_out: job
                 .peer_memories(group)
                 .map(|(at, _)| at)

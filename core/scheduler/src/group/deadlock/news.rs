@@ -2,10 +2,11 @@
 
 use crate::view::View;
 use muster_model::cluster_event::{ClusterEventKind, Happened};
-use muster_model::command::{Command, Request};
+use muster_model::command::Command;
 use muster_model::time::Tick;
 use muster_model::training::group::GroupId;
 use muster_model::values::duration::Millis;
+use muster_state::deadlock_request;
 use std::collections::BTreeMap;
 
 /// The last deadlock of a group.
@@ -13,14 +14,16 @@ use std::collections::BTreeMap;
 pub(crate) struct DeadlockNews {
     /// Since when the group is starved. Each leader knows this time, so it names the deadlock.
     since: Tick,
+    /// When this leader found the deadlock.
+    found: Tick,
     /// After which time the group may be stopped, ms.
     wait_ms: u64,
     is_told: bool,
 }
 
 impl DeadlockNews {
-    pub fn new(since: Tick, wait_ms: u64) -> Self {
-        Self { since, wait_ms, is_told: false }
+    pub fn new(since: Tick, wait_ms: u64, now: Tick) -> Self {
+        Self { since, found: now, wait_ms, is_told: false }
     }
 
     /// All namespaces read these events, so they name no task and no other job.
@@ -31,16 +34,21 @@ impl DeadlockNews {
             Millis(self.wait_ms)
         );
         Command::RecordEvent {
-            request: Request {
-                id: format!("deadlock-{}-{}-{}", id.job, id.number, self.since.0),
-                user: String::new(),
-            },
+            request: deadlock_request(id, self.since),
             event: Happened::new(ClusterEventKind::JobDeadlocked, id.job.to_string(), detail),
         }
     }
 }
 
 impl View {
+    /// When the deadlock of a starved group began: with its event. Forecasts and clusters of an older version
+    /// record none, so until then the cycle that found it counts. `None` if no earlier cycle has.
+    pub(super) fn deadlock_began(&self, id: GroupId) -> Option<Tick> {
+        let group = self.groups.get(&id)?;
+        let current = group.deadlock.filter(|news| Some(news.since) == group.state.starved_since);
+        group.state.deadlock_announced.or(current.map(|news| news.found))
+    }
+
     /// Keeps the deadlocks that a cycle has found.
     pub(crate) fn note_deadlocks(&mut self, found: BTreeMap<GroupId, DeadlockNews>) {
         for (id, news) in found {

@@ -17,6 +17,7 @@ use muster_model::jobs::attempt::Cause;
 use muster_model::jobs::job::{JobState, TaskOutcome};
 use muster_model::reply::{Rejection, Reply};
 use muster_model::time::Tick;
+use muster_model::training::group::GroupId;
 use muster_model::values::duration::Millis;
 use std::collections::BTreeMap;
 
@@ -211,6 +212,9 @@ impl Apply<'_> {
                 None,
                 &format!("is in a deadlock: {}", found.detail),
             );
+            // The leader counts the wait before a restart from this command.
+            let count = self.state.job(JobId(id)).map_or(0, |job| job.spec.groups.len() as u32);
+            self.changes.groups.extend((0..count).map(|number| GroupId { job: JobId(id), number }));
         }
     }
 
