@@ -153,6 +153,7 @@ impl Leader {
             Input::Vitals { worker, mut vitals } => {
                 self.pruning.on_vitals(&self.view, worker, &mut vitals);
                 self.barriers.on_vitals(&self.view, now, tick, worker, &vitals);
+                self.on_question_vitals(worker, &vitals);
                 self.stalls.on_vitals(&self.view, now, worker, vitals);
             }
             Input::Drill { worker, event } => self.sessions.send_to(worker, Instruction::Drill(event)),

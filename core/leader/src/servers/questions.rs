@@ -5,8 +5,11 @@ use crate::step::Leader;
 use muster_model::command::{Command, Report, ReportKind};
 use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::process::ProcessSpec;
 use muster_model::time::Tick;
+use muster_model::training::slow_start::StartVitals;
+use muster_model::training::vitals::Vitals;
 use muster_model::workers::instruction::{Instruction, LaunchOrder, StartOrder};
 use muster_model::workers::server_question::{ANSWERED, QuestionOrder, QuestionStage, QuestionStep};
 use muster_scheduler::Preemption;
@@ -15,6 +18,15 @@ use std::collections::BTreeMap;
 
 /// The commands for the ends of questions, by token. A repeated report adds none.
 pub(crate) type Answers = BTreeMap<Token, Command>;
+
+/// A question ends after this time without progress. That discards its work, so the limit is far above those
+/// at which a slow start is reported.
+const HANGS_MINUTES: u64 = 30;
+
+/// A large download that advances does not hang, and neither does a step that only waits for something else.
+fn hangs(start: &StartVitals) -> bool {
+    start.limit_ms.is_some() && start.quiet_ms >= HANGS_MINUTES * 60_000
+}
 
 fn commands_of(steps: Vec<(IndexRef, QuestionStep)>) -> Vec<Command> {
     steps.into_iter().map(|(at, step)| Command::AskServer { at, step: Box::new(step) }).collect()
@@ -74,13 +86,30 @@ impl Leader {
         let token = report.token;
         let Some(at) = self.view.questions.get(worker, token).map(|open| open.at) else { return false };
         let ReportKind::Ended { outcome, .. } = &report.kind else { return true };
-        if matches!(outcome, Outcome::Launch(why) if why.outage.is_some()) {
+        self.end_question(at, worker, token, outcome.clone());
+        true
+    }
+
+    /// Ends the questions that hang as outages. The worker stops them after its next heartbeat.
+    pub(crate) fn on_question_vitals(&mut self, worker: WorkerId, all: &[Vitals]) {
+        for vitals in all {
+            let Some(start) = vitals.start.as_deref().filter(|start| hangs(start)) else { continue };
+            let Some(open) = self.view.questions.get(worker, vitals.token) else { continue };
+            let at = open.at;
+            let server = open.server.as_deref().unwrap_or("a server");
+            let detail = format!("no progress for {HANGS_MINUTES} minutes while {}", start.step);
+            let why = CauseKind::Outage.because(detail).during_outage(server, None);
+            self.end_question(at, worker, vitals.token, Outcome::Launch(why));
+        }
+    }
+
+    fn end_question(&mut self, at: IndexRef, worker: WorkerId, token: Token, outcome: Outcome) {
+        if matches!(&outcome, Outcome::Launch(why) if why.outage.is_some()) {
             let tick = self.tick(self.clock);
             self.view.try_others(at, worker, tick);
         }
-        let step = QuestionStep::End { token, outcome: outcome.clone() };
+        let step = QuestionStep::End { token, outcome };
         self.answers.insert(token, Command::AskServer { at, step: Box::new(step) });
-        true
     }
 
     /// What a start of the index tells a worker about its image, packages, inputs and credentials.

@@ -4,10 +4,13 @@ use crate::leader_test::Rig;
 use crate::{Input, SessionId};
 use muster_model::command::{Command, Report, ReportKind};
 use muster_model::compat::version::CURRENT;
+use muster_model::ids::WorkerId;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
+use muster_model::training::slow_start::StartVitals;
+use muster_model::training::vitals::Vitals;
 use muster_model::workers::instruction::{Instruction, StartOrder};
-use muster_model::workers::server_question::ANSWERED;
+use muster_model::workers::server_question::{ANSWERED, QuestionStage};
 use muster_state::test_state::{TestJob, at};
 
 fn outage() -> Outcome {
@@ -97,4 +100,22 @@ fn server_questions_of_several_jobs_ask_pools_for_one_machine() {
     assert_eq!(rig.test.state.full_delta().questions.len(), 2);
     let seats = rig.leader.view.waiting_to_ask();
     assert_eq!((seats.len(), seats[0].count), (1, 1));
+}
+
+#[test]
+fn server_question_without_progress_ends_as_an_outage() {
+    for (quiet_ms, limit_ms, ends) in
+        [(1_799_000, Some(30_000), false), (1_800_000, Some(30_000), true), (1_800_000, None, false)]
+    {
+        let mut rig = after_outage();
+        rig.open_of(1, 1, "a");
+        let token = next_order(&mut rig).token;
+        let start = StartVitals { took_ms: 7_200_000, quiet_ms, limit_ms, ..StartVitals::default() };
+        let vitals = vec![Vitals { token, start: Some(Box::new(start)), ..Vitals::default() }];
+
+        rig.step(Input::Vitals { worker: WorkerId(1), vitals });
+
+        let stage = rig.test.state.full_delta().questions[0].question.stage;
+        assert_eq!(stage == QuestionStage::Due, ends, "{quiet_ms} {limit_ms:?}");
+    }
 }

@@ -24,11 +24,13 @@ pub struct OpenQuestion {
     pub at: IndexRef,
     /// The number of its last attempt.
     pub number: u32,
-    /// The end of its pause.
+    /// The end of its pause. While a worker asks, the beginning of that question.
     pub due: Tick,
     pub question: ServerQuestion,
     /// Whether its last start or question has met an outage. Otherwise the leader only suspects one.
     pub has_met_outage: bool,
+    /// The server of that outage.
+    pub server: Option<String>,
 }
 
 fn false_answer_pause_ms(false_answers: u32) -> u64 {
@@ -49,6 +51,7 @@ impl Job {
             due: memory.not_before,
             question: question.clone(),
             has_met_outage: memory.cause.as_ref().is_some_and(|cause| cause.server_outage().is_some()),
+            server: self.unavailable_server(no, index).map(str::to_owned),
         })
     }
 
@@ -139,6 +142,7 @@ impl Job {
         // The pause of the pools counts, or an index without workers would wait for weeks.
         let unasked_ms = now.min(question.order_after).since(memory.not_before);
         memory.awaited_ms = memory.awaited_ms.saturating_add(unasked_ms);
+        memory.not_before = now;
     }
 
     pub(crate) fn set_question_stage(&mut self, at: IndexRef, stage: QuestionStage) {

@@ -146,3 +146,17 @@ fn server_question_of_a_gang_is_asked_once_and_its_answer_frees_the_gang() {
     ask_when_due(&mut test, index, ANSWERED);
     assert!(is_offered(&test));
 }
+
+#[test]
+fn server_question_that_fails_late_counts_towards_the_six_hours() {
+    let (mut test, index) = after_outage(CURRENT, 0);
+    test.tick += 2_000;
+    let token = ask(&mut test, index).expect("asked");
+    test.tick += 6 * 3_600_000;
+    let step = Box::new(QuestionStep::End { token, outcome: outage(0) });
+    test.apply(Command::AskServer { at: index, step });
+    assert_eq!(test.index_state(index), IndexState::Pending);
+
+    ask_when_due(&mut test, index, outage(0));
+    assert_eq!(test.index_state(index), IndexState::Failed);
+}

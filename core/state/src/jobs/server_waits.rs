@@ -12,8 +12,8 @@ use muster_model::jobs::job::IndexState;
 use muster_model::time::Tick;
 use std::collections::BTreeMap;
 
-/// An index fails once its pauses in one outage add up to this. The time in which it waits for resources or is
-/// on hold does not count, because no worker asks the server then.
+/// An index fails once its pauses and questions in one outage add up to this. The time in which it waits for
+/// resources or is on hold does not count, because no worker asks the server then.
 pub const AWAITED_HOURS: u64 = 6;
 const AWAITED_MAX_MS: u64 = AWAITED_HOURS * 3_600_000;
 /// So long after an index has given up, the others of its array meet the same outage, ms.

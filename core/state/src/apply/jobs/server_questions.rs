@@ -105,7 +105,9 @@ impl Apply<'_> {
         memory.launch = if is_same_kind { memory.launch.saturating_add(1) } else { 1 };
         let launch = memory.launch;
         let pause_ms = outage_pause_ms(retry, launch, &why);
-        if retry == Retry::AfterServer && !job.awaits_server(at, now, launch == 1, pause_ms) {
+        // The question counts too, or one that hangs each time would stretch the limit to days.
+        let waited_ms = now.since(memory.not_before).saturating_add(pause_ms);
+        if retry == Retry::AfterServer && !job.awaits_server(at, now, launch == 1, waited_ms) {
             let reason = given_up_reason(job, at, &why);
             return self.fail_unstarted(at, why, &reason);
         }
