@@ -1,6 +1,7 @@
 //! Which worker asks the servers of an index that is held back after an outage. A question holds no resources,
 //! so a busy worker asks too.
 
+use crate::exclusions::{Effect, Exclusions, KnownView};
 use crate::view::{View, WorkerView};
 use crate::workers::facts::Facts;
 use crate::workers::feasible::fits_empty;
@@ -8,7 +9,7 @@ use crate::workers::ranking::Ask;
 use muster_model::compat::order::knows_version_5;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::Outcome;
-use muster_model::jobs::job_spec::TaskCommon;
+use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
 use muster_model::time::Tick;
 use muster_model::workers::server_question::{QuestionStage, QuestionStep};
 use muster_state::{Delta, OpenQuestion};
@@ -130,7 +131,7 @@ impl View {
             let Some(task) = job.spec.task(at.task) else { continue };
             let askers = known
                 .entry((at.job, task.common))
-                .or_insert_with(|| self.askers(&mut facts, &job.spec.queue, job.spec.common(task)));
+                .or_insert_with(|| self.askers(&mut facts, &job.spec, job.spec.common(task)));
             match askers {
                 Askers::Workers(workers) => {
                     let Some(worker) = self.next_asker(workers, question.last_worker, &added) else {
@@ -161,20 +162,27 @@ impl View {
         })
     }
 
-    /// The worker gets the secrets of the task, so the task's constraints and the reservations of operators
-    /// always hold.
+    /// The workers that must not ask for the task. One that it only avoids may ask.
+    pub(super) fn forbidden_askers(
+        &self,
+        facts: &mut Facts,
+        spec: &JobSpec,
+        common: &TaskCommon,
+    ) -> BTreeSet<WorkerId> {
+        let excluded = Exclusions::of_task(&KnownView::new(self), facts, spec, common, self.tick);
+        excluded.workers(&[Effect::Forbidden]).into_iter().collect()
+    }
+
+    /// The worker gets the secrets of the task, so the task's constraints and exclusions always hold.
     pub(super) fn allowed_askers(
         &self,
         facts: &mut Facts,
-        queue: &str,
-        common: &TaskCommon,
+        forbidden: &BTreeSet<WorkerId>,
+        ask: &Ask,
     ) -> Vec<&WorkerView> {
-        let ask = Ask::of(common);
-        let refused_by = self.reservation_set(|it| !it.admits_task(queue, common, self.tick));
         let mut allowed: Vec<&WorkerView> = Vec::new();
         for (id, view) in self.workers.iter().filter(|(_, view)| view.worker.takes_work()) {
-            let spec = &view.worker.spec;
-            if (self.reservations_of(&spec.name) & refused_by) == 0 && facts.hold(&ask, *id, spec) {
+            if !forbidden.contains(id) && facts.hold(ask, *id, &view.worker.spec) {
                 allowed.push(view);
             }
         }
@@ -182,8 +190,9 @@ impl View {
     }
 
     /// A worker that could also run the task is preferred, because the start may find its downloads.
-    fn askers(&self, facts: &mut Facts, queue: &str, common: &TaskCommon) -> Askers {
-        let allowed = self.allowed_askers(facts, queue, common);
+    fn askers(&self, facts: &mut Facts, spec: &JobSpec, common: &TaskCommon) -> Askers {
+        let forbidden = self.forbidden_askers(facts, spec, common);
+        let allowed = self.allowed_askers(facts, &forbidden, &Ask::of(common));
         let fitting = Askers::among(&allowed, |it| fits_empty(&common.resources, &it.worker.spec));
         // Images and packages depend on the kind of machine, and their first worker pins them for the job.
         let is_portable = common.process.container.is_none() && common.process.packages.is_none();

@@ -8,9 +8,9 @@ use super::facts::Facts;
 use super::feasible::fits_empty;
 use super::questions::Askers;
 use super::ranking::Ask;
+use crate::Waiting;
 use crate::preempt::Preemption;
 use crate::view::{Class, View};
-use crate::{ReservationSet, Waiting};
 use muster_model::artifacts::outside::UNLISTED;
 use muster_model::artifacts::task_artifacts::PinnedInput;
 use muster_model::ids::{IndexRef, JobId, TaskNo, WorkerId};
@@ -79,7 +79,7 @@ pub(crate) struct Suspicions {
 #[derive(Default)]
 struct QuestionRound {
     facts: Facts,
-    askers: BTreeMap<(ReservationSet, Ask), Askers>,
+    askers: BTreeMap<(BTreeSet<WorkerId>, Ask), Askers>,
     added: BTreeMap<WorkerId, usize>,
     asked: BTreeSet<(JobId, Downloads)>,
     steps: Vec<(IndexRef, QuestionStep)>,
@@ -312,11 +312,10 @@ impl View {
         if job.held || round.asked.contains(&question) {
             return Opening::Awaited;
         }
-        let queue = &job.spec.queue;
-        let refused_by = self.reservation_set(|it| !it.admits_task(queue, common, self.tick));
         let facts = &mut round.facts;
-        let askers = round.askers.entry((refused_by, Ask::of(common))).or_insert_with(|| {
-            Askers::among(&self.allowed_askers(facts, queue, common), |it| {
+        let key = (self.forbidden_askers(facts, &job.spec, common), Ask::of(common));
+        let askers = round.askers.entry(key).or_insert_with_key(|(forbidden, ask)| {
+            Askers::among(&self.allowed_askers(facts, forbidden, ask), |it| {
                 fits_empty(&common.resources, &it.worker.spec)
             })
         });
