@@ -164,8 +164,8 @@ mod tests {
         assert_eq!(notes_of(std::slice::from_ref(&logs)), [""; 0]);
         let mut whole = checkpoint(10, None);
         whole.grade.doubtful_files = vec!["b.h5".to_owned()];
-        let expected =
-            "checkpoint 10 of 7.t#1 has doubtful files, which changed while they were copied: \"b.h5\"";
+        let expected = "checkpoint 10 of 7.t#1 has doubtful files, which kept changing or had no disk space for a copy, \
+             and may be torn, outdated or missing: \"b.h5\"";
         assert_eq!(notes_of(&[whole, logs]), [expected]);
     }
 }

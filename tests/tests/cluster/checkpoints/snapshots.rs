@@ -95,3 +95,36 @@ fn save_outside_of_the_folder_gets_a_warning_while_the_task_runs() {
     task.ask(1, &write("runs/model.pt", "weights"));
     until_warned(&cluster, &task, "\"runs/model.pt\" outside of `checkpoint.dir`");
 }
+
+#[test]
+fn save_outside_of_the_folder_gets_a_warning_although_the_folder_has_other_data() {
+    let cluster = Cluster::start(1, 1, &["--cpus", "2"]);
+    let task = ScriptedTask::submit(&cluster, "beside", FIELDS);
+    task.ask(1, &write("out/vocab.bin", "words"));
+    until_stored(&cluster, &task, &[("vocab.bin", "words")]);
+    task.ask(1, &write("runs/model.pt", "weights"));
+    until_warned(&cluster, &task, "\"runs/model.pt\" outside of `checkpoint.dir`");
+}
+
+#[test]
+fn truncated_busy_file_does_not_replace_that_of_the_resumed_checkpoint() {
+    let cluster = Cluster::start(1, 1, &["--cpus", "2"]);
+    let task = ScriptedTask::submit(&cluster, "truncated", FIELDS);
+    let begin_frames = |attempt: u32, frames: &str| {
+        let map = "background.append(__import__('mmap').mmap(os.open('out/traj.dat', os.O_RDWR), 0))";
+        task.ask(attempt, &format!("{}, {map}", write("out/traj.dat", frames)));
+    };
+    let furthest = [("model.bin", "weights"), ("traj.dat", "123456789")];
+    begin_frames(1, "123456789");
+    // The checkpoint of the second save records that the file is busy.
+    task.ask(1, &write("out/model.bin", "first"));
+    until_stored(&cluster, &task, &[("model.bin", "first"), ("traj.dat", "123456789")]);
+    task.ask(1, &write("out/model.bin", "weights"));
+    until_stored(&cluster, &task, &furthest);
+    task.exit(1, 1);
+
+    begin_frames(2, "1");
+
+    until_warned(&cluster, &task, "is doubtful, because \"traj.dat\"");
+    until_stored(&cluster, &task, &furthest);
+}

@@ -188,6 +188,7 @@ mod tests {
             (facts(Save, Doubtful, 1, Some(10)), Exact, (11, 0, false)),
             (facts(Save, Exact, 1, Some(10)), Doubtful, (10, 1, false)),
             (facts(Amendment, Exact, 1, Some(10)), Doubtful, (10, 1, false)),
+            (facts(Save, Exact, 2, Some(10)), Doubtful, (10, 1, false)),
             (facts(Save, Doubtful, 2, None), Doubtful, (11, 0, false)),
             (facts(Save, Exact, 2, Some(10)), Exact, (11, 0, false)),
             (facts(Save, Exact, 2, Some(20)), Exact, (20, 0, false)),
