@@ -14,7 +14,7 @@ use crate::snapshot::scan::{Node, ms};
 use muster_grading::names::{FileClass, ancestors, is_scratch_of_database, is_table, name_of};
 use muster_grading::{Candidate, CandidateKind, SaveFacts, Scope, Weight};
 use muster_model::jobs::checkpoint::Sha256;
-use muster_model::training::grade::Doubt;
+use muster_model::training::grade::{Doubt, DoubtKind};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io;
 use std::path::Path;
@@ -74,17 +74,14 @@ impl Watcher {
     }
 
     fn begin(&self, candidate: &Candidate, id: SaveId) -> Snapshot {
+        let doubt = candidate.doubt.clone().or_else(|| self.loss_of_restored(candidate));
         Snapshot {
             kind: candidate.kind,
-            doubt: candidate.doubt.clone(),
+            doubt: doubt.clone(),
             weight: candidate.weight,
             save: candidate.save.clone(),
             id,
-            content: Held {
-                warnings: self.listing.scan.warnings.clone(),
-                doubt: candidate.doubt.clone(),
-                ..Held::default()
-            },
+            content: Held { warnings: self.listing.scan.warnings.clone(), doubt, ..Held::default() },
             doubtful_files: Vec::new(),
             sources: HashMap::new(),
             marks: Vec::new(),
@@ -92,6 +89,21 @@ impl Watcher {
             made: Instant::now(),
             copied: 0,
         }
+    }
+
+    /// The doubt about an amendment that would take data from the resumed checkpoint: the program has begun an open
+    /// file again. One that continues may cut off the end of the file, so only the loss of most of it counts.
+    fn loss_of_restored(&self, candidate: &Candidate) -> Option<Doubt> {
+        // The other ranks cannot change the place that rank 0 has proposed.
+        if candidate.kind != CandidateKind::Amendment || candidate.save.serial > 0 || self.settings.rank > 0 {
+            return None;
+        }
+        self.start.iter().find_map(|(path, restored)| {
+            let is_open_data = self.grader.is_unfinished(path) && FileClass::of(path) == FileClass::Data;
+            let is_lost =
+                is_open_data && self.listing.scan.tree.get(path)?.size() < restored.as_ref()?.size / 2;
+            is_lost.then(|| Doubt { kind: DoubtKind::Short, file: path.clone() })
+        })
     }
 
     fn fill(&self, mut capture: Capture<'_>, candidate: &Candidate) -> io::Result<(Snapshot, blake3::Hash)> {

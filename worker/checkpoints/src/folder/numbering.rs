@@ -139,8 +139,12 @@ fn replaces(facts: SnapshotFacts, newest: NewestCommit) -> bool {
     }
     let has_later_step = facts.told.or(facts.reported).or(facts.number) > Some(newest.address.step);
     let is_same_save = facts.serial == newest.serial && facts.told <= Some(newest.address.step);
+    // The log drops a doubtful checkpoint for a complete one anyway, so it must not use up the program's step.
+    let reclaims_step = newest.quality == Quality::Doubtful
+        && facts.quality > Quality::Doubtful
+        && facts.told.or(facts.number) == Some(newest.address.step);
     facts.quality >= newest.quality
-        && (is_same_save || (newest.quality == Quality::OnlyLogs && !has_later_step))
+        && (is_same_save || reclaims_step || (newest.quality == Quality::OnlyLogs && !has_later_step))
 }
 
 fn source_of(step: u64, facts: SnapshotFacts) -> StepSource {
