@@ -91,7 +91,8 @@ impl IndexSaves<'_> {
         let newest = newest_save(self.kept).filter(|it| !it.grade.doubtful_files.is_empty())?;
         let files: Vec<String> = newest.grade.doubtful_files.iter().map(|file| format!("{file:?}")).collect();
         Some(format!(
-            "{} has doubtful files, which changed while they were copied: {}",
+            "{} has doubtful files, which kept changing or had no disk space for a copy, \
+             and may be torn, outdated or missing: {}",
             self.title(newest),
             files.join(", ")
         ))

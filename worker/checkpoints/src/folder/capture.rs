@@ -32,7 +32,7 @@ pub(super) struct Snapshot {
     pub save: SaveFacts,
     pub id: SaveId,
     pub content: Held,
-    /// The files that have changed during their copy.
+    /// The files that have changed during their copy, or that had no space for one.
     pub doubtful_files: Vec<String>,
     /// The files of the folder that it has whole, as they are there, with their names in it.
     pub sources: HashMap<String, (String, Node)>,
