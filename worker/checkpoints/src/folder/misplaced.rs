@@ -28,12 +28,22 @@ pub(super) struct SearchPace {
     next: Instant,
     /// What the last search has found. A program may write a save elsewhere, and move it into the folder.
     found: Option<String>,
+    /// One warning is enough, although each save may have a new name.
+    has_warned: bool,
 }
 
 impl SearchPace {
     pub fn new() -> Self {
-        Self { began: Instant::now(), next: Instant::now() + EVERY_MIN, found: None }
+        Self { began: Instant::now(), next: Instant::now() + EVERY_MIN, found: None, has_warned: false }
     }
+}
+
+/// Whether the checkpoints evidently have the program's saves. Other data in `dir`, such as a vocabulary or samples,
+/// does not show that.
+fn saves_in_right_place(watcher: &Watcher) -> bool {
+    let Some(save) = watcher.grader.last_save().filter(|save| save.has_data) else { return false };
+    let is_named_by_user = watcher.settings.watch.is_some() || watcher.settings.done.is_some();
+    is_named_by_user || (watcher.grader.habits().has_recurring_data() && is_usual_save(&save.name))
 }
 
 impl Saver {
@@ -56,12 +66,13 @@ impl Saver {
             };
             self.report_obstacle(format!("the newest save is doubtful, because {doubt}; {next}"));
         }
-        if watcher.grader.last_save().is_some_and(|save| save.has_data) || watcher.grader.has_round() {
+        if watcher.searches.has_warned || saves_in_right_place(watcher) || watcher.grader.has_round() {
             return;
         }
         let found = self.silent_rank(watcher).or_else(|| self.misplaced(watcher));
         let before = std::mem::replace(&mut watcher.searches.found, found.clone());
         if let Some(why) = found.filter(|_| before.is_some() && self.folder.obstacle().is_none()) {
+            watcher.searches.has_warned = true;
             self.report_obstacle(why);
         }
     }
@@ -132,7 +143,10 @@ impl Saver {
     fn new_file(&self, watcher: &Watcher, top: &Path, is_save: &dyn Fn(&str) -> bool) -> Option<String> {
         // The copy of the job's workdir is complete when this file exists.
         let placed = self.whose.root.join("placed").metadata().and_then(|placed| placed.modified());
-        let since_ms = placed.map_or(0, ms_of);
+        // A file from before the last save may be a download, or the original of that save.
+        let saved_ms =
+            watcher.grader.last_save().filter(|save| save.has_data).map_or(0, |save| save.ended_ms);
+        let since_ms = placed.map_or(0, ms_of).max(saved_ms);
         let is_searched = |entry: &walkdir::DirEntry| {
             let name = entry.file_name().to_string_lossy();
             !name.starts_with('.') && !SKIPPED.contains(&&*name) && entry.path() != watcher.place.path
