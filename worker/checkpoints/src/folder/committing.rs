@@ -27,6 +27,18 @@ const BETWEEN_MAX: Duration = Duration::from_secs(1);
 const NAMED_MAX: usize = 4;
 /// How often the commit command tries to find the folder at rest.
 const DECLARED_TRIES: usize = 3;
+/// The time until a snapshot that the store has rejected is tried again. An operator has to free space or renew
+/// credentials first.
+const RETRY_AFTER: Duration = Duration::from_secs(60);
+
+/// A snapshot that the store has rejected. The grader does not offer its state again.
+struct RejectedSnapshot {
+    snapshot: Arc<Snapshot>,
+    due: Instant,
+    /// What the [`Committer`] had before it, so that a retry gets the same step.
+    tried: Option<Address>,
+    number: Option<u64>,
+}
 
 /// What the commits of one attempt remember.
 #[derive(Default)]
@@ -36,6 +48,16 @@ struct Committer {
     /// The number in the names of the last save.
     number: Option<u64>,
     leader: Leader,
+    rejected: Option<RejectedSnapshot>,
+}
+
+impl Committer {
+    fn take_rejected(&mut self) -> Option<Arc<Snapshot>> {
+        let rejected = self.rejected.take()?;
+        self.tried = rejected.tried;
+        self.number = rejected.number;
+        Some(rejected.snapshot)
+    }
 }
 
 impl Saver {
@@ -53,13 +75,19 @@ impl Saver {
                 break;
             };
             committer.began = Some(Instant::now());
-            let mut done = self.commit_next(&snapshot, &mut committer).await;
+            // A complete snapshot makes a rejected one useless, and a doubtful one has to follow it.
+            committer.rejected.take_if(|it| snapshot.doubt.is_none() || it.snapshot.doubt.is_some());
+            if let Some(rejected) = committer.take_rejected() {
+                let done = self.commit_or_keep(&rejected, &mut committer).await;
+                self.report_failure(&rejected, done).await;
+            }
+            let mut done = self.commit_or_keep(&snapshot, &mut committer).await;
             // A file has changed during its upload, or the last checkpoint lacks one. The folder may still have it.
             if matches!(done, Err(CommitError::Changed { .. })) && self.folder.status.lock().queue.is_empty()
             {
                 let demand = if snapshot.doubt.is_none() { Demand::Complete } else { Demand::Any };
                 if let Ok(Some(again)) = self.snapshot_now(demand).await {
-                    done = self.commit_next(&again, &mut committer).await;
+                    done = self.commit_or_keep(&again, &mut committer).await;
                 }
             }
             self.report_failure(&snapshot, done).await;
@@ -76,6 +104,14 @@ impl Saver {
             let wake = {
                 let mut status = self.folder.status.lock();
                 let has_ended = status.ended.is_some();
+                // The program's own commit may be newer.
+                committer.rejected.take_if(|_| self.has_asked.load(Ordering::Relaxed));
+                let retry = committer.rejected.as_ref().map(|rejected| rejected.due);
+                if status.queue.is_empty() && retry.is_some_and(|retry| has_ended || retry <= Instant::now())
+                {
+                    status.is_committing = true;
+                    return committer.take_rejected();
+                }
                 if has_ended || (!status.queue.is_empty() && (due <= Instant::now() || status.stop.is_some()))
                 {
                     let complete = status.queue.iter().rposition(|it| it.doubt.is_none());
@@ -84,7 +120,7 @@ impl Saver {
                     status.is_committing = !status.queue.is_empty();
                     return status.queue.pop_front();
                 }
-                (!status.queue.is_empty()).then_some(due)
+                (!status.queue.is_empty()).then_some(due).or(retry)
             };
             let news = self.folder.news.notified();
             match wake {
@@ -92,6 +128,34 @@ impl Saver {
                 None => self.await_news(news, &mut committer.leader).await,
             }
         }
+    }
+
+    /// Commits a snapshot, and keeps it for a retry if the store rejects it.
+    async fn commit_or_keep(
+        self: &Arc<Self>,
+        snapshot: &Arc<Snapshot>,
+        committer: &mut Committer,
+    ) -> Result<(), CommitError> {
+        let tried = committer.tried;
+        let number = committer.number;
+        let done = Box::pin(self.commit_next(snapshot, committer)).await;
+        match &done {
+            Ok(()) => committer.rejected = None,
+            Err(CommitError::Store(_)) if committer.rejected.is_none() && self.can_retry() => {
+                let due = Instant::now() + RETRY_AFTER;
+                committer.rejected =
+                    Some(RejectedSnapshot { snapshot: snapshot.clone(), due, tried, number });
+            }
+            Err(_) => {}
+        }
+        done
+    }
+
+    /// The try after the end is the last one. The other ranks of a gang do not keep their parts for a retry.
+    fn can_retry(&self) -> bool {
+        let is_alone = !self.has_peers() || self.whose.spec.is_single;
+        let status = self.folder.status.lock();
+        is_alone && status.ranks <= 1 && status.ended.is_none()
     }
 
     async fn commit_next(
@@ -382,4 +446,31 @@ fn is_glued_to_word(path: &str, number: Option<u64>) -> bool {
             && (letters.is_empty() || COUNTERS.contains(&letters.as_str()) || number <= Some(1))
     };
     !path.split(|c: char| !c.is_alphanumeric()).any(is_count)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::checkpoint_test::Rig;
+    use muster_grading::{End, Manner};
+
+    #[tokio::test]
+    async fn rejected_snapshot_is_retried_under_its_step_when_due_and_at_the_end() {
+        let killed = End { manner: Manner::Killed, signalled_ms: None };
+        for (wait, ended) in [(Duration::from_millis(10), None), (RETRY_AFTER * 60, Some(killed))] {
+            let rig = Rig::watching("*.pt");
+            rig.write("step-5.pt", "weights");
+            let snapshot = rig.saver.snapshot_now(Demand::Declared).await.unwrap().unwrap();
+            let rejected =
+                RejectedSnapshot { snapshot, due: Instant::now() + wait, tried: None, number: None };
+            let tried = Some(Address { step: 5, revision: 0 });
+            let mut committer = Committer { tried, rejected: Some(rejected), ..Committer::default() };
+            rig.saver.folder.status.lock().ended = ended;
+
+            let again = rig.saver.next_snapshot(&mut committer).await.unwrap();
+            rig.saver.commit_or_keep(&again, &mut committer).await.unwrap();
+
+            assert_eq!(rig.resume().await.unwrap().0, 5);
+        }
+    }
 }
