@@ -176,3 +176,24 @@ fn retain(part: &mut Manifest, keeps: impl Fn(&str) -> bool, is_gone: impl Fn(&s
     part.dirs.retain(|row: &DirRow| keep(used.contains(&row.path) || !ancestors(&row.path).any(&is_gone)));
     part.times = kept;
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rotation_drops_nothing_beyond_what_rank_0_has_removed() {
+        for (kept, removed, path, expected) in [
+            (["0", "2"], None, "1/model.pt", None),
+            (["2", "4"], Some("0"), "1/model.pt", None),
+            (["2", "3"], Some("1"), "1/model.pt", Some("1")),
+            // A restarted agent has not seen the earlier removals.
+            (["3", "4"], Some("2"), "1/model.pt", Some("1")),
+            (["1", "4"], Some("2"), "1/model.pt", None),
+        ] {
+            let removed: BTreeSet<String> = removed.into_iter().map(str::to_owned).collect();
+            let rotation = Rotation::of(kept.into_iter().map(|dir| (dir, true)), &removed);
+            assert_eq!(rotation.dropped(path, false), expected, "{kept:?} {removed:?}");
+        }
+    }
+}
