@@ -344,8 +344,14 @@ impl Watcher {
         }
         if is_gang {
             let is_gone = |path: &&String| !self.listing.scan.tree.contains_key(*path);
-            let gone: BTreeSet<&str> =
-                self.start.keys().chain(&self.removed).filter(is_gone).map(String::as_str).collect();
+            let gone: BTreeSet<&str> = self
+                .start
+                .keys()
+                .chain(&self.removed)
+                .chain(self.rotated.paths())
+                .filter(is_gone)
+                .map(String::as_str)
+                .collect();
             let is_outermost = |path: &&&str| !ancestors(path).skip(1).any(|above| gone.contains(above));
             notes.removed = gone.iter().filter(is_outermost).map(|path| (*path).to_owned()).collect();
         }

@@ -123,6 +123,27 @@ pub(super) struct Rotation {
     /// The steps of each name with a step, without its numbers.
     steps: BTreeMap<String, BTreeSet<u64>>,
     removed: BTreeSet<String>,
+    /// The highest removed step of each name. It stands for the earlier removals, which a look can miss.
+    #[serde(default)]
+    removed_up_to: BTreeMap<String, u64>,
+}
+
+/// The removed file with the highest step of each name. [`Rotation`] needs no more, so manifests stay small.
+#[derive(Debug, Default)]
+pub(super) struct RotatedFiles(BTreeMap<String, (u64, String)>);
+
+impl RotatedFiles {
+    pub fn on_removal(&mut self, path: &str) {
+        if let Some((name, step)) = Rotation::step_of(path, false)
+            && self.0.get(&name).is_none_or(|(highest, _)| *highest < step)
+        {
+            self.0.insert(name, (step, path.to_owned()));
+        }
+    }
+
+    pub fn paths(&self) -> impl Iterator<Item = &String> {
+        self.0.values().map(|(_, path)| path)
+    }
 }
 
 impl Rotation {
@@ -132,7 +153,12 @@ impl Rotation {
         for (name, step) in entries.filter_map(|(path, is_dir)| Self::step_of(path, is_dir)) {
             steps.entry(name).or_default().insert(step);
         }
-        Self { steps, removed: removed.clone() }
+        let mut removed_up_to: BTreeMap<String, u64> = BTreeMap::new();
+        for (name, step) in removed.iter().filter_map(|path| Self::step_of(path, true)) {
+            let highest = removed_up_to.entry(name).or_default();
+            *highest = step.max(*highest);
+        }
+        Self { steps, removed: removed.clone(), removed_up_to }
     }
 
     /// The outermost path by which an entry of another rank is gone on rank 0.
@@ -154,10 +180,11 @@ impl Rotation {
         Some((format!("{above}/{}", role_of(name)), step))
     }
 
-    /// Whether rank 0 has such a name with a later step, and not with this one.
+    /// Whether rank 0 has removed such names up to this step, and has a later one but not this one.
     fn has_passed(&self, path: &str, is_dir: bool) -> bool {
         let Some((name, step)) = Self::step_of(path, is_dir) else { return false };
-        self.steps.get(&name).is_some_and(|steps| !steps.contains(&step) && steps.last() > Some(&step))
+        self.removed_up_to.get(&name) >= Some(&step)
+            && self.steps.get(&name).is_some_and(|steps| !steps.contains(&step) && steps.last() > Some(&step))
     }
 }
 
@@ -195,5 +222,18 @@ mod tests {
             let rotation = Rotation::of(kept.into_iter().map(|dir| (dir, true)), &removed);
             assert_eq!(rotation.dropped(path, false), expected, "{kept:?} {removed:?}");
         }
+    }
+
+    #[test]
+    fn rotation_of_files_needs_only_the_highest_removed_step() {
+        let mut files = RotatedFiles::default();
+        for path in ["step-10-rank0.pt", "step-9-rank0.pt", "lock"] {
+            files.on_removal(path);
+        }
+        let removed: BTreeSet<String> = files.paths().cloned().collect();
+        assert_eq!(removed, BTreeSet::from(["step-10-rank0.pt".to_owned()]));
+        let rotation = Rotation::of(std::iter::once(("step-12-rank0.pt", false)), &removed);
+        assert!(rotation.drops("step-9-rank1.pt", false));
+        assert!(!rotation.drops("step-11-rank1.pt", false));
     }
 }

@@ -5,6 +5,7 @@ use super::identity::SaveId;
 use super::looks::Moment;
 use super::metrics::reported_step;
 use super::misplaced::SearchPace;
+use super::notes::RotatedFiles;
 use super::place::{Place, SavesRecord, Start, mark_stored};
 use super::selection::FolderListing;
 use crate::listing::{Kind, Stamp};
@@ -69,6 +70,7 @@ pub(super) struct Watcher {
     /// The files that the program has written, and the directories that it has removed.
     pub written: HashSet<String>,
     pub removed: BTreeSet<String>,
+    pub rotated: RotatedFiles,
     /// The number of looks, that of the last one with a change, and the time of the last one.
     pub looks: u64,
     pub changed: u64,
@@ -124,6 +126,7 @@ impl Watcher {
             step: None,
             written: HashSet::new(),
             removed: BTreeSet::new(),
+            rotated: RotatedFiles::default(),
             looks: 0,
             changed: 0,
             looked_ms: started_ms,
@@ -258,10 +261,16 @@ impl Watcher {
             self.written.remove(&removal.path);
         }
         let is_outermost = |path: &str| parent_of(path).is_empty() || tree.contains_key(parent_of(path));
-        let gone = old
-            .iter()
-            .filter(|(path, node)| node.is_dir() && !tree.contains_key(*path) && is_outermost(path));
-        self.removed.extend(gone.map(|(path, _)| path.clone()).filter(|_| self.place.ranks > 1));
+        if self.place.ranks > 1 {
+            for (path, node) in old.iter().filter(|(path, _)| !tree.contains_key(*path) && is_outermost(path))
+            {
+                if node.is_dir() {
+                    self.removed.insert(path.clone());
+                } else {
+                    self.rotated.on_removal(path);
+                }
+            }
+        }
         if !look.changes.is_empty() || !look.removals.is_empty() {
             self.changed = self.looks;
         }
