@@ -213,6 +213,13 @@ impl Saver {
             follower.answered = Some(address).filter(|_| is_declined).or(follower.answered);
             return is_declined;
         };
+        if is_outdated(&answer, proposal, snapshot.kind) && snapshot.doubt.is_none() {
+            // Only an offered snapshot has another owner.
+            if let Some(save) = Arc::into_inner(snapshot) {
+                self.folder.status.lock().add(save, true);
+            }
+            return false;
+        }
         follower.answered = Some(address);
         follower.has_stored_work |=
             snapshot.kind != CandidateKind::Save && snapshot.weight >= muster_grading::Weight::Rows;
@@ -356,6 +363,15 @@ impl Saver {
     }
 }
 
+/// Whether the snapshot for an answer has `found` a save that the answer did not know. That save may belong to the
+/// next one of rank 0, so the rank must decide again.
+fn is_outdated(answer: &Answer, proposal: &Proposal, found: CandidateKind) -> bool {
+    matches!(answer, Answer::Present)
+        && proposal.is_addition
+        && proposal.makes_saves
+        && found == CandidateKind::Save
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -379,5 +395,13 @@ mod tests {
         rig.saver.folder.status.lock().view.save = Some((1, SaveId::default()));
         assert!(matches!(answer(true), Answer::Decline));
         assert!(matches!(answer(false), Answer::Present));
+    }
+
+    #[test]
+    fn answer_to_an_addition_is_outdated_by_a_new_save() {
+        let addition = Proposal { is_addition: true, makes_saves: true, ..Proposal::default() };
+        assert!(is_outdated(&Answer::Present, &addition, CandidateKind::Save));
+        assert!(!is_outdated(&Answer::Present, &addition, CandidateKind::Amendment));
+        assert!(!is_outdated(&Answer::Doubtful, &addition, CandidateKind::Save));
     }
 }

@@ -144,7 +144,7 @@ impl Saver {
         let entries =
             snapshot.content.entries.iter().map(|it| (it.path.as_str(), matches!(it.kind, Kind::Dir { .. })));
         let removed = snapshot.content.notes.as_ref().map(|notes| notes.removed.clone()).unwrap_or_default();
-        let makes_saves = self.folder.status.lock().view.has_recurring_data;
+        let makes_saves = self.folder.status.lock().view.has_saved;
         let proposal = Proposal {
             step: Some(step),
             revision,

@@ -240,7 +240,9 @@ impl Saver {
         let mut snapshot = snapshot?;
         watcher.grader.taken(candidate, watcher.looked_ms);
         if candidate.kind == CandidateKind::Save && candidate.doubt.is_none() {
-            self.folder.status.lock().view.save = Some((candidate.save.serial, id));
+            let mut status = self.folder.status.lock();
+            status.view.save = Some((candidate.save.serial, id));
+            status.view.has_recurring_data = watcher.grader.habits().has_recurring_data();
         }
         if let Some(snapshot) = &mut snapshot {
             snapshot.content.habits = Some(watcher.grader.habits_with_round());
@@ -272,6 +274,7 @@ impl Saver {
             is_saving,
             save: status.view.save.take(),
             has_recurring_data: watcher.grader.habits().has_recurring_data(),
+            has_saved: watcher.grader.habits().has_save(),
             has_new_work: watcher.grader.has_new_work(),
         };
         if status.view.has_new_work != had_work || (watcher.changed == watcher.looks && self.whose.rank > 0) {

@@ -42,6 +42,8 @@ pub(super) struct FolderView {
     pub save: Option<(u64, SaveId)>,
     /// The program saves data again and again, also in earlier attempts.
     pub has_recurring_data: bool,
+    /// It has made at least one save, also in earlier attempts.
+    pub has_saved: bool,
     pub has_new_work: bool,
 }
 
