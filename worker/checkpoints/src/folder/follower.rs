@@ -57,6 +57,7 @@ struct Follower {
     told_news: Option<Instant>,
     has_stored_work: bool,
     has_warned: bool,
+    has_warned_of_lag: bool,
 }
 
 impl Saver {
@@ -83,6 +84,7 @@ impl Saver {
             }
             if is_member {
                 self.tell_rank_0(&mut follower, ended).await;
+                self.warn_of_late_part(&mut follower).await;
             }
             let proposal = if is_asked { self.proposal().await } else { None };
             let is_over = proposal.as_ref().is_some_and(|proposal| proposal.step.is_none());
@@ -155,6 +157,21 @@ impl Saver {
             && self.write_note(NEWS, &now_ms()).await
         {
             follower.told_news = Some(Instant::now());
+        }
+    }
+
+    /// Tells the user if this rank saves after all, although it has answered as one that makes no saves.
+    async fn warn_of_late_part(self: &Arc<Self>, follower: &mut Follower) {
+        let Some(skipped) = follower.skipped.as_ref().filter(|_| !follower.has_warned_of_lag) else { return };
+        let is_late = self.folder.status.lock().queue.iter().any(|it| it.id.is_part_like(skipped));
+        if is_late {
+            follower.has_warned_of_lag = true;
+            let hint = format!(
+                "warning: rank {} has begun to save later than rank 0, so an earlier checkpoint may lack its \
+                 part; raise `checkpoint.settle`, or put the rank in the names, as in `rank0.pt`",
+                self.whose.rank
+            );
+            self.tell_user(Self::hint, hint).await;
         }
     }
 

@@ -52,6 +52,11 @@ impl SaveId {
         self.counts.keys().any(|role| other.counts.contains_key(role))
     }
 
+    /// Whether it has data with the names or the step of the `other` save of another rank.
+    pub fn is_part_like(&self, other: &Self) -> bool {
+        self.has_data && (self.shares_role(other) || (self.told.is_some() && self.told == other.told))
+    }
+
     /// Whether this save is before or after the `other` one of another rank.
     pub fn compare(&self, other: &Self, settle_ms: u64) -> Ordering {
         if let (Some(own), Some(other)) = (self.told, other.told) {
@@ -102,5 +107,18 @@ mod tests {
         ] {
             assert_eq!(own.compare(&first, 1_000), expected, "{own:?} {first:?}");
         }
+    }
+
+    #[test]
+    fn late_part_is_recognized_by_its_names_or_its_step() {
+        let save = |role: &str, told: Option<u64>| SaveId {
+            told,
+            counts: BTreeMap::from([(role.to_owned(), 1)]),
+            has_data: true,
+            ..SaveId::default()
+        };
+        assert!(save("model_#.pt", None).is_part_like(&save("model_#.pt", None)));
+        assert!(save("step-#/a.pt", Some(5)).is_part_like(&save("step-#/b.pt", Some(5))));
+        assert!(!save("cache.npy", None).is_part_like(&save("model.pt", None)));
     }
 }
