@@ -75,6 +75,9 @@ pub(super) struct Leader {
     is_alone: bool,
     /// The last value of [`NEWS`].
     news: Option<i64>,
+    /// When the snapshot was made that is stored without the other ranks. Its doubt changes the manifest, so it
+    /// may need a second address, which must not be proposed again.
+    unpaired: Option<Instant>,
 }
 
 /// Whether the other ranks make saves.
@@ -114,7 +117,7 @@ impl Saver {
         if !leader.is_alone && self.has_failed.load(Relaxed) {
             leader.is_alone = is_silent(self.others(Duration::ZERO).await);
         }
-        if !leader.is_alone {
+        if !leader.is_alone && leader.unpaired != Some(snapshot.made) {
             let done = tokio::select! {
                 done = self.commit_snapshot(snapshot, content.clone(), placement, false) => done,
                 why = self.propose(snapshot, placement) => Err(CommitError::Refused(why.to_owned())),
@@ -125,17 +128,24 @@ impl Saver {
             let is_ending = self.stopped.lock().is_some() || self.unwatched.is_cancelled();
             let others = self.others(if is_ending { PAUSE_MAX } else { Duration::ZERO }).await;
             leader.is_alone = is_silent(others);
-            // A rank that has died before its first write may have had a part. The work of rank 0 is kept anyway.
-            let is_last_chance =
-                others == Others::Unknown && self.unwatched.is_cancelled() && self.rules().saves_are_graded();
-            if !leader.is_alone && !is_last_chance {
+            if !leader.is_alone && !self.is_last_chance(snapshot.kind, others) {
                 return done;
             }
-            if !leader.is_alone {
-                content.doubt = Some(Doubt { kind: DoubtKind::Ranks, file: snapshot.save.name.clone() });
-            }
+        }
+        if !leader.is_alone {
+            leader.unpaired = Some(snapshot.made);
+            content.doubt = Some(Doubt { kind: DoubtKind::Ranks, file: snapshot.save.name.clone() });
         }
         self.commit_snapshot(snapshot, content, placement, true).await
+    }
+
+    /// Whether a snapshot that the gang has refused is stored without the other ranks, as doubtful.
+    fn is_last_chance(&self, kind: CandidateKind, others: Others) -> bool {
+        // The log accepts no parts after such a commit, so no other snapshot may be waiting.
+        let is_last_save = kind == CandidateKind::Save && self.folder.status.lock().queue.is_empty();
+        // A rank that has died before its first write may have had a part. A failed rank 0 cannot wait for parts.
+        let gets_no_parts = others == Others::Unknown || (is_last_save && self.has_failed.load(Relaxed));
+        gets_no_parts && self.unwatched.is_cancelled() && self.rules().saves_are_graded()
     }
 
     /// Proposes a snapshot. Returns why it cannot become a checkpoint, if that is so.
@@ -259,5 +269,21 @@ fn why_declined(id: &SaveId) -> &'static str {
     } else {
         "another rank of the gang has not made the same save; if the ranks save at different times, put the \
          step in the names, as in `step-500`"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::checkpoint_test::Rig;
+
+    #[tokio::test]
+    async fn last_save_of_a_failed_rank_0_is_stored_without_the_others() {
+        let rig = Rig::watching("*");
+        rig.saver.unwatched.cancel();
+        assert!(!rig.saver.is_last_chance(CandidateKind::Save, Others::Saving));
+        rig.saver.set_failed();
+        assert!(rig.saver.is_last_chance(CandidateKind::Save, Others::Saving));
+        assert!(!rig.saver.is_last_chance(CandidateKind::Amendment, Others::Saving));
     }
 }
