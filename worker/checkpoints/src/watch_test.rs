@@ -244,6 +244,22 @@ async fn watched_copy_of_a_file_is_resumed_but_not_uploaded() {
 }
 
 #[tokio::test]
+async fn done_beside_watched_directories_completes_their_saves() {
+    // `step-2.done` is larger than the weights, so it gives the save its name.
+    for (done, names) in [("DONE", ["DONE", "DONE"]), ("*.done", ["step-1.done", "step-2.done"])] {
+        let top = Arc::new(tempfile::tempdir().unwrap());
+        fs::create_dir(top.path().join("ckpt")).unwrap();
+        let spec = CheckpointSpec { done: Some(done.into()), ..spec("step-*") };
+        let rig = Rig::with(spec, top, Arc::default(), TOKEN, None);
+        rig.saver.watch();
+        rig.save(&[("step-1/w.bin", "one"), (names[0], "1")]).await;
+        rig.save(&[("step-2/w.bin", "two"), (names[1], "step 2")]).await;
+        assert_eq!(rig.grades(), [(1, None), (2, None)], "{done}");
+        assert_eq!(rig.resume().await.unwrap(), (2, files(&[("w.bin", "two")])), "{done}");
+    }
+}
+
+#[tokio::test]
 async fn watched_directory_itself_is_one_checkpoint() {
     let rig = running(".");
     rig.save(&[("model.pt", "m"), ("tokenizer/vocab", "v")]).await;

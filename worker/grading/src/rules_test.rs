@@ -265,3 +265,29 @@ fn end_directly_after_a_snapshot_stores_a_mapped_file_again() {
     run.grader.taken(&due[0], run.now_ms);
     assert_eq!(run.end(Manner::Killed), [PROGRESS]);
 }
+
+#[test]
+fn work_that_goes_on_without_a_file_that_was_written_once_is_progress() {
+    let lacking = (CandidateKind::Amendment, Some(DoubtKind::Lacks));
+    for name in ["results.jsonl", "study.db"] {
+        for (saves, pause_ms, expected) in [(1, 2_000, PROGRESS), (1, 200, lacking), (2, 2_000, lacking)] {
+            let mut run = Run::new(None);
+            for _ in 0..saves {
+                run.write("input.bin", SIZE).pass(3_000);
+            }
+            run.remove("input.bin").pass(pause_ms);
+            assert_eq!(run.write(name, 50).end(Manner::Killed), [expected], "{name} {saves} {pause_ms}");
+        }
+    }
+}
+
+#[test]
+fn log_amends_a_save_at_the_pace_and_delays_no_row() {
+    for name in ["results.out", "wandb/run/files.bin"] {
+        let mut run = Run::new(None);
+        run.save_pair();
+        assert_eq!(run.write(name, 50).pass(20_000), [], "{name}");
+        assert_eq!(run.pass(10_000), [AMENDMENT], "{name}");
+        assert_eq!(run.write("history.csv", 30).pass(2_000), [AMENDMENT], "{name}");
+    }
+}
