@@ -122,6 +122,12 @@ impl Grader {
             round.followers.insert(file.role.clone());
         }
         self.additions.add(path, file.size, weight, at_ms);
+        // Another busy file may be a slow save that replaces the removed one.
+        let is_work = weight >= Weight::Rows && file.class.is_busy();
+        if is_work && self.outlives_only_save(at_ms) {
+            self.forget_save();
+            self.additions.has_loss = true;
+        }
     }
 
     /// A file that a snapshot may have is gone. `was_there`: it is from before this attempt.
@@ -130,6 +136,9 @@ impl Grader {
         let is_slight = matches!(self.settings.class_of(path), FileClass::Log | FileClass::Description);
         let has_work = removal.size > 0 && !is_slight && !is_scratch_of_database(path);
         self.last.on_loss(path, was_there && has_work);
+        if self.last.lost.as_deref() == Some(path) {
+            self.last.removed_ms = Some(now_ms);
+        }
         self.additions.has_loss |= has_work;
         if self.settings.scope == Scope::Folder {
             self.additions.add(path, 0, Weight::Report, now_ms);

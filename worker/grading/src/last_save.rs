@@ -2,7 +2,7 @@
 
 use super::candidates::Additions;
 use super::rounds::Round;
-use super::{Candidate, CandidateKind, Grader, SaveFacts};
+use super::{Candidate, CandidateKind, Grader, SaveFacts, Scope};
 use crate::names::FileClass;
 use std::collections::BTreeSet;
 
@@ -20,6 +20,8 @@ pub(crate) struct LastSave {
     needed: BTreeSet<String>,
     /// One of them that the program has removed or overwritten.
     pub lost: Option<String>,
+    /// When the program has removed that file.
+    pub removed_ms: Option<i64>,
     pub is_amended: bool,
 }
 
@@ -31,6 +33,7 @@ impl LastSave {
             since_ms: started_ms,
             needed: BTreeSet::new(),
             lost: None,
+            removed_ms: None,
             is_amended: false,
         }
     }
@@ -110,8 +113,27 @@ impl Grader {
             since_ms,
             needed,
             lost: None,
+            removed_ms: None,
             is_amended: false,
         };
+    }
+
+    /// Whether work at this time shows that the last save was none, but for example an input: the program has written
+    /// it once, has removed it, and has begun no other one within `settle`.
+    pub(crate) fn outlives_only_save(&self, at_ms: i64) -> bool {
+        let is_only_save =
+            self.habits.has_save() && self.habits.main.as_ref().is_some_and(|main| !main.is_recurring);
+        let is_gone = self.last.lost.is_some()
+            && self.last.removed_ms.is_some_and(|removed_ms| at_ms - removed_ms >= self.settings.settle_ms);
+        self.settings.scope == Scope::Folder && is_only_save && is_gone && !self.has_round()
+    }
+
+    /// From now on, the program counts as one without saves.
+    pub(crate) fn forget_save(&mut self) {
+        self.habits.main = None;
+        self.last.needed.clear();
+        self.last.lost = None;
+        self.last.removed_ms = None;
     }
 
     /// The newest complete save of this attempt.
