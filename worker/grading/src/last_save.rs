@@ -2,7 +2,7 @@
 
 use super::candidates::Additions;
 use super::rounds::Round;
-use super::{Candidate, CandidateKind, Grader, SaveFacts, Scope};
+use super::{Candidate, CandidateKind, Grader, SaveFacts, Scope, Weight};
 use crate::names::FileClass;
 use std::collections::BTreeSet;
 
@@ -82,7 +82,7 @@ impl Grader {
         }
         match (candidate.kind, round) {
             (CandidateKind::Save, Some(round)) => self.on_save(&round, &candidate.save, is_current),
-            (CandidateKind::Amendment, _) => self.last.is_amended = true,
+            (CandidateKind::Amendment, _) => self.last.is_amended |= candidate.weight > Weight::Log,
             _ => {
                 self.habits.has_progress |= candidate.doubt.is_none();
                 self.last.facts = candidate.save.clone();

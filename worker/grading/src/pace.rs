@@ -3,7 +3,7 @@
 
 use super::evidence::QUIET_MS;
 use super::files::Closing;
-use super::{Candidate, CandidateKind, Grader, Weight};
+use super::{Candidate, CandidateKind, Grader, Scope, Weight};
 use muster_model::training::grade::DoubtKind;
 
 /// The time between two snapshots for rows and other additions, ms.
@@ -56,11 +56,18 @@ impl Grader {
             (CandidateKind::Progress, None) => {
                 has_waited(PACE_MS.min(settle_ms.saturating_mul(ROWS_SETTLES)))
             }
-            (CandidateKind::Amendment, None) if weight == Weight::Log => false,
+            (CandidateKind::Amendment, None) if weight == Weight::Log => {
+                self.has_save_to_amend() && now_ms - since_ms >= settle_ms && has_waited(PACE_MS)
+            }
             (CandidateKind::Amendment, None) => {
                 now_ms - since_ms >= settle_ms && has_waited(if self.last.is_amended { PACE_MS } else { 0 })
             }
         }
+    }
+
+    /// Whether the folder has the files of the last checkpoint. With `watch` alone, a resumed one is elsewhere.
+    fn has_save_to_amend(&self) -> bool {
+        self.settings.scope == Scope::Folder || self.last_save().is_some()
     }
 
     /// Whether the program is making a save that can be complete by `until_ms`, so that a stop should wait.
