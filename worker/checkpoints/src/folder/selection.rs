@@ -42,7 +42,7 @@ impl FolderListing {
     }
 
     /// What matches in the checkpoint directory `dir` of the attempt in `root`. The file of `done` belongs to the
-    /// matching files, whatever its name.
+    /// matching files, whatever its name. Beside matching directories, only the grader needs it.
     pub fn matching(
         mut scan: Scan,
         pattern: &Pattern,
@@ -55,9 +55,12 @@ impl FolderListing {
         let units =
             if pattern.is_whole() { BTreeSet::from([String::new()]) } else { outermost(dirs.map(|it| it.0)) };
         let is_match = |(path, node): &(String, Node)| {
+            if !node.is_dir() && done.is_some_and(|done| done.is_match(path)) {
+                return true;
+            }
             // A file next to the directories is a log or a list.
             if units.is_empty() {
-                !node.is_dir() && (pattern.selects(path) || done.is_some_and(|done| done.is_match(path)))
+                !node.is_dir() && pattern.selects(path)
             } else {
                 unit_of(&units, path).is_some()
             }
@@ -122,7 +125,7 @@ impl FolderListing {
 
     /// The matching directories or files of that save.
     pub fn tops(&self, candidate: &Candidate, grader: &Grader, top: &Path) -> BTreeSet<&str> {
-        let Some(newest) = unit_of(&self.units, &candidate.save.name) else {
+        let Some(newest) = self.unit_of_save(candidate, grader) else {
             return self.newest_files(candidate, grader, top);
         };
         let number = number_of(newest);
@@ -130,6 +133,24 @@ impl FolderListing {
             number_of(unit) == number && (number.is_none() || parent_of(unit) == parent_of(newest))
         };
         self.units.iter().filter(is_sibling).map(String::as_str).collect()
+    }
+
+    /// The matching directory of a save. A file of `done` outside of them stands for the one that was written last.
+    fn unit_of_save(&self, candidate: &Candidate, grader: &Grader) -> Option<&str> {
+        let name = &candidate.save.name;
+        let named = unit_of(&self.units, name);
+        if named.is_some() || !self.scan.tree.contains_key(name) {
+            return named;
+        }
+        let files = self
+            .scan
+            .tree
+            .iter()
+            .filter(|(path, node)| !node.is_dir() && !candidate.left_out.contains(*path));
+        let written = files.filter_map(|(path, node)| {
+            Some((grader.round_of(path), node.changed, unit_of(&self.units, path)?))
+        });
+        written.max().map(|(_, _, unit)| unit)
     }
 
     /// The files of the save, and beside them the newest of each other series.
