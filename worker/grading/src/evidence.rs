@@ -268,6 +268,16 @@ impl Grader {
         })
     }
 
+    /// What a save lacks that is complete only by the exit code. The program may have saved less on purpose, or a
+    /// script may have hidden its failure. No observer can tell which.
+    #[must_use]
+    pub fn gap_at_exit(&self) -> Option<Doubt> {
+        let round =
+            self.round.as_ref().filter(|round| !round.is_declared && self.is_declared_by_end(round))?;
+        let is_last_save = round.is_taken && round.serial == self.last.round;
+        self.gap(&self.compare(round)).filter(|gap| is_last_save && gap.kind == DoubtKind::Lacks)
+    }
+
     /// Whether a round that lacks nothing was complete when the task ended, although it had not rested.
     fn is_complete_at(&self, end: End, compared: &Comparison<'_>, quiet_ms: i64) -> bool {
         let round = compared.round;

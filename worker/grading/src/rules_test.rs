@@ -291,3 +291,18 @@ fn log_amends_a_save_at_the_pace_and_delays_no_row() {
         assert_eq!(run.write("history.csv", 30).pass(2_000), [AMENDMENT], "{name}");
     }
 }
+
+#[test]
+fn gap_at_exit_names_the_file_that_the_last_save_lacks() {
+    for (names, expected) in
+        [(&["model.bin"][..], Some("optimizer.bin")), (&["model.bin", "optimizer.bin"], None)]
+    {
+        let mut run = Run::new(None);
+        run.save_pair();
+        for name in names {
+            run.write(name, SIZE / 2);
+        }
+        assert_eq!(run.end(Manner::Finished), [SAVE]);
+        assert_eq!(run.grader.gap_at_exit().map(|gap| gap.file).as_deref(), expected);
+    }
+}

@@ -115,6 +115,7 @@ impl Saver {
         taken?;
         if watcher.has_ended {
             self.note_last_state(watcher);
+            self.folder.status.lock().gap_at_exit = watcher.grader.gap_at_exit().filter(|_| !is_own);
         } else {
             self.look_for_obstacles(watcher);
         }
@@ -122,6 +123,15 @@ impl Saver {
             now_ms() - watcher.grader.changed_ms() < ACTIVE_MS || watcher.changed == watcher.looks;
         let pause = took * if is_active { REST_IN_SAVES } else { REST };
         Ok(pause.max(if watcher.place.is_shared { shared_pause } else { EVERY }))
+    }
+
+    /// What the log of the ended task should say about a last save with fewer files than usual.
+    pub fn gap_note(&self) -> Option<String> {
+        let gap = self.folder.status.lock().gap_at_exit.clone()?;
+        Some(format!(
+            "the last save counts as complete because of the exit code, although {gap}; if a script has hidden a \
+             failure of the program, use an earlier checkpoint, and set `strict: true` or `checkpoint.done`"
+        ))
     }
 
     /// Lets the watcher look. After its first look, the restored files are known to be in the store.

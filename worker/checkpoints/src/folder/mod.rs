@@ -98,6 +98,8 @@ struct Status {
     unsaved: Option<reason::UnsavedWork>,
     last_state: Option<reason::UnsavedWork>,
     no_save: Option<reason::UnsavedWork>,
+    /// What the last save lacks, if only the exit code has made it complete.
+    gap_at_exit: Option<Doubt>,
     stop: Option<stopping::PendingStop>,
     /// How the last process has ended, after the last look.
     ended: Option<End>,

@@ -151,7 +151,8 @@ pub(super) fn last_of(local: &Local, exit: &Exit) -> impl Future<Output = ()> + 
         } else {
             saver.why_late()
         };
-        let lines = saver.take_resume_note().into_iter().chain(saver.lacks()).chain(why);
+        let lines =
+            saver.take_resume_note().into_iter().chain(saver.lacks()).chain(saver.gap_note()).chain(why);
         let lines: Vec<String> = lines.map(|line| format!("[muster] {line}")).collect();
         if !lines.is_empty() {
             let append = move || logs::append(&log.path, log.cap, &lines.join("\n"));
