@@ -56,9 +56,9 @@ struct Worker {
 }
 
 impl Worker {
-    fn new(style: Style, plant: Option<SavePlant>) -> Self {
+    fn new(style: Style, scope: Scope, plant: Option<SavePlant>) -> Self {
         let done = Pattern::new("step-*/DONE", None).ok().filter(|_| style == Style::Declared);
-        let settings = Settings { settle_ms: SETTLE_MS, scope: Scope::Folder, watch: None, done, rank: 0 };
+        let settings = Settings { settle_ms: SETTLE_MS, scope, watch: watch_of(style, scope), done, rank: 0 };
         let grader = Grader::new(settings, Habits::default(), 0);
         Self { style, plant, grader, seen: Folder::new(), newest: Folder::new(), complete: 0, fault: None }
     }
@@ -155,14 +155,42 @@ fn due_save(timeline: &Timeline, style: Style, stop: Stop, now_ms: i64) -> u64 {
     if style == Style::Tiny && due < 3 { 0 } else { due }
 }
 
-/// Plays the program of this seed, and returns the first violation.
+/// The pattern that a user would give this program as `checkpoint.watch`. `None` with `checkpoint.dir`.
+fn watch_of(style: Style, scope: Scope) -> Option<Pattern> {
+    let text = match style {
+        Style::Overwrite | Style::Rename => "model.bin",
+        Style::Pair | Style::WarmUp | Style::Hang | Style::Tiny => "*.bin",
+        Style::Directories | Style::Declared => "step-*",
+        Style::Status | Style::Buffer | Style::Table | Style::Rows => ".",
+    };
+    Pattern::new(text, None).ok().filter(|_| scope != Scope::Folder)
+}
+
+/// A gang with `watch` needs a step in each name.
+fn scopes_of(style: Style) -> &'static [Scope] {
+    match style {
+        Style::Directories | Style::Declared => &[Scope::Folder, Scope::Matches, Scope::MatchesOfGang],
+        _ => &[Scope::Folder, Scope::Matches],
+    }
+}
+
+/// Plays the program of this seed with `dir` and with `watch`, and returns the first violation.
 #[must_use]
 pub fn check(seed: u64, plant: Option<SavePlant>) -> Option<String> {
-    let mut rng = Rng::new(seed, "saves");
     let style = STYLES[(seed % STYLES.len() as u64) as usize];
-    let timeline = style.play(&mut rng);
+    scopes_of(style).iter().find_map(|scope| check_scope(seed, style, *scope, plant))
+}
+
+fn check_scope(seed: u64, style: Style, scope: Scope, plant: Option<SavePlant>) -> Option<String> {
+    let mut rng = Rng::new(seed, "saves");
+    let mut timeline = style.play(&mut rng);
+    if let Some(watch) = watch_of(style, scope) {
+        for (_, folder) in &mut timeline.states {
+            folder.retain(|path, _| watch.covers(path));
+        }
+    }
     let late_permille = rng.pick(&[0, 0, 50, 400]);
-    let mut worker = Worker::new(style, plant);
+    let mut worker = Worker::new(style, scope, plant);
     let mut look_ms = 0;
     let ends = timeline.states.iter().skip(1).map(|(at_ms, _)| *at_ms).chain([timeline.end_ms]);
     for ((begin_ms, folder), end_ms) in
@@ -177,7 +205,7 @@ pub fn check(seed: u64, plant: Option<SavePlant>) -> Option<String> {
                 let due = if late_permille == 0 { due_save(&timeline, style, stop, stop_ms) } else { 0 };
                 if let Some(fault) = worker.clone().after_stop(stop, folder, stop_ms, due) {
                     return Some(format!(
-                        "I8: {style:?} with {late_permille} ‰ late looks, {stop:?} at {stop_ms} ms: {fault}"
+                        "I8: {style:?} in {scope:?} with {late_permille} ‰ late looks, {stop:?} at {stop_ms} ms: {fault}"
                     ));
                 }
                 continue;
