@@ -105,8 +105,10 @@ report "start a background loop with muster_proto::supervise, or give the reason
 
 # 8. The list of stored tags only grows: each line that the history has ever had is still there.
 tags=core/format/tags.txt
+# Two branches took tag 10 at once, so these fields got the next tags at their merge. No release has the lines.
+renumbered=$'Verdicts 10 end: Option<Box<EndVerdict>>\nVerdicts 11 exited: Option<Tick>'
 report "restore these lines of $tags; its head explains how to record a change" "$(
-    git log --format= --patch -- $tags | sed -nE 's/^\+([^+#].*)/\1/p' | grep -vxFf $tags
+    git log --format= --patch -- $tags | sed -nE 's/^\+([^+#].*)/\1/p' | grep -vxFf $tags | grep -vxF "$renumbered"
 )"
 # 9. The gate does not run `cargo test --doc`, which would visit 49 crates and find no example.
 # shellcheck disable=SC2016  # the backticks are part of the pattern
