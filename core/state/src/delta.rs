@@ -222,7 +222,8 @@ impl State {
         for (job, tasks) in &changes.reread {
             tasks.iter().for_each(|no| self.task_delta(*job, TaskNo(no), &mut delta));
         }
-        delta.groups.extend(changes.groups.iter().filter_map(|id| self.group_delta(*id)));
+        let working = self.starved_groups_with_progress(&changes.keys);
+        delta.groups.extend(changes.groups.union(&working).filter_map(|id| self.group_delta(*id)));
         for at in &changes.returned {
             let not_before = self
                 .job(at.job)

@@ -16,6 +16,7 @@ use muster_model::ids::{IndexRef, TaskNo};
 use muster_model::jobs::attempt::{Attempt, Cause, RankState, StopReason};
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::job::{IndexState, TaskOutcome};
+use muster_model::row_key::Key;
 use muster_model::time::{Stamp, Tick};
 use muster_model::training::group::{GroupId, Peer, PeerEndKind, PeerMemory, PeerState, TaskGroup};
 use muster_model::training::lineage::saves;
@@ -235,6 +236,29 @@ impl State {
         let overdue_at =
             |attempt: &Attempt| self.save_overdue_at(attempt).or_else(|| step_overdue_at(attempt));
         Some(others.filter_map(overdue_at).fold(since, Tick::max))
+    }
+
+    /// The groups whose [`Self::starved_since`] these changes may have postponed, by a save or by steps. With the
+    /// old time, the leader would announce a deadlock of a group that works.
+    pub(crate) fn starved_groups_with_progress(&self, keys: &[Key]) -> BTreeSet<GroupId> {
+        let mut groups: BTreeSet<GroupId> =
+            keys.iter().filter_map(|key| self.group_with_progress(key)).collect();
+        groups.retain(|id| {
+            let job = self.job(id.job);
+            job.and_then(|job| self.starved_since(job, job.spec.groups.get(id.number as usize)?)).is_some()
+        });
+        groups
+    }
+
+    /// The group of a task outside of `replace`, if the row has its checkpoints or its steps.
+    fn group_with_progress(&self, key: &Key) -> Option<GroupId> {
+        let at = match key {
+            Key::Checkpoints(at) => *at,
+            Key::Live(token) => self.attempt(*token).filter(|it| it.verdicts.pace.is_some())?.at,
+            _ => return None,
+        };
+        let role = self.job(at.job)?.spec.role_of(at.task).filter(|role| !role.is_replaced)?;
+        Some(GroupId { job: at.job, number: role.number })
     }
 
     /// When the owner of a starved group was told of its deadlock. The state remembers that request for a day.

@@ -97,7 +97,7 @@ impl Apply<'_> {
                 .and_then(|job| self.state.starved_since(job, job.spec.group_of(at.task)?));
             since.is_some_and(|since| since.plus(STARVED_MS) <= self.stamp.tick)
         };
-        // The leader learns only here that a starved group has saved, or is on hold.
+        // The leader learns only here that a starved group is on hold.
         if !is_starved(at) {
             self.mark_group(at);
             return 0;
