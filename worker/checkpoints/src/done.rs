@@ -1,14 +1,18 @@
 //! Finds the newest file of a restored checkpoint that matches `checkpoint.done`, for `$MUSTER_RESUME_SAVE`.
 //! Out of scope: the decision when a save is complete.
 
-use muster_grading::names::Pattern;
+use muster_grading::names::{Pattern, told_step};
 use muster_model::jobs::job_spec::CheckpointSpec;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 use walkdir::WalkDir;
 
 /// The matching file that was modified last. `restored` is the directory of `$MUSTER_RESUME_FROM`. Blocks.
+///
+/// A rank that writes such files itself gets its own, and not a `foreign` one with the state of another rank.
 #[must_use]
-pub fn newest_done(restored: &Path, spec: &CheckpointSpec) -> Option<PathBuf> {
+pub fn newest_done(restored: &Path, spec: &CheckpointSpec, foreign: &BTreeSet<PathBuf>) -> Option<PathBuf> {
     let patterns = patterns(spec.done.as_deref()?, spec.dir.as_deref());
     let depth = patterns.iter().map(|pattern| depth_of(pattern.text())).max()?;
     let is_done = |path: &Path| {
@@ -18,10 +22,19 @@ pub fn newest_done(restored: &Path, spec: &CheckpointSpec) -> Option<PathBuf> {
     // The program could not load a save whose files cannot be listed either.
     let entries = WalkDir::new(restored).min_depth(1).max_depth(depth).into_iter().flatten();
     let files = entries.filter(|entry| !entry.file_type().is_dir() && is_done(entry.path()));
-    let dated = files.filter_map(|file| Some((file.metadata().ok()?.modified().ok()?, file.into_path())));
+    let mut dated: Vec<(SystemTime, PathBuf)> =
+        files.filter_map(|file| Some((file.metadata().ok()?.modified().ok()?, file.into_path()))).collect();
     // Of two files with the same time, `step-10` comes after `step-9`.
-    let newest = dated.max_by_key(|(modified, path)| (*modified, path.as_os_str().len(), path.clone()));
-    newest.map(|(_, path)| path)
+    dated.sort_by_cached_key(|(modified, path)| (*modified, path.as_os_str().len(), path.clone()));
+    let (_, newest) = dated.last()?;
+    let own = dated.iter().map(|(_, path)| path).rfind(|path| !foreign.contains(*path));
+    // In some programs, the rank that finishes last writes the file for all.
+    let current = own.filter(|own| step_of(own, restored) >= step_of(newest, restored));
+    Some(current.unwrap_or(newest).clone())
+}
+
+fn step_of(file: &Path, restored: &Path) -> Option<u64> {
+    told_step(file.strip_prefix(restored).ok()?.to_str()?).map(|(_, step)| step)
 }
 
 /// The forms of the pattern for paths in the restored directory. Without `dir`, the restored copy lacks the
@@ -66,7 +79,7 @@ mod tests {
                 ..CheckpointSpec::default()
             };
             let expected = expected.map(|name| restored.path().join(name));
-            assert_eq!(newest_done(restored.path(), &spec), expected, "{dir:?}, {done}");
+            assert_eq!(newest_done(restored.path(), &spec, &BTreeSet::new()), expected, "{dir:?}, {done}");
         }
     }
 }

@@ -191,7 +191,7 @@ impl Preparer {
         .await?;
         // A rank may lack the file of `done` in its own part, if only rank 0 writes it.
         let restored = files.resume.iter().map(|(own, _)| own).chain(&files.resume_all).cloned().collect();
-        files.resume_save = Box::pin(self.newest_save(order, restored, cancel)).await?;
+        files.resume_save = Box::pin(self.newest_save(order, &dirs, restored, cancel)).await?;
         self.announce_command(order, &dirs, files.resume.is_some() && files.resume_save.is_none())?;
         if files.resume.is_some() && folder.is_none() {
             mark_resumed(&dirs).await.map_err(|e| refused("its directories", e))?;

@@ -4,12 +4,15 @@
 use super::prepare::{Preparer, refused};
 use crate::shim::client::{AttemptDirs, logs};
 use muster_agent::StartOrder;
+use muster_checkpoints::folder::foreign_files;
 use muster_checkpoints::newest_done;
 use muster_isolation::with_rights;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::job_spec::Run;
 use muster_model::workers::instruction::LaunchOrder;
 use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::io;
 use std::path::PathBuf;
 use tokio_util::sync::CancellationToken;
 
@@ -39,6 +42,7 @@ impl Preparer {
     pub(super) async fn newest_save(
         &self,
         order: &StartOrder,
+        dirs: &AttemptDirs,
         restored: Vec<PathBuf>,
         cancel: &CancellationToken,
     ) -> Result<Option<PathBuf>, Outcome> {
@@ -47,14 +51,18 @@ impl Preparer {
         }
         let spec = order.launch.checkpoint.clone();
         let account = self.account(order)?;
-        let search = move || restored.iter().find_map(|dir| newest_done(dir, &spec));
-        // A shared folder can be closed to the worker, and can have files that the task may not see.
-        let searched = tokio::task::spawn_blocking(move || match &account {
-            Some(account) => with_rights(account, search),
-            None => search(),
+        let root = dirs.root.clone();
+        let searched = tokio::task::spawn_blocking(move || -> io::Result<Option<PathBuf>> {
+            let foreign = if spec.dir.is_some() { foreign_files(&root)? } else { BTreeSet::new() };
+            let search = || restored.iter().find_map(|dir| newest_done(dir, &spec, &foreign));
+            // A shared folder can be closed to the worker, and can have files that the task may not see.
+            Ok(match &account {
+                Some(account) => with_rights(account, search),
+                None => search(),
+            })
         });
         let found = cancel.run_until_cancelled(searched).await.ok_or(Outcome::Fenced)?;
-        found.map_err(|error| refused("$MUSTER_RESUME_SAVE", std::io::Error::other(error)))
+        found.map_err(io::Error::other).flatten().map_err(|error| refused("$MUSTER_RESUME_SAVE", error))
     }
 
     /// Says in the log of the attempt that it does not run `run`, and if it `lacks_save` although it has resumed.

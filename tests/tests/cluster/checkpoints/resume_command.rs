@@ -29,16 +29,19 @@ tasks:
         echo "rank $MUSTER_RANK starts {{ params.word }} with $(cat "$MUSTER_RESUME_SAVE") in $-"
 "#;
 
+fn requeue_after_a_checkpoint(cluster: &Cluster, id: &str) {
+    until("the first checkpoint", SOON, || {
+        let listed = cluster.cli.run(&["checkpoint", "list", id]).stdout;
+        listed.contains(".t#1").then_some(()).ok_or_else(|| cluster.logs())
+    });
+    let _ = cluster.cli.run(&["requeue", id]).ok();
+}
+
 #[test]
 fn resume_command_runs_on_each_rank_with_the_newest_save() {
     let cluster = Cluster::start(1, 2, &["--cpus", "2"]);
     let job = cluster.submit(&cluster.file("job.yaml", JOB));
-    let id = job.to_string();
-    until("the first checkpoint", SOON, || {
-        let listed = cluster.cli.run(&["checkpoint", "list", &id]).stdout;
-        listed.contains(".t#1").then_some(()).ok_or_else(|| cluster.logs())
-    });
-    let _ = cluster.cli.run(&["requeue", &id]).ok();
+    requeue_after_a_checkpoint(&cluster, &job.to_string());
 
     let doc = cluster.finished(job, SOON);
 
@@ -57,4 +60,28 @@ fn resume_command_runs_on_each_rank_with_the_newest_save() {
     }
     let shown = cluster.cli.run(&["show", &format!("{job}.t")]).stdout;
     assert!(shown.contains("with a restored save, run\n  set -u\n"), "{shown}");
+}
+
+const SAVE_PER_RANK: &str = r#"
+tasks:
+  t:
+    workers: 2
+    run: mkdir -p out; echo "$MUSTER_RANK" > "out/step-7-rank$MUSTER_RANK.bin"; exec sleep 600
+    checkpoint:
+      dir: out
+      settle: 300ms
+      grace: 1s
+      done: "step-*.bin"
+      resume: test "$(cat "$MUSTER_RESUME_SAVE")" = "$MUSTER_RANK"
+"#;
+
+#[test]
+fn resume_save_is_the_own_file_of_each_rank() {
+    let cluster = Cluster::start(1, 2, &["--cpus", "2"]);
+    let job = cluster.submit(&cluster.file("job.yaml", SAVE_PER_RANK));
+    requeue_after_a_checkpoint(&cluster, &job.to_string());
+
+    let doc = cluster.finished(job, SOON);
+
+    assert_eq!(doc["state"], "succeeded", "{doc:#}");
 }

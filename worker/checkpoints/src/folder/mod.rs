@@ -30,7 +30,7 @@ mod selection;
 mod stopping;
 mod watcher;
 
-pub use place::{RECORDS, User, committed_files, restored_files, stored};
+pub use place::{RECORDS, User, committed_files, foreign_files, restored_files, stored};
 
 use crate::saver::Saver;
 use crate::snapshot::scan::{ms_of, now_ms};

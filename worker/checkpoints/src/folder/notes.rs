@@ -80,6 +80,18 @@ fn paths(part: &Manifest) -> impl Iterator<Item = &str> {
     part.files.iter().map(|row| row.path.as_str()).chain(links)
 }
 
+/// The files of the merged folder that this rank has not written.
+pub(super) fn written_by_others(parts: &[Manifest], rank: usize) -> BTreeSet<String> {
+    let mut own: HashSet<&str> = parts.get(rank).into_iter().flat_map(paths).collect();
+    // The part of rank 0 also has its copies of the others' files.
+    if let Some(notes) = parts.first().and_then(|part| part.folder.as_ref()).filter(|_| rank == 0) {
+        for copy in parts[1..].iter().flat_map(paths).filter(|path| notes.inherited.contains(*path)) {
+            own.remove(copy);
+        }
+    }
+    parts.iter().flat_map(paths).filter(|path| !own.contains(path)).map(str::to_owned).collect()
+}
+
 /// Removes from the parts of a folder what a shared file system would not have any more. Returns the notes
 /// of the merged folder, or `None` if the parts are not of a folder.
 pub(crate) fn drop_stale(parts: &mut [Manifest]) -> Option<FolderNotes> {

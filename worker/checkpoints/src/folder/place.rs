@@ -67,6 +67,9 @@ pub(crate) struct Start {
     pub entries: BTreeMap<String, Option<Stamp>>,
     /// The files that this rank has written in earlier attempts. Rank 0 stores all, and has none here.
     pub own: BTreeSet<String>,
+    /// With `checkpoint.done`: the restored files that only other ranks have written.
+    #[serde(default)]
+    pub foreign: BTreeSet<String>,
 }
 
 impl Start {
@@ -81,7 +84,7 @@ impl Start {
         }
         // Each rank commits by itself.
         let place = Place { path: whose.dir.clone(), is_shared: false, ranks: 1, user: None };
-        Ok(Self { place, entries: BTreeMap::new(), own: BTreeSet::new() })
+        Ok(Self { place, entries: BTreeMap::new(), own: BTreeSet::new(), foreign: BTreeSet::new() })
     }
 
     pub fn write(&self, root: &Path) -> io::Result<()> {
@@ -150,6 +153,15 @@ pub fn committed_files(root: &Path) -> HashSet<PathBuf> {
 #[must_use]
 pub fn restored_files(root: &Path) -> HashSet<PathBuf> {
     unchanged(root, BTreeMap::new())
+}
+
+/// The restored files in the folder of the attempt in `root` that only other ranks have written. Blocks.
+///
+/// # Errors
+/// The attempt has no `checkpoint.dir`, or its record cannot be read.
+pub fn foreign_files(root: &Path) -> io::Result<BTreeSet<PathBuf>> {
+    let start = Start::read(root)?;
+    Ok(start.foreign.iter().map(|path| start.place.path.join(path)).collect())
 }
 
 fn unchanged(root: &Path, committed: BTreeMap<String, Stamp>) -> HashSet<PathBuf> {

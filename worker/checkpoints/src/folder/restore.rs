@@ -1,6 +1,6 @@
 //! Prepares the folder before the program starts: checks its place, and puts the checkpoint there.
 
-use super::notes::drop_stale;
+use super::notes::{drop_stale, written_by_others};
 use super::place::{Place, Start, User};
 use crate::fetch::{FILES_AT_ONCE, download, finish, make, read_manifest, restore, unwritten};
 use crate::known::{Base, KnownFile};
@@ -136,7 +136,8 @@ impl Savers {
             u32::try_from(hosts).unwrap_or(u32::MAX)
         };
         let place = Place { path: path.clone(), is_shared, ranks, user };
-        let mut start = Start { place, entries: Default::default(), own: BTreeSet::new() };
+        let mut start =
+            Start { place, entries: Default::default(), own: BTreeSet::new(), foreign: BTreeSet::new() };
         if let Some(resume) = &launch.resume {
             let (base, habits) = Box::pin(self.resume_folder(order, resume, &mut start)).await?;
             saver.begins_from(resume, base, habits.as_ref());
@@ -215,6 +216,9 @@ impl Savers {
         if let Some(own) = own.filter(|_| order.rank > 0) {
             let links = own.links.iter().chain(&own.outside).map(|row| row.path.clone());
             start.own = own.files.iter().map(|row| row.path.clone()).chain(links).collect();
+        }
+        if order.launch.checkpoint.done.is_some() {
+            start.foreign = written_by_others(&parts, order.rank as usize);
         }
         if start.place.is_shared {
             return Ok((Base::new(of, []), habits));

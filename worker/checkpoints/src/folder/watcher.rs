@@ -107,7 +107,7 @@ fn settings(whose: &Whose) -> io::Result<Settings> {
 
 impl Watcher {
     pub fn new(whose: &Whose, record: SavesRecord, copy_metrics: Option<fn(&Path)>) -> io::Result<Self> {
-        let Start { place, entries, own } = Start::of(whose)?;
+        let Start { place, entries, own, .. } = Start::of(whose)?;
         let settings = settings(whose)?;
         // An earlier agent may have started the task.
         let prepared = whose.dir.metadata().and_then(|found| found.created().or_else(|_| found.modified()));
