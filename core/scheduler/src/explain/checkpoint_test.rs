@@ -76,3 +76,12 @@ fn checkpoint_advice_derives_the_interval_from_losses() {
              saving every 6 min 20 s loses the least time"]
     );
 }
+
+#[test]
+fn checkpoint_advice_needs_no_grace_period_for_a_watched_upload() {
+    let mut test = TestState::new();
+    spot(&mut test, "w1", 30_000);
+    let job = test.submit(&TestJob::new().task(&[]).gpus(1).watch());
+    with_save(&mut test, at(job, 0, 0), 45_000);
+    assert_eq!(advice_of(&test, job), ["saving takes 45 s, but pool spot gives only 30 s of notice"]);
+}
