@@ -47,7 +47,9 @@ fn of_saves(state: &State, job: &Job, no: TaskNo, now: Tick) -> Vec<String> {
         ));
     }
     let StopSpec { grace_ms, .. } = common.stop;
-    if save_ms > grace_ms {
+    // The upload of a watched save continues after the program has ended.
+    let is_watched = common.checkpoint.as_deref().is_some_and(CheckpointSpec::is_watched);
+    if save_ms > grace_ms && !is_watched {
         advice.push(format!(
             "saving takes {}, but the grace period is {}: raise checkpoint.grace",
             span(save_ms),
