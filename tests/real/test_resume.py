@@ -30,6 +30,8 @@ class Gromacs(ResumedProgram):
     save_steps = 50
     save_lines = 10  # it flushes twice for each
     half_written = "*/out/*.cpt"
+    # After the signal it runs for up to two more saves, which at this pace exceeds the default grace.
+    checkpoint = {"grace": "20s"}
 
     def setUp(self) -> None:
         super().setUp()
