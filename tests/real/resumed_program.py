@@ -38,6 +38,7 @@ class ResumedProgram(RealProgram):
     half_written: ClassVar[str | None]
     left_by_kill: ClassVar[str] = ""  # names that the kill in a save leaves in `out` for good, as a pattern
     checkpoint: ClassVar[Json] = {}  # further fields of `checkpoint`
+    saves_in_open_file: ClassVar[bool] = False
     is_gang: ClassVar[bool] = False  # two workers with two processes each
 
     def setUp(self) -> None:
@@ -102,6 +103,9 @@ class ResumedProgram(RealProgram):
         cluster.muster("worker", "notice", noticed, "--in", "30s")
         # 2. The loss of the worker of the last rank.
         second = self.saved(job, 2)
+        if self.saves_in_open_file:
+            # The first commit of such a file can be from before the attempt's first save.
+            self.await_next_commit(job)
         cluster.muster("worker", "notice", noticed, "--withdraw")
         cluster.muster("drill", "lose-worker", (second.get("ranks") or [second])[-1]["worker"], codes=(0, 1))
         # 3. A kill.
@@ -141,6 +145,14 @@ class ResumedProgram(RealProgram):
             return found[0] if steps and steps[-1] > steps[0] + self.save_steps else None
 
         return self.cluster.before_end(job, f"a checkpoint of attempt {number}", question, seconds=START, pause=1)
+
+    def await_next_commit(self, job: str) -> None:
+        def commits() -> set[tuple[int, int]]:
+            listed = self.cluster.json("checkpoint", "list", job)["checkpoints"]
+            return {(checkpoint["step"], checkpoint.get("revision", 0)) for checkpoint in listed}
+
+        known = commits()
+        self.cluster.before_end(job, "a further commit", lambda: commits() - known, seconds=START, pause=1)
 
     def steps(self, job: str, number: int) -> list[int]:
         return steps_in(self.cluster.logs(job, "--attempt", str(number), "--rank", "0"))

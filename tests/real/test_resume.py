@@ -78,6 +78,7 @@ class Optuna(ResumedProgram):
     command = "python3 search.py"
     save_every = OFTEN
     half_written = "*/out/study.db"
+    saves_in_open_file = True
 
     def test_resume_optuna(self) -> None:
         self.assert_survives()
@@ -87,6 +88,7 @@ class Hdf5(ResumedProgram):
     """Never closes its only file. A save is a flush."""
 
     modules = ("h5py",)
+    saves_in_open_file = True
     project = "hdf5"
     command = "python3 simulate.py"
     save_every = OFTEN
