@@ -157,7 +157,8 @@ pub async fn store_checkpoint(store: &Store, what: What<'_>, have: Have<'_>) -> 
         for &(path, mode, stamp) in &single {
             let original = copies.get(path);
             if original.is_some() == is_copy {
-                let sent = files.iter().find(|(_, file)| Some(&file.path) == original);
+                let sent =
+                    original.and_then(|original| files.iter().find(|(_, file)| file.path == *original));
                 let file = wanted(path, mode, stamp, sent.map(|(_, file)| file.clone()));
                 sending.push(send_file(store, &listing, file, taken, have.sent));
             }
