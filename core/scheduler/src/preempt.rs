@@ -51,6 +51,9 @@ pub(crate) struct Preemptions {
     pub stopping: BTreeSet<Token>,
     /// Resources in use on workers once these have stopped, with what is reserved there.
     later: BTreeMap<WorkerId, Used>,
+    /// The seats that units get once these have stopped, and the workers that have such a seat.
+    pub held: Vec<Placement>,
+    held_on: BTreeSet<WorkerId>,
     searches: usize,
     considered: usize,
 }
@@ -300,6 +303,22 @@ impl Cycle {
             let used = self.used_of(view, seat.worker);
             used.cover(&later);
             board.update(seat.worker, used);
+            self.preemptions.held_on.insert(seat.worker);
         }
+        self.preemptions.held.push(placement.clone());
+    }
+
+    /// Resources in use on a worker, where a held seat counts beside the stopping attempt that still has it. Each
+    /// of the two can then be given back at its own end.
+    pub(crate) fn used_with_held(&self, view: &View, worker: WorkerId) -> Used {
+        if !self.preemptions.held_on.contains(&worker) {
+            return self.used_now(view, worker).clone();
+        }
+        let mut used = self.preemptions.later[&worker].clone();
+        let stopping = view.tokens_of(worker).filter(|token| self.preemptions.is_stopping(*token));
+        for holding in view.holdings_among(worker, stopping) {
+            used.take(holding.resources, holding.devices);
+        }
+        used
     }
 }

@@ -212,6 +212,29 @@ fn reservation_lasts_while_the_last_awaited_attempt_stops() {
 }
 
 #[test]
+fn reservation_lasts_while_a_group_restarts_on_its_workers() {
+    let mut rig = GroupRig::new(&[1, 1, 1]);
+    rig.run(&[single(1).retry(2, 1).task(&[]).gpus(1).group(&[0, 1], None, &[])]);
+    rig.submit(&single(1).workers(3, 3));
+    rig.submit(&single(1));
+    assert_eq!(rig.cycle(), NONE);
+    rig.end(at(1, 0, 0), Outcome::Exit(1));
+    assert_eq!([rig.cycle(), rig.cycle()], [NONE; 2]);
+}
+
+#[test]
+fn reservation_lasts_while_a_preemptor_waits_for_one_of_its_workers() {
+    let mut rig = GroupRig::new(&[2, 1]).preemptible();
+    rig.run(&[single(2)]);
+    rig.submit(&single(1).workers(2, 2));
+    rig.submit(&single(1));
+    assert_eq!(rig.cycle(), NONE);
+    rig.submit(&single(2).priority(90));
+    assert_eq!([rig.cycle(), rig.cycle()], [NONE; 2]);
+    assert_eq!(rig.obey(), [1]);
+}
+
+#[test]
 fn replacement_reserves_no_room_that_its_own_group_needs() {
     let mut rig = GroupRig::new(&[2, 2]);
     rig.run(&[single(1).task(&[]).gpus(2).retry(2, 30_000).group(&[0, 1], Some(1), &[1])]);

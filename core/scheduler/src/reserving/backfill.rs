@@ -95,7 +95,7 @@ impl View {
     }
 
     /// The same among these attempts.
-    pub(super) fn holdings_among(
+    pub(crate) fn holdings_among(
         &self,
         worker: WorkerId,
         tokens: impl Iterator<Item = Token>,
@@ -267,7 +267,7 @@ impl Cycle {
         worker: WorkerId,
         holdings: Vec<Holding<'a>>,
     ) -> Option<Free<'a>> {
-        Self::free_from(view, resources, (worker, self.used_now(view, worker).clone()), holdings)
+        Self::free_from(view, resources, (worker, self.used_with_held(view, worker)), holdings)
     }
 
     /// Whether the reserved task starts in time on a worker if another one takes the seats `own` there, once the

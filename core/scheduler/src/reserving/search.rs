@@ -6,6 +6,7 @@ use super::first_free::{Free, Start, first_free};
 use super::reservations::{Asker, Need, TaskReservation};
 use crate::exclusions::{Exclusions, KnownView};
 use crate::group::known::ReadyUnit;
+use crate::gang::kept::Purpose;
 use crate::plan::Cycle;
 use crate::preempt::several_seats::least;
 use crate::unit::packing::{Packing, UnitPacker, suits};
@@ -98,7 +99,9 @@ impl Cycle {
         placements: &[Placement],
     ) -> (Option<TaskReservation>, usize) {
         let Some(ReadyUnit { unit, parts }) = view.ready_unit(need.at) else { return (None, 1) };
-        let mut search = Search { view, need, unit, planned: planned(view, placements, self.now), looks: 0 };
+        let promised = self.promised_to_others(view, unit);
+        let planned = planned(view, placements.iter().chain(&promised), self.now);
+        let mut search = Search { view, need, unit, planned, looks: promised.len() };
         // 1. When each worker is free. Only the indices of a group can compete for a worker and need a packing.
         let candidates = if unit.is_group() {
             self.packed_candidates(&mut search, parts, &workers.collect())
@@ -110,6 +113,15 @@ impl Cycle {
         // 2. The first start that suits all seats.
         let start = first_free(view, &self.reservations, &need.asker, unit, &found, self.now);
         (start.map(|start| self.reservation_at(view, need, unit, start, of_group)), search.looks)
+    }
+
+    /// The seats that are kept for preemptors, and for gangs and groups that restart. They become free as those
+    /// of a placement do. Without an end, each restart on a reserved worker would dissolve the reservation.
+    fn promised_to_others(&self, view: &View, unit: Unit) -> Vec<Placement> {
+        let kept = self.keeping.closed.iter().filter(|kept| kept.purpose == Purpose::Ranks);
+        let kept = kept.map(|kept| Placement { at: kept.at, seats: kept.seats.clone(), port: 0 });
+        let all = self.preemptions.held.iter().cloned().chain(kept);
+        all.filter(|placement| view.unit_starting_with(placement.at) != unit).collect()
     }
 
     /// Workers of which each can hold one seat. The search ends early in a large cluster.
@@ -188,12 +200,14 @@ impl Cycle {
         let old = view.backfill.held.iter().find(|held| held.need.asker.class == asker.class);
         let is_new = |id: &WorkerId| old.is_none_or(|old| !old.later.contains_key(id));
         ends.sort_by_cached_key(|(id, holding)| (holding.end, is_new(id), holdings[id].len(), *id));
+        let mut before = self.used.clone();
+        before.iter_mut().for_each(|(id, used)| *used = self.used_with_held(view, *id));
         let first_fit = |may_follow: bool| {
             let rule = |_: &UnitPart<'_>, seat: &Seat, _: &Packing| {
                 may_follow || self.reservations.ahead_on(asker, seat.worker, self.now).next().is_none()
             };
             least(ends.len(), |count| {
-                let mut used = self.used.clone();
+                let mut used = before.clone();
                 for (id, holding) in &ends[..count] {
                     let used = used.entry(*id).or_insert_with(|| view.workers[id].used.clone());
                     used.give_back(holding.resources, holding.devices);
@@ -272,7 +286,7 @@ impl Cycle {
 /// What the placements of this cycle use, by worker.
 fn planned<'a>(
     view: &'a View,
-    placements: &'a [Placement],
+    placements: impl Iterator<Item = &'a Placement>,
     now: Tick,
 ) -> BTreeMap<WorkerId, Vec<Holding<'a>>> {
     let mut all: BTreeMap<WorkerId, Vec<Holding<'a>>> = BTreeMap::new();
