@@ -162,6 +162,17 @@ fn narrow_partitions(state: &State, batch: &mut Batch, time_ms: u64) {
     }
 }
 
+/// If no partition allows this time, begins the list with the longest, so that the refusal names its maximum.
+fn prefer_longest(state: &State, batch: &mut Batch, time_ms: u64) {
+    let Some(written) = batch.partition.clone().filter(|_| time_ms != UNLIMITED_MS) else { return };
+    let mut names: Vec<&str> = written.split(',').collect();
+    let limits = names.iter().map(|name| exceeded_limit_ms(state, name, time_ms));
+    if let Some((at, Some(_))) = limits.enumerate().min_by_key(|(_, max_ms)| Reverse(*max_ms)) {
+        names.swap(0, at);
+        batch.partition = Some(names.join(","));
+    }
+}
+
 /// Selects the partitions that allow the time of a job, and its queue. Returns the warnings of [`select_queue`].
 fn select_partitions(state: &State, batch: &mut Batch, spec: &mut JobSpec) -> Vec<SpecWarning> {
     let stated_ms = spec.commons.first().and_then(|common| {
@@ -170,6 +181,7 @@ fn select_partitions(state: &State, batch: &mut Batch, spec: &mut JobSpec) -> Ve
     });
     if let Some(time_ms) = stated_ms {
         narrow_partitions(state, batch, time_ms);
+        prefer_longest(state, batch, time_ms);
         return select_queue(state, batch, spec);
     }
     // Here the time follows from the queue.

@@ -8,9 +8,10 @@
 //! Code map: `place` gives a task its `srun` · `nodes` the workers of the job, and guests there · `layout` which
 //! processes run where · `slots` the CPUs and GPUs that parallel steps share · `variables` what a process gets ·
 //! `streams` input and output · `mpi`, `pmi` and `pmix` MPI programs · `processes` the running step · `step` all of it ·
-//! `hooks` prolog and epilog · `broadcast` is `sbcast`.
+//! `hooks` prolog and epilog · `gpu_warnings` requests that are not met · `broadcast` is `sbcast`.
 
 mod broadcast;
+mod gpu_warnings;
 mod hooks;
 mod layout;
 mod mpi;

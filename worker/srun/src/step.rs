@@ -10,7 +10,7 @@ use crate::processes::{Event, Part, Processes, take_signals};
 use crate::slots::{Amount, Seat, Slots, overlapping};
 use crate::streams::{Reader, Source, Streams, copy_input};
 use crate::variables::{Step, with_caller};
-use crate::{Env, STEP_VARIABLE, number, own_env, say, thread};
+use crate::{Env, STEP_VARIABLE, gpu_warnings, number, own_env, say, thread};
 use muster_isolation::guest::protocol::{Open, Variables};
 use muster_isolation::guest::terminal;
 use muster_job_file::SpecError;
@@ -153,6 +153,17 @@ fn start(dir: &Path, words: &[String], env: &Env) -> Result<u8, Stop> {
     }
     if let Some(warning) = layout.cpu_warning(&options, all.cpus).filter(|_| !is_helper) {
         say(&warning);
+    }
+    if !options.is_quiet && !is_helper && !env.contains_key(STEP_VARIABLE) {
+        let tasks = layout.counts[0];
+        let warnings = [
+            gpu_warnings::rounded(&options, workers),
+            gpu_warnings::wrapped(&options, tasks, gpus(tasks).unwrap_or(all.gpus)),
+            gpu_warnings::unread(env, nodes.names.len(), all.gpus).filter(|_| gpus(tasks).is_none()),
+        ];
+        for warning in warnings.into_iter().flatten() {
+            say(&format!("warning: {warning}"));
+        }
     }
     // 2. Wait for CPUs and GPUs that other steps use. A process of a step would wait for its own.
     let opened = (!env.contains_key(FOR_SERVER)).then(|| Slots::open(dir)).transpose();

@@ -44,8 +44,14 @@ pub fn warning(workdir: &Workdir<'_>, place: PatternPlace, job_file: Option<&Pat
         0 => String::new(),
         more => format!(" and {more} more"),
     };
+    let has_passwords = names.iter().any(|name| name.rsplit('/').next() == Some(".env"));
+    let caution = if has_passwords {
+        "; .env often has passwords, so pass its values as variables and secrets instead of shipping it"
+    } else {
+        ""
+    };
     Some(visible(&format!(
-        "git ignores these files, so tasks do not get them: {}{more}; to ship {}, {}; if tasks do not \
+        "git ignores these files, so tasks do not get them: {}{more}{caution}; to ship {}, {}; if tasks do not \
          need it, {}",
         names.join(", "),
         first.shown,
@@ -69,6 +75,9 @@ mod tests {
         std::fs::write(dir.path().join("model.yaml"), "").unwrap();
         let text = warning(&workdir, PatternPlace::JobFile, Some(&job_file)).unwrap();
         assert!(text.contains("do not get them: model.yaml;"), "{text}");
+        std::fs::write(dir.path().join(".gitignore"), ".env").unwrap();
+        std::fs::write(dir.path().join(".env"), "A=1").unwrap();
+        assert!(warning(&workdir, PatternPlace::JobFile, None).unwrap().contains("often has passwords"));
     }
 
     #[test]

@@ -20,8 +20,27 @@ impl Service {
 
     /// The warnings for a new job, which does not have the limits of its queue yet.
     pub(crate) fn time_warnings(&self, spec: &JobSpec) -> Vec<SpecWarning> {
-        let messages = of_new_job(self.time_limits(&spec.queue), spec);
+        let mut messages = of_new_job(self.time_limits(&spec.queue), spec);
+        messages.extend(self.default_of_partitions(spec));
         messages.into_iter().map(|message| SpecWarning { field: String::new(), message }).collect()
+    }
+
+    /// Names the limit of a script without a time, if another of its partitions would give it more.
+    fn default_of_partitions(&self, spec: &JobSpec) -> Option<String> {
+        let names = spec.batch.as_deref()?.partition.as_deref()?;
+        if !names.contains(',') || spec.commons.first()?.timeout_ms.is_some() {
+            return None;
+        }
+        let limit_ms = self.time_limits(&spec.queue).default_ms?;
+        let gives_more = |name: &str| self.time_limits(name).default_ms.is_none_or(|ms| ms > limit_ms);
+        names.split(',').any(gives_more).then(|| {
+            format!(
+                "the job gets a time limit of {} from queue {} in each of the partitions {names}; set its own \
+                 with --time",
+                Millis(limit_ms),
+                spec.queue
+            )
+        })
     }
 
     /// The warnings for an update that has not been made yet.

@@ -54,7 +54,7 @@ pub fn request_warnings(state: &State, spec: &JobSpec, sees: impl Fn(&str) -> bo
             found.push(warning(&format!("tasks.{name}.resources.gpus"), format!("task \"{name}\" {reason}")));
         }
         let workers_needed = || gang(state, common).map(|reason| ("workers", reason));
-        let too_long = || outlives_machines(state.fleet(), &workers, common);
+        let too_long = || outlives_machines(state.fleet(), &workers, common, spec.is_batch());
         if let Some((field, reason)) = constraint(&workers, common).or_else(workers_needed).or_else(too_long)
         {
             let name = name();
