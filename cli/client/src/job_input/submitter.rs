@@ -2,6 +2,7 @@
 
 use crate::failure::Failure;
 use muster_job_file::fields::batch::{Export, Submitter};
+use muster_model::jobs::slurm::describes_job;
 use muster_portable::environment::travels;
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -68,6 +69,11 @@ pub(super) fn sealed(export: &Export, request_id: &str) -> Result<(Vec<u8>, Stri
     let wanted = own.filter(|(name, _)| {
         (export.all && !of_job(name)) || export.names.contains(name) || is_always_exported(name)
     });
+    for (name, _) in export.values.iter().filter(|(name, _)| describes_job(name)) {
+        crate::output::talk(&format!(
+            "warning: --export does not pass {name}, which describes a job; set it in the script"
+        ));
+    }
     let surroundings = muster_host::surroundings::own(export.limits.as_deref());
     let all: BTreeMap<String, String> =
         wanted.chain(export.values.iter().cloned()).chain([surroundings]).collect();
