@@ -83,7 +83,7 @@ fn address(config: &WorkerConfig) -> String {
     config.address.clone().unwrap_or_else(|| config.join.iter().find_map(local).unwrap_or_default())
 }
 
-fn describe_device(device: &Device) -> worker::Device {
+pub(crate) fn describe_device(device: &Device) -> worker::Device {
     worker::Device {
         uuid: device.uuid.clone(),
         model: device.model.clone(),

@@ -8,7 +8,8 @@ use muster_model::artifacts::reuse::WITHOUT_TIMES;
 use muster_model::automation::mlflow::{EXPERIMENT_NAME, Tracking};
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::Attempt;
-use muster_model::jobs::job_spec::{CheckpointSpec, OutputSpec, Run, TaskCommon};
+use muster_model::jobs::directory::{IN_PARTITION, Traits};
+use muster_model::jobs::job_spec::{CheckpointSpec, JobSpec, OutputSpec, Run, TaskCommon};
 use muster_model::jobs::placement::Share;
 use muster_model::jobs::process::ProcessSpec;
 use muster_model::jobs::slurm::{SlurmProcess, compress};
@@ -18,12 +19,26 @@ use muster_model::workers::instruction::{DeviceOrder, GangHost, GangOrder, Launc
 use muster_model::workers::instruction::{ResumeOrder, Terms};
 use muster_model::workers::lease::LEASE_MS;
 use muster_model::workers::spot::effective_every;
+use muster_model::workers::worker::WorkerSpec;
 use muster_state::LiveDelta;
 use std::sync::Arc;
 
 /// Whether the checkpoint has something for `checkpoint.resume` to load. One with only logs has not.
 fn restores_save(resume: &ResumeOrder) -> bool {
     resume.doubt.as_ref().is_none_or(|doubt| doubt.kind != DoubtKind::NoSave)
+}
+
+/// The partition in which a job runs: that of its list which has the worker, or else which is its queue. Without
+/// such a one, the pool.
+fn partition<'a>(spec: &'a JobSpec, worker: &'a WorkerSpec) -> &'a str {
+    let written = spec.batch.as_deref().and_then(|batch| batch.partition.as_deref());
+    let names = || written.into_iter().flat_map(|names| names.split(','));
+    let traits = Traits { pool: &worker.pool, labels: &worker.labels, gpu_model: "" };
+    names()
+        .find(|name| *name == worker.pool)
+        .or_else(|| names().find(|name| traits.satisfy(&format!("{IN_PARTITION}{name}")) == Some(true)))
+        .or_else(|| names().find(|name| *name == spec.queue))
+        .unwrap_or(worker.pool.as_str())
 }
 
 impl Leader {
@@ -74,7 +89,7 @@ impl Leader {
             let (job, position, workers) = (at.job, at.index, attempt.seats.len());
             let restarts = attempt.number - 1;
             let worker = self.view.workers.get(&seat.worker);
-            let pool = worker.map_or("", |worker| worker.worker.spec.pool.as_str());
+            let pool = worker.map_or("", |worker| partition(spec, &worker.worker.spec));
             let (names, list) = shared.nodes.get_or_init(|| self.nodes(attempt));
             let hosts: Vec<&str> = names.iter().map(String::as_str).collect();
             let process =

@@ -23,7 +23,14 @@ pub fn travels(name: &str) -> bool {
     is_valid
         && !OF_MACHINE.contains(&name)
         && (!is_reserved || OF_CLIENT.contains(&name))
-        && !describes_job(name)
+        && (!describes_job(name) || describes_index(name))
+}
+
+/// Whether a variable describes the indices of an array. Users set these to run one index as a job without an array.
+/// An array replaces them.
+#[must_use]
+pub fn describes_index(name: &str) -> bool {
+    name.starts_with("SLURM_ARRAY_TASK_") && describes_job(name)
 }
 
 fn cipher(key: &blake3::Hash) -> Option<(LessSafeKey, Nonce)> {

@@ -9,6 +9,7 @@ use muster_host::supervising::{command, end_as, set_signals};
 use muster_host::surroundings;
 use muster_model::jobs::batch::Batch;
 use muster_model::jobs::slurm::file_name;
+use muster_portable::environment::describes_index;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -112,7 +113,10 @@ fn add_login_variables(script: &mut Command) {
 
 /// Gives the script its files. Returns those that are copied to the logs.
 fn redirect(script: &mut Command, batch: &Batch) -> Result<Vec<Tail>, String> {
-    let name = |pattern: &String| file_name(pattern, |name| std::env::var(name).ok());
+    // An index that the user has exported is no part of the names that `scontrol` shows.
+    let is_array = std::env::var_os("SLURM_ARRAY_JOB_ID").is_some();
+    let variable = |name: &str| std::env::var(name).ok().filter(|_| is_array || !describes_index(name));
+    let name = |pattern: &String| file_name(pattern, variable);
     if let Some(path) = batch.input.as_ref().map(name) {
         script.stdin(File::open(&path).map_err(|error| format!("cannot read the input {path}: {error}"))?);
     }

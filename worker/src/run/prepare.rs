@@ -304,6 +304,9 @@ impl Preparer {
         let exported = self.gang_network.iter().filter(|_| what.is_distributed()).cloned().chain(exported);
         let exported = exported.chain(batch::of_worker(what, account.as_ref(), &numbers));
         let of_job = batch::of_job(what, numbers.len() == devices.len() && denied.is_empty());
+        let granted =
+            numbers.iter().filter_map(|number| devices.get(*number)).map(crate::machine::describe_device);
+        let of_job = of_job.chain(muster_srun::gpu_variables(&what.env, granted));
         let user = exported.chain(of_job).chain(what.variables()).chain(given.env).collect();
         let user = self.with_python_path(user);
         let (socket, tools) = if files.image.is_some() {

@@ -2,6 +2,46 @@
 
 use crate::Env;
 use muster_job_file::slurm::srun::{GpuBind, StepOptions};
+use muster_model::jobs::slurm::JOB_VARIABLE;
+use muster_model::workers::gpu_model::{model_matches, requested};
+use muster_model::workers::worker::Device;
+use std::collections::BTreeSet;
+
+const GPUS: &str = "SLURM_GPUS";
+/// The job's own value of [`GPUS`]. With `--exclusive`, the job has more GPUs than that.
+const REQUESTED: &str = "MUSTER_REQUESTED_GPUS";
+/// The models of the job's whole GPUs on this worker, with commas.
+const MODELS: &str = "MUSTER_ALLOCATED_MODELS";
+
+/// What `srun` must know about the `granted` GPUs of a job with the variables `env`. Empty unless it is for Slurm.
+#[must_use]
+pub fn gpu_variables(
+    env: &[(String, String)],
+    granted: impl Iterator<Item = Device>,
+) -> Vec<(String, String)> {
+    let value = |wanted: &str| env.iter().find(|(name, _)| name == wanted).map(|(_, value)| value.clone());
+    if value(JOB_VARIABLE).is_none() {
+        return Vec::new();
+    }
+    let whole = granted.filter(|device| device.mig.is_none());
+    let models: BTreeSet<String> = whole.map(|device| device.full_name().to_owned()).collect();
+    let models = models.into_iter().reduce(|all, next| format!("{all},{next}"));
+    let all = [(REQUESTED, value(GPUS)), (MODELS, models)];
+    all.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
+}
+
+/// For a model that a GPU of the job is not. Those of other workers are unknown, so the step must not choose any.
+pub(crate) fn other_model(options: &StepOptions, env: &Env) -> Option<String> {
+    let chooses_workers =
+        options.nodelist.is_some() || options.exclude.is_some() || options.relative.is_some();
+    let named = options.gpu_model.as_deref().filter(|_| !chooses_workers)?;
+    let wanted = requested(named);
+    let other = env.get(MODELS)?.split(',').find(|own| !model_matches(&wanted, own))?;
+    Some(format!(
+        "the step names the GPU model {named}, but uses the GPUs of its job, which has {other}; request the model \
+         for the job, as in `#SBATCH --gres=gpu:{named}:1`"
+    ))
+}
 
 /// For a `--gpus` that cannot be divided among the `workers` of the step.
 pub(crate) fn rounded(options: &StepOptions, workers: u32) -> Option<String> {
@@ -28,8 +68,9 @@ pub(crate) fn wrapped(options: &StepOptions, tasks: u32, gpus: u32) -> Option<St
 /// For a variable that names other GPUs than the job has: `gpus` on each of its `workers`.
 pub(crate) fn unread(env: &Env, workers: usize, gpus: u32) -> Option<String> {
     let workers = u32::try_from(workers).ok()?.max(1);
-    [("SLURM_GRES", "gres"), ("SLURM_GPUS", "gpus")].into_iter().find_map(|(name, option)| {
-        let word = format!("--{option}={}", env.get(name)?);
+    [("SLURM_GRES", "gres"), (GPUS, "gpus")].into_iter().find_map(|(name, option)| {
+        let value = env.get(name).filter(|value| name != GPUS || env.get(REQUESTED) != Some(*value))?;
+        let word = format!("--{option}={value}");
         let named = StepOptions::read(&[word.clone(), "true".to_owned()]).ok()?;
         let each = named.gpus.or(named.all_gpus.map(|all| all.div_ceil(workers)))?;
         (each != gpus).then(|| format!("{name} does not select the GPUs of a step; write `srun {word}`"))
@@ -40,6 +81,25 @@ pub(crate) fn unread(env: &Env, workers: usize, gpus: u32) -> Option<String> {
 mod tests {
     use super::*;
     use crate::env_of;
+
+    #[test]
+    fn srun_compares_a_step_with_the_request_and_the_model_of_its_job() {
+        let mut env = env_of(&[(JOB_VARIABLE, "1"), (GPUS, "1")]);
+        let of_job: Vec<(String, String)> = env.clone().into_iter().collect();
+        let devices = [Device { model: "H100".to_owned(), ..Device::default() }];
+        assert!(gpu_variables(&[], devices.iter().cloned()).is_empty());
+        env.extend(gpu_variables(&of_job, devices.iter().cloned()));
+        assert_eq!(unread(&env, 1, 4), None);
+        for (word, warns) in [
+            ("--gres=gpu:a100:1", true),
+            ("--gpus=a100:1", true),
+            ("--gres=gpu:h100_80gb:1", false),
+            ("--gres=gpu:1", false),
+        ] {
+            let options = StepOptions::read(&[word, "true"].map(str::to_owned)).expect(word);
+            assert_eq!(other_model(&options, &env).is_some(), warns, "{word}");
+        }
+    }
 
     #[test]
     fn srun_warns_if_a_step_gets_other_gpus_than_it_names() {

@@ -27,6 +27,7 @@ mod streams;
 mod variables;
 
 pub use broadcast::broadcast;
+pub use gpu_warnings::gpu_variables;
 pub use place::{DIR, Gang, OWN_STARTUP, SlurmEnv, VERB, is_for_login, place};
 pub use step::run;
 

@@ -157,6 +157,7 @@ fn start(dir: &Path, words: &[String], env: &Env) -> Result<u8, Stop> {
     if !options.is_quiet && !is_helper && !env.contains_key(STEP_VARIABLE) {
         let tasks = layout.counts[0];
         let warnings = [
+            gpu_warnings::other_model(&options, env),
             gpu_warnings::rounded(&options, workers),
             gpu_warnings::wrapped(&options, tasks, gpus(tasks).unwrap_or(all.gpus)),
             gpu_warnings::unread(env, nodes.names.len(), all.gpus).filter(|_| gpus(tasks).is_none()),

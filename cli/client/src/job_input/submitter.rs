@@ -3,7 +3,7 @@
 use crate::failure::Failure;
 use muster_job_file::fields::batch::{Export, Submitter};
 use muster_model::jobs::slurm::describes_job;
-use muster_portable::environment::travels;
+use muster_portable::environment::{describes_index, travels};
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -34,9 +34,17 @@ fn is_always_exported(name: &str) -> bool {
     name.starts_with("SLURM_") && travels(name)
 }
 
+/// Whether a variable is that of an array in which this process runs. Another job gets it only by its name.
+fn is_of_own_array(name: &str, export: &Export) -> bool {
+    describes_index(name)
+        && std::env::var_os("SLURM_ARRAY_JOB_ID").is_some()
+        && export.names.iter().all(|named| named != name)
+}
+
 /// The names of the `SLURM_*` variables that the job gets from its submitter.
 pub(super) fn slurm_names(export: &Export) -> Vec<String> {
     let own = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    let own = own.filter(|name| !is_of_own_array(name, export));
     let written = export.values.iter().map(|(name, _)| name.clone());
     own.chain(written).filter(|name| is_always_exported(name)).collect()
 }
@@ -66,10 +74,10 @@ pub(super) fn sealed(export: &Export, request_id: &str) -> Result<(Vec<u8>, Stri
             .any(|known| is_in_job && known == name)
             || (sets_threads && name == "OMP_NUM_THREADS")
     };
-    let wanted = own.filter(|(name, _)| {
+    let wanted = own.filter(|(name, _)| !is_of_own_array(name, export)).filter(|(name, _)| {
         (export.all && !of_job(name)) || export.names.contains(name) || is_always_exported(name)
     });
-    for (name, _) in export.values.iter().filter(|(name, _)| describes_job(name)) {
+    for (name, _) in export.values.iter().filter(|(name, _)| describes_job(name) && !travels(name)) {
         crate::output::talk(&format!(
             "warning: --export does not pass {name}, which describes a job; set it in the script"
         ));

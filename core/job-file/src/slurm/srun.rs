@@ -131,6 +131,8 @@ pub struct StepOptions {
     pub gpus_per_task: Option<u32>,
     /// GPUs on all workers together.
     pub all_gpus: Option<u32>,
+    /// The model that one of these requests names.
+    pub gpu_model: Option<String>,
     /// Lists of workers that the step must use, and must not use. [`hosts`] reads them.
     pub nodelist: Option<String>,
     pub exclude: Option<String>,
@@ -203,6 +205,14 @@ impl StepOptions {
         Ok(found)
     }
 
+    /// Keeps the model of a request, and returns its number.
+    fn take_gpus(&mut self, gpus: values::Gpus) -> u32 {
+        if gpus.model.is_some() && gpus.count > 0 {
+            self.gpu_model = gpus.model;
+        }
+        gpus.count
+    }
+
     fn take(&mut self, name: &str, value: &str) -> Result<(), SpecError> {
         let text = || Some(value.to_owned());
         match name {
@@ -210,13 +220,13 @@ impl StepOptions {
             "ntasks-per-node" => self.tasks_per_node = Some(values::count(value)?),
             "nodes" => self.nodes = Some(values::nodes(value)?.0),
             "cpus-per-task" => self.cpus_per_task = Some(values::count(value)?),
-            "gpus" => self.all_gpus = Some(values::gpus(value)?.count),
-            "gpus-per-node" => self.gpus = Some(values::gpus(value)?.count),
+            "gpus" => self.all_gpus = Some(self.take_gpus(values::gpus(value)?)),
+            "gpus-per-node" => self.gpus = Some(self.take_gpus(values::gpus(value)?)),
             "gres" => {
                 let none = value.eq_ignore_ascii_case("none").then_some(0);
-                self.gpus = values::gres(value)?.0.map(|gpus| gpus.count).or(none);
+                self.gpus = values::gres(value)?.0.map(|gpus| self.take_gpus(gpus)).or(none);
             }
-            "gpus-per-task" => self.gpus_per_task = Some(values::gpus(value)?.count),
+            "gpus-per-task" => self.gpus_per_task = Some(self.take_gpus(values::gpus(value)?)),
             "time" => self.time_ms = values::time(value)?.map(|time| time.get()),
             "nodelist" => self.nodelist = text(),
             "exclude" => self.exclude = text().filter(|list| !list.is_empty()),

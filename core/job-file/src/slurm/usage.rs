@@ -1,7 +1,7 @@
 //! Warnings about `SLURM_*` variables and commands of Slurm that a command uses and that do not exist.
 //! Without them, a job could succeed with a wrong result.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::commands::{self, calls, lines};
 use crate::file::JobFile;
@@ -174,23 +174,41 @@ const fn is_name(c: char) -> bool {
 /// The `SLURM_*` variables whose values a command needs, with the first line. Not those that it sets itself.
 fn used(command: &str) -> BTreeMap<&str, u32> {
     let mut used = BTreeMap::new();
+    let mut assigned = BTreeSet::new();
     for (number, line) in lines(command) {
         for (at, _) in line.match_indices("SLURM") {
             let (before, rest) = line.split_at(at);
             let (name, after) = rest.split_at(rest.find(|c: char| !is_name(c)).unwrap_or(rest.len()));
             let is_variable = name.starts_with("SLURM_") || name.starts_with("SLURMD_");
-            if is_variable && !before.ends_with(is_name) && !is_optional(before, after) {
+            if is_assignment(before, after) {
+                assigned.insert(name);
+            } else if is_variable
+                && !before.ends_with(is_name)
+                && !is_optional(before, after)
+                && !is_before_value(before, after)
+            {
                 used.entry(name).or_insert(number);
             }
         }
     }
-    for (_, line) in lines(command) {
-        let assignment = line.strip_prefix("export ").unwrap_or(line);
-        if let Some((name, _)) = assignment.split_once('=') {
-            used.remove(name);
-        }
-    }
+    used.retain(|name, _| !assigned.contains(name));
     used
+}
+
+/// Whether the variable between these texts gets a value, as in `a; NAME=1 b`. The label in `echo NAME=$NAME` does not.
+fn is_assignment(before: &str, after: &str) -> bool {
+    const LEADING: [&str; 10] =
+        ["export", "env", "local", "declare", "time", "if", "then", "else", "do", "{"];
+    let command = before.rsplit([';', '&', '|', '(']).next().unwrap_or_default();
+    let is_leading = |word: &str| LEADING.contains(&word) || word.contains('=') || word.starts_with('-');
+    is_before_value(before, after)
+        && (command.is_empty() || command.ends_with(char::is_whitespace))
+        && command.split_whitespace().all(is_leading)
+}
+
+/// Whether these texts surround the name in `NAME=1`, which reads no variable.
+fn is_before_value(before: &str, after: &str) -> bool {
+    after.starts_with('=') && !after.starts_with("==") && !before.ends_with(['$', '{'])
 }
 
 /// Whether a command expects that the variable between these texts may be missing: `${NAME:-1}`, `unset NAME`
@@ -259,6 +277,21 @@ mod tests {
             warnings("#!/bin/sh\n#SBATCH -a 0-2\nmkdir /tmp/$SLURM_JOB_ID $SLURM_JOB_NODELIST\n", true),
             [""; 0]
         );
+    }
+
+    #[test]
+    fn slurm_variable_that_a_command_sets_gets_no_warning() {
+        for (line, expected) in [
+            ("true; SLURM_GRES=none srun a", 0),
+            ("A=1 SLURM_GRES=none srun a", 0),
+            ("srun --export=ALL,SLURM_GRES=none a", 0),
+            ("true && export A=1 SLURM_GRES=none; echo $SLURM_GRES", 0),
+            ("echo SLURM_GRES=$SLURM_GRES", 1),
+            ("echo $((SLURM_GRES==1))", 1),
+        ] {
+            let found = warnings(&format!("#!/bin/bash\n{line}\n"), true);
+            assert_eq!(found.iter().filter(|it| it.contains("is not set")).count(), expected, "{line}");
+        }
     }
 
     #[test]

@@ -74,6 +74,17 @@ fn batch_script_runs_once_in_its_directory_with_its_environment_and_files() {
 }
 
 #[test]
+fn batch_script_gets_the_partition_of_its_worker_and_an_exported_index() {
+    let project = Project::new(1, &["--label", "partition=b"]);
+    let options = "-p a,b -o out-%a --export=ALL,SLURM_ARRAY_TASK_ID=5";
+    let script = "echo $SLURM_JOB_PARTITION $SLURM_ARRAY_TASK_ID";
+    project.run(options, script);
+    assert_eq!(project.read("out-4294967294"), "b 5\n");
+    project.run(&format!("{options} -a 2"), script);
+    assert_eq!(project.read("out-2"), "b 2\n");
+}
+
+#[test]
 fn batch_job_waits_for_other_jobs_and_its_time_over_a_restart() {
     let mut project = Project::new(1, &[]);
     let _ = project.submit("-H", "echo first >> order", &[]).ok();
