@@ -1,7 +1,8 @@
 //! The identity of the cloud instance: its ID, image and zone as labels, so that an autoscaler can
 //! match a worker to an instance of its pool.
 //!
-//! The worker asks the cloud's metadata service once, at startup. In a Slurm job, the job's ID
+//! The worker asks the cloud's metadata service at startup. Without an answer it starts anyway,
+//! and asks again in the background. In a Slurm job, the job's ID
 //! identifies the instance. The labels are stored until the machine reboots, so a restarted agent
 //! has the same labels immediately, even if the service does not answer. Out of scope: machines
 //! whose operator has set all these labels, and clouds that are not notice sources
@@ -18,13 +19,18 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// The label for the machine's zone.
 pub const ZONE_LABEL: &str = "zone";
 /// Timeout for all answers of a cloud together. The service runs on the machine's own host and
 /// answers within milliseconds, and a restarted agent must renew leases of 10 s.
 const SAY_LIMIT: Duration = Duration::from_secs(3);
+/// The same timeout for later requests, which delay nothing.
+const LATE_LIMIT: Duration = Duration::from_secs(20);
+/// First and longest pause before the service is asked again. It doubles after each failure.
+const PAUSE_FIRST: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// Maximum length of a label's value from a service. The longest values are IDs of Azure images.
 const VALUE_MAX: usize = 512;
 /// Name of the file in the data directory.
@@ -43,14 +49,14 @@ enum WhichError {
     Azure(#[from] azure::AzureError),
     #[error(transparent)]
     Endpoint(#[from] muster_notices::http::EndpointError),
-    #[error("no answer within {SAY_LIMIT:?}")]
-    Time,
+    #[error("no answer within {0:?}")]
+    Time(Duration),
     #[error("invalid instance ID {0:?}")]
     NoId(String),
 }
 
 /// The sources of the identity.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Which {
     clouds: Vec<NoticeSource>,
     config: WorkerConfig,
@@ -103,45 +109,67 @@ impl Which {
         // If several clouds are configured, for an image that is used in more than one, only the
         // machine's own cloud answers.
         for cloud in &self.clouds {
-            match self.asked(*cloud).await {
-                Ok(labels) => {
-                    tracing::info!(
-                        cloud = cloud.as_str(),
-                        ?labels,
-                        "instance labels read from the cloud's metadata service"
-                    );
-                    keep(&file, &Kept { boot: self.boot, labels: labels.clone() });
-                    return labels;
-                }
+            match self.asked(*cloud, SAY_LIMIT).await {
+                Ok(labels) => return labels,
                 Err(error) => tracing::warn!(
                     cloud = cloud.as_str(),
                     %error,
-                    "cannot read the instance ID; drivers cannot terminate this machine; set the label \
-                     `{INSTANCE_LABEL}`"
+                    "cannot read the instance ID; drivers cannot terminate this machine until the service \
+                     answers, or the label `{INSTANCE_LABEL}` is set"
                 ),
             }
         }
         BTreeMap::new()
     }
 
-    async fn asked(&self, cloud: NoticeSource) -> Result<BTreeMap<String, String>, WhichError> {
+    /// Asks until a cloud answers. Outside of a cloud, returns no labels at once.
+    pub async fn late_labels(self) -> BTreeMap<String, String> {
+        if self.clouds.is_empty() {
+            return BTreeMap::new();
+        }
+        let mut pause = PAUSE_FIRST;
+        loop {
+            sleep(pause).await;
+            for cloud in &self.clouds {
+                match self.asked(*cloud, LATE_LIMIT).await {
+                    Ok(labels) => return labels,
+                    Err(error) => tracing::debug!(cloud = cloud.as_str(), %error, "still no instance ID"),
+                }
+            }
+            pause = (pause * 2).min(PAUSE_MAX);
+        }
+    }
+
+    /// Asks one cloud, and stores its answer.
+    async fn asked(
+        &self,
+        cloud: NoticeSource,
+        limit: Duration,
+    ) -> Result<BTreeMap<String, String>, WhichError> {
         let Facts { instance_id, image, zone } =
-            timeout(SAY_LIMIT, self.facts(cloud)).await.map_err(|_| WhichError::Time)??;
+            timeout(limit, self.facts(cloud, limit)).await.map_err(|_| WhichError::Time(limit))??;
         let id =
             fit(&instance_id).ok_or_else(|| WhichError::NoId(muster_notices::merge::words(&instance_id)))?;
         let others = [(IMAGE_LABEL, image), (ZONE_LABEL, zone)];
         let others = others.into_iter().filter_map(|(label, value)| Some((label, fit(&value?)?)));
         let all = others.chain([(INSTANCE_LABEL, id)]);
-        Ok(all.map(|(label, value)| (label.to_owned(), value)).collect())
+        let labels: BTreeMap<String, String> = all.map(|(label, value)| (label.to_owned(), value)).collect();
+        tracing::info!(
+            cloud = cloud.as_str(),
+            ?labels,
+            "instance labels read from the cloud's metadata service"
+        );
+        keep(&self.config.data_dir.join(FILE), &Kept { boot: self.boot.clone(), labels: labels.clone() });
+        Ok(labels)
     }
 
-    async fn facts(&self, cloud: NoticeSource) -> Result<Facts, WhichError> {
+    async fn facts(&self, cloud: NoticeSource, limit: Duration) -> Result<Facts, WhichError> {
         let config = &self.config.notice;
         let at = |text: &str| endpoint(text, &self.worker);
         Ok(match cloud {
-            NoticeSource::Gcp => gcp::facts(&at(&config.gcp_endpoint)?, SAY_LIMIT).await?,
-            NoticeSource::Azure => azure::facts(&at(&config.azure_endpoint)?, SAY_LIMIT).await?,
-            _ => aws::facts(at(&config.aws_endpoint)?, SAY_LIMIT).await?,
+            NoticeSource::Gcp => gcp::facts(&at(&config.gcp_endpoint)?, limit).await?,
+            NoticeSource::Azure => azure::facts(&at(&config.azure_endpoint)?, limit).await?,
+            _ => aws::facts(at(&config.aws_endpoint)?, limit).await?,
         })
     }
 }

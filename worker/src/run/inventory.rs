@@ -4,6 +4,7 @@
 
 use super::Worker;
 use crate::machine;
+use futures::FutureExt;
 use muster_agent::Input;
 use muster_host::capacity;
 use muster_model::jobs::directory::SHARED_LABEL;
@@ -87,6 +88,23 @@ impl Worker {
             self.register_again(inputs);
         }
         is_replaced
+    }
+
+    /// Adds the labels of a metadata service that has answered late. Returns whether the worker has
+    /// to register again.
+    pub fn on_late_labels(&mut self, inputs: &mut Vec<Input>) -> bool {
+        let Some(answer) = self.late_labels.as_mut().and_then(FutureExt::now_or_never) else { return false };
+        self.late_labels = None;
+        // The task fails only with a panic, which is in the log.
+        let labels = answer.unwrap_or_default();
+        if labels.is_empty() || self.removed.is_some() {
+            return false;
+        }
+        for (label, value) in labels {
+            self.spec.labels.entry(label).or_insert(value);
+        }
+        self.register_again(inputs);
+        true
     }
 
     /// Follows the shared file systems. Returns whether the worker has to register again.

@@ -71,7 +71,7 @@ use muster_model::jobs::directory::{ACCOUNTS_LABEL, SHARED_LABEL};
 use muster_model::workers::notice::Notice;
 use muster_model::workers::task_paths::PATHS_LABEL;
 use muster_model::workers::worker::OLD_SHIM_LABEL;
-use muster_model::workers::worker::{ARCH_LABEL, UNMET_ISOLATION_LABEL, WorkerSpec};
+use muster_model::workers::worker::{ARCH_LABEL, INSTANCE_LABEL, UNMET_ISOLATION_LABEL, WorkerSpec};
 use muster_notices::{Notices, Pace, until_in_service};
 use muster_proto::channel::Bearer;
 use muster_proto::convert::pack;
@@ -84,7 +84,7 @@ use pause::Pauses;
 use prepare::Preparer;
 use shutdown::Going;
 use start::{containers, data_dir, isolator, listen, look_at, make_data_dir, make_room, open_journal};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -172,7 +172,7 @@ async fn run_worker(
     // Runs in parallel to the next steps: a machine whose metadata service does not answer must not
     // delay tasks with running leases.
     let which = Which::here(&config, &identity.name, &boot);
-    let which = AbortOnDropHandle::new(tokio::spawn(async move { which.labels().await }));
+    let labels = AbortOnDropHandle::new(tokio::spawn(which.clone().labels()));
     // 2. Open the store and the cache.
     let url = config.store.address()?.unwrap_or_else(|| identity.store_url.clone());
     if url.is_empty() {
@@ -250,9 +250,11 @@ async fn run_worker(
     let contained = containers(&config, engines, &store, isolator.level(), running);
     let (containers, contained_tasks) = contained.unzip();
     // The operator's labels take precedence over detected ones.
-    for (label, value) in which.await.unwrap_or_default() {
+    for (label, value) in labels.await.unwrap_or_default() {
         config.labels.entry(label).or_insert(value);
     }
+    let lacks_id = !config.labels.contains_key(INSTANCE_LABEL);
+    let late_labels = lacks_id.then(|| AbortOnDropHandle::new(tokio::spawn(which.late_labels())));
     config.labels.insert(ARCH_LABEL.to_owned(), std::env::consts::ARCH.to_owned());
     config.labels.insert(SHARED_LABEL.to_owned(), crate::batch::shared::label(&config));
     if isolator.level() != Level::None {
@@ -367,6 +369,7 @@ async fn run_worker(
         gauge,
         recent: Recent::default(),
         offer: DiskOffer::default(),
+        late_labels,
         board,
         given_up,
         going: Going::default(),
@@ -437,6 +440,8 @@ struct Worker {
     gauge: Gauge,
     recent: Recent,
     offer: DiskOffer,
+    /// Asks for the labels of the instance, if its ID was unknown at the start.
+    late_labels: Option<AbortOnDropHandle<BTreeMap<String, String>>>,
     /// Shows the state of this worker in its metrics.
     board: Board,
     given_up: GivenUp,

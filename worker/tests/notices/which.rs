@@ -167,3 +167,21 @@ async fn instance_identity_is_the_slurm_job_without_a_cloud() {
     let odd = Which::with(&config, "w1", BOOT, Some("a b".into())).labels().await;
     assert_eq!((none, odd), (BTreeMap::new(), BTreeMap::new()));
 }
+
+#[tokio::test]
+async fn instance_identity_is_requested_until_the_service_answers() {
+    let emulator = emulator().await;
+    let dir = tempfile::tempdir().expect("a directory");
+    let late =
+        |sources: &[NoticeSource]| Which::with(&worker(&emulator, dir.path(), sources), "w1", BOOT, None);
+    assert_eq!(late(&[]).late_labels().await, BTreeMap::new());
+    emulator.put("w1", "fault", &json!({"kind": "status", "status": 503})).expect("a fault");
+
+    let answer = tokio::spawn(late(&[Gcp]).late_labels());
+    while asked(&emulator) == 0 {
+        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+    }
+    emulator.delete("w1", "fault").expect("no fault");
+
+    assert!(answer.await.expect("no panic").contains_key("instance_id"));
+}
