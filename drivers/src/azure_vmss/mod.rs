@@ -25,11 +25,15 @@ use reqwest::{Method, Url};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 use wire::{Machine, Page, ScaleSet, View};
 
 const ENDPOINT: &str = "https://management.azure.com";
 /// Version of the compute API. Since 2024-03-01, scale sets have ETags.
 const API_VERSION: &str = "2024-07-01";
+/// After this time without a listing, a machine may have booted and joined unseen, for example
+/// under another leader.
+const LISTING_GAP: Duration = Duration::from_secs(100);
 /// Part of Azure's message if an instance ID does not exist or is being deleted.
 const NOT_ACTIVE: &str = "not an active Virtual Machine Scale Set VM instanceId";
 
@@ -86,8 +90,10 @@ pub struct AzureVmss {
     /// Instance IDs by the IDs of the instances, as last listed. With them one instance can be read
     /// without the others, because Azure limits the number of calls.
     listed: Mutex<BTreeMap<String, String>>,
-    /// IDs of the listed instances that are known to have run.
+    /// IDs of the listed instances that may have run.
     ran: Mutex<BTreeSet<String>>,
+    /// The time of the last listing.
+    listed_at: Mutex<Option<Instant>>,
 }
 
 impl AzureVmss {
@@ -117,7 +123,14 @@ impl AzureVmss {
         let source =
             credentials::source(&name, &config.client_id, &config.token_endpoint, audience, &variable)?;
         let cloud = Cloud::new(&name, source)?;
-        Ok(Self { name, url, cloud, listed: Mutex::default(), ran: Mutex::default() })
+        Ok(Self {
+            name,
+            url,
+            cloud,
+            listed: Mutex::default(),
+            ran: Mutex::default(),
+            listed_at: Mutex::default(),
+        })
     }
 
     /// Fetches the scale set.
@@ -158,8 +171,11 @@ impl AzureVmss {
     /// Adds what earlier listings have shown to `machines`, and keeps it for the next one.
     fn remember_runs(&self, machines: &mut [Machine]) {
         let mut ran = self.ran.lock();
+        let previous = self.listed_at.lock().replace(Instant::now());
+        let has_gap = previous.is_none_or(|at| at.elapsed() > LISTING_GAP);
         for machine in &mut *machines {
-            machine.ran_before = ran.contains(&machine.id());
+            // A failed restart looks like a failed creation.
+            machine.ran_before = ran.contains(&machine.id()) || (has_gap && !machine.is_new());
         }
         *ran = machines.iter().filter(|machine| machine.has_run()).map(Machine::id).collect();
     }

@@ -99,7 +99,7 @@ pub(super) struct Machine {
     name: Option<String>,
     #[serde(default)]
     properties: Properties,
-    /// An earlier listing has shown that it has run.
+    /// An earlier listing has shown that it has run, or its past is unknown.
     #[serde(skip)]
     pub ran_before: bool,
 }
@@ -185,14 +185,17 @@ impl Machine {
         statuses.iter().find_map(|status| status.code.strip_prefix("PowerState/"))
     }
 
-    /// Whether the instance is known to have run. `Failed` is the result of any last operation, and
+    /// Whether the instance may have run. `Failed` is the result of any last operation, and
     /// the power state can be missing, so these do not tell. Instances with a worker get protection,
     /// which a new leader sees, too.
     pub fn has_run(&self) -> bool {
-        self.ran_before || self.is_protected() || self.power() == Some("running")
+        self.ran_before
+            || self.is_protected()
+            || self.is_provisioning("succeeded")
+            || self.power() == Some("running")
     }
 
-    fn is_new(&self) -> bool {
+    pub fn is_new(&self) -> bool {
         self.is_provisioning("creating") && !self.has_run()
     }
 

@@ -158,6 +158,7 @@ async fn scale_set_capacity_above_the_maximum_is_rejected() {
 #[tokio::test]
 async fn smaller_scale_set_loses_only_instances_that_never_ran() {
     let rig = Rig::new(2).await;
+    rig.driver.describe().await.unwrap();
     rig.driver.set_desired(6, 1).await.unwrap();
     rig.set(|set| {
         set.machines[2].power = Some("running".into());
@@ -176,7 +177,7 @@ async fn smaller_scale_set_loses_only_instances_that_never_ran() {
 
 #[tokio::test]
 async fn failed_scale_set_instance_that_has_run_is_never_deleted_by_resize() {
-    // A new leader has not seen it run, but sees its protection.
+    // A new leader has not seen it run, and it may have no protection.
     for was_seen in [true, false] {
         let rig = Rig::new(1).await;
         if was_seen {
@@ -185,7 +186,6 @@ async fn failed_scale_set_instance_that_has_run_is_never_deleted_by_resize() {
         rig.set(|set| {
             set.machines[0].provisioning = "Failed".into();
             set.machines[0].power = None;
-            set.machines[0].protected = !was_seen;
         });
 
         let group = rig.driver.describe().await.unwrap().unwrap();
@@ -259,6 +259,7 @@ async fn known_scale_set_instance_is_deleted_without_a_listing() {
 async fn missing_azure_capacity_is_reported_with_its_reason() {
     for hides_failed in [false, true] {
         let rig = Rig::new(1).await;
+        rig.driver.describe().await.unwrap();
         rig.set(|set| {
             set.allocation_error = Some(("AllocationFailed".into(), "no capacity in this region".into()));
             set.hides_failed = hides_failed;
