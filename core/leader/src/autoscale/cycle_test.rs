@@ -155,7 +155,7 @@ impl Cloud {
         }
     }
 
-    fn join(&mut self, id: &str) {
+    pub fn join(&mut self, id: &str) {
         let mut spec = worker_spec(id, 8, 8);
         spec.pool = if self.other_pool { "default" } else { POOL }.to_owned();
         if !self.anonymous {

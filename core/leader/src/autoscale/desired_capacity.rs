@@ -52,12 +52,17 @@ pub(super) fn desired_capacity(
     // maximum in the configuration, or than a notice. A capacity up to the number of instances
     // creates no new ones.
     let wanted = wanted.min(group.desired.max(spec.max).max(count(live().count())));
+    // The decision in the log does not count a worker that has just returned. A lower capacity only
+    // withdraws orders, or the provider would select a machine that has joined.
+    let wanted = wanted.max(count(on.len() + dead).min(group.desired));
     // The provider terminates no instance below the group's minimum, so replacements come first.
     let max = group.max.max(group.min);
     let wanted = wanted.clamp(group.min.saturating_add(out).min(max), max);
     // A provider with a lower desired capacity terminates instances that it does not report as in service,
-    // or that are not protected. That must not happen while a worker is or may be on one of them.
-    let is_early = group.unlisted > 0 || live().any(|instance| instance.booting && instance.worker.is_some());
+    // or that are not protected. That must not happen while a worker is or may be on one of them,
+    // or while a kept machine boots again.
+    let is_used = |i: &InstanceSeen| i.worker.is_some() || i.halt.is_some();
+    let is_early = group.unlisted > 0 || live().any(|instance| instance.booting && is_used(instance));
     let is_less = wanted < group.desired;
     (wanted != group.desired && !(is_less && is_early)).then_some(wanted)
 }

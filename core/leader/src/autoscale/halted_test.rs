@@ -100,3 +100,45 @@ fn stopped_machine_that_never_joined_is_deleted_as_one_failure() {
     assert_eq!(cloud.rig.test.state.scales()[POOL].failures, 1);
     cloud.until("another one", |cloud| cloud.made == 2);
 }
+
+#[test]
+fn stopped_machine_is_named_at_the_max() {
+    let cloud = halted(1, InstancePhase::Stopped, false);
+    let hold = &cloud.rig.signals.as_ref().expect("signals").decision.pools[0].hold;
+    assert!(hold.as_ref().is_some_and(|it| it.contains("unknown state: i-1;")), "{hold:?}");
+}
+
+#[test]
+fn desired_capacity_stays_when_a_lost_worker_returns() {
+    for replacement in [InstancePhase::Booting, InstancePhase::InService] {
+        let mut cloud = Cloud::new(1, 2);
+        cloud.until("a worker", |cloud| cloud.machines.values().any(|machine| machine.worker.is_some()));
+        cloud.machines.get_mut("i-1").expect("there").worker = None;
+        cloud.until("a replacement", |cloud| {
+            cloud.machines.get("i-2").is_some_and(|it| it.phase == replacement)
+        });
+        (0..10).for_each(|_| cloud.second());
+        cloud.record.clear();
+
+        cloud.join("i-1");
+        (0..20).for_each(|_| cloud.second());
+
+        assert!(!cloud.record.contains(&Order::SetDesired(1)), "{replacement:?}: {:?}", cloud.record);
+    }
+}
+
+#[test]
+fn desired_capacity_that_the_provider_ignores_has_a_warning() {
+    let is_warned = |cloud: &Cloud| {
+        let pools = cloud.rig.signals.iter().flat_map(|signals| &signals.decision.pools);
+        pools.flat_map(|pool| &pool.warnings).any(|it| it.contains("capacity 1, but still reports 0"))
+    };
+    let mut cloud = Cloud::new(1, 1);
+    let took = cloud.until("a warning", |cloud| {
+        cloud.desired = 0;
+        cloud.machines.clear();
+        is_warned(cloud)
+    });
+    assert!((24..90).contains(&took), "{took}");
+    cloud.until("its end", |cloud| !is_warned(cloud));
+}

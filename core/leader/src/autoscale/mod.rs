@@ -13,6 +13,7 @@ mod machine_test;
 mod pool_events;
 mod provider_orders;
 mod providers;
+mod resize;
 mod savings;
 #[cfg(test)]
 mod savings_test;

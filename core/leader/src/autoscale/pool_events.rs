@@ -2,6 +2,7 @@
 //! group with which it may disturb the pool, machines that it does not terminate, and that it
 //! creates no instances or does not answer.
 
+use super::resize::Resize;
 use super::scaling::Scaling;
 use muster_model::cluster_event::{ClusterEventKind, Happened};
 use muster_model::command::{Command, Request};
@@ -27,6 +28,8 @@ impl Scaling {
                 format!("machine {id} still runs, because the provider does not terminate it: {why}")
             }));
             pool.warnings.extend(self.halted_warnings(&pool.pool));
+            let resize = self.resizes.get(&pool.pool).filter(|_| pool.trouble.is_none());
+            pool.warnings.extend(resize.and_then(Resize::warning));
             let unlisted = unlisted.iter().filter(|(of, _)| *of == pool.pool);
             pool.warnings.extend(unlisted.map(|(_, warning)| warning.clone()));
             let fault = self.price_faults.get(&pool.pool).cloned();

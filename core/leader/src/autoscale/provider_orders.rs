@@ -131,7 +131,11 @@ impl Scaling {
             let needed = |next| desired_capacity(view, pool, spec, group, next, stuck) >= Some(*desired);
             *desired <= group.desired || next.is_none_or(needed)
         });
+        // Nor is an order withdrawn that the new, higher decision keeps.
+        let rises = of_pool.and_then(|of| of.scale.as_ref()).is_some_and(|next| next.desired > scale.desired);
+        let desired = desired.filter(|desired| *desired > group.desired || !rises);
         if desired.is_none() {
+            self.resizes.remove(pool);
             self.end_trouble(pool, group, of_pool);
         }
         keep_minimum(&mut orders, group, desired);
@@ -184,6 +188,7 @@ impl Scaling {
             match &order {
                 Order::SetDesired(desired) => {
                     self.last_ordered.insert(pool.to_owned(), *desired);
+                    self.resizes.entry(pool.to_owned()).or_default().on_order(*desired, group);
                 }
                 Order::Terminate(id) => {
                     // The termination lowers the desired capacity by one.

@@ -1,6 +1,7 @@
 //! The leader's data about pools between two decisions. Only the configuration is kept after a term.
 
 use super::halted::HaltedMachines;
+use super::resize::Resize;
 use crate::io::Signals;
 use muster_model::command::ReportKind;
 use muster_model::ids::{IndexRef, JobId, Token, WorkerId};
@@ -74,6 +75,8 @@ pub(crate) struct Scaling {
     pub(super) waits_for_sure: bool,
     /// The desired capacity that was last ordered, by pool.
     pub(super) last_ordered: BTreeMap<String, u32>,
+    /// Orders for another capacity that have had no effect yet, by pool.
+    pub(super) resizes: BTreeMap<String, Resize>,
     /// Since when each worker has had no attempts, and none with GPUs.
     pub(super) idle: BTreeMap<WorkerId, Tick>,
     pub(super) gpus_idle: BTreeMap<WorkerId, Tick>,
@@ -151,6 +154,7 @@ impl Scaling {
         let FailedRequest { reason, hint, ago_ms, for_ms } = request;
         self.failed_at.insert(pool.clone(), tick);
         if for_ms > 0 {
+            self.resizes.remove(&pool);
             // A provider that reports nothing did not carry out the last order, so the capacity is ordered
             // again.
             self.last_ordered.remove(&pool);

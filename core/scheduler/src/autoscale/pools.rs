@@ -403,6 +403,19 @@ fn refusal<'a>(scale: &PoolScale, group: &'a GroupSeen) -> Option<&'a Refusal> {
     group.refused.as_ref().filter(|refusal| scale.grown.is_none_or(|grown| refusal.at > grown))
 }
 
+/// Names the first halted machines that take places in a pool. Empty if there are none.
+fn halted_note(situation: &Situation<'_>, pool: &str) -> String {
+    const NAMED_MAX: usize = 3;
+    let instances = situation.groups.get(pool).into_iter().flat_map(|group| &group.instances);
+    let mut halted = instances.filter(|i| i.halt.is_some() && i.worker.is_none());
+    let ids: Vec<&str> = halted.by_ref().take(NAMED_MAX).map(|i| i.id.as_str()).collect();
+    if ids.is_empty() {
+        return String::new();
+    }
+    let more = if halted.next().is_some() { " and more" } else { "" };
+    format!(" (stopped or in an unknown state: {}{more}; see `muster pool show {pool}`)", ids.join(", "))
+}
+
 /// Computes how many instances may be ordered now.
 fn room(pool: &mut Pool<'_>, situation: &Situation<'_>) {
     let (spec, scale, now) = (pool.spec, &pool.scale, situation.now);
@@ -416,14 +429,15 @@ fn room(pool: &mut Pool<'_>, situation: &Situation<'_>) {
     }
     if pool.room == 0 && leaving > 0 {
         let max = spec.max;
-        pool.hold = Some(format!("max of {max} reached; machines that take no tasks: {leaving}"));
+        let halted = halted_note(situation, pool.name);
+        pool.hold = Some(format!("max of {max} reached; machines that take no tasks: {leaving}{halted}"));
     }
     let allowed = group_max.saturating_sub(pool.current + pool.booting + pool.leaving);
     if allowed < pool.room {
         pool.room = allowed;
         if allowed == 0 {
             let leave = if pool.leaving > 0 {
-                format!(", of which {} take no tasks", pool.leaving)
+                format!(", of which {} take no tasks{}", pool.leaving, halted_note(situation, pool.name))
             } else {
                 String::new()
             };
