@@ -67,6 +67,7 @@ impl Scaling {
         self.waits = None;
         self.due = now + DECIDE_EVERY_MS;
         self.match_workers(view, commands);
+        self.recall_stopped(view, tick);
         self.find_unlisted(view, tick);
         self.judge_halted(view, tick);
         let decision = self.decide(view, tick);
@@ -202,6 +203,7 @@ impl Scaling {
             savings,
         };
         let mut decision = decide(&situation);
+        self.store_stopped(view, &mut decision);
         self.note_completed(view, tick, &decision);
         self.add_warnings(view, tick, &mut decision);
         for unmet in &mut decision.unmet {

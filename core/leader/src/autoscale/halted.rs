@@ -2,16 +2,20 @@
 //! deleted, and their warnings. `muster_scheduler::autoscale` counts and replaces them.
 //!
 //! Such a machine may have an operator's data. The log forgets workers, so only a leader that has seen the
-//! machine appear knows that none has joined from it.
+//! machine appear knows that none has joined from it. The log has the IDs of the kept machines, so that no
+//! leader takes one that was started again as new.
 
 use super::provider_orders::unreachable_instances;
 use super::scaling::Scaling;
 use muster_model::ids::WorkerId;
 use muster_model::time::Tick;
+use muster_model::workers::fleet::PoolScale;
 use muster_model::workers::worker::INSTANCE_LABEL;
 use muster_scheduler::View;
-use muster_scheduler::autoscale::{GroupReport, Halt, InstancePhase, InstanceSeen, RETRY_FIRST_MS};
-use std::collections::BTreeMap;
+use muster_scheduler::autoscale::{
+    Decision, GroupReport, GroupSeen, Halt, InstancePhase, InstanceSeen, RETRY_FIRST_MS,
+};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a used machine is remembered while it is not listed, ms. A listing in pages can miss one.
 const USED_FOR_MS: u64 = 3_600_000;
@@ -33,6 +37,8 @@ pub(super) struct HaltedMachines {
     machines: BTreeMap<String, HaltedMachine>,
     /// All machines from which a worker may have joined, and when each was last seen.
     used: BTreeMap<String, Tick>,
+    /// `used` includes the machines that earlier leaders have kept.
+    has_recalled: bool,
 }
 
 #[derive(Debug)]
@@ -75,9 +81,52 @@ impl HaltedMachines {
         }
         self.used.retain(|_, at| tick.since(*at) < USED_FOR_MS);
     }
+
+    /// The next value of [`PoolScale::stopped`]. A machine stays in it while a listing may have missed it.
+    fn stopped(&self, stored: &[String], group: &GroupSeen) -> Vec<String> {
+        let listed = self.machines.iter().filter(|(_, it)| it.has_stopped).map(|(id, _)| id);
+        let missed = stored.iter().filter(|id| group.instances.iter().all(|it| it.id != **id));
+        let ids: BTreeSet<&String> = listed.chain(missed).filter(|id| self.used.contains_key(*id)).collect();
+        ids.into_iter().cloned().collect()
+    }
 }
 
 impl Scaling {
+    /// Takes the machines that the log has as stopped as halted, even if they run now.
+    pub(super) fn recall_stopped(&mut self, view: &View, tick: Tick) {
+        for (pool, group) in &mut self.groups {
+            let Some(halted) = self.halted.get_mut(pool) else { continue };
+            let Some(scale) = view.scales.get(pool) else { continue };
+            if !halted.has_recalled {
+                halted.has_recalled = true;
+                halted.used.extend(scale.stopped.iter().map(|id| (id.clone(), tick)));
+            }
+            let staying = group.instances.iter_mut().filter(|it| !it.going && !it.held);
+            for instance in staying.filter(|it| scale.stopped.binary_search(&it.id).is_ok()) {
+                let phase = if instance.booting { InstancePhase::Booting } else { InstancePhase::InService };
+                let started = HaltedMachine { phase, since: tick, name: None, has_stopped: true };
+                halted.machines.entry(instance.id.clone()).or_insert(started).has_stopped = true;
+                instance.halt = Some(Halt::Kept);
+            }
+        }
+    }
+
+    /// Adds changes of the stopped machines to the decision, which brings them into the log.
+    pub(super) fn store_stopped(&self, view: &View, decision: &mut Decision) {
+        if !view.version.rules().has_additions_of_0_5() {
+            return;
+        }
+        for pool in &mut decision.pools {
+            let Some(halted) = self.halted.get(&pool.pool) else { continue };
+            let Some(group) = self.groups.get(&pool.pool) else { continue };
+            let Some(scale) = pool.scale.as_ref().or_else(|| view.scales.get(&pool.pool)) else { continue };
+            let stopped = halted.stopped(&scale.stopped, group);
+            if stopped != scale.stopped {
+                pool.scale = Some(PoolScale { stopped, ..scale.clone() });
+            }
+        }
+    }
+
     /// Remembers the machine of a worker. It may belong to another pool than the worker, and may not be
     /// listed yet.
     pub(super) fn note_used(&mut self, view: &View, worker: WorkerId) {
@@ -107,7 +156,10 @@ impl Scaling {
             let leased = unreachable_instances(view, pool);
             for instance in &mut group.instances {
                 let Some(machine) = halted.machines.get(&instance.id) else { continue };
-                if is_started(machine.phase) && (instance.worker.is_some() || deletes_used) {
+                // The worker from before the stop may not be lost yet.
+                let worker = instance.worker.and_then(|id| view.workers.get(&id));
+                let has_joined = worker.is_some_and(|it| it.connected && !it.silent);
+                if is_started(machine.phase) && (has_joined || deletes_used) {
                     halted.machines.remove(&instance.id);
                     instance.halt = None;
                     continue;

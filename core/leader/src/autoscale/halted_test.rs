@@ -142,3 +142,23 @@ fn desired_capacity_that_the_provider_ignores_has_a_warning() {
     assert!((24..90).contains(&took), "{took}");
     cloud.until("its end", |cloud| !is_warned(cloud));
 }
+
+#[test]
+fn stopped_machine_that_is_started_again_is_kept_by_the_next_leader() {
+    for phase in [InstancePhase::Booting, InstancePhase::InService] {
+        let mut cloud = Cloud::new(1, 2);
+        cloud.rig.apply(Command::SetVersion { version: CURRENT });
+        cloud.until("a worker", |cloud| cloud.machines.values().any(|machine| machine.worker.is_some()));
+        halt(&mut cloud, InstancePhase::Stopped, false);
+        cloud.duds = true;
+
+        cloud.machines.get_mut("i-1").expect("there").phase = phase;
+        cloud.rig.leader.scaling = cloud.rig.leader.scaling.next_term();
+        (0..1_200).for_each(|_| cloud.second());
+
+        assert!(cloud.machines.contains_key("i-1"), "{phase:?}: {:?}", cloud.record);
+        assert_eq!(cloud.rig.test.state.scales()[POOL].stopped, ["i-1"]);
+        cloud.join("i-1");
+        cloud.until("it is in use", |cloud| cloud.rig.test.state.scales()[POOL].stopped.is_empty());
+    }
+}

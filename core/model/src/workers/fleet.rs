@@ -171,6 +171,10 @@ pub struct PoolScale {
     /// before `retry_at`.
     pub failures: u32,
     pub retry_at: Tick,
+    /// Sorted IDs of the machines that were kept after a stop, and whose workers have not joined
+    /// since. Once such a machine is started, a provider reports it like a new one.
+    #[serde(skip)]
+    pub stopped: Vec<String>,
 }
 
 #[cfg(test)]

@@ -50,6 +50,7 @@ pub fn scale() -> PoolScale {
         boot_ms: Some(215),
         failures: 216,
         retry_at: Tick(217),
+        stopped: Vec::new(),
     }
 }
 
@@ -67,5 +68,6 @@ fn pool_encoding_is_stable() {
         "with_failed_machine",
         &PoolRecord { failed: vec![super::worker::failed_machine()], ..record() },
     );
+    golden.value("with_stopped_machine", &PoolScale { stopped: vec!["i-8".to_owned()], ..scale() });
     golden.finish();
 }
