@@ -557,4 +557,7 @@ pub enum Command {
         at: IndexRef,
         step: Box<crate::workers::server_question::QuestionStep>,
     },
+    /// Begins moves, or gives one up.
+    #[serde(skip)]
+    Move(Box<crate::training::moves::MoveStep>),
 }

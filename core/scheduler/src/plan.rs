@@ -22,6 +22,7 @@ use muster_model::command::Placement;
 use muster_model::ids::WorkerId;
 use muster_model::time::Tick;
 use muster_model::training::group::GroupId;
+use muster_model::training::moves::MoveStep;
 use muster_model::workers::used_resources::Used;
 use muster_model::workers::worker::INSTANCE_LABEL;
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,6 +49,8 @@ pub struct Plan {
     pub placements: Vec<Placement>,
     /// Running attempts that have to stop for waiting indices.
     pub preemptions: Vec<Preemption>,
+    /// Each becomes a `Command::Move`, after the placements and preemptions.
+    pub moves: Vec<MoveStep>,
 }
 
 /// Computes the plan for a view: in the order of the queues (`turns`), each index at the placement with the
@@ -64,10 +67,12 @@ pub fn plan(view: &mut View, now: Tick, policy: &Policy) -> Plan {
         let runs = live.get(token).is_some_and(|live| live.attempt.stop.is_none());
         runs && now < at.plus(ASKED_MS)
     });
+    let moves = view.review_moves(now);
     view.recall_gangs(now);
     view.rank_slices(now);
     let mut cycle = Cycle {
         now,
+        moves,
         preemptions: Preemptions::new(view),
         first_turns: FirstTurns::default(),
         look_at: view.asked.values().min().map(|at| at.plus(ASKED_MS)),
@@ -107,7 +112,7 @@ pub fn plan(view: &mut View, now: Tick, policy: &Policy) -> Plan {
     view.asked.extend(asked.map(|token| (*token, now)));
     let asked_until = (!preemptions.is_empty()).then(|| now.plus(ASKED_MS));
     view.look_at = cycle.look_at.into_iter().chain(asked_until).chain(view.slices.look_at).min();
-    Plan { based_on: view.tick, placements, preemptions }
+    Plan { based_on: view.tick, placements, preemptions, moves: cycle.moves }
 }
 
 /// Maximum number of workers that are checked individually in a cycle, for gangs and for
@@ -137,6 +142,8 @@ pub(crate) enum Then {
 pub(crate) struct Cycle {
     pub(crate) now: Tick,
     pub(crate) preemptions: Preemptions,
+    /// The steps for the plan. The next cycle sees their result in `View::moves`.
+    pub(crate) moves: Vec<MoveStep>,
     pub(crate) first_turns: FirstTurns,
     /// When the next task can be preempted for one that waits.
     pub(crate) look_at: Option<Tick>,

@@ -1,6 +1,7 @@
 //! The leader's view of the state: its own copy for planning and instructions. Deltas update it, so
 //! planning needs no lock that would block apply.
 
+mod moving;
 mod ready;
 mod seatings;
 mod updated_job;
@@ -25,6 +26,7 @@ use muster_model::queues::reservation::Reservation;
 use muster_model::queues::{InUse, PastUse, Specs, Uses};
 use muster_model::time::Tick;
 use muster_model::training::group::GroupId;
+use muster_model::training::moves::Move;
 use muster_model::values::ranges::Ranges;
 use muster_model::workers::breaker::{Breaker, BreakerKey};
 use muster_model::workers::device_record::Quarantine;
@@ -153,6 +155,9 @@ pub struct View {
     /// Jobs with a deadline that were not reported as late.
     pub(crate) in_time: BTreeSet<JobId>,
     pub(crate) seatings: Seatings,
+    /// The moves that are under way, by the index that moves. While `live` has the token of one, its attempt saves
+    /// or stops. After that, the index waits for its target.
+    pub moves: BTreeMap<IndexRef, Move>,
     pub(crate) warm: crate::workers::warm::Warm,
     pub groups: BTreeMap<GroupId, GroupView>,
     /// The indices that wait for the answer of a server. They are not in `queue`.
@@ -197,6 +202,7 @@ impl View {
             self.put_back(at, not_before);
         }
         self.worked.extend(delta.worked);
+        self.learn_moves(delta.moves, &delta.live);
         self.learn_seatings(delta.seatings, &delta.live);
         for (token, live) in delta.live {
             self.learn_live(token, live);

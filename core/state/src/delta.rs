@@ -25,6 +25,7 @@ use muster_model::services::service_rows::ServiceKey;
 use muster_model::time::Tick;
 use muster_model::training::group::GroupId;
 use muster_model::training::lineage::newest_save;
+use muster_model::training::moves::Move;
 use muster_model::training::seating::Seating;
 use muster_model::workers::breaker::{Breaker, BreakerKey};
 use muster_model::workers::device_record::Quarantine;
@@ -83,6 +84,8 @@ pub struct Delta {
     pub unrenewed: BTreeMap<WorkerId, u64>,
     /// Of the gangs in `tasks`, `returned` and `live`.
     pub seatings: Vec<(IndexRef, Seating)>,
+    /// The moves of waiting indices. A live attempt has its own.
+    pub moves: Vec<(IndexRef, Move)>,
     pub trials: Vec<(IndexRef, IndexState, muster_model::search::trial::Trial)>,
     pub groups: Vec<(GroupId, crate::GroupDelta)>,
     /// All that the tasks in `tasks` have. Their indices are neither in the ranges nor delayed.

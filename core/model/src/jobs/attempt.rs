@@ -9,6 +9,7 @@ use super::placement::Seat;
 use crate::artifacts::artifact::Artifact;
 use crate::ids::{IndexRef, JobId, Token, WorkerId};
 use crate::time::Stamp;
+use crate::training::moves::Move;
 use crate::training::stall::Verdicts;
 use crate::workers::device_event::Fault;
 use crate::workers::lease::LEASE_MS;
@@ -64,6 +65,12 @@ pub enum StopReason {
     /// The task with which its group ends has succeeded. That is no failure.
     #[serde(skip)]
     GroupEnd,
+    /// It has saved, and moves so that a waiting task fits.
+    #[serde(skip)]
+    MakeRoom,
+    /// It has saved, and restarts with more workers.
+    #[serde(skip)]
+    Grow,
 }
 
 impl StopReason {
@@ -80,7 +87,13 @@ impl StopReason {
     /// Whether the scheduler has asked for the stop.
     #[must_use]
     pub fn is_preemption(self) -> bool {
-        matches!(self, Self::Preemption(_) | Self::Slice | Self::Move)
+        matches!(self, Self::Preemption(_) | Self::Slice | Self::Move) || self.is_move_at_save()
+    }
+
+    /// Whether the task restarts on seats that are kept for it.
+    #[must_use]
+    pub fn is_move_at_save(self) -> bool {
+        matches!(self, Self::MakeRoom | Self::Grow)
     }
 }
 
@@ -208,6 +221,19 @@ impl Attempt {
     #[must_use]
     pub fn is_cut(&self) -> bool {
         self.asked.is_some() || self.failed.is_some()
+    }
+
+    /// Whether nothing has stopped it, no rank has failed, and its program has not ended.
+    #[must_use]
+    pub fn is_undisturbed(&self) -> bool {
+        self.stop.is_none() && self.failed.is_none() && !self.is_storing()
+    }
+
+    /// The move for which it saves or stops. Any other stop or end replaces a move.
+    #[must_use]
+    pub fn current_move(&self) -> Option<&Move> {
+        let current = self.verdicts.moves.as_ref()?.current.as_ref()?;
+        (self.is_undisturbed() || self.stop.is_some_and(StopReason::is_move_at_save)).then_some(current)
     }
 
     /// Whether a rerun has changed its inputs, so that neither its result nor its checkpoints count. This
@@ -472,6 +498,7 @@ impl fmt::Display for Cause {
             Self::Evicted(StopReason::Rerun) => f.write_str("evicted(rerun)"),
             Self::Evicted(StopReason::Group) => f.write_str("evicted(group)"),
             Self::GroupEnded => f.write_str("stopped(group ended)"),
+            Self::Evicted(reason) if reason.is_move_at_save() => f.write_str("evicted(move)"),
             Self::Evicted(reason) if reason.is_preemption() => f.write_str("evicted(preemption)"),
             Self::Idle => f.write_str("timeout(idle)"),
             Self::Evicted(_) => f.write_str("evicted(operator)"),

@@ -217,6 +217,9 @@ pub enum QueueSetting {
     /// How long an attempt may run beyond the longest `timeout`, ms.
     #[serde(skip)]
     MaxGrace(Option<u64>),
+    /// Whether its tasks can be moved to make room.
+    #[serde(skip)]
+    Moves(Option<bool>),
 }
 
 /// The settings of a queue.
@@ -246,6 +249,7 @@ pub struct QueueSpec {
     pub max_grace_ms: Option<u64>,
     pub require: Option<Requirement>,
     pub require_message: Option<String>,
+    pub moves: Option<bool>,
 }
 
 impl Default for QueueSpec {
@@ -275,6 +279,7 @@ impl Default for QueueSpec {
             max_grace_ms: None,
             require: None,
             require_message: None,
+            moves: None,
         }
     }
 }
@@ -319,6 +324,7 @@ impl QueueSpec {
             QueueSetting::HalfLife(half_life_ms) => self.half_life_ms = half_life_ms,
             QueueSetting::Create(create) => self.create = create,
             QueueSetting::Strict(strict) => self.strict = strict,
+            QueueSetting::Moves(moves) => self.moves = moves,
             QueueSetting::Order(order) => self.order = order,
             QueueSetting::Slice(slice_ms) => self.slice_ms = slice_ms,
             QueueSetting::Time(ms) => self.time_ms = ms,
@@ -368,6 +374,7 @@ impl QueueSpec {
         all.extend(self.max_grace_ms.map(|ms| QueueSetting::MaxGrace(Some(ms))));
         all.extend(self.require.clone().map(|rule| QueueSetting::Require(Some(rule))));
         all.extend(self.require_message.clone().map(|text| QueueSetting::RequireMessage(Some(text))));
+        all.extend(self.moves.map(|on| QueueSetting::Moves(Some(on))));
         all
     }
 

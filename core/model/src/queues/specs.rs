@@ -55,6 +55,18 @@ impl Specs {
         self.inherited(queue, |spec| spec.preemption).unwrap_or(false)
     }
 
+    /// Whether tasks of the queue can be moved to make room.
+    #[must_use]
+    pub fn allows_moves(&self, queue: &str) -> bool {
+        self.inherited(queue, |spec| spec.moves).unwrap_or(false)
+    }
+
+    /// Whether any queue allows that.
+    #[must_use]
+    pub fn has_moves(&self) -> bool {
+        self.queues.values().any(|spec| spec.moves == Some(true))
+    }
+
     /// Whether tasks of the queue can only be preempted once they have a checkpoint.
     #[must_use]
     pub fn protects_unsaved(&self, queue: &str) -> bool {

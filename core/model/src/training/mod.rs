@@ -11,6 +11,8 @@ pub mod grade;
 pub mod group;
 pub mod guard;
 pub mod lineage;
+pub mod mobility;
+pub mod moves;
 pub mod pace;
 pub mod peers;
 pub mod protection;

@@ -118,6 +118,8 @@ pub struct Verdicts {
     pub end: Option<Box<super::verdict::EndVerdict>>,
     /// Only of the task `ends_with`: when its first rank exited with 0. Its outputs are stored later.
     pub exited: Option<Tick>,
+    /// `None` if there is nothing to record, and before cluster version 5.
+    pub moves: Option<Box<super::moves::MoveFacts>>,
 }
 
 impl Verdicts {

@@ -10,6 +10,7 @@ pub(crate) mod groups;
 #[cfg(test)]
 mod groups_test;
 mod heirs;
+mod moves;
 #[cfg(test)]
 mod setback_test;
 #[cfg(test)]

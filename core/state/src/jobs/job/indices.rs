@@ -66,6 +66,9 @@ pub struct Memory {
     /// Only after the outage of a server.
     #[serde(skip)]
     pub question: Option<Box<muster_model::workers::server_question::ServerQuestion>>,
+    /// What its last attempt has left for moves.
+    #[serde(skip)]
+    pub moves: Option<Box<muster_model::training::moves::MoveFacts>>,
 }
 
 /// States of up to 4,096 consecutive indices.

@@ -1,0 +1,154 @@
+//! A move: a running task restarts on other seats, directly after a save. Out of scope: who may move
+//! (`mobility`), and which moves are worth it (the scheduler).
+//!
+//! 1. A plan has [`MoveStep::Begin`]. Apply checks all its moves again, and stores each with its attempt, or none.
+//!    From then on, each scheduler keeps the target for the task, and the room for the unit that waits.
+//! 2. The task saves, as its [`SaveWay`] says. The entry that commits a complete checkpoint of all ranks also stops
+//!    the attempt, so no leader has to act between the two. That stop uses no retry.
+//! 3. Until that stop, [`MoveStep::GiveUp`] ends the move, and the task runs on.
+//! 4. When the attempt has ended, its index has the move. The scheduler places it on the target, or else
+//!    anywhere. The new attempt records its [`Arrival`].
+
+use crate::ids::{IndexRef, Token, WorkerId};
+use crate::jobs::attempt::StopReason;
+use crate::jobs::placement::Seat;
+use crate::time::Tick;
+use muster_format::Stored;
+
+/// How long the target is kept after the end of the stopped attempt, ms. A failover takes less.
+pub const TARGET_KEPT_MS: u64 = 60_000;
+
+/// The room that moves make.
+#[derive(Debug, Clone, PartialEq, Eq, Stored)]
+pub struct Room {
+    /// The index that waits for it. It stands for its group, if it has one.
+    pub at: IndexRef,
+    /// All workers on which the unit is to start.
+    pub workers: Vec<WorkerId>,
+}
+
+/// Why a task moves.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Stored)]
+pub enum MovePurpose {
+    #[default]
+    MakeRoom,
+    Grow,
+}
+
+impl MovePurpose {
+    /// The purpose of a move that makes this room, or none.
+    #[must_use]
+    pub fn of(room: Option<&Room>) -> Self {
+        if room.is_some() { Self::MakeRoom } else { Self::Grow }
+    }
+
+    #[must_use]
+    pub fn stop_reason(self) -> StopReason {
+        match self {
+            Self::MakeRoom => StopReason::MakeRoom,
+            Self::Grow => StopReason::Grow,
+        }
+    }
+
+    /// Its name in documents and metrics.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::MakeRoom => "make_room",
+            Self::Grow => "grow",
+        }
+    }
+}
+
+/// How a move gets its save.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Stored)]
+pub enum SaveWay {
+    /// The stop follows the task's next save.
+    #[default]
+    Awaited,
+    /// The task gets its signal for saves, and the stop follows the commit.
+    Asked,
+    /// The task has saved on SIGTERM before, so the stop comes at once.
+    OnStop,
+}
+
+/// A move that has begun.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Stored)]
+pub struct Move {
+    /// The attempt that stops for it.
+    pub token: Token,
+    /// All seats of the next attempt, by rank. A gang may keep some that it has.
+    pub target: Vec<Seat>,
+    /// `None` for growth.
+    pub room: Option<Room>,
+    pub way: SaveWay,
+    pub begun: Tick,
+    /// Before the stop: the deadline for the save. After the attempt's end: until when the target is kept.
+    pub until: Tick,
+}
+
+impl Move {
+    #[must_use]
+    pub fn purpose(&self) -> MovePurpose {
+        MovePurpose::of(self.room.as_ref())
+    }
+}
+
+/// Why a move has ended without a stop.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Stored)]
+pub enum MoveFailure {
+    #[default]
+    NoSave,
+    TargetLost,
+    /// The unit waits no more, or a waiting task needs the workers of a growth.
+    Needless,
+    /// Another move for the same room has failed.
+    OtherMove,
+    /// The task may not move any more.
+    Forbidden,
+}
+
+/// The move with which an attempt has begun.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Stored)]
+pub struct Arrival {
+    pub purpose: MovePurpose,
+    /// The time for which the stopped attempt held its seats after the last work that it saved, ms.
+    pub stop_ms: u64,
+    /// The number of those seats.
+    pub from_seats: u32,
+}
+
+/// What moves have to know of an index. An attempt has it, and leaves it to the next one.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Stored)]
+pub struct MoveFacts {
+    /// The move that is under way, or for which the attempt has stopped.
+    pub current: Option<Move>,
+    pub arrival: Option<Arrival>,
+    /// When the last move ended, with a new attempt or without a stop.
+    pub last_ended: Option<Tick>,
+    /// Why the last move ended without a stop, if it did.
+    pub failure: Option<MoveFailure>,
+    /// The number of saves that moves have awaited in vain since the last commit.
+    pub missed_saves: u32,
+    /// The program has answered its last stop with a complete save.
+    pub saves_on_stop: bool,
+    /// An earlier attempt has ignored its checkpoint.
+    pub has_started_over: bool,
+}
+
+/// An attempt and its new seats.
+#[derive(Debug, Clone, PartialEq, Eq, Stored)]
+pub struct PlannedMove {
+    pub token: Token,
+    /// As [`Move::target`]. They have to be free now, apart from what this attempt holds.
+    pub target: Vec<Seat>,
+}
+
+/// What the scheduler decides about moves. The reply is `Changed` with the number of moves.
+#[derive(Debug, Clone, PartialEq, Eq, Stored)]
+pub enum MoveStep {
+    /// Begins all these moves, or none. `room` is `None` for growth.
+    Begin { moves: Vec<PlannedMove>, room: Option<Room> },
+    /// Ends the move of this attempt and the others for the same room, as far as they have stopped nothing.
+    GiveUp { token: Token, why: MoveFailure },
+}
