@@ -398,7 +398,7 @@ fn gpu_amounts_and_gangs_are_converted() {
     }
     let gang = |min, max, require: Option<&str>, prefer: &[&str]| {
         let prefer = prefer.iter().map(|l| (*l).to_owned()).collect();
-        Some(Box::new(Gang { min, max, require: require.map(str::to_owned), prefer, spares: 0 }))
+        Some(Box::new(Gang { min, max, require: require.map(str::to_owned), prefer, ..Gang::default() }))
     };
     for (text, expected) in [
         ("workers: 1", None),

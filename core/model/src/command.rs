@@ -557,4 +557,10 @@ pub enum Command {
         at: IndexRef,
         step: Box<crate::workers::server_question::QuestionStep>,
     },
+    /// An operator replaces the tree of the fabric. An empty one removes it.
+    #[serde(skip)]
+    SetFabric {
+        request: Request,
+        tree: std::sync::Arc<crate::fabric::FabricTree>,
+    },
 }

@@ -13,6 +13,7 @@ pub mod command;
 pub mod compat;
 pub mod cost;
 pub mod event;
+pub mod fabric;
 pub mod ids;
 pub mod jobs;
 pub mod queues;

@@ -274,8 +274,7 @@ fn spread(batch: &Batch, common: &mut TaskCommon, workers: &[&WorkerSpec]) {
     let fits = |(_, resources): &(u32, Resources)| workers.iter().any(|worker| fits_empty(resources, worker));
     if let Some((count @ 2.., resources)) = (1..=batch.tasks(1).min(RANKS_MAX)).map(part).find(fits) {
         common.resources = resources;
-        common.gang =
-            Some(Box::new(Gang { min: count, max: count, require: None, prefer: Vec::new(), spares: 0 }));
+        common.gang = Some(Box::new(Gang { min: count, max: count, ..Gang::default() }));
     }
 }
 

@@ -17,6 +17,7 @@ use crate::workers::capacity_index::CapacityIndex;
 use crate::workers::spot_pools::SpotPools;
 use muster_model::access::grants::DEFAULT_NAMESPACE;
 use muster_model::compat::version::ClusterVersion;
+use muster_model::fabric::{FabricPlace, FabricTree};
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, StopReason};
 use muster_model::jobs::job_spec::JobSpec;
@@ -72,6 +73,8 @@ pub struct WorkerView {
     pub tripped: bool,
     /// Parts of quarantined devices that count as used.
     pub(crate) masked: Vec<Share>,
+    /// Its place in [`View::fabric`].
+    pub place: Option<FabricPlace>,
 }
 
 /// Key of equal tasks of one job in the queue: by priority, then by age.
@@ -98,6 +101,7 @@ pub struct View {
     /// indices will wait again shortly.
     pub(crate) evicting: BTreeMap<Class, BTreeSet<Token>>,
     pub workers: BTreeMap<WorkerId, WorkerView>,
+    pub fabric: Arc<FabricTree>,
     by_worker: BTreeMap<WorkerId, BTreeSet<Token>>,
     pub(crate) board: CapacityIndex,
     /// Workers that have to be added to the capacity index again.
@@ -166,6 +170,9 @@ impl View {
         self.tick = delta.tick;
         self.learn_answers(&delta);
         self.questions.learn(&delta);
+        if let Some(fabric) = delta.fabric {
+            self.learn_fabric(fabric);
+        }
         for (id, worker) in delta.workers {
             self.learn_worker(id, worker);
         }
@@ -243,6 +250,14 @@ impl View {
         self.version = delta.version.unwrap_or(self.version);
     }
 
+    fn learn_fabric(&mut self, fabric: Arc<FabricTree>) {
+        for (id, known) in &mut self.workers {
+            known.place = fabric.place_of(&known.worker.spec);
+            self.altered.insert(*id);
+        }
+        self.fabric = fabric;
+    }
+
     fn learn_worker(&mut self, id: WorkerId, worker: Option<Worker>) {
         self.altered.insert(id);
         if let Some(worker) = &worker {
@@ -264,8 +279,12 @@ impl View {
         let recounted: Vec<Arc<LiveDelta>> =
             recounted.filter_map(|token| self.live.get(&token).cloned()).collect();
         recounted.iter().for_each(|live| self.count_use(&live.attempt, false));
+        let place = worker.as_ref().and_then(|worker| self.fabric.place_of(&worker.spec));
         match (self.workers.get_mut(&id), worker.map(Arc::new)) {
-            (Some(view), Some(worker)) => view.worker = worker,
+            (Some(view), Some(worker)) => {
+                view.worker = worker;
+                view.place = place;
+            }
             (None, Some(worker)) => {
                 self.workers.insert(
                     id,
@@ -276,6 +295,7 @@ impl View {
                         silent: false,
                         tripped: false,
                         masked: Vec::new(),
+                        place,
                     },
                 );
             }

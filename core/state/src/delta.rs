@@ -9,6 +9,7 @@ use muster_model::artifacts::artifact::InputOrder;
 use muster_model::artifacts::task_artifacts::PinnedInput;
 use muster_model::automation::mlflow::Tracking;
 use muster_model::compat::version::ClusterVersion;
+use muster_model::fabric::FabricTree;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::Attempt;
 use muster_model::jobs::checkpoint::Checkpoint;
@@ -65,6 +66,8 @@ pub struct Delta {
     pub pools: Vec<(String, PoolRecord)>,
     /// Configuration of the pools, if it changed.
     pub fleet: Option<Fleet>,
+    /// The tree of the fabric, if it has changed.
+    pub fabric: Option<Arc<FabricTree>>,
     pub scales: Vec<(String, PoolScale)>,
     /// Settings of queues. `None` if a queue has none any more.
     pub queues: Vec<(String, Option<Arc<QueueSpec>>)>,
@@ -268,6 +271,7 @@ impl State {
         delta.breakers = self.breakers().iter().map(|(key, b)| (*key, Some(b.clone()))).collect();
         delta.pools = self.pools().iter().map(|(name, record)| (name.clone(), record.clone())).collect();
         delta.fleet = Some(self.fleet().clone());
+        delta.fabric = Some(self.fabric().clone());
         delta.version = Some(self.version());
         delta.namespaces = Some(self.queues.specs().namespaces.clone());
         let specs = self.queues.specs().iter();

@@ -24,6 +24,7 @@ use muster_model::change_tracking::{Single, Table};
 use muster_model::compat::version::ClusterVersion;
 use muster_model::compat::version::Rules;
 use muster_model::cost::accounting::{Ledger, Totals};
+use muster_model::fabric::FabricTree;
 use muster_model::ids::{IndexRef, JobId, MemberId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, AttemptState};
 use muster_model::jobs::checkpoint::{Checkpoint, next_resume};
@@ -38,6 +39,7 @@ use muster_model::workers::pool::PoolRecord;
 use muster_model::workers::used_resources::Used;
 use muster_model::workers::worker::{RemovedWorker, Worker, WorkerState};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// The replicated state. Stored tables record their own changes, so that every change of a row is
 /// written.
@@ -57,6 +59,7 @@ pub struct State {
     /// Observations by pool name.
     pub(crate) pools: Table<String, PoolRecord>,
     pub(crate) fleet: Single<Fleet>,
+    pub(crate) fabric: Single<Arc<FabricTree>>,
     /// Progress of the scaling by pool name.
     pub(crate) scales: Table<String, PoolScale>,
     /// The ledger of time and cost.
@@ -163,6 +166,12 @@ impl State {
     #[must_use]
     pub fn pools(&self) -> &BTreeMap<String, PoolRecord> {
         &self.pools
+    }
+
+    /// The tree of the fabric. It is empty until an import.
+    #[must_use]
+    pub fn fabric(&self) -> &Arc<FabricTree> {
+        &self.fabric
     }
 
     /// The configuration of the pools.

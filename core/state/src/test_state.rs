@@ -112,7 +112,7 @@ impl TestJob {
 
     /// Makes the last task a gang.
     pub fn workers(mut self, min: u32, max: u32) -> Self {
-        self.last().gang = Some(Box::new(Gang { min, max, require: None, prefer: Vec::new(), spares: 0 }));
+        self.last().gang = Some(Box::new(Gang { min, max, ..Gang::default() }));
         self
     }
 

@@ -230,7 +230,7 @@ fn pool_job(rng: &mut Rng, number: u64) -> JobSpec {
         let is_gang = rng.chance(700);
         let gang = is_gang.then(|| {
             let max = ranks + rng.pick(&[0, 0, 1]);
-            Box::new(Gang { min: ranks, max, require: None, prefer: Vec::new(), spares: 0 })
+            Box::new(Gang { min: ranks, max, ..Gang::default() })
         });
         let resources = Resources { cpu_milli: CPU_MILLI, memory: 1 << 30, disk: 0, gpus: None };
         commons.push(TaskCommon { resources, gang, ..TaskCommon::default() });

@@ -156,7 +156,7 @@ pub(crate) fn empty_job(name: String, priority: u8) -> JobSpec {
 }
 
 pub(crate) fn gang_of_two() -> Gang {
-    Gang { min: 2, max: 2, require: None, prefer: Vec::new(), spares: 0 }
+    Gang { min: 2, max: 2, ..Gang::default() }
 }
 
 pub(crate) fn plain(cpu_milli: u64) -> TaskCommon {

@@ -253,7 +253,7 @@ fn with_gangs(rng: &mut Rng, mut job: JobSpec) -> JobSpec {
         }
         let (min, max) = rng.pick(&[(2, 2), (2, 2), (1, 3), (2, 3)]);
         common.resources.gpus = None;
-        common.gang = Some(Box::new(Gang { min, max, require: None, prefer: Vec::new(), spares: 0 }));
+        common.gang = Some(Box::new(Gang { min, max, ..Gang::default() }));
     }
     job
 }

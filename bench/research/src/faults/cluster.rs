@@ -36,7 +36,7 @@ fn incarnation() -> Incarnation {
 fn job(setup: &Setup) -> Job {
     let mut job = Job::new(0, GPUS as u32, 0);
     let spares = if setup.policy >= Policy::Spares { SPARES } else { 0 };
-    let gang = Gang { min: setup.ranks, max: setup.ranks, require: None, prefer: Vec::new(), spares };
+    let gang = Gang { min: setup.ranks, max: setup.ranks, spares, ..Gang::default() };
     let ms = 1_000 * if setup.policy == Policy::Requeue { setup.times.requeue } else { 1 };
     job.common.gang = Some(Box::new(gang));
     job.common.retry.attempts = u32::MAX;

@@ -76,5 +76,5 @@ pub(crate) fn resolve(task: &TaskFile, defaults: &DefaultsFile, faults: &mut Fau
     } else if spares > 0 && !is_gang {
         wrong("spares", format!("`spares: {spares}` needs a gang: set `workers` to 2 or more, or remove it"));
     }
-    is_gang.then_some(Gang { min, max, require, prefer, spares })
+    is_gang.then_some(Gang { min, max, require, prefer, spares, ..Gang::default() })
 }

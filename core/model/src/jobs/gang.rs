@@ -9,7 +9,7 @@ pub const RANKS_MAX: u32 = 4_096;
 pub const SMALL_MAX: usize = 128;
 
 /// Number and topology of a gang's workers. `min` = `max` unless the gang is elastic.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
 pub struct Gang {
     /// Minimum number of workers, at least 1.
     pub min: u32,
@@ -23,12 +23,31 @@ pub struct Gang {
     /// Number of further workers that are kept to replace one.
     #[serde(skip)]
     pub spares: u32,
+    /// So many consecutive ranks share a [`crate::fabric::SegmentDomain`]. 0 without segments.
+    #[serde(skip)]
+    pub segment: u32,
+    /// Whether a running gang takes further workers.
+    #[serde(skip)]
+    pub grow: bool,
+    /// The only numbers of workers on which it runs. Empty if it runs on any.
+    #[serde(skip)]
+    pub sizes: Vec<u32>,
 }
 
 impl Gang {
     /// Whether the gang may run on this number of workers.
     #[must_use]
     pub fn takes(&self, ranks: usize) -> bool {
-        u32::try_from(ranks).is_ok_and(|n| (self.min..=self.max).contains(&n))
+        u32::try_from(ranks).is_ok_and(|n| {
+            (self.min..=self.max).contains(&n)
+                && n.is_multiple_of(self.segment.max(1))
+                && (self.sizes.is_empty() || self.sizes.contains(&n))
+        })
+    }
+
+    /// The size of the gang if it can have so many workers. `None` if they are too few.
+    #[must_use]
+    pub fn largest_size(&self, available: usize) -> Option<usize> {
+        (self.min as usize..=available.min(self.max as usize)).rev().find(|ranks| self.takes(*ranks))
     }
 }

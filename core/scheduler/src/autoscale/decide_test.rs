@@ -175,7 +175,7 @@ fn waiting<'a>(
 }
 
 pub(super) fn gang(ranks: u32) -> Gang {
-    Gang { min: ranks, max: ranks, require: None, prefer: Vec::new(), spares: 0 }
+    Gang { min: ranks, max: ranks, ..Gang::default() }
 }
 
 pub(super) fn pairs(wanted: &[(&str, u32)]) -> Vec<(String, u32)> {

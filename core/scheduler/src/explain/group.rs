@@ -221,6 +221,7 @@ fn waiting_parts<'a>(job: &'a Job, group: &TaskGroup) -> Vec<UnitPart<'a>> {
 /// A view with only the workers and their use, which is all that a packing needs.
 pub(super) fn workers_view(state: &State, now: Tick) -> View {
     let mut view = View::default();
+    view.fabric.clone_from(state.fabric());
     for worker in state.workers().filter(|worker| worker.takes_work()) {
         let known = WorkerView {
             worker: worker.clone().into(),
@@ -229,6 +230,7 @@ pub(super) fn workers_view(state: &State, now: Tick) -> View {
             silent: false,
             tripped: paused(state, worker, now).is_some(),
             masked: Vec::new(),
+            place: state.fabric().place_of(&worker.spec),
         };
         view.workers.insert(worker.id, known);
     }

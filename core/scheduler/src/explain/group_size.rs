@@ -164,6 +164,7 @@ impl<'a> EqualMachines<'a> {
             silent: false,
             tripped: false,
             masked: Vec::new(),
+            place: None,
         }
     }
 }

@@ -82,7 +82,7 @@ mod tests {
         let mut task = TaskCommon { timeout_ms: Some(60 * MINUTE), ..TaskCommon::default() };
         assert_eq!(field(&["short"], &task), Some("timeout"));
         assert_eq!([field(&["short", "long"], &task), field(&["short", "own"], &task)], [None, None]);
-        let gang = Gang { min: 2, max: 2, require: None, prefer: Vec::new(), spares: 0 };
+        let gang = Gang { min: 2, max: 2, ..Gang::default() };
         let pair = TaskCommon { gang: Some(Box::new(gang)), ..task.clone() };
         assert_eq!(field(&["short", "own"], &pair), Some("timeout"));
         assert_eq!(field(&["short", "long", "own"], &pair), None);

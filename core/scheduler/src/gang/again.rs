@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn gang_replaces_its_culprit_within_the_required_domain() {
-        let gang = Gang { min: 2, max: 2, require: Some("rack".into()), prefer: Vec::new(), spares: 0 };
+        let gang = Gang { min: 2, max: 2, require: Some("rack".into()), ..Gang::default() };
         let mut seating = Seating { workers: vec![WorkerId(1), WorkerId(2)], ..Seating::default() };
         seating.on_failure(Some(WorkerId(1)));
         for (racks, expected) in [("aab", [1, 2]), ("aabb", [3, 4]), ("aabba", [5, 2])] {
@@ -96,7 +96,7 @@ mod tests {
 
     #[test]
     fn gang_moves_after_repeated_failures_without_a_culprit() {
-        let gang = Gang { min: 2, max: 2, require: None, prefer: Vec::new(), spares: 0 };
+        let gang = Gang { min: 2, max: 2, ..Gang::default() };
         for (workers, expected) in
             [(2, [[1, 2]; 4]), (3, [[1, 2], [1, 3], [2, 3], [2, 3]]), (6, [[1, 2], [3, 4], [5, 6], [5, 6]])]
         {

@@ -66,8 +66,13 @@ fn gang_placement_matches_the_exhaustive_search() {
         let max = if rolls.below(2) == 0 { min } else { min + rolls.below(4) as u32 };
         let require = (rolls.below(2) == 0).then(|| "block".to_owned());
         let prefer = if require.is_some() { vec!["rack"] } else { vec!["rack", "block"] };
-        let gang =
-            Gang { min, max, require, prefer: prefer.into_iter().map(str::to_owned).collect(), spares: 0 };
+        let gang = Gang {
+            min,
+            max,
+            require,
+            prefer: prefer.into_iter().map(str::to_owned).collect(),
+            ..Gang::default()
+        };
         let found = seats(&gang, &candidates);
         let expected = exhaustive(&gang, &candidates);
         let level = usize::from(gang.require.is_some());
@@ -108,13 +113,8 @@ fn gang_ranks_follow_the_topology() {
         at(6, ["b1", "r2"]),
         at(7, ["b1", "r2"]),
     ];
-    let gang = |size| Gang {
-        min: size,
-        max: size,
-        require: None,
-        prefer: vec!["rack".into(), "block".into()],
-        spares: 0,
-    };
+    let gang =
+        |size| Gang { min: size, max: size, prefer: vec!["rack".into(), "block".into()], ..Gang::default() };
     let ranks =
         |size| seats(&gang(size), &candidates).map(|all| all.into_iter().map(|w| w.0).collect::<Vec<_>>());
     assert_eq!(ranks(2), Some(vec![1, 5]), "of the two racks of two, the one in the smaller block");

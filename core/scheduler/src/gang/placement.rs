@@ -169,7 +169,7 @@ mod tests {
         let first = view.workers.get_mut(&WorkerId(1)).unwrap();
         std::sync::Arc::make_mut(&mut first.worker).faults.add(Incident::of_machine(Source::Gpu, Tick(0)));
         for (max, expected) in [(2, vec![2, 3]), (3, vec![1, 2, 3])] {
-            let gang = Gang { min: 2, max, require: None, prefer: Vec::new(), spares: 0 };
+            let gang = Gang { min: 2, max, ..Gang::default() };
             let all = (1..=3).map(|id| Candidate { worker: WorkerId(id), place: Vec::new() }).collect();
             let chosen = suspects_last(&view, &gang, all, None).unwrap();
             assert_eq!(chosen.iter().map(|id| id.0).collect::<Vec<_>>(), expected);

@@ -1,6 +1,9 @@
 //! What `topology.require` means: all ranks of an index are in one *domain*, which is the workers with the same
 //! value of that label. Without the field, all workers are one domain. Out of scope: the choice among domains
 //! and within one (`gang::topology`).
+//!
+//! `FabricTree::label_value` gives the value of a label or level for a worker, and `FabricTree::segment_domain` its
+//! domain for segments. They are in the model, because `apply` checks plans with them.
 
 use muster_model::jobs::gang::Gang;
 use muster_model::workers::worker::WorkerSpec;

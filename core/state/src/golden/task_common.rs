@@ -59,7 +59,7 @@ pub fn task_common() -> TaskCommon {
             max: 4,
             require: Some("rack".to_owned()),
             prefer: vec!["zone".to_owned()],
-            spares: 0,
+            ..Gang::default()
         })),
         deadline: Some(Box::new(Deadline { within_ms: 533, work_ms: 534 })),
         ..TaskCommon::default()
