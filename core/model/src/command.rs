@@ -560,4 +560,10 @@ pub enum Command {
     /// Begins moves, or gives one up.
     #[serde(skip)]
     Move(Box<crate::training::moves::MoveStep>),
+    /// An operator replaces the tree of the fabric. An empty one removes it.
+    #[serde(skip)]
+    SetFabric {
+        request: Request,
+        tree: std::sync::Arc<crate::fabric::FabricTree>,
+    },
 }
