@@ -90,6 +90,7 @@ pub enum Command {
     Namespace(queues::namespace::Args),
     Reservation(reservation::Args),
     Pool(pool::Args),
+    Topology(workers::topology::Args),
     Autoscale(autoscale::Args),
     Cost(cost::Args),
     Budget(budget::Args),

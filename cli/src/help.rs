@@ -15,7 +15,7 @@ const DESCRIBED: [(&str, &str); 5] = [
 const NAMED: [(&str, &str); 5] = [
     ("Automation", "job schedule backfill notify slo"),
     ("Access", "login logout context secret token user role owner auth audit"),
-    ("Operate a cluster", "coordinator worker gateway cluster pool autoscale store"),
+    ("Operate a cluster", "coordinator worker gateway cluster topology pool autoscale store"),
     ("Check a cluster", "doctor events drill bench support-bundle"),
     ("This program", "compat completions man schema"),
 ];

@@ -131,6 +131,7 @@ fn perform(command: Command, global: &Global) -> Done {
         Command::Quota(args) => client(|| args.run(global)),
         Command::Reservation(args) => client(|| args.run(global)),
         Command::Pool(args) => client(|| args.run(global)),
+        Command::Topology(args) => client(|| args.run(global)),
         Command::Autoscale(args) => client(|| args.run(global)),
         Command::Cost(args) => client(|| args.run(global)),
         Command::Budget(args) => client(|| args.run(global)),

@@ -53,6 +53,7 @@ const ARCHIVED: u8 = 0x2a;
 const SECRETS_KEY: u8 = 0x2c;
 const SECRET: u8 = 0x2d;
 const SERVICE: u8 = 0x2e;
+const FABRIC: u8 = 0x1c;
 const WAITING_RECORD: u8 = 0x1d;
 const TRIAL: u8 = 0x1e;
 const SHARING: u8 = 0x1f;
@@ -135,6 +136,7 @@ pub fn encode(key: &Key) -> Vec<u8> {
         Key::Breaker(BreakerKey::Command(digest)) => Bytes::of(BREAKER_OF_COMMAND).long(*digest),
         Key::Pool(name) => Bytes::of(POOL).text(name),
         Key::Fleet => Bytes::of(FLEET),
+        Key::Fabric => Bytes::of(FABRIC),
         Key::Scale(pool) => Bytes::of(SCALE).text(pool),
         Key::Ledger => Bytes::of(LEDGER),
         Key::Account(number) => Bytes::of(ACCOUNT).long(*number),
@@ -239,6 +241,7 @@ pub fn decode(bytes: &[u8]) -> Option<Key> {
         DEVICE => Key::Device(text(rest)?),
         POOL => Key::Pool(text(rest)?),
         FLEET => Key::Fleet,
+        FABRIC => Key::Fabric,
         REMOVED_WORKER => Key::RemovedWorker(text(rest)?),
         COLLECTION | ARTIFACT_VERSION | ARTIFACT_ALIAS => {
             let mut parts = rest.splitn(3, |byte| *byte == 0);
@@ -413,6 +416,7 @@ mod tests {
             Key::Budget(Scope::Queue("a:b".into())),
             Key::Version,
             Key::Events,
+            Key::Fabric,
             Key::RemovedWorker("w1/00000001".into()),
             Key::Catalog(CatalogKey::Collection(CollectionId::new("vision", "a/b"))),
             Key::Catalog(CatalogKey::Version(CollectionId::new("vision", "a/b"), 256)),

@@ -89,4 +89,5 @@ pub use workers::sample::{GpuProcessDoc, GpuSampleDoc, MachineDoc, NetworkPortDo
 pub use workers::signal::{PoolSignalDoc, SignalsDoc, UnmetDoc, UseDoc};
 pub use workers::state::WorkerStateWord;
 pub use workers::suspect::SuspectDoc;
+pub use workers::topology::{DomainDoc, TopologyDoc, TopologyImportDoc, UsedDomainsDoc};
 pub use workers::worker::{BurnInDoc, GpuDoc, LeaseDoc, LinkDoc, NoticeDoc, WorkerDoc, WorkersDoc};

@@ -94,8 +94,9 @@ impl Leader {
             let hosts: Vec<&str> = names.iter().map(String::as_str).collect();
             let process =
                 SlurmProcess { job, spec, task, position, rank, workers, restarts, pool, hosts: &hosts };
-            // The user's own values come first.
-            for (name, value) in process.variables_with(list) {
+            let address = worker.and_then(|worker| self.view.fabric.slurm_variables(&worker.worker.spec));
+            // The user's own values come first, and the address in the tree before that of a lone node.
+            for (name, value) in address.into_iter().flatten().chain(process.variables_with(list)) {
                 env.entry(name.to_owned()).or_insert(value);
             }
         }

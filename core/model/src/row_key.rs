@@ -108,4 +108,7 @@ pub enum Key {
     /// A job whose record waits for the store.
     #[serde(skip)]
     WaitingRecord(JobId),
+    /// The tree of the fabric. Absent without one.
+    #[serde(skip)]
+    Fabric,
 }

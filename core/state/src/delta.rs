@@ -201,6 +201,7 @@ impl State {
                     // The view forgets the targets of removed pools, but a late proposal can have left one.
                     delta.scales.extend(self.scales().iter().map(|(name, it)| (name.clone(), it.clone())));
                 }
+                Key::Fabric => delta.fabric = Some(self.fabric().clone()),
                 Key::Version => delta.version = Some(self.version()),
                 Key::Queue(name) => {
                     delta.queues.push((name.clone(), self.queues.specs().get(name).cloned()));

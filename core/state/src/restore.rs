@@ -79,6 +79,7 @@ impl State {
             Key::Breaker(key) => self.breakers.get(key).map(|b| Row::Breaker(Box::new(b.clone()))),
             Key::Checkpoints(at) => self.checkpoints.get(at).cloned().map(Row::Checkpoints),
             Key::Pool(name) => self.pools.get(name).cloned().map(Row::Pool),
+            Key::Fabric => (!self.fabric.is_empty()).then(|| Row::Fabric(self.fabric().clone())),
             Key::Fleet => {
                 (*self.fleet != Fleet::default()).then(|| Row::Fleet(Box::new((*self.fleet).clone())))
             }
@@ -214,6 +215,7 @@ impl State {
             (Key::Pool(name), Row::Pool(record)) => {
                 self.pools.insert(name, record);
             }
+            (Key::Fabric, Row::Fabric(tree)) => *self.fabric.edit() = tree,
             (Key::Fleet, Row::Fleet(fleet)) => *self.fleet.edit() = *fleet,
 
             (Key::Scale(name), Row::Scale(scale)) => {

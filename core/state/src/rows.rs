@@ -111,6 +111,8 @@ pub enum Row {
     Trial(Box<muster_model::search::trial::Trial>),
     #[serde(skip)]
     WaitingRecord(muster_model::cost::record::WaitingRecord),
+    #[serde(skip)]
+    Fabric(std::sync::Arc<muster_model::fabric::FabricTree>),
 }
 
 /// What is known about the cluster's events. The events themselves are rows of the history.

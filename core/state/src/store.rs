@@ -406,6 +406,7 @@ impl State {
         keys.extend(self.checkpoints.keys().map(|at| Key::Checkpoints(*at)));
         keys.extend(self.pools.keys().map(|name| Key::Pool(name.clone())));
         keys.extend((*self.fleet != Fleet::default()).then_some(Key::Fleet));
+        keys.extend((!self.fabric.is_empty()).then_some(Key::Fabric));
         keys.extend(self.scales.keys().map(|name| Key::Scale(name.clone())));
         keys.extend((*self.ledger.totals != Totals::default()).then_some(Key::Ledger));
         keys.extend(self.ledger.accounts.keys().map(|number| Key::Account(*number)));
@@ -449,6 +450,7 @@ impl State {
         self.checkpoints.collect_changed(keys, Key::Checkpoints);
         self.pools.collect_changed(keys, Key::Pool);
         self.fleet.collect_changed(keys, || Key::Fleet);
+        self.fabric.collect_changed(keys, || Key::Fabric);
         self.scales.collect_changed(keys, Key::Scale);
         self.ledger.totals.collect_changed(keys, || Key::Ledger);
         self.ledger.accounts.collect_changed(keys, Key::Account);

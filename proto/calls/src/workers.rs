@@ -1,8 +1,11 @@
 //! Calls about workers, their devices, and pools.
 
 use crate::entry::{Changed, Name};
+use crate::queues::DryRun;
 use crate::rule::{ADMINISTER, OPERATE, SEE_MACHINES};
-use muster_documents::{DeviceDoc, EventDoc, PoolDoc, PoolsDoc, WorkerDoc, WorkerSamplesDoc};
+use muster_documents::{
+    DeviceDoc, EventDoc, PoolDoc, PoolsDoc, TopologyDoc, TopologyImportDoc, WorkerDoc, WorkerSamplesDoc,
+};
 use serde_json::json;
 
 pub const WORKER: Name =
@@ -49,6 +52,16 @@ calls! {
         /// Return a device to service.
         ReturnDevice(uuid: DEVICE) body(DeviceReason) -> Changed, "The device is in service",
             change "POST /v1/devices/{uuid}/return" OPERATE ["gpus return"] ["Api/ReturnDevice"];
+        /// The tree of the fabric, with the GPUs of each domain.
+        GetTopology -> TopologyDoc, "The tree",
+            read "GET /v1/topology" SEE_MACHINES ["topology show"] [];
+        /// Replace the tree of the fabric.
+        /// No running task moves.
+        ImportTopology query(DryRun) body(TopologyImport) -> TopologyImportDoc, "The new tree",
+            change "POST /v1/topology" OPERATE ["topology import"] [] .up_to(16 << 20);
+        /// Remove the tree of the fabric.
+        RemoveTopology -> Changed, "The cluster has no tree",
+            change "DELETE /v1/topology" OPERATE ["topology remove"] [];
     }
     "scaling" {
         /// Pools by name.
@@ -73,6 +86,22 @@ inputs! {
     pub struct TestedWorkers {
         /// IDs or names.
         pub workers: Vec<String>,
+    }
+
+    /// A tree of the fabric.
+    pub struct TopologyImport {
+        /// The lowest switches or blocks, with neighbours next to each other.
+        pub leaves: Vec<TopologyLeaf>,
+        /// Whether they are Slurm's blocks, which changes `SLURM_TOPOLOGY_ADDR`.
+        pub blocks: Option<bool>,
+    }
+
+    /// A lowest switch or block.
+    pub struct TopologyLeaf {
+        /// The switches above it, the widest first, and then its own name.
+        pub path: Vec<String>,
+        /// Names of workers or of their machines, without ranges.
+        pub hosts: Vec<String>,
     }
 
     /// Why the state of a device changes.

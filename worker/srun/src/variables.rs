@@ -15,7 +15,7 @@ use muster_model::jobs::slurm::{ALLOCATED_GPUS, TASKS_VARIABLE, compress, descri
 
 const GPUS: &str = "CUDA_VISIBLE_DEVICES";
 /// Variables that describe a worker, besides those of Muster.
-const OF_WORKER: [&str; 11] = [
+const OF_WORKER: [&str; 12] = [
     "ROCR_VISIBLE_DEVICES",
     GPUS,
     "NVIDIA_VISIBLE_DEVICES",
@@ -27,6 +27,7 @@ const OF_WORKER: [&str; 11] = [
     "SLURM_GPUS_ON_NODE",
     "SLURM_JOB_GPUS",
     "SLURM_TOPOLOGY_ADDR",
+    "SLURM_TOPOLOGY_ADDR_PATTERN",
 ];
 
 /// How the variables begin that a process gets in spite of `--export`, besides those of its worker and `PATH`.

@@ -57,6 +57,7 @@ const VERBS: &[&str] = &[
     "submit",
     "token",
     "top",
+    "topology",
     "update",
     "user",
     "wait",

@@ -18,6 +18,7 @@ pub mod selection;
 pub mod show;
 mod suspects;
 pub mod token;
+pub mod topology;
 pub mod undrain;
 mod unstored;
 

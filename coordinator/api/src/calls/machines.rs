@@ -47,6 +47,9 @@ handle! { |service, by|
         service.quarantine_device(by, &uuid, body.reason.unwrap_or("by an operator".into())).await?,
     ReturnDevice { uuid, body } =>
         service.return_device(by, &uuid, body.reason.unwrap_or("by an operator".into())).await?,
+    GetTopology {} => service.topology().await?,
+    ImportTopology { query, body } => service.import_topology(by, body, query.dry_run == Some(true)).await?,
+    RemoveTopology {} => service.remove_topology(by).await?,
     ListPools {} => service.list_pools().await?,
     GetPool { name } => service.get_pool(&name).await?,
 

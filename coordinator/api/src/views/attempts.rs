@@ -3,6 +3,7 @@
 use super::checkpoints::source_name;
 use super::convert::{attempt_state, devices, time, user_index};
 use super::untimed::{UntimedWork, end_of_work};
+use crate::workers::topology::used_domains_doc;
 use muster_documents::{AttemptDoc, EndFacts, LISTED_MAX, RankDoc, TaskDoc};
 use muster_model::ids::{IndexRef, TaskNo, WorkerId};
 use muster_model::jobs::attempt::Cause;
@@ -271,6 +272,7 @@ pub(super) fn ended_doc(
         started: ended.started.map(time),
         ended: Some(time(ended.ended)),
         token: ended.token.0,
+        domains: ended.verdicts.domains.iter().map(used_domains_doc).collect(),
         mlflow_url: state.notifications().mlflow_url(ended.at),
         resumed_step: ended.resumed.filter(|_| !ended.verdicts.has_started_over()),
         checkpoint_step: ended.committed,
@@ -303,6 +305,7 @@ pub(super) fn live_doc(state: &State, spec: &JobSpec, attempt: &Attempt) -> Atte
         started: attempt.started.map(time),
         ended: None,
         token: attempt.token.0,
+        domains: attempt.verdicts.domains.iter().map(used_domains_doc).collect(),
         mlflow_url: state.notifications().mlflow_url(attempt.at),
         resumed_step: attempt.progress.resumed.filter(|_| !attempt.verdicts.has_started_over()),
         flaws: super::flaws::of_verdicts(spec, attempt.at, &attempt.verdicts).into_iter().collect(),

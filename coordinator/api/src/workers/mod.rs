@@ -15,6 +15,7 @@ mod shim_ends;
 pub mod signals;
 pub(crate) mod spares;
 pub mod telemetry;
+pub(crate) mod topology;
 pub mod tunnels;
 pub mod worker;
 pub(crate) mod worker_credentials;

@@ -53,6 +53,7 @@ fn object(state: &State, command: &Command) -> Option<String> {
         Command::TestWorkers { workers, .. } => {
             workers.iter().map(|id| worker_name(state, *id)).collect::<Vec<_>>().join(", ")
         }
+        Command::SetFabric { tree, .. } => format!("topology, {} hosts", tree.host_count()),
         Command::SetBudget { scope, .. } => scope.to_string(),
         Command::RecordEvent { event, .. } => event.subject.clone(),
         Command::ChangeAccess { change, .. } => changed_access(change),

@@ -55,6 +55,7 @@ fn samples() -> Vec<Key> {
         Key::Audit,
         Key::SecretsKey,
         Key::Secret(SecretId { namespace: text("vision"), name: text("HF_TOKEN") }),
+        Key::Fabric,
         Key::WaitingRecord(JobId(3_304)),
         Key::Trial(JobId(3_301), TaskNo(3_302), 3_303),
         Key::Sharing(Box::new(SharingKey::Owner(ObjectKind::Published.of("vision", "models")))),

@@ -353,6 +353,9 @@ pub struct AttemptDoc {
     /// Whether the program is known to have read the checkpoint of `resumed_step`. Otherwise it was only restored.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub resume_opened: bool,
+    /// Where it was placed in the fabric: the widest level first, and NVLink cliques last.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub domains: Vec<crate::UsedDomainsDoc>,
     /// Why the checkpoint of `resumed_step` may be incomplete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resumed_doubt: Option<String>,

@@ -9,4 +9,5 @@ pub(crate) mod sample;
 pub(crate) mod signal;
 pub(crate) mod state;
 pub(crate) mod suspect;
+pub(crate) mod topology;
 pub(crate) mod worker;

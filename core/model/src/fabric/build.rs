@@ -72,7 +72,7 @@ impl FabricTree {
             tree.levels.insert(0, level);
         }
         for (host, leaf) in paths.iter().zip(domains) {
-            if tree.hosts.insert(host.host.clone(), leaf).is_some_and(|earlier| earlier != leaf) {
+            if tree.hosts.0.insert(host.host.clone(), leaf).is_some_and(|earlier| earlier != leaf) {
                 let first = paths.iter().find(|it| it.host == host.host).unwrap_or(host).path.join("/");
                 return Err(FabricFault::TwoPlaces {
                     host: host.host.clone(),
@@ -81,7 +81,7 @@ impl FabricTree {
                 });
             }
         }
-        if tree.hosts.len() > HOSTS_MAX {
+        if tree.hosts.0.len() > HOSTS_MAX {
             return Err(FabricFault::TooManyHosts);
         }
         Ok(tree)

@@ -3,12 +3,15 @@
 //! among domains.
 
 mod build;
+mod host_leaves;
+mod used;
 
 pub use build::{FabricFault, HOSTS_MAX, HostPath, LEVELS_MAX};
+pub use used::UsedDomains;
 
 use crate::workers::worker::WorkerSpec;
+use host_leaves::HostLeaves;
 use muster_format::Stored;
-use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 /// With a number, the name of a level in `topology.require` and `topology.prefer`.
@@ -47,14 +50,14 @@ impl FabricDomain {
 pub struct FabricTree {
     /// The lowest first.
     levels: Vec<Vec<FabricDomain>>,
-    /// The leaf of each host.
-    hosts: BTreeMap<String, u32>,
+    hosts: HostLeaves,
+    has_blocks: bool,
 }
 
 impl FabricTree {
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.hosts.is_empty()
+        self.hosts.0.is_empty()
     }
 
     /// The number of levels, which is also the widest level.
@@ -107,14 +110,39 @@ impl FabricTree {
         self.level(level).get(domain.0 as usize).map_or("", FabricDomain::unique_name)
     }
 
+    /// The names above a place as its file has them, the widest first.
+    #[must_use]
+    pub fn path(&self, place: FabricPlace) -> Vec<&str> {
+        let above = self.levels.iter().zip(self.domains(place));
+        let mut path: Vec<&str> = above.map(|(level, id)| level[id.0 as usize].name.as_str()).collect();
+        path.reverse();
+        path
+    }
+
+    /// All places, in their order.
+    pub fn places(&self) -> impl Iterator<Item = FabricPlace> {
+        (0..self.domain_count(1) as u32).map(|leaf| FabricPlace { leaf: DomainId(leaf) })
+    }
+
+    /// Whether the domains are Slurm's blocks, and not switches. Only the addresses for Slurm differ.
+    #[must_use]
+    pub fn has_blocks(&self) -> bool {
+        self.has_blocks
+    }
+
+    #[must_use]
+    pub fn with_blocks(self, has_blocks: bool) -> Self {
+        Self { has_blocks, ..self }
+    }
+
     /// All hosts, by name.
     pub fn hosts(&self) -> impl Iterator<Item = (&str, FabricPlace)> {
-        self.hosts.iter().map(placed)
+        self.hosts.0.iter().map(placed)
     }
 
     #[must_use]
     pub fn host_count(&self) -> usize {
-        self.hosts.len()
+        self.hosts.0.len()
     }
 
     /// The place of a worker. `None` if the tree lacks it.
@@ -140,15 +168,15 @@ impl FabricTree {
         if self.is_empty() || name.is_empty() {
             return None;
         }
-        let exact = self.hosts.get_key_value(name);
+        let exact = self.hosts.0.get_key_value(name);
         if exact.is_some() || name.parse::<Ipv4Addr>().is_ok() {
             return exact.map(placed);
         }
         if let Some((short, _)) = name.split_once('.') {
-            return self.hosts.get_key_value(short).map(placed);
+            return self.hosts.0.get_key_value(short).map(placed);
         }
         // `/` follows `.` in ASCII.
-        let mut full = self.hosts.range(format!("{name}.")..format!("{name}/"));
+        let mut full = self.hosts.0.range(format!("{name}.")..format!("{name}/"));
         let first = full.next()?;
         full.next().is_none().then(|| placed(first))
     }

@@ -120,6 +120,8 @@ pub struct Verdicts {
     pub exited: Option<Tick>,
     /// `None` if there is nothing to record, and before cluster version 5.
     pub moves: Option<Box<super::moves::MoveFacts>>,
+    /// Where it was placed in the fabric. Empty without a tree or segments.
+    pub domains: Vec<crate::fabric::UsedDomains>,
 }
 
 impl Verdicts {

@@ -206,6 +206,7 @@ impl Apply<'_> {
             Command::TestWorkers { request, workers } => {
                 self.once(request, command, |a| a.test_workers(workers))
             }
+            Command::SetFabric { request, tree } => self.once(request, command, |a| Ok(a.set_fabric(tree))),
             Command::AcceptGpus { request, worker } => {
                 self.once(request, command, |a| a.accept_gpus(*worker))
             }

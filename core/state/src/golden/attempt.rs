@@ -166,6 +166,10 @@ fn golden_stalls() {
     let ready = Verdicts { readiness: Some(Box::new(readiness.clone())), ..Verdicts::default() };
     golden.value("at_barrier", &Attempt { verdicts: ready, ..attempt() });
     golden.value("ready", &Command::JudgeAttempt { token: Token(5), finding: Finding::Ready(readiness) });
+    let used =
+        muster_model::fabric::UsedDomains { level: "fabric_1".into(), names: vec!["a".into()], outside: 8 };
+    let in_fabric = Verdicts { domains: vec![used], ..Verdicts::default() };
+    golden.value("in_fabric", &Attempt { verdicts: in_fabric, ..attempt() });
     golden.value("named_history", &History { worker_names: vec!["w".to_owned()], ..history() });
     let stalled = Finding::Stalled { since: stamp(4).tick, suspects: vec![suspect.clone()], stops: true };
     for (name, finding) in [("stalled", stalled), ("straggler", Finding::Straggler(Some(suspect)))] {

@@ -104,6 +104,7 @@ fn of_jobs() -> Vec<Command> {
             defects: super::worker::defects(),
         },
         Command::Repair { worker: WorkerId(7_200), change: Box::new(super::worker::repair_change()) },
+        Command::SetFabric { request: request(), tree: super::pool::fabric().into() },
         Command::AcceptGpus { request: request(), worker: muster_model::ids::WorkerId(2_902) },
         Command::TestWorkers { request: request(), workers: vec![muster_model::ids::WorkerId(2_901)] },
         Command::BurnIn(Box::new(BurnInStep::End(vec![(

@@ -1,6 +1,7 @@
 //! Golden samples of pools: configuration, scaling state and observations.
 
 use super::worker::spec;
+use muster_model::fabric::{FabricTree, HostPath};
 use muster_model::time::Tick;
 use muster_model::workers::fleet::{Fleet, Limits, PoolLease, PoolScale, PoolSpec, PoolTiming};
 use muster_model::workers::offer::Offer;
@@ -56,6 +57,12 @@ pub fn scale() -> PoolScale {
 
 pub fn record() -> PoolRecord {
     PoolRecord { present: 221, at: Tick(222), worker_ms: 223, losses_milli: 224, failed: Vec::new() }
+}
+
+pub fn fabric() -> FabricTree {
+    let hosts = [("n1.org", "p"), ("n2.org", "q")]
+        .map(|(host, pod)| HostPath { host: host.to_owned(), path: vec![pod.to_owned(), "a".to_owned()] });
+    FabricTree::from_hosts(hosts).expect("a tree").with_blocks(true)
 }
 
 #[test]

@@ -91,6 +91,7 @@ fn rows() -> Vec<(String, Row)> {
             Box::new(job_row::job_row()),
             vec![JobNote { number: 931, at: stamp(932), verb: "requeue".to_owned(), text: "ada".to_owned() }],
         ),
+        Row::Fabric(pool::fabric().into()),
         Row::WaitingRecord(super::ledger::waiting_record()),
         Row::Trial(Box::new(super::flaw::trial())),
         Row::Sharing(Box::new(SharingRow::Owner(Ownership::of("ann")))),

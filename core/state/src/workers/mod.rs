@@ -8,6 +8,8 @@ mod device_test;
 #[cfg(test)]
 mod doubt_test;
 #[cfg(test)]
+mod fabric_test;
+#[cfg(test)]
 mod lease_test;
 #[cfg(test)]
 mod notice_test;

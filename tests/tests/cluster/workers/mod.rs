@@ -19,6 +19,7 @@ mod network;
 pub mod pools;
 mod repairs;
 pub mod shims;
+mod topology;
 
 use muster_tests::{CLUSTER_VERSION, Cluster, until};
 use nix::sys::signal::{Signal, kill};

@@ -104,6 +104,7 @@ pub(super) fn job_text(job: &JobDoc, now_ms: i64) -> String {
     }
     out.push_str(&table.render());
     out.extend(job.tasks.iter().filter_map(search_line));
+    out.push_str(&super::domains::of_job(&job.tasks));
     if let Some(line) = failed_line(job) {
         let _ = writeln!(out, "{line}");
     }

@@ -1,5 +1,6 @@
 //! `muster show ID`: one job, task, index or attempt, with its timeline.
 
+mod domains;
 mod effective;
 mod job;
 mod parts;

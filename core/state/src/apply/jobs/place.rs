@@ -141,6 +141,7 @@ impl Apply<'_> {
         }
         let worker = first_worker(&seats);
         let lease_ms = self.lease_of(placement);
+        let domains = self.used_domains(placement);
         let progress = self.state.first_progress(at);
         self.book_queue(at.job);
         self.state.link(Attempt {
@@ -161,7 +162,7 @@ impl Apply<'_> {
             progress,
             lease_ms,
             remnants: Vec::new(),
-            verdicts: Verdicts::default(),
+            verdicts: Verdicts { domains, ..Verdicts::default() },
         });
         self.note_restored(token);
         self.judge_start(token);

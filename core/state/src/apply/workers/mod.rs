@@ -5,6 +5,7 @@ mod burn_in;
 mod defects;
 mod device;
 mod doubt;
+mod fabric;
 mod failed_machines;
 pub(super) mod failure_evidence;
 mod fleet;

@@ -1,0 +1,178 @@
+//! The calls for the tree of the fabric. Out of scope: its files, which the client reads.
+
+use crate::service::{Service, changed};
+use muster_calls::workers::{TopologyImport, TopologyLeaf};
+use muster_documents::{DomainDoc, TopologyDoc, TopologyImportDoc, UsedDomainsDoc};
+use muster_format::Writer;
+use muster_model::command::{Command, Request};
+use muster_model::fabric::{DomainId, FabricPlace, FabricTree, HOSTS_MAX, HostPath, UsedDomains};
+use muster_model::jobs::slurm::host_order;
+use muster_model::sort::Order;
+use muster_model::workers::worker::Worker;
+use muster_node::compat::versions::check_version_5;
+use muster_node::error::ApiError;
+use muster_node::proposer::BATCH_BYTES_MAX;
+use muster_state::State;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// A tree shares a log entry with its request and its record in the audit log.
+const TREE_BYTES_MAX: usize = BATCH_BYTES_MAX - 4096;
+/// Each host gets a copy of its path while the tree is built, so a small request could fill the memory.
+const PATH_BYTES_MAX: usize = HOSTS_MAX * 1_024;
+
+impl Service {
+    /// `muster topology show`.
+    pub(crate) async fn topology(&self) -> Result<TopologyDoc, ApiError> {
+        self.forward.catch_up().await?;
+        let tree = self.forward.read(|state| state.fabric().clone());
+        self.topology_doc(tree).await
+    }
+
+    /// `muster topology import`.
+    pub(crate) async fn import_topology(
+        &self,
+        request: Request,
+        import: TopologyImport,
+        dry_run: bool,
+    ) -> Result<TopologyImportDoc, ApiError> {
+        let tree = Arc::new(apart(move || checked_tree(&import)).await??);
+        check_version_5(&self.forward).await?;
+        self.forward.catch_up().await?;
+        let is_new = if dry_run {
+            self.forward.read(|state| state.fabric().clone()) != tree
+        } else {
+            changed(&self.forward.one(Command::SetFabric { request, tree: tree.clone() }).await?) > 0
+        };
+        Ok(TopologyImportDoc { changed: is_new, dry_run, topology: self.topology_doc(tree).await? })
+    }
+
+    /// `muster topology remove`. Returns 0 if there was no tree.
+    pub(crate) async fn remove_topology(&self, request: Request) -> Result<u64, ApiError> {
+        check_version_5(&self.forward).await?;
+        Ok(changed(&self.forward.one(Command::SetFabric { request, tree: Arc::default() }).await?))
+    }
+
+    async fn topology_doc(&self, tree: Arc<FabricTree>) -> Result<TopologyDoc, ApiError> {
+        if tree.is_empty() {
+            return Ok(TopologyDoc::default());
+        }
+        let workers: Vec<CountedWorker> = self
+            .forward
+            .read(|state| state.workers().map(|it| CountedWorker::of(state, &tree, it)).collect());
+        apart(move || document(&tree, workers)).await
+    }
+}
+
+pub(crate) fn used_domains_doc(used: &UsedDomains) -> UsedDomainsDoc {
+    UsedDomainsDoc { level: used.level.clone(), names: used.names.clone(), outside: used.outside }
+}
+
+/// A large tree would hold up the other calls of this thread.
+async fn apart<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| ApiError::Stopped(error.to_string()))
+}
+
+fn path_bytes(leaf: &TopologyLeaf) -> usize {
+    leaf.hosts.len() * leaf.path.iter().map(|name| size_of::<String>() + name.len()).sum::<usize>()
+}
+
+fn checked_tree(import: &TopologyImport) -> Result<FabricTree, ApiError> {
+    let too_large = || {
+        ApiError::BadRequest(
+            "the tree is too large to store; leave out the hosts that will be no workers".into(),
+        )
+    };
+    if import.leaves.iter().map(path_bytes).sum::<usize>() > PATH_BYTES_MAX {
+        return Err(too_large());
+    }
+    let hosts = import.leaves.iter().flat_map(|leaf| {
+        leaf.hosts.iter().map(move |host| HostPath { host: host.clone(), path: leaf.path.clone() })
+    });
+    let tree = FabricTree::from_hosts(hosts).map_err(|fault| ApiError::BadRequest(fault.to_string()))?;
+    if Writer::append(Vec::new(), &tree).len() > TREE_BYTES_MAX {
+        return Err(too_large());
+    }
+    Ok(tree.with_blocks(import.blocks == Some(true)))
+}
+
+/// What the document needs of a worker, so that it is built without a lock on the state.
+struct CountedWorker {
+    name: String,
+    /// Its name and its place in the tree.
+    host: Option<(String, FabricPlace)>,
+    free_gpus: u64,
+    total_gpus: u64,
+}
+
+impl CountedWorker {
+    fn of(state: &State, tree: &FabricTree, worker: &Worker) -> Self {
+        let used = state.used_ref(worker.id);
+        let free = (0_u16..).zip(&worker.spec.devices).filter(|(number, device)| {
+            used.is_none_or(|used| used.device(*number).milli == 0) && !state.is_quarantined(&device.uuid)
+        });
+        Self {
+            name: worker.spec.name.clone(),
+            host: tree.host_of(&worker.spec).map(|(host, place)| (host.to_owned(), place)),
+            free_gpus: if worker.takes_work() { free.count() as u64 } else { 0 },
+            total_gpus: worker.spec.devices.len() as u64,
+        }
+    }
+}
+
+/// The domains of a level, with nothing counted.
+fn empty_level(tree: &FabricTree, level: usize) -> Vec<DomainDoc> {
+    let doc = |id: DomainId| DomainDoc {
+        level: level as u32,
+        name: tree.name(level, id).to_owned(),
+        parent: tree.parent(level, id).map(|parent| tree.name(level + 1, parent).to_owned()),
+        ..DomainDoc::default()
+    };
+    (0..tree.domain_count(level) as u32).map(DomainId).map(doc).collect()
+}
+
+fn document(tree: &FabricTree, mut workers: Vec<CountedWorker>) -> TopologyDoc {
+    let mut doc = TopologyDoc {
+        levels: tree.levels() as u32,
+        hosts: tree.host_count() as u64,
+        ..TopologyDoc::default()
+    };
+    let mut levels: Vec<Vec<DomainDoc>> = (1..=tree.levels()).map(|level| empty_level(tree, level)).collect();
+
+    // 1. Count the workers.
+    workers.order_by(|one, other| host_order(&one.name).cmp(&host_order(&other.name)));
+    let mut known: BTreeSet<String> = BTreeSet::new();
+    for worker in workers {
+        let Some((host, place)) = worker.host else {
+            doc.missing_workers.push(worker.name);
+            continue;
+        };
+        known.insert(host);
+        for (level, id) in levels.iter_mut().zip(tree.domains(place)) {
+            let domain = &mut level[id.0 as usize];
+            domain.workers += 1;
+            domain.free_gpus += worker.free_gpus;
+            domain.total_gpus += worker.total_gpus;
+        }
+        levels[0][place.leaf.0 as usize].worker_names.push(worker.name);
+    }
+
+    // 2. Count the hosts.
+    for (host, place) in tree.hosts() {
+        for (level, id) in levels.iter_mut().zip(tree.domains(place)) {
+            level[id.0 as usize].hosts += 1;
+        }
+        if !known.contains(host) {
+            doc.unknown_hosts.push(host.to_owned());
+        }
+    }
+
+    // 3. List each domain before its first leaf. One that was taken has no hosts any more.
+    for place in tree.places() {
+        let ids: Vec<DomainId> = tree.domains(place).collect();
+        let above =
+            levels.iter_mut().zip(ids).rev().map(|(level, id)| std::mem::take(&mut level[id.0 as usize]));
+        doc.domains.extend(above.filter(|domain| domain.hosts > 0));
+    }
+    doc
+}
