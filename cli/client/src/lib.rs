@@ -8,6 +8,7 @@ mod answered;
 pub mod change;
 pub mod context;
 pub mod enter;
+pub mod fabric_file;
 pub mod failure;
 pub mod first_admin;
 pub mod global;

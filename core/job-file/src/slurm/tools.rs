@@ -37,6 +37,18 @@ pub fn host_names(text: &str) -> Result<Vec<String>, SpecError> {
     values::hosts(text)
 }
 
+/// The hosts or switches in a list of `topology.conf`, but at most `max` + 1. `None` if the list is invalid.
+#[must_use]
+pub fn fabric_names(text: &str, max: usize) -> Option<Vec<String>> {
+    values::expanded(text, max).filter(|names| names.iter().all(|name| is_fabric_name(name)))
+}
+
+/// Whether a text can name a host or a switch. Such names can be longer than those of workers.
+#[must_use]
+pub fn is_fabric_name(text: &str) -> bool {
+    !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "-_./:+@".contains(c))
+}
+
 /// The seconds of a time limit in one of Slurm's forms. `None` for no limit.
 ///
 /// # Errors

@@ -12,6 +12,8 @@ use muster_model::values::name::{NAME_MAX, is_name};
 
 /// Maximum number of hosts in a list.
 const HOSTS_MAX: usize = 100;
+/// Maximum length of the text around a range, which is copied for each of its numbers.
+const AROUND_RANGE_MAX: usize = 1_024;
 
 /// An error in a `#SBATCH` line.
 pub(crate) fn fault(message: impl Into<String>) -> SpecError {
@@ -181,6 +183,20 @@ pub(crate) fn hosts_up_to(text: &str, max: usize) -> Result<Vec<String>, SpecErr
         let error = fault(format!("invalid list of hosts \"{text}\""));
         error.hint("write names with commas or ranges, as in node[01-04],gpu-1")
     };
+    let names = expanded(text, max).ok_or_else(refused)?;
+    // The names become text in an expression.
+    if names.is_empty() || !names.iter().all(|name| is_name(name)) {
+        return Err(refused());
+    }
+    if names.len() > max {
+        let error = fault(format!("the list has more than {max} hosts"));
+        return Err(error.hint("write `#MUSTER --constraint` with a label that these workers have"));
+    }
+    Ok(names)
+}
+
+/// The unchecked names of a list, but at most `max` + 1. `None` if a range is invalid.
+pub(crate) fn expanded(text: &str, max: usize) -> Option<Vec<String>> {
     let mut depth = 0_u32;
     let parts = text.split(|c: char| {
         match c {
@@ -199,9 +215,9 @@ pub(crate) fn hosts_up_to(text: &str, max: usize) -> Result<Vec<String>, SpecErr
             names.push(part);
             continue;
         };
-        let (ranges, after) = rest.split_once(']').ok_or_else(refused)?;
-        if after.matches('[').count() > 4 {
-            return Err(refused());
+        let (ranges, after) = rest.split_once(']')?;
+        if after.matches('[').count() > 4 || before.len() + after.len() > AROUND_RANGE_MAX {
+            return None;
         }
         let mut found = Vec::new();
         for range in ranges.split(',') {
@@ -209,10 +225,10 @@ pub(crate) fn hosts_up_to(text: &str, max: usize) -> Result<Vec<String>, SpecErr
                 break;
             }
             let (first, last) = range.split_once('-').unwrap_or((range, range));
-            let number = |text: &str| text.parse::<u32>().map_err(|_| refused());
+            let number = |text: &str| text.parse::<u32>().ok();
             let (from, to) = (number(first)?, number(last)?);
             if from > to || first.len() > NAME_MAX {
-                return Err(refused());
+                return None;
             }
             // The first number has the zeros of all.
             let width = first.len();
@@ -222,15 +238,7 @@ pub(crate) fn hosts_up_to(text: &str, max: usize) -> Result<Vec<String>, SpecErr
         }
         parts.extend(found.into_iter().rev());
     }
-    // The names become text in an expression.
-    if names.is_empty() || !names.iter().all(|name| is_name(name)) {
-        return Err(refused());
-    }
-    if names.len() > max {
-        let error = fault(format!("the list has more than {max} hosts"));
-        return Err(error.hint("write `#MUSTER --constraint` with a label that these workers have"));
-    }
-    Ok(names)
+    Some(names)
 }
 
 /// The indices of an array, also in brackets, as in `[0-18]%5`.
