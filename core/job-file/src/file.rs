@@ -385,6 +385,7 @@ impl JobFile {
         let usual = self.defaults.iter().filter_map(|defaults| defaults.checkpoint.as_ref());
         let own = self.tasks.0.iter().filter_map(|(_, task)| task.checkpoint.as_deref());
         usual.chain(own).any(|checkpoint| checkpoint.done.is_some() || checkpoint.resume.is_some())
+            || crate::fields::gang::needs_version_5(self)
     }
 
     /// Whether the file has a field that members of 0.3.0 cannot parse.

@@ -221,7 +221,8 @@ pub fn check_partition_times(
 /// Completes a batch job of `user`, and returns warnings. Other jobs stay as they are.
 ///
 /// # Errors
-/// The job asks for whole workers, and there is none that could run it, or no worker has a Unix account for `user`.
+/// The job asks for whole workers, and there is none that could run it, or no worker has a Unix account for `user`,
+/// or its segment does not divide it.
 pub fn resolve_batch(state: &State, spec: &mut JobSpec, user: &str) -> Result<Vec<SpecWarning>, Shortfall> {
     let Some(mut batch) = spec.batch.clone() else { return Ok(Vec::new()) };
     batch.owner = Some(user.to_owned());
@@ -249,6 +250,7 @@ pub fn resolve_batch(state: &State, spec: &mut JobSpec, user: &str) -> Result<Ve
             take_whole(&batch, common, &workers)?;
         }
     }
+    warnings.extend(crate::batch_segment::bind(state.fabric(), &mut common.env, common.gang.as_deref_mut())?);
     Ok(warnings)
 }
 

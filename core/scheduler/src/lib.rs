@@ -23,6 +23,7 @@
 
 pub mod autoscale;
 mod batch;
+mod batch_segment;
 #[cfg(test)]
 mod budget_test;
 pub mod cost_forecast;

@@ -10,7 +10,7 @@ const OF_ALL: &str = "account acctg-freq clusters constraint core-spec cpus-per-
     network no-kill! overcommit! partition power profile qos REQ_SWITCH=switches reservation signal spread-job! \
     thread-spec threads-per-core TIMELIMIT=time wckey";
 const OF_SBATCH: &str = "ARRAY_INX=array batch container distribution error export get-user-env! ignore-pbs! input \
-    job-name requeue! no-requeue! open-mode output wait!";
+    job-name requeue! no-requeue! open-mode output SEGMENT_SIZE=segment wait!";
 const OF_SALLOC: &str = "BURST_BUFFER=bb container immediate";
 /// Those with which `srun` makes a job.
 const OF_SRUN: &str = "BURST_BUFFER=bb dependency immediate job-name NNODES=nodes JOB_NUM_NODES=nodes NPROCS=ntasks \
@@ -80,7 +80,9 @@ pub fn options_in(program: &str, variable: impl Fn(&str) -> Option<String>) -> V
         Some(if bare == word { format!("--{option}={value}") } else { format!("--{option}") })
     };
     let cpus = variable("SRUN_CPUS_PER_TASK").filter(|_| program == "srun");
+    let segment = variable("SRUN_SEGMENT_SIZE").filter(|_| program == "srun");
     let all = OF_ALL.split_whitespace().chain(own.split_whitespace()).filter_map(option);
+    let all = all.chain(segment.map(|size| format!("--segment={size}")));
     all.chain(cpus.map(|count| format!("--cpus-per-task={count}"))).collect()
 }
 

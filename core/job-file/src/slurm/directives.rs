@@ -14,7 +14,7 @@ use crate::fields::placing::AfterFile;
 use crate::file::JobFile;
 use crate::options::RunOptions;
 use crate::syntax::script::words;
-use muster_model::jobs::batch::{Batch, UNASKED_GPUS};
+use muster_model::jobs::batch::{Batch, SEGMENT_SIZE, UNASKED_GPUS};
 use muster_model::jobs::slurm::GPUS_PER_TASK;
 use muster_model::jobs::warning::SpecWarning;
 use muster_model::values::size::Size;
@@ -23,7 +23,8 @@ use muster_model::values::size::Size;
 const RIVALS: [&[&str]; 2] = [&["mem", "mem-per-cpu", "mem-per-gpu"], &["requeue", "no-requeue"]];
 
 /// Options whose values the script gets as they are.
-const REPEATED: [(&str, &str); 6] = [
+const REPEATED: [(&str, &str); 7] = [
+    ("segment", SEGMENT_SIZE),
     ("hint", "SLURM_HINT"),
     ("threads-per-core", "SLURM_THREADS_PER_CORE"),
     ("gpus", "SLURM_GPUS"),
@@ -71,7 +72,7 @@ impl Converted {
         job.notify.clone_from(&self.notify);
         for (_, task) in &mut job.tasks.0 {
             if task.workers.is_none() {
-                task.elastic = self.elastic.map(Box::new);
+                task.elastic = self.elastic.clone().map(Box::new);
             }
         }
     }
@@ -291,7 +292,7 @@ impl Reader<'_> {
         let is_divided = tasks.is_some() || each > 1 || self.given.contains_key("gpus");
         let most = if is_divided { workers } else { max.max(workers) };
         if most > workers {
-            self.found.elastic = Some(ElasticFile { min: workers, max: most });
+            self.found.elastic = Some(ElasticFile { min: workers, max: most, grow: None, sizes: None });
         } else if workers > 1 {
             self.found.options.workers = Some(workers.to_string());
         }

@@ -270,3 +270,11 @@ fn sbatch_gpu_binding_is_checked_at_the_submission() {
         |value: &str| submitted(&format!("--gpu-bind={value}")).ok().map(|(it, _)| it.warnings.len());
     assert_eq!(["none", "closest", "nearest"].map(warnings), [Some(0), Some(1), Some(1)]);
 }
+
+#[test]
+fn sbatch_segment_is_left_to_the_member() {
+    let (script, spec) = submitted("-N4 --segment=3 --spread-segments --consolidate-segments").unwrap();
+    assert_eq!(spec.commons[0].env[SEGMENT_SIZE], "3");
+    assert_eq!(script.ignored.len(), 2);
+    assert!(!script.job.needs_version_5());
+}

@@ -57,6 +57,9 @@ pub(crate) const fn option(
 
 const NO_ACCOUNTS: Handling = Ignored("Muster has no such accounting");
 const NO_TOPOLOGY: Handling = Ignored("Muster does not select workers by their cores");
+const FEWEST_DOMAINS: Handling = Ignored(
+    "with an imported topology, a job gets the fewest switches that have room, and does not wait for fewer",
+);
 const NO_BINDING: Handling = Ignored("Muster does not bind processes");
 const NO_STAGING: Handling =
     Refused("Muster has no burst buffers", "copy the files in the script, and remove the line");
@@ -65,7 +68,7 @@ const NO_BUNDLES: Handling =
 const OTHER_USER: Handling =
     Refused("the job would run as another user", "remove the line, and submit the job as that user");
 
-static OPTIONS: [SlurmOption; 107] = [
+static OPTIONS: [SlurmOption; 109] = [
     option("account", "A", Required, Served),
     option("acctg-freq", "", Required, NO_ACCOUNTS),
     option("array", "a", Required, Served),
@@ -77,6 +80,7 @@ static OPTIONS: [SlurmOption; 107] = [
     option("cluster-constraint", "", Required, Ignored("a job belongs to one cluster")),
     option("clusters", "M", Required, Ignored("`muster --context NAME` selects a cluster")),
     option("comment", "", Required, Served),
+    option("consolidate-segments", "", No, FEWEST_DOMAINS),
     option("constraint", "C", Required, Served),
     option("container", "", Required, NO_BUNDLES),
     option("container-id", "", Required, NO_BUNDLES),
@@ -167,12 +171,13 @@ static OPTIONS: [SlurmOption; 107] = [
     option("reboot", "", No, Ignored("Muster does not restart machines")),
     option("requeue", "", No, Served),
     option("reservation", "", Required, Ignored("a job uses the reservations of its queue without it")),
-    option("segment", "", Required, NO_TOPOLOGY),
+    option("segment", "", Required, Served),
     option("signal", "", Required, Served),
     option("sockets-per-node", "", Required, NO_TOPOLOGY),
     option("spread-job", "", No, NO_TOPOLOGY),
+    option("spread-segments", "", No, Ignored("several segments of a job can share a domain")),
     option("stepmgr", "", No, Silent),
-    option("switches", "", Required, Ignored("`topology` in a job file keeps workers close together")),
+    option("switches", "", Required, FEWEST_DOMAINS),
     option(
         "test-only",
         "",

@@ -79,7 +79,14 @@ pub const KNOWS_VERSION_5: &str = "worker of version 0.5.0";
 /// Whether the task has a setting that a member or worker of 0.4.0 would ignore.
 #[must_use]
 pub fn needs_version_5(task: &TaskCommon) -> bool {
+    needs_worker_of_0_5(task)
+        || task.gang.as_deref().is_some_and(|gang| gang.segment > 0 || !gang.sizes.is_empty())
+}
+
+/// The same without the settings that only the leader reads.
+fn needs_worker_of_0_5(task: &TaskCommon) -> bool {
     task.checkpoint.as_deref().is_some_and(|spec| spec.done.is_some() || spec.resume.is_some())
+        || task.gang.as_deref().is_some_and(|gang| gang.grow)
 }
 
 /// Whether a worker with this program satisfies [`KNOWS_VERSION_5`]. The template of a pool names no program.
@@ -90,7 +97,7 @@ pub fn knows_version_5(program: &str) -> bool {
 
 /// Adds the constraints for the versions that the task needs.
 pub fn keep_from_old_workers(task: &mut TaskCommon) {
-    if needs_version_5(task) {
+    if needs_worker_of_0_5(task) {
         task.constraints.push(KNOWS_VERSION_5.to_owned());
     }
     if needs_version_4(task) {

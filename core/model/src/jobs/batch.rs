@@ -96,6 +96,8 @@ pub struct Batch {
 /// Marks a script with `--time=UNLIMITED`, which must not get the default time of its queue. The member removes
 /// it. It is a variable, because members of 0.3.0 refuse an unknown field.
 pub const UNLIMITED_TIME: &str = "SLURM_UNLIMITED_TIME";
+/// The value of `--segment`, as in Slurm. The member gives it to the gang, or removes it if there is no tree.
+pub const SEGMENT_SIZE: &str = "SLURM_JOB_SEGMENT_SIZE";
 /// Marks a job that has GPUs only through `--exclusive`. Its workers replace it with [`UNNAMED_GPUS`].
 pub const UNASKED_GPUS: &str = "SLURM_UNASKED_GPUS";
 /// `1` if such a job has all GPUs of this machine, so that its steps need no variable that selects them.

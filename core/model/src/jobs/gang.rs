@@ -45,6 +45,15 @@ impl Gang {
         })
     }
 
+    /// The gang with a `min` and a `max` that it [takes](Self::takes). `None` if it takes no size.
+    #[must_use]
+    pub fn narrowed(self) -> Option<Self> {
+        let mut sizes = (self.min..=self.max.min(RANKS_MAX)).filter(|size| self.takes(*size as usize));
+        let min = sizes.next()?;
+        let max = sizes.next_back().unwrap_or(min);
+        Some(Self { min, max, ..self })
+    }
+
     /// The size of the gang if it can have so many workers. `None` if they are too few.
     #[must_use]
     pub fn largest_size(&self, available: usize) -> Option<usize> {
