@@ -66,10 +66,13 @@ fn parse(bytes: &[u8]) -> Result<FabricFile, Failure> {
     let text = String::from_utf8_lossy(bytes).replace(['\u{feff}', '\u{1a}'], "");
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut warnings = Vec::new();
+    let mut has_blocks = false;
     let hosts = if infiniband::is_output(&text) {
         infiniband::hosts(&text, &mut warnings)?
     } else {
-        slurm::hosts(&text, &mut warnings)?
+        let file = statements::Statements::read(&text)?;
+        has_blocks = !file.blocks.is_empty();
+        slurm::hosts(file, &mut warnings)?
     };
     let tree = FabricTree::from_hosts(hosts).map_err(|fault| {
         Failure::new(CODE, fault.to_string()).hint("check that the file names the hosts of this cluster")
@@ -79,7 +82,7 @@ fn parse(bytes: &[u8]) -> Result<FabricFile, Failure> {
         warnings.truncate(WARNINGS_MAX);
         warnings.push(format!("further warnings: {more}"));
     }
-    Ok(FabricFile { tree, warnings })
+    Ok(FabricFile { tree: tree.with_blocks(has_blocks), warnings })
 }
 
 fn at_line(line: usize, message: impl std::fmt::Display) -> Failure {

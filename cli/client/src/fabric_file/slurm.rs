@@ -9,8 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The position of the switch for each name.
 type Positions<'a> = BTreeMap<&'a str, usize>;
 
-pub(super) fn hosts(text: &str, warnings: &mut Vec<String>) -> Result<Vec<HostPath>, Failure> {
-    let file = Statements::read(text)?;
+pub(super) fn hosts(file: Statements, warnings: &mut Vec<String>) -> Result<Vec<HostPath>, Failure> {
     match (file.switches.first(), file.blocks.first()) {
         (None, None) => Err(Failure::new(CODE, "the file has no switch and no block").hint(
             "import a `topology.conf` with `SwitchName` or `BlockName`, or the output of `ibnetdiscover`",

@@ -15,6 +15,7 @@ use muster_node::proposer::BATCH_BYTES_MAX;
 use muster_state::State;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use tokio::task::spawn_blocking;
 
 /// A tree shares a log entry with its request and its record in the audit log.
 const TREE_BYTES_MAX: usize = BATCH_BYTES_MAX - 4096;
@@ -36,7 +37,7 @@ impl Service {
         import: TopologyImport,
         dry_run: bool,
     ) -> Result<TopologyImportDoc, ApiError> {
-        let tree = Arc::new(apart(move || checked_tree(&import)).await??);
+        let tree = Arc::new(spawn_blocking(move || checked_tree(&import)).await??);
         check_version_5(&self.forward).await?;
         self.forward.catch_up().await?;
         let is_new = if dry_run {
@@ -60,17 +61,12 @@ impl Service {
         let workers: Vec<CountedWorker> = self
             .forward
             .read(|state| state.workers().map(|it| CountedWorker::of(state, &tree, it)).collect());
-        apart(move || document(&tree, workers)).await
+        Ok(spawn_blocking(move || document(&tree, workers)).await?)
     }
 }
 
 pub(crate) fn used_domains_doc(used: &UsedDomains) -> UsedDomainsDoc {
     UsedDomainsDoc { level: used.level.clone(), names: used.names.clone(), outside: used.outside }
-}
-
-/// A large tree would hold up the other calls of this thread.
-async fn apart<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| ApiError::Stopped(error.to_string()))
 }
 
 fn path_bytes(leaf: &TopologyLeaf) -> usize {

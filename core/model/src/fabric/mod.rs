@@ -12,7 +12,6 @@ pub use used::UsedDomains;
 use crate::workers::worker::WorkerSpec;
 use host_leaves::HostLeaves;
 use muster_format::Stored;
-use std::net::Ipv4Addr;
 
 /// With a number, the name of a level in `topology.require` and `topology.prefer`.
 pub const LEVEL_PREFIX: &str = "fabric_";
@@ -169,7 +168,7 @@ impl FabricTree {
             return None;
         }
         let exact = self.hosts.0.get_key_value(name);
-        if exact.is_some() || name.parse::<Ipv4Addr>().is_ok() {
+        if exact.is_some() || is_address(name) {
             return exact.map(placed);
         }
         if let Some((short, _)) = name.split_once('.') {
@@ -195,6 +194,11 @@ impl FabricTree {
     pub fn segment_domain<'a>(&self, worker: &'a WorkerSpec) -> Option<SegmentDomain<'a>> {
         SegmentDomain::of(worker, self.place_of(worker))
     }
+}
+
+/// The first number of an IPv4 address is no short name.
+fn is_address(name: &str) -> bool {
+    name.bytes().all(|byte| byte == b'.' || byte.is_ascii_digit())
 }
 
 fn placed<'a>((host, leaf): (&'a String, &u32)) -> (&'a str, FabricPlace) {
