@@ -557,4 +557,13 @@ pub enum Command {
         at: IndexRef,
         step: Box<crate::workers::server_question::QuestionStep>,
     },
+    /// Begins moves, or gives one up.
+    #[serde(skip)]
+    Move(Box<crate::training::moves::MoveStep>),
+    /// An operator replaces the tree of the fabric. An empty one removes it.
+    #[serde(skip)]
+    SetFabric {
+        request: Request,
+        tree: std::sync::Arc<crate::fabric::FabricTree>,
+    },
 }

@@ -9,6 +9,7 @@ use muster_model::artifacts::artifact::InputOrder;
 use muster_model::artifacts::task_artifacts::PinnedInput;
 use muster_model::automation::mlflow::Tracking;
 use muster_model::compat::version::ClusterVersion;
+use muster_model::fabric::FabricTree;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::Attempt;
 use muster_model::jobs::checkpoint::Checkpoint;
@@ -25,6 +26,7 @@ use muster_model::services::service_rows::ServiceKey;
 use muster_model::time::Tick;
 use muster_model::training::group::GroupId;
 use muster_model::training::lineage::newest_save;
+use muster_model::training::moves::Move;
 use muster_model::training::seating::Seating;
 use muster_model::workers::breaker::{Breaker, BreakerKey};
 use muster_model::workers::device_record::Quarantine;
@@ -65,6 +67,8 @@ pub struct Delta {
     pub pools: Vec<(String, PoolRecord)>,
     /// Configuration of the pools, if it changed.
     pub fleet: Option<Fleet>,
+    /// The tree of the fabric, if it has changed.
+    pub fabric: Option<Arc<FabricTree>>,
     pub scales: Vec<(String, PoolScale)>,
     /// Settings of queues. `None` if a queue has none any more.
     pub queues: Vec<(String, Option<Arc<QueueSpec>>)>,
@@ -83,6 +87,8 @@ pub struct Delta {
     pub unrenewed: BTreeMap<WorkerId, u64>,
     /// Of the gangs in `tasks`, `returned` and `live`.
     pub seatings: Vec<(IndexRef, Seating)>,
+    /// The moves of waiting indices. A live attempt has its own.
+    pub moves: Vec<(IndexRef, Move)>,
     pub trials: Vec<(IndexRef, IndexState, muster_model::search::trial::Trial)>,
     pub groups: Vec<(GroupId, crate::GroupDelta)>,
     /// All that the tasks in `tasks` have. Their indices are neither in the ranges nor delayed.
@@ -195,6 +201,7 @@ impl State {
                     // The view forgets the targets of removed pools, but a late proposal can have left one.
                     delta.scales.extend(self.scales().iter().map(|(name, it)| (name.clone(), it.clone())));
                 }
+                Key::Fabric => delta.fabric = Some(self.fabric().clone()),
                 Key::Version => delta.version = Some(self.version()),
                 Key::Queue(name) => {
                     delta.queues.push((name.clone(), self.queues.specs().get(name).cloned()));
@@ -268,6 +275,7 @@ impl State {
         delta.breakers = self.breakers().iter().map(|(key, b)| (*key, Some(b.clone()))).collect();
         delta.pools = self.pools().iter().map(|(name, record)| (name.clone(), record.clone())).collect();
         delta.fleet = Some(self.fleet().clone());
+        delta.fabric = Some(self.fabric().clone());
         delta.version = Some(self.version());
         delta.namespaces = Some(self.queues.specs().namespaces.clone());
         let specs = self.queues.specs().iter();
