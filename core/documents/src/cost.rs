@@ -118,6 +118,9 @@ pub struct CostRowDoc {
     /// Time of machines before their workers joined. Its cost is in `usd.starting`.
     #[serde(default)]
     pub boot_seconds: f64,
+    /// The part of `gpu_seconds` that moves have cost. Missing without moves, and in a report by job with months.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub move_gpu_seconds: Option<f64>,
 }
 
 impl CostRowDoc {
@@ -130,6 +133,9 @@ impl CostRowDoc {
         self.cpu_share_usd += other.cpu_share_usd;
         self.cpu_share_unpriced_seconds += other.cpu_share_unpriced_seconds;
         self.boot_seconds += other.boot_seconds;
+        if let Some(seconds) = other.move_gpu_seconds {
+            *self.move_gpu_seconds.get_or_insert_default() += seconds;
+        }
     }
 }
 

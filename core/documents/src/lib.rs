@@ -66,6 +66,7 @@ pub use jobs::job::{
     AttemptDoc, IndexDoc, JobDoc, JobSummary, JobsDoc, LISTED_MAX, NeedDoc, RankDoc, RankFailureDoc, TaskDoc,
     TimelineDoc,
 };
+pub use jobs::moves::MoveDoc;
 pub use jobs::past::{PastDoc, PastHolderDoc};
 pub use jobs::plan::{PlanDoc, PlannedTaskDoc};
 pub use jobs::search::{SearchDoc, TrialDoc};

@@ -15,6 +15,8 @@ struct AttemptChanges {
     ended: Vec<(Token, u32, WorkerId)>,
     /// Attempts that committed a checkpoint.
     committed: Vec<Token>,
+    /// Attempts that a move asks to save.
+    requested: Vec<Token>,
     /// Attempts of which only a rank, the progress or the readiness has changed. Their workers need no new
     /// instructions.
     same: BTreeSet<Token>,
@@ -73,6 +75,7 @@ impl Leader {
             }
         }
         asked.into_iter().for_each(|(worker, token)| self.send_question(worker, token));
+        attempts.requested.into_iter().for_each(|token| self.request_save_of_all_ranks(token));
         signals.into_iter().for_each(|order| self.send_signal(order));
     }
 
@@ -99,6 +102,9 @@ impl Leader {
                     || new.verdicts.readiness != old.verdicts.readiness;
                 if is_smaller && (new.state, new.stop) == (old.state, old.stop) {
                     changes.same.insert(*token);
+                }
+                if new.open_save_request() != old.open_save_request() {
+                    changes.requested.push(*token);
                 }
                 if new.progress.last_save() != old.progress.last_save() {
                     changes.committed.push(*token);

@@ -108,10 +108,14 @@ impl Leader {
             self.services.on_proposed(id, &commands);
             outputs.push(Output::Propose { id, commands });
         }
-        if self.must_plan && !self.proposals.has_plan() && self.view.has_ready() {
+        // A cycle also ends the moves for a task that waits no more.
+        let has_work = self.view.has_ready() || !self.view.moves.is_empty();
+        if self.must_plan && !self.proposals.has_plan() && has_work {
             self.must_plan = false;
             let plan = plan(&mut self.view, tick, &self.policy);
             let mut commands = self.preempt_or_ask(plan.preemptions, tick);
+            let steps = self.view.take_move_steps(plan.moves, tick);
+            commands.extend(steps.into_iter().map(|step| Command::Move(Box::new(step))));
             if !plan.placements.is_empty() || !commands.is_empty() {
                 self.view.take(&plan.placements);
                 if !plan.placements.is_empty() {

@@ -44,6 +44,7 @@ impl Leader {
             if held.binary_search(token).is_ok() {
                 self.missing.on_found(*token, worker);
                 self.rounds.on_held(*token, worker);
+                self.request_save(*token, worker);
                 self.group_peers.on_held(&self.view, Recipient { token: *token, worker }, session, now);
                 if let Some(live) = self.view.live.get(token).filter(|live| live.attempt.has_new_limit)
                     && self.format_of(session) == Format::Tagged

@@ -197,6 +197,7 @@ impl JobRecord {
             cpu_share_usd: self.cpu_share_usd,
             cpu_share_unpriced_seconds: self.cpu_share_unpriced_seconds,
             boot_seconds: 0.0,
+            move_gpu_seconds: None,
         }
     }
 }

@@ -112,6 +112,7 @@ pub fn plan(view: &mut View, now: Tick, policy: &Policy) -> Plan {
     view.asked.extend(asked.map(|token| (*token, now)));
     let asked_until = (!preemptions.is_empty()).then(|| now.plus(ASKED_MS));
     view.look_at = cycle.look_at.into_iter().chain(asked_until).chain(view.slices.look_at).min();
+    view.look_at = view.look_at.into_iter().chain(view.next_move_deadline(now)).min();
     Plan { based_on: view.tick, placements, preemptions, moves: cycle.moves }
 }
 

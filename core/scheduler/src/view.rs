@@ -27,7 +27,7 @@ use muster_model::queues::reservation::Reservation;
 use muster_model::queues::{InUse, PastUse, Specs, Uses};
 use muster_model::time::Tick;
 use muster_model::training::group::GroupId;
-use muster_model::training::moves::Move;
+use muster_model::training::moves::{Move, MoveStep};
 use muster_model::values::ranges::Ranges;
 use muster_model::workers::breaker::{Breaker, BreakerKey};
 use muster_model::workers::device_record::Quarantine;
@@ -162,6 +162,8 @@ pub struct View {
     /// The moves that are under way, by the index that moves. While `live` has the token of one, its attempt saves
     /// or stops. After that, the index waits for its target.
     pub moves: BTreeMap<IndexRef, Move>,
+    /// The latest steps of moves, and when the leader has proposed them.
+    proposed_moves: Vec<(MoveStep, Tick)>,
     pub(crate) warm: crate::workers::warm::Warm,
     pub groups: BTreeMap<GroupId, GroupView>,
     /// The indices that wait for the answer of a server. They are not in `queue`.

@@ -239,6 +239,7 @@ impl State {
                 .filter(|i| i.state(at.index) == Some(IndexState::Pending))
                 .map(|i| i.memory(at.index).map_or(Tick(0), |m| m.not_before));
             delta.returned.extend(not_before.map(|tick| (*at, tick)));
+            delta.moves.extend(not_before.and_then(|_| self.waiting_move(*at)).map(|it| (*at, it.clone())));
         }
         self.add_seatings(&mut delta);
         delta
@@ -353,6 +354,9 @@ impl State {
                     && job.open_question(no, *i).is_none()
             });
             delayed = late.map(|(i, m)| (i, m.not_before)).collect();
+            let moved = run.indices.memories().filter(|(_, m)| m.moves.is_some());
+            let moved = moved.map(|(i, _)| IndexRef::new(id, no, i));
+            delta.moves.extend(moved.filter_map(|at| Some((at, self.waiting_move(at)?.clone()))));
             let gangs = run.indices.memories().filter_map(|(i, m)| Some((i, m.seating.as_deref()?)));
             let waiting = gangs.filter(|(i, _)| run.indices.state(*i) == Some(IndexState::Pending));
             delta.seatings.extend(waiting.map(|(i, seating)| (IndexRef::new(id, no, i), seating.clone())));

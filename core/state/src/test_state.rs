@@ -204,6 +204,12 @@ impl TestJob {
         self
     }
 
+    /// Sets the first signal of a stop of the last task.
+    pub fn stops_with(mut self, signal: i32) -> Self {
+        self.last().stop.signal = signal;
+        self
+    }
+
     /// Makes the last task a strict one with checkpoints.
     pub fn saves_strictly(mut self) -> Self {
         self.last().process.is_strict = true;

@@ -100,6 +100,8 @@ inputs! {
         pub create: Option<String>,
         /// `on` or `off`: whether jobs without `strict` are strict.
         pub strict: Option<String>,
+        /// `on` or `off`: whether tasks can be moved at a save, to make room for a waiting one.
+        pub moves: Option<String>,
         /// The `timeout` of tasks that set none, as in `4h`.
         pub time: Option<String>,
         /// The longest `timeout`.

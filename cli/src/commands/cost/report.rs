@@ -192,6 +192,11 @@ fn further(cost: &CostDoc) -> Vec<FurtherColumn> {
         FurtherColumn { heading: ">CPU-HOURS", amount: |row| row.cpu_seconds, text: hours },
         FurtherColumn { heading: ">CPU SHARE USD", amount: |row| row.cpu_share_usd, text: usd },
         FurtherColumn { heading: ">BOOT HOURS", amount: |row| row.boot_seconds, text: hours },
+        FurtherColumn {
+            heading: ">FOR MOVES",
+            amount: |row| row.move_gpu_seconds.unwrap_or(0.0),
+            text: hours,
+        },
         FurtherColumn { heading: ">UNPRICED HOURS", amount: |row| row.unpriced_seconds, text: hours },
     ];
     let share = FurtherColumn {

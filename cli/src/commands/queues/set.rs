@@ -95,6 +95,9 @@ pub struct Args {
     /// How long a task runs before its time slice can end. Default: 6m.
     #[arg(long, value_name = "TIME")]
     slice: Option<String>,
+    /// Whether tasks can be moved at a save, to make room for a waiting one: `on` or `off`. Default: off.
+    #[arg(long, value_name = "ON")]
+    moves: Option<String>,
     /// Whether jobs without `strict` are strict, except scripts for Slurm: `on` or `off`. Default: off.
     #[arg(long, value_name = "ON", num_args = 0..=1, default_missing_value = "on")]
     strict: Option<String>,
@@ -182,6 +185,7 @@ impl Args {
             slice: self.slice.clone(),
             half_life: self.half_life.clone(),
             create: self.create.clone(),
+            moves: self.moves.clone(),
             strict: self.strict.clone(),
             time: self.time.clone(),
             max_time: self.max_time.clone(),

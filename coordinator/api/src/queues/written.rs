@@ -61,7 +61,7 @@ impl Service {
 /// Whether a member of 0.4.0 could not read the setting, or would refuse every job because of it.
 fn needs_version_5(setting: &QueueSetting) -> bool {
     match setting {
-        QueueSetting::MaxGrace(_) => true,
+        QueueSetting::MaxGrace(_) | QueueSetting::Moves(_) => true,
         QueueSetting::Require(Some(rule)) => {
             JobRule::compile(&rule.expression).is_ok_and(|it| it.reads_sizes())
         }
@@ -143,6 +143,9 @@ fn settings(asked: &QueueUpdate) -> Result<Vec<QueueSetting>, ApiError> {
             "saved" => QueueSetting::PreemptionIfSaved,
             _ => QueueSetting::Preemption(given(text, on_or_off)?),
         });
+    }
+    if let Some(text) = &asked.moves {
+        all.push(QueueSetting::Moves(given(text, on_or_off)?));
     }
     if let Some(text) = &asked.strict {
         all.push(QueueSetting::Strict(given(text, on_or_off)?));

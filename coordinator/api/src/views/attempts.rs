@@ -3,7 +3,7 @@
 use super::checkpoints::source_name;
 use super::convert::{attempt_state, devices, time, user_index};
 use super::untimed::{UntimedWork, end_of_work};
-use muster_documents::{AttemptDoc, EndFacts, LISTED_MAX, RankDoc, TaskDoc};
+use muster_documents::{AttemptDoc, EndFacts, LISTED_MAX, MoveDoc, RankDoc, TaskDoc};
 use muster_model::ids::{IndexRef, TaskNo, WorkerId};
 use muster_model::jobs::attempt::Cause;
 use muster_model::jobs::attempt::{Attempt, RankState};
@@ -315,10 +315,12 @@ pub(super) fn live_doc(state: &State, spec: &JobSpec, attempt: &Attempt) -> Atte
     with_ranks(doc, ranks, !attempt.ranks.is_empty())
 }
 
-/// A document with only the facts about the checkpoints of an attempt.
+/// A document with only the facts about the checkpoints and the move of an attempt.
 fn with_save_facts(verdicts: &Verdicts) -> AttemptDoc {
-    let Some(facts) = verdicts.saves.as_deref() else { return AttemptDoc::default() };
+    let moved = verdicts.moves.as_ref().and_then(|facts| facts.arrival).map(MoveDoc::from);
+    let Some(facts) = verdicts.saves.as_deref() else { return AttemptDoc { moved, ..AttemptDoc::default() } };
     AttemptDoc {
+        moved,
         program_ended: facts.program_ended.map(time),
         resume_opened: facts.is_opened,
         resumed_doubt: facts.restored_doubt.as_ref().map(ToString::to_string),

@@ -55,6 +55,7 @@ fn settings(spec: &QueueSpec) -> BTreeMap<String, String> {
         ("slice", spec.slice_ms.map(time)),
         ("half_life", spec.half_life_ms.map(time)),
         ("create", spec.create.map(on)),
+        ("moves", spec.moves.map(on)),
         ("strict", spec.strict.map(on)),
         ("time", spec.time_ms.map(time)),
         ("max_time", spec.max_time_ms.map(time)),

@@ -234,6 +234,7 @@ fn reason_of(cause: Option<&str>) -> (&'static str, &'static str) {
         Some("evicted(idle)" | "timeout(idle)") => ("idle", ": its GPUs were idle"),
         Some("evicted(budget)") => ("budget", ": its budget was spent"),
         Some("evicted(rerun)") => ("stop_asked", ": a rerun changed its inputs"),
+        Some("evicted(move)") => ("stop_asked", ": it moves to other workers"),
         Some("evicted(preemption)") => ("stop_asked", ": the scheduler reassigned its resources"),
         Some("evicted(group)") => ("stop_asked", ": another index of its group was interrupted"),
         Some("stopped(group ended)") => ("stop_asked", ": its group had finished"),

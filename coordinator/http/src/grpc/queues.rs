@@ -26,6 +26,7 @@ impl queues_server::Queues for Grpc {
                 preemption: it.preemption,
                 create: it.create,
                 strict: it.strict,
+                moves: it.moves,
                 time: it.time,
                 max_time: it.max_time,
                 max_grace: it.max_grace,

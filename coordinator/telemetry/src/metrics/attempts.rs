@@ -11,7 +11,7 @@ type End = (&'static str, &'static str);
 
 /// All ends. Each has a counter from the start, so that the rate of one that never occurred is zero
 /// instead of missing.
-const ENDS: [End; 24] = [
+const ENDS: [End; 25] = [
     ("succeeded", "exit"),
     ("succeeded", "group"),
     ("failed", "exit"),
@@ -25,6 +25,7 @@ const ENDS: [End; 24] = [
     ("failed", "checkpoint"),
     ("evicted", "notice"),
     ("evicted", "preemption"),
+    ("evicted", "move"),
     ("evicted", "drain"),
     ("evicted", "budget"),
     ("evicted", "operator"),
@@ -54,6 +55,7 @@ fn end(cause: &Cause) -> End {
         Cause::Evicted(StopReason::Budget) => "budget",
         Cause::Evicted(StopReason::Rerun) => "rerun",
         Cause::Evicted(StopReason::Group) | Cause::GroupEnded => "group",
+        Cause::Evicted(reason) if reason.is_move_at_save() => "move",
         Cause::Evicted(reason) if reason.is_preemption() => "preemption",
         Cause::Evicted(_) | Cause::Cancelled => "operator",
         Cause::Device(_) => "device",
@@ -161,6 +163,7 @@ mod tests {
             StopReason::IdleTooLong,
             StopReason::Rerun,
             StopReason::Group,
+            StopReason::MakeRoom,
             StopReason::Preemption(JobId(1)),
         ];
         let causes = [

@@ -117,6 +117,8 @@ impl<'a> EndFacts<'a> {
             Cause::GroupEnded => "stopped because its group had finished".to_owned(),
             Cause::Evicted(StopReason::Slice) => "its time slice ended".to_owned(),
             Cause::Evicted(StopReason::Move) => "stopped to move to a faster GPU model".to_owned(),
+            Cause::Evicted(StopReason::MakeRoom) => "moved to make room for a waiting task".to_owned(),
+            Cause::Evicted(StopReason::Grow) => "moved to grow to more workers".to_owned(),
             Cause::Evicted(_) => "stopped at the request of a user".to_owned(),
             Cause::Lost => format!("{worker} stopped responding"),
             Cause::NoLeader => "its lease ended because no renewal reached the worker".to_owned(),

@@ -2,6 +2,7 @@
 
 use super::effective::EffectiveTimeDoc;
 use super::flaw::{FlawDoc, KeptFilesDoc};
+use super::moves::MoveDoc;
 use super::states::{JobStateWord, ShownJobState, TaskStateWord};
 use crate::{BatchDoc, CountsDoc, RankProcessDoc};
 use muster_model::jobs::cause_kind::CauseKind;
@@ -344,6 +345,9 @@ pub struct AttemptDoc {
     /// Of an evicted or lost attempt: its run time after its last checkpoint, times its GPUs, in ms.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_gpu_ms: Option<u64>,
+    /// The move with which the attempt has begun.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moved: Option<MoveDoc>,
     /// The page of the MLflow run of its index.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mlflow_url: Option<String>,

@@ -15,6 +15,7 @@ pub(crate) mod flaw;
 pub(crate) mod group;
 pub(crate) mod index;
 pub(crate) mod job;
+pub(crate) mod moves;
 pub(crate) mod past;
 pub(crate) mod plan;
 pub(crate) mod search;

@@ -166,6 +166,8 @@ rules! {
         verdicts_are_stored,
         /// An index that has met the outage of a server is not placed until a worker has had an answer from it.
         servers_are_asked,
+        /// Tasks move at a save, and attempts record what decides about that.
+        tasks_move,
         /// Only a drained machine counts for the limit of repairs, and a reboot waits for tasks without a drain.
         /// A refused reboot is repeated, its checks cover all earlier faults, and pools remember failed machines.
         repairs_drain_late,

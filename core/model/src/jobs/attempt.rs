@@ -9,7 +9,7 @@ use super::placement::Seat;
 use crate::artifacts::artifact::Artifact;
 use crate::ids::{IndexRef, JobId, Token, WorkerId};
 use crate::time::Stamp;
-use crate::training::moves::Move;
+use crate::training::moves::{Move, SaveRequest};
 use crate::training::stall::Verdicts;
 use crate::workers::device_event::Fault;
 use crate::workers::lease::LEASE_MS;
@@ -234,6 +234,18 @@ impl Attempt {
     pub fn current_move(&self) -> Option<&Move> {
         let current = self.verdicts.moves.as_ref()?.current.as_ref()?;
         (self.is_undisturbed() || self.stop.is_some_and(StopReason::is_move_at_save)).then_some(current)
+    }
+
+    /// Its move, as long as that has stopped nothing.
+    #[must_use]
+    pub fn move_awaiting_save(&self) -> Option<&Move> {
+        self.current_move().filter(|_| self.is_undisturbed())
+    }
+
+    /// The request to save that its workers have to pass on.
+    #[must_use]
+    pub fn open_save_request(&self) -> Option<SaveRequest> {
+        self.move_awaiting_save().and(self.verdicts.moves.as_ref()?.request)
     }
 
     /// Whether a rerun has changed its inputs, so that neither its result nor its checkpoints count. This

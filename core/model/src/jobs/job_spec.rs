@@ -334,6 +334,14 @@ pub struct StopSpec {
     pub has_stated_sigterm: bool,
 }
 
+impl StopSpec {
+    /// Whether a signal can ask for a checkpoint instead of ending the task: all but SIGKILL, SIGTERM and SIGSTOP.
+    #[must_use]
+    pub fn can_ask(signal: i32) -> bool {
+        signal > 0 && !matches!(signal, 9 | 15 | 19)
+    }
+}
+
 impl Default for StopSpec {
     /// SIGTERM, then 10 s until SIGKILL.
     fn default() -> Self {

@@ -3,7 +3,7 @@
 
 use super::lineage::newest_complete;
 use super::moves::{MoveFacts, MovePurpose, SaveWay};
-use crate::jobs::attempt::Attempt;
+use crate::jobs::attempt::{Attempt, EXIT_SAVED, Outcome, StopReason};
 use crate::jobs::checkpoint::Checkpoint;
 use crate::jobs::job_spec::{JobSpec, StopSpec, TaskCommon};
 use crate::queues::Specs;
@@ -15,6 +15,8 @@ pub const PAUSE_STARTS: u64 = 10;
 const START_MIN_MS: u64 = 1_000;
 /// What a move waits for a save beyond twice the expected time, ms.
 const SAVE_SLACK_MS: u64 = 20_000;
+/// A shell reports the signal that has ended its command with an exit code above this one.
+const EXIT_SIGNAL: i32 = 128;
 
 /// Why a task does not move. Lasting reasons come first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,6 +26,7 @@ pub enum MoveObstacle {
     Group,
     Replica,
     Deadline,
+    NoRequeue,
     StartedOver,
     Held,
     NotRunning,
@@ -53,6 +56,7 @@ impl MoveObstacle {
             Self::Group => "a task is in a group",
             Self::Replica => "a task is a replica of a service",
             Self::Deadline => "a task has a deadline",
+            Self::NoRequeue => "a task has `--no-requeue`",
             Self::StartedOver => "a task has started over after a resume",
             Self::Held => "the job of a task is held",
             Self::NotRunning => "a task is starting or stopping",
@@ -117,6 +121,7 @@ impl Mover<'_> {
             self.attempt.verdicts.has_started_over() || self.facts().is_some_and(|it| it.has_started_over);
         first_obstacle(&[
             (!is_allowed, MoveObstacle::NotAllowed),
+            (self.job.batch.as_deref().is_some_and(|batch| batch.no_requeue), MoveObstacle::NoRequeue),
             (has_started_over, MoveObstacle::StartedOver),
             (self.is_held, MoveObstacle::Held),
         ])
@@ -141,13 +146,50 @@ impl Mover<'_> {
 
     #[must_use]
     pub fn way(&self) -> SaveWay {
-        if self.common.stop.signal != StopSpec::default().signal {
+        // The signal of a script for Slurm announces its time limit, and the script may submit itself again.
+        if StopSpec::can_ask(self.common.stop.signal) && (self.is_asked_regularly() || !self.job.is_batch()) {
             SaveWay::Asked
         } else if self.facts().is_some_and(|it| it.saves_on_stop) {
             SaveWay::OnStop
         } else {
             SaveWay::Awaited
         }
+    }
+
+    fn is_asked_regularly(&self) -> bool {
+        self.common.checkpoint.as_ref().is_some_and(|spec| spec.every_ms.is_some())
+    }
+
+    /// The purpose of the move whose request to save a rank has answered with this end. Without `every`, a program
+    /// knows the signal only from stops, so it may end on it with any code.
+    #[must_use]
+    pub fn answered_request(&self, outcome: &Outcome, now: Tick) -> Option<MovePurpose> {
+        let attempt = self.attempt;
+        let ended = attempt.verdicts.ran_until(now);
+        let request = self.facts()?.request.filter(|it| ended <= it.until)?;
+        let is_answer = match outcome {
+            Outcome::Exit(EXIT_SAVED) => true,
+            _ if self.is_asked_regularly() => false,
+            Outcome::Exit(0) => {
+                let has_saved =
+                    attempt.progress.last_save() != request.last_save || !attempt.progress.offers.is_empty();
+                let is_prompt = ended.since(request.sent) <= self.common.stop.grace_ms;
+                (has_saved || is_prompt) && !self.common.process.exit_zero_is_done()
+            }
+            Outcome::Exit(_) | Outcome::Signal(_) | Outcome::ContractOutput(_) => true,
+            _ => false,
+        };
+        (is_answer && attempt.stop.is_none_or(StopReason::is_move_at_save)).then_some(request.purpose)
+    }
+
+    /// Whether a rank with this end has answered its stop with a save. `None` if no running program was stopped.
+    #[must_use]
+    pub fn has_saved_on_stop(&self, outcome: &Outcome) -> Option<bool> {
+        let attempt = self.attempt;
+        let asked = attempt.asked.filter(|_| attempt.stop.is_some() && attempt.started.is_some())?.tick;
+        // A regular save can fall into the stop of a program that ignores the signal, or dies of it.
+        let is_orderly = matches!(outcome, Outcome::Evicted | Outcome::Exit(0..=EXIT_SIGNAL));
+        Some(is_orderly && saved_until(attempt, self.kept).is_some_and(|saved| asked < saved))
     }
 
     /// The duration of its last start, ms.
@@ -195,6 +237,13 @@ impl Mover<'_> {
         let own = newest_complete(self.kept).filter(|it| it.saver() == self.attempt.token);
         own.map(|it| it.committed).or(self.attempt.started).map_or(0, |since| now.since(since.tick))
     }
+}
+
+/// Until when the work of the attempt is in a complete checkpoint. `None` if it has committed none.
+#[must_use]
+pub fn saved_until(attempt: &Attempt, kept: &[Checkpoint]) -> Option<Tick> {
+    let own = newest_complete(kept).filter(|it| it.saver() == attempt.token)?;
+    Some(Tick(attempt.verdicts.ran_until(own.committed.tick).0.saturating_sub(own.protection.mark.lag_ms)))
 }
 
 fn first_obstacle(all: &[(bool, MoveObstacle)]) -> Option<MoveObstacle> {

@@ -10,7 +10,8 @@
 //!    anywhere. The new attempt records its [`Arrival`].
 
 use crate::ids::{IndexRef, Token, WorkerId};
-use crate::jobs::attempt::StopReason;
+use crate::jobs::attempt::{Cause, StopReason};
+use crate::jobs::checkpoint::SaveId;
 use crate::jobs::placement::Seat;
 use crate::time::Tick;
 use muster_format::Stored;
@@ -50,7 +51,22 @@ impl MovePurpose {
         }
     }
 
-    /// Its name in documents and metrics.
+    /// The purpose of the move with which an attempt has ended.
+    #[must_use]
+    pub fn of_cause(cause: &Cause) -> Option<Self> {
+        [Self::MakeRoom, Self::Grow].into_iter().find(|it| *cause == Cause::Evicted(it.stop_reason()))
+    }
+
+    /// The end of a sentence about the move.
+    #[must_use]
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::MakeRoom => "to make room for a waiting task",
+            Self::Grow => "to grow to more workers",
+        }
+    }
+
+    /// Its name in documents.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -70,6 +86,30 @@ pub enum SaveWay {
     Asked,
     /// The task has saved on SIGTERM before, so the stop comes at once.
     OnStop,
+}
+
+impl SaveWay {
+    /// What the task does, for a sentence that begins with its name.
+    #[must_use]
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::Awaited => "moves after its next save",
+            Self::Asked => "is asked to save, and then moves",
+            Self::OnStop => "saves and moves",
+        }
+    }
+}
+
+/// The signal with which a move has asked for a save. It outlasts the move, because the program may end on it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Stored)]
+pub struct SaveRequest {
+    /// Its number among the signals of the job.
+    pub number: u64,
+    pub purpose: MovePurpose,
+    pub sent: Tick,
+    pub until: Tick,
+    /// The attempt's last save before it.
+    pub last_save: Option<SaveId>,
 }
 
 /// A move that has begun.
@@ -108,6 +148,19 @@ pub enum MoveFailure {
     Forbidden,
 }
 
+impl MoveFailure {
+    #[must_use]
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::NoSave => "its save did not come in time",
+            Self::TargetLost => "its new place is no longer available",
+            Self::Needless => "the move is no longer of use",
+            Self::OtherMove => "another task could not move",
+            Self::Forbidden => "it may no longer move",
+        }
+    }
+}
+
 /// The move with which an attempt has begun.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Stored)]
 pub struct Arrival {
@@ -116,6 +169,10 @@ pub struct Arrival {
     pub stop_ms: u64,
     /// The number of those seats.
     pub from_seats: u32,
+    /// The time from the new placement until all ranks ran, ms. 0 until then.
+    pub start_ms: u64,
+    /// Both times, each multiplied by its GPUs.
+    pub gpu_ms: u64,
 }
 
 /// What moves have to know of an index. An attempt has it, and leaves it to the next one.
@@ -134,6 +191,7 @@ pub struct MoveFacts {
     pub saves_on_stop: bool,
     /// An earlier attempt has ignored its checkpoint.
     pub has_started_over: bool,
+    pub request: Option<SaveRequest>,
 }
 
 /// An attempt and its new seats.

@@ -2,11 +2,15 @@
 //! their seats.
 
 use super::View;
-use muster_model::ids::{IndexRef, Token};
+use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::time::Tick;
 use muster_model::training::mobility::Mover;
-use muster_model::training::moves::{Move, MoveStep};
+use muster_model::training::moves::{Move, MoveFailure, MoveStep};
 use muster_state::LiveDelta;
+
+/// A step that apply has refused is proposed again after this time, ms. Each answer causes a cycle, so the leader
+/// would otherwise fill the log with it.
+const REPEAT_MS: u64 = 1_000;
 
 impl View {
     /// What decides about the move of a live attempt: see `obstacle` and `estimate`.
@@ -25,7 +29,11 @@ impl View {
     }
 
     /// Learns the moves of a delta, before its live attempts. `waiting`: those whose attempts have ended.
-    pub(super) fn learn_moves(&mut self, waiting: Vec<(IndexRef, Move)>, live: &[(Token, Option<LiveDelta>)]) {
+    pub(super) fn learn_moves(
+        &mut self,
+        waiting: Vec<(IndexRef, Move)>,
+        live: &[(Token, Option<LiveDelta>)],
+    ) {
         for (token, _) in live {
             if !self.moves.is_empty()
                 && let Some(old) = self.live.get(token)
@@ -44,8 +52,55 @@ impl View {
 
     /// Begins a cycle: forgets the targets that are kept no longer, and gives up the moves that cannot succeed.
     pub(crate) fn review_moves(&mut self, now: Tick) -> Vec<MoveStep> {
-        let live = &self.live;
-        self.moves.retain(|_, it| live.contains_key(&it.token) || now < it.until);
-        Vec::new()
+        let mut moves = std::mem::take(&mut self.moves);
+        moves.retain(|at, it| self.live.contains_key(&it.token) || (now < it.until && self.is_offered(*at)));
+        self.moves = moves;
+        let give_up =
+            |it: &Move| Some(MoveStep::GiveUp { token: it.token, why: self.move_failure(it, now)? });
+        self.moves.values().filter_map(give_up).collect()
+    }
+
+    fn move_failure(&self, current: &Move, now: Tick) -> Option<MoveFailure> {
+        let mover = self.mover(current.token).filter(|it| it.attempt.is_undisturbed())?;
+        let is_connecting = self.seatings.connecting_until.is_some_and(|until| now < until);
+        let is_there = |id: &WorkerId| {
+            self.workers
+                .get(id)
+                .is_some_and(|it| Self::is_usable(it) || (is_connecting && it.worker.takes_work()))
+        };
+        let is_wanted = current
+            .room
+            .as_ref()
+            .is_none_or(|room| self.is_offered(room.at) && room.workers.iter().all(is_there));
+        let failures = [
+            (mover.veto(current.purpose()).is_some(), MoveFailure::Forbidden),
+            (!is_wanted, MoveFailure::Needless),
+            (!current.target.iter().all(|seat| is_there(&seat.worker)), MoveFailure::TargetLost),
+            (current.until <= now, MoveFailure::NoSave),
+        ];
+        failures.into_iter().find(|(applies, _)| *applies).map(|(_, why)| why)
+    }
+
+    /// Whether the index may be placed now.
+    pub(super) fn is_offered(&self, at: IndexRef) -> bool {
+        let Some(job) = self.jobs.get(&at.job).filter(|job| !job.held) else { return false };
+        self.queue.get(&job.class(at.job, at.task)).is_some_and(|all| all.contains(at.task.0))
+            && self.arrays.get(&(at.job, at.task)).is_none_or(|all| all.contains(at.index))
+    }
+
+    /// When time alone next ends a move.
+    pub(crate) fn next_move_deadline(&self, now: Tick) -> Option<Tick> {
+        self.moves.values().map(|it| it.until).filter(|until| now < *until).min()
+    }
+
+    /// The steps of a plan that the leader proposes: all but those that it has just proposed.
+    pub fn take_move_steps(&mut self, mut steps: Vec<MoveStep>, now: Tick) -> Vec<MoveStep> {
+        self.proposed_moves.retain(|(_, at)| now < at.plus(REPEAT_MS));
+        if !steps.is_empty() {
+            self.look_at = self.look_at.into_iter().chain([now.plus(REPEAT_MS)]).min();
+        }
+        steps.retain(|step| self.proposed_moves.iter().all(|(proposed, _)| proposed != step));
+        self.proposed_moves.extend(steps.iter().map(|step| (step.clone(), now)));
+        steps
     }
 }

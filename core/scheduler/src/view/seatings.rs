@@ -61,15 +61,15 @@ impl View {
     pub(crate) fn recall_gangs(&mut self, now: Tick) {
         for at in std::mem::take(&mut self.seatings.returning) {
             let Some(seating) = self.seatings.of.get(&at).filter(|it| now < it.kept_until) else { continue };
-            let Some(job) = self.jobs.get(&at.job).filter(|job| !job.held) else { continue };
+            if self.jobs.get(&at.job).is_none_or(|job| job.held) {
+                continue;
+            }
             // A group that restarts as a whole has a first turn of its own.
             let group = self.group_id(at.job, at.task).and_then(|id| self.groups.get(&id));
             if group.is_some_and(|group| group.state.is_stopping || group.live.is_empty()) {
                 continue;
             }
-            let is_ready =
-                self.queue.get(&job.class(at.job, at.task)).is_some_and(|all| all.contains(at.task.0))
-                    && self.arrays.get(&(at.job, at.task)).is_none_or(|all| all.contains(at.index));
+            let is_ready = self.is_offered(at);
             if is_ready && self.preemptors.iter().all(|other| other.at != at) {
                 let workers = [&seating.workers[..], &seating.spares[..]].concat();
                 self.preemptors.push(Preemptor { at, workers });

@@ -263,6 +263,7 @@ impl Apply<'_> {
             }),
             Command::NoteCopy { worker, part, news } => Ok(self.note_copy(*worker, *part, *news)),
             Command::NoteDivergence { token, found } => Ok(self.note_divergence(*token, found)),
+            Command::Move(step) => Ok(self.step_moves(step)),
             Command::NoteResume { token, news } => Ok(self.note_resume(*token, news)),
             Command::NoteUnsaved { token, why } => Ok(self.note_unsaved(*token, why)),
             Command::Prune { token, curve } => Ok(self.prune(*token, curve)),

@@ -21,6 +21,7 @@ struct Sum {
     classes: Amounts,
     cpus: Amount,
     boot_ms: u64,
+    move_gpu_ms: u64,
 }
 
 impl Sum {
@@ -28,6 +29,7 @@ impl Sum {
         self.classes.add_all(&other.classes);
         self.cpus += other.cpus;
         self.boot_ms += other.boot_ms;
+        self.move_gpu_ms += other.move_gpu_ms;
     }
 }
 
@@ -179,7 +181,12 @@ impl State {
             note = Some(text);
         } else {
             for it in self.ledger().accounts().filter(|it| query.wants(it.key.month) && sees(&it.key.queue)) {
-                let sum = Sum { classes: it.amounts, cpus: it.cpus.unwrap_or_default(), boot_ms: it.boot_ms };
+                let sum = Sum {
+                    classes: it.amounts,
+                    cpus: it.cpus.unwrap_or_default(),
+                    boot_ms: it.boot_ms,
+                    move_gpu_ms: it.move_gpu_ms,
+                };
                 rows.entry(query.by.key(self, &Owner::of(&it.key))).or_default().include(&sum);
             }
         }
@@ -248,7 +255,8 @@ impl State {
 
     fn booked(&self, job: JobId) -> Sum {
         let cpus = self.ledger().jobs.get(&job).and_then(|books| books.cpus).unwrap_or_default();
-        Sum { classes: self.ledger().job(job), cpus, boot_ms: 0 }
+        let move_gpu_ms = self.ledger().jobs.get(&job).map_or(0, |books| books.move_gpu_ms);
+        Sum { classes: self.ledger().job(job), cpus, boot_ms: 0, move_gpu_ms }
     }
 
     /// Values of the metrics `muster_gpu_seconds_total{state}`,
@@ -284,6 +292,7 @@ fn row(key: &str, name: Option<String>, sum: &Sum) -> CostRowDoc {
         cpu_share_usd: sum.cpus.usd(),
         cpu_share_unpriced_seconds: sum.cpus.unpriced_seconds(),
         boot_seconds: sum.boot_ms as f64 / 1e3,
+        move_gpu_seconds: (sum.move_gpu_ms > 0).then_some(sum.move_gpu_ms as f64 / 1e3),
     }
 }
 

@@ -29,6 +29,8 @@ pub fn stop_reasons() -> Vec<(String, StopReason)> {
         StopReason::Stalled,
         StopReason::Group,
         StopReason::GroupEnd,
+        StopReason::MakeRoom,
+        StopReason::Grow,
     ])
 }
 
@@ -201,5 +203,39 @@ fn golden_packages() {
     golden.value("setting", &common);
     common.process.selection = Some(muster_model::jobs::packages::Selection::new(["gpu"], ["train"]).into());
     golden.value("selection", &common);
+    golden.finish();
+}
+
+#[test]
+fn golden_moves() {
+    use muster_model::ids::WorkerId;
+    use muster_model::training::moves::{
+        Arrival, Move, MoveFacts, MoveFailure, MovePurpose, MoveStep, PlannedMove, Room, SaveRequest, SaveWay,
+    };
+    let mut golden = super::open("moves");
+    let token = Token(1);
+    let target = attempt().seats;
+    let room = Some(Room { at: attempt().at, workers: vec![WorkerId(2)] });
+    let moves = vec![PlannedMove { token, target: target.clone() }];
+    golden.value("begin", &MoveStep::Begin { moves, room: room.clone() });
+    let purpose = MovePurpose::Grow;
+    let begun = stamp(3).tick;
+    let until = stamp(4).tick;
+    let last_save = Some(muster_model::jobs::checkpoint::SaveId { step: 5, revision: 6 });
+    let facts = MoveFacts {
+        current: Some(Move { token, target, room, way: SaveWay::Asked, begun, until }),
+        arrival: Some(Arrival { purpose, stop_ms: 7, from_seats: 8, start_ms: 9, gpu_ms: 10 }),
+        last_ended: Some(stamp(11).tick),
+        failure: Some(MoveFailure::TargetLost),
+        missed_saves: 12,
+        saves_on_stop: true,
+        has_started_over: true,
+        request: Some(SaveRequest { number: 13, purpose, sent: begun, until, last_save }),
+    };
+    let mut moving = attempt();
+    moving.verdicts.moves = Some(Box::new(facts));
+    golden.value("attempt", &moving);
+    let memory = crate::jobs::job::indices::Memory { moves: moving.verdicts.moves, ..Default::default() };
+    golden.value("memory", &memory);
     golden.finish();
 }

@@ -92,6 +92,10 @@ fn of_jobs() -> Vec<Command> {
         Command::ChangeSharing { request: request(), change: Box::new(super::access::sharing().remove(0).1) },
         Command::NoteDivergence { token: Token(1_097), found: super::flaw::divergence() },
         Command::Prune { token: Token(1_098), curve: super::flaw::trial().curve },
+        Command::Move(Box::new(muster_model::training::moves::MoveStep::GiveUp {
+            token: Token(1_098),
+            why: muster_model::training::moves::MoveFailure::Needless,
+        })),
         Command::NoteResume { token: Token(1_099), news: Box::new(super::flaw::resume_news()) },
         Command::NoteUnsaved { token: Token(1_090), why: "rank 1 has saved nothing".into() },
         Command::JudgeAttempt {

@@ -54,6 +54,7 @@ fn memory(cause: Cause) -> Memory {
         peer: None,
         replaced_crashes: Vec::new(),
         question: None,
+        moves: None,
         saved: Vec::new(),
         last_metrics: Default::default(),
     }

@@ -46,7 +46,7 @@ pub fn account() -> Account {
         user: "ada".to_owned(),
         labels: BTreeMap::from([("team".to_owned(), "vision".to_owned())]),
     };
-    Account { key, amounts: amounts(330), cpus: None, boot_ms: 0 }
+    Account { key, amounts: amounts(330), cpus: None, boot_ms: 0, move_gpu_ms: 0 }
 }
 
 pub fn meter() -> Meter {
@@ -79,7 +79,7 @@ pub fn tab() -> Tab {
 }
 
 pub fn job_books() -> JobBooks {
-    JobBooks { amounts: amounts(360), forecast: Some(370), cpus: None, months: Vec::new() }
+    JobBooks { amounts: amounts(360), forecast: Some(370), cpus: None, months: Vec::new(), move_gpu_ms: 0 }
 }
 
 fn month_books() -> MonthBooks {
@@ -142,6 +142,8 @@ fn ledger_encoding_is_stable() {
     golden.value("empty_part", &empty_part());
     let cpus = Some(Amount { time: 381, money: 382, unpriced: 383 });
     golden.value("account_with_cpus", &Account { cpus, boot_ms: 384, ..account() });
+    golden.value("account_with_moves", &Account { move_gpu_ms: 385, ..account() });
+    golden.value("job_books_with_moves", &JobBooks { move_gpu_ms: 386, ..job_books() });
     golden.value("job_books_with_cpus", &JobBooks { cpus, ..job_books() });
     golden.value("unpriced_totals", &Totals { unpriced: 385, checked: 386, ..totals() });
     let cpus = Some(CpuMeter { milli: 387, since: Tick(388) });

@@ -46,6 +46,7 @@ pub fn settings() -> Vec<(String, QueueSetting)> {
         QueueSetting::Require(Some(Requirement { expression: "true".to_owned(), reads_images: true })),
         QueueSetting::RequireMessage(Some("why".to_owned())),
         QueueSetting::MaxGrace(Some(1_395)),
+        QueueSetting::Moves(Some(true)),
     ])
 }
 

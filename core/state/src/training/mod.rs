@@ -12,6 +12,8 @@ mod groups_test;
 mod heirs;
 mod moves;
 #[cfg(test)]
+mod moves_test;
+#[cfg(test)]
 mod setback_test;
 #[cfg(test)]
 mod verdict_test;

@@ -9,6 +9,7 @@ use muster_checkpoints::Manner;
 use muster_checkpoints::{GraceOver, deadline};
 use muster_host::clock::boot_ms;
 use muster_model::jobs::attempt::{EXIT_SAVED, TERM_TO_KILL_MS};
+use muster_model::jobs::job_spec::StopSpec;
 use std::time::{Duration, SystemTime};
 use tokio::sync::watch;
 
@@ -167,7 +168,7 @@ pub(super) fn last_of(local: &Local, exit: &Exit) -> impl Future<Output = ()> + 
 fn grace_over(local: &Local, exit: &Exit) -> Option<GraceOver> {
     let grace = local.grace.filter(|grace| exit.ended_boot_ms >= grace.until)?;
     let spec = &local.kept.checkpoint;
-    let saves = spec.is_watched() || spec.every_ms.is_some() || can_ask(local.kept.signal);
+    let saves = spec.is_watched() || spec.every_ms.is_some() || StopSpec::can_ask(local.kept.signal);
     // A later order may have made the end earlier.
     let grace_ms = grace.ms.min(grace.until.saturating_sub(grace.begun));
     saves.then_some(GraceOver {
@@ -229,17 +230,12 @@ impl ActionRunner {
             let last = Some(started).max(local.saver.saved_at()).max(local.asked).unwrap_or(started);
             let is_stopping = local.deadline.is_some() || local.waiting.is_some();
             let is_due = matches!(local.phase, Phase::Launched) && !is_stopping;
-            if is_due && can_ask(signal) && last.saturating_add(every) <= now {
+            if is_due && StopSpec::can_ask(signal) && last.saturating_add(every) <= now {
                 local.asked = Some(now);
                 self.shim.signal(*token, signal);
             }
         }
     }
-}
-
-/// Whether a signal can ask for a checkpoint instead of ending the task.
-fn can_ask(signal: i32) -> bool {
-    signal > 0 && !matches!(signal, libc::SIGTERM | libc::SIGKILL | libc::SIGSTOP)
 }
 
 #[cfg(test)]

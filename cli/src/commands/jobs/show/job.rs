@@ -126,6 +126,7 @@ pub(super) fn job_text(job: &JobDoc, now_ms: i64) -> String {
     out.push_str(&super::parts::kept_text(&job.tasks, now_ms));
     out.extend(warnings(job, None).into_iter().map(|line| line + "\n"));
     out.extend(job.tasks.iter().filter_map(|task| super::run_time::line(task, now_ms)).take(NAMES_MAX));
+    out.extend(job.tasks.iter().flat_map(super::moves::lines).take(NAMES_MAX));
     out.extend(job.tasks.iter().filter_map(|task| super::effective::text(task, zone)).take(NAMES_MAX));
     out.extend(job.groups.iter().map(|group| super::effective::group_text(group, zone)));
     if !job.timeline.is_empty() {

@@ -2,6 +2,7 @@
 
 mod effective;
 mod job;
+mod moves;
 mod parts;
 mod run_time;
 mod task;

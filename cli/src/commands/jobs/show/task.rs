@@ -58,6 +58,7 @@ pub(super) fn task_text(
     let index = task.selected.as_ref().map(|selected| selected.index);
     out.extend(warnings(job, Some((task, index))).into_iter().map(|line| line + "\n"));
     out.extend(super::run_time::line(task, now_ms));
+    out.extend(super::moves::lines(task));
     for need in &task.needs {
         let _ = writeln!(out, "needs {} {}", need.task, need.when);
     }

@@ -42,6 +42,9 @@ pub struct Account {
     /// Time from the start of machines until their workers joined.
     #[serde(skip)]
     pub boot_ms: u64,
+    /// GPU time that moves have cost, ms. The classes contain it.
+    #[serde(skip)]
+    pub move_gpu_ms: u64,
 }
 
 /// The labels of a job that fit into an account key: the shortest ones, or else the first ones.

@@ -128,6 +128,9 @@ pub struct JobBooks {
     /// The same amounts by month, oldest first. Empty before cluster version 4.
     #[serde(skip)]
     pub months: Vec<MonthBooks>,
+    /// See [`Account::move_gpu_ms`].
+    #[serde(skip)]
+    pub move_gpu_ms: u64,
 }
 
 /// The ledger. It is part of the replicated state, and only apply changes it.
@@ -224,6 +227,15 @@ impl Ledger {
             && let Some(account) = self.account(&owner, Month::of(now.wall))
         {
             account.boot_ms = account.boot_ms.saturating_add(ms);
+        }
+    }
+
+    /// Records that a move has cost this much of the booked GPU time.
+    pub fn book_move(&mut self, owner: &Owner<'_>, gpu_ms: u64, now: Stamp) {
+        let Some(job) = owner.job.filter(|_| gpu_ms > 0) else { return };
+        self.jobs.entry(job).or_default().move_gpu_ms += gpu_ms;
+        if let Some(account) = self.account(owner, Month::of(now.wall)) {
+            account.move_gpu_ms += gpu_ms;
         }
     }
 
@@ -327,7 +339,10 @@ impl Ledger {
         let totals = self.totals.edit();
         totals.last_account += 1;
         let number = totals.last_account;
-        self.restore_account(number, Account { key, amounts: Amounts::default(), cpus: None, boot_ms: 0 });
+        self.restore_account(
+            number,
+            Account { key, amounts: Amounts::default(), cpus: None, boot_ms: 0, move_gpu_ms: 0 },
+        );
         number
     }
 

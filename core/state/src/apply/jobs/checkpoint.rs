@@ -161,6 +161,7 @@ impl Apply<'_> {
         }
         let mark = new.protection.mark;
         let source = new.grade.step_source;
+        let is_complete = new.quality() == Quality::Complete;
         let kept = self.state.checkpoints.entry(at).or_default();
         let is_saved_work =
             new.quality() > Quality::OnlyLogs && Some(new.quality()) >= lineage::best_quality(kept);
@@ -193,6 +194,9 @@ impl Apply<'_> {
             self.rotate(at);
         }
         self.events.push(Event::CheckpointCommitted { at, number, token, step });
+        if is_complete {
+            self.move_after_save(token);
+        }
     }
 
     /// `checkpoint.keep` of an index.

@@ -86,6 +86,8 @@ pub(crate) fn cause_of(outcome: &Outcome, remnants: &[Remnant], attempt: &Attemp
                 | StopReason::Preemption(_)
                 | StopReason::Slice
                 | StopReason::Move
+                | StopReason::MakeRoom
+                | StopReason::Grow
                 | StopReason::Group),
             ),
             _,

@@ -67,6 +67,7 @@ impl Apply<'_> {
         }
         if retried {
             self.count_eviction(&attempt, &cause);
+            self.leave_move_facts(&attempt, &cause);
         }
         let workers: Vec<WorkerId> = attempt.seats.iter().map(|s| s.worker).collect();
         self.count_end(&attempt, &cause);

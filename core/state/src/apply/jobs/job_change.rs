@@ -80,13 +80,20 @@ impl Apply<'_> {
                 (tokens.len() as u64, format!("{user} sent {} to {name}", signal_text(*signal)))
             }
         };
-        let note = JobNote { number, at: self.stamp, verb: change.verb().to_owned(), text };
-        let notes = &mut self.job_mut(target.job).facts_mut().notes;
+        self.add_job_note(target.job, change.verb(), text);
+        Ok(Reply::Changed { indices })
+    }
+
+    /// Adds a line to the timeline of a job. Returns its number, which also identifies a signal.
+    pub(crate) fn add_job_note(&mut self, job: muster_model::ids::JobId, verb: &str, text: String) -> u64 {
+        let at = self.stamp;
+        let notes = &mut self.job_mut(job).facts_mut().notes;
+        let number = notes.last().map_or(1, |note| note.number + 1);
         if notes.len() >= NOTES_MAX {
             notes.remove(0);
         }
-        notes.push(note);
-        Ok(Reply::Changed { indices })
+        notes.push(JobNote { number, at, verb: verb.to_owned(), text });
+        number
     }
 
     /// Lets the indices of the target that wait for a server try it now. Returns their number.

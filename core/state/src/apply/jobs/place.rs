@@ -142,6 +142,7 @@ impl Apply<'_> {
         let worker = first_worker(&seats);
         let lease_ms = self.lease_of(placement);
         let progress = self.state.first_progress(at);
+        let moves = self.inherit_move_facts(at);
         self.book_queue(at.job);
         self.state.link(Attempt {
             has_new_limit: false,
@@ -161,7 +162,7 @@ impl Apply<'_> {
             progress,
             lease_ms,
             remnants: Vec::new(),
-            verdicts: Verdicts::default(),
+            verdicts: Verdicts { moves, ..Verdicts::default() },
         });
         self.note_restored(token);
         self.judge_start(token);

@@ -1,7 +1,6 @@
 //! Preemption: running tasks stop so that a waiting one can start.
 
 use crate::apply::{Answer, Apply};
-use crate::jobs::job::Phase;
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::StopReason;
 use muster_model::jobs::job::IndexState;
@@ -59,11 +58,7 @@ impl Apply<'_> {
 
     /// What the index asks for, if it still waits.
     fn claim_of(&self, at: IndexRef) -> Option<(QueueTree, Claim)> {
-        let job = self.state.jobs.get(&at.job).filter(|job| !job.held && !job.cancels(at.task))?;
-        let run = job.tasks().get(at.task.0 as usize).filter(|run| !run.held && run.phase == Phase::Open)?;
-        if run.indices.state(at.index) != Some(IndexState::Pending) {
-            return None;
-        }
+        let job = self.state.jobs.get(&at.job).filter(|_| self.waits_for_seats(at))?;
         let common = job.common(at.task);
         let workers = common.gang.as_ref().map_or(1, |gang| u64::from(gang.min));
         let mut tree = self.state.queue_tree();

@@ -37,6 +37,7 @@ impl Apply<'_> {
                         attempt.map(|attempt| cause_of(outcome, remnants, attempt, self.state.rules()))
                     {
                         let cause = self.unusable(report.token, outcome).unwrap_or(cause);
+                        let cause = self.judge_end_for_moves(report.token, outcome).unwrap_or(cause);
                         self.ran_ms = *ran_ms;
                         // Only the rank's own report tells this: in a gang, another one may be lost.
                         let cause = if self.lacked_a_leader(&cause) { Cause::NoLeader } else { cause };
@@ -113,6 +114,7 @@ impl Apply<'_> {
         } else if let Some(cause) = attempt.stop.and_then(end_of_storing) {
             return self.end(token, cause, &[], None);
         }
+        self.keep_move_while_storing(token);
         self.book_queue(at.job);
         self.count_cpus(token, None);
         let stamp = self.stamp;
@@ -140,6 +142,7 @@ impl Apply<'_> {
         let (at, number) = (attempt.at, attempt.number);
         self.events.push(Event::AttemptRunning { at, number, token });
         self.on_slow_start(token, None);
+        self.complete_move(token);
         if self.state.has_met_outage(at) {
             self.changes.reread(at.job, at.task);
         }

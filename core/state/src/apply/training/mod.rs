@@ -1,8 +1,10 @@
 //! Verdicts about trainings, and what follows from them.
 
+mod arrivals;
 mod copies;
 mod evictions;
 pub(super) mod grades;
+mod moves;
 mod pace;
 mod partial_outputs;
 mod setback;

@@ -1,0 +1,39 @@
+//! The moves of a task, each with its cost.
+
+use super::parts::attempt_name;
+use muster_client::output::time::span;
+use muster_documents::TaskDoc;
+use muster_model::training::moves::MovePurpose;
+
+/// A line for each listed attempt that has begun with a move.
+pub(super) fn lines(task: &TaskDoc) -> impl Iterator<Item = String> {
+    task.attempts.iter().filter_map(move |attempt| {
+        let moved = attempt.moved.as_ref()?;
+        let why = if moved.purpose == MovePurpose::Grow.name() {
+            format!("grow from {} to {} workers", moved.from_workers, attempt.ranks.len())
+        } else {
+            "make room".to_owned()
+        };
+        let [stop, start, cost] =
+            [moved.stop_ms, moved.start_ms, moved.cost_gpu_ms].map(|ms| span(ms.cast_signed()));
+        let gpus = if moved.cost_gpu_ms > 0 { format!(", {cost} of GPU time") } else { String::new() };
+        let name = attempt_name(task, attempt);
+        Some(format!("{name} moved to {why}; the move cost {stop} to stop and {start} to start{gpus}\n"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_documents::{AttemptDoc, MoveDoc};
+
+    #[test]
+    fn show_gives_the_cost_of_each_move() {
+        let moved = MoveDoc { purpose: "make_room".into(), cost_gpu_ms: 8_000, ..MoveDoc::default() };
+        let second = AttemptDoc { number: 2, moved: Some(moved), ..AttemptDoc::default() };
+        let task = TaskDoc { attempts: vec![AttemptDoc::default(), second], ..TaskDoc::default() };
+        let all: Vec<String> = lines(&task).collect();
+        assert_eq!(all.len(), 1);
+        assert!(all[0].ends_with(&format!("to start, {} of GPU time\n", span(8_000))), "{all:?}");
+    }
+}

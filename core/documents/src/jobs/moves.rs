@@ -1,0 +1,32 @@
+//! The API document for the move of a task.
+
+use muster_model::training::moves::Arrival;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A move, and what it has cost.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct MoveDoc {
+    /// `make_room` or `grow`.
+    pub purpose: String,
+    /// Number of workers before the move.
+    pub from_workers: u32,
+    /// Time from the last saved work to the end of the old program, in ms.
+    pub stop_ms: u64,
+    /// Time from the new placement to the start of the program, in ms. 0 until then.
+    pub start_ms: u64,
+    /// Both times, each multiplied by its GPUs, in ms.
+    pub cost_gpu_ms: u64,
+}
+
+impl From<Arrival> for MoveDoc {
+    fn from(arrival: Arrival) -> Self {
+        Self {
+            purpose: arrival.purpose.name().to_owned(),
+            from_workers: arrival.from_seats,
+            stop_ms: arrival.stop_ms,
+            start_ms: arrival.start_ms,
+            cost_gpu_ms: arrival.gpu_ms,
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! A move until its stop: it begins, waits for the save, and stops the attempt or is given up. The model describes
+//! the protocol. Out of scope: the end of that attempt and the start of the next (`arrivals`).
+
+use crate::apply::Apply;
+use crate::jobs::job::Phase;
+use muster_model::command::Placement;
+use muster_model::ids::{IndexRef, Token, WorkerId};
+use muster_model::jobs::attempt::Attempt;
+use muster_model::jobs::job::IndexState;
+use muster_model::jobs::placement::Seat;
+use muster_model::reply::Reply;
+use muster_model::training::moves::{
+    Move, MoveFacts, MoveFailure, MovePurpose, MoveStep, PlannedMove, Room, SaveRequest, SaveWay,
+};
+use muster_model::workers::used_resources::Used;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What moves are going to use on each worker.
+type Promised = BTreeMap<WorkerId, Used>;
+
+/// The verb of the notes about moves in a job's timeline.
+const NOTE_VERB: &str = "move";
+
+impl Apply<'_> {
+    pub(crate) fn step_moves(&mut self, step: &MoveStep) -> Reply {
+        let indices = match step {
+            MoveStep::Begin { moves, room } if self.may_begin_moves(moves, room.as_ref()) => {
+                moves.iter().for_each(|planned| self.begin_move(planned, room.as_ref()));
+                moves.len() as u64
+            }
+            MoveStep::Begin { .. } => 0,
+            MoveStep::GiveUp { token, why } => self.give_up_move(*token, *why),
+        };
+        Reply::Changed { indices }
+    }
+
+    fn may_begin_moves(&self, moves: &[PlannedMove], room: Option<&Room>) -> bool {
+        let tokens: BTreeSet<Token> = moves.iter().map(|planned| planned.token).collect();
+        if !self.state.rules().tasks_move() || tokens.len() < moves.len() || !self.is_room_wanted(room) {
+            return false;
+        }
+        let mut promised = Promised::new();
+        for (_, other) in self.state.live_moves() {
+            self.promise_target(other.token, &other.target, &mut promised);
+        }
+        moves.iter().all(|PlannedMove { token, target }| {
+            let is_possible = self.state.mover(*token).is_some_and(|mover| {
+                mover.obstacle(MovePurpose::of(room), self.stamp.tick).is_none()
+                    && self.is_target_free(mover.attempt, target, &promised)
+            });
+            self.promise_target(*token, target, &mut promised);
+            is_possible
+        })
+    }
+
+    fn promise_target(&self, token: Token, target: &[Seat], promised: &mut Promised) {
+        let Some(mover) = self.state.mover(token) else { return };
+        for seat in target.iter().filter(|seat| mover.attempt.seat_on(seat.worker).is_none()) {
+            promised
+                .entry(seat.worker)
+                .or_default()
+                .take(&mover.common.resources, &self.granted(seat).devices);
+        }
+    }
+
+    /// Whether the next attempt could start on these seats if this one ended now.
+    fn is_target_free(&self, attempt: &Attempt, target: &[Seat], promised: &Promised) -> bool {
+        let Some(job) = self.state.job(attempt.at.job) else { return false };
+        let common = job.common(attempt.at.task);
+        let has_room = |seat: &Seat| {
+            let mut used = self.state.used(seat.worker);
+            if let Some((_, own)) = attempt.seat_on(seat.worker) {
+                used.give_back_seat(attempt, &common.resources, own);
+            }
+            if let Some(more) = promised.get(&seat.worker) {
+                used.add(more);
+            }
+            self.state.worker(seat.worker).is_some_and(|worker| worker.takes_work())
+                && self.has_room_beside(seat, &common.resources, &used)
+        };
+        let workers: BTreeSet<WorkerId> = target.iter().map(|seat| seat.worker).collect();
+        let placement = Placement { at: attempt.at, seats: target.to_vec(), port: 0 };
+        workers.len() == target.len()
+            && common.takes_seats(target.len())
+            && target.iter().all(has_room)
+            && self.in_service(&placement)
+            && self.reservations_admit(&placement)
+            && self.reboots_admit(&placement)
+            && self.breakers_let_pass(&placement)
+    }
+
+    /// Whether the unit still waits, and its workers still take work. Growth needs neither.
+    fn is_room_wanted(&self, room: Option<&Room>) -> bool {
+        let takes_work = |id: &WorkerId| self.state.worker(*id).is_some_and(|worker| worker.takes_work());
+        room.is_none_or(|room| self.waits_for_seats(room.at) && room.workers.iter().all(takes_work))
+    }
+
+    /// Whether the index waits, and is neither held nor cancelled.
+    pub(crate) fn waits_for_seats(&self, at: IndexRef) -> bool {
+        let Some(job) = self.state.job(at.job) else { return false };
+        let Some(run) = job.tasks().get(at.task.0 as usize) else { return false };
+        !job.held
+            && !job.cancels(at.task)
+            && !run.held
+            && run.phase == Phase::Open
+            && run.indices.state(at.index) == Some(IndexState::Pending)
+    }
+
+    fn begin_move(&mut self, planned: &PlannedMove, room: Option<&Room>) {
+        let token = planned.token;
+        let begun = self.stamp.tick;
+        let Some(mover) = self.state.mover(token) else { return };
+        let purpose = MovePurpose::of(room);
+        let way = mover.way();
+        let until = mover.save_deadline(begun);
+        let last_save = mover.attempt.progress.last_save();
+        let target = planned.target.iter().map(|seat| self.granted(seat)).collect();
+        let Some(number) = self.note_move(token, &format!("{} {}", way.text(), purpose.text())) else {
+            return;
+        };
+        self.change_move_facts(token, |facts| {
+            facts.current = Some(Move { token, target, room: room.cloned(), way, begun, until });
+            facts.request = (way == SaveWay::Asked).then_some(SaveRequest {
+                number,
+                purpose,
+                sent: begun,
+                until,
+                last_save,
+            });
+            facts.failure = None;
+        });
+        if way == SaveWay::OnStop {
+            self.stop_attempt(token, purpose.stop_reason());
+        }
+    }
+
+    /// The attempt has committed a complete checkpoint. If a move waits for that, the stop follows in this entry.
+    pub(crate) fn move_after_save(&mut self, token: Token) {
+        self.change_move_facts(token, |facts| facts.missed_saves = 0);
+        let Some(mover) = self.state.mover(token) else { return };
+        let Some(current) = mover.attempt.move_awaiting_save() else { return };
+        let reason = current.purpose().stop_reason();
+        // The leader's `GiveUp` may come later than this commit.
+        let failure = if mover.veto(current.purpose()).is_some() {
+            Some(MoveFailure::Forbidden)
+        } else if !self.is_room_wanted(current.room.as_ref()) {
+            Some(MoveFailure::Needless)
+        } else if !self.is_target_free(mover.attempt, &current.target, &Promised::new()) {
+            Some(MoveFailure::TargetLost)
+        } else {
+            None
+        };
+        if let Some(why) = failure {
+            self.give_up_move(token, why);
+        } else {
+            self.stop_attempt(token, reason);
+        }
+    }
+
+    /// Returns the number of moves that end.
+    fn give_up_move(&mut self, token: Token, why: MoveFailure) -> u64 {
+        let Some(failed) = self.state.attempt(token).and_then(Attempt::move_awaiting_save) else { return 0 };
+        let shares_fate = |it: &&Move| it.token == token || (it.room.is_some() && it.room == failed.room);
+        let awaiting = self.state.live().filter_map(Attempt::move_awaiting_save);
+        let tokens: Vec<Token> = awaiting.filter(shares_fate).map(|it| it.token).collect();
+        let now = self.stamp.tick;
+        for &ended in &tokens {
+            let why =
+                if ended == token || why == MoveFailure::Needless { why } else { MoveFailure::OtherMove };
+            self.note_move(ended, &format!("stays where it is: {}", why.text()));
+            self.change_move_facts(ended, |facts| {
+                facts.current = None;
+                facts.failure = Some(why);
+                facts.last_ended = Some(now);
+                facts.missed_saves += u32::from(why == MoveFailure::NoSave);
+            });
+        }
+        tokens.len() as u64
+    }
+
+    /// Adds a line about the attempt to the timeline of its job, and returns the number of that note.
+    fn note_move(&mut self, token: Token, text: &str) -> Option<u64> {
+        let at = self.state.attempt(token)?.at;
+        let task = self.state.job(at.job)?.spec.task(at.task)?;
+        let part = if task.array().is_some() { "an index of " } else { "" };
+        let text = format!("{part}task {} {text}", task.name);
+        Some(self.add_job_note(at.job, NOTE_VERB, text))
+    }
+
+    pub(super) fn change_move_facts(&mut self, token: Token, change: impl FnOnce(&mut MoveFacts)) {
+        if self.state.rules().tasks_move()
+            && let Some(attempt) = self.state.live.get_mut(&token)
+        {
+            let mut facts = attempt.verdicts.moves.take().unwrap_or_default();
+            change(&mut facts);
+            attempt.verdicts.moves = Some(facts).filter(|facts| **facts != MoveFacts::default());
+        }
+    }
+}
