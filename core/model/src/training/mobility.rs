@@ -189,7 +189,13 @@ impl Mover<'_> {
         let asked = attempt.asked.filter(|_| attempt.stop.is_some() && attempt.started.is_some())?.tick;
         // A regular save can fall into the stop of a program that ignores the signal, or dies of it.
         let is_orderly = matches!(outcome, Outcome::Evicted | Outcome::Exit(0..=EXIT_SIGNAL));
-        Some(is_orderly && saved_until(attempt, self.kept).is_some_and(|saved| asked < saved))
+        let is_later_upload =
+            newest_complete(self.kept).is_some_and(|it| it.took_ms <= it.committed.tick.since(asked));
+        Some(
+            is_orderly
+                && is_later_upload
+                && saved_until(attempt, self.kept).is_some_and(|saved| asked < saved),
+        )
     }
 
     /// The duration of its last start, ms.

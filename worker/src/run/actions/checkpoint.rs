@@ -304,7 +304,7 @@ mod tests {
     #[test]
     fn checkpoint_request_needs_a_non_terminating_signal() {
         for (signal, can) in [(0, false), (15, false), (9, false), (10, true), (2, true)] {
-            assert_eq!(can_ask(signal), can, "{signal}");
+            assert_eq!(StopSpec::can_ask(signal), can, "{signal}");
         }
     }
 }

@@ -85,7 +85,7 @@ impl Apply<'_> {
     }
 
     /// Adds a line to the timeline of a job. Returns its number, which also identifies a signal.
-    pub(crate) fn add_job_note(&mut self, job: muster_model::ids::JobId, verb: &str, text: String) -> u64 {
+    pub(crate) fn add_job_note(&mut self, job: JobId, verb: &str, text: String) -> u64 {
         let at = self.stamp;
         let notes = &mut self.job_mut(job).facts_mut().notes;
         let number = notes.last().map_or(1, |note| note.number + 1);
