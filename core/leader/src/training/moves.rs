@@ -2,18 +2,26 @@
 //! and apply take.
 
 use crate::step::Leader;
+use muster_model::compat::version::understood_by;
 use muster_model::ids::{Token, WorkerId};
+use muster_model::jobs::batch_change::Reach;
 use muster_model::workers::instruction::Instruction;
 
 impl Leader {
     /// Each leader repeats the request after each heartbeat. The worker knows it by its number, and signals once.
+    /// An older worker does not get it, so the move can only follow a regular save there.
     pub(crate) fn request_save(&mut self, token: Token, worker: WorkerId) {
         if !self.view.moves.is_empty()
             && let Some(mover) = self.view.mover(token)
             && let Some(request) = mover.attempt.open_save_request()
+            && let Some(known) = self.view.workers.get(&worker)
+            && understood_by(&known.worker.spec.version).rules().tasks_move()
         {
             let signal = mover.common.stop.signal;
-            self.sessions.send_to(worker, Instruction::Signal { token, signal, number: request.number });
+            self.sessions.send_to(
+                worker,
+                Instruction::SignalPart { token, signal, number: request.number, reach: Reach::Handlers },
+            );
         }
     }
 
@@ -21,5 +29,51 @@ impl Leader {
     pub(crate) fn request_save_of_all_ranks(&mut self, token: Token) {
         let Some(live) = self.view.live.get(&token).cloned() else { return };
         live.attempt.seats.iter().for_each(|seat| self.request_save(token, seat.worker));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Input;
+    use crate::leader_test::Rig;
+    use muster_model::command::Command;
+    use muster_model::compat::version::CURRENT;
+    use muster_model::jobs::placement::Seat;
+    use muster_model::queues::queue::{QueueChange, QueueSetting};
+    use muster_model::training::moves::{MoveStep, PlannedMove, Room};
+    use muster_model::workers::worker::{Incarnation, WorkerSpec};
+    use muster_state::test_state::{TestJob, at, stored, whole, worker_spec};
+
+    #[test]
+    fn move_is_continued_by_a_new_leader_until_the_waiting_job_is_cancelled() {
+        let mut rig = Rig::new();
+        let test = &mut rig.test;
+        let spec = WorkerSpec { version: env!("CARGO_PKG_VERSION").to_owned(), ..worker_spec("w2", 8, 1) };
+        let incarnation = Incarnation("a".to_owned());
+        test.apply(Command::Register { spec: Box::new(spec), incarnation, held: Vec::new() });
+        test.apply(Command::SetVersion { version: CURRENT });
+        let small = at(test.submit(&TestJob::new().task(&[]).cpus(4_000).saves_on_signal()), 0, 0);
+        let large = at(test.submit(&TestJob::new().task(&[]).cpus(8_000).gpus(1)), 0, 0);
+        let settings = vec![QueueSetting::Moves(Some(true)), QueueSetting::MinRun(Some(0))];
+        let change = Box::new(QueueChange::Set { queue: "default".to_owned(), settings });
+        let request = test.request();
+        test.apply(Command::ChangeQueue { request, change });
+        let token = test.place_on(2, small, &[]).expect("placed");
+        test.save(2, token, 0, small, stored(1, 1));
+        let moves = vec![PlannedMove { token: Token(token), target: vec![Seat::whole(WorkerId(1), &[])] }];
+        let room = Some(Room { at: large, workers: vec![WorkerId(2)] });
+        test.apply(Command::Move(Box::new(MoveStep::Begin { moves, room })));
+
+        rig.step(Input::Elected { term: 2, state: Box::new(rig.test.state.full_delta()) });
+        rig.open_of(2, 1, "a");
+        rig.beat(1, &[token]);
+        let asked =
+            Instruction::SignalPart { token: Token(token), signal: 10, number: 1, reach: Reach::Handlers };
+        assert!(rig.told.contains(&(1, asked)), "{:?}", rig.told);
+
+        let request = rig.test.request();
+        rig.apply(Command::Cancel { request, target: whole(2) });
+        assert_eq!(rig.test.state.live_moves().count(), 0);
     }
 }

@@ -17,6 +17,8 @@ pub enum Reach {
     /// The job signals itself: `Steps` if it has got this signal before, and else `StepsOrAll`. A trap that
     /// passes a signal on must not get it again.
     Own,
+    /// In any task, only the programs that handle it. A request to save must not end the others.
+    Handlers,
 }
 
 /// A new setting. `written` is the value as Slurm's commands show it.

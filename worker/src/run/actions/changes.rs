@@ -14,6 +14,10 @@ use muster_proto::worker::worker_message::Kind as Up;
 
 impl ActionRunner {
     pub(super) fn pass_signal(&self, token: u64, signal: i32, reach: Reach, outbox: Option<&Outbox>) {
+        if reach == Reach::Handlers {
+            // No user waits for its confirmation.
+            return self.shim.signal(token, signal);
+        }
         if reach == Reach::All {
             self.shim.deliver(token, signal);
         } else if self.attempts.get(&token).is_some_and(|local| local.kept.rank == 0) {
