@@ -3,6 +3,7 @@
 mod domains;
 mod effective;
 mod job;
+mod moves;
 mod parts;
 mod run_time;
 mod task;

@@ -143,6 +143,7 @@ impl Apply<'_> {
         let lease_ms = self.lease_of(placement);
         let domains = self.used_domains(placement);
         let progress = self.state.first_progress(at);
+        let moves = self.inherit_move_facts(at);
         self.book_queue(at.job);
         self.state.link(Attempt {
             has_new_limit: false,
@@ -162,7 +163,7 @@ impl Apply<'_> {
             progress,
             lease_ms,
             remnants: Vec::new(),
-            verdicts: Verdicts { domains, ..Verdicts::default() },
+            verdicts: Verdicts { domains, moves, ..Verdicts::default() },
         });
         self.note_restored(token);
         self.judge_start(token);
