@@ -5,12 +5,16 @@
 //! random, are full. One gang at a time waits, in every size. It prefers one rack, then one block,
 //! then one zone, or it requires one of them. The benchmark checks the result: the gang must be
 //! placed if and only if enough workers with free resources are in the required domain.
+//!
+//! Then a large gang without a topology is planned with and without these levels as the tree of the fabric.
 
 use crate::report::{Recorder, median, say};
 use anyhow::{Result, bail, ensure};
 use muster_job_file::{Format, load};
 use muster_model::command::{Command, Placement, Request};
+use muster_model::fabric::{FabricTree, HostPath};
 use muster_model::ids::{IndexRef, TaskNo, WorkerId};
+use muster_model::jobs::gang::RANKS_MAX;
 use muster_model::jobs::placement::Seat;
 use muster_model::jobs::spec_bytes::SpecBytes;
 use muster_model::reply::Reply;
@@ -21,6 +25,7 @@ use muster_state::{Entry, State};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Instant;
 
 const RACK: u32 = 16;
@@ -36,6 +41,9 @@ pub struct GangsArgs {
     /// Repetitions for each size; the result is the median.
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     runs: u32,
+    /// Number of workers for the comparison with and without a tree. The gang takes a quarter, up to 4,096.
+    #[arg(long, value_name = "N", default_value_t = 20_000, value_parser = clap::value_parser!(u32).range(256..=100_000))]
+    tree_workers: u32,
 }
 
 pub fn run(args: GangsArgs, seed: u64, record: &mut Recorder) -> Result<()> {
@@ -51,7 +59,7 @@ pub fn run(args: GangsArgs, seed: u64, record: &mut Recorder) -> Result<()> {
         ] {
             let mut took = Vec::new();
             for run in 0..args.runs {
-                let mut bench = Bench::new(args.workers, seed + u64::from(run))?;
+                let mut bench = Bench::new(args.workers, 0.5, seed + u64::from(run))?;
                 let fits = bench.fits(size, domain);
                 let (micros, is_placed) = bench.plan(size, topology)?;
                 ensure!(
@@ -81,6 +89,28 @@ pub fn run(args: GangsArgs, seed: u64, record: &mut Recorder) -> Result<()> {
          suitable set of workers",
         args.workers, args.runs
     ));
+    compare_with_tree(&args, seed, record)
+}
+
+fn compare_with_tree(args: &GangsArgs, seed: u64, record: &mut Recorder) -> Result<()> {
+    let size = RANKS_MAX.min(args.tree_workers / 4);
+    let host = |n: u32| HostPath {
+        host: format!("w{n}"),
+        path: [ZONE, BLOCK, RACK].map(|size| format!("s{}", n / size)).to_vec(),
+    };
+    let tree = Arc::new(FabricTree::from_hosts((0..args.tree_workers).map(host))?);
+    for (name, free_share) in [("fragmented", 0.5), ("empty", 1.0)] {
+        let mut bench = Bench::new(args.tree_workers, free_share, seed)?;
+        bench.submit(&format!("name: gang\ntasks: {{t: {{run: x, workers: {size}}}}}\n"))?;
+        let without = bench.median_plan(None, args.runs)?;
+        let with = bench.median_plan(Some(Arc::clone(&tree)), args.runs)?;
+        say(&format!(
+            "{size} of {} workers, {name}: {with:.0} us with a tree, {without:.0} us without",
+            args.tree_workers
+        ));
+        record.figure(format!("tree_{name}"), with, "us");
+        record.figure(format!("tree_{name}_ratio"), with / without, "ratio");
+    }
     Ok(())
 }
 
@@ -92,7 +122,7 @@ struct Bench {
 }
 
 impl Bench {
-    fn new(workers: u32, seed: u64) -> Result<Self> {
+    fn new(workers: u32, free_share: f64, seed: u64) -> Result<Self> {
         let mut bench = Self { state: State::new(), index: 0, free: BTreeSet::new() };
         for n in 0..workers {
             let label = |name: &str, size: u32| (name.to_owned(), format!("{name}{}", n / size));
@@ -106,10 +136,13 @@ impl Bench {
             bench.apply(&Command::Register { spec: Box::new(spec), incarnation, held: Vec::new() });
         }
         let mut chance = StdRng::seed_from_u64(seed);
-        bench.free = (0..workers).filter(|_| chance.random_bool(0.5)).collect();
+        bench.free = (0..workers).filter(|_| chance.random_bool(free_share)).collect();
         let full: Vec<u32> = (0..workers).filter(|n| !bench.free.contains(n)).collect();
-        let job = bench
-            .submit(&format!("name: full\ntasks: {{t: {{run: x, array: 0-{}}}}}\n", full.len().max(1) - 1))?;
+        if full.is_empty() {
+            return Ok(bench);
+        }
+        let job =
+            bench.submit(&format!("name: full\ntasks: {{t: {{run: x, array: 0-{}}}}}\n", full.len() - 1))?;
         let placements = (0..).zip(&full).map(|(index, n)| {
             let seat = Seat { worker: WorkerId(u64::from(*n) + 1), devices: Vec::new() };
             Placement::single(IndexRef::new(job, TaskNo(0), index), seat)
@@ -150,14 +183,35 @@ impl Bench {
         counts.values().any(|count| *count >= size)
     }
 
+    fn view(&self, tree: Option<Arc<FabricTree>>) -> View {
+        let mut delta = self.state.full_delta();
+        delta.fabric = tree;
+        let mut view = View::default();
+        view.learn(delta);
+        self.state.workers().for_each(|worker| view.set_connected(worker.id, true));
+        view
+    }
+
+    /// Duration of a plan for the waiting gang, in microseconds. The first plan also indexes the workers, and
+    /// does not count.
+    fn median_plan(&self, tree: Option<Arc<FabricTree>>, runs: u32) -> Result<f64> {
+        let mut view = self.view(tree);
+        let mut took = Vec::new();
+        for _ in 0..=runs {
+            let started = Instant::now();
+            let plan = plan(&mut view, Tick(self.index), &Policy::default());
+            took.push(started.elapsed().as_secs_f64() * 1e6);
+            ensure!(plan.placements.len() == 1, "the large gang was not placed");
+        }
+        Ok(median(&took[1..]))
+    }
+
     /// Duration of a plan for only this gang, in microseconds, and whether it places the gang.
     fn plan(&mut self, size: u32, topology: &str) -> Result<(f64, bool)> {
         self.submit(&format!(
             "name: gang\ntasks: {{t: {{run: x, workers: {size}, topology: {topology}}}}}\n"
         ))?;
-        let mut view = View::default();
-        view.learn(self.state.full_delta());
-        self.state.workers().for_each(|worker| view.set_connected(worker.id, true));
+        let mut view = self.view(None);
         let started = Instant::now();
         let plan = plan(&mut view, Tick(self.index), &Policy::default());
         let took = started.elapsed().as_secs_f64() * 1e6;
@@ -177,6 +231,6 @@ mod tests {
     #[test]
     fn gang_is_placed_if_and_only_if_it_fits() {
         let mut recorder = Recorder::new();
-        run(GangsArgs { workers: 256, runs: 3 }, 1, &mut recorder).expect("runs");
+        run(GangsArgs { workers: 256, runs: 3, tree_workers: 256 }, 1, &mut recorder).expect("runs");
     }
 }

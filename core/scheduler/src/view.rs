@@ -255,6 +255,7 @@ impl View {
             known.place = fabric.place_of(&known.worker.spec);
             self.altered.insert(*id);
         }
+        self.board.set_fabric(&fabric);
         self.fabric = fabric;
     }
 
@@ -508,6 +509,9 @@ impl View {
             }
         }
         for id in altered {
+            if !self.fabric.is_empty() {
+                self.board.locate(id, self.workers.get(&id).and_then(|view| view.place));
+            }
             match self.workers.get(&id).filter(|view| Self::is_usable(view)) {
                 Some(view) => self.board.set(id, &view.worker.spec, &view.used),
                 None => self.board.remove(id),

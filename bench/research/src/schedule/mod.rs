@@ -6,6 +6,8 @@
 
 pub mod backlog;
 pub mod cluster;
+#[cfg(test)]
+mod fabric_test;
 pub mod gavel;
 pub mod share;
 pub mod shockwave;

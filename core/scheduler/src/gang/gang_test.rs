@@ -1,16 +1,17 @@
 //! Tests of gang placement: comparison with an exhaustive search on small clusters.
 
-use super::topology::{Candidate, seats, spread};
+use super::candidate::Candidate;
+use super::topology::{seats, spread};
 use muster_model::ids::WorkerId;
 use muster_model::jobs::gang::Gang;
 use muster_model::jobs::retry::mix;
 use std::collections::BTreeSet;
 
 /// A deterministic generator of pseudo-random numbers.
-struct Rolls(u64);
+pub(super) struct Rolls(pub u64);
 
 impl Rolls {
-    fn below(&mut self, limit: u64) -> u64 {
+    pub(super) fn below(&mut self, limit: u64) -> u64 {
         self.0 = self.0.wrapping_add(1);
         mix(self.0) % limit
     }
@@ -18,7 +19,7 @@ impl Rolls {
 
 /// Up to ten workers in racks and blocks; some have no label. The required label, if any, is the
 /// block.
-fn cluster(rolls: &mut Rolls) -> Vec<Candidate> {
+fn cluster(rolls: &mut Rolls) -> Vec<Candidate<'static>> {
     let count = rolls.below(10) + 1;
     let label = |prefix: &str, n: u64| if n == 0 { String::new() } else { format!("{prefix}{n}") };
     (1..=count)
@@ -28,6 +29,7 @@ fn cluster(rolls: &mut Rolls) -> Vec<Candidate> {
             Candidate {
                 worker: WorkerId(worker),
                 place: vec![label("b", block), label(&format!("b{block}r"), rack)],
+                ..Candidate::default()
             }
         })
         .collect()
@@ -35,7 +37,7 @@ fn cluster(rolls: &mut Rolls) -> Vec<Candidate> {
 
 /// The maximum number of ranks that fit, and the minimum spread for that number, over all possible
 /// sets.
-fn exhaustive(gang: &Gang, candidates: &[Candidate]) -> Option<(usize, Vec<usize>)> {
+fn exhaustive(gang: &Gang, candidates: &[Candidate<'_>]) -> Option<(usize, Vec<usize>)> {
     let level = usize::from(gang.require.is_some());
     let mut best: Option<(usize, Vec<usize>)> = None;
     for mask in 1_u32..1 << candidates.len() {
@@ -103,6 +105,7 @@ fn gang_ranks_follow_the_topology() {
     let at = |worker, place: [&str; 2]| Candidate {
         worker: WorkerId(worker),
         place: place.map(str::to_owned).to_vec(),
+        ..Candidate::default()
     };
     let candidates = [
         at(1, ["b2", "r3"]),

@@ -1,10 +1,12 @@
 //! Placement of gangs in one scheduling cycle: workers for the ranks, the port, and the devices.
 
 use super::again::{cost, seats_again};
-use super::topology::{Candidate, labels, seats};
-use crate::view::View;
+use super::candidate::Candidate;
+use super::topology::{labels, seats};
+use crate::view::{View, WorkerView};
 use crate::workers::feasible::fit;
 use muster_model::command::Placement;
+use muster_model::fabric::SegmentDomain;
 use muster_model::ids::{IndexRef, WorkerId};
 use muster_model::jobs::gang::Gang;
 use muster_model::jobs::job_spec::TaskCommon;
@@ -40,12 +42,11 @@ impl Gangs {
         at: IndexRef,
     ) -> Option<Placement> {
         let gang = common.gang.as_deref()?;
-        let labels = labels(gang);
         // 1. Choose the workers. One model for all ranks, in the order of preference, is better
         //    than a mixture.
         let seating = view.seatings.of.get(&at);
         let mut fitting = choices(&common.resources).into_iter().filter_map(|resources| {
-            let candidates = candidates(view, used, usable, &resources, &labels);
+            let candidates = candidates(view, used, usable, &resources, gang);
             Some((resources, suspects_last(view, gang, candidates, seating)?))
         });
         let (resources, mut workers) = match seating {
@@ -53,7 +54,8 @@ impl Gangs {
             None => fitting.next(),
         }?;
         // Slurm lists nodes by name, and runs the script on the first. A topology has its own order.
-        if labels.is_empty() && view.jobs.get(&at.job).is_some_and(|job| job.spec.is_batch()) {
+        let has_own_order = gang.segment > 0 || !labels(gang).is_empty();
+        if !has_own_order && view.jobs.get(&at.job).is_some_and(|job| job.spec.is_batch()) {
             workers
                 .sort_by_key(|worker| view.workers.get(worker).map(|one| host_order(&one.worker.spec.name)));
         }
@@ -94,17 +96,19 @@ impl Gangs {
 fn suspects_last(
     view: &View,
     gang: &Gang,
-    mut candidates: Vec<Candidate>,
+    mut candidates: Vec<Candidate<'_>>,
     seating: Option<&Seating>,
 ) -> Option<Vec<WorkerId>> {
-    let choose = |candidates: &[Candidate]| match seating {
+    let choose = |candidates: &[Candidate<'_>]| match seating {
         Some(seating) => seats_again(gang, candidates, seating),
         None => seats(gang, candidates),
     };
     let is_suspect =
         |id: &WorkerId| view.workers.get(id).is_some_and(|it| it.worker.faults.points(view.tick) > 0);
     let any = choose(&candidates)?;
-    if !any.iter().any(is_suspect) {
+    // The gang has not asked for the fabric's closeness, which is not worth a worker that may be gone.
+    let is_late = |id: &WorkerId| !view.fabric.is_empty() && view.workers[id].used.late;
+    if !any.iter().any(|id| is_suspect(id) || is_late(id)) {
         return Some(any);
     }
     candidates.retain(|it| !is_suspect(&it.worker) && !view.workers[&it.worker].used.late);
@@ -128,15 +132,15 @@ fn choices(resources: &Resources) -> Vec<Resources> {
 }
 
 /// Workers with enough resources for one rank, fullest first. Suspects and late workers are last.
-fn candidates(
-    view: &View,
+fn candidates<'a>(
+    view: &'a View,
     used: &BTreeMap<WorkerId, Used>,
     usable: &[WorkerId],
     resources: &Resources,
-    labels: &[&str],
-) -> Vec<Candidate> {
+    gang: &Gang,
+) -> Vec<Candidate<'a>> {
     let now = view.tick;
-    let mut ranked: Vec<((bool, u64, u32, u64), Candidate)> = Vec::new();
+    let mut ranked: Vec<((bool, u64, u32, u64), WorkerId, &WorkerView)> = Vec::new();
     for worker in usable {
         let Some(view) = view.workers.get(worker) else { continue };
         let (spec, used) = (&view.worker.spec, used.get(worker).unwrap_or(&view.used));
@@ -145,12 +149,23 @@ fn candidates(
         let taken: u32 = used.devices.values().map(|taken| u32::from(taken.milli)).sum();
         let gpus_left = (spec.devices.len() as u32 * 1_000).saturating_sub(taken + asked);
         let cpu_left = spec.cpu_milli - used.cpu_milli - resources.cpu_milli;
-        let place = labels.iter().map(|label| spec.labels.get(*label).cloned().unwrap_or_default());
-        let candidate = Candidate { worker: *worker, place: place.collect() };
-        ranked.push(((used.late, view.worker.faults.points(now), gpus_left, cpu_left), candidate));
+        ranked.push(((used.late, view.worker.faults.points(now), gpus_left, cpu_left), *worker, view));
     }
-    ranked.sort_by_key(|(rank, candidate)| (*rank, candidate.worker));
-    ranked.into_iter().map(|(_, candidate)| candidate).collect()
+    ranked.sort_by_key(|(rank, worker, _)| (*rank, *worker));
+    let labels = labels(gang);
+    ranked.into_iter().map(|(_, _, known)| located(view, known, gang, &labels)).collect()
+}
+
+/// The worker with its domains. `labels` are those of the gang.
+pub(crate) fn located<'a>(view: &View, known: &'a WorkerView, gang: &Gang, labels: &[&str]) -> Candidate<'a> {
+    let spec = &known.worker.spec;
+    let value = |label: &&str| view.fabric.label_value(spec, label).unwrap_or("").to_owned();
+    Candidate {
+        worker: known.worker.id,
+        place: labels.iter().map(value).collect(),
+        fabric: known.place.map_or_else(Vec::new, |place| view.fabric.domains(place).collect()),
+        segment: if gang.segment > 0 { SegmentDomain::of(spec, known.place) } else { None },
+    }
 }
 
 #[cfg(test)]
@@ -170,7 +185,7 @@ mod tests {
         std::sync::Arc::make_mut(&mut first.worker).faults.add(Incident::of_machine(Source::Gpu, Tick(0)));
         for (max, expected) in [(2, vec![2, 3]), (3, vec![1, 2, 3])] {
             let gang = Gang { min: 2, max, ..Gang::default() };
-            let all = (1..=3).map(|id| Candidate { worker: WorkerId(id), place: Vec::new() }).collect();
+            let all = (1..=3).map(|id| Candidate { worker: WorkerId(id), ..Candidate::default() }).collect();
             let chosen = suspects_last(&view, &gang, all, None).unwrap();
             assert_eq!(chosen.iter().map(|id| id.0).collect::<Vec<_>>(), expected);
         }

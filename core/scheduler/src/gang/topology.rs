@@ -11,20 +11,16 @@
 //!
 //! Within a domain, candidates keep the order of the scheduler. Ranks follow the topology, so that
 //! consecutive ranks are close together.
+//!
+//! With a tree of the fabric or with segments, `levels` finds the exact minimum. Labels alone have the greedy
+//! rule of this file, so that an upgrade changes no plan.
 
+use super::candidate::{Candidate, has_fabric};
+use super::levels::closest_seats;
 use muster_model::ids::WorkerId;
 use muster_model::jobs::gang::Gang;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// A worker that can take one rank.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Candidate {
-    pub worker: WorkerId,
-    /// Values of the labels in [`labels`], widest label first. Empty for a label that the worker
-    /// does not have.
-    pub place: Vec<String>,
-}
 
 /// The labels that affect a gang, widest first: the required one, then the preferred ones.
 pub(crate) fn labels(gang: &Gang) -> Vec<&str> {
@@ -32,10 +28,12 @@ pub(crate) fn labels(gang: &Gang) -> Vec<&str> {
 }
 
 /// The workers by rank. `None` if the gang does not fit. `candidates` are sorted, best first.
-pub(crate) fn seats(gang: &Gang, candidates: &[Candidate]) -> Option<Vec<WorkerId>> {
+pub(crate) fn seats(gang: &Gang, candidates: &[Candidate<'_>]) -> Option<Vec<WorkerId>> {
+    if gang.segment > 0 || has_fabric(candidates) {
+        return closest_seats(gang, candidates);
+    }
     let all: Vec<usize> = (0..candidates.len()).collect();
     let level = usize::from(gang.require.is_some());
-    let (min, max) = (gang.min as usize, gang.max as usize);
     // 1. Find the domains that may contain the whole gang.
     let domains: Vec<Vec<usize>> = if gang.require.is_some() {
         // A worker without the label belongs to no domain.
@@ -48,7 +46,7 @@ pub(crate) fn seats(gang: &Gang, candidates: &[Candidate]) -> Option<Vec<WorkerI
         vec![all]
     };
     // 2. The number of ranks is the maximum that fits in one domain.
-    let size = domains.iter().map(|d| d.len().min(max)).max().filter(|size| *size >= min)?;
+    let size = gang.largest_size(domains.iter().map(Vec::len).max()?)?;
     // 3. Choose the set with the minimum spread in each domain with enough workers. The best of
     //    these wins; if equal, the one from the smallest domain.
     let fitting = domains.iter().filter(|d| d.len() >= size);
@@ -62,8 +60,14 @@ pub(crate) fn seats(gang: &Gang, candidates: &[Candidate]) -> Option<Vec<WorkerI
     Some(ordered(picked, candidates))
 }
 
+/// As [`seats`], for exactly `size` workers.
+pub(crate) fn some_seats(gang: &Gang, candidates: &[Candidate<'_>], size: usize) -> Option<Vec<WorkerId>> {
+    let size = u32::try_from(size).ok()?;
+    seats(&Gang { min: size, max: size, sizes: Vec::new(), ..gang.clone() }, candidates)
+}
+
 /// Groups a set by the value of one label.
-fn grouped(set: &[usize], level: usize, candidates: &[Candidate]) -> BTreeMap<String, Vec<usize>> {
+fn grouped(set: &[usize], level: usize, candidates: &[Candidate<'_>]) -> BTreeMap<String, Vec<usize>> {
     let mut groups: BTreeMap<String, Vec<usize>> = BTreeMap::new();
     for i in set {
         let name = candidates[*i].place.get(level).cloned().unwrap_or_default();
@@ -74,7 +78,7 @@ fn grouped(set: &[usize], level: usize, candidates: &[Candidate]) -> BTreeMap<St
 
 /// `size` members of the set in as few domains of this label as possible, and recursively for the
 /// next labels.
-fn nearest(set: &[usize], size: usize, level: usize, candidates: &[Candidate]) -> Vec<usize> {
+fn nearest(set: &[usize], size: usize, level: usize, candidates: &[Candidate<'_>]) -> Vec<usize> {
     if size == 0 {
         return Vec::new();
     }
@@ -111,7 +115,7 @@ fn split(name: &str, group: Vec<usize>) -> Vec<Vec<usize>> {
 
 /// Number of domains that the members use for each label from this level on. Fewer domains of a
 /// wider label are more important.
-pub(crate) fn spread(set: &[usize], level: usize, candidates: &[Candidate]) -> Vec<usize> {
+pub(crate) fn spread(set: &[usize], level: usize, candidates: &[Candidate<'_>]) -> Vec<usize> {
     let deepest = candidates.first().map_or(0, |c| c.place.len());
     (level..deepest)
         .map(|deep| {
@@ -124,7 +128,7 @@ pub(crate) fn spread(set: &[usize], level: usize, candidates: &[Candidate]) -> V
 }
 
 /// Workers in the order of the topology, then by ID.
-fn ordered(mut picked: Vec<usize>, candidates: &[Candidate]) -> Vec<WorkerId> {
+fn ordered(mut picked: Vec<usize>, candidates: &[Candidate<'_>]) -> Vec<WorkerId> {
     picked.sort_by_key(|i| (&candidates[*i].place, candidates[*i].worker));
     picked.into_iter().map(|i| candidates[i].worker).collect()
 }

@@ -3,6 +3,8 @@
 
 #[cfg(test)]
 mod blame_test;
+#[cfg(test)]
+mod closeness_test;
 pub(crate) mod deadlock;
 #[cfg(test)]
 mod group_test;

@@ -5,6 +5,8 @@
 //! For a group this is bin packing, so it tries a few greedy orders and can miss a solution that needs every
 //! last GPU.
 
+mod closer;
+
 use super::domains::domain_of;
 use super::part::UnitPart;
 use crate::exclusions::{Exclusions, KnownView};
@@ -13,7 +15,9 @@ use crate::view::{View, WorkerView};
 use crate::workers::facts::Facts;
 use crate::workers::feasible::{can_take, fit, fits_empty};
 use crate::workers::ranking::Ask;
+use closer::FabricRegion;
 use muster_model::command::Placement;
+use muster_model::fabric::FabricPlace;
 use muster_model::ids::{IndexRef, TaskNo, Token, WorkerId};
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
 use muster_model::jobs::placement::Seat;
@@ -120,8 +124,12 @@ struct WorkerRank {
     wastes_gpus: bool,
     /// One machine should not take all replicas with it.
     replicas: u32,
+    /// From the region of the trial, if it has one.
+    distance: usize,
     gpus_left: i64,
     cpus_left: i64,
+    /// `None` without a region.
+    place: Option<FabricPlace>,
     worker: WorkerId,
 }
 
@@ -207,6 +215,8 @@ struct PackingTrial<'t> {
     rule: SeatRule<'t>,
     strategy: Strategy,
     has_replacements: bool,
+    /// Where in the fabric the unit should be.
+    region: Option<&'t FabricRegion>,
     used: UsedByWorker,
     gangs: Gangs,
     packing: Packing,
@@ -220,6 +230,7 @@ impl<'t> PackingTrial<'t> {
             rule,
             strategy,
             has_replacements: packer.parts.iter().any(|it| !it.part.common.restarts_group()),
+            region: None,
             used: used.clone(),
             gangs: Gangs::new(packer.now),
             packing: Packing::default(),
@@ -239,7 +250,7 @@ impl<'t> PackingTrial<'t> {
         for index in &part.indices {
             let at = IndexRef::new(part.job, part.task, *index);
             let offered = self.offer(suited, at, &order, &ranks);
-            let Some(placement) = self.place_index(part, at, &offered) else { return false };
+            let Some(placement) = self.place_nearby(part, at, &offered, &ranks) else { return false };
             let taken: Vec<WorkerId> = placement.seats.iter().map(|seat| seat.worker).collect();
             self.packing.add(self.view, part, placement);
             for worker in taken {
@@ -289,10 +300,11 @@ impl<'t> PackingTrial<'t> {
         let wanted = earlier.chain(ordered()).filter(is_first_choice);
         let compares_all = common.gang.as_ref().is_some_and(|gang| {
             gang.require.is_some()
+                || gang.segment > 0
                 || !gang.prefer.is_empty()
                 || common.resources.gpus.as_ref().is_some_and(|it| it.model.len() > 1)
         });
-        let count = if compares_all { usize::MAX } else { common.ranks() as usize };
+        let count = if compares_all { usize::MAX } else { self.offer_size(part, wanted.clone()) };
         let mut seen = BTreeSet::new();
         let all = wanted.chain(ordered()).filter(|id| seen.insert(*id) && self.seat(part, *id).is_some());
         let offered: Vec<WorkerId> = all.take(count).collect();
@@ -345,6 +357,8 @@ impl<'t> PackingTrial<'t> {
             is_fragile: is_needed && self.has_replacements && spec.spot,
             wastes_gpus: part.common.resources.gpus.is_none() && !spec.devices.is_empty(),
             replicas: if is_needed { 0 } else { replicas },
+            distance: self.region.map_or(0, |region| region.distance(self.view, known)),
+            place: self.region.and(known.place),
             ..by_room
         })
     }

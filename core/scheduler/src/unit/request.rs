@@ -97,7 +97,12 @@ impl Cycle {
             };
             leaves_room && (!counts_models || has_model())
         };
-        request.packer.pack(used, &rule).filter(|packing| request.has_quota_for(tree, &packing.taken))
+        let has_quota = |packing: &Packing| request.has_quota_for(tree, &packing.taken);
+        let packing = request.packer.pack(used, &rule).filter(has_quota)?;
+        if !matches!(moment, Moment::Now) {
+            return Some(packing);
+        }
+        Some(request.packer.closer(&packing, used, &rule).filter(has_quota).unwrap_or(packing))
     }
 
     /// The reservations of other waiting tasks for which the unit has to leave room.

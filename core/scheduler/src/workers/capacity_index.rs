@@ -5,17 +5,20 @@
 //! size of the cluster. Equal workers form one group (`worker_group`), and each request keeps the
 //! groups sorted by its own scores (`ranking`).
 
+use super::broken_domains::{BrokenDomains, DomainLoss, WorkerLoad};
 use super::demand_profile::{Mix, SHARES, Shape};
 use super::ranking::{Ask, Ranking, Scale, best_score, offer};
 use super::scarcity::{PRESSURE, Scarcity};
 use super::score::{Lens, SCARCE, Score};
 use super::worker_group::{Kind, Room, Rooms, free_of, is_same_kind, kind_key, room_key};
+use muster_model::fabric::{FabricPlace, FabricTree};
 use muster_model::ids::WorkerId;
 use muster_model::jobs::placement::Share;
 use muster_model::workers::resources::{Resources, model_matches};
 use muster_model::workers::used_resources::Used;
 use muster_model::workers::worker::WorkerSpec;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// Maximum number of requests with a stored ranking. Above it, the least recently used ranking is
 /// removed. A ranking of 10,000 groups takes about half a MiB.
@@ -49,12 +52,46 @@ pub struct CapacityIndex {
     cpu_milli: u64,
     gpus: u64,
     cpu_per_gpu: u64,
+    /// `None` without a tree of the fabric.
+    domains: Option<BrokenDomains>,
 }
 
 impl CapacityIndex {
     /// The demand profile, to record the requests of new tasks.
     pub fn mix(&mut self) -> &mut Mix {
         &mut self.mix
+    }
+
+    /// Replaces the tree. Each worker then needs [`Self::locate`].
+    pub(crate) fn set_fabric(&mut self, fabric: &Arc<FabricTree>) {
+        self.domains = (!fabric.is_empty()).then(|| BrokenDomains::new(Arc::clone(fabric)));
+    }
+
+    /// Sets the place of a worker in the tree.
+    pub(crate) fn locate(&mut self, worker: WorkerId, place: Option<FabricPlace>) {
+        if let Some(domains) = &mut self.domains {
+            domains.locate(worker, place);
+        }
+    }
+
+    fn outdate_domains(&mut self, worker: WorkerId) {
+        if let Some(domains) = &mut self.domains {
+            domains.outdate(worker);
+        }
+    }
+
+    fn settle_domains(&mut self) {
+        let Some(domains) = &mut self.domains else { return };
+        domains.settle(|worker| {
+            let room = *self.of.get(&worker)?;
+            Some(WorkerLoad::of(room, &self.rooms.get(room)?.used))
+        });
+    }
+
+    /// The worker that a task takes from a group.
+    fn first_of(&self, room: u32) -> Option<(DomainLoss, WorkerId)> {
+        let idle = self.domains.as_ref().and_then(|domains| domains.first_of(room));
+        idle.or_else(|| Some((DomainLoss::default(), *self.rooms.get(room)?.members.first()?)))
     }
 
     /// Sets the resources in use on a worker. Also adds new and changed workers.
@@ -77,6 +114,7 @@ impl CapacityIndex {
     pub fn remove(&mut self, worker: WorkerId) {
         if let Some(number) = self.of.remove(&worker) {
             self.leave(number, worker);
+            self.outdate_domains(worker);
         }
     }
 
@@ -123,6 +161,7 @@ impl CapacityIndex {
         };
         self.rooms.all[number as usize].members.insert(worker);
         self.of.insert(worker, number);
+        self.outdate_domains(worker);
         self.count(number, true);
     }
 
@@ -203,19 +242,20 @@ impl CapacityIndex {
         holds: impl FnMut(&WorkerSpec) -> bool,
     ) -> Option<(WorkerId, Vec<Share>)> {
         self.renew();
+        self.settle_domains();
         let mut ranking = self.rankings.get_mut(ask).map(std::mem::take).unwrap_or_default();
         self.refresh(ask, &mut ranking, holds);
         let over = self.scarcity.over(&self.free);
-        // Among equal placements, the worker with the lowest ID.
+        // Among equal placements, the worker in the most broken domain, then that with the lowest ID.
         let best = ranking.best().filter_map(|(model, score, rooms)| {
-            let first = |room| Some((*self.rooms.get(room)?.members.first()?, room));
+            let first = |room| Some((self.first_of(room)?, room));
             let (worker, room) = rooms.filter_map(first).min()?;
             Some((with_scarcity(score, &ask.resources, over.get(&model)), worker, room))
         });
         let best = best.min();
         self.asked += 1;
         ranking.asked = self.asked;
-        let chosen = best.and_then(|(_, worker, number)| {
+        let chosen = best.and_then(|(_, (_, worker), number)| {
             let room = self.rooms.get(number)?;
             let kind = &self.kinds[room.kind as usize];
             let accepted = ranking.accepted(room.kind, ask, kind, || false);
@@ -279,6 +319,7 @@ impl CapacityIndex {
         mut holds: impl FnMut(WorkerId) -> bool,
     ) -> Option<(WorkerId, Vec<Share>)> {
         self.renew();
+        self.settle_domains();
         let over = self.scarcity.over(&self.free);
         let scale = self.scale();
         let places = self.of.iter().filter_map(|(worker, room)| {
@@ -286,9 +327,10 @@ impl CapacityIndex {
             let kind = &self.kinds[room.kind as usize];
             let accepted = Ranking::default().accepted(room.kind, ask, kind, || holds(*worker)).clone();
             let (score, shares) = offer(ask, &accepted, room, &scale)?;
-            Some((with_scarcity(score, &ask.resources, over.get(&kind.model)), *worker, shares))
+            let loss = self.domains.as_ref().and_then(|domains| domains.loss_of(*worker)).unwrap_or_default();
+            Some((with_scarcity(score, &ask.resources, over.get(&kind.model)), loss, *worker, shares))
         });
-        places.min().map(|(_, worker, shares)| (worker, shares))
+        places.min().map(|(_, _, worker, shares)| (worker, shares))
     }
 }
 

@@ -79,8 +79,8 @@ impl Cycle {
         let mut preferred = self.replicas.preferred(view, candidates);
         // The size, the topology and the past of a gang matter more than a download.
         let warm = view.warm.of(common);
-        let is_plain =
-            common.gang.as_ref().is_some_and(|gang| gang.min == gang.max && gang.prefer.is_empty());
+        let is_plain = view.fabric.is_empty()
+            && common.gang.as_ref().is_some_and(|gang| gang.min == gang.max && gang.prefer.is_empty());
         if !warm.is_empty() && is_plain && !view.seatings.of.contains_key(&at) {
             let is_sound =
                 |id: &WorkerId| view.workers.get(id).is_some_and(|it| !it.used.suspect && !it.used.late);

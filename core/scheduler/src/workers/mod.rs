@@ -2,6 +2,7 @@
 
 pub(crate) mod avoided;
 mod avoiding;
+mod broken_domains;
 pub(crate) mod capacity_index;
 #[cfg(test)]
 mod capacity_index_test;
