@@ -132,6 +132,11 @@ impl TestJob {
         self
     }
 
+    pub fn with_gang(mut self, gang: Gang) -> Self {
+        self.last().gang = Some(Box::new(gang));
+        self
+    }
+
     pub fn queue(mut self, queue: &str) -> Self {
         self.0.queue = queue.to_owned();
         self

@@ -42,9 +42,7 @@ fn placed(paths: &[Vec<String>], gang: Gang, clique: Option<usize>) -> Option<Ve
         request,
         tree: Arc::new(FabricTree::from_hosts(hosts).expect("a tree")),
     });
-    let mut job = TestJob::new().task(&[]).gpus(1);
-    job.0.commons[0].gang = Some(Box::new(gang));
-    test.submit(&job);
+    test.submit(&TestJob::new().task(&[]).gpus(1).with_gang(gang));
     let mut view = View::default();
     view.learn(test.state.full_delta());
     test.state.workers().for_each(|worker| view.set_connected(worker.id, true));
