@@ -52,6 +52,12 @@ pub struct FabricTree {
 }
 
 impl FabricTree {
+    /// No tree.
+    #[must_use]
+    pub const fn none() -> Self {
+        Self { levels: Vec::new(), hosts: BTreeMap::new() }
+    }
+
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.hosts.is_empty()

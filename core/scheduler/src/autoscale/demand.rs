@@ -14,6 +14,7 @@
 //! Out of scope: fragmentation and links, which are the scheduler's task. If the packing here is
 //! too dense, the next decision adds the missing instances.
 
+mod domains;
 mod groups;
 mod headroom;
 mod kept;
@@ -22,7 +23,7 @@ mod moves;
 use super::pools::{Left, Pool};
 use super::situation::{Ability, Machine, MachineState, Situation, Unmet};
 use super::{ROUNDS_MAX, TASKS_PER_MACHINE_MAX};
-use crate::unit::domains::share_domain;
+use crate::unit::domains::domain_in_pool;
 use crate::{Ask, Facts, ReservationSet, Waiting, fit, fits_empty, has_room};
 use kept::Lent;
 use muster_model::ids::{JobId, TaskNo};
@@ -469,28 +470,21 @@ impl<'a> Packer<'a> {
         let offers = suitable.iter().filter_map(|n| {
             let pool = &pools[*n];
             let like = pool.like?;
-            // New instances have the labels of the template. Existing instances with another value cannot be
-            // combined with them.
-            let shares = |spec: &WorkerSpec| share_domain(gang, spec, like);
-            if !shares(like) {
-                return None;
-            }
-            let fitting = |bin: &&Bin<'_>| bin.pool == *n && shares(bin.spec) && bin.has_seat(demand);
-            let seats: u32 = self.bins.iter().filter(fitting).map(|bin| bin.count).sum();
-            let queued = self.bins.iter().filter(fitting).filter(|bin| bin.source == Source::Queued);
-            let queued: u32 = queued.map(|bin| bin.count).sum();
-            let is_queued = pool.queued_long > 0 && seats - queued < gang.min;
-            let there = self.bins.iter().filter(fitting).filter(|bin| bin.source == Source::Idle);
-            let later = gang.min.saturating_sub(there.map(|bin| bin.count).sum());
-            let new = gang.min.saturating_sub(seats);
+            let shares = self.domain_shares(demand, gang, *n, like)?;
+            let lacking = |counts: fn(Source) -> bool| {
+                shares.lacking(self.bins_with_seat(demand, *n).filter(|bin| counts(bin.source)))
+            };
+            let is_queued = pool.queued_long > 0 && lacking(|source| source != Source::Queued) > 0;
+            let later = lacking(|source| source == Source::Idle);
+            let new = lacking(|_| true);
             let room = pool.room.min(left.room(pool).0);
             let cost = u128::from(pool.price()) * u128::from(new);
             let order = (is_queued, cost, later, pool.price(), pool.boot_ms(), *n);
-            (new <= room).then_some((order, new, like))
+            (new <= room).then_some((order, new, like, shares))
         });
         // Among the pools with the lowest additional cost, the one where most ranks have an idle
         // worker. A pool with a long queue is the last choice.
-        let Some(((_, _, _, _, _, n), new, like)) = offers.min_by_key(|offer| offer.0) else { return false };
+        let Some(((_, _, _, _, _, n), new, like, mut shares)) = offers.min_by_key(|offer| offer.0) else { return false };
         if new > 0 {
             self.buy(n, like, new, demand, pools, left);
         } else if pools[n].unconfirmed == 0 {
@@ -499,9 +493,8 @@ impl<'a> Packer<'a> {
         let mut ranks = gang.min;
         for at in self.in_order() {
             let bin = &self.bins[at];
-            let is_near = share_domain(gang, bin.spec, like);
-            if bin.pool == n && bin.count > 0 && is_near && bin.has_seat(demand) {
-                let machines = bin.count.min(ranks);
+            let machines = if bin.pool == n && bin.has_seat(demand) { shares.take(bin) } else { 0 };
+            if machines > 0 {
                 // The gang uses instances that were added for other tasks.
                 if bin.source == Source::New && !bin.fresh {
                     pools[n].gang_bought += machines;
@@ -548,6 +541,9 @@ impl<'a> Packer<'a> {
                 } else {
                     let (room, max) = (pool.room, pool.spec.max);
                     let full = match machines {
+                        _ if pool.like.is_some_and(|like| domain_in_pool(demand.gang, like).is_none()) => {
+                            "no label puts its new machines into a domain that `topology` demands".to_owned()
+                        }
                         _ if demand.unit.is_group() => {
                             format!("the `max` of {max} leaves too few machines for a whole group")
                         }

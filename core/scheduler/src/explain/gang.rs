@@ -1,13 +1,17 @@
 //! What a gang lacks on all workers together, apart from the obstacles of each worker.
 
 use super::away;
-use crate::unit::domains::largest_domain;
+use crate::unit::domains::{RankDomain, demands_domains, domain_of, largest_domain, segment_size};
 use muster_expr::expr::Expressions;
+use muster_model::fabric::LEVEL_PREFIX;
 use muster_model::jobs::gang::Gang;
 use muster_model::jobs::job_spec::TaskCommon;
+use muster_model::workers::network::CLIQUE_LABEL;
+use muster_model::workers::worker::WorkerSpec;
 use muster_state::State;
+use std::collections::BTreeMap;
 
-/// `workers` is the number of all workers, and `fitting` the most of one domain that can take a rank now.
+/// `workers` is the number of all workers, and `fitting` the most that can take ranks of one index now.
 pub(super) fn of_gang(
     state: &State,
     common: &TaskCommon,
@@ -16,7 +20,7 @@ pub(super) fn of_gang(
     fitting: u64,
 ) -> Option<String> {
     let needed = u64::from(gang.min);
-    if gang.require.is_some() {
+    if demands_domains(gang) {
         return of_domains(state, common, fitting);
     }
     let needs = format!("the task needs {needed} workers at the same time");
@@ -26,56 +30,126 @@ pub(super) fn of_gang(
     (1..needed).contains(&fitting).then(|| format!("{needs}; {fitting} of {workers} can take it now"))
 }
 
-/// What the domains lack that `topology.require` asks for. `None` without that field, or if one has room.
+/// What the domains lack that `topology` demands. `None` if it demands none, or if they have room.
 pub(super) fn of_domains(state: &State, common: &TaskCommon, fitting: u64) -> Option<String> {
-    let gang = common.gang.as_deref().filter(|gang| fitting < u64::from(gang.min))?;
-    let label = gang.require.as_ref()?;
+    let gang = common.gang.as_deref().filter(|gang| demands_domains(gang) && fitting < u64::from(gang.min))?;
+    let label = gang.require.as_deref().unwrap_or_default();
     Some(match small_domains(state, common, 0) {
-        Some(DomainShortage::NoLabel) => {
+        Some(DomainShortage::NoLabel) if !is_level(label) => {
             format!("no worker has the label `{label}`, which `topology` requires")
         }
-        Some(shortage) => format!("the task {}", shortage.text(gang, label)),
-        None => format!(
-            "the task {}; at most {fitting} of one {label} can take it now",
-            needs_domain(gang, label)
-        ),
+        Some(shortage) => format!("the task {}", shortage.text(state, gang)),
+        None if gang.segment > 0 => {
+            format!("the task {}; there is room for {} now", needs(gang), segments(gang, fitting))
+        }
+        None => format!("the task {}; at most {fitting} of one {label} can take it now", needs(gang)),
     })
 }
 
-fn needs_domain(gang: &Gang, label: &str) -> String {
-    format!("needs {} workers with the same `{label}`", gang.min)
+fn needs(gang: &Gang) -> String {
+    let same = gang.require.as_ref().map_or_else(String::new, |label| format!(" with the same `{label}`"));
+    match gang.segment {
+        0 => format!("needs {} workers{same}", gang.min),
+        size => format!(
+            "needs {} of {size} workers{same}, each within one NVLink clique or `{LEVEL_PREFIX}1` domain",
+            segments(gang, u64::from(gang.min))
+        ),
+    }
 }
 
-/// Why no domain can hold a gang, even when it is empty.
+fn segments(gang: &Gang, ranks: u64) -> String {
+    match ranks / segment_size(Some(gang)) as u64 {
+        0 => "no segment".to_owned(),
+        1 => "1 segment".to_owned(),
+        count => format!("{count} segments"),
+    }
+}
+
+/// Whether the label looks like the name of a level, whether or not the tree has it.
+pub(super) fn is_level(label: &str) -> bool {
+    label.strip_prefix(LEVEL_PREFIX).is_some_and(|number| number.parse::<u32>().is_ok())
+}
+
+fn is_known(state: &State, label: &str) -> bool {
+    state.workers().any(|worker| state.fabric().label_value(&worker.spec, label).is_some())
+}
+
+/// Why no worker has a domain on this level.
+fn missing_level(state: &State, label: &str) -> String {
+    let fabric = state.fabric();
+    if fabric.is_empty() {
+        "the cluster has no tree; an operator adds one with `muster topology import`".to_owned()
+    } else if fabric.level_of_label(label).is_none() {
+        format!("the tree lacks that level; its widest is `{LEVEL_PREFIX}{}`", fabric.levels())
+    } else {
+        "no worker is in the tree; see `muster topology show`".to_owned()
+    }
+}
+
+/// A level in `topology.prefer` that has no effect, as a sentence without its subject.
+pub(super) fn unknown_preference(state: &State, common: &TaskCommon) -> Option<String> {
+    let mut levels = common.gang.as_ref()?.prefer.iter().filter(|label| is_level(label));
+    let label = levels.find(|it| state.fabric().level_of_label(it).is_none() && !is_known(state, it))?;
+    Some(format!("prefers the same `{label}`, but {}", missing_level(state, label)))
+}
+
+/// Why the domains cannot hold a gang, even when they are empty.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum DomainShortage {
     NoLabel,
     TooSmall { largest: u64 },
+    NoSegmentDomain,
+    SegmentTooLarge { largest: u64 },
+    FewSegments { ranks: u64 },
 }
 
 impl DomainShortage {
     /// A sentence without its subject.
-    pub fn text(self, gang: &Gang, label: &str) -> String {
-        let needs = needs_domain(gang, label);
-        match self {
-            Self::NoLabel => format!("{needs}, but no worker has that label"),
-            Self::TooSmall { largest } => {
-                format!("{needs}, but the largest {label} has {largest} that could run it")
+    pub fn text(self, state: &State, gang: &Gang) -> String {
+        let label = gang.require.as_deref().unwrap_or_default();
+        let why = match self {
+            Self::NoLabel if is_level(label) => missing_level(state, label),
+            Self::NoLabel => "no worker has that label".to_owned(),
+            Self::TooSmall { largest } => format!("the largest {label} has {largest} that could run it"),
+            Self::NoSegmentDomain => format!(
+                "no worker has the label `{CLIQUE_LABEL}`, and {}",
+                missing_level(state, &format!("{LEVEL_PREFIX}1"))
+            ),
+            Self::SegmentTooLarge { largest } => format!("the largest has {largest} that could run it"),
+            Self::FewSegments { ranks } => {
+                format!("the workers that could run it hold only {}", segments(gang, ranks))
             }
-        }
+        };
+        format!("{}, but {why}", needs(gang))
     }
 }
 
-/// `None` if a domain is large enough, when up to `growth` new machines join it.
+/// `None` if the domains are large enough, when up to `growth` new machines join one.
 pub(super) fn small_domains(state: &State, common: &TaskCommon, growth: u64) -> Option<DomainShortage> {
     let gang = common.gang.as_deref()?;
+    let fabric = state.fabric();
     let mut expressions = Expressions::new();
     let present = state.workers().filter(|worker| !away::is_replaced(state, worker));
-    let suitable = present.filter(|worker| away::fits(worker, common, &mut expressions));
-    let largest = largest_domain(Some(gang), suitable.map(|worker| &worker.spec));
-    if largest + growth >= u64::from(gang.min) {
+    let suitable: Vec<&WorkerSpec> =
+        present.filter(|worker| away::fits(worker, common, &mut expressions)).map(|it| &it.spec).collect();
+    let ranks = largest_domain(fabric, Some(gang), suitable.iter().copied());
+    // One new machine may complete a segment.
+    if ranks + growth.next_multiple_of(segment_size(Some(gang)) as u64) >= u64::from(gang.min) {
         return None;
     }
-    let has_label = largest_domain(Some(gang), state.workers().map(|worker| &worker.spec)) > 0;
-    Some(if has_label { DomainShortage::TooSmall { largest } } else { DomainShortage::NoLabel })
+    Some(if gang.require.as_ref().is_some_and(|label| !is_known(state, label)) {
+        DomainShortage::NoLabel
+    } else if gang.segment == 0 {
+        DomainShortage::TooSmall { largest: ranks }
+    } else if ranks > 0 {
+        DomainShortage::FewSegments { ranks }
+    } else if state.workers().any(|worker| fabric.segment_domain(&worker.spec).is_some()) {
+        let mut sizes: BTreeMap<RankDomain<'_>, u64> = BTreeMap::new();
+        for domain in suitable.into_iter().filter_map(|worker| domain_of(fabric, Some(gang), worker)) {
+            *sizes.entry(domain).or_default() += 1;
+        }
+        DomainShortage::SegmentTooLarge { largest: sizes.into_values().max().unwrap_or(0) }
+    } else {
+        DomainShortage::NoSegmentDomain
+    })
 }

@@ -3,13 +3,14 @@
 //! added.
 
 use super::blocker::masked;
-use crate::unit::domains::domain_of;
+use crate::unit::domains::{RankDomain, demands_domains, domain_of, segment_size};
 use crate::unit::packing::{UnitPacker, UsedByWorker};
 use crate::unit::part::UnitPart;
 use crate::view::{View, WorkerView};
 use crate::workers::facts::Facts;
 use crate::workers::feasible::{can_take, fit, fits_empty};
 use crate::workers::ranking::Ask;
+use muster_model::fabric::FabricTree;
 use muster_model::ids::{JobId, TaskNo, Token, WorkerId};
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
 use muster_model::queues::InUse;
@@ -23,6 +24,7 @@ use muster_model::workers::used_resources::Used;
 use muster_model::workers::worker::{Incarnation, Worker, WorkerSpec, WorkerState};
 use muster_state::State;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// Maximum number of a group's tasks that are compared with each machine.
 const TASKS_MAX: usize = 16;
@@ -31,7 +33,7 @@ const PACKED_MAX: usize = 4_000;
 
 /// What the group lacks, as a sentence without its subject.
 pub(crate) fn exceeds_cluster(state: &State, spec: &JobSpec, group: &TaskGroup) -> Option<String> {
-    exceeds(&largest_cluster(state)?, spec, group)
+    exceeds(state.fabric(), &largest_cluster(state)?, spec, group)
 }
 
 /// Whether the workers and GPUs that are in service cannot hold the group, whatever ends there.
@@ -40,10 +42,10 @@ pub(crate) fn exceeds_workers(state: &State, spec: &JobSpec, group: &TaskGroup) 
         unusable: masked(state, &it.spec, Used::default()),
         ..EqualMachines::one(&it.spec)
     });
-    exceeds(&in_service.collect::<Vec<_>>(), spec, group).is_some()
+    exceeds(state.fabric(), &in_service.collect::<Vec<_>>(), spec, group).is_some()
 }
 
-fn exceeds(machines: &[EqualMachines<'_>], spec: &JobSpec, group: &TaskGroup) -> Option<String> {
+fn exceeds(fabric: &Arc<FabricTree>, machines: &[EqualMachines<'_>], spec: &JobSpec, group: &TaskGroup) -> Option<String> {
     let asked = spec.asked_by(group);
     for counted in [Counted::Gpus, Counted::Cpus, Counted::Memory] {
         let amounts =
@@ -60,12 +62,12 @@ fn exceeds(machines: &[EqualMachines<'_>], spec: &JobSpec, group: &TaskGroup) ->
     let mut facts = Facts::default();
     let of_one_task = group.tasks.iter().filter_map(|no| spec.task(*no)).take(TASKS_MAX).find_map(|task| {
         let indices = u64::from(task.count());
-        let most = indices_held(machines, &mut facts, spec.common(task), indices);
+        let most = indices_held(fabric, machines, &mut facts, spec.common(task), indices);
         let held = format!("at most {most} of {indices} indices of its task {}", task.name);
         (most < indices).then(|| format!("starts as a whole, but this cluster can hold {held}"))
     });
     of_one_task.or_else(|| {
-        let name = &spec.task(task_without_room(machines, &mut facts, spec, group)?)?.name;
+        let name = &spec.task(task_without_room(fabric, machines, &mut facts, spec, group)?)?.name;
         Some(format!(
             "starts as a whole, but even the empty cluster has no room for its task {name} beside the others"
         ))
@@ -73,7 +75,7 @@ fn exceeds(machines: &[EqualMachines<'_>], spec: &JobSpec, group: &TaskGroup) ->
 }
 
 /// A task that a packing on the empty machines leaves out. `None` if all fit, or if that is unknown.
-fn task_without_room(
+fn task_without_room(fabric: &Arc<FabricTree>,
     machines: &[EqualMachines<'_>],
     facts: &mut Facts,
     spec: &JobSpec,
@@ -86,17 +88,17 @@ fn task_without_room(
     // The job may have no ID yet, and the view has no jobs.
     let number = spec.role_of(*group.tasks.first()?)?.number;
     let parts = UnitPart::all(spec, GroupId { job: JobId(0), number });
-    let view = empty_view(machines, facts, &parts)?;
+    let view = empty_view(fabric, machines, facts, &parts)?;
     let packer = UnitPacker::new(&view, facts, spec, parts, Tick(0));
     let packing = packer.pack_some(&UsedByWorker::new(), &|_, _, _| true);
     packer.parts.iter().find(|it| packing.lacks(&it.part) > 0).map(|it| it.part.task)
 }
 
 /// The machines that decide whether the parts fit. `None` if they are too many, or their domains are unknown.
-fn empty_view(machines: &[EqualMachines<'_>], facts: &mut Facts, parts: &[UnitPart<'_>]) -> Option<View> {
+fn empty_view(fabric: &Arc<FabricTree>, machines: &[EqualMachines<'_>], facts: &mut Facts, parts: &[UnitPart<'_>]) -> Option<View> {
     let seats: usize = parts.iter().map(UnitPart::seats).sum();
     let has_domains =
-        parts.iter().any(|it| it.common.gang.as_ref().is_some_and(|gang| gang.require.is_some()));
+        parts.iter().any(|it| it.common.gang.as_deref().is_some_and(demands_domains));
     if seats > PACKED_MAX || (has_domains && machines.iter().any(|it| it.is_future)) {
         return None;
     }
@@ -117,8 +119,9 @@ fn empty_view(machines: &[EqualMachines<'_>], facts: &mut Facts, parts: &[UnitPa
     }
     let mut view = View::default();
     for (id, equal) in (1..).map(WorkerId).zip(each) {
-        view.workers.insert(id, equal.empty_worker(id));
+        view.workers.insert(id, equal.empty_worker(id, fabric));
     }
+    view.fabric = Arc::clone(fabric);
     Some(view)
 }
 
@@ -136,7 +139,7 @@ impl<'a> EqualMachines<'a> {
         Self { spec, count: 1, is_future: false, unusable: Used::default() }
     }
 
-    fn empty_worker(&self, id: WorkerId) -> WorkerView {
+    fn empty_worker(&self, id: WorkerId, fabric: &FabricTree) -> WorkerView {
         let worker = Worker {
             id,
             spec: self.spec.clone(),
@@ -164,7 +167,7 @@ impl<'a> EqualMachines<'a> {
             silent: false,
             tripped: false,
             masked: Vec::new(),
-            place: None,
+            place: fabric.place_of(self.spec),
         }
     }
 }
@@ -177,6 +180,11 @@ struct DomainRoom {
 }
 
 impl DomainRoom {
+    /// The part that whole segments of this size can use.
+    fn in_segments(&self, size: u64) -> Self {
+        Self { machines: self.machines / size * size, seats: self.indices(size) * size }
+    }
+
     /// A machine has at most one rank of each index.
     fn indices(&self, ranks: u64) -> u64 {
         if self.machines < ranks { 0 } else { self.seats / ranks }
@@ -184,23 +192,30 @@ impl DomainRoom {
 }
 
 /// How many indices of a task fit on the empty machines. It stops counting at `wanted`.
-fn indices_held(machines: &[EqualMachines<'_>], facts: &mut Facts, common: &TaskCommon, wanted: u64) -> u64 {
+fn indices_held(fabric: &FabricTree, machines: &[EqualMachines<'_>], facts: &mut Facts, common: &TaskCommon, wanted: u64) -> u64 {
     let ask = Ask::of(common);
     let ranks = u64::from(common.ranks());
     // A new machine may join any domain.
     let gang = common.gang.as_deref().filter(|_| !machines.iter().any(|it| it.is_future));
     let mut domains: BTreeMap<&str, DomainRoom> = BTreeMap::new();
+    let size = segment_size(gang) as u64;
+    let mut parts: BTreeMap<RankDomain<'_>, DomainRoom> = BTreeMap::new();
     let mut held = 0;
     for equal in machines {
         if held < wanted
             && fits_empty(&ask.resources, equal.spec)
             && facts.hold_of_kind(&ask, equal.spec)
-            && let Some(name) = domain_of(gang, equal.spec)
+            && let Some(place) = domain_of(fabric, gang, equal.spec)
         {
-            let domain = domains.entry(name).or_default();
+            let part = parts.entry(place).or_default();
+            let before = part.in_segments(size);
+            part.machines += equal.count;
+            part.seats += equal.count * seats_on(equal.spec, &ask.resources, wanted);
+            let after = part.in_segments(size);
+            let domain = domains.entry(place.required).or_default();
             held -= domain.indices(ranks);
-            domain.machines += equal.count;
-            domain.seats += equal.count * seats_on(equal.spec, &ask.resources, wanted);
+            domain.machines += after.machines - before.machines;
+            domain.seats += after.seats - before.seats;
             held += domain.indices(ranks);
         }
     }

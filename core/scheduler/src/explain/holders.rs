@@ -3,7 +3,7 @@
 
 use super::blocker::{Obstacle, masked, obstacle};
 use super::{NAMED_MAX, needed};
-use crate::unit::domains::domain_of;
+use crate::unit::domains::first_sufficient;
 use crate::unit::stake::{self, GroupStake};
 use crate::workers::feasible::fit;
 use muster_expr::expr::Expressions;
@@ -34,6 +34,19 @@ fn free_and_busy<'a>(state: &'a State, common: &TaskCommon, now: Tick) -> (Vec<&
         }
     }
     (free, busy)
+}
+
+/// The obstacles on the first of the `blocked` workers that the task needs beside the free ones. `None` if all
+/// together cannot hold it.
+fn needed_beside<'a, T>(
+    state: &'a State,
+    common: &TaskCommon,
+    free: &[&'a Worker],
+    blocked: Vec<(&'a Worker, T)>,
+) -> Option<Vec<T>> {
+    let free = free.iter().copied().map(|worker| (&worker.spec, None));
+    let all = free.chain(blocked.into_iter().map(|(worker, obstacle)| (&worker.spec, Some(obstacle))));
+    Some(first_sufficient(state.fabric(), common.gang.as_deref(), all)?.into_iter().flatten().collect())
 }
 
 fn attempts_on<'a>(state: &'a State, worker: &Worker) -> Vec<(&'a Attempt, &'a Job)> {
@@ -167,11 +180,9 @@ fn possible_preemption(
         attempt.started.map_or(now, |started| started.tick).plus(specs.min_run_ms(&other.spec.queue))
     };
     let (free, busy) = free_and_busy(state, common, now);
-    let gang = common.gang.as_deref();
     let mut stakes: BTreeMap<GroupId, GroupStake> = BTreeMap::new();
-    let mut by_domain: BTreeMap<&str, Vec<(Tick, Vec<JobId>)>> = BTreeMap::new();
+    let mut found = Vec::new();
     for worker in busy {
-        let Some(domain) = domain_of(gang, &worker.spec) else { continue };
         let mut victims = attempts_on(state, worker);
         victims.retain(|(attempt, other)| {
             let resources = &other.common(attempt.at.task).resources;
@@ -196,18 +207,12 @@ fn possible_preemption(
         victims.order_by_key(|&(attempt, other)| due(attempt, other));
         if let Some(count) = ends_needed(state, worker, common, &victims) {
             let (last, other) = victims[count - 1];
-            let jobs = victims[..count].iter().map(|(_, other)| other.id).collect();
-            by_domain.entry(domain).or_default().push((due(last, other), jobs));
+            let jobs: Vec<JobId> = victims[..count].iter().map(|(_, other)| other.id).collect();
+            found.push((worker, (due(last, other), jobs)));
         }
     }
-    let enough = by_domain.into_iter().filter_map(|(domain, mut found)| {
-        let free = free.iter().filter(|worker| domain_of(gang, &worker.spec) == Some(domain)).count();
-        let lacking = (needed(common) as usize).saturating_sub(free);
-        found.sort();
-        found.truncate(lacking);
-        (found.len() == lacking).then_some(found)
-    });
-    let chosen = enough.min_by_key(|found| found.last().map(|(due, _)| *due))?;
+    found.sort_by(|one, other| one.1.cmp(&other.1));
+    let chosen = needed_beside(state, common, &free, found)?;
     let wait_s = chosen.last()?.0.since(now).div_ceil(1000);
     let jobs: BTreeSet<JobId> = chosen.iter().flat_map(|(_, jobs)| jobs.iter().copied()).collect();
     Some((wait_s, named(state, &jobs, sees)))
@@ -227,9 +232,8 @@ pub(super) fn endless(
     {
         return None;
     }
-    let (free, busy) = free_and_busy(state, common, now);
-    let mut able = free.len();
-    let mut blocked: Vec<Vec<JobId>> = Vec::new();
+    let (mut able, busy) = free_and_busy(state, common, now);
+    let mut blocked: Vec<(&Worker, Vec<JobId>)> = Vec::new();
     for worker in busy {
         let stays = |attempt: &Attempt, job: &Job| {
             attempt.stop.is_none() && job.common(attempt.at.task).process.has_no_end
@@ -240,13 +244,13 @@ pub(super) fn endless(
         let staying = all[..count].iter().filter(|&&(attempt, job)| stays(attempt, job));
         let jobs: Vec<JobId> = staying.map(|(_, job)| job.id).collect();
         if jobs.is_empty() {
-            able += 1;
+            able.push(worker);
         } else {
-            blocked.push(jobs);
+            blocked.push((worker, jobs));
         }
     }
-    blocked.order_by_key(Vec::len);
-    let chosen = blocked.get(..(needed(common) as usize).saturating_sub(able))?;
+    blocked.order_by_key(|(_, jobs)| jobs.len());
+    let chosen = needed_beside(state, common, &able, blocked)?;
     let jobs: BTreeSet<JobId> = chosen.iter().flatten().copied().collect();
     (!jobs.is_empty())
         .then(|| format!("stop {}: tasks without an end hold the resources", named(state, &jobs, sees)))

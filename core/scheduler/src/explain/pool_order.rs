@@ -2,6 +2,7 @@
 //! what providers answer. Only the leader knows that, so members add it with [`add_pool_state`].
 
 use super::blocker::{broken_constraints, gib};
+use crate::unit::domains::domain_in_pool;
 use crate::workers::feasible::fits_empty;
 use muster_expr::expr::Expressions;
 use muster_model::jobs::job_spec::TaskCommon;
@@ -146,7 +147,7 @@ pub(super) fn too_small(state: &State, common: &TaskCommon) -> Option<String> {
 }
 
 fn suits(machine: &WorkerSpec, common: &TaskCommon, expressions: &mut Expressions) -> bool {
-    fits_empty(&common.resources, machine) && broken_constraints(machine, common, expressions).is_empty()
+    fits_empty(&common.resources, machine) && domain_in_pool(common.gang.as_deref(), machine).is_some() && broken_constraints(machine, common, expressions).is_empty()
 }
 
 /// The pool that the reason of a waiting task names.

@@ -2,10 +2,11 @@
 //! typing mistake. The job is accepted anyway, because workers and prices may be added later.
 
 use super::blocker::{broken_constraints, gib, is_accepted};
-use super::gang::small_domains;
+use super::gang::{is_level, small_domains, unknown_preference};
 use super::group_size::exceeds_cluster;
 use super::lifetime::outlives_machines;
 use super::needed;
+use crate::unit::domains::{demands_domains, domain_in_pool};
 use crate::workers::feasible::fits_empty;
 use crate::workers::spot::{ON_DEMAND, SPOT};
 use muster_expr::expr::Expressions;
@@ -55,7 +56,8 @@ pub fn request_warnings(state: &State, spec: &JobSpec, sees: impl Fn(&str) -> bo
         }
         let workers_needed = || gang(state, common).map(|reason| ("workers", reason));
         let too_long = || outlives_machines(state.fleet(), &workers, common, spec.is_batch());
-        if let Some((field, reason)) = constraint(&workers, common).or_else(workers_needed).or_else(too_long)
+        let no_level = || unknown_preference(state, common).map(|reason| ("topology", reason));
+        if let Some((field, reason)) = constraint(&workers, common).or_else(workers_needed).or_else(too_long).or_else(no_level)
         {
             let name = name();
             found.push(warning(&format!("tasks.{name}.{field}"), format!("task \"{name}\" {reason}")));
@@ -215,7 +217,7 @@ fn listed(constraints: &[&str]) -> String {
 /// A gang for which the cluster has too few workers. Pools may add workers up to their maximum.
 fn gang(state: &State, common: &TaskCommon) -> Option<String> {
     let needed = needed(common);
-    if needed <= 1 {
+    if needed <= 1 && common.gang.as_ref().is_none_or(|gang| gang.segment == 0) {
         return None;
     }
     let (all, growth) = count(state, |_| true);
@@ -247,9 +249,10 @@ fn gang(state: &State, common: &TaskCommon) -> Option<String> {
             "needs {needed} workers at the same time; only {able} of {all} workers are large enough"
         ));
     }
-    let gang = common.gang.as_deref()?;
-    let label = gang.require.as_ref()?;
-    Some(small_domains(state, common, growth)?.text(gang, label))
+    let gang = common.gang.as_deref().filter(|gang| demands_domains(gang))?;
+    let needs_fabric = gang.segment > 0 || gang.require.as_deref().is_some_and(is_level);
+    let (_, in_domains) = count(state, |spec| !needs_fabric || domain_in_pool(Some(gang), spec).is_some());
+    Some(small_domains(state, common, growth.min(in_domains))?.text(state, gang))
 }
 
 /// The number of workers that `may_run` accepts, and how many more the pools may add.

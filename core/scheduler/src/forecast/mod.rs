@@ -23,7 +23,7 @@ pub use snapshot::Snapshot;
 use crate::explain::by_group::ByGroup;
 use crate::explain::holders::awaits_slice;
 use crate::explain::pool_order::awaits_machine;
-use crate::unit::domains::largest_domain;
+use crate::unit::domains::{demands_domains, largest_domain};
 use crate::workers::facts::Facts;
 use crate::workers::feasible::fits_empty;
 use crate::workers::ranking::Ask;
@@ -325,8 +325,8 @@ fn has_workers(state: &State, common: &TaskCommon) -> bool {
             && fits_empty(&ask.resources, &worker.spec)
             && facts.hold(&ask, worker.id, &worker.spec)
     });
-    match common.gang.as_deref().filter(|gang| gang.require.is_some()) {
-        Some(gang) => largest_domain(Some(gang), able.map(|worker| &worker.spec)) >= needed as u64,
+    match common.gang.as_deref().filter(|gang| demands_domains(gang)) {
+        Some(gang) => largest_domain(state.fabric(), Some(gang), able.map(|worker| &worker.spec)) >= needed as u64,
         None => able.take(needed).count() == needed,
     }
 }

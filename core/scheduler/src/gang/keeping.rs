@@ -2,6 +2,7 @@
 //! an index that may have it: the gang itself, a task that borrows a spare, or one that outranks the gang.
 
 use super::kept::{KeptSeats, Purpose};
+use super::segment_spares::SpareOffer;
 use crate::opened::Opened;
 use crate::plan::Cycle;
 use crate::preempt::Preemption;
@@ -180,16 +181,18 @@ impl Cycle {
             is_good(**id)
                 && usable(id).is_some_and(|it| can_take(&common.resources, &it.worker.spec, &it.used))
         };
-        let free = seating.workers.iter().chain(&seating.spares).filter(is_free).count();
-        let missing = seating.workers.len().saturating_sub(free.max(good));
-        let lent =
-            seating.spares.iter().filter_map(|id| view.room_on_spare(tree, at, *id, &usable(id)?.used));
-        let mut tokens: Vec<Token> = lent
-            .map(|(_, tokens)| tokens)
-            .filter(|tokens| !tokens.is_empty())
-            .take(missing)
-            .flatten()
-            .collect();
+        let lent = seating.spares.iter().filter_map(|id| {
+            let (devices, lent) = view.room_on_spare(tree, at, *id, &usable(id)?.used)?;
+            (!lent.is_empty()).then_some(SpareOffer { seat: Seat { worker: *id, devices }, lent })
+        });
+        let mut tokens: Vec<Token> = if common.gang.as_ref().is_some_and(|gang| gang.segment > 0) {
+            let free = view.workers.keys().filter(is_free).copied();
+            self.recalled_for_segments(view, common, seating.workers.len(), free, lent.collect())
+        } else {
+            let free = seating.workers.iter().chain(&seating.spares).filter(is_free).count();
+            let missing = seating.workers.len().saturating_sub(free.max(good));
+            lent.take(missing).flat_map(|offer| offer.lent).collect()
+        };
         let waits = !tokens.is_empty();
         tokens.retain(|token| !self.preemptions.is_stopping(*token));
         tokens.sort_unstable();

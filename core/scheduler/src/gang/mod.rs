@@ -8,5 +8,6 @@ mod keeping;
 mod keeping_test;
 pub(crate) mod kept;
 pub(crate) mod placement;
+mod segment_spares;
 mod spares;
 pub(crate) mod topology;

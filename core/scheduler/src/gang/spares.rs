@@ -1,9 +1,10 @@
 //! Chooses the spares of running gangs, from the room and the quota that tasks have left. A worker is the
 //! spare of one gang at most. Out of scope: keeping other tasks from them (`keeping`).
 
+use super::segment_spares::SpareOffer;
 use super::topology::labels;
 use crate::exclusions::{Exclusions, KnownView};
-use crate::unit::domains::share_domain;
+use crate::unit::domains::domain_of;
 use crate::view::{View, WorkerView};
 use crate::workers::facts::Facts;
 use crate::workers::feasible::fit;
@@ -101,24 +102,22 @@ impl View {
         let ask = Ask::of(common);
         let known = KnownView::of_suitable(self);
         let excluded = Exclusions::of_task(&known, &mut check.facts, &job.spec, common, self.tick);
+        let home = domain_of(&self.fabric, Some(gang), &first.worker.spec).map(|domain| domain.required);
         let mut found = Vec::new();
         for id in ids {
             let Some(it) = self.workers.get(&id).filter(|it| self.may_keep(at, it)) else { continue };
             let (spec, near) = (&it.worker.spec, &first.worker.spec);
-            let shared = labels
-                .iter()
-                .take_while(|label| spec.labels.get(**label) == near.labels.get(**label))
-                .count();
+            let shared = self.closeness(&labels, it, first);
             let differs =
                 spec.devices.first().map(|gpu| &gpu.model) != near.devices.first().map(|gpu| &gpu.model);
-            if share_domain(gang, spec, near)
+            if domain_of(&self.fabric, Some(gang), spec).is_some_and(|domain| Some(domain.required) == home)
                 && !excluded.forbids(id)
                 && let Some((devices, lent)) = self.room_on_spare(&mut check.tree, at, id, &it.used)
                 && check.facts.hold(&ask, id, spec)
             {
                 let points = it.worker.faults.points(self.tick);
                 let rank = (blame(id), !current.contains(&id), differs, points, lent.len(), Reverse(shared));
-                found.push((rank, Seat { worker: id, devices }, lent));
+                found.push((rank, SpareOffer { seat: Seat { worker: id, devices }, lent }));
             }
         }
         found.sort_by_key(|(rank, ..)| *rank);
@@ -126,18 +125,34 @@ impl View {
         let tree = &mut check.tree;
         let queue = tree.number(&job.spec.queue);
         let mut chosen = Vec::new();
-        for (_, seat, lent) in found.into_iter().take(common.spares()) {
-            let in_use = self.use_of_seats(common, std::slice::from_ref(&seat));
+        for set in self.useful_spares(gang, &attempt.seats, found.into_iter().map(|(_, offer)| offer)) {
+            let mut lent: Vec<Token> = set.iter().flat_map(|offer| &offer.lent).copied().collect();
+            lent.sort_unstable();
+            lent.dedup();
+            let seats: Vec<Seat> = set.into_iter().map(|offer| offer.seat).collect();
+            let in_use = self.use_of_seats(common, &seats);
             self.refund_attempts(tree, &lent);
             if tree.room(queue, &job.user, &in_use, 1) > 0 {
                 tree.take(queue, &job.user, &in_use);
-                chosen.push(seat.worker);
+                chosen.extend(seats.iter().map(|seat| seat.worker));
             } else {
                 self.charge_attempts(tree, &lent);
             }
         }
         chosen.sort_unstable();
         chosen
+    }
+
+    /// How near two workers are. Each of the gang's own labels counts more than all levels of the tree.
+    fn closeness(&self, labels: &[&str], one: &WorkerView, other: &WorkerView) -> usize {
+        let fabric = &self.fabric;
+        let shared = labels.iter().take_while(|label| {
+            fabric.label_value(&one.worker.spec, label) == fabric.label_value(&other.worker.spec, label)
+        });
+        let levels = one.place.zip(other.place).map_or(0, |(one, other)| {
+            fabric.domains(one).zip(fabric.domains(other)).filter(|(one, other)| one == other).count()
+        });
+        shared.count() * (fabric.levels() + 1) + levels
     }
 
     /// Whether the gang could start on the worker once that is connected and has room.

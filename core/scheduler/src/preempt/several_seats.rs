@@ -5,7 +5,7 @@ use super::Choice;
 use super::one_seat::{Room, SeatRequest};
 use crate::exclusions::Exclusions;
 use crate::plan::{Cycle, LOOKS_MAX};
-use crate::unit::domains::domain_of;
+use crate::unit::domains::{domain_of, segment_size, whole_segments};
 use crate::unit::packing::{Packing, SuitedPart, UnitPacker, UsedByWorker};
 use crate::unit::part::UnitPart;
 use crate::unit::request::{Moment, UnitRequest};
@@ -38,19 +38,27 @@ pub(crate) enum Reach {
 /// The workers among which all ranks of a gang have to be.
 #[derive(Default)]
 struct Domain {
-    /// Number of those that have a seat without any victim.
-    free: usize,
-    /// The others that can get one, cheapest first.
-    rooms: Vec<Room>,
+    /// The rooms that each of its segments needs, cheapest first. A worker with a free seat needs none.
+    segments: Vec<Vec<Room>>,
 }
 
 impl Domain {
-    /// What this number of seats costs. A gang or a group on several of the workers counts once.
-    fn cost(&self, seats: usize) -> u64 {
-        let victims = self.rooms.iter().take(seats.saturating_sub(self.free)).flat_map(|room| &room.victims);
-        let costs: BTreeMap<Unit, u64> = victims.map(|victim| (victim.unit, victim.cost)).collect();
-        costs.into_values().fold(0, u64::saturating_add)
+    /// The rooms for this number of segments.
+    fn rooms(&self, segments: usize) -> impl Iterator<Item = &Room> {
+        self.segments.iter().take(segments).flatten()
     }
+}
+
+/// What these rooms cost together. A gang or a group on several of the workers counts once.
+fn cost_of_rooms<'a>(rooms: impl Iterator<Item = &'a Room>) -> u64 {
+    let victims = rooms.flat_map(|room| &room.victims);
+    let costs: BTreeMap<Unit, u64> = victims.map(|victim| (victim.unit, victim.cost)).collect();
+    costs.into_values().fold(0, u64::saturating_add)
+}
+
+/// Number of the segments of all indices of the part.
+fn segments_of(part: &UnitPart<'_>) -> usize {
+    part.seats().div_ceil(segment_size(part.common.gang.as_deref()))
 }
 
 /// The seats of a unit without some victims, and what the others use then.
@@ -126,7 +134,7 @@ impl Cycle {
         if workers.is_empty() {
             return None;
         }
-        // 2. A gang chooses its domain first, and there the workers on which a seat costs least.
+        // 2. A gang chooses its domain first, and there the segments that cost least.
         if let Some(gang) = request.packer.widest_gang() {
             let seat = SeatRequest { claim, user: request.user, common: gang.part.common };
             self.reservations.bar(
@@ -137,8 +145,9 @@ impl Cycle {
             request.packer.count_looks(gang.workers.len());
             for domain in self.domains_by_cost(view, tree, seat, gang, &workers).into_iter().take(DOMAINS_MAX)
             {
-                let lacking = gang.part.seats().saturating_sub(domain.free);
-                if let Some(choice) = self.choose_rooms(view, tree, seat, request, domain.rooms, lacking) {
+                let lacking = domain.rooms(segments_of(&gang.part)).count();
+let rooms = domain.segments.into_iter().flatten().collect();
+                if let Some(choice) = self.choose_rooms(view, tree, seat, request, rooms, lacking) {
                     return Some(choice);
                 }
             }
@@ -163,21 +172,43 @@ impl Cycle {
         gang: &SuitedPart<'_>,
         with_victims: &BTreeSet<WorkerId>,
     ) -> Vec<Domain> {
-        let mut by_name: BTreeMap<&str, Domain> = BTreeMap::new();
+        let demanded = seat.common.gang.as_deref();
+        let size = segment_size(demanded);
+        // 1. The workers, cheapest first.
+        let mut free: Vec<WorkerId> = Vec::new();
+        let mut rooms: Vec<Room> = Vec::new();
         for worker in gang.workers.iter().copied() {
-            let spec = &view.workers[&worker].worker.spec;
-            let Some(name) = domain_of(seat.common.gang.as_deref(), spec) else { continue };
-            let domain = by_name.entry(name).or_default();
+            if domain_of(&view.fabric, demanded, &view.workers[&worker].worker.spec).is_none() {
+                continue;
+            }
             if self.devices_without(view, worker, seat.common, &[]).is_some() {
-                domain.free += 1;
+                free.push(worker);
             } else if with_victims.contains(&worker) {
-                domain.rooms.extend(self.cheapest_room(view, tree, seat, worker, &[], u64::MAX));
+                rooms.extend(self.cheapest_room(view, tree, seat, worker, &[], u64::MAX));
             }
         }
+        // At equal cost, the workers of one victim belong into the same segment.
+        let holder = |room: &Room| room.victims.first().filter(|_| size > 1).map(|victim| victim.unit);
+        rooms.sort_by_key(|room| (room.cost, holder(room), room.worker));
+        // 2. Their segments. No attempt stops on a worker that completes none.
+        let free = free.into_iter().map(|worker| (worker, None));
+        let all = free.chain(rooms.into_iter().map(|room| (room.worker, Some(room))));
+        let all = all.map(|(worker, room)| (&view.workers[&worker].worker.spec, room));
+        let mut by_name: BTreeMap<&str, Domain> = BTreeMap::new();
+        for segment in whole_segments(&view.fabric, demanded, all) {
+            let needed = segment.members.into_iter().flatten().collect();
+            by_name.entry(segment.required).or_default().segments.push(needed);
+        }
         let mut domains: Vec<Domain> = by_name.into_values().collect();
-        domains.retain(|it| !it.rooms.is_empty() && it.free + it.rooms.len() >= seat.common.ranks() as usize);
-        domains.iter_mut().for_each(|it| it.rooms.sort_by_key(|room| (room.cost, room.worker)));
-        domains.sort_by_cached_key(|it| it.cost(gang.part.seats()));
+        domains.retain(|it| {
+            it.segments.iter().any(|rooms| !rooms.is_empty()) && it.segments.len() * size >= seat.common.ranks() as usize
+        });
+        if size > 1 {
+            for domain in &mut domains {
+                domain.segments.sort_by_cached_key(|rooms| (cost_of_rooms(rooms.iter()), rooms.len()));
+            }
+        }
+        domains.sort_by_cached_key(|it| cost_of_rooms(it.rooms(segments_of(&gang.part))));
         domains
     }
 

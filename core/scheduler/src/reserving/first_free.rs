@@ -4,7 +4,7 @@
 
 use super::backfill::{End, Holding};
 use super::reservations::{Asker, Reservations};
-use crate::unit::domains::domain_of;
+use crate::unit::domains::first_sufficient;
 use crate::view::View;
 use muster_model::ids::WorkerId;
 use muster_model::jobs::job_spec::TaskCommon;
@@ -12,7 +12,6 @@ use muster_model::time::Tick;
 use muster_model::training::group::GroupId;
 use muster_model::workers::used_resources::Used;
 use muster_state::Unit;
-use std::collections::BTreeMap;
 
 /// A task holds workers for at most this long while it waits for the reservation of an operator, ms. Otherwise
 /// maintenance in three weeks would keep them from all tasks without a time limit until then.
@@ -123,15 +122,6 @@ fn first_offers<'a>(view: &View, common: &TaskCommon, offers: &mut [Offer<'a>]) 
         let Free { unlimited, is_shared, worker, .. } = *offer.free;
         (is_shared && unlimited > 0, unlimited, offer.from, is_shared, worker)
     });
-    let mut domains: BTreeMap<&str, Vec<Offer<'a>>> = BTreeMap::new();
-    for offer in offers.iter().copied() {
-        let worker = &view.workers[&offer.free.worker].worker.spec;
-        let Some(name) = domain_of(common.gang.as_deref(), worker) else { continue };
-        let domain = domains.entry(name).or_default();
-        domain.push(offer);
-        if domain.len() >= common.ranks() as usize {
-            return Some(std::mem::take(domain));
-        }
-    }
-    None
+    let workers = offers.iter().map(|offer| (&view.workers[&offer.free.worker].worker.spec, *offer));
+    first_sufficient(&view.fabric, common.gang.as_deref(), workers)
 }

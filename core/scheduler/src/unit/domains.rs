@@ -1,30 +1,108 @@
-//! What `topology.require` means: all ranks of an index are in one *domain*, which is the workers with the same
-//! value of that label. Without the field, all workers are one domain. Out of scope: the choice among domains
-//! and within one (`gang::topology`).
-//!
-//! `FabricTree::label_value` gives the value of a label or level for a worker, and `FabricTree::segment_domain` its
-//! domain for segments. They are in the model, because `apply` checks plans with them.
+//! What `topology` demands. With `require`, all ranks of an index are in one *domain*, which is the workers with
+//! the same value of that label or level. With `segment`, they come in whole segments. Without the fields, all
+//! workers are one domain, and each is a segment. Out of scope: the choice among domains and within one
+//! (`gang::topology`).
 
+use muster_model::fabric::{FabricTree, SegmentDomain};
 use muster_model::jobs::gang::Gang;
 use muster_model::workers::worker::WorkerSpec;
 use std::collections::BTreeMap;
 
-/// The name of the worker's domain. `None` if the worker lacks the required label, and so takes no rank.
-pub(crate) fn domain_of<'a>(gang: Option<&Gang>, worker: &'a WorkerSpec) -> Option<&'a str> {
-    let Some(label) = gang.and_then(|gang| gang.require.as_ref()) else { return Some("") };
-    worker.labels.get(label).map(String::as_str).filter(|value| !value.is_empty())
+/// Where a worker is, as far as a gang demands it. A worker can replace another one for which this is equal.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct RankDomain<'a> {
+    /// What all ranks share. Empty without `require`.
+    pub required: &'a str,
+    /// What the ranks of a segment share. `None` without segments.
+    pub segment: Option<SegmentDomain<'a>>,
 }
 
-/// Whether two ranks of one index may be on these workers.
-pub(crate) fn share_domain(gang: &Gang, one: &WorkerSpec, other: &WorkerSpec) -> bool {
-    domain_of(Some(gang), one).is_some_and(|domain| domain_of(Some(gang), other) == Some(domain))
+/// Whether it matters for the start of the gang where its workers are.
+pub(crate) fn demands_domains(gang: &Gang) -> bool {
+    gang.require.is_some() || gang.segment > 0
 }
 
-/// The largest number of these workers that one index can use together.
-pub(crate) fn largest_domain<'a>(gang: Option<&Gang>, workers: impl Iterator<Item = &'a WorkerSpec>) -> u64 {
+/// The number of ranks that come together.
+pub(crate) fn segment_size(gang: Option<&Gang>) -> usize {
+    gang.map_or(1, |gang| gang.segment.max(1) as usize)
+}
+
+/// `None` if the worker is outside of what the gang demands, and so takes no rank.
+pub(crate) fn domain_of<'a>(
+    fabric: &'a FabricTree,
+    gang: Option<&Gang>,
+    worker: &'a WorkerSpec,
+) -> Option<RankDomain<'a>> {
+    let Some(gang) = gang else { return Some(RankDomain::default()) };
+    let required = match &gang.require {
+        Some(label) => fabric.label_value(worker, label)?,
+        None => "",
+    };
+    let segment = if gang.segment > 0 { Some(fabric.segment_domain(worker)?) } else { None };
+    Some(RankDomain { required, segment })
+}
+
+/// As [`domain_of`], for the machines of a pool. A pool chooses the labels of its next machine, but not its place
+/// in the tree.
+pub(crate) fn domain_in_pool<'a>(gang: Option<&Gang>, machine: &'a WorkerSpec) -> Option<RankDomain<'a>> {
+    static NO_TREE: FabricTree = FabricTree::none();
+    domain_of(&NO_TREE, gang, machine)
+}
+
+/// Workers that can hold one segment, each as the caller has described it.
+pub(crate) struct WholeSegment<'a, T> {
+    /// See [`RankDomain::required`].
+    pub required: &'a str,
+    pub members: Vec<T>,
+}
+
+/// The segments that these workers can hold, in the order in which they become complete. So with the best workers
+/// first, each domain gives its best segment first, and its worst workers are left over.
+pub(crate) fn whole_segments<'a, T>(
+    fabric: &'a FabricTree,
+    gang: Option<&Gang>,
+    workers: impl Iterator<Item = (&'a WorkerSpec, T)>,
+) -> impl Iterator<Item = WholeSegment<'a, T>> {
+    let size = segment_size(gang);
+    let mut begun: BTreeMap<RankDomain<'a>, Vec<T>> = BTreeMap::new();
+    workers.filter_map(move |(worker, member)| {
+        let domain = domain_of(fabric, gang, worker)?;
+        let required = domain.required;
+        if size == 1 {
+            return Some(WholeSegment { required, members: vec![member] });
+        }
+        let members = begun.entry(domain).or_default();
+        members.push(member);
+        (members.len() == size).then(|| WholeSegment { required, members: std::mem::take(members) })
+    })
+}
+
+/// The largest number of these workers that one index can use together. `Gang::largest_size` gives its size then.
+pub(crate) fn largest_domain<'a>(
+    fabric: &'a FabricTree,
+    gang: Option<&Gang>,
+    workers: impl Iterator<Item = &'a WorkerSpec>,
+) -> u64 {
     let mut sizes: BTreeMap<&str, u64> = BTreeMap::new();
-    for domain in workers.filter_map(|worker| domain_of(gang, worker)) {
-        *sizes.entry(domain).or_default() += 1;
+    for segment in whole_segments(fabric, gang, workers.map(|worker| (worker, ()))) {
+        *sizes.entry(segment.required).or_default() += segment.members.len() as u64;
     }
     sizes.into_values().max().unwrap_or(0)
+}
+
+/// The workers for the least size of an index, if they become available in this order. The last one completes it.
+pub(crate) fn first_sufficient<'a, T>(
+    fabric: &'a FabricTree,
+    gang: Option<&Gang>,
+    workers: impl Iterator<Item = (&'a WorkerSpec, T)>,
+) -> Option<Vec<T>> {
+    let mut domains: BTreeMap<&str, Vec<T>> = BTreeMap::new();
+    for segment in whole_segments(fabric, gang, workers) {
+        let chosen = domains.entry(segment.required).or_default();
+        chosen.extend(segment.members);
+        if gang.is_none_or(|gang| gang.takes(chosen.len())) {
+            return Some(std::mem::take(chosen));
+        }
+    }
+    None
 }

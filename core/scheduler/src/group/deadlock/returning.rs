@@ -81,6 +81,6 @@ impl Cycle {
             !view.is_being_repaired(it) && can_take(&ask.resources, &it.worker.spec, used)
         });
         let all = in_service.map(|it| &it.worker.spec).chain(returning);
-        largest_domain(common.gang.as_deref(), all) >= ranks as u64
+        largest_domain(&view.fabric, common.gang.as_deref(), all) >= ranks as u64
     }
 }

@@ -9,6 +9,7 @@ use muster_model::ids::Token;
 use muster_model::jobs::attempt::{
     Attempt, AttemptState, Cause, RankState, STOP_SLACK_MS, StopReason, first_worker,
 };
+use muster_model::jobs::gang::Gang;
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::placement::{Seat, Share};
 use muster_model::reply::Reply;
@@ -76,7 +77,18 @@ impl Apply<'_> {
             && common.takes_seats(placement.seats.len())
             && (job.notes.is_empty() || self.has_wanted_gpus(placement, &common.resources))
             && self.may_meet(placement, common.gang.is_some())
+            && common.gang.as_deref().is_none_or(|gang| self.obeys_fabric(gang, &placement.seats))
             && placement.seats.iter().all(|seat| self.has_room(seat, &common.resources, false))
+    }
+
+    /// Whether the segments and the required level hold. The plan may be from before an import.
+    fn obeys_fabric(&self, gang: &Gang, seats: &[Seat]) -> bool {
+        let fabric = self.state.fabric();
+        let spec = |seat: &Seat| self.state.workers.get(&seat.worker).map(|worker| &worker.spec);
+        let is_whole = |segment: &[Seat]| is_one_domain(segment.iter().map(|it| fabric.segment_domain(spec(it)?)));
+        let level = gang.require.as_deref().filter(|label| fabric.level_of_label(label).is_some());
+        (gang.segment == 0 || seats.chunks(gang.segment as usize).all(is_whole))
+            && level.is_none_or(|label| is_one_domain(seats.iter().map(|it| fabric.label_value(spec(it)?, label))))
     }
 
     /// Whether the seat fits on the worker in addition to its live attempts.
@@ -268,6 +280,12 @@ impl Apply<'_> {
             deadline.is_some_and(|deadline| deadline.since(self.stamp.tick) <= STOP_SLACK_MS)
         })
     }
+}
+
+/// Whether each worker has a domain, and all have the same.
+fn is_one_domain<T: PartialEq>(mut domains: impl Iterator<Item = Option<T>>) -> bool {
+    let first = domains.next().flatten();
+    first.is_some() && domains.all(|domain| domain == first)
 }
 
 /// The cause with which a stop ends an attempt that has no finished results and only stores others.

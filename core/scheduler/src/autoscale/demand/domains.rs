@@ -1,0 +1,72 @@
+//! Which instances of a pool a gang can use together. New instances have the labels of the template, so only that
+//! domain can grow. Other domains give the whole segments that they have.
+
+use super::{Bin, Demand, Packer};
+use crate::unit::domains::{RankDomain, domain_in_pool};
+use muster_model::jobs::gang::Gang;
+use muster_model::workers::worker::WorkerSpec;
+use std::collections::BTreeMap;
+
+/// The number of ranks that each domain still has to take.
+#[derive(Clone)]
+pub(super) struct DomainShares<'a> {
+    gang: Option<&'a Gang>,
+    ranks: BTreeMap<RankDomain<'a>, u32>,
+}
+
+impl<'a> DomainShares<'a> {
+    /// Gives ranks to the instances of the bin, and returns their number.
+    pub fn take(&mut self, bin: &Bin<'a>) -> u32 {
+        let Some(domain) = domain_in_pool(self.gang, bin.spec) else { return 0 };
+        let Some(left) = self.ranks.get_mut(&domain) else { return 0 };
+        let taken = bin.count.min(*left);
+        *left -= taken;
+        taken
+    }
+
+    /// The number of ranks that these bins cannot take.
+    pub fn lacking<'b>(&self, bins: impl Iterator<Item = &'b Bin<'a>>) -> u32
+    where
+        'a: 'b,
+    {
+        let mut left = self.clone();
+        for bin in bins {
+            left.take(bin);
+        }
+        left.ranks.values().sum()
+    }
+}
+
+impl<'a> Packer<'a> {
+    pub(super) fn bins_with_seat(&self, demand: &Demand<'a>, pool: usize) -> impl Iterator<Item = &Bin<'a>> {
+        self.bins.iter().filter(move |bin| bin.pool == pool && bin.has_seat(demand))
+    }
+
+    /// `None` if a new instance, which is `like` this one, could take no rank.
+    pub(super) fn domain_shares(
+        &self,
+        demand: &Demand<'a>,
+        gang: &Gang,
+        pool: usize,
+        like: &'a WorkerSpec,
+    ) -> Option<DomainShares<'a>> {
+        let growing = domain_in_pool(Some(gang), like)?;
+        let mut ranks: BTreeMap<RankDomain<'a>, u32> = BTreeMap::new();
+        let mut left = gang.min;
+        if gang.segment > 0 {
+            for bin in self.bins_with_seat(demand, pool) {
+                if let Some(domain) = domain_in_pool(Some(gang), bin.spec)
+                    && domain.required == growing.required
+                {
+                    *ranks.entry(domain).or_default() += bin.count;
+                }
+            }
+            for share in ranks.values_mut() {
+                *share = left.min(*share - *share % gang.segment);
+                left -= *share;
+            }
+        }
+        *ranks.entry(growing).or_default() += left;
+        Some(DomainShares { gang: demand.gang, ranks })
+    }
+}
