@@ -98,6 +98,11 @@ fn groups_reach_replacements_restarts_and_the_end_of_a_deadlock() {
 }
 
 #[test]
+fn mixed_runs_reach_segments() {
+    assert_reached(["SegmentJudged"], (1_000..1_020).map(Options::mixed));
+}
+
+#[test]
 fn mixed_runs_reach_questions_and_evictions() {
     assert_reached(["AskServer", "EvictionJudged"], (3..40).map(Options::mixed));
 }

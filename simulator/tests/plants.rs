@@ -59,6 +59,7 @@ fn planted_harm_is_caught_by_its_invariants() {
         (Plant::HoldsAtBarrier, 0),
         (Plant::PassesReservations, 113),
         (Plant::ExcusesAll, 2),
+        (Plant::SplitsSegments, 0),
     ];
     assert_eq!(first_seeds.len(), Plant::all().filter(|plant| plant.does_harm()).count());
     for (plant, first) in first_seeds {

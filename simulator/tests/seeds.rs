@@ -62,6 +62,12 @@ fn repairs_under_faults_hold_every_property() {
 }
 
 #[test]
+fn mixed_seeds_with_trees_split_no_segment() {
+    hold_every_property(&(1_000..).take(scaled(10)).map(Options::mixed).collect::<Vec<_>>());
+    hold_every_property(&(1_100..).take(scaled(4)).map(Options::hostile_and_mixed).collect::<Vec<_>>());
+}
+
+#[test]
 fn mixed_seeds_hold_every_property() {
     hold_every_property(&(0..).take(scaled(10)).map(Options::mixed).collect::<Vec<_>>());
     hold_every_property(&(100..).take(scaled(4)).map(Options::hostile_and_mixed).collect::<Vec<_>>());

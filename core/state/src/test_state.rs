@@ -122,6 +122,11 @@ impl TestJob {
         self
     }
 
+    pub fn segment(mut self, size: u32) -> Self {
+        self.last().gang.as_mut().expect("a gang").segment = size;
+        self
+    }
+
     pub fn spares(mut self, spares: u32) -> Self {
         self.last().gang.as_mut().expect("a gang").spares = spares;
         self

@@ -31,6 +31,7 @@ pub(super) fn is_new_event(command: &Command) -> bool {
             command,
             Command::Drain { .. }
                 | Command::Undrain { .. }
+                | Command::SetFabric { .. }
                 | Command::Notice { .. }
                 | Command::ChangeReservation { .. }
                 | Command::DeviceEvents { .. }

@@ -10,6 +10,7 @@ mod calm;
 mod i42_evictions;
 mod i43_protection;
 mod i44_waits;
+mod i46_segments;
 mod plants;
 mod teams;
 mod workload;
@@ -35,6 +36,7 @@ const WATCH_EVERY_MS: u64 = 250;
 #[derive(Default)]
 pub(crate) struct HarmRecords {
     calm: calm::CalmPeriod,
+    fabric: i46_segments::FabricRecords,
     /// When a leader has first decided to preempt each attempt.
     decided: BTreeMap<Token, u64>,
     /// The jobs that a user has changed.
@@ -125,6 +127,7 @@ impl World {
         if !self.options.mixed {
             return;
         }
+        self.oracle.harm.fabric.on_applied(command, &applied.reply);
         if calm::is_new_event(command) {
             self.end_calm();
         }
@@ -164,6 +167,7 @@ impl World {
             Event::AttemptPlaced { at, token, .. } => {
                 let seats = self.oracle.live.get(token).map_or(Vec::new(), |(_, seats)| seats.clone());
                 i44_waits::on_placed(self, *at, &seats);
+                i46_segments::on_placed(self, m, *at, &seats);
                 let harm = &mut self.oracle.harm;
                 harm.seats.insert(*at, seats);
                 harm.unanswered.remove(at);

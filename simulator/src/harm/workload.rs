@@ -68,6 +68,7 @@ impl World {
             let delay = rng.range(span / 8, span * 3 / 4);
             self.plan_for_team(&mut rng, delay, job, 50);
         }
+        self.plan_segments();
         if rng.chance(350) {
             self.plan_reserved_gang(&mut rng);
         }
@@ -117,9 +118,9 @@ impl World {
         }
     }
 
-    /// Whether no pool can hold the gang: their machines have no rack, and are fewer than the fixed ones.
+    /// Whether no pool can hold the gang: their machines have no rack or leaf, and are fewer than the fixed ones.
     pub(crate) fn needs_fixed_machines(&self, gang: &Gang) -> bool {
-        self.options.mixed && (gang.require.is_some() || gang.min as usize >= self.options.workers)
+        self.options.mixed && (gang.require.is_some() || gang.segment > 0 || gang.min as usize >= self.options.workers)
     }
 
     fn build_racks(&mut self) {
@@ -132,7 +133,7 @@ impl World {
         }
     }
 
-    fn plan_for_team(&mut self, rng: &mut Rng, delay: u64, job: JobSpec, least_priority: u8) {
+    pub(super) fn plan_for_team(&mut self, rng: &mut Rng, delay: u64, job: JobSpec, least_priority: u8) {
         let queue = rng.pick(&TEAMS).to_owned();
         let priority = least_priority + rng.below(30) as u8;
         self.plan_group(rng, delay, JobSpec { queue, priority, ..job });
@@ -149,7 +150,7 @@ impl World {
     }
 }
 
-fn with_gpus(count: u32) -> TaskCommon {
+pub(super) fn with_gpus(count: u32) -> TaskCommon {
     let mut common = plain(SMALL_CPU_MILLI);
     common.resources.gpus =
         (count > 0).then(|| GpuRequest { amount: GpuAmount::Whole(count), ..GpuRequest::default() });
@@ -170,7 +171,7 @@ fn with_checkpoint(common: TaskCommon) -> TaskCommon {
     }
 }
 
-fn single_job(name: &str, common: TaskCommon) -> JobSpec {
+pub(super) fn single_job(name: &str, common: TaskCommon) -> JobSpec {
     let mut job = empty_job(name.to_owned(), 0);
     add_task(&mut job, SHORT, common, 1, None);
     job

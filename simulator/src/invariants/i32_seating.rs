@@ -10,6 +10,10 @@ use muster_model::jobs::placement::Seat;
 /// Called before the oracle records the grant.
 pub(crate) fn on_granted(world: &mut World, m: usize, at: IndexRef, token: Token, seats: &[Seat]) {
     check_spares(world, m, token);
+    // A worker can only keep its rank while that segment stays in its domain.
+    if gang(world, at).is_some_and(|gang| gang.segment > 0 && gang.max > gang.segment) {
+        return;
+    }
     let Some(seating) = world.members[m].state.seating(at) else { return };
     let last =
         world.oracle.granted.values().rev().find(|(other, _)| *other == at).map(|(_, workers)| workers);

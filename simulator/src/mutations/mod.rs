@@ -140,6 +140,7 @@ pub enum Plant {
     HoldsAtBarrier,
     PassesReservations,
     ExcusesAll,
+    SplitsSegments,
 }
 
 /// Plant, name, invariant that must catch it, description.
@@ -410,6 +411,7 @@ const TABLE: &[(Plant, &str, &str, &str)] = &[
         "a replacement after a timeout passes reservations",
     ),
     (Plant::ExcusesAll, "excuses-all", "I45", "the state excuses all crashes of a group"),
+    (Plant::SplitsSegments, "splits-segments", "I46", "a gang is placed without regard to its segments"),
 ];
 
 impl Plant {
@@ -439,7 +441,7 @@ impl Plant {
     /// Whether the bug needs a mixed run.
     #[must_use]
     pub fn does_harm(self) -> bool {
-        ["I42", "I43", "I44", "I45"].contains(&self.invariant())
+        ["I42", "I43", "I44", "I45", "I46"].contains(&self.invariant())
     }
 
     /// The description of the bug.

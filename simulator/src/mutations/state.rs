@@ -27,6 +27,7 @@ impl World {
         let mut changed = Vec::with_capacity(commands.len());
         for command in commands {
             let command = self.plant_spares(command);
+            let command = self.plant_in_segments(command);
             let command = self.plant_in_groups(command);
             let command = self.plant_in_victims(command);
             match command {

@@ -98,7 +98,7 @@ pub struct Explanation {
     /// ready.
     pub position: Option<u64>,
     /// Number of workers that could take an index now, and number of all workers. With `topology.require`, only
-    /// those of the best domain count.
+    /// those of the best domain count, and with `topology.segment` those in whole segments.
     pub fitting: u64,
     pub workers: u64,
     pub smallest_change: Option<String>,

@@ -187,7 +187,7 @@ impl Cycle {
         });
         let mut tokens: Vec<Token> = if common.gang.as_ref().is_some_and(|gang| gang.segment > 0) {
             let free = view.workers.keys().filter(is_free).copied();
-            self.recalled_for_segments(view, common, seating.workers.len(), free, lent.collect())
+            self.recalled_for_segments(view, common, seating.workers.len(), found, free, lent.collect())
         } else {
             let free = seating.workers.iter().chain(&seating.spares).filter(is_free).count();
             let missing = seating.workers.len().saturating_sub(free.max(good));

@@ -6,12 +6,13 @@ use crate::unit::domains::{RankDomain, domain_of, whole_segments};
 use crate::view::View;
 use crate::workers::feasible::can_take;
 use crate::workers::ranking::Ask;
+use muster_model::command::Placement;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::gang::Gang;
 use muster_model::jobs::job_spec::TaskCommon;
 use muster_model::jobs::placement::Seat;
 use muster_model::workers::worker::WorkerSpec;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A worker that could be a spare.
 pub(super) struct SpareOffer {
@@ -63,12 +64,13 @@ impl View {
 
 impl Cycle {
     /// The attempts on those of the `lent` spares that complete a segment with the `free` workers, until the gang
-    /// has its `ranks` again.
+    /// has its `ranks` again. The cycle has taken the seats that it has `found` for the gang.
     pub(super) fn recalled_for_segments(
         &mut self,
         view: &View,
         common: &TaskCommon,
         ranks: usize,
+        found: Option<&Placement>,
         free: impl Iterator<Item = WorkerId>,
         lent: Vec<SpareOffer>,
     ) -> Vec<Token> {
@@ -77,10 +79,11 @@ impl Cycle {
             return Vec::new();
         };
         let ask = Ask::of(common);
+        let own: BTreeSet<WorkerId> = found.iter().flat_map(|it| &it.seats).map(|seat| seat.worker).collect();
         let free = free.filter_map(|id| {
             let spec = &view.workers[&id].worker.spec;
             // This cycle may have given the worker to another task, or keep it for one.
-            let has_room = can_take(&ask.resources, spec, self.used_now(view, id));
+            let has_room = own.contains(&id) || can_take(&ask.resources, spec, self.used_now(view, id));
             (has_room && self.facts.hold(&ask, id, spec)).then_some((spec, Vec::new()))
         });
         let all = free.chain(lent.into_iter().map(|it| (view.spec_of_spare(&it), it.lent)));

@@ -35,7 +35,7 @@ impl GroupRig {
     }
 
     /// Starts these jobs, and lets their minimal run time pass.
-    fn run(&mut self, jobs: &[TestJob]) {
+    pub(super) fn run(&mut self, jobs: &[TestJob]) {
         for job in jobs {
             self.submit(job);
             assert!(!self.cycle().is_empty());
@@ -44,13 +44,13 @@ impl GroupRig {
     }
 
     /// The jobs of the attempts that stop for this one.
-    fn victims_of(&mut self, job: &TestJob) -> Vec<u64> {
+    pub(super) fn victims_of(&mut self, job: &TestJob) -> Vec<u64> {
         self.submit(job);
         self.cycle();
         self.obey()
     }
 
-    fn reasons(&self, job: u64, task: u32) -> String {
+    pub(super) fn reasons(&self, job: u64, task: u32) -> String {
         let job = self.test.state.job(JobId(job)).expect("there");
         let found = explain(&self.test.state, job, TaskNo(task), None, Tick(self.test.tick));
         found.blockers.into_iter().map(|it| it.reason).chain(found.notes).collect::<Vec<_>>().join("\n")

@@ -11,4 +11,6 @@ mod harm_test;
 pub(crate) mod known;
 #[cfg(test)]
 mod outlook_test;
+#[cfg(test)]
+mod segments_test;
 pub(crate) mod turn;

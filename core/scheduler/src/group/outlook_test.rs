@@ -32,7 +32,7 @@ impl GroupRig {
     }
 
     /// The desired capacity of the pool if all workers have been idle for a day, and tasks take a second.
-    fn desired(&self) -> u32 {
+    pub(super) fn desired(&self) -> u32 {
         let machines = self.test.state.workers().map(|worker| Machine {
             id: worker.id,
             kind: 1,
