@@ -43,10 +43,13 @@ impl FabricRecords {
 }
 
 pub(super) fn on_placed(world: &mut World, m: usize, at: IndexRef, seats: &[Seat]) {
-    let Some(size) = gang(world, at).map(|gang| gang.segment as usize).filter(|size| *size > 0) else { return };
+    let Some(size) = gang(world, at).map(|gang| gang.segment as usize).filter(|size| *size > 0) else {
+        return;
+    };
     world.oracle.seen.insert("SegmentJudged".to_owned());
     for segment in seats.chunks(size) {
-        let domains: BTreeSet<Option<String>> = segment.iter().map(|it| domain_of(world, m, it.worker)).collect();
+        let domains: BTreeSet<Option<String>> =
+            segment.iter().map(|it| domain_of(world, m, it.worker)).collect();
         if segment.len() < size || domains.len() > 1 || domains.contains(&None) {
             world.violate(format!("I46: {at:?} has segments of {size}, but {segment:?} is in {domains:?}"));
         }

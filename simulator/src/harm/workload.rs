@@ -120,7 +120,8 @@ impl World {
 
     /// Whether no pool can hold the gang: their machines have no rack or leaf, and are fewer than the fixed ones.
     pub(crate) fn needs_fixed_machines(&self, gang: &Gang) -> bool {
-        self.options.mixed && (gang.require.is_some() || gang.segment > 0 || gang.min as usize >= self.options.workers)
+        self.options.mixed
+            && (gang.require.is_some() || gang.segment > 0 || gang.min as usize >= self.options.workers)
     }
 
     fn build_racks(&mut self) {

@@ -484,7 +484,9 @@ impl<'a> Packer<'a> {
         });
         // Among the pools with the lowest additional cost, the one where most ranks have an idle
         // worker. A pool with a long queue is the last choice.
-        let Some(((_, _, _, _, _, n), new, like, mut shares)) = offers.min_by_key(|offer| offer.0) else { return false };
+        let Some(((_, _, _, _, _, n), new, like, mut shares)) = offers.min_by_key(|offer| offer.0) else {
+            return false;
+        };
         if new > 0 {
             self.buy(n, like, new, demand, pools, left);
         } else if pools[n].unconfirmed == 0 {

@@ -32,7 +32,8 @@ pub(super) fn of_gang(
 
 /// What the domains lack that `topology` demands. `None` if it demands none, or if they have room.
 pub(super) fn of_domains(state: &State, common: &TaskCommon, fitting: u64) -> Option<String> {
-    let gang = common.gang.as_deref().filter(|gang| demands_domains(gang) && fitting < u64::from(gang.min))?;
+    let gang =
+        common.gang.as_deref().filter(|gang| demands_domains(gang) && fitting < u64::from(gang.min))?;
     let label = gang.require.as_deref().unwrap_or_default();
     Some(match small_domains(state, common, 0) {
         Some(DomainShortage::NoLabel) if !is_level(label) => {

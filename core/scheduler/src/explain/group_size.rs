@@ -45,7 +45,12 @@ pub(crate) fn exceeds_workers(state: &State, spec: &JobSpec, group: &TaskGroup) 
     exceeds(state.fabric(), &in_service.collect::<Vec<_>>(), spec, group).is_some()
 }
 
-fn exceeds(fabric: &Arc<FabricTree>, machines: &[EqualMachines<'_>], spec: &JobSpec, group: &TaskGroup) -> Option<String> {
+fn exceeds(
+    fabric: &Arc<FabricTree>,
+    machines: &[EqualMachines<'_>],
+    spec: &JobSpec,
+    group: &TaskGroup,
+) -> Option<String> {
     let asked = spec.asked_by(group);
     for counted in [Counted::Gpus, Counted::Cpus, Counted::Memory] {
         let amounts =
@@ -75,7 +80,8 @@ fn exceeds(fabric: &Arc<FabricTree>, machines: &[EqualMachines<'_>], spec: &JobS
 }
 
 /// A task that a packing on the empty machines leaves out. `None` if all fit, or if that is unknown.
-fn task_without_room(fabric: &Arc<FabricTree>,
+fn task_without_room(
+    fabric: &Arc<FabricTree>,
     machines: &[EqualMachines<'_>],
     facts: &mut Facts,
     spec: &JobSpec,
@@ -95,10 +101,14 @@ fn task_without_room(fabric: &Arc<FabricTree>,
 }
 
 /// The machines that decide whether the parts fit. `None` if they are too many, or their domains are unknown.
-fn empty_view(fabric: &Arc<FabricTree>, machines: &[EqualMachines<'_>], facts: &mut Facts, parts: &[UnitPart<'_>]) -> Option<View> {
+fn empty_view(
+    fabric: &Arc<FabricTree>,
+    machines: &[EqualMachines<'_>],
+    facts: &mut Facts,
+    parts: &[UnitPart<'_>],
+) -> Option<View> {
     let seats: usize = parts.iter().map(UnitPart::seats).sum();
-    let has_domains =
-        parts.iter().any(|it| it.common.gang.as_deref().is_some_and(demands_domains));
+    let has_domains = parts.iter().any(|it| it.common.gang.as_deref().is_some_and(demands_domains));
     if seats > PACKED_MAX || (has_domains && machines.iter().any(|it| it.is_future)) {
         return None;
     }
@@ -192,7 +202,13 @@ impl DomainRoom {
 }
 
 /// How many indices of a task fit on the empty machines. It stops counting at `wanted`.
-fn indices_held(fabric: &FabricTree, machines: &[EqualMachines<'_>], facts: &mut Facts, common: &TaskCommon, wanted: u64) -> u64 {
+fn indices_held(
+    fabric: &FabricTree,
+    machines: &[EqualMachines<'_>],
+    facts: &mut Facts,
+    common: &TaskCommon,
+    wanted: u64,
+) -> u64 {
     let ask = Ask::of(common);
     let ranks = u64::from(common.ranks());
     // A new machine may join any domain.

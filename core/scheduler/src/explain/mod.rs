@@ -353,7 +353,8 @@ fn of_cluster(
             }
         }
     }
-    let fitting = largest_domain(state.fabric(), common.gang.as_deref(), open.iter().map(|worker| &worker.spec));
+    let fitting =
+        largest_domain(state.fabric(), common.gang.as_deref(), open.iter().map(|worker| &worker.spec));
     // If an existing worker can take the task later, the task does not wait for a machine that is not
     // ordered.
     let may_end = found.keys().any(Obstacle::may_end);

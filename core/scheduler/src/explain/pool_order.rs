@@ -147,7 +147,9 @@ pub(super) fn too_small(state: &State, common: &TaskCommon) -> Option<String> {
 }
 
 fn suits(machine: &WorkerSpec, common: &TaskCommon, expressions: &mut Expressions) -> bool {
-    fits_empty(&common.resources, machine) && domain_in_pool(common.gang.as_deref(), machine).is_some() && broken_constraints(machine, common, expressions).is_empty()
+    fits_empty(&common.resources, machine)
+        && domain_in_pool(common.gang.as_deref(), machine).is_some()
+        && broken_constraints(machine, common, expressions).is_empty()
 }
 
 /// The pool that the reason of a waiting task names.

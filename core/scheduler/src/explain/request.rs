@@ -57,7 +57,8 @@ pub fn request_warnings(state: &State, spec: &JobSpec, sees: impl Fn(&str) -> bo
         let workers_needed = || gang(state, common).map(|reason| ("workers", reason));
         let too_long = || outlives_machines(state.fleet(), &workers, common, spec.is_batch());
         let no_level = || unknown_preference(state, common).map(|reason| ("topology", reason));
-        if let Some((field, reason)) = constraint(&workers, common).or_else(workers_needed).or_else(too_long).or_else(no_level)
+        if let Some((field, reason)) =
+            constraint(&workers, common).or_else(workers_needed).or_else(too_long).or_else(no_level)
         {
             let name = name();
             found.push(warning(&format!("tasks.{name}.{field}"), format!("task \"{name}\" {reason}")));

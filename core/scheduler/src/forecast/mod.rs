@@ -326,7 +326,9 @@ fn has_workers(state: &State, common: &TaskCommon) -> bool {
             && facts.hold(&ask, worker.id, &worker.spec)
     });
     match common.gang.as_deref().filter(|gang| demands_domains(gang)) {
-        Some(gang) => largest_domain(state.fabric(), Some(gang), able.map(|worker| &worker.spec)) >= needed as u64,
+        Some(gang) => {
+            largest_domain(state.fabric(), Some(gang), able.map(|worker| &worker.spec)) >= needed as u64
+        }
         None => able.take(needed).count() == needed,
     }
 }

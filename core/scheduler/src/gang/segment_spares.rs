@@ -75,7 +75,8 @@ impl Cycle {
         lent: Vec<SpareOffer>,
     ) -> Vec<Token> {
         let gang = common.gang.as_deref();
-        let Some(home) = lent.iter().find_map(|it| domain_of(&view.fabric, gang, view.spec_of_spare(it))) else {
+        let Some(home) = lent.iter().find_map(|it| domain_of(&view.fabric, gang, view.spec_of_spare(it)))
+        else {
             return Vec::new();
         };
         let ask = Ask::of(common);

@@ -23,7 +23,8 @@ impl GroupRig {
     }
 
     fn rewire(&mut self, leaves: &str) {
-        let host = |(number, leaf): (u32, char)| HostPath { host: format!("w{number}"), path: vec![leaf.into()] };
+        let host =
+            |(number, leaf): (u32, char)| HostPath { host: format!("w{number}"), path: vec![leaf.into()] };
         let tree = Arc::new(FabricTree::from_hosts((1..).zip(leaves.chars()).map(host)).expect("a tree"));
         let request = self.test.request();
         self.apply(Command::SetFabric { request, tree });

@@ -6,8 +6,8 @@ use super::backoff::PastBackoff;
 use super::tasks::{Allowed, Progress, Tasks};
 use super::workers::{Conditions, KnownWorker};
 use super::{Owner, Span, Subject};
-use crate::{ByGroup, fit, fits_empty, has_room};
 use crate::unit::domains::demands_domains;
+use crate::{ByGroup, fit, fits_empty, has_room};
 use muster_documents::{
     BlockerDoc, ExplainDoc, JobStateWord, PastDoc, PastHolderDoc, RunningDoc, TaskExplainDoc,
 };

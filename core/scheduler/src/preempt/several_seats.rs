@@ -146,7 +146,7 @@ impl Cycle {
             for domain in self.domains_by_cost(view, tree, seat, gang, &workers).into_iter().take(DOMAINS_MAX)
             {
                 let lacking = domain.rooms(segments_of(&gang.part)).count();
-let rooms = domain.segments.into_iter().flatten().collect();
+                let rooms = domain.segments.into_iter().flatten().collect();
                 if let Some(choice) = self.choose_rooms(view, tree, seat, request, rooms, lacking) {
                     return Some(choice);
                 }
@@ -201,7 +201,8 @@ let rooms = domain.segments.into_iter().flatten().collect();
         }
         let mut domains: Vec<Domain> = by_name.into_values().collect();
         domains.retain(|it| {
-            it.segments.iter().any(|rooms| !rooms.is_empty()) && it.segments.len() * size >= seat.common.ranks() as usize
+            it.segments.iter().any(|rooms| !rooms.is_empty())
+                && it.segments.len() * size >= seat.common.ranks() as usize
         });
         if size > 1 {
             for domain in &mut domains {

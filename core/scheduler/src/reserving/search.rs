@@ -5,8 +5,8 @@ use super::backfill::{End, Holding, end_of};
 use super::first_free::{Free, Start, first_free};
 use super::reservations::{Asker, Need, TaskReservation};
 use crate::exclusions::{Exclusions, KnownView};
-use crate::group::known::ReadyUnit;
 use crate::gang::kept::Purpose;
+use crate::group::known::ReadyUnit;
 use crate::plan::Cycle;
 use crate::preempt::several_seats::least;
 use crate::unit::packing::{Packing, UnitPacker, suits};
@@ -143,7 +143,7 @@ impl Cycle {
             if view
                 .workers
                 .get(&worker)
-                .is_none_or(|it| !suits(&mut self.facts, common, &need.ask, &excluded, it))
+                .is_none_or(|it| !suits(view, &mut self.facts, common, &need.ask, &excluded, it))
             {
                 continue;
             }

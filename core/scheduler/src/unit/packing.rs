@@ -39,6 +39,7 @@ impl View {
 
 /// Whether a worker could hold a seat of the task once other work has ended. `ask` is the task's request.
 pub(crate) fn suits(
+    view: &View,
     facts: &mut Facts,
     common: &TaskCommon,
     ask: &Ask,
@@ -48,7 +49,7 @@ pub(crate) fn suits(
     let worker = &known.worker;
     View::is_usable(known)
         && fits_empty(&ask.resources, &worker.spec)
-        && domain_of(common.gang.as_deref(), &worker.spec).is_some()
+        && domain_of(&view.fabric, common.gang.as_deref(), &worker.spec).is_some()
         && !excluded.forbids(worker.id)
         && facts.hold(ask, worker.id, &worker.spec)
 }
@@ -140,7 +141,7 @@ impl<'a> UnitPacker<'a> {
             let ask = Ask::of(part.common);
             let excluded = Exclusions::of_task(&known, facts, spec, part.common, now);
             let workers =
-                view.workers.iter().filter(|(_, it)| suits(facts, part.common, &ask, &excluded, it));
+                view.workers.iter().filter(|(_, it)| suits(view, facts, part.common, &ask, &excluded, it));
             SuitedPart { workers: workers.map(|(id, _)| *id).collect(), part, excluded }
         };
         let mut parts: Vec<SuitedPart<'a>> = parts.into_iter().map(suited).collect();

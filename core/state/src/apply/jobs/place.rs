@@ -85,10 +85,13 @@ impl Apply<'_> {
     fn obeys_fabric(&self, gang: &Gang, seats: &[Seat]) -> bool {
         let fabric = self.state.fabric();
         let spec = |seat: &Seat| self.state.workers.get(&seat.worker).map(|worker| &worker.spec);
-        let is_whole = |segment: &[Seat]| is_one_domain(segment.iter().map(|it| fabric.segment_domain(spec(it)?)));
+        let is_whole =
+            |segment: &[Seat]| is_one_domain(segment.iter().map(|it| fabric.segment_domain(spec(it)?)));
         let level = gang.require.as_deref().filter(|label| fabric.level_of_label(label).is_some());
         (gang.segment == 0 || seats.chunks(gang.segment as usize).all(is_whole))
-            && level.is_none_or(|label| is_one_domain(seats.iter().map(|it| fabric.label_value(spec(it)?, label))))
+            && level.is_none_or(|label| {
+                is_one_domain(seats.iter().map(|it| fabric.label_value(spec(it)?, label)))
+            })
     }
 
     /// Whether the seat fits on the worker in addition to its live attempts.
