@@ -1,6 +1,7 @@
 //! Why a replica is not placed, in one sentence and from the leader's view. `explain` gives the full answer
 //! from the state, but only while the job waits. Also whether other revisions have its room.
 
+use crate::unit::domains::largest_domain;
 use crate::view::{View, WorkerView};
 use crate::workers::facts::Facts;
 use crate::workers::feasible::{can_take, could_ever_fit};
@@ -33,11 +34,17 @@ impl View {
         if let Err(shortfall) = could_ever_fit(&ask.resources, workers.iter().map(|it| &it.worker.spec)) {
             return format!("it {}", shortfall.message);
         }
-        let free = workers.iter().filter(|it| can_take(&ask.resources, &it.worker.spec, &it.used)).count();
+        let with_room = workers.iter().filter(|it| can_take(&ask.resources, &it.worker.spec, &it.used));
+        let free = with_room.clone().count();
         let needed = common.gang.as_ref().map_or(1, |gang| gang.min as usize);
         let room = format!("{free} of {} suitable workers have room for it", workers.len());
         if free < needed {
             return format!("{room}, and it needs {needed}");
+        }
+        if largest_domain(&self.fabric, common.gang.as_deref(), with_room.map(|it| &it.worker.spec))
+            < needed as u64
+        {
+            return format!("{room}, but too few of them share the domains that `topology` demands");
         }
         format!("{room}, but a quota, a reservation, a circuit breaker or a port in use excludes them")
     }
@@ -70,13 +77,18 @@ impl View {
         }
         // 2. The workers with room, with and without them.
         let ask = Ask::of(common);
-        let (mut facts, mut with, mut without) = (Facts::default(), 0, 0);
+        let mut facts = Facts::default();
+        let mut with = Vec::new();
+        let mut without = Vec::new();
         for (worker, it) in self.workers.iter().filter(|(_, it)| Self::is_usable(it)) {
             let (machine, port) = (&it.worker.spec, ports.get(worker));
             if port != Some(&false) && facts.hold_of_kind(&ask, machine) {
-                with += usize::from(port.is_none() && can_take(&ask.resources, machine, &it.used));
-                without +=
-                    usize::from(can_take(&ask.resources, machine, freed.get(worker).unwrap_or(&it.used)));
+                if port.is_none() && can_take(&ask.resources, machine, &it.used) {
+                    with.push(machine);
+                }
+                if can_take(&ask.resources, machine, freed.get(worker).unwrap_or(&it.used)) {
+                    without.push(machine);
+                }
             }
         }
         // 3. With free workers, they can only be in the way by a limit of the queue.
@@ -85,9 +97,10 @@ impl View {
                 .specs
                 .above(&spec.queue)
                 .any(|(_, it)| !it.quota.is_empty() || !it.user_limits.is_empty());
-        let needed = common.gang.as_ref().map_or(1, |gang| gang.min as usize);
-        without >= needed
-            && (with < needed || (shares_queue && is_limited))
+        let needed = u64::from(common.ranks());
+        let gang = common.gang.as_deref();
+        largest_domain(&self.fabric, gang, without.into_iter()) >= needed
+            && (largest_domain(&self.fabric, gang, with.into_iter()) < needed || (shares_queue && is_limited))
             && self.specs.too_large(spec, |_| true).is_none()
     }
 }

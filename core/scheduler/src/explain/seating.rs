@@ -50,6 +50,8 @@ pub(crate) fn notes(state: &State, job: &Job, no: TaskNo) -> Vec<String> {
             let is_limited = tree.room(queue, &job.user, &InUse::asked(&common.resources, more), 1) == 0;
             let why = if is_limited {
                 "a quota or limit allows no more"
+            } else if common.gang.as_ref().is_some_and(|gang| gang.segment > 0) {
+                "no other suitable worker is free in the domains of its segments"
             } else {
                 "no other suitable worker is free"
             };
