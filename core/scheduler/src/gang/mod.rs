@@ -13,5 +13,6 @@ mod levels;
 #[cfg(test)]
 mod levels_test;
 pub(crate) mod placement;
+mod segment_spares;
 mod spares;
 pub(crate) mod topology;

@@ -143,7 +143,7 @@ impl Cycle {
             if view
                 .workers
                 .get(&worker)
-                .is_none_or(|it| !suits(&mut self.facts, common, &need.ask, &excluded, it))
+                .is_none_or(|it| !suits(view, &mut self.facts, common, &need.ask, &excluded, it))
             {
                 continue;
             }
