@@ -7,7 +7,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 muster="$PWD/target/release/muster"
 
-[ "$#" -gt 0 ] || set -- apply plan submit queue latency attach dashboard explain dispatch dag raft readopt rolling recover failover planned herd store share backlog gavel shockwave faults
+[ "$#" -gt 0 ] || set -- apply plan submit queue latency attach dashboard explain dispatch dag raft readopt rolling recover failover planned herd store share backlog gavel shockwave moves faults
 printf 'machine: %s, %s cores, Linux %s\n' "$(sed -n 's/^model name[^:]*: //p' /proc/cpuinfo | head -n 1)" "$(nproc)" "$(uname -r)"
 printf 'commit: %s, load before: %s\n' "$(git describe --always --dirty 2>/dev/null || echo unknown)" "$(cut -d' ' -f1-3 /proc/loadavg)"
 for name in "$@"; do
@@ -18,7 +18,7 @@ for name in "$@"; do
         # A p99 needs 200 samples. This takes about 15 minutes, half of them for etcd.
         failover) "$muster" bench failover --count 200 ;;
         planned) "$muster" bench failover --planned --count 200 ;;
-        gavel | shockwave | faults)
+        gavel | shockwave | moves | faults)
             if [ -z "${MUSTER_TRACES:-}" ]; then
                 echo "skipped: set MUSTER_TRACES to the directory with the published traces"
             elif [ "$name" = gavel ]; then

@@ -10,6 +10,8 @@ pub const REPLAY: &str =
     "Published traces of GPU tasks and spot instances, or the backup of a cluster with another policy";
 pub const GAVEL: &str = "Mean completion time of the jobs of Gavel on three GPU models, with time slices";
 pub const SHOCKWAVE: &str = "Completion time and fairness of the jobs of Shockwave, with time slices";
+pub const MOVES: &str =
+    "Waits of the tasks of Alibaba's trace on a nearly full cluster, with and without moves";
 pub const SHARE: &str = "Shares of three busy queues with weights, and the time to get a quota back";
 pub const BACKLOG: &str = "Duration of a scheduling cycle with a million waiting tasks in 1,000 queues";
 pub const FAULTS: &str = "Simulated effective time of a large training under published faults of GPU servers";

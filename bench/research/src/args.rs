@@ -1,7 +1,7 @@
 //! The command line: verbs, the options that they share with `muster bench`, and the dispatcher.
 
 use crate::failure::{Failure, USAGE};
-use crate::schedule::{backlog, gavel, share, shockwave};
+use crate::schedule::{backlog, gavel, moves, share, shockwave};
 use crate::{autoscale, decide, faults, replay_args, scale_in, search};
 use anyhow::{Result, ensure};
 use clap::error::ErrorKind;
@@ -49,6 +49,8 @@ enum Verb {
     Gavel(gavel::GavelArgs),
     #[command(about = research::SHOCKWAVE)]
     Shockwave(shockwave::ShockwaveArgs),
+    #[command(about = research::MOVES)]
+    Moves(moves::MovesArgs),
     #[command(about = research::SHARE)]
     Share(share::ShareArgs),
     #[command(about = research::BACKLOG)]
@@ -110,6 +112,11 @@ fn measure(Line { verb, options, connection }: Line) -> Result<Finished> {
         Verb::Shockwave(args) => {
             let mut measurement = Measurement::start("shockwave", &options)?;
             shockwave::run(&args, &mut measurement.recorder)?;
+            measurement.finish(&options)
+        }
+        Verb::Moves(args) => {
+            let mut measurement = Measurement::start("moves", &options)?;
+            moves::run(&args, options.seed, &mut measurement.recorder)?;
             measurement.finish(&options)
         }
         Verb::Share(args) => {

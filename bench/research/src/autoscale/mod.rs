@@ -14,7 +14,7 @@ mod kubernetes;
 mod market;
 mod muster;
 mod outcome;
-mod stream;
+pub mod stream;
 mod target;
 mod world;
 #[cfg(test)]

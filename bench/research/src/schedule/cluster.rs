@@ -12,6 +12,7 @@ use muster_model::jobs::spec_bytes::SpecBytes;
 use muster_model::queues::queue::QueueChange;
 use muster_model::reply::Reply;
 use muster_model::time::{Stamp, Tick, Wall};
+use muster_model::training::moves::{MoveStep, SaveWay};
 use muster_model::workers::worker::Incarnation;
 use muster_scheduler::{Plan, Policy, Preemption, View, plan};
 use muster_state::{Entry, State};
@@ -19,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Event {
+    Started(Token),
     Done(Token),
     Save(Token),
     Stopped(Token),
@@ -127,6 +129,12 @@ impl Cluster {
         held as f64 / (gpus as f64 * self.now as f64).max(1.0)
     }
 
+    /// The time for which all attempts have held GPUs until now, in milliseconds of one GPU.
+    pub fn granted_gpu_ms(&self) -> u64 {
+        let live = self.running.values().map(|run| (self.now - run.placed) * run.gpu_milli / 1_000);
+        self.records.iter().map(|record| record.held_gpu_ms).chain(live).sum()
+    }
+
     /// The plan of a cycle at this time. It is not applied.
     pub(super) fn plan(&mut self) -> Plan {
         plan(&mut self.view, Tick(self.now), &Policy::default())
@@ -147,7 +155,17 @@ impl Cluster {
         match event {
             Event::Arrival(job) => self.submit(job)?,
             Event::Done(token) if works(token) => self.end(token, Outcome::Exit(0), true),
-            Event::Save(token) if works(token) => self.save(token),
+            Event::Started(token) if works(token) => {
+                let run = self.running[&token].clone();
+                self.report(token, &run, &ReportKind::Running);
+            }
+            Event::Save(token) if works(token) => {
+                if let Saves::Every(ms) = self.jobs[self.running[&token].job].saves {
+                    self.events.insert((self.now + ms.max(1), Event::Save(token)));
+                }
+                self.save(token);
+                self.obey_stop(token);
+            }
             Event::TimedOut(token) if works(token) => {
                 self.records[self.running[&token].job].timed_out = true;
                 self.apply(&Command::Stop { tokens: vec![token], reason: StopReason::Timeout });
@@ -160,7 +178,7 @@ impl Cluster {
                 }
                 self.end(token, Outcome::Exit(EXIT_SAVED), false);
             }
-            Event::Done(_) | Event::Save(_) | Event::TimedOut(_) => {}
+            Event::Started(_) | Event::Done(_) | Event::Save(_) | Event::TimedOut(_) => {}
         }
         Ok(self.index > before)
     }
@@ -192,17 +210,49 @@ impl Cluster {
         for Preemption { at, tokens } in plan.preemptions {
             self.apply(&Command::Preempt { at, tokens: tokens.clone() });
             for token in tokens {
-                let stops = self.state.attempt(token).is_some_and(|attempt| attempt.stop.is_some());
-                if let Some(run) = self.running.get_mut(&token).filter(|run| stops && run.asked.is_none()) {
-                    run.asked = Some(self.now);
-                    self.records[run.job].preemptions += 1;
-                    self.events.insert((self.now + self.setup.stop_ms, Event::Stopped(token)));
-                    has_stopped = true;
-                }
+                has_stopped |= self.obey_stop(token);
             }
         }
+        let mut has_moved = false;
+        for step in plan.moves {
+            has_moved |= self.apply_move(step);
+        }
         // The end of an attempt at this time starts the next cycle.
-        Ok(has_placed && !(has_stopped && self.setup.stop_ms == 0))
+        Ok((has_placed || has_moved) && !(has_stopped && self.setup.stop_ms == 0))
+    }
+
+    /// Returns whether the state has accepted the step. A task that is asked for a save commits it at once.
+    fn apply_move(&mut self, step: MoveStep) -> bool {
+        let reply = self.apply(&Command::Move(Box::new(step.clone())));
+        if !matches!(reply, Reply::Changed { indices: 1.. }) {
+            return false;
+        }
+        if let MoveStep::Begin { moves, .. } = step {
+            for token in moves.iter().map(|planned| planned.token) {
+                let current = self.state.attempt(token).and_then(|attempt| attempt.current_move());
+                if current.is_some_and(|it| it.way == SaveWay::Asked) {
+                    self.save(token);
+                }
+                self.obey_stop(token);
+            }
+        }
+        true
+    }
+
+    /// The attempt stops working if the state asks for that. Returns whether that is new.
+    fn obey_stop(&mut self, token: Token) -> bool {
+        let Some(reason) = self.state.attempt(token).and_then(|attempt| attempt.stop) else { return false };
+        let Some(run) = self.running.get_mut(&token).filter(|run| run.asked.is_none()) else { return false };
+        run.asked = Some(self.now);
+        let record = &mut self.records[run.job];
+        if reason.is_move_at_save() {
+            record.moves += 1;
+            record.moving_gpu_ms += (self.setup.stop_ms + self.setup.restart_ms) * run.gpu_milli / 1_000;
+        } else {
+            record.preemptions += 1;
+        }
+        self.events.insert((self.now + self.setup.stop_ms, Event::Stopped(token)));
+        true
     }
 
     fn start(&mut self, token: Token) {
@@ -233,13 +283,18 @@ impl Cluster {
             Saves::AtStop(ms) if attempt.progress.resumed.is_none() => Some(ms),
             Saves::AtStop(_) | Saves::Never => None,
         };
+        let runs_from = if self.setup.is_start_known { since } else { self.now };
         if let Some(ms) = first_save {
-            self.events.insert((self.now + ms.max(1), Event::Save(token)));
+            self.events.insert((runs_from + ms.max(1), Event::Save(token)));
         }
         let workers = attempt.seats.iter().map(|seat| seat.worker).collect();
         let (at, placed) = (attempt.at, self.now);
         let run = Running { job: position, at, workers, gpu_milli, speed, placed, since, asked: None };
-        self.report(token, &run, &ReportKind::Running);
+        if runs_from > self.now {
+            self.events.insert((runs_from, Event::Started(token)));
+        } else {
+            self.report(token, &run, &ReportKind::Running);
+        }
         self.running.insert(token, run);
     }
 
@@ -249,9 +304,6 @@ impl Cluster {
         self.saved[run.job] += until.saturating_sub(run.since) as f64 * run.speed;
         run.since = run.since.max(until);
         let run = run.clone();
-        if let Saves::Every(ms) = self.jobs[run.job].saves {
-            self.events.insert((self.now + ms.max(1), Event::Save(token)));
-        }
         let saved = Saved {
             step: self.index,
             part: Part::default(),

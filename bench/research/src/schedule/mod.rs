@@ -2,11 +2,13 @@
 //!
 //! Code map: `workload` workers, queues, jobs and their results · `cluster` runs them with the
 //! state and the scheduler of the core · `gavel` and `shockwave` published traces with time slices,
-//! read by `table` · `share` weights and quotas of queues · `backlog` the length of a cycle.
+//! read by `table` · `share` weights and quotas of queues · `backlog` the length of a cycle ·
+//! `moves` a published trace with and without moves.
 
 pub mod backlog;
 pub mod cluster;
 pub mod gavel;
+pub mod moves;
 pub mod share;
 pub mod shockwave;
 mod table;

@@ -89,7 +89,7 @@ fn estimated(jobs: &[Job], sigma: f64, seed: u64) -> Vec<Job> {
 /// The values of [`FIGURES`]. The trace has no machines, so all GPUs are on one worker.
 fn replay(jobs: &[Job], order: QueueOrder, restart_ms: u64) -> Result<[f64; 4]> {
     let (workers, queues) = (vec![worker("all", "V100", GPUS)], sliced_queue(order, SLICE_MS));
-    let setup = Setup { workers, queues, start_ms: START_MS, restart_ms, stop_ms: 0 };
+    let setup = Setup { workers, queues, start_ms: START_MS, restart_ms, ..Setup::default() };
     let mut cluster = Cluster::new(setup, jobs.to_vec())?;
     cluster.run_until(|_, all| all.iter().all(|job| job.completion_ms.is_some()))?;
     let count = jobs.len() as f64;

@@ -7,7 +7,7 @@ use muster_model::workers::resources::{GpuAmount, GpuRequest};
 use muster_model::workers::worker::{Device, WorkerSpec};
 use std::collections::BTreeMap;
 
-const SIGUSR1: i32 = 10;
+pub const SIGUSR1: i32 = 10;
 
 /// A cluster without jobs.
 #[derive(Debug, Clone, Default)]
@@ -21,6 +21,8 @@ pub struct Setup {
     pub restart_ms: u64,
     /// Time from the request to stop to the end of an attempt, ms. It does not work in this time.
     pub stop_ms: u64,
+    /// Whether an attempt reports that it runs only when it works, so that the scheduler knows the time of a start.
+    pub is_start_known: bool,
 }
 
 /// When a job commits checkpoints.
@@ -110,8 +112,12 @@ pub struct Record {
     pub lost_gpu_ms: u64,
     /// Time for which it held GPUs, in milliseconds of one GPU.
     pub held_gpu_ms: u64,
-    /// Attempts that the scheduler stopped.
+    /// Attempts that the scheduler preempted.
     pub preemptions: u32,
+    /// Attempts that stopped for a move.
+    pub moves: u32,
+    /// Time of those stops and of the starts after them, in milliseconds of one GPU.
+    pub moving_gpu_ms: u64,
     /// Whether its time limit ended it.
     pub timed_out: bool,
 }

@@ -17,6 +17,8 @@ pub enum Verb {
     Gavel(Arguments),
     #[command(about = research::SHOCKWAVE)]
     Shockwave(Arguments),
+    #[command(about = research::MOVES)]
+    Moves(Arguments),
     #[command(about = research::SHARE)]
     Share(Arguments),
     #[command(about = research::BACKLOG)]
@@ -50,6 +52,7 @@ impl Verb {
             Self::ScaleIn(arguments) => ("scale-in", arguments),
             Self::Gavel(arguments) => ("gavel", arguments),
             Self::Shockwave(arguments) => ("shockwave", arguments),
+            Self::Moves(arguments) => ("moves", arguments),
             Self::Share(arguments) => ("share", arguments),
             Self::Backlog(arguments) => ("backlog", arguments),
             Self::Replay(arguments) => ("replay", arguments),
