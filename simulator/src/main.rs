@@ -90,6 +90,7 @@ struct Sums {
     violations: u64,
     virtual_ms: u64,
     attempts: u64,
+    moves: u64,
     faults: u64,
     commands: u64,
     calls: u64,
@@ -103,6 +104,7 @@ impl Sums {
         self.violations += outcome.violations.len() as u64;
         self.virtual_ms += outcome.stats.virtual_ms;
         self.attempts += outcome.stats.attempts;
+        self.moves += outcome.stats.moves;
         self.faults += outcome.stats.faults;
         self.commands += outcome.stats.commands;
         self.calls += outcome.stats.calls;
@@ -114,6 +116,7 @@ impl Sums {
         self.violations += other.violations;
         self.virtual_ms += other.virtual_ms;
         self.attempts += other.attempts;
+        self.moves += other.moves;
         self.faults += other.faults;
         self.commands += other.commands;
         self.calls += other.calls;
@@ -162,7 +165,7 @@ fn many(seeds: Range<u64>, options: &(impl Fn(u64) -> Options + Sync)) -> ExitCo
     let count = seeds.end.saturating_sub(seeds.start);
     let took = begun.elapsed().as_secs_f64();
     println!(
-        "seeds {count} ({}..{}) cluster-days {:.1} faults {} commands {} calls {} attempts {} violations {} in {} seeds; traces {:016x}; {took:.1} s, {:.1} ms a seed and core",
+        "seeds {count} ({}..{}) cluster-days {:.1} faults {} commands {} calls {} attempts {} moves {} violations {} in {} seeds; traces {:016x}; {took:.1} s, {:.1} ms a seed and core",
         seeds.start,
         seeds.end,
         sums.virtual_ms as f64 / 86_400_000.0,
@@ -170,6 +173,7 @@ fn many(seeds: Range<u64>, options: &(impl Fn(u64) -> Options + Sync)) -> ExitCo
         sums.commands,
         sums.calls,
         sums.attempts,
+        sums.moves,
         sums.violations,
         sums.failed,
         sums.traces,

@@ -151,6 +151,16 @@ impl Options {
         Self::more_hostile(Self::mixed(seed))
     }
 
+    /// Whether the run has queues that allow moves, and gangs that grow. The first seeds have neither, because tests
+    /// name them for what their runs reach.
+    #[must_use]
+    pub fn has_moves(&self) -> bool {
+        match self.plant {
+            Some(plant) => plant.invariant() == "I47",
+            None => self.mixed && self.seed >= 1_000 && Rng::new(self.seed, "with moves").chance(400),
+        }
+    }
+
     fn calm_and_mixed(seed: u64) -> Self {
         Self {
             mixed: true,
@@ -253,6 +263,10 @@ impl Options {
     /// Options for a hostile run of this seed with this planted bug.
     #[must_use]
     pub fn planted(seed: u64, plant: Plant) -> Self {
+        if plant.invariant() == "I47" {
+            // Urgent jobs would take the room that a second move needs.
+            return Self { plant: Some(plant), jobs: 0, ..Self::calm_and_mixed(seed) };
+        }
         if plant.does_harm() {
             return Self { plant: Some(plant), ..Self::calm_and_mixed(seed) };
         }

@@ -48,6 +48,8 @@ pub struct Stats {
     pub faults: u64,
     /// Orders to the providers of pools.
     pub orders: u64,
+    /// Attempts that have stopped to make room or to grow.
+    pub moves: u64,
 }
 
 /// Maximum number of collected violations: one bug is enough.

@@ -103,6 +103,12 @@ fn mixed_runs_reach_questions_and_evictions() {
 }
 
 #[test]
+fn moves_make_room_and_grow_gangs() {
+    let all = (1_000..).map(Options::mixed).filter(Options::has_moves);
+    assert_reached(["MovedForRoom", "MovedToGrow"], all.take(60));
+}
+
+#[test]
 fn repairs_reach_every_step() {
     let all = (0..).map(Options::new).filter(|options| options.repairs);
     let steps = ["RepairReset", "MovedForRepair", "RepairReboot", "RepairFinish", "RepairGiveUp"];

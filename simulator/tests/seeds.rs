@@ -62,6 +62,12 @@ fn repairs_under_faults_hold_every_property() {
 }
 
 #[test]
+fn moves_hold_every_property() {
+    let all = (1_000..).map(Options::mixed).filter(Options::has_moves);
+    hold_every_property(&all.take(scaled(6)).collect::<Vec<_>>());
+}
+
+#[test]
 fn mixed_seeds_hold_every_property() {
     hold_every_property(&(0..).take(scaled(10)).map(Options::mixed).collect::<Vec<_>>());
     hold_every_property(&(100..).take(scaled(4)).map(Options::hostile_and_mixed).collect::<Vec<_>>());

@@ -69,6 +69,7 @@ impl World {
                 | Cause::GroupEnded
                 | Cause::Saved
                 | Cause::Evicted(StopReason::Preemption(_) | StopReason::Group)
+                | Cause::Evicted(StopReason::MakeRoom | StopReason::Grow)
         );
         harm.promised.retain(|waiting, _| is_planned && waiting.job != at.job);
         harm.passes.retain(|(_, passing), _| *cause == Cause::Timeout || passing.job != at.job);

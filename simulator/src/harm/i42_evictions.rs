@@ -16,7 +16,7 @@ const STARTS_WITHIN_MS: u64 = 30_000;
 /// Time that an answer of a server can take to reach the log, ms.
 const ANSWER_MS: u64 = 10_000;
 /// Time after a new event within which a leader may decide without knowing it, ms.
-const UNKNOWN_MS: u64 = 1_000;
+pub(super) const UNKNOWN_MS: u64 = 1_000;
 
 pub(super) fn on_eviction(world: &mut World, eviction: &Eviction) {
     let at = eviction.at;
@@ -38,10 +38,13 @@ pub(super) fn on_eviction(world: &mut World, eviction: &Eviction) {
     }
 }
 
-/// Counts the time in which nothing stops any more, and no decision of the leader waits.
+/// Counts the time in which nothing moves or stops any more, and no decision of the leader waits.
 pub(super) fn check_promises(world: &mut World, m: usize) {
     let is_delayed = world.members.iter().any(|member| member.queue_free > world.now);
-    if is_delayed || world.members[m].state.live().any(Attempt::is_cut) {
+    if is_delayed
+        || world.oracle.harm.moves.is_any_saving()
+        || world.members[m].state.live().any(Attempt::is_cut)
+    {
         return;
     }
     let oracle = &mut world.oracle;

@@ -2,12 +2,14 @@
 //! deadlock of groups, after a wait.
 
 use super::i42_evictions::described;
-use super::teams::{Protection, QUOTA_GPUS, TEAMS};
+use super::teams::{MIN_RUN_MS, Protection, QUOTA_GPUS, TEAMS};
 use super::{Eviction, gpus_of_job, has_gpus};
 use crate::groups::starved_since;
 use crate::world::World;
 use muster_model::ids::JobId;
 use muster_model::jobs::attempt::Attempt;
+use muster_model::time::Tick;
+use muster_model::training::moves::Room;
 use muster_model::workers::repair::RepairPhase;
 
 /// How long a deadlock lasts before a group stops, ms.
@@ -40,6 +42,22 @@ pub(super) fn on_eviction(world: &mut World, eviction: &Eviction) {
             eviction.decided,
             shield.why,
         ));
+    }
+}
+
+/// A move needs the consent of the queue or the gang, and respects the minimum run time. Growth has no `room`.
+pub(super) fn on_move(world: &mut World, attempt: &Attempt, room: Option<&Room>, now: Tick) {
+    let is_allowed = if room.is_some() {
+        world.oracle.reference.spec(attempt.at.job).is_some_and(|spec| world.allows_moves(&spec.queue))
+    } else {
+        crate::invariants::i9_gangs::gang(world, attempt.at).is_some_and(|gang| gang.grow)
+    };
+    let ran_ms = attempt.started.map_or(0, |started| now.since(started.tick));
+    let mover = described(attempt);
+    if !is_allowed {
+        world.violate(format!("I43: {mover} moves for {room:?}, which its queue or gang does not allow"));
+    } else if ran_ms < MIN_RUN_MS {
+        world.violate(format!("I43: {mover} moves after {ran_ms} ms, within its minimum run time"));
     }
 }
 

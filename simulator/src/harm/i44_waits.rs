@@ -9,6 +9,7 @@ use super::workload::WIDE;
 use super::{gpus_of_index, has_gpus};
 use crate::world::World;
 use muster_model::ids::{IndexRef, JobId, TaskNo};
+use muster_model::jobs::attempt::Attempt;
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::jobs::placement::Seat;
 
@@ -61,6 +62,18 @@ pub(super) fn on_placed(world: &mut World, at: IndexRef, seats: &[Seat]) {
                  has got GPUs after more than {PASSES_MAX} timeouts, without a new event"
             ));
         }
+    }
+}
+
+/// No gang grows while another one waits for all workers, except onto the machines of a pool.
+pub(super) fn on_growth(world: &mut World, attempt: &Attempt, decided: u64) {
+    let harm = &world.oracle.harm;
+    let mut waiting = harm.wide.iter().filter(|(gang, _)| !harm.touched.contains(*gang));
+    let passed = waiting.find(|(_, since)| harm.calm.since.max(**since) + RESERVES_MS < decided);
+    if let Some((gang, since)) = passed.filter(|_| !world.options.cloud) {
+        let grower = described(attempt);
+        let what = format!("I44: job {gang} has waited for all workers since {since} ms, but {grower} grows");
+        world.violate(what);
     }
 }
 

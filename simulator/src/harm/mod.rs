@@ -10,6 +10,8 @@ mod calm;
 mod i42_evictions;
 mod i43_protection;
 mod i44_waits;
+mod i47_moves;
+mod moving_jobs;
 mod plants;
 mod teams;
 mod workload;
@@ -35,6 +37,7 @@ const WATCH_EVERY_MS: u64 = 250;
 #[derive(Default)]
 pub(crate) struct HarmRecords {
     calm: calm::CalmPeriod,
+    moves: i47_moves::MoveRecords,
     /// When a leader has first decided to preempt each attempt.
     decided: BTreeMap<Token, u64>,
     /// The jobs that a user has changed.
@@ -65,7 +68,7 @@ pub(crate) struct HarmRecords {
     passes: BTreeMap<(JobId, IndexRef), u32>,
 }
 
-/// The attempts that one command has asked to stop for a waiting index.
+/// The attempts that one command has asked to stop or to move for a waiting index.
 struct Eviction {
     at: IndexRef,
     victims: Vec<Attempt>,
@@ -73,7 +76,8 @@ struct Eviction {
     peers: Vec<Attempt>,
     /// When the leader has decided it. The log can be many seconds later.
     decided: u64,
-    /// Whether the log has refused none of the victims that the leader has chosen.
+    /// Whether the log has refused none of the victims that the leader has chosen. For moves, whether the leader
+    /// knew all jobs.
     is_complete: bool,
 }
 
@@ -89,10 +93,10 @@ pub(crate) fn changed_job(command: &Command) -> Option<JobId> {
     }
 }
 
-/// The GPUs of one index of the task.
+/// The GPUs of one index of the task, at its largest size.
 fn gpus_of_index(spec: &JobSpec, no: TaskNo) -> u32 {
     let common = spec.common(&spec.tasks[no.0 as usize]);
-    common.resources.gpu_count() * common.ranks()
+    common.resources.gpu_count() * common.gang.as_ref().map_or(1, |gang| gang.max)
 }
 
 /// The GPUs of all indices of the job. A job of a mixed run is one task or one group.
@@ -113,6 +117,9 @@ impl World {
     /// A leader has decided on these commands.
     pub(crate) fn note_decisions(&mut self, commands: &[Command]) {
         for command in commands {
+            if let Command::Move(step) = command {
+                self.oracle.harm.moves.note_decision(step, self.now);
+            }
             let Command::Preempt { tokens, .. } = command else { continue };
             for token in tokens {
                 self.oracle.harm.decided.entry(*token).or_insert(self.now);
@@ -139,6 +146,7 @@ impl World {
             i42_evictions::on_eviction(self, &eviction);
             i43_protection::on_eviction(self, &eviction);
         }
+        i47_moves::on_applied(self, m, command, applied);
         let live: BTreeSet<JobId> = self.oracle.live.values().map(|(at, _)| at.job).collect();
         self.oracle.harm.begun.retain(|job| live.contains(job));
         self.oracle.harm.outages.retain(|job, _| live.contains(job));

@@ -12,7 +12,7 @@ use muster_model::queues::queue::{ALL_QUEUES, Counted, QueueChange, QueueSetting
 pub(super) const TEAMS: [&str; 2] = ["day", "night"];
 /// Half of the cluster.
 pub(super) const QUOTA_GPUS: u32 = 4;
-const MIN_RUN_MS: u64 = 3_000;
+pub(super) const MIN_RUN_MS: u64 = 3_000;
 
 /// The work that a queue keeps from preemption.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,6 +35,13 @@ impl World {
     /// Both teams have a quota, or neither.
     pub(super) fn has_quota(&self, queue: &str) -> bool {
         TEAMS.contains(&queue) && Rng::new(self.options.seed, "quotas").chance(400)
+    }
+
+    /// Whether tasks of the queue move to make room. That is independent of its protection.
+    pub(super) fn allows_moves(&self, queue: &str) -> bool {
+        self.options.has_moves()
+            && TEAMS.contains(&queue)
+            && Rng::new(self.options.seed, &format!("moves of {queue}")).chance(800)
     }
 
     /// The settings, until the log has them. They share the entry of a call, so no job runs without them.
@@ -64,6 +71,9 @@ impl World {
         let mut settings = vec![preemption, QueueSetting::MinRun(Some(MIN_RUN_MS))];
         if self.has_quota(queue) {
             settings.push(QueueSetting::Nominal(Counted::Gpus, Some(u64::from(QUOTA_GPUS) * 1_000)));
+        }
+        if self.allows_moves(queue) {
+            settings.push(QueueSetting::Moves(Some(true)));
         }
         settings
     }

@@ -1,6 +1,7 @@
 //! The cluster and the jobs of a mixed run: two racks of two machines, and more work than they have GPUs. The name
 //! of a task says how its processes behave.
 
+use super::moving_jobs;
 use super::teams::TEAMS;
 use crate::event::Event;
 use crate::groups::workload::{HUB, add_task, empty_job, gang_of_two, plain, rival_job};
@@ -31,7 +32,7 @@ const LIMIT_MS: u64 = 5_000;
 /// The attempt of a task with a time limit that is the first to finish in time.
 const LAST_TIMED_ATTEMPT: u32 = 14;
 
-const LONG: &str = "long";
+pub(super) const LONG: &str = "long";
 const SHORT: &str = "short";
 const TRAINER: &str = "trainer";
 const TIMED: &str = "timed";
@@ -47,7 +48,9 @@ impl World {
         let mut rng = Rng::new(self.options.seed, "mixed");
         let span = self.options.safety_ms;
         // 1. Work with a low priority fills the cluster.
-        for _ in 0..rng.range(2, 4) {
+        let is_filled = self.plan_moving_jobs();
+        let fillers = if is_filled { 0 } else { rng.range(2, 4) };
+        for _ in 0..fillers {
             let job = match rng.below(5) {
                 0 | 1 => array_job(&mut rng),
                 2 | 3 => training_job(&mut rng),
@@ -94,7 +97,9 @@ impl World {
             TIMED if order.number < LAST_TIMED_ATTEMPT => Fate { run_ms: 10 * LIMIT_MS, ..fate },
             TIMED => Fate { run_ms: LIMIT_MS / 5, ..fate },
             CRASHER => Fate { run_ms: 1_000, outcome: Outcome::Exit(1), ..fate },
-            _ => fate,
+            name => {
+                Fate { run_ms: moving_jobs::run_ms(name, order, fate.run_ms).unwrap_or(fate.run_ms), ..fate }
+            }
         }
     }
 
@@ -132,7 +137,7 @@ impl World {
         }
     }
 
-    fn plan_for_team(&mut self, rng: &mut Rng, delay: u64, job: JobSpec, least_priority: u8) {
+    pub(super) fn plan_for_team(&mut self, rng: &mut Rng, delay: u64, job: JobSpec, least_priority: u8) {
         let queue = rng.pick(&TEAMS).to_owned();
         let priority = least_priority + rng.below(30) as u8;
         self.plan_group(rng, delay, JobSpec { queue, priority, ..job });
@@ -149,7 +154,7 @@ impl World {
     }
 }
 
-fn with_gpus(count: u32) -> TaskCommon {
+pub(super) fn with_gpus(count: u32) -> TaskCommon {
     let mut common = plain(SMALL_CPU_MILLI);
     common.resources.gpus =
         (count > 0).then(|| GpuRequest { amount: GpuAmount::Whole(count), ..GpuRequest::default() });
@@ -163,7 +168,7 @@ fn in_one_rack(gpus: u32) -> TaskCommon {
 }
 
 /// Whether it really saves is a habit of the task.
-fn with_checkpoint(common: TaskCommon) -> TaskCommon {
+pub(super) fn with_checkpoint(common: TaskCommon) -> TaskCommon {
     TaskCommon {
         checkpoint: Some(Box::new(CheckpointSpec { keep: 2, ..CheckpointSpec::default() })),
         ..common

@@ -26,6 +26,12 @@ pub struct Folders {
 }
 
 impl Folders {
+    /// Whether this committed save shows that its attempt has ignored the checkpoint that it got.
+    pub(crate) fn goes_back(&self, token: Token, step: u64) -> bool {
+        let names = self.names.get(&(token, step)).zip(self.resumed.get(&token));
+        self.offered.get(&token) != Some(&step) && names.is_some_and(|(name, before)| name < before)
+    }
+
     fn name(&self, checkpoint: &Checkpoint) -> Option<u64> {
         self.names.get(&(checkpoint.token, checkpoint.step)).copied()
     }

@@ -1,6 +1,7 @@
 //! How a program saves its checkpoints, and its saves in progress.
 
 use crate::cloud::savings;
+use crate::mutations::Plant;
 use crate::options::Options;
 use crate::rng::{Rng, mix};
 use crate::store::Place;
@@ -23,10 +24,10 @@ impl Habit {
     /// The habit of this task. `None` if it saves nothing.
     pub(crate) fn of(options: &Options, job: JobId, task: TaskNo) -> Option<Self> {
         let mut rng = Rng::new(options.seed ^ mix(job.0 << 20 | u64::from(task.0)), "savers");
-        let saves = rng.chance(500);
+        let saves = rng.chance(if options.has_moves() { 850 } else { 500 });
         let habit = Self {
             single: rng.chance(300),
-            forgetful: rng.chance(150),
+            forgetful: rng.chance(150) || options.plant == Some(Plant::MovesForgetful),
             // The tasks of a mixed run are long, and each save costs a log entry.
             every_ms: if options.mixed { 4_000 } else { rng.pick(&[150, 500, 2_000]) },
             upload_ms: rng.pick(&[4, 60, 400]),

@@ -183,7 +183,7 @@ impl World {
         self.saver_begins(w, token);
     }
 
-    /// A stop requests a checkpoint first.
+    /// A stop or a move requests a checkpoint first.
     pub(crate) fn save_before_end(&mut self, w: usize, token: Token) {
         let boot = self.machines[w].boot;
         self.at(1, Event::SaveDue { worker: w, boot, token });

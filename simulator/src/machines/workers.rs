@@ -268,8 +268,8 @@ impl World {
                     self.send_up(session, Up::Preemption(notice));
                 }
             }
-            // The workload sends no signals.
-            Action::Signal { .. } => {}
+            // Only a move sends a signal, which asks for a save.
+            Action::Signal { token, .. } => self.save_before_end(w, token),
             // Without an answer, a drain takes its whole time.
             Action::Drain { .. } => {}
             Action::Probe { uuids } => {

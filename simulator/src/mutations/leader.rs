@@ -96,6 +96,10 @@ impl World {
                 }
                 Input::Reports { session, reports }
             }
+            Input::Delta(mut delta) => {
+                self.plant_in_movers(&mut delta);
+                Input::Delta(delta)
+            }
             Input::Gateway(mut report) => {
                 self.plant_in_load(&mut report);
                 Input::Gateway(report)

@@ -13,6 +13,7 @@ mod checkpoint;
 mod definitions;
 mod hunt;
 mod leader;
+mod moves;
 mod scale;
 mod seating;
 mod services;
@@ -134,6 +135,10 @@ pub enum Plant {
     KeepsStarved,
     ReplacesAll,
     RestartsAll,
+    MovesUnsaved,
+    ChargesMoves,
+    ForgetsPause,
+    MovesForgetful,
     PreemptsInOutage,
     EmptiesRacks,
     JudgesOneIndex,
@@ -389,6 +394,10 @@ const TABLE: &[(Plant, &str, &str, &str)] = &[
     (Plant::KeepsStarved, "keeps-starved", "I40", "the leader does not learn that a group only waits"),
     (Plant::ReplacesAll, "replaces-all", "I41", "each index of a group restarts alone"),
     (Plant::RestartsAll, "restarts-all", "I41", "the failure of a replica restarts its group"),
+    (Plant::MovesUnsaved, "moves-unsaved", "I47", "a move assumes that each task saves on SIGTERM"),
+    (Plant::ChargesMoves, "charges-moves", "I47", "the stop for a move is charged as a failure"),
+    (Plant::ForgetsPause, "forgets-pause", "I47", "leader and state forget when a task has last moved"),
+    (Plant::MovesForgetful, "moves-forgetful", "I47", "leader and state forget that a task has started over"),
     (
         Plant::PreemptsInOutage,
         "preempts-in-outage",
@@ -439,7 +448,7 @@ impl Plant {
     /// Whether the bug needs a mixed run.
     #[must_use]
     pub fn does_harm(self) -> bool {
-        ["I42", "I43", "I44", "I45"].contains(&self.invariant())
+        ["I42", "I43", "I44", "I45", "I47"].contains(&self.invariant())
     }
 
     /// The description of the bug.

@@ -145,6 +145,7 @@ impl World {
     /// Changes this member's state before it applies the command.
     pub(crate) fn plant_before_apply(&mut self, m: usize, entry: Entry<'_>) {
         self.plant_in_ledgers(m, entry.command);
+        self.plant_in_moves(m, entry.command);
         match entry.command {
             Command::Reports { reports, .. } if self.planted.is(Plant::EndsTwice) => {
                 for report in reports.iter().filter(|r| matches!(r.kind, ReportKind::Ended { .. })) {
