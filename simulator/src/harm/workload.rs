@@ -71,6 +71,7 @@ impl World {
             let delay = rng.range(span / 8, span * 3 / 4);
             self.plan_for_team(&mut rng, delay, job, 50);
         }
+        self.plan_segments();
         if rng.chance(350) {
             self.plan_reserved_gang(&mut rng);
         }
@@ -122,9 +123,10 @@ impl World {
         }
     }
 
-    /// Whether no pool can hold the gang: their machines have no rack, and are fewer than the fixed ones.
+    /// Whether no pool can hold the gang: their machines have no rack or leaf, and are fewer than the fixed ones.
     pub(crate) fn needs_fixed_machines(&self, gang: &Gang) -> bool {
-        self.options.mixed && (gang.require.is_some() || gang.min as usize >= self.options.workers)
+        self.options.mixed
+            && (gang.require.is_some() || gang.segment > 0 || gang.min as usize >= self.options.workers)
     }
 
     fn build_racks(&mut self) {
@@ -175,7 +177,7 @@ pub(super) fn with_checkpoint(common: TaskCommon) -> TaskCommon {
     }
 }
 
-fn single_job(name: &str, common: TaskCommon) -> JobSpec {
+pub(super) fn single_job(name: &str, common: TaskCommon) -> JobSpec {
     let mut job = empty_job(name.to_owned(), 0);
     add_task(&mut job, SHORT, common, 1, None);
     job

@@ -98,7 +98,7 @@ pub struct Explanation {
     /// ready.
     pub position: Option<u64>,
     /// Number of workers that could take an index now, and number of all workers. With `topology.require`, only
-    /// those of the best domain count.
+    /// those of the best domain count, and with `topology.segment` those in whole segments.
     pub fitting: u64,
     pub workers: u64,
     pub smallest_change: Option<String>,
@@ -353,7 +353,8 @@ fn of_cluster(
             }
         }
     }
-    let fitting = largest_domain(common.gang.as_deref(), open.iter().map(|worker| &worker.spec));
+    let fitting =
+        largest_domain(state.fabric(), common.gang.as_deref(), open.iter().map(|worker| &worker.spec));
     // If an existing worker can take the task later, the task does not wait for a machine that is not
     // ordered.
     let may_end = found.keys().any(Obstacle::may_end);
