@@ -74,7 +74,7 @@ pub(super) fn on_applied(world: &mut World, m: usize, command: &Command, applied
     let stopping: Vec<Attempt> =
         world.members[m].state.live().filter(|it| it.stop.is_some() || it.is_cut()).cloned().collect();
     for attempt in stopping.iter().filter(|it| it.stop.is_some_and(StopReason::is_move_at_save)) {
-        if world.oracle.harm.moves.moved.insert(attempt.token) {
+        if world.oracle.harm.moves.moved.insert(attempt.token) && !ends_rank(command, attempt.token) {
             let has_committed = commits(command, applied, attempt.token) && is_complete(world, m, attempt);
             on_stopped(world, m, attempt, has_committed);
         }
@@ -89,6 +89,12 @@ fn reports_of(command: &Command) -> &[Report] {
         Command::Reports { reports, .. } => reports,
         _ => &[],
     }
+}
+
+/// A rank may answer the request to save with its end. Then the program has stopped the gang, not the move.
+fn ends_rank(command: &Command, token: Token) -> bool {
+    let is_alive = |it: &Report| matches!(it.kind, ReportKind::Running | ReportKind::Saved(_));
+    reports_of(command).iter().any(|it| it.token == token && !is_alive(it))
 }
 
 /// Whether the command commits a save of the attempt, or a revision of one.

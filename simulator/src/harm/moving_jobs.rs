@@ -3,9 +3,10 @@
 use super::workload::{GPUS, LONG, with_checkpoint, with_gpus};
 use crate::groups::workload::{add_task, empty_job, gang_of_two};
 use crate::mutations::Plant;
-use crate::rng::Rng;
+use crate::rng::{Rng, mix};
 use crate::world::World;
 use muster_agent::StartOrder;
+use muster_model::ids::IndexRef;
 use muster_model::jobs::gang::Gang;
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
 
@@ -60,6 +61,13 @@ impl World {
             self.plan_for_team(&mut rng, 3_000, job_of(GROWING, common, 1), 10);
         }
         self.options.plant.is_some() || rng.chance(700)
+    }
+
+    /// Whether the program handles the signal of a stop: it saves, and exits in order. Half of those that move do.
+    pub(crate) fn exits_at_stop(&self, at: IndexRef) -> bool {
+        let task = self.oracle.reference.spec(at.job).and_then(|spec| spec.task(at.task));
+        task.is_some_and(|task| matches!(&*task.name, SCATTERED | GROWING))
+            && Rng::new(self.options.seed ^ mix(at.job.0), "handlers").chance(500)
     }
 
     /// A task with checkpoints. Some can be asked for a save, and some have a folder, which shows if they start over.

@@ -13,7 +13,7 @@ use crate::world::World;
 use crate::{invariants, oracle};
 use muster_agent::StartOrder;
 use muster_model::ids::Token;
-use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::attempt::{EXIT_SAVED, Outcome};
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::workers::lease::{KILL_BEFORE_MS, TERM_BEFORE_MS};
 
@@ -136,6 +136,9 @@ impl World {
         let Some(process) = machine.processes.get(&token).filter(|p| p.ended.is_none()) else { return };
         let outcome = match (killed, process.fenced) {
             (true, true) => Outcome::Fenced,
+            (true, false) if process.stopping && process.obeys && self.exits_at_stop(process.at) => {
+                Outcome::Exit(EXIT_SAVED)
+            }
             (true, false) => Outcome::Signal(if process.stopping && process.obeys { 15 } else { 9 }),
             (false, _) => process.outcome.clone(),
         };

@@ -142,7 +142,7 @@ impl Load {
     fn draw(timed: &[Timed], args: &MovesArgs, seed: u64) -> Result<Self> {
         let mut chance = Chance(seed);
         let mut jobs = Vec::new();
-        let mut gpu_ms = 0;
+        let mut gpu_ms: u64 = 0;
         for part in [Part::Tuning, Part::Reported].repeat(STREAMS) {
             let stream = Stream::draw(timed, part, args.days, chance.below(usize::MAX) as u64, |_| true);
             for task in &stream.jobs {
