@@ -1,0 +1,120 @@
+//! Which moves a unit waits for, or why there are none. The reason is that of a plan.
+
+use super::reserved::{Reserved, is_peer};
+use super::{Blocker, NAMED_MAX};
+use crate::moves::known::NoMoves;
+use muster_model::ids::{IndexRef, JobId, TaskNo, WorkerId};
+use muster_model::jobs::placement::Seat;
+use muster_model::queues::InUse;
+use muster_model::time::Tick;
+use muster_model::training::mobility::MoveObstacle;
+use muster_model::training::moves::{Move, SaveWay};
+use muster_state::{Job, State};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum number of moves in a reason, and of workers for each end of a move.
+const LISTED_MAX: usize = 4;
+
+fn is_of_unit(job: &Job, no: TaskNo, at: IndexRef) -> bool {
+    (at.job == job.id && at.task == no) || is_peer(&job.spec, job.id, no, at)
+}
+
+/// The moves that make room for the task or its group.
+pub(super) fn awaited(state: &State, job: &Job, no: TaskNo, sees: &dyn Fn(&Job) -> bool) -> Option<Blocker> {
+    if !state.queue_settings().specs().has_moves() {
+        return None;
+    }
+    let is_awaited = |it: &Move| it.room.as_ref().is_some_and(|room| is_of_unit(job, no, room.at));
+    let moves: Vec<(IndexRef, &Move)> = state.live_moves().filter(|(_, it)| is_awaited(it)).collect();
+    let count = match moves.len() {
+        0 => return None,
+        1 => "1 move that makes".to_owned(),
+        count => format!("{count} moves that make"),
+    };
+    let mut parts: Vec<String> = moves.iter().take(LISTED_MAX).filter_map(|(_, it)| describe(state, it, sees)).collect();
+    parts.extend((moves.len() > LISTED_MAX).then(|| "…".to_owned()));
+    let holders: BTreeSet<JobId> =
+        moves.iter().map(|(at, _)| at.job).filter(|id| state.job(*id).is_some_and(sees)).collect();
+    let reason = format!("it waits for {count} room: {}", parts.join("; "));
+    Some(Blocker { holders: holders.into_iter().take(NAMED_MAX).collect(), ..Blocker::new(reason, 0) })
+}
+
+fn describe(state: &State, current: &Move, sees: &dyn Fn(&Job) -> bool) -> Option<String> {
+    let attempt = state.attempt(current.token)?;
+    let job = state.job(attempt.at.job)?;
+    let who = if sees(job) {
+        format!("{}.{}", job.id, job.spec.task(attempt.at.task)?.name)
+    } else {
+        "a task of another namespace".to_owned()
+    };
+    let names = |seats: &[Seat]| {
+        let workers = seats.iter().take(LISTED_MAX).filter_map(|seat| state.worker(seat.worker));
+        let mut names: Vec<&str> = workers.map(|worker| worker.spec.name.as_str()).collect();
+        names.extend((seats.len() > LISTED_MAX).then_some("…"));
+        names.join(", ")
+    };
+    let when = match current.way {
+        _ if attempt.stop.is_some() => "when it has stopped",
+        SaveWay::Awaited => "after its next save",
+        SaveWay::Asked | SaveWay::OnStop => "when it has saved",
+    };
+    Some(format!("{who} moves from {} to {} {when}", names(&attempt.seats), names(&current.target)))
+}
+
+/// The workers on which moves keep seats from the tasks of this job, each with the reason.
+pub(super) fn kept_workers(state: &State, asker: &Job) -> BTreeMap<WorkerId, String> {
+    let mut kept = BTreeMap::new();
+    if !state.queue_settings().specs().has_moves() {
+        return kept;
+    }
+    for (_, current) in state.live_moves() {
+        let Some(room) = &current.room else { continue };
+        kept.extend(current.target.iter().map(|seat| (seat.worker, "kept for a task that moves there".to_owned())));
+        if room.at.job != asker.id {
+            kept.extend(room.workers.iter().map(|id| (*id, "kept for a task for which others move".to_owned())));
+        }
+    }
+    kept
+}
+
+/// Why no task moves for a unit that only lacks room, and asks for this much.
+pub(super) fn note(reserved: &Reserved<'_>, job: &Job, no: TaskNo, asked: &InUse) -> Option<String> {
+    let state = reserved.state;
+    let is_scattered = || {
+        let workers = state.workers().filter(|worker| worker.takes_work());
+        let free: u64 = workers.map(|it| InUse::free(&it.spec, state.used(it.id)).gpu_milli).sum();
+        (1..=free).contains(&asked.gpu_milli)
+    };
+    let why = if state.queue_settings().specs().has_moves() {
+        let verdict = reserved.room_verdicts().iter().find(|(at, _)| is_of_unit(job, no, **at));
+        match verdict.map(|(_, verdict)| *verdict) {
+            Some(Ok(_)) => return Some("moves of running tasks are about to make room for it".to_owned()),
+            Some(Err(why)) => why,
+            None if !is_scattered() => return None,
+            None if reserved.room_verdicts().is_empty() && state.live_moves().next().is_none() => return None,
+            None => NoMoves::Withheld,
+        }
+    } else if asked.gpu_milli > 1_000 && state.live().any(|it| !state.checkpoints(it.at).is_empty()) && is_scattered() {
+        NoMoves::Obstacle(MoveObstacle::NotAllowed)
+    } else {
+        return None;
+    };
+    Some(format!("no task moves to make room: {}", reason(why, reserved.now)))
+}
+
+fn reason(why: NoMoves, now: Tick) -> String {
+    match why {
+        NoMoves::TooFewFree => "the free resources of all workers together are too few".to_owned(),
+        NoMoves::NoTarget => "no other worker has a suitable place for the tasks in the way".to_owned(),
+        NoMoves::Withheld => "other waiting tasks come first, or no move would free enough".to_owned(),
+        NoMoves::NotSooner => "running tasks end soon, so it would not start clearly sooner".to_owned(),
+        NoMoves::TooLarge => "none of the cheapest choices has a new place for each task".to_owned(),
+        NoMoves::Obstacle(obstacle @ MoveObstacle::NotAllowed) => {
+            format!("{}; an operator allows them with `muster queue set NAME --moves on`", obstacle.text())
+        }
+        NoMoves::Obstacle(obstacle) => match obstacle.ends() {
+            Some(until) => format!("{}; it can move in {} s", obstacle.text(), until.since(now).div_ceil(1_000)),
+            None => obstacle.text().to_owned(),
+        },
+    }
+}
