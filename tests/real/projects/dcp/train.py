@@ -1,6 +1,7 @@
 """Updates a sharded tensor, and saves it with torch.distributed.checkpoint. Any number of ranks can load it."""
 
 import pathlib
+import sys
 
 import torch
 import torch.distributed as dist
@@ -8,12 +9,13 @@ import torch.distributed.checkpoint as dcp
 from torch.distributed.device_mesh import init_device_mesh
 from torch.distributed.tensor import Shard, distribute_tensor
 
+steps = int(sys.argv[1]) if sys.argv[1:] else 100
 dist.init_process_group("gloo")
 mesh = init_device_mesh("cpu", (dist.get_world_size(),))
 state = {"weights": distribute_tensor(torch.arange(12.0), mesh, [Shard(0)]), "step": torch.tensor(0)}
 if saves := sorted(pathlib.Path("out").glob("step-*")):
     dcp.load(state, checkpoint_id=saves[-1])
-while state["step"] < 100:
+while state["step"] < steps:
     if dist.get_rank() == 0:
         print(f"step {int(state['step'])}")
     dist.barrier()  # as the exchange of gradients

@@ -1,0 +1,45 @@
+//! Explains why a running gang with `elastic.grow` has not all its workers.
+
+use super::reserved::Reserved;
+use crate::elastic::known::{GrowthVerdict, next_size};
+use muster_model::ids::TaskNo;
+use muster_model::jobs::attempt::Attempt;
+use muster_model::time::Tick;
+use muster_model::training::moves::MovePurpose;
+use muster_state::Job;
+
+/// The note on this index, or on the first one that could be larger.
+pub(super) fn note(reserved: &Reserved<'_>, job: &Job, no: TaskNo, index: Option<u32>) -> Option<String> {
+    let common = Some(job.common(no)).filter(|common| common.grows())?;
+    let mut asked = reserved.state.live_of_task(job.id, no).filter(|it| index.is_none_or(|index| index == it.at.index));
+    let (attempt, next) = asked.find_map(|it| Some((it, next_size(common, it.seats.len())?)))?;
+    Some(text(verdict(reserved, attempt), attempt.seats.len(), next, reserved.now))
+}
+
+/// `None` if only a plan could tell, and the cluster is too large for one.
+fn verdict(reserved: &Reserved<'_>, attempt: &Attempt) -> Option<GrowthVerdict> {
+    if let Some(current) = attempt.current_move().filter(|it| it.purpose() == MovePurpose::Grow) {
+        return Some(GrowthVerdict::Grows { size: current.target.len() });
+    }
+    match reserved.state.mover(attempt.token)?.obstacle(MovePurpose::Grow, reserved.now) {
+        Some(obstacle) => Some(GrowthVerdict::Immobile(obstacle)),
+        None => reserved.growth_verdict(attempt.token),
+    }
+}
+
+fn text(verdict: Option<GrowthVerdict>, ranks: usize, next: usize, now: Tick) -> String {
+    let why = match verdict {
+        Some(GrowthVerdict::Grows { size } | GrowthVerdict::Settling { size, .. }) => {
+            return format!("the gang grows from {ranks} to {size} workers when it has saved");
+        }
+        Some(GrowthVerdict::Immobile(obstacle)) => obstacle.text(),
+        Some(GrowthVerdict::Quota) => "a quota or limit allows no more",
+        Some(GrowthVerdict::NoWorkers) => "too few suitable workers are free",
+        Some(GrowthVerdict::Needed) => "a waiting task needs the workers or the quota",
+        Some(GrowthVerdict::TooYoung(_)) => "it has not run long enough to be worth a restart",
+        Some(GrowthVerdict::NearTimeLimit) => "a restart would cost more than it gains before the time limit",
+        None => "it needs free workers, quota, and enough run time to be worth a restart",
+    };
+    let left = verdict.and_then(GrowthVerdict::ends).map(|at| format!(" ({} s left)", at.since(now).div_ceil(1_000)));
+    format!("the gang does not grow from {ranks} to {next} workers: {}{}", why.replace("a task", "the task"), left.unwrap_or_default())
+}
