@@ -6,7 +6,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 MAKEFLAGS += --no-print-directory
 
-SUITES := $(addprefix test-,upgrade full counts wheel packages gpu real resume faults faults-repeated torchft tune loop docs clients serving slurm ui ansible machines aws-guide machine-files)
+SUITES := $(addprefix test-,upgrade full counts wheel packages gpu real resume growth faults faults-repeated torchft tune loop docs clients serving slurm ui ansible machines aws-guide machine-files)
 .PHONY: help setup build wheel package profile demo quick test test-system test-all $(SUITES) sim sim-plants model fuzz chaos soak check check-macos fix bench bench-pairs bench-pipelines bench-saves bench-serving docs clean
 
 help: ## list the targets
@@ -78,6 +78,9 @@ test-real: setup ## run torchrun, Ray, Jupyter and others as jobs; installs 6 GB
 
 test-resume: setup ## interrupt eleven programs with checkpoint.dir; needs GROMACS and LAMMPS, and installs 6 GB once
 	@scripts/suites/test-real.sh resume
+
+test-growth: setup ## let a training with torchrun grow from 2 to 4 workers and shrink to 3; installs 6 GB once
+	@scripts/suites/test-real.sh growth
 
 test-faults: setup ## cause seven faults in the Trainer, Lightning, FSDP2 and JAX; FRAMEWORKS, FAULTS and SEED select
 	@scripts/suites/test-real.sh faults

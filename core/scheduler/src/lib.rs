@@ -11,6 +11,7 @@
 //! | Which workers does it keep away from, and why? | `exclusions` |
 //! | Which worker suits it, and which is best? | `workers`, `replicas` |
 //! | Which workers can hold all that starts together? | `unit`, `gang` |
+//! | When does a gang grow or shrink? | `elastic` |
 //! | When does a group start or restart? | `group` |
 //! | Which attempts stop for it? | `preempt`, `victims` |
 //! | How does it keep their resources? | `preempt` |
@@ -27,6 +28,7 @@ mod batch;
 mod budget_test;
 pub mod cost_forecast;
 mod deadlines;
+mod elastic;
 mod exclusions;
 pub mod explain;
 pub mod forecast;

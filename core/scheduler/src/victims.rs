@@ -34,6 +34,8 @@ pub(crate) struct Victim {
     pub group: Option<Box<VictimGroup>>,
     /// A task with a deadline preempts no others.
     has_deadline: bool,
+    /// Whether it is a gang that continues on the workers that the claim leaves, and so claims none back.
+    pub shrinks: bool,
 }
 
 /// The group of a victim.
@@ -121,6 +123,7 @@ impl View {
             asked: InUse::asked(&common.resources, common.ranks().into()),
             group,
             has_deadline: common.deadline.is_some(),
+            shrinks: false,
         })
     }
 
@@ -297,7 +300,7 @@ impl View {
             asked: &claim.asked,
             in_use: &claim.asked,
         };
-        let mut rivals = all.iter().filter(|victim| victim.queue != claim.queue && !victim.has_deadline);
+        let mut rivals = all.iter().filter(|victim| victim.queue != claim.queue && !victim.has_deadline && !victim.shrinks);
         let is_undone = self.specs.is_preemptible(tree.name(claim.queue))
             && rivals.any(|it| {
                 Claim::new(tree, it.queue, it.priority, it.asked_again().clone()).may_take(tree, running)

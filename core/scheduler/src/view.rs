@@ -158,6 +158,7 @@ pub struct View {
     pub(crate) scale_first: ScaleFirst,
     /// Jobs with a deadline that were not reported as late.
     pub(crate) in_time: BTreeSet<JobId>,
+    pub(crate) elastic: crate::elastic::known::ElasticGangs,
     pub(crate) seatings: Seatings,
     /// The moves that are under way, by the index that moves. While `live` has the token of one, its attempt saves
     /// or stops. After that, the index waits for its target.
@@ -395,6 +396,7 @@ impl View {
         for seat in attempt.seats.iter().filter(|_| add) {
             self.warm.on_placed(job.spec.common(task), seat.worker);
         }
+        self.elastic.count(attempt, job.spec.common(task), add);
         if task.max_running().is_some() {
             let running = self.running.entry((at.job, at.task)).or_default();
             *running = if add { *running + 1 } else { *running - 1 };

@@ -127,6 +127,14 @@ impl TestJob {
         self
     }
 
+    /// Lets the gang grow to these sizes, or to any if there are none.
+    pub fn grows_to(mut self, sizes: &[u32]) -> Self {
+        let gang = self.last().gang.get_or_insert_default();
+        gang.grow = true;
+        gang.sizes = sizes.to_vec();
+        self
+    }
+
     pub fn constraint(mut self, text: &str) -> Self {
         self.last().constraints.push(text.to_owned());
         self

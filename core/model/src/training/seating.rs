@@ -44,6 +44,8 @@ pub struct Seating {
     pub tried: Vec<WorkerId>,
     /// When each spare became one. Empty before cluster version 4.
     pub spares_since: Vec<(WorkerId, Tick)>,
+    /// Until when a preempted gang with `grow` has the first claim on the workers that are left.
+    pub shrinks_until: Tick,
 }
 
 impl Seating {
@@ -125,6 +127,12 @@ impl TaskCommon {
     #[must_use]
     pub fn spares(&self) -> usize {
         self.gang.as_ref().map_or(0, |gang| gang.spares as usize)
+    }
+
+    /// Whether the task is a gang that changes its size while it runs.
+    #[must_use]
+    pub fn grows(&self) -> bool {
+        self.gang.as_ref().is_some_and(|gang| gang.grow)
     }
 
     /// Whether the task has a setting for quick restarts, which shortens the default delays.

@@ -17,6 +17,7 @@ mod explain_test;
 mod gang;
 mod group;
 pub(crate) mod group_size;
+mod growth;
 pub(crate) mod holders;
 mod judged_groups;
 mod lifetime;
@@ -138,6 +139,7 @@ fn of_task(
     let state = reserved.state;
     let now = reserved.now;
     let mut notes = advice(state, job, no, now);
+    notes.extend(growth::note(reserved, job, no, index));
     notes.extend(state.verdict_notes(job, no, index, now));
     notes.extend(state.reboot_note(job, no, index));
     notes.extend(own_preemption(state, job, no, index).or_else(|| past_preemption(job, no, index)));

@@ -128,6 +128,8 @@ impl Snapshot {
         self.view.learn(delta);
         workers.into_iter().for_each(|id| self.view.set_connected(id, true));
         self.view.seed_reservations(&self.kept);
+        // No scenario carries out a growth.
+        self.view.elastic.small.clear();
         self.view.set_board();
     }
 }

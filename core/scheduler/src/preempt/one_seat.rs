@@ -3,6 +3,7 @@
 
 use super::several_seats::Reach;
 use super::{CONSIDERED_MAX, Choice, SEARCHES_MAX};
+use crate::elastic::known::continues_without;
 use crate::plan::{Cycle, LOOKS_MAX};
 use crate::victims::Victim;
 use crate::victims::cheapest::cheapest;
@@ -167,7 +168,11 @@ impl Cycle {
             .collect();
         let others =
             view.tokens_of(worker).filter(|token| !taken_here.iter().any(|it| it.stops(view, *token)));
-        let victims = view.victims_among(tree, claim, others, stopping, self.now);
+        let mut victims = view.victims_among(tree, claim, others, stopping, self.now);
+        // A group takes more workers than this task shows.
+        for victim in victims.iter_mut().filter(|_| common.group.is_none()) {
+            victim.shrinks = view.mover(victim.token).is_some_and(|it| continues_without(it.attempt, it.common, common.ranks()));
+        }
         let costs: Vec<u64> = victims.iter().map(|victim| victim.cost).collect();
         let spec = &view.workers[&worker].worker.spec;
         // The quota of a gang is checked with all its victims.

@@ -12,7 +12,7 @@ mod kept_reservations_test;
 pub(crate) mod reservations;
 #[cfg(test)]
 mod reservations_test;
-mod reserve;
+pub(crate) mod reserve;
 #[cfg(test)]
 mod reserve_test;
 mod search;

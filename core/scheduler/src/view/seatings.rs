@@ -32,6 +32,9 @@ impl View {
             if now < seating.kept_until {
                 all.returning.insert(at);
             }
+            if now < seating.shrinks_until {
+                self.elastic.shrinking.insert(at);
+            }
             all.of.insert(at, seating);
         }
         let attempts = live.iter().filter_map(|(_, live)| Some(&live.as_ref()?.attempt));

@@ -177,10 +177,13 @@ fn golden_seating() {
         unexplained: 7,
         tried: one(8),
         spares_since: Vec::new(),
+        shrinks_until: Tick(0),
     };
     let mut golden = super::open("seating");
     let spares_since = vec![(muster_model::ids::WorkerId(6), Tick(9))];
     let lending = Some(Box::new(Seating { spares_since, ..seating.clone() }));
+    let shrinking = Some(Box::new(Seating { shrinks_until: Tick(10), ..seating.clone() }));
+    golden.value("shrinking", &Memory { seating: shrinking, ..Memory::default() });
     golden.value("lending", &Memory { seating: lending, ..Memory::default() });
     golden.value("memory", &Memory { seating: Some(Box::new(seating)), ..Memory::default() });
     golden.finish();

@@ -7,6 +7,7 @@ use muster_model::jobs::attempt::{Cause, StopReason};
 use muster_model::reply::Reply;
 use muster_model::row_key::Key;
 use muster_model::time::Tick;
+use muster_model::training::seating::KEEP_MS;
 
 impl Apply<'_> {
     /// Records the workers of the attempt that has just ended.
@@ -41,9 +42,11 @@ impl Apply<'_> {
             && matches!(cause, Cause::Evicted(StopReason::Notice | StopReason::Drain));
         let keep_ms =
             common.keep_ms(backoff_ms).filter(|_| (returns || is_replaced) && !common.restarts_group());
+        let shrinks = common.grows() && ended.retried && matches!(cause, Cause::Evicted(StopReason::Preemption(_)));
         let seating = job.remember(at.task, at.index).seating.get_or_insert_default();
         seating.workers = ended.seats.iter().map(|seat| seat.worker).collect();
         seating.kept_until = keep_ms.map_or(Tick(0), |ms| now.plus(ms));
+        seating.shrinks_until = if shrinks { now.plus(KEEP_MS) } else { Tick(0) };
         if keep_ms.is_none() {
             seating.spares.clear();
         }
