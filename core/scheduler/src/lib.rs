@@ -15,6 +15,7 @@
 //! | When does a group start or restart? | `group` |
 //! | Which attempts stop for it? | `preempt`, `victims` |
 //! | How does it keep their resources? | `preempt` |
+//! | Which tasks move for it? | `moves` |
 //! | Which workers wait for it? | `reserving` |
 //! | Why does it wait, and until when? | [`mod@explain`], [`forecast`], [`past`] |
 //! | How many machines does a pool need? | [`autoscale`] |
@@ -35,6 +36,7 @@ pub mod forecast;
 mod gang;
 mod group;
 mod movable;
+mod moves;
 mod opened;
 pub mod past;
 mod placing;

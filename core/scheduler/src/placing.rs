@@ -224,7 +224,7 @@ impl Cycle {
         true
     }
 
-    /// The index does not fit: it preempts others, or else reserves workers.
+    /// The index does not fit: it moves or preempts others, or else reserves workers.
     fn claim_room(
         &mut self,
         view: &View,
@@ -237,7 +237,13 @@ impl Cycle {
         let IndexRequest { at, queue, facts, common, .. } = *request;
         let may_claim = self.excluded.may_claim_room();
         let awaits_machine = may_claim && self.awaits_machine(view, opened);
-        if may_claim && !awaits_machine && self.preempt(view, board, (tree, queue), (opened, common), at) {
+        let mut room = if may_claim { self.find_room(view, tree, at) } else { None };
+        if self.take_room(view, board, tree, room.take_if(|room| room.is_prompt))
+            || (may_claim
+                && !awaits_machine
+                && self.preempt(view, board, (tree, queue), (opened, common), at))
+            || self.take_room(view, board, tree, room)
+        {
             return Then::NextIndex;
         }
         if may_claim && !awaits_machine && self.end_deadlock(view, board, tree, at) {
@@ -280,6 +286,13 @@ impl Cycle {
         opened: &Opened<'_>,
         request: &IndexRequest<'_>,
     ) -> Option<Placement> {
+        self.keeping.waits = self.awaits_target(view, request.at);
+        if self.keeping.waits {
+            return None;
+        }
+        if let Some(placement) = self.place_on_target(view, board, request.at, request.common, request.ask) {
+            return Some(placement);
+        }
         let place = |cycle: &mut Self, board: &mut CapacityIndex| match &request.asker {
             Some(asker) => cycle.place_with_reserved(view, board, request, asker),
             None => cycle.place_index(view, board, request),

@@ -6,6 +6,7 @@ use crate::gang::kept::Keeping;
 use crate::gang::placement::Gangs;
 use crate::group::deadlock::DeadlockNews;
 use crate::group::turn::GroupTurns;
+use crate::moves::known::Rooms;
 use crate::opened::Opened;
 use crate::preempt::{ASKED_MS, Preemption, Preemptions};
 use crate::queues::first_turns::FirstTurns;
@@ -78,6 +79,7 @@ pub fn plan(view: &mut View, now: Tick, policy: &Policy) -> Plan {
         look_at: view.asked.values().min().map(|at| at.plus(ASKED_MS)),
         gangs: Gangs::new(now),
         keeping: Keeping::default(),
+        rooms: Rooms::default(),
         facts: Facts::default(),
         used: BTreeMap::new(),
         placed: 0,
@@ -100,6 +102,7 @@ pub fn plan(view: &mut View, now: Tick, policy: &Policy) -> Plan {
     cycle.show_reserved(view, &mut board);
     let is_cut = cycle.placed >= policy.placements_max;
     cycle.keep_reservations(view, is_cut);
+    cycle.finish_rooms(view, is_cut);
     // 2. Planned placements are not applied yet, so their workers are updated again from the view
     //    in the next cycle.
     view.touched.extend(cycle.used.into_keys());
@@ -150,6 +153,7 @@ pub(crate) struct Cycle {
     pub(crate) look_at: Option<Tick>,
     pub(crate) gangs: Gangs,
     pub(crate) keeping: Keeping,
+    pub(crate) rooms: Rooms,
     pub(crate) facts: Facts,
     /// Resources in use on workers that get placements in this cycle.
     pub(crate) used: BTreeMap<WorkerId, Used>,
@@ -186,6 +190,7 @@ impl Cycle {
         let mut full: BTreeSet<u64> = BTreeSet::new();
         let mut turns = Turns::new(view, self.now);
         self.restore_reservations(view, board, &mut turns.tree);
+        self.keep_targets(view, board, &mut turns.tree);
         self.keep_seats(view, board, &mut turns.tree);
         self.take_first_turns(view, board, &mut turns, policy, &mut placements);
         self.restart_groups(view, board, &mut turns.tree, policy, &mut placements);

@@ -256,12 +256,22 @@ impl Cycle {
     /// Resources in use on a worker once all stopping attempts have stopped.
     fn later_on(&mut self, view: &View, worker: WorkerId) -> &Used {
         if !self.preemptions.later.contains_key(&worker) {
-            let mut used = self.used_of(view, worker).clone();
-            let stopping = view.tokens_of(worker).filter(|token| self.preemptions.stopping.contains(token));
-            stopping.for_each(|token| view.take_out(token, worker, &mut used));
+            // The copy of all changed workers has to contain this one.
+            self.used_of(view, worker);
+            let used = self.used_later(view, worker);
             self.preemptions.later.insert(worker, used);
         }
         &self.preemptions.later[&worker]
+    }
+
+    /// The same, without remembering it.
+    pub(crate) fn used_later(&self, view: &View, worker: WorkerId) -> Used {
+        self.preemptions.later.get(&worker).cloned().unwrap_or_else(|| {
+            let mut used = self.used_now(view, worker).clone();
+            let stopping = view.tokens_of(worker).filter(|token| self.preemptions.is_stopping(*token));
+            stopping.for_each(|token| view.take_out(token, worker, &mut used));
+            used
+        })
     }
 
     /// A task that has just started may be preempted a little later, which no event announces.

@@ -163,6 +163,7 @@ pub struct View {
     /// The moves that are under way, by the index that moves. While `live` has the token of one, its attempt saves
     /// or stops. After that, the index waits for its target.
     pub moves: BTreeMap<IndexRef, Move>,
+    pub(crate) rooms: crate::moves::known::RoomMemory,
     /// The latest steps of moves, and when the leader has proposed them.
     proposed_moves: Vec<(MoveStep, Tick)>,
     pub(crate) warm: crate::workers::warm::Warm,

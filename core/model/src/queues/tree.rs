@@ -48,7 +48,7 @@ impl fmt::Display for Limit {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Node {
     name: String,
     parent: usize,
@@ -64,7 +64,7 @@ struct Node {
 }
 
 /// The tree of queues. A queue has the same number as long as the tree exists.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct QueueTree {
     nodes: Vec<Node>,
     numbers: BTreeMap<String, usize>,

@@ -21,6 +21,7 @@ mod growth;
 pub(crate) mod holders;
 mod judged_groups;
 mod lifetime;
+mod moves;
 pub(crate) mod pool_order;
 mod protected;
 mod queue;
@@ -154,6 +155,10 @@ fn of_task(
         let fitting = if blockers.is_empty() { found.fitting } else { 0 };
         if !blockers.is_empty() {
             notes.extend(reserved.quota_note(job, group, sees));
+            match moves::awaited(state, job, no, sees) {
+                Some(blocker) => blockers.insert(0, blocker),
+                None => notes.extend(moves::note(reserved, job, no, &job.spec.asked_by(group))),
+            }
         }
         blockers.extend(preempted(state, job));
         notes.extend(reserved.own(job, no));
@@ -185,6 +190,7 @@ fn of_task(
         }
     }
     blockers.extend(preempted(state, job));
+    blockers.extend(moves::awaited(state, job, no, sees));
     let found = of_cluster(state, job, no, index, now, reserved, &full);
     let only_lacks_room = blockers.is_empty() && full.is_empty();
     blockers.extend(found.blockers);
@@ -227,6 +233,9 @@ fn of_task(
         if !exceeds_quota {
             let asked = InUse::asked(&common.resources, needed(common));
             notes.extend(above_quota(state, job, "the task", &asked));
+            if only_lacks_room {
+                notes.extend(moves::note(reserved, job, no, &asked));
+            }
         }
         notes.extend(reserved.own(job, no));
     }

@@ -31,7 +31,8 @@ pub(super) fn awaited(state: &State, job: &Job, no: TaskNo, sees: &dyn Fn(&Job) 
         1 => "1 move that makes".to_owned(),
         count => format!("{count} moves that make"),
     };
-    let mut parts: Vec<String> = moves.iter().take(LISTED_MAX).filter_map(|(_, it)| describe(state, it, sees)).collect();
+    let mut parts: Vec<String> =
+        moves.iter().take(LISTED_MAX).filter_map(|(_, it)| describe(state, it, sees)).collect();
     parts.extend((moves.len() > LISTED_MAX).then(|| "…".to_owned()));
     let holders: BTreeSet<JobId> =
         moves.iter().map(|(at, _)| at.job).filter(|id| state.job(*id).is_some_and(sees)).collect();
@@ -69,9 +70,13 @@ pub(super) fn kept_workers(state: &State, asker: &Job) -> BTreeMap<WorkerId, Str
     }
     for (_, current) in state.live_moves() {
         let Some(room) = &current.room else { continue };
-        kept.extend(current.target.iter().map(|seat| (seat.worker, "kept for a task that moves there".to_owned())));
+        kept.extend(
+            current.target.iter().map(|seat| (seat.worker, "kept for a task that moves there".to_owned())),
+        );
         if room.at.job != asker.id {
-            kept.extend(room.workers.iter().map(|id| (*id, "kept for a task for which others move".to_owned())));
+            kept.extend(
+                room.workers.iter().map(|id| (*id, "kept for a task for which others move".to_owned())),
+            );
         }
     }
     kept
@@ -82,19 +87,26 @@ pub(super) fn note(reserved: &Reserved<'_>, job: &Job, no: TaskNo, asked: &InUse
     let state = reserved.state;
     let is_scattered = || {
         let workers = state.workers().filter(|worker| worker.takes_work());
-        let free: u64 = workers.map(|it| InUse::free(&it.spec, state.used(it.id)).gpu_milli).sum();
+        let free: u64 = workers.map(|it| InUse::free(&it.spec, &state.used(it.id)).gpu_milli).sum();
         (1..=free).contains(&asked.gpu_milli)
     };
     let why = if state.queue_settings().specs().has_moves() {
-        let verdict = reserved.room_verdicts().iter().find(|(at, _)| is_of_unit(job, no, **at));
+        let Some(verdicts) = reserved.planned().map(|view| &view.rooms.verdicts) else {
+            let text = "no task moves to make room now; each needs a checkpoint, a new place, and a queue with `--moves on`";
+            return is_scattered().then(|| text.to_owned());
+        };
+        let verdict = verdicts.iter().find(|(at, _)| is_of_unit(job, no, **at));
         match verdict.map(|(_, verdict)| *verdict) {
-            Some(Ok(_)) => return Some("moves of running tasks are about to make room for it".to_owned()),
+            Some(Ok(())) => return Some("moves of running tasks are about to make room for it".to_owned()),
             Some(Err(why)) => why,
             None if !is_scattered() => return None,
-            None if reserved.room_verdicts().is_empty() && state.live_moves().next().is_none() => return None,
+            None if verdicts.is_empty() && state.live_moves().next().is_none() => return None,
             None => NoMoves::Withheld,
         }
-    } else if asked.gpu_milli > 1_000 && state.live().any(|it| !state.checkpoints(it.at).is_empty()) && is_scattered() {
+    } else if asked.gpu_milli > 1_000
+        && state.live().any(|it| !state.checkpoints(it.at).is_empty())
+        && is_scattered()
+    {
         NoMoves::Obstacle(MoveObstacle::NotAllowed)
     } else {
         return None;
@@ -113,7 +125,9 @@ fn reason(why: NoMoves, now: Tick) -> String {
             format!("{}; an operator allows them with `muster queue set NAME --moves on`", obstacle.text())
         }
         NoMoves::Obstacle(obstacle) => match obstacle.ends() {
-            Some(until) => format!("{}; it can move in {} s", obstacle.text(), until.since(now).div_ceil(1_000)),
+            Some(until) => {
+                format!("{}; it can move in {} s", obstacle.text(), until.since(now).div_ceil(1_000))
+            }
             None => obstacle.text().to_owned(),
         },
     }

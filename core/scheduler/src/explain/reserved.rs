@@ -53,12 +53,21 @@ pub fn task_reservations(state: &State, now: Tick, kept: &[KeptReservation]) -> 
         };
         return kept.iter().filter_map(restored).collect();
     }
+    reservations_of(&planned_view(state, now, kept))
+}
+
+/// The view after a cycle.
+fn planned_view(state: &State, now: Tick, kept: &[KeptReservation]) -> View {
     let mut view = View::default();
     view.learn(state.full_delta());
     state.workers().for_each(|worker| view.set_connected(worker.id, true));
     view.seed_reservations(kept);
     view.wake(now);
     let _ = plan(&mut view, now, &Policy::default());
+    view
+}
+
+fn reservations_of(view: &View) -> Vec<TaskReservation> {
     let before_its_turn = |held: &TaskReservation| TaskReservation { is_renewed: false, ..held.clone() };
     view.task_reservations().iter().map(before_its_turn).collect()
 }
@@ -69,12 +78,20 @@ pub(super) struct Reserved<'a> {
     pub now: Tick,
     kept: &'a [KeptReservation],
     of_tasks: OnceCell<Vec<TaskReservation>>,
+    planned: OnceCell<Option<View>>,
     pub groups: JudgedGroups,
 }
 
 impl<'a> Reserved<'a> {
     pub fn new(state: &'a State, now: Tick, kept: &'a [KeptReservation]) -> Self {
-        Self { state, now, kept, of_tasks: OnceCell::new(), groups: JudgedGroups::default() }
+        Self {
+            state,
+            now,
+            kept,
+            of_tasks: OnceCell::new(),
+            planned: OnceCell::new(),
+            groups: JudgedGroups::default(),
+        }
     }
 
     /// The holders of the reservations that restrict the task. Empty as long as no answer has needed them.
@@ -172,6 +189,13 @@ impl<'a> Reserved<'a> {
         })
     }
 
+    /// What a cycle would decide now. `None` if the cluster is too large for a plan.
+    pub fn planned(&self) -> Option<&View> {
+        self.planned
+            .get_or_init(|| is_small(self.state).then(|| planned_view(self.state, self.now, self.kept)))
+            .as_ref()
+    }
+
     fn of_tasks(&self) -> &[TaskReservation] {
         self.of_tasks.get_or_init(|| task_reservations(self.state, self.now, self.kept))
     }
@@ -218,7 +242,7 @@ impl<'a> Reserved<'a> {
 }
 
 /// Whether `other` is in the group of this task.
-fn is_peer(spec: &JobSpec, job: JobId, no: TaskNo, other: IndexRef) -> bool {
+pub(super) fn is_peer(spec: &JobSpec, job: JobId, no: TaskNo, other: IndexRef) -> bool {
     other.job == job && spec.group_of(no).is_some_and(|group| group.tasks.binary_search(&other.task).is_ok())
 }
 

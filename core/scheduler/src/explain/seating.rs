@@ -102,9 +102,9 @@ pub(super) fn terms_of_lending() -> String {
     )
 }
 
-/// The workers that the gangs of other jobs keep, each with the reason. It names no job of another namespace.
+/// The workers that moves and the gangs of other jobs keep, each with the reason. It names no job of another namespace.
 pub(super) fn kept_workers(state: &State, asker: &Job, now: Tick) -> BTreeMap<WorkerId, String> {
-    let mut kept = BTreeMap::new();
+    let mut kept = super::moves::kept_workers(state, asker);
     let has_gang = |job: &&Job| {
         job.open > 0
             && job.id != asker.id

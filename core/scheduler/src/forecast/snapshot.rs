@@ -128,7 +128,9 @@ impl Snapshot {
         self.view.learn(delta);
         workers.into_iter().for_each(|id| self.view.set_connected(id, true));
         self.view.seed_reservations(&self.kept);
-        // No scenario carries out a growth.
+        // No scenario carries out a move.
+        self.view.rooms.is_off = true;
+        self.view.moves.clear();
         self.view.elastic.small.clear();
         self.view.set_board();
     }

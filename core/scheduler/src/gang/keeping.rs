@@ -50,11 +50,15 @@ impl Cycle {
         workers: &[WorkerId],
     ) {
         let Some((_, common)) = view.task_of(at) else { return };
+        // A gang that moves keeps its target instead.
+        if purpose == Purpose::Ranks && view.moves.contains_key(&at) {
+            return;
+        }
         let seat = |worker: WorkerId| {
             let spec = &view.workers.get(&worker).filter(|it| view.may_keep(at, it))?.worker.spec;
             let used = self.used_now(view, worker);
             let devices = match purpose {
-                Purpose::Ranks => fit(&common.resources, spec, used)?,
+                Purpose::Ranks | Purpose::Target | Purpose::Growth => fit(&common.resources, spec, used)?,
                 Purpose::Spares | Purpose::NeededSpares => view.room_on_spare(tree, at, worker, used)?.0,
             };
             Some(Seat { worker, devices })
@@ -64,7 +68,7 @@ impl Cycle {
     }
 
     /// Counts the seats as used, or as free again.
-    fn set_closed(
+    pub(crate) fn set_closed(
         &mut self,
         view: &View,
         board: &mut CapacityIndex,
@@ -143,7 +147,7 @@ impl Cycle {
     ) {
         while let Some(mut kept) = self.keeping.open.pop() {
             if let Some(placed) = placed.filter(|placed| placed.at == kept.at) {
-                let is_spare = kept.purpose != Purpose::Ranks;
+                let is_spare = kept.purpose.is_spare();
                 kept.seats.retain(|seat| is_spare && placed.seats.iter().all(|it| it.worker != seat.worker));
             }
             self.set_closed(view, board, tree, kept, true);
@@ -210,7 +214,10 @@ fn may_use(view: &View, tree: &mut QueueTree, kept: &KeptSeats, (at, claim): (In
     let Some((job, common)) = view.task_of(kept.at) else { return true };
     let (queue, priority) = (tree.number(&job.spec.queue), job.spec.priority);
     let is_preemptible = view.specs.is_preemptible(&job.spec.queue);
-    if kept.purpose == Purpose::Ranks {
+    if kept.purpose == Purpose::Growth {
+        return true;
+    }
+    if !kept.purpose.is_spare() {
         let asked = InUse::asked(&common.resources, 1);
         return is_preemptible
             && claim.may_take(tree, Holder { queue, priority, asked: &asked, in_use: &asked });

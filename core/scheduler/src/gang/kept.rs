@@ -24,15 +24,25 @@ pub(crate) struct Seatings {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// The workers of the last attempt. They count against quotas.
+    /// The workers of the last attempt, or the target of one that has stopped for a move. They count against quotas.
     Ranks,
     /// The spares of a running gang, which it lends.
     Spares,
     /// The spares of a gang that has failed.
     NeededSpares,
+    /// Where a task that makes room will restart. Its quota still counts its old seats.
+    Target,
+    /// The further seats of a growing gang. Until the gang stops, any waiting task may take them.
+    Growth,
 }
 
-/// Resources that count as used in a cycle, because a gang keeps them.
+impl Purpose {
+    pub fn is_spare(self) -> bool {
+        matches!(self, Self::Spares | Self::NeededSpares)
+    }
+}
+
+/// Resources that count as used in a cycle, because a gang or a move keeps them.
 #[derive(Debug)]
 pub(crate) struct KeptSeats {
     pub at: IndexRef,

@@ -33,7 +33,7 @@ pub(crate) struct GroupTurns {
 
 impl GroupTurns {
     /// Whether the sums allow a start. Most waiting groups fail here, without a look at any worker.
-    fn may_fit(&mut self, view: &View, asked: &InUse) -> bool {
+    pub fn may_fit(&mut self, view: &View, asked: &InUse) -> bool {
         let free = self.free.get_or_insert_with(|| view.free_resources());
         asked.gpu_milli <= free.gpu_milli && asked.cpu_milli <= free.cpu_milli && asked.memory <= free.memory
     }
@@ -125,7 +125,22 @@ impl Cycle {
             placements.extend(packing.placements);
             return true;
         }
-        // 2. Workers of attempts that it may preempt.
+        // 2. Workers of attempts that move, or that it may preempt.
+        let has_quota = request.has_quota_for(tree, &request.asked);
+        let mut room = if has_quota { self.find_room(view, tree, request.at) } else { None };
+        self.take_room(view, board, tree, room.take_if(|room| room.is_prompt))
+            || self.preempt_for_group(view, board, tree, opened, request)
+            || self.take_room(view, board, tree, room)
+    }
+
+    fn preempt_for_group(
+        &mut self,
+        view: &View,
+        board: &mut CapacityIndex,
+        tree: &mut QueueTree,
+        opened: &Opened<'_>,
+        request: &UnitRequest<'_>,
+    ) -> bool {
         let has_quota = request.has_quota_for(tree, &request.asked);
         if has_quota && self.awaits_machine(view, opened) {
             return false;

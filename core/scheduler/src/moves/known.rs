@@ -1,7 +1,6 @@
 //! What the view and a cycle know about the room that moves make.
 
 use muster_model::ids::{IndexRef, Token, WorkerId};
-use muster_model::queues::InUse;
 use muster_model::time::Tick;
 use muster_model::training::mobility::MoveObstacle;
 use muster_model::training::moves::Room;
@@ -29,8 +28,8 @@ pub(crate) struct RoomMemory {
     pub searches_from: Tick,
     /// Until when these units do not search.
     pub paused: BTreeMap<IndexRef, Tick>,
-    /// The result of each search of the last cycle, with the number of its moves.
-    pub verdicts: BTreeMap<IndexRef, Result<usize, NoMoves>>,
+    /// The result of each search of the last cycle.
+    pub verdicts: BTreeMap<IndexRef, Result<(), NoMoves>>,
 }
 
 /// A room whose moves have begun in an earlier cycle.
@@ -58,11 +57,9 @@ pub(crate) struct Rooms {
     pub(super) is_on: bool,
     pub(super) coming: Vec<ComingRoom>,
     pub(super) departures: BTreeMap<Token, Departure>,
-    /// What was free before the cycle.
-    pub(super) free: Option<InUse>,
     /// Number of the workers and attempts that searches have looked at.
     pub(super) looks: usize,
-    pub(super) verdicts: BTreeMap<IndexRef, Result<usize, NoMoves>>,
+    pub(super) verdicts: BTreeMap<IndexRef, Result<(), NoMoves>>,
 }
 
 impl Rooms {

@@ -6,8 +6,8 @@ use super::under_way::seats_apart;
 use crate::gang::kept::{KeptSeats, Purpose};
 use crate::group::known::ReadyUnit;
 use crate::plan::Cycle;
+use crate::preempt::Choice;
 use crate::preempt::several_seats::at_its_smallest;
-use crate::preempt::{ASKED_MS, Choice};
 use crate::reserving::reservations::Asker;
 use crate::unit::packing::{Packing, UnitPacker, UsedByWorker, suits};
 use crate::unit::part::UnitPart;
@@ -16,7 +16,7 @@ use crate::view::View;
 use crate::workers::capacity_index::CapacityIndex;
 use crate::workers::ranking::Ask;
 use muster_model::ids::{IndexRef, Token, WorkerId};
-use muster_model::queues::{InUse, QueueTree};
+use muster_model::queues::QueueTree;
 use muster_model::training::moves::{MoveStep, PlannedMove, Room, SaveWay};
 use muster_model::workers::used_resources::Used;
 use std::collections::BTreeSet;
@@ -54,14 +54,15 @@ impl Cycle {
         if !self.rooms.is_on || view.moves.contains_key(&at) {
             return None;
         }
-        let mut ready = view.ready_unit(at)?;
         let smallest = at_its_smallest(view.common_at(at)?);
+        let mut ready = view.ready_unit(at)?;
         if !ready.unit.is_group() {
             ready.parts = vec![UnitPart::of_index(at, &smallest)];
         }
         // 1. Its own room, or one whose unit comes later in the order.
         let may_take_over = !self.first_turns.is_current && self.rooms.looks < CYCLE_LOOKS_MAX;
-        let open = self.rooms.coming.iter().filter(|it| !it.is_claimed && (it.room.at == at || may_take_over));
+        let open =
+            self.rooms.coming.iter().filter(|it| !it.is_claimed && (it.room.at == at || may_take_over));
         let mut open: Vec<Room> = open.map(|it| it.room.clone()).collect();
         open.sort_by_key(|room| room.at != at);
         for room in open {
@@ -79,14 +80,18 @@ impl Cycle {
         if !self.may_search_room(view, at) {
             return None;
         }
-        if !self.is_enough_free(view, &UnitPart::asked(&ready.parts)) {
+        if self.rooms.verdicts.is_empty() {
+            // The first search of a cycle adds up what is free. In a full cluster, all searches end with that.
+            self.rooms.looks += view.workers.len().min(CYCLE_LOOKS_MAX / 2);
+        }
+        if !self.groups.may_fit(view, &UnitPart::asked(&ready.parts)) {
             self.rooms.verdicts.insert(at, Err(NoMoves::TooFewFree));
             return None;
         }
         let mut request = self.request_on(view, tree, &ready, view.workers.keys().copied());
         let found = self.search_moves(view, tree, &mut request);
         self.rooms.looks += view.workers.len() + request.packer.looks.get();
-        self.rooms.verdicts.insert(at, found.as_ref().map(|it| it.moves.len()).map_err(|why| *why));
+        self.rooms.verdicts.insert(at, found.as_ref().map(|_| ()).map_err(|why| *why));
         Some(self.offer_room(view, &request, found.ok()?))
     }
 
@@ -105,15 +110,6 @@ impl Cycle {
         due <= self.now
     }
 
-    /// Moves free nothing. In a full cluster, all searches end here.
-    fn is_enough_free(&mut self, view: &View, asked: &InUse) -> bool {
-        if self.rooms.free.is_none() {
-            self.rooms.looks += view.workers.len().min(CYCLE_LOOKS_MAX / 2);
-        }
-        let free = self.rooms.free.get_or_insert_with(|| view.free_resources());
-        asked.gpu_milli <= free.gpu_milli && asked.cpu_milli <= free.cpu_milli && asked.memory <= free.memory
-    }
-
     /// A request that knows at least those of these workers that suit it. They are in the order of their IDs.
     fn request_on<'a>(
         &mut self,
@@ -128,7 +124,9 @@ impl Cycle {
         let part = ready.parts[0].clone();
         let ask = Ask::of(part.common);
         let is_suitable = |id: &WorkerId| {
-            view.workers.get(id).is_some_and(|it| suits(&mut self.facts, part.common, &ask, &self.excluded, it))
+            view.workers
+                .get(id)
+                .is_some_and(|it| suits(view, &mut self.facts, part.common, &ask, &self.excluded, it))
         };
         let workers = workers.filter(is_suitable).collect();
         let packer = UnitPacker::of_index(view, part, workers, self.now);
@@ -164,11 +162,16 @@ impl Cycle {
     ) -> Option<Packing> {
         let mut suitable: Vec<Vec<WorkerId>> = Vec::new();
         for part in &mut request.packer.parts {
-            let within = workers.iter().copied().filter(|id| part.workers.binary_search(id).is_ok()).collect();
+            let within =
+                workers.iter().copied().filter(|id| part.workers.binary_search(id).is_ok()).collect();
             suitable.push(std::mem::replace(&mut part.workers, within));
         }
-        let used: UsedByWorker =
-            request.packer.workers().into_iter().map(|id| (id, self.used_after_moves(view, id, gone))).collect();
+        let used: UsedByWorker = request
+            .packer
+            .workers()
+            .into_iter()
+            .map(|id| (id, self.used_after_moves(view, id, gone)))
+            .collect();
         let stops: BTreeSet<Token> = gone.iter().chain(self.rooms.departures.keys()).copied().collect();
         request.packer.count_looks(1 + gone.len());
         let packing = self.pack_unit(view, tree, request, &used, Moment::AfterStops(&stops));
@@ -181,7 +184,9 @@ impl Cycle {
     /// The attempts that are already moving away from the workers of the packing.
     pub(super) fn awaited_departures(&self, packing: &Packing) -> Vec<Token> {
         let all = self.rooms.departures.iter();
-        all.filter(|(_, it)| it.from.iter().any(|id| packing.own.contains_key(id))).map(|(token, _)| *token).collect()
+        all.filter(|(_, it)| it.from.iter().any(|id| packing.own.contains_key(id)))
+            .map(|(token, _)| *token)
+            .collect()
     }
 
     fn offer_room(&mut self, view: &View, request: &UnitRequest<'_>, clearing: Clearing) -> RoomOffer {
@@ -191,7 +196,11 @@ impl Cycle {
             self.plan_again_at(until);
         }
         let is_prompt = until.is_none_or(|until| self.now < until)
-            && clearing.moves.iter().filter_map(|it| view.mover(it.token)).all(|it| it.way() != SaveWay::Awaited);
+            && clearing
+                .moves
+                .iter()
+                .filter_map(|it| view.mover(it.token))
+                .all(|it| it.way() != SaveWay::Awaited);
         RoomOffer { at: request.at, asker: request.asker.clone(), clearing, is_prompt }
     }
 
@@ -203,7 +212,9 @@ impl Cycle {
         tree: &mut QueueTree,
         offer: Option<RoomOffer>,
     ) -> bool {
-        let Some(RoomOffer { at, asker, clearing: Clearing { packing, moves }, .. }) = offer else { return false };
+        let Some(RoomOffer { at, asker, clearing: Clearing { packing, moves }, .. }) = offer else {
+            return false;
+        };
         let awaited = self.awaited_departures(&packing);
         for coming in &mut self.rooms.coming {
             coming.is_claimed |= coming.tokens.iter().any(|token| awaited.contains(token));
@@ -251,14 +262,10 @@ impl Cycle {
         if looks > FREE_LOOKS {
             memory.searches_from = memory.searches_from.max(now.plus((looks / LOOKS_PER_MS) as u64));
         }
-        for (at, verdict) in &memory.verdicts {
-            let pause_ms = match verdict {
-                // If the log refuses the moves, the next plan would be the same.
-                Ok(1..) => ASKED_MS,
-                Err(why) if *why != NoMoves::TooFewFree && looks >= CYCLE_LOOKS_MAX => IN_VAIN_MS,
-                _ => continue,
-            };
-            memory.paused.insert(*at, now.plus(pause_ms));
+        if looks >= CYCLE_LOOKS_MAX {
+            let in_vain =
+                memory.verdicts.iter().filter(|(_, it)| it.is_err_and(|why| why != NoMoves::TooFewFree));
+            memory.paused.extend(in_vain.map(|(at, _)| (*at, now.plus(IN_VAIN_MS))));
         }
     }
 }

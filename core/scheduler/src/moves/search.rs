@@ -59,13 +59,15 @@ impl Cycle {
     pub(super) fn search_moves(
         &mut self,
         view: &View,
-        tree: &mut QueueTree,
+        tree: &QueueTree,
         request: &mut UnitRequest<'_>,
     ) -> Result<Clearing, NoMoves> {
         // 1. Attempts that leave anyway may be enough.
         let all = request.packer.workers();
         let any_leaves = !self.preemptions.stopping.is_empty() || !self.rooms.departures.is_empty();
-        if any_leaves && let Some(packing) = self.pack_after_moves(view, tree, request, &all, &BTreeSet::new()) {
+        if any_leaves
+            && let Some(packing) = self.pack_after_moves(view, tree, request, &all, &BTreeSet::new())
+        {
             if self.awaited_departures(&packing).is_empty() {
                 return Err(NoMoves::NotSooner);
             }
@@ -125,7 +127,9 @@ impl Cycle {
         for token in view.tokens_of(worker) {
             request.packer.count_looks(1);
             let stays = !self.preemptions.is_stopping(token) && !self.rooms.is_moving(token);
-            let Some(mover) = view.mover(token).filter(|it| stays && !it.attempt.is_storing()) else { continue };
+            let Some(mover) = view.mover(token).filter(|it| stays && !it.attempt.is_storing()) else {
+                continue;
+            };
             if let Some(obstacle) = mover.obstacle(MovePurpose::MakeRoom, self.now) {
                 obstacles.push((obstacle, token));
                 continue;
@@ -176,7 +180,8 @@ impl Cycle {
         search: &MoveSearch<'_>,
         worker: WorkerId,
     ) -> Option<Vacancy> {
-        let tokens: Vec<Token> = view.tokens_of(worker).filter(|token| search.costs.contains_key(token)).collect();
+        let tokens: Vec<Token> =
+            view.tokens_of(worker).filter(|token| search.costs.contains_key(token)).collect();
         if tokens.is_empty() {
             return None;
         }
@@ -189,7 +194,11 @@ impl Cycle {
             request.packer.count_looks(1);
             let mut used = later.clone();
             chosen.iter().for_each(|at| view.take_out(tokens[*at], worker, &mut used));
-            can_take(&request.packer.parts[0].part.common.resources, &view.workers[&worker].worker.spec, &used)
+            can_take(
+                &request.packer.parts[0].part.common.resources,
+                &view.workers[&worker].worker.spec,
+                &used,
+            )
         };
         let (cost, chosen) = cheapest(&costs, u64::MAX, fits, |_| true).filter(|(cost, _)| *cost > 0)?;
         Some(Vacancy { cost, worker, tokens: chosen.iter().map(|at| tokens[*at]).collect() })
@@ -207,7 +216,8 @@ impl Cycle {
         vacancies.first()?;
         if request.packer.parts.iter().map(|it| it.part.seats()).sum::<usize>() > 1 {
             let found = least(vacancies.len(), |count| {
-                let gone: BTreeSet<Token> = vacancies.iter().take(count).flat_map(|it| &it.tokens).copied().collect();
+                let gone: BTreeSet<Token> =
+                    vacancies.iter().take(count).flat_map(|it| &it.tokens).copied().collect();
                 self.pack_after_moves(view, tree, request, all, &gone)
             });
             return found.map(|(_, packing)| packing);
@@ -235,7 +245,8 @@ impl Cycle {
         movers: &mut BTreeSet<Token>,
     ) -> Result<Packing, NoMoves> {
         let workers: BTreeSet<WorkerId> = wide.own.keys().copied().collect();
-        let mut packing = self.pack_after_moves(view, tree, request, &workers, movers).ok_or(NoMoves::Withheld)?;
+        let mut packing =
+            self.pack_after_moves(view, tree, request, &workers, movers).ok_or(NoMoves::Withheld)?;
         let mut dearest: Vec<Token> = movers.iter().copied().collect();
         dearest.sort_by_key(|token| Reverse(search.costs[token]));
         let until = request.packer.looks.get() + LOOKS_MAX / 10;

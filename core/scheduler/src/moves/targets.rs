@@ -56,7 +56,13 @@ impl Cycle {
     }
 
     /// The workers on which the task could restart, and what others use there. `taken` is not counted in the cycle.
-    fn open_workers(&mut self, view: &View, mover: &Mover<'_>, room: &Packing, taken: &UsedByWorker) -> UsedByWorker {
+    fn open_workers(
+        &mut self,
+        view: &View,
+        mover: &Mover<'_>,
+        room: &Packing,
+        taken: &UsedByWorker,
+    ) -> UsedByWorker {
         let Mover { attempt, job, common, .. } = *mover;
         let ask = Ask::of(common);
         let known = KnownView::new(view);
@@ -74,7 +80,7 @@ impl Cycle {
             if !is_open
                 || !excluded.admits(*id)
                 || !view.may_keep(attempt.at, it)
-                || !suits(&mut self.facts, common, &ask, &excluded, it)
+                || !suits(view, &mut self.facts, common, &ask, &excluded, it)
             {
                 continue;
             }
@@ -110,7 +116,8 @@ impl Cycle {
             gang.min = attempt.seats.len() as u32;
             gang.max = gang.min;
         }
-        let has_quota = |seats: &[Seat]| tree.room(queue, &job.user, &view.use_of_seats(&common, seats), 1) > 0;
+        let has_quota =
+            |seats: &[Seat]| tree.room(queue, &job.user, &view.use_of_seats(&common, seats), 1) > 0;
         // The task moves for the unit, so it passes the same reservations.
         let is_ahead = |held: &&TaskReservation| {
             view.unit_starting_with(held.at()) != request.unit && held.binds(&request.asker)
@@ -151,7 +158,8 @@ fn is_as_good(view: &View, new: &Seat, old: &Seat) -> bool {
     let spec = |seat: &Seat| view.workers.get(&seat.worker).map(|it| &it.worker.spec);
     let is_spot = |seat: &Seat| spec(seat).is_some_and(|it| it.spot);
     let memory = |seat: &Seat| {
-        let devices = seat.devices.iter().filter_map(|share| spec(seat)?.devices.get(usize::from(share.device)));
+        let devices =
+            seat.devices.iter().filter_map(|share| spec(seat)?.devices.get(usize::from(share.device)));
         devices.map(|device| device.memory).min().unwrap_or(0)
     };
     // Equal cards report slightly different sizes.
@@ -159,7 +167,13 @@ fn is_as_good(view: &View, new: &Seat, old: &Seat) -> bool {
 }
 
 /// Whether the reserved task still starts in time beside this seat and those in `taken`.
-fn leaves_room(view: &View, held: &TaskReservation, resources: &Resources, seat: &Seat, taken: &UsedByWorker) -> bool {
+fn leaves_room(
+    view: &View,
+    held: &TaskReservation,
+    resources: &Resources,
+    seat: &Seat,
+    taken: &UsedByWorker,
+) -> bool {
     if !held.keeps(seat.worker) {
         return true;
     }

@@ -55,7 +55,9 @@ impl Cycle {
             let coming = &mut self.rooms.coming;
             match coming.iter_mut().find(|it| it.room == *room) {
                 Some(known) => known.tokens.push(token),
-                None => coming.push(ComingRoom { room: room.clone(), tokens: vec![token], is_claimed: false }),
+                None => {
+                    coming.push(ComingRoom { room: room.clone(), tokens: vec![token], is_claimed: false })
+                }
             }
         }
     }
@@ -73,9 +75,6 @@ impl Cycle {
         current: &Move,
     ) {
         let Some((job, common)) = view.task_of(at).filter(|(job, _)| !job.held) else { return };
-        if self.now < current.until {
-            self.plan_again_at(current.until);
-        }
         // 1. The seats that the attempt does not hold itself.
         let holder = view.live.get(&current.token).map(|live| &live.attempt).filter(|it| !it.is_storing());
         let old = holder.map_or(&[][..], |attempt| &attempt.seats);
@@ -94,7 +93,9 @@ impl Cycle {
             let has_quota = tree.room(queue, &job.user, &view.use_of_seats(common, &current.target), 1) > 0;
             view.charge_attempts(tree, [&current.token]);
             if !has_quota || seats.len() < new.len() {
-                self.moves.push(MoveStep::GiveUp { token: current.token, why: MoveFailure::TargetLost });
+                let why =
+                    if purpose == Purpose::Growth { MoveFailure::Needless } else { MoveFailure::TargetLost };
+                self.moves.push(MoveStep::GiveUp { token: current.token, why });
                 return;
             }
         }
@@ -127,7 +128,10 @@ impl Cycle {
         let mut turns: Vec<Preemptor> =
             rooms.map(|room| Preemptor { at: room.at, workers: room.workers.clone() }).collect();
         for (at, stopped) in view.moves.iter().filter(|(_, it)| !view.live.contains_key(&it.token)) {
-            turns.push(Preemptor { at: *at, workers: stopped.target.iter().map(|seat| seat.worker).collect() });
+            turns.push(Preemptor {
+                at: *at,
+                workers: stopped.target.iter().map(|seat| seat.worker).collect(),
+            });
         }
         turns.retain(|turn| view.preemptors.iter().all(|other| other.at != turn.at));
         turns
@@ -135,8 +139,11 @@ impl Cycle {
 
     /// Whether one of these workers may still be looking for a new leader.
     fn awaits_connection(&mut self, view: &View, mut workers: impl Iterator<Item = WorkerId>) -> bool {
-        let Some(until) = view.seatings.connecting_until.filter(|until| self.now < *until) else { return false };
-        let waits = workers.any(|id| view.workers.get(&id).is_some_and(|it| !it.connected && it.worker.takes_work()));
+        let Some(until) = view.seatings.connecting_until.filter(|until| self.now < *until) else {
+            return false;
+        };
+        let waits =
+            workers.any(|id| view.workers.get(&id).is_some_and(|it| !it.connected && it.worker.takes_work()));
         if waits {
             self.plan_again_at(until);
         }
@@ -145,7 +152,9 @@ impl Cycle {
 
     /// Whether the index has stopped for a move, and its target connects in a moment.
     pub(crate) fn awaits_target(&mut self, view: &View, at: IndexRef) -> bool {
-        view.moves.get(&at).is_some_and(|it| self.awaits_connection(view, it.target.iter().map(|seat| seat.worker)))
+        view.moves
+            .get(&at)
+            .is_some_and(|it| self.awaits_connection(view, it.target.iter().map(|seat| seat.worker)))
     }
 
     /// Places an index that has stopped for a move. Its target has left room for the reservations before it.
@@ -214,6 +223,11 @@ fn has_rival(view: &View, tree: &mut QueueTree, room: &Room) -> bool {
     let class = view.task_of(room.at).map(|(job, _)| job.class(room.at.job, room.at.task));
     let Some(own) = class.and_then(&mut rank) else { return false };
     // A task that has left the room waits for its target.
-    let has_moved = |class: &Class| view.moves.iter().any(|(at, it)| at.job == class.1 && !view.live.contains_key(&it.token));
-    view.queue.keys().take(RIVALS_MAX).any(|class| rank(*class).is_some_and(|other| other < own) && !has_moved(class))
+    let has_moved = |class: &Class| {
+        view.moves.iter().any(|(at, it)| at.job == class.1 && !view.live.contains_key(&it.token))
+    };
+    view.queue
+        .keys()
+        .take(RIVALS_MAX)
+        .any(|class| rank(*class).is_some_and(|other| other < own) && !has_moved(class))
 }

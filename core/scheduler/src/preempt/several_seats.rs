@@ -82,7 +82,7 @@ pub(crate) fn least<T>(most: usize, mut find: impl FnMut(usize) -> Option<T>) ->
 }
 
 /// The task with the least number of ranks. No attempt stops for the further ranks of an elastic gang.
-fn at_its_smallest(common: &TaskCommon) -> Cow<'_, TaskCommon> {
+pub(crate) fn at_its_smallest(common: &TaskCommon) -> Cow<'_, TaskCommon> {
     let mut smallest = Cow::Borrowed(common);
     if common.gang.as_ref().is_some_and(|gang| gang.max > gang.min)
         && let Some(gang) = &mut smallest.to_mut().gang

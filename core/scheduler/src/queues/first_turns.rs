@@ -63,7 +63,8 @@ impl Cycle {
         placements: &mut Vec<Placement>,
     ) {
         self.first_turns.is_current = true;
-        for preemptor in &view.preemptors {
+        let of_moves = self.turns_of_moves(view, &mut turns.tree);
+        for preemptor in view.preemptors.iter().chain(&of_moves) {
             let Some(mut turn) = turn_of(view, &mut turns.tree, preemptor.at) else { continue };
             if self.placed >= policy.placements_max {
                 self.first_turns.next.push(preemptor.clone());
@@ -81,7 +82,7 @@ impl Cycle {
             if placements.len() > placed {
                 self.first_turns.next.push(preemptor.clone());
             }
-            if self.first_turns.next.len() > waiting {
+            if self.first_turns.next.len() > waiting || self.first_turns.served.contains(&preemptor.at) {
                 self.first_turns.served.insert(preemptor.at);
                 turns.rank_again(turn.queue);
             }

@@ -5,7 +5,6 @@ use super::backfill::{End, Holding, end_of};
 use super::first_free::{Free, Start, first_free};
 use super::reservations::{Asker, Need, TaskReservation};
 use crate::exclusions::{Exclusions, KnownView};
-use crate::gang::kept::Purpose;
 use crate::group::known::ReadyUnit;
 use crate::plan::Cycle;
 use crate::preempt::several_seats::least;
@@ -115,10 +114,10 @@ impl Cycle {
         (start.map(|start| self.reservation_at(view, need, unit, start, of_group)), search.looks)
     }
 
-    /// The seats that are kept for preemptors, and for gangs and groups that restart. They become free as those
+    /// The seats that are kept for preemptors, for moves, and for gangs and groups that restart. They become free as those
     /// of a placement do. Without an end, each restart on a reserved worker would dissolve the reservation.
     fn promised_to_others(&self, view: &View, unit: Unit) -> Vec<Placement> {
-        let kept = self.keeping.closed.iter().filter(|kept| kept.purpose == Purpose::Ranks);
+        let kept = self.keeping.closed.iter().filter(|kept| !kept.purpose.is_spare());
         let kept = kept.map(|kept| Placement { at: kept.at, seats: kept.seats.clone(), port: 0 });
         let all = self.preemptions.held.iter().cloned().chain(kept);
         all.filter(|placement| view.unit_starting_with(placement.at) != unit).collect()

@@ -13,6 +13,11 @@ use muster_state::{Job, State, Unit};
 /// The lost time of this number of CPUs counts as that of a GPU.
 const CPUS_PER_GPU: u64 = 16;
 
+/// What lost time on these resources counts, in thousandths of GPUs.
+pub(crate) fn size_of_use(in_use: &InUse) -> u64 {
+    in_use.gpu_milli.max(in_use.cpu_milli / CPUS_PER_GPU).max(1)
+}
+
 /// The work that some attempts have not saved. It has sums only, so that a group of thousands of attempts
 /// needs no look at each when time passes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -32,7 +37,7 @@ impl UnsavedWork {
     }
 
     fn add(&mut self, attempt: &Attempt, kept: &[Checkpoint], in_use: &InUse) {
-        let size = in_use.gpu_milli.max(in_use.cpu_milli / CPUS_PER_GPU).max(1);
+        let size = size_of_use(in_use);
         self.size += size;
         let own = newest_complete(kept).filter(|checkpoint| checkpoint.saver() == attempt.token);
         if let Some(since) = own.map(|checkpoint| checkpoint.committed).or(attempt.started) {

@@ -1,6 +1,7 @@
 //! Queues at the command line: a queue gets its quota back from a running task, and refuses jobs.
 
 pub mod interruptions;
+pub mod making_room;
 pub mod reservations;
 pub mod site_limits;
 pub mod slices;
