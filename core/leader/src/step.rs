@@ -246,6 +246,9 @@ impl Leader {
         commands.extend(self.lookups.take_commands(&self.view, &self.renderer));
         commands.extend(std::mem::take(&mut self.answers).into_values());
         commands.append(&mut self.pruning.verdicts);
+        if let Some(fleet) = &self.scaling.configured {
+            self.view.learn_headroom(fleet);
+        }
         let waits_for_plan = self.must_plan && self.view.has_ready();
         let cycle = Cycle { now, tick, term, view: &self.view, waits_for_plan };
         self.scaling.run(cycle, &mut commands, &mut outputs);

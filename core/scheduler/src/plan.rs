@@ -1,6 +1,7 @@
 //! A scheduling cycle: places ready indices in the order of their queues (`turns`), each on the worker with
 //! the best score.
 
+use crate::elastic::known::{GrowthCheck, ShrinkingGang};
 use crate::exclusions::Exclusions;
 use crate::gang::kept::Keeping;
 use crate::gang::placement::Gangs;
@@ -94,6 +95,8 @@ pub fn plan(view: &mut View, now: Tick, policy: &Policy) -> Plan {
         groups: GroupTurns::default(),
         excluded: Exclusions::default(),
         replicas: Replicas::default(),
+        shrinking: view.shrinking_gangs(now),
+        growth: None,
         awaiting: Vec::new(),
         deadlocks: BTreeMap::new(),
     };
@@ -107,6 +110,9 @@ pub fn plan(view: &mut View, now: Tick, policy: &Policy) -> Plan {
     //    in the next cycle.
     view.touched.extend(cycle.used.into_keys());
     view.board = board;
+    if let Some(check) = cycle.growth {
+        view.elastic.check = check;
+    }
     view.preemptors = cycle.first_turns.next;
     view.scale_first.since.extend(cycle.awaiting.into_iter().map(|class| (class, now)));
     view.note_deadlocks(cycle.deadlocks);
@@ -177,6 +183,9 @@ pub(crate) struct Cycle {
     /// Of the current index.
     pub(crate) excluded: Exclusions,
     pub(crate) replicas: Replicas,
+    pub(crate) shrinking: Vec<ShrinkingGang>,
+    /// `None` if no check was due.
+    pub(crate) growth: Option<GrowthCheck>,
     /// Classes that begin to wait for a new machine.
     pub(crate) awaiting: Vec<Class>,
     /// The groups that are in a deadlock.
@@ -202,6 +211,7 @@ impl Cycle {
                     return placements;
                 }
                 self.reserve(view, board, &mut evicting, &turn.opened.class);
+                self.shrink_gangs(view, board, &mut turns, Some(&turn), policy, &mut placements);
                 let then = if turn.walk.listed.is_some() {
                     self.next_in_slice(view, board, &mut turns.tree, &mut turn, &mut placements)
                 } else {
@@ -228,6 +238,8 @@ impl Cycle {
                 }
             }
         }
+        self.shrink_gangs(view, board, &mut turns, None, policy, &mut placements);
+        self.grow_gangs(view, board, &mut turns.tree, &mut evicting);
         placements
     }
 }

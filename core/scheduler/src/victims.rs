@@ -300,7 +300,9 @@ impl View {
             asked: &claim.asked,
             in_use: &claim.asked,
         };
-        let mut rivals = all.iter().filter(|victim| victim.queue != claim.queue && !victim.has_deadline && !victim.shrinks);
+        let mut rivals = all
+            .iter()
+            .filter(|victim| victim.queue != claim.queue && !victim.has_deadline && !victim.shrinks);
         let is_undone = self.specs.is_preemptible(tree.name(claim.queue))
             && rivals.any(|it| {
                 Claim::new(tree, it.queue, it.priority, it.asked_again().clone()).may_take(tree, running)

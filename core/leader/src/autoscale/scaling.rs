@@ -24,7 +24,7 @@ const END_AGAIN_LAST_MS: u64 = 600_000;
 #[derive(Debug, Default)]
 pub(crate) struct Scaling {
     /// The configuration of this member. `None` until it is known.
-    pub(super) configured: Option<Fleet>,
+    pub(crate) configured: Option<Fleet>,
     /// When the configuration is proposed again.
     pub(super) fleet_due: u64,
     /// When the next decision is due.

@@ -8,6 +8,7 @@ use muster_model::jobs::attempt::Outcome;
 use muster_model::queues::queue::{ALL_QUEUES, Counted, QueueChange, QueueSetting};
 use muster_model::time::Tick;
 use muster_model::training::moves::MoveStep;
+use muster_model::workers::fleet::{Fleet, PoolSavings};
 use muster_state::test_state::{TestJob, TestState, at, stored};
 
 fn whole_worker() -> TestJob {
@@ -137,6 +138,16 @@ fn growth_leaves_workers_to_a_waiting_gang() {
     let mut test = cluster(4, &growing(), &[1, 2]);
     test.submit(&whole_worker().workers(4, 4).priority(10));
     assert_stays(&mut test, "a waiting task needs");
+}
+
+#[test]
+fn growth_leaves_the_headroom_of_a_pool() {
+    let test = cluster(4, &growing(), &[1, 2]);
+    let headroom = PoolSavings { headroom_milli: 1_000, ..PoolSavings::default() };
+    let savings = test.state.workers().map(|worker| (worker.spec.pool.clone(), headroom)).collect();
+    let mut view = view_of(&test);
+    view.learn_headroom(&Fleet { savings, ..Fleet::default() });
+    assert!(plan(&mut view, Tick(test.tick), &Policy::default()).moves.is_empty());
 }
 
 #[test]

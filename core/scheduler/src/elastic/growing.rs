@@ -12,11 +12,13 @@ use crate::workers::capacity_index::CapacityIndex;
 use crate::workers::feasible::can_take;
 use crate::workers::ranking::Ask;
 use muster_model::ids::{Token, WorkerId};
+use muster_model::jobs::attempt::Attempt;
 use muster_model::jobs::job_spec::TaskCommon;
 use muster_model::jobs::placement::Seat;
 use muster_model::queues::{InUse, QueueTree};
 use muster_model::training::mobility::{MoveObstacle, Mover};
-use muster_model::training::moves::{MovePurpose, MoveStep, PlannedMove};
+use muster_model::training::moves::{MoveFailure, MovePurpose, MoveStep, PlannedMove};
+use muster_model::workers::fleet::Fleet;
 use std::collections::BTreeSet;
 
 /// Time between two checks, ms.
@@ -67,8 +69,30 @@ fn takes_needed_quota(tree: &mut QueueTree, gang: &SmallGang<'_>, more: &InUse, 
     is_shared && is_blocked
 }
 
+/// What the gang uses on `target` beyond what it uses now.
+fn added_use(view: &View, attempt: &Attempt, common: &TaskCommon, target: &[Seat]) -> InUse {
+    let mut more = view.use_of_seats(common, target);
+    more.remove(&view.in_use(attempt));
+    more
+}
+
 fn gpu_model(known: &WorkerView) -> Option<&str> {
     known.worker.spec.devices.first().map(|gpu| gpu.model.as_str())
+}
+
+impl View {
+    /// Learns from the leader's configuration which pools keep empty machines. The state does not have that.
+    pub fn learn_headroom(&mut self, configured: &Fleet) {
+        let pools = configured.savings.iter().filter(|(_, it)| it.headroom_milli > 0).map(|(name, _)| name);
+        if !pools.clone().eq(&self.elastic.with_headroom) {
+            self.elastic.with_headroom = pools.cloned().collect();
+        }
+    }
+
+    fn is_headroom(&self, known: &WorkerView) -> bool {
+        self.elastic.with_headroom.contains(&known.worker.spec.pool)
+            && self.tokens_of(known.worker.id).next().is_none()
+    }
 }
 
 impl Cycle {
@@ -84,6 +108,7 @@ impl Cycle {
         if view.elastic.small.is_empty() {
             return;
         }
+        self.review_growths(view, tree);
         if self.now < last.next {
             self.plan_again_at(last.next);
             return;
@@ -100,7 +125,8 @@ impl Cycle {
         });
         let first = tokens.iter().position(|token| Some(*token) == last.skipped).unwrap_or(0);
         // 3. The verdicts.
-        let mut check = GrowthCheck { verdicts: last.verdicts.clone(), next: self.now.plus(CHECK_MS), skipped: None };
+        let mut check =
+            GrowthCheck { verdicts: last.verdicts.clone(), next: self.now.plus(CHECK_MS), skipped: None };
         check.verdicts.retain(|token, _| view.elastic.small.contains(token));
         let waiting = waiting_requests(view);
         let looks_max = self.looks + LOOKS_MAX;
@@ -124,15 +150,47 @@ impl Cycle {
         self.growth = Some(check);
     }
 
-    fn small_gang<'a>(&self, view: &'a View, tree: &mut QueueTree, token: Token) -> Result<SmallGang<'a>, GrowthVerdict> {
+    /// A growth that waits for its save ends if a task has reserved a new worker since. Otherwise it keeps its quota
+    /// from other gangs.
+    fn review_growths(&mut self, view: &View, tree: &mut QueueTree) {
+        for attempt in view.elastic.small.iter().filter_map(|token| Some(&view.live.get(token)?.attempt)) {
+            let Some(growth) = attempt.move_awaiting_save().filter(|it| it.purpose() == MovePurpose::Grow)
+            else {
+                continue;
+            };
+            let Some((job, common)) = view.task_of(attempt.at) else { continue };
+            let is_needed =
+                |seat: &Seat| self.is_reserved_by_task(seat.worker) && attempt.seat_on(seat.worker).is_none();
+            if growth.target.iter().any(is_needed) {
+                self.moves.push(MoveStep::GiveUp { token: attempt.token, why: MoveFailure::Needless });
+            } else {
+                let queue = tree.number(&job.spec.queue);
+                tree.take(queue, &job.user, &added_use(view, attempt, common, &growth.target));
+            }
+        }
+    }
+
+    fn is_reserved_by_task(&self, id: WorkerId) -> bool {
+        self.reservations.of_tasks.iter().any(|held| held.later.contains_key(&id))
+    }
+
+    fn small_gang<'a>(
+        &self,
+        view: &'a View,
+        tree: &mut QueueTree,
+        token: Token,
+    ) -> Result<SmallGang<'a>, GrowthVerdict> {
         let mover = view.mover(token).filter(|_| !self.preemptions.is_stopping(token));
         let mover = mover.ok_or(GrowthVerdict::Immobile(MoveObstacle::NotRunning))?;
         if let Some(obstacle) = mover.obstacle(MovePurpose::Grow, self.now) {
             return Err(GrowthVerdict::Immobile(obstacle));
         }
-        let moves_it = |step: &MoveStep| matches!(step, MoveStep::Begin { moves, .. } if moves.iter().any(|it| it.token == token));
-        if self.moves.iter().any(moves_it) {
+        if self.rooms.is_moving(token) {
             return Err(GrowthVerdict::Immobile(MoveObstacle::Moving));
+        }
+        // An open circuit breaker of its command would keep it from restarting.
+        if view.command_room(mover.attempt.at.job, mover.attempt.at.task) == 0 {
+            return Err(GrowthVerdict::Breaker);
         }
         let seats = &mover.attempt.seats;
         let queue = tree.number(&mover.job.queue);
@@ -160,14 +218,14 @@ impl Cycle {
         let token = attempt.token;
         // 1. The seats.
         let suitable = self.workers_for_growth(view, gang);
-        let open: Vec<WorkerId> = suitable.iter().copied().filter(|id| !self.is_needed(view, gang, waiting, *id)).collect();
+        let open: Vec<WorkerId> =
+            suitable.iter().copied().filter(|id| !self.is_needed(view, gang, waiting, *id)).collect();
         let Some(target) = self.growth_target(view, gang, &open) else {
             let is_needed = open.len() < suitable.len() && self.larger_seats(view, gang, &suitable).is_some();
             return if is_needed { GrowthVerdict::Needed } else { GrowthVerdict::NoWorkers };
         };
         // 2. The quotas, for which the models of the GPUs are only known now.
-        let mut more = view.use_of_seats(common, &target);
-        more.remove(&view.in_use(attempt));
+        let more = added_use(view, attempt, common, &target);
         if tree.room(gang.queue, gang.user, &more, 1) == 0 {
             return GrowthVerdict::Quota;
         }
@@ -201,9 +259,12 @@ impl Cycle {
     /// The workers on which the gang may restart: its own, and others with room.
     fn workers_for_growth(&mut self, view: &View, gang: &SmallGang<'_>) -> Vec<WorkerId> {
         let Mover { attempt, job, common, .. } = gang.mover;
-        let excluded = Exclusions::of_task(&KnownView::of_suitable(view), &mut self.facts, job, common, self.now);
-        let models: BTreeSet<Option<&str>> = gang.own.iter().filter_map(|id| view.workers.get(id)).map(gpu_model).collect();
-        let culprit = view.seatings.of.get(&attempt.at).filter(|it| it.repeats > 1).and_then(|it| it.suspect());
+        let excluded =
+            Exclusions::of_task(&KnownView::of_suitable(view), &mut self.facts, job, common, self.now);
+        let models: BTreeSet<Option<&str>> =
+            gang.own.iter().filter_map(|id| view.workers.get(id)).map(gpu_model).collect();
+        let culprit =
+            view.seatings.of.get(&attempt.at).filter(|it| it.repeats > 1).and_then(|it| it.suspect());
         self.looks += view.workers.len();
         let mut workers = self.candidates(view, &Ask::of(common));
         workers.retain(|id| {
@@ -212,6 +273,7 @@ impl Cycle {
             let is_peer = common.resources.gpus.is_none() || models.contains(&gpu_model(known));
             let is_gain = is_peer
                 && Some(*id) != culprit
+                && !view.is_headroom(known)
                 && can_take(&common.resources, &known.worker.spec, self.used_now(view, *id));
             (is_gain || gang.own.contains(id)) && excluded.admits(*id) && view.may_keep(attempt.at, known)
         });
@@ -220,7 +282,7 @@ impl Cycle {
 
     /// Whether a waiting task needs a worker on which the gang could restart.
     fn is_needed(&self, view: &View, gang: &SmallGang<'_>, waiting: &[Opened<'_>], id: WorkerId) -> bool {
-        let is_reserved = self.reservations.of_tasks.iter().any(|held| held.later.contains_key(&id));
+        let is_reserved = self.is_reserved_by_task(id);
         if gang.own.contains(&id) {
             // A restart renews the time limit with which the reservation has planned.
             return is_reserved && gang.mover.common.timeout_ms.is_some();
@@ -235,7 +297,12 @@ impl Cycle {
     }
 
     /// The most seats among these workers. Unless a topology decides, the ranks stay where their files are.
-    fn growth_target(&mut self, view: &View, gang: &SmallGang<'_>, workers: &[WorkerId]) -> Option<Vec<Seat>> {
+    fn growth_target(
+        &mut self,
+        view: &View,
+        gang: &SmallGang<'_>,
+        workers: &[WorkerId],
+    ) -> Option<Vec<Seat>> {
         let Mover { attempt, job, common, .. } = gang.mover;
         let mut seats = self.larger_seats(view, gang, workers)?;
         for seat in &mut seats {
@@ -243,7 +310,10 @@ impl Cycle {
                 seat.clone_from(own);
             }
         }
-        let has_topology = common.gang.as_ref().is_some_and(|it| it.require.is_some() || !it.prefer.is_empty() || it.segment > 0);
+        let has_topology = common
+            .gang
+            .as_ref()
+            .is_some_and(|it| it.require.is_some() || !it.prefer.is_empty() || it.segment > 0);
         let may_stay = workers.iter().filter(|id| gang.own.contains(id)).count() == gang.own.len();
         if has_topology || !view.fabric.is_empty() || job.is_batch() || !may_stay {
             return Some(seats);

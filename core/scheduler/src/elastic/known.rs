@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum GrowthVerdict {
     Immobile(MoveObstacle),
+    Breaker,
     Quota,
     NoWorkers,
     /// A waiting task needs the workers or the quota.
@@ -19,8 +20,13 @@ pub(crate) enum GrowthVerdict {
     TooYoung(Tick),
     NearTimeLimit,
     /// It can have this size, and further workers may follow until that tick.
-    Settling { size: usize, until: Tick },
-    Grows { size: usize },
+    Settling {
+        size: usize,
+        until: Tick,
+    },
+    Grows {
+        size: usize,
+    },
 }
 
 impl GrowthVerdict {
@@ -29,7 +35,12 @@ impl GrowthVerdict {
         match self {
             Self::Immobile(obstacle) => obstacle.ends(),
             Self::TooYoung(until) | Self::Settling { until, .. } => Some(until),
-            Self::Quota | Self::NoWorkers | Self::Needed | Self::NearTimeLimit | Self::Grows { .. } => None,
+            Self::Breaker
+            | Self::Quota
+            | Self::NoWorkers
+            | Self::Needed
+            | Self::NearTimeLimit
+            | Self::Grows { .. } => None,
         }
     }
 }
@@ -50,6 +61,8 @@ pub(crate) struct ElasticGangs {
     /// Running attempts that could be larger.
     pub small: BTreeSet<Token>,
     pub check: GrowthCheck,
+    /// The pools that would replace an empty machine that a gang takes.
+    pub with_headroom: BTreeSet<String>,
     /// Preempted attempts that only store their results, and the indices that wait after that.
     pub storing: BTreeSet<Token>,
     pub shrinking: BTreeSet<IndexRef>,

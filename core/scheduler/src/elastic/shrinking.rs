@@ -26,7 +26,8 @@ impl View {
         let seatings = &self.seatings.of;
         self.elastic.shrinking.retain(|at| seatings.get(at).is_some_and(|it| now < it.shrinks_until));
         let attempts = self.elastic.storing.iter().filter_map(|token| self.live.get(token));
-        let storing = attempts.map(|live| ShrinkingGang { at: live.attempt.at, storing: Some(live.attempt.token) });
+        let storing =
+            attempts.map(|live| ShrinkingGang { at: live.attempt.at, storing: Some(live.attempt.token) });
         let waiting = self.elastic.shrinking.iter().map(|at| ShrinkingGang { at: *at, storing: None });
         storing.chain(waiting).collect()
     }
@@ -46,7 +47,9 @@ impl Cycle {
         if self.shrinking.is_empty() {
             return;
         }
-        let claim = next.map(|it| Claim::new(&turns.tree, it.queue, it.opened.job.spec.priority, it.opened.asked.clone()));
+        let claim = next.map(|it| {
+            Claim::new(&turns.tree, it.queue, it.opened.job.spec.priority, it.opened.asked.clone())
+        });
         for gang in std::mem::take(&mut self.shrinking) {
             let at = gang.at;
             let Some(job) = view.jobs.get(&at.job).filter(|job| !job.held) else { continue };
@@ -58,8 +61,8 @@ impl Cycle {
             let Some(workers) = self.workers_left(view, gang) else { continue };
             if gang.storing.is_some() {
                 self.keep_on(view, board, &mut turns.tree, (at, Purpose::Ranks), &workers);
-            } else if !self.first_turns.served.contains(&at) {
-                self.take_first_turn(view, board, turns, &Preemptor { at, workers }, policy, placements);
+            } else if !self.first_turns.served.contains(&at) && placements.iter().all(|it| it.at != at) {
+                self.serve_first(view, board, turns, [&Preemptor { at, workers }], policy, placements);
             }
         }
     }

@@ -11,9 +11,18 @@ use muster_state::Job;
 /// The note on this index, or on the first one that could be larger.
 pub(super) fn note(reserved: &Reserved<'_>, job: &Job, no: TaskNo, index: Option<u32>) -> Option<String> {
     let common = Some(job.common(no)).filter(|common| common.grows())?;
-    let mut asked = reserved.state.live_of_task(job.id, no).filter(|it| index.is_none_or(|index| index == it.at.index));
+    let mut asked =
+        reserved.state.live_of_task(job.id, no).filter(|it| index.is_none_or(|index| index == it.at.index));
     let (attempt, next) = asked.find_map(|it| Some((it, next_size(common, it.seats.len())?)))?;
-    Some(text(verdict(reserved, attempt), attempt.seats.len(), next, reserved.now))
+    let verdict = verdict(reserved, attempt);
+    let mut note = text(verdict, attempt.seats.len(), next, reserved.now);
+    // Only the leader knows which pools have headroom.
+    let is_expected = attempt.current_move().is_none()
+        && matches!(verdict, Some(GrowthVerdict::Grows { .. } | GrowthVerdict::Settling { .. }));
+    if is_expected && !reserved.state.fleet().pools.is_empty() {
+        note.push_str(", unless they are empty machines of a pool with `headroom`");
+    }
+    Some(note)
 }
 
 /// `None` if only a plan could tell, and the cluster is too large for one.
@@ -23,7 +32,7 @@ fn verdict(reserved: &Reserved<'_>, attempt: &Attempt) -> Option<GrowthVerdict> 
     }
     match reserved.state.mover(attempt.token)?.obstacle(MovePurpose::Grow, reserved.now) {
         Some(obstacle) => Some(GrowthVerdict::Immobile(obstacle)),
-        None => reserved.growth_verdict(attempt.token),
+        None => reserved.planned()?.elastic.check.verdicts.get(&attempt.token).copied(),
     }
 }
 
@@ -33,6 +42,7 @@ fn text(verdict: Option<GrowthVerdict>, ranks: usize, next: usize, now: Tick) ->
             return format!("the gang grows from {ranks} to {size} workers when it has saved");
         }
         Some(GrowthVerdict::Immobile(obstacle)) => obstacle.text(),
+        Some(GrowthVerdict::Breaker) => "the command's circuit breaker is open",
         Some(GrowthVerdict::Quota) => "a quota or limit allows no more",
         Some(GrowthVerdict::NoWorkers) => "too few suitable workers are free",
         Some(GrowthVerdict::Needed) => "a waiting task needs the workers or the quota",
@@ -40,6 +50,12 @@ fn text(verdict: Option<GrowthVerdict>, ranks: usize, next: usize, now: Tick) ->
         Some(GrowthVerdict::NearTimeLimit) => "a restart would cost more than it gains before the time limit",
         None => "it needs free workers, quota, and enough run time to be worth a restart",
     };
-    let left = verdict.and_then(GrowthVerdict::ends).map(|at| format!(" ({} s left)", at.since(now).div_ceil(1_000)));
-    format!("the gang does not grow from {ranks} to {next} workers: {}{}", why.replace("a task", "the task"), left.unwrap_or_default())
+    let left = verdict
+        .and_then(GrowthVerdict::ends)
+        .map(|at| format!(" ({} s left)", at.since(now).div_ceil(1_000)));
+    format!(
+        "the gang does not grow from {ranks} to {next} workers: {}{}",
+        why.replace("a task", "the task"),
+        left.unwrap_or_default()
+    )
 }

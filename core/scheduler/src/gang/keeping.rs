@@ -41,7 +41,7 @@ impl Cycle {
         self.look_at = Some(self.look_at.map_or(due, |at| at.min(due)));
     }
 
-    fn keep_on(
+    pub(crate) fn keep_on(
         &mut self,
         view: &View,
         board: &mut CapacityIndex,

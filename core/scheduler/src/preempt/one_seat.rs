@@ -171,7 +171,9 @@ impl Cycle {
         let mut victims = view.victims_among(tree, claim, others, stopping, self.now);
         // A group takes more workers than this task shows.
         for victim in victims.iter_mut().filter(|_| common.group.is_none()) {
-            victim.shrinks = view.mover(victim.token).is_some_and(|it| continues_without(it.attempt, it.common, common.ranks()));
+            victim.shrinks = view
+                .mover(victim.token)
+                .is_some_and(|it| continues_without(it.attempt, it.common, common.ranks()));
         }
         let costs: Vec<u64> = victims.iter().map(|victim| victim.cost).collect();
         let spec = &view.workers[&worker].worker.spec;

@@ -62,9 +62,22 @@ impl Cycle {
         policy: &Policy,
         placements: &mut Vec<Placement>,
     ) {
-        self.first_turns.is_current = true;
         let of_moves = self.turns_of_moves(view, &mut turns.tree);
-        for preemptor in view.preemptors.iter().chain(&of_moves) {
+        self.serve_first(view, board, turns, view.preemptors.iter().chain(&of_moves), policy, placements);
+    }
+
+    /// Gives each of these indices a turn outside the order of the queues.
+    pub(crate) fn serve_first<'p>(
+        &mut self,
+        view: &View,
+        board: &mut CapacityIndex,
+        turns: &mut Turns<'_>,
+        preemptors: impl IntoIterator<Item = &'p Preemptor>,
+        policy: &Policy,
+        placements: &mut Vec<Placement>,
+    ) {
+        self.first_turns.is_current = true;
+        for preemptor in preemptors {
             let Some(mut turn) = turn_of(view, &mut turns.tree, preemptor.at) else { continue };
             if self.placed >= policy.placements_max {
                 self.first_turns.next.push(preemptor.clone());

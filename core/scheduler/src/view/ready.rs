@@ -156,7 +156,9 @@ impl View {
     /// Whether an index could be placed if there were enough resources, or could move in a time slice.
     #[must_use]
     pub fn has_ready(&self) -> bool {
-        !self.queue.is_empty() || (self.slices.is_on && !self.live.is_empty())
+        !self.queue.is_empty()
+            || !self.elastic.small.is_empty()
+            || (self.slices.is_on && !self.live.is_empty())
     }
 
     /// Number of classes with waiting tasks.

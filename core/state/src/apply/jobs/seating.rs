@@ -42,7 +42,8 @@ impl Apply<'_> {
             && matches!(cause, Cause::Evicted(StopReason::Notice | StopReason::Drain));
         let keep_ms =
             common.keep_ms(backoff_ms).filter(|_| (returns || is_replaced) && !common.restarts_group());
-        let shrinks = common.grows() && ended.retried && matches!(cause, Cause::Evicted(StopReason::Preemption(_)));
+        let shrinks =
+            common.grows() && ended.retried && matches!(cause, Cause::Evicted(StopReason::Preemption(_)));
         let seating = job.remember(at.task, at.index).seating.get_or_insert_default();
         seating.workers = ended.seats.iter().map(|seat| seat.worker).collect();
         seating.kept_until = keep_ms.map_or(Tick(0), |ms| now.plus(ms));
