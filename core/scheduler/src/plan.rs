@@ -7,7 +7,7 @@ use crate::gang::kept::Keeping;
 use crate::gang::placement::Gangs;
 use crate::group::deadlock::DeadlockNews;
 use crate::group::turn::GroupTurns;
-use crate::moves::known::Rooms;
+use crate::moves::known::RoomsInCycle;
 use crate::opened::Opened;
 use crate::preempt::{ASKED_MS, Preemption, Preemptions};
 use crate::queues::first_turns::FirstTurns;
@@ -80,7 +80,7 @@ pub fn plan(view: &mut View, now: Tick, policy: &Policy) -> Plan {
         look_at: view.asked.values().min().map(|at| at.plus(ASKED_MS)),
         gangs: Gangs::new(now),
         keeping: Keeping::default(),
-        rooms: Rooms::default(),
+        rooms: RoomsInCycle::default(),
         facts: Facts::default(),
         used: BTreeMap::new(),
         placed: 0,
@@ -159,7 +159,7 @@ pub(crate) struct Cycle {
     pub(crate) look_at: Option<Tick>,
     pub(crate) gangs: Gangs,
     pub(crate) keeping: Keeping,
-    pub(crate) rooms: Rooms,
+    pub(crate) rooms: RoomsInCycle,
     pub(crate) facts: Facts,
     /// Resources in use on workers that get placements in this cycle.
     pub(crate) used: BTreeMap<WorkerId, Used>,

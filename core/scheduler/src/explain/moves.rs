@@ -92,7 +92,8 @@ pub(super) fn note(reserved: &Reserved<'_>, job: &Job, no: TaskNo, asked: &InUse
     };
     let why = if state.queue_settings().specs().has_moves() {
         let Some(verdicts) = reserved.planned().map(|view| &view.rooms.verdicts) else {
-            let text = "no task moves to make room now; each needs a checkpoint, a new place, and a queue with `--moves on`";
+            let text = "no task moves to make room now; each needs a checkpoint, a new place, \
+                        and a queue with `--moves on`";
             return is_scattered().then(|| text.to_owned());
         };
         let verdict = verdicts.iter().find(|(at, _)| is_of_unit(job, no, **at));

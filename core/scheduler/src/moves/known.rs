@@ -52,7 +52,7 @@ pub(super) struct Departure {
 
 /// The part of a cycle.
 #[derive(Debug, Default)]
-pub(crate) struct Rooms {
+pub(crate) struct RoomsInCycle {
     /// Whether any queue allows moves.
     pub(super) is_on: bool,
     pub(super) coming: Vec<ComingRoom>,
@@ -62,7 +62,7 @@ pub(crate) struct Rooms {
     pub(super) verdicts: BTreeMap<IndexRef, Result<(), NoMoves>>,
 }
 
-impl Rooms {
+impl RoomsInCycle {
     /// Whether the attempt moves to make room, also if that begins in this cycle.
     pub fn is_moving(&self, token: Token) -> bool {
         self.departures.contains_key(&token)

@@ -17,7 +17,7 @@ use muster_model::jobs::placement::Seat;
 use muster_model::queues::{InUse, QueueTree};
 use muster_model::time::Tick;
 use muster_model::training::mobility::Mover;
-use muster_model::training::moves::{Move, MoveFailure, MoveStep, Room, SaveWay};
+use muster_model::training::moves::{Move, MoveFailure, MoveStep, Room, SaveWay, TARGET_KEPT_MS};
 use std::collections::BTreeSet;
 
 /// Maximum number of waiting classes that are compared with the unit of a room.
@@ -75,6 +75,14 @@ impl Cycle {
         current: &Move,
     ) {
         let Some((job, common)) = view.task_of(at).filter(|(job, _)| !job.held) else { return };
+        if view.live.get(&current.token).is_some_and(|live| live.attempt.is_storing()) {
+            // An outage of the store must not leave the target idle.
+            let until = current.until.plus(common.stop.grace_ms).plus(TARGET_KEPT_MS);
+            if until <= self.now {
+                return;
+            }
+            self.plan_again_at(until);
+        }
         // 1. The seats that the attempt does not hold itself.
         let holder = view.live.get(&current.token).map(|live| &live.attempt).filter(|it| !it.is_storing());
         let old = holder.map_or(&[][..], |attempt| &attempt.seats);
