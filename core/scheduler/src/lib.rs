@@ -11,9 +11,11 @@
 //! | Which workers does it keep away from, and why? | `exclusions` |
 //! | Which worker suits it, and which is best? | `workers`, `replicas` |
 //! | Which workers can hold all that starts together? | `unit`, `gang` |
+//! | When does a gang grow or shrink? | `elastic` |
 //! | When does a group start or restart? | `group` |
 //! | Which attempts stop for it? | `preempt`, `victims` |
 //! | How does it keep their resources? | `preempt` |
+//! | Which tasks move for it? | `moves` |
 //! | Which workers wait for it? | `reserving` |
 //! | Why does it wait, and until when? | [`mod@explain`], [`forecast`], [`past`] |
 //! | How many machines does a pool need? | [`autoscale`] |
@@ -28,12 +30,14 @@ mod batch_segment;
 mod budget_test;
 pub mod cost_forecast;
 mod deadlines;
+mod elastic;
 mod exclusions;
 pub mod explain;
 pub mod forecast;
 mod gang;
 mod group;
 mod movable;
+mod moves;
 mod opened;
 pub mod past;
 mod placing;

@@ -1,11 +1,13 @@
 //! A scheduling cycle: places ready indices in the order of their queues (`turns`), each on the worker with
 //! the best score.
 
+use crate::elastic::known::{GrowthCheck, ShrinkingGang};
 use crate::exclusions::Exclusions;
 use crate::gang::kept::Keeping;
 use crate::gang::placement::Gangs;
 use crate::group::deadlock::DeadlockNews;
 use crate::group::turn::GroupTurns;
+use crate::moves::known::RoomsInCycle;
 use crate::opened::Opened;
 use crate::preempt::{ASKED_MS, Preemption, Preemptions};
 use crate::queues::first_turns::FirstTurns;
@@ -78,6 +80,7 @@ pub fn plan(view: &mut View, now: Tick, policy: &Policy) -> Plan {
         look_at: view.asked.values().min().map(|at| at.plus(ASKED_MS)),
         gangs: Gangs::new(now),
         keeping: Keeping::default(),
+        rooms: RoomsInCycle::default(),
         facts: Facts::default(),
         used: BTreeMap::new(),
         placed: 0,
@@ -92,6 +95,8 @@ pub fn plan(view: &mut View, now: Tick, policy: &Policy) -> Plan {
         groups: GroupTurns::default(),
         excluded: Exclusions::default(),
         replicas: Replicas::default(),
+        shrinking: view.shrinking_gangs(now),
+        growth: None,
         awaiting: Vec::new(),
         deadlocks: BTreeMap::new(),
     };
@@ -100,10 +105,14 @@ pub fn plan(view: &mut View, now: Tick, policy: &Policy) -> Plan {
     cycle.show_reserved(view, &mut board);
     let is_cut = cycle.placed >= policy.placements_max;
     cycle.keep_reservations(view, is_cut);
+    cycle.finish_rooms(view, is_cut);
     // 2. Planned placements are not applied yet, so their workers are updated again from the view
     //    in the next cycle.
     view.touched.extend(cycle.used.into_keys());
     view.board = board;
+    if let Some(check) = cycle.growth {
+        view.elastic.check = check;
+    }
     view.preemptors = cycle.first_turns.next;
     view.scale_first.since.extend(cycle.awaiting.into_iter().map(|class| (class, now)));
     view.note_deadlocks(cycle.deadlocks);
@@ -150,6 +159,7 @@ pub(crate) struct Cycle {
     pub(crate) look_at: Option<Tick>,
     pub(crate) gangs: Gangs,
     pub(crate) keeping: Keeping,
+    pub(crate) rooms: RoomsInCycle,
     pub(crate) facts: Facts,
     /// Resources in use on workers that get placements in this cycle.
     pub(crate) used: BTreeMap<WorkerId, Used>,
@@ -173,6 +183,9 @@ pub(crate) struct Cycle {
     /// Of the current index.
     pub(crate) excluded: Exclusions,
     pub(crate) replicas: Replicas,
+    pub(crate) shrinking: Vec<ShrinkingGang>,
+    /// `None` if no check was due.
+    pub(crate) growth: Option<GrowthCheck>,
     /// Classes that begin to wait for a new machine.
     pub(crate) awaiting: Vec<Class>,
     /// The groups that are in a deadlock.
@@ -186,6 +199,7 @@ impl Cycle {
         let mut full: BTreeSet<u64> = BTreeSet::new();
         let mut turns = Turns::new(view, self.now);
         self.restore_reservations(view, board, &mut turns.tree);
+        self.keep_targets(view, board, &mut turns.tree);
         self.keep_seats(view, board, &mut turns.tree);
         self.take_first_turns(view, board, &mut turns, policy, &mut placements);
         self.restart_groups(view, board, &mut turns.tree, policy, &mut placements);
@@ -197,6 +211,7 @@ impl Cycle {
                     return placements;
                 }
                 self.reserve(view, board, &mut evicting, &turn.opened.class);
+                self.shrink_gangs(view, board, &mut turns, Some(&turn), policy, &mut placements);
                 let then = if turn.walk.listed.is_some() {
                     self.next_in_slice(view, board, &mut turns.tree, &mut turn, &mut placements)
                 } else {
@@ -223,6 +238,8 @@ impl Cycle {
                 }
             }
         }
+        self.shrink_gangs(view, board, &mut turns, None, policy, &mut placements);
+        self.grow_gangs(view, board, &mut turns.tree, &mut evicting);
         placements
     }
 }

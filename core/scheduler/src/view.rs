@@ -158,10 +158,12 @@ pub struct View {
     pub(crate) scale_first: ScaleFirst,
     /// Jobs with a deadline that were not reported as late.
     pub(crate) in_time: BTreeSet<JobId>,
+    pub(crate) elastic: crate::elastic::known::ElasticGangs,
     pub(crate) seatings: Seatings,
     /// The moves that are under way, by the index that moves. While `live` has the token of one, its attempt saves
     /// or stops. After that, the index waits for its target.
     pub moves: BTreeMap<IndexRef, Move>,
+    pub(crate) rooms: crate::moves::known::RoomMemory,
     /// The latest steps of moves, and when the leader has proposed them.
     proposed_moves: Vec<(MoveStep, Tick)>,
     pub(crate) warm: crate::workers::warm::Warm,
@@ -398,6 +400,7 @@ impl View {
         for seat in attempt.seats.iter().filter(|_| add) {
             self.warm.on_placed(job.spec.common(task), seat.worker);
         }
+        self.elastic.count(attempt, job.spec.common(task), add);
         if task.max_running().is_some() {
             let running = self.running.entry((at.job, at.task)).or_default();
             *running = if add { *running + 1 } else { *running - 1 };
