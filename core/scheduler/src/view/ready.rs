@@ -153,7 +153,7 @@ impl View {
         }
     }
 
-    /// Whether an index could be placed if there were enough resources, or could move in a time slice.
+    /// Whether an index could be placed if there were enough resources, could grow, or could move in a time slice.
     #[must_use]
     pub fn has_ready(&self) -> bool {
         !self.queue.is_empty()
