@@ -230,6 +230,9 @@ pub(crate) static SBATCH: Program = Program {
     own: &[],
     aliases: &[
         ("cluster", "clusters"),
+        // Scripts may have these abbreviations from before the options for segments.
+        ("cons", "constraint"),
+        ("spread", "spread-job"),
         ("share", "oversubscribe"),
         ("tasks-per-node", "ntasks-per-node"),
         ("workdir", "chdir"),
