@@ -81,6 +81,17 @@
         name: muster.cluster.worker
         tasks_from: restart
 
+- name: Import the topology
+  hosts: muster_members
+  become: true
+  gather_facts: false
+  tasks:
+    - name: Import the file
+      ansible.builtin.include_role:
+        name: muster.cluster.coordinator
+        tasks_from: topology
+      when: muster_topology_file | default('') != ''
+
 - name: Give people access
   hosts: muster_clients
   become: true
