@@ -12,6 +12,7 @@ pub use used::UsedDomains;
 use crate::workers::worker::WorkerSpec;
 use host_leaves::HostLeaves;
 use muster_format::Stored;
+use std::collections::BTreeMap;
 
 /// With a number, the name of a level in `topology.require` and `topology.prefer`.
 pub const LEVEL_PREFIX: &str = "fabric_";
@@ -57,7 +58,7 @@ impl FabricTree {
     /// No tree.
     #[must_use]
     pub const fn none() -> Self {
-        Self { levels: Vec::new(), hosts: BTreeMap::new() }
+        Self { levels: Vec::new(), hosts: HostLeaves(BTreeMap::new()), has_blocks: false }
     }
 
     #[must_use]
