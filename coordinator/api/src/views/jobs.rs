@@ -73,6 +73,12 @@ fn archived_counts(job: &ArchivedJob) -> CountsDoc {
     }
 }
 
+/// An attempt that only stores its results has given its GPUs back.
+fn held_gpu_milli(state: &State, job: &Job) -> u64 {
+    let seats = state.live_of_job(job.id).filter(|it| !it.is_storing()).flat_map(|it| &it.seats);
+    seats.flat_map(|seat| &seat.devices).map(|share| u64::from(share.milli)).sum()
+}
+
 pub(super) fn summary(state: &State, job: &Job) -> JobSummary {
     let word = JobStateWord::from(job.state());
     let tasks = job_counts(state, job);
@@ -92,6 +98,7 @@ pub(super) fn summary(state: &State, job: &Job) -> JobSummary {
         reason: None,
         slurm: muster_documents::BatchDoc::of(&job.spec).map(Box::new),
         command: job.spec.listed_command(),
+        gpu_milli: Some(held_gpu_milli(state, job)),
     }
 }
 
@@ -114,6 +121,7 @@ fn archived_summary(id: JobId, job: &ArchivedJob) -> JobSummary {
         tasks,
         slurm: None,
         command: job.command.clone(),
+        gpu_milli: Some(0),
         reason: failure.map(|cause| EndFacts::default().text(cause)),
     }
 }

@@ -59,9 +59,19 @@ pub struct JobSummary {
     /// The start of its first command. Absent if the job has a name of its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
+    /// The GPUs that its attempts hold now, in thousandths. Absent from members up to 0.4.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gpu_milli: Option<u64>,
 }
 
 impl JobSummary {
+    /// The GPUs that it holds, as in `16` or `0.5`. Empty if it holds none, or if that is unknown.
+    #[must_use]
+    pub fn shown_gpus(&self) -> String {
+        let held = self.gpu_milli.filter(|milli| *milli > 0);
+        held.map(|milli| (milli as f64 / 1e3).to_string()).unwrap_or_default()
+    }
+
     /// The state for display, also if an older member has not sent it.
     #[must_use]
     pub fn shown_state(&self) -> ShownJobState {
