@@ -12,7 +12,7 @@ pub mod graph;
 pub mod hold;
 pub mod init;
 pub mod logs;
-mod one_target;
+pub mod one_target;
 pub mod option_names;
 pub mod overrides;
 pub mod plan;
@@ -46,6 +46,16 @@ pub async fn get(client: &mut Client, job: u64) -> Result<(String, JobDoc), Fail
     let request = JobPageRequest { id: job.to_string(), ..JobPageRequest::default() };
     let page = fetch(client, &request).await?;
     Ok((page.json, page.job))
+}
+
+/// Fetches a job with its tasks that have a live attempt. If `id` names a task, others are left out.
+///
+/// # Errors
+/// As for [`get_task`].
+pub async fn running_tasks(client: &mut Client, id: &str) -> Result<JobDoc, Failure> {
+    let states = vec!["running".to_owned()];
+    let request = JobPageRequest { id: id.to_owned(), states, ..JobPageRequest::default() };
+    Ok(fetch(client, &request).await?.job)
 }
 
 /// Fetches a job with the one task that `id` names, such as `42.train[7]`.

@@ -1,5 +1,7 @@
 //! `muster wait ID…`: waits until jobs end and returns their exit code.
 
+mod until;
+
 use super::get_task;
 use super::show::find_task;
 use muster_client::Client;
@@ -18,6 +20,7 @@ use muster_documents::{JobDoc, JobStateWord, TaskDoc};
 use muster_model::values::duration::Millis;
 use serde_json::json;
 use std::time::Duration;
+use until::Milestone;
 
 /// Waits until jobs, tasks or indices end.
 ///
@@ -25,13 +28,16 @@ use std::time::Duration;
 /// has the code 0. In a strict job, one that a failure has skipped has the code of that failure.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  muster wait 42\n  muster wait last\n  muster wait 42.prepare 43 --timeout 10m"
+    after_help = "Examples:\n  muster wait 42\n  muster wait last\n  muster wait 42 --until checkpoint\n  muster wait 42.prepare 43 --timeout 10m"
 )]
 pub struct Args {
     /// Job (42), task (42.train) or index (42.train[7]). A job can also be named; `last` is your
     /// newest job.
     #[arg(required = true, value_name = "ID")]
     ids: Vec<String>,
+    /// Wait only until this happens. If the job ends before, the exit code is that of its failure, or 125.
+    #[arg(long, value_name = "WHAT")]
+    until: Option<Milestone>,
     /// Maximum time to wait; after it, the exit code is 125 and the job continues.
     #[arg(long, value_name = "DURATION")]
     timeout: Option<Millis>,
@@ -73,7 +79,12 @@ impl Args {
         }
         let mut code = DONE;
         for (name, id) in &targets {
-            let ended = match &name.task {
+            if let Some(milestone) = self.until
+                && Box::pin(milestone.wait(&mut client, id, name, self.output)).await?
+            {
+                continue;
+            }
+            let mut ended = match &name.task {
                 None => {
                     let line = StatusLine;
                     let ended = until_final(&mut client, name.job, |text| line.show(text));
@@ -85,6 +96,9 @@ impl Args {
                 }
                 Some(task) => task_final(&mut client, id, name.index, task, self.strict).await?,
             };
+            if let Some(milestone) = self.until {
+                ended = milestone.missed(id, ended);
+            }
             if self.output.is_json() {
                 output::data(&json!({"id": id, "state": ended.state, "exit_code": ended.code}).to_string())?;
             } else {
