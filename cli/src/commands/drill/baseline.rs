@@ -22,6 +22,8 @@ const PAGE: u32 = 1_000;
 pub struct Baseline {
     /// Attempts that the fault affects.
     pub hit: Vec<Held>,
+    /// The jobs of these attempts, as in `42 (train)`.
+    pub hit_jobs: Vec<String>,
     /// All other live attempts. The fault must not affect them.
     pub others: Vec<Held>,
     /// Jobs that were not final, with their number of indices.
@@ -70,7 +72,11 @@ impl Baseline {
             }
         }
         let states = ["pending", "running", "held"].map(str::to_owned).to_vec();
-        baseline.jobs = jobs(client, states).await?.iter().map(|job| (job.id, job.tasks.total)).collect();
+        let open = jobs(client, states).await?;
+        let hit_ids: BTreeSet<u64> = baseline.hit.iter().map(|held| held.name.job).collect();
+        let hit_jobs = open.iter().rev().filter(|job| hit_ids.contains(&job.id));
+        baseline.hit_jobs = hit_jobs.map(|job| format!("{} ({})", job.id, job.name)).collect();
+        baseline.jobs = open.iter().map(|job| (job.id, job.tasks.total)).collect();
         Ok(baseline)
     }
 

@@ -9,6 +9,7 @@ use super::report::{Facts, all_met, rows, table, verdict};
 use crate::commands::ending::ending;
 use muster_client::failure::{DONE, Done, Failure, REFUSED, UNREACHABLE};
 use muster_client::global::Global;
+use muster_client::output::names::in_sentence;
 use muster_client::output::plural::plural;
 use muster_client::{Client, output};
 use muster_model::values::duration::Millis;
@@ -47,6 +48,9 @@ pub async fn perform(mut fault: Fault, common: Common, global: &Global) -> Done 
         plural(baseline.hit.len() as u64, "attempt"),
         baseline.others.len()
     ));
+    if !baseline.hit_jobs.is_empty() {
+        output::talk(&format!("affected jobs: {}", in_sentence(&baseline.hit_jobs)));
+    }
     // 3. Cause the fault and observe its effects, while a probe submits jobs.
     let alone = matches!(fault, Fault::LeaderDeath { alone: true, .. });
     let done = Cell::new(false);

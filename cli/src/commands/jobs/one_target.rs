@@ -26,15 +26,7 @@ pub(super) struct OneTarget {
 impl OneTarget {
     /// The request, with the number of a job that was named.
     pub(super) async fn request(&self, global: &Global) -> Result<Mutation, Failure> {
-        let mut ids = [self.id.clone()];
-        // A name selects the same job as for a cancel, but the hints must not suggest one.
-        resolve_for_change(global, &mut ids, Verb::Cancel).await.map_err(|failure| {
-            if failure.hint.as_ref().is_some_and(|hint| hint.contains("cancel")) {
-                return failure.hint("use the number of the job; `muster ps` lists the jobs");
-            }
-            failure
-        })?;
-        let [target] = ids;
+        let target = resolve_live(global, &self.id).await?;
         Ok(Mutation { request_id: request_id(self.request_id.as_deref()), target, user: user() })
     }
 
@@ -46,6 +38,23 @@ impl OneTarget {
         output::talk(text);
         Ok(DONE)
     }
+}
+
+/// Replaces the name of a job that is to be changed by its number.
+///
+/// # Errors
+/// The ID is invalid, or the name does not select one job of the user.
+pub async fn resolve_live(global: &Global, id: &str) -> Result<String, Failure> {
+    let mut ids = [id.to_owned()];
+    // A name selects the same job as for a cancel, but the hints must not suggest one.
+    resolve_for_change(global, &mut ids, Verb::Cancel).await.map_err(|failure| {
+        if failure.hint.as_ref().is_some_and(|hint| hint.contains("cancel")) {
+            return failure.hint("use the number of the job; `muster ps` lists the jobs");
+        }
+        failure
+    })?;
+    let [target] = ids;
+    Ok(target)
 }
 
 /// A number of attempts and their target. The ID of a job alone would read as a second number of attempts.

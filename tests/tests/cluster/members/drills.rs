@@ -60,6 +60,27 @@ fn waits(cluster: &Cluster, name: &str) -> u64 {
 }
 
 #[test]
+fn drill_of_a_job_follows_wait_until_running() {
+    let cluster = Cluster::start(1, 2, &["--cpus", "4"]);
+    let job = waits(&cluster, "train");
+    let id = job.to_string();
+    let wait = |what: &str| cluster.cli.run(&["wait", &id, "--until", what, "--timeout", "60s"]);
+    assert_eq!(wait("running").code, Some(0));
+    let first = attempts(&cluster.cli, job).remove(0);
+    assert_eq!(first["state"], "running");
+
+    let ran = cluster.cli.run(&["drill", "spot", "--job", "train", "--in", "5s", "--yes"]);
+    assert!(ran.stderr.contains(&format!("affected jobs: {job} (train)")), "{}", ran.stderr);
+    assert_ne!(running(&cluster.cli, job, 2)["worker"], first["worker"]);
+
+    std::fs::write(cluster.dir.path().join("go"), "").unwrap();
+    let missed = wait("checkpoint");
+    assert!(missed.code == Some(125) && missed.stderr.contains("without a checkpoint"), "{}", missed.stderr);
+    let late = cluster.cli.run(&["drill", "spot", "--job", &id, "--yes"]);
+    assert!(late.code == Some(1) && late.stderr.contains("is not running"), "{}", late.stderr);
+}
+
+#[test]
 fn drill_requires_confirmation_outside_staging() {
     let cluster = Cluster::start(1, 2, &["--cpus", "4"]);
     let job = waits(&cluster, "train");
@@ -71,6 +92,7 @@ fn drill_requires_confirmation_outside_staging() {
         ["drill", "kill-leader", "--output", "json"].as_slice(),
         &["drill", "lose-worker", &worker, "--output", "json"],
         &["drill", "spot", &worker, "--output", "json"],
+        &["drill", "spot", "--job", "train", "--output", "json"],
         &["drill", "cut", &worker, "--output", "json"],
         &["drill", "xid", "GPU-x", "--output", "json"],
     ] {
