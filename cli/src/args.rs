@@ -25,7 +25,7 @@ use std::ffi::{OsStr, OsString};
     name = "muster",
     version,
     max_term_width = 110,
-    after_help = "Start here:\n  muster dev                     a cluster on this machine, in one terminal\n  muster run -- echo hello       in another\n\nWithout a context, as in CI jobs, these variables select the cluster:\n  MUSTER_ADDRESS                 members, as with --address\n  MUSTER_TOKEN                   token; `muster context show --token` prints yours\n  MUSTER_TLS_CA                  file with the CA of the cluster, if it uses TLS"
+    after_help = "Without a context, as in CI jobs, these variables select the cluster:\n  MUSTER_ADDRESS                 members, as with --address\n  MUSTER_TOKEN                   token; `muster context show --token` prints yours\n  MUSTER_TLS_CA                  file with the CA of the cluster, if it uses TLS"
 )]
 pub struct Cli {
     #[command(flatten)]

@@ -3,6 +3,11 @@
 use clap::Command;
 use std::fmt::Write;
 
+/// The first commands of a new user.
+const FIRST_STEPS: &str = "  muster dev                  a cluster on this machine, in one terminal
+  muster run -- echo hello    a first job, in another
+  muster init                 a job file for the project in this directory
+  muster show last            what your newest job does, and the next step";
 /// Groups with a line for each verb. A build may lack some of the verbs.
 const DESCRIBED: [(&str, &str); 5] = [
     ("Run jobs", "run submit ps logs show explain cancel wait init dev top dashboard"),
@@ -38,7 +43,8 @@ pub fn grouped(program: Command) -> Command {
         }
     }
     let template = format!(
-        "{{about}}\n\n{{usage-heading}} {{usage}}\n       muster help <COMMAND>\n\n\
+        "{{about}}\n\n{style}Start here:{style:#}\n{FIRST_STEPS}\n\n\
+         {{usage-heading}} {{usage}}\n       muster help <COMMAND>\n\n\
          {list}{style}Options:{style:#}\n{{options}}{{after-help}}"
     );
     program.help_template(template)
@@ -73,6 +79,7 @@ mod tests {
             help.lines().count() <= 100 && help.lines().all(|line| line.chars().count() <= 100),
             "{help}"
         );
+        assert_eq!(help.lines().nth(2), Some("Start here:"), "{help}");
         assert!(help.contains("<COMMAND>\n\nRun jobs:\n  run ") && help.contains("--context"), "{help}");
     }
 }

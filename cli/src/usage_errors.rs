@@ -59,11 +59,10 @@ pub fn context_text(error: &clap::Error, kind: ContextKind) -> Option<String> {
 /// `muster sbatch` or `muster list`: the commands of Slurm and similar programs have other names here, and
 /// the similar ones do something else.
 fn of_others(verb: &Verb<'_>, command: &str) -> Option<Failure> {
-    // `muster pool status` is not about jobs.
-    if !verb.names.is_empty() {
-        return None;
-    }
     let own = match command {
+        "list" | "ls" | "status" if verb.names == ["worker"] => "muster workers",
+        // `muster pool status` is not about jobs.
+        _ if !verb.names.is_empty() => return None,
         "sbatch" | "qsub" => "muster submit FILE",
         "srun" => "muster run -- COMMAND",
         "shell" => "muster attach ID",
@@ -78,7 +77,7 @@ fn of_others(verb: &Verb<'_>, command: &str) -> Option<Failure> {
         "output" | "tail" => "muster logs ID --follow",
         _ => return None,
     };
-    Some(Failure::usage(format!("unknown command `{command}`")).hint(format!("use `{own}`")))
+    Some(unknown_command(verb, command).hint(format!("use `{own}`")))
 }
 
 /// `muster store delete`: names the most similar command, or lists those that exist.
@@ -363,7 +362,8 @@ mod tests {
 
     #[test]
     fn slurm_option_or_command_suggests_the_own_one() {
-        let cases: [(&str, &str); 25] = [
+        let cases: [(&str, &str); 26] = [
+            ("worker list", "use `muster workers`"),
             ("submit --wrap true", "`muster run -- sh -c"),
             ("run --mem 4G -- true", "--memory 4GiB"),
             ("run --mem=4G -- true", "--memory 4GiB"),

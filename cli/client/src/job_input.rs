@@ -12,6 +12,7 @@ mod slurm_surroundings;
 mod submitter;
 
 use crate::failure::Failure;
+use crate::jobs::interpreter;
 use crate::output;
 use clap::ValueEnum;
 use muster_job_file::fields::batch::options_in;
@@ -21,6 +22,7 @@ use muster_job_file::{parse, script};
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::jobs::short_id;
 use muster_model::jobs::warning::SpecWarning;
+use muster_model::values::shell::quoted;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
@@ -399,6 +401,19 @@ fn read(source: &str) -> Result<Vec<u8>, Failure> {
     Ok(bytes)
 }
 
+/// The next step for a file of an unknown format.
+fn format_hint(source: &str) -> String {
+    match interpreter::by_name(source) {
+        Some(program) => format!(
+            "run a program with `muster run --workdir . -- {program} {}`, or begin it with a `#!` line",
+            quoted(source)
+        ),
+        None => "give a job file the extension .yaml, .toml or .json, begin a script with a `#!` line, or \
+                 set --format"
+            .to_owned(),
+    }
+}
+
 fn format_of(source: &str, bytes: &[u8]) -> Result<InputFormat, Failure> {
     let by_name = if source == "-" { None } else { Format::of_path(source) };
     match by_name {
@@ -413,10 +428,7 @@ fn format_of(source: &str, bytes: &[u8]) -> Result<InputFormat, Failure> {
             "UNKNOWN_FORMAT",
             format!("cannot tell whether {source} is a job file or a script"),
         )
-        .hint(
-            "give a job file the extension .yaml, .toml or .json, begin a script with a `#!` line, or set \
-             --format",
-        ));
+        .hint(format_hint(source)));
     }
     let text = std::str::from_utf8(bytes).unwrap_or_default();
     Ok(match text.trim_start().chars().next() {
@@ -452,5 +464,11 @@ mod tests {
             assert_eq!(format_of(source, bytes.as_bytes()), Ok(format), "{source} {bytes}");
         }
         assert_eq!(format_of("a.txt", b"name: x").unwrap_err().code, "UNKNOWN_FORMAT");
+    }
+
+    #[test]
+    fn submit_of_a_program_names_run() {
+        let hint = format_of("train.py", b"import os").unwrap_err().hint.unwrap();
+        assert!(hint.contains("`muster run --workdir . -- python3 train.py`"), "{hint}");
     }
 }

@@ -8,7 +8,8 @@ use std::path::Path;
 const LINE_MAX: u64 = 256;
 
 /// Interpreters by the end of the name of a script.
-const BY_NAME: [(&str, &str); 6] = [
+const BY_NAME: [(&str, &str); 7] = [
+    (".sh", "sh"),
     (".py", "python3"),
     (".bash", "bash"),
     (".pl", "perl"),
@@ -20,10 +21,14 @@ const BY_NAME: [(&str, &str); 6] = [
 /// The interpreter of a script: that of its `#!` line if the script is also here, else by its name, else
 /// `sh`.
 pub fn of(script: &str) -> String {
-    let by_name = || BY_NAME.iter().find(|(end, _)| script.ends_with(end)).map_or("sh", |(_, name)| *name);
     first_line(Path::new(script))
         .and_then(|line| of_line(&line).map(str::to_owned))
-        .unwrap_or_else(|| by_name().to_owned())
+        .unwrap_or_else(|| by_name(script).unwrap_or("sh").to_owned())
+}
+
+/// `None` unless the name is that of a script.
+pub fn by_name(script: &str) -> Option<&'static str> {
+    BY_NAME.iter().find(|(end, _)| script.ends_with(end)).map(|(_, name)| *name)
 }
 
 /// The beginning of a file up to the end of its first line. `None` if it is not a readable file.

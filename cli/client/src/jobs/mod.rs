@@ -5,7 +5,7 @@ pub mod cause;
 pub mod errors;
 pub mod failed;
 pub mod flaws;
-mod interpreter;
+pub(crate) mod interpreter;
 pub mod job_name;
 pub mod job_page;
 mod missing_file;

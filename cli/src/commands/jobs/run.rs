@@ -49,26 +49,26 @@ pub struct Args {
     #[command(flatten)]
     settings: Settings,
     /// Directory to ship with the command [default: none].
-    #[arg(long, value_name = "DIR", group = "shipped")]
+    #[arg(long, value_name = "DIR", group = "shipped", help_heading = "Files and software")]
     workdir: Option<PathBuf>,
     /// Install what this file in --workdir lists: uv.lock, poetry.lock, pyproject.toml, requirements.txt, a
     /// script with inline metadata or environment.yml. --workdir is then the current directory by default.
-    #[arg(long, value_name = "FILE", group = "shipped")]
+    #[arg(long, value_name = "FILE", group = "shipped", help_heading = "Files and software")]
     packages: Option<String>,
     /// Extra of the project in --packages to install, e.g. gpu.
-    #[arg(long, value_name = "NAME", requires = "packages")]
+    #[arg(long, value_name = "NAME", requires = "packages", help_heading = "Files and software")]
     extra: Vec<String>,
     /// Dependency group of that project to install besides the default ones.
-    #[arg(long, value_name = "NAME", requires = "packages")]
+    #[arg(long, value_name = "NAME", requires = "packages", help_heading = "Files and software")]
     group: Vec<String>,
     /// Files in DIR that are not shipped, with the syntax of .gitignore.
-    #[arg(long, value_name = "PATTERN", requires = "shipped")]
+    #[arg(long, value_name = "PATTERN", requires = "shipped", help_heading = "Files and software")]
     ignore: Vec<String>,
     /// Also leave out what the .gitignore files of DIR exclude.
-    #[arg(long, requires = "shipped")]
+    #[arg(long, requires = "shipped", help_heading = "Files and software")]
     gitignore: bool,
     /// File or folder that the command writes, and that is stored as its result. Can be repeated.
-    #[arg(long, value_name = "PATH")]
+    #[arg(long, value_name = "PATH", help_heading = "Files and software")]
     keep: Vec<String>,
     /// Pass stdin to the command. It is read to its end first, at most 5 GiB.
     #[arg(long, short = 'i')]
@@ -102,25 +102,25 @@ struct Needs {
     #[arg(long)]
     priority: Option<String>,
     /// Number of CPUs, e.g. 4 or 0.5.
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", help_heading = "Resources")]
     cpus: Option<String>,
     /// Memory, e.g. 16GiB.
-    #[arg(long, value_name = "SIZE")]
+    #[arg(long, value_name = "SIZE", help_heading = "Resources")]
     memory: Option<String>,
     /// Disk space, e.g. 100GiB.
-    #[arg(long, value_name = "SIZE")]
+    #[arg(long, value_name = "SIZE", help_heading = "Resources")]
     disk: Option<String>,
     /// Number of GPUs, optionally with a model, e.g. 2 or 2xH100.
-    #[arg(long, value_name = "GPUS")]
+    #[arg(long, value_name = "GPUS", help_heading = "Resources")]
     gpus: Option<String>,
     /// Run the command once for each index: 0-99, or 0-99%10 for at most ten at a time.
     #[arg(long, value_name = "RANGE")]
     array: Option<String>,
     /// Number of workers on which the command runs at the same time; it starts on all or none.
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", help_heading = "Resources")]
     workers: Option<String>,
     /// Input at $MUSTER_INPUT_NAME, e.g. model=hf://ORG/NAME or data=s3://BUCKET/PREFIX/.
-    #[arg(long, value_name = "NAME=SOURCE")]
+    #[arg(long, value_name = "NAME=SOURCE", help_heading = "Files and software")]
     input: Vec<String>,
 }
 
@@ -131,13 +131,13 @@ struct Settings {
     #[arg(long, conflicts_with_all = ["pty", "detach"])]
     detach_on_hangup: bool,
     /// Maximum run time, e.g. 2h, or `forever` for a command without an end.
-    #[arg(long, value_name = "DURATION")]
+    #[arg(long, value_name = "DURATION", help_heading = "Resources")]
     time: Option<String>,
     /// How long the command continues without the coordinators, e.g. 10m [default: 60s].
-    #[arg(long, value_name = "DURATION")]
+    #[arg(long, value_name = "DURATION", help_heading = "Recovery")]
     lease: Option<String>,
     /// Restart the command after this time without progress, e.g. 10m.
-    #[arg(long, value_name = "DURATION", conflicts_with = "pty")]
+    #[arg(long, value_name = "DURATION", conflicts_with = "pty", help_heading = "Recovery")]
     stall: Option<String>,
     /// Environment variable of the command; K alone takes the value from this shell.
     #[arg(long = "env", short, value_name = "K=V")]
@@ -155,19 +155,19 @@ struct Settings {
     #[arg(long = "label", value_name = "K=V")]
     labels: Vec<String>,
     /// Condition on workers as a CEL expression, e.g. "worker.labels.zone == 'eu1'".
-    #[arg(long, value_name = "CEL")]
+    #[arg(long, value_name = "CEL", help_heading = "Resources")]
     constraint: Vec<String>,
     /// Maximum number of attempts; only failures of the command itself count.
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", help_heading = "Recovery")]
     attempts: Option<String>,
     /// Folder in which the program saves, e.g. out; after an interruption it finds its last save there.
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", help_heading = "Recovery")]
     checkpoint_dir: Option<String>,
     /// Files in $MUSTER_CHECKPOINT_DIR to commit as checkpoints, e.g. "*.pt" [default: none].
-    #[arg(long, value_name = "PATTERN")]
+    #[arg(long, value_name = "PATTERN", help_heading = "Recovery")]
     checkpoint: Option<String>,
     /// Image of a container in which the command runs, e.g. docker.io/library/python:3.12.
-    #[arg(long, value_name = "IMAGE")]
+    #[arg(long, value_name = "IMAGE", help_heading = "Files and software")]
     container: Option<String>,
 }
 

@@ -26,6 +26,9 @@ impl Args {
 }
 
 pub(super) fn definitions(all: &DefinitionsDoc) -> String {
+    if all.definitions.is_empty() {
+        output::talk("no job definitions are stored\nhint: `muster ps` lists the jobs that were submitted");
+    }
     let mut table = Table::new(&["NAME", "NAMESPACE", ">VERSION", "OWNER", "RUNS ON"]);
     for doc in &all.definitions {
         table.row([
