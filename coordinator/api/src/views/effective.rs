@@ -14,12 +14,15 @@ use muster_model::training::timesheet::{Split, Stint, Timesheet, splits};
 use muster_model::workers::lease::LEADER_LEASE_MS;
 use muster_model::workers::spot::interval_ms;
 use muster_model::workers::worker::{Worker, WorkerState};
+use muster_scheduler::shortened_interval;
 use muster_state::{History, Job, State};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// Maximum number of attempts in the timeline, and of listed interruptions.
 pub(super) const SHOWN_MAX: usize = 100;
+/// A single fault says nothing about the time until the next one.
+const ADVICE_FAULTS_MIN: u64 = 2;
 const WAITING: &str = "waiting";
 const KINDS: [&str; 8] =
     ["effective", WAITING, "start", "stall", "unreachable", "lost_work", "saving", "finish"];
@@ -507,7 +510,12 @@ impl<'a> IndexAttempts<'a> {
         let has_parents = peers.has_parents || !job.spec.tasks[self.at.task.0 as usize].needs.is_empty();
         let was_ready = first.number == 1 && !has_parents;
         let queued_ms = if was_ready { first.stint.placed.since(job.submitted.tick) } else { 0 };
-        Some(document(state, &rows, queued_ms))
+        let mut doc = document(state, &rows, queued_ms);
+        // The task's notes have the interval that Muster requests, and a second one would contradict it.
+        if doc.interval_is_advised && shortened_interval(state, job, self.at.task, state.tick()).is_some() {
+            doc.interval_is_advised = false;
+        }
+        Some(doc)
     }
 }
 
@@ -539,7 +547,8 @@ fn document(state: &State, rows: &[Row<'_>], queued_ms: u64) -> EffectiveTimeDoc
     let save_ms = pause_ms.or(commit_ms);
     let lacks_steps = rows.iter().all(|row| row.split.lacks_steps);
     let worked_ms = effective_ms + sum(|row| row.split.lost + row.split.saving);
-    let between_ms = worked_ms.checked_div(sum(|row| u64::from(row.is_fault())));
+    let faults = sum(|row| u64::from(row.is_fault()));
+    let between_ms = worked_ms.checked_div(faults);
     let mut interruptions: Vec<InterruptionDoc> =
         rows.iter().enumerate().filter_map(|(at, row)| row.interruption(state, rows.get(at + 1))).collect();
     let omitted = interruptions.len().saturating_sub(SHOWN_MAX);
@@ -558,6 +567,7 @@ fn document(state: &State, rows: &[Row<'_>], queued_ms: u64) -> EffectiveTimeDoc
         delay_seconds: seconds(sum(|row| row.stint.verdicts.delay_ms().min(row.split.saving))),
         save_seconds: save_ms.map(seconds),
         between_faults_seconds: between_ms.map(seconds),
+        interval_is_advised: save_ms.is_some() && faults >= ADVICE_FAULTS_MIN,
         best_interval_seconds: save_ms
             .zip(between_ms)
             .map(|(save, between)| seconds(interval_ms(save.max(1), between))),
@@ -662,5 +672,14 @@ mod tests {
         row.unbilled.push(UnbilledSeat { during: Tick(10_000)..Tick(29_000), price });
         let doc = document(&State::new(), &[row], 0);
         assert_eq!((doc.interruptions[0].usd, doc.parts[0].usd), (Some(11.0), Some(11.0)));
+    }
+
+    #[test]
+    fn checkpoint_interval_is_not_advised_after_a_single_fault() {
+        let verdicts = Verdicts::default();
+        let mut rows = [crashed(&verdicts), crashed(&verdicts)];
+        rows[0].stint.sheet.saves = 1;
+        let advice = |count: usize| document(&State::new(), &rows[..count], 0).interval(|it| it.to_string());
+        assert!(advice(1).is_none() && advice(2).is_some());
     }
 }

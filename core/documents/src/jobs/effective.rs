@@ -38,6 +38,10 @@ pub struct EffectiveTimeDoc {
     /// How long workers have paused the program to copy its files. It is a part of `saving`.
     #[serde(default)]
     pub delay_seconds: f64,
+    /// Whether `best_interval_seconds` is advice: it rests on several faults, and Muster does not choose the
+    /// interval itself.
+    #[serde(default)]
+    pub interval_is_advised: bool,
 }
 
 // All numbers are finite.
@@ -121,11 +125,11 @@ impl EffectiveTimeDoc {
         })
     }
 
-    /// The best interval with its reasons.
+    /// The best interval with its reasons, if it is advised.
     #[must_use]
     pub fn interval(&self, span: fn(f64) -> String) -> Option<String> {
         let basis = if self.save_is_pause { "" } else { "; no steps show the program's pause for a save" };
-        let save_seconds = self.save_seconds?;
+        let save_seconds = self.save_seconds.filter(|_| self.interval_is_advised)?;
         let save = if save_seconds > 0.0 {
             format!("a save takes {}", span(save_seconds))
         } else {

@@ -1,15 +1,15 @@
 //! Advice about a task's checkpoints, based on measurements: whether a checkpoint fits in the
-//! notice time of the workers, and the best checkpoint interval. Based on the state, so that every
-//! member can answer.
+//! notice time of the workers, and whether Muster requests more of them. Based on the state, so that
+//! every member can answer. Out of scope: the recommended interval, which the effective time has.
 
 use super::blocker::broken_constraints;
 use crate::workers::feasible::fits_empty;
 use muster_expr::expr::Expressions;
 use muster_model::ids::TaskNo;
 use muster_model::jobs::attempt::TERM_TO_KILL_MS;
-use muster_model::jobs::job_spec::{CheckpointSpec, StopSpec};
+use muster_model::jobs::job_spec::{CheckpointSpec, StopSpec, TaskCommon};
 use muster_model::time::Tick;
-use muster_model::workers::spot::{effective_every, interval_ms};
+use muster_model::workers::spot::effective_every;
 use muster_model::workers::worker::{Worker, WorkerState};
 use muster_state::{Job, State};
 
@@ -28,13 +28,7 @@ fn of_saves(state: &State, job: &Job, no: TaskNo, now: Tick) -> Vec<String> {
     let Some(save_ms) = save_ms(state, job, no) else { return Vec::new() };
     let common = job.common(no);
     // 1. Find the workers on which the task may run.
-    let mut expressions = Expressions::new();
-    let may_run = |worker: &&Worker| {
-        worker.state != WorkerState::Lost
-            && fits_empty(&common.resources, &worker.spec)
-            && broken_constraints(&worker.spec, common, &mut expressions).is_empty()
-    };
-    let workers: Vec<&Worker> = state.workers().filter(may_run).collect();
+    let workers = usable_workers(state, common);
     let mut advice = Vec::new();
     // 2. Compare the checkpoint's duration with the workers' notice time and the task's grace
     //    period.
@@ -56,35 +50,44 @@ fn of_saves(state: &State, job: &Job, no: TaskNo, now: Tick) -> Vec<String> {
             span(grace_ms)
         ));
     }
-    // 3. Compute the checkpoint interval.
-    let lasts = workers.iter().filter_map(|w| {
-        let pool = w.spec.pool.as_str();
+    // 3. Say if the leader overrides the task's interval.
+    advice.extend(shortened_interval(state, job, no, now));
+    advice
+}
+
+fn usable_workers<'a>(state: &'a State, common: &TaskCommon) -> Vec<&'a Worker> {
+    let mut expressions = Expressions::new();
+    let may_run = |worker: &&Worker| {
+        worker.state != WorkerState::Lost
+            && fits_empty(&common.resources, &worker.spec)
+            && broken_constraints(&worker.spec, common, &mut expressions).is_empty()
+    };
+    state.workers().filter(may_run).collect()
+}
+
+/// The note for a task from which Muster requests checkpoints more often than `checkpoint.every` says.
+#[must_use]
+pub fn shortened_interval(state: &State, job: &Job, no: TaskNo, now: Tick) -> Option<String> {
+    let common = job.common(no);
+    let every = common.checkpoint.as_deref()?.every_ms?;
+    let save_ms = save_ms(state, job, no)?;
+    let lasts = usable_workers(state, common).into_iter().filter_map(|worker| {
+        let pool = worker.spec.pool.as_str();
         Some((state.pools().get(pool)?.mtbf_ms(now)?, pool))
     });
-    if let Some((mtbf_ms, pool)) = lasts.min() {
-        let every_ms = common.checkpoint.as_deref().and_then(|CheckpointSpec { every_ms, .. }| *every_ms);
-        let ranks = common.gang.as_ref().map_or(1, |gang| gang.max);
-        let best = interval_ms(save_ms, mtbf_ms / u64::from(ranks.max(1)));
-        let why = format!(
-            "saving takes {}, and a worker of pool {pool} runs for {} on average",
+    let (mtbf_ms, pool) = lasts.min()?;
+    let ranks = common.gang.as_ref().map_or(1, |gang| gang.max);
+    let asked = effective_every(Some(every), Some(save_ms), Some(mtbf_ms), ranks)?;
+    (asked < every).then(|| {
+        format!(
+            "saving takes {}, and a worker of pool {pool} runs for {} on average: Muster requests a \
+             checkpoint every {} instead of every {}",
             span(save_ms),
-            span(mtbf_ms)
-        );
-        match (every_ms, effective_every(every_ms, Some(save_ms), Some(mtbf_ms), ranks)) {
-            (Some(every), Some(asked)) if asked < every => {
-                advice.push(format!(
-                    "{why}: Muster requests a checkpoint every {} instead of every {}",
-                    span(asked),
-                    span(every)
-                ));
-            }
-            (Some(_), _) => {}
-            // The loss of one worker costs a replica no work.
-            (None, _) if common.group.is_some_and(|role| role.is_replaced) => {}
-            (None, _) => advice.push(format!("{why}: saving every {} loses the least time", span(best))),
-        }
-    }
-    advice
+            span(mtbf_ms),
+            span(asked),
+            span(every)
+        )
+    })
 }
 
 /// Longest upload among the newest checkpoints of the task's indices, ms.

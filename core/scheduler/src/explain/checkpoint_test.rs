@@ -61,7 +61,7 @@ fn checkpoint_advice_compares_notice_and_grace_period() {
 }
 
 #[test]
-fn checkpoint_advice_derives_the_interval_from_losses() {
+fn checkpoint_advice_recommends_no_second_interval() {
     let mut test = TestState::new();
     spot(&mut test, "w1", 120_000);
     let job = test.submit(&TestJob::new().task(&[]));
@@ -70,11 +70,7 @@ fn checkpoint_advice_derives_the_interval_from_losses() {
     let incarnation = Incarnation("a".to_owned());
     test.apply(Command::LoseWorker { worker: WorkerId(1), incarnation });
     spot(&mut test, "w1", 120_000);
-    assert_eq!(
-        advice_of(&test, job),
-        ["saving takes 5 s, and a worker of pool spot runs for 4 h on average: \
-             saving every 6 min 20 s loses the least time"]
-    );
+    assert_eq!(advice_of(&test, job), [""; 0]);
 }
 
 #[test]
