@@ -13,6 +13,8 @@ const PAUSE_LEAST_MS: u64 = 200;
 const COMMITTED_WITHIN_MS: u64 = 120_000;
 /// So many of the first reports can precede loading or compiling.
 const WARMUP_MAX: usize = 2;
+/// A program that ends sooner after its only report has written a final result.
+const RESULT_TO_END_MS: u64 = 1_000;
 
 /// Steps that have appeared together.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Stored, Serialize, Deserialize)]
@@ -134,6 +136,34 @@ impl StepClock {
         })
     }
 
+    /// The pace of a resumed attempt that has ended after one report. That shows no speed, but it ends the start,
+    /// unless it is a final result: one that follows saves, or that skips steps and ends the program.
+    pub fn pace_of_one_report(
+        &self,
+        started: u64,
+        ran_ms: u64,
+        resumed: u64,
+        commits: &[u64],
+    ) -> Option<Pace> {
+        let [only] = self.new_steps(resumed) else { return None };
+        let at_ms = only.at.saturating_sub(started).min(ran_ms);
+        let is_next_step = only.oldest.checked_sub(resumed) == Some(1);
+        let follows_saves = commits.iter().any(|at| *at < only.at);
+        let is_result = follows_saves || (!is_next_step && ran_ms - at_ms < RESULT_TO_END_MS);
+        // Several steps at once come from a buffer, so their time is not that of the first.
+        let ends_start = resumed > 0 && only.oldest == only.newest && !is_result;
+        ends_start.then(|| Pace {
+            ran_ms,
+            begun_ms: at_ms,
+            // Otherwise the checkpoint may count in another unit.
+            from_step: if is_next_step { resumed } else { 0 },
+            last_step: only.newest,
+            last_ms: at_ms,
+            is_cyclic: self.is_cyclic,
+            ..Pace::default()
+        })
+    }
+
     /// The pause of a save is the longest one since the commit before. `every_ms` is the time between reports.
     fn save_pause(&self, first_at: u64, every_ms: u64, commits: &[u64]) -> Option<SavePause> {
         let since = first_at.max(self.forgotten);
@@ -196,5 +226,20 @@ mod tests {
         assert_eq!(pause(&[9_000]), Some(SavePause { each_ms: 2_500, permille: 200 }));
         assert_eq!(pause(&[4_000]), Some(SavePause::default()), "it saves in the background");
         assert_eq!(pause(&[]), None);
+    }
+
+    #[test]
+    fn step_clock_ends_the_start_of_a_resume_at_its_only_step() {
+        for (case, step, ran_ms, resumed, commit, expected) in [
+            ("the next step", 6, 10_100, 5, 10_050, Some(10_000)),
+            ("each tenth step", 60, 12_000, 50, 11_000, Some(10_000)),
+            ("a result at the end", 900, 10_100, 50, 10_050, None),
+            ("a result after a save", 900, 12_000, 50, 4_000, None),
+            ("the old step", 50, 12_000, 50, 11_000, None),
+            ("no resume", 1, 12_000, 0, 11_000, None),
+        ] {
+            let pace = clock(&[(step, 10_000)]).pace_of_one_report(0, ran_ms, resumed, &[commit]);
+            assert_eq!(pace.map(|pace| pace.begun_ms), expected, "{case}");
+        }
     }
 }

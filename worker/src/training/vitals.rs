@@ -83,7 +83,9 @@ pub(crate) fn last_pace(root: &Path, ran_ms: u64) -> Option<Pace> {
     if let Some(file) = open(&root.join(METRICS_FILE), File::options().read(true)) {
         learned.reader.read(&file, Interval { from: learned.sampled.min(now), now });
     }
-    let pace = learned.pace(root, now)?;
+    let pace = learned.pace(root, now).or_else(|| {
+        learned.reader.clock.pace_of_one_report(learned.started, ran_ms, learned.resumed, &learned.commits)
+    })?;
     Some(Pace { ran_ms, last_ms: pace.last_ms.min(ran_ms), is_final: true, ..pace })
 }
 
@@ -202,7 +204,9 @@ impl Monitor {
         let has_first_steps = has_stepped && vitals.steps.is_some_and(|steps| steps.count <= FIRST_STEPS);
         let is_due = vitals.ran_ms < KEEP_EVERY_MS || self.kept_at + KEEP_EVERY_MS <= now || has_first_steps;
         let awaits_events = self.kept_at == 0 && whose.root.join(tensorboard::FILE).exists();
-        if (has_signs && is_due) || awaits_events {
+        // A resumed program may be silent until one step, and end before the next sample.
+        let awaits_step = self.kept_at == 0 && whose.resumed.is_some();
+        if (has_signs && is_due) || awaits_events || awaits_step {
             learned.write(&whose.root);
             self.kept_at = now;
         }
