@@ -5,10 +5,14 @@ pub const GAP: usize = 2;
 
 /// Width below which a column is not cut, so that the beginning of a value stays readable.
 const MIN_WIDTH: usize = 8;
+/// Width down to which an excerpt is cut before details are left out.
+const EXCERPT_WIDTH: usize = 16;
 
 /// When the cells of a column may be cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cut {
+    /// Free text whose beginning is enough, such as a command.
+    Excerpt,
     /// Free text.
     First,
     /// Names and IDs that a user copies.
@@ -41,11 +45,12 @@ pub fn fit(columns: &mut [Column], limit: usize) {
         let Some(column) = columns.iter_mut().rev().find(|c| c.shown && c.empty) else { break };
         column.shown = false;
     }
+    shorten_excerpts(columns, limit);
     while total(columns) > limit {
         let Some(column) = columns.iter_mut().rev().find(|c| c.shown && c.cut == Cut::Whole) else { break };
         column.shown = false;
     }
-    for pass in [Cut::First, Cut::Last] {
+    for pass in [Cut::Excerpt, Cut::First, Cut::Last] {
         while total(columns) > limit {
             let widest = columns
                 .iter_mut()
@@ -54,6 +59,16 @@ pub fn fit(columns: &mut [Column], limit: usize) {
             let Some(column) = widest else { break };
             column.width -= 1;
         }
+    }
+}
+
+/// One long command must not push the details of all rows off the screen.
+fn shorten_excerpts(columns: &mut [Column], limit: usize) {
+    let mut excess = total(columns).saturating_sub(limit);
+    for column in columns.iter_mut().filter(|c| c.shown && c.cut == Cut::Excerpt) {
+        let removed = column.width.saturating_sub(EXCERPT_WIDTH.max(column.heading)).min(excess);
+        column.width -= removed;
+        excess -= removed;
     }
 }
 

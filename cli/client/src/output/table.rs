@@ -16,6 +16,8 @@ enum Kind {
     Detail,
     /// `~`: free text, cut first.
     Text,
+    /// `<`: free text that is shortened before any column is left out.
+    Excerpt,
     /// `=`: text that often is the same in all rows. A narrow terminal then leaves the column out.
     Shared,
     /// `*`: states, coloured and never cut.
@@ -25,10 +27,17 @@ enum Kind {
 impl Kind {
     /// The kind of a heading, and the heading without its mark.
     fn of(heading: &str) -> (Self, &str) {
-        [('>', Self::Number), ('?', Self::Detail), ('~', Self::Text), ('=', Self::Shared), ('*', Self::State)]
-            .into_iter()
-            .find_map(|(mark, kind)| Some((kind, heading.strip_prefix(mark)?)))
-            .unwrap_or((Self::Name, heading))
+        [
+            ('>', Self::Number),
+            ('?', Self::Detail),
+            ('~', Self::Text),
+            ('<', Self::Excerpt),
+            ('=', Self::Shared),
+            ('*', Self::State),
+        ]
+        .into_iter()
+        .find_map(|(mark, kind)| Some((kind, heading.strip_prefix(mark)?)))
+        .unwrap_or((Self::Name, heading))
     }
 }
 
@@ -83,7 +92,9 @@ impl Table {
         self.render_on(Screen::stdout())
     }
 
-    fn render_on(&self, screen: Screen) -> String {
+    /// As [`Self::render`], for any screen.
+    #[must_use]
+    pub fn render_on(&self, screen: Screen) -> String {
         let mut columns: Vec<Column> = (0..self.kinds.len()).map(|at| self.column(at)).collect();
         if let Some(width) = screen.width {
             fit(&mut columns, width);
@@ -134,6 +145,7 @@ impl Table {
             cut: match self.kinds[at] {
                 Kind::Shared if cells().skip(1).all(|cell| Some(cell) == cells().nth(1)) => Cut::Whole,
                 Kind::Text | Kind::Shared => Cut::First,
+                Kind::Excerpt => Cut::Excerpt,
                 Kind::Name => Cut::Last,
                 Kind::Number | Kind::State => Cut::Never,
                 Kind::Detail => Cut::Whole,

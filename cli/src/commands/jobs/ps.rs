@@ -92,7 +92,7 @@ impl Args {
             .unwrap_or_else(|| lines.map_or(JOBS_MAX, |lines| lines.saturating_sub(LINES_AROUND).max(5)));
         let is_plain = request.states.is_empty() && request.labels.is_empty() && request.name.is_empty();
         let list = list(&mut client, request, limit, is_plain).await?;
-        output::data(&table(&list.jobs, time::now_ms()))?;
+        output::data(&table(&list.jobs, time::now_ms()).render())?;
         list.report_rest();
         Ok(DONE)
     }
@@ -275,15 +275,15 @@ impl Since {
     }
 }
 
-fn table(jobs: &JobsDoc, now_ms: i64) -> String {
+fn table(jobs: &JobsDoc, now_ms: i64) -> Table {
     let mut headings = vec![
-        ">ID", "NAME", "*STATE", "=QUEUE", "=USER", ">DONE", ">RUNNING", ">FAILED", ">AGE", ">TOOK",
+        ">ID", "NAME", "*STATE", "=QUEUE", "=USER", ">DONE", "?RUNNING", "?FAILED", ">AGE", "?TOOK", ">GPUS",
         "~REASON",
     ];
     // It comes late, so that the columns before it keep their numbers.
     let command_at = jobs.jobs.iter().any(|job| job.command.is_some()).then_some(headings.len() - 1);
     if let Some(at) = command_at {
-        headings.insert(at, "~COMMAND");
+        headings.insert(at, "<COMMAND");
     }
     let mut table = Table::new(&headings);
     for job in &jobs.jobs {
@@ -298,6 +298,7 @@ fn table(jobs: &JobsDoc, now_ms: i64) -> String {
             job.tasks.failed.to_string(),
             time::ago(&job.submitted, now_ms),
             time::took(job.started.as_deref(), job.ended.as_deref(), now_ms),
+            job.shown_gpus(),
             job.reason.as_deref().map(zone::localized).unwrap_or_default(),
         ];
         if let Some(at) = command_at {
@@ -305,7 +306,7 @@ fn table(jobs: &JobsDoc, now_ms: i64) -> String {
         }
         table.row(cells);
     }
-    table.render()
+    table
 }
 
 #[cfg(test)]
@@ -336,10 +337,10 @@ mod tests {
             ..JobSummary::default()
         };
         let expected = "\
-ID  NAME    STATE   QUEUE    USER  DONE  RUNNING  FAILED  AGE  TOOK  REASON
-42  digits  failed  default  ada   0/15        0       1   2m     -  prepare: exited with code 1
+ID  NAME    STATE   QUEUE    USER  DONE  RUNNING  FAILED  AGE  TOOK  GPUS  REASON
+42  digits  failed  default  ada   0/15        0       1   2m     -     -  prepare: exited with code 1
 ";
-        assert_eq!(table(&JobsDoc { jobs: vec![job], omitted: None }, 120_000), expected);
+        assert_eq!(table(&JobsDoc { jobs: vec![job], omitted: None }, 120_000).render(), expected);
     }
 
     #[test]
@@ -365,5 +366,26 @@ ID  NAME    STATE   QUEUE    USER  DONE  RUNNING  FAILED  AGE  TOOK  REASON
         let error = parse("tomorrow").unwrap_err();
         assert_eq!(error.message, "--since: `tomorrow` is neither a duration nor a time");
         assert_eq!(error.exit, muster_client::failure::USAGE);
+    }
+
+    #[test]
+    fn job_list_with_a_long_command_fits_80_and_120_columns() {
+        let job = |reason: &str| JobSummary {
+            name: "pretrain".into(),
+            state: "running".into(),
+            queue: "default".into(),
+            user: "ada".into(),
+            submitted: "1970-01-01T00:00:00Z".into(),
+            command: Some("x".repeat(80)),
+            reason: Some(reason.into()),
+            gpu_milli: Some(16_500),
+            ..JobSummary::default()
+        };
+        for (width, reason, kept) in [(120, "", "QUEUE    USER"), (80, "rank 1 is stalled", "is stalled")] {
+            let jobs = JobsDoc { jobs: vec![job(reason)], omitted: None };
+            let text = table(&jobs, 120_000).render_on(screen::Screen { width: Some(width), colour: false });
+            assert!(text.contains(kept) && text.contains("16.5"), "{text}");
+            assert!(text.lines().all(|line| line.chars().count() <= width), "{text}");
+        }
     }
 }
