@@ -10,6 +10,7 @@ pub mod context;
 pub mod enter;
 pub mod fabric_file;
 pub mod failure;
+pub mod faults;
 pub mod first_admin;
 pub mod global;
 pub mod interrupt;
@@ -26,6 +27,7 @@ pub mod view;
 use crate::context::Context;
 use crate::failure::{Failure, UNREACHABLE};
 use crate::global::Global;
+use crate::pages::Trust;
 use muster_calls::{Call, Effect};
 use muster_proto::api::{CallRequest, Document};
 use muster_proto::caller::{CallError, Caller};
@@ -185,12 +187,27 @@ impl Client {
     /// # Errors
     /// As for [`Client::document`] and [`Client::change`].
     pub async fn ask<C: Call>(&mut self, call: C) -> Result<(String, C::Reply), Failure> {
+        self.ask_trusting(call, Trust::MayBeStale).await
+    }
+
+    /// As [`Client::ask`], for a read that may have to be current.
+    ///
+    /// # Errors
+    /// As for [`Client::ask`]. Also without a leader if the answer must be current.
+    pub async fn ask_trusting<C: Call>(
+        &mut self,
+        call: C,
+        trust: Trust,
+    ) -> Result<(String, C::Reply), Failure> {
         let (names, query, body) = call.write();
         let request = CallRequest { request_id: request_id(None), user: user(), names, query, body };
         let send = async |api: &mut Api| api.table_call(C::NAME, request.clone()).await;
-        let json =
-            if C::RULE.effect == Effect::Read { self.read(send).await } else { self.change(send).await }?
-                .json;
+        let answer = match trust {
+            _ if C::RULE.effect != Effect::Read => self.change(send).await,
+            Trust::MayBeStale => self.read(send).await,
+            Trust::Current => self.call(send).await,
+        };
+        let json = answer?.json;
         parse(&json).map(|reply| (json, reply))
     }
 

@@ -70,6 +70,7 @@ pub struct Parts {
     pub secrets: Secrets,
     pub notify: Arc<muster_node::notify::NotifyConfig>,
     pub telemetries: Telemetries,
+    pub gpu_history: crate::workers::gpu_history::GpuHistory,
     pub last_heard: LastHeard,
     pub lists: Arc<ListCache>,
     pub leader: LeaderHandle,

@@ -30,6 +30,7 @@ use muster_api::jobs::estimates::Forecasts;
 use muster_api::jobs::name_conflict::Names;
 use muster_api::loops::Loops;
 use muster_api::service::{Parts, Service};
+use muster_api::workers::gpu_history::GpuHistory;
 use muster_api::workers::heartbeats::LastHeard;
 use muster_api::workers::tunnels::TunnelCalls;
 use muster_api::workers::worker::Workers;
@@ -445,6 +446,7 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
         audit_heads,
         shared_secret: shared_secret.clone(),
         cors_origins: config.cors_origins.as_slice().into(),
+        gpu_history: GpuHistory::read(&loops.dir),
         creates_queues: config.creates_queues,
         settings: shared_settings::of(&config),
         providers,

@@ -74,10 +74,15 @@ pub fn usd(value: f64) -> String {
     }
 }
 
-/// An amount of this row, or `-` if none of its time has a price.
+/// An amount of this row. It says if it lacks time without a price, and is `-` if no time has a price.
 pub fn cost(row: &CostRowDoc, amount: f64) -> String {
-    let is_unpriced = row.usd.total <= 0.0 && row.unpriced_seconds + row.cpu_share_unpriced_seconds > 0.0;
-    if is_unpriced { "-".to_owned() } else { usd(amount) }
+    if !row.has_unpriced_time() {
+        usd(amount)
+    } else if row.usd.total > 0.0 {
+        format!("{} + unpriced", usd(amount))
+    } else {
+        "-".to_owned()
+    }
 }
 
 /// The first values of a run for a legend, as in `depth=4 rate=0.1`.
@@ -153,6 +158,14 @@ impl<'a> AttemptId<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn dashboard_total_says_that_it_lacks_unpriced_time() {
+        let mut row = CostRowDoc { unpriced_seconds: 9.0, ..CostRowDoc::default() };
+        assert_eq!(cost(&row, 0.0), "-");
+        row.usd.total = 0.39;
+        assert_eq!([cost(&row, 0.39), cost(&row, 0.0)], ["$0.39 + unpriced", "$0.00 + unpriced"]);
+    }
 
     #[test]
     fn dashboard_numbers_are_readable() {

@@ -124,6 +124,12 @@ pub struct CostRowDoc {
 }
 
 impl CostRowDoc {
+    /// Whether its amounts in USD lack time without a price.
+    #[must_use]
+    pub fn has_unpriced_time(&self) -> bool {
+        self.unpriced_seconds + self.cpu_share_unpriced_seconds > 0.0
+    }
+
     /// Adds the numbers of another row.
     pub fn include(&mut self, other: &Self) {
         self.gpu_seconds.include(&other.gpu_seconds);

@@ -2,6 +2,7 @@
 
 use crate::entry::{Changed, Name, text};
 use crate::rule::{ADMINISTER, OPERATE, SEE_MACHINES};
+use muster_documents::faults::ClusterFaultsDoc;
 use muster_documents::{ClusterDoc, SecurityDoc};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -19,6 +20,10 @@ calls! {
             read "GET /v1/cluster" SEE_MACHINES
             ["cluster status", "cluster check", "cluster wait", "cluster restart-order"]
             ["Api/ClusterStatus"] .live();
+        /// What is wrong now, with the next steps.
+        /// It names only jobs that the caller may see.
+        ListFaults -> ClusterFaultsDoc, "The faults",
+            read "GET /v1/faults" SEE_MACHINES [] [] .live();
         /// Get the token with which a new member joins.
         PrepareMember body(NewMember) -> Joining, "The token",
             act "POST /v1/members" ADMINISTER ["cluster add", "worker token"] ["Api/PrepareMember"]

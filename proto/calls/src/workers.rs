@@ -4,7 +4,8 @@ use crate::entry::{Changed, Name};
 use crate::queues::DryRun;
 use crate::rule::{ADMINISTER, OPERATE, SEE_MACHINES};
 use muster_documents::{
-    DeviceDoc, EventDoc, PoolDoc, PoolsDoc, TopologyDoc, TopologyImportDoc, WorkerDoc, WorkerSamplesDoc,
+    DeviceDoc, EventDoc, GpuHistoryDoc, PoolDoc, PoolsDoc, TopologyDoc, TopologyImportDoc, WorkerDoc,
+    WorkerSamplesDoc,
 };
 use serde_json::json;
 
@@ -43,6 +44,9 @@ calls! {
         /// Revoke the credentials of a worker.
         RevokeWorker(id: WORKER) -> Changed, "The credentials are revoked",
             change "POST /v1/workers/{id}/revoke" ADMINISTER ["worker revoke"] ["Api/RevokeWorker"];
+        /// Used, free and broken GPUs in each hour of the last week.
+        GetGpuHistory -> GpuHistoryDoc, "The hours",
+            read "GET /v1/gpu-history" SEE_MACHINES [] [] .live();
         /// A device with its history.
         GetDevice(uuid: DEVICE) -> DeviceDoc, "The device",
             read "GET /v1/devices/{uuid}" SEE_MACHINES ["gpus show"] ["Api/GetDevice"] .live();

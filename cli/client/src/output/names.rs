@@ -1,5 +1,7 @@
 //! Order and lists of the names of workers.
 
+pub use muster_documents::name_key as key;
+
 /// Maximum number of names in a sentence.
 const NAMES_MAX: usize = 16;
 
@@ -10,14 +12,6 @@ pub fn in_sentence(names: &[String]) -> String {
         Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
         _ => names.join(", "),
     }
-}
-
-/// Sort key that puts `w2` before `w10`: the name without its final digits, then these digits as a
-/// number, then the length.
-#[must_use]
-pub fn key(name: &str) -> (&str, u64, usize) {
-    let stem = name.trim_end_matches(|c: char| c.is_ascii_digit());
-    (stem, name[stem.len()..].parse().unwrap_or(0), name.len())
 }
 
 #[cfg(test)]

@@ -20,15 +20,24 @@ enum Kind {
     Shared,
     /// `*`: states, coloured and never cut.
     State,
+    /// `!`: text with a fault, which is never cut. Numbers and other text are left out for it.
+    Fault,
 }
 
 impl Kind {
     /// The kind of a heading, and the heading without its mark.
     fn of(heading: &str) -> (Self, &str) {
-        [('>', Self::Number), ('?', Self::Detail), ('~', Self::Text), ('=', Self::Shared), ('*', Self::State)]
-            .into_iter()
-            .find_map(|(mark, kind)| Some((kind, heading.strip_prefix(mark)?)))
-            .unwrap_or((Self::Name, heading))
+        [
+            ('>', Self::Number),
+            ('?', Self::Detail),
+            ('~', Self::Text),
+            ('=', Self::Shared),
+            ('*', Self::State),
+            ('!', Self::Fault),
+        ]
+        .into_iter()
+        .find_map(|(mark, kind)| Some((kind, heading.strip_prefix(mark)?)))
+        .unwrap_or((Self::Name, heading))
     }
 }
 
@@ -57,7 +66,7 @@ impl Table {
     /// A table with these headings. A heading can begin with a mark: `>` for numbers, which are
     /// aligned to the right, `?` for numbers that a narrow terminal leaves out, `~` for free text,
     /// which is cut first on a narrow terminal, `=` for text that is left out there if all rows have
-    /// the same, and `*` for states, which are coloured.
+    /// the same, `*` for states, which are coloured, and `!` for text with a fault, which is never cut.
     #[must_use]
     pub fn new(headings: &[&str]) -> Self {
         let (kinds, head): (Vec<Kind>, Vec<&str>) = headings.iter().map(|heading| Kind::of(heading)).unzip();
@@ -132,6 +141,11 @@ impl Table {
             width: cells().map(|cell| width_of(cell)).max().unwrap_or(0),
             heading: cells().next().map_or(0, |heading| heading.chars().count()),
             cut: match self.kinds[at] {
+                Kind::Fault => Cut::Never,
+                // The first column names the row.
+                Kind::Number | Kind::Text | Kind::Shared if at > 0 && self.kinds.contains(&Kind::Fault) => {
+                    Cut::Whole
+                }
                 Kind::Shared if cells().skip(1).all(|cell| Some(cell) == cells().nth(1)) => Cut::Whole,
                 Kind::Text | Kind::Shared => Cut::First,
                 Kind::Name => Cut::Last,
@@ -205,6 +219,14 @@ ID  NAME          STATE    REASON
         let expected = "ID  REASON\n 7  exited with code 1\n 8  -\ncolumns left out: USER\n";
         assert_eq!(table(["ada", "ada"]), expected);
         assert!(table(["ada", "bob"]).starts_with("ID  USER  REASON\n 7  ada   exited with c…\n"));
+    }
+
+    #[test]
+    fn table_drops_columns_before_it_cuts_a_fault() {
+        let mut table = Table::new(&[">ID", ">CPUS", "!GPUS", "~VERSION"]);
+        table.row(["1", "0/32", "0/8 (1 quarantined)", "0.5.0"].map(str::to_owned));
+        let text = table.render_on(Screen { width: Some(24), colour: false });
+        assert_eq!(text, "ID  GPUS\n 1  0/8 (1 quarantined)\ncolumns left out: CPUS, VERSION\n");
     }
 
     #[test]

@@ -5,7 +5,6 @@ pub mod add;
 pub mod backup;
 pub mod check;
 mod complete;
-mod idle_workers;
 #[cfg(feature = "server")]
 pub mod init;
 #[cfg(feature = "server")]

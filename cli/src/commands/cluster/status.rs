@@ -1,27 +1,18 @@
 //! `muster cluster status`: the leader and the members, each with its version, its disk and when it was
 //! last heard.
 
-use crate::commands::workers::certificate::EXPIRING;
 use muster_client::Client;
 use muster_client::failure::{DONE, Done, Failure, UNREACHABLE};
 use muster_client::global::Global;
 use muster_client::output::table::Table;
 use muster_client::output::{OutputArgs, time};
+use muster_documents::faults::START_MEMBERS;
 use muster_documents::{ClusterDoc, MemberDoc};
 use muster_model::compat::version::understood_by;
 use muster_model::values::rfc3339::parse_rfc3339;
 use muster_proto::api::ListRequest;
-use muster_proto::tls::date;
 use std::fmt::Write as _;
 use std::time::Duration;
-
-/// The next step if settings differ between members.
-pub const SAME_SETTINGS: &str =
-    "each leader uses its own value; set the same on all members, then run `muster cluster restart`";
-
-/// The next step for members that do not answer.
-pub const START_MEMBERS: &str =
-    "start the members that do not answer, or restart them if their process still runs";
 
 /// Time limit for the other members if the first one has no majority. A member needs up to a second,
 /// because it asks all others itself.
@@ -83,8 +74,9 @@ fn text(cluster: &ClusterDoc, now_ms: i64) -> String {
         (None, Some(leader)) => format!("leader {leader}, term {}", cluster.term),
         (None, None) => "no leader, election in progress".to_owned(),
     };
+    let disk_heading = if cluster.members.iter().any(|member| member.disk_full) { "!DISK" } else { "~DISK" };
     let mut table =
-        Table::new(&[">MEMBER", "ADDRESS", "*ROLE", ">APPLIED", "~VERSION", "~DISK", ">LAST HEARD"]);
+        Table::new(&[">MEMBER", "ADDRESS", "*ROLE", ">APPLIED", "~VERSION", disk_heading, ">LAST HEARD"]);
     for member in &cluster.members {
         table.row([
             member.id.to_string(),
@@ -97,7 +89,7 @@ fn text(cluster: &ClusterDoc, now_ms: i64) -> String {
         ]);
     }
     let mut text = format!("{head}\n\n{}", table.render());
-    let fault = |member: &MemberDoc| member.fault.clone().or_else(|| expiring(member));
+    let fault = |member: &MemberDoc| member.fault.clone().or_else(|| member.expiring());
     let faults = cluster.members.iter().filter_map(|member| Some((member.id, fault(member)?)));
     for (at, (member, fault)) in faults.enumerate() {
         let _ = writeln!(text, "{}member {member}: {fault}", if at == 0 { "\n" } else { "" });
@@ -131,15 +123,6 @@ fn text(cluster: &ClusterDoc, now_ms: i64) -> String {
     text
 }
 
-/// The warning about a certificate that should be renewed now. `None` if it has expired, which is a
-/// fault.
-#[must_use]
-pub fn expiring(member: &MemberDoc) -> Option<String> {
-    let ends = member.certificate_ends.as_ref().filter(|_| member.certificate_ends_soon)?;
-    let seconds = u64::try_from(parse_rfc3339(ends).ok()? / 1_000).ok()?;
-    member.fault.is_none().then(|| format!("its certificate expires on {}; {EXPIRING}", date(seconds)))
-}
-
 /// How full the member's disk is, as in `12% of 700MiB`. Empty if unknown.
 fn disk(member: &MemberDoc) -> String {
     let (Some(total), Some(available)) = (member.disk_total, member.disk_available) else {
@@ -163,6 +146,7 @@ pub fn heard(at: &str, now_ms: i64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use muster_documents::certificate::EXPIRING;
 
     #[test]
     fn cluster_status_names_the_leader_above_the_members() {

@@ -262,6 +262,9 @@ fn notes(cost: &CostDoc) -> Vec<String> {
     if let Some(capacity) = cost.capacity_gpu_seconds {
         lines.push(format!("total GPU time of the workers in this period: {} hours", hours(capacity)));
     }
+    if cost.total.has_unpriced_time() {
+        lines.push("the amounts in USD lack unpriced time; the label `usd_per_hour` sets a price".to_owned());
+    }
     lines.extend(cost.note.clone());
     if cost.by == "job" {
         lines.push("hint: with `--from MONTH`, the report has all jobs, from their records".to_owned());

@@ -1,13 +1,14 @@
-//! The calls of `muster top`. They are those of `ps`, `workers`, `logs` and `cancel`.
+//! The calls of `muster top`. They are those of `ps`, `workers`, `cluster check`, `logs` and `cancel`.
 
 use super::rows::Cluster;
 use super::view::News;
+use crate::commands::cluster::status;
 use muster_client::failure::Failure;
 use muster_client::jobs::mutate::target_or_attempt;
 use muster_client::output::capture;
 use muster_client::output::visible::visible;
 use muster_client::pages::{self, List, Trust};
-use muster_client::{Client, request_id, user};
+use muster_client::{Client, faults, request_id, user};
 use muster_documents::{JobsDoc, WorkersDoc};
 use muster_model::values::plain_text::without_colours;
 use muster_proto::api::{ListJobsRequest, LogChunk, LogsRequest, Mutation};
@@ -43,6 +44,8 @@ pub async fn cluster(client: &mut Client) -> Result<Cluster, Failure> {
         }
     }
     cluster.workers = pages::fetch::<WorkersDoc>(client, List::Workers, Trust::MayBeStale).await?.1.workers;
+    let (_, members) = status::ask(client).await?;
+    cluster.faults = faults::fetch(client, &members, Trust::MayBeStale).await?;
     Ok(cluster)
 }
 

@@ -29,9 +29,25 @@ pub fn draw(view: &mut View, buffer: &mut Buffer) {
         Line::from(view.cluster.summary()).render(line(0), buffer);
         let tabs = Tabs::new(Tab::ALL.map(Tab::title)).select(view.tab as usize);
         tabs.highlight_style(REVERSED).render(line(1), buffer);
-        table(view, body, buffer);
+        let rest = faults(view, body, buffer);
+        table(view, rest, buffer);
     }
     footer(view).render(line(area.height - 1), buffer);
+}
+
+/// Paints the faults above a table, in at most a third of its area. Returns the rest.
+fn faults(view: &View, area: Rect, buffer: &mut Buffer) -> Rect {
+    let mut lines = if view.tab == Tab::Faults { Vec::new() } else { view.cluster.fault_lines() };
+    let room = usize::from(area.height / 3);
+    if lines.len() > room {
+        lines[room.saturating_sub(1)] = format!("{} kinds of faults; key 5 lists them", lines.len());
+        lines.truncate(room);
+    }
+    let height = lines.len() as u16;
+    for (line, row) in lines.into_iter().zip(area.rows()) {
+        Line::styled(line, Style::new().fg(Color::Red)).render(row, buffer);
+    }
+    Rect::new(area.x, area.y + height, area.width, area.height - height)
 }
 
 fn footer(view: &View) -> Line<'static> {
@@ -87,8 +103,8 @@ fn table(view: &mut View, area: Rect, buffer: &mut Buffer) {
 fn coloured(cell: &Cell) -> Line<'_> {
     let colour = match cell.text.as_str() {
         "running" | "ready" | "healthy" => Color::Green,
-        "pending" | "waiting" | "held" | "draining" | "suspect" => Color::Yellow,
-        "failed" | "lost" | "quarantined" => Color::Red,
+        "pending" | "waiting" | "held" | "draining" | "suspect" | "warning" => Color::Yellow,
+        "failed" | "lost" | "quarantined" | "degraded" => Color::Red,
         text if text.ends_with("(idle)") => Color::Yellow,
         _ => Color::Reset,
     };
@@ -100,6 +116,7 @@ mod tests {
     use super::super::rows::Cluster;
     use super::super::view::{Action, Key, News};
     use super::*;
+    use muster_documents::faults::{ClusterFaultDoc, ClusterFaultsDoc, FaultKind};
     use muster_documents::{CountsDoc, GpuDoc, GpuSampleDoc, JobSummary, LeaseDoc, WorkerDoc};
     use ratatui_core::backend::TestBackend;
     use ratatui_core::terminal::Terminal;
@@ -127,8 +144,8 @@ mod tests {
             WorkerDoc { name, state, gpus: vec![free, held], leases: vec![lease], ..Default::default() };
         Cluster {
             jobs: vec![job(10, "sweep\x1b[2J", 0), job(9, "train", 1)],
-            omitted: 0,
             workers: vec![worker],
+            ..Cluster::default()
         }
     }
 
@@ -145,6 +162,19 @@ mod tests {
         keys.chars()
             .filter_map(|key| view.press(if key == '\n' { Key::Enter } else { Key::Char(key) }))
             .collect()
+    }
+
+    #[test]
+    fn top_shows_faults_above_each_table_and_in_their_own() {
+        let faults = ClusterFaultsDoc::of(vec![ClusterFaultDoc::of_job(FaultKind::Stall, 9, "is stalled")]);
+        let mut view = View::new(Cluster { faults, ..cluster() }, String::new());
+        assert_eq!(screen(&mut view, 80, 8)[2], "job 9 is stalled");
+        assert!(screen(&mut view, 80, 5)[2].starts_with("ID"));
+        typed(&mut view, "5");
+        assert_eq!(
+            screen(&mut view, 80, 8)[3],
+            "warning  job 9 is stalled; hint: `muster explain 9` shows why"
+        );
     }
 
     #[test]

@@ -22,9 +22,9 @@ use view::{Action, View};
 /// The longest time between two pictures. It is also when a new size of the window is seen.
 const REDRAW: Duration = Duration::from_millis(250);
 
-/// Shows jobs, the queue, workers and GPUs in the whole terminal, and keeps them current.
+/// Shows jobs, the queue, workers, GPUs and faults in the whole terminal, and keeps them current.
 ///
-/// Keys: Tab or 1 to 4 select a table, the arrows a row. s sorts by the next column, r reverses the order,
+/// Keys: Tab or 1 to 5 select a table, the arrows a row. s sorts by the next column, r reverses the order,
 /// and / filters. Enter opens the logs of the job, c cancels it after a question, and q quits.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  muster top\n  muster top --filter ann")]

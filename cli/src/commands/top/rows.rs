@@ -2,6 +2,7 @@
 
 use muster_client::output::visible::visible;
 use muster_client::output::{names, summary, time, zone};
+use muster_documents::faults::{ClusterFaultDoc, ClusterFaultsDoc, FaultLevel};
 use muster_documents::{GpuDoc, JobSummary, WorkerDoc, WorkerStateWord};
 use muster_model::sort::Order;
 use muster_model::values::rfc3339::parse_rfc3339;
@@ -15,6 +16,7 @@ pub struct Cluster {
     /// Number of jobs that have not ended and are not listed.
     pub omitted: u64,
     pub workers: Vec<WorkerDoc>,
+    pub faults: ClusterFaultsDoc,
 }
 
 /// The tables.
@@ -24,6 +26,7 @@ pub enum Tab {
     Queue,
     Workers,
     Gpus,
+    Faults,
 }
 
 /// One cell. Numbers are sorted by their value.
@@ -69,7 +72,7 @@ pub struct Row {
 }
 
 impl Tab {
-    pub const ALL: [Self; 4] = [Self::Jobs, Self::Queue, Self::Workers, Self::Gpus];
+    pub const ALL: [Self; 5] = [Self::Jobs, Self::Queue, Self::Workers, Self::Gpus, Self::Faults];
 
     pub fn title(self) -> &'static str {
         match self {
@@ -77,6 +80,7 @@ impl Tab {
             Self::Queue => "2 Queue",
             Self::Workers => "3 Workers",
             Self::Gpus => "4 GPUs",
+            Self::Faults => "5 Faults",
         }
     }
 
@@ -90,6 +94,7 @@ impl Tab {
                 &["NAME", "STATE", "POOL", "FREE GPUS", "FREE CPUS", "CPU", "MEMORY", "ATTEMPTS"]
             }
             Self::Gpus => &["WORKER", "GPU", "MODEL", "HEALTH", "USE", "MEMORY", "TEMP", "POWER", "HELD BY"],
+            Self::Faults => &["LEVEL", "FAULT"],
         }
     }
 
@@ -103,11 +108,23 @@ impl Tab {
             }
             Self::Workers => cluster.workers.iter().map(worker_row).collect(),
             Self::Gpus => cluster.workers.iter().flat_map(gpu_rows).collect(),
+            Self::Faults => cluster.faults.faults.iter().map(fault_row).collect(),
         }
     }
 }
 
 impl Cluster {
+    /// One line for each kind of fault, without notes.
+    pub fn fault_lines(&self) -> Vec<String> {
+        let firsts =
+            self.faults.by_kind().map(|alike| &alike[0]).filter(|fault| fault.level != FaultLevel::Note);
+        let line = |fault: &ClusterFaultDoc| match self.faults.beyond(&fault.kind, 1) {
+            0 => visible(&fault.text),
+            more => format!("{} (and {more} more)", visible(&fault.text)),
+        };
+        firsts.map(line).collect()
+    }
+
     /// The state of the cluster in one line.
     pub fn summary(&self) -> String {
         let running = self.jobs.iter().filter(|job| job.tasks.live() > 0).count();
@@ -122,7 +139,7 @@ impl Cluster {
             self.workers.len(),
             self.workers.iter().map(free_gpus).sum::<u64>(),
             gpus().count(),
-            gpus().filter(|gpu| is_idle(gpu)).count()
+            gpus().filter(|gpu| gpu.is_idle()).count()
         )
     }
 }
@@ -137,10 +154,6 @@ fn free_gpus(worker: &WorkerDoc) -> u64 {
         worker.state == WorkerStateWord::Ready && gpu.held_by.is_none() && gpu.health == "healthy"
     };
     worker.gpus.iter().filter(is_free).count() as u64
-}
-
-fn is_idle(gpu: &GpuDoc) -> bool {
-    gpu.held_by.is_some() && gpu.sample.as_ref().is_some_and(|sample| sample.utilization_permille == Some(0))
 }
 
 fn percent(permille: u64) -> String {
@@ -193,7 +206,7 @@ fn worker_row(worker: &WorkerDoc) -> Row {
     let attempts: Vec<&str> = worker.leases.iter().take(20).map(|lease| lease.attempt.as_str()).collect();
     let cells = vec![
         Cell::text(&worker.name),
-        Cell::text(worker.state.as_str()),
+        Cell::text(worker.state_word()),
         Cell::text(&worker.pool),
         Cell::shown(Some(free_gpus(worker)), |free| format!("{free} of {}", worker.gpus.len())),
         Cell::shown(Some(free_cpus), |free| {
@@ -206,12 +219,18 @@ fn worker_row(worker: &WorkerDoc) -> Row {
     Row { key: worker.name.clone(), job: None, cells }
 }
 
+fn fault_row(fault: &ClusterFaultDoc) -> Row {
+    let hint = fault.hint.as_ref().map_or_else(String::new, |hint| format!("; hint: {hint}"));
+    let cells = vec![Cell::text(fault.level.as_str()), Cell::text(&format!("{}{hint}", fault.text))];
+    Row { key: fault.text.clone(), job: fault.job.map(|job| (job, job.to_string())), cells }
+}
+
 fn gpu_rows(worker: &WorkerDoc) -> Vec<Row> {
     let row = |(number, gpu): (u64, &GpuDoc)| {
         let sample = gpu.sample.clone().unwrap_or_default();
         let holders: Vec<_> =
             worker.leases.iter().filter(|lease| lease.devices.contains(&gpu.uuid)).collect();
-        let idle = if is_idle(gpu) { " (idle)" } else { "" };
+        let idle = if gpu.is_idle() { " (idle)" } else { "" };
         let held_by = gpu.held_by.clone().unwrap_or_default() + if gpu.spare { " (spare)" } else { idle };
         let cells = vec![
             Cell::text(&worker.name),

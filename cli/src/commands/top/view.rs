@@ -168,7 +168,7 @@ impl View {
             (Key::Char('q'), _) => return Some(Action::Quit),
             (Key::Char('\t') | Key::Right, _) => self.open(tab + 1),
             (Key::Left, _) => self.open(tab + Tab::ALL.len() - 1),
-            (Key::Char(digit @ '1'..='4'), _) => self.open(digit as usize - '1' as usize),
+            (Key::Char(digit @ '1'..='5'), _) => self.open(digit as usize - '1' as usize),
             (Key::Char('/'), _) => self.mode = Mode::Filter,
             (Key::Escape, _) => self.edit_filter(key),
             (Key::Char('s'), _) => {

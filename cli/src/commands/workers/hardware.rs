@@ -33,7 +33,7 @@ pub fn details(worker: &WorkerDoc) -> String {
         parts.push(format!("it {}\nfault of {}\n", plain(&repair.text()), plain(&repair.fault)));
     }
     parts.extend(worker.repair_hint().map(|hint| format!("hint: {hint}\n")));
-    let mut table = Table::new(&["PORT", "LINK", "STATE", ">RATE", "~ERRORS"]);
+    let mut table = Table::new(&["PORT", "LINK", "STATE", ">RATE", "!ERRORS"]);
     for port in &worker.ports {
         table.row(port.cells().map(|cell| plain(&cell)));
     }

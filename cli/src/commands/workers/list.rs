@@ -1,6 +1,5 @@
 //! `muster workers`: machines with their resources.
 
-use super::certificate::Warnings;
 use super::unstored;
 use crate::commands::cluster::status::heard;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
@@ -11,6 +10,8 @@ use muster_client::output::screen::Screen;
 use muster_client::output::table::Table;
 use muster_client::output::{self, OutputArgs, names, time};
 use muster_client::pages::{self, List, Listed, Trust};
+use muster_documents::certificate::Warnings;
+use muster_documents::faults::end_pause;
 use muster_documents::{BreakerDoc, GpuDoc, NoticeDoc, WorkerCriterion, WorkerDoc, WorkerStateWord};
 use muster_model::sort::Order;
 use muster_model::values::rfc3339::parse_rfc3339;
@@ -66,7 +67,7 @@ fn state_parser() -> impl TypedValueParser<Value = WorkerCriterion> {
 
 /// Without a leader, no member knows whether a worker still answers.
 fn known(Listed { stale, mut workers }: Listed) -> Vec<WorkerDoc> {
-    for worker in workers.iter_mut().filter(|worker| stale && may_answer(worker)) {
+    for worker in workers.iter_mut().filter(|worker| stale && worker.may_answer()) {
         worker.state = WorkerStateWord::Unknown("unknown".to_owned());
     }
     workers
@@ -92,8 +93,7 @@ fn text(workers: &[WorkerDoc], now_ms: i64) -> String {
 }
 
 /// The warning for a worker that gets tasks in spite of a defect.
-#[must_use]
-pub fn defective(worker: &WorkerDoc) -> Option<String> {
+fn defective(worker: &WorkerDoc) -> Option<String> {
     Some(format!("worker {} {}", worker.name, worker.ignored_defect()?))
 }
 
@@ -111,6 +111,9 @@ fn free_line(workers: &[WorkerDoc]) -> String {
 fn table(workers: &[WorkerDoc]) -> String {
     // The column is only there while results are being stored.
     let is_storing = workers.iter().any(|worker| unstored::count(worker) > 0);
+    let has_quarantine =
+        workers.iter().flat_map(|worker| &worker.gpus).any(|gpu| gpu.health == "quarantined");
+    let has_notice = workers.iter().any(|worker| worker.notice.is_some());
     let mut headings = vec![
         ">ID",
         "NAME",
@@ -118,9 +121,9 @@ fn table(workers: &[WorkerDoc]) -> String {
         "~POOL",
         ">CPUS",
         ">MEMORY",
-        "~GPUS",
+        if has_quarantine { "!GPUS" } else { "~GPUS" },
         ">LEASES",
-        "~NOTICE",
+        if has_notice { "!NOTICE" } else { "~NOTICE" },
         "~ISOLATION",
         "~VERSION",
         "?LAST HEARD",
@@ -172,31 +175,7 @@ pub fn cpus(worker: &WorkerDoc) -> String {
     format!("{}/{}", time::cpus(worker.used_cpu_milli), time::cpus(offered))
 }
 
-/// Whether the worker is neither lost nor switched off.
-#[must_use]
-pub fn may_answer(worker: &WorkerDoc) -> bool {
-    worker.state != WorkerStateWord::Lost && worker.off_since.is_none()
-}
-
-/// State for display: `disk full`, `shim hangs` or `paused` if the worker is ready, but its disk,
-/// its shim or its circuit breaker keeps new work away, and `drained, off` if it was drained and
-/// switched off, and `revoked` if it is lost because of that.
-#[must_use]
-pub fn state(worker: &WorkerDoc) -> &str {
-    if let Some(word) = worker.repair_word() {
-        return word;
-    }
-    match worker.state {
-        WorkerStateWord::Ready if worker.disk_full => "disk full",
-        WorkerStateWord::Ready if worker.shim_hangs => "shim hangs",
-        WorkerStateWord::Ready if worker.breaker.is_some() => "paused",
-        WorkerStateWord::Drained if worker.off_since.is_some() => "drained, off",
-        WorkerStateWord::Lost if worker.revoked => "revoked",
-        _ => worker.state.as_str(),
-    }
-}
-
-/// [`state`], or `silent 5 s` if the worker has missed heartbeats: new work is placed elsewhere.
+/// [`WorkerDoc::state_word`], or `silent 5 s` if the worker has missed heartbeats: new work is placed elsewhere.
 /// The machine of a drained worker may be switched off, so its silence is no fault.
 #[must_use]
 pub fn shown_state(worker: &WorkerDoc) -> String {
@@ -204,7 +183,7 @@ pub fn shown_state(worker: &WorkerDoc) -> String {
     let seconds = worker.heartbeat_seconds.filter(|_| !is_expected).unwrap_or_default();
     // The cast saturates, and negative numbers become 0.
     match Silence::after((seconds * 1_000.0) as u64) {
-        Silence::Heard => state(worker).to_owned(),
+        Silence::Heard => worker.state_word().to_owned(),
         Silence::Late | Silence::Silent => format!("silent {seconds:.0} s"),
     }
 }
@@ -218,12 +197,6 @@ pub fn pause(breaker: &BreakerDoc) -> String {
         _ => "a probe is running".to_owned(),
     };
     format!("{}; {next}", breaker.reason)
-}
-
-/// What an operator does about a paused worker.
-#[must_use]
-pub fn end_pause(worker: &str) -> String {
-    format!("correct the cause on the machine, then `muster worker undrain {worker}` ends the pause")
 }
 
 /// A line for each paused worker, after an empty one. Nothing if no worker is paused.
@@ -415,7 +388,7 @@ mod tests {
         assert_eq!(shown("lost", Some(30.0)), "lost");
         assert_eq!(shown("drained", Some(9.0)), "drained");
         let full = |state: &str| WorkerDoc { state: state.into(), disk_full: true, ..WorkerDoc::default() };
-        assert_eq!([state(&full("ready")), state(&full("draining"))], ["disk full", "draining"]);
+        assert_eq!([full("ready").state_word(), full("draining").state_word()], ["disk full", "draining"]);
     }
 
     #[test]

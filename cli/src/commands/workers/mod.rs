@@ -3,7 +3,6 @@
 mod accept;
 pub mod autoscale;
 mod burn_in;
-pub mod certificate;
 pub mod drain;
 mod drained;
 pub mod gpus;

@@ -1,6 +1,6 @@
 //! `muster worker show ID`: one worker with its devices and leases.
 
-use super::{certificate, list, unstored};
+use super::{list, unstored};
 use crate::commands::cluster::status::heard;
 use muster_client::Client;
 use muster_client::failure::{DONE, Done};
@@ -9,6 +9,8 @@ use muster_client::output::devices::{Devices, ranges};
 use muster_client::output::screen::Screen;
 use muster_client::output::table::Table;
 use muster_client::output::{OutputArgs, time, zone};
+use muster_documents::certificate;
+use muster_documents::faults::end_pause;
 use muster_documents::{GpuDoc, WorkerDoc};
 use muster_proto::api::GetRequest;
 use std::fmt::Write;
@@ -124,7 +126,7 @@ fn text(worker: &WorkerDoc) -> String {
     if let Some(breaker) = &worker.breaker {
         let since = zone::stamp(&breaker.since);
         let _ = writeln!(out, "circuit breaker open since {since}: {}", list::pause(breaker));
-        let _ = writeln!(out, "hint: {}", list::end_pause(&worker.name));
+        let _ = writeln!(out, "hint: {}", end_pause(&worker.name));
     }
     out.push_str(&super::hardware::details(worker));
     if !worker.gpus.is_empty() {

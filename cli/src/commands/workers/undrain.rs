@@ -36,7 +36,7 @@ impl Args {
             match undrain(&mut client, id, request).await {
                 Ok((before, after)) => {
                     if self.output.is_json() {
-                        output::data(&json!({"worker": id, "state": list::state(&after)}).to_string())?;
+                        output::data(&json!({"worker": id, "state": after.state_word()}).to_string())?;
                     }
                     output::talk(&result(&before, &after));
                 }

@@ -42,6 +42,7 @@ handle! { |service, by|
     TestWorkers { body } => service.test_workers(by, &body.workers).await?,
     AcceptGpus { id } => service.accept_gpus(by, &id).await?,
     RevokeWorker { id } => service.revoke_worker(by, &id).await.and(Ok(1))?,
+    GetGpuHistory {} => service.gpu_history.doc(&service.forward),
     GetDevice { uuid } => service.get_device(&uuid).await?,
     QuarantineDevice { uuid, body } =>
         service.quarantine_device(by, &uuid, body.reason.unwrap_or("by an operator".into())).await?,
@@ -54,6 +55,7 @@ handle! { |service, by|
     GetPool { name } => service.get_pool(&name).await?,
 
     GetCluster {} => service.cluster().await,
+    ListFaults {} => service.faults().await?,
     PrepareMember { body } => {
         let (host, port) = body.address.rsplit_once(':').unwrap_or_default();
         if host.is_empty() || port.parse::<u16>().is_err() {

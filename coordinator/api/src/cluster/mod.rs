@@ -5,6 +5,7 @@ pub mod backup;
 pub mod drill;
 pub mod event_stream;
 pub mod events;
+mod faults;
 pub mod member;
 pub mod membership;
 mod restart;
@@ -12,6 +13,7 @@ pub(crate) mod scrape;
 pub mod settings;
 pub(crate) mod unreachable;
 
+use crate::access::visible::id_of;
 use crate::service::Service;
 use muster_documents::{ClusterDoc, MemberDoc, NoMajority};
 use muster_model::values::rfc3339::rfc3339;
@@ -71,8 +73,9 @@ impl Service {
         });
         doc.stalled_jobs = self.forward.read(|state| {
             let stalled = state.live().filter(|attempt| attempt.verdicts.is_stalled());
-            let jobs: std::collections::BTreeSet<u64> = stalled.map(|attempt| attempt.at.job.0).collect();
-            jobs.into_iter().collect()
+            let jobs: std::collections::BTreeSet<u64> =
+                stalled.map(|attempt| id_of(state, attempt.at.job)).collect();
+            jobs.into_iter().filter(|id| *id != 0).collect()
         });
         doc.mlflow = self.forward.read(crate::automation::mlflow::notes::server);
         doc.late_job_records = self.forward.read_now(crate::records::late_records);

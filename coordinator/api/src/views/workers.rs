@@ -242,7 +242,7 @@ impl Service {
     }
 
     /// Passes all workers to `look`, a few at a time, so that a sum does not need all documents in memory.
-    /// They have [`Detail::Loads`], and lack `revoked`.
+    /// They have [`Detail::Loads`].
     ///
     /// # Errors
     /// There is no leader.
@@ -259,6 +259,7 @@ impl Service {
             let Some(last) = workers.last() else { return Ok(()) };
             first = WorkerId(last.id + 1);
             workers.iter_mut().for_each(|worker| known.add_to(worker));
+            self.mark_revoked(&mut workers).await;
             look(&workers);
             workers.clear();
             tokio::task::yield_now().await;

@@ -3,6 +3,7 @@
 pub mod burn_in;
 pub mod devices;
 mod drain;
+pub mod gpu_history;
 pub(crate) mod gpu_use;
 pub(crate) mod hardware;
 pub mod heartbeats;

@@ -7,6 +7,7 @@ pub mod effective;
 pub mod graph;
 pub mod layout;
 pub mod timeline;
+pub mod week;
 
 /// A part of a whole as a length of SVG.
 fn percent(part: f64) -> String {

@@ -1,8 +1,8 @@
 //! The first page: what runs, waits and fails, the GPUs, the members, and what needs attention.
 
-use super::attention::Findings;
 use super::gpu_state::{GpuState, Tally};
-use super::{Page, service_levels};
+use super::gpus::{history, week_card};
+use super::{Page, faults, service_levels};
 use crate::charts::bars;
 use crate::parts::{
     card, card_with, empty, expected_start, job_command, job_link, job_state, state, tile, time,
@@ -19,14 +19,13 @@ use muster_documents::{
 use muster_http::rest::Problem;
 use muster_model::values::rfc3339::rfc3339;
 use muster_storage::util::clock::wall_ms;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::time::Duration;
 
 /// Number of jobs in each list, and of events.
 const LISTED: u32 = 6;
 /// Number of queued jobs with an estimate. Each one costs an explanation.
 const ESTIMATED: usize = 3;
-const FINDINGS_MAX: usize = 10;
 const DAY_MS: u64 = 86_400_000;
 /// The list of the jobs that have not ended, and of which nothing runs.
 const QUEUED_ADDRESS: &str = "jobs?state=pending,waiting,held";
@@ -96,9 +95,6 @@ struct WorkerSums {
     all: usize,
     ready: usize,
     gpus: Tally,
-    findings: Findings,
-    /// Empty unless the client asks for the data of the page.
-    docs: Vec<WorkerDoc>,
 }
 
 impl WorkerSums {
@@ -106,32 +102,33 @@ impl WorkerSums {
         self.all += workers.len();
         self.ready += workers.iter().filter(|worker| worker.state == WorkerStateWord::Ready).count();
         self.gpus.include(workers);
-        self.findings.of_some_workers(workers);
     }
 }
 
-async fn worker_sums(visit: &Visit) -> Result<WorkerSums, Problem> {
-    let mut sums = WorkerSums::default();
-    if visit.wants_data {
-        let docs = visit.read("GET /v1/workers", visit.service.list_workers()).await?.workers;
-        sums.include(&docs);
-        sums.docs = docs;
-    } else {
-        let scan = visit.service.scan_workers(|workers: &[WorkerDoc]| sums.include(workers));
-        visit.read("GET /v1/workers", scan).await?;
-    }
-    Ok(sums)
+/// The documents behind the sums and the faults, for a client that asks for the data of the page.
+async fn sources(visit: &Visit) -> Result<Value, Problem> {
+    let service = &visit.service;
+    let workers = visit.read("GET /v1/workers", service.list_workers()).await?.workers;
+    let pools = visit.read("GET /v1/pools", service.list_pools()).await?.pools;
+    let budgets = visit.read_if_allowed("GET /v1/budgets", service.budgets()).await?.unwrap_or_default();
+    let approvals = visit.read_if_allowed("GET /v1/approvals", service.list_approvals()).await?;
+    let approvals = approvals.map(|doc| doc.approvals).unwrap_or_default();
+    let objectives = service_levels::read(visit).await?;
+    Ok(json!({
+        "workers": workers, "pools": pools, "budgets": budgets.budgets, "approvals": approvals,
+        "objectives": objectives,
+    }))
 }
 
 pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let (service, now) = (&visit.service, wall_ms());
-    let WorkerSums { all, ready, gpus, findings: of_workers, docs } = worker_sums(&visit).await?;
     let cluster = visit.read("GET /v1/cluster", async { Ok(service.cluster().await) }).await?;
-    let pools = visit.read("GET /v1/pools", service.list_pools()).await?;
-    let budgets = visit.read_if_allowed("GET /v1/budgets", service.budgets()).await?.unwrap_or_default();
-    let approvals = visit.read_if_allowed("GET /v1/approvals", service.list_approvals()).await?;
-    let approvals = approvals.map(|doc| doc.approvals).unwrap_or_default();
-    let objectives = service_levels::read(&visit).await?;
+    let mut sums = WorkerSums::default();
+    let scan = service.faults_of(&cluster, |workers: &[WorkerDoc]| sums.include(workers));
+    let found = visit.read(faults::GET, scan).await?;
+    let WorkerSums { all, ready, gpus } = sums;
+    let past = history(&visit).await?;
+    let further = if visit.wants_data { sources(&visit).await? } else { Value::Null };
     let running = jobs(&visit, vec![StateCriterion::RUNNING], None).await?;
     let waiting = jobs(&visit, vec![StateCriterion::WAITING], None).await?;
     let queued_states = vec![StateCriterion::PENDING, StateCriterion::WAITING, StateCriterion::HELD];
@@ -152,13 +149,6 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
         );
     }
 
-    let mut findings = Findings::default();
-    findings.of_members(&cluster);
-    findings.append(of_workers);
-    findings.of_approvals(&approvals);
-    findings.of_objectives(&objectives);
-    findings.of_pools(&pools.pools);
-    findings.of_budgets(&budgets.budgets);
     let reason = |job: &JobSummary| {
         html! {
             @if let Some(reason) = &job.reason { span.sub { (words::shortened(reason, 300)) } }
@@ -183,6 +173,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
                 (ready) " of " (count(all as u64, "worker")) " ready"
             }
         }
+        (faults::brief_card(&found))
         div.tiles id="tiles" {
             (tile("Running jobs", &number(total(&running)), &running_remark, Some("jobs?state=running")))
             (tile("Queued jobs", &number(total(&queued)), "pending, waiting or held", Some(QUEUED_ADDRESS)))
@@ -199,7 +190,6 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
                     &format!("{of} so far; {} GPU-hours", words::hours(seconds.total)), Some("cost")))
             }
         }
-        @if !findings.is_empty() { (card("Needs attention", findings.list(FINDINGS_MAX))) }
         @if gpus.total() > 0 { (card_with("GPUs", html! { a href="gpus" { "Heat map" } }, gpus.chart())) }
         div.columns id="jobs" {
             (list("Running", "jobs?state=running", &running, "No job runs.", progress))
@@ -207,16 +197,21 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
             (list("Failed", "jobs?state=failed&since=7d", &failed, "No job of the last 7 days failed.",
                 reason))
         }
+        (week_card(&past))
         div.columns id="more" {
             (card("Members", members(&cluster)))
             @if let Some(doc) = &happened { (card("Recent events", events(doc))) }
         }
     };
     Ok(Page::new("Cluster", body, move || {
-        json!({
-            "cluster": cluster, "workers": docs, "pools": pools.pools, "budgets": budgets.budgets,
+        let mut data = json!({
+            "cluster": cluster, "faults": found, "history": past,
             "running": running, "waiting": waiting, "failed": failed, "explanations": explained, "cost": cost,
-            "events": happened, "approvals": approvals, "objectives": objectives, "queued": queued,
-        })
+            "events": happened, "queued": queued,
+        });
+        if let (Value::Object(fields), Value::Object(further)) = (&mut data, further) {
+            fields.extend(further);
+        }
+        data
     }))
 }

@@ -60,12 +60,7 @@ fn rows(doc: &CostDoc) -> Markup {
                         (row.key.parse::<u64>(), &row.name) { (job_link(id, name)) }
                     @else if row.key.is_empty() { span.muted { "no owner" } } @else { (row.key) }
                 }
-                td.num {
-                    strong { (words::cost(row, row.usd.total)) }
-                    @if row.usd.total > 0.0 && row.unpriced_seconds + row.cpu_share_unpriced_seconds > 0.0 {
-                        span.muted { " + unpriced" }
-                    }
-                }
+                td.num { strong { (words::cost(row, row.usd.total)) } }
                 td.num { (hours(row.gpu_seconds.total)) }
                 td.wide { (bars::classes_bar(&row.gpu_seconds, most)) }
             }
@@ -94,6 +89,7 @@ fn budgets(all: &[BudgetDoc]) -> Markup {
                     span.sub {
                         "Spent at the last check; " (usd(budget.reserved_usd)) " more is reserved. For each "
                         (budget.period) "; when it is spent: " (budget.on_exceed) "."
+                        @for gap in &budget.not_covered { " It does not cover " (gap) "." }
                     }
                 }
             } }

@@ -5,9 +5,6 @@ use crate::words::number;
 use maud::{Markup, html};
 use muster_documents::{GpuDoc, WorkerDoc, WorkerStateWord};
 
-/// Below this utilization in thousandths, an allocated GPU counts as idle.
-const IDLE_BELOW: u32 = 50;
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GpuState {
     InUse,
@@ -38,7 +35,7 @@ impl GpuState {
             && !worker.shim_hangs;
         match (&gpu.held_by, gpu.sample.as_ref().and_then(|sample| sample.utilization_permille)) {
             (Some(_), _) if gpu.spare => Self::Spare,
-            (Some(_), Some(load)) if load < IDLE_BELOW => Self::Idle,
+            _ if gpu.is_idle() => Self::Idle,
             (Some(_), Some(_)) => Self::InUse,
             (Some(_), None) => Self::Unmeasured,
             (None, _) if is_open => Self::Free,

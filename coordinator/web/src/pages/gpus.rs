@@ -2,15 +2,16 @@
 
 use super::Page;
 use super::gpu_state::{GpuState, Tally};
-use crate::charts::bars;
+use crate::charts::{bars, week};
 use crate::parts::{attempt_link, card, card_with, empty, table, tabs, worker_link, worker_state};
 use crate::visit::Visit;
 use crate::words::{AttemptId, count, number};
 use maud::{Markup, html};
-use muster_documents::{GpuDoc, JobSummary, WorkerDoc, WorkerStateWord};
+use muster_documents::{GpuDoc, GpuHistoryDoc, JobSummary, WorkerDoc, WorkerStateWord};
 use muster_http::rest::Problem;
 use muster_model::ids::JobId;
 use muster_model::sort::Order;
+use muster_storage::util::clock::wall_ms;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -186,6 +187,18 @@ fn idle(workers: &[WorkerDoc], jobs: &Jobs) -> Markup {
     html! { @if !found.is_empty() { (card("Allocated but idle", content)) } }
 }
 
+/// # Errors
+/// The user may not see machines.
+pub async fn history(visit: &Visit) -> Result<GpuHistoryDoc, Problem> {
+    let service = &visit.service;
+    visit.read("GET /v1/gpu-history", async { Ok(service.gpu_history.doc(&service.forward)) }).await
+}
+
+/// The chart of the last week. Nothing if the cluster had no GPUs.
+pub fn week_card(doc: &GpuHistoryDoc) -> Markup {
+    html! { @if !doc.hours.is_empty() { (card("GPUs over the last week", week::chart(doc, wall_ms()))) } }
+}
+
 pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let service = &visit.service;
     let by = visit.fields.choice("by", &GROUPS.map(|(word, _)| word))?;
@@ -198,6 +211,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let summaries =
         async { Ok(ids.iter().filter_map(|id| Some((*id, service.peek(JobId(*id))?.0))).collect::<Jobs>()) };
     let jobs = visit.read_if_allowed("GET /v1/jobs", summaries).await?.unwrap_or_default();
+    let past = history(&visit).await?;
 
     let owners: BTreeSet<&str> = jobs.values().map(|job| job.user.as_str()).collect();
     let map = Map { value, jobs: &jobs, owners: owners.into_iter().collect() };
@@ -253,11 +267,9 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
         }
         @if tally.total() > 0 { (card("Now", tally.chart())) }
         (idle(&workers, &jobs))
+        (week_card(&past))
         (card_with("Heat map", controls, heat_map))
     };
-    Ok(Page::new(
-        "GPUs",
-        body,
-        move || json!({ "workers": workers, "jobs": jobs.into_values().collect::<Vec<_>>() }),
-    ))
+    let jobs: Vec<JobSummary> = jobs.into_values().collect();
+    Ok(Page::new("GPUs", body, move || json!({ "workers": workers, "jobs": jobs, "history": past })))
 }

@@ -1,11 +1,11 @@
 //! The pages. Each one reads its documents, and returns its content and these documents.
 
 mod artifacts;
-mod attention;
 mod build_log;
 mod cluster;
 mod compare;
 mod cost;
+mod faults;
 mod gpu_state;
 mod gpus;
 mod job;
@@ -20,6 +20,7 @@ mod services;
 mod task;
 mod usage;
 mod worker;
+mod workers;
 
 use crate::visit::Visit;
 use axum::http::StatusCode;
@@ -30,10 +31,11 @@ use serde_json::Value;
 
 /// The entries of the navigation, each with the first parts of the paths that belong to it.
 pub const SECTIONS: &[(&str, &[&str])] = &[
-    ("Cluster", &[""]),
+    ("Cluster", &["", "faults"]),
     ("Jobs", &["jobs", "compare"]),
     ("Services", &["services"]),
-    ("GPUs", &["gpus", "workers"]),
+    ("Workers", &["workers"]),
+    ("GPUs", &["gpus"]),
     ("Queues", &["queues"]),
     ("Cost", &["cost"]),
     ("Artifacts", &["artifacts", "lineage"]),
@@ -87,6 +89,8 @@ pub fn all() -> Vec<(&'static str, Render)> {
         page("/services/{name}", |visit| Box::pin(services::one(visit))),
         page("/compare", |visit| Box::pin(compare::page(visit))),
         page("/gpus", |visit| Box::pin(gpus::page(visit))),
+        page("/faults", |visit| Box::pin(faults::page(visit))),
+        page("/workers", |visit| Box::pin(workers::page(visit))),
         page("/workers/{name}", |visit| Box::pin(worker::page(visit))),
         page("/queues", |visit| Box::pin(queues::page(visit))),
         page("/cost", |visit| Box::pin(cost::page(visit))),

@@ -1,16 +1,17 @@
 //! One worker: its GPUs, its attempts, and its drain.
 
-use super::attention::Findings;
 use super::gpu_state::GpuState;
 use super::gpus::{activity, measured};
-use super::{Page, usage};
+use super::{Page, faults, usage};
 use crate::actions::Action;
 use crate::parts::{attempt_link, badge, card, empty, pairs, state, table, tile, time, worker_state};
 use crate::visit::Visit;
 use crate::words::{self, bytes, figure};
 use maud::{Markup, html};
+use muster_documents::faults::ClusterFaultsDoc;
 use muster_documents::{WorkerDoc, WorkerStateWord};
 use muster_http::rest::Problem;
+use muster_storage::util::clock::wall_ms;
 use serde_json::json;
 
 const ATTEMPTS_LISTED: usize = 200;
@@ -85,8 +86,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     } else {
         Action::Drain
     };
-    let mut findings = Findings::default();
-    findings.of_workers(std::slice::from_ref(&worker));
+    let found = ClusterFaultsDoc::of(worker.faults(wall_ms()));
     let cpus = |milli: u64| figure(milli as f64 / 1_000.0);
     let attempts = html! {
         @if worker.leases.is_empty() { (empty("Nothing runs here.")) } @else {
@@ -100,6 +100,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
             div { p.muted { "Worker" } h1 { (worker.name) " " (worker_state(&worker.state)) } }
             @if visit.may(action.call()) { div.actions { (action.button(&visit, &worker.name)) } }
         }
+        (faults::full_card(&found))
         div.tiles id="tiles" {
             (tile("GPUs allocated", &words::number(worker.used_gpus), &format!("of {}", worker.gpus.len()),
                 None))
@@ -112,7 +113,6 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
                     None))
             }
         }
-        @if !findings.is_empty() { (card("Needs attention", findings.list(usize::MAX))) }
         @if !worker.gpus.is_empty() { (card("GPUs", gpus(&worker))) }
         @if !worker.ports.is_empty() { (card("Network", ports(&worker))) }
         (usage::of_worker(&samples))

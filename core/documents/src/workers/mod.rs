@@ -1,7 +1,9 @@
 //! The documents about workers, their devices and their pools.
 
+pub mod certificate;
 pub(crate) mod device;
 pub(crate) mod filter;
+pub(crate) mod gpu_history;
 pub(crate) mod pool;
 pub(crate) mod repair;
 pub(crate) mod row;

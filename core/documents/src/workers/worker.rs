@@ -7,6 +7,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// Below this utilization in thousandths, an allocated GPU counts as idle.
+const IDLE_BELOW: u32 = 50;
+
 /// Output of `muster workers`.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct WorkersDoc {
@@ -265,7 +268,49 @@ impl LeaseDoc {
     }
 }
 
+/// Sort key that puts `w2` before `w10`: the name without its final digits, then these digits as a
+/// number, then the length.
+#[must_use]
+pub fn name_key(name: &str) -> (&str, u64, usize) {
+    let stem = name.trim_end_matches(|c: char| c.is_ascii_digit());
+    (stem, name[stem.len()..].parse().unwrap_or(0), name.len())
+}
+
+impl GpuDoc {
+    /// Whether an attempt runs on it, and the last measurement shows almost no load.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        let load = self.sample.as_ref().and_then(|sample| sample.utilization_permille);
+        let is_used = self.held_by.is_some() && !self.spare && self.health == "healthy";
+        is_used && load.is_some_and(|load| load < IDLE_BELOW)
+    }
+}
+
 impl WorkerDoc {
+    /// Whether the worker is neither lost nor switched off.
+    #[must_use]
+    pub fn may_answer(&self) -> bool {
+        self.state != WorkerStateWord::Lost && self.off_since.is_none()
+    }
+
+    /// State for display: `disk full`, `shim hangs` or `paused` if the worker is ready, but its disk,
+    /// its shim or its circuit breaker keeps new work away, and `drained, off` if it was drained and
+    /// switched off, and `revoked` if it is lost because of that.
+    #[must_use]
+    pub fn state_word(&self) -> &str {
+        if let Some(word) = self.repair_word() {
+            return word;
+        }
+        match self.state {
+            WorkerStateWord::Ready if self.disk_full => "disk full",
+            WorkerStateWord::Ready if self.shim_hangs => "shim hangs",
+            WorkerStateWord::Ready if self.breaker.is_some() => "paused",
+            WorkerStateWord::Drained if self.off_since.is_some() => "drained, off",
+            WorkerStateWord::Lost if self.revoked => "revoked",
+            _ => self.state.as_str(),
+        }
+    }
+
     /// The version for people, which tells if the upgrade is not complete.
     #[must_use]
     pub fn shown_version(&self) -> String {

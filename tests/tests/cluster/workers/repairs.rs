@@ -39,6 +39,7 @@ fn repair_resets_a_gpu_and_never_reboots_the_only_member() {
     assert!(worker["state"] == "ready" && worker["repair"]["state"] == "needs_repair", "{worker}");
     let checked = cluster.cli.run(&["cluster", "check"]);
     assert!(checked.stderr.contains("worker w1 waits for an operator"), "{}", checked.stderr);
+    assert!(checked.stderr.contains("warning: GPU 1 of w1 is out of service"), "{}", checked.stderr);
 
     let _ = cluster.cli.run(&["gpus", "return", &second]).ok();
     assert!(show()["repair"].is_null());

@@ -1,10 +1,8 @@
 //! Warnings about certificates of workers. Many are often issued on the same day, so workers share a line.
 
-use muster_client::output::names;
-use muster_documents::{WorkerDoc, WorkerStateWord};
+use crate::{WorkerDoc, WorkerStateWord, name_key};
 use muster_model::sort::Order;
-use muster_model::values::rfc3339::parse_rfc3339;
-use muster_proto::tls::date;
+use muster_model::values::rfc3339::{parse_rfc3339, rfc3339};
 
 /// Maximum number of workers that a line names.
 const NAMED: usize = 5;
@@ -33,7 +31,7 @@ impl Warnings {
             .filter_map(|worker| Some((end(worker)?, worker.name.as_str(), worker.certificate_ends_soon)))
             .filter(|(end, _, is_soon)| *is_soon || *end < now_ms)
             .collect();
-        ending.order_by(|a, b| (a.0, names::key(a.1)).cmp(&(b.0, names::key(b.1))));
+        ending.order_by(|a, b| (a.0, name_key(a.1)).cmp(&(b.0, name_key(b.1))));
         let (expired, expiring): (Vec<_>, Vec<_>) = ending.into_iter().partition(|(end, ..)| *end < now_ms);
         Self { expired: line(&expired, "expired", EXPIRED), expiring: line(&expiring, "expire", EXPIRING) }
     }
@@ -44,6 +42,12 @@ impl Warnings {
     }
 }
 
+/// A time in ms since 1970, to the minute.
+pub(crate) fn date(ms: i64) -> String {
+    let text = rfc3339(ms);
+    format!("{} UTC", text.get(..16).unwrap_or(&text).replace('T', " "))
+}
+
 /// When the certificate ends, ms since 1970.
 fn end(worker: &WorkerDoc) -> Option<i64> {
     parse_rfc3339(worker.certificate_ends.as_deref()?).ok()
@@ -51,7 +55,7 @@ fn end(worker: &WorkerDoc) -> Option<i64> {
 
 fn line(workers: &[(i64, &str, bool)], verb: &str, step: &str) -> Option<String> {
     let (first, name, _) = workers.first()?;
-    let first = date(u64::try_from(first / 1_000).unwrap_or_default());
+    let first = date(*first);
     if workers.len() == 1 {
         let verb = if verb == "expire" { "expires" } else { verb };
         return Some(format!("the certificate of worker {name} {verb} on {first}; {step}"));
@@ -69,7 +73,7 @@ fn line(workers: &[(i64, &str, bool)], verb: &str, step: &str) -> Option<String>
 #[must_use]
 pub fn text(worker: &WorkerDoc, now_ms: i64) -> Option<String> {
     let end = end(worker)?;
-    let at = date(u64::try_from(end / 1_000).unwrap_or_default());
+    let at = date(end);
     Some(match (end < now_ms, worker.certificate_ends_soon) {
         (true, _) => format!("certificate expired on {at}, so the worker cannot connect again; {EXPIRED}"),
         (false, true) => format!("certificate expires on {at}; {EXPIRING}"),

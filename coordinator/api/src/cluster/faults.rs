@@ -1,0 +1,104 @@
+//! The one list of current faults, for the dashboard, `muster cluster check` and `muster top`. Out of scope: the
+//! rules for faults that other documents show (`faults` in `documents`).
+
+use crate::access::visible::sees_queue;
+use crate::service::Service;
+use muster_documents::faults::{ClusterFaultDoc, ClusterFaultsDoc, FaultKind, WorkerFaults};
+use muster_documents::{ApprovalDoc, BudgetDoc, ClusterDoc, PoolDoc, SloDoc, WorkerDoc};
+use muster_model::ids::TaskNo;
+use muster_model::jobs::job::IndexState;
+use muster_model::training::group::GroupId;
+use muster_node::error::ApiError;
+use muster_security::access::{call, rule_of};
+use muster_state::{Job, State};
+use muster_storage::util::clock::wall_ms;
+
+impl Service {
+    /// What is wrong now, as far as the caller may see it.
+    ///
+    /// # Errors
+    /// There is no leader.
+    pub async fn faults(&self) -> Result<ClusterFaultsDoc, ApiError> {
+        self.forward.catch_up().await?;
+        let cluster = Box::pin(self.cluster()).await;
+        Box::pin(self.faults_of(&cluster, |_: &[WorkerDoc]| {})).await
+    }
+
+    /// As [`Self::faults`], for a view that also shows members and workers. `look` gets the workers as in
+    /// [`Self::scan_workers`], so that a large cluster is read once.
+    ///
+    /// # Errors
+    /// There is no leader.
+    pub async fn faults_of(
+        &self,
+        cluster: &ClusterDoc,
+        mut look: impl FnMut(&[WorkerDoc]),
+    ) -> Result<ClusterFaultsDoc, ApiError> {
+        let now_ms = wall_ms();
+        let mut of_workers = WorkerFaults::default();
+        let include = |workers: &[WorkerDoc]| {
+            of_workers.include(workers, now_ms);
+            look(workers);
+        };
+        self.scan_workers(include).await?;
+        let mut all = cluster.faults();
+        all.extend(of_workers.finish());
+        all.extend(self.forward.read(of_jobs));
+        let pools = self.list_pools().await?.pools;
+        all.extend(pools.iter().flat_map(PoolDoc::faults));
+        if may_view_work() {
+            let budgets = self.budgets().await?.budgets;
+            let objectives = self.list_slos().await?.objectives;
+            let approvals = self.list_approvals().await?.approvals;
+            all.extend(budgets.iter().filter_map(BudgetDoc::fault));
+            all.extend(objectives.iter().filter_map(SloDoc::fault));
+            all.extend(approvals.iter().map(ApprovalDoc::fault));
+        }
+        Ok(ClusterFaultsDoc::of(all))
+    }
+}
+
+/// An autoscaler sees only machines.
+fn may_view_work() -> bool {
+    rule_of("GET /v1/budgets").is_some_and(|(_, rule)| rule.allows(&call::caller().grants, None))
+}
+
+fn of_jobs(state: &State) -> Vec<ClusterFaultDoc> {
+    let jobs = state.jobs().filter(|job| job.ended.is_none() && sees_queue(state, &job.spec.queue));
+    jobs.flat_map(|job| [stall(state, job), deadlock(state, job), server_outage(state, job)])
+        .flatten()
+        .collect()
+}
+
+fn stall(state: &State, job: &Job) -> Option<ClusterFaultDoc> {
+    let attempt = state.live_of_job(job.id).find(|attempt| attempt.verdicts.is_stalled())?;
+    let task = job.spec.task(attempt.at.task)?;
+    let what = format!("is stalled: task {} of `{}` makes no progress", task.name, job.spec.name);
+    Some(ClusterFaultDoc::of_job(FaultKind::Stall, job.id.0, &what))
+}
+
+/// The other group is not named, because it can be that of another team.
+fn deadlock(state: &State, job: &Job) -> Option<ClusterFaultDoc> {
+    (0..).zip(&job.spec.groups).find_map(|(number, group)| {
+        state.deadlock_announced(GroupId { job: job.id, number }, state.starved_since(job, group)?)?;
+        let what =
+            format!("is in a deadlock: its group {} and another one wait for replacements", group.name);
+        Some(ClusterFaultDoc::of_job(FaultKind::Deadlock, job.id.0, &what))
+    })
+}
+
+fn server_outage(state: &State, job: &Job) -> Option<ClusterFaultDoc> {
+    let tasks = (0..).map(TaskNo).take(job.spec.tasks.len());
+    let mut waiting = tasks.filter(|no| awaits_start(state, job, *no));
+    let probe = waiting.find_map(|no| state.server_probes(job, no).into_iter().next())?;
+    let what = format!("waits for the server {}, which has an outage", probe.server);
+    Some(ClusterFaultDoc::of_job(FaultKind::ServerOutage, job.id.0, &what))
+}
+
+/// Whether the task could run, but does not. Only then are its earlier attempts searched.
+fn awaits_start(state: &State, job: &Job, no: TaskNo) -> bool {
+    let indices = &job.task(no).indices;
+    !job.held
+        && indices.count(IndexState::Pending) + indices.count(IndexState::Live) > 0
+        && state.live_of_task(job.id, no).all(|attempt| attempt.started.is_none())
+}

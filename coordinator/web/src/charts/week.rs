@@ -1,0 +1,81 @@
+//! The used, free and broken GPUs of the last week, as one stacked column for each hour.
+
+use super::{bars, percent};
+use crate::words::{self, figure};
+use maud::{Markup, html};
+use muster_documents::{GpuHistoryDoc, GpuHourDoc};
+
+const HOUR_MS: i64 = 3_600_000;
+const DAYS: i64 = 7;
+const HOURS: i64 = DAYS * 24;
+
+struct Layer {
+    class: &'static str,
+    name: &'static str,
+    gpus: fn(&GpuHourDoc) -> f64,
+}
+
+/// From the bottom to the top.
+const LAYERS: [Layer; 4] = [
+    Layer { class: "busy", name: "used", gpus: |hour| hour.used },
+    Layer { class: "sage", name: "free", gpus: |hour| hour.free },
+    Layer { class: "calm", name: "on workers that take no tasks", gpus: |hour| hour.closed },
+    Layer { class: "bad", name: "broken or lost", gpus: |hour| hour.broken },
+];
+
+fn total(hour: &GpuHourDoc) -> f64 {
+    LAYERS.iter().map(|layer| (layer.gpus)(hour)).sum()
+}
+
+/// The mean of a layer over these hours, as in `5.5 used`.
+fn mean(layer: &Layer, hours: &[GpuHourDoc]) -> String {
+    let gpus = hours.iter().map(layer.gpus).sum::<f64>() / hours.len() as f64;
+    format!("{} {}", figure((gpus * 100.0).round() / 100.0), layer.name)
+}
+
+fn column(hour: &GpuHourDoc, most: f64, now: i64) -> Option<Markup> {
+    let ago = now / HOUR_MS - words::ms(&hour.time)? / HOUR_MS;
+    let x = percent((HOURS - 1 - ago) as f64 / HOURS as f64);
+    let width = percent(1.0 / HOURS as f64);
+    let mut top = 1.0;
+    let mut parts = Vec::new();
+    let mut texts = Vec::new();
+    for layer in LAYERS.iter().filter(|layer| (layer.gpus)(hour) > 0.0) {
+        let height = (layer.gpus)(hour) / most;
+        top -= height;
+        parts.push(html! { rect class=(layer.class) x=(x) y=(percent(top)) width=(width) height=(percent(height)) {} });
+        texts.push(mean(layer, std::slice::from_ref(hour)));
+    }
+    let begin = hour.time.get(..16)?.replace('T', " ");
+    Some(html! { g { title { (begin) " UTC: " (texts.join(", ")) } @for part in parts { (part) } } })
+}
+
+/// The chart and its means. The history must have an hour.
+pub fn chart(doc: &GpuHistoryDoc, now: i64) -> Markup {
+    let most = doc.hours.iter().map(total).fold(1.0, f64::max).round();
+    let means = LAYERS.map(|layer| (layer.class, mean(&layer, &doc.hours)));
+    let columns = doc.hours.iter().filter_map(|hour| column(hour, most, now));
+    html! {
+        figure.week {
+            div.range { span { (figure(most)) } span { "0" } }
+            svg role="img" aria-label="Used, free and broken GPUs by hour" { @for one in columns { (one) } }
+            div.axis { @for days in (1..=DAYS).rev() { span { "−" (days) " d" } } span { "now" } }
+        }
+        (bars::legend(&means))
+        p.muted { "Means of the " (words::count(doc.hours.len() as u64, "hour")) " that this member has recorded." }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_model::values::rfc3339::rfc3339;
+
+    #[test]
+    fn dashboard_week_stacks_each_hour_at_its_time() {
+        let hour = GpuHourDoc { time: rfc3339(0), used: 6.0, broken: 2.0, ..GpuHourDoc::default() };
+        let text = chart(&GpuHistoryDoc { hours: vec![hour] }, 83 * HOUR_MS).into_string();
+        assert!(text.contains(r#"x="50.00%" y="25.00%" width="0.60%" height="75.00%""#), "{text}");
+        assert!(text.contains("1970-01-01 00:00 UTC: 6 used, 2 broken or lost"), "{text}");
+    }
+}
