@@ -16,6 +16,8 @@ enum Kind {
     Detail,
     /// `~`: free text, cut first.
     Text,
+    /// `<`: free text that is shortened before any column is left out.
+    Excerpt,
     /// `=`: text that often is the same in all rows. A narrow terminal then leaves the column out.
     Shared,
     /// `*`: states, coloured and never cut.
@@ -31,6 +33,7 @@ impl Kind {
             ('>', Self::Number),
             ('?', Self::Detail),
             ('~', Self::Text),
+            ('<', Self::Excerpt),
             ('=', Self::Shared),
             ('*', Self::State),
             ('!', Self::Fault),
@@ -92,7 +95,9 @@ impl Table {
         self.render_on(Screen::stdout())
     }
 
-    fn render_on(&self, screen: Screen) -> String {
+    /// As [`Self::render`], for any screen.
+    #[must_use]
+    pub fn render_on(&self, screen: Screen) -> String {
         let mut columns: Vec<Column> = (0..self.kinds.len()).map(|at| self.column(at)).collect();
         if let Some(width) = screen.width {
             fit(&mut columns, width);
@@ -148,6 +153,7 @@ impl Table {
                 }
                 Kind::Shared if cells().skip(1).all(|cell| Some(cell) == cells().nth(1)) => Cut::Whole,
                 Kind::Text | Kind::Shared => Cut::First,
+                Kind::Excerpt => Cut::Excerpt,
                 Kind::Name => Cut::Last,
                 Kind::Number | Kind::State => Cut::Never,
                 Kind::Detail => Cut::Whole,
