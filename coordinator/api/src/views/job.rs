@@ -274,6 +274,7 @@ fn head(state: &State, job: &Job) -> JobDoc {
         ignore: job.spec.ignore.clone(),
         params: BTreeMap::new(),
         groups: Vec::new(),
+        summary: None,
     }
 }
 

@@ -134,6 +134,9 @@ pub struct JobDoc {
     /// Its settings that this cluster ignores.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// What happened, and what to do next. Absent with `fields=summary`, and from members up to 0.4.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub summary: Option<crate::SummaryDoc>,
 }
 
 impl JobDoc {

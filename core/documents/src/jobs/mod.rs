@@ -21,4 +21,5 @@ pub(crate) mod plan;
 pub(crate) mod search;
 pub(crate) mod slurm;
 pub(crate) mod states;
+pub(crate) mod summary;
 pub(crate) mod usage;
