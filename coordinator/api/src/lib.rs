@@ -19,6 +19,7 @@ pub mod records;
 pub mod requests;
 pub mod service;
 pub mod services;
+mod summary;
 pub mod training;
 pub mod views;
 pub mod workers;

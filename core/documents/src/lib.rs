@@ -13,6 +13,7 @@ mod cluster;
 mod cost;
 pub mod csv;
 mod event;
+pub mod figures;
 mod jobs;
 mod queues;
 pub mod services;
@@ -72,7 +73,7 @@ pub use jobs::plan::{PlanDoc, PlannedTaskDoc};
 pub use jobs::search::{SearchDoc, TrialDoc};
 pub use jobs::slurm::{SlurmJobDoc, SlurmJobsDoc, SlurmRowDoc, SlurmTotalDoc};
 pub use jobs::states::{JobStateWord, ShownJobState, TaskStateWord};
-pub use jobs::summary::{SummaryDoc, SummaryLineDoc, SummaryLineKind};
+pub use jobs::summary::{FailedIndexDoc, SummaryDoc, SummaryLineDoc, SummaryLineKind};
 pub use jobs::usage::{
     AttemptUsageDoc, GpuPointDoc, GpuSamplesDoc, GpuUsageDoc, MachinePointDoc, MeanPeakDoc, MeasuredDoc,
     MetricPointDoc, TaskMetricDoc, UnusedDoc, UnusedTaskDoc, UsageDoc, UsagePointDoc, UsageSummaryDoc,

@@ -1,10 +1,11 @@
 //! The parts of a worker that clients use too. None of them needs Linux.
 //!
 //! Code map: `environment` the variables of a submitter · `indexes` those of pip and uv ·
-//! `last_error` the error in a log · `project` the parts
+//! `last_error` the error in a log · `attempt_errors` those of an attempt · `project` the parts
 //! of a Python project · `schema` the schemas of a workdir · `score` the tasks of `muster score` · `tables` rows
 //! in text files · `variables` their names.
 
+pub mod attempt_errors;
 pub mod environment;
 pub mod indexes;
 pub mod last_error;

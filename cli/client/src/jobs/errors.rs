@@ -11,7 +11,7 @@ use muster_documents::{AttemptDoc, EndDoc, JobDoc, TaskDoc, TaskStateWord};
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::flaw::listed;
 use muster_model::training::first_failure::FailureKind;
-use muster_portable::last_error::LastError;
+use muster_portable::attempt_errors::{TAIL_LINES, error_in, failed_ranks, is_of_program};
 use muster_proto::api::{JobPageRequest, LogsRequest};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -19,23 +19,12 @@ use tokio::time::{Instant, timeout_at};
 /// Maximum number of attempts, and of ranks of each, whose logs one command reads.
 const ATTEMPTS_MAX: usize = 3;
 const RANKS_MAX: usize = 16;
-/// The summary of a launcher and the stacks of other processes follow an exception.
-const TAIL_LINES: u64 = 1_000;
 const LINE_CHARS: usize = 500;
 /// A summary does not wait longer for logs, because their worker or the store may be away.
 pub(super) const PATIENCE: Duration = Duration::from_secs(3);
 
-/// In place of the kind of a failure, for the culprit of a stall.
-const STALLED: &str = "stalled";
-/// The cause of an attempt that was killed, also in place of the kind of a failure. Its last line is no error,
-/// because a program cannot report this signal.
-const SIGKILL: &str = "signal(9)";
 /// The cause of an attempt that was stopped because of another task in its group.
 const STOPPED_BY_GROUP: &str = "evicted(group)";
-
-fn is_of_program(kind: CauseKind) -> bool {
-    matches!(kind, CauseKind::Exit | CauseKind::Signal)
-}
 
 /// A rank of a stalled attempt may have printed an exception and then waited.
 fn may_have_errors(kind: CauseKind) -> bool {
@@ -153,20 +142,7 @@ pub(super) async fn of_attempt(
     attempt: &AttemptDoc,
     deadline: Instant,
 ) -> Vec<String> {
-    let is_gang = attempt.ranks.len() > 1;
-    let mut ranks: Vec<(Option<u32>, &str)> =
-        attempt.rank_failures.iter().map(|it| (is_gang.then_some(it.rank), it.kind.as_str())).collect();
-    if ranks.is_empty() && is_of_program(attempt.kind().0) {
-        let kind = if attempt.cause.as_deref() == Some(SIGKILL) { SIGKILL } else { "" };
-        ranks.push((attempt.failed_rank.filter(|_| attempt.ranks.len() > 1), kind));
-    }
-    if attempt.kind().0 == CauseKind::Stalled {
-        let culprit = attempt.failed_rank.filter(|_| attempt.ranks.len() > 1);
-        if culprit.is_some() || attempt.ranks.len() < 2 {
-            ranks.retain(|(rank, _)| *rank != culprit);
-            ranks.insert(0, (culprit, STALLED));
-        }
-    }
+    let ranks = failed_ranks(attempt);
     let mut errors = Vec::new();
     let mut unread = ranks.len();
     for (rank, kind) in ranks.into_iter().take(RANKS_MAX) {
@@ -182,7 +158,7 @@ pub(super) async fn of_attempt(
         };
         if let Ok(Ok(text)) = timeout_at(deadline, log(client, request)).await {
             unread -= 1;
-            errors.extend(error_in(&text, kind).map(|error| (rank, error)));
+            errors.extend(error_in(&text, kind).map(|error| (rank, shown(&error))));
         }
     }
     let mut lines = grouped(errors);
@@ -205,35 +181,6 @@ async fn log(client: &mut Client, request: LogsRequest) -> Result<String, Failur
         bytes.extend_from_slice(&chunk.bytes);
     }
     Ok(String::from_utf8_lossy(&bytes).into_owned())
-}
-
-/// The line that fits the kind of failure which the worker has found. An exception before a kill or a
-/// silent exit was handled.
-fn error_in(stderr: &str, kind: &str) -> Option<String> {
-    if kind == STALLED {
-        // The lines have no times. With these, an exception that three other lines follow was handled.
-        let exception = LastError::of((0..).step_by(400).zip(stderr.lines())).exception?;
-        return (exception.has_traceback && !exception.is_followed).then(|| shown(&exception.text));
-    }
-    let LastError { exception, child, last_line, lost_peer, hidden } =
-        LastError::of(stderr.lines().map(|line| (0, line)));
-    if kind == FailureKind::LostPeer.word() && lost_peer.is_some() {
-        return lost_peer.map(|line| shown(&line.text));
-    }
-    let exception = hidden.filter(|_| kind == FailureKind::Error.word()).or(exception);
-    // Python exits with 1 after an exception, and may write its buffered metrics in between.
-    let has_raised = child.as_ref().is_some_and(|(code, _)| *code == 1);
-    let child = child.map(|(_, line)| line);
-    let line = if kind == FailureKind::Killed.word() {
-        return Some(child.map_or_else(|| "killed by a signal".to_owned(), |line| shown(&line.text)));
-    } else if kind == SIGKILL {
-        exception.or(child)
-    } else if kind == FailureKind::Exited.word() && !has_raised {
-        child.or(last_line)
-    } else {
-        exception.or(child).or(last_line)
-    };
-    line.map(|line| shown(&line.text))
 }
 
 fn shown(line: &str) -> String {
@@ -269,16 +216,10 @@ mod tests {
 
     #[test]
     fn errors_of_ranks_are_distinct_and_only_text() {
-        let error = |rank, text| (Some(rank), error_in(text, "error").unwrap());
+        let error = |rank, text| (Some(rank), shown(&error_in(text, "error").unwrap()));
         let lines =
             grouped(vec![error(2, "KeyError: \x1b[2J\nbye"), error(0, "EOFError"), error(1, "EOFError")]);
         assert_eq!(lines, ["  rank 2: KeyError: \\u{1b}[2J", "  ranks 0, 1: EOFError"]);
         assert!(beyond(&["EOFError".to_owned()], lines[1..].to_vec()).is_empty());
-    }
-
-    #[test]
-    fn last_line_before_sigkill_is_no_error() {
-        assert_eq!(error_in("epoch 3", SIGKILL), None);
-        assert_eq!(error_in("no data", "").as_deref(), Some("no data"));
     }
 }

@@ -43,6 +43,7 @@ pub async fn fetch_all(client: &mut Client, request: JobPageRequest) -> Result<J
     // Each page has the events of its own tasks, and some of the whole job.
     let key = |event: &muster_documents::TimelineDoc| (event.time.clone(), event.text.clone());
     let mut known: HashSet<(String, String)> = job.timeline.iter().map(key).collect();
+    request.summary = false;
     while next.is_some() {
         request.from = next;
         let page = fetch(client, &request).await?;

@@ -18,5 +18,6 @@ pub mod ship;
 pub mod stdin;
 pub mod store_wait;
 pub mod submit;
+pub mod summary;
 pub mod waiting;
 pub mod watch;

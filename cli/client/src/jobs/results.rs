@@ -44,7 +44,7 @@ impl KeptPaths {
         let mut left = attempts.iter().rev().flat_map(|it| it.kept.iter().map(move |kept| (*it, kept)));
         lines.extend(left.by_ref().take(LEFT_MAX).map(|(attempt, kept)| self.left(job.id, attempt, kept)));
         if left.next().is_some() {
-            lines.push(format!("note: more attempts left files; `muster show {}` lists them", job.id));
+            lines.push(format!("note: more attempts left files; `muster show {} --full` lists them", job.id));
         }
         if self.outputs.is_empty() && stored.is_some() && !lines.is_empty() {
             lines.push("hint: `muster run --keep PATH` stores a file or folder as a result".to_owned());

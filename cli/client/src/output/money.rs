@@ -1,10 +1,6 @@
 //! Amounts of money in USD.
 
-/// Formats with two decimals. Amounts below a cent get four, so that they do not look like zero.
-#[must_use]
-pub fn usd(amount: f64) -> String {
-    if amount != 0.0 && amount.abs() < 0.01 { format!("{amount:.4}") } else { format!("{amount:.2}") }
-}
+pub use muster_documents::figures::usd;
 
 #[cfg(test)]
 mod tests {

@@ -1,5 +1,6 @@
 //! Formats times, durations and sizes for people.
 
+pub use muster_documents::figures::span;
 use muster_model::values::rfc3339::parse_rfc3339;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -9,23 +10,6 @@ pub fn now_ms() -> i64 {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .map_or(0, |d| i64::try_from(d.as_millis()).unwrap_or(i64::MAX))
-}
-
-/// A duration in its two largest units: `850ms`, `12s`, `3m20s`, `5h`, `2d3h`.
-#[must_use]
-pub fn span(ms: i64) -> String {
-    let ms = ms.max(0);
-    let two = |large: i64, unit: &str, small: i64, below: &str| {
-        if small == 0 { format!("{large}{unit}") } else { format!("{large}{unit}{small}{below}") }
-    };
-    let s = ms / 1_000;
-    match ms {
-        0..1_000 => format!("{ms}ms"),
-        1_000..60_000 => format!("{s}s"),
-        60_000..3_600_000 => two(s / 60, "m", s % 60, "s"),
-        3_600_000..86_400_000 => two(s / 3_600, "h", s / 60 % 60, "m"),
-        _ => two(s / 86_400, "d", s / 3_600 % 24, "h"),
-    }
 }
 
 /// Time since an RFC 3339 timestamp. An invalid timestamp is returned unchanged.

@@ -1,6 +1,5 @@
 //! `muster compare JOB…`: jobs and trials side by side.
 
-use super::usage::number;
 use muster_calls::jobs::{CompareJobs, Compared};
 use muster_client::Client;
 use muster_client::failure::{DONE, Done};
@@ -8,6 +7,7 @@ use muster_client::global::Global;
 use muster_client::jobs::job_name::resolve;
 use muster_client::output::{self, money::usd, table::Table, visible::visible};
 use muster_documents::ComparisonDoc;
+use muster_documents::figures::number;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Format {

@@ -1,6 +1,7 @@
 //! The part of `muster show` with what attempts have used, and with their metrics.
 
 use super::get_task;
+use super::show::Extent;
 use muster_client::Client;
 use muster_client::failure::{DONE, Done, Failure};
 use muster_client::jobs::job_page;
@@ -8,7 +9,11 @@ use muster_client::output::money::usd;
 use muster_client::output::table::Table;
 use muster_client::output::visible::visible;
 use muster_client::output::{self, capture, time};
-use muster_documents::{AttemptUsageDoc, CostRowDoc, MeanPeakDoc, TaskMetricDoc, UsageDoc, UsageSummaryDoc};
+use muster_documents::figures::number;
+use muster_documents::{
+    AttemptUsageDoc, CostRowDoc, MeanPeakDoc, SharedNote, TaskMetricDoc, UsageDoc, UsageSummaryDoc,
+    task_names,
+};
 use muster_model::sort::Order;
 use muster_proto::api::{JobPageRequest, UsageRequest};
 use std::collections::BTreeSet;
@@ -156,7 +161,7 @@ async fn fetch(client: &mut Client, mut request: UsageRequest) -> Result<(String
 ///
 /// # Errors
 /// stdout cannot be written.
-pub async fn print_brief(client: &mut Client, id: &str) -> Result<(), Failure> {
+pub async fn print_brief(client: &mut Client, id: &str, extent: Extent) -> Result<(), Failure> {
     let request = UsageRequest { id: id.to_owned(), limit: BRIEF_ASKED, ..UsageRequest::default() };
     let Ok(Ok((_, mut doc))) = tokio::time::timeout(BRIEF_WITHIN, fetch(client, request)).await else {
         return Ok(());
@@ -164,6 +169,10 @@ pub async fn print_brief(client: &mut Client, id: &str) -> Result<(), Failure> {
     output::data(&doc.cost.as_ref().map_or_else(String::new, cost_line))?;
     if doc.attempts.is_empty() {
         return Ok(());
+    }
+    // The first indices say little about an array. The summary names the command that ranks all.
+    if extent == Extent::Short && doc.attempts.iter().any(|one| one.index.is_some()) {
+        return output::data(&notes_text(&doc));
     }
     let is_cut = doc.more || doc.attempts.len() > BRIEF_ROWS;
     doc.attempts.truncate(BRIEF_ROWS);
@@ -214,7 +223,7 @@ fn state_mark(state: &str) -> String {
 
 /// `first`: the metric for the first column.
 fn text(doc: &UsageDoc, first: &str) -> String {
-    let mut out = match doc.attempts.as_slice() {
+    let tables = match doc.attempts.as_slice() {
         [one] if !one.measured.metrics.is_empty() => {
             table(&doc.attempts, &[]) + "\n" + &metrics_table(&one.measured.metrics)
         }
@@ -229,9 +238,15 @@ fn text(doc: &UsageDoc, first: &str) -> String {
             }
         }
     };
-    let notes = doc.attempts.iter().flat_map(|one| one.measured.notes.iter().map(move |note| (one, note)));
-    for (one, note) in notes.take(BRIEF_ROWS) {
-        let _ = writeln!(out, "note: {}: {}", one.attempt, visible(note));
+    tables + &notes_text(doc)
+}
+
+fn notes_text(doc: &UsageDoc) -> String {
+    let notes =
+        SharedNote::all(doc.attempts.iter().map(|one| (one.attempt.as_str(), one.measured.notes.as_slice())));
+    let mut out = String::new();
+    for note in notes.iter().take(BRIEF_ROWS) {
+        let _ = writeln!(out, "note: {}: {}", task_names(&note.tasks), visible(note.text));
     }
     out
 }
@@ -263,7 +278,10 @@ fn table(attempts: &[AttemptUsageDoc], metrics: &[&str]) -> String {
     let axes: BTreeSet<&String> = attempts.iter().flat_map(|one| one.matrix.keys()).collect();
     let axes: Vec<&String> = axes.into_iter().take(COLUMNS_MAX).collect();
     headings.extend(axes.iter().map(|axis| format!("~{}", visible(axis))));
-    headings.extend(metrics.iter().map(|name| format!(">{}", visible(name))));
+    headings.extend(metrics.iter().map(|name| {
+        let mark = if axes.iter().any(|axis| axis.as_str() == *name) { " (metric)" } else { "" };
+        format!(">{}{mark}", visible(name))
+    }));
     headings.extend(measured.iter().map(|at| cells[0][*at].0.to_owned()));
     let mut table = Table::new(&headings.iter().map(String::as_str).collect::<Vec<_>>());
     for (one, cells) in attempts.iter().zip(&cells) {
@@ -292,18 +310,6 @@ fn metrics_table(metrics: &[TaskMetricDoc]) -> String {
 
 fn last(metric: &TaskMetricDoc) -> String {
     metric.last.map_or_else(|| "NaN".to_owned(), number)
-}
-
-/// A whole number, or about five digits.
-pub(super) fn number(value: f64) -> String {
-    if value.fract() == 0.0 && value.abs() < 1e15 {
-        return format!("{value:.0}");
-    }
-    if !(1e-3..1e6).contains(&value.abs()) {
-        return format!("{value:.3e}");
-    }
-    let decimals = (4.0 - value.abs().log10().floor()).max(1.0) as usize;
-    format!("{value:.decimals$}").trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
 fn curve(metric: &TaskMetricDoc) -> String {

@@ -10,8 +10,8 @@ use muster_client::jobs::failed::keep_failed;
 use muster_client::jobs::flaws::{print_warnings, warnings};
 use muster_client::jobs::job_name::resolve_to_wait;
 use muster_client::jobs::mutate::target;
-use muster_client::jobs::waiting;
 use muster_client::jobs::watch::{Ended, until_final};
+use muster_client::jobs::{summary, waiting};
 use muster_client::output::status::StatusLine;
 use muster_client::output::{self, OutputArgs};
 use muster_documents::{JobDoc, JobStateWord, TaskDoc};
@@ -88,7 +88,9 @@ impl Args {
             if self.output.is_json() {
                 output::data(&json!({"id": id, "state": ended.state, "exit_code": ended.code}).to_string())?;
             } else {
-                output::talk(&format!("{id} {}", ended.state));
+                let told =
+                    if name.task.is_none() { summary::of_ended(&mut client, name.job).await } else { None };
+                output::talk(&format!("{id} {}{}", ended.state, told.unwrap_or_default()));
             }
             print_cause_of(&mut client, name, &ended, Printed::Nothing, false).await;
             if code == DONE {

@@ -51,6 +51,8 @@ impl Patience {
     pub const PAGE: Self = Self { wait: Duration::from_millis(150), age: Duration::ZERO, is_for_page: true };
     /// For the updates of open pages, which share their forecasts.
     pub const UPDATE: Self = Self { age: Duration::from_secs(2), is_for_page: true, ..Self::CALL };
+    /// For the summary of a job, which users and pages ask for repeatedly.
+    pub(crate) const SUMMARY: Self = Self { age: Self::UPDATE.age, ..Self::PAGE };
 
     /// How long to wait if a forecast has already run for this time. Pages do not each wait for a slow one.
     fn wait_after(self, running: Duration) -> Duration {

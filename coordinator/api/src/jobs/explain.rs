@@ -266,7 +266,7 @@ fn add_ends(doc: &mut ExplainDoc, job: &JobDoc, target: &Target) {
 }
 
 /// What a user does next after the end of this attempt of a task or index.
-fn next_step(job: u64, id: &str, attempt: &AttemptDoc) -> String {
+pub(crate) fn next_step(job: u64, id: &str, attempt: &AttemptDoc) -> String {
     let (kind, id) = (attempt.kind().0, muster_model::values::shell::quoted(id));
     attempt.rerun_hint(job).or(kind.meaning().hint.map(str::to_owned)).unwrap_or_else(|| match kind {
         CauseKind::Exit | CauseKind::Signal => match attempt.failed_rank {
@@ -328,7 +328,7 @@ fn first_waiting(
 }
 
 /// Whether two notes are equal but for their first number, which may be a time that has advanced.
-fn is_same_note(one: &str, other: &str) -> bool {
+pub(crate) fn is_same_note(one: &str, other: &str) -> bool {
     fn parts(note: &str) -> (&str, &str) {
         let (head, rest) = note.split_at(note.find(|c: char| c.is_ascii_digit()).unwrap_or(0));
         (head, rest.trim_start_matches(|c: char| c.is_ascii_digit()))

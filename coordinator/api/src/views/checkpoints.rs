@@ -95,7 +95,7 @@ fn resumed_from(kept: &Checkpoint, all: &Resumed) -> Vec<Resumer> {
 }
 
 /// The source of a step in a document.
-pub(super) fn source_name(source: StepSource) -> Option<String> {
+pub(crate) fn source_name(source: StepSource) -> Option<String> {
     let name = match source {
         StepSource::Unknown => return None,
         StepSource::Program => "program",

@@ -35,6 +35,7 @@ mod untimed;
 mod workers;
 
 pub(crate) use attempts::{ended_ranks, ranks as rank_docs};
+pub(crate) use checkpoints::source_name;
 pub(crate) use convert::{attempt_name, attempt_state, time};
 pub use fit::fit_jobs;
 pub(crate) use index::matrix;

@@ -211,11 +211,14 @@ impl api_server::Api for Grpc {
 
     async fn get_job_page(&self, call: Request<JobPageRequest>) -> Result<Response<JobPage>, Status> {
         let accepts_stale = accepts_stale(&call);
-        let JobPageRequest { id, states, failed, limit, from, brief } = call.into_inner();
+        let JobPageRequest { id, states, failed, limit, from, brief, summary } = call.into_inner();
         let page = TaskPage { states, failed, limit, from, brief, fits_message: true };
         page.check_states()?;
         let view = async {
-            let (doc, next) = self.0.get_job_page(&id, &page).await?;
+            let (mut doc, next) = self.0.get_job_page(&id, &page).await?;
+            if summary && !brief {
+                self.0.add_summary(&mut doc).await;
+            }
             let json = stale::json(&doc).map_err(|error| Status::internal(error.to_string()))?;
             Ok(Response::new(JobPage { json, next }))
         };

@@ -134,7 +134,7 @@ pub struct JobDoc {
     /// Its settings that this cluster ignores.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
-    /// What happened, and what to do next. Absent with `fields=summary`, and from members up to 0.4.0.
+    /// What happened, and what to do next. Only with `with_summary`, and not from members up to 0.4.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub summary: Option<crate::SummaryDoc>,
 }
@@ -486,6 +486,22 @@ impl TimelineDoc {
             });
         }
         kept.into_iter().take(limit).map(|(_, event)| event).collect()
+    }
+
+    /// Whether the event adds to the summary of its job, as a change by a user or an alert does. `is_stopping`:
+    /// an attempt of the job has been asked to stop, and has not ended.
+    #[must_use]
+    pub fn adds_to_summary(&self, is_stopping: bool) -> bool {
+        match self.event.as_str() {
+            "job_submitted"
+            | "job_ended"
+            | "attempt_started"
+            | "attempt_resumed"
+            | "attempt_ended"
+            | "checkpoint_committed" => false,
+            "stop_asked" | "notice" | "drain" => is_stopping,
+            _ => true,
+        }
     }
 
     /// Whether an attempt has ended in this state.

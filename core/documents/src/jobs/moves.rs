@@ -1,5 +1,6 @@
 //! The API document for the move of a task.
 
+use crate::figures::span;
 use muster_model::training::moves::Arrival;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -17,6 +18,17 @@ pub struct MoveDoc {
     pub start_ms: u64,
     /// Both times, each multiplied by its GPUs, in ms.
     pub cost_gpu_ms: u64,
+}
+
+impl MoveDoc {
+    /// The cost as a sentence.
+    #[must_use]
+    pub fn cost_text(&self) -> String {
+        let [stop, start, cost] =
+            [self.stop_ms, self.start_ms, self.cost_gpu_ms].map(|ms| span(ms.cast_signed()));
+        let gpus = if self.cost_gpu_ms > 0 { format!(", {cost} of GPU time") } else { String::new() };
+        format!("the move cost {stop} to stop and {start} to start{gpus}")
+    }
 }
 
 impl From<Arrival> for MoveDoc {

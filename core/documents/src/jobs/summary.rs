@@ -7,10 +7,24 @@ use serde::{Deserialize, Serialize};
 /// What happened to a job, and what to do next. The wording can change.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct SummaryDoc {
-    /// Continues the state of the job, as in `for 9m30s on w3, w4 (2 × 8 H100)`. It can be empty.
+    /// Continues the state of the job, as in `for 9m30s on w3, w4 (16 GPUs: 2 × 8 H100)`. It can be empty.
     pub headline: String,
     /// At most 10 lines, in the order for reading.
     pub lines: Vec<SummaryLineDoc>,
+    /// The first 1,000 tasks and indices whose last attempt has failed them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed: Vec<FailedIndexDoc>,
+}
+
+/// A task or an index that has failed.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct FailedIndexDoc {
+    /// Its last attempt, as in `fit[3]#2`.
+    pub attempt: String,
+    /// Its values in the matrix, as in `lr=0 seed=1`.
+    pub parameters: Option<String>,
+    /// The error in its stderr. Only the first 16 logs are read.
+    pub error: Option<String>,
 }
 
 /// One statement of a summary.

@@ -59,7 +59,7 @@ fn failed_indices_are_named_by_every_command() {
     assert_eq!(cluster.finished(job, SOON)["state"], "failed", "{}", cluster.logs());
 
     let failed = "failed: 1.fit[3], 1.fit[4], 1.fit[5] and 4 more; `muster show 1 --failed` lists all\n";
-    let shown = cluster.cli.run(&["show", "1"]).ok();
+    let shown = cluster.cli.run(&["show", "1", "--full"]).ok();
     assert!(shown.contains(failed), "{shown}");
     let explained = cluster.cli.run(&["explain", "1"]).ok();
     let expected = "job 1 failed\n1.fit, 7 indices (3-9): exited with code 3\n\

@@ -38,7 +38,8 @@ tasks:
         assert!(refused.stderr.contains(expected), "{}", refused.stderr);
     }
 
-    let failed = "FAILED    CAUSE               WORKER\nfit[1]#2  exited with code 3  w1\n";
+    let failed =
+        "FAILED    CAUSE               WORKER  PARAMETERS\nfit[1]#2  exited with code 3  w1      lr=0.2\n";
     assert_eq!(run(&["show", "last", "--failed"]).ok(), failed);
     let explained = "job 1 failed\n1.fit[1]#2: exited with code 3\nhint: muster logs '1.fit[1]' --stderr\n";
     assert_eq!(run(&["explain", "1"]).ok(), explained);
@@ -46,6 +47,21 @@ tasks:
     let selected = &shown["selected"];
     assert_eq!((&selected["matrix"]["lr"], &selected["params"]["epochs"]), (&"0.2".into(), &"20".into()));
     assert!(selected["run"].as_str().unwrap().starts_with("echo try $MUSTER_ATTEMPT 0.2 20;"), "{selected}");
+}
+
+#[test]
+fn summary_leads_show_and_wait_with_the_parameters_and_the_error() {
+    let cluster = Cluster::start(1, 1, &["--cpus", "4", "--notice-sources", ""]);
+    let run = "test {{ matrix.lr }} = 1 || { echo ValueError: no rate >&2; exit 1; }";
+    let file = format!("tasks:\n  fit:\n    array: {{matrix: {{lr: [0, 1]}}}}\n    run: '{run}'\n");
+    let job = cluster.submit(&cluster.file("sweep.yaml", &file)).to_string();
+    let expected = "fit[0] lr=0 failed on w1: exited with code 1: ValueError: no rate";
+    let waited = cluster.cli.run(&["wait", &job]).stderr;
+    assert!(waited.contains(expected), "{waited}");
+    let shown = cluster.cli.run(&["show", &job]).ok();
+    assert_eq!(shown.lines().nth(1), Some(expected), "{shown}");
+    assert!(shown.contains("\nnext: ") && !shown.contains("started on"), "{shown}");
+    assert!(cluster.cli.run(&["show", &job, "--full"]).ok().contains("fit[1]#1 started on w1"));
 }
 
 #[test]
@@ -106,7 +122,7 @@ fn views_of_a_long_array_keep_an_early_failure_and_count_only_the_asked_index() 
     let text = "tasks: {t: {array: 0-1099, run: 'test $MUSTER_INDEX != 2'}}\n";
     let job = cluster.submit(&cluster.file("array.yaml", text));
     assert_eq!(cluster.finished(job, SOON)["state"], "failed");
-    let shown = cluster.cli.run(&["show", "1"]).ok();
+    let shown = cluster.cli.run(&["show", "1", "--full"]).ok();
     assert!(shown.contains("  t[2]#1 failed: exited with code 1"), "{shown}");
     assert!(cluster.cli.run(&["show", "1.t"]).ok().contains("… and 100 attempts more"));
     let shown = cluster.cli.run(&["show", "1.t[5]"]).ok();

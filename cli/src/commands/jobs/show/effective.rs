@@ -1,5 +1,6 @@
 //! The effective time of a training, its interruptions and the best interval between its checkpoints.
 
+use super::Extent;
 use muster_client::output::money::usd;
 use muster_client::output::table::Table;
 use muster_client::output::time;
@@ -15,18 +16,18 @@ fn span(seconds: f64) -> String {
 }
 
 /// `None` if the task is no training.
-pub(super) fn text(task: &TaskDoc, zone: Zone) -> Option<String> {
-    Some(lines(&task.name, task.effective_time.as_deref()?, zone))
+pub(super) fn text(task: &TaskDoc, zone: Zone, extent: Extent) -> Option<String> {
+    Some(lines(&task.name, task.effective_time.as_deref()?, zone, extent))
 }
 
-pub(super) fn group_text(group: &GroupDoc, zone: Zone) -> String {
+pub(super) fn group_text(group: &GroupDoc, zone: Zone, extent: Extent) -> String {
     let name = format!("group {}", group.name);
     let mut out = format!("{name}: {}\n", group.summary());
-    out.extend(group.effective_time.as_ref().map(|doc| lines(&name, doc, zone)));
+    out.extend(group.effective_time.as_ref().map(|doc| lines(&name, doc, zone, extent)));
     out
 }
 
-fn lines(name: &str, doc: &EffectiveTimeDoc, zone: Zone) -> String {
+fn lines(name: &str, doc: &EffectiveTimeDoc, zone: Zone, extent: Extent) -> String {
     let mut out = format!("effective time of {name}: {}\n", doc.summary(span));
     let rest = doc.parts.iter().filter(|part| part.kind != "effective");
     let rest: Vec<String> = rest.map(|part| part.text(span)).collect();
@@ -41,6 +42,9 @@ fn lines(name: &str, doc: &EffectiveTimeDoc, zone: Zone) -> String {
     }
     if let Some(interval) = doc.interval(span) {
         let _ = writeln!(out, "  best interval between checkpoints: {interval}");
+    }
+    if extent == Extent::Short {
+        return out;
     }
     let (earlier, shown) = doc.interruptions.split_at(doc.interruptions.len().saturating_sub(LINES_MAX));
     let mut table = Table::new(&["INTERRUPTED", ">ATTEMPT", "~CAUSE", "CULPRIT", ">TIME", ">USD"]);

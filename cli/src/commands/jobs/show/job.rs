@@ -1,10 +1,12 @@
-//! The text of `muster show` for a job: its tasks and its timeline, or its failed indices.
+//! The text of `muster show` for a job: its summary, tasks and events, or its failed indices.
 
+use super::Extent;
 use super::parts::{attempt_name, image_text};
 use crate::commands::jobs::reuse;
 use muster_client::jobs::cause::cause;
 use muster_client::jobs::failed::{failed_line, unlisted_line};
 use muster_client::jobs::flaws::warnings;
+use muster_client::jobs::summary::after_state;
 use muster_client::output::plural::grouped;
 use muster_client::output::screen::Screen;
 use muster_client::output::table::Table;
@@ -35,12 +37,23 @@ pub(super) fn omitted_line(job: &JobDoc) -> String {
 
 /// The failed indices of all tasks, after `keep_failed`.
 pub(super) fn failed_text(job: &JobDoc) -> String {
-    let mut table = Table::new(&["FAILED", "~CAUSE", "WORKER"]);
+    let known = job.summary.as_ref().map(|summary| summary.failed.as_slice()).unwrap_or_default();
+    let has_parameters = known.iter().any(|it| it.parameters.is_some());
+    let has_errors = known.iter().any(|it| it.error.is_some());
+    let mut headings = vec!["FAILED", "~CAUSE", "WORKER"];
+    headings.extend(has_parameters.then_some("~PARAMETERS"));
+    headings.extend(has_errors.then_some("~ERROR"));
+    let mut table = Table::new(&headings);
     for task in &job.tasks {
         for attempt in &task.attempts {
             let ranks: Vec<&str> = attempt.ranks.iter().map(|rank| rank.worker.as_str()).collect();
             let worker = attempt.failed_on().map_or_else(|| joined(&ranks), str::to_owned);
-            table.row([attempt_name(task, attempt), cause(attempt), worker]);
+            let name = attempt_name(task, attempt);
+            let index = known.iter().find(|it| it.attempt == name).cloned().unwrap_or_default();
+            let mut cells = vec![name, cause(attempt), worker];
+            cells.extend(has_parameters.then_some(index.parameters.unwrap_or_default()));
+            cells.extend(has_errors.then_some(index.error.unwrap_or_default()));
+            table.row(cells);
         }
     }
     let mut out = table.render();
@@ -55,13 +68,20 @@ pub(super) fn search_line(task: &TaskDoc) -> Option<String> {
     Some(format!("{}\n", visible(&task.search.as_ref()?.text(&task.name))))
 }
 
-pub(super) fn job_text(job: &JobDoc, now_ms: i64) -> String {
+pub(super) fn job_text(job: &JobDoc, extent: Extent, now_ms: i64) -> String {
     let zone = Zone::of(&job.submitted);
+    [head(job, zone, now_ms), task_table(job), details(job, zone, extent, now_ms), events(job, zone, extent)]
+        .concat()
+}
+
+/// The state, the summary and the submission.
+fn head(job: &JobDoc, zone: Zone, now_ms: i64) -> String {
     let state = job.shown_state();
     let mut out = format!("job {} `{}` {}", job.id, job.name, Screen::stdout().state(state.as_str()));
     if let Some(code) = job.exit_code {
         let _ = write!(out, " (exit code {code})");
     }
+    out.extend(job.summary.as_ref().map(|summary| after_state(summary, zone)));
     let _ = write!(
         out,
         "\nqueue {}, priority {}, user {}, submitted {} {zone}",
@@ -71,9 +91,10 @@ pub(super) fn job_text(job: &JobDoc, now_ms: i64) -> String {
         zone.time(&job.submitted)
     );
     let took = time::took(job.started.as_deref(), job.ended.as_deref(), now_ms);
-    if !took.is_empty() && matches!(state, ShownJobState::Waiting | ShownJobState::Held) {
+    let lacks_time = job.summary.is_none() && !took.is_empty();
+    if lacks_time && matches!(state, ShownJobState::Waiting | ShownJobState::Held) {
         let _ = write!(out, ", first started {took} ago");
-    } else if !took.is_empty() {
+    } else if lacks_time {
         let _ = write!(out, ", {} {took}", if job.ended.is_some() { "took" } else { "running for" });
     }
     if !job.labels.is_empty() {
@@ -81,6 +102,10 @@ pub(super) fn job_text(job: &JobDoc, now_ms: i64) -> String {
         let _ = write!(out, "\nlabels {}", visible(&labels.join(" ")));
     }
     let _ = write!(out, "\n{}\n\n", summary::text(&job.counts));
+    out
+}
+
+fn task_table(job: &JobDoc) -> String {
     let mut table =
         Table::new(&["TASK", "*STATE", ">DONE", ">ATTEMPTS", "~LAST", "~WORKERS", "~NEEDS", "~REASON"]);
     let mut reasons = FirstReasons::default();
@@ -102,16 +127,27 @@ pub(super) fn job_text(job: &JobDoc, now_ms: i64) -> String {
             why.or_else(|| reuse::origin(task)).unwrap_or_default(),
         ]);
     }
-    out.push_str(&table.render());
-    out.extend(job.tasks.iter().filter_map(search_line));
+    table.render()
+}
+
+fn is_in_summary(job: &JobDoc, text: &str) -> bool {
+    job.summary.iter().flat_map(|summary| &summary.lines).any(|line| line.text.ends_with(text.trim_end()))
+}
+
+/// The notes, warnings and figures below the table.
+fn details(job: &JobDoc, zone: Zone, extent: Extent, now_ms: i64) -> String {
+    let mut out: String =
+        job.tasks.iter().filter_map(search_line).filter(|line| !is_in_summary(job, line)).collect();
     out.push_str(&super::domains::of_job(&job.tasks));
-    if let Some(line) = failed_line(job) {
+    if let Some(line) = failed_line(job).filter(|_| extent == Extent::Full) {
         let _ = writeln!(out, "{line}");
     }
-    let mut requests = std::collections::BTreeMap::<&str, Vec<&str>>::new();
+    let mut requests = std::collections::BTreeMap::<String, Vec<&str>>::new();
     for task in &job.tasks {
         if let Some(text) = &task.requests {
-            requests.entry(text.as_str()).or_default().push(&task.name);
+            let is_spread = task.attempts.iter().any(|it| it.ranks.len() > 1 && !it.devices.is_empty());
+            let unit = if is_spread { " (per worker)" } else { "" };
+            requests.entry(format!("{text}{unit}")).or_default().push(&task.name);
         }
     }
     for (text, tasks) in requests.iter().take(NAMES_MAX) {
@@ -122,24 +158,35 @@ pub(super) fn job_text(job: &JobDoc, now_ms: i64) -> String {
         let _ = writeln!(out, "image {image}");
     }
     for note in SharedNote::all(job.tasks.iter().map(|task| (task.name.as_str(), task.notes.as_slice()))) {
-        let _ = writeln!(out, "note: {}: {}", task_names(&note.tasks), localized(note.text));
+        if !is_in_summary(job, note.text) {
+            let _ = writeln!(out, "note: {}: {}", task_names(&note.tasks), localized(note.text));
+        }
     }
-    out.push_str(&super::parts::kept_text(&job.tasks, now_ms));
+    out.push_str(&super::parts::kept_text(&job.tasks, extent, now_ms));
     out.extend(warnings(job, None).into_iter().map(|line| line + "\n"));
     out.extend(job.tasks.iter().filter_map(|task| super::run_time::line(task, now_ms)).take(NAMES_MAX));
     out.extend(job.tasks.iter().flat_map(super::moves::lines).take(NAMES_MAX));
-    out.extend(job.tasks.iter().filter_map(|task| super::effective::text(task, zone)).take(NAMES_MAX));
-    out.extend(job.groups.iter().map(|group| super::effective::group_text(group, zone)));
-    if !job.timeline.is_empty() {
+    out.extend(
+        job.tasks.iter().filter_map(|task| super::effective::text(task, zone, extent)).take(NAMES_MAX),
+    );
+    out.extend(job.groups.iter().map(|group| super::effective::group_text(group, zone, extent)));
+    out
+}
+
+fn events(job: &JobDoc, zone: Zone, extent: Extent) -> String {
+    let mut timeline = job.timeline.clone();
+    timeline.retain(|event| extent == Extent::Full || event.adds_to_summary(job.counts.stopping > 0));
+    let mut out = String::new();
+    if !timeline.is_empty() {
         out.push('\n');
-        let events = TimelineDoc::most_important(&job.timeline, TIMELINE_LINES);
-        let omitted = job.timeline.len() - events.len();
+        let events = TimelineDoc::most_important(&timeline, TIMELINE_LINES);
+        let omitted = timeline.len() - events.len();
         let mut lines: Vec<String> = events
             .iter()
             .map(|event| format!("{}  {}", zone.time(&event.time), visible(&event.text)))
             .collect();
         if omitted > 0 {
-            let gap = events.iter().zip(&job.timeline).take_while(|(shown, event)| **shown == *event).count();
+            let gap = events.iter().zip(&timeline).take_while(|(shown, event)| **shown == *event).count();
             let least = if job.timeline.len() < LISTED_MAX { "" } else { "at least " };
             lines.insert(gap, format!("… {least}{omitted} more events (`--output json` shows up to 1,000)"));
         }
@@ -163,11 +210,11 @@ fn decisive_attempt(task: &TaskDoc) -> Option<&AttemptDoc> {
         .or(task.attempts.last())
 }
 
-/// Names of all workers that ran the listed attempts.
+/// Names of the workers of the last attempt of each index.
 fn workers(task: &TaskDoc) -> String {
-    let ranks = task.attempts.iter().flat_map(|attempt| &attempt.ranks).map(|rank| rank.worker.as_str());
-    let mut found: Vec<&str> =
-        task.attempts.iter().map(|attempt| attempt.worker.as_str()).chain(ranks).collect();
+    let last = || task.attempts.chunk_by(|a, b| a.index == b.index).filter_map(<[AttemptDoc]>::last);
+    let ranks = last().flat_map(|attempt| &attempt.ranks).map(|rank| rank.worker.as_str());
+    let mut found: Vec<&str> = last().map(|attempt| attempt.worker.as_str()).chain(ranks).collect();
     found.order_by(|a, b| names::key(a).cmp(&names::key(b)));
     found.dedup();
     joined(&found)
@@ -210,7 +257,7 @@ mod tests {
             tasks: vec![TaskDoc { name: "train".into(), state: "failed".into(), ..TaskDoc::default() }],
             ..JobDoc::default()
         };
-        let text = job_text(&job, 0);
+        let text = job_text(&job, Extent::Full, 0);
         assert!(text.starts_with("job 42 `digits` failed (exit code 7)\n"), "{text}");
         assert!(text.contains("\n0/2 done, 1 failed, 1 skipped\n"), "{text}");
     }
@@ -264,7 +311,8 @@ fit[3]#1  exited with code 3  w2
             notes: vec!["it borrows".to_owned()],
             ..TaskDoc::default()
         };
-        let text = job_text(&JobDoc { tasks: (0..100).map(task).collect(), ..JobDoc::default() }, 0);
+        let text =
+            job_text(&JobDoc { tasks: (0..100).map(task).collect(), ..JobDoc::default() }, Extent::Full, 0);
         let counts =
             ["the group lacks room", "same as t0", "it borrows"].map(|part| text.matches(part).count());
         assert_eq!(counts, [1, 99, 1], "{text}");
@@ -284,7 +332,7 @@ fit[3]#1  exited with code 3  w2
             ],
             ..TaskDoc::default()
         };
-        let text = job_text(&JobDoc { tasks: vec![task], ..JobDoc::default() }, 0);
+        let text = job_text(&JobDoc { tasks: vec![task], ..JobDoc::default() }, Extent::Full, 0);
         let row = "fit   failed   2/3         4  exit(7)  w2,w10   -      -\n";
         assert!(text.ends_with(row), "{text}");
     }
@@ -305,7 +353,7 @@ fit[3]#1  exited with code 3  w2
         assert_eq!((shown.len(), shown[0]), (TIMELINE_LINES, &timeline[0]));
         assert_eq!(shown[1..], timeline[170..].iter().collect::<Vec<_>>());
         assert_eq!(shown_events(&timeline[..20]).len(), 20);
-        let text = job_text(&JobDoc { timeline: timeline.clone(), ..JobDoc::default() }, 0);
+        let text = job_text(&JobDoc { timeline: timeline.clone(), ..JobDoc::default() }, Extent::Full, 0);
         assert!(text.contains("fit[0]#1 failed: exit(1)\n… 169 more events"), "{text}");
         assert_eq!(shown_events(&failures), failures[10..].iter().collect::<Vec<_>>());
     }

@@ -31,7 +31,15 @@ use task::task_text;
 /// Maximum number of tasks on a terminal without `--limit`.
 const TASKS_ON_TERMINAL: u32 = 100;
 
-/// Shows one job, task, index or attempt with its timeline.
+/// How much follows the summary of a job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Extent {
+    /// Leaves out routine events, and what the summary has said.
+    Short,
+    Full,
+}
+
+/// Shows what happened to a job, task, index or attempt, and what to do next.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  muster show 42\n  muster show last --failed\n  muster show 42 --best accuracy\n  muster show '42.train[7]' --output json"
@@ -55,6 +63,9 @@ pub struct Args {
     /// List all tasks, in the order of the job file.
     #[arg(long, conflicts_with = "limit")]
     all: bool,
+    /// Also print the routine events of a job, its table of interruptions, and the use of its indices.
+    #[arg(long)]
+    full: bool,
     #[command(flatten)]
     measured: usage::UsageArgs,
     #[command(flatten)]
@@ -104,7 +115,7 @@ impl Args {
             let devices = devices(&mut client, &task).await;
             output::data(&task_text(&heading, &job, &task, &devices, time::now_ms()))?;
             output::data(&errors::of_tasks(&mut client, job.id, std::slice::from_ref(&task)).await)?;
-            usage::print_brief(&mut client, &id).await?;
+            usage::print_brief(&mut client, &id, Extent::Full).await?;
         }
         Ok(DONE)
     }
@@ -118,6 +129,8 @@ impl Args {
             // The document also has the other tasks, without attempts.
             failed: self.failed && !is_json,
             limit: self.limit.unwrap_or(limit),
+            // Scripts poll the document, and the summary costs reads of the store.
+            summary: !is_json || self.full,
             ..JobPageRequest::default()
         };
         let (received, mut job) = if self.all {
@@ -136,15 +149,24 @@ impl Args {
         } else if self.failed {
             output::data(&failed_text(&job))?;
         } else {
-            output::data(&job_text(&job, time::now_ms()))?;
-            output::data(&errors::of_tasks(client, job.id, &job.tasks).await)?;
-            usage::print_brief(client, &job.id.to_string()).await?;
+            // A member of 0.4.0 sends no summary.
+            let extent = if self.full || job.summary.is_none() { Extent::Full } else { Extent::Short };
+            output::data(&job_text(&job, extent, time::now_ms()))?;
+            if extent == Extent::Full || has_peers(&job) {
+                output::data(&errors::of_tasks(client, job.id, &job.tasks).await)?;
+            }
+            usage::print_brief(client, &job.id.to_string(), extent).await?;
         }
         if job.tasks_omitted > 0 {
             output::talk(&omitted_line(&job));
         }
         Ok(DONE)
     }
+}
+
+/// Whether the job has a gang or a group. The summary has only the error of their culprit.
+fn has_peers(job: &JobDoc) -> bool {
+    !job.groups.is_empty() || job.tasks.iter().flat_map(|task| &task.attempts).any(|it| it.ranks.len() > 1)
 }
 
 /// The attempt `id` does not exist. `last` is the number of the last one.

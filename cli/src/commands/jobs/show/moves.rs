@@ -1,7 +1,6 @@
 //! The moves of a task, each with its cost.
 
 use super::parts::attempt_name;
-use muster_client::output::time::span;
 use muster_documents::TaskDoc;
 use muster_model::training::moves::MovePurpose;
 
@@ -14,17 +13,15 @@ pub(super) fn lines(task: &TaskDoc) -> impl Iterator<Item = String> {
         } else {
             "make room".to_owned()
         };
-        let [stop, start, cost] =
-            [moved.stop_ms, moved.start_ms, moved.cost_gpu_ms].map(|ms| span(ms.cast_signed()));
-        let gpus = if moved.cost_gpu_ms > 0 { format!(", {cost} of GPU time") } else { String::new() };
         let name = attempt_name(task, attempt);
-        Some(format!("{name} moved to {why}; the move cost {stop} to stop and {start} to start{gpus}\n"))
+        Some(format!("{name} moved to {why}; {}\n", moved.cost_text()))
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use muster_client::output::time::span;
     use muster_documents::{AttemptDoc, MoveDoc};
 
     #[test]

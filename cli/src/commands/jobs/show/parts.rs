@@ -1,5 +1,6 @@
 //! Parts of the texts of `muster show`: the state, the command and the image of a task, and its attempts.
 
+use super::Extent;
 use muster_client::jobs::cause::cause;
 use muster_client::jobs::failed::name;
 use muster_client::output::screen::Screen;
@@ -10,6 +11,7 @@ use muster_client::output::zone::localized;
 use muster_documents::{AttemptDoc, LISTED_MAX, TaskDoc};
 use muster_model::values::rfc3339::parse_rfc3339;
 use muster_proto::convert::TargetName;
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 /// The requested object with its state, and the reason for it.
@@ -106,15 +108,28 @@ pub fn attempt_name(task: &TaskDoc, attempt: &AttemptDoc) -> String {
 
 /// Maximum number of lines about kept files; `--output json` has all.
 const KEPT_LINES: usize = 5;
+const KEPT_LINES_FULL: usize = 20;
 
 /// The notes about the files that the attempts of these tasks still have on their workers.
-pub fn kept_text(tasks: &[TaskDoc], now_ms: i64) -> String {
+pub fn kept_text(tasks: &[TaskDoc], extent: Extent, now_ms: i64) -> String {
     let attempts = tasks.iter().flat_map(|task| task.attempts.iter().rev().map(move |one| (task, one)));
-    let mut all = attempts
+    let all = attempts
         .flat_map(|(task, attempt)| attempt.kept.iter().map(move |kept| (task, attempt, kept)))
         .filter(|(_, _, kept)| parse_rfc3339(&kept.until).is_ok_and(|until| until > now_ms));
     let mut out = String::new();
-    for (task, attempt, kept) in all.by_ref().take(KEPT_LINES) {
+    let mut said = BTreeSet::new();
+    let mut more = 0_usize;
+    for (place, (task, attempt, kept)) in all.enumerate() {
+        // One index stands for its array.
+        let subject = (&task.name, (!task.array).then_some(&kept.files));
+        let is_listed = match extent {
+            Extent::Short => said.len() < KEPT_LINES && said.insert(subject),
+            Extent::Full => place < KEPT_LINES_FULL,
+        };
+        if !is_listed {
+            more += 1;
+            continue;
+        }
         let name = attempt_name(task, attempt);
         let (zone, size) = (Zone::of(&kept.until), time::size(kept.size));
         let (files, place) = (visible(&kept.files), visible(&format!("{}:{}", kept.worker, kept.path)));
@@ -131,8 +146,13 @@ pub fn kept_text(tasks: &[TaskDoc], now_ms: i64) -> String {
             );
         }
     }
-    if all.next().is_some() {
-        out.push_str("note: more attempts left files; `--output json` lists them as `kept`\n");
+    if more > 0 {
+        let list = if extent == Extent::Short {
+            "`--full` lists them"
+        } else {
+            "`--output json` lists them as `kept`"
+        };
+        let _ = writeln!(out, "note: the same holds for {more} more; {list}");
     }
     if !out.is_empty() {
         out.push_str("hint: `muster cp 'JOB.TASK#ATTEMPT:' DIR` fetches such files\n");

@@ -1,5 +1,6 @@
 //! The text of `muster show` for a task, an index or an attempt.
 
+use super::Extent;
 use super::parts::{attempt_name, command, image_text};
 use crate::commands::jobs::reuse;
 use muster_client::jobs::cause::cause;
@@ -54,7 +55,7 @@ pub(super) fn task_text(
     for note in &task.notes {
         let _ = writeln!(out, "note: {}", localized(note));
     }
-    out.push_str(&super::parts::kept_text(std::slice::from_ref(task), now_ms));
+    out.push_str(&super::parts::kept_text(std::slice::from_ref(task), Extent::Full, now_ms));
     let index = task.selected.as_ref().map(|selected| selected.index);
     out.extend(warnings(job, Some((task, index))).into_iter().map(|line| line + "\n"));
     out.extend(super::run_time::line(task, now_ms));
@@ -63,7 +64,7 @@ pub(super) fn task_text(
     for need in &task.needs {
         let _ = writeln!(out, "needs {} {}", need.task, need.when);
     }
-    out.extend(super::effective::text(task, zone));
+    out.extend(super::effective::text(task, zone, Extent::Full));
     out.push('\n');
     let started = format!(">STARTED ({zone})");
     let is_read = task.attempts.iter().all(|it| it.resumed_step.is_none() || it.resume_opened);

@@ -145,6 +145,8 @@ struct Shown {
     /// `summary` leaves out the tasks and the timeline, which can be large. `tasks_omitted` is then
     /// the number of tasks.
     fields: Option<Fields>,
+    /// Adds `summary`: what happened and what to do, with errors from the logs. Not with `fields=summary`.
+    with_summary: Option<bool>,
 }
 
 /// The query of an explanation.
@@ -486,7 +488,13 @@ async fn get(
     }
     Ok(Doc(match asked.fields {
         Some(Fields::Summary) => service.get_job_summary(&id.to_string()).await?,
-        Some(Fields::All) | None => service.get_job(&id.to_string()).await?,
+        Some(Fields::All) | None => {
+            let mut job = service.get_job(&id.to_string()).await?;
+            if asked.with_summary == Some(true) {
+                service.add_summary(&mut job).await;
+            }
+            job
+        }
     }))
 }
 

@@ -1,0 +1,42 @@
+//! Prints the summary of a job, whose sentences come from the API.
+
+use super::job_page::fetch;
+use crate::Client;
+use crate::output::visible::visible;
+use crate::output::zone::{Zone, localized};
+use muster_documents::{SummaryDoc, SummaryLineKind};
+use muster_proto::api::JobPageRequest;
+use std::time::Duration;
+
+/// Timeout of the request. The job has ended, so its exit code does not wait for a member that has failed.
+const WITHIN: Duration = Duration::from_secs(5);
+/// Number of described tasks. Those that failed come first.
+const TASKS_MAX: u32 = 100;
+
+/// The text that follows the state of the job, without a final line break.
+#[must_use]
+pub fn after_state(summary: &SummaryDoc, zone: Zone) -> String {
+    let mut out = String::new();
+    if !summary.headline.is_empty() {
+        out.push(' ');
+        out.push_str(&visible(&summary.headline));
+    }
+    for line in &summary.lines {
+        out.push('\n');
+        out.extend(line.time.as_deref().map(|time| zone.time(time) + "  "));
+        if line.kind == SummaryLineKind::Next {
+            out.push_str("next: ");
+        }
+        out.push_str(&visible(&localized(&line.text)));
+    }
+    out
+}
+
+/// The same for a job that has ended. `None` if its state says all, or if the member sends no summary.
+pub async fn of_ended(client: &mut Client, job: u64) -> Option<String> {
+    let request =
+        JobPageRequest { id: job.to_string(), limit: TASKS_MAX, summary: true, ..JobPageRequest::default() };
+    let job = tokio::time::timeout(WITHIN, fetch(client, &request)).await.ok()?.ok()?.job;
+    let summary = job.summary.as_ref().filter(|summary| !summary.lines.is_empty())?;
+    Some(after_state(summary, Zone::of(&job.submitted)))
+}

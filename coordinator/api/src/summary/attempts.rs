@@ -1,0 +1,136 @@
+//! The attempts of a job's document that its summary speaks of.
+
+use super::shortened;
+use muster_documents::{AttemptDoc, EffectiveTimeDoc, GroupDoc, InterruptionDoc, JobDoc, TaskDoc};
+
+/// Maximum number of tasks whose metrics are read.
+const MEASURED_MAX: usize = 8;
+
+/// An attempt with its task.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ListedAttempt<'a> {
+    pub task: &'a TaskDoc,
+    pub attempt: &'a AttemptDoc,
+    /// The following attempt of its index.
+    pub next: Option<&'a AttemptDoc>,
+}
+
+impl<'a> ListedAttempt<'a> {
+    /// As in `fit[3]`.
+    pub fn index_name(self) -> String {
+        let task = &self.task.name;
+        self.attempt.index.map_or_else(|| task.clone(), |index| format!("{task}[{index}]"))
+    }
+
+    /// As in `fit[3]#2`.
+    pub fn name(self) -> String {
+        format!("{}#{}", self.index_name(), self.attempt.number)
+    }
+
+    pub fn cause(self) -> String {
+        shortened(self.attempt.cause_text.as_deref().or(self.attempt.cause.as_deref()).unwrap_or_default())
+    }
+
+    /// As in ` on w1`. Empty if the cause names the worker, or if no single one is concerned.
+    pub fn place(self) -> String {
+        let cause = self.cause();
+        let is_new = |worker: &&str| !cause.split([' ', ':', ',']).any(|word| word == *worker);
+        self.attempt.failed_on().filter(is_new).map_or_else(String::new, |worker| format!(" on {worker}"))
+    }
+
+    pub fn is_live(self) -> bool {
+        self.attempt.ended.is_none()
+    }
+
+    pub fn group(self, job: &'a JobDoc) -> Option<&'a GroupDoc> {
+        job.groups.iter().find(|group| group.tasks.contains(&self.task.name))
+    }
+
+    /// That of its group, or else of its task.
+    pub fn effective_time(self, job: &'a JobDoc) -> Option<&'a EffectiveTimeDoc> {
+        match self.group(job) {
+            Some(group) => group.effective_time.as_ref(),
+            None => self.task.effective_time.as_deref().filter(|_| !self.task.array),
+        }
+    }
+
+    /// The record with the cost of its end.
+    pub fn interruption(self, job: &'a JobDoc) -> Option<&'a InterruptionDoc> {
+        let name = self.index_name();
+        self.effective_time(job)?.interruptions.iter().rfind(|it| {
+            it.attempt == self.attempt.number
+                && it.task.as_ref().is_none_or(|task| *task == name)
+                && !is_past_silence(it)
+        })
+    }
+
+    fn is_cut_short(self) -> bool {
+        !self.is_live() && !matches!(self.attempt.state.as_str(), "succeeded" | "cancelled")
+    }
+
+    fn is_final_failure(self) -> bool {
+        self.is_cut_short()
+            && self.next.is_none()
+            && self.task.counts.failed > 0
+            && self.task.cause_kind.is_none()
+            && self.attempt.index.is_none_or(|index| self.task.failed.contains(&index))
+    }
+
+    /// Whether the verdict of its group blames another attempt for its end.
+    fn is_bystander(self, job: &'a JobDoc) -> bool {
+        self.group(job).is_some() && self.effective_time(job).is_some() && self.interruption(job).is_none()
+    }
+
+    /// Whether it could not start, and the next attempt has the same cause.
+    fn is_repeated_launch(self) -> bool {
+        self.attempt.started.is_none() && self.next.is_some_and(|next| next.cause == self.attempt.cause)
+    }
+}
+
+/// Whether a worker was silent and has returned. Its own attempt has continued.
+pub(super) fn is_past_silence(interruption: &InterruptionDoc) -> bool {
+    interruption.cause == "lost(returned)"
+}
+
+fn of_task(task: &TaskDoc) -> impl Iterator<Item = ListedAttempt<'_>> {
+    task.attempts.iter().enumerate().map(move |(place, attempt)| ListedAttempt {
+        task,
+        attempt,
+        next: task.attempts.get(place + 1).filter(|next| next.index == attempt.index),
+    })
+}
+
+pub(super) fn all(job: &JobDoc) -> impl Iterator<Item = ListedAttempt<'_>> {
+    job.tasks.iter().flat_map(of_task)
+}
+
+/// The last attempt of each index that has failed for good. In a group, the culprit comes first.
+pub(super) fn failed(job: &JobDoc) -> Vec<ListedAttempt<'_>> {
+    let mut found: Vec<_> = all(job).filter(|it| it.is_final_failure()).collect();
+    found.sort_by_cached_key(|it| it.is_bystander(job));
+    found
+}
+
+/// The attempts that have ended early without failing their index, oldest first.
+pub(super) fn interrupted(job: &JobDoc) -> Vec<ListedAttempt<'_>> {
+    let early = all(job).filter(|it| it.is_cut_short() && !it.is_final_failure());
+    let mut found: Vec<_> = early.filter(|it| !it.is_repeated_launch() && !it.is_bystander(job)).collect();
+    found.sort_by_cached_key(|it| it.attempt.ended.clone());
+    found
+}
+
+/// One attempt for each task, whose metrics stand for it. Live ones come first.
+pub(super) fn measured(job: &JobDoc) -> Vec<ListedAttempt<'_>> {
+    let mut found: Vec<_> = job.tasks.iter().filter_map(representative).collect();
+    found.sort_by_key(|it| !it.is_live());
+    found.truncate(MEASURED_MAX);
+    found
+}
+
+fn representative(task: &TaskDoc) -> Option<ListedAttempt<'_>> {
+    let started = || of_task(task).filter(|it| it.attempt.started.is_some());
+    if !task.array {
+        return started().max_by_key(|it| it.attempt.number);
+    }
+    started().find(|it| it.is_live()).or_else(|| started().find(|it| it.attempt.state == "succeeded"))
+}

@@ -1,0 +1,201 @@
+//! Reads what a summary needs beside the job's document. The summary has to appear during an outage too, so a
+//! part that cannot be read in time is left out. Logs, metrics and explanations need the same role as the job.
+
+use super::attempts::{self, ListedAttempt};
+use super::headline::{self, UsedSeat};
+use super::shortened;
+use crate::jobs::estimates::Patience;
+use crate::jobs::explain::is_same_note;
+use crate::jobs::logs::{LogItem, LogQuery};
+use crate::jobs::usage::UsageQuery;
+use crate::service::Service;
+use crate::views::{matrix, source_name};
+use futures::future::join_all;
+use muster_documents::{ExplainDoc, JobDoc, LISTED_MAX, MeasuredDoc, marked_step};
+use muster_model::ids::{IndexRef, JobId};
+use muster_model::time::Tick;
+use muster_model::training::lineage::{Quality, newest_save};
+use muster_portable::attempt_errors::{TAIL_LINES, error_in, failed_ranks};
+use muster_security::access::call;
+use muster_state::{Job, State};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Timeout of each read. They run concurrently.
+const WITHIN: Duration = Duration::from_secs(2);
+/// Maximum number of failed indices whose logs are read.
+pub(super) const FAILURES_READ: usize = 16;
+/// Maximum number of the newest interruptions whose logs are read.
+pub(super) const INTERRUPTIONS_READ: usize = 6;
+/// Only this end of a log is searched, because lines have no maximum length.
+const LOG_BYTES_MAX: usize = 256 << 10;
+
+/// The keys of its maps are the tokens of attempts.
+#[derive(Debug, Default)]
+pub(super) struct JobEvidence {
+    pub seats: Vec<UsedSeat>,
+    /// The notes about stalls and stragglers, each with its task and its next step.
+    pub verdicts: Vec<String>,
+    /// Of failed indices, as in `lr=0 seed=1`.
+    pub parameters: BTreeMap<u64, String>,
+    pub saves: BTreeMap<u64, LastSave>,
+    pub errors: BTreeMap<u64, String>,
+    pub metrics: BTreeMap<u64, MeasuredDoc>,
+    /// Of live attempts. The leader knows them before the store does.
+    pub steps: BTreeMap<u64, u64>,
+    /// Only if nothing of the job runs.
+    pub explained: Option<ExplainDoc>,
+}
+
+/// The newest checkpoint of an index.
+#[derive(Debug)]
+pub(super) struct LastSave {
+    pub step: String,
+    /// Milliseconds since 1970.
+    pub committed_ms: i64,
+    pub is_doubtful: bool,
+}
+
+impl Service {
+    pub(super) async fn job_evidence(&self, doc: &JobDoc) -> JobEvidence {
+        let mut crashed = attempts::failed(doc);
+        crashed.truncate(FAILURES_READ);
+        crashed.extend(attempts::interrupted(doc).into_iter().rev().take(INTERRUPTIONS_READ));
+        let measured = attempts::measured(doc);
+        let errors: Vec<_> = crashed.iter().map(|it| in_time(self.logged_error(doc.id, *it))).collect();
+        let metrics: Vec<_> = measured.iter().map(|it| in_time(self.last_metrics(doc.id, *it))).collect();
+        let steps: Vec<_> = measured.iter().map(|it| in_time(self.current_step(doc.id, *it))).collect();
+        let (of_state, explained, errors, metrics, steps) = tokio::join!(
+            in_time(self.evidence_of_state(doc)),
+            in_time(self.explanation_if_idle(doc)),
+            join_all(errors),
+            join_all(metrics),
+            join_all(steps),
+        );
+        JobEvidence {
+            errors: by_token(&crashed, errors),
+            metrics: by_token(&measured, metrics),
+            steps: by_token(&measured, steps),
+            explained,
+            ..of_state.unwrap_or_default()
+        }
+    }
+
+    async fn evidence_of_state(&self, doc: &JobDoc) -> Option<JobEvidence> {
+        let found = self.find(&doc.id.to_string()).await.ok()?;
+        self.forward.read_now(|state, now| Some(read_state(state, found.job(state).ok()?, doc, now)))
+    }
+
+    async fn explanation_if_idle(&self, doc: &JobDoc) -> Option<ExplainDoc> {
+        if doc.state.has_ended() || doc.counts.live() > 0 {
+            return None;
+        }
+        self.explain_with(&doc.id.to_string(), Patience::SUMMARY).await.ok()
+    }
+
+    /// The error of the rank that failed first.
+    async fn logged_error(&self, job: u64, listed: ListedAttempt<'_>) -> Option<String> {
+        let (rank, kind) = failed_ranks(listed.attempt).first().copied()?;
+        // A call has one object in the audit log, which has to cover all these reads.
+        call::reads(format!("output of {job}"));
+        let query = LogQuery {
+            job: JobId(job),
+            task: Some(listed.task.name.clone()),
+            index: listed.attempt.index,
+            attempt: Some(listed.attempt.number),
+            rank,
+            stderr: true,
+            tail: Some(TAIL_LINES),
+            ..LogQuery::default()
+        };
+        let mut items = self.logs(query).await.ok()?;
+        let mut bytes: Vec<u8> = Vec::new();
+        while let Some(item) = items.recv().await {
+            if let LogItem::Piece(piece) = item.ok()? {
+                bytes.extend_from_slice(&piece.bytes);
+                let excess = bytes.len().saturating_sub(LOG_BYTES_MAX);
+                bytes.drain(..excess);
+            }
+        }
+        error_in(&String::from_utf8_lossy(&bytes), kind).as_deref().map(shortened)
+    }
+
+    /// Those of rank 0.
+    async fn last_metrics(&self, job: u64, listed: ListedAttempt<'_>) -> Option<MeasuredDoc> {
+        if self.store.outages().current().is_some() {
+            return None;
+        }
+        let id = format!("{job}.{}", listed.name());
+        let query = UsageQuery { id, limit: 1, continued: true, ..UsageQuery::default() };
+        let mut usage = self.usage(&query).await.ok()?;
+        usage.attempts.pop().map(|it| it.measured)
+    }
+
+    async fn current_step(&self, job: u64, listed: ListedAttempt<'_>) -> Option<u64> {
+        if !listed.is_live() {
+            return None;
+        }
+        let id = format!("{job}.{}", listed.name());
+        let doc = self.ranks(&id).await.ok()?;
+        doc.ranks.iter().find_map(|rank| rank.step)
+    }
+}
+
+async fn in_time<T>(read: impl Future<Output = Option<T>>) -> Option<T> {
+    timeout(WITHIN, Box::pin(read)).await.ok().flatten()
+}
+
+fn by_token<T>(asked: &[ListedAttempt<'_>], answers: Vec<Option<T>>) -> BTreeMap<u64, T> {
+    asked.iter().zip(answers).filter_map(|(it, answer)| Some((it.attempt.token, answer?))).collect()
+}
+
+fn read_state(state: &State, job: &Job, doc: &JobDoc, now: Tick) -> JobEvidence {
+    let mut evidence = JobEvidence {
+        seats: headline::seats(state, doc),
+        verdicts: verdicts(state, job, doc, now),
+        ..JobEvidence::default()
+    };
+    for listed in attempts::failed(doc).into_iter().filter(|it| it.task.array).take(LISTED_MAX) {
+        let Some(at) = index_ref(job, listed) else { continue };
+        let values = matrix(&job.spec, at.task, at.index);
+        let values: Vec<String> = values.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        if !values.is_empty() {
+            evidence.parameters.insert(listed.attempt.token, shortened(&values.join(" ")));
+        }
+    }
+    for listed in attempts::measured(doc) {
+        let Some(save) = index_ref(job, listed).and_then(|at| newest_save(state.checkpoints(at))) else {
+            continue;
+        };
+        let last = LastSave {
+            step: marked_step(save.step, source_name(save.grade.step_source).as_deref()),
+            committed_ms: save.committed.wall.0,
+            is_doubtful: matches!(save.quality(), Quality::Doubtful),
+        };
+        evidence.saves.insert(listed.attempt.token, last);
+    }
+    evidence
+}
+
+fn index_ref(job: &Job, listed: ListedAttempt<'_>) -> Option<IndexRef> {
+    let no = job.spec.find(&listed.task.name)?;
+    let position = match listed.attempt.index {
+        Some(index) => job.spec.task(no)?.array()?.position(index)?,
+        None => 0,
+    };
+    Some(IndexRef::new(job.id, no, position))
+}
+
+/// A note keeps the words that it has in the document, so that a view can leave out its repetition.
+fn verdicts(state: &State, job: &Job, doc: &JobDoc, now: Tick) -> Vec<String> {
+    let mut all = Vec::new();
+    for task in doc.tasks.iter().filter(|task| task.counts.live() > 0 && !task.notes.is_empty()) {
+        let Some(no) = job.spec.find(&task.name) else { continue };
+        for verdict in state.verdict_notes(job, no, None, now) {
+            let note = task.notes.iter().find(|note| is_same_note(note, &verdict));
+            all.push(format!("{}: {}", task.name, note.unwrap_or(&verdict)));
+        }
+    }
+    all
+}

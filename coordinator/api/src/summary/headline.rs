@@ -1,0 +1,84 @@
+//! The first line of a summary: for how long, where and on how many GPUs.
+
+use super::attempts;
+use muster_documents::figures::span;
+use muster_documents::{JobDoc, task_names};
+use muster_model::ids::JobId;
+use muster_model::values::rfc3339::parse_rfc3339;
+use muster_state::State;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What a job has of one worker.
+#[derive(Debug, Clone, Default)]
+pub(super) struct UsedSeat {
+    pub worker: String,
+    pub gpus: usize,
+    /// The models of these GPUs. Empty if the worker has been removed.
+    pub models: BTreeSet<String>,
+}
+
+/// The seats of the live attempts. After the end, those of the last attempts, if all are listed.
+pub(super) fn seats(state: &State, doc: &JobDoc) -> Vec<UsedSeat> {
+    let mut uuids: BTreeMap<&String, BTreeSet<&String>> = BTreeMap::new();
+    for seat in state.live_of_job(JobId(doc.id)).flat_map(|attempt| attempt.seats.iter()) {
+        let Some(worker) = state.worker(seat.worker) else { continue };
+        let used = seat.devices.iter().filter_map(|share| worker.spec.devices.get(usize::from(share.device)));
+        uuids.entry(&worker.spec.name).or_default().extend(used.map(|device| &device.uuid));
+    }
+    let is_whole = doc.tasks_omitted == 0 && doc.tasks.iter().all(|task| task.attempts_omitted == 0);
+    if doc.state.has_ended() && is_whole {
+        for attempt in attempts::all(doc).filter(|it| it.next.is_none()).map(|it| it.attempt) {
+            if attempt.ranks.is_empty() && !attempt.worker.is_empty() {
+                uuids.entry(&attempt.worker).or_default().extend(&attempt.devices);
+            }
+            for rank in &attempt.ranks {
+                uuids.entry(&rank.worker).or_default().extend(&rank.devices);
+            }
+        }
+    }
+    let mut seats = Vec::with_capacity(uuids.len());
+    for (name, used) in uuids {
+        let devices = state.worker_named(name).into_iter().flat_map(|worker| &worker.spec.devices);
+        let models = devices.filter(|it| used.contains(&it.uuid)).map(|it| it.model.clone()).collect();
+        seats.push(UsedSeat { worker: name.clone(), gpus: used.len(), models });
+    }
+    // w2 comes before w10.
+    seats.sort_by_key(|seat| seat.worker.len());
+    seats
+}
+
+pub(super) fn text(job: &JobDoc, seats: &[UsedSeat], now_ms: i64) -> String {
+    let workers: Vec<&str> = seats.iter().map(|seat| seat.worker.as_str()).collect();
+    let place = (!workers.is_empty()).then(|| format!("on {}", task_names(&workers)));
+    [length(job, now_ms), place, gpus(seats)].into_iter().flatten().collect::<Vec<_>>().join(" ")
+}
+
+fn length(job: &JobDoc, now_ms: i64) -> Option<String> {
+    let since = parse_rfc3339(job.started.as_ref().unwrap_or(&job.submitted)).ok()?;
+    Some(match &job.ended {
+        Some(ended) => format!("after {}", span(parse_rfc3339(ended).ok()? - since)),
+        None if job.counts.live() > 0 => format!("for {}", span(now_ms - since)),
+        None if job.started.is_some() => format!("(first started {} ago)", span(now_ms - since)),
+        None => format!("(submitted {} ago)", span(now_ms - since)),
+    })
+}
+
+/// As in `(16 GPUs: 2 × 8 H100)`.
+fn gpus(seats: &[UsedSeat]) -> Option<String> {
+    let total: usize = seats.iter().map(|seat| seat.gpus).sum();
+    let count = match total {
+        0 => return None,
+        1 => "1 GPU".to_owned(),
+        _ => format!("{total} GPUs"),
+    };
+    let models: BTreeSet<&str> = seats.iter().flat_map(|seat| &seat.models).map(String::as_str).collect();
+    let models = models.into_iter().collect::<Vec<_>>().join(", ");
+    let each = seats.first()?.gpus;
+    Some(if models.is_empty() {
+        format!("({count})")
+    } else if seats.len() > 1 && seats.iter().all(|seat| seat.gpus == each) {
+        format!("({count}: {} × {each} {models})", seats.len())
+    } else {
+        format!("({count}: {models})")
+    })
+}

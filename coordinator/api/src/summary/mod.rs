@@ -1,0 +1,67 @@
+//! The summary of a job, which leads `muster show`, the end of `muster wait` and the job's page. `evidence`
+//! reads what the job's document lacks, and the other files are pure. Out of scope: figures and reasons, which
+//! come from that document and from the scheduler.
+
+mod attempts;
+mod evidence;
+mod failures;
+mod headline;
+mod interruptions;
+mod next;
+mod progress;
+#[cfg(test)]
+mod summary_test;
+mod waiting;
+
+use crate::service::Service;
+use evidence::JobEvidence;
+use muster_documents::{JobDoc, SummaryDoc, SummaryLineDoc, SummaryLineKind};
+use muster_storage::util::clock::wall_ms;
+
+/// With the headline, they fit on the first screen.
+const LINES_MAX: usize = 10;
+/// Leaves two lines each for interruptions and for the next steps.
+const STATEMENTS_MAX: usize = LINES_MAX - 4;
+
+impl Service {
+    /// Adds the summary to a document that the caller has read. It describes the listed tasks. It reads logs and
+    /// metrics, so calls that only poll a job do not get one.
+    pub async fn add_summary(&self, job: &mut JobDoc) {
+        let evidence = Box::pin(self.job_evidence(job)).await;
+        job.summary = Some(summary(job, &evidence, wall_ms()));
+    }
+}
+
+fn summary(job: &JobDoc, evidence: &JobEvidence, now_ms: i64) -> SummaryDoc {
+    let mut lines = Vec::new();
+    lines.extend(of_kind(SummaryLineKind::Failure, failures::lines(job, evidence)));
+    lines.extend(of_kind(SummaryLineKind::Fault, waiting::faults(job, evidence)));
+    lines.extend(of_kind(SummaryLineKind::Waiting, waiting::lines(job, evidence)));
+    lines.extend(of_kind(SummaryLineKind::Progress, progress::lines(job, evidence, now_ms)));
+    lines.extend(of_kind(SummaryLineKind::Result, progress::results(job, evidence)));
+    lines.truncate(STATEMENTS_MAX);
+    let steps = next::steps(job, evidence);
+    let room = LINES_MAX - lines.len() - steps.len();
+    lines.extend(interruptions::lines(job, evidence, room));
+    lines.extend(of_kind(SummaryLineKind::Next, steps));
+    SummaryDoc {
+        headline: headline::text(job, &evidence.seats, now_ms),
+        lines,
+        failed: failures::documents(job, evidence),
+    }
+}
+
+fn of_kind(kind: SummaryLineKind, texts: Vec<String>) -> impl Iterator<Item = SummaryLineDoc> {
+    texts.into_iter().map(move |text| SummaryLineDoc::new(kind, text))
+}
+
+/// The text on one line. A long one loses its middle, because tools print their verdict first or last.
+fn shortened(text: &str) -> String {
+    const HALF: usize = 200;
+    let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let length = line.chars().count();
+    if length <= 2 * HALF {
+        return line;
+    }
+    line.chars().take(HALF).chain(['…']).chain(line.chars().skip(length - HALF)).collect()
+}

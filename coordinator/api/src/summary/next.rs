@@ -1,0 +1,60 @@
+//! What the user does next. The line of a current fault has its own next step.
+
+use super::attempts::{self, ListedAttempt};
+use super::evidence::JobEvidence;
+use super::waiting;
+use crate::jobs::explain::next_step;
+use muster_documents::JobDoc;
+use muster_model::jobs::cause_kind::CauseKind;
+
+/// At most two steps.
+pub(super) fn steps(job: &JobDoc, evidence: &JobEvidence) -> Vec<String> {
+    let failure = attempts::failed(job).first().copied();
+    if job.state.has_ended() {
+        return failure.map_or_else(Vec::new, |failure| after_failure(job, failure));
+    }
+    // A crash may come again, whereas Muster itself deals with evictions and lost workers.
+    let crash = attempts::interrupted(job)
+        .pop()
+        .filter(|it| it.attempt.state == "failed" && it.next.is_none_or(|next| next.state != "succeeded"));
+    let mut steps: Vec<String> = failure.or(crash).map(|it| about_end(job, it)).into_iter().collect();
+    let explain = format!("`muster explain {}` has all reasons for the wait", job.id);
+    if let Some(change) = evidence.explained.as_ref().and_then(|it| it.smallest_change.as_ref()) {
+        steps.push(format!("{change}; {explain}"));
+    } else if job.counts.live() == 0 || job.counts.held > 0 || !waiting::lines(job, evidence).is_empty() {
+        steps.push(explain);
+    } else if waiting::faults(job, evidence).is_empty() {
+        steps.push(format!(
+            "the job continues by itself; `muster logs {} --follow` prints its output",
+            job.id
+        ));
+    }
+    steps
+}
+
+fn after_failure(job: &JobDoc, failure: ListedAttempt<'_>) -> Vec<String> {
+    let mut steps = vec![about_end(job, failure)];
+    match failure.attempt.kind().0 {
+        CauseKind::Requirements | CauseKind::Packages => {
+            let file = failure.task.packages.as_deref().unwrap_or("the packages");
+            steps.push(format!("correct {file}, and submit the job again"));
+        }
+        CauseKind::Exit | CauseKind::Signal => steps.push(format!(
+            "correct the program or its parameters and submit it again, or retry unchanged with `muster rerun {} \
+             --failed`",
+            job.id
+        )),
+        _ => {}
+    }
+    steps
+}
+
+/// The hint of `muster explain` for this end.
+fn about_end(job: &JobDoc, listed: ListedAttempt<'_>) -> String {
+    let hint = next_step(job.id, &format!("{}.{}", job.id, listed.name()), listed.attempt);
+    if hint.starts_with("muster ") {
+        return format!("`{hint}` has the details");
+    }
+    let hint = hint.replace(" JOB.TASK", &format!(" {}.{}", job.id, listed.task.name));
+    hint.replace(" JOB", &format!(" {}", job.id))
+}

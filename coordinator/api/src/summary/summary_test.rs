@@ -1,0 +1,107 @@
+//! The summaries of typical jobs.
+
+use super::headline::UsedSeat;
+use super::*;
+use muster_documents::{AttemptDoc, CountsDoc, EffectiveTimeDoc, GroupDoc, InterruptionDoc, TaskDoc};
+use muster_model::jobs::cause_kind::CauseKind;
+
+const START: &str = "1970-01-01T00:00:00.000Z";
+
+fn live(number: u32) -> AttemptDoc {
+    AttemptDoc {
+        number,
+        state: "running".into(),
+        worker: "w1".into(),
+        started: Some(START.into()),
+        ..AttemptDoc::default()
+    }
+}
+
+fn ended(number: u32, state: &str, why: &str) -> AttemptDoc {
+    AttemptDoc {
+        state: state.into(),
+        cause_text: Some(why.into()),
+        ended: Some(START.into()),
+        ..live(number)
+    }
+}
+
+fn task(name: &str, attempts: Vec<AttemptDoc>) -> TaskDoc {
+    TaskDoc { name: name.into(), state: "running".into(), attempts, ..TaskDoc::default() }
+}
+
+fn running(tasks: Vec<TaskDoc>) -> JobDoc {
+    let counts = CountsDoc { total: 1, running: 1, ..CountsDoc::default() };
+    JobDoc { id: 5, state: "running".into(), started: Some(START.into()), counts, tasks, ..JobDoc::default() }
+}
+
+fn texts(job: &JobDoc, evidence: &JobEvidence, kind: SummaryLineKind) -> Vec<String> {
+    summary(job, evidence, 0).lines.into_iter().filter(|it| it.kind == kind).map(|it| it.text).collect()
+}
+
+#[test]
+fn summary_names_failed_indices_with_parameters_and_says_their_error_once() {
+    let failure = |index: u32| AttemptDoc {
+        index: Some(index),
+        token: index.into(),
+        cause_kind: Some(CauseKind::Exit),
+        ..ended(1, "failed", "exited with code 1")
+    };
+    let counts = CountsDoc { total: 2, failed: 2, ..CountsDoc::default() };
+    let fit =
+        TaskDoc { array: true, failed: vec![3, 7], counts, ..task("fit", vec![failure(3), failure(7)]) };
+    let job = JobDoc { state: "failed".into(), counts, ..running(vec![fit]) };
+    let evidence = JobEvidence {
+        parameters: [(3, "seed=1".to_owned()), (7, "seed=2".to_owned())].into(),
+        errors: [(3, "ValueError".to_owned()), (7, "ValueError".to_owned())].into(),
+        ..JobEvidence::default()
+    };
+    let expected = "fit[3] seed=1, fit[7] seed=2 failed on w1: exited with code 1: ValueError";
+    assert_eq!(texts(&job, &evidence, SummaryLineKind::Failure), [expected]);
+    assert!(texts(&job, &evidence, SummaryLineKind::Next)[0].contains("logs '5.fit[3]#1' --stderr"));
+}
+
+#[test]
+fn summary_keeps_the_newest_interruptions_and_the_next_step() {
+    let mut all: Vec<_> = (1..=30).map(|number| ended(number, "evicted", "w1 was being drained")).collect();
+    all.push(AttemptDoc { resumed_step: Some(60), resume_opened: true, ..live(31) });
+    let seat = |name: &str| UsedSeat { worker: name.into(), gpus: 8, models: ["H100".to_owned()].into() };
+    let evidence = JobEvidence { seats: vec![seat("w3"), seat("w4")], ..JobEvidence::default() };
+    let doc = summary(&running(vec![task("t", all)]), &evidence, 570_000);
+    assert_eq!(doc.headline, "for 9m30s on w3, w4 (16 GPUs: 2 × 8 H100)");
+    assert!(doc.lines[0].text.starts_with("at least 25 earlier"), "{doc:?}");
+    let last = "t#30 evicted: w1 was being drained; t#31 started on w1 and resumed from checkpoint 60";
+    assert_eq!(doc.lines[5].text, last);
+    assert_eq!(doc.lines[6].kind, SummaryLineKind::Next);
+}
+
+#[test]
+fn summary_of_a_group_names_only_the_culprit() {
+    let crashed = |name: &str| task(name, vec![ended(1, "failed", "exited with code 1")]);
+    let crash = InterruptionDoc {
+        task: Some("server".into()),
+        attempt: 1,
+        seconds: 6.0,
+        ..InterruptionDoc::default()
+    };
+    let group = GroupDoc {
+        name: "g".into(),
+        tasks: vec!["client".into(), "server".into()],
+        effective_time: Some(EffectiveTimeDoc { interruptions: vec![crash], ..EffectiveTimeDoc::default() }),
+        ..GroupDoc::default()
+    };
+    let job = JobDoc { groups: vec![group], ..running(vec![crashed("client"), crashed("server")]) };
+    let expected = "server#1 failed on w1: exited with code 1 (6s lost, unpriced); group g stopped with it";
+    assert_eq!(texts(&job, &JobEvidence::default(), SummaryLineKind::Interruption), [expected]);
+}
+
+#[test]
+fn summary_has_the_reason_of_the_scheduler_once_and_no_comfort_in_a_stall() {
+    let ready =
+        |name: &str| TaskDoc { state: "ready".into(), blocker: Some("quota".into()), ..task(name, vec![]) };
+    let job = running(vec![ready("a"), ready("b")]);
+    assert_eq!(texts(&job, &JobEvidence::default(), SummaryLineKind::Waiting), ["a, b: quota"]);
+    let evidence = JobEvidence { verdicts: vec!["t: stalled".into()], ..JobEvidence::default() };
+    let doc = summary(&running(vec![task("t", vec![live(1)])]), &evidence, 0);
+    assert_eq!(doc.lines, [SummaryLineDoc::new(SummaryLineKind::Fault, "t: stalled".into())]);
+}
