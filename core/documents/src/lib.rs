@@ -14,6 +14,7 @@ mod cost;
 pub mod csv;
 mod event;
 pub mod faults;
+pub mod figures;
 mod jobs;
 mod queues;
 pub mod services;
@@ -73,6 +74,7 @@ pub use jobs::plan::{PlanDoc, PlannedTaskDoc};
 pub use jobs::search::{SearchDoc, TrialDoc};
 pub use jobs::slurm::{SlurmJobDoc, SlurmJobsDoc, SlurmRowDoc, SlurmTotalDoc};
 pub use jobs::states::{JobStateWord, ShownJobState, TaskStateWord};
+pub use jobs::summary::{FailedIndexDoc, SummaryDoc, SummaryLineDoc, SummaryLineKind};
 pub use jobs::usage::{
     AttemptUsageDoc, GpuPointDoc, GpuSamplesDoc, GpuUsageDoc, MachinePointDoc, MeanPeakDoc, MeasuredDoc,
     MetricPointDoc, TaskMetricDoc, UnusedDoc, UnusedTaskDoc, UsageDoc, UsagePointDoc, UsageSummaryDoc,
