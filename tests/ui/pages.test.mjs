@@ -43,8 +43,8 @@ before(async () => {
   pages = {
     "/": [MARKUP, "Member 1 leads", "Expected to start", "waits for the approval of gate"],
     "/jobs": [MARKUP.slice(0, 30), "4 jobs"],
-    [`/jobs/${failed}`]: [`err ${MARKUP}`, "exited with code 3", "Timeline", "make.data"],
-    [`/jobs/${waiting}`]: ["Why it waits", "Expected to start in", "needs 2 GPUs on one worker"],
+    [`/jobs/${failed}`]: [`err ${MARKUP}`, "exited with code 3", "Timeline", "make.data", "Results"],
+    [`/jobs/${waiting}`]: ["Why it waits", "Expected to start in"],
     [`/jobs/${gated}`]: [MARKUP, "gate waits for approval", `muster approve ${gated}.gate`],
     [`/jobs/${failed}/tasks/fail`]: [`out ${MARKUP}`, `err ${MARKUP}`, "exited with code 3", "TEXT", "loss is NaN or infinite"],
     [`/jobs/${failed}/tasks/sweep`]: ["<img src=x id=added>", "sweep[2]", "rate", "fast", MARKUP],

@@ -92,7 +92,8 @@ async function check(name, address, answers) {
 }
 
 test("a search begins with its winner, and calls pruned trials pruned", async () => {
-  const text = await check("search", `/jobs/${jobs.search}`, [/Winner.*tune\[1\].*loss 0\.02768.*rate = 0\.\d/, /tune\[0\] rate=0\.\d/, /step 0 5 10 15/]);
+  const text = await check("search", `/jobs/${jobs.search}`, [/Winner.*tune\[1\].*loss 0\.02768.*rate = 0\.\d/, /step 0 5 10 15/]);
+  assert.match(text, /tune\[0\] rate=0\.\d/);
   assert.doesNotMatch(text, /lost work|skipped|cancelled|\$0\.00|2\/3/);
   const rows = await page.locator("#results tbody tr td:first-child").allInnerTexts();
   assert.deepEqual(rows, [1, 0, 2].map((index) => `${jobs.search}.tune[${index}]#1`));
@@ -114,6 +115,9 @@ test("a failed build begins with the line that explains it", async () => {
 
 test("a failed gang begins with the error, the culprit and the next step", async () => {
   await check("gang", `/jobs/${jobs.gang}`, [/ValueError: bad shard <img/, /Culprit rank 1 on w\d/, /Next step.*muster /]);
+  assert.doesNotMatch(await page.locator("#output").innerText(), /rank 1 ValueError/);
+  await page.locator("#ranks").getByRole("link", { name: "rank 1" }).click();
+  await page.locator("#lines", { hasText: "rank 1 ValueError" }).waitFor();
 });
 
 test("the list has the command of a job without a name, and no cost without a price", async () => {

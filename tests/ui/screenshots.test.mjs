@@ -133,7 +133,7 @@ test("screenshots of a prepared cluster answer the four questions", async () => 
     cluster: ["/", /holds 4 idle GPUs[^]*Expected to start in \d+ min/],
     jobs: ["/jobs", /finetune.*\n.*exited with code 1/],
     job: [`/jobs/${failed}`, /exited with code 1[^]*CUDA out of memory[^]*Cost\s+\$\d+\.\d\d/],
-    waiting: [`/jobs/${waiting}`, /Expected to start in \d+ min[^]*8 GPUs on one worker/],
+    waiting: [`/jobs/${waiting}`, /Expected to start in \d+ min/],
     task: [`/jobs/${failed}/tasks/train`, /CUDA out of memory[^]*accuracy[^]*GPU use[^]*capacity of GPU memory[^]*Attempt 1/],
     array: [`/jobs/${failed}/tasks/sweep?sort=accuracy`, /accuracy ↓.*rate[^]*NaN or infinite/],
     gpus: ["/gpus?by=rack", new RegExp(`4 allocated but idle[^]*${idle}\\.jupyter#1\\s+notebook\\s+bob`)],

@@ -136,11 +136,23 @@ pub fn tile(name: &str, value: &str, remark: &str, address: Option<&str>) -> Mar
 
 /// Links that set one field of the page. Each option has a value and a label. Lists begin again.
 pub fn tabs(visit: &Visit, name: &str, field: &str, chosen: &str, options: &[(&str, &str)]) -> Markup {
+    tabs_in("", visit, name, field, chosen, options)
+}
+
+/// As [`tabs`], with links that return to a section, such as `#output`.
+pub fn tabs_in(
+    anchor: &str,
+    visit: &Visit,
+    name: &str,
+    field: &str,
+    chosen: &str,
+    options: &[(&str, &str)],
+) -> Markup {
     html! {
         div.tabs role="group" aria-label=(name) {
             @for (value, label) in options {
                 @let address = visit.with(&[(field, *value), ("after", ""), ("before", ""), ("from", "")]);
-                a href=(address) aria-current=[(*value == chosen).then_some("true")] { (label) }
+                a href={ (address) (anchor) } aria-current=[(*value == chosen).then_some("true")] { (label) }
             }
         }
     }

@@ -334,6 +334,7 @@ mod tests {
             max,
             points,
             steps_are_lines: false,
+            continued_at: Vec::new(),
         };
         let summary = UsageSummaryDoc {
             gpu_permille: Some(MeanPeakDoc { mean: 854, peak: 1_000 }),

@@ -4,3 +4,4 @@ pub(crate) mod copies;
 pub(crate) mod doubtful;
 mod ranks;
 mod stacks;
+pub mod steps;

@@ -178,7 +178,7 @@ impl Service {
         Ok(read.await??.map(|ended| self.forward.read(|state| Shown::ended(state, &ended))))
     }
 
-    async fn vitals(&self, token: Token) -> Option<BTreeMap<WorkerId, Heard>> {
+    pub(crate) async fn vitals(&self, token: Token) -> Option<BTreeMap<WorkerId, Heard>> {
         let (leader, address) = self.forward.leadership().borrow().leader.clone()?;
         // During an upgrade there are no vitals, and the leader may not know the request.
         if leader == self.forward.member() || self.forward.format() != Format::Tagged {

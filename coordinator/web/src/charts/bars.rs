@@ -61,6 +61,19 @@ pub fn progress(counts: &CountsDoc) -> Markup {
     }
 }
 
+/// As [`progress`], with the step of a running training. One running task has no bar, which would be full.
+pub fn progress_at(counts: &CountsDoc, step: Option<u64>) -> Markup {
+    let is_only_running = counts.total == 1 && counts.live() == 1;
+    html! {
+        @if !is_only_running { (progress(counts)) }
+        @if let Some(step) = step {
+            div.progress { span { "step " (words::number(step)) } }
+        } @else if is_only_running {
+            div.progress { span { (words::counts(counts)) } }
+        }
+    }
+}
+
 /// What the colours of a chart mean: a class and a text for each.
 pub fn legend<T: AsRef<str>>(entries: &[(&str, T)]) -> Markup {
     html! { ul.legend { @for (class, text) in entries { li class=(class) { (text.as_ref()) } } } }
@@ -100,6 +113,13 @@ pub fn classes_legend(seconds: &ClassesDoc) -> Markup {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn dashboard_running_training_shows_its_step() {
+        let counts = CountsDoc { total: 1, running: 1, ..CountsDoc::default() };
+        let text = progress_at(&counts, Some(1_130)).into_string();
+        assert!(text.contains("step 1,130") && !text.contains("0/1"), "{text}");
+    }
 
     #[test]
     fn dashboard_does_not_call_idle_gpu_time_free() {

@@ -1,6 +1,7 @@
 //! Small line charts. The lines stretch with their box, and the labels are text beside them, so that both
 //! stay sharp and readable at every width.
 
+use super::scale::Scale;
 use crate::words::figure;
 use maud::{Markup, html};
 
@@ -63,6 +64,22 @@ fn round_ticks((low, high): (f64, f64)) -> Vec<f64> {
     ticks
 }
 
+/// The heights of at most six ticks that enclose a range of positive values. They are powers of ten, unless
+/// the range is so narrow that its curve would look flat between them.
+fn logarithmic_ticks((low, high): (f64, f64)) -> Vec<f64> {
+    if high / low < 10.0 {
+        return halves((low.log10(), high.log10()));
+    }
+    let first = low.log10().floor();
+    let decades = (high.log10().ceil() - first) as u32;
+    let step = decades.div_ceil(5).max(1);
+    (0..=decades.div_ceil(step)).map(|number| first + f64::from(number * step)).collect()
+}
+
+fn scaled(line: &[(f64, f64)], scale: Scale) -> Vec<(f64, f64)> {
+    line.iter().map(|(position, value)| (*position, scale.height(*value))).collect()
+}
+
 impl<'a> Chart<'a> {
     /// The chart of a metric.
     pub fn over_steps(name: &'a str, summary: String, lines: Vec<Vec<(f64, f64)>>) -> Self {
@@ -71,26 +88,36 @@ impl<'a> Chart<'a> {
 
     /// Nothing without a point.
     pub fn draw(&self) -> Markup {
+        self.draw_with(Scale::Linear, &[])
+    }
+
+    /// With a dashed line at each of `marks`. A chart with a value that has no logarithm stays linear.
+    pub fn draw_with(&self, wanted: Scale, marks: &[f64]) -> Markup {
         let points = || self.lines.iter().flatten();
         if points().next().is_none() {
             return html! {};
         }
         let (across, own) = (range(points().map(|point| point.0)), range(points().map(|point| point.1)));
+        let scale = if own.0 > 0.0 && self.top.is_none() { wanted } else { Scale::Linear };
         let (columns, rows) = match self.top {
             Some(top) => (halves(across), halves((0.0, top.max(own.1).max(1.0)))),
+            None if scale == Scale::Logarithmic => (round_ticks(across), logarithmic_ticks(own)),
             None => (round_ticks(across), round_ticks(own)),
         };
         let (across, up) = (range(columns.iter().copied()), range(rows.iter().copied()));
         let label = format!("{} from {} to {}", self.name, (self.value)(own.0), (self.value)(own.1));
         html! {
             figure.curve {
-                figcaption.spread { strong { (self.name) } span.muted { (self.summary) } }
-                div.scale { @for tick in rows.iter().rev() { span { ((self.value)(*tick)) } } }
+                figcaption.spread {
+                    strong { (self.name) }
+                    span.muted { (self.summary) @if scale != wanted { " (linear: not all values are positive)" } }
+                }
+                div.scale { @for tick in rows.iter().rev() { span { ((self.value)(scale.value(*tick))) } } }
                 svg role="img" aria-label=(label) viewBox={ "0 0 " (WIDTH) " " (HEIGHT) }
                     preserveAspectRatio="none" {
                     // An empty line keeps its place, which can select a colour.
                     @for line in &self.lines {
-                        path d=[(!line.is_empty()).then(|| path(line, across, up))] {}
+                        path d=[(!line.is_empty()).then(|| path(&scaled(line, scale), across, up))] {}
                     }
                     @for tick in &rows {
                         @let y = format!("{:.1}", (1.0 - part(*tick, up)) * HEIGHT);
@@ -99,6 +126,10 @@ impl<'a> Chart<'a> {
                     @for tick in &columns {
                         @let x = format!("{:.0}", part(*tick, across) * WIDTH);
                         line x1=(x) x2=(x) y1="0" y2=(HEIGHT) {}
+                    }
+                    @for mark in marks.iter().filter(|mark| (across.0..=across.1).contains(*mark)) {
+                        @let x = format!("{:.0}", part(*mark, across) * WIDTH);
+                        line.interruption x1=(x) x2=(x) y1="0" y2=(HEIGHT) {}
                     }
                 }
                 @if self.top.is_none() { span.unit { "step" } }
@@ -111,6 +142,20 @@ impl<'a> Chart<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn dashboard_curve_is_logarithmic_if_its_values_are_positive() {
+        let drawn = |last: f64| {
+            let line = vec![(0.0, 100.0), (2.0, 10.0), (4.0, last)];
+            let chart = Chart::over_steps("loss", String::new(), vec![line]);
+            chart.draw_with(Scale::Logarithmic, &[1.0, 9.0]).into_string()
+        };
+        let page = drawn(1.0);
+        assert!(page.contains("M0 0.0L200 50.0L400 100.0") && page.contains("<span>10</span>"), "{page}");
+        assert_eq!(page.matches("interruption").count(), 1);
+        assert!(drawn(0.0).contains("M0 0.0L200 90.0L400 100.0") && drawn(0.0).contains("linear"));
+        assert_eq!(logarithmic_ticks((f64::MIN_POSITIVE, f64::MAX)).len(), 6);
+    }
 
     #[test]
     fn dashboard_curve_has_round_ticks_for_any_range() {

@@ -6,6 +6,7 @@ pub mod curves;
 pub mod effective;
 pub mod graph;
 pub mod layout;
+pub mod scale;
 pub mod timeline;
 
 /// A part of a whole as a length of SVG.

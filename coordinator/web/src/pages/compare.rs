@@ -2,7 +2,8 @@
 
 use super::{Pace, Page};
 use crate::charts::curves::{COLOURS, Chart};
-use crate::parts::{attempt_link, card, card_with, empty, state, table, tabs};
+use crate::charts::scale::{Scale, ScaleChoice};
+use crate::parts::{attempt_link, card_with, empty, state, table, tabs};
 use crate::visit::Visit;
 use crate::words::{self, figure};
 use maud::{Markup, html};
@@ -13,7 +14,7 @@ use serde_json::json;
 
 const CHARTS_MAX: usize = 12;
 
-fn chart(runs: &[ComparedRunDoc], name: &str) -> Markup {
+fn chart(runs: &[ComparedRunDoc], name: &str, scale: Scale) -> Markup {
     let line = |run: &ComparedRunDoc| {
         run.metric(name)
             .into_iter()
@@ -21,10 +22,10 @@ fn chart(runs: &[ComparedRunDoc], name: &str) -> Markup {
             .map(|it| (it.step, it.value))
             .collect::<Vec<_>>()
     };
-    Chart::over_steps(name, String::new(), runs.iter().map(line).collect()).draw()
+    Chart::over_steps(name, String::new(), runs.iter().map(line).collect()).draw_with(scale, &[])
 }
 
-fn results(doc: &ComparisonDoc, csv: &str) -> Markup {
+fn results(doc: &ComparisonDoc, csv: &str, choice: &ScaleChoice) -> Markup {
     let metrics: Vec<String> = doc.metrics.iter().map(|name| format!(">{name}")).collect();
     // The metrics come first, so that a phone shows them.
     let mut headings = vec!["Run"];
@@ -44,12 +45,12 @@ fn results(doc: &ComparisonDoc, csv: &str) -> Markup {
     let drawn = &doc.runs[..doc.runs.len().min(COLOURS)];
     let curves = html! { div.compared {
         ul.legend { @for run in drawn { li { (run.title()) " " (words::values(&run.values)) } } }
-        div.curves { @for name in doc.metrics.iter().take(CHARTS_MAX) { (chart(drawn, name)) } }
+        div.curves { @for name in doc.metrics.iter().take(CHARTS_MAX) { (chart(drawn, name, choice.scale)) } }
     } };
     html! {
         (card_with("Runs", html! { a href=(csv) download="compare.csv" { "CSV" } }, table("Runs", &headings, rows)))
         @for note in &doc.notes { p.muted { (note) } }
-        @if !doc.metrics.is_empty() { (card("Curves of the first runs", curves)) }
+        @if !doc.metrics.is_empty() { (card_with("Curves of the first runs", choice.tabs.clone(), curves)) }
     }
 }
 
@@ -76,6 +77,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     if is_csv {
         return Ok(Page { csv: Some(doc.csv()), ..Page::new("Compare", html! {}, move || json!(doc)) });
     }
+    let scale = ScaleChoice::of(&visit, "#curves-of-the-first-runs")?;
     let body = html! {
         div.title { h1 { "Compare" } }
         div.toolbar {
@@ -92,7 +94,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
             }
             button { "Compare" }
         }
-        @if is_asked { (results(&doc, &visit.with(&[("format", "csv")]))) } @else {
+        @if is_asked { (results(&doc, &visit.with(&[("format", "csv")]), &scale)) } @else {
             (empty("Select jobs by ID, name or label."))
         }
     };
@@ -110,7 +112,7 @@ mod tests {
         let mut runs = vec![ComparedRunDoc::default(); 2];
         runs[1].metrics.push(ComparedMetricDoc { name: "<b>".into(), value: None, points });
         let doc = ComparisonDoc { metrics: vec!["<b>".into()], runs, ..ComparisonDoc::default() };
-        let page = results(&doc, "").into_string();
+        let page = results(&doc, "", &ScaleChoice::default()).into_string();
         assert_eq!(["<svg", "<path", "<li>", "<b>"].map(|tag| page.matches(tag).count()), [1, 2, 2, 0]);
     }
 }

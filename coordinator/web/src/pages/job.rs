@@ -1,15 +1,18 @@
-//! One job: its result, why it failed or waits, its graph, its timeline, its tasks and its cost.
+//! One job: its summary, its result, why it failed or waits, its graph, timeline, tasks and cost.
 
 use super::build_log::BuildLog;
+use super::job_output::JobOutput;
 use super::job_result::JobResult;
-use super::{Pace, Page, job_cards, job_id};
+use super::{Pace, Page, job_cards, job_id, ranks, summary};
 use crate::actions::Action;
+use crate::charts::scale::ScaleChoice;
 use crate::charts::{bars, effective, graph, timeline};
 use crate::parts::{card, card_with, empty, job_state, pairs, state, table, tabs, task_address, tile, time};
 use crate::visit::{Visit, link};
 use crate::words::{self, number};
 use maud::{Markup, html};
 use muster_api::service::Verb;
+use muster_api::training::steps::LiveSteps;
 use muster_api::views::{OutputPage, TaskPage};
 use muster_documents::{CostRowDoc, CountsDoc, FirstReasons, JobDoc, JobStateWord};
 use muster_http::rest::Problem;
@@ -46,14 +49,15 @@ pub fn buttons(visit: &Visit, id: &str, counts: &CountsDoc, is_held: bool) -> Ma
     }
 }
 
-fn tiles(job: &JobDoc, cost: Option<&CostRowDoc>, now: i64) -> Markup {
+fn tiles(job: &JobDoc, cost: Option<&CostRowDoc>, step: Option<u64>, now: i64) -> Markup {
     let done = format!("{}/{}", number(job.counts.done()), number(job.counts.total));
     let name = if job.counts.pruned.is_some() { "Tasks done" } else { "Tasks succeeded" };
     let waited = words::took(Some(&job.submitted), job.started.as_deref().or(job.ended.as_deref()), now);
     let ran = words::took(job.started.as_deref(), job.ended.as_deref(), now);
     html! {
         div.tiles id="tiles" {
-            (tile(name, &done, &words::counts(&job.counts), None))
+            @if let Some(step) = step { (tile("Step", &number(step), "last reported", None)) }
+            @if job.counts.total > 1 { (tile(name, &done, &words::counts(&job.counts), None)) }
             (tile("Waited", &waited,
                 if job.started.is_some() { "until the first start" } else { "since the submission" }, None))
             (tile("Run time", if ran.is_empty() { "–" } else { ran.as_str() },
@@ -66,7 +70,14 @@ fn tiles(job: &JobDoc, cost: Option<&CostRowDoc>, now: i64) -> Markup {
     }
 }
 
-fn tasks(visit: &Visit, job: &JobDoc, chosen: &str, next: Option<u32>, is_explained: bool) -> Markup {
+fn tasks(
+    visit: &Visit,
+    job: &JobDoc,
+    steps: &LiveSteps,
+    chosen: &str,
+    next: Option<u32>,
+    is_explained: bool,
+) -> Markup {
     let mut reasons = FirstReasons::default();
     let rows = html! {
         @for task in &job.tasks {
@@ -76,7 +87,7 @@ fn tasks(visit: &Visit, job: &JobDoc, chosen: &str, next: Option<u32>, is_explai
             tr id={ "task-" (task.name) } {
                 td { a href=(task_address(job.id, &task.name, None)) { (task.name) } }
                 td { (state(task.state.as_str())) }
-                td { (bars::progress(&task.counts)) }
+                td { (bars::progress_at(&task.counts, steps.of_task(job.id, &task.name))) }
                 td.wide {
                     @if let Some(remark) = remark { (words::shortened(&reasons.text(task, remark), 300)) }
                     @if task.reused > 0 { span.sub { (job_cards::reused(task)) } }
@@ -145,7 +156,10 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let last_lines = job_cards::last_lines(&visit, &job, explained.as_ref()).await;
     let build = BuildLog::of_job(&visit, &job).await;
     // A task that has not got beyond its build has no output.
-    let result = JobResult::read(&visit, &job, is_whole && build.is_none()).await?;
+    let output = if build.is_none() { JobOutput::read(&visit, &job, is_whole).await? } else { None };
+    let result = JobResult::read(&visit, &job).await?;
+    let scale = ScaleChoice::of(&visit, "#metrics")?;
+    let steps = ranks::steps(&visit, &[number]).await?;
     let is_explained = total == 1 && explained.as_ref().is_some_and(|doc| !doc.ends.is_empty());
     let cost = visit.read("GET /v1/cost", async { Ok(service.cost_of_jobs(&[number]).pop()) }).await?;
     let first = OutputPage { task: None, after: None, limit: LISTED as usize };
@@ -171,18 +185,20 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
             }
             @if may_change { (buttons(&visit, &id, &job.counts, job.state == JobStateWord::Held)) }
         }
+        (summary::of_job(&job))
         (job_cards::approvals(&visit, &approvals))
-        @if let Some(doc) = &explained { (job_cards::failures(doc, &job, last_lines.as_ref())) }
         @if let Some(build) = &build { (build.card()) }
+        @if let Some(doc) = &explained { (job_cards::failures(doc, &job, last_lines.as_ref())) }
         @if !job.flaws.is_empty() {
             section.callout.warn id="flaws" { h2 { "Warnings" } @for flaw in &job.flaws { p { (flaw.text) } } }
         }
         @if let Some(doc) = &explained {
-            @if approvals.is_empty() || job.counts.ready > 0 { (job_cards::waits(doc, &job, now)) }
+            @if approvals.is_empty() || job.counts.ready > 0 { (job_cards::waits(doc, now)) }
         }
-        (result.lead(&visit, &job))
-        (tiles(&job, cost.as_ref(), now))
-        (result.curves())
+        (result.cards(&visit, &job, &scale))
+        @if let Some(output) = &output { (output.cards(&visit, &job)) }
+        (tiles(&job, cost.as_ref(), steps.of_job(number), now))
+        @if let Some(output) = &output { (output.curves(&scale)) }
         @for group in &job.groups { (effective::group_card(group)) }
         @for task in &job.tasks { (effective::card(task)) }
         @if let Some(picture) = &picture {
@@ -191,7 +207,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
             (card("Graph", empty("This job has too many different tasks for a picture.")))
         }
         @if let Some(chart) = timeline::draw(&job, now) { (card("Timeline", chart)) }
-        (tasks(&visit, &job, chosen, next, is_explained))
+        (tasks(&visit, &job, &steps, chosen, next, is_explained))
         div.columns id="more" {
             @if let Some(cost) = cost.as_ref().filter(|cost| cost.gpu_seconds.total > 0.0) {
                 (job_cards::gpu_time(cost, job.counts.pruned))
@@ -203,9 +219,11 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     };
     let title = format!("{} {}", job.id, job.name);
     let is_large = job.tasks.iter().any(|task| task.search.is_some() && task.counts.total > LIVE_TRIALS_MAX);
-    let pace = if job.ended.is_some() || is_large {
+    let pace = if !visit.fields.text("sort").is_empty() {
+        Pace::Never
+    } else if job.ended.is_some() || is_large {
         Pace::Slow
-    } else if job.counts.live() > 0 && (result.has_output() || build.is_some()) {
+    } else if job.counts.live() > 0 && (output.is_some() || build.is_some()) {
         Pace::Always
     } else {
         Pace::Changes
@@ -213,7 +231,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let data = move || {
         json!({
             "job": job, "explanation": explained, "cost": cost, "approvals": approvals,
-            "outputs": outputs.map(|found| found.0.outputs), "result": result, "build": build
+            "outputs": outputs.map(|found| found.0.outputs), "result": result, "output": output, "build": build
         })
     };
     Ok(Page::new(title, body, data).at(pace))

@@ -51,40 +51,24 @@ pub async fn last_lines(visit: &Visit, job: &JobDoc, explained: Option<&ExplainD
     log::read(visit, query, "").await.ok().filter(|log| !log.lines.is_empty())
 }
 
-/// The culprit of a gang, and the next step.
-fn advice(job: &JobDoc, end: &EndDoc) -> Markup {
-    let gang = attempt_of(job, end).filter(|attempt| attempt.ranks.len() > 1);
-    let hint = end.hint.as_ref().map(|hint| hint.replace(" JOB", &format!(" {}", job.id)).replace('`', ""));
+/// The culprit of a gang.
+fn culprit(job: &JobDoc, end: &EndDoc) -> Markup {
     html! {
-        dl {
-            @if let Some(attempt) = gang {
-                dt { "Culprit" }
-                dd {
-                    @if let Some((rank, worker)) = attempt.failed_rank.zip(attempt.failed_on()) {
-                        "rank " (rank) " on " (attempt_worker(attempt, worker))
-                    } @else { "none known" }
-                }
-            }
-            @if let Some(hint) = &hint {
-                dt { "Next step" }
-                dd {
-                    @if end.cause_kind == Some(CauseKind::Requirements) {
-                        "Correct the packages, and submit the job again. "
-                    }
-                    code { (hint) }
-                }
+        @if let Some(attempt) = attempt_of(job, end).filter(|attempt| attempt.ranks.len() > 1) {
+            @if let Some((rank, worker)) = attempt.failed_rank.zip(attempt.failed_on()) {
+                dl { dt { "Culprit" } dd { "rank " (rank) " on " (attempt_worker(attempt, worker)) } }
             }
         }
     }
 }
 
-/// What failed, why, and what to do.
+/// The details of the failures that the summary names, with links to their attempts.
 pub fn failures(doc: &ExplainDoc, job: &JobDoc, last_lines: Option<&Log>) -> Markup {
     let unstarted: Vec<_> =
         doc.ends_without_attempt.iter().filter(|end| end.cause_kind != Some(CauseKind::Cancelled)).collect();
     html! {
         @if !doc.ends.is_empty() || !unstarted.is_empty() {
-            section.callout.bad id="failures" {
+            section.card.details id="failures" {
                 h2 { "What failed" }
                 @for (position, end) in doc.ends.iter().take(DESCRIBED).enumerate() {
                     p {
@@ -97,7 +81,7 @@ pub fn failures(doc: &ExplainDoc, job: &JobDoc, last_lines: Option<&Log>) -> Mar
                             " A rerun continues from step " (step) "."
                         }
                     }
-                    (advice(job, end))
+                    (culprit(job, end))
                     @if let Some(log) = last_lines.filter(|_| position == 0) {
                         pre { @for line in &log.lines { (line.text) "\n" } }
                     }
@@ -109,14 +93,8 @@ pub fn failures(doc: &ExplainDoc, job: &JobDoc, last_lines: Option<&Log>) -> Mar
     }
 }
 
-/// The number of GPUs in the requests of a task, if it needs several whole ones.
-fn several_gpus(requests: &str) -> Option<u32> {
-    let amount = requests.strip_prefix("GPUs ")?.split([',', '(']).next()?;
-    amount.trim().parse::<u32>().ok().filter(|gpus| *gpus > 1)
-}
-
-/// Why tasks wait, and when they start.
-pub fn waits(doc: &ExplainDoc, job: &JobDoc, now: i64) -> Markup {
+/// The scheduler's reasons why tasks wait, and when they start.
+pub fn waits(doc: &ExplainDoc, now: i64) -> Markup {
     // A task that waits only for its parents needs no explanation while others are ready.
     let has_ready =
         doc.tasks.iter().any(|task| task.state != TaskStateWord::Waiting && !task.blockers.is_empty());
@@ -126,21 +104,11 @@ pub fn waits(doc: &ExplainDoc, job: &JobDoc, now: i64) -> Markup {
         .filter(|task| !task.blockers.is_empty() && (task.state != TaskStateWord::Waiting || !has_ready));
     let mut shown = AlikeTasks::of(waiting, |_, _| true);
     shown.truncate(DESCRIBED);
-    let ready = shown.iter().map(|tasks| tasks.first).filter(|task| task.state == TaskStateWord::Ready);
     html! {
         @if !shown.is_empty() {
-            section.callout.warn id="waits" {
+            section.card.details id="waits" {
                 h2 { "Why it waits" }
                 p { (expected_start(doc, now)) }
-                @for task in ready {
-                    @let own = job.tasks.iter().find(|own| own.name == task.task);
-                    @if let Some(gpus) = own.and_then(|own| own.requests.as_deref()).and_then(several_gpus) {
-                        p {
-                            code { (task.task) } " needs " strong { (gpus) " GPUs on one worker" }
-                            ". Free GPUs of different workers do not add up to that."
-                        }
-                    }
-                }
                 ul { @for tasks in &shown { @for blocker in tasks.first.blockers.iter().take(DESCRIBED) {
                     @let task = tasks.first;
                     li {
@@ -256,19 +224,4 @@ pub fn events(job: &JobDoc) -> Markup {
             }
         },
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn dashboard_finds_a_request_for_several_gpus() {
-        for requests in ["GPUs 8", "GPUs 8, time limit 1h", "GPUs 8 (H100), time limit 1h"] {
-            assert_eq!(several_gpus(requests), Some(8), "{requests}");
-        }
-        for requests in ["GPUs 1", "GPUs 0.500", "GPUs 2 of 1g.10gb", "time limit 1h"] {
-            assert_eq!(several_gpus(requests), None, "{requests}");
-        }
-    }
 }

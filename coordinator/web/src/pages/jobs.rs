@@ -1,6 +1,6 @@
 //! The list of jobs, with filters, and with cancel and rerun of several.
 
-use super::Page;
+use super::{Page, ranks};
 use crate::charts::bars;
 use crate::parts::{empty, job_command, job_link, job_state, tabs, time};
 use crate::visit::Visit;
@@ -79,7 +79,14 @@ fn form(visit: &Visit, state: &str) -> Markup {
     }
 }
 
-fn row(visit: &Visit, job: &JobSummary, cost: Option<&CostRowDoc>, changeable: bool, now: i64) -> Markup {
+fn row(
+    visit: &Visit,
+    job: &JobSummary,
+    cost: Option<&CostRowDoc>,
+    step: Option<u64>,
+    changeable: bool,
+    now: i64,
+) -> Markup {
     let only = |field: &str, value: &str| visit.with(&[(field, value), ("before", "")]);
     html! {
         tr id={ "job-" (job.id) } {
@@ -97,7 +104,7 @@ fn row(visit: &Visit, job: &JobSummary, cost: Option<&CostRowDoc>, changeable: b
                 @if let Some(reason) = &job.reason { span.sub { (words::shortened(reason, 200)) } }
             }
             td { (job_state(&job.shown_state())) }
-            td.minor { (bars::progress(&job.tasks)) }
+            td.minor { (bars::progress_at(&job.tasks, step)) }
             td.minor { a.plain href=(only("user", &job.user)) { (job.user) } }
             td.minor { a.plain href=(only("queue", &job.queue)) { (job.queue) } }
             td.minor { (time(&job.submitted)) }
@@ -115,6 +122,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let doc = visit.read("GET /v1/jobs", service.list_jobs(&filter)).await?;
     let ids: Vec<u64> = doc.jobs.iter().map(|job| job.id).collect();
     let costs = visit.read("GET /v1/cost", async { Ok(service.cost_of_jobs(&ids)) }).await?;
+    let steps = ranks::steps(&visit, &ids).await?;
 
     let changeable = doc.jobs.iter().any(|job| visit.may_change(job.id, &job.queue));
     let older = doc.omitted.unwrap_or(0);
@@ -148,7 +156,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
                                     data-all aria-label="Select all jobs on this page";
                             }
                         }
-                        th scope="col" { "Job" } th scope="col" { "State" } th.minor scope="col" { "Tasks" }
+                        th scope="col" { "Job" } th scope="col" { "State" } th.minor scope="col" { "Progress" }
                         th.minor scope="col" { "User" }
                         th.minor scope="col" { "Queue" } th.minor scope="col" { "Submitted" }
                         th.num.minor scope="col" { "Run time" }
@@ -156,7 +164,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
                     } }
                     tbody { @for job in &doc.jobs {
                         @let cost = costs.iter().find(|cost| cost.key == job.id.to_string());
-                        (row(&visit, job, cost, changeable, now))
+                        (row(&visit, job, cost, steps.of_job(job.id), changeable, now))
                     } }
                 } }
                 div.spread.foot {

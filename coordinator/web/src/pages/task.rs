@@ -3,11 +3,12 @@
 
 use super::build_log::BuildLog;
 use super::log::{self, LINES_MAX, Log};
-use super::{Pace, Page, job, job_cards, job_id, job_result, usage};
+use super::{Pace, Page, job, job_cards, job_id, job_result, ranks, summary, usage};
+use crate::charts::scale::ScaleChoice;
 use crate::charts::{bars, effective};
 use crate::parts::{
     attempt_worker, axes, card, card_with, empty, job_link, matrix_cells, pairs, state, table, tabs,
-    task_address, time, tone,
+    task_address, time,
 };
 use crate::visit::{Visit, link};
 use crate::words::{self, count, ms};
@@ -56,7 +57,8 @@ fn attempts(visit: &Visit, all: &[AttemptDoc], shown: u32, now: i64) -> Markup {
             @let start = attempt.placed.as_deref().and_then(ms).zip(attempt.started.as_deref().and_then(ms));
             div.attempt.chosen[attempt.number == shown] id={ "attempt-" (number) } {
                 div.spread {
-                    h3 { a href=(visit.with(&[("attempt", number.as_str())])) { "Attempt " (number) } }
+                    @let address = visit.with(&[("attempt", number.as_str()), ("rank", "")]);
+                    h3 { a href=(address) { "Attempt " (number) } }
                     (state(attempt.shown_state()))
                 }
                 dl {
@@ -98,20 +100,29 @@ fn attempts(visit: &Visit, all: &[AttemptDoc], shown: u32, now: i64) -> Markup {
     }
 }
 
-fn output(visit: &Visit, job: u64, attempt: &AttemptDoc, stream: &str, log: &Log) -> Markup {
+fn output(
+    visit: &Visit,
+    job: u64,
+    attempt: &AttemptDoc,
+    rank: Option<u32>,
+    stream: &str,
+    log: &Log,
+) -> Markup {
     let (fields, number) = (&visit.fields, attempt.number.to_string());
     let wanted = fields.text("q");
     let which = [
         ("task", visit.name(1)),
         ("index", fields.text("index")),
         ("attempt", number.as_str()),
+        ("rank", fields.text("rank")),
         ("stream", stream),
     ];
     let controls = html! {
         div.toolbar {
+            (ranks::choice(visit, attempt, rank))
             (tabs(visit, "Stream", "stream", stream, &STREAMS))
             form.actions action=(visit.path()) role="search" {
-                @for name in ["index", "attempt", "stream"] {
+                @for name in ["index", "attempt", "rank", "stream"] {
                     @if !fields.text(name).is_empty() {
                         input type="hidden" name=(name) value=(fields.text(name));
                     }
@@ -196,7 +207,7 @@ fn environment(job: &JobDoc, task: &TaskDoc, attempt: Option<&AttemptDoc>) -> Ma
                         }
                     }
                 }
-                @if let Some(attempt) = attempt.filter(|attempt| !attempt.devices.is_empty()) {
+                @if let Some(attempt) = attempt.filter(|it| !it.devices.is_empty() && it.ranks.len() < 2) {
                     dt { "GPUs" }
                     dd { @for uuid in attempt.devices.iter().take(64) { code.chip { (uuid) } " " } }
                 }
@@ -305,21 +316,29 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     };
     let (mut log, mut saved, mut used) = (None, Vec::new(), None);
     let mut build = None;
+    let mut rank = None;
+    let mut gang = None;
+    let scale = ScaleChoice::of(&visit, "#metrics")?;
     if one.is_none() {
         used = Some(usage::of_array(&visit, id.clone(), task.search.as_ref()).await?);
     }
     if let Some(attempt) = attempt {
+        let asked = fields.number::<u32>("rank")?;
+        // A search reads all ranks unless one is chosen.
+        rank = ranks::chosen(asked, attempt)?.filter(|_| asked.is_some() || fields.text("q").is_empty());
         let query = LogQuery {
             job: JobId(number),
             task: Some(name.to_owned()),
             index,
             attempt: Some(attempt.number),
+            rank,
             stdout: stream != "stderr",
             stderr: stream != "stdout",
             tail: fields.text("q").is_empty().then_some(LINES_MAX as u64),
             ..LogQuery::default()
         };
         used = usage::of_attempt(&visit, format!("{id}#{}", attempt.number)).await;
+        gang = ranks::read(&visit, &format!("{id}#{}", attempt.number), attempt).await;
         build = BuildLog::of_attempt(&visit, number, task, attempt).await;
         log = Some(log::read(&visit, query, fields.text("q")).await?);
         saved = visit
@@ -343,17 +362,18 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
             }
             @if may_change { (job::buttons(&visit, &id, &counts, word == "held")) }
         }
+        @if attempt == all.last() { (summary::of_task(&job, word)) }
         @if let Some(attempt) = attempt {
-            p class={ "callout " (tone(attempt.shown_state())) } id="outcome" { (sentence(attempt)) }
+            p id="outcome" { (sentence(attempt)) }
         }
         @else if let Some(reason) = task.reason.as_ref().or(task.blocker.as_ref()).filter(|_| !is_waiting) {
             p.callout.calm id="outcome" { (reason) }
         }
         @if let Some(doc) = used.as_ref().filter(|_| attempt.is_some()) { (usage::diverged(doc)) }
-        @if let Some(doc) = &explained { (job_cards::waits(doc, &job, now)) }
+        @if let Some(doc) = &explained { (job_cards::waits(doc, now)) }
         @if task.reused > 0 { p.callout.good id="reused" { (job_cards::reused(task)) } }
         @if let Some(search) = task.search.as_ref().filter(|_| one.is_none()) {
-            (job_result::winner(number, task, search, used.as_ref()))
+            (job_result::winner(number, task, search, used.as_ref(), &scale))
         }
         (effective::card(task))
         @if one.is_none() {
@@ -362,9 +382,10 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
         }
         @if let (Some(attempt), Some(log)) = (attempt, &log) {
             @if let Some(build) = &build { (build.card()) } @else {
-                (output(&visit, number, attempt, stream, log))
+                (output(&visit, number, attempt, rank, stream, log))
             }
-            @if let Some(doc) = &used { (usage::curves(doc)) }
+            @if let Some(doc) = &gang { (ranks::table_card(&visit, attempt, doc)) }
+            @if let Some(doc) = &used { (usage::curves(doc, &scale)) }
             (card("Attempts", attempts(&visit, all, attempt.number, now)))
         }
         div.columns id="more" { (environment(&job, task, attempt)) (checkpoints(&saved)) }
@@ -379,7 +400,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let data = move || {
         json!({
             "job": job, "indices": listed.indices, "explanation": explained, "output": log, "usage": used,
-            "checkpoints": saved, "build": build
+            "checkpoints": saved, "build": build, "ranks": gang
         })
     };
     Ok(Page::new(id, body, data).at(pace))

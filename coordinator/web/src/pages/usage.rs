@@ -1,7 +1,8 @@
 //! Measurements over time: the curves of an attempt and of a worker, and the figures of an array as a table.
 
 use crate::charts::curves::Chart;
-use crate::parts::{axes, badge, card, matrix_cells, state, task_address, time};
+use crate::charts::scale::{Scale, ScaleChoice};
+use crate::parts::{axes, badge, card, card_with, matrix_cells, state, task_address, time};
 use crate::visit::Visit;
 use crate::words::{self, figure};
 use maud::{Markup, html};
@@ -80,14 +81,14 @@ pub fn marked_last(measured: &MeasuredDoc, metric: &TaskMetricDoc) -> Markup {
     html! { (last(metric)) @if is_stale { " " (badge("bad", "stale")) } }
 }
 
-fn reported(metric: &TaskMetricDoc) -> Markup {
+fn reported(metric: &TaskMetricDoc, scale: Scale) -> Markup {
     let summary = format!("last {}", metric.last.map_or_else(|| NOT_FINITE.to_owned(), figure));
     let line = metric.points.iter().map(|point| (point.step, point.value)).collect();
-    let chart = Chart::over_steps(&metric.name, summary, vec![line]);
+    let chart = Chart::over_steps(&metric.name, summary, vec![line]).draw_with(scale, &metric.continued_at);
     html! {
-        @if metric.last.is_some() { (chart.draw()) } @else {
+        @if metric.last.is_some() { (chart) } @else {
             div.diverged {
-                (chart.draw())
+                (chart)
                 p {
                     (metric.name) " is " (last(metric)) " at step " (figure(metric.step)) "."
                     @if !metric.points.is_empty() { " The curve has only the finite values." }
@@ -119,7 +120,7 @@ pub async fn of_attempt(visit: &Visit, id: String) -> Option<UsageDoc> {
 }
 
 /// The curves of an attempt: its own metrics, and what it has used, with a line for each rank.
-pub fn curves(doc: &UsageDoc) -> Markup {
+pub fn curves(doc: &UsageDoc, choice: &ScaleChoice) -> Markup {
     let ranks = &doc.attempts;
     let own = ranks.iter().map(|rank| &rank.measured).find(|measured| !measured.metrics.is_empty());
     let gpus = ranks.first().map_or(&[][..], |rank| rank.measured.summary.gpus.as_slice());
@@ -152,8 +153,13 @@ pub fn curves(doc: &UsageDoc) -> Markup {
     };
     html! {
         @if let Some(own) = own {
-            (card("Metrics", html! {
-                div.curves { @for metric in own.metrics.iter().take(METRICS_MAX) { (reported(metric)) } }
+            (card_with("Metrics", choice.tabs.clone(), html! {
+                div.curves {
+                    @for metric in own.metrics.iter().take(METRICS_MAX) { (reported(metric, choice.scale)) }
+                }
+                @if own.metrics.iter().any(|metric| !metric.continued_at.is_empty()) {
+                    p.muted { "A dashed line marks the first value after an interruption." }
+                }
                 @if own.metrics.len() > METRICS_MAX { p.muted { "The JSON of this page has more metrics." } }
                 @for note in &own.notes { p.muted { (note) } }
             }))
@@ -233,7 +239,7 @@ pub fn results(visit: &Visit, job: u64, doc: &UsageDoc, search: Option<&SearchDo
                 th scope="col" { "Index" }
                 @for metric in &metrics { (heading(visit, metric, &order)) }
                 th scope="col" { "State" }
-                @for name in &names { th scope="col" { (name) } }
+                @for name in &names { th scope="col" { (name) @if metrics.contains(name) { " (parameter)" } } }
                 th.num scope="col" { "Mean GPU use" }
                 th.num scope="col" { "Peak host memory" }
             } }
@@ -296,7 +302,7 @@ mod tests {
         let measured = MeasuredDoc { metrics: vec![metric], ..MeasuredDoc::default() };
         let attempts = vec![AttemptUsageDoc { measured, ..AttemptUsageDoc::default() }];
         let doc = UsageDoc { attempts, ..UsageDoc::default() };
-        html! { (diverged(&doc)) (curves(&doc)) }.into_string()
+        html! { (diverged(&doc)) (curves(&doc, &ScaleChoice::default())) }.into_string()
     }
 
     #[test]

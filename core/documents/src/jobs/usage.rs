@@ -94,6 +94,9 @@ pub struct TaskMetricDoc {
     pub points: Vec<MetricPointDoc>,
     /// Whether the task has reported no `step`, so that the steps are numbers of lines.
     pub steps_are_lines: bool,
+    /// The first step after each interruption. Absent unless curves were requested.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub continued_at: Vec<f64>,
 }
 
 /// One value of a metric.

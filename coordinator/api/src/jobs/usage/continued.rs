@@ -99,6 +99,8 @@ fn append(curve: &mut TaskMetricDoc, mut next: TaskMetricDoc) {
     }
     let first = next.points.first().map_or(next.step, |point| point.step);
     curve.points.retain(|point| point.step < first);
+    next.continued_at =
+        curve.continued_at.iter().copied().filter(|step| *step < first).chain([first]).collect();
     if !curve.points.is_empty() {
         next.count = next.count.saturating_add(curve.count);
         next.min = next.min.into_iter().chain(curve.min).reduce(f64::min);
@@ -130,6 +132,14 @@ mod tests {
             ..TaskMetricDoc::default()
         });
         MeasuredDoc { metrics: metric.into_iter().collect(), ..MeasuredDoc::default() }
+    }
+
+    #[test]
+    fn metrics_mark_each_interruption_that_their_curve_still_has() {
+        let attempts =
+            [[1.0, 4.0], [3.0, 8.0], [7.0, 9.0], [5.0, 6.0]].map(|steps| attempt(&steps, 0.5, false));
+        let all = attempts.into_iter().fold(MeasuredDoc::default(), continued);
+        assert_eq!(all.metrics[0].continued_at, [3.0, 5.0]);
     }
 
     #[test]

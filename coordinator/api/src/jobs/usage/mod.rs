@@ -303,7 +303,10 @@ fn ranks_of(ran: &[Ran]) -> Vec<(Ran, u32)> {
 
 fn without_curves(mut measured: MeasuredDoc) -> MeasuredDoc {
     measured.points = Vec::new();
-    measured.metrics.iter_mut().for_each(|metric| metric.points = Vec::new());
+    for metric in &mut measured.metrics {
+        metric.points = Vec::new();
+        metric.continued_at = Vec::new();
+    }
     measured
 }
 

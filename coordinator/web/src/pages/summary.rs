@@ -1,0 +1,74 @@
+//! The summary of a job. The API writes its sentences, and this file adds none.
+
+use crate::parts::{time, tone};
+use maud::{Markup, html};
+use muster_documents::{JobDoc, SummaryLineDoc, SummaryLineKind};
+
+/// The text with its parts in backticks as code. A backtick without a partner is output of a program.
+fn with_commands(text: &str) -> Markup {
+    if !text.matches('`').count().is_multiple_of(2) {
+        return html! { (text) };
+    }
+    html! {
+        @for (position, part) in text.split('`').enumerate() {
+            @if position.is_multiple_of(2) { (part) } @else { code { (part) } }
+        }
+    }
+}
+
+/// The colour of a line that needs attention.
+fn tone_of(line: &SummaryLineDoc) -> Option<&'static str> {
+    match line.kind {
+        SummaryLineKind::Failure | SummaryLineKind::Fault => Some("bad"),
+        SummaryLineKind::Waiting => Some("warn"),
+        _ => None,
+    }
+}
+
+fn callout(lines: &[SummaryLineDoc], state: &str, heading: &Markup) -> Markup {
+    let colour = lines.iter().find_map(tone_of).unwrap_or_else(|| tone(state));
+    html! {
+        section class={ "callout " (colour) } id="summary" {
+            (heading)
+            @for line in lines {
+                p {
+                    @if let Some(at) = &line.time { span.muted { (time(at)) } " " }
+                    @if line.kind == SummaryLineKind::Next { strong { "Next step: " } }
+                    (with_commands(&line.text))
+                }
+            }
+        }
+    }
+}
+
+pub fn of_job(job: &JobDoc) -> Markup {
+    let Some(summary) = &job.summary else { return html! {} };
+    let state = job.shown_state();
+    let heading = html! { h2 { (state.as_str()) " " (with_commands(&summary.headline)) } };
+    callout(&summary.lines, state.as_str(), &heading)
+}
+
+/// For a document of one task or index with this state. The headline is about the whole job.
+pub fn of_task(job: &JobDoc, state: &str) -> Markup {
+    let lines = job.summary.as_ref().map_or(&[][..], |summary| summary.lines.as_slice());
+    html! { @if !lines.is_empty() { (callout(lines, state, &Markup::default())) } }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dashboard_summary_marks_a_fault_and_keeps_output_as_text() {
+        let lines = [
+            SummaryLineDoc::new(SummaryLineKind::Fault, "stalled at `<b>'".to_owned()),
+            SummaryLineDoc::new(SummaryLineKind::Next, "`muster stacks 2` shows where".to_owned()),
+        ];
+        let page = callout(&lines, "running", &Markup::default()).into_string();
+        for part in
+            ["callout bad", "stalled at `&lt;b&gt;", "Next step: </strong><code>muster stacks 2</code>"]
+        {
+            assert!(page.contains(part), "{page}");
+        }
+    }
+}
