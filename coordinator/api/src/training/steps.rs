@@ -3,7 +3,7 @@
 use crate::access::visible::sees_queue;
 use crate::service::Service;
 use futures::future::join_all;
-use muster_model::ids::{JobId, Token};
+use muster_model::ids::{JobId, Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, AttemptState};
 use muster_state::State;
 use std::time::Duration;
@@ -20,7 +20,9 @@ struct RunningTask {
     job: u64,
     name: String,
     token: Token,
-    /// That of the rank that is furthest ahead.
+    /// In the order of the ranks.
+    workers: Vec<WorkerId>,
+    /// That of the first rank with one, as in the summary of the job.
     step: Option<u64>,
 }
 
@@ -50,6 +52,7 @@ fn running_task(state: &State, attempt: &Attempt) -> Option<RunningTask> {
         job: job.id.0,
         name: task.name.to_string(),
         token: attempt.token,
+        workers: attempt.seats.iter().map(|seat| seat.worker).collect(),
         step: None,
     })
 }
@@ -68,7 +71,8 @@ impl Service {
 
     async fn with_live_step(&self, task: RunningTask) -> RunningTask {
         let heard = timeout(WITHIN, self.vitals(task.token)).await.ok().flatten();
-        let step = heard.and_then(|ranks| ranks.values().filter_map(|rank| rank.vitals.step).max());
+        let step =
+            heard.and_then(|ranks| task.workers.iter().find_map(|worker| ranks.get(worker)?.vitals.step));
         RunningTask { step, ..task }
     }
 }
@@ -79,7 +83,13 @@ mod tests {
 
     #[test]
     fn step_of_a_job_is_that_of_its_only_reporting_task() {
-        let task = |job, name: &str, step| RunningTask { job, name: name.to_owned(), token: Token(1), step };
+        let task = |job, name: &str, step| RunningTask {
+            job,
+            name: name.to_owned(),
+            token: Token(1),
+            workers: Vec::new(),
+            step,
+        };
         let steps = LiveSteps(vec![
             task(1, "server", None),
             task(1, "train", Some(7)),

@@ -164,7 +164,9 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
             @if let Some(reason) = &job.reason { span.sub { (words::shortened(reason, 300)) } }
         }
     };
-    let progress = |job: &JobSummary| bars::progress(&job.tasks);
+    let ids: Vec<u64> = running.jobs.iter().map(|job| job.id).collect();
+    let steps = super::ranks::steps(&visit, &ids).await?;
+    let progress = |job: &JobSummary| bars::progress_at(&job.tasks, steps.of_job(job.id));
     let estimate = |job: &JobSummary| {
         let found = explained.iter().find(|doc| doc.id == job.id.to_string());
         html! { (reason(job)) @if let Some(doc) = found { span.sub { (expected_start(doc, now)) } } }

@@ -129,13 +129,18 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
         from: visit.fields.number("from")?,
         ..TaskPage::default()
     };
-    let (job, next) = visit.read(GET, service.get_job_page(&id, &wanted)).await?;
+    let (mut job, next) = visit.read(GET, service.get_job_page(&id, &wanted)).await?;
     let is_filtered = !chosen.is_empty() || wanted.from.is_some();
     let is_whole = job.tasks_omitted == 0 && !is_filtered;
     let total = if is_filtered {
-        // A summary counts all tasks as omitted.
-        visit.read(GET, service.get_job_summary(&id)).await?.tasks_omitted
+        // A filter of the table does not change what has happened to the job.
+        let first = TaskPage { limit: LISTED, ..TaskPage::default() };
+        let mut unfiltered = visit.read(GET, service.get_job_page(&id, &first)).await?.0;
+        summary::add(&visit, &mut unfiltered).await?;
+        job.summary = unfiltered.summary.take();
+        unfiltered.tasks.len() as u64 + unfiltered.tasks_omitted
     } else {
+        summary::add(&visit, &mut job).await?;
         job.tasks.len() as u64 + job.tasks_omitted
     };
     let is_drawn = total <= GRAPH_MAX;

@@ -104,6 +104,7 @@ fn row(
                 @if let Some(reason) = &job.reason { span.sub { (words::shortened(reason, 200)) } }
             }
             td { (job_state(&job.shown_state())) }
+            td.num { (job.shown_gpus()) }
             td.minor { (bars::progress_at(&job.tasks, step)) }
             td.minor { a.plain href=(only("user", &job.user)) { (job.user) } }
             td.minor { a.plain href=(only("queue", &job.queue)) { (job.queue) } }
@@ -156,8 +157,8 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
                                     data-all aria-label="Select all jobs on this page";
                             }
                         }
-                        th scope="col" { "Job" } th scope="col" { "State" } th.minor scope="col" { "Progress" }
-                        th.minor scope="col" { "User" }
+                        th scope="col" { "Job" } th scope="col" { "State" } th.num scope="col" { "GPUs" }
+                        th.minor scope="col" { "Progress" } th.minor scope="col" { "User" }
                         th.minor scope="col" { "Queue" } th.minor scope="col" { "Submitted" }
                         th.num.minor scope="col" { "Run time" }
                         th.num.minor scope="col" { "GPU-hours" } th.num scope="col" { "Cost" }

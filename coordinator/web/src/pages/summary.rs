@@ -1,8 +1,22 @@
 //! The summary of a job. The API writes its sentences, and this file adds none.
 
 use crate::parts::{time, tone};
+use crate::visit::Visit;
 use maud::{Markup, html};
 use muster_documents::{JobDoc, SummaryLineDoc, SummaryLineKind};
+use muster_http::rest::Problem;
+
+/// Adds the summary of the tasks that the document lists.
+///
+/// # Errors
+/// The user may not read jobs.
+pub async fn add(visit: &Visit, job: &mut JobDoc) -> Result<(), Problem> {
+    let use_case = async {
+        visit.service.add_summary(job).await;
+        Ok(())
+    };
+    visit.read("GET /v1/jobs/{id}", use_case).await
+}
 
 /// The text with its parts in backticks as code. A backtick without a partner is output of a program.
 fn with_commands(text: &str) -> Markup {

@@ -293,7 +293,9 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let states = [chosen].into_iter().filter(|state| !state.is_empty()).collect();
     let wanted = IndexPage { states, index, after: fields.number("after")?, limit: INDICES_LISTED };
     let (listed, has_more) = visit.read(INDICES, service.list_indices(number, name, &wanted)).await?;
-    let (job, _) = visit.read("GET /v1/jobs/{id}", service.get_job_page(&id, &TaskPage::default())).await?;
+    let (mut job, _) =
+        visit.read("GET /v1/jobs/{id}", service.get_job_page(&id, &TaskPage::default())).await?;
+    summary::add(&visit, &mut job).await?;
     let task = job
         .tasks
         .first()
