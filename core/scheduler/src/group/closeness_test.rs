@@ -5,6 +5,7 @@ use crate::Silence;
 use muster_model::command::Command;
 use muster_model::fabric::{FabricTree, HostPath};
 use muster_model::ids::WorkerId;
+use muster_model::jobs::attempt::Outcome;
 use muster_state::test_state::{TestJob, at};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -63,4 +64,15 @@ fn fabric_is_not_worth_a_late_worker() {
     let mut rig = rig_with("aab");
     rig.view.set_silence(WorkerId(1), Silence::Late);
     assert_eq!(start(&mut rig, &single(2).workers(2, 2)), [2, 3]);
+}
+
+#[test]
+fn fabric_draws_a_replacement_towards_its_group() {
+    let mut rig = rig_with("aab");
+    // Half of the third worker is then the tightest fit.
+    start(&mut rig, &single(1).constraint("worker.name == \"w3\""));
+    start(&mut rig, &single(2).task(&[]).gpus(1).group(&[0, 1], None, &[1]));
+    rig.end(at(2, 1, 0), Outcome::Fenced);
+    assert_eq!(rig.cycle(), [2]);
+    assert_ne!(rig.test.state.attempt_of(at(2, 1, 0)).expect("live").first_worker(), WorkerId(3));
 }

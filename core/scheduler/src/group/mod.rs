@@ -13,6 +13,7 @@ mod harm_test;
 pub(crate) mod known;
 #[cfg(test)]
 mod outlook_test;
+mod peers;
 #[cfg(test)]
 mod segments_test;
 pub(crate) mod turn;

@@ -5,7 +5,7 @@
 //! For a group this is bin packing, so it tries a few greedy orders and can miss a solution that needs every
 //! last GPU.
 
-mod closer;
+pub(crate) mod closer;
 
 use super::domains::domain_of;
 use super::part::UnitPart;

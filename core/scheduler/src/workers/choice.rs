@@ -20,6 +20,7 @@ impl Cycle {
     ) -> Option<Placement> {
         let choice = self.choose(view, board, ask)?;
         let choice = self.near_data(view, board, ask, at, choice.0).unwrap_or(choice);
+        let choice = self.near_peers(view, board, ask, at, choice.0).unwrap_or(choice);
         let (worker, devices) = self.spread(view, board, ask, choice);
         let taken = self.used_of(view, worker);
         taken.take(&ask.resources, &devices);
@@ -77,6 +78,7 @@ impl Cycle {
         at: IndexRef,
     ) -> Option<Placement> {
         let mut preferred = self.replicas.preferred(view, candidates);
+        preferred.extend(self.around_peers(view, candidates, common, at));
         // The size, the topology and the past of a gang matter more than a download.
         let warm = view.warm.of(common);
         let is_plain = view.fabric.is_empty()

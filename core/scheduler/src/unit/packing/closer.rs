@@ -22,7 +22,7 @@ const COMPARED_MAX: usize = 20_000;
 const SEATS_PER_WORKER_MAX: usize = 16;
 
 /// Some workers with their domains.
-pub(super) struct FabricRegion {
+pub(crate) struct FabricRegion {
     workers: BTreeSet<WorkerId>,
     /// By level, the lowest first.
     domains: Vec<BTreeSet<DomainId>>,
@@ -31,7 +31,7 @@ pub(super) struct FabricRegion {
 }
 
 impl FabricRegion {
-    fn new(view: &View, workers: BTreeSet<WorkerId>) -> Self {
+    pub(crate) fn new(view: &View, workers: BTreeSet<WorkerId>) -> Self {
         let mut domains = vec![BTreeSet::new(); view.fabric.levels()];
         let mut unknown = workers.len();
         for place in workers.iter().filter_map(|id| view.workers[id].place) {
@@ -44,7 +44,7 @@ impl FabricRegion {
     }
 
     /// 0 for its own workers, else the lowest level that the worker shares with one of them.
-    pub(super) fn distance(&self, view: &View, known: &WorkerView) -> usize {
+    pub(crate) fn distance(&self, view: &View, known: &WorkerView) -> usize {
         if self.workers.contains(&known.worker.id) {
             return 0;
         }
