@@ -485,6 +485,19 @@ fn scale_out_for_a_gang_uses_labels_of_the_template() {
     assert_eq!(scene.wanted(), pairs(&[("a", 3)]), "the one that is there is elsewhere");
 }
 
+#[test]
+fn scale_out_for_segments_stops_if_machines_join_other_cliques() {
+    let mut scene = Scene::default().pool("a", 8, (0, 9), 10);
+    scene.fleet.pools.get_mut("a").expect("a pool").template = None;
+    scene.gangs.push((gpus(8), Gang { segment: 2, ..gang(2) }, 1));
+    for number in 0..2 {
+        scene = scene.worker("a", 8, Some(NOW));
+        scene.workers[number].0.labels.insert("nvlink_clique".into(), number.to_string());
+        assert_eq!(scene.wanted(), pairs(&[("a", 2)]));
+    }
+    assert!(scene.decide().unmet[0].reason.contains("too many NVLink cliques"));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 256, failure_persistence: None, ..ProptestConfig::default() })]
 

@@ -23,7 +23,7 @@ mod moves;
 use super::pools::{Left, Pool};
 use super::situation::{Ability, Machine, MachineState, Situation, Unmet};
 use super::{ROUNDS_MAX, TASKS_PER_MACHINE_MAX};
-use crate::unit::domains::domain_in_pool;
+use crate::unit::domains::{UNKNOWN_DOMAIN, domain_in_pool};
 use crate::{Ask, Facts, ReservationSet, Waiting, fit, fits_empty, has_room};
 use kept::Lent;
 use muster_model::ids::{JobId, TaskNo};
@@ -477,7 +477,7 @@ impl<'a> Packer<'a> {
             let is_queued = pool.queued_long > 0 && lacking(|source| source != Source::Queued) > 0;
             let later = lacking(|source| source == Source::Idle);
             let new = lacking(|_| true);
-            let room = pool.room.min(left.room(pool).0);
+            let room = if self.scatters(demand, *n, pool) { 0 } else { pool.room.min(left.room(pool).0) };
             let cost = u128::from(pool.price()) * u128::from(new);
             let order = (is_queued, cost, later, pool.price(), pool.boot_ms(), *n);
             (new <= room).then_some((order, new, like, shares))
@@ -544,7 +544,10 @@ impl<'a> Packer<'a> {
                     let (room, max) = (pool.room, pool.spec.max);
                     let full = match machines {
                         _ if pool.like.is_some_and(|like| domain_in_pool(demand.gang, like).is_none()) => {
-                            "no label puts its new machines into a domain that `topology` demands".to_owned()
+                            UNKNOWN_DOMAIN.to_owned()
+                        }
+                        _ if self.scatters(demand, *n, pool) => {
+                            "its idle machines are in too many NVLink cliques to form the segments".to_owned()
                         }
                         _ if demand.unit.is_group() => {
                             format!("the `max` of {max} leaves too few machines for a whole group")

@@ -371,11 +371,10 @@ fn of_cluster(
     let may_end = found.keys().any(Obstacle::may_end);
     let lacks_room = fitting < needed(common);
     let candidate = if lacks_room { pool_order::candidate(state, common) } else { None };
-    let too_small =
-        if lacks_room && candidate.is_none() { pool_order::too_small(state, common) } else { None };
+    let unsuited = if lacks_room && candidate.is_none() { pool_order::unsuited(state, common) } else { None };
     let needs_machine = !may_end && away.is_empty();
     let mut note = None;
-    match (candidate, too_small) {
+    match (candidate, unsuited) {
         (Some(candidate), _) if candidate.is_ordered || needs_machine || candidate.is_limited_by_others() => {
             blockers.push(Blocker::new(candidate.reason(), 0));
         }

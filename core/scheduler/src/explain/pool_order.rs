@@ -2,7 +2,7 @@
 //! what providers answer. Only the leader knows that, so members add it with [`add_pool_state`].
 
 use super::blocker::{broken_constraints, gib};
-use crate::unit::domains::domain_in_pool;
+use crate::unit::domains::{UNKNOWN_DOMAIN, domain_in_pool};
 use crate::workers::feasible::fits_empty;
 use muster_expr::expr::Expressions;
 use muster_model::jobs::job_spec::TaskCommon;
@@ -128,9 +128,14 @@ pub(super) fn candidate<'a>(state: &'a State, common: &TaskCommon) -> Option<Can
     able.into_iter().map(of).max_by_key(|(order, _)| *order).map(|(_, candidate)| candidate)
 }
 
+/// Why a pool that seems to suit the task is no [`candidate`].
+pub(super) fn unsuited(state: &State, common: &TaskCommon) -> Option<String> {
+    too_small(state, common).or_else(|| unknown_domain(state, common))
+}
+
 /// Why no machine is ordered for a task that fits the template of a pool: the machines have less. `None`
 /// if no template fits either.
-pub(super) fn too_small(state: &State, common: &TaskCommon) -> Option<String> {
+fn too_small(state: &State, common: &TaskCommon) -> Option<String> {
     let mut expressions = Expressions::new();
     state.fleet().pools.iter().find_map(|(name, spec)| {
         let template = spec.template.as_deref().filter(|_| state.fleet().offers.contains_key(name))?;
@@ -146,10 +151,26 @@ pub(super) fn too_small(state: &State, common: &TaskCommon) -> Option<String> {
     })
 }
 
+/// Why no machine is ordered for a gang in a pool that could grow: nothing tells where the next one will be.
+fn unknown_domain(state: &State, common: &TaskCommon) -> Option<String> {
+    let gang = common.gang.as_deref()?;
+    let fleet = state.fleet();
+    let mut expressions = Expressions::new();
+    fleet.pools.keys().find_map(|name| {
+        let machine = fleet.machine(name)?;
+        let is_reason = domain_in_pool(Some(gang), machine).is_none()
+            && holds_rank(machine, common, &mut expressions)
+            && limit(fleet, name, &sizes(state)).is_none();
+        is_reason.then(|| format!("pool {name} orders no machine for it: {UNKNOWN_DOMAIN}"))
+    })
+}
+
 fn suits(machine: &WorkerSpec, common: &TaskCommon, expressions: &mut Expressions) -> bool {
-    fits_empty(&common.resources, machine)
-        && domain_in_pool(common.gang.as_deref(), machine).is_some()
-        && broken_constraints(machine, common, expressions).is_empty()
+    domain_in_pool(common.gang.as_deref(), machine).is_some() && holds_rank(machine, common, expressions)
+}
+
+fn holds_rank(machine: &WorkerSpec, common: &TaskCommon, expressions: &mut Expressions) -> bool {
+    fits_empty(&common.resources, machine) && broken_constraints(machine, common, expressions).is_empty()
 }
 
 /// The pool that the reason of a waiting task names.

@@ -73,7 +73,7 @@ impl GroupRig {
         forecast.estimate(state, self.job(job), TaskNo(task), None)
     }
 
-    fn reason(&self, job: u64) -> String {
+    pub(super) fn reason(&self, job: u64) -> String {
         Reasons::new(&self.test.state, Tick(self.test.tick)).of_job(self.job(job)).expect("it waits")
     }
 }

@@ -143,5 +143,6 @@ fn segments_get_machines_only_from_a_pool_with_a_clique() {
         rig.apply(Command::SetFleet { fleet: Box::new(fleet) });
         rig.submit(&segments(4, 2));
         assert_eq!(rig.desired(), desired, "{clique:?}");
+        assert_eq!(rig.reason(1).contains("`template.labels`"), clique.is_none(), "{}", rig.reason(1));
     }
 }

@@ -8,6 +8,10 @@ use muster_model::jobs::gang::Gang;
 use muster_model::workers::worker::WorkerSpec;
 use std::collections::BTreeMap;
 
+/// Why a pool does not grow for a gang, if [`domain_in_pool`] is `None`.
+pub(crate) const UNKNOWN_DOMAIN: &str = "no label puts its new machines into a domain that `topology` demands; \
+    an operator can set one in `template.labels`, or raise the pool's `min`";
+
 /// Where a worker is, as far as a gang demands it. A worker can replace another one for which this is equal.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RankDomain<'a> {

@@ -1,7 +1,7 @@
 //! Which instances of a pool a gang can use together. New instances have the labels of the template, so only that
 //! domain can grow. Other domains give the whole segments that they have.
 
-use super::{Bin, Demand, Packer};
+use super::{Bin, Demand, Packer, Pool, Source};
 use crate::unit::domains::{RankDomain, domain_in_pool};
 use muster_model::jobs::gang::Gang;
 use muster_model::workers::worker::WorkerSpec;
@@ -40,6 +40,20 @@ impl<'a> DomainShares<'a> {
 impl<'a> Packer<'a> {
     pub(super) fn bins_with_seat(&self, demand: &Demand<'a>, pool: usize) -> impl Iterator<Item = &Bin<'a>> {
         self.bins.iter().filter(move |bin| bin.pool == pool && bin.has_seat(demand))
+    }
+
+    /// Whether the pool has as many idle workers outside of whole segments as the gang has ranks. Without a
+    /// template, the clique of the next instance is a guess, and a wrong one would fill the pool to its maximum.
+    pub(super) fn scatters(&self, demand: &Demand<'a>, number: usize, pool: &Pool<'a>) -> bool {
+        let Some(gang) = demand.gang.filter(|gang| gang.segment > 0 && pool.spec.template.is_none()) else {
+            return false;
+        };
+        let mut idle: BTreeMap<Option<RankDomain<'a>>, u32> = BTreeMap::new();
+        for bin in self.bins_with_seat(demand, number).filter(|bin| bin.source == Source::Idle) {
+            *idle.entry(domain_in_pool(Some(gang), bin.spec)).or_default() += bin.count;
+        }
+        let outside = idle.remove(&None).unwrap_or(0);
+        outside + idle.values().map(|count| count % gang.segment).sum::<u32>() >= gang.min
     }
 
     /// `None` if a new instance, which is `like` this one, could take no rank.
