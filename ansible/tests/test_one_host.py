@@ -23,12 +23,18 @@ class OneHost(unittest.TestCase):
         # The shared directory of the hosts takes the place of a file server.
         mount = {"what": "/srv/muster", "type": "none", "options": "bind"}
         store = {"url": "file:///srv/my-store"}
-        operator.inventory(["h1"], ["h1"], muster_store=store, muster_store_mount=mount)
+        topology = operator.dir / "topology.conf"
+        topology.write_text("SwitchName=rack1 Nodes=h[1-2]\n", encoding="utf-8")
+        operator.inventory(
+            ["h1"], ["h1"], muster_store=store, muster_store_mount=mount, muster_topology_file=str(topology)
+        )
         played = operator.play("site")
         self.assertEqual(played.code, 0, played.output[-6000:])
         done = hosts["h1"].ssh("muster run -- hostname")
         self.assertEqual((done.returncode, done.stdout.strip()), (0, "h1"), done.stderr)
         self.assertTrue((hosts.shared / ".muster-store").exists())
+        shown = hosts["h1"].ssh("muster topology show")
+        self.assertIn("rack1", shown.stdout, shown.stderr)
 
 
 if __name__ == "__main__":

@@ -18,6 +18,7 @@ use muster_job_file::fields::batch::options_in;
 use muster_job_file::fields::batch::{CommandLine, Export};
 use muster_job_file::{Format, JobFile, SpecCode, SpecError, SpecErrors, WorkdirFile};
 use muster_job_file::{parse, script};
+use muster_model::jobs::batch::SEGMENT_SIZE;
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::jobs::short_id;
 use muster_model::jobs::warning::SpecWarning;
@@ -177,6 +178,17 @@ impl Loaded {
         let mut job = parse(self.json.as_bytes(), Format::Json, &self.source)?;
         job.slurm.get_or_insert_default().environment_key = Some(key);
         Ok(Some((job.to_json(), bytes)))
+    }
+
+    /// Warns of `#SBATCH --segment`, for a command that asks no cluster whether it has a tree.
+    pub fn warn_of_unchecked_segment(&mut self) {
+        let Some(common) = self.spec.commons.first().filter(|_| self.spec.is_batch()) else { return };
+        let Some(text) = common.env.get(SEGMENT_SIZE).filter(|text| *text != "0") else { return };
+        let message = format!(
+            "--segment={text} is not checked here: it is ignored until an operator runs `muster topology import`, \
+             and must then divide the nodes of the job"
+        );
+        self.warnings.push(SpecWarning { field: "slurm.segment".to_owned(), message });
     }
 
     /// Prints the warnings to stderr.

@@ -11,8 +11,9 @@ use muster_model::jobs::short_id;
 /// # Errors
 /// The script or an option is invalid, the job is rejected, or no member is reachable.
 pub async fn run(words: &[String]) -> Done {
-    let batch = Batch::read(words)?;
+    let mut batch = Batch::read(words)?;
     if batch.line.test_only {
+        batch.job.warn_of_unchecked_segment();
         batch.job.print_warnings();
         output::talk("sbatch: the script is valid; `muster plan --compat slurm FILE` estimates its start");
         return Ok(DONE);

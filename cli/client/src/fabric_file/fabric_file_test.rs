@@ -69,6 +69,10 @@ fn topology_file_errors_name_the_line_and_the_value() {
         ("SwitchName=a Nodes=n[1-2]\nSwitchName=b Nodes=n[2-3]", "line 2: the host n2 is in two places"),
         ("BlockName=a Nodes=n1\nBlockName=b Nodes=n1", "line 2: the host n1 is in two places"),
         ("SwitchName=a Nodes=n1\nSwitchName=a Nodes=n2", "line 2: duplicate name a"),
+        (
+            "SwitchName=p Switches=a\nSwitchName=a Nodes=n1\nSwitchName=q Switches=a\nSwitchName=a Nodes=n2",
+            "line 4: duplicate name a, which line 2 has too",
+        ),
         ("\nSwitchName=a Nodes=n[1-4", "line 2: invalid list \"n[1-4\""),
         ("SwitchName=a Nodes=n1-4]", "invalid list"),
         ("SwitchName=a Nodes=n[4-1]", "invalid list"),

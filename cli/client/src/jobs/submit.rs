@@ -4,8 +4,10 @@ use super::store_wait::not_submitted;
 use crate::change::unconfirmed_job;
 use crate::failure::Failure;
 use crate::{Client, user};
+use muster_documents::ClusterDoc;
 use muster_model::artifacts::blob::BlobId;
-use muster_proto::api::{JobWarning, SubmitPart, SubmitReply};
+use muster_model::jobs::batch::SEGMENT_SIZE;
+use muster_proto::api::{JobWarning, ListRequest, SubmitPart, SubmitReply};
 use std::collections::HashMap;
 
 /// Maximum size of the JSON text in one message, bytes.
@@ -39,7 +41,23 @@ pub async fn submit(
             crate::output::talk(&format!("hint: {hint}"));
         }
     }
+    if drops_segment_silently(client, job, &reply).await {
+        crate::output::talk(
+            "warning: --segment is ignored: it needs members of 0.5.0, and an imported topology",
+        );
+    }
     Ok(reply)
+}
+
+/// Whether a member of 0.4.0 has taken a script with `--segment`, which is only a variable for it. The job exists
+/// already, so a failed call is no error.
+async fn drops_segment_silently(client: &mut Client, job: &str, reply: &SubmitReply) -> bool {
+    let is_warned = reply.warnings.iter().any(|warning| warning.field == "slurm.segment");
+    if is_warned || !job.contains(&format!("\"{SEGMENT_SIZE}\":")) {
+        return false;
+    }
+    let status = client.document::<ClusterDoc>(async |api| api.cluster_status(ListRequest {}).await).await;
+    status.is_ok_and(|(_, cluster)| cluster.cluster_version < 5)
 }
 
 /// The next step if no worker satisfies a constraint. `None` for other warnings.

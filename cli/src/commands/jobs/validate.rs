@@ -40,6 +40,7 @@ impl Args {
         let mut job = job_input::load(&self.file, &self.input)?;
         job.compare_with_here()?;
         job.warnings.extend(unchecked_features(&job.spec));
+        job.warn_of_unchecked_segment();
         if self.output.is_json() {
             output::data(&serde_json::to_string_pretty(&document(&job)).unwrap_or_default())?;
         } else {
