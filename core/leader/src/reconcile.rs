@@ -7,6 +7,7 @@ use crate::preemption;
 use crate::step::Leader;
 use crate::training::group_peers::{Recipient, group_of};
 use crate::training::large_gangs::{Shared, is_large};
+use crate::training::moves::has_saved_for_move;
 use muster_format::Format;
 use muster_model::automation::mlflow::{AWAITED_MS, Tracking};
 use muster_model::command::{Report, ReportKind};
@@ -181,6 +182,7 @@ impl Leader {
                     None => (15, common.stop.grace_ms.min(PEER_GRACE_MS)),
                     // A program that hangs saves nothing.
                     Some(StopReason::Stalled) => (15, 0),
+                    Some(_) if has_saved_for_move(attempt) => (15, common.stop.grace_ms),
                     Some(_) => (common.stop.signal, common.stop.grace_ms),
                 };
                 let is_watched = common.checkpoint.as_deref().is_some_and(|spec| spec.is_watched());

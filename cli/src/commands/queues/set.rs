@@ -82,7 +82,7 @@ pub struct Args {
     /// A new cluster has `on` for all queues.
     #[arg(long, value_name = "ON")]
     preemption: Option<String>,
-    /// How long a task runs before it can be preempted. Default: 30s.
+    /// How long a task runs before it can be preempted or moved. Default: 30s.
     #[arg(long, value_name = "TIME")]
     min_run: Option<String>,
     /// How long its tasks wait for a new machine of a pool before they preempt others. Default: 0s.
@@ -95,7 +95,7 @@ pub struct Args {
     /// How long a task runs before its time slice can end. Default: 6m.
     #[arg(long, value_name = "TIME")]
     slice: Option<String>,
-    /// Whether tasks can be moved at a save, to make room for a waiting one: `on` or `off`. Default: off.
+    /// Whether tasks past `--min-run` move at a save, to make room for others: `on` or `off`. Default: off.
     #[arg(long, value_name = "ON")]
     moves: Option<String>,
     /// Whether jobs without `strict` are strict, except scripts for Slurm: `on` or `off`. Default: off.

@@ -13,7 +13,8 @@ pub struct MoveDoc {
     pub from_workers: u32,
     /// Time from the last saved work to the end of the old program, in ms.
     pub stop_ms: u64,
-    /// Time from the new placement to the start of the program, in ms. 0 until then.
+    /// Time from the new placement to the first step, in ms. Without reported steps, to the start of the
+    /// program, and 0 until then.
     pub start_ms: u64,
     /// Both times, each multiplied by its GPUs, in ms.
     pub cost_gpu_ms: u64,

@@ -11,7 +11,7 @@ mod groups_test;
 pub(crate) mod large_gangs;
 #[cfg(test)]
 mod large_gangs_test;
-mod moves;
+pub(crate) mod moves;
 mod peer_ports;
 pub(crate) mod pruning;
 mod slow_starts;

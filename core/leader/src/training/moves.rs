@@ -4,8 +4,16 @@
 use crate::step::Leader;
 use muster_model::compat::version::understood_by;
 use muster_model::ids::{Token, WorkerId};
+use muster_model::jobs::attempt::Attempt;
 use muster_model::jobs::batch_change::Reach;
+use muster_model::training::moves::SaveWay;
 use muster_model::workers::instruction::Instruction;
+
+/// Whether a stopping attempt has saved on the signal of its move, and has run on. It would do the same after a
+/// second signal, and lose the work of its whole grace period.
+pub(crate) fn has_saved_for_move(attempt: &Attempt) -> bool {
+    attempt.current_move().is_some_and(|current| current.way == SaveWay::Asked)
+}
 
 impl Leader {
     /// Each leader repeats the request after each heartbeat. The worker knows it by its number, and signals once.
@@ -45,8 +53,8 @@ mod tests {
     use muster_model::workers::worker::{Incarnation, WorkerSpec};
     use muster_state::test_state::{TestJob, at, stored, whole, worker_spec};
 
-    #[test]
-    fn move_is_continued_by_a_new_leader_until_the_waiting_job_is_cancelled() {
+    /// A new leader that has asked job 1 to save for job 2, and the token of that attempt.
+    fn asking_leader() -> (Rig, u64) {
         let mut rig = Rig::new();
         let test = &mut rig.test;
         let spec = WorkerSpec { version: env!("CARGO_PKG_VERSION").to_owned(), ..worker_spec("w2", 8, 1) };
@@ -71,7 +79,23 @@ mod tests {
         let asked =
             Instruction::SignalPart { token: Token(token), signal: 10, number: 1, reach: Reach::Handlers };
         assert!(rig.told.contains(&(1, asked)), "{:?}", rig.told);
+        (rig, token)
+    }
 
+    #[test]
+    fn move_sends_sigterm_after_the_requested_save() {
+        let (mut rig, token) = asking_leader();
+        rig.test.save(2, token, 0, at(1, 0, 0), stored(2, 2));
+        rig.step(Input::Elected { term: 3, state: Box::new(rig.test.state.full_delta()) });
+        rig.open_of(2, 2, "a");
+        rig.beat(2, &[token]);
+        let is_ended = rig.told.iter().any(|(_, it)| matches!(it, Instruction::Stop { signal: 15, .. }));
+        assert!(is_ended, "{:?}", rig.told);
+    }
+
+    #[test]
+    fn move_is_continued_by_a_new_leader_until_the_waiting_job_is_cancelled() {
+        let (mut rig, _) = asking_leader();
         let request = rig.test.request();
         rig.apply(Command::Cancel { request, target: whole(2) });
         assert_eq!(rig.test.state.live_moves().count(), 0);

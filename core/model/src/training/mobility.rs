@@ -17,6 +17,9 @@ const START_MIN_MS: u64 = 1_000;
 const SAVE_SLACK_MS: u64 = 20_000;
 /// A shell reports the signal that has ended its command with an exit code above this one.
 const EXIT_SIGNAL: i32 = 128;
+const SIGINT: i32 = 2;
+/// The times of files can be behind the clock by this much, ms.
+const FILE_TIME_SLACK_MS: u64 = 100;
 
 /// Why a task does not move. Lasting reasons come first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,6 +68,22 @@ impl MoveObstacle {
             Self::MissedSave => "a task has not saved since a move waited for it",
             Self::MinRun(_) => "a task has not had the minimum run time of its queue yet",
             Self::Pause(_) => "the last move of a task was too recent",
+        }
+    }
+
+    /// The same for a move at a save, with what ends the obstacle if that is not obvious.
+    #[must_use]
+    pub fn explanation(self) -> &'static str {
+        match self {
+            Self::NotAllowed => {
+                "the queue of a task allows no moves; an operator allows them with `muster queue set NAME --moves on`"
+            }
+            Self::NoCheckpoint => {
+                "a task has no complete checkpoint; a program that saves only when it is stopped has none \
+                 before its first stop, so let it also save while it runs"
+            }
+            Self::MinRun(_) => "a task has not had the minimum run time of its queue (`--min-run`) yet",
+            _ => self.text(),
         }
     }
 }
@@ -147,13 +166,25 @@ impl Mover<'_> {
     #[must_use]
     pub fn way(&self) -> SaveWay {
         // The signal of a script for Slurm announces its time limit, and the script may submit itself again.
-        if StopSpec::can_ask(self.common.stop.signal) && (self.is_asked_regularly() || !self.job.is_batch()) {
+        // Each Python program has a handler for SIGINT, which by default ends it without a save.
+        let signal = self.common.stop.signal;
+        let may_harm = self.job.is_batch() || signal == SIGINT;
+        if StopSpec::can_ask(signal) && (self.is_asked_regularly() || !may_harm) {
             SaveWay::Asked
         } else if self.facts().is_some_and(|it| it.saves_on_stop) {
             SaveWay::OnStop
         } else {
             SaveWay::Awaited
         }
+    }
+
+    /// Whether a move has asked for a save, and the newest checkpoint is from before that.
+    #[must_use]
+    pub fn owes_save(&self) -> bool {
+        self.attempt.open_save_request().is_some_and(|request| {
+            saved_until(self.attempt, self.kept)
+                .is_none_or(|saved| saved.plus(FILE_TIME_SLACK_MS) < request.sent)
+        })
     }
 
     fn is_asked_regularly(&self) -> bool {
@@ -201,9 +232,7 @@ impl Mover<'_> {
     /// The duration of its last start, ms.
     #[must_use]
     pub fn start_ms(&self) -> u64 {
-        let attempt = self.attempt;
-        let launch_ms = attempt.started.map_or(0, |started| started.tick.since(attempt.placed.tick));
-        (launch_ms + attempt.verdicts.pace.as_ref().map_or(0, |pace| pace.begun_ms)).max(START_MIN_MS)
+        measured_start_ms(self.attempt).max(START_MIN_MS)
     }
 
     #[must_use]
@@ -225,7 +254,9 @@ impl Mover<'_> {
             SaveWay::Awaited => self.interval_ms(),
             SaveWay::Asked | SaveWay::OnStop => self.common.stop.grace_ms,
         };
-        now.plus(2 * (expected_ms + self.upload_ms()) + SAVE_SLACK_MS)
+        // The commit of a watched save also waits for `settle`.
+        let lag_ms = newest_complete(self.kept).map_or(0, |newest| newest.protection.mark.lag_ms);
+        now.plus(2 * (expected_ms + self.upload_ms().max(lag_ms)) + SAVE_SLACK_MS)
     }
 
     fn upload_ms(&self) -> u64 {
@@ -243,6 +274,13 @@ impl Mover<'_> {
         let own = newest_complete(self.kept).filter(|it| it.saver() == self.attempt.token);
         own.map(|it| it.committed).or(self.attempt.started).map_or(0, |since| now.since(since.tick))
     }
+}
+
+/// The time from the placement until all ranks ran, or until the first step if the program reports steps, ms.
+#[must_use]
+pub fn measured_start_ms(attempt: &Attempt) -> u64 {
+    let launch_ms = attempt.started.map_or(0, |started| started.tick.since(attempt.placed.tick));
+    launch_ms.saturating_add(attempt.verdicts.pace.as_ref().map_or(0, |pace| pace.begun_ms))
 }
 
 /// Until when the work of the attempt is in a complete checkpoint. `None` if it has committed none.

@@ -82,7 +82,7 @@ pub enum SaveWay {
     /// The stop follows the task's next save.
     #[default]
     Awaited,
-    /// The task gets its signal for saves, and the stop follows the commit.
+    /// The task gets its signal for saves, and SIGTERM follows the commit.
     Asked,
     /// The task has saved on SIGTERM before, so the stop comes at once.
     OnStop,
@@ -169,7 +169,7 @@ pub struct Arrival {
     pub stop_ms: u64,
     /// The number of those seats.
     pub from_seats: u32,
-    /// The time from the new placement until all ranks ran, ms. 0 until then.
+    /// The time from the new placement until all ranks ran, or until the first reported step, ms. 0 before.
     pub start_ms: u64,
     /// Both times, each multiplied by its GPUs.
     pub gpu_ms: u64,

@@ -41,7 +41,7 @@ fn text(verdict: Option<GrowthVerdict>, ranks: usize, next: usize, now: Tick) ->
         Some(GrowthVerdict::Grows { size } | GrowthVerdict::Settling { size, .. }) => {
             return format!("the gang grows from {ranks} to {size} workers when it has saved");
         }
-        Some(GrowthVerdict::Immobile(obstacle)) => obstacle.text(),
+        Some(GrowthVerdict::Immobile(obstacle)) => obstacle.explanation(),
         Some(GrowthVerdict::Breaker) => "the command's circuit breaker is open",
         Some(GrowthVerdict::Quota) => "a quota or limit allows no more",
         Some(GrowthVerdict::NoWorkers) => "too few suitable workers are free",

@@ -21,7 +21,7 @@ mod growth;
 pub(crate) mod holders;
 mod judged_groups;
 mod lifetime;
-mod moves;
+pub(crate) mod moves;
 pub(crate) mod pool_order;
 mod protected;
 mod queue;

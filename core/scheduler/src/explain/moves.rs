@@ -8,7 +8,7 @@ use muster_model::jobs::placement::Seat;
 use muster_model::queues::InUse;
 use muster_model::time::Tick;
 use muster_model::training::mobility::MoveObstacle;
-use muster_model::training::moves::{Move, SaveWay};
+use muster_model::training::moves::{Move, MovePurpose, SaveWay};
 use muster_state::{Job, State};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,13 +19,41 @@ fn is_of_unit(job: &Job, no: TaskNo, at: IndexRef) -> bool {
     (at.job == job.id && at.task == no) || is_peer(&job.spec, job.id, no, at)
 }
 
+fn makes_room_for(current: &Move, job: &Job, no: TaskNo) -> bool {
+    current.room.as_ref().is_some_and(|room| is_of_unit(job, no, room.at))
+}
+
+/// Whether all workers together have the GPUs of this request free.
+fn is_scattered(state: &State, asked: &InUse) -> bool {
+    let workers = state.workers().filter(|worker| worker.takes_work());
+    let free: u64 = workers.map(|it| InUse::free(&it.spec, &state.used(it.id)).gpu_milli).sum();
+    (1..=free).contains(&asked.gpu_milli)
+}
+
+/// Whether moves are making room for the task or its group.
+pub(crate) fn awaits_moves(state: &State, job: &Job, no: TaskNo) -> bool {
+    state.queue_settings().specs().has_moves()
+        && state.live_moves().any(|(_, it)| makes_room_for(it, job, no))
+}
+
+/// Whether moves could make room for the task before any other one ends, now or after a pause.
+pub(crate) fn may_get_room(state: &State, job: &Job, no: TaskNo, now: Tick) -> bool {
+    let common = job.common(no);
+    state.queue_settings().specs().has_moves()
+        && is_scattered(state, &InUse::asked(&common.resources, common.ranks().into()))
+        && state
+            .live()
+            .filter_map(|attempt| state.mover(attempt.token))
+            .any(|mover| mover.obstacle(MovePurpose::MakeRoom, now).is_none_or(|it| it.ends().is_some()))
+}
+
 /// The moves that make room for the task or its group.
 pub(super) fn awaited(state: &State, job: &Job, no: TaskNo, sees: &dyn Fn(&Job) -> bool) -> Option<Blocker> {
     if !state.queue_settings().specs().has_moves() {
         return None;
     }
-    let is_awaited = |it: &Move| it.room.as_ref().is_some_and(|room| is_of_unit(job, no, room.at));
-    let moves: Vec<(IndexRef, &Move)> = state.live_moves().filter(|(_, it)| is_awaited(it)).collect();
+    let moves: Vec<(IndexRef, &Move)> =
+        state.live_moves().filter(|(_, it)| makes_room_for(it, job, no)).collect();
     let count = match moves.len() {
         0 => return None,
         1 => "1 move that makes".to_owned(),
@@ -85,28 +113,23 @@ pub(super) fn kept_workers(state: &State, asker: &Job) -> BTreeMap<WorkerId, Str
 /// Why no task moves for a unit that only lacks room, and asks for this much.
 pub(super) fn note(reserved: &Reserved<'_>, job: &Job, no: TaskNo, asked: &InUse) -> Option<String> {
     let state = reserved.state;
-    let is_scattered = || {
-        let workers = state.workers().filter(|worker| worker.takes_work());
-        let free: u64 = workers.map(|it| InUse::free(&it.spec, &state.used(it.id)).gpu_milli).sum();
-        (1..=free).contains(&asked.gpu_milli)
-    };
     let why = if state.queue_settings().specs().has_moves() {
         let Some(verdicts) = reserved.planned().map(|view| &view.rooms.verdicts) else {
             let text = "no task moves to make room now; each needs a checkpoint, a new place, \
                         and a queue with `--moves on`";
-            return is_scattered().then(|| text.to_owned());
+            return is_scattered(state, asked).then(|| text.to_owned());
         };
         let verdict = verdicts.iter().find(|(at, _)| is_of_unit(job, no, **at));
         match verdict.map(|(_, verdict)| *verdict) {
             Some(Ok(())) => return Some("moves of running tasks are about to make room for it".to_owned()),
             Some(Err(why)) => why,
-            None if !is_scattered() => return None,
+            None if !is_scattered(state, asked) => return None,
             None if verdicts.is_empty() && state.live_moves().next().is_none() => return None,
             None => NoMoves::Withheld,
         }
     } else if asked.gpu_milli > 1_000
         && state.live().any(|it| !state.checkpoints(it.at).is_empty())
-        && is_scattered()
+        && is_scattered(state, asked)
     {
         NoMoves::Obstacle(MoveObstacle::NotAllowed)
     } else {
@@ -122,14 +145,11 @@ fn reason(why: NoMoves, now: Tick) -> String {
         NoMoves::Withheld => "other waiting tasks come first, or no move would free enough".to_owned(),
         NoMoves::NotSooner => "running tasks end soon, so it would not start clearly sooner".to_owned(),
         NoMoves::TooLarge => "none of the cheapest choices has a new place for each task".to_owned(),
-        NoMoves::Obstacle(obstacle @ MoveObstacle::NotAllowed) => {
-            format!("{}; an operator allows them with `muster queue set NAME --moves on`", obstacle.text())
-        }
         NoMoves::Obstacle(obstacle) => match obstacle.ends() {
             Some(until) => {
-                format!("{}; it can move in {} s", obstacle.text(), until.since(now).div_ceil(1_000))
+                format!("{}; it can move in {} s", obstacle.explanation(), until.since(now).div_ceil(1_000))
             }
-            None => obstacle.text().to_owned(),
+            None => obstacle.explanation().to_owned(),
         },
     }
 }

@@ -22,6 +22,7 @@ pub use snapshot::Snapshot;
 
 use crate::explain::by_group::ByGroup;
 use crate::explain::holders::awaits_slice;
+use crate::explain::moves::{awaits_moves, may_get_room};
 use crate::explain::pool_order::awaits_machine;
 use crate::unit::domains::{demands_domains, largest_domain};
 use crate::workers::facts::Facts;
@@ -91,6 +92,8 @@ pub enum NoEstimate {
     Machine,
     /// It can start when a time slice ends at a checkpoint, whose time is unknown.
     Slice,
+    /// It starts when other tasks have saved and moved.
+    Moves,
     /// Its group starts nothing while the worker of this needed task does not respond.
     SilentPeer(TaskNo),
     /// This index, which may be its own, waits for the answer of a server.
@@ -201,6 +204,9 @@ impl Forecast {
             return Err(NoEstimate::Deadlock);
         }
         let is_ready = job.task(no).phase == Phase::Open;
+        if is_ready && awaits_moves(state, job, no) {
+            return Err(NoEstimate::Moves);
+        }
         if is_ready
             && outlook.decisive.is_none()
             && awaits_slice(state, job, no, self.now)
@@ -234,11 +240,12 @@ impl Forecast {
         } else {
             None
         };
-        // A scenario has no checkpoints, and each real one can end a time slice.
+        // A scenario has no checkpoints, and each real one can end a time slice or let a task move.
         let is_sliced = is_ready && state.queue_settings().specs().slicing(&job.spec.queue).is_some();
+        let may_start_at_save = is_sliced || (is_ready && may_get_room(state, job, decisive, self.now));
         let earliest = earlier_after.map_or(earliest, |holder| holder.since);
         Ok(Estimate {
-            earliest: pause_end.min(expected).max(if is_sliced { self.now } else { earliest }),
+            earliest: pause_end.min(expected).max(if may_start_at_save { self.now } else { earliest }),
             expected,
             latest: late.plus(wait_ms / 100 * LATE_PERCENT + HANDOVER_MS),
             earlier_after,

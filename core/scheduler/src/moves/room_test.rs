@@ -1,10 +1,12 @@
 //! Tests over several cycles. Each cycle has a new leader, so nothing may depend on the memory of a view.
 
+use crate::forecast::{Forecast, NoEstimate, RunTimes, Snapshot};
 use crate::{Plan, Policy, View, explain_to, plan};
-use muster_model::command::Command;
+use muster_model::command::{Command, Placement, Report, ReportKind};
 use muster_model::compat::version::CURRENT;
-use muster_model::ids::{JobId, TaskNo};
+use muster_model::ids::{JobId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::placement::Seat;
 use muster_model::queues::queue::{ALL_QUEUES, QueueChange, QueueSetting};
 use muster_model::reply::Reply;
 use muster_model::time::Tick;
@@ -191,4 +193,75 @@ fn room_that_is_not_made_has_a_reason() {
         let text = explained(&test, large, true);
         assert!(text.contains(reason), "{text}");
     }
+}
+
+#[test]
+fn room_is_made_by_a_gang_after_the_save_of_all_ranks() {
+    let mut test = cluster(&[&[], &[3], &[3]], |job| job);
+    let gang = test.submit(&task(1).workers(2, 2).keep(2));
+    let index = at(gang, 0, 0);
+    let seats = [1, 2].map(|worker| Seat::whole(WorkerId(worker), &[3])).to_vec();
+    let token = test.grant(Placement { at: index, seats, port: 20_000 }).expect("placed");
+    let ranks = [(0, 1), (1, 2)];
+    for (rank, worker) in ranks {
+        test.report(worker, Report { token: Token(token), rank, at: index, kind: ReportKind::Running });
+    }
+    for (rank, worker) in ranks {
+        test.save(worker, token, rank, index, stored(1, 1));
+    }
+    test.tick += 40_000;
+    let large = test.submit(&task(4));
+    cycle(&mut test);
+    assert_eq!(moving(&test), [gang]);
+    for (rank, worker) in ranks {
+        assert_eq!(test.state.attempt(Token(token)).expect("live").stop, None);
+        test.save(worker, token, rank, index, stored(2, 2));
+    }
+    for (rank, worker) in ranks {
+        test.end_rank(worker, token, rank, index, Outcome::Signal(15));
+    }
+    cycle(&mut test);
+    assert_eq!(workers_of(&test, large), [1]);
+    assert_eq!(workers_of(&test, gang).len(), 2);
+}
+
+#[test]
+fn room_replaces_a_new_machine_unless_the_saves_are_far_away() {
+    for (tick, demand) in [(40_000, 1), (3_600_000, 2)] {
+        let mut test = cluster(SCATTERED, |job| job);
+        test.tick = tick;
+        test.submit(&task(4).array(2, None));
+        cycle(&mut test);
+        assert_eq!(moving(&test), [3, 4]);
+        assert_eq!(view_of(&test).waiting(|_, _| None).0[0].count, demand);
+    }
+}
+
+#[test]
+fn room_counts_for_the_estimated_start() {
+    let mut test = cluster(SCATTERED, |job| job.timeout(3_600_000));
+    let large = JobId(test.submit(&task(4)));
+    let now = Tick(test.tick);
+    let forecast = Forecast::of(&mut Snapshot::of(&test.state, &RunTimes::default(), now));
+    let earliest = |test: &TestState| {
+        let job = test.state.job(large).expect("there");
+        forecast.estimate(&test.state, job, TaskNo(0), None).map(|it| it.earliest)
+    };
+    assert_eq!(earliest(&test), Ok(now));
+    cycle(&mut test);
+    assert_eq!(earliest(&test), Err(NoEstimate::Moves));
+}
+
+#[test]
+fn room_is_not_made_by_a_task_that_has_never_saved() {
+    let mut test = cluster(&[&[], &[]], |job| job);
+    for worker in [1, 2] {
+        let index = at(test.submit(&task(1).keep(2)), 0, 0);
+        let token = test.place_on(worker, index, &[0]).expect("placed");
+        test.start(worker, token, index);
+    }
+    test.tick += 40_000;
+    let large = test.submit(&task(4));
+    let text = explained(&test, large, true);
+    assert!(text.contains("saves only when it is stopped"), "{text}");
 }

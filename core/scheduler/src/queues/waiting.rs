@@ -87,7 +87,25 @@ impl View {
         self.drop_suspected(&mut all);
         let kept =
             if self.specs.has_limits() { self.keep_allowed(&groups, &mut all) } else { Kept::default() };
+        self.drop_served_by_moves(&mut all);
         (all, kept)
+    }
+
+    /// Leaves out the units that get their seats from moves. They have counted for their quotas before.
+    fn drop_served_by_moves(&self, all: &mut Vec<Waiting<'_>>) {
+        for at in self.served_by_moves() {
+            let unit = self.unit_starting_with(at);
+            let class_of = |task: TaskNo| self.jobs[&at.job].class(at.job, task);
+            all.retain_mut(|waiting| {
+                if waiting.unit.is_group() {
+                    return waiting.unit != unit;
+                }
+                if waiting.job == at.job && class_of(waiting.task) == class_of(at.task) {
+                    waiting.count = waiting.count.saturating_sub(1);
+                }
+                waiting.count > 0
+            });
+        }
     }
 
     /// Leaves out what the quotas and limits of queues do not allow, because more workers would not help.

@@ -7,10 +7,13 @@ use muster_model::time::Tick;
 use muster_model::training::mobility::Mover;
 use muster_model::training::moves::{Move, MoveFailure, MoveStep};
 use muster_state::LiveDelta;
+use std::collections::BTreeSet;
 
 /// A step that apply has refused is proposed again after this time, ms. Each answer causes a cycle, so the leader
 /// would otherwise fill the log with it.
 const REPEAT_MS: u64 = 1_000;
+/// A new machine is likely to be ready before a move that takes longer, ms.
+const SLOW_MOVE_MS: u64 = 300_000;
 
 impl View {
     /// What decides about the move of a live attempt: see `obstacle` and `estimate`.
@@ -86,6 +89,35 @@ impl View {
         let Some(job) = self.jobs.get(&at.job).filter(|job| !job.held) else { return false };
         self.queue.get(&job.class(at.job, at.task)).is_some_and(|all| all.contains(at.task.0))
             && self.arrays.get(&(at.job, at.task)).is_none_or(|all| all.contains(at.index))
+    }
+
+    /// The waiting indices that need no new machine: moves soon make their room, or keep their target.
+    pub(crate) fn served_by_moves(&self) -> BTreeSet<IndexRef> {
+        let is_slow = |token: Token| {
+            self.mover(token).is_some_and(|it| {
+                it.attempt.is_undisturbed() && it.estimate(self.tick).free_in_ms > SLOW_MOVE_MS
+            })
+        };
+        let mut served = BTreeSet::new();
+        let mut slow = BTreeSet::new();
+        for (at, current) in &self.moves {
+            if current.target.iter().all(|seat| self.workers.get(&seat.worker).is_some_and(Self::is_usable)) {
+                served.insert(*at);
+            }
+            let rooms = if is_slow(current.token) { &mut slow } else { &mut served };
+            rooms.extend(current.room.as_ref().map(|room| room.at));
+        }
+        // Pools may decide between a plan and its entry in the log.
+        for (step, proposed) in &self.proposed_moves {
+            if let MoveStep::Begin { moves, room: Some(room) } = step
+                && self.tick < proposed.plus(REPEAT_MS)
+                && !moves.iter().any(|planned| is_slow(planned.token))
+            {
+                served.insert(room.at);
+            }
+        }
+        served.retain(|at| !slow.contains(at) && self.is_offered(*at));
+        served
     }
 
     /// When time alone next ends a move.

@@ -11,6 +11,8 @@ use muster_model::reply::Reply;
 use muster_model::time::Tick;
 use muster_model::training::mobility::MoveObstacle;
 use muster_model::training::moves::{MoveFailure, MovePurpose, MoveStep, PlannedMove, Room};
+use muster_model::training::pace::Pace;
+use muster_model::training::stall::Finding;
 use muster_model::workers::worker::Incarnation;
 
 const MOVED: Option<Cause> = Some(Cause::Evicted(StopReason::MakeRoom));
@@ -79,6 +81,13 @@ impl Scene {
 
     fn end(&mut self, outcome: Outcome) -> Option<Cause> {
         self.test.end(self.token, small(), outcome)
+    }
+
+    fn move_to_second_worker(&mut self) {
+        assert!(self.begin());
+        self.save(2);
+        assert_eq!(self.end(Outcome::Signal(15)), MOVED);
+        self.start_on(2);
     }
 
     fn stop(&self) -> Option<StopReason> {
@@ -172,4 +181,52 @@ fn move_takes_an_exit_after_its_signal_for_neither_success_nor_failure() {
     let mut scene = Scene::new(&saving().saves_on_signal());
     assert!(scene.begin());
     assert_eq!(scene.end(Outcome::Exit(0)), Some(Cause::Exit(0)), "with `every`, the signal ends no program");
+}
+
+#[test]
+fn move_does_not_take_an_older_save_for_the_requested_one() {
+    let mut scene = Scene::new(&saving().saves_on_signal());
+    scene.test.tick += 10_000;
+    assert!(scene.begin());
+    let mut older = stored(2, 2);
+    older.mark.lag_ms = 5_000;
+    assert!(scene.test.save(1, scene.token, 0, small(), older));
+    assert_eq!(scene.stop(), None);
+    scene.save(3);
+    assert_eq!(scene.stop(), Some(StopReason::MakeRoom));
+}
+
+#[test]
+fn move_does_not_ask_with_sigint() {
+    let mut scene = Scene::new(&saving().stops_with(2));
+    assert!(scene.begin());
+    assert_eq!(scene.test.state.attempt(Token(scene.token)).expect("live").open_save_request(), None);
+}
+
+#[test]
+fn move_costs_the_time_until_the_first_step_once() {
+    let mut scene = Scene::new(&saving());
+    scene.move_to_second_worker();
+    for ran_ms in [10_000, 20_000] {
+        scene.test.tick += 10_000;
+        let finding = Finding::Paced(Pace { ran_ms, begun_ms: 7_000, last_ms: ran_ms, ..Pace::default() });
+        scene.test.apply(Command::JudgeAttempt { token: Token(scene.token), finding });
+        let books = scene.test.state.ledger().jobs.get(&JobId(1)).expect("booked");
+        assert_eq!(books.move_gpu_ms, 2 * (2_000 + 7_000));
+    }
+}
+
+#[test]
+fn move_is_not_repeated_for_a_task_that_has_started_over() {
+    let mut scene = Scene::new(&saving());
+    scene.move_to_second_worker();
+    let mut from_scratch = stored(3, 3);
+    from_scratch.mark.bearing.is_unopened = true;
+    assert!(scene.test.save(2, scene.token, 0, small(), from_scratch));
+    assert_eq!(scene.obstacle(), Some(MoveObstacle::StartedOver));
+    scene.test.end_rank(2, scene.token, 0, small(), Outcome::Exit(85)).expect("ended");
+    scene.test.tick += 60_000;
+    scene.start_on(1);
+    assert_eq!(scene.obstacle(), Some(MoveObstacle::StartedOver), "also in later attempts");
+    assert!(!scene.begin());
 }

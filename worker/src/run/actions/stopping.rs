@@ -86,7 +86,7 @@ impl ActionRunner {
                 }
                 // 3. The signal follows a look at its handlers, which takes a while on a busy machine. The
                 //    program may have begun another save meanwhile.
-                let can_save = checkpoint::can_save(&dirs, signal);
+                let can_save = checkpoint::can_save(&dirs, order.signal);
                 checkpoint::known(&can_save, checkpoint::LOOK_MAX).await;
                 // An upload can outlast the time.
                 let is_saving = timeout_at(end, saver.is_saving(end)).await.unwrap_or(false);

@@ -6,12 +6,16 @@ use crate::cost::accounting::owner;
 use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, Cause, Outcome};
 use muster_model::jobs::placement::{Seat, WHOLE};
-use muster_model::training::mobility::saved_until;
+use muster_model::training::mobility::{measured_start_ms, saved_until};
 use muster_model::training::moves::{Arrival, Move, MoveFacts, MovePurpose, SaveWay, TARGET_KEPT_MS};
 
 fn gpu_ms(seats: &[Seat], ms: u64) -> u64 {
     let milli: u64 = seats.iter().flat_map(|seat| &seat.devices).map(|share| u64::from(share.milli)).sum();
     ms.saturating_mul(milli) / u64::from(WHOLE)
+}
+
+fn arrival_of(attempt: &Attempt) -> Option<Arrival> {
+    attempt.verdicts.moves.as_ref()?.arrival
 }
 
 impl Apply<'_> {
@@ -81,16 +85,24 @@ impl Apply<'_> {
     /// All ranks of the attempt run. If it has come with a move, that is complete, and its pause begins.
     pub(crate) fn complete_move(&mut self, token: Token) {
         let now = self.stamp.tick;
+        if self.state.attempt(token).and_then(arrival_of).is_some() {
+            self.change_move_facts(token, |facts| facts.last_ended = Some(now));
+            self.book_start_of_move(token);
+        }
+    }
+
+    /// Books what is new about the duration of a start after a move. Only the first steps show how long the program
+    /// has loaded.
+    pub(super) fn book_start_of_move(&mut self, token: Token) {
         let Some(attempt) = self.state.attempt(token) else { return };
-        let Some(arrival) = attempt.verdicts.moves.as_ref().and_then(|facts| facts.arrival) else { return };
+        let start_ms = measured_start_ms(attempt);
+        let Some(arrival) = arrival_of(attempt).filter(|it| it.start_ms < start_ms) else { return };
         let at = attempt.at;
         let worker = attempt.first_worker();
-        let start_ms = now.since(attempt.placed.tick);
-        let start_gpu_ms = gpu_ms(&attempt.seats, start_ms);
-        self.book_move(at, worker, start_gpu_ms);
+        let more_gpu_ms = gpu_ms(&attempt.seats, start_ms - arrival.start_ms);
+        self.book_move(at, worker, more_gpu_ms);
         self.change_move_facts(token, |facts| {
-            facts.arrival = Some(Arrival { start_ms, gpu_ms: arrival.gpu_ms + start_gpu_ms, ..arrival });
-            facts.last_ended = Some(now);
+            facts.arrival = Some(Arrival { start_ms, gpu_ms: arrival.gpu_ms + more_gpu_ms, ..arrival });
         });
     }
 

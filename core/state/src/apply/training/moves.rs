@@ -152,7 +152,7 @@ impl Apply<'_> {
         };
         if let Some(why) = failure {
             self.give_up_move(token, why);
-        } else {
+        } else if !mover.owes_save() {
             self.stop_attempt(token, reason);
         }
     }

@@ -21,6 +21,7 @@ impl Apply<'_> {
         let known = attempt.verdicts.pace.as_deref();
         if known.is_none_or(|known| !known.is_final || known.last_ms < pace.last_ms) {
             attempt.verdicts.pace = Some(Box::new(pace));
+            self.book_start_of_move(token);
         }
     }
 
