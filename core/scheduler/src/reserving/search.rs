@@ -6,7 +6,6 @@ use super::first_free::{Free, Start, first_free};
 use super::reservations::{Asker, Need, TaskReservation};
 use crate::exclusions::{Exclusions, KnownView};
 use crate::group::known::ReadyUnit;
-use crate::gang::kept::Purpose;
 use crate::plan::Cycle;
 use crate::preempt::several_seats::least;
 use crate::unit::packing::{Packing, UnitPacker, suits};
