@@ -7,6 +7,8 @@
 #   scripts/suites/test-ui.sh --long   also the death of the leader and large clusters; writes the screenshots
 #   scripts/suites/test-ui.sh --results  only the first screens of jobs; screenshots go to MUSTER_SCREENSHOTS,
 #                               or to target/screenshots
+#   scripts/suites/test-ui.sh --scenes [NAME]  only eight typical jobs, and 64 workers with five faults;
+#                               screenshots and the output of `muster show` go to the same folder
 #
 # MUSTER_BIN selects another binary, and MUSTER_FAKE_NVML another build of the emulated GPU driver.
 set -euo pipefail
@@ -28,9 +30,10 @@ export MUSTER_UI_MODULES MUSTER_CHROMIUM
 
 files=(services pages results) only=()
 [ "${1:-}" != --results ] || files=(results)
+[ "${1:-}" != --scenes ] || files=(scenes) only=(--test-name-pattern "${2:-.}")
 [ "${1:-}" != --short ] || files=(services pages) only=(--test-name-pattern "^each page")
 if [ "${1:-}" = --long ]; then
-    files+=(failover large screenshots)
+    files+=(failover large scenes screenshots)
     if [ -z "${MUSTER_FAKE_NVML:-}" ]; then
         cargo build --quiet --target-dir target -p muster-fake-nvml
         export MUSTER_FAKE_NVML="$PWD/target/debug/libmuster_fake_nvml.so"

@@ -89,10 +89,16 @@ export class Cluster {
     });
   }
 
-  async addWorker(name, args, env) {
-    const own = ["--name", name, "--data-dir", this.path(`w${this.processes.length}`), "--isolation", "none"];
+  // Returns the process and the data directory of a worker, which has not joined yet.
+  startWorker(name, args, env) {
+    const dir = this.path(`w${this.processes.length}`);
+    const own = ["--name", name, "--data-dir", dir, "--isolation", "none"];
     const size = ["--cpus", "64", "--memory", "512GiB", "--notice-sources", ""];
-    this.start(name, ["worker", ...own, ...size, ...this.join(), ...args], env);
+    return { dir, process: this.start(name, ["worker", ...own, ...size, ...this.join(), ...args], env) };
+  }
+
+  async addWorker(name, args, env) {
+    this.startWorker(name, args, env);
     await until(`worker ${name}`, async () => (await this.json("worker", "show", name)).state === "ready");
   }
 
@@ -101,6 +107,15 @@ export class Cluster {
     const env = { ...this.env, ...(typeof args.at(-1) === "object" ? args.pop() : {}) };
     const options = { cwd: this.dir, env, maxBuffer: 1 << 28, timeout: 4 * PATIENCE_MS };
     return (await promisify(execFile)(BINARY, args.map(String), options)).stdout.trim();
+  }
+
+  // Writes stdout and stderr of a command to a file, in the order of a terminal. Returns the exit code.
+  async record(file, ...args) {
+    const output = fs.openSync(file, "w");
+    const options = { cwd: this.dir, env: this.env, stdio: ["ignore", output, output], timeout: PATIENCE_MS };
+    const command = spawn(BINARY, args.map(String), options);
+    fs.closeSync(output);
+    return (await once(command, "exit"))[0];
   }
 
   async json(...args) {

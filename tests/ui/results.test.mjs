@@ -2,13 +2,11 @@
 
 import assert from "node:assert/strict";
 import fs from "node:fs";
-import path from "node:path";
 import { after, before, test } from "node:test";
-import { launch, open, violations, visit } from "./browser.mjs";
+import { launch, open, visit } from "./browser.mjs";
 import { Cluster } from "./cluster.mjs";
+import { checkFirstScreens } from "./screens.mjs";
 
-const SCREENS = [{ width: 1280, height: 720 }, { width: 390, height: 844 }];
-const FOLDER = process.env.MUSTER_SCREENSHOTS ?? "target/screenshots";
 const MARKUP = "<img src=x id=added>";
 // Trial 1 wins, and trial 2 runs until it is pruned.
 const TRIAL = `awk -v trial=$MUSTER_INDEX 'BEGIN {
@@ -34,7 +32,6 @@ exit 1
 `;
 
 before(async () => {
-  fs.mkdirSync(FOLDER, { recursive: true });
   for (const folder of ["bin", "project"]) fs.mkdirSync(cluster.path(folder));
   fs.writeFileSync(cluster.path("bin/uv"), UV, { mode: 0o755 });
   fs.writeFileSync(cluster.path("project/train.sh"), TRAIN);
@@ -58,38 +55,7 @@ after(async () => {
   assert.deepEqual(page?.faults ?? [], []);
 });
 
-// The text that a user sees without scrolling the page or a box in it.
-const firstScreen = () => page.evaluate(() => {
-  const [texts, range, seen] = [document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT), new Range(), []];
-  while (texts.nextNode()) {
-    range.selectNode(texts.currentNode);
-    const box = range.getClientRects()[0];
-    const top = box?.right <= innerWidth ? document.elementFromPoint(box.x + box.width / 2, box.y + box.height / 2) : null;
-    if (top?.contains(texts.currentNode)) seen.push(texts.currentNode.data);
-  }
-  return seen.join(" ").replace(/\s+/g, " ");
-});
-
-// Saves the screenshots of a page, and then checks each screen.
-async function check(name, address, answers) {
-  const screens = [];
-  for (const screen of SCREENS) {
-    await page.setViewportSize(screen);
-    await visit(page, cluster.url(address));
-    // To hide the caret, a screenshot would add a style to each field.
-    await page.screenshot({ path: path.join(FOLDER, `${name}-${screen.width}.png`), caret: "initial" });
-    await page.screenshot({ path: path.join(FOLDER, `${name}-${screen.width}-whole.png`), caret: "initial", fullPage: true });
-    const width = await page.evaluate(() => document.documentElement.scrollWidth);
-    screens.push({ screen, width, seen: await firstScreen() });
-  }
-  for (const { screen, width, seen } of screens) {
-    assert.equal(width, screen.width);
-    for (const answer of answers) assert.match(seen, answer, `${answer} at ${width} pixels: ${seen}`);
-  }
-  assert.equal(await page.locator("#added, [style]").count(), 0);
-  assert.deepEqual(await violations(page), []);
-  return page.locator("main").innerText();
-}
+const check = (name, address, answers) => checkFirstScreens(page, name, cluster.url(address), answers);
 
 test("a search begins with its winner, and calls pruned trials pruned", async () => {
   const text = await check("search", `/jobs/${jobs.search}`, [/Winner.*tune\[1\].*loss 0\.02768.*rate = 0\.\d/, /tune\[0\] rate=0\.\d/, /step 0 5 10 15/]);
