@@ -244,7 +244,8 @@ pub fn resolve_batch(state: &State, spec: &mut JobSpec, user: &str) -> Result<Ve
     if batch.spreads || batch.exclusive || batch.all_memory {
         let workers: Vec<&WorkerSpec> = allowed(state, common.constraints.clone()).collect();
         if batch.spreads && common.gang.is_none() {
-            spread(&batch, common, &workers);
+            let segment = crate::batch_segment::size(state.fabric(), &common.env).unwrap_or(1);
+            spread(&batch, common, &workers, segment);
         }
         if batch.exclusive || batch.all_memory {
             take_whole(&batch, common, &workers)?;
@@ -254,8 +255,8 @@ pub fn resolve_batch(state: &State, spec: &mut JobSpec, user: &str) -> Result<Ve
     Ok(warnings)
 }
 
-/// Uses the smallest number of workers that have room for the tasks.
-fn spread(batch: &Batch, common: &mut TaskCommon, workers: &[&WorkerSpec]) {
+/// Uses the smallest number of workers that have room for the tasks, in whole segments or within one.
+fn spread(batch: &Batch, common: &mut TaskCommon, workers: &[&WorkerSpec], segment: u32) {
     let tasks = u64::from(batch.tasks(1)).max(1);
     let part = |count: u32| {
         let of = |all: u64| all.div_ceil(tasks).saturating_mul(tasks.div_ceil(count.into()));
@@ -274,7 +275,10 @@ fn spread(batch: &Batch, common: &mut TaskCommon, workers: &[&WorkerSpec]) {
         (count, if count == 1 { common.resources.clone() } else { resources })
     };
     let fits = |(_, resources): &(u32, Resources)| workers.iter().any(|worker| fits_empty(resources, worker));
-    if let Some((count @ 2.., resources)) = (1..=batch.tasks(1).min(RANKS_MAX)).map(part).find(fits) {
+    let counts = 1..=batch.tasks(1).min(RANKS_MAX);
+    let whole = counts.clone().filter(|count| *count < segment || count.is_multiple_of(segment));
+    // If only another number fits, the refusal names the segment.
+    if let Some((count @ 2.., resources)) = whole.chain(counts.filter(|_| segment > 1)).map(part).find(fits) {
         common.resources = resources;
         common.gang = Some(Box::new(Gang { min: count, max: count, ..Gang::default() }));
     }
@@ -323,4 +327,22 @@ fn take_whole(batch: &Batch, common: &mut TaskCommon, workers: &[&WorkerSpec]) -
         common.constraints.push(format!("worker.memory <= {}", usual + usual / MEMORY_PART));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_state::test_state::worker_spec;
+
+    #[test]
+    fn sbatch_tasks_spread_over_whole_segments() {
+        let worker = worker_spec("w", 2, 0);
+        let batch = Batch { ntasks: Some(6), ..Batch::default() };
+        for (segment, expected) in [(1, 3), (2, 4), (16, 3)] {
+            let mut common = TaskCommon::default();
+            common.resources.cpu_milli = 3 * worker.cpu_milli;
+            spread(&batch, &mut common, &[&worker], segment);
+            assert_eq!(common.gang.expect("a gang").min, expected);
+        }
+    }
 }

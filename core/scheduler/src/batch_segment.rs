@@ -7,6 +7,11 @@ use muster_model::jobs::gang::Gang;
 use muster_model::jobs::warning::SpecWarning;
 use std::collections::BTreeMap;
 
+/// The segment that [`bind`] will give to a script. `None` if it has none, or an invalid one.
+pub(crate) fn size(tree: &FabricTree, env: &BTreeMap<String, String>) -> Option<u32> {
+    env.get(SEGMENT_SIZE)?.parse().ok().filter(|size| *size > 0 && !tree.is_empty())
+}
+
 /// Gives the gang of a script the segment in its variables. Returns a warning if the option has no effect.
 pub(crate) fn bind(
     tree: &FabricTree,

@@ -38,10 +38,10 @@ fn topology_conf_with_several_uplinks_or_uneven_depth_gives_a_tree() {
     let leaves = "SwitchName=a Nodes=1\nSwitchName=b Nodes=2\nSwitchName=c Nodes=3\n";
     for (rest, expected, warnings) in [
         ("", "1:a 2:b 3:c", 0),
-        ("SwitchName=p Switches=a,b\nSwitchName=q Switches=b,a", "1:a/p 2:b/p 3:c/c", 0),
+        ("SwitchName=p Switches=a,b\nSwitchName=q Switches=b,a", "1:a/p 2:b/p 3:c/c", 1),
         ("SwitchName=p Switches=a,b\nSwitchName=q Switches=b,c", "1:a/p 2:b/p 3:c/p", 1),
         ("SwitchName=t Switches=p,c\nSwitchName=p Switches=a,b", "1:a/p/t 2:b/p/t 3:c/c/t", 0),
-        ("SwitchName=rail Nodes=1\nSwitchName=p Switches=rail,b", "1:a/p 2:b/p 3:c/c", 1),
+        ("SwitchName=rail Nodes=1\nSwitchName=p Switches=rail,b", "1:a/p 2:b/p 3:c/c", 2),
         ("SwitchName=p Switches=a,b,c Nodes=4", "1:a/p 2:b/p 3:c/p 4:p/p", 0),
     ] {
         let text = format!("{leaves}{rest}");

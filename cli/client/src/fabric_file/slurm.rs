@@ -46,10 +46,12 @@ fn without_repeats(all: Vec<Statement>) -> Result<Vec<Statement>, Failure> {
 }
 
 fn check_one_place<'a>(all: impl Iterator<Item = &'a Statement>) -> Result<(), Failure> {
-    let mut places: BTreeMap<&str, &Statement> = BTreeMap::new();
+    let mut places: BTreeMap<String, &Statement> = BTreeMap::new();
     for own in all {
         for host in &own.hosts {
-            if let Some(Statement { name, line, .. }) = places.insert(host.as_str(), own) {
+            if let Some(Statement { name, line, .. }) = places.insert(host.to_ascii_lowercase(), own)
+                && *name != own.name
+            {
                 let message =
                     format!("the host {host} is in two places: {}, and {name} in line {line}", own.name);
                 return Err(at_line(own.line, message).hint("remove it from one of them"));
@@ -111,6 +113,7 @@ fn tree(all: &[Statement], warnings: &mut Vec<String>) -> Result<Vec<Switch>, Fa
         return Err(at_line(kept[at].line, message).hint("list only lower switches in `Switches`"));
     }
     warnings.extend(overlaps(&switches, &kept));
+    warnings.extend(orphans(&switches, &kept));
     Ok(switches)
 }
 
@@ -169,4 +172,15 @@ fn overlaps(switches: &[Switch], lines: &[&Statement]) -> Vec<String> {
         parents.extend(own.children.iter().map(|child| (*child, own)));
     }
     warnings
+}
+
+/// Warns of lower switches without a parent. Several on the widest level are usual.
+fn orphans(switches: &[Switch], lines: &[&Statement]) -> Vec<String> {
+    let widest = switches.iter().map(|it| it.level).max().unwrap_or(0);
+    let listed: BTreeSet<usize> = switches.iter().flat_map(|it| &it.children).copied().collect();
+    let lower =
+        lines.iter().enumerate().filter(|(at, _)| switches[*at].level < widest && !listed.contains(at));
+    lower.map(|(_, Statement { line, name, .. })| {
+        format!("line {line}: {name} has no parent, but gangs can span it and other switches; add it to `Switches`")
+    }).collect()
 }

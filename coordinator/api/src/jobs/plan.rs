@@ -7,6 +7,7 @@ use crate::access::rights;
 use crate::access::visible::{check_queue, sees_queue};
 use crate::service::Service;
 use muster_documents::{PlanDoc, PlannedTaskDoc, TaskExplainDoc};
+use muster_job_file::Checked;
 use muster_model::artifacts::blob::BlobId;
 use muster_model::command::Command;
 use muster_model::ids::{JobId, TaskNo, WorkerId};
@@ -38,7 +39,7 @@ impl Service {
         let (job, turn) = Turn::of_file(job, format, params.values().map(String::len).sum()).await?;
         let check =
             self.checker(job, format, params, Some(BlobId([0; 32])), (self.run_facts(&request), true));
-        let mut spec = self.resolve_job(turn.during(check), &request).await?.0.spec;
+        let (Checked { mut spec, .. }, of_batch) = self.resolve_job(turn.during(check), &request).await?;
         self.check_placing(&spec).await?;
         self.forward.read(|state| check_queue(state, &spec.queue))?;
         // The inputs must exist, but the copy of the state below has no artifacts.
@@ -93,7 +94,7 @@ impl Service {
             let (seen, hidden): (Vec<JobId>, Vec<JobId>) = estimates.forecast.preempted().partition(is_seen);
             let workers: Vec<_> = state.workers().map(|worker| &worker.spec).collect();
             let mut warnings = request_warnings(state, &job.spec, |queue| sees_queue(state, queue));
-            warnings.extend(of_times);
+            warnings.extend(of_times.into_iter().chain(of_batch));
             let on_spare = |(no, task): (u32, &PlannedTaskDoc)| {
                 let is_spare = |id: &WorkerId| state.ledger().meter(*id).is_some_and(|it| it.spare.is_some());
                 let planned = estimates.forecast.planned_workers(TaskNo(no));

@@ -1,5 +1,6 @@
 //! The calls for the tree of the fabric. Out of scope: its files, which the client reads.
 
+use crate::access::visible::sees_queue;
 use crate::service::{Service, changed};
 use muster_calls::workers::{TopologyImport, TopologyLeaf};
 use muster_documents::{DomainDoc, TopologyDoc, TopologyImportDoc, UsedDomainsDoc};
@@ -12,6 +13,8 @@ use muster_model::workers::worker::Worker;
 use muster_node::compat::versions::check_version_5;
 use muster_node::error::ApiError;
 use muster_node::proposer::BATCH_BYTES_MAX;
+use muster_scheduler::stranded_jobs;
+use muster_security::access::call;
 use muster_state::State;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,6 +24,8 @@ use tokio::task::spawn_blocking;
 const TREE_BYTES_MAX: usize = BATCH_BYTES_MAX - 4096;
 /// Each host gets a copy of its path while the tree is built, so a small request could fill the memory.
 const PATH_BYTES_MAX: usize = HOSTS_MAX * 1_024;
+/// Maximum number of jobs in a warning, whose header has 400 characters.
+const JOBS_NAMED: usize = 16;
 
 impl Service {
     /// `muster topology show`.
@@ -40,18 +45,27 @@ impl Service {
         let tree = Arc::new(spawn_blocking(move || checked_tree(&import)).await??);
         check_version_5(&self.forward).await?;
         self.forward.catch_up().await?;
+        let stranded = self.forward.read(|state| stranded_warning(state, &tree));
         let is_new = if dry_run {
             self.forward.read(|state| state.fabric().clone()) != tree
         } else {
             changed(&self.forward.one(Command::SetFabric { request, tree: tree.clone() }).await?) > 0
         };
-        Ok(TopologyImportDoc { changed: is_new, dry_run, topology: self.topology_doc(tree).await? })
+        let topology = self.topology_doc(tree).await?;
+        unmatched_warning(&topology).into_iter().chain(stranded).for_each(call::warn);
+        Ok(TopologyImportDoc { changed: is_new, dry_run, topology })
     }
 
     /// `muster topology remove`. Returns 0 if there was no tree.
     pub(crate) async fn remove_topology(&self, request: Request) -> Result<u64, ApiError> {
         check_version_5(&self.forward).await?;
-        Ok(changed(&self.forward.one(Command::SetFabric { request, tree: Arc::default() }).await?))
+        self.forward.catch_up().await?;
+        let stranded = self.forward.read(|state| stranded_warning(state, &FabricTree::none()));
+        let reply = self.forward.one(Command::SetFabric { request, tree: Arc::default() }).await?;
+        if let Some(warning) = stranded {
+            call::warn(warning);
+        }
+        Ok(changed(&reply))
     }
 
     async fn topology_doc(&self, tree: Arc<FabricTree>) -> Result<TopologyDoc, ApiError> {
@@ -67,6 +81,24 @@ impl Service {
 
 pub(crate) fn used_domains_doc(used: &UsedDomains) -> UsedDomainsDoc {
     UsedDomainsDoc { level: used.level.clone(), names: used.names.clone(), outside: used.outside }
+}
+
+/// Names the open jobs that need domains which `next` lacks.
+fn stranded_warning(state: &State, next: &FabricTree) -> Option<String> {
+    let all = stranded_jobs(state, next);
+    let seen = all.iter().filter(|id| state.job(**id).is_some_and(|job| sees_queue(state, &job.spec.queue)));
+    let mut names: Vec<String> = seen.take(JOBS_NAMED).map(|id| format!("job {id}")).collect();
+    let more = all.len() - names.len();
+    names.extend((more > 0).then(|| format!("{more} not shown")));
+    let names = names.join(", ");
+    (!all.is_empty()).then(|| {
+        format!("after this change, these jobs lack the domains that they demand, and cannot start or restart: {names}")
+    })
+}
+
+fn unmatched_warning(doc: &TopologyDoc) -> Option<String> {
+    let worker = doc.missing_workers.first().filter(|_| doc.domains.iter().all(|it| it.workers == 0))?;
+    Some(format!("no worker is in this tree; its hosts need the names of workers, such as {worker}"))
 }
 
 fn path_bytes(leaf: &TopologyLeaf) -> usize {

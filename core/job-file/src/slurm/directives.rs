@@ -136,6 +136,7 @@ impl Sbatch {
         let mut reader = Reader { given: &self.given, here, faults: Vec::new(), found: Converted::default() };
         reader.size();
         reader.gpu_binding();
+        reader.exclusive_domain();
         reader.time();
         reader.place();
         reader.files();
@@ -184,6 +185,14 @@ impl Reader<'_> {
         let line = self.given.get(name).map_or(0, |(_, line)| *line);
         let field = if line == 0 { format!("--{name}") } else { format!("line {line}: --{name}") };
         self.found.warnings.push(SpecWarning { field, message });
+    }
+
+    /// On Slurm, `--exclusive=topo` keeps other jobs out of the job's blocks.
+    fn exclusive_domain(&mut self) {
+        if self.given.get("exclusive").is_some_and(|(text, _)| text.eq_ignore_ascii_case("topo")) {
+            let message = "`topo` only gives whole workers: other jobs can run in the same block or switch";
+            self.warn("exclusive", message.to_owned());
+        }
     }
 
     /// Passes `--gpu-bind` on to the steps. Slurm runs a script with an unknown value, so that is no error.

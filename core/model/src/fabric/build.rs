@@ -72,8 +72,13 @@ impl FabricTree {
             tree.levels.insert(0, level);
         }
         for (host, leaf) in paths.iter().zip(domains) {
-            if tree.hosts.0.insert(host.host.clone(), leaf).is_some_and(|earlier| earlier != leaf) {
-                let first = paths.iter().find(|it| it.host == host.host).unwrap_or(host).path.join("/");
+            if tree.hosts.insert(&host.host, leaf).is_some_and(|earlier| earlier != leaf) {
+                let first = paths
+                    .iter()
+                    .find(|it| it.host.eq_ignore_ascii_case(&host.host))
+                    .unwrap_or(host)
+                    .path
+                    .join("/");
                 return Err(FabricFault::TwoPlaces {
                     host: host.host.clone(),
                     first,

@@ -10,7 +10,7 @@ pub use build::{FabricFault, HOSTS_MAX, HostPath, LEVELS_MAX};
 pub use used::UsedDomains;
 
 use crate::workers::worker::WorkerSpec;
-use host_leaves::HostLeaves;
+use host_leaves::{HostLeaf, HostLeaves};
 use muster_format::Stored;
 use std::collections::BTreeMap;
 
@@ -169,10 +169,13 @@ impl FabricTree {
         self.find(host).map(|(_, place)| place)
     }
 
-    /// `n1` and `n1.example.org` are one host, unless the tree also has `n1.example.com`.
+    /// `n1`, `N1` and `n1.example.org` are one host, unless the tree also has `n1.example.com`.
     fn find(&self, name: &str) -> Option<(&str, FabricPlace)> {
         if self.is_empty() || name.is_empty() {
             return None;
+        }
+        if name.bytes().any(|byte| byte.is_ascii_uppercase()) {
+            return self.find(&name.to_ascii_lowercase());
         }
         let exact = self.hosts.0.get_key_value(name);
         if exact.is_some() || is_address(name) {
@@ -208,8 +211,8 @@ fn is_address(name: &str) -> bool {
     name.bytes().all(|byte| byte == b'.' || byte.is_ascii_digit())
 }
 
-fn placed<'a>((host, leaf): (&'a String, &u32)) -> (&'a str, FabricPlace) {
-    (host, FabricPlace { leaf: DomainId(*leaf) })
+fn placed<'a>((key, host): (&'a String, &'a HostLeaf)) -> (&'a str, FabricPlace) {
+    (host.name(key), FabricPlace { leaf: DomainId(host.leaf) })
 }
 
 fn own_label<'a>(worker: &'a WorkerSpec, label: &str) -> Option<&'a str> {

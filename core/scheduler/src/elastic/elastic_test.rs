@@ -126,7 +126,7 @@ fn growth_below_the_largest_size_waits_for_further_workers() {
 
 #[test]
 fn growth_obeys_sizes_time_limits_and_quotas() {
-    assert_stays(&mut cluster(3, &growing().grows_to(&[2, 4]), &[1, 2]), "too few suitable workers");
+    assert_stays(&mut cluster(3, &growing().grows_to(&[2, 4]), &[1, 2]), "has too few suitable workers");
     assert_stays(&mut cluster(4, &growing().timeout(61_000), &[1, 2]), "time limit");
     let mut test = cluster(4, &growing(), &[1, 2]);
     set_queue(&mut test, "default", vec![QueueSetting::UserLimit(Counted::Cpus, Some(16_000))]);

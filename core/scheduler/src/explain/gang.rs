@@ -6,6 +6,7 @@ use muster_expr::expr::Expressions;
 use muster_model::fabric::LEVEL_PREFIX;
 use muster_model::jobs::gang::Gang;
 use muster_model::jobs::job_spec::TaskCommon;
+use muster_model::values::nearest::nearest;
 use muster_model::workers::network::CLIQUE_LABEL;
 use muster_model::workers::worker::WorkerSpec;
 use muster_state::State;
@@ -71,6 +72,11 @@ pub(super) fn is_level(label: &str) -> bool {
     label.strip_prefix(LEVEL_PREFIX).is_some_and(|number| number.parse::<u32>().is_ok())
 }
 
+/// Whether the tree can decide if the gang fits.
+pub(super) fn needs_fabric(gang: &Gang) -> bool {
+    gang.segment > 0 || gang.require.as_deref().is_some_and(is_level)
+}
+
 fn is_known(state: &State, label: &str) -> bool {
     state.workers().any(|worker| state.fabric().label_value(&worker.spec, label).is_some())
 }
@@ -87,11 +93,32 @@ fn missing_level(state: &State, label: &str) -> String {
     }
 }
 
-/// A level in `topology.prefer` that has no effect, as a sentence without its subject.
-pub(super) fn unknown_preference(state: &State, common: &TaskCommon) -> Option<String> {
-    let mut levels = common.gang.as_ref()?.prefer.iter().filter(|label| is_level(label));
-    let label = levels.find(|it| state.fabric().level_of_label(it).is_none() && !is_known(state, it))?;
-    Some(format!("prefers the same `{label}`, but {}", missing_level(state, label)))
+/// A level or label in `topology.prefer` that has no effect, as a sentence without its subject. `machines` are the
+/// workers and the templates of pools.
+pub(super) fn unknown_preference(
+    state: &State,
+    machines: &[&WorkerSpec],
+    common: &TaskCommon,
+) -> Option<String> {
+    let fabric = state.fabric();
+    let mut labels = common.gang.as_ref()?.prefer.iter().filter(|it| fabric.level_of_label(it).is_none());
+    let label = labels.find(|it| machines.iter().all(|machine| fabric.label_value(machine, it).is_none()))?;
+    if is_level(label) {
+        return Some(format!("prefers the same `{label}`, but {}", missing_level(state, label)));
+    }
+    // Without machines, no label is known yet.
+    let known = machines.first()?.labels.keys();
+    let levels: Vec<String> = (1..=fabric.levels()).map(|level| format!("{LEVEL_PREFIX}{level}")).collect();
+    let near = nearest(label, levels.iter().chain(known).map(String::as_str));
+    let guess = near.map_or_else(String::new, |near| format!("; did you mean `{near}`?"));
+    Some(format!("prefers the same `{label}`, but no worker has that label{guess}"))
+}
+
+/// The workers that could run a rank if they were empty.
+pub(super) fn suitable_workers<'a>(state: &'a State, common: &TaskCommon) -> Vec<&'a WorkerSpec> {
+    let mut expressions = Expressions::new();
+    let present = state.workers().filter(|worker| !away::is_replaced(state, worker));
+    present.filter(|worker| away::fits(worker, common, &mut expressions)).map(|it| &it.spec).collect()
 }
 
 /// Why the domains cannot hold a gang, even when they are empty.
@@ -129,10 +156,7 @@ impl DomainShortage {
 pub(super) fn small_domains(state: &State, common: &TaskCommon, growth: u64) -> Option<DomainShortage> {
     let gang = common.gang.as_deref()?;
     let fabric = state.fabric();
-    let mut expressions = Expressions::new();
-    let present = state.workers().filter(|worker| !away::is_replaced(state, worker));
-    let suitable: Vec<&WorkerSpec> =
-        present.filter(|worker| away::fits(worker, common, &mut expressions)).map(|it| &it.spec).collect();
+    let suitable = suitable_workers(state, common);
     let ranks = largest_domain(fabric, Some(gang), suitable.iter().copied());
     // One new machine may complete a segment.
     if ranks + growth.next_multiple_of(segment_size(Some(gang)) as u64) >= u64::from(gang.min) {

@@ -1,7 +1,9 @@
 //! Explains why a running gang with `elastic.grow` has not all its workers.
 
+use super::gang::suitable_workers;
 use super::reserved::Reserved;
 use crate::elastic::known::{GrowthVerdict, next_size};
+use crate::unit::domains::largest_domain;
 use muster_model::ids::TaskNo;
 use muster_model::jobs::attempt::Attempt;
 use muster_model::time::Tick;
@@ -14,6 +16,16 @@ pub(super) fn note(reserved: &Reserved<'_>, job: &Job, no: TaskNo, index: Option
     let mut asked =
         reserved.state.live_of_task(job.id, no).filter(|it| index.is_none_or(|index| index == it.at.index));
     let (attempt, next) = asked.find_map(|it| Some((it, next_size(common, it.seats.len())?)))?;
+    // No other obstacle matters for a size that the empty cluster cannot hold.
+    let workers = suitable_workers(reserved.state, common);
+    let most = largest_domain(reserved.state.fabric(), common.gang.as_deref(), workers.iter().copied());
+    if most < next as u64 {
+        let place = if workers.len() < next { "" } else { " in the domains that `topology` demands" };
+        let ranks = attempt.seats.len();
+        return Some(format!(
+            "the gang does not grow from {ranks} to {next} workers: the cluster has too few suitable workers{place}"
+        ));
+    }
     let verdict = verdict(reserved, attempt);
     let mut note = text(verdict, attempt.seats.len(), next, reserved.now);
     // Only the leader knows which pools have headroom.

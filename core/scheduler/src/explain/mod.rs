@@ -30,6 +30,7 @@ pub(crate) mod request;
 pub(crate) mod reserved;
 pub(crate) mod rollout;
 mod seating;
+pub(crate) mod stranded;
 pub(crate) mod suggestion;
 #[cfg(test)]
 mod suggestion_test;

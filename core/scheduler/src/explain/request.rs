@@ -2,7 +2,7 @@
 //! typing mistake. The job is accepted anyway, because workers and prices may be added later.
 
 use super::blocker::{broken_constraints, gib, is_accepted};
-use super::gang::{is_level, small_domains, unknown_preference};
+use super::gang::{needs_fabric, small_domains, unknown_preference};
 use super::group_size::exceeds_cluster;
 use super::lifetime::outlives_machines;
 use super::needed;
@@ -56,7 +56,7 @@ pub fn request_warnings(state: &State, spec: &JobSpec, sees: impl Fn(&str) -> bo
         }
         let workers_needed = || gang(state, common).map(|reason| ("workers", reason));
         let too_long = || outlives_machines(state.fleet(), &workers, common, spec.is_batch());
-        let no_level = || unknown_preference(state, common).map(|reason| ("topology", reason));
+        let no_level = || unknown_preference(state, &workers, common).map(|reason| ("topology", reason));
         if let Some((field, reason)) =
             constraint(&workers, common).or_else(workers_needed).or_else(too_long).or_else(no_level)
         {
@@ -251,8 +251,8 @@ fn gang(state: &State, common: &TaskCommon) -> Option<String> {
         ));
     }
     let gang = common.gang.as_deref().filter(|gang| demands_domains(gang))?;
-    let needs_fabric = gang.segment > 0 || gang.require.as_deref().is_some_and(is_level);
-    let (_, in_domains) = count(state, |spec| !needs_fabric || domain_in_pool(Some(gang), spec).is_some());
+    let (_, in_domains) =
+        count(state, |spec| !needs_fabric(gang) || domain_in_pool(Some(gang), spec).is_some());
     Some(small_domains(state, common, growth.min(in_domains))?.text(state, gang))
 }
 

@@ -27,18 +27,20 @@ fn import(test: &mut TestState, text: &str) -> Reply {
 fn fabric_keeps_neighbours_adjacent_and_equal_names_apart() {
     let tree = tree_of("p/a/w1 q/a/w2 p/b/w3 p/a/w1").expect("a tree");
     assert_eq!([0, 1, 2].map(|id| tree.name(1, DomainId(id))), ["p/a", "b", "q/a"]);
-    assert!(matches!(tree_of("p/a/w1 q/a/w1"), Err(FabricFault::TwoPlaces { .. })));
+    assert!(matches!(tree_of("p/a/w1 q/a/W1"), Err(FabricFault::TwoPlaces { .. })));
     assert_eq!(tree_of(""), Err(FabricFault::NoHost));
 }
 
 #[test]
 fn fabric_finds_a_worker_by_name_or_else_by_host() {
-    let tree = tree_of("a/n1 b/n2.org c/n3.org d/n3.com e/10").expect("a tree");
+    let tree = tree_of("a/n1 b/n2.org c/n3.org d/n3.com e/10 f/Gpu.Org").expect("a tree");
     for (name, host, expected) in [
         ("n1", "n2.org", Some("a")),
         ("w", "n1.org", Some("a")),
         ("w", "n2", Some("b")),
         ("w", "n2.com", None),
+        ("w", "N1", Some("a")),
+        ("gpu", "", Some("f")),
         ("w", "n3", None),
         ("w", "10.0.0.1", None),
     ] {
@@ -62,7 +64,7 @@ fn fabric_gives_the_address_of_slurm() {
 fn fabric_stores_a_long_host_name_in_a_few_bytes() {
     let hosts: Vec<String> =
         (0..5_000).map(|n| format!("s{}/gpu-{n}.hall-2.cluster.example.org", n / 18)).collect();
-    let tree = tree_of(&format!("{} s0/ä s0/ää s0/ö", hosts.join(" "))).expect("a tree");
+    let tree = tree_of(&format!("{} s0/ä s0/ää s0/ö s0/Gpu", hosts.join(" "))).expect("a tree");
     let bytes = Writer::append(Vec::new(), &tree);
     assert!(bytes.len() < 12 * hosts.len(), "{}", bytes.len());
     assert!(Reader::whole::<FabricTree>(&bytes) == Ok(tree));

@@ -51,3 +51,33 @@ fn topology_survives_a_failover_and_places_a_gang_below_one_switch() {
     let text = cluster.cli.run(&["show", &job.to_string()]).ok();
     assert!(text.contains("domains of t#1: 1 on fabric_2 (top); 1 on fabric_1 (a)"), "{text}");
 }
+
+#[test]
+fn topology_settings_without_an_effect_have_warnings() {
+    let cluster = Cluster::start(1, 2, &WORKER[..]);
+    wait_upgraded(&cluster);
+    let dir = cluster.dir.path().join("project");
+    std::fs::create_dir(&dir).unwrap();
+    for (name, text) in [
+        ("tree", TREE),
+        ("other", "SwitchName=a Nodes=absent\n"),
+        ("job.sh", "#!/bin/bash\n#SBATCH -N2 --segment=2 --exclusive=topo\ntrue\n"),
+        ("job.yaml", "tasks: {t: {run: 'true', workers: 2, topology: {require: fabric_2, prefer: fabric1}}}"),
+    ] {
+        std::fs::write(dir.join(name), text).unwrap();
+    }
+    for (command, expected) in [
+        ("plan --compat slurm job.sh", "--segment=2 is ignored"),
+        ("plan --compat slurm job.sh", "`topo` only gives whole workers"),
+        ("submit --strict --compat slurm job.sh", "a strict job cannot have an ignored setting"),
+        ("topology import other", "no worker is in this tree"),
+        ("topology import tree", ""),
+        ("submit --hold job.yaml", "did you mean `fabric_1`?"),
+        ("topology import other --dry-run", "or restart: job 1"),
+        ("topology remove", "or restart: job 1"),
+    ] {
+        let words: Vec<&str> = command.split(' ').collect();
+        let ran = cluster.cli.run_in(&dir, &[], &words);
+        assert!(ran.stderr.contains(expected), "{command}: {}", ran.stderr);
+    }
+}
