@@ -3,7 +3,8 @@
 //! pods. Out of scope: the search (`fewest`).
 
 use super::candidate::Candidate;
-use super::fewest::{NestedLevel, fewest};
+use super::fewest::NestedLevel;
+use super::spare_room::SpareRoom;
 use muster_model::ids::WorkerId;
 use muster_model::jobs::gang::Gang;
 use std::collections::BTreeMap;
@@ -16,10 +17,14 @@ pub(super) fn closest_seats(gang: &Gang, candidates: &[Candidate<'_>]) -> Option
         domains.entry(gang.require.as_ref().and(candidate.place.first())).or_default().push(seat);
     }
     let size = gang.largest_size(domains.values().map(|seats| room(gang, candidates, seats)).max()?)?;
-    // 2. The best workers of each. If these are equally close, the smallest domain wins.
+    // 2. The best workers of each. If these are equally close, the smallest domain with room for the spares wins.
     let levels = levels_of(gang, candidates, size);
-    let choices = domains.values_mut().filter_map(|seats| Some((fewest(&levels, seats, size)?, seats.len())));
-    let (mut best, _) = choices.min_by_key(|(choice, free)| (choice.cost, *free))?;
+    let wider_levels = levels_with_spares(gang, candidates, size);
+    let rooms =
+        domains.values().map(|seats| SpareRoom { gang, levels: &levels, wider_levels: &wider_levels, seats });
+    let choices = rooms.filter_map(|it| Some((it.closest(size)?, it)));
+    let (mut best, _) =
+        choices.min_by_key(|(choice, it)| (choice.cost, it.shortage(choice), it.seats.len()))?;
     // 3. The ranks follow the tree.
     let path = |seat: usize| levels.iter().map(move |level| level.domains[seat]);
     best.seats.sort_by(|a, b| path(*a).cmp(path(*b)).then(candidates[*a].worker.cmp(&candidates[*b].worker)));
@@ -55,6 +60,15 @@ fn levels_of(gang: &Gang, candidates: &[Candidate<'_>], size: usize) -> Vec<Nest
         nest.add(completed(candidates.iter().map(|it| it.fabric.get(level).map(|id| id.0)).collect()));
     }
     nest.levels
+}
+
+/// See [`SpareRoom::wider_levels`]. Empty without spares.
+fn levels_with_spares(gang: &Gang, candidates: &[Candidate<'_>], size: usize) -> Vec<NestedLevel> {
+    if gang.spares == 0 {
+        return Vec::new();
+    }
+    let levels = levels_of(gang, candidates, size + gang.spares as usize);
+    levels.into_iter().map(|level| NestedLevel { step: 1, ..level }).collect()
 }
 
 /// Numbers in the order of the names.

@@ -128,3 +128,17 @@ fn replacement_stays_in_its_segment_or_the_segment_moves() {
         assert_eq!(numbers(seats_again(&gang, &below(&gang, &leaves), &seating)), expected, "{leaves:?}");
     }
 }
+
+#[test]
+fn spares_get_room_among_equally_close_domains() {
+    for (size, segment, spares, leaves, expected) in [
+        (2, 2, 1, vec![0, 0, 1, 1, 1], vec![3, 4]),
+        (2, 0, 1, vec![0, 0, 1, 1, 1], vec![3, 4]),
+        (2, 2, 9, vec![0, 0, 1, 1, 1], vec![3, 4]),
+        (4, 2, 1, vec![0, 0, 1, 1, 1, 2, 2, 2], vec![3, 4, 6, 7]),
+        (4, 2, 1, vec![0, 0, 0, 0, 1, 1, 1, 2, 2, 2], vec![1, 2, 3, 4]),
+    ] {
+        let gang = Gang { spares, ..gang_of(size, segment) };
+        assert_eq!(numbers(seats(&gang, &below(&gang, &leaves))), expected, "{gang:?} {leaves:?}");
+    }
+}

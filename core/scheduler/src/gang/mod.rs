@@ -14,5 +14,6 @@ mod levels;
 mod levels_test;
 pub(crate) mod placement;
 mod segment_spares;
+mod spare_room;
 mod spares;
 pub(crate) mod topology;

@@ -1,7 +1,7 @@
 //! Placement of gangs in one scheduling cycle: workers for the ranks, the port, and the devices.
 
 use super::again::{cost, seats_again};
-use super::candidate::Candidate;
+use super::candidate::{Candidate, has_fabric};
 use super::topology::{labels, seats};
 use crate::view::{View, WorkerView};
 use crate::workers::feasible::fit;
@@ -19,16 +19,25 @@ use muster_model::workers::resources::Resources;
 use muster_model::workers::used_resources::Used;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// What the tree decides for a gang, besides the levels and segments that the gang names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FabricUse {
+    WorkersAndOrder,
+    /// The gang gets the workers that it would get without a tree.
+    OrderOnly,
+}
+
 /// Ports that gangs have taken in this cycle.
 pub(crate) struct Gangs {
     now: Tick,
+    pub fabric_use: FabricUse,
     /// Ports by the worker of rank 0.
     ports: BTreeMap<WorkerId, BTreeSet<u16>>,
 }
 
 impl Gangs {
     pub(crate) fn new(now: Tick) -> Self {
-        Self { now, ports: BTreeMap::new() }
+        Self { now, fabric_use: FabricUse::WorkersAndOrder, ports: BTreeMap::new() }
     }
 
     /// Places all ranks of the index, and adds their resources to `used`. `None` if the gang does
@@ -45,9 +54,10 @@ impl Gangs {
         // 1. Choose the workers. One model for all ranks, in the order of preference, is better
         //    than a mixture.
         let seating = view.seatings.of.get(&at);
+        let fabric_use = self.fabric_use;
         let mut fitting = choices(&common.resources).into_iter().filter_map(|resources| {
             let candidates = candidates(view, used, usable, &resources, gang);
-            Some((resources, suspects_last(view, gang, candidates, seating)?))
+            Some((resources, ranked_workers(view, gang, candidates, seating, fabric_use)?))
         });
         let (resources, mut workers) = match seating {
             Some(seating) => fitting.min_by_key(|(_, workers)| cost(seating, workers)),
@@ -91,6 +101,22 @@ impl Gangs {
     }
 }
 
+/// The workers by rank. `None` if the gang does not fit.
+fn ranked_workers(
+    view: &View,
+    gang: &Gang,
+    mut candidates: Vec<Candidate<'_>>,
+    seating: Option<&Seating>,
+    fabric_use: FabricUse,
+) -> Option<Vec<WorkerId>> {
+    if fabric_use == FabricUse::OrderOnly && !view.fabric.is_empty() {
+        let unwired = candidates.iter().map(|it| Candidate { fabric: Vec::new(), ..it.clone() }).collect();
+        let chosen: BTreeSet<WorkerId> = suspects_last(view, gang, unwired, seating)?.into_iter().collect();
+        candidates.retain(|it| chosen.contains(&it.worker));
+    }
+    suspects_last(view, gang, candidates, seating)
+}
+
 /// The workers by rank. The order of the candidates only decides within a domain, so a gang with a suspect
 /// also tries the domains without suspects. It gives up neither a rank nor its earlier workers for that.
 fn suspects_last(
@@ -107,7 +133,8 @@ fn suspects_last(
         |id: &WorkerId| view.workers.get(id).is_some_and(|it| it.worker.faults.points(view.tick) > 0);
     let any = choose(&candidates)?;
     // The gang has not asked for the fabric's closeness, which is not worth a worker that may be gone.
-    let is_late = |id: &WorkerId| !view.fabric.is_empty() && view.workers[id].used.late;
+    let in_fabric = has_fabric(&candidates);
+    let is_late = |id: &WorkerId| in_fabric && view.workers[id].used.late;
     if !any.iter().any(|id| is_suspect(id) || is_late(id)) {
         return Some(any);
     }

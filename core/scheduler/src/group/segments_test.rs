@@ -146,3 +146,36 @@ fn segments_get_machines_only_from_a_pool_with_a_clique() {
         assert_eq!(rig.reason(1).contains("`template.labels`"), clique.is_none(), "{}", rig.reason(1));
     }
 }
+
+#[test]
+fn segments_and_levels_of_a_group_choose_before_a_plain_gang() {
+    let pair = |job: TestJob| job.task(&[]).gpus(1).workers(2, 2);
+    let plain = || single(1).workers(4, 4);
+    for leaves in ["acbacbab", "abababcc", "aabcabbc"] {
+        let with_segments = pair(pair(plain()).segment(2)).segment(2);
+        let with_levels = pair(pair(plain()).require("fabric_1")).require("fabric_1");
+        for job in [with_segments, with_levels] {
+            let mut rig = GroupRig::wired(leaves);
+            rig.submit(&job.group(&[0, 1, 2], None, &[]));
+            assert_eq!(rig.cycle(), [1; 3], "{leaves}");
+        }
+    }
+}
+
+#[test]
+fn segments_of_a_group_try_other_domains() {
+    // Each leaf of five needs one segment of each gang.
+    let job = segments(6, 3).task(&[]).gpus(1).workers(10, 10).segment(2);
+    let mut rig = GroupRig::wired("aaaaaabbbbbccccc");
+    rig.submit(&job.group(&[0, 1], None, &[]));
+    assert_eq!(rig.cycle(), [1, 1]);
+}
+
+#[test]
+fn segments_and_levels_leave_room_for_a_spare() {
+    for job in [segments(2, 2), single(1).workers(2, 2).require("fabric_1")] {
+        let mut rig = GroupRig::wired("aabbb");
+        rig.run(&[job.spares(1)]);
+        assert_eq!(rig.checked_spares(), [5]);
+    }
+}

@@ -3,14 +3,15 @@
 //! they pass.
 //!
 //! For a group this is bin packing, so it tries a few greedy orders and can miss a solution that needs every
-//! last GPU.
+//! last GPU. With a tree or with segments, `domain_search` follows.
 
 pub(crate) mod closer;
+mod domain_search;
 
 use super::domains::domain_of;
 use super::part::UnitPart;
 use crate::exclusions::{Exclusions, KnownView};
-use crate::gang::placement::Gangs;
+use crate::gang::placement::{FabricUse, Gangs};
 use crate::view::{View, WorkerView};
 use crate::workers::facts::Facts;
 use crate::workers::feasible::{can_take, fit, fits_empty};
@@ -182,9 +183,37 @@ impl<'a> UnitPacker<'a> {
 
     /// Seats for all indices beside `used`. `None` if one index has none.
     pub fn pack(&self, used: &UsedByWorker, rule: SeatRule<'_>) -> Option<Packing> {
+        let packing = self.pack_greedily(used, rule, FabricUse::WorkersAndOrder);
+        if packing.is_some() || !self.competes_for_domains() || !self.may_fit(used, rule) {
+            return packing;
+        }
+        // Closeness is a preference, so it must not take the workers that another index needs.
+        if !self.view.fabric.is_empty()
+            && let Some(packing) = self.pack_greedily(used, rule, FabricUse::OrderOnly)
+        {
+            return Some(packing);
+        }
+        self.search_domains(used, rule)
+    }
+
+    /// Whether the domains of one index can be in the way of another. Labels alone have only the greedy orders, so
+    /// that an upgrade changes no plan.
+    fn competes_for_domains(&self) -> bool {
+        let mut gangs = self.parts.iter().filter_map(|it| it.part.common.gang.as_deref());
+        self.parts.iter().map(|it| it.part.indices.len()).sum::<usize>() > 1
+            && gangs.any(|gang| gang.segment > 0 || !self.view.fabric.is_empty())
+    }
+
+    fn pack_greedily(
+        &self,
+        used: &UsedByWorker,
+        rule: SeatRule<'_>,
+        fabric_use: FabricUse,
+    ) -> Option<Packing> {
         let mut order: Vec<&SuitedPart<'a>> = self.parts.iter().collect();
         for strategy in [Strategy::Safest, Strategy::Fullest, Strategy::Emptiest, Strategy::Fullest] {
             let mut trial = PackingTrial::new(self, strategy, used, rule);
+            trial.gangs.fabric_use = fabric_use;
             match order.iter().position(|part| !trial.place_part(part)) {
                 None => return Some(trial.packing),
                 // No order helps an index that has no room by itself.

@@ -94,10 +94,13 @@ impl UnitPacker<'_> {
         }
         let around = |workers: BTreeSet<WorkerId>| {
             let region = FabricRegion::new(self.view, workers);
-            let mut trial = PackingTrial::new(self, Strategy::Safest, used, rule);
-            trial.region = Some(&region);
-            let fits = self.parts.iter().all(|part| trial.place_part(part));
-            fits.then_some(trial.packing)
+            let usual: Vec<_> = self.parts.iter().collect();
+            std::iter::once(usual).chain(self.demanding_first()).find_map(|order| {
+                let mut trial = PackingTrial::new(self, Strategy::Safest, used, rule);
+                trial.region = Some(&region);
+                let fits = order.iter().all(|part| trial.place_part(part));
+                fits.then_some(trial.packing)
+            })
         };
         // The own topology or the past of a gang can keep it from the best region. The others then follow it.
         let widest = first.placements.iter().max_by_key(|it| it.seats.len())?;
@@ -131,7 +134,8 @@ impl UnitPacker<'_> {
             main.workers.iter().filter_map(|id| trial.rank(&main.part, *id, 0)).collect();
         ranks.sort_unstable();
         self.count_looks(main.workers.len());
-        let plain = Gang::default();
+        let spares: usize = self.parts.iter().map(|it| it.part.common.spares() * it.part.indices.len()).sum();
+        let plain = Gang { spares: u32::try_from(spares * per_worker).ok()?, ..Gang::default() };
         let mut seats = Vec::new();
         for tier in ranks.chunk_by(|a, b| a.tier() == b.tier()) {
             for known in tier.iter().map(|rank| &self.view.workers[&rank.worker]) {
