@@ -42,13 +42,6 @@ pub(crate) fn notes(state: &State, spec: &JobSpec, task: &TaskSpec) -> Vec<Strin
     found.into_iter().filter(|it| !it.is_partly).map(|it| it.why).collect()
 }
 
-/// Refuses a strict script whose `--segment` is ignored. Other warnings about a script, as for a partition of
-/// another site, drop no demand that this cluster could meet.
-pub(super) fn check_segment(spec: &JobSpec, of_batch: &[SpecWarning]) -> Result<(), SpecErrors> {
-    let ignored = of_batch.iter().filter(|warning| warning.field == "slurm.segment");
-    allow_ignored(spec, ignored.cloned().collect()).map(drop)
-}
-
 fn of_task(state: &State, spec: &JobSpec, task: &TaskSpec) -> Vec<Ignored> {
     let (common, queue, mut found) = (spec.common(task), &spec.queue, Vec::new());
     let able = || state.workers().map(|worker| &worker.spec).filter(|it| fits_empty(&common.resources, it));

@@ -208,7 +208,6 @@ impl Service {
             let named = checked.spec.queue.clone();
             let warnings =
                 forward.read(|state| resolve_batch(state, &mut checked.spec, &user)).map_err(impossible)?;
-            super::ignored::check_segment(&checked.spec, &warnings).map_err(ApiError::Spec)?;
             if checked.spec.queue != named && checked.spec.priority == DEFAULT_PRIORITY {
                 forward.read(|state| fit_priority(state, &mut checked.spec));
             }

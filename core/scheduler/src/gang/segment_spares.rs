@@ -85,10 +85,13 @@ impl Cycle {
             let spec = &view.workers[&id].worker.spec;
             // This cycle may have given the worker to another task, or keep it for one.
             let has_room = own.contains(&id) || can_take(&ask.resources, spec, self.used_now(view, id));
-            (has_room && self.facts.hold(&ask, id, spec)).then_some((spec, Vec::new()))
+            (has_room && !self.excluded.forbids(id) && self.facts.hold(&ask, id, spec)).then_some((spec, Vec::new()))
         });
         let all = free.chain(lent.into_iter().map(|it| (view.spec_of_spare(&it), it.lent)));
         let segments = whole_segments(&view.fabric, gang, all).filter(|it| it.required == home.required);
-        segments.flat_map(|it| it.members).take(ranks).flatten().collect()
+        let seats: Vec<Vec<Token>> = segments.flat_map(|it| it.members).take(ranks).collect();
+        // Borrowers stop only for a size with which the gang can run.
+        let size = gang.and_then(|gang| gang.largest_size(seats.len())).unwrap_or(0);
+        seats.into_iter().take(size).flatten().collect()
     }
 }

@@ -69,7 +69,6 @@ fn topology_settings_without_an_effect_have_warnings() {
     for (command, expected) in [
         ("plan --compat slurm job.sh", "--segment=2 is ignored"),
         ("plan --compat slurm job.sh", "`topo` only gives whole workers"),
-        ("submit --strict --compat slurm job.sh", "a strict job cannot have an ignored setting"),
         ("topology import other", "no worker is in this tree"),
         ("topology import tree", ""),
         ("submit --hold job.yaml", "did you mean `fabric_1`?"),
