@@ -75,7 +75,7 @@ pub(super) fn on_applied(world: &mut World, m: usize, command: &Command, applied
         world.members[m].state.live().filter(|it| it.stop.is_some() || it.is_cut()).cloned().collect();
     for attempt in stopping.iter().filter(|it| it.stop.is_some_and(StopReason::is_move_at_save)) {
         if world.oracle.harm.moves.moved.insert(attempt.token) && !ends_rank(command, attempt.token) {
-            let has_committed = commits(command, applied, attempt.token) && is_complete(world, m, attempt);
+            let has_committed = commits(applied, attempt.token) && is_complete(world, m, attempt);
             on_stopped(world, m, attempt, has_committed);
         }
     }
@@ -97,20 +97,17 @@ fn ends_rank(command: &Command, token: Token) -> bool {
     reports_of(command).iter().any(|it| it.token == token && !is_alive(it))
 }
 
-/// Whether the command commits a save of the attempt, or a revision of one.
-fn commits(command: &Command, applied: &Applied, saver: Token) -> bool {
-    let mut own = reports_of(command).iter().filter(|report| report.token == saver);
-    own.any(|report| matches!(&report.kind, ReportKind::Saved(saved) if saved.part.revision > 0))
-        || applied
-            .events
-            .iter()
-            .any(|it| matches!(it, Event::CheckpointCommitted { token, .. } if *token == saver))
+/// Whether the command commits a save of the attempt. An amendment is none.
+fn commits(applied: &Applied, saver: Token) -> bool {
+    applied.events.iter().any(|it| matches!(it, Event::CheckpointCommitted { token, .. } if *token == saver))
 }
 
-/// Whether the newest save of the attempt is beyond doubt.
+/// Whether the newest save of the attempt is beyond doubt, and has more than side files.
 fn is_complete(world: &World, m: usize, attempt: &Attempt) -> bool {
     let kept = world.members[m].state.checkpoints(attempt.at);
-    kept.iter().rfind(|it| it.token == attempt.token).is_some_and(|it| it.grade.doubt.is_none())
+    kept.iter()
+        .rfind(|it| it.token == attempt.token)
+        .is_some_and(|it| it.grade.doubt.is_none() && !it.grade.has_only_side_files)
 }
 
 fn on_event(world: &mut World, m: usize, event: &Event) {

@@ -32,6 +32,8 @@ pub struct SaveFacts {
     pub has_data: bool,
     /// A name calls a file the part of rank 0, so other ranks save too.
     pub has_parts: bool,
+    /// It seems to renew no file from which the program resumes.
+    pub has_only_side_files: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -173,7 +175,11 @@ impl Grader {
             doubt => {
                 let mut save = self.facts(round);
                 if doubt.is_none() && self.extends_last(round, &save) {
-                    save = SaveFacts { ended_ms: save.ended_ms, ..self.last.facts.clone() };
+                    save = SaveFacts {
+                        ended_ms: save.ended_ms,
+                        has_only_side_files: save.has_only_side_files,
+                        ..self.last.facts.clone()
+                    };
                 }
                 let left_out = if doubt.is_none() { self.begun_shards() } else { BTreeSet::new() };
                 Candidate::of_round(round, doubt, save, left_out)
@@ -304,6 +310,7 @@ impl Grader {
     fn facts(&self, round: &Round) -> SaveFacts {
         let layout = self.layout(round);
         let has_data = layout.has_data();
+        let has_only_side_files = !round.is_declared && self.has_only_side_files(&layout);
         let told = self.told_in(round);
         // Rank 0 may write all shards by itself.
         let is_alone = |file: &FileState| layout.roles.get(&file.role).is_some_and(|files| files.count == 1);
@@ -328,6 +335,7 @@ impl Grader {
             roles: usual.map(|(role, _)| role).collect(),
             has_data,
             has_parts,
+            has_only_side_files,
         }
     }
 }

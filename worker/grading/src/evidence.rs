@@ -9,7 +9,7 @@ use super::habits::{Layout, RoleFiles};
 use super::look::{End, Form, Manner};
 use super::rounds::{Beginning, PAUSE_MS, Round};
 use super::{Grader, PATIENCE, Scope};
-use crate::names::{FileClass, name_of};
+use crate::names::{FileClass, is_resume_point, name_of};
 use muster_model::training::grade::{Doubt, DoubtKind};
 
 /// A program that has changed nothing for this long before a stop is not between two files, ms.
@@ -325,6 +325,19 @@ impl Grader {
         let is_extra =
             self.settings.done.is_some() && self.habits.main.is_some() && !self.has_usual_file(&files);
         !round.is_declared && !is_own_save && !is_of_next_step && (is_extra || self.is_minor(&files))
+    }
+
+    /// Whether a round with this layout seems to renew no file from which the program resumes. Only names tell
+    /// predictions after a model from a model after prepared data, so such a round is still stored as a save.
+    pub(crate) fn has_only_side_files(&self, layout: &Layout) -> bool {
+        let has_resume_point = |layout: &Layout| layout.roles.keys().any(|role| is_resume_point(role));
+        if !self.habits.has_save() || has_resume_point(layout) {
+            return false;
+        }
+        // Many side files push the last real save out of the habits.
+        !self.habits.saves().any(|earlier| earlier.overlaps(layout))
+            || self.habits.saves().any(has_resume_point)
+            || self.files.values().any(|file| !file.is_busy && is_resume_point(&file.role))
     }
 
     fn has_usual_file(&self, files: &[&FileState]) -> bool {

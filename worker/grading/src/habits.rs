@@ -112,8 +112,11 @@ impl Habits {
     /// Whether a save has had a file of this role.
     #[must_use]
     pub fn has_saved(&self, role: &str) -> bool {
-        let mut all = self.layouts.iter().chain(self.main.as_ref().map(|main| &main.layout));
-        all.any(|layout| layout.roles.contains_key(role))
+        self.saves().any(|layout| layout.roles.contains_key(role))
+    }
+
+    pub(crate) fn saves(&self) -> impl Iterator<Item = &Layout> {
+        self.layouts.iter().chain(self.main.as_ref().map(|main| &main.layout))
     }
 
     /// Whether the newest real save has a file of this role.

@@ -306,3 +306,14 @@ fn gap_at_exit_names_the_file_that_the_last_save_lacks() {
         assert_eq!(run.grader.gap_at_exit().map(|gap| gap.file).as_deref(), expected);
     }
 }
+
+#[test]
+fn side_files_are_told_from_the_saves_around_them() {
+    for side in ["val_predictions.pkl", "preds.pt", "best.pt"] {
+        let mut run = Run::new(None);
+        for name in ["model.ckpt", side, side, "model.ckpt"] {
+            run.write(name, SIZE).pass(3_000);
+            assert_eq!(run.grader.last_save().unwrap().has_only_side_files, name == side, "{name}");
+        }
+    }
+}

@@ -13,6 +13,7 @@ use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_change::JobNote;
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::jobs::placement::Seat;
+use muster_model::training::moves::MovePurpose;
 use muster_model::training::stall::Verdicts;
 use muster_state::{AWAITED_HOURS, History, Job, State};
 use std::collections::{BTreeSet, VecDeque};
@@ -247,6 +248,7 @@ pub(super) fn ended_doc(
     let facts = EndFacts::of(spec, ended.at.task, worker, notes, ended.ended.tick);
     let ran_ms = ended.started.zip(ended.asked).map(|(started, asked)| asked.tick.since(started.tick));
     let cause_text = EndFacts { rank, ran_ms, ..facts }.text(&ended.cause);
+    let cause_text = failed_save_text(ended).unwrap_or(cause_text);
     let cause_text = match culprit.as_ref().and_then(|it| it.gpu.as_deref()) {
         Some(gpu) => format!("{cause_text} ({gpu})"),
         None => cause_text,
@@ -318,6 +320,13 @@ pub(super) fn live_doc(state: &State, spec: &JobSpec, attempt: &Attempt) -> Atte
     with_ranks(doc, ranks, !attempt.ranks.is_empty())
 }
 
+/// The end of a program that has not survived the request of a move.
+fn failed_save_text(ended: &History) -> Option<String> {
+    let purpose = MovePurpose::of_cause(&ended.cause)?;
+    let end = EndFacts::default().text(ended.verdicts.moves.as_ref()?.failed_save.as_ref()?);
+    Some(format!("failed to save and {end}, then moved {}", purpose.text()))
+}
+
 /// A document with only the facts about the checkpoints and the move of an attempt.
 fn with_save_facts(verdicts: &Verdicts) -> AttemptDoc {
     let moved = verdicts.moves.as_ref().and_then(|facts| facts.arrival).map(MoveDoc::from);
@@ -341,7 +350,9 @@ pub(super) fn is_covered(spec: &JobSpec, ended: &History) -> bool {
 
 /// The GPU time that an interrupted attempt has not saved. `None` if it is unknown or 0.
 fn lost_gpu_ms(ended: &History) -> Option<u64> {
-    let started = ended.started.filter(|_| ended.cause.is_interruption())?;
+    // The next attempt has the cost of a move.
+    let is_move = MovePurpose::of_cause(&ended.cause).is_some();
+    let started = ended.started.filter(|_| ended.cause.is_interruption() && !is_move)?;
     let since = if ended.committed.is_some() { ended.saved_at? } else { started };
     let milli: u64 = ended.seats.iter().flat_map(|seat| &seat.devices).map(|it| u64::from(it.milli)).sum();
     let ms = end_of_work(ended).tick.since(since.tick) + UntimedWork::of(ended, false).lost_ms;

@@ -294,6 +294,24 @@ impl<'a> Row<'a> {
         Some(name.cloned().unwrap_or_else(|| removed(id)))
     }
 
+    /// The cost that the ledger has booked, if `next` has come with a move.
+    fn cost_of_move(&self, next: &Self) -> Option<InterruptionCost> {
+        let arrival = next.stint.verdicts.moves.as_ref()?.arrival?;
+        let own_ms = arrival.stop_ms + arrival.repeated_ms;
+        let usd = self.billed_usd(own_ms, 0).zip(next.usd(arrival.start_ms)).map(|(own, start)| own + start);
+        Some(InterruptionCost { ms: own_ms + arrival.start_ms, usd })
+    }
+
+    fn cost_of_end(&self, next: Option<&Self>) -> InterruptionCost {
+        let heard_ms = self.split.lost - self.passed_ms + self.split.stall.saturating_sub(self.paused_ms);
+        let own_ms = heard_ms + self.split.unreachable + self.split.storing;
+        let heard_usd = self.billed_usd(heard_ms, self.split.unreachable + self.split.finish);
+        let own_usd = heard_usd.zip(self.unreachable_usd()).map(|(heard, silent)| heard + silent);
+        let (start_ms, start_usd) = next.map_or((0, Some(0.0)), |it| (it.split.start, it.start_usd()));
+        let usd = own_usd.zip(start_usd).map(|(own, start)| own + start);
+        InterruptionCost { ms: own_ms + self.wait_ms + start_ms, usd }
+    }
+
     fn interruption(&self, state: &State, next: Option<&Self>) -> Option<InterruptionDoc> {
         let (at, cause) = self.cut.as_ref()?;
         let rank = self.culprit.filter(|_| self.seats.len() > 1);
@@ -302,11 +320,7 @@ impl<'a> Row<'a> {
             && !self.stint.verdicts.is_failed_load
             && !matches!(cause, Cause::Evicted(_));
         let worker = rank.or(is_alone.then_some(0)).and_then(|rank| self.worker_name(state, rank as usize));
-        let heard_ms = self.split.lost - self.passed_ms + self.split.stall.saturating_sub(self.paused_ms);
-        let own_ms = heard_ms + self.split.unreachable + self.split.storing;
-        let heard_usd = self.billed_usd(heard_ms, self.split.unreachable + self.split.finish);
-        let own_usd = heard_usd.zip(self.unreachable_usd()).map(|(heard, silent)| heard + silent);
-        let (start_ms, start_usd) = next.map_or((0, Some(0.0)), |it| (it.split.start, it.start_usd()));
+        let cost = next.and_then(|next| self.cost_of_move(next)).unwrap_or_else(|| self.cost_of_end(next));
         Some(InterruptionDoc {
             time: time(*at),
             task: None,
@@ -315,10 +329,16 @@ impl<'a> Row<'a> {
             rank,
             worker,
             gpu: self.gpu.clone(),
-            seconds: seconds(own_ms + self.wait_ms + start_ms),
-            usd: own_usd.zip(start_usd).map(|(own, start)| rounded(own + start)),
+            seconds: seconds(cost.ms),
+            usd: cost.usd.map(rounded),
         })
     }
+}
+
+struct InterruptionCost {
+    ms: u64,
+    /// `None` if a worker has no price.
+    usd: Option<f64>,
 }
 
 /// An attempt that was not known as a training has no timesheet, and has saved nothing. `None` for one with

@@ -17,7 +17,9 @@ pub struct MoveDoc {
     /// Time from the new placement to the first step, in ms. Without reported steps, to the start of the
     /// program, and 0 until then.
     pub start_ms: u64,
-    /// Both times, each multiplied by its GPUs, in ms.
+    /// Saved work that the program has repeated because it started over, in ms.
+    pub repeated_ms: u64,
+    /// These times, each multiplied by its GPUs, in ms.
     pub cost_gpu_ms: u64,
 }
 
@@ -25,10 +27,18 @@ impl MoveDoc {
     /// The cost as a sentence.
     #[must_use]
     pub fn cost_text(&self) -> String {
-        let [stop, start, cost] =
-            [self.stop_ms, self.start_ms, self.cost_gpu_ms].map(|ms| span(ms.cast_signed()));
-        let gpus = if self.cost_gpu_ms > 0 { format!(", {cost} of GPU time") } else { String::new() };
-        format!("the move cost {stop} to stop and {start} to start{gpus}")
+        let text = |ms: u64| span(ms.cast_signed());
+        let total = text(self.stop_ms + self.start_ms + self.repeated_ms);
+        let mut cost = format!(
+            "the move cost {total}: {} to stop, {} to start",
+            text(self.stop_ms),
+            text(self.start_ms)
+        );
+        cost.extend(
+            (self.repeated_ms > 0).then(|| format!(", {} to repeat saved work", text(self.repeated_ms))),
+        );
+        cost.extend((self.cost_gpu_ms > 0).then(|| format!("; {} of GPU time", text(self.cost_gpu_ms))));
+        cost
     }
 }
 
@@ -39,6 +49,7 @@ impl From<Arrival> for MoveDoc {
             from_workers: arrival.from_seats,
             stop_ms: arrival.stop_ms,
             start_ms: arrival.start_ms,
+            repeated_ms: arrival.repeated_ms,
             cost_gpu_ms: arrival.gpu_ms,
         }
     }

@@ -21,6 +21,8 @@ pub struct Grade {
     pub is_amendment: bool,
     /// How long the worker has paused the program since its last report, ms.
     pub delay_ms: u64,
+    /// Its new files, such as predictions, seem not to be those from which the program resumes. No move follows it.
+    pub has_only_side_files: bool,
 }
 
 /// Where the step of a checkpoint comes from. The numbers are stored.
@@ -127,6 +129,7 @@ impl Grade {
             self.step_source = other.step_source;
         }
         self.is_amendment &= other.is_amendment;
+        self.has_only_side_files &= other.has_only_side_files;
         self.delay_ms = self.delay_ms.max(other.delay_ms);
         self
     }

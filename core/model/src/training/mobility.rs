@@ -2,8 +2,8 @@
 //! `explain` all ask here. Out of scope: the steps of a move (`moves`).
 
 use super::lineage::newest_complete;
-use super::moves::{MoveFacts, MovePurpose, SaveWay};
-use crate::jobs::attempt::{Attempt, EXIT_SAVED, Outcome, StopReason};
+use super::moves::{MoveFacts, MovePurpose, SaveRhythm, SaveWay};
+use crate::jobs::attempt::{Attempt, Cause, EXIT_SAVED, Outcome, StopReason};
 use crate::jobs::checkpoint::Checkpoint;
 use crate::jobs::job_spec::{JobSpec, StopSpec, TaskCommon};
 use crate::queues::Specs;
@@ -20,6 +20,12 @@ const EXIT_SIGNAL: i32 = 128;
 const SIGINT: i32 = 2;
 /// The times of files can be behind the clock by this much, ms.
 const FILE_TIME_SLACK_MS: u64 = 100;
+/// A stop this soon after a save loses too little to wait for another one, ms.
+const PROMPT_COMMIT_MS: u64 = 3_000;
+/// The next save is nearly due after this part of the interval.
+const DUE_PERCENT: u64 = 75;
+/// A move lets this many late commits pass. The first saves wait for `settle`; if later ones are late too, all are.
+const LATE_COMMITS_MAX: u32 = 3;
 
 /// Why a task does not move. Lasting reasons come first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -181,10 +187,43 @@ impl Mover<'_> {
     /// Whether a move has asked for a save, and the newest checkpoint is from before that.
     #[must_use]
     pub fn owes_save(&self) -> bool {
-        self.attempt.open_save_request().is_some_and(|request| {
+        self.facts().and_then(|facts| facts.request).is_some_and(|request| {
             saved_until(self.attempt, self.kept)
                 .is_none_or(|saved| saved.plus(FILE_TIME_SLACK_MS) < request.sent)
         })
+    }
+
+    /// The end of a rank that has answered a request, if the save is missing.
+    #[must_use]
+    pub fn failed_save(&self, outcome: &Outcome) -> Option<Cause> {
+        match outcome {
+            _ if !self.owes_save() => None,
+            Outcome::Exit(code) if *code != EXIT_SAVED => Some(Cause::Exit(*code)),
+            Outcome::Signal(number) => Some(Cause::Signal(*number)),
+            _ => None,
+        }
+    }
+
+    /// The rhythm with the save that has just been committed. `None` if no move needs it.
+    #[must_use]
+    pub fn rhythm_after_commit(&self) -> Option<SaveRhythm> {
+        let may_move =
+            [MovePurpose::MakeRoom, MovePurpose::Grow].into_iter().any(|it| self.veto(it).is_none());
+        let saved = saved_until(self.attempt, self.kept).filter(|_| may_move)?;
+        let interval_ms =
+            rhythm_of(self.attempt).map_or_else(|| self.interval_ms(), |last| saved.since(last.saved));
+        Some(SaveRhythm { saved, interval_ms })
+    }
+
+    /// Whether a move should let this commit pass: a stop would cut the next save, and lose a whole interval.
+    #[must_use]
+    pub fn is_commit_late(&self, now: Tick) -> bool {
+        let Some(rhythm) = rhythm_of(self.attempt) else { return false };
+        let lag_ms = now.since(rhythm.saved);
+        // A program that saves on request may never save by itself.
+        self.way() == SaveWay::Awaited
+            && lag_ms > PROMPT_COMMIT_MS.max(rhythm.interval_ms.saturating_mul(DUE_PERCENT) / 100)
+            && self.facts().is_some_and(|facts| facts.late_commits < LATE_COMMITS_MAX)
     }
 
     fn is_asked_regularly(&self) -> bool {
@@ -263,11 +302,13 @@ impl Mover<'_> {
         newest_complete(self.kept).map_or(0, |newest| newest.took_ms)
     }
 
-    /// The mean time between its saves, ms. Before its first one, the earlier attempts tell it.
+    /// The time between its saves, ms. Before its first one, the earlier attempts tell it.
     fn interval_ms(&self) -> u64 {
         let own = self.attempt.progress.timesheet.as_ref().and_then(|it| it.saved_ms.checked_div(it.saves));
         let gaps = self.kept.windows(2).map(|pair| pair[1].worked_ms.saturating_sub(pair[0].worked_ms));
-        own.or_else(|| gaps.max()).or_else(|| self.kept.last().map(|only| only.worked_ms)).unwrap_or(0)
+        let mean = own.or_else(|| gaps.max()).or_else(|| self.kept.last().map(|only| only.worked_ms));
+        // The mean also counts the commits of side files.
+        mean.max(rhythm_of(self.attempt).map(|rhythm| rhythm.interval_ms)).unwrap_or(0)
     }
 
     fn unsaved_ms(&self, now: Tick) -> u64 {
@@ -287,7 +328,14 @@ pub fn measured_start_ms(attempt: &Attempt) -> u64 {
 #[must_use]
 pub fn saved_until(attempt: &Attempt, kept: &[Checkpoint]) -> Option<Tick> {
     let own = newest_complete(kept).filter(|it| it.saver() == attempt.token)?;
+    if own.grade.has_only_side_files {
+        return rhythm_of(attempt).map(|rhythm| rhythm.saved);
+    }
     Some(Tick(attempt.verdicts.ran_until(own.committed.tick).0.saturating_sub(own.protection.mark.lag_ms)))
+}
+
+fn rhythm_of(attempt: &Attempt) -> Option<SaveRhythm> {
+    attempt.verdicts.moves.as_ref()?.rhythm
 }
 
 fn first_obstacle(all: &[(bool, MoveObstacle)]) -> Option<MoveObstacle> {

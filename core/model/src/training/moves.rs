@@ -171,8 +171,21 @@ pub struct Arrival {
     pub from_seats: u32,
     /// The time from the new placement until all ranks ran, or until the first reported step, ms. 0 before.
     pub start_ms: u64,
-    /// Both times, each multiplied by its GPUs.
+    /// The times of the stop, the start and the repeated work, each multiplied by its GPUs.
     pub gpu_ms: u64,
+    /// The work in the checkpoint with which the task has moved, ms.
+    pub saved_ms: u64,
+    /// The same if the program has then started over, and 0 otherwise.
+    pub repeated_ms: u64,
+}
+
+/// The last save of an attempt that a move could follow.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Stored)]
+pub struct SaveRhythm {
+    /// When the program wrote it.
+    pub saved: Tick,
+    /// The time from the save before it, or else the mean interval, ms.
+    pub interval_ms: u64,
 }
 
 /// What moves have to know of an index. An attempt has it, and leaves it to the next one.
@@ -192,6 +205,12 @@ pub struct MoveFacts {
     /// An earlier attempt has ignored its checkpoint.
     pub has_started_over: bool,
     pub request: Option<SaveRequest>,
+    /// Only recorded for a task that may move.
+    pub rhythm: Option<SaveRhythm>,
+    /// The number of commits that the current move has let pass, because the next save was due.
+    pub late_commits: u32,
+    /// How the program has ended on the request, if it has not saved.
+    pub failed_save: Option<Cause>,
 }
 
 /// An attempt and its new seats.

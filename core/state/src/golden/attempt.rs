@@ -214,7 +214,8 @@ fn golden_packages() {
 fn golden_moves() {
     use muster_model::ids::WorkerId;
     use muster_model::training::moves::{
-        Arrival, Move, MoveFacts, MoveFailure, MovePurpose, MoveStep, PlannedMove, Room, SaveRequest, SaveWay,
+        Arrival, Move, MoveFacts, MoveFailure, MovePurpose, MoveStep, PlannedMove, Room, SaveRequest,
+        SaveRhythm, SaveWay,
     };
     let mut golden = super::open("moves");
     let token = Token(1);
@@ -228,13 +229,24 @@ fn golden_moves() {
     let last_save = Some(muster_model::jobs::checkpoint::SaveId { step: 5, revision: 6 });
     let facts = MoveFacts {
         current: Some(Move { token, target, room, way: SaveWay::Asked, begun, until }),
-        arrival: Some(Arrival { purpose, stop_ms: 7, from_seats: 8, start_ms: 9, gpu_ms: 10 }),
+        arrival: Some(Arrival {
+            purpose,
+            stop_ms: 7,
+            from_seats: 8,
+            start_ms: 9,
+            gpu_ms: 10,
+            saved_ms: 14,
+            repeated_ms: 15,
+        }),
         last_ended: Some(stamp(11).tick),
         failure: Some(MoveFailure::TargetLost),
         missed_saves: 12,
         saves_on_stop: true,
         has_started_over: true,
         request: Some(SaveRequest { number: 13, purpose, sent: begun, until, last_save }),
+        rhythm: Some(SaveRhythm { saved: stamp(16).tick, interval_ms: 17 }),
+        late_commits: 18,
+        failed_save: Some(Cause::Exit(19)),
     };
     let mut moving = attempt();
     moving.verdicts.moves = Some(Box::new(facts));

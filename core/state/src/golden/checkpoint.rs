@@ -117,7 +117,10 @@ fn golden_grades() {
         step_source: StepSource::Counter,
         is_amendment: true,
         delay_ms: 1,
+        has_only_side_files: false,
     };
+    let of_side_files = Grade { has_only_side_files: true, ..Grade::default() };
+    golden.value("side_files", &Saved { grade: of_side_files, ..saved() });
     let revised = Part { revision: 2, ..part(0xa6) };
     let mut report = Saved { part: revised, grade: grade.clone(), ..saved() };
     report.mark.bearing.is_opened = true;

@@ -64,6 +64,13 @@ impl Scene {
         assert!(self.test.save(1, self.token, 0, small(), stored(step, step as u8)));
     }
 
+    fn save_with_lag(&mut self, step: u64, after_ms: u64, lag_ms: u64) {
+        self.test.tick += after_ms;
+        let mut saved = stored(step, step as u8);
+        saved.mark.lag_ms = lag_ms;
+        assert!(self.test.save(1, self.token, 0, small(), saved));
+    }
+
     fn step(&mut self, step: MoveStep) -> bool {
         self.test.apply(Command::Move(Box::new(step))).reply == Reply::Changed { indices: 1 }
     }
@@ -223,10 +230,51 @@ fn move_is_not_repeated_for_a_task_that_has_started_over() {
     let mut from_scratch = stored(3, 3);
     from_scratch.mark.bearing.is_unopened = true;
     assert!(scene.test.save(2, scene.token, 0, small(), from_scratch));
+    let books = scene.test.state.ledger().jobs.get(&JobId(1)).expect("booked");
+    assert_eq!(books.move_gpu_ms, 2 * (2_000 + 2_000), "the start and the repeated work");
     assert_eq!(scene.obstacle(), Some(MoveObstacle::StartedOver));
     scene.test.end_rank(2, scene.token, 0, small(), Outcome::Exit(85)).expect("ended");
     scene.test.tick += 60_000;
     scene.start_on(1);
     assert_eq!(scene.obstacle(), Some(MoveObstacle::StartedOver), "also in later attempts");
     assert!(!scene.begin());
+}
+
+#[test]
+fn move_does_not_follow_a_side_file() {
+    let mut scene = Scene::new(&saving());
+    assert!(scene.begin());
+    let mut side = stored(2, 2);
+    side.grade.has_only_side_files = true;
+    assert!(scene.test.save(1, scene.token, 0, small(), side));
+    assert_eq!(scene.stop(), None);
+    scene.save(3);
+    assert_eq!(scene.stop(), Some(StopReason::MakeRoom));
+}
+
+#[test]
+fn move_lets_a_few_late_commits_pass_unless_saves_are_frequent() {
+    for (interval_ms, lag_ms, commits) in [(6_000, 5_500, 4), (60_000, 5_500, 1), (1_000, 1_000, 1)] {
+        let mut scene = Scene::new(&saving());
+        scene.save_with_lag(2, interval_ms + lag_ms, lag_ms);
+        assert!(scene.begin());
+        for step in 3..3 + commits {
+            assert_eq!(scene.stop(), None);
+            scene.save_with_lag(step, interval_ms, lag_ms);
+        }
+        assert_eq!(scene.stop(), Some(StopReason::MakeRoom), "{interval_ms}");
+    }
+}
+
+#[test]
+fn move_knows_an_end_without_the_requested_save() {
+    let mut scene = Scene::new(&saving().stops_with(10));
+    scene.test.tick += 5_000;
+    assert!(scene.begin());
+    let failure = |scene: &Scene| {
+        scene.test.state.mover(Token(scene.token)).expect("live").failed_save(&Outcome::Exit(1))
+    };
+    assert_eq!(failure(&scene), Some(Cause::Exit(1)));
+    scene.save(2);
+    assert_eq!(failure(&scene), None);
 }

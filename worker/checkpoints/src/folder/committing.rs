@@ -310,6 +310,7 @@ impl Saver {
             step_source: source,
             is_amendment,
             delay_ms: u64::try_from(delay.as_millis()).unwrap_or(u64::MAX),
+            has_only_side_files: self.adds_only_side_files(snapshot),
         };
         let shown = Path::new(self.whose.spec.dir.as_deref().unwrap_or_default());
         let listing = Listing::held(&self.whose.root, shown, content);
@@ -333,6 +334,17 @@ impl Saver {
             }
         }
         done.map(drop)
+    }
+
+    fn adds_only_side_files(&self, snapshot: &Snapshot) -> bool {
+        let newest = self.folder.status.lock().newest;
+        snapshot.save.has_only_side_files
+            || match snapshot.kind {
+                CandidateKind::Save => false,
+                // It may have taken the place of its save in the queue.
+                CandidateKind::Amendment => newest.is_some_and(|it| it.serial == snapshot.save.serial),
+                CandidateKind::Progress => snapshot.doubt.is_some(),
+            }
     }
 
     async fn on_committed(self: &Arc<Self>, snapshot: &Snapshot, placement: Placement, grade: &Grade) {

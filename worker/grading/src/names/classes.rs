@@ -36,6 +36,8 @@ pub(super) const TEMPORARY: [&str; 7] = [".tmp", ".temp", "_tmp", "_temp", ".par
 const SAVES: [&str; 11] =
     ["pt", "pth", "ckpt", "safetensors", "keras", "chk", "cpt", "distcp", "msgpack", "joblib", "ubj"];
 const SAVE_WORDS: [&str; 6] = ["checkpoint", "ckpt", "model", "weights", "state", "snapshot"];
+/// Words in the names of what a model has computed.
+const RESULT_WORDS: [&str; 3] = ["predictions", "preds", "logits"];
 /// Words before the number of a rank.
 const RANK_WORDS: [&str; 4] = ["rank", "shard", "worker", "node"];
 /// A word of at least this many hexadecimal digits is a hash.
@@ -148,6 +150,12 @@ pub fn is_usual_save(path: &str) -> bool {
     let is_named =
         SAVES.contains(&extension_of(&path)) || words(&path).any(|word| SAVE_WORDS.contains(&word));
     is_named && FileClass::of(&path) == FileClass::Data
+}
+
+/// Whether the name is typical of the save from which a program resumes.
+pub(crate) fn is_resume_point(path: &str) -> bool {
+    let name = name_of(path).to_ascii_lowercase();
+    is_usual_save(path) && !is_occasional(path) && !RESULT_WORDS.iter().any(|word| name.contains(word))
 }
 
 /// Whether the program writes this file only if its model has become better.

@@ -6,6 +6,7 @@ mod pattern;
 mod steps;
 
 pub use classes::FileClass;
+pub(crate) use classes::is_resume_point;
 pub use classes::{
     is_first_part, is_occasional, is_scratch_of_database, is_table, is_temporary, is_usual_save, role_of,
 };

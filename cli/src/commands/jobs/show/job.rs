@@ -165,7 +165,8 @@ fn details(job: &JobDoc, zone: Zone, extent: Extent, now_ms: i64) -> String {
     out.push_str(&super::parts::kept_text(&job.tasks, extent, now_ms));
     out.extend(warnings(job, None).into_iter().map(|line| line + "\n"));
     out.extend(job.tasks.iter().filter_map(|task| super::run_time::line(task, now_ms)).take(NAMES_MAX));
-    out.extend(job.tasks.iter().flat_map(super::moves::lines).take(NAMES_MAX));
+    let told = job.summary.as_ref().map_or(&[][..], |summary| summary.lines.as_slice());
+    out.extend(job.tasks.iter().flat_map(|task| super::moves::lines(task, told)).take(NAMES_MAX));
     out.extend(
         job.tasks.iter().filter_map(|task| super::effective::text(task, zone, extent)).take(NAMES_MAX),
     );

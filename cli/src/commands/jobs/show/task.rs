@@ -60,7 +60,7 @@ pub(super) fn task_text(
     out.extend(warnings(job, Some((task, index))).into_iter().map(|line| line + "\n"));
     out.extend(super::run_time::line(task, now_ms));
     out.push_str(&super::domains::of_task(task));
-    out.extend(super::moves::lines(task));
+    out.extend(super::moves::lines(task, &[]));
     for need in &task.needs {
         let _ = writeln!(out, "needs {} {}", need.task, need.when);
     }

@@ -161,7 +161,7 @@ impl Apply<'_> {
         }
         let mark = new.protection.mark;
         let source = new.grade.step_source;
-        let is_complete = new.quality() == Quality::Complete;
+        let allows_move = new.quality() == Quality::Complete && !new.grade.has_only_side_files;
         let kept = self.state.checkpoints.entry(at).or_default();
         let is_saved_work =
             new.quality() > Quality::OnlyLogs && Some(new.quality()) >= lineage::best_quality(kept);
@@ -194,7 +194,7 @@ impl Apply<'_> {
             self.rotate(at);
         }
         self.events.push(Event::CheckpointCommitted { at, number, token, step });
-        if is_complete {
+        if allows_move {
             self.move_after_save(token);
         }
     }

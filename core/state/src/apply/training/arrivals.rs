@@ -5,7 +5,9 @@ use crate::apply::Apply;
 use crate::cost::accounting::owner;
 use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, Cause, Outcome};
+use muster_model::jobs::checkpoint::Checkpoint;
 use muster_model::jobs::placement::{Seat, WHOLE};
+use muster_model::training::lineage::newest_complete;
 use muster_model::training::mobility::{measured_start_ms, saved_until};
 use muster_model::training::moves::{Arrival, Move, MoveFacts, MovePurpose, SaveWay, TARGET_KEPT_MS};
 
@@ -34,8 +36,14 @@ impl Apply<'_> {
         let now = self.stamp.tick;
         let mover = self.state.mover(token)?;
         let answered = mover.answered_request(outcome, now);
+        let failed_save = answered.and_then(|_| mover.failed_save(outcome));
         if let Some(has_saved) = mover.has_saved_on_stop(outcome) {
             self.change_move_facts(token, |facts| facts.saves_on_stop = has_saved);
+        }
+        if let Some(cause) = failed_save {
+            self.change_move_facts(token, |facts| {
+                facts.failed_save.get_or_insert(cause);
+            });
         }
         answered.map(|purpose| Cause::Evicted(purpose.stop_reason()))
     }
@@ -53,7 +61,16 @@ impl Apply<'_> {
             let since = saved.unwrap_or(attempt.started.unwrap_or(attempt.placed).tick);
             let stop_ms = attempt.verdicts.ran_until(now).since(since);
             let from_seats = attempt.seats.len() as u32;
-            Arrival { purpose, stop_ms, from_seats, start_ms: 0, gpu_ms: gpu_ms(&attempt.seats, stop_ms) }
+            let worked_ms = Checkpoint::worked(newest_complete(self.state.checkpoints(at)), attempt, now);
+            let saved_ms = worked_ms.saturating_sub(stop_ms);
+            Arrival {
+                purpose,
+                stop_ms,
+                from_seats,
+                saved_ms,
+                gpu_ms: gpu_ms(&attempt.seats, stop_ms),
+                ..Arrival::default()
+            }
         });
         let current = old.current.filter(|_| arrival.is_some());
         let left = MoveFacts {
@@ -103,6 +120,22 @@ impl Apply<'_> {
         self.book_move(at, worker, more_gpu_ms);
         self.change_move_facts(token, |facts| {
             facts.arrival = Some(Arrival { start_ms, gpu_ms: arrival.gpu_ms + more_gpu_ms, ..arrival });
+        });
+    }
+
+    /// The attempt has started over. If it has come with a move, that has also cost all saved work.
+    pub(super) fn book_repeated_work_of_move(&mut self, token: Token) {
+        let Some(attempt) = self.state.attempt(token) else { return };
+        let Some(arrival) = arrival_of(attempt).filter(|it| it.repeated_ms == 0) else { return };
+        let at = attempt.at;
+        let worker = attempt.first_worker();
+        let repeated_ms = arrival.saved_ms;
+        // A gang has done that work at its old size.
+        let more_gpu_ms = gpu_ms(&attempt.seats, repeated_ms).saturating_mul(u64::from(arrival.from_seats))
+            / attempt.seats.len().max(1) as u64;
+        self.book_move(at, worker, more_gpu_ms);
+        self.change_move_facts(token, |facts| {
+            facts.arrival = Some(Arrival { repeated_ms, gpu_ms: arrival.gpu_ms + more_gpu_ms, ..arrival });
         });
     }
 

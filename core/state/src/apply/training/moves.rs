@@ -9,6 +9,7 @@ use muster_model::jobs::attempt::Attempt;
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::placement::Seat;
 use muster_model::reply::Reply;
+use muster_model::time::Tick;
 use muster_model::training::moves::{
     Move, MoveFacts, MoveFailure, MovePurpose, MoveStep, PlannedMove, Room, SaveRequest, SaveWay,
 };
@@ -128,15 +129,16 @@ impl Apply<'_> {
                 last_save,
             });
             facts.failure = None;
+            facts.late_commits = 0;
         });
         if way == SaveWay::OnStop {
             self.stop_attempt(token, purpose.stop_reason());
         }
     }
 
-    /// The attempt has committed a complete checkpoint. If a move waits for that, the stop follows in this entry.
+    /// The attempt has committed a complete save. If a move waits for that, the stop follows in this entry.
     pub(crate) fn move_after_save(&mut self, token: Token) {
-        self.change_move_facts(token, |facts| facts.missed_saves = 0);
+        self.note_save_for_moves(token);
         let Some(mover) = self.state.mover(token) else { return };
         let Some(current) = mover.attempt.move_awaiting_save() else { return };
         let reason = current.purpose().stop_reason();
@@ -152,9 +154,33 @@ impl Apply<'_> {
         };
         if let Some(why) = failure {
             self.give_up_move(token, why);
+        } else if mover.is_commit_late(self.stamp.tick) {
+            let until = mover.save_deadline(self.stamp.tick);
+            self.await_next_save(token, until);
         } else if !mover.owes_save() {
             self.stop_attempt(token, reason);
         }
+    }
+
+    fn note_save_for_moves(&mut self, token: Token) {
+        let Some(mover) = self.state.mover(token) else { return };
+        let rhythm = mover.rhythm_after_commit();
+        let owes_save = mover.owes_save();
+        self.change_move_facts(token, |facts| {
+            facts.missed_saves = 0;
+            facts.rhythm = rhythm;
+            // One rank may end before another one has saved for all.
+            facts.failed_save.take_if(|_| !owes_save);
+        });
+    }
+
+    fn await_next_save(&mut self, token: Token, until: Tick) {
+        self.change_move_facts(token, |facts| {
+            facts.late_commits += 1;
+            if let Some(current) = &mut facts.current {
+                current.until = current.until.max(until);
+            }
+        });
     }
 
     /// Returns the number of moves that end.

@@ -150,6 +150,7 @@ impl Apply<'_> {
         }
         if setback.loses_work() {
             self.forget_partial_outputs(at);
+            self.book_repeated_work_of_move(token);
         }
         // One that is no longer the furthest must not stay beyond `keep`.
         self.rotate(at);
