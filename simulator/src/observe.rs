@@ -87,7 +87,9 @@ impl World {
                     invariants::i25_cache::on_ended(self, m, *at, *token, cause);
                     invariants::i20_clock::on_ended(self, *at, *token, cause);
                     invariants::i35_servers::on_ended(self, m, *at, *token, cause);
-                    if !invariants::i34_folders::on_ended(self, *at, *token, cause) {
+                    if !crate::harm::judge_growth(self, *at, *token, cause)
+                        && !invariants::i34_folders::on_ended(self, *at, *token, cause)
+                    {
                         invariants::i11_liveness::on_ended(self, *at, cause);
                     }
                     invariants::i7_resume::on_ended(self, m, *at, *token);

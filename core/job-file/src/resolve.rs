@@ -220,6 +220,7 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
     let mut warnings = ignored::allow_ignored(&spec, unused.concat())?;
     warnings.extend(hidden::hidden_failures(&spec, spec.is_strict()));
     warnings.extend(ignored::budget_warning(&spec));
+    warnings.extend(ignored::growth_warning(&spec));
     warnings.extend(shell_use::warnings(file));
     warnings.extend(crate::checks::replaced_env::warning(&spec));
     warnings.extend(crate::fields::checkpoint_dir::warning(&spec));

@@ -259,7 +259,7 @@ fn error_codes_match_the_violated_rule() {
             "`workers: 2` cannot be combined",
         ),
         (task("elastic: {min: 3, max: 2}"), SpecCode::InvalidValue, "`min` is 3, which is above `max` (2)"),
-        (task("elastic: {min: 0, max: 2}"), SpecCode::InvalidValue, "elastic is 0"),
+        (task("elastic: {min: 0, max: 2}"), SpecCode::InvalidValue, "elastic.min is 0"),
         (task("workers: 2\ntopology: {require: \"\"}"), SpecCode::InvalidValue, "empty label name"),
         (task("resources: {gpus: {fraction: 1.5}}"), SpecCode::InvalidValue, "invalid fraction 1.5"),
         (task("resources: {gpus: {fraction: 0}}"), SpecCode::InvalidValue, "invalid fraction 0"),

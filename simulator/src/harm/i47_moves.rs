@@ -1,5 +1,6 @@
 //! I47: a move stops a task only directly after a commit, or if the task has saved during a stop before. It uses no
 //! retry, keeps its pause, and never takes a task that has started over.
+//! A gang that fails after a growth, before a save, is never larger again than before that growth.
 //!
 //! This file also shows each move to I42, I43 and I44.
 
@@ -37,6 +38,9 @@ pub(super) struct MoveRecords {
     started_over: BTreeSet<IndexRef>,
     /// The indices to which moves have promised room, and those that move for each.
     rooms: BTreeMap<IndexRef, Vec<IndexRef>>,
+    /// The size of each gang before a growth that no save has proved yet, and before one that has failed.
+    grown_from: BTreeMap<IndexRef, usize>,
+    size_max: BTreeMap<IndexRef, usize>,
     /// When the last job was submitted.
     submitted: u64,
 }
@@ -163,6 +167,32 @@ fn on_ended(world: &mut World, at: IndexRef, token: Token, cause: &Cause) {
             "I47: token {token} of {at:?} has stopped for a move, but uses a retry: {cause}"
         ));
     }
+}
+
+/// An attempt has ended. Returns whether that undoes a growth, and so uses no retry.
+pub(crate) fn judge_growth(world: &mut World, at: IndexRef, token: Token, cause: &Cause) -> bool {
+    let size = world.oracle.granted.get(&token).map_or(0, |(_, workers)| workers.len());
+    let harm = &world.oracle.harm;
+    if !harm.touched.contains(&at.job) && harm.moves.size_max.get(&at).is_some_and(|max| size > *max) {
+        world.violate(format!("I47: token {token} of {at:?} had {size} workers after a failed growth"));
+    }
+    let has_saved = world.oracle.saves.by_token.contains_key(&token);
+    let records = &mut world.oracle.harm.moves;
+    let has_failed =
+        cause.is_charged() && !matches!(cause, Cause::Timeout | Cause::Idle | Cause::Contract(_));
+    if let Some(before) = records.grown_from.get(&at).copied().filter(|before| *before < size)
+        && (has_saved || has_failed)
+    {
+        records.grown_from.remove(&at);
+        if !has_saved {
+            records.size_max.insert(at, before);
+            return true;
+        }
+    }
+    if *cause == Cause::Evicted(StopReason::Grow) {
+        records.grown_from.entry(at).or_insert(size);
+    }
+    false
 }
 
 fn on_begun(world: &mut World, m: usize, moves: &[PlannedMove], room: Option<&Room>) {

@@ -30,6 +30,7 @@ use muster_state::Applied;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use i43_protection::PROTECTED_DEADLOCK_MS;
+pub(crate) use i47_moves::judge_growth;
 
 /// Time between two looks at the records, ms.
 const WATCH_EVERY_MS: u64 = 250;

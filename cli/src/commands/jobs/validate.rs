@@ -169,7 +169,10 @@ fn summary(job: &Loaded) -> String {
                 None => "none".to_owned(),
             },
             task.count().to_string(),
-            common.gang.as_ref().map_or(1, |gang| gang.max).to_string(),
+            match common.gang.as_deref() {
+                Some(gang) if gang.min < gang.max => format!("{}-{}", gang.min, gang.max),
+                gang => gang.map_or(1, |gang| gang.max).to_string(),
+            },
             spec.queue.clone(),
         ]);
     }

@@ -365,6 +365,7 @@ fn why_none(state: &State, job: &Job, why: NoEstimate) -> String {
         NoEstimate::Machine => "the task waits for a new machine of a pool",
         NoEstimate::Slice => "the task can start when a time slice ends at a checkpoint",
         NoEstimate::Moves => "the task starts when other tasks have saved and moved",
+        NoEstimate::KeptForMove => "the free resources are kept for a move, which waits for a save",
         NoEstimate::TooLarge => "the start needs more or other workers than those in service",
         NoEstimate::Never => "the task would not start even after all tasks with a known end have ended",
     };

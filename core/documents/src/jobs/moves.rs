@@ -28,6 +28,9 @@ impl MoveDoc {
         let [stop, start, cost] =
             [self.stop_ms, self.start_ms, self.cost_gpu_ms].map(|ms| span(ms.cast_signed()));
         let gpus = if self.cost_gpu_ms > 0 { format!(", {cost} of GPU time") } else { String::new() };
+        if self.start_ms == 0 {
+            return format!("so far, the move cost {stop} to stop{gpus}; the start is not complete");
+        }
         format!("the move cost {stop} to stop and {start} to start{gpus}")
     }
 }

@@ -38,6 +38,9 @@ pub(crate) fn warnings(file: &JobFile, spec: &JobSpec) -> Vec<SpecWarning> {
     let found = [
         once("env", variables),
         once("retry", retries),
+        idle("elastic.grow", "`grow` has no effect, because the gang has only one size", &|_, task| {
+            spec.common(task).gang.as_ref().is_some_and(|gang| gang.grow && gang.min == gang.max)
+        }),
         idle(
             "timeout",
             "`timeout` has no effect without `run`: it does not limit an approval",
@@ -69,6 +72,22 @@ pub(crate) fn budget_warning(spec: &JobSpec) -> Option<SpecWarning> {
             spec.queue
         ),
     })
+}
+
+/// A gang with `grow` that may lack the checkpoint for it. Only its program can tell, so this is never an error.
+pub(crate) fn growth_warning(spec: &JobSpec) -> Option<SpecWarning> {
+    let growing = spec.tasks.iter().filter(|task| spec.common(task).grows());
+    let found = growing.filter_map(|task| {
+        let message = match spec.common(task).checkpoint.as_deref() {
+            None => "a gang grows only at a save; set `checkpoint.dir` unless the program commits its own",
+            Some(it) if it.is_unmerged && it.dir.is_none() => {
+                "with `resume_all: false`, each rank gets only one part of a save of another size"
+            }
+            Some(_) => return None,
+        };
+        Some((task, message.to_owned()))
+    });
+    once("elastic.grow", found)
 }
 
 fn replaced(spec: &JobSpec, task: &TaskSpec) -> Option<String> {

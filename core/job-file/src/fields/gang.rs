@@ -24,6 +24,7 @@ pub struct ElasticFile {
     pub grow: Option<bool>,
     /// The only numbers of workers on which it runs: `[2, 4, 8]`. Default: all from `min` to `max`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(inner(range(min = 1)))]
     pub sizes: Option<Vec<u32>>,
 }
 
@@ -64,7 +65,7 @@ pub(crate) fn resolve(task: &TaskFile, defaults: &DefaultsFile, faults: &mut Fau
     let field = if task.elastic.is_some() { "elastic" } else { "workers" };
     if min == 0 {
         let name = if task.elastic.is_some() { "elastic.min" } else { "workers" };
-        wrong(name, format!("{field} is 0; a task needs at least one worker"));
+        wrong(name, format!("{name} is 0; a task needs at least one worker"));
     }
     if min > max {
         wrong(field, format!("`min` is {min}, which is above `max` ({max})"));
@@ -166,6 +167,21 @@ mod tests {
             ("elastic: {min: 2, max: 8, grow: true}", Gang { grow: true, ..range(2, 8) }),
         ] {
             assert_eq!(gang(fields), Ok(expected));
+        }
+    }
+
+    #[test]
+    fn growth_with_one_size_or_without_all_parts_has_a_warning() {
+        for (max, more, count) in
+            [(2, "", 2), (4, ", checkpoint: {resume_all: false}", 1), (4, ", checkpoint: {keep: 3}", 0)]
+        {
+            let text = format!("tasks: {{a: {{run: x, elastic: {{min: 2, max: {max}, grow: true}}{more}}}}}");
+            let (_, checked) = load(text.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]).unwrap();
+            assert_eq!(
+                checked.warnings.iter().filter(|it| it.field.contains("grow")).count(),
+                count,
+                "{text}"
+            );
         }
     }
 

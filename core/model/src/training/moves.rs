@@ -146,6 +146,7 @@ pub enum MoveFailure {
     OtherMove,
     /// The task may not move any more.
     Forbidden,
+    Quota,
 }
 
 impl MoveFailure {
@@ -157,6 +158,7 @@ impl MoveFailure {
             Self::Needless => "the move is no longer of use",
             Self::OtherMove => "another task could not move",
             Self::Forbidden => "it may no longer move",
+            Self::Quota => "a quota or limit no longer allows the move",
         }
     }
 }
@@ -181,7 +183,7 @@ pub struct MoveFacts {
     /// The move that is under way, or for which the attempt has stopped.
     pub current: Option<Move>,
     pub arrival: Option<Arrival>,
-    /// When the last move ended, with a new attempt or without a stop.
+    /// When the pause after the last move began.
     pub last_ended: Option<Tick>,
     /// Why the last move ended without a stop, if it did.
     pub failure: Option<MoveFailure>,
@@ -192,6 +194,8 @@ pub struct MoveFacts {
     /// An earlier attempt has ignored its checkpoint.
     pub has_started_over: bool,
     pub request: Option<SaveRequest>,
+    /// When a move of this attempt last ended without a stop.
+    pub last_given_up: Option<Tick>,
 }
 
 /// An attempt and its new seats.

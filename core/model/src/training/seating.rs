@@ -46,6 +46,10 @@ pub struct Seating {
     pub spares_since: Vec<(WorkerId, Tick)>,
     /// Until when a preempted gang with `grow` has the first claim on the workers that are left.
     pub shrinks_until: Tick,
+    /// Its workers before a growth, by rank, until a larger attempt has saved or failed.
+    pub grown_from: Vec<WorkerId>,
+    /// The size to which it has returned after a failed growth. It grows no more.
+    pub size_max: Option<u32>,
 }
 
 impl Seating {

@@ -1,13 +1,14 @@
 //! Tests of gangs that grow and shrink. Most plans have a new view, as after a change of leader.
 
+use crate::workers::silence::Silence;
 use crate::{Plan, Policy, View, explain, plan};
 use muster_model::command::{Command, Report, ReportKind};
 use muster_model::compat::version::CURRENT;
-use muster_model::ids::{JobId, TaskNo, Token};
+use muster_model::ids::{JobId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::queues::queue::{ALL_QUEUES, Counted, QueueChange, QueueSetting};
 use muster_model::time::Tick;
-use muster_model::training::moves::MoveStep;
+use muster_model::training::moves::{MoveFailure, MoveStep};
 use muster_model::workers::fleet::{Fleet, PoolSavings};
 use muster_state::test_state::{TestJob, TestState, at, stored};
 
@@ -107,6 +108,48 @@ fn growth_keeps_the_ranks_and_restarts_after_the_next_save() {
     assert_eq!(sizes(&cycle(&mut test)), [(1, 4)]);
 }
 
+/// The ranks of job 1 exit with an error.
+fn crash(test: &mut TestState) {
+    let attempt = test.state.attempt_of(at(1, 0, 0)).expect("live").clone();
+    for (rank, seat) in (0..).zip(&attempt.seats) {
+        test.end_rank(seat.worker.0, attempt.token.0, rank, attempt.at, Outcome::Exit(1));
+    }
+}
+
+#[test]
+fn growth_that_fails_before_a_save_is_undone_without_a_retry() {
+    for has_saved in [false, true] {
+        let mut test = cluster(4, &growing(), &[3, 4]);
+        cycle(&mut test);
+        save(&mut test, 2);
+        stop(&mut test);
+        assert_eq!(sizes(&cycle(&mut test)), [(1, 4)]);
+        if has_saved {
+            save(&mut test, 3);
+        } else {
+            crash(&mut test);
+            assert_eq!(sizes(&cycle(&mut test)), [(1, 2)]);
+            let attempt = test.state.attempt_of(at(1, 0, 0)).expect("live");
+            assert_eq!((attempt.first_worker(), attempt.progress.resumed), (WorkerId(3), Some(2)));
+            assert_stays(&mut test, "failed after an earlier growth");
+        }
+        crash(&mut test);
+        test.tick += 600_000;
+        assert!(cycle(&mut test).placements.is_empty(), "this failure counts");
+    }
+}
+
+#[test]
+fn growth_ends_when_a_new_worker_is_late() {
+    let mut test = cluster(4, &growing(), &[1, 2]);
+    cycle(&mut test);
+    let mut view = view_of(&test);
+    view.set_silence(WorkerId(4), Silence::Late);
+    assert_eq!(view.next_look(), Some(view.tick));
+    let steps = plan(&mut view, Tick(test.tick), &Policy::default()).moves;
+    assert!(matches!(steps[..], [MoveStep::GiveUp { why: MoveFailure::TargetLost, .. }]), "{steps:?}");
+}
+
 #[test]
 fn growth_is_opt_in() {
     let mut test = cluster(4, &whole_worker().workers(2, 4), &[1, 2]);
@@ -130,7 +173,7 @@ fn growth_obeys_sizes_time_limits_and_quotas() {
     assert_stays(&mut cluster(4, &growing().timeout(61_000), &[1, 2]), "time limit");
     let mut test = cluster(4, &growing(), &[1, 2]);
     set_queue(&mut test, "default", vec![QueueSetting::UserLimit(Counted::Cpus, Some(16_000))]);
-    assert_stays(&mut test, "a quota or limit");
+    assert_stays(&mut test, "in queue default)");
 }
 
 #[test]

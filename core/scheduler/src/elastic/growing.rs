@@ -182,6 +182,9 @@ impl Cycle {
     ) -> Result<SmallGang<'a>, GrowthVerdict> {
         let mover = view.mover(token).filter(|_| !self.preemptions.is_stopping(token));
         let mover = mover.ok_or(GrowthVerdict::Immobile(MoveObstacle::NotRunning))?;
+        if view.seatings.of.get(&mover.attempt.at).is_some_and(|it| it.size_max.is_some()) {
+            return Err(GrowthVerdict::Undone);
+        }
         if let Some(obstacle) = mover.obstacle(MovePurpose::Grow, self.now) {
             return Err(GrowthVerdict::Immobile(obstacle));
         }
@@ -272,6 +275,7 @@ impl Cycle {
             // The slowest rank sets the pace, and one that fails stops all.
             let is_peer = common.resources.gpus.is_none() || models.contains(&gpu_model(known));
             let is_gain = is_peer
+                && !known.used.late
                 && Some(*id) != culprit
                 && !view.is_headroom(known)
                 && can_take(&common.resources, &known.worker.spec, self.used_now(view, *id));

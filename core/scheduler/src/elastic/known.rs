@@ -11,6 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum GrowthVerdict {
     Immobile(MoveObstacle),
+    /// An earlier growth has failed.
+    Undone,
     Breaker,
     Quota,
     NoWorkers,
@@ -36,6 +38,7 @@ impl GrowthVerdict {
             Self::Immobile(obstacle) => obstacle.ends(),
             Self::TooYoung(until) | Self::Settling { until, .. } => Some(until),
             Self::Breaker
+            | Self::Undone
             | Self::Quota
             | Self::NoWorkers
             | Self::Needed

@@ -4,6 +4,7 @@ use super::reserved::Reserved;
 use crate::elastic::known::{GrowthVerdict, next_size};
 use muster_model::ids::TaskNo;
 use muster_model::jobs::attempt::Attempt;
+use muster_model::queues::InUse;
 use muster_model::time::Tick;
 use muster_model::training::moves::MovePurpose;
 use muster_state::Job;
@@ -16,6 +17,12 @@ pub(super) fn note(reserved: &Reserved<'_>, job: &Job, no: TaskNo, index: Option
     let (attempt, next) = asked.find_map(|it| Some((it, next_size(common, it.seats.len())?)))?;
     let verdict = verdict(reserved, attempt);
     let mut note = text(verdict, attempt.seats.len(), next, reserved.now);
+    if verdict == Some(GrowthVerdict::Quota) {
+        let mut tree = reserved.state.queue_tree();
+        let queue = tree.number(&job.spec.queue);
+        let more = InUse::asked(&common.resources, (next - attempt.seats.len()) as u64);
+        note.extend(tree.limit(queue, &job.user, &more).map(|limit| format!(" ({limit})")));
+    }
     // Only the leader knows which pools have headroom.
     let is_expected = attempt.current_move().is_none()
         && matches!(verdict, Some(GrowthVerdict::Grows { .. } | GrowthVerdict::Settling { .. }));
@@ -30,6 +37,9 @@ fn verdict(reserved: &Reserved<'_>, attempt: &Attempt) -> Option<GrowthVerdict> 
     if let Some(current) = attempt.current_move().filter(|it| it.purpose() == MovePurpose::Grow) {
         return Some(GrowthVerdict::Grows { size: current.target.len() });
     }
+    if reserved.state.seating(attempt.at).is_some_and(|it| it.size_max.is_some()) {
+        return Some(GrowthVerdict::Undone);
+    }
     match reserved.state.mover(attempt.token)?.obstacle(MovePurpose::Grow, reserved.now) {
         Some(obstacle) => Some(GrowthVerdict::Immobile(obstacle)),
         None => reserved.planned()?.elastic.check.verdicts.get(&attempt.token).copied(),
@@ -42,6 +52,7 @@ fn text(verdict: Option<GrowthVerdict>, ranks: usize, next: usize, now: Tick) ->
             return format!("the gang grows from {ranks} to {size} workers when it has saved");
         }
         Some(GrowthVerdict::Immobile(obstacle)) => obstacle.explanation(),
+        Some(GrowthVerdict::Undone) => "it has failed after an earlier growth",
         Some(GrowthVerdict::Breaker) => "the command's circuit breaker is open",
         Some(GrowthVerdict::Quota) => "a quota or limit allows no more",
         Some(GrowthVerdict::NoWorkers) => "too few suitable workers are free",

@@ -1,7 +1,8 @@
 //! Which moves a unit waits for, or why there are none. The reason is that of a plan.
 
+use super::blocker::fits_now;
 use super::reserved::{Reserved, is_peer};
-use super::{Blocker, NAMED_MAX};
+use super::{Blocker, NAMED_MAX, needed};
 use crate::moves::known::NoMoves;
 use muster_model::ids::{IndexRef, JobId, TaskNo, WorkerId};
 use muster_model::jobs::placement::Seat;
@@ -108,6 +109,50 @@ pub(super) fn kept_workers(state: &State, asker: &Job) -> BTreeMap<WorkerId, Str
         }
     }
     kept
+}
+
+/// The workers whose free resources are kept for the target or the room of a move.
+pub(super) fn claimed_workers(state: &State) -> BTreeSet<WorkerId> {
+    let mut claimed = BTreeSet::new();
+    if state.queue_settings().specs().has_moves() {
+        for (_, current) in state.live_moves() {
+            let Some(room) = &current.room else { continue };
+            claimed.extend(current.target.iter().map(|seat| seat.worker).chain(room.workers.iter().copied()));
+        }
+    }
+    claimed
+}
+
+/// Whether the task has room only with workers that moves keep.
+pub(crate) fn needs_claimed_workers(state: &State, job: &Job, no: TaskNo) -> bool {
+    let claimed = claimed_workers(state);
+    if claimed.is_empty() {
+        return false;
+    }
+    let common = job.common(no);
+    let with_room = state.workers().filter(|it| it.takes_work() && fits_now(state, it, &common.resources));
+    let all: BTreeSet<WorkerId> = with_room.map(|it| it.id).collect();
+    let wanted = needed(common) as usize;
+    all.len() >= wanted && all.difference(&claimed).count() < wanted
+}
+
+/// The move of this index, or of the first one that has one. It does not name the task that waits.
+pub(super) fn own_note(
+    state: &State,
+    job: &Job,
+    no: TaskNo,
+    index: Option<u32>,
+    now: Tick,
+) -> Option<String> {
+    let mut asked =
+        state.live_of_task(job.id, no).filter(|it| index.is_none_or(|index| index == it.at.index));
+    let current = asked.find_map(|it| it.current_move().filter(|_| it.stop.is_none()))?;
+    Some(format!(
+        "{}, {}; it stays if no save comes within {} s",
+        describe(state, current, &|_| true)?,
+        current.purpose().text(),
+        current.until.since(now).div_ceil(1_000)
+    ))
 }
 
 /// Why no task moves for a unit that only lacks room, and asks for this much.

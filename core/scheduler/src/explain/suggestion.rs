@@ -191,7 +191,8 @@ pub(super) fn smallest<'a>(
         };
         found.iter().filter(move |(w, o)| ok(o) && paused(state, w, now).is_none()).map(|(w, _)| *w)
     };
-    if let Some(less) = less(state, resources, able()) {
+    let claimed = super::moves::claimed_workers(state);
+    if let Some(less) = less(state, resources, able().filter(|w| !claimed.contains(&w.id))) {
         return Some(change(less));
     }
     // 6. An attempt that has to end.

@@ -22,7 +22,7 @@ pub use snapshot::Snapshot;
 
 use crate::explain::by_group::ByGroup;
 use crate::explain::holders::awaits_slice;
-use crate::explain::moves::{awaits_moves, may_get_room};
+use crate::explain::moves::{awaits_moves, may_get_room, needs_claimed_workers};
 use crate::explain::pool_order::awaits_machine;
 use crate::unit::domains::{demands_domains, largest_domain};
 use crate::workers::facts::Facts;
@@ -94,6 +94,8 @@ pub enum NoEstimate {
     Slice,
     /// It starts when other tasks have saved and moved.
     Moves,
+    /// The free resources that it needs are kept for a move, which no scenario knows.
+    KeptForMove,
     /// Its group starts nothing while the worker of this needed task does not respond.
     SilentPeer(TaskNo),
     /// This index, which may be its own, waits for the answer of a server.
@@ -206,6 +208,9 @@ impl Forecast {
         let is_ready = job.task(no).phase == Phase::Open;
         if is_ready && awaits_moves(state, job, no) {
             return Err(NoEstimate::Moves);
+        }
+        if is_ready && self.starting_now(job.id, no) > 0 && needs_claimed_workers(state, job, no) {
+            return Err(NoEstimate::KeptForMove);
         }
         if is_ready
             && outlook.decisive.is_none()

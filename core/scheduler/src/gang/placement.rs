@@ -45,6 +45,10 @@ impl Gangs {
         // 1. Choose the workers. One model for all ranks, in the order of preference, is better
         //    than a mixture.
         let seating = view.seatings.of.get(&at);
+        let limited = seating
+            .and_then(|it| it.size_max)
+            .map(|size| Gang { max: gang.max.min(size).max(gang.min), ..gang.clone() });
+        let gang = limited.as_ref().unwrap_or(gang);
         let mut fitting = choices(&common.resources).into_iter().filter_map(|resources| {
             let candidates = candidates(view, used, usable, &resources, gang);
             Some((resources, suspects_last(view, gang, candidates, seating)?))
@@ -105,6 +109,14 @@ fn suspects_last(
     };
     let is_suspect =
         |id: &WorkerId| view.workers.get(id).is_some_and(|it| it.worker.faults.points(view.tick) > 0);
+    if seating.is_some_and(|it| !it.grown_from.is_empty()) {
+        // A growth is not worth the wait for a worker that may be gone.
+        let mut heard = candidates.clone();
+        heard.retain(|it| !view.workers[&it.worker].used.late);
+        if heard.len() < candidates.len() && choose(&heard).is_some() {
+            candidates = heard;
+        }
+    }
     let any = choose(&candidates)?;
     // The gang has not asked for the fabric's closeness, which is not worth a worker that may be gone.
     let is_late = |id: &WorkerId| !view.fabric.is_empty() && view.workers[id].used.late;

@@ -253,6 +253,20 @@ fn room_counts_for_the_estimated_start() {
 }
 
 #[test]
+fn room_and_targets_are_not_promised_to_others() {
+    let mut test = cluster(SCATTERED, |job| job);
+    test.submit(&task(4));
+    cycle(&mut test);
+    assert!(explained(&test, 3, true).contains("it stays if no save comes within"));
+    let second = test.submit(&task(4));
+    assert!(!explained(&test, second, true).contains("has room for that now"));
+    let small = JobId(test.submit(&task(1)));
+    let forecast = Forecast::of(&mut Snapshot::of(&test.state, &RunTimes::default(), Tick(test.tick)));
+    let job = test.state.job(small).expect("there");
+    assert_eq!(forecast.estimate(&test.state, job, TaskNo(0), None).err(), Some(NoEstimate::KeptForMove));
+}
+
+#[test]
 fn room_is_not_made_by_a_task_that_has_never_saved() {
     let mut test = cluster(&[&[], &[]], |job| job);
     for worker in [1, 2] {

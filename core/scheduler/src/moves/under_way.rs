@@ -101,8 +101,13 @@ impl Cycle {
             let has_quota = tree.room(queue, &job.user, &view.use_of_seats(common, &current.target), 1) > 0;
             view.charge_attempts(tree, [&current.token]);
             if !has_quota || seats.len() < new.len() {
-                let why =
-                    if purpose == Purpose::Growth { MoveFailure::Needless } else { MoveFailure::TargetLost };
+                let why = if !has_quota {
+                    MoveFailure::Quota
+                } else if purpose == Purpose::Growth {
+                    MoveFailure::Needless
+                } else {
+                    MoveFailure::TargetLost
+                };
                 self.moves.push(MoveStep::GiveUp { token: current.token, why });
                 return;
             }
@@ -176,7 +181,12 @@ impl Cycle {
     ) -> Option<Placement> {
         let mut seats = Vec::new();
         for seat in &view.moves.get(&at)?.target {
-            let spec = &view.workers.get(&seat.worker).filter(|it| View::is_usable(it))?.worker.spec;
+            let spec = &view
+                .workers
+                .get(&seat.worker)
+                .filter(|it| View::is_usable(it) && !it.used.late)?
+                .worker
+                .spec;
             // The job or the quota of a model may have changed since the plan.
             let suits = fits_empty(&common.resources, spec) && self.facts.hold(ask, seat.worker, spec);
             if !suits || self.excluded.forbids(seat.worker) {

@@ -75,13 +75,24 @@ impl View {
             .room
             .as_ref()
             .is_none_or(|room| self.is_offered(room.at) && room.workers.iter().all(is_there));
+        let is_late = |id: WorkerId| {
+            mover.attempt.seat_on(id).is_none() && self.workers.get(&id).is_some_and(|it| it.used.late)
+        };
+        let has_target = current.target.iter().all(|seat| is_there(&seat.worker) && !is_late(seat.worker));
         let failures = [
             (mover.veto(current.purpose()).is_some(), MoveFailure::Forbidden),
             (!is_wanted, MoveFailure::Needless),
-            (!current.target.iter().all(|seat| is_there(&seat.worker)), MoveFailure::TargetLost),
+            (!has_target, MoveFailure::TargetLost),
             (current.until <= now, MoveFailure::NoSave),
         ];
         failures.into_iter().find(|(applies, _)| *applies).map(|(_, why)| why)
+    }
+
+    /// Asks for a cycle at once if a move leads to this worker, because the next commit would stop its task.
+    pub(crate) fn review_moves_to(&mut self, id: WorkerId) {
+        if self.moves.values().flat_map(|it| &it.target).any(|seat| seat.worker == id) {
+            self.look_at = Some(self.tick);
+        }
     }
 
     /// Whether the index may be placed now.

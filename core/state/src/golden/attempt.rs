@@ -235,7 +235,10 @@ fn golden_moves() {
         saves_on_stop: true,
         has_started_over: true,
         request: Some(SaveRequest { number: 13, purpose, sent: begun, until, last_save }),
+        last_given_up: None,
     };
+    let failure = Some(MoveFailure::Quota);
+    golden.value("given_up", &MoveFacts { failure, last_given_up: Some(until), ..MoveFacts::default() });
     let mut moving = attempt();
     moving.verdicts.moves = Some(Box::new(facts));
     golden.value("attempt", &moving);

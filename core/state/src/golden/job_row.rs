@@ -179,11 +179,15 @@ fn golden_seating() {
         tried: one(8),
         spares_since: Vec::new(),
         shrinks_until: Tick(0),
+        grown_from: Vec::new(),
+        size_max: None,
     };
     let mut golden = super::open("seating");
     let spares_since = vec![(muster_model::ids::WorkerId(6), Tick(9))];
     let lending = Some(Box::new(Seating { spares_since, ..seating.clone() }));
     let shrinking = Some(Box::new(Seating { shrinks_until: Tick(10), ..seating.clone() }));
+    let grown = Some(Box::new(Seating { grown_from: one(11), size_max: Some(12), ..seating.clone() }));
+    golden.value("grown", &Memory { seating: grown, ..Memory::default() });
     golden.value("shrinking", &Memory { seating: shrinking, ..Memory::default() });
     golden.value("lending", &Memory { seating: lending, ..Memory::default() });
     golden.value("memory", &Memory { seating: Some(Box::new(seating)), ..Memory::default() });

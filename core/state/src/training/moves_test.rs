@@ -143,6 +143,32 @@ fn move_stops_nothing_once_it_has_lost_its_reason_or_its_target() {
 }
 
 #[test]
+fn move_that_is_called_off_begins_a_pause_only_if_that_repeats() {
+    let mut scene = Scene::new(&saving().saves_on_signal());
+    let mut numbers = Vec::new();
+    for _ in 0..2 {
+        assert!(scene.begin());
+        let attempt = scene.test.state.attempt(Token(scene.token)).expect("live");
+        numbers.push(attempt.open_save_request().expect("asked").number);
+        assert!(scene.give_up(MoveFailure::Needless));
+    }
+    assert_eq!(numbers[0], numbers[1], "one signal serves both");
+    assert!(matches!(scene.obstacle(), Some(MoveObstacle::Pause(_))));
+}
+
+#[test]
+fn move_costs_the_time_of_a_start_that_fails() {
+    let mut scene = Scene::new(&saving());
+    assert!(scene.begin());
+    scene.save(2);
+    assert_eq!(scene.end(Outcome::Signal(15)), MOVED);
+    let token = scene.test.place_on(2, small(), &[0, 1]).expect("placed");
+    scene.test.tick += 9_000;
+    scene.test.end_rank(2, token, 0, small(), Outcome::Fenced).expect("ended");
+    assert_eq!(scene.test.state.ledger().jobs.get(&JobId(1)).expect("booked").move_gpu_ms, 2 * 9_000);
+}
+
+#[test]
 fn move_without_its_save_is_not_tried_again_before_a_commit() {
     let mut scene = Scene::new(&saving());
     assert!(scene.begin() && scene.give_up(MoveFailure::NoSave));

@@ -26,10 +26,12 @@ mod tests {
 
     #[test]
     fn show_gives_the_cost_of_each_move() {
-        let moved = MoveDoc { purpose: "make_room".into(), cost_gpu_ms: 8_000, ..MoveDoc::default() };
+        let moved =
+            MoveDoc { purpose: "make_room".into(), start_ms: 1, cost_gpu_ms: 8_000, ..MoveDoc::default() };
         let second = AttemptDoc { number: 2, moved: Some(moved), ..AttemptDoc::default() };
         let task = TaskDoc { attempts: vec![AttemptDoc::default(), second], ..TaskDoc::default() };
         let all: Vec<String> = lines(&task).collect();
+        assert!(MoveDoc::default().cost_text().ends_with("the start is not complete"));
         assert_eq!(all.len(), 1);
         assert!(all[0].ends_with(&format!("to start, {} of GPU time\n", span(8_000))), "{all:?}");
     }

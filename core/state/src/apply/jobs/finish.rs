@@ -34,6 +34,7 @@ impl Apply<'_> {
         let (cause, artifacts) = self.checked_result(token, cause, artifacts);
         let artifacts = &*artifacts;
         // 2. Free what it holds.
+        self.book_start_of_move(token);
         let Some(attempt) = self.unlink_ended(token, &cause) else { return };
         let at = attempt.at;
         // 3. Find its final cause, and the next state of its index.
@@ -117,7 +118,9 @@ impl Apply<'_> {
         let at = attempt.at;
         let rules = self.state.rules();
         let is_clean = self.discard_spoiled(attempt);
-        let doubt = self.doubt(attempt, cause);
+        let earlier_size = self.judge_growth(attempt, cause);
+        // A new size is a likelier cause than the checkpoint.
+        let doubt = self.doubt(attempt, cause).filter(|_| earlier_size.is_none());
         let remembered = doubt.as_ref().map_or(cause, |doubt| &doubt.cause);
         let resumes = next_resume(self.state.checkpoints(at), Some(remembered), self.state.has_dir(at));
         let resumes = resumes.filter(|it| it.quality() > Quality::OnlyLogs).map(|checkpoint| checkpoint.step);
@@ -140,6 +143,7 @@ impl Apply<'_> {
             now,
             resumes,
             failed_step,
+            earlier_size,
             have_all_failed,
             is_clean,
             by_cluster,
@@ -151,7 +155,10 @@ impl Apply<'_> {
         if let Some(doubt) = doubt.filter(|_| next.state != IndexState::Failed) {
             job.remember(at.task, at.index).cause = Some(doubt.cause);
         }
-        Some(Decision { next, is_charged: cause.is_charged() && failed_step.is_none() })
+        Some(Decision {
+            next,
+            is_charged: cause.is_charged() && failed_step.is_none() && earlier_size.is_none(),
+        })
     }
 
     fn set_next_state(

@@ -49,6 +49,8 @@ pub(super) struct Ending<'a> {
     pub resumes: Option<u64>,
     /// The step of the checkpoint with which the attempt has failed, if another one is left to try.
     pub failed_step: Option<u64>,
+    /// The size to which a gang returns, because it has failed after a growth.
+    pub earlier_size: Option<u32>,
     /// The program has now failed with each of its checkpoints.
     pub have_all_failed: bool,
     /// No checkpoint from after a NaN is left.
@@ -104,9 +106,10 @@ impl FailureCounts {
 /// Counts the end in the memory of its index, and returns the next state of that index.
 pub(super) fn count_and_decide(job: &mut Job, ending: &Ending<'_>) -> Next {
     let counts = count(job, ending);
-    let next = match ending.failed_step {
-        Some(step) => try_other(job, ending, step),
-        None => next_of(job, ending, counts),
+    let next = match (ending.earlier_size, ending.failed_step) {
+        (Some(size), _) => undo_growth(job, ending.attempt, size),
+        (None, Some(step)) => try_other(job, ending, step),
+        (None, None) => next_of(job, ending, counts),
     };
     let next = spend_allowance(job, ending, counts, next);
     with_limits(job, ending, next)
@@ -122,7 +125,7 @@ fn count(job: &mut Job, ending: &Ending<'_>) -> FailureCounts {
         memory.lost = 0;
         memory.device = 0;
     }
-    if ending.failed_step.is_some() {
+    if ending.failed_step.is_some() || ending.earlier_size.is_some() {
         let memory = job.remember(at.task, at.index);
         memory.attempts = attempt.number;
         (memory.lost, memory.launch, memory.device) = (0, 0, 0);
@@ -233,6 +236,18 @@ fn try_other(job: &Job, ending: &Ending<'_>, failed: u64) -> Next {
         "{}attempt {} failed soon after {after}, so the next one {then}; this does not count as a retry",
         of_index(job, attempt.at),
         attempt.number
+    );
+    Next { state: IndexState::Pending, wait_ms: 0, reason: Some(reason) }
+}
+
+/// The next state of a gang that returns to this size. The retry policy does not matter.
+fn undo_growth(job: &Job, attempt: &Attempt, size: u32) -> Next {
+    let reason = format!(
+        "{}attempt {} failed after the growth to {} workers, so the gang returns to {size} and grows no more; \
+         this does not count as a retry",
+        of_index(job, attempt.at),
+        attempt.number,
+        attempt.seats.len()
     );
     Next { state: IndexState::Pending, wait_ms: 0, reason: Some(reason) }
 }

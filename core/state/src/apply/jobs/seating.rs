@@ -51,6 +51,11 @@ impl Apply<'_> {
         if keep_ms.is_none() {
             seating.spares.clear();
         }
+        if seating.size_max.is_some() && !seating.grown_from.is_empty() {
+            // This end has undone a growth, so no worker is to blame.
+            seating.workers = std::mem::take(&mut seating.grown_from);
+            return;
+        }
         // A requeue is the user's answer to a stall or a straggler.
         let (verdicts, is_requeued) = (&ended.verdicts, *cause == Cause::Evicted(StopReason::Hold));
         let (has_failed, rank) = match (&verdicts.stall, &verdicts.straggler) {

@@ -93,9 +93,10 @@ impl Apply<'_> {
 
     /// Books what is new about the duration of a start after a move. Only the first steps show how long the program
     /// has loaded.
-    pub(super) fn book_start_of_move(&mut self, token: Token) {
+    pub(crate) fn book_start_of_move(&mut self, token: Token) {
         let Some(attempt) = self.state.attempt(token) else { return };
-        let start_ms = measured_start_ms(attempt);
+        let held_ms = self.stamp.tick.since(attempt.placed.tick);
+        let start_ms = if attempt.started.is_some() { measured_start_ms(attempt) } else { held_ms };
         let Some(arrival) = arrival_of(attempt).filter(|it| it.start_ms < start_ms) else { return };
         let at = attempt.at;
         let worker = attempt.first_worker();

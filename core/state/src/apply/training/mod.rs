@@ -4,6 +4,7 @@ mod arrivals;
 mod copies;
 mod evictions;
 pub(super) mod grades;
+mod growth;
 mod moves;
 mod pace;
 mod partial_outputs;

@@ -9,6 +9,7 @@ use muster_model::jobs::attempt::Attempt;
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::placement::Seat;
 use muster_model::reply::Reply;
+use muster_model::training::mobility::PAUSE_STARTS;
 use muster_model::training::moves::{
     Move, MoveFacts, MoveFailure, MovePurpose, MoveStep, PlannedMove, Room, SaveRequest, SaveWay,
 };
@@ -120,10 +121,12 @@ impl Apply<'_> {
         };
         self.change_move_facts(token, |facts| {
             facts.current = Some(Move { token, target, room: room.cloned(), way, begun, until });
+            // A second signal could interrupt the save for a move that was given up.
+            let unanswered = facts.request.filter(|it| begun < it.until && it.last_save == last_save);
             facts.request = (way == SaveWay::Asked).then_some(SaveRequest {
-                number,
+                number: unanswered.map_or(number, |it| it.number),
                 purpose,
-                sent: begun,
+                sent: unanswered.map_or(begun, |it| it.sent),
                 until,
                 last_save,
             });
@@ -168,10 +171,16 @@ impl Apply<'_> {
             let why =
                 if ended == token || why == MoveFailure::Needless { why } else { MoveFailure::OtherMove };
             self.note_move(ended, &format!("stays where it is: {}", why.text()));
+            let pause_ms = self.state.mover(ended).map_or(0, |mover| PAUSE_STARTS * mover.start_ms());
             self.change_move_facts(ended, |facts| {
                 facts.current = None;
                 facts.failure = Some(why);
-                facts.last_ended = Some(now);
+                // The next save may serve another move. But plans that keep failing must not ask without end.
+                let is_repeated = facts.last_given_up.is_some_and(|last| now.since(last) < pause_ms);
+                if why == MoveFailure::NoSave || is_repeated {
+                    facts.last_ended = Some(now);
+                }
+                facts.last_given_up = Some(now);
                 facts.missed_saves += u32::from(why == MoveFailure::NoSave);
             });
         }
