@@ -28,6 +28,12 @@ impl MoveDoc {
     #[must_use]
     pub fn cost_text(&self) -> String {
         let text = |ms: u64| span(ms.cast_signed());
+        if self.start_ms == 0 {
+            return format!(
+                "so far, the move cost {} to stop; the start is not complete",
+                text(self.stop_ms)
+            );
+        }
         let total = text(self.stop_ms + self.start_ms + self.repeated_ms);
         let mut cost = format!(
             "the move cost {total}: {} to stop, {} to start",

@@ -247,7 +247,10 @@ fn golden_moves() {
         rhythm: Some(SaveRhythm { saved: stamp(16).tick, interval_ms: 17 }),
         late_commits: 18,
         failed_save: Some(Cause::Exit(19)),
+        last_given_up: None,
     };
+    let failure = Some(MoveFailure::Quota);
+    golden.value("given_up", &MoveFacts { failure, last_given_up: Some(until), ..MoveFacts::default() });
     let mut moving = attempt();
     moving.verdicts.moves = Some(Box::new(facts));
     golden.value("attempt", &moving);
