@@ -19,6 +19,10 @@ pub(crate) fn on_granted(world: &mut World, m: usize, at: IndexRef, token: Token
         world.oracle.granted.values().rev().find(|(other, _)| *other == at).map(|(_, workers)| workers);
     // A success and a cancellation leave no record.
     let Some(last) = last.filter(|last| **last == seating.workers) else { return };
+    let staying = seats.iter().filter(|seat| last.contains(&seat.worker)).count();
+    if staying * 2 < seats.len() && !world.members[m].state.fabric().is_empty() {
+        return;
+    }
     let mut ranks = last.iter().zip(seats);
     if ranks.any(|(old, new)| *old != new.worker && seats.iter().any(|seat| seat.worker == *old)) {
         let what =

@@ -47,7 +47,7 @@ pub(crate) fn seats_again(
     let untried = if moves { without(&|worker| doubt(worker) + seating.blame(worker) > 0) } else { None };
     let all = [untried, refilled(gang, candidates, seating, size), blameless, unsuspected, Some(any)];
     let best = all.into_iter().flatten().filter(|it| it.len() == size).min_by_key(|it| cost(seating, it))?;
-    if in_fabric && is_mostly_new(cost(seating, &best).2.0, size, seating) {
+    if in_fabric && is_mostly_new(used_again(seating, &best), size, seating) {
         // The files of a few ranks are not worth that the others lose their neighbours.
         return Some(best);
     }
@@ -55,6 +55,12 @@ pub(crate) fn seats_again(
         return in_old_segments(gang.segment as usize, candidates, &best, &seating.workers);
     }
     Some(at_old_ranks(&best, &seating.workers))
+}
+
+/// The number of these workers that the last attempt had. A culprit has its files too.
+fn used_again(seating: &Seating, workers: &[WorkerId]) -> usize {
+    let old: BTreeSet<&WorkerId> = seating.workers.iter().collect();
+    workers.iter().filter(|worker| old.contains(worker)).count()
 }
 
 /// Whether so few workers stay that the fabric decides as for a new gang. Spares were kept to be used.
