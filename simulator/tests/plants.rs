@@ -53,10 +53,10 @@ fn planted_bugs_are_caught_by_their_invariants() {
 fn planted_harm_is_caught_by_its_invariants() {
     // Each search begins at the "first seed" of `muster-sim --mixed --plants --seeds 0..200`, which saves time.
     let first_seeds = [
-        (Plant::MovesUnsaved, 0),
-        (Plant::ChargesMoves, 0),
-        (Plant::ForgetsPause, 0),
-        (Plant::MovesForgetful, 0),
+        (Plant::MovesUnsaved, 8),
+        (Plant::ChargesMoves, 18),
+        (Plant::ForgetsPause, 45),
+        (Plant::MovesForgetful, 6),
         (Plant::PreemptsInOutage, 3),
         (Plant::EmptiesRacks, 5),
         (Plant::JudgesOneIndex, 19),
