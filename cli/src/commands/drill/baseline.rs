@@ -2,6 +2,7 @@
 
 use super::fault::{Fault, device};
 use super::outcome::{Commits, Held, Outcome, outcome};
+use super::resume::Resume;
 use muster_client::Client;
 use muster_client::failure::Failure;
 use muster_client::pages::{self, List, Trust};
@@ -151,6 +152,15 @@ impl Observations {
     pub fn outcomes(&self, baseline: &Baseline) -> Vec<Outcome> {
         let of = |held: &Held| outcome(self.jobs.get(&held.name.job)?, held, &self.commits);
         baseline.hit.iter().filter_map(of).collect()
+    }
+
+    /// How the work of the attempt with this token has gone on.
+    #[must_use]
+    pub fn resume(&self, baseline: &Baseline, token: u64) -> Resume {
+        // An attempt that has ended just before the fault is not affected.
+        let Some(held) = baseline.hit.iter().find(|held| held.token == token) else { return Resume::Ended };
+        let known = self.jobs.get(&held.name.job).and_then(|doc| outcome(doc, held, &self.commits));
+        known.map_or(Resume::Pending, |it| it.resume)
     }
 
     #[must_use]

@@ -3,7 +3,7 @@
 //! Code map: one file for each verb · `fault` causes and undoes faults · `baseline` the state
 //! before the fault, and observations since · `outcome` what happened to an affected attempt ·
 //! `probe` submissions during the drill · `report` measurements and targets · `perform` the steps
-//! in order · `training` the drills with a faulty rank.
+//! in order · `resume` whether a job has resumed · `training` the drills with a faulty rank.
 
 mod baseline;
 mod cut;
@@ -16,6 +16,7 @@ mod outcome;
 mod perform;
 mod probe;
 mod report;
+mod resume;
 mod spot;
 mod training;
 mod xid;

@@ -1,6 +1,7 @@
 //! The outcome of an affected attempt: how it ended, which attempt followed, and how much work was
 //! lost. Pure functions from documents to a result.
 
+use super::resume::Resume;
 use muster_documents::{AttemptDoc, CheckpointsDoc, JobDoc};
 use muster_model::sort::Order;
 use muster_model::values::rfc3339::parse_rfc3339;
@@ -76,6 +77,8 @@ pub struct Outcome {
     pub next_started: Option<i64>,
     /// Number of attempts of the same index that were granted before the previous one had ended.
     pub twice: u64,
+    #[serde(skip)]
+    pub resume: Resume,
 }
 
 impl Outcome {
@@ -130,6 +133,7 @@ pub fn outcome(doc: &JobDoc, held: &Held, commits: &Commits) -> Option<Outcome> 
         _ => None,
     };
     let overlaps = |pair: &[&AttemptDoc]| pair[0].ended.is_none() || pair[0].token >= pair[1].token;
+    let is_over = doc.state.has_ended() || matches!(hit.state.as_str(), "succeeded" | "cancelled");
     Some(Outcome {
         attempt: held.attempt.clone(),
         worker: hit.worker.clone(),
@@ -148,6 +152,7 @@ pub fn outcome(doc: &JobDoc, held: &Held, commits: &Commits) -> Option<Outcome> 
         next_worker: next.map(|next| next.worker.clone()),
         next_started: next.and_then(|next| millis(next.started.as_ref())),
         twice: all.windows(2).filter(|pair| overlaps(pair)).count() as u64,
+        resume: Resume::of(later, is_over),
     })
 }
 

@@ -6,6 +6,7 @@ use super::fault::{Fault, ask};
 use super::outcome::Outcome;
 use super::probe::{Report, probe};
 use super::report::{Facts, all_met, rows, table, verdict};
+use super::resume::Resume;
 use crate::commands::ending::ending;
 use muster_client::failure::{DONE, Done, Failure, REFUSED, UNREACHABLE};
 use muster_client::global::Global;
@@ -19,6 +20,19 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 const LOOK: Duration = Duration::from_millis(250);
+/// Time for the scheduler to place an evicted job elsewhere. Then the job may have its worker back.
+const PLACEMENT: Duration = Duration::from_secs(3);
+/// A restored program that runs for this long counts as resumed, because its next save can be an
+/// hour away. A wrong option or path ends it sooner.
+const PROBATION: Duration = Duration::from_secs(30);
+
+/// The attempt whose resume a drill tests.
+pub struct Subject {
+    pub job: u64,
+    pub token: u64,
+    /// The worker of its rank 0.
+    pub worker: String,
+}
 
 /// Results of a drill, to be graded.
 struct Account {
@@ -33,7 +47,20 @@ struct Account {
 ///
 /// # Errors
 /// The drill is not allowed, not possible or interrupted. A fault is undone first.
-pub async fn perform(mut fault: Fault, common: Common, global: &Global) -> Done {
+pub async fn perform(fault: Fault, common: Common, global: &Global) -> Done {
+    perform_for(None, fault, common, global).await
+}
+
+/// As [`perform`]. With a `subject`, the drill grades its resume in place of the cluster's speed.
+///
+/// # Errors
+/// As for [`perform`].
+pub async fn perform_for(
+    subject: Option<&Subject>,
+    mut fault: Fault,
+    common: Common,
+    global: &Global,
+) -> Done {
     let begun = Instant::now();
     let mut client = Client::new(global)?;
     // 1. Check that the drill is allowed and that its target is healthy.
@@ -53,9 +80,10 @@ pub async fn perform(mut fault: Fault, common: Common, global: &Global) -> Done 
     }
     // 3. Cause the fault and observe its effects, while a probe submits jobs.
     let alone = matches!(fault, Fault::LeaderDeath { alone: true, .. });
-    let done = Cell::new(false);
+    // A job's drill has no probe, whose job would become the user's `last`.
+    let done = Cell::new(subject.is_some());
     let course = async {
-        let account = course(&mut client, &fault, &common, &baseline).await;
+        let account = course(&mut client, &fault, &common, &baseline, subject).await;
         done.set(true);
         account
     };
@@ -63,7 +91,7 @@ pub async fn perform(mut fault: Fault, common: Common, global: &Global) -> Done 
         futures::join!(course, probe(Client::new(global)?, fault.name(), alone, &done));
     let account = account?;
     // 4. Grade the results.
-    conclude(&fault, &baseline, &account, &submissions, &common, begun.elapsed())
+    conclude(&fault, &baseline, &account, &submissions, &common, subject, begun.elapsed())
 }
 
 /// Causes the fault, observes it and undoes it, also after an interruption.
@@ -72,10 +100,11 @@ async fn course(
     fault: &Fault,
     common: &Common,
     baseline: &Baseline,
+    subject: Option<&Subject>,
 ) -> Result<Account, Failure> {
     let mut observed = Observations::default();
     let watched = tokio::select! {
-        watched = watch(client, fault, common, baseline, &mut observed) => watched,
+        watched = watch(client, fault, common, baseline, subject, &mut observed) => watched,
         _ = ending() => {
             output::talk("interrupted; undoing the fault; press Ctrl-C again to leave it in place");
             Err(Failure::new("INTERRUPTED", "the drill was interrupted"))
@@ -91,6 +120,12 @@ async fn course(
         (Err(failure), Ok(())) => return Err(failure),
         (Err(failure), Err(other)) => return Err(Failure { also: vec![other.clone()], ..failure }),
     };
+    if let Some(subject) = subject {
+        tokio::select! {
+            watched = watch_resume(client, fault, common, baseline, subject, &mut observed) => watched?,
+            _ = ending() => return Err(Failure::new("INTERRUPTED", "the drill was interrupted")),
+        }
+    }
     let others = baseline.others(client).await?;
     let missing = baseline.missing(client).await?;
     let not_back = back.err().map(|failure| match failure.hint {
@@ -107,12 +142,14 @@ async fn watch(
     fault: &Fault,
     common: &Common,
     baseline: &Baseline,
+    subject: Option<&Subject>,
     observed: &mut Observations,
 ) -> Result<i64, Failure> {
     let at = fault.make(client, common.yes).await?;
     let made = Instant::now();
     let Millis(within_ms) = common.within;
     let within_ms = within_ms.max(fault.least_ms()).max(fault.most_ms());
+    let mut evicted: Option<Instant> = None;
     loop {
         match observed.look(client, fault, baseline).await {
             Ok(()) if fault.is_over(made.elapsed(), baseline, observed) => return Ok(at),
@@ -121,9 +158,52 @@ async fn watch(
             Err(failure) if failure.exit == UNREACHABLE => {}
             Err(failure) => return Err(failure),
         }
+        if subject.is_some()
+            && observed.outcomes(baseline).iter().all(|outcome| outcome.ended.is_some())
+            && evicted.get_or_insert_with(Instant::now).elapsed() >= PLACEMENT
+        {
+            return Ok(at);
+        }
         if made.elapsed() >= Duration::from_millis(within_ms) {
             output::talk(&format!("some affected tasks have not continued after {} s", within_ms / 1_000));
             return Ok(at);
+        }
+        tokio::time::sleep(LOOK).await;
+    }
+}
+
+/// Waits until it is clear whether the subject has resumed, or the time is over.
+async fn watch_resume(
+    client: &mut Client,
+    fault: &Fault,
+    common: &Common,
+    baseline: &Baseline,
+    subject: &Subject,
+    observed: &mut Observations,
+) -> Result<(), Failure> {
+    output::talk(&format!(
+        "waiting for job {0} to resume; `muster explain {0}` shows its state",
+        subject.job
+    ));
+    let begun = Instant::now();
+    let Millis(within_ms) = common.within;
+    let mut restored: Option<Instant> = None;
+    loop {
+        if let Err(failure) = observed.look(client, fault, baseline).await
+            && failure.exit != UNREACHABLE
+        {
+            return Err(failure);
+        }
+        let is_over = match observed.resume(baseline, subject.token) {
+            Resume::Pending => {
+                restored = None;
+                begun.elapsed() >= Duration::from_millis(within_ms)
+            }
+            Resume::Restored(_) => restored.get_or_insert_with(Instant::now).elapsed() >= PROBATION,
+            Resume::Continued(_) | Resume::StartedOver | Resume::Failed | Resume::Ended => true,
+        };
+        if is_over {
+            return Ok(());
         }
         tokio::time::sleep(LOOK).await;
     }
@@ -135,10 +215,11 @@ fn conclude(
     account: &Account,
     submissions: &Report,
     common: &Common,
+    subject: Option<&Subject>,
     took: Duration,
 ) -> Done {
     let outcomes = account.observed.outcomes(baseline);
-    let rows = rows(&Facts {
+    let mut rows = rows(&Facts {
         fault,
         at: account.at,
         hit: baseline.hit.len(),
@@ -150,6 +231,9 @@ fn conclude(
         probe: submissions,
         not_back: account.not_back.clone(),
     });
+    if let Some(subject) = subject {
+        account.observed.resume(baseline, subject.token).grade(&mut rows);
+    }
     let met = all_met(&rows);
     if common.output.is_json() {
         let document = json!({
@@ -166,5 +250,8 @@ fn conclude(
         output::data(&table(&rows))?;
     }
     output::talk(&verdict(fault, baseline.hit.len(), &rows));
+    if let Some(subject) = subject {
+        output::talk(&account.observed.resume(baseline, subject.token).sentence(subject.job));
+    }
     Ok(if met { DONE } else { REFUSED })
 }

@@ -71,6 +71,7 @@ fn drill_of_a_job_follows_wait_until_running() {
 
     let ran = cluster.cli.run(&["drill", "spot", "--job", "train", "--in", "5s", "--yes"]);
     assert!(ran.stderr.contains(&format!("affected jobs: {job} (train)")), "{}", ran.stderr);
+    assert!(ran.code == Some(1) && ran.stderr.contains("started over"), "{}", ran.stderr);
     assert_ne!(running(&cluster.cli, job, 2)["worker"], first["worker"]);
 
     std::fs::write(cluster.dir.path().join("go"), "").unwrap();
@@ -78,6 +79,22 @@ fn drill_of_a_job_follows_wait_until_running() {
     assert!(missed.code == Some(125) && missed.stderr.contains("without a checkpoint"), "{}", missed.stderr);
     let late = cluster.cli.run(&["drill", "spot", "--job", &id, "--yes"]);
     assert!(late.code == Some(1) && late.stderr.contains("is not running"), "{}", late.stderr);
+}
+
+#[test]
+fn drill_of_a_job_succeeds_after_a_resume_on_the_only_worker() {
+    let cluster = Cluster::start(1, 1, &["--cpus", "4"]);
+    let job = json!({"tasks": {"t": {
+        "run": "mkdir -p out; echo 1 > out/last.pt; sleep 600",
+        "checkpoint": {"dir": "out", "settle": "1s", "resume": "cat out/last.pt"},
+    }}});
+    let id = cluster.submit(&cluster.file("saves.yaml", &job.to_string())).to_string();
+    assert_eq!(cluster.cli.run(&["wait", &id, "--until", "checkpoint", "--timeout", "60s"]).code, Some(0));
+
+    let ran = cluster.cli.run(&["drill", "spot", "--job", &id, "--in", "10s", "--within", "60s", "--yes"]);
+
+    assert!(ran.code == Some(0) && ran.stderr.contains("resumed from"), "{}{}", ran.stdout, ran.stderr);
+    assert_eq!(cluster.cli.run(&["wait", "last"]).code, Some(0), "the drill has submitted no job");
 }
 
 #[test]
