@@ -1,5 +1,6 @@
-"""Trains a neural network on handwritten digits, and resumes from its last save when it is started again."""
+"""Trains a neural network on handwritten digits. It saves after each epoch, and can resume from a save."""
 
+import argparse
 import pickle
 import time
 from pathlib import Path
@@ -9,12 +10,16 @@ from sklearn.neural_network import MLPClassifier
 
 EPOCHS = 40
 
+parser = argparse.ArgumentParser(description=__doc__)
+parser.add_argument("--resume", type=Path, help="continue from this save")
+args = parser.parse_args()
+
 images, labels = load_digits(return_X_y=True)
 last = Path("checkpoints/last.pkl")
 last.parent.mkdir(exist_ok=True)
 epoch, model = 0, MLPClassifier(random_state=0)
-if last.exists():
-    epoch, model = pickle.loads(last.read_bytes())
+if args.resume:
+    epoch, model = pickle.loads(args.resume.read_bytes())
     print(f"resuming after epoch {epoch}", flush=True)
 
 while epoch < EPOCHS:
