@@ -86,7 +86,7 @@ fn drill_of_a_job_succeeds_after_a_resume_on_the_only_worker() {
     let cluster = Cluster::start(1, 1, &["--cpus", "4"]);
     let job = json!({"tasks": {"t": {
         "run": "mkdir -p out; echo 1 > out/last.pt; sleep 600",
-        "checkpoint": {"dir": "out", "settle": "1s", "resume": "cat out/last.pt"},
+        "checkpoint": {"dir": "out", "done": "last.pt", "resume": "cat out/last.pt"},
     }}});
     let id = cluster.submit(&cluster.file("saves.yaml", &job.to_string())).to_string();
     assert_eq!(cluster.cli.run(&["wait", &id, "--until", "checkpoint", "--timeout", "60s"]).code, Some(0));
