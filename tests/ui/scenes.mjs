@@ -109,7 +109,8 @@ export async function interruptedGang(cluster) {
   await cluster.muster("worker", "notice", reclaimed, "--in", "30s");
   const current = await untilSaved(cluster, job, 3);
   const workers = [broken, reclaimed, ...current].map(word);
-  return { job, answers: [/running/, /2 × 8|16 GPUs/, /step \d/i, /loss/, /checkpoint/, /XID 79/, /notice/, ...workers] };
+  const fault = new RegExp(`GPU 3 of ${broken}.*XID 79: the GPU has fallen off`);
+  return { job, answers: [/running/, /2 × 8|16 GPUs/, /step \d/i, /loss/, /checkpoint/, fault, /notice/, ...workers] };
 }
 
 export async function failedSweep(cluster) {
@@ -126,12 +127,12 @@ export async function finishedSearch(cluster) {
   const search = { metric: "loss", goal: "min", trials: 12, params: { lr: { log: [0.001, 0.3] } } };
   const job = await submit(cluster, "tune", { fit: { search, run: "sh fit.sh {{ matrix.lr }}", resources: { gpus: 1 } } });
   await cluster.untilState(job, "succeeded");
-  return { job, answers: [/succeeded/, /(winner|best).*fit\[\d+\]/i, /loss[ =:]+\d/, /lr ?= ?0\.\d/] };
+  return { job, answers: [/succeeded/, /(winner|best).*fit\[\d+\]/i, /loss[ =:]+\d/, /lr ?= ?0\.\d/, /muster cp .*fit\[/] };
 }
 
 export async function stalledGang(cluster) {
   await startDev(cluster, 2);
-  return { job: await stall(cluster), answers: [STALL, /rank 1/i, /suspended/, /step 40/i, /muster \w/] };
+  return { job: await stall(cluster), answers: [/running.*stalled/i, /rank 1/i, /suspended/, /step 40/i, /muster \w/] };
 }
 
 export async function crashedServer(cluster) {

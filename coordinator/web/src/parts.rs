@@ -47,6 +47,29 @@ pub fn time(text: &str) -> Markup {
     html! { time datetime=(utc) { (utc.get(..19).unwrap_or(&utc).replace('T', " ")) " UTC" } }
 }
 
+/// A sentence of the API, with its commands as code and its times in the zone of the browser.
+pub fn sentence(text: &str) -> Markup {
+    sentence_with(text, |word| {
+        let bare = word.trim_end_matches([' ', ',', ':', ';', ')']);
+        let is_time = bare.ends_with('Z') && words::ms(bare).is_some();
+        html! { @if is_time { (time(bare)) (&word[bare.len()..]) } @else { (word) } }
+    })
+}
+
+/// The parts in backticks as code, and each other word as `render` writes it. A backtick without a partner is
+/// output of a program, unless the text was shortened.
+pub fn sentence_with(text: &str, render: impl Fn(&str) -> Markup) -> Markup {
+    let has_code = text.matches('`').count().is_multiple_of(2) || text.ends_with('…');
+    let parts: Vec<&str> = if has_code { text.split('`').collect() } else { vec![text] };
+    html! {
+        @for (position, part) in parts.into_iter().enumerate() {
+            @if position.is_multiple_of(2) {
+                @for word in part.split_inclusive(' ') { (render(word)) }
+            } @else { code { (part) } }
+        }
+    }
+}
+
 pub fn job_link(id: u64, name: &str) -> Markup {
     html! { a href={ "jobs/" (id) } { span.id { (id) } " " (name) } }
 }

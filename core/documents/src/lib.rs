@@ -51,7 +51,7 @@ pub use event::{EventDoc, EventsDoc};
 pub use jobs::alike::{AlikeTasks, FirstReasons, SharedNote, task_names};
 pub use jobs::batch::BatchDoc;
 pub use jobs::builds::BuildsDoc;
-pub use jobs::checkpoint::{CheckpointDoc, CheckpointsDoc, marked_step, step_remark};
+pub use jobs::checkpoint::{CheckpointDoc, CheckpointsDoc, marked_step, save_name, step_remark};
 pub use jobs::comparison::{ComparedMetricDoc, ComparedRunDoc, ComparisonDoc};
 pub use jobs::counts::CountsDoc;
 pub use jobs::effective::{EffectiveTimeDoc, InterruptionDoc, TimePartDoc};

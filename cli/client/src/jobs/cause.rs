@@ -15,6 +15,7 @@ use muster_proto::convert::TargetName;
 
 /// Number of printed lines of stderr.
 const LINES: usize = 10;
+const STDERR_HEADING: &str = "the last lines of its stderr:";
 /// Exit code of a shell whose command got SIGPIPE.
 const BROKEN_PIPE: u8 = 141;
 const PIPE_HINT: &str = "hint: 141 is SIGPIPE: a reader such as `head` ended early, which fails a strict pipeline; \
@@ -61,6 +62,22 @@ pub async fn print_cause_of(
     printed: Printed,
     sets_path: bool,
 ) {
+    print_untold(client, name, ended, printed, sets_path, "").await;
+}
+
+/// As [`print_cause_of`], without what the printed summary `told` says already.
+pub async fn print_cause_after(client: &mut Client, name: &TargetName, ended: &Ended, told: &str) {
+    print_untold(client, name, ended, Printed::Nothing, false, told).await;
+}
+
+async fn print_untold(
+    client: &mut Client,
+    name: &TargetName,
+    ended: &Ended,
+    printed: Printed,
+    sets_path: bool,
+    told: &str,
+) {
     // This exit code has a meaning for Muster.
     let is_special = i32::from(ended.code) == EXIT_SAVED;
     let is_command = printed == Printed::Command && !is_special;
@@ -75,9 +92,16 @@ pub async fn print_cause_of(
     let Ok(mut page) = fetch(client, &failed).await else { return };
     failed::keep_part(&mut page.job, name);
     page.job.tasks.iter_mut().for_each(failed::keep_failed);
-    page.job.tasks.iter().filter_map(failed_without_attempt).for_each(|line| output::talk(&line));
+    let is_untold = |task: &&TaskDoc| task.reason.as_ref().is_none_or(|reason| !told.contains(reason));
+    page.job
+        .tasks
+        .iter()
+        .filter(is_untold)
+        .filter_map(failed_without_attempt)
+        .for_each(|line| output::talk(&line));
     let Some((task, attempt)) = decisive_failure(&page.job, ended.code) else { return };
     if let Some(reason) = task.reason.as_deref().filter(|_| page.job.is_failed_by_doubt(task, attempt.index))
+        && !told.contains(reason)
     {
         output::talk(reason);
     }
@@ -119,10 +143,24 @@ pub async fn print_cause_of(
     if misses_file {
         lines.push(format!("hint: {}", missing_file::HINT));
     }
+    if !told.is_empty() && told.contains(&visible(&cause(attempt))) {
+        lines = beyond_summary(&lines, told, job, &failed::name(job, task, attempt.index));
+    }
     let others = failed::others(&page.job, &failed::name(job, task, attempt.index));
     for line in lines.into_iter().chain(others) {
         output::talk(&line);
     }
+}
+
+/// The lines about the failure of `name` without the first, which is its cause, and without the hints that the
+/// summary has. It always points to the logs.
+fn beyond_summary(lines: &[String], told: &str, job: u64, name: &str) -> Vec<String> {
+    let is_told = |hint: &str| {
+        let filled = hint.replace(" JOB.TASK", &format!(" {name}")).replace(" JOB", &format!(" {job}"));
+        hint.starts_with("`muster logs ") || hint.starts_with("`muster show ") || told.contains(&filled)
+    };
+    let new = lines.iter().skip(1).filter(|line| !line.strip_prefix("hint: ").is_some_and(is_told));
+    new.map(|line| if line == STDERR_HEADING { format!("{name}, {line}") } else { line.clone() }).collect()
 }
 
 /// Prints the next step if the command of a job without a `workdir` did not find one of its files.
@@ -212,7 +250,7 @@ fn lines(job: u64, task: &TaskDoc, attempt: &AttemptDoc, written: &Written) -> V
     let what = if attempt.index.is_some() { name.clone() } else { format!("task \"{}\"", task.name) };
     let mut lines = vec![format!("{what} failed{place}: {}", visible(&text))];
     if !written.stderr.is_empty() {
-        lines.push("the last lines of its stderr:".to_owned());
+        lines.push(STDERR_HEADING.to_owned());
         lines.extend(written.stderr.iter().map(|line| format!("  {line}")));
     }
     // Quotes, because brackets are patterns in a shell.

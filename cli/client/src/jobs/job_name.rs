@@ -160,7 +160,12 @@ pub fn service_of<'a>(name: &str, labels: &'a BTreeMap<String, String>) -> Optio
     labels.get("service").filter(|_| name.ends_with(&format!("-r{revision}")))
 }
 
-/// The newest job that matches the request.  Without a name, replicas
+/// Whether a drill has submitted the job to test that submissions work.
+fn is_probe(job: &JobSummary) -> bool {
+    job.name == "drill" && job.labels.contains_key("drill")
+}
+
+/// The newest job that matches the request. Without a name, replicas and probes
 /// do not count, because the user has not submitted them.
 async fn first(client: &mut Client, mut request: ListJobsRequest) -> Result<Option<JobSummary>, Failure> {
     for limit in [1, SEARCHED] {
@@ -168,7 +173,7 @@ async fn first(client: &mut Client, mut request: ListJobsRequest) -> Result<Opti
         let (_, found) = client.document::<JobsDoc>(async |api| api.list_jobs(request.clone()).await).await?;
         let is_empty = found.jobs.is_empty();
         let has_name = |job: &JobSummary| match request.name.as_str() {
-            "" => service_of(&job.name, &job.labels).is_none(),
+            "" => service_of(&job.name, &job.labels).is_none() && !is_probe(job),
             name => job.name == name,
         };
         let job = found.jobs.into_iter().find(has_name);

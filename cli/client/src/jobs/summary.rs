@@ -10,6 +10,8 @@ use std::time::Duration;
 
 /// Timeout of the request. The job has ended, so its exit code does not wait for a member that has failed.
 const WITHIN: Duration = Duration::from_secs(5);
+/// The user's own timeout is over already.
+const OBSTACLES_WITHIN: Duration = Duration::from_secs(1);
 /// Number of described tasks. Those that failed come first.
 const TASKS_MAX: u32 = 100;
 
@@ -39,4 +41,22 @@ pub async fn of_ended(client: &mut Client, job: u64) -> Option<String> {
     let job = tokio::time::timeout(WITHIN, fetch(client, &request)).await.ok()?.ok()?.job;
     let summary = job.summary.as_ref().filter(|summary| !summary.lines.is_empty())?;
     Some(after_state(summary, Zone::of(&job.submitted)))
+}
+
+/// Why a job, task or index makes no progress, and the next step. `None` if nothing is in its way.
+pub async fn obstacles(client: &mut Client, id: &str) -> Option<String> {
+    let request =
+        JobPageRequest { id: id.to_owned(), limit: TASKS_MAX, summary: true, ..JobPageRequest::default() };
+    let job = tokio::time::timeout(OBSTACLES_WITHIN, fetch(client, &request)).await.ok()?.ok()?.job;
+    let summary = job.summary.as_ref()?;
+    let is_blocked =
+        summary.lines.iter().any(|it| matches!(it.kind, SummaryLineKind::Waiting | SummaryLineKind::Fault));
+    is_blocked.then(|| {
+        format!(
+            "job {} {}{}",
+            job.id,
+            job.shown_state().as_str(),
+            after_state(summary, Zone::of(&job.submitted))
+        )
+    })
 }

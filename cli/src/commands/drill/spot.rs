@@ -56,6 +56,8 @@ async fn worker_of_job(global: &Global, id: &str, common: &Common) -> Result<Str
     let Some(worker) = first_worker(&job, index) else {
         let hint = if job.state.has_ended() {
             "the job has ended; `muster ps --state running` lists others".to_owned()
+        } else if job.state.as_str() == "held" || job.counts.held > 0 {
+            format!("it is on hold; `muster release {}` starts it", job.id)
         } else {
             format!("`muster wait {id} --until running` waits for its start")
         };

@@ -93,7 +93,7 @@ impl UsageArgs {
             ));
         } else {
             if !sort.is_empty() {
-                output::data(&best_line(client, &doc.attempts[0], sort, lowest).await)?;
+                output::data(&best_line(client, best_attempt(&doc.attempts, sort), sort, lowest).await)?;
             }
             output::data(&text(&doc, sort))?;
         }
@@ -194,7 +194,14 @@ fn cost_line(cost: &CostRowDoc) -> String {
     if parts.is_empty() { String::new() } else { format!("\ncost: {}", parts.join(", ")) }
 }
 
-/// Names the first attempt of a sorted list, with the values of its matrix.
+/// The first of a sorted list that is not empty. One that has failed is the best only if no other has a value.
+fn best_attempt<'a>(sorted: &'a [AttemptUsageDoc], metric: &str) -> &'a AttemptUsageDoc {
+    let has_value =
+        |it: &AttemptUsageDoc| it.measured.usable(metric).is_some_and(|metric| metric.last.is_some());
+    sorted.iter().find(|it| it.state != "failed" && has_value(it)).unwrap_or(&sorted[0])
+}
+
+/// Names the best attempt, with the values of its matrix.
 async fn best_line(client: &mut Client, first: &AttemptUsageDoc, metric: &str, lowest: bool) -> String {
     let name = visible(metric);
     let Some(value) = first.measured.usable(metric).and_then(|metric| metric.last) else {

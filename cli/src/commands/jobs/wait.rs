@@ -7,7 +7,7 @@ use super::show::find_task;
 use muster_client::Client;
 use muster_client::failure::{DONE, Done, Failure, NO_CODE};
 use muster_client::global::Global;
-use muster_client::jobs::cause::{Printed, code_of_cause, print_cause_of};
+use muster_client::jobs::cause::{code_of_cause, print_cause_after};
 use muster_client::jobs::failed::keep_failed;
 use muster_client::jobs::flaws::{print_warnings, warnings};
 use muster_client::jobs::job_name::resolve_to_wait;
@@ -18,6 +18,7 @@ use muster_client::output::status::StatusLine;
 use muster_client::output::{self, OutputArgs};
 use muster_documents::{JobDoc, JobStateWord, TaskDoc};
 use muster_model::values::duration::Millis;
+use muster_model::values::shell::quoted;
 use serde_json::json;
 use std::time::Duration;
 use until::Milestone;
@@ -52,24 +53,27 @@ impl Args {
     /// # Errors
     /// Every failure that is not the end of the job has exit code 125.
     pub async fn run(self, global: &Global) -> Done {
-        let timeout = self.timeout;
-        let ids = self.ids.join(", ");
-        let waited = async {
-            match timeout {
-                Some(limit) => {
-                    let duration = Duration::from_millis(limit.0);
-                    tokio::time::timeout(duration, self.wait(global)).await.unwrap_or_else(|_| {
-                        Err(Failure::new("TIMEOUT", format!("stopped waiting for {ids} after {limit}"))
-                            .hint("nothing was cancelled; `muster show ID` shows the state"))
-                    })
-                }
-                None => self.wait(global).await,
-            }
-        };
-        waited.await.map_err(Failure::without_job_code)
+        let mut awaited = None;
+        let waiting = Box::pin(self.wait(global, &mut awaited));
+        let Some(limit) = self.timeout else { return waiting.await.map_err(Failure::without_job_code) };
+        let timed = tokio::time::timeout(Duration::from_millis(limit.0), waiting).await;
+        if let Ok(done) = timed {
+            return done.map_err(Failure::without_job_code);
+        }
+        if let Some(id) = awaited.as_deref().filter(|_| !self.output.is_json())
+            && let Ok(mut client) = Client::new(global)
+            && let Some(text) = summary::obstacles(&mut client, id).await
+        {
+            output::talk(&text);
+        }
+        let id = quoted(awaited.as_ref().unwrap_or(&self.ids[0]));
+        let message = format!("stopped waiting for {} after {limit}", self.ids.join(", "));
+        let hint = format!("nothing was cancelled; `muster show {id}` shows the state");
+        Err(Failure::new("TIMEOUT", message).hint(hint).without_job_code())
     }
 
-    async fn wait(self, global: &Global) -> Done {
+    /// Keeps the ID for which it waits in `awaited`.
+    async fn wait(&self, global: &Global, awaited: &mut Option<String>) -> Done {
         let mut client = Client::new(global)?;
         // All names are replaced first, because newer jobs may follow while this one is awaited.
         let mut targets = Vec::with_capacity(self.ids.len());
@@ -79,6 +83,7 @@ impl Args {
         }
         let mut code = DONE;
         for (name, id) in &targets {
+            *awaited = Some(id.clone());
             if let Some(milestone) = self.until
                 && Box::pin(milestone.wait(&mut client, id, name, self.output)).await?
             {
@@ -99,14 +104,15 @@ impl Args {
             if let Some(milestone) = self.until {
                 ended = milestone.missed(id, ended);
             }
+            let has_summary = name.task.is_none() && !self.output.is_json();
+            let told = if has_summary { summary::of_ended(&mut client, name.job).await } else { None };
+            let told = told.unwrap_or_default();
             if self.output.is_json() {
                 output::data(&json!({"id": id, "state": ended.state, "exit_code": ended.code}).to_string())?;
             } else {
-                let told =
-                    if name.task.is_none() { summary::of_ended(&mut client, name.job).await } else { None };
-                output::talk(&format!("{id} {}{}", ended.state, told.unwrap_or_default()));
+                output::talk(&format!("{id} {}{told}", ended.state));
             }
-            print_cause_of(&mut client, name, &ended, Printed::Nothing, false).await;
+            print_cause_after(&mut client, name, &ended, &told).await;
             if code == DONE {
                 code = ended.code;
             }

@@ -119,6 +119,14 @@ pub(super) fn interrupted(job: &JobDoc) -> Vec<ListedAttempt<'_>> {
     found
 }
 
+/// The last attempt of the best trial of the first search that has one.
+pub(super) fn winner(job: &JobDoc) -> Option<ListedAttempt<'_>> {
+    all(job).find(|it| {
+        let best = it.task.search.as_ref().and_then(|search| search.best.as_ref());
+        it.next.is_none() && best.is_some_and(|best| it.attempt.index == Some(best.index))
+    })
+}
+
 /// One attempt for each task, whose metrics stand for it. Live ones come first.
 pub(super) fn measured(job: &JobDoc) -> Vec<ListedAttempt<'_>> {
     let mut found: Vec<_> = job.tasks.iter().filter_map(representative).collect();

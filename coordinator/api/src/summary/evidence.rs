@@ -11,13 +11,16 @@ use crate::jobs::usage::UsageQuery;
 use crate::service::Service;
 use crate::views::{matrix, source_name};
 use futures::future::join_all;
-use muster_documents::{ExplainDoc, JobDoc, LISTED_MAX, MeasuredDoc, marked_step};
+use muster_documents::{ExplainDoc, JobDoc, LISTED_MAX, MeasuredDoc, save_name};
 use muster_model::ids::{IndexRef, JobId};
 use muster_model::time::Tick;
 use muster_model::training::lineage::{Quality, newest_save};
+use muster_model::values::rfc3339::parse_rfc3339;
+use muster_model::values::shell::quoted;
 use muster_portable::attempt_errors::{TAIL_LINES, error_in, failed_ranks};
 use muster_security::access::call;
 use muster_state::{Job, State};
+use muster_storage::util::clock::wall_ms;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -37,6 +40,10 @@ pub(super) struct JobEvidence {
     pub seats: Vec<UsedSeat>,
     /// The notes about stalls and stragglers, each with its task and its next step.
     pub verdicts: Vec<String>,
+    /// Number of live attempts that make no progress.
+    pub stalled: u64,
+    /// The command that fetches the files of the winner of a search.
+    pub winner_command: Option<String>,
     /// Of failed indices, as in `lr=0 seed=1`.
     pub parameters: BTreeMap<u64, String>,
     pub saves: BTreeMap<u64, LastSave>,
@@ -51,7 +58,8 @@ pub(super) struct JobEvidence {
 /// The newest checkpoint of an index.
 #[derive(Debug)]
 pub(super) struct LastSave {
-    pub step: String,
+    /// As in `step 30`.
+    pub name: String,
     /// Milliseconds since 1970.
     pub committed_ms: i64,
     pub is_doubtful: bool,
@@ -154,6 +162,8 @@ fn read_state(state: &State, job: &Job, doc: &JobDoc, now: Tick) -> JobEvidence 
     let mut evidence = JobEvidence {
         seats: headline::seats(state, doc),
         verdicts: verdicts(state, job, doc, now),
+        stalled: state.live_of_job(job.id).filter(|it| it.verdicts.stall.is_some()).count() as u64,
+        winner_command: attempts::winner(doc).and_then(|winner| fetch_command(state, job, winner)),
         ..JobEvidence::default()
     };
     for listed in attempts::failed(doc).into_iter().filter(|it| it.task.array).take(LISTED_MAX) {
@@ -169,13 +179,29 @@ fn read_state(state: &State, job: &Job, doc: &JobDoc, now: Tick) -> JobEvidence 
             continue;
         };
         let last = LastSave {
-            step: marked_step(save.step, source_name(save.grade.step_source).as_deref()),
+            name: save_name(save.step, source_name(save.grade.step_source).as_deref()),
             committed_ms: save.committed.wall.0,
             is_doubtful: matches!(save.quality(), Quality::Doubtful),
         };
         evidence.saves.insert(listed.attempt.token, last);
     }
     evidence
+}
+
+/// Fetches its first output, or else its checkpoint, or else what it has left on its worker.
+fn fetch_command(state: &State, job: &Job, listed: ListedAttempt<'_>) -> Option<String> {
+    let at = index_ref(job, listed)?;
+    let id = format!("{}.{}", job.id, listed.index_name());
+    if let Some(output) = job.spec.task(at.task)?.outputs().first() {
+        return Some(format!("muster artifact get {}", quoted(&format!("{id}.{}", output.name))));
+    }
+    if newest_save(state.checkpoints(at)).is_some() {
+        return Some(format!("muster checkpoint get {}", quoted(&id)));
+    }
+    let now_ms = wall_ms();
+    let is_kept =
+        listed.attempt.kept.iter().any(|it| parse_rfc3339(&it.until).is_ok_and(|until| until > now_ms));
+    is_kept.then(|| format!("muster cp '{id}#{}:' winner", listed.attempt.number))
 }
 
 fn index_ref(job: &Job, listed: ListedAttempt<'_>) -> Option<IndexRef> {

@@ -43,7 +43,7 @@ pub(super) fn lines(job: &JobDoc, evidence: &JobEvidence) -> Vec<String> {
 fn of_attempt(job: &JobDoc, listed: ListedAttempt<'_>, evidence: &JobEvidence) -> AlikeFailures {
     let mut name = listed.index_name();
     name.extend(evidence.parameters.get(&listed.attempt.token).map(|values| format!(" {values}")));
-    name.extend(listed.group(job).map(|group| format!(" of group {}", group.name)));
+    name.extend(listed.group(job).map(|group| format!(" (a task in the group `{}`)", group.name)));
     let mut why = listed.cause();
     why.extend(evidence.errors.get(&listed.attempt.token).map(|error| format!(": {error}")));
     if job.is_failed_by_doubt(listed.task, listed.attempt.index) {

@@ -8,6 +8,9 @@ use muster_model::values::rfc3339::parse_rfc3339;
 use muster_state::State;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Pauses below this sum, or below a tenth of the whole time, count as run time.
+const PAUSES_MIN_MS: i64 = 5_000;
+
 /// What a job has of one worker.
 #[derive(Debug, Clone, Default)]
 pub(super) struct UsedSeat {
@@ -25,8 +28,7 @@ pub(super) fn seats(state: &State, doc: &JobDoc) -> Vec<UsedSeat> {
         let used = seat.devices.iter().filter_map(|share| worker.spec.devices.get(usize::from(share.device)));
         uuids.entry(&worker.spec.name).or_default().extend(used.map(|device| &device.uuid));
     }
-    let is_whole = doc.tasks_omitted == 0 && doc.tasks.iter().all(|task| task.attempts_omitted == 0);
-    if doc.state.has_ended() && is_whole {
+    if doc.state.has_ended() && is_whole(doc) {
         for attempt in attempts::all(doc).filter(|it| it.next.is_none()).map(|it| it.attempt) {
             if attempt.ranks.is_empty() && !attempt.worker.is_empty() {
                 uuids.entry(&attempt.worker).or_default().extend(&attempt.devices);
@@ -56,11 +58,54 @@ pub(super) fn text(job: &JobDoc, seats: &[UsedSeat], now_ms: i64) -> String {
 fn length(job: &JobDoc, now_ms: i64) -> Option<String> {
     let since = parse_rfc3339(job.started.as_ref().unwrap_or(&job.submitted)).ok()?;
     Some(match &job.ended {
-        Some(ended) => format!("after {}", span(parse_rfc3339(ended).ok()? - since)),
-        None if job.counts.live() > 0 => format!("for {}", span(now_ms - since)),
+        Some(ended) => format!("after {}", run_time(job, since, parse_rfc3339(ended).ok()?)),
+        None if job.counts.live() > 0 => format!("for {}", run_time(job, since, now_ms)),
         None if job.started.is_some() => format!("(first started {} ago)", span(now_ms - since)),
         None => format!("(submitted {} ago)", span(now_ms - since)),
     })
+}
+
+/// Whether the document lists all attempts of the job.
+fn is_whole(job: &JobDoc) -> bool {
+    job.tasks_omitted == 0 && job.tasks.iter().all(|task| task.attempts_omitted == 0)
+}
+
+/// Long pauses, such as that before a rerun, are stated apart.
+fn run_time(job: &JobDoc, since: i64, until: i64) -> String {
+    let whole_ms = until - since;
+    let has_all_tasks = job.tasks.iter().map(|task| task.counts.total).sum::<u64>() == job.counts.total;
+    let paused_ms = if is_whole(job) && has_all_tasks { pauses_ms(job, since, until) } else { 0 };
+    if paused_ms < PAUSES_MIN_MS.max(whole_ms / 10) {
+        return span(whole_ms);
+    }
+    format!("{} (plus {} of pauses)", span(whole_ms - paused_ms), span(paused_ms))
+}
+
+/// The time before and between its attempts in which the job had no worker.
+fn pauses_ms(job: &JobDoc, since: i64, until: i64) -> i64 {
+    let at = |time: Option<&str>| parse_rfc3339(time?).ok();
+    let mut held: Vec<_> = attempts::all(job)
+        .filter_map(|it| {
+            Some(at(it.attempt.placed.as_deref())?..at(it.attempt.ended.as_deref()).unwrap_or(until))
+        })
+        .collect();
+    held.sort_by_key(|time| time.start);
+    let mut reached = since;
+    let mut paused_ms = 0;
+    for time in held {
+        paused_ms += (time.start - reached).max(0);
+        reached = reached.max(time.end);
+    }
+    paused_ms
+}
+
+/// Ends the headline of a job with this number of stalled attempts.
+pub(super) fn stall_mark(job: &JobDoc, stalled: u64) -> &'static str {
+    match stalled {
+        0 => "",
+        _ if stalled < job.counts.live() => ", now partly stalled",
+        _ => ", now stalled",
+    }
 }
 
 /// As in `(16 GPUs: 2 × 8 H100)`.

@@ -3,7 +3,7 @@
 use super::attempts::{self, ListedAttempt, is_past_silence};
 use super::evidence::{INTERRUPTIONS_READ, JobEvidence};
 use muster_documents::figures::{span, usd};
-use muster_documents::{InterruptionDoc, JobDoc, SummaryLineDoc, SummaryLineKind, step_remark};
+use muster_documents::{InterruptionDoc, JobDoc, SummaryLineDoc, SummaryLineKind, save_name, step_remark};
 
 /// The newest interruptions, in at most `room` lines.
 pub(super) fn lines(job: &JobDoc, evidence: &JobEvidence, room: usize) -> Vec<SummaryLineDoc> {
@@ -44,7 +44,7 @@ fn of_attempt(job: &JobDoc, listed: ListedAttempt<'_>, evidence: &JobEvidence) -
     text.extend(cost(job, listed).map(|cost| format!(" ({cost})")));
     let stopped = listed.group(job).filter(|group| !group.replace.contains(&listed.task.name));
     text.extend(stopped.map(|group| format!("; group {} stopped with it", group.name)));
-    text.extend(sequel(listed).map(|sequel| format!("; {sequel}")));
+    text.extend(sequel(listed, evidence).map(|sequel| format!("; {sequel}")));
     SummaryLineDoc { kind: SummaryLineKind::Interruption, time: attempt.ended.clone(), text }
 }
 
@@ -66,7 +66,7 @@ fn recorded_cost(interruption: &InterruptionDoc) -> String {
 }
 
 /// How the next attempt began.
-fn sequel(listed: ListedAttempt<'_>) -> Option<String> {
+fn sequel(listed: ListedAttempt<'_>, evidence: &JobEvidence) -> Option<String> {
     let next = listed.next.filter(|next| next.started.is_some())?;
     let place = match next.ranks.len() {
         0 | 1 => next.worker.clone(),
@@ -77,6 +77,9 @@ fn sequel(listed: ListedAttempt<'_>) -> Option<String> {
     let how = if next.resume_opened { "and resumed from" } else { "with restored" };
     let source = step_remark(next.resumed_step_source.as_deref());
     let source = source.map_or_else(String::new, |remark| format!(" ({remark})"));
-    let doubt = if next.resumed_doubt.is_some() { ", which is doubtful" } else { "" };
+    // The line of progress marks the last checkpoint.
+    let name = save_name(step, next.resumed_step_source.as_deref());
+    let is_marked = evidence.saves.get(&next.token).is_some_and(|last| last.is_doubtful && last.name == name);
+    let doubt = if next.resumed_doubt.is_some() && !is_marked { ", which is doubtful" } else { "" };
     Some(format!("{start} {how} checkpoint {step}{source}{doubt}"))
 }

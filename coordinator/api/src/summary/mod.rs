@@ -45,7 +45,7 @@ fn summary(job: &JobDoc, evidence: &JobEvidence, now_ms: i64) -> SummaryDoc {
     lines.extend(interruptions::lines(job, evidence, room));
     lines.extend(of_kind(SummaryLineKind::Next, steps));
     SummaryDoc {
-        headline: headline::text(job, &evidence.seats, now_ms),
+        headline: headline::text(job, &evidence.seats, now_ms) + headline::stall_mark(job, evidence.stalled),
         lines,
         failed: failures::documents(job, evidence),
     }

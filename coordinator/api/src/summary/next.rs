@@ -11,13 +11,17 @@ use muster_model::jobs::cause_kind::CauseKind;
 pub(super) fn steps(job: &JobDoc, evidence: &JobEvidence) -> Vec<String> {
     let failure = attempts::failed(job).first().copied();
     if job.state.has_ended() {
-        return failure.map_or_else(Vec::new, |failure| after_failure(job, failure));
+        let fetch =
+            evidence.winner_command.iter().map(|command| format!("`{command}` fetches the winner's files"));
+        let remedies = failure.into_iter().flat_map(|failure| after_failure(job, failure, evidence));
+        return fetch.chain(remedies).take(2).collect();
     }
     // A crash may come again, whereas Muster itself deals with evictions and lost workers.
     let crash = attempts::interrupted(job)
         .pop()
         .filter(|it| it.attempt.state == "failed" && it.next.is_none_or(|next| next.state != "succeeded"));
-    let mut steps: Vec<String> = failure.or(crash).map(|it| about_end(job, it)).into_iter().collect();
+    let mut steps: Vec<String> =
+        failure.or(crash).map(|it| about_end(job, it, evidence)).into_iter().collect();
     let explain = format!("`muster explain {}` has all reasons for the wait", job.id);
     if let Some(change) = evidence.explained.as_ref().and_then(|it| it.smallest_change.as_ref()) {
         steps.push(format!("{change}; {explain}"));
@@ -32,8 +36,8 @@ pub(super) fn steps(job: &JobDoc, evidence: &JobEvidence) -> Vec<String> {
     steps
 }
 
-fn after_failure(job: &JobDoc, failure: ListedAttempt<'_>) -> Vec<String> {
-    let mut steps = vec![about_end(job, failure)];
+fn after_failure(job: &JobDoc, failure: ListedAttempt<'_>, evidence: &JobEvidence) -> Vec<String> {
+    let mut steps = vec![about_end(job, failure, evidence)];
     match failure.attempt.kind().0 {
         CauseKind::Requirements | CauseKind::Packages => {
             let file = failure.task.packages.as_deref().unwrap_or("the packages");
@@ -44,14 +48,22 @@ fn after_failure(job: &JobDoc, failure: ListedAttempt<'_>) -> Vec<String> {
              --failed`",
             job.id
         )),
+CauseKind::Timeout if !failure.attempt.limit_updated => steps.push(format!(
+"`muster update {} --time DURATION` gives a rerun more time", job.id)),
         _ => {}
     }
     steps
 }
 
 /// The hint of `muster explain` for this end.
-fn about_end(job: &JobDoc, listed: ListedAttempt<'_>) -> String {
+fn about_end(job: &JobDoc, listed: ListedAttempt<'_>, evidence: &JobEvidence) -> String {
     let hint = next_step(job.id, &format!("{}.{}", job.id, listed.name()), listed.attempt);
+    if hint.starts_with("muster logs ") && !evidence.errors.contains_key(&listed.attempt.token) {
+        return format!(
+            "no error was found in its stderr; `{}` prints its output",
+            hint.replace(" --stderr", "")
+        );
+    }
     if hint.starts_with("muster ") {
         return format!("`{hint}` has the details");
     }

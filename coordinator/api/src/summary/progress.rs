@@ -37,10 +37,17 @@ fn metrics<'a>(listed: ListedAttempt<'_>, evidence: &'a JobEvidence) -> Vec<&'a 
 fn values(listed: ListedAttempt<'_>, evidence: &JobEvidence) -> Option<String> {
     let metrics = metrics(listed, evidence);
     let stored = metrics.iter().filter(|it| !it.steps_are_lines).map(|it| it.step).reduce(f64::max);
-    let step = evidence.steps.get(&listed.attempt.token).map(u64::to_string).or_else(|| stored.map(number));
-    let mut parts: Vec<String> = step.into_iter().map(|step| format!("step {step}")).collect();
+    let live = evidence.steps.get(&listed.attempt.token);
+    let newest = live.map(|step| *step as f64).or(stored);
+    let step = live.map(u64::to_string).or_else(|| stored.map(number));
+    let mut parts: Vec<String> = step.iter().map(|step| format!("step {step}")).collect();
     for metric in metrics.iter().filter(|it| it.name != "step").take(METRICS_MAX) {
-        parts.push(format!("{} {}", metric.name, metric.last.map_or_else(|| "NaN".to_owned(), number)));
+        let mut text = format!("{} {}", metric.name, metric.last.map_or_else(|| "NaN".to_owned(), number));
+        // Metrics are stored later than steps, and some are not reported in each step.
+        let is_apart =
+            !metric.steps_are_lines && newest.is_some_and(|step| (step - metric.step).abs() >= 1.0);
+        text.extend(is_apart.then(|| format!(" (at step {})", number(metric.step))));
+        parts.push(text);
     }
     let is_incomplete = evidence.metrics.get(&listed.attempt.token).is_some_and(|it| it.incomplete);
     let mark = if is_incomplete { " (incomplete)" } else { "" };
@@ -49,7 +56,7 @@ fn values(listed: ListedAttempt<'_>, evidence: &JobEvidence) -> Option<String> {
 
 fn save_text(save: &LastSave, now_ms: i64) -> String {
     let doubt = if save.is_doubtful { " (doubtful)" } else { "" };
-    format!("last checkpoint at step {}{doubt}, {} ago", save.step, span(now_ms - save.committed_ms))
+    format!("last checkpoint at {}{doubt}, {} ago", save.name, span(now_ms - save.committed_ms))
 }
 
 /// The winners of searches, what arrays have finished, and what a failure has prevented.

@@ -105,3 +105,23 @@ fn summary_has_the_reason_of_the_scheduler_once_and_no_comfort_in_a_stall() {
     let doc = summary(&running(vec![task("t", vec![live(1)])]), &evidence, 0);
     assert_eq!(doc.lines, [SummaryLineDoc::new(SummaryLineKind::Fault, "t: stalled".into())]);
 }
+
+#[test]
+fn summary_headline_has_a_stall_and_the_pause_before_a_rerun() {
+    let again = AttemptDoc { placed: Some("1970-01-01T00:00:40.000Z".into()), ..live(2) };
+    let mut job = running(vec![task("t", vec![ended(1, "failed", "killed"), again])]);
+    job.tasks[0].counts = job.counts;
+    let evidence = JobEvidence { stalled: 1, ..JobEvidence::default() };
+    assert_eq!(summary(&job, &evidence, 53_000).headline, "for 13s (plus 40s of pauses), now stalled");
+}
+
+#[test]
+fn summary_promises_no_details_of_a_silent_crash_and_abridges_its_repetition() {
+    let cause = "x".repeat(500);
+    let crash = AttemptDoc { cause_kind: Some(CauseKind::Signal), ..ended(1, "failed", &cause) };
+    let mut job = running(vec![task("t", vec![crash])]);
+    assert!(!texts(&job, &JobEvidence::default(), SummaryLineKind::Next)[0].contains("--stderr"));
+    assert_eq!(job.abridged(&cause), cause);
+    job.summary = Some(summary(&job, &JobEvidence::default(), 0));
+    assert_eq!(job.abridged(&cause).chars().count(), 61);
+}

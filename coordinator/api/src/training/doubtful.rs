@@ -33,6 +33,9 @@ pub(crate) fn notes(
     indices.dedup();
     let mut notes: Vec<String> =
         restored_note(job.id, doc, job.common(no).resume_command()).into_iter().collect();
+    // That note has the doubt about this checkpoint already.
+    let restored = doc.attempts.last().filter(|it| !doc.array && it.resumed_doubt.is_some());
+    let restored_step = restored.filter(|it| it.checkpoint_step.is_none()).and_then(|it| it.resumed_step);
     for at in indices.into_iter().take(INDICES_MAX) {
         let index = IndexSaves {
             job: job.id,
@@ -40,7 +43,9 @@ pub(crate) fn notes(
             has_succeeded: job.task(no).indices.state(at.index) == Some(IndexState::Succeeded),
             name: &|number| attempt_name(&job.spec, job.id, no, at.index, number),
         };
-        notes.extend(index.notes());
+        let is_restored = newest_save(index.kept).is_some_and(|it| Some(it.step) == restored_step);
+        let repeated = index.only_doubtful().filter(|_| is_restored);
+        notes.extend(index.notes().filter(|note| Some(note) != repeated.as_ref()));
     }
     notes
 }

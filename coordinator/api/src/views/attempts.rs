@@ -247,10 +247,12 @@ pub(super) fn ended_doc(
     let worker = sharing.as_deref().or(blamed(&ranks, rank.or(culprit.as_ref().map(|it| it.rank))));
     let facts = EndFacts::of(spec, ended.at.task, worker, notes, ended.ended.tick);
     let ran_ms = ended.started.zip(ended.asked).map(|(started, asked)| asked.tick.since(started.tick));
-    let cause_text = EndFacts { rank, ran_ms, ..facts }.text(&ended.cause);
+    let uuid = culprit.as_ref().and_then(|it| it.gpu.as_deref());
+    let gpu = uuid.and_then(|uuid| gpu_number(state, ended, uuid));
+    let cause_text = EndFacts { rank, gpu, ran_ms, ..facts }.text(&ended.cause);
     let cause_text = failed_save_text(ended).unwrap_or(cause_text);
-    let cause_text = match culprit.as_ref().and_then(|it| it.gpu.as_deref()) {
-        Some(gpu) => format!("{cause_text} ({gpu})"),
+    let cause_text = match uuid.filter(|_| gpu.is_none()) {
+        Some(uuid) => format!("{cause_text} ({uuid})"),
         None => cause_text,
     };
     let gpu_rank = culprit.filter(|it| is_gang && it.gpu.is_some()).map(|it| it.rank);
@@ -340,6 +342,12 @@ fn with_save_facts(verdicts: &Verdicts) -> AttemptDoc {
         checkpoint_step_source: source_name(facts.committed_source),
         ..AttemptDoc::default()
     }
+}
+
+/// The number that the list of faults gives this GPU. `None` if it or its worker has been removed.
+fn gpu_number(state: &State, ended: &History, uuid: &str) -> Option<usize> {
+    let mut workers = ended.seats.iter().filter_map(|seat| state.worker(seat.worker));
+    workers.find_map(|worker| worker.spec.devices.iter().position(|device| device.uuid == uuid))
 }
 
 /// Whether it depends on others in its group how much of the attempt's work is lost.

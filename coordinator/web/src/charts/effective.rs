@@ -84,6 +84,7 @@ fn time_card(name: &str, doc: &EffectiveTimeDoc, introduction: &Markup) -> Marku
         @if !doc.interruptions.is_empty() {
             (table("Interruptions", &["Interrupted", ">Attempt", "Cause", "Culprit", ">Time", ">Cost"], rows))
         }
+        @if let Some(overlap) = doc.overlap() { p.muted { "Note: " (overlap) "." } }
         @if doc.interruptions_omitted > 0 { p.muted { (words::count(doc.interruptions_omitted, "earlier one")) } }
     };
     card_with(&format!("Effective time of {name}"), html! { strong { (summary) } }, content)

@@ -1,7 +1,7 @@
 //! The list of current faults: its page, and its short form for other pages. The API builds the entries.
 
 use super::Page;
-use crate::parts::{card, card_with, empty, time, worker_link};
+use crate::parts::{card, card_with, empty, sentence, sentence_with, time, worker_link};
 use crate::visit::Visit;
 use crate::words::{self, AttemptId, number};
 use maud::{Markup, html};
@@ -56,10 +56,10 @@ fn entry(fault: &ClusterFaultDoc, more: u64, is_brief: bool) -> Markup {
     let text = words::shortened(&fault.text, if is_brief { BRIEF_LENGTH } else { usize::MAX });
     html! {
         li class=(tone(fault)) data-kind=(fault.kind.as_str()) {
-            @for word in text.split_inclusive(' ') { (linked(fault, word)) }
+            (sentence_with(&text, |word| linked(fault, word)))
             @if more > 0 { " " strong { "(and " (number(more)) " more)" } }
             @if let Some(address) = address(&fault.kind) { " · " a href=(address) { "details" } }
-            @if let Some(hint) = &fault.hint { span.sub.minor[is_brief] { (hint) } }
+            @if let Some(hint) = &fault.hint { span.sub.minor[is_brief] { (sentence(hint)) } }
         }
     }
 }

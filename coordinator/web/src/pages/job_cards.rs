@@ -4,7 +4,7 @@ use super::log::{self, Log};
 use crate::actions::Action;
 use crate::charts::bars;
 use crate::parts::{
-    artifact_address, attempt_link, attempt_worker, badge, card, card_with, expected_start, time,
+    artifact_address, attempt_link, attempt_worker, badge, card, card_with, expected_start, sentence, time,
 };
 use crate::visit::Visit;
 use crate::words::{self, AttemptId, count};
@@ -71,14 +71,16 @@ pub fn failures(doc: &ExplainDoc, job: &JobDoc, last_lines: Option<&Log>) -> Mar
             section.card.details id="failures" {
                 h2 { "What failed" }
                 @for (position, end) in doc.ends.iter().take(DESCRIBED).enumerate() {
+                    @let cause = job.abridged(&end.text);
                     p {
-                        (attempt_link(&end.attempt)) " " strong { (end.text) } "."
+                        (attempt_link(&end.attempt)) " " strong { (cause) }
+                        @if !cause.ends_with(['.', '…']) { "." }
                         @if end.indices.len() > 1 {
                             " " (count(end.indices.len() as u64 - 1, "other task"))
                             " of the array ended in the same way."
                         }
-                        @if let Some(step) = end.checkpoint_step {
-                            " A rerun continues from step " (step) "."
+                        @if let Some(save) = attempt_of(job, end).and_then(AttemptDoc::last_save) {
+                            " A rerun continues from " (save) "."
                         }
                     }
                     (culprit(job, end))
@@ -128,7 +130,7 @@ pub fn waits(doc: &ExplainDoc, now: i64) -> Markup {
                     }
                 } } }
                 @if let Some(position) = doc.position { p { "Position in the queue: " (position) "." } }
-                @if let Some(change) = &doc.smallest_change { p { "To start it now: " (change) } }
+                @if let Some(change) = &doc.smallest_change { p { "To start it: " (sentence(change)) } }
             }
         }
     }
@@ -206,13 +208,20 @@ pub fn approvals(visit: &Visit, all: &[ApprovalDoc]) -> Markup {
     }
 }
 
+fn event_text(job: &JobDoc, event: &TimelineDoc) -> String {
+    match event.text.split_once(": ") {
+        Some((what, cause)) => format!("{what}: {}", job.abridged(cause)),
+        None => event.text.clone(),
+    }
+}
+
 /// The newest events, newest first.
 pub fn events(job: &JobDoc) -> Markup {
     let newest: Vec<&TimelineDoc> = job.timeline.iter().rev().take(EVENTS_MAX).collect();
     let (open, folded) = newest.split_at(newest.len().min(EVENTS_OPEN));
     let list = |events: &[&TimelineDoc]| {
         html! {
-            ul.events { @for event in events { li { (time(&event.time)) span { (event.text) } } } }
+            ul.events { @for event in events { li { (time(&event.time)) span { (event_text(job, event)) } } } }
         }
     };
     card(

@@ -1,6 +1,6 @@
 //! The summary of a job. The API writes its sentences, and this file adds none.
 
-use crate::parts::{time, tone};
+use crate::parts::{sentence, time, tone};
 use crate::visit::Visit;
 use maud::{Markup, html};
 use muster_documents::{JobDoc, SummaryLineDoc, SummaryLineKind};
@@ -16,18 +16,6 @@ pub async fn add(visit: &Visit, job: &mut JobDoc) -> Result<(), Problem> {
         Ok(())
     };
     visit.read("GET /v1/jobs/{id}", use_case).await
-}
-
-/// The text with its parts in backticks as code. A backtick without a partner is output of a program.
-fn with_commands(text: &str) -> Markup {
-    if !text.matches('`').count().is_multiple_of(2) {
-        return html! { (text) };
-    }
-    html! {
-        @for (position, part) in text.split('`').enumerate() {
-            @if position.is_multiple_of(2) { (part) } @else { code { (part) } }
-        }
-    }
 }
 
 /// The colour of a line that needs attention.
@@ -48,7 +36,7 @@ fn callout(lines: &[SummaryLineDoc], state: &str, heading: &Markup) -> Markup {
                 p {
                     @if let Some(at) = &line.time { span.muted { (time(at)) } " " }
                     @if line.kind == SummaryLineKind::Next { strong { "Next step: " } }
-                    (with_commands(&line.text))
+                    (sentence(&line.text))
                 }
             }
         }
@@ -58,7 +46,7 @@ fn callout(lines: &[SummaryLineDoc], state: &str, heading: &Markup) -> Markup {
 pub fn of_job(job: &JobDoc) -> Markup {
     let Some(summary) = &job.summary else { return html! {} };
     let state = job.shown_state();
-    let heading = html! { h2 { (state.as_str()) " " (with_commands(&summary.headline)) } };
+    let heading = html! { h2 { (state.as_str()) " " (sentence(&summary.headline)) } };
     callout(&summary.lines, state.as_str(), &heading)
 }
 
@@ -84,5 +72,11 @@ mod tests {
         {
             assert!(page.contains(part), "{page}");
         }
+    }
+
+    #[test]
+    fn dashboard_summary_has_no_raw_time() {
+        let page = sentence("estimated start 2027-01-02T11:25:36.000Z; soon").into_string();
+        assert!(page.ends_with(">2027-01-02 11:25:36 UTC</time>; soon"), "{page}");
     }
 }

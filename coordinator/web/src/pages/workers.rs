@@ -2,7 +2,7 @@
 
 use super::gpu_state::{GpuState, Tally};
 use super::{Page, faults};
-use crate::parts::{badge, card, empty, table, tabs, worker_link, worker_state};
+use crate::parts::{badge, card, empty, sentence, table, tabs, worker_link, worker_state};
 use crate::visit::Visit;
 use crate::words::{self, count, number};
 use maud::{Markup, html};
@@ -65,7 +65,7 @@ impl Row {
                     @else { (badge("warn", word)) }
                     @if !self.faults.is_empty() {
                         ul.findings { @for fault in self.faults.iter().take(FAULTS_LISTED) {
-                            li class=(faults::tone(fault)) { (words::shortened(&fault.text, 300)) }
+                            li class=(faults::tone(fault)) { (sentence(&words::shortened(&fault.text, 300))) }
                         } }
                     }
                 }

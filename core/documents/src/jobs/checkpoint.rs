@@ -90,6 +90,15 @@ pub fn marked_step(step: u64, source: Option<&str>) -> String {
     format!("{}{step}", if step_remark(source).is_some() { "~" } else { "" })
 }
 
+/// As in `step 30`, or `save 4` if the number only counts the saves.
+#[must_use]
+pub fn save_name(step: u64, source: Option<&str>) -> String {
+    match source {
+        Some("counter") => format!("save {step}"),
+        _ => format!("step {}", marked_step(step, source)),
+    }
+}
+
 impl CheckpointDoc {
     /// What is unusual about the checkpoint, for a table. Empty if nothing is.
     #[must_use]

@@ -99,6 +99,15 @@ impl EffectiveTimeDoc {
         )
     }
 
+    /// Why the interruptions of a group add up to more than its time, if they do.
+    #[must_use]
+    pub fn overlap(&self) -> Option<&'static str> {
+        let of_group = self.interruptions.iter().filter(|it| it.task.is_some());
+        (of_group.map(|it| it.seconds).sum::<f64>() > self.total_seconds + 1.0).then_some(
+            "the times of the interruptions overlap, because each is that of the task that lost most",
+        )
+    }
+
     /// What the figures lack, if they do not rest on steps.
     #[must_use]
     pub fn caveat(&self) -> Option<String> {

@@ -11,7 +11,7 @@ use muster_model::jobs::job_spec::{FOREVER, JobSpec, OutputSpec};
 use muster_model::time::Tick;
 use muster_model::values::size::Size;
 use muster_model::workers::device_event::Fault;
-use muster_model::workers::health::is_sxid;
+use muster_model::workers::health::{XidPolicy, is_sxid};
 
 /// Precedes the current limit in the sentence about an attempt that had another one.
 const LIMIT_IS_NOW: &str = "; the limit is now ";
@@ -23,6 +23,8 @@ pub struct EndFacts<'a> {
     pub worker: Option<&'a str>,
     /// The rank of a gang that determined the cause.
     pub rank: Option<u32>,
+    /// The number of the faulty GPU on its worker.
+    pub gpu: Option<usize>,
     /// Requested memory in bytes. 0 without a limit.
     pub memory: u64,
     pub timeout_ms: Option<u64>,
@@ -51,6 +53,7 @@ impl<'a> EndFacts<'a> {
         Self {
             worker,
             rank: None,
+            gpu: None,
             memory: common.resources.memory,
             timeout_ms: common.timeout_ms,
             total_timeout_ms: common.total_timeout_ms,
@@ -130,7 +133,10 @@ impl<'a> EndFacts<'a> {
             Cause::Launch(reason) => self.launch(reason),
             Cause::Contract(output) => self.contract(output),
             Cause::Cancelled => "cancelled by a user".to_owned(),
-            Cause::Device(fault) => format!("a GPU of {worker} was taken out of service: {}", device(*fault)),
+            Cause::Device(fault) => {
+                let gpu = self.gpu.map_or_else(|| "a GPU".to_owned(), |number| format!("GPU {number}"));
+                format!("{gpu} of {worker} was taken out of service: {}", device(*fault))
+            }
             Cause::Saved => format!("saved its progress and asked to run again (exit code {EXIT_SAVED})"),
             Cause::BadCheckpoint { step, reason } => {
                 format!("could not resume from the checkpoint of step {step}: {reason}")
@@ -185,8 +191,8 @@ fn names_worker(cause: &Cause) -> bool {
 
 fn device(fault: Fault) -> String {
     match fault {
-        Fault::Xid(code) if is_sxid(code) => format!("SXid {code}"),
-        Fault::Xid(code) => format!("XID {code}"),
+        Fault::Xid(code) if is_sxid(code) => format!("SXid {code}{}", xid_meaning(code)),
+        Fault::Xid(code) => format!("XID {code}{}", xid_meaning(code)),
         Fault::EccUncorrected => "uncorrected memory error".to_owned(),
         Fault::LostFromBus => "it is no longer on the bus".to_owned(),
         Fault::Thermal => "it is too hot".to_owned(),
@@ -194,6 +200,13 @@ fn device(fault: Fault) -> String {
         Fault::Operator => "by an operator".to_owned(),
         Fault::NotClean => "its memory is still in use".to_owned(),
     }
+}
+
+/// As in `: the GPU has fallen off the bus`. Empty for a code that the built-in table lacks.
+fn xid_meaning(code: u32) -> String {
+    let policy = XidPolicy::shipped();
+    let listed = policy.xids().find(|(listed, _)| *listed == code);
+    listed.map_or_else(String::new, |(_, rule)| format!(": {}", rule.text))
 }
 
 /// `100 MiB`.
@@ -269,7 +282,10 @@ mod tests {
                 "exited with 0, but its output \"model\" could not be stored: the disk is full",
             ),
             (Cause::Cancelled, "cancelled by a user"),
-            (Cause::Device(Fault::Xid(79)), "a GPU of w1 was taken out of service: XID 79"),
+            (
+                Cause::Device(Fault::Xid(79)),
+                "a GPU of w1 was taken out of service: XID 79: the GPU has fallen off the bus",
+            ),
             (Cause::Saved, "saved its progress and asked to run again (exit code 85)"),
         ] {
             assert_eq!(facts.text(&cause), expected);

@@ -150,6 +150,23 @@ pub struct JobDoc {
 }
 
 impl JobDoc {
+    /// Only the beginning of a long cause that the summary states already. Any other one stays whole.
+    #[must_use]
+    pub fn abridged(&self, cause: &str) -> String {
+        const LONG: usize = 100;
+        const KEPT: usize = 60;
+        let letters: Vec<char> = cause.split_whitespace().collect::<Vec<_>>().join(" ").chars().collect();
+        let Some(excess) = letters.len().checked_sub(LONG) else { return cause.to_owned() };
+        // A summary leaves out the middle of a very long text.
+        let start: String = letters[..LONG].iter().collect();
+        let end: String = letters[excess..].iter().collect();
+        let mut told = self.summary.iter().flat_map(|summary| &summary.lines);
+        if told.any(|line| line.text.contains(&start) && line.text.contains(&end)) {
+            return start.chars().take(KEPT).chain(['…']).collect();
+        }
+        cause.to_owned()
+    }
+
     /// Whether `strict` has failed a search that has a winner, because the value of this trial is in doubt.
     #[must_use]
     pub fn is_failed_by_doubt(&self, task: &TaskDoc, index: Option<u32>) -> bool {
@@ -389,6 +406,15 @@ pub struct AttemptDoc {
 }
 
 impl AttemptDoc {
+    /// The checkpoint that it has committed last, or else resumed from, as in `step 30`.
+    #[must_use]
+    pub fn last_save(&self) -> Option<String> {
+        match self.checkpoint_step {
+            Some(step) => Some(crate::save_name(step, self.checkpoint_step_source.as_deref())),
+            None => Some(crate::save_name(self.resumed_step?, self.resumed_step_source.as_deref())),
+        }
+    }
+
     /// The next step for a task that ran out of memory or time, if a new job would repeat its work or is
     /// not needed.
     #[must_use]
@@ -403,12 +429,12 @@ impl AttemptDoc {
             CauseKind::Timeout => "time limit",
             _ => return None,
         };
-        let what = match (self.checkpoint_step.or(self.resumed_step), self.limit_updated) {
+        let what = match (self.last_save(), self.limit_updated) {
             (None, false) => return None,
             (None, true) => "runs it again with the new limit".to_owned(),
-            (Some(step), true) => format!("continues from step {step} with the new limit"),
-            (Some(step), false) => format!(
-                "continues from step {step}, with the same {limit}; a job that is submitted again starts from \
+            (Some(save), true) => format!("continues from {save} with the new limit"),
+            (Some(save), false) => format!(
+                "continues from {save}, with the same {limit}; a job that is submitted again starts from \
                  the beginning"
             ),
         };

@@ -54,6 +54,17 @@ fn explain_counts_each_worker_under_its_first_obstacle() {
 }
 
 #[test]
+fn explain_blames_no_job_without_gpus_for_missing_gpus() {
+    let mut test = TestState::with_worker(1);
+    let bystander = test.submit(&TestJob::new().task(&[]));
+    test.place(at(bystander, 0, 0), &[]).expect("placed");
+    let holder = test.submit(&TestJob::new().task(&[]).gpus(1));
+    test.place(at(holder, 0, 0), &[0]).expect("placed");
+    let job = test.submit(&TestJob::new().task(&[]).gpus(1));
+    assert_eq!(why(&test, job).0, [blocker("other tasks use the resources", 1, &[holder])]);
+}
+
+#[test]
 fn explain_names_no_task_that_its_reader_may_not_see() {
     let mut test = TestState::with_worker(1);
     let job = || TestJob::new().task(&[]).gpus(1);

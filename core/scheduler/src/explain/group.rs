@@ -179,7 +179,7 @@ fn of_room(
         blockers.extend(of_domains(state, part.common, alone.fitting).map(|reason| Blocker::new(reason, 0)));
         blockers.extend(alone.blockers.into_iter().filter(|blocker| blocker.count > 0));
     } else if fits_later && !busy.is_empty() {
-        blockers.push(of_workers(state, &Obstacle::Busy, &busy));
+        blockers.push(of_workers(state, &Obstacle::Busy, &busy, None));
     }
     blockers
 }

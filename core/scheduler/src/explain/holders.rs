@@ -5,7 +5,7 @@ use super::blocker::{Obstacle, masked, obstacle};
 use super::{NAMED_MAX, needed};
 use crate::unit::domains::first_sufficient;
 use crate::unit::stake::{self, GroupStake};
-use crate::workers::feasible::fit;
+use crate::workers::feasible::{fit, has_room};
 use muster_expr::expr::Expressions;
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::attempt::{Attempt, Cause, StopReason};
@@ -53,6 +53,20 @@ fn attempts_on<'a>(state: &'a State, worker: &Worker) -> Vec<(&'a Attempt, &'a J
     let tokens = state.tokens_of(worker.id);
     let attempts = tokens.iter().filter_map(|token| state.attempt(*token));
     attempts.filter_map(|attempt| Some((attempt, state.job(attempt.at.job)?))).collect()
+}
+
+/// The jobs on a busy worker. If the task lacks only GPUs there, those without any are not in its way.
+pub(super) fn jobs_in_the_way(state: &State, worker: &Worker, task: Option<&TaskCommon>) -> Vec<JobId> {
+    let lacks_only_gpus = task.is_some_and(|task| {
+        task.resources.gpus.is_some() && has_room(&task.resources, &worker.spec, &state.used(worker.id))
+    });
+    let mut all = attempts_on(state, worker);
+    if lacks_only_gpus {
+        all.retain(|(attempt, _)| {
+            attempt.seat_on(worker.id).is_some_and(|(_, seat)| !seat.devices.is_empty())
+        });
+    }
+    all.into_iter().map(|(_, job)| job.id).collect()
 }
 
 /// How many of these attempts, from the first, have to end before the task fits on the worker. `None` if all

@@ -44,7 +44,9 @@ use crate::workers::spot::{standing, would_wait};
 use blocker::{Obstacle, obstacle, taken_port};
 use checkpoint::advice;
 use gang::of_gang;
-use holders::{awaits_slice, endless, later_preemption, own_preemption, past_preemption, preemption_off};
+use holders::{
+    awaits_slice, endless, jobs_in_the_way, later_preemption, own_preemption, past_preemption, preemption_off,
+};
 use muster_expr::expr::Expressions;
 use muster_model::cost::accounting::price::micro_usd_per_hour;
 use muster_model::cost::budget::{BudgetRow, OnExceed, Scope};
@@ -432,7 +434,7 @@ fn of_cluster(
         };
         let mut of_each: Vec<(u8, Blocker)> = found
             .into_iter()
-            .map(|(obstacle, ids)| (rank(&obstacle), of_workers(state, &obstacle, &ids)))
+            .map(|(obstacle, ids)| (rank(&obstacle), of_workers(state, &obstacle, &ids, Some(common))))
             .collect();
         of_each.order_by_key(|(rank, blocker)| (*rank, Reverse(blocker.count)));
         blockers.extend(of_each.into_iter().map(|(_, blocker)| blocker));
@@ -441,11 +443,13 @@ fn of_cluster(
     Found { blockers, note, may_end, shorter, withheld, fitting, workers }
 }
 
-fn of_workers(state: &State, obstacle: &Obstacle, ids: &[WorkerId]) -> Blocker {
+/// `task`: the one that waits. `None` for a group, whose tasks can lack anything together.
+fn of_workers(state: &State, obstacle: &Obstacle, ids: &[WorkerId], task: Option<&TaskCommon>) -> Blocker {
     let mut holders: BTreeSet<JobId> = BTreeSet::new();
     if *obstacle == Obstacle::Busy {
-        let tokens = ids.iter().flat_map(|id| state.tokens_of(*id));
-        holders.extend(tokens.filter_map(|token| state.attempt(token).map(|a| a.at.job)));
+        for worker in ids.iter().filter_map(|id| state.worker(*id)) {
+            holders.extend(jobs_in_the_way(state, worker, task));
+        }
     }
     Blocker {
         holders: holders.into_iter().take(NAMED_MAX).collect(),

@@ -67,7 +67,7 @@ fn failed_indices_are_named_by_every_command() {
     assert_eq!(explained, expected);
     assert_eq!(cluster.cli.run(&["explain", "1.fit[0]"]).ok(), "1.fit[0] succeeded\n");
     let waited = cluster.cli.run(&["wait", "1"]).stderr;
-    assert!(waited.contains("] failed on ") && waited.contains("6 more failed: 1.fit["), "{waited}");
+    assert!(waited.contains(" failed on ") && waited.contains("6 more failed: 1.fit["), "{waited}");
     let index = cluster.cli.run(&["wait", "1.fit[3]"]);
     let cause = "1.fit[3] failed\n1.fit[3] failed on w1: exited with code 3\nhint: ";
     assert!(index.code == Some(3) && index.stderr.starts_with(cause), "{index:?}");

@@ -57,6 +57,7 @@ fn summary_leads_show_and_wait_with_the_parameters_and_the_error() {
     let job = cluster.submit(&cluster.file("sweep.yaml", &file)).to_string();
     let expected = "fit[0] lr=0 failed on w1: exited with code 1: ValueError: no rate";
     let waited = cluster.cli.run(&["wait", &job]).stderr;
+    assert!(waited.matches("exited with code 1").count() == 1 && !waited.contains("hint:"), "{waited}");
     assert!(waited.contains(expected), "{waited}");
     let shown = cluster.cli.run(&["show", &job]).ok();
     assert_eq!(shown.lines().nth(1), Some(expected), "{shown}");

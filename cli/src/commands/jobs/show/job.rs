@@ -119,7 +119,11 @@ fn task_table(job: &JobDoc) -> String {
             summary::fraction(&task.counts),
             (task.attempts.len() as u64 + task.attempts_omitted).to_string(),
             last.map(|a| {
-                if a.ended.is_some() || a.cause.is_some() { cause(a) } else { a.shown_state().to_owned() }
+                if a.ended.is_some() || a.cause.is_some() {
+                    job.abridged(&cause(a))
+                } else {
+                    a.shown_state().to_owned()
+                }
             })
             .unwrap_or_default(),
             workers(task),

@@ -16,8 +16,11 @@ pub(super) fn line(task: &TaskDoc, now_ms: i64) -> Option<String> {
     let least = if task.attempts_omitted > 0 { "at least " } else { "" };
     let lost = match lost_ms {
         0 => String::new(),
-        // It ends at the request to stop, and has no failures of the program.
-        ms => format!("; evictions and machine faults cost at least {} of GPU time", span(ms.cast_signed())),
+        // It ends at the request to stop, which the crash of another task in its group can cause too.
+        ms => format!(
+            "; unsaved work, summed over its GPUs: at least {} of GPU time lost",
+            span(ms.cast_signed())
+        ),
     };
     Some(format!("total run time of {}: {least}{total}{lost}\n", task.name))
 }

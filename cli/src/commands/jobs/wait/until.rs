@@ -7,7 +7,8 @@ use muster_client::jobs::watch::{Ended, retry_or};
 use muster_client::output::visible::visible;
 use muster_client::output::zone::localized;
 use muster_client::output::{self, OutputArgs};
-use muster_documents::{AttemptDoc, JobDoc, TaskDoc};
+use muster_documents::{AttemptDoc, CheckpointsDoc, JobDoc, TaskDoc};
+use muster_proto::api::GetRequest;
 use muster_proto::convert::TargetName;
 use serde_json::json;
 use std::time::{Duration, Instant};
@@ -56,6 +57,9 @@ impl Milestone {
                 } else {
                     output::talk(&format!("{id} {text}"));
                 }
+                if self == Self::Checkpoint {
+                    warn_of_doubt(client, id).await;
+                }
                 return Ok(true);
             }
             if end.is_some() {
@@ -80,8 +84,9 @@ impl Milestone {
             Self::Running if end == Some("succeeded") => Some("has already succeeded".to_owned()),
             Self::Running => running(job, index),
             Self::Checkpoint => {
-                let steps = attempts(job, index).filter_map(|it| it.checkpoint_step.or(it.resumed_step));
-                steps.max().map(|step| format!("has a checkpoint at step {step}"))
+                let newest = attempts(job, index).max_by_key(|it| it.checkpoint_step.or(it.resumed_step))?;
+                let end = end.map_or_else(String::new, |state| format!(", and has ended as {state}"));
+                Some(format!("has a checkpoint at {}{end}", newest.last_save()?))
             }
         }
     }
@@ -99,6 +104,18 @@ impl Milestone {
             output::talk("hint: `checkpoint.dir` must name the folder in which the program saves");
         }
         Ended { code: NO_CODE, ..ended }
+    }
+}
+
+/// Warns if no complete checkpoint is kept. The milestone is reached also if the list cannot be read.
+async fn warn_of_doubt(client: &mut Client, id: &str) {
+    let request = GetRequest { id: id.to_owned() };
+    let listed =
+        client.document::<CheckpointsDoc>(async |api| api.list_checkpoints(request.clone()).await).await;
+    let Ok((_, found)) = listed else { return };
+    let best = found.checkpoints.iter().max_by_key(|it| (it.doubt.is_none(), it.step));
+    if let Some(doubt) = best.and_then(|it| it.doubt.as_deref()) {
+        output::talk(&format!("warning: the checkpoint is doubtful, because {}", visible(doubt)));
     }
 }
 
@@ -125,13 +142,18 @@ fn attempts(job: &JobDoc, index: Option<u32>) -> impl Iterator<Item = &AttemptDo
 
 fn running(job: &JobDoc, index: Option<u32>) -> Option<String> {
     let attempt = attempts(job, index).find(|it| it.shown_state() == "running")?;
-    Some(format!("is running on {}", attempt.worker))
+    Some(match attempt.ranks.len() {
+        0 | 1 => format!("is running on {}", attempt.worker),
+        ranks => format!("is running on {ranks} workers"),
+    })
 }
 
 /// What the target does before its milestone.
 fn progress(job: &JobDoc, index: Option<u32>) -> String {
     if let Some(text) = running(job, index) {
-        return format!("{text}, and has no checkpoint yet");
+        return format!(
+            "{text}, and has no checkpoint yet; one needs `checkpoint.dir` or `muster checkpoint commit`"
+        );
     }
     let state = match attempts(job, index).find(|it| it.cause.is_none()) {
         Some(live) => format!("is {} on {}", live.shown_state(), live.worker),
@@ -169,5 +191,20 @@ mod tests {
         };
         assert_eq!(reached(Milestone::Running), [true, false, true, false]);
         assert_eq!(reached(Milestone::Checkpoint), [true, true, false, false]);
+    }
+
+    #[test]
+    fn wait_until_checkpoint_names_a_counted_save_and_a_failure() {
+        let saved = AttemptDoc {
+            checkpoint_step: Some(4),
+            checkpoint_step_source: Some("counter".into()),
+            ..AttemptDoc::default()
+        };
+        let job = JobDoc {
+            tasks: vec![TaskDoc { attempts: vec![saved], ..TaskDoc::default() }],
+            ..JobDoc::default()
+        };
+        let text = Milestone::Checkpoint.reached(&job, None, Some("failed"));
+        assert_eq!(text.as_deref(), Some("has a checkpoint at save 4, and has ended as failed"));
     }
 }
