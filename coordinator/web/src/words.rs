@@ -76,12 +76,12 @@ pub fn usd(value: f64) -> String {
 
 /// An amount of this row. It says if it lacks time without a price, and is `-` if no time has a price.
 pub fn cost(row: &CostRowDoc, amount: f64) -> String {
-    if !row.has_unpriced_time() {
-        usd(amount)
-    } else if row.usd.total > 0.0 {
+    if row.is_wholly_unpriced() {
+        "-".to_owned()
+    } else if row.has_unpriced_time() {
         format!("{} + unpriced", usd(amount))
     } else {
-        "-".to_owned()
+        usd(amount)
     }
 }
 

@@ -130,6 +130,12 @@ impl CostRowDoc {
         self.unpriced_seconds + self.cpu_share_unpriced_seconds > 0.0
     }
 
+    /// Whether its cost is unknown, so that a zero would look free.
+    #[must_use]
+    pub fn is_wholly_unpriced(&self) -> bool {
+        self.has_unpriced_time() && self.usd.total <= 0.0
+    }
+
     /// Adds the numbers of another row.
     pub fn include(&mut self, other: &Self) {
         self.gpu_seconds.include(&other.gpu_seconds);

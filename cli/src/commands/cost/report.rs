@@ -242,8 +242,9 @@ pub(super) fn table(cost: &CostDoc) -> String {
         }
         // Rounding may leave a tiny negative rest.
         let rest = (row.usd.total - row.usd.useful).max(0.0);
-        cells.push(usd(row.usd.total));
-        cells.push(usd(rest));
+        for amount in [row.usd.total, rest] {
+            cells.push(if row.is_wholly_unpriced() { "-".to_owned() } else { usd(amount) });
+        }
         for column in &further {
             cells.push((column.text)((column.amount)(row)));
         }
@@ -332,6 +333,13 @@ total       1.50  1.50        0.00       0.00      0.00        0.00  0.00       
 ";
         assert_eq!(table(&cost()), expected);
         assert_eq!(notes(&cost()), ["total GPU time of the workers in this period: 3.00 hours"]);
+    }
+
+    #[test]
+    fn cost_table_has_no_amount_for_wholly_unpriced_time() {
+        let unpriced = CostRowDoc { unpriced_seconds: 9.0, ..row("lab", 9.0, 0.0, 0.0) };
+        let text = table(&CostDoc { rows: vec![unpriced], ..cost() });
+        assert_eq!(text.split_whitespace().filter(|cell| *cell == "-").count(), 2, "{text}");
     }
 
     #[test]

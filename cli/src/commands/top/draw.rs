@@ -178,11 +178,20 @@ mod tests {
     }
 
     #[test]
+    fn top_counts_a_partly_running_job_once() {
+        let mut all = cluster();
+        for job in &mut all.jobs {
+            job.tasks.ready += 1;
+        }
+        assert!(all.summary().starts_with("jobs: 1 running, 1 queued"));
+    }
+
+    #[test]
     fn top_shows_sorts_and_filters_its_tables() {
         let mut view = View::new(cluster(), String::new());
         let lines = screen(&mut view, 100, 8);
         assert!(
-            lines[0].starts_with("jobs: 1 running, 1 waiting")
+            lines[0].starts_with("jobs: 1 running, 1 queued")
                 && lines[0].ends_with("1 of 2 free, 1 held and idle")
         );
         assert!(lines[3].starts_with("10  sweep") && !lines[3].contains('\x1b'), "{lines:?}");

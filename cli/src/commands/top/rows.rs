@@ -3,7 +3,7 @@
 use muster_client::output::visible::visible;
 use muster_client::output::{names, summary, time, zone};
 use muster_documents::faults::{ClusterFaultDoc, ClusterFaultsDoc, FaultLevel};
-use muster_documents::{GpuDoc, JobSummary, WorkerDoc, WorkerStateWord};
+use muster_documents::{GpuDoc, JobSummary, ShownJobState, WorkerDoc, WorkerStateWord};
 use muster_model::sort::Order;
 use muster_model::values::rfc3339::parse_rfc3339;
 use std::cmp::Ordering;
@@ -127,14 +127,14 @@ impl Cluster {
 
     /// The state of the cluster in one line.
     pub fn summary(&self) -> String {
-        let running = self.jobs.iter().filter(|job| job.tasks.live() > 0).count();
-        let waiting = self.jobs.iter().filter(|job| waiting(job) > 0).count();
+        let running = self.jobs.iter().filter(|job| job.shown_state() == ShownJobState::Running).count();
+        let queued = self.jobs.iter().filter(|job| !job.state.has_ended()).count().saturating_sub(running);
         let older =
             if self.omitted > 0 { format!(", {} older ones not shown", self.omitted) } else { String::new() };
         let ready = self.workers.iter().filter(|worker| worker.state == WorkerStateWord::Ready).count();
         let gpus = || self.workers.iter().flat_map(|worker| &worker.gpus);
         format!(
-            "jobs: {running} running, {waiting} waiting{older}   workers: {ready} of {} ready   GPUs: {} of {} \
+            "jobs: {running} running, {queued} queued{older}   workers: {ready} of {} ready   GPUs: {} of {} \
              free, {} held and idle",
             self.workers.len(),
             self.workers.iter().map(free_gpus).sum::<u64>(),

@@ -5,6 +5,7 @@ use crate::access::visible::sees_queue;
 use crate::service::Service;
 use muster_documents::faults::{ClusterFaultDoc, ClusterFaultsDoc, FaultKind, WorkerFaults};
 use muster_documents::{ApprovalDoc, BudgetDoc, ClusterDoc, PoolDoc, SloDoc, WorkerDoc};
+use muster_model::access::grants::Role;
 use muster_model::ids::TaskNo;
 use muster_model::jobs::job::IndexState;
 use muster_model::training::group::GroupId;
@@ -54,8 +55,18 @@ impl Service {
             all.extend(objectives.iter().filter_map(SloDoc::fault));
             all.extend(approvals.iter().map(ApprovalDoc::fault));
         }
-        Ok(ClusterFaultsDoc::of(all))
+        Ok(list_for_caller(all))
     }
+}
+
+/// The list of these faults. It says which next steps the caller has to leave to an operator.
+#[must_use]
+pub fn list_for_caller(all: Vec<ClusterFaultDoc>) -> ClusterFaultsDoc {
+    let mut doc = ClusterFaultsDoc::of(all);
+    if !call::has(Role::Operator, None) {
+        doc.refer_to_operator();
+    }
+    doc
 }
 
 /// An autoscaler sees only machines.
@@ -78,7 +89,7 @@ fn stall(state: &State, job: &Job) -> Option<ClusterFaultDoc> {
 }
 
 /// The other group is not named, because it can be that of another team.
-fn deadlock(state: &State, job: &Job) -> Option<ClusterFaultDoc> {
+pub(crate) fn deadlock(state: &State, job: &Job) -> Option<ClusterFaultDoc> {
     (0..).zip(&job.spec.groups).find_map(|(number, group)| {
         state.deadlock_announced(GroupId { job: job.id, number }, state.starved_since(job, group)?)?;
         let what =
@@ -101,4 +112,54 @@ fn awaits_start(state: &State, job: &Job, no: TaskNo) -> bool {
     !job.held
         && indices.count(IndexState::Pending) + indices.count(IndexState::Live) > 0
         && state.live_of_task(job.id, no).all(|attempt| attempt.started.is_none())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_model::access::grants::Grant;
+    use muster_model::command::Command;
+    use muster_model::compat::version::CURRENT;
+    use muster_model::ids::{JobId, Token};
+    use muster_model::time::Tick;
+    use muster_model::training::stall::Finding;
+    use muster_security::access::call::{Call, Identity};
+    use muster_state::test_state::{TestJob, TestState, at};
+    use std::sync::Arc;
+
+    fn call_of(role: Role, namespace: Option<&str>) -> Arc<Call> {
+        let (name, rule) = rule_of("GET /v1/faults").expect("a call");
+        let grants = vec![Grant { role, namespace: namespace.map(str::to_owned) }];
+        let caller = Identity { user: "bob".to_owned(), grants, is_shared: false, token: None };
+        Arc::new(Call::new(name, rule, caller, String::new()))
+    }
+
+    #[tokio::test]
+    async fn faults_show_no_stall_of_another_namespace() {
+        let mut test = TestState::with_worker(1);
+        test.apply(Command::SetVersion { version: CURRENT });
+        let job = test.submit(&TestJob::new().task(&[]).gpus(1));
+        let token = test.place(at(job, 0, 0), &[0]).expect("placed");
+        test.start(1, token, at(job, 0, 0));
+        let finding = Finding::Stalled { since: Tick(0), suspects: Vec::new(), stops: false };
+        test.apply(Command::JudgeAttempt { token: Token(token), finding });
+        let state = &test.state;
+        let own = state.access().namespace_of(&state.job(JobId(job)).expect("there").spec.queue);
+        for (namespace, expected) in [(own, vec![FaultKind::Stall]), ("speech", Vec::new())] {
+            let found = call::within(call_of(Role::Viewer, Some(namespace)), async { of_jobs(state) }).await;
+            assert_eq!(found.into_iter().map(|fault| fault.kind).collect::<Vec<_>>(), expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn faults_tell_others_which_steps_are_for_an_operator() {
+        let lost = WorkerDoc { state: "lost".into(), ..WorkerDoc::default() };
+        for (role, is_marked) in [(Role::Submitter, true), (Role::Operator, false), (Role::Admin, false)] {
+            let doc = call::within(call_of(role, None), async { list_for_caller(lost.faults(0)) }).await;
+            assert_eq!(
+                doc.faults[0].hint.as_ref().expect("a hint").starts_with("for an operator"),
+                is_marked
+            );
+        }
+    }
 }

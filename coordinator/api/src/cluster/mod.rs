@@ -5,7 +5,7 @@ pub mod backup;
 pub mod drill;
 pub mod event_stream;
 pub mod events;
-mod faults;
+pub mod faults;
 pub mod member;
 pub mod membership;
 mod restart;

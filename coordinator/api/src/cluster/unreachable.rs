@@ -5,12 +5,14 @@
 use crate::access::visible::sees_queue;
 use crate::views::{attempt_name, time};
 use crate::workers::lease_ends::LeaseEnds;
+use muster_model::access::grants::Role;
 use muster_model::ids::JobId;
 use muster_model::jobs::attempt::Attempt;
 use muster_model::time::Tick;
 use muster_model::values::duration::Millis;
 use muster_model::workers::lease::{LEADER_LEASE_MS, leader_lease_ms};
 use muster_model::workers::worker::{Worker, WorkerState};
+use muster_security::access::call;
 use muster_state::{Job, State};
 use std::collections::BTreeSet;
 
@@ -79,16 +81,17 @@ fn note(worker: &Worker, attempts: &[&Attempt], (now, ends): (Tick, &LeaseEnds))
         format!("when the lease of {} is over", Millis(lease_ms))
     };
     let since = time(since);
+    let whose = if call::has(Role::Operator, None) { "" } else { "an operator's " };
     if returned.is_some() {
         return format!(
             "worker {name} registered again at {since} without its earlier tasks; they can start again \
-             {from}; if they no longer run there, `muster worker remove {name} --lost` starts them now, and \
-             the worker stays"
+             {from}; if they no longer run there, {whose}`muster worker remove {name} --lost` starts them \
+             now, and the worker stays"
         );
     }
     format!(
         "worker {name} has been unreachable since {since}; its tasks can start elsewhere {from}; if its \
-         machine is off, `muster worker remove {name} --lost` starts them now"
+         machine is off, {whose}`muster worker remove {name} --lost` starts them now"
     )
 }
 

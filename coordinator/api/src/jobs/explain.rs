@@ -504,9 +504,7 @@ fn sees_holder(state: &State, id: JobId) -> bool {
 }
 
 fn blocker(state: &State, blocker: Blocker) -> BlockerDoc {
-    let Blocker { reason, count, holders } = blocker;
-    let is_visible = |id: &JobId| sees_holder(state, *id);
-    BlockerDoc { reason, count, holders: holders.into_iter().filter(is_visible).map(|job| job.0).collect() }
+    hidden_holders::document(blocker, |id| sees_holder(state, id))
 }
 
 #[cfg(test)]

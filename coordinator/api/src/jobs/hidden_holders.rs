@@ -1,5 +1,6 @@
-//! The note of `muster explain` about holders that the caller may not see. It gives only their count.
+//! What `muster explain` says about holders that the caller may not see. It gives only their count.
 
+use muster_documents::BlockerDoc;
 use muster_model::ids::JobId;
 use muster_scheduler::Blocker;
 use std::collections::BTreeSet;
@@ -17,9 +18,28 @@ pub(super) fn note(blockers: &[Blocker], is_visible: impl Fn(JobId) -> bool) -> 
     Some(format!("not listed: {bound}{jobs} resources"))
 }
 
+/// The blocker without its hidden holders. The others must not seem to hold all its workers.
+pub(super) fn document(blocker: Blocker, is_visible: impl Fn(JobId) -> bool) -> BlockerDoc {
+    let Blocker { mut reason, count, holders: all } = blocker;
+    let holders: Vec<u64> = all.iter().filter(|id| is_visible(**id)).map(|id| id.0).collect();
+    if (1..all.len()).contains(&holders.len()) {
+        reason.push_str(", in another namespace and in yours");
+    }
+    BlockerDoc { reason, count, holders }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn explain_does_not_blame_visible_holders_alone() {
+        let blocker = Blocker { reason: "busy".to_owned(), count: 2, holders: vec![JobId(1), JobId(2)] };
+        assert_eq!(document(blocker.clone(), |_| true).reason, "busy");
+        let doc = document(blocker, |id| id == JobId(2));
+        assert_eq!(doc.reason, "busy, in another namespace and in yours");
+        assert_eq!(doc.holders, [2]);
+    }
 
     #[test]
     fn explain_counts_each_hidden_holder_once() {

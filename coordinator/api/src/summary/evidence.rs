@@ -4,6 +4,7 @@
 use super::attempts::{self, ListedAttempt};
 use super::headline::{self, UsedSeat};
 use super::shortened;
+use crate::cluster::faults::deadlock;
 use crate::jobs::estimates::Patience;
 use crate::jobs::explain::is_same_note;
 use crate::jobs::logs::{LogItem, LogQuery};
@@ -16,6 +17,7 @@ use muster_model::ids::{IndexRef, JobId};
 use muster_model::time::Tick;
 use muster_model::training::lineage::{Quality, newest_save};
 use muster_portable::attempt_errors::{TAIL_LINES, error_in, failed_ranks};
+use muster_scheduler::Reasons;
 use muster_security::access::call;
 use muster_state::{Job, State};
 use std::collections::BTreeMap;
@@ -189,7 +191,7 @@ fn index_ref(job: &Job, listed: ListedAttempt<'_>) -> Option<IndexRef> {
 
 /// A note keeps the words that it has in the document, so that a view can leave out its repetition.
 fn verdicts(state: &State, job: &Job, doc: &JobDoc, now: Tick) -> Vec<String> {
-    let mut all = Vec::new();
+    let mut all: Vec<String> = deadlock_warning(state, job, doc, now).into_iter().collect();
     for task in doc.tasks.iter().filter(|task| task.counts.live() > 0 && !task.notes.is_empty()) {
         let Some(no) = job.spec.find(&task.name) else { continue };
         for verdict in state.verdict_notes(job, no, None, now) {
@@ -198,4 +200,15 @@ fn verdicts(state: &State, job: &Job, doc: &JobDoc, now: Tick) -> Vec<String> {
         }
     }
     all
+}
+
+/// The warning of a restart, once the leader has found the deadlock. It comes before the stalls that it causes.
+fn deadlock_warning(state: &State, job: &Job, doc: &JobDoc, now: Tick) -> Option<String> {
+    deadlock(state, job)?;
+    let reasons = Reasons::new(state, now);
+    doc.tasks.iter().find_map(|task| {
+        let warning = reasons.deadlock_note(job, job.spec.find(&task.name)?)?;
+        let note = task.notes.iter().find(|note| is_same_note(note, &warning));
+        Some(format!("{}: {}", task.name, note.unwrap_or(&warning)))
+    })
 }

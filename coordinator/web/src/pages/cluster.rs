@@ -129,7 +129,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let WorkerSums { all, ready, gpus } = sums;
     let past = history(&visit).await?;
     let further = if visit.wants_data { sources(&visit).await? } else { Value::Null };
-    let running = jobs(&visit, vec![StateCriterion::RUNNING], None).await?;
+    let running = jobs(&visit, vec![StateCriterion::RUNNING_NOW], None).await?;
     let waiting = jobs(&visit, vec![StateCriterion::WAITING], None).await?;
     let queued_states = vec![StateCriterion::PENDING, StateCriterion::WAITING, StateCriterion::HELD];
     let queued = jobs(&visit, queued_states, None).await?;
@@ -161,10 +161,10 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
         let found = explained.iter().find(|doc| doc.id == job.id.to_string());
         html! { (reason(job)) @if let Some(doc) = found { span.sub { (expected_start(doc, now)) } } }
     };
-    // The filter `running` includes the waiting jobs, and a tile has the number of the list behind it.
+    // The list behind the tile also has the waiting jobs, which count as queued here.
     let running_remark = match total(&waiting) {
         0 => "now".to_owned(),
-        idle => format!("{} of them waiting", number(idle)),
+        idle => format!("not counting {} waiting", number(idle)),
     };
     let body = html! {
         div.title {

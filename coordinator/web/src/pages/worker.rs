@@ -8,7 +8,7 @@ use crate::parts::{attempt_link, badge, card, empty, pairs, state, table, tile, 
 use crate::visit::Visit;
 use crate::words::{self, bytes, figure};
 use maud::{Markup, html};
-use muster_documents::faults::ClusterFaultsDoc;
+use muster_api::cluster::faults::list_for_caller;
 use muster_documents::{WorkerDoc, WorkerStateWord};
 use muster_http::rest::Problem;
 use muster_storage::util::clock::wall_ms;
@@ -86,7 +86,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     } else {
         Action::Drain
     };
-    let found = ClusterFaultsDoc::of(worker.faults(wall_ms()));
+    let found = list_for_caller(worker.faults(wall_ms()));
     let cpus = |milli: u64| figure(milli as f64 / 1_000.0);
     let attempts = html! {
         @if worker.leases.is_empty() { (empty("Nothing runs here.")) } @else {

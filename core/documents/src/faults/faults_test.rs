@@ -140,3 +140,10 @@ fn faults_of_members_have_their_next_steps() {
         assert!(has_hint(&doc, step), "{step}");
     }
 }
+
+#[test]
+fn faults_keep_the_quarantine_of_a_lost_worker() {
+    let gpu = GpuDoc { health: "quarantined".into(), reason: Some("XID 79".into()), ..GpuDoc::default() };
+    let doc = of_workers(&[WorkerDoc { gpus: vec![gpu, GpuDoc::default()], ..worker("w1", "lost") }]);
+    assert_eq!(texts(&doc)[2..], ["GPU 0 of w1 is out of service: XID 79"]);
+}

@@ -97,6 +97,12 @@ impl FaultKind {
         }
     }
 
+    /// Whether its next step changes a machine or a member.
+    fn needs_operator(&self) -> bool {
+        self.level() == FaultLevel::Degraded
+            || matches!(self, Self::GpuOutOfService | Self::WorkerGone | Self::PoolFails | Self::Settings)
+    }
+
     fn position(&self) -> Option<usize> {
         Self::WORDS.iter().position(|word| *word == self.as_str())
     }
@@ -168,6 +174,14 @@ impl ClusterFaultsDoc {
             doc.faults.extend(alike.into_iter().take(OF_KIND_MAX));
         }
         doc
+    }
+
+    /// Marks the next steps that are not for a reader without the role `operator`.
+    pub fn refer_to_operator(&mut self) {
+        let theirs = self.faults.iter_mut().filter(|fault| fault.kind.needs_operator());
+        for hint in theirs.filter_map(|fault| fault.hint.as_mut()) {
+            hint.insert_str(0, "for an operator: ");
+        }
     }
 
     /// The listed faults of each kind. No slice is empty.

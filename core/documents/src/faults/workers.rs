@@ -2,7 +2,7 @@
 
 use super::{ClusterFaultDoc, FaultKind};
 use crate::certificate::Warnings;
-use crate::{WorkerDoc, WorkerStateWord, name_key};
+use crate::{GpuDoc, WorkerDoc, WorkerStateWord, name_key};
 use muster_model::sort::Order;
 use muster_model::workers::worker::UNMET_ISOLATION_LABEL;
 use std::collections::BTreeMap;
@@ -87,8 +87,8 @@ impl WorkerDoc {
         } else {
             let rules = [full_disk, hanging_shim, pause, defect, replacement, isolation, notice, drain];
             all.extend(rules.into_iter().filter_map(|rule| rule(self)));
-            all.extend(gpus_out_of_service(self));
         }
+        all.extend(gpus_out_of_service(self));
         all.extend(repair(self));
         let name = &self.name;
         for text in &self.hardware_warnings {
@@ -105,10 +105,15 @@ impl WorkerDoc {
     }
 }
 
-/// Spot workers come and go, and revoked ones do not return. They matter only while tasks wait for them.
+/// Spot workers come and go, and revoked ones do not return.
+fn is_expected_back(worker: &WorkerDoc) -> bool {
+    !worker.spot && !worker.revoked
+}
+
+/// Workers that are not expected back matter only while tasks wait for them.
 fn loss(worker: &WorkerDoc) -> Option<ClusterFaultDoc> {
     let name = &worker.name;
-    if !worker.spot && !worker.revoked {
+    if is_expected_back(worker) {
         let fault = ClusterFaultDoc::new(FaultKind::WorkerLost, format!("worker {name} is lost"));
         return Some(fault.with_hint(find_lost(name)));
     }
@@ -214,10 +219,19 @@ fn drain(worker: &WorkerDoc) -> Option<ClusterFaultDoc> {
     Some(ClusterFaultDoc::new(FaultKind::Drain, format!("worker {} is draining: {reason}", worker.name)))
 }
 
+/// A quarantine outlasts the loss of a worker that is expected back. The state of its driver is unknown then.
+fn is_out_of_service(worker: &WorkerDoc, gpu: &GpuDoc) -> bool {
+    if worker.state == WorkerStateWord::Lost {
+        is_expected_back(worker) && gpu.health == "quarantined"
+    } else {
+        gpu.health != "healthy"
+    }
+}
+
 /// GPUs with the same reason share an entry.
 fn gpus_out_of_service(worker: &WorkerDoc) -> Vec<ClusterFaultDoc> {
     let mut by_reason: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for (number, gpu) in worker.gpus.iter().enumerate().filter(|(_, gpu)| gpu.health != "healthy") {
+    for (number, gpu) in worker.gpus.iter().enumerate().filter(|(_, gpu)| is_out_of_service(worker, gpu)) {
         let reason = gpu.reason.as_deref().unwrap_or("the driver does not answer");
         by_reason.entry(reason).or_default().push(number.to_string());
     }

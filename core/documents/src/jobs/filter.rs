@@ -16,14 +16,24 @@ pub const JOB_CRITERIA: [&str; 6] = ["label", "name", "queue", "since", "state",
 /// A state by which a filter selects jobs. Unlike a document, a filter rejects an unknown word, which would
 /// match nothing.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct StateCriterion(ShownJobState);
+pub struct StateCriterion {
+    state: ShownJobState,
+    /// Whether `running` leaves out the waiting jobs.
+    is_exact: bool,
+}
 
 impl StateCriterion {
-    pub const PENDING: Self = Self(ShownJobState::Pending);
-    pub const RUNNING: Self = Self(ShownJobState::Running);
-    pub const WAITING: Self = Self(ShownJobState::Waiting);
-    pub const HELD: Self = Self(ShownJobState::Held);
-    pub const FAILED: Self = Self(ShownJobState::Failed);
+    pub const PENDING: Self = Self::of(ShownJobState::Pending);
+    pub const RUNNING: Self = Self::of(ShownJobState::Running);
+    pub const WAITING: Self = Self::of(ShownJobState::Waiting);
+    pub const HELD: Self = Self::of(ShownJobState::Held);
+    pub const FAILED: Self = Self::of(ShownJobState::Failed);
+    /// Only the jobs that are shown as running. No word of a filter means this.
+    pub const RUNNING_NOW: Self = Self { state: ShownJobState::Running, is_exact: true };
+
+    const fn of(state: ShownJobState) -> Self {
+        Self { state, is_exact: false }
+    }
 
     /// # Errors
     /// A word is no state of a job.
@@ -36,11 +46,10 @@ impl StateCriterion {
     ///
     /// Counting visits all tasks of the job, so `counts` is called only if the result depends on it.
     pub fn selects(&self, state: &JobStateWord, counts: impl FnOnce() -> CountsDoc) -> bool {
-        match self.0 {
-            ShownJobState::Waiting => {
-                *state == JobStateWord::Running && ShownJobState::of(state, &counts()) == self.0
-            }
-            _ => self.0.as_str() == state.as_str(),
+        if self.is_exact || self.state == ShownJobState::Waiting {
+            *state == JobStateWord::Running && ShownJobState::of(state, &counts()) == self.state
+        } else {
+            self.state.as_str() == state.as_str()
         }
     }
 }
@@ -51,7 +60,7 @@ impl FromStr for StateCriterion {
     fn from_str(word: &str) -> Result<Self, UnknownJobState> {
         match ShownJobState::from(word) {
             ShownJobState::Unknown(word) => Err(UnknownJobState { word }),
-            state => Ok(Self(state)),
+            state => Ok(Self::of(state)),
         }
     }
 }
@@ -110,6 +119,7 @@ mod tests {
             let selects = |word: &&str| word.parse::<StateCriterion>().unwrap().selects(&state, || counts);
             let words: Vec<&str> = ShownJobState::WORDS.iter().copied().filter(selects).collect();
             assert_eq!(words.join(" "), expected);
+            assert_eq!(StateCriterion::RUNNING_NOW.selects(&state, || counts), expected == "running");
         }
     }
 

@@ -11,6 +11,7 @@ use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::cause_kind::Unstarted;
 use muster_model::jobs::container::{RUNTIMES_LABEL, Runtime};
 use muster_model::time::Tick;
+use muster_model::training::stall::Finding;
 use muster_model::workers::device_event::{DeviceEvent, DeviceEventKind};
 use muster_model::workers::fleet::{Fleet, PoolSpec};
 use muster_model::workers::health::XidPolicy;
@@ -69,6 +70,21 @@ fn explain_names_no_task_that_its_reader_may_not_see() {
     };
     assert!(advice(&|_| true).starts_with(&format!("wait for {holder}.t0 on w1 to end")));
     assert!(advice(&|_| false).starts_with("wait for a task of another namespace on w1 to end"));
+}
+
+#[test]
+fn explain_advises_no_wait_for_a_stalled_holder() {
+    let mut test = TestState::with_worker(1);
+    test.apply(Command::SetVersion { version: CURRENT });
+    let job = TestJob::new().task(&[]).gpus(1);
+    let holder = at(test.submit(&job), 0, 0);
+    let token = test.place(holder, &[0]).expect("placed");
+    test.start(1, token, holder);
+    let finding = Finding::Stalled { since: Tick(0), suspects: Vec::new(), stops: false };
+    test.apply(Command::JudgeAttempt { token: Token(token), finding });
+    let waiting = test.submit(&job);
+    let advice = why(&test, waiting).1.expect("advice");
+    assert!(advice.ends_with("it is stalled and may never free the resources"), "{advice}");
 }
 
 #[test]

@@ -199,13 +199,8 @@ pub(super) fn smallest<'a>(
     let ends: Vec<End<'a>> = able().filter_map(|w| Some((single_end(state, w, resources)?, w))).collect();
     if !ends.is_empty() {
         let (attempt, worker) = decisive(ends)?;
-        let at = attempt.at;
-        let is_seen = state.job(at.job).is_some_and(sees);
-        let task = if is_seen { name(state, at) } else { "a task of another namespace".to_owned() };
-        return Some(Suggestion {
-            text: format!("wait for {task} on {} to end: that frees enough resources", worker.spec.name),
-            is_wait: true,
-        });
+        let is_seen = state.job(attempt.at.job).is_some_and(sees);
+        return Some(Suggestion { text: awaited_end(state, attempt, worker, is_seen), is_wait: true });
     }
     // 7. A quarantined device that has to return to service.
     let quarantined = found.iter().filter(|(_, o)| *o == Some(Obstacle::Quarantined));
@@ -247,6 +242,17 @@ pub(super) fn smallest<'a>(
         "repair the GPU driver of {}: see `muster gpus show {}`",
         worker.spec.name, device.uuid
     )))
+}
+
+/// The advice if the end of this attempt makes room. A stalled one may itself wait for the reader's job.
+fn awaited_end(state: &State, attempt: &Attempt, worker: &Worker, is_seen: bool) -> String {
+    let task = if is_seen { name(state, attempt.at) } else { "a task of another namespace".to_owned() };
+    let holder = format!("{task} on {}", worker.spec.name);
+    if attempt.verdicts.stall.is_none() || attempt.stop.is_some() {
+        return format!("wait for {holder} to end: that frees enough resources");
+    }
+    let why = if is_seen { "is stalled and " } else { "" };
+    format!("add a worker, or have {holder} stopped: it {why}may never free the resources")
 }
 
 /// The advice for a container that a worker cannot run.
