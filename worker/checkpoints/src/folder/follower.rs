@@ -2,6 +2,7 @@
 //! its own snapshot of the same save, waits if it lags, and declines if it has passed it. A rank that makes no saves
 //! stores its folder as it is.
 
+use super::Status;
 use super::capture::Snapshot;
 use super::committing::RETRY_AFTER;
 use super::identity::SaveId;
@@ -28,6 +29,8 @@ const LINGER: Duration = Duration::from_secs(60);
 /// Minimum time for which a rank that has never saved may be about to, and for which one that has may lag.
 const FIRST_LAG_MIN: Duration = Duration::from_secs(2);
 const LAG_MIN: Duration = Duration::from_secs(10);
+/// How long first saves must stay the only ones, if nothing else shows that they belong together.
+const FIRST_REST: Duration = Duration::from_secs(2);
 /// A rank asks for a checkpoint of its own work at most this often.
 const NEWS_EVERY: Duration = Duration::from_secs(30);
 /// The user hears of old saves on a rank's disk from this number on.
@@ -381,6 +384,9 @@ impl Saver {
         if let Some(same) = same.filter(|same| same.doubt.is_none() || (is_graded && !proposal.is_addition)) {
             return Answer::Offer(same.clone());
         }
+        if let Some(answer) = answer_to_first(&status, proposal, waited, settle_ms) {
+            return answer;
+        }
         let own = view.save.as_ref();
         // It has given its part of this save already, and has made no other since.
         let is_offered = follower.offered.as_ref().is_some_and(|(serial, with)| {
@@ -453,6 +459,20 @@ impl Saver {
     }
 }
 
+/// Pairs the first saves of two ranks by the rest after them. Without that rest, the program may save so quickly that
+/// the first looks of the ranks have found different versions. `None` if this rule does not decide.
+fn answer_to_first(status: &Status, proposal: &Proposal, waited: Duration, settle_ms: u64) -> Option<Answer> {
+    let own = status.queue.iter().rev().find(|it| it.id.is_first_like(&proposal.id, settle_ms))?;
+    let has_later =
+        status.queue.iter().any(|it| it.kind == CandidateKind::Save && it.id.serial > own.id.serial);
+    let has_gone_on = has_later || status.view.has_round || proposal.replaced_ms.is_some();
+    if has_gone_on || own.doubt.is_some() || proposal.is_doubtful || status.ended.is_some() {
+        return None;
+    }
+    let has_rested = waited.min(own.made.elapsed()) >= FIRST_REST;
+    Some(if has_rested { Answer::Offer(own.clone()) } else { Answer::Wait })
+}
+
 /// Whether the snapshot for an answer has `found` a save that the answer did not know. That save may belong to the
 /// next one of rank 0, so the rank must decide again.
 fn is_outdated(answer: &Answer, proposal: &Proposal, found: CandidateKind) -> bool {
@@ -485,6 +505,38 @@ mod tests {
         rig.saver.folder.status.lock().view.save = Some((1, SaveId::default()));
         assert!(matches!(answer(true), Answer::Decline));
         assert!(matches!(answer(false), Answer::Present));
+    }
+
+    #[tokio::test]
+    async fn first_saves_at_the_start_are_paired_after_a_rest() {
+        let rig = Rig::watching("*.pt");
+        rig.write("last.pt", "weights");
+        let first = |ended_ms: i64| SaveId {
+            serial: 1,
+            counts: [("last.pt".to_owned(), 1)].into(),
+            ended_ms,
+            ..SaveId::default()
+        };
+        let snapshot = rig.saver.snapshot_now(Demand::Declared).await.unwrap().unwrap();
+        let mut own = Arc::into_inner(snapshot).unwrap();
+        own.id = first(1);
+        own.made = Instant::now().checked_sub(FIRST_REST).unwrap();
+        {
+            let mut status = rig.saver.folder.status.lock();
+            status.view.save = Some((1, first(1)));
+            status.view.has_round = false;
+            status.add(own, true);
+        }
+        for ended_ms in 0..=2 {
+            let answer = |replaced_ms: Option<i64>, waited: Duration| {
+                let proposal =
+                    Proposal { step: Some(0), id: first(ended_ms), replaced_ms, ..Proposal::default() };
+                rig.saver.answer_to(&Follower::default(), &proposal, waited)
+            };
+            assert!(matches!(answer(None, Duration::ZERO), Answer::Wait));
+            assert!(matches!(answer(None, FIRST_REST), Answer::Offer(_)));
+            assert!(!matches!(answer(Some(50), FIRST_REST), Answer::Offer(_)));
+        }
     }
 
     #[test]

@@ -11,7 +11,7 @@ const ROLES_MAX: usize = 32;
 /// The clocks of two workers may differ by this much, ms.
 const SKEW_MS: i64 = 250;
 
-/// One save of one rank. Workers of 0.4.0 exchange the same fields.
+/// One save of one rank. Workers of 0.4.0 exchange the same fields, except `serial`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SaveId {
     /// The step in the names, and a number in them that may be one.
@@ -27,6 +27,9 @@ pub(super) struct SaveId {
     pub has_data: bool,
     /// A name calls a file the part of rank 0, so the other ranks save too.
     pub has_parts: bool,
+    /// 1 for the first save that the rank's agent has seen. 0 if that is unknown.
+    #[serde(default)]
+    pub serial: u64,
 }
 
 impl SaveId {
@@ -42,6 +45,7 @@ impl SaveId {
             idle_ms: save.idle_ms.unsigned_abs(),
             has_data: save.has_data,
             has_parts: save.has_parts,
+            serial: save.serial,
         }
     }
 
@@ -63,6 +67,18 @@ impl SaveId {
     /// this one. Equal counts then prove nothing, unlike a step in the names.
     pub fn has_missed(&self, replaced_ms: Option<i64>) -> bool {
         self.told.is_none() && replaced_ms.is_some_and(|at_ms| at_ms.saturating_add(SKEW_MS) < self.ended_ms)
+    }
+
+    /// Whether both are first saves of about the same time, which neither steps nor counts tell apart. At the start
+    /// of a program, [`Self::compare`] has no evidence: no rest precedes a save, and a file that comes with its
+    /// directory is not counted.
+    pub fn is_first_like(&self, other: &Self, settle_ms: u64) -> bool {
+        let are_first = self.serial == 1 && other.serial == 1;
+        let have_steps = self.told.is_some() && other.told.is_some();
+        let are_counted = self.is_counted && other.is_counted;
+        let are_alike = self.shares_role(other) && (self.has_data || !other.has_data);
+        let are_close = self.ended_ms.abs_diff(other.ended_ms) < settle_ms;
+        are_first && are_alike && are_close && !have_steps && !are_counted
     }
 
     /// Whether this save is before or after the `other` one of another rank.
@@ -115,6 +131,19 @@ mod tests {
         ] {
             assert_eq!(own.compare(&first, 1_000), expected, "{own:?} {first:?}");
         }
+    }
+
+    #[test]
+    fn first_saves_are_alike_only_without_other_evidence() {
+        let counts = BTreeMap::from([("last.pt".to_owned(), 1)]);
+        let first = SaveId { serial: 1, counts, ..SaveId::default() };
+        let counted = SaveId { is_counted: true, ..first.clone() };
+        let told = SaveId { told: Some(5), ..first.clone() };
+        assert!(first.is_first_like(&counted, 1_000));
+        assert!(!counted.is_first_like(&counted, 1_000));
+        assert!(!told.is_first_like(&told, 1_000));
+        assert!(!first.is_first_like(&SaveId { serial: 2, ..first.clone() }, 1_000));
+        assert!(!first.is_first_like(&SaveId { ended_ms: 1_000, ..first.clone() }, 1_000));
     }
 
     #[test]
