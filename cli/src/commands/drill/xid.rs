@@ -12,7 +12,7 @@ use muster_client::global::Global;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:\n  muster drill xid GPU-6c1f --code 79")]
 pub struct Args {
-    /// UUID of the GPU, or a unique beginning of it.
+    /// UUID of the GPU, a unique beginning of it, or `WORKER:NUMBER`.
     #[arg(value_name = "GPU")]
     uuid: String,
     /// XID; 79 means that the GPU has fallen off the bus.

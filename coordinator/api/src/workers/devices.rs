@@ -250,7 +250,7 @@ impl Service {
         })
     }
 
-    /// Finds the device whose UUID starts with `text`.
+    /// Finds the device whose UUID starts with `text`, or else the one that it names as `WORKER:NUMBER`.
     pub(crate) async fn device(&self, text: &str) -> Result<String, ApiError> {
         self.forward.catch_up().await?;
         let mut found: Vec<String> = self.forward.read(|state| {
@@ -262,7 +262,7 @@ impl Service {
         match found.as_slice() {
             [uuid] => Ok(uuid.clone()),
             _ if found.iter().any(|uuid| uuid == text) => Ok(text.to_owned()),
-            [] => Err(ApiError::NoDevice(text.to_owned())),
+            [] => self.numbered_device(text).await,
             several => Err(ApiError::BadRequest(format!(
                 "{text:?} matches {} devices, for example {} and {}; write more characters",
                 several.len(),
@@ -270,6 +270,17 @@ impl Service {
                 several[1]
             ))),
         }
+    }
+
+    /// Finds the device `WORKER:NUMBER`.
+    async fn numbered_device(&self, text: &str) -> Result<String, ApiError> {
+        let missing = || ApiError::NoDevice(text.to_owned());
+        let (worker, number) = text.rsplit_once(':').ok_or_else(missing)?;
+        let Ok(number) = number.parse::<usize>() else { return Err(missing()) };
+        let worker = self.worker(worker).await?;
+        let uuid =
+            self.forward.read(|state| Some(state.worker(worker)?.spec.devices.get(number)?.uuid.clone()));
+        uuid.ok_or_else(missing)
     }
 
     /// Quarantines a device. Returns the number of evicted attempts.

@@ -137,6 +137,8 @@ fn gpu_off_the_bus_moves_its_task_to_another_gpu() {
     assert_ne!(second["devices"][0], sick.as_str());
     assert_eq!(rig.attempt(id, 1, "evicted")["cause"], "device(79)");
     let device = rig.cluster.cli.json(&["gpus", "show", &sick]).unwrap();
+    let numbered = format!("{}:{}", device["worker"].as_str().unwrap(), device["index"]);
+    assert_eq!(rig.cluster.cli.json(&["gpus", "show", &numbered]).unwrap()["uuid"], sick.as_str());
     assert_eq!(device["health"], "quarantined", "{device}");
     std::fs::write(dir.join("go"), "").unwrap();
     assert_eq!(rig.cluster.finished(id, SOON)["state"], "succeeded");

@@ -9,7 +9,7 @@ use serde_json::json;
 /// The device, and the reason for the change.
 #[derive(Debug, clap::Args)]
 pub struct DeviceArgs {
-    /// UUID of the GPU, or a unique beginning of it.
+    /// UUID of the GPU, a unique beginning of it, or `WORKER:NUMBER`.
     #[arg(value_name = "UUID")]
     pub uuid: String,
     /// Reason that is shown with the GPU [default: changed by an operator].

@@ -17,7 +17,7 @@ use std::fmt::Write;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:\n  muster gpus show GPU-6c1f")]
 pub struct Args {
-    /// UUID of the GPU, or a unique beginning of it.
+    /// UUID of the GPU, a unique beginning of it, or `WORKER:NUMBER`.
     #[arg(value_name = "UUID")]
     uuid: String,
     #[command(flatten)]
