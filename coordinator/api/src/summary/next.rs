@@ -48,8 +48,9 @@ fn after_failure(job: &JobDoc, failure: ListedAttempt<'_>, evidence: &JobEvidenc
              --failed`",
             job.id
         )),
-CauseKind::Timeout if !failure.attempt.limit_updated => steps.push(format!(
-"`muster update {} --time DURATION` gives a rerun more time", job.id)),
+        CauseKind::Timeout if !failure.attempt.limit_updated => {
+            steps.push(format!("`muster update {} --time DURATION` gives a rerun more time", job.id));
+        }
         _ => {}
     }
     steps

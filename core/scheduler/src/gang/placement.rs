@@ -170,6 +170,16 @@ fn choices(resources: &Resources) -> Vec<Resources> {
     gpus.model.iter().map(only).chain([resources.clone()]).collect()
 }
 
+/// What speaks against a worker, the most important first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct CandidateRank {
+    is_late: bool,
+    faults: u64,
+    gpus_left: u32,
+    cpu_left: u64,
+    worker: WorkerId,
+}
+
 /// Workers with enough resources for one rank, fullest first. Suspects and late workers are last.
 fn candidates<'a>(
     view: &'a View,
@@ -179,7 +189,7 @@ fn candidates<'a>(
     gang: &Gang,
 ) -> Vec<Candidate<'a>> {
     let now = view.tick;
-    let mut ranked: Vec<((bool, u64, u32, u64), WorkerId, &WorkerView)> = Vec::new();
+    let mut ranked: Vec<(CandidateRank, &WorkerView)> = Vec::new();
     for worker in usable {
         let Some(view) = view.workers.get(worker) else { continue };
         let (spec, used) = (&view.worker.spec, used.get(worker).unwrap_or(&view.used));
@@ -188,11 +198,13 @@ fn candidates<'a>(
         let taken: u32 = used.devices.values().map(|taken| u32::from(taken.milli)).sum();
         let gpus_left = (spec.devices.len() as u32 * 1_000).saturating_sub(taken + asked);
         let cpu_left = spec.cpu_milli - used.cpu_milli - resources.cpu_milli;
-        ranked.push(((used.late, view.worker.faults.points(now), gpus_left, cpu_left), *worker, view));
+        let faults = view.worker.faults.points(now);
+        ranked
+            .push((CandidateRank { is_late: used.late, faults, gpus_left, cpu_left, worker: *worker }, view));
     }
-    ranked.sort_by_key(|(rank, worker, _)| (*rank, *worker));
+    ranked.sort_by_key(|(rank, _)| *rank);
     let labels = labels(gang);
-    ranked.into_iter().map(|(_, _, known)| located(view, known, gang, &labels)).collect()
+    ranked.into_iter().map(|(_, known)| located(view, known, gang, &labels)).collect()
 }
 
 /// The worker with its domains. `labels` are those of the gang.
