@@ -85,7 +85,8 @@ impl Cycle {
             let spec = &view.workers[&id].worker.spec;
             // This cycle may have given the worker to another task, or keep it for one.
             let has_room = own.contains(&id) || can_take(&ask.resources, spec, self.used_now(view, id));
-            (has_room && !self.excluded.forbids(id) && self.facts.hold(&ask, id, spec)).then_some((spec, Vec::new()))
+            (has_room && !self.excluded.forbids(id) && self.facts.hold(&ask, id, spec))
+                .then_some((spec, Vec::new()))
         });
         let all = free.chain(lent.into_iter().map(|it| (view.spec_of_spare(&it), it.lent)));
         let segments = whole_segments(&view.fabric, gang, all).filter(|it| it.required == home.required);

@@ -8,7 +8,7 @@ use crate::group::known::ReadyUnit;
 use crate::plan::Cycle;
 use crate::preempt::Choice;
 use crate::preempt::several_seats::at_its_smallest;
-use crate::reserving::reservations::Asker;
+use crate::reserving::reservations::{Asker, is_large};
 use crate::unit::packing::{Packing, UnitPacker, UsedByWorker, suits};
 use crate::unit::part::UnitPart;
 use crate::unit::request::{Moment, UnitRequest};
@@ -76,7 +76,12 @@ impl Cycle {
                 return Some(self.offer_room(view, &request, Clearing { packing, moves: Vec::new() }));
             }
         }
-        // 2. New moves.
+        // 2. New moves. A small task that only a reservation keeps from a seat does not wait for scattered GPUs, and
+        //    a long queue has hundreds of them.
+        if self.reservations.has_refused && !is_large(&smallest) {
+            self.rooms.verdicts.insert(at, Err(NoMoves::Withheld));
+            return None;
+        }
         if !self.may_search_room(view, at) {
             return None;
         }

@@ -222,7 +222,10 @@ fn golden_moves() {
     let target = attempt().seats;
     let room = Some(Room { at: attempt().at, workers: vec![WorkerId(2)] });
     let moves = vec![PlannedMove { token, target: target.clone() }];
-    golden.value("begin", &MoveStep::Begin { moves, room: room.clone() });
+    golden.value(
+        "begin",
+        &muster_model::command::Command::Move(Box::new(MoveStep::Begin { moves, room: room.clone() })),
+    );
     let purpose = MovePurpose::Grow;
     let begun = stamp(3).tick;
     let until = stamp(4).tick;
@@ -250,8 +253,10 @@ fn golden_moves() {
         last_given_up: None,
     };
     let failure = Some(MoveFailure::Quota);
-    golden.value("given_up", &MoveFacts { failure, last_given_up: Some(until), ..MoveFacts::default() });
     let mut moving = attempt();
+    moving.verdicts.moves =
+        Some(Box::new(MoveFacts { failure, last_given_up: Some(until), ..MoveFacts::default() }));
+    golden.value("given_up", &moving);
     moving.verdicts.moves = Some(Box::new(facts));
     golden.value("attempt", &moving);
     let memory = crate::jobs::job::indices::Memory { moves: moving.verdicts.moves, ..Default::default() };

@@ -2,8 +2,8 @@
 //! attempt.
 
 use crate::apply::Apply;
-use muster_model::fabric::{FabricTree, UsedDomains};
 use muster_model::command::Placement;
+use muster_model::fabric::{FabricTree, UsedDomains};
 use muster_model::reply::Reply;
 use muster_model::workers::worker::WorkerSpec;
 use std::sync::Arc;
