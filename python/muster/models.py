@@ -188,6 +188,7 @@ class AttemptDoc(TypedDict):
     checkpoint_step: int | None
     checkpoint_step_source: NotRequired[str | None]
     devices: list[str]
+    domains: NotRequired[list[UsedDomainsDoc]]
     ended: str | None
     failed_process: NotRequired[RankProcessDoc | None]
     failed_rank: NotRequired[int | None]
@@ -197,6 +198,7 @@ class AttemptDoc(TypedDict):
     limit_updated: NotRequired[bool]
     lost_gpu_ms: NotRequired[int | None]
     mlflow_url: NotRequired[str | None]
+    moved: NotRequired[MoveDoc | None]
     number: int
     placed: NotRequired[str | None]
     program_ended: NotRequired[str | None]
@@ -656,6 +658,24 @@ class ClusterDoc(TypedDict):
     voters: int
 
 
+class ClusterFaultDoc(TypedDict):
+    """One current fault."""
+
+    hint: str | None
+    job: int | None
+    kind: str
+    level: str
+    text: str
+    workers: list[str]
+
+
+class ClusterFaultsDoc(TypedDict):
+    """What is wrong now, as far as the caller may see it."""
+
+    counts: dict[str, int]
+    faults: list[ClusterFaultDoc]
+
+
 class CollectionDoc(TypedDict):
     """The size and the limits of a collection."""
 
@@ -753,6 +773,7 @@ class CostRowDoc(TypedDict):
     cpu_share_usd: float
     gpu_seconds: ClassesDoc
     key: str
+    move_gpu_seconds: NotRequired[float | None]
     name: str | None
     unpriced_seconds: float
     usd: ClassesDoc
@@ -983,6 +1004,19 @@ class DevicesDoc(TypedDict):
     warnings: NotRequired[list[str]]
 
 
+class DomainDoc(TypedDict):
+    """The hosts below one switch, or in one block."""
+
+    free_gpus: int
+    hosts: int
+    level: int
+    name: str
+    parent: NotRequired[str | None]
+    total_gpus: int
+    worker_names: NotRequired[list[str]]
+    workers: int
+
+
 class Drain(TypedDict):
     """Options of a drain."""
 
@@ -1015,6 +1049,7 @@ class EffectiveTimeDoc(TypedDict):
     first_attempt: int
     interruptions: list[InterruptionDoc]
     interruptions_omitted: int
+    interval_is_advised: bool
     parts: list[TimePartDoc]
     percent: float
     save_is_pause: bool
@@ -1027,8 +1062,10 @@ class EffectiveTimeDoc(TypedDict):
 class ElasticFile(TypedDict):
     """Minimum and maximum number of workers."""
 
+    grow: NotRequired[bool | None]
     max: int
     min: int
+    sizes: NotRequired[list[int] | None]
 
 
 class EndDoc(TypedDict):
@@ -1092,6 +1129,14 @@ class ExplainDoc(TypedDict):
     tasks: list[TaskExplainDoc]
 
 
+class FailedIndexDoc(TypedDict):
+    """A task or an index that has failed."""
+
+    attempt: str
+    error: str | None
+    parameters: str | None
+
+
 class Fault(TypedDict):
     """One error of a job file."""
 
@@ -1150,6 +1195,22 @@ class GpuDoc(TypedDict):
     simulated: bool
     spare: NotRequired[bool]
     uuid: str
+
+
+class GpuHistoryDoc(TypedDict):
+    """The GPUs of the cluster by hour, as the answering member has seen them."""
+
+    hours: list[GpuHourDoc]
+
+
+class GpuHourDoc(TypedDict):
+    """The mean numbers of GPUs in one hour."""
+
+    broken: float
+    closed: float
+    free: float
+    time: str
+    used: float
 
 
 class GpuPointDoc(TypedDict):
@@ -1377,6 +1438,7 @@ class JobDoc(TypedDict):
     state: JobState
     strict: NotRequired[bool]
     submitted: str
+    summary: NotRequired[SummaryDoc | None]
     tasks: list[TaskDoc]
     tasks_omitted: int
     timeline: list[TimelineDoc]
@@ -1426,6 +1488,7 @@ class JobSummary(TypedDict):
 
     command: NotRequired[str | None]
     ended: str | None
+    gpu_milli: NotRequired[int | None]
     id: int
     labels: dict[str, str]
     name: str
@@ -1675,6 +1738,17 @@ class MlflowServerDoc(TypedDict):
     down: bool
     url: str
     waiting_runs: int
+
+
+class MoveDoc(TypedDict):
+    """A move, and what it has cost."""
+
+    cost_gpu_ms: int
+    from_workers: int
+    purpose: str
+    repeated_ms: int
+    start_ms: int
+    stop_ms: int
 
 
 class NamespaceDoc(TypedDict):
@@ -2072,6 +2146,7 @@ class QueueUpdate(TypedDict):
     max_grace: NotRequired[str | None]
     max_time: NotRequired[str | None]
     min_run: NotRequired[str | None]
+    moves: NotRequired[str | None]
     order: NotRequired[str | None]
     parent: NotRequired[str | None]
     preemption: NotRequired[str | None]
@@ -2957,6 +3032,22 @@ class SubscriptionsDoc(TypedDict):
     subscriptions: list[SubscriptionDoc]
 
 
+class SummaryDoc(TypedDict):
+    """What happened to a job, and what to do next. The wording can change."""
+
+    failed: NotRequired[list[FailedIndexDoc]]
+    headline: str
+    lines: list[SummaryLineDoc]
+
+
+class SummaryLineDoc(TypedDict):
+    """One statement of a summary."""
+
+    kind: str
+    text: str
+    time: NotRequired[str | None]
+
+
 class SuspectDoc(TypedDict):
     """Why gangs take a worker last."""
 
@@ -3084,6 +3175,7 @@ class TaskFile(TypedDict):
 class TaskMetricDoc(TypedDict):
     """One metric that a task has written to `$MUSTER_METRICS_FILE`."""
 
+    continued_at: NotRequired[list[float]]
     count: int
     last: float | None
     max: float | None
@@ -3165,11 +3257,44 @@ class TokensDoc(TypedDict):
     tokens: list[TokenDoc]
 
 
+class TopologyDoc(TypedDict):
+    """Output of `muster topology show`. All lists are empty without a tree."""
+
+    domains: list[DomainDoc]
+    hosts: int
+    levels: int
+    missing_workers: list[str]
+    unknown_hosts: list[str]
+
+
 class TopologyFile(TypedDict):
-    """How close together the workers of a gang must be: labels with equal values."""
+    """How close together the workers of a gang must be: labels with equal values, or levels of the cluster's tree, from `fabric_1` upwards."""
 
     prefer: NotRequired[Texts | None]
     require: NotRequired[str | None]
+    segment: NotRequired[int | None]
+
+
+class TopologyImport(TypedDict):
+    """A tree of the fabric."""
+
+    blocks: NotRequired[bool | None]
+    leaves: list[TopologyLeaf]
+
+
+class TopologyImportDoc(TypedDict):
+    """Output of `muster topology import`."""
+
+    changed: bool
+    dry_run: bool
+    topology: TopologyDoc
+
+
+class TopologyLeaf(TypedDict):
+    """A lowest switch or block."""
+
+    hosts: list[str]
+    path: list[str]
 
 
 class TrialDoc(TypedDict):
@@ -3284,6 +3409,14 @@ class UseDoc(TypedDict):
     load: float | None
     queue_wait_seconds: float
     waiting: int
+
+
+class UsedDomainsDoc(TypedDict):
+    """The domains of an attempt on one level, as they were at its placement."""
+
+    level: str
+    names: list[str]
+    outside: int
 
 
 class UserDoc(TypedDict):
