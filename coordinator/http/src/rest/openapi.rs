@@ -371,6 +371,7 @@ mod tests {
                 "listCheckpoints",
                 "listDefinitions",
                 "listDeliveries",
+                "listFaults",
                 "listKeys",
                 "listNamespaces",
                 "listOwned",

@@ -4,7 +4,7 @@ use crate::workers::silence::Silence;
 use crate::{Plan, Policy, View, explain, plan};
 use muster_model::command::{Command, Report, ReportKind};
 use muster_model::compat::version::CURRENT;
-use muster_model::ids::{JobId, TaskNo, Token, WorkerId};
+use muster_model::ids::{JobId, TaskNo, WorkerId};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::queues::queue::{ALL_QUEUES, Counted, QueueChange, QueueSetting};
 use muster_model::time::Tick;
@@ -35,13 +35,19 @@ fn cluster(workers: u32, job: &TestJob, own: &[u64]) -> TestState {
     }
     set_queue(&mut test, ALL_QUEUES, vec![QueueSetting::Preemption(Some(true))]);
     let index = at(test.submit(job), 0, 0);
-    let token = test.gang(index, own).expect("placed");
-    for (rank, worker) in (0..).zip(own) {
-        test.report(*worker, Report { token: Token(token), rank, at: index, kind: ReportKind::Running });
-    }
+    test.gang(index, own).expect("placed");
+    start(&mut test);
     test.tick += 60_000;
     save(&mut test, 1);
     test
+}
+
+fn start(test: &mut TestState) {
+    let attempt = test.state.attempt_of(at(1, 0, 0)).expect("live").clone();
+    for (rank, seat) in (0..).zip(&attempt.seats) {
+        let report = Report { token: attempt.token, rank, at: attempt.at, kind: ReportKind::Running };
+        test.report(seat.worker.0, report);
+    }
 }
 
 fn save(test: &mut TestState, step: u64) {
@@ -124,6 +130,7 @@ fn growth_that_fails_before_a_save_is_undone_without_a_retry() {
         save(&mut test, 2);
         stop(&mut test);
         assert_eq!(sizes(&cycle(&mut test)), [(1, 4)]);
+        start(&mut test);
         if has_saved {
             save(&mut test, 3);
         } else {
