@@ -138,3 +138,9 @@ fn topology_files_of_topograph_are_read() {
         assert_eq!(tree.host_count(), 96);
     }
 }
+
+#[test]
+fn topology_file_that_is_no_text_is_refused_by_its_head() {
+    let failure = super::read(std::path::Path::new("/dev/zero")).unwrap_err();
+    assert!(failure.message.contains("no text"), "{}", failure.message);
+}

@@ -15,6 +15,8 @@ use std::path::Path;
 
 /// `ibnetdiscover` writes about 400 bytes for an adapter, so this suffices for 100,000 hosts with 8 each.
 const FILE_BYTES_MAX: u64 = 512 << 20;
+/// So many bytes tell whether a file is text.
+const HEAD_BYTES: u64 = 64 << 10;
 const GZIP_MARK: [u8; 2] = [0x1f, 0x8b];
 /// A fault in a generated file repeats on thousands of lines.
 const WARNINGS_MAX: usize = 10;
@@ -41,21 +43,35 @@ pub fn read(path: &Path) -> Result<FabricFile, Failure> {
 }
 
 fn content(path: &Path) -> io::Result<Vec<u8>> {
-    let bytes =
-        if path == Path::new("-") { bounded(io::stdin())? } else { bounded(std::fs::File::open(path)?)? };
+    let bytes = if path == Path::new("-") {
+        bounded(io::stdin())?
+    } else {
+        let file = std::fs::File::open(path)?;
+        check_size(file.metadata()?.len())?;
+        bounded(file)?
+    };
     if bytes.starts_with(&GZIP_MARK) {
         return bounded(flate2::read::MultiGzDecoder::new(bytes.as_slice()));
     }
     Ok(bytes)
 }
 
-fn bounded(source: impl Read) -> io::Result<Vec<u8>> {
+/// All bytes, or only the first ones if [`parse`] will refuse these.
+fn bounded(mut source: impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    source.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > FILE_BYTES_MAX {
+    source.by_ref().take(HEAD_BYTES).read_to_end(&mut bytes)?;
+    if bytes.starts_with(&GZIP_MARK) || !bytes.contains(&0) {
+        source.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
+    }
+    check_size(bytes.len() as u64)?;
+    Ok(bytes)
+}
+
+fn check_size(bytes: u64) -> io::Result<()> {
+    if bytes > FILE_BYTES_MAX {
         return Err(io::Error::other(format!("it has more than {} MiB", FILE_BYTES_MAX >> 20)));
     }
-    Ok(bytes)
+    Ok(())
 }
 
 fn parse(bytes: &[u8]) -> Result<FabricFile, Failure> {
