@@ -30,7 +30,7 @@ pub struct MovesArgs {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=17))]
     days: u64,
     /// The part of the GPUs that the tasks ask for. It sets the number of machines.
-    #[arg(long, value_name = "PERCENT", default_value_t = 90, value_parser = clap::value_parser!(u64).range(10..=100))]
+    #[arg(long, value_name = "PERCENT", default_value_t = 96, value_parser = clap::value_parser!(u64).range(10..=100))]
     load: u64,
     #[command(flatten)]
     times: TaskTimes,
