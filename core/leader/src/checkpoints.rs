@@ -188,19 +188,22 @@ pub(crate) fn highest_kept(kept: &[Checkpoint]) -> Option<u64> {
 /// The checkpoint was deleted.
 pub(crate) fn resume(live: &LiveDelta, rank: u32) -> Result<Option<ResumeOrder>, String> {
     let Some(step) = live.attempt.progress.restored() else { return Ok(None) };
-    let checkpoint = live.attempt.progress.restored_in(&live.kept);
-    let found = checkpoint.and_then(|c| Some((c.token, c.part_of(rank)?)));
-    let (token, (rank, part)) = found.ok_or_else(|| {
-        format!("the checkpoint of step {step}, from which the attempt resumes, was deleted")
-    })?;
-    let parts = checkpoint.map(|kept| kept.parts.clone()).unwrap_or_default();
-    Ok(Some(ResumeOrder {
-        step,
-        origin: checkpoint.and_then(|kept| kept.origin),
-        token,
+    let order = live.attempt.progress.restored_in(&live.kept).and_then(|kept| resume_order(kept, rank));
+    order
+        .map(Some)
+        .ok_or_else(|| format!("the checkpoint of step {step}, from which the attempt resumes, was deleted"))
+}
+
+/// What a rank is told about a checkpoint. `None` if that has no parts.
+pub(crate) fn resume_order(checkpoint: &Checkpoint, rank: u32) -> Option<ResumeOrder> {
+    let (rank, part) = checkpoint.part_of(rank)?;
+    Some(ResumeOrder {
+        step: checkpoint.step,
+        origin: checkpoint.origin,
+        token: checkpoint.token,
         rank,
         part: *part,
-        parts,
-        doubt: checkpoint.and_then(|kept| kept.grade.doubt.clone()),
-    }))
+        parts: checkpoint.parts.clone(),
+        doubt: checkpoint.grade.doubt.clone(),
+    })
 }

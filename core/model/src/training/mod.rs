@@ -17,6 +17,7 @@ pub mod pace;
 pub mod peers;
 pub mod protection;
 pub mod quiet;
+pub mod restoring;
 pub mod seating;
 pub mod setback;
 pub mod slow_start;
