@@ -13,11 +13,29 @@ pub struct Digests {
     pub blake3: BlobId,
 }
 
-/// The digest that a download must have.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The digest that identifies and verifies the content of a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Digest {
     Sha256(Sha256),
     Blake3(BlobId),
+}
+
+impl Digest {
+    /// The faster one of the known hashes. Without any, no content matches.
+    #[must_use]
+    pub fn fastest(sha256: Option<Sha256>, blake3: Option<BlobId>) -> Self {
+        blake3.map_or(Self::Sha256(sha256.unwrap_or_default()), Self::Blake3)
+    }
+}
+
+/// 64 hexadecimal digits.
+impl std::fmt::Display for Digest {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Sha256(digest) => write!(f, "{digest}"),
+            Self::Blake3(digest) => write!(f, "{digest}"),
+        }
+    }
 }
 
 impl From<Sha256> for Digest {

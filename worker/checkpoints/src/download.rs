@@ -59,7 +59,7 @@ impl Download {
     pub fn finish(self, to: &Path) -> io::Result<()> {
         for (number, row) in self.merged.files.iter().enumerate() {
             let path = self.dir.join(&row.path);
-            if !has_digest(&mut File::open(&path)?, row.size, row.sha256, row.blake3)? {
+            if !has_digest(&File::open(&path)?, row.size, row.digest())? {
                 return Err(io::Error::other(format!("{:?} is damaged in the store", row.path)));
             }
             restore(row, &path, self.merged.times.get(number))?;

@@ -17,7 +17,6 @@ use muster_model::artifacts::tree::times::Modified;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::checkpoint::Part;
-use muster_store::Digest;
 use std::collections::HashMap;
 use std::fs::{File, Permissions};
 use std::io;
@@ -118,7 +117,7 @@ pub(crate) async fn download(
     row: &FileRow,
     path: &Path,
 ) -> Result<(), Outcome> {
-    let digest = row.blake3.map_or(Digest::Sha256(row.sha256), Digest::Blake3);
+    let digest = row.digest();
     if let Some(near) = near
         && near.file(row, digest, path).await?
     {

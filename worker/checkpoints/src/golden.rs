@@ -32,7 +32,7 @@ fn checkpoint_manifest_keeps_its_encoding() {
         path: "step/model.bin".to_owned(),
         size: 308,
         mode: 0o640,
-        sha256: sha256(b"model"),
+        sha256: Some(sha256(b"model")),
         blake3: None,
         key: of().file_key("step/model.bin"),
     });
@@ -70,7 +70,7 @@ fn checkpoint_sent_file_keeps_its_encoding() {
         size: 313,
         stamp: Some(Stamp { dev: 314, ino: 315, size: 316, modified: (317, 318) }),
         sample: sha256(b"sample"),
-        sha256: sha256(b"model"),
+        sha256: Some(sha256(b"model")),
         blake3: None,
         key: "checkpoints/key".to_owned(),
     };

@@ -6,15 +6,15 @@
 //! pieces rules out most changed files at once.
 
 use crate::listing::Stamp;
-use crate::manifest::{FileRow, Manifest, Of, from_hex, optional_hex, sha256, to_hex};
+use crate::manifest::{FileRow, Manifest, Of, from_hex, optional_hex, optional_sha256, sha256, to_hex};
 use muster_model::artifacts::blob::BlobId;
 use muster_model::ids::Token;
 use muster_model::jobs::checkpoint::Sha256;
+use muster_store::Digest;
 use serde::{Deserialize, Serialize};
-use sha2::Digest as _;
 use std::collections::{HashMap, HashSet};
 use std::fs::File;
-use std::io::{self, Read, Seek};
+use std::io;
 use std::os::unix::fs::FileExt;
 
 /// Minimum age of a file whose modification time is trusted. Some file systems count seconds, so a
@@ -22,8 +22,6 @@ use std::os::unix::fs::FileExt;
 const YOUNG_MS: i64 = 2_000;
 /// Size of each of the three pieces at the beginning, in the middle and at the end.
 const PIECE: u64 = 4 << 10;
-/// Size of the pieces in which a file is hashed.
-const CHUNK: usize = 1 << 20;
 
 /// A file that is in the store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,8 +34,8 @@ pub struct KnownFile {
     /// Digest of three pieces of the file. Zeros if the file is only compared as a whole.
     #[serde(serialize_with = "to_hex", deserialize_with = "from_hex")]
     pub sample: Sha256,
-    #[serde(serialize_with = "to_hex", deserialize_with = "from_hex")]
-    pub sha256: Sha256,
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "optional_sha256")]
+    pub sha256: Option<Sha256>,
     #[serde(default, skip_serializing_if = "Option::is_none", with = "optional_hex")]
     pub blake3: Option<BlobId>,
     pub key: String,
@@ -94,6 +92,12 @@ impl Base {
 }
 
 impl KnownFile {
+    /// The digest that identifies and verifies the content.
+    #[must_use]
+    pub fn digest(&self) -> Digest {
+        Digest::fastest(self.sha256, self.blake3)
+    }
+
     /// A file that can only be compared by its whole content.
     #[must_use]
     pub fn untold(row: &FileRow) -> Self {
@@ -130,9 +134,9 @@ impl KnownFile {
     ///
     /// # Errors
     /// The file cannot be read.
-    pub fn is(&self, file: &mut File, stamp: &Stamp) -> io::Result<bool> {
+    pub fn is(&self, file: &File, stamp: &Stamp) -> io::Result<bool> {
         let is_alike = self.sample == Sha256::default() || self.sample == sample(file, stamp.size)?;
-        Ok(is_alike && has_digest(file, stamp.size, self.sha256, self.blake3)?)
+        Ok(is_alike && has_digest(file, stamp.size, self.digest())?)
     }
 }
 
@@ -150,36 +154,12 @@ pub fn sample(file: &File, size: u64) -> io::Result<Sha256> {
     Ok(sha256(&bytes))
 }
 
-/// Whether a file has this content. BLAKE3 is faster, if that hash is known. Blocks.
+/// Whether a file has this size and content. Reads a large file on several cores. Blocks.
 ///
 /// # Errors
 /// The file cannot be read.
-pub fn has_digest(file: &mut File, size: u64, sha256: Sha256, fast: Option<BlobId>) -> io::Result<bool> {
-    let Some(expected) = fast else { return Ok(digest(file, size)? == sha256) };
-    file.rewind()?;
-    let mut hash = blake3::Hasher::new();
-    let mut buffer = vec![0; CHUNK];
-    loop {
-        let read = file.read(&mut buffer)?;
-        if read == 0 {
-            return Ok(*hash.finalize().as_bytes() == expected.0);
-        }
-        hash.update(&buffer[..read]);
-    }
-}
-
-/// The digest of a whole file.
-fn digest(file: &mut File, size: u64) -> io::Result<Sha256> {
-    file.rewind()?;
-    let length = usize::try_from(size).unwrap_or(CHUNK).clamp(1, CHUNK);
-    let (mut hash, mut buffer) = (sha2::Sha256::new(), vec![0; length]);
-    loop {
-        let read = file.read(&mut buffer)?;
-        if read == 0 {
-            return Ok(Sha256(hash.finalize().into()));
-        }
-        hash.update(&buffer[..read]);
-    }
+pub fn has_digest(file: &File, size: u64, digest: Digest) -> io::Result<bool> {
+    digest.matches(file, size)
 }
 
 #[cfg(test)]
@@ -194,7 +174,7 @@ mod tests {
             path: "x".into(),
             size: bytes.len() as u64,
             mode: 0o644,
-            sha256: sha256(&bytes),
+            sha256: Some(sha256(&bytes)),
             blake3: None,
             key: "k".into(),
         };
@@ -207,10 +187,10 @@ mod tests {
     }
 
     fn is(known: &KnownFile, path: &std::path::Path) -> bool {
-        let mut file = File::open(path).unwrap();
+        let file = File::open(path).unwrap();
         let stamp = Stamp::of_file(&file).unwrap();
         let base = Base::new(of(), [known.clone()]);
-        base.candidates("x", &stamp).any(|known| known.is(&mut file, &stamp).unwrap())
+        base.candidates("x", &stamp).any(|known| known.is(&file, &stamp).unwrap())
     }
 
     #[test]
@@ -237,15 +217,15 @@ mod tests {
         let top = tempfile::tempdir().unwrap();
         let path = top.path().join("a");
         std::fs::write(&path, "0123456789").unwrap();
-        let mut file = File::open(&path).unwrap();
+        let file = File::open(&path).unwrap();
         let stamp = Stamp::of_file(&file).unwrap();
         let old = known(&path, (stamp.modified.0 + 3) * 1_000);
         assert_eq!(old.stamp, Some(stamp));
         // The inode and the time are the same, but not the content.
-        let other = KnownFile { sample: sha256(b"x"), sha256: sha256(b"x"), ..old.clone() };
+        let other = KnownFile { sample: sha256(b"x"), sha256: Some(sha256(b"x")), ..old.clone() };
         for (known, expected) in [(old, true), (other, false)] {
             let base = Base::new(of(), [known]);
-            let is_found = base.candidates("y", &stamp).any(|known| known.is(&mut file, &stamp).unwrap());
+            let is_found = base.candidates("y", &stamp).any(|known| known.is(&file, &stamp).unwrap());
             assert_eq!(is_found, expected);
         }
     }

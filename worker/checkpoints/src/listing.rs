@@ -14,8 +14,8 @@ use muster_blobs::links::{Lead, Root};
 use muster_grading::Habits;
 use muster_host::task_paths;
 use muster_model::artifacts::tree::times::Modified;
-use muster_model::jobs::checkpoint::Sha256;
 use muster_model::training::grade::Doubt;
+use muster_store::Digest;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat, fstat, openat, readlinkat, statat};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
@@ -92,7 +92,7 @@ pub struct Held {
     pub warnings: Vec<Warning>,
     /// By path: the content, or the digest of an unchanged file of the last checkpoint.
     pub files: HashMap<String, Arc<HeldFile>>,
-    pub stored: HashMap<String, Sha256>,
+    pub stored: HashMap<String, Digest>,
     /// The earlier paths of renamed files.
     pub former: HashMap<String, String>,
     /// For the manifest. Only a whole folder has notes.
@@ -227,7 +227,7 @@ impl Listing {
     }
 
     /// The digest of a file that is not held, because the store has it.
-    pub fn stored(&self, path: &str) -> Option<Sha256> {
+    pub fn stored(&self, path: &str) -> Option<Digest> {
         self.held.as_ref()?.stored.get(path).copied()
     }
 

@@ -11,6 +11,7 @@ use muster_model::artifacts::tree::times::Modified;
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::checkpoint::{Sha256, manifest_key, prefix};
 use muster_model::training::grade::Doubt;
+use muster_store::Digest;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::Digest as _;
 use std::collections::BTreeSet;
@@ -78,13 +79,28 @@ pub struct FileRow {
     pub path: String,
     pub size: u64,
     pub mode: u32,
-    #[serde(serialize_with = "to_hex", deserialize_with = "from_hex")]
-    pub sha256: Sha256,
-    /// Of a large file, because a download verifies it faster. Released workers ignore it.
+    /// From cluster version 5, only small files have it. Each file has at least one hash.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "optional_sha256")]
+    pub sha256: Option<Sha256>,
+    /// Of a large file, because a download verifies it faster.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "optional_hex")]
     pub blake3: Option<BlobId>,
     /// The key in the store.
     pub key: String,
+}
+
+impl FileRow {
+    /// The digest that identifies and verifies the content.
+    #[must_use]
+    pub fn digest(&self) -> Digest {
+        Digest::fastest(self.sha256, self.blake3)
+    }
+
+    /// Whether both files have the same bytes. A large file of 0.1.0 has only SHA-256.
+    #[must_use]
+    pub fn has_content_of(&self, other: &Self) -> bool {
+        self.digest() == other.digest() || (self.sha256.is_some() && self.sha256 == other.sha256)
+    }
 }
 
 /// A directory.
@@ -123,6 +139,8 @@ pub enum BadManifest {
     Key(String),
     #[error("its manifest has {0} entries; at most {FILES_MAX} are allowed")]
     TooMany(usize),
+    #[error("its manifest has no hash of the file {0:?}")]
+    NoHash(String),
 }
 
 impl Of {
@@ -234,6 +252,9 @@ impl Manifest {
         {
             return Err(BadManifest::Link { path: path.clone(), to: to.clone() });
         }
+        if let Some(file) = self.files.iter().find(|file| file.sha256.is_none() && file.blake3.is_none()) {
+            return Err(BadManifest::NoHash(file.path.clone()));
+        }
         let own = format!("{}/", prefix(of.at));
         let is_own = |key: &str| key.strip_prefix(&own).is_some_and(is_plain);
         match self.keys().find(|key| !is_own(key)) {
@@ -276,6 +297,19 @@ pub fn from_hex<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Sha256, D:
     Ok(Sha256(digest))
 }
 
+/// A SHA-256 that may be missing, as 64 hexadecimal digits.
+pub mod optional_sha256 {
+    use super::{Deserializer, Serialize, Serializer, Sha256, from_hex};
+
+    pub fn serialize<S: Serializer>(hash: &Option<Sha256>, serializer: S) -> Result<S::Ok, S::Error> {
+        hash.map(|hash| hash.to_string()).serialize(serializer)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Sha256>, D::Error> {
+        from_hex(deserializer).map(Some)
+    }
+}
+
 /// A BLAKE3 hash that may be missing, as 64 hexadecimal digits.
 pub mod optional_hex {
     use super::{Deserializer, Serialize, Serializer, from_hex};
@@ -303,7 +337,7 @@ mod tests {
             path: path.into(),
             size: 5,
             mode: 0o644,
-            sha256: sha256(path.as_bytes()),
+            sha256: Some(sha256(path.as_bytes())),
             blake3: None,
             key: of().file_key(path),
         };
@@ -333,6 +367,15 @@ mod tests {
         let text = String::from_utf8(manifest.encode()).unwrap();
         assert_eq!(Manifest::decode(text.as_bytes(), of(), None).unwrap(), manifest);
         assert!(text != without && text.replace(&format!(r#""blake3":"{hash}","#), "") == without, "{text}");
+    }
+
+    #[test]
+    fn manifest_needs_one_hash_of_each_file() {
+        let mut manifest = manifest();
+        manifest.files[0].sha256 = None;
+        assert!(matches!(Manifest::decode(&manifest.encode(), of(), None), Err(BadManifest::NoHash(_))));
+        manifest.files[0].blake3 = Some(BlobId::of(b"a"));
+        assert_eq!(Manifest::decode(&manifest.encode(), of(), None).unwrap(), manifest);
     }
 
     #[test]

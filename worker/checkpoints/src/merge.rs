@@ -23,7 +23,7 @@ type Tree<'a> = BTreeMap<String, (Node<'a>, Option<Modified>)>;
 impl Node<'_> {
     fn is_same(self, other: Self) -> bool {
         match (self, other) {
-            (Self::File(a), Self::File(b)) => a.sha256 == b.sha256,
+            (Self::File(a), Self::File(b)) => a.has_content_of(b),
             (Self::Dir { .. }, Self::Dir { .. }) => true,
             (Self::Link(a), Self::Link(b)) => a == b,
             _ => false,
@@ -141,7 +141,7 @@ mod tests {
             path: path.to_owned(),
             size: 1,
             mode: 0o644,
-            sha256: sha256(text.as_bytes()),
+            sha256: Some(sha256(text.as_bytes())),
             blake3: None,
             key: text.to_owned(),
         };

@@ -12,9 +12,10 @@ use muster_blobs::STORE_PATIENCE;
 use muster_host::capacity::free_disk;
 use muster_host::running_stderr;
 use muster_model::jobs::attempt::Outcome;
-use muster_model::jobs::checkpoint::{Sha256, other_ranks_note, stored_at};
+use muster_model::jobs::checkpoint::{other_ranks_note, stored_at};
 use muster_model::training::grade::DoubtKind;
 use muster_model::workers::instruction::{ResumeOrder, StartOrder};
+use muster_store::Digest;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -71,8 +72,8 @@ pub(crate) fn doubt_note(resume: &ResumeOrder) -> Option<String> {
 }
 
 /// Files with the same name, mode and content can be links to each other.
-fn identity(row: &FileRow) -> (&str, u32, Sha256) {
-    (row.path.rsplit('/').next().unwrap_or_default(), row.mode, row.sha256)
+fn identity(row: &FileRow) -> (&str, u32, Digest) {
+    (row.path.rsplit('/').next().unwrap_or_default(), row.mode, row.digest())
 }
 
 /// Creates the merged copy in `to`. Returns `false` if it would leave no space for the next save.

@@ -122,7 +122,7 @@ mod tests {
             size: 3,
             stamp: None,
             sample: Sha256([1; 32]),
-            sha256: Sha256([2; 32]),
+            sha256: Some(Sha256([2; 32])),
             blake3: None,
             key: format!("k/{path}"),
         }

@@ -354,7 +354,7 @@ impl Saver {
             let files = snapshot.sources.iter().filter_map(|(path, (name, node))| {
                 Some((
                     path.clone(),
-                    StoredFile { name: name.clone(), node: node.clone(), sha256: base.file(name)?.sha256 },
+                    StoredFile { name: name.clone(), node: node.clone(), digest: base.file(name)?.digest() },
                 ))
             });
             Arc::new(files.collect())

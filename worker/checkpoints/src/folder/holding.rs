@@ -9,7 +9,7 @@ use crate::snapshot::busy::BusyCopier;
 use crate::snapshot::held::{CopyDirectory, HeldFile, changed, is_full, open_original, whole_lines};
 use crate::snapshot::scan::Node;
 use muster_grading::names::FileClass;
-use muster_model::jobs::checkpoint::Sha256;
+use muster_store::Digest;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -28,7 +28,7 @@ pub(super) type StoredFiles = HashMap<String, StoredFile>;
 pub(super) struct StoredFile {
     pub name: String,
     pub node: Node,
-    pub sha256: Sha256,
+    pub digest: Digest,
 }
 
 /// What a snapshot needs to know of the commits.
@@ -122,7 +122,7 @@ impl Capture<'_> {
             let stored = stored.filter(|it| held.is_none() && it.name == name && it.node == *node);
             let cached = || self.capturer.cache.get(path).map(|(_, held)| held.clone());
             if let Some(stored) = stored {
-                content.stored.insert(name.to_owned(), stored.sha256);
+                content.stored.insert(name.to_owned(), stored.digest);
             } else if let Some(held) = held.or_else(cached) {
                 *stamp = held.stamp;
                 self.snapshot.copied += if held.is_copy() { stamp.size } else { 0 };

@@ -328,7 +328,7 @@ fn restored(watcher: &Watcher, base: &Base) -> StoredFiles {
     let unchanged = watcher.listing.scan.tree.iter().filter(|(path, _)| !watcher.written.contains(*path));
     let stored = unchanged.filter_map(|(path, node)| {
         let file = base.file(path).filter(|file| node.stamp().is_some_and(|it| it.size == file.size))?;
-        Some((path.clone(), StoredFile { name: path.clone(), node: node.clone(), sha256: file.sha256 }))
+        Some((path.clone(), StoredFile { name: path.clone(), node: node.clone(), digest: file.digest() }))
     });
     stored.collect()
 }

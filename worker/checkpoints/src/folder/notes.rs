@@ -62,7 +62,7 @@ impl FolderNotes {
             return HashMap::new();
         }
         let digests: HashMap<&str, _> =
-            manifest.files.iter().map(|row| (row.path.as_str(), row.sha256)).collect();
+            manifest.files.iter().map(|row| (row.path.as_str(), row.digest())).collect();
         let is_same = |(path, original): &(&str, &str)| {
             let is_first = !self.hard_links.contains_key(*original);
             is_first && digests.get(path).is_some_and(|digest| digests.get(original) == Some(digest))

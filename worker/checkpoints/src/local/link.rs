@@ -198,7 +198,7 @@ impl Link {
         file.flush().await.map_err(Unreceived::Disk)?;
         let is_same = match row.blake3 {
             Some(hash) => *blake3::Hasher::finalize(&fast).as_bytes() == hash.0,
-            None => <[u8; 32]>::from(slow.finalize()) == row.sha256.0,
+            None => row.sha256.map(|hash| hash.0) == Some(<[u8; 32]>::from(slow.finalize())),
         };
         if is_same { Ok(file) } else { Err(damaged()) }
     }
