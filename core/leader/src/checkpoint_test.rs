@@ -163,6 +163,7 @@ fn checkpoint_resume_uses_the_newest_one() {
         parts: vec![stored(20, 2).part],
         origin: None,
         doubt: None,
+        totals: None,
     };
     assert!(!orders.is_empty());
     assert!(orders.iter().all(|order| *order == Some(newest.clone())), "{orders:?}");

@@ -7,14 +7,18 @@ use crate::training::large_gangs::is_large;
 use muster_model::command::{Report, ReportKind};
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::Attempt;
-use muster_model::jobs::checkpoint::{Checkpoint, Part, SaveId, Saved, Verdict};
+use muster_model::jobs::checkpoint::{Checkpoint, Part, PartTotals, SaveId, Saved, Verdict};
 use muster_model::jobs::job_spec::CheckpointSpec;
 use muster_model::jobs::saving::{is_committed, known};
 use muster_model::training::lineage::Quality;
 use muster_model::workers::instruction::{Instruction, ResumeOrder};
 use muster_state::LiveDelta;
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// An order lists at most this many parts, which take about 1 KB.
+const LISTED_MAX: usize = 16;
 
 impl Leader {
     /// A worker reports that a rank has stored a checkpoint.
@@ -186,16 +190,27 @@ pub(crate) fn highest_kept(kept: &[Checkpoint]) -> Option<u64> {
 ///
 /// # Errors
 /// The checkpoint was deleted.
-pub(crate) fn resume(live: &LiveDelta, rank: u32) -> Result<Option<ResumeOrder>, String> {
+pub(crate) fn resume(
+    live: &LiveDelta,
+    rank: u32,
+    totals: Option<&OnceCell<PartTotals>>,
+) -> Result<Option<ResumeOrder>, String> {
     let Some(step) = live.attempt.progress.restored() else { return Ok(None) };
-    let order = live.attempt.progress.restored_in(&live.kept).and_then(|kept| resume_order(kept, rank));
+    let order =
+        live.attempt.progress.restored_in(&live.kept).and_then(|kept| resume_order(kept, rank, totals));
     order
         .map(Some)
         .ok_or_else(|| format!("the checkpoint of step {step}, from which the attempt resumes, was deleted"))
 }
 
-/// What a rank is told about a checkpoint. `None` if that has no parts.
-pub(crate) fn resume_order(checkpoint: &Checkpoint, rank: u32) -> Option<ResumeOrder> {
+/// What a rank is told about a checkpoint. `None` if that has no parts. `totals` is shared by all ranks; without
+/// it, the order lists all parts, as a worker of 0.4.0 needs it.
+pub(crate) fn resume_order(
+    checkpoint: &Checkpoint,
+    rank: u32,
+    totals: Option<&OnceCell<PartTotals>>,
+) -> Option<ResumeOrder> {
+    let totals = totals.filter(|_| checkpoint.parts.len() > LISTED_MAX);
     let (rank, part) = checkpoint.part_of(rank)?;
     Some(ResumeOrder {
         step: checkpoint.step,
@@ -203,7 +218,22 @@ pub(crate) fn resume_order(checkpoint: &Checkpoint, rank: u32) -> Option<ResumeO
         token: checkpoint.token,
         rank,
         part: *part,
-        parts: checkpoint.parts.clone(),
+        parts: if totals.is_some() { Vec::new() } else { checkpoint.parts.clone() },
+        totals: totals.map(|cell| Box::new(*cell.get_or_init(|| PartTotals::of(&checkpoint.parts)))),
         doubt: checkpoint.grade.doubt.clone(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn resume_order_lists_many_parts_only_for_older_workers() {
+        let checkpoint = Checkpoint { parts: vec![Part::default(); 4_096], ..Checkpoint::default() };
+        let short = resume_order(&checkpoint, 7, Some(&OnceCell::new())).unwrap();
+        let long = resume_order(&checkpoint, 7, None).unwrap();
+        assert_eq!([short.parts.len(), long.parts.len()], [0, 4_096]);
+        assert_eq!(short.part_totals(), long.part_totals());
+    }
 }

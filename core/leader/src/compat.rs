@@ -30,6 +30,11 @@ impl Leader {
         })
     }
 
+    /// Whether the worker can resume without the list of all parts. One of 0.4.0 would restore only its own.
+    pub(crate) fn knows_part_totals(&self, worker: WorkerId) -> bool {
+        understood_by(self.program_of(worker)).min(self.view.version).rules().resumes_are_linear()
+    }
+
     /// Refuses an order with a setting that the worker would ignore.
     pub(crate) fn check_understood(&self, worker: WorkerId, launch: &LaunchOrder) -> Result<(), String> {
         let (program, own) = (self.program_of(worker), env!("CARGO_PKG_VERSION"));

@@ -106,7 +106,7 @@ impl Leader {
             env.insert("MUSTER_SERVICE".to_owned(), of.service.name.clone());
             env.insert("MUSTER_REVISION".to_owned(), of.revision.to_string());
         }
-        let resume = resume(live, rank)?;
+        let resume = resume(live, rank, self.knows_part_totals(seat.worker).then_some(&shared.part_totals))?;
         let resume_command = rendered.resume.filter(|_| resume.as_ref().is_some_and(restores_save));
         let waits_for_unit = needs_barrier(&self.view, spec, attempt);
         let launch = LaunchOrder {

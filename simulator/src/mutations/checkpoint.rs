@@ -72,6 +72,7 @@ impl World {
                 parts: Vec::new(),
                 origin: None,
                 doubt: None,
+                totals: None,
             });
         }
     }

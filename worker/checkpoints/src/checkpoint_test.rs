@@ -264,6 +264,7 @@ async fn checkpoint_round_trips_and_unchanged_files_are_sent_once() {
         parts: Vec::new(),
         origin: None,
         doubt: None,
+        totals: None,
     };
     next.savers.fetch(Token(99), at(), &order, &rig.top.path().join("resume")).await.unwrap();
     assert_eq!(next.code(commit("t", 30)).await, "STEP_BACK");

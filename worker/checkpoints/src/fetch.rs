@@ -9,19 +9,27 @@ use crate::known::{Base, KnownFile};
 use crate::listing::Stamp;
 use crate::local::Nearest;
 use crate::manifest::{FileRow, Manifest, Of};
+use crate::restoring::parts::Sources;
+use crate::restoring::stash::{IndexStash, RestoredBytes};
+use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 use muster_blobs::{BlobError, Store, Trouble, outage_reason, patiently, times};
 use muster_grading::Habits;
+use muster_host::capacity::free_disk;
 use muster_host::clock::wall_ms;
 use muster_model::artifacts::tree::times::Modified;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::checkpoint::Part;
-use std::collections::HashMap;
+use muster_store::Digest;
+use std::collections::BTreeMap;
 use std::fs::{File, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// Maximum number of files that are downloaded in parallel.
@@ -37,6 +45,29 @@ pub struct Brought {
     pub habits: Option<Habits>,
 }
 
+/// A file of a checkpoint that a rank gets.
+#[derive(Clone, Copy)]
+pub(crate) struct WantedFile<'a> {
+    pub row: &'a FileRow,
+    pub modified: Option<Modified>,
+    pub near: Option<&'a Nearest>,
+}
+
+/// A verified manifest, and how the store has it.
+pub(crate) struct ReadManifest {
+    pub manifest: Manifest,
+    pub bytes: Bytes,
+}
+
+/// Gets the files of one checkpoint: from the stash, else from a local checkpoint, else from the store.
+pub(crate) struct Fetcher {
+    pub patience: Duration,
+    pub store: Store,
+    pub of: Of,
+    pub stash: Option<Arc<IndexStash>>,
+    pub restored: Arc<RestoredBytes>,
+}
+
 #[cfg(test)]
 pub(crate) async fn fetch_within(
     patience: Duration,
@@ -45,40 +76,126 @@ pub(crate) async fn fetch_within(
     part: &Part,
     to: &Path,
 ) -> Result<Brought, Outcome> {
-    fetch_nearest(patience, store, None, of, part, to).await
+    Fetcher::plain(patience, store, of).fetch_part(None, part, to).await
 }
 
-/// Downloads the checkpoint `of` into the directory `to`, which is created again.
-///
-/// # Errors
-/// [`Outcome::BadCheckpoint`] if the checkpoint is missing, damaged or belongs to something else.
-/// [`Outcome::Launch`] if the store or this machine's disk fails.
-pub(crate) async fn fetch_nearest(
-    patience: Duration,
-    store: &Store,
-    near: Option<&Nearest>,
-    of: Of,
-    part: &Part,
-    to: &Path,
-) -> Result<Brought, Outcome> {
-    // 1. Read the manifest.
-    let manifest = read_manifest(patience, store, near, of, part).await?;
-    // 2. Create the directories. They contain no files from elsewhere.
-    make(to, &manifest).map_err(|error| unwritten(&error))?;
-    // 3. Download the files.
-    let modified: HashMap<&str, Modified> =
-        manifest.files.iter().map(|row| row.path.as_str()).zip(manifest.times.iter().copied()).collect();
-    let bring = async |row: &FileRow| {
-        let path = to.join(&row.path);
-        download(patience, store, near, of, row, &path).await?;
-        known(row, &path, modified.get(row.path.as_str())).map_err(|error| unwritten(&error))
-    };
-    let brings: Vec<_> = manifest.files.iter().map(bring).collect();
-    let files: Vec<KnownFile> =
-        futures::stream::iter(brings).buffer_unordered(FILES_AT_ONCE).try_collect().await?;
-    // 4. Set links and modes last, because a directory may be read-only.
-    finish(to, &manifest).map_err(|error| unwritten(&error))?;
-    Ok(Brought { base: Base::new(of, files), habits: manifest.habits })
+impl Fetcher {
+    pub fn plain(patience: Duration, store: &Store, of: Of) -> Self {
+        Self { patience, store: store.clone(), of, stash: None, restored: Arc::default() }
+    }
+
+    /// Puts the part of one rank into the directory `to`, which is created again.
+    ///
+    /// # Errors
+    /// [`Outcome::BadCheckpoint`] if the checkpoint is missing, damaged or belongs to something else.
+    /// [`Outcome::Launch`] if the store or this machine's disk fails.
+    pub async fn fetch_part(
+        &self,
+        near: Option<Nearest>,
+        part: &Part,
+        to: &Path,
+    ) -> Result<Brought, Outcome> {
+        let manifest =
+            read_manifest(self.patience, &self.store, near.as_ref(), self.of, part).await?.manifest;
+        let mut sources = Sources::default();
+        sources.add(&manifest, near);
+        self.fetch_tree(&manifest, &sources, to).await?;
+        let files: io::Result<Vec<KnownFile>> =
+            manifest.files.iter().map(|row| known(row, &to.join(&row.path))).collect();
+        let base = Base::new(self.of, files.map_err(|error| unwritten(&error))?);
+        Ok(Brought { base, habits: manifest.habits })
+    }
+
+    /// Replaces the directory `to` with a tree.
+    pub async fn fetch_tree(&self, tree: &Manifest, sources: &Sources, to: &Path) -> Result<(), Outcome> {
+        // 1. Create the directories. They contain no files from elsewhere.
+        make(to, tree).map_err(|error| unwritten(&error))?;
+        // 2. Get the files.
+        self.fetch_files(&sources.files(tree), to).await?;
+        // 3. Set links and modes last, because a directory may be read-only.
+        finish(to, tree).map_err(|error| unwritten(&error))
+    }
+
+    /// Puts files into their directories below `to`.
+    pub async fn fetch_files(&self, files: &[WantedFile<'_>], to: &Path) -> Result<(), Outcome> {
+        let bytes: u64 = files.iter().map(|file| file.row.size).sum();
+        if let Some(stash) = &self.stash
+            && free_disk(to) / 2 < bytes
+        {
+            stash.retain(files).await;
+        }
+        let mut by_content: BTreeMap<Digest, Vec<WantedFile<'_>>> = BTreeMap::new();
+        for file in files {
+            by_content.entry(file.row.digest()).or_default().push(*file);
+        }
+        let mut fetches = Vec::new();
+        for equal in by_content.values() {
+            fetches.push(self.fetch_equal(equal, to));
+        }
+        futures::stream::iter(fetches).buffer_unordered(FILES_AT_ONCE).try_collect::<()>().await
+    }
+
+    /// Gets files with the same content by at most one download.
+    async fn fetch_equal(&self, files: &[WantedFile<'_>], to: &Path) -> Result<(), Outcome> {
+        let mut original: Option<PathBuf> = None;
+        let mut lacking = Vec::new();
+        for file in files {
+            let path = to.join(&file.row.path);
+            if let Some(stash) = &self.stash
+                && stash.take(file, &path).await
+            {
+                self.restored.reused.fetch_add(file.row.size, Relaxed);
+                original = Some(path);
+            } else {
+                lacking.push(*file);
+            }
+        }
+        for file in &lacking {
+            let path = to.join(&file.row.path);
+            if let Some(original) = &original {
+                copy(original.clone(), path).await.map_err(|error| unwritten(&error))?;
+            } else {
+                self.download(file, &path).await?;
+                original = Some(path);
+            }
+        }
+        // Last, because a mode may keep the worker from reading the original.
+        for file in files {
+            restore(file.row, &to.join(&file.row.path), file.modified.as_ref())
+                .map_err(|error| unwritten(&error))?;
+        }
+        Ok(())
+    }
+
+    /// Downloads and verifies a file. The box keeps the futures of many files small.
+    pub fn download<'a>(
+        &'a self,
+        file: &WantedFile<'a>,
+        path: &'a Path,
+    ) -> BoxFuture<'a, Result<(), Outcome>> {
+        let WantedFile { row, near, .. } = *file;
+        Box::pin(async move {
+            let digest = row.digest();
+            if let Some(near) = near
+                && near.file(row, digest, path).await?
+            {
+                return Ok(());
+            }
+            let get = || self.store.get_file(&row.key, path, (row.size, digest));
+            patiently(self.patience, WHAT, get).await.map_err(|error| ended(self.of, &error))?;
+            self.restored.downloaded.fetch_add(row.size, Relaxed);
+            Ok(())
+        })
+    }
+}
+
+async fn copy(from: PathBuf, to: PathBuf) -> io::Result<()> {
+    muster_proto::tasks::blocking(move || copy_content(&from, &to)).await.map_err(io::Error::other)?
+}
+
+/// Unlike `fs::copy`, it does not give a task's mode, which may have the setuid bit, to a file of the worker. Blocks.
+pub(crate) fn copy_content(from: &Path, to: &Path) -> io::Result<()> {
+    io::copy(&mut File::open(from)?, &mut File::create_new(to)?).map(drop)
 }
 
 /// Reads a manifest, which must be the committed one.
@@ -88,7 +205,7 @@ pub(crate) async fn read_manifest(
     near: Option<&Nearest>,
     of: Of,
     part: &Part,
-) -> Result<Manifest, Outcome> {
+) -> Result<ReadManifest, Outcome> {
     let bad = |reason: String| Outcome::BadCheckpoint { step: of.step, reason };
     let key = of.manifest_key();
     let copy = if let Some(near) = near { near.manifest().await } else { None };
@@ -105,27 +222,7 @@ pub(crate) async fn read_manifest(
     if (manifest.size(), manifest.files.len()) != (part.size, part.files as usize) {
         return Err(bad("its manifest does not match the committed files".into()));
     }
-    Ok(manifest)
-}
-
-/// Downloads and verifies a file.
-pub(crate) async fn download(
-    patience: Duration,
-    store: &Store,
-    near: Option<&Nearest>,
-    of: Of,
-    row: &FileRow,
-    path: &Path,
-) -> Result<(), Outcome> {
-    let digest = row.digest();
-    if let Some(near) = near
-        && near.file(row, digest, path).await?
-    {
-        return Ok(());
-    }
-    let get = || store.get_file(&row.key, path, (row.size, digest));
-    patiently(patience, WHAT, get).await.map_err(|error| ended(of, &error))?;
-    Ok(())
+    Ok(ReadManifest { manifest, bytes })
 }
 
 fn ended(of: Of, error: &BlobError) -> Outcome {
@@ -170,8 +267,7 @@ pub(crate) fn restore(row: &FileRow, path: &Path, modified: Option<&Modified>) -
     Ok(())
 }
 
-fn known(row: &FileRow, path: &Path, modified: Option<&Modified>) -> io::Result<KnownFile> {
-    restore(row, path, modified)?;
+fn known(row: &FileRow, path: &Path) -> io::Result<KnownFile> {
     // The task's own mode may prevent the worker from reading the file.
     let Ok(file) = File::open(path) else { return Ok(KnownFile::untold(row)) };
     let stamp = Stamp::of_file(&file)?;

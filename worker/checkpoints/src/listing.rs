@@ -445,7 +445,7 @@ const ONLY_PATH: OFlags = OFlags::PATH;
 const ONLY_PATH: OFlags = OFlags::RDONLY;
 
 /// Opens `path` below `root`, name by name.
-fn open_below(root: BorrowedFd<'_>, path: &str, how: OFlags) -> Result<OwnedFd, Errno> {
+pub(crate) fn open_below(root: BorrowedFd<'_>, path: &str, how: OFlags) -> Result<OwnedFd, Errno> {
     let how = how | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let step = ONLY_PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let (parents, last) = path.rsplit_once('/').map_or((None, path), |(parents, last)| (Some(parents), last));

@@ -1,19 +1,19 @@
 //! `MUSTER_RESUME_ALL`: the merged parts of all ranks, and what the log of the task says about them.
 //! Files that the rank already has are linked instead of downloaded.
 
-use crate::fetch::{FILES_AT_ONCE, download, finish, make, read_manifest, restore, unwritten};
-use crate::local::Nearest;
-use crate::manifest::{FileRow, Manifest, Of};
+use crate::fetch::{finish, make, unwritten};
+use crate::manifest::FileRow;
 use crate::merge::merge;
+use crate::restoring::parts::{PartReader, Parts};
 use crate::saver::Saver;
 use crate::savers::Savers;
-use futures::{StreamExt, TryStreamExt, stream};
-use muster_blobs::STORE_PATIENCE;
+use futures::future::BoxFuture;
 use muster_host::capacity::free_disk;
 use muster_host::running_stderr;
 use muster_model::jobs::attempt::Outcome;
-use muster_model::jobs::checkpoint::{other_ranks_note, stored_at};
+use muster_model::jobs::checkpoint::other_ranks_note;
 use muster_model::training::grade::DoubtKind;
+use muster_model::training::restoring::RestoreOrder;
 use muster_model::workers::instruction::{ResumeOrder, StartOrder};
 use muster_store::Digest;
 use std::collections::HashMap;
@@ -34,10 +34,11 @@ impl Savers {
     /// The outcome of the attempt, which then does not start.
     pub async fn fetch_all(&self, order: &StartOrder, own: &Path) -> Result<Option<PathBuf>, Outcome> {
         let launch = &order.launch;
-        let Some(resume) = &launch.resume else { return Ok(None) };
-        let (parts, is_unmerged) = (resume.parts.len(), launch.checkpoint.is_unmerged);
-        let ranks = launch.gang.as_ref().map_or(1, |gang| gang.hosts.len());
-        let mut note = other_ranks_note(resume.step, parts, ranks, is_unmerged);
+        let Some(restore) = RestoreOrder::of(order) else { return Ok(None) };
+        let resume = &restore.resume;
+        let parts = resume.part_totals().count as usize;
+        let is_unmerged = restore.is_unmerged;
+        let mut note = other_ranks_note(resume.step, parts, restore.ranks as usize, is_unmerged);
         // Without the copy, a program that needs it fails. With an empty variable, it would start from zero.
         let to =
             if parts == 1 || launch.gang.is_none() { own.to_owned() } else { own.with_file_name(DIRECTORY) };
@@ -47,17 +48,12 @@ impl Savers {
             );
         }
         if parts > 1 && !is_unmerged && to != own {
-            let of = Of {
-                at: stored_at(order.at, resume.origin),
-                token: resume.token,
-                rank: resume.rank,
-                step: resume.step,
-                revision: resume.part.revision,
-            };
-            if !fetch_merged(self, of, resume, own, &to).await? {
+            let merging: BoxFuture<'_, _> = Box::pin(fetch_merged(self, &restore, own, &to));
+            if !merging.await? {
                 note = Some(NO_SPACE.to_owned());
             }
         }
+        self.stash.close(order.at);
         if let Some(saver) = self.get(order.token) {
             *saver.resume_note.lock() = doubt_note(resume).or(note);
         }
@@ -77,50 +73,38 @@ fn identity(row: &FileRow) -> (&str, u32, Digest) {
 }
 
 /// Creates the merged copy in `to`. Returns `false` if it would leave no space for the next save.
-async fn fetch_merged(
-    savers: &Savers,
-    of: Of,
-    resume: &ResumeOrder,
-    own: &Path,
-    to: &Path,
-) -> Result<bool, Outcome> {
-    let (store, mut nearest, mut reads) = (&savers.store, Vec::new(), Vec::new());
-    for (rank, part) in (0..).zip(&resume.parts) {
-        nearest.push(Nearest::of(savers.shelf.get(), Of { rank, ..of }, part));
-    }
-    for ((rank, part), near) in (0..).zip(&resume.parts).zip(&nearest) {
-        reads.push(read_manifest(STORE_PATIENCE, store, near.as_ref(), Of { rank, ..of }, part));
-    }
-    let parts: Vec<Manifest> = stream::iter(reads).buffered(FILES_AT_ONCE).try_collect().await?;
-    let merged = merge(of, &parts);
-    let mut sources: HashMap<&str, &Nearest> = HashMap::new();
-    for (part, near) in parts.iter().zip(&nearest) {
-        sources.extend(part.keys().filter_map(|key| Some((key, near.as_ref()?))));
-    }
+async fn fetch_merged(savers: &Savers, order: &RestoreOrder, own: &Path, to: &Path) -> Result<bool, Outcome> {
+    let reader = PartReader::new(savers, order);
+    let Parts { manifests, sources } = reader.all().await?;
+    let merged = merge(reader.of, &manifests);
     let mut places = HashMap::new();
-    if let Some(part) = parts.get(of.rank as usize) {
+    if let Some(part) = manifests.get(reader.of.rank as usize) {
         places.extend(part.files.iter().map(|row| (identity(row), own.join(&row.path))));
     }
-    let (mut downloads, mut links, mut bytes) = (Vec::new(), Vec::new(), resume.part.size);
-    for (number, row) in merged.files.iter().enumerate() {
-        let (path, modified) = (to.join(&row.path), merged.times.get(number));
-        if let Some(original) = places.get(&identity(row)) {
+    let mut wanted = Vec::new();
+    let mut links = Vec::new();
+    for file in sources.files(&merged) {
+        let path = to.join(&file.row.path);
+        if let Some(original) = places.get(&identity(file.row)) {
             links.push((PathBuf::clone(original), path));
             continue;
         }
-        places.insert(identity(row), path.clone());
-        bytes = bytes.saturating_add(row.size);
-        let near = sources.get(row.key.as_str()).copied();
-        downloads.push(async move {
-            download(STORE_PATIENCE, store, near, of, row, &path).await?;
-            restore(row, &path, modified).map_err(|error| unwritten(&error))
-        });
+        places.insert(identity(file.row), path);
+        wanted.push(file);
     }
-    if free_disk(own) < bytes {
+    let stash = savers.stash.get(order.at);
+    let mut lacking: u64 = wanted.iter().map(|file| file.row.size).sum();
+    let has_room = |lacking: u64| free_disk(own) >= lacking.saturating_add(order.resume.part.size);
+    if let Some(stash) = &stash
+        && !has_room(lacking)
+    {
+        lacking = stash.retain(&wanted).await;
+    }
+    if !has_room(lacking) {
         return Ok(false);
     }
     make(to, &merged).map_err(|error| unwritten(&error))?;
-    stream::iter(downloads).buffer_unordered(FILES_AT_ONCE).try_collect::<()>().await?;
+    savers.fetcher(reader.of, stash).fetch_files(&wanted, to).await?;
     for (original, path) in links {
         let linked =
             std::fs::hard_link(&original, &path).or_else(|_| std::fs::copy(&original, &path).map(drop));

@@ -129,6 +129,10 @@ pub struct Saver {
     pub(crate) looks: Mutex<Looks>,
     /// Cancelled when the attempt ends: no commit starts or waits any more.
     pub(crate) over: CancellationToken,
+    /// The attempt has begun to take the files of its checkpoint.
+    pub(crate) has_restored: AtomicBool,
+    /// Cancelled when the stash has the files of the ended attempt, or will not get them.
+    pub(crate) stashed: CancellationToken,
     /// Stops only the watch.
     pub(crate) unwatched: CancellationToken,
     pub(crate) is_watched: AtomicBool,
@@ -195,6 +199,8 @@ impl Saver {
             has_asked: AtomicBool::new(false),
             looks: Mutex::default(),
             over: CancellationToken::new(),
+            has_restored: AtomicBool::new(false),
+            stashed: CancellationToken::new(),
             unwatched: CancellationToken::new(),
             is_watched: AtomicBool::new(false),
             folder: Folder::default(),

@@ -1,18 +1,20 @@
 //! The committers of all attempts of this worker, by token.
 
 use crate::CommitError;
-use crate::fetch::{Brought, fetch_nearest};
+use crate::fetch::{Brought, Fetcher};
 use crate::local::{Nearest, Shelf};
 use crate::manifest::Of;
 use crate::protocol::{Answer, Request};
+use crate::restoring::stash::{IndexStash, RestoredBytes, Stash};
 use crate::saver::{Saver, Tell, Whose};
+use futures::future::BoxFuture;
 use muster_blobs::{STORE_PATIENCE, Store};
 use muster_failpoint::{Point, pass};
 use muster_host::own_job::Member;
 use muster_model::compat::version::{ClusterVersion, Rules};
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::Outcome;
-use muster_model::jobs::checkpoint::{Verdict, stored_at};
+use muster_model::jobs::checkpoint::Verdict;
 use muster_model::workers::instruction::ResumeOrder;
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -34,6 +36,8 @@ pub struct Savers {
     pub copy_metrics: Option<fn(&Path)>,
     /// The copies of local checkpoints.
     pub shelf: OnceLock<Arc<Shelf>>,
+    pub stash: Stash,
+    pub restored: Arc<RestoredBytes>,
 }
 
 impl std::fmt::Debug for Savers {
@@ -57,6 +61,8 @@ impl Savers {
             shared: OnceLock::new(),
             copy_metrics: None,
             shelf: OnceLock::new(),
+            stash: Stash::default(),
+            restored: Arc::default(),
         }
     }
 
@@ -81,6 +87,7 @@ impl Savers {
     pub fn remove(&self, token: Token) {
         if let Some(saver) = self.all.lock().remove(&token) {
             saver.end();
+            saver.stashed.cancel();
         }
     }
 
@@ -108,12 +115,11 @@ impl Savers {
         order: &ResumeOrder,
         to: &Path,
     ) -> Result<(), Outcome> {
-        let at = stored_at(at, order.origin);
-        let of =
-            Of { at, token: order.token, rank: order.rank, step: order.step, revision: order.part.revision };
+        let of = Of::resumed(at, order);
+        let fetcher = self.fetcher(of, self.stash_for(at, token).await);
         let near = Nearest::of(self.shelf.get(), of, &order.part);
-        let Brought { base, habits } =
-            fetch_nearest(STORE_PATIENCE, &self.store, near.as_ref(), of, &order.part, to).await?;
+        let fetching: BoxFuture<'_, _> = Box::pin(fetcher.fetch_part(near, &order.part, to));
+        let Brought { base, habits } = fetching.await?;
         if let Some(saver) = self.get(token) {
             saver.begins_from(order, base, habits.as_ref());
         }
@@ -147,6 +153,18 @@ impl Savers {
             Ok((step, warnings)) => Answer::Done { ok: true, step, warnings },
             Err(error) => Answer::from(&error),
         }
+    }
+
+    pub(crate) fn fetcher(&self, of: Of, stash: Option<Arc<IndexStash>>) -> Fetcher {
+        Fetcher { stash, restored: self.restored.clone(), ..Fetcher::plain(STORE_PATIENCE, &self.store, of) }
+    }
+
+    pub(crate) fn rules(&self) -> Rules {
+        *self.rules.lock()
+    }
+
+    pub(crate) fn of_index(&self, at: IndexRef) -> Vec<Arc<Saver>> {
+        self.all.lock().values().filter(|saver| saver.whose.at == at).cloned().collect()
     }
 
     pub(crate) fn get(&self, token: Token) -> Option<Arc<Saver>> {

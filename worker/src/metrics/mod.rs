@@ -48,6 +48,7 @@ impl Board {
 /// The sources of the metrics.
 #[derive(Debug, Clone)]
 pub struct Metrics {
+    pub restored: Arc<muster_checkpoints::RestoredBytes>,
     pub board: Board,
     pub store: Store,
     pub cache: Arc<Cache>,
@@ -66,6 +67,7 @@ impl Metrics {
         write_sample(&mut all, &self.board.0.lock());
         self.write_shims(&mut all);
         write_cache(&mut all, self.cache.usage());
+        self.write_restored(&mut all);
         self.write_disk(&mut all);
         if let Some(ends) = muster_proto::tls::ends_first() {
             let help = "End of this worker's certificate, in seconds since 1970.";
@@ -85,6 +87,16 @@ impl Metrics {
         all.family(Kind::Gauge, "muster_shim_up", help).count(&[], u64::from(self.shims.is_up()));
         let help = "Parent processes of tasks that ended although they were needed.";
         all.family(Kind::Counter, "muster_shim_failures_total", help).count(&[], self.shims.ended());
+    }
+
+    fn write_restored(&self, all: &mut Exposition) {
+        use std::sync::atomic::Ordering::Relaxed;
+        let help = "Size of the files of checkpoints that this worker has read from the store.";
+        all.family(Kind::Counter, "muster_checkpoint_downloaded_bytes_total", help)
+            .count(&[], self.restored.downloaded.load(Relaxed));
+        let help = "Size of the files of checkpoints that this worker already had at a resume.";
+        all.family(Kind::Counter, "muster_checkpoint_reused_bytes_total", help)
+            .count(&[], self.restored.reused.load(Relaxed));
     }
 
     fn write_disk(&self, all: &mut Exposition) {
@@ -146,7 +158,8 @@ mod tests {
         let (board, shims) = (Board::default(), Health::default());
         let sample = Sample { running: 3, unsent_logs: 2, heard: Some(Instant::now()), ..Sample::default() };
         board.publish(Sample { is_connected: true, ..sample });
-        let metrics = Metrics { board, store, cache, shims, dir: top.path().to_owned() };
+        let metrics =
+            Metrics { board, store, cache, shims, restored: Arc::default(), dir: top.path().to_owned() };
         let text = metrics.text(Format::Prometheus);
         for line in [
             "muster_worker_connected 1",

@@ -50,17 +50,16 @@ impl Preparer {
         crate::usage::give_metrics_file(&dirs.root, account.uid, account.gid)
             .map_err(|error| refused("its file of metrics", error))?;
         let own = [dirs.scratch.clone(), dirs.out.clone(), dirs.ckpt.clone()];
-        let merged =
-            order.launch.resume.as_ref().filter(|it| it.parts.len() > 1 && task.resume_all.is_some());
+        let totals = order.launch.resume.as_ref().map(|resume| resume.part_totals());
+        let merged = totals.filter(|totals| totals.count > 1 && task.resume_all.is_some());
         // Each file may fill another block.
-        let sizes =
-            merged.iter().flat_map(|it| &it.parts).map(|part| part.size + u64::from(part.files) * 4_096);
+        let extra_disk = merged.map_or(0, |totals| totals.size + totals.files * 4_096);
         let task = Task {
             root: &dirs.root,
             dirs: &own,
             memory: order.launch.memory,
             disk: order.launch.disk,
-            extra_disk: sizes.sum(),
+            extra_disk,
             is_gang: order.launch.is_distributed(),
             has_mps: !task.gpu_limits.is_empty(),
             secrets: task.secrets.as_deref(),

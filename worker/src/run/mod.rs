@@ -290,7 +290,10 @@ async fn run_worker(
     let tell = move |token, saved| drop(told.send(Internal::Saved { token, saved }));
     let mut savers = Savers::new(store.clone(), place.clone(), Box::new(tell));
     savers.copy_metrics = Some(|root| crate::usage::printed::copy(root, false));
+    savers.stash = muster_checkpoints::Stash::open(&config.data_dir);
     let savers = Arc::new(savers);
+    let tending = supervise::spawn_restarting("checkpoint_stash", savers.clone(), Savers::tend_stash);
+    let _tending = AbortOnDropHandle::new(tending);
     let _ = savers.shared.set(crate::batch::shared::label(&config).lines().map(Into::into).collect());
     let running = held.running.iter().map(|running| dirs.of(running.token).root);
     let listener = listen(&place, isolator.level(), running).map_err(WorkerError::TaskSocket)?;
@@ -299,6 +302,7 @@ async fn run_worker(
         board: board.clone(),
         store: store.clone(),
         cache: cache.clone(),
+        restored: savers.restored.clone(),
         shims: client.health().clone(),
         dir: config.data_dir.clone(),
     };

@@ -349,7 +349,11 @@ impl Preparer {
             resume: files.resume,
             resume_all: files.resume_all,
             resume_save: what.checkpoint.done.is_some().then(|| files.resume_save.unwrap_or_default()),
-            resume_ranks: what.resume.as_ref().map(|resume| resume.parts.len()).filter(|ranks| *ranks > 0),
+            resume_ranks: what
+                .resume
+                .as_ref()
+                .map(|resume| resume.part_totals().count as usize)
+                .filter(|ranks| *ranks > 0),
             socket: Some(socket),
             restart_count: what.restart_count,
             cuda,

@@ -119,6 +119,7 @@ async fn missing_checkpoint_is_reported_and_prevents_the_start() {
         parts: Vec::new(),
         origin: None,
         doubt: None,
+        totals: None,
     };
     let resuming = order(LaunchOrder { resume: Some(resume), ..plain }, &[]);
     assert!(!is_quick(&resuming));

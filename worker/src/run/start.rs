@@ -44,8 +44,12 @@ pub async fn look_at(store: &Store) -> Result<(), WorkerError> {
 }
 
 pub fn make_data_dir(dir: &Path) -> Result<(), WorkerError> {
-    crate::data_dir::make(dir, "attempts", &["cache", "kept", "shims", muster_checkpoints::local::DIRECTORY])
-        .map_err(data_dir(dir))
+    crate::data_dir::make(
+        dir,
+        "attempts",
+        &["cache", "kept", "shims", muster_checkpoints::local::DIRECTORY, muster_checkpoints::STASH],
+    )
+    .map_err(data_dir(dir))
 }
 
 /// Creates the directory that the workers of one process share.

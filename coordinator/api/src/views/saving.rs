@@ -131,7 +131,7 @@ fn obstacle(state: &State, job: &Job, no: TaskNo) -> Option<String> {
 
 /// The note about the last attempt that resumed a kept checkpoint with another number of ranks.
 fn resized(state: &State, job: &Job, no: TaskNo, ended: &[&History]) -> Option<String> {
-    // With `dir`, each rank gets the files of all.
+    // With `dir`, each rank of a resized gang gets the files of all.
     if job.common(no).checkpoint.as_deref().is_some_and(|spec| spec.dir.is_some()) {
         return None;
     }

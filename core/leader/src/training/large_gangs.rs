@@ -42,6 +42,7 @@ pub(crate) struct Shared {
     pub within_ms: OnceCell<Option<u64>>,
     pub last_save: OnceCell<crate::preemption::LastSave>,
     pub lacks_part: OnceCell<bool>,
+    pub part_totals: OnceCell<muster_model::jobs::checkpoint::PartTotals>,
     pub knows_barrier: OnceCell<bool>,
 }
 

@@ -157,6 +157,8 @@ rules! {
         driver_steps_are_kept,
         /// Gangs wait at the barrier of the leader, and the log records which ranks wait at a barrier.
         barriers_are_recorded,
+        /// An order has only the totals of many parts. Members tell workers the parts, and which files to keep.
+        resumes_are_linear,
         /// A task remembers that its time limit is from its queue, and gets that of the next one when it moves.
         default_times_follow_queues,
         /// The books of a job have the cost in each queue that it has left.

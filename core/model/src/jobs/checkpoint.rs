@@ -19,6 +19,7 @@
 //!   because then its list is outdated.
 
 use super::attempt::{Attempt, Cause};
+use crate::artifacts::blob::BlobId;
 use crate::ids::{IndexRef, JobId, Token};
 use crate::time::{Stamp, Tick};
 use crate::training::copies::Copies;
@@ -62,6 +63,41 @@ pub struct Part {
     /// Above 0 if the part replaces an earlier one of its step. All ranks report the same number.
     #[serde(skip)]
     pub revision: u32,
+}
+
+/// What each rank needs to know of the parts of all ranks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Stored)]
+pub struct PartTotals {
+    pub count: u32,
+    pub size: u64,
+    pub files: u64,
+    /// Verifies all manifests together.
+    pub manifests: BlobId,
+    /// The part of rank 0.
+    pub first: Part,
+    /// A worker has a local copy of a part.
+    pub has_copies: bool,
+}
+
+impl PartTotals {
+    #[must_use]
+    pub fn of(parts: &[Part]) -> Self {
+        Self {
+            count: u32::try_from(parts.len()).unwrap_or(u32::MAX),
+            size: parts.iter().map(|part| part.size).fold(0, u64::saturating_add),
+            files: parts.iter().map(|part| u64::from(part.files)).sum(),
+            manifests: Self::digest_of(parts.iter().map(|part| part.manifest)),
+            first: parts.first().copied().unwrap_or_default(),
+            has_copies: parts.iter().any(|part| part.copies.holders().next().is_some()),
+        }
+    }
+
+    /// `manifests`: their digests, in the order of the ranks.
+    #[must_use]
+    pub fn digest_of(manifests: impl Iterator<Item = Sha256>) -> BlobId {
+        let digests: Vec<[u8; 32]> = manifests.map(|digest| digest.0).collect();
+        BlobId::of(digests.as_flattened())
+    }
 }
 
 /// Identifies a save among those of its attempt. Later saves are greater.

@@ -119,6 +119,10 @@ pub enum Question {
     Duties(Vec<PartId>),
     /// The member records the news before it answers.
     Tell { part: PartId, news: News },
+    /// The checkpoint of this part, with all its parts. From cluster version 5, like the next one.
+    Parts(PartId),
+    /// For each index: whether its next attempt may still need the files that the last one has left.
+    Stashes(Vec<IndexRef>),
 }
 
 /// The answer to a [`Question`].
@@ -128,7 +132,8 @@ pub struct Answer {
     pub own: Holder,
     pub peers: Vec<Peer>,
     pub duties: Vec<Duty>,
-    /// After the upload of the last part of a checkpoint: the kept checkpoints of its index.
+    /// After the upload of the last part of a checkpoint: the kept checkpoints of its index. Also the answer
+    /// to [`Question::Parts`].
     pub kept: Vec<Checkpoint>,
 }
 

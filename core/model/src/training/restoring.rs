@@ -2,11 +2,9 @@
 
 use crate::ids::IndexRef;
 use crate::workers::instruction::{ResumeOrder, StartOrder};
-use muster_format::Stored;
-use serde::{Deserialize, Serialize};
 
 /// Selects the files of a checkpoint that one rank gets.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreOrder {
     /// The index that resumes.
     pub at: IndexRef,

@@ -8,7 +8,7 @@ use crate::artifacts::task_artifacts::PinnedInput;
 use crate::ids::JobId;
 use crate::ids::{IndexRef, Token};
 use crate::jobs::batch_change::Reach;
-use crate::jobs::checkpoint::{Part, Verdict};
+use crate::jobs::checkpoint::{Part, PartTotals, Verdict};
 use crate::jobs::job_spec::CheckpointSpec;
 use crate::jobs::{batch::Batch, process::ProcessSpec};
 use crate::services::service::Listening;
@@ -246,7 +246,7 @@ pub struct ResumeOrder {
     /// The rank that stored `part`.
     pub rank: u32,
     pub part: Part,
-    /// The parts of all ranks. Empty before cluster version 3.
+    /// The parts of all ranks. Empty with `totals`, and before cluster version 3.
     #[serde(skip)]
     pub parts: Vec<Part>,
     /// The job that has the files, if that is another one.
@@ -255,6 +255,16 @@ pub struct ResumeOrder {
     /// Why the checkpoint may be incomplete.
     #[serde(skip)]
     pub doubt: Option<Doubt>,
+    /// In place of many `parts`, so that the size of an order does not depend on the number of ranks.
+    #[serde(skip)]
+    pub totals: Option<Box<PartTotals>>,
+}
+
+impl ResumeOrder {
+    #[must_use]
+    pub fn part_totals(&self) -> PartTotals {
+        self.totals.as_deref().copied().unwrap_or_else(|| PartTotals::of(&self.parts))
+    }
 }
 
 /// The connection data of a gang.

@@ -6,7 +6,9 @@ use muster_golden::every_variant;
 use muster_model::command::Command;
 use muster_model::ids::Token;
 use muster_model::ids::WorkerId;
-use muster_model::jobs::checkpoint::{Checkpoint, Part, Progress, SaveId, Saved, Sha256, Verdict};
+use muster_model::jobs::checkpoint::{
+    Checkpoint, Part, PartTotals, Progress, SaveId, Saved, Sha256, Verdict,
+};
 use muster_model::jobs::flaw::Remnant;
 use muster_model::training::copies::{
     Answer, Copies, Duty, Fallback, Holder, News, PartId, Peer, PeerPort, Question,
@@ -50,6 +52,8 @@ fn questions() -> Vec<(String, Question)> {
         Question::Admit { part: part_id(), from: WorkerId(35), is_push: true },
         Question::Duties(vec![part_id()]),
         Question::Tell { part: part_id(), news: News::Damaged },
+        Question::Parts(part_id()),
+        Question::Stashes(vec![part_id().at]),
     ])
 }
 
@@ -160,8 +164,18 @@ fn golden_grades() {
     let token = Token(8);
     golden
         .value("answer", &Instruction::Checkpoint { token, step: 9, verdict: Verdict::Waits, revision: 10 });
-    let resume =
-        ResumeOrder { step: 11, token, rank: 0, part: revised, parts: Vec::new(), origin: None, doubt };
+    let resume = ResumeOrder {
+        step: 11,
+        token,
+        rank: 0,
+        part: revised,
+        parts: Vec::new(),
+        origin: None,
+        doubt,
+        totals: None,
+    };
+    let totals = PartTotals { has_copies: true, ..PartTotals::of(&[revised, part(0xa6)]) };
+    golden.value("resume_with_totals", &ResumeOrder { totals: Some(Box::new(totals)), ..resume.clone() });
     golden.value(
         "launch",
         &LaunchOrder { resume: Some(resume), highest_kept: Some(12), ..LaunchOrder::default() },

@@ -39,6 +39,7 @@ fn launch_order() -> LaunchOrder {
             parts: Vec::new(),
             origin: None,
             doubt: None,
+            totals: None,
         }),
         checkpoint: task_common::checkpoint_spec(),
         signal: 12,

@@ -42,6 +42,16 @@ impl State {
             Question::Duties(ids) => {
                 answer.duties = ids.iter().map(|id| self.copy_duty(worker, *id)).collect()
             }
+            Question::Parts(id) => {
+                let kept = self.checkpoints(id.at).iter();
+                answer.kept = kept.filter(|it| it.token == id.token && it.step == id.step).cloned().collect();
+            }
+            Question::Stashes(indices) => {
+                let duty = |at: &IndexRef| {
+                    if self.may_resume_on(*at, worker.id) { Duty::Keep } else { Duty::Remove }
+                };
+                answer.duties = indices.iter().map(duty).collect();
+            }
             Question::Tell { part, .. } => {
                 if self.kept_part(*part).is_some_and(|(checkpoint, _)| checkpoint.is_stored()) {
                     answer.kept = self.checkpoints(part.at).to_vec();
@@ -99,6 +109,17 @@ impl State {
             part.copies.holders().any(|it| it == holder)
                 && part.copies.holders().filter_map(|it| self.present_holder(it)).all(|it| it.drain.is_some())
         })
+    }
+
+    /// Whether the index waits with a checkpoint, or has a seat on the worker.
+    fn may_resume_on(&self, at: IndexRef, worker: WorkerId) -> bool {
+        if let Some(attempt) = self.attempt_of(at) {
+            return attempt.seats.iter().any(|seat| seat.worker == worker);
+        }
+        // Only a task that exists has checkpoints.
+        let job = self.job(at.job).filter(|job| job.open > 0 && !self.checkpoints(at).is_empty());
+        let state = job.and_then(|job| job.task(at.task).indices.state(at.index));
+        matches!(state, Some(IndexState::Pending | IndexState::Held))
     }
 
     fn present_holder(&self, holder: Holder) -> Option<&Worker> {

@@ -108,3 +108,20 @@ fn holders_are_drained_after_the_upload_or_at_the_deadline() {
     assert_eq!(states(&test), [Drained, Drained]);
     assert!(!test.state.has_last_copies(test.state.worker(WorkerId(2)).expect("known")));
 }
+
+#[test]
+fn stash_stays_while_its_index_may_resume_on_the_worker() {
+    let (mut test, token) = saved();
+    let answer = |test: &TestState, id: WorkerId, question: Question| {
+        test.state.answer_copies(test.state.worker(id).expect("known"), &question)
+    };
+    let duties =
+        |test: &TestState| [1, 2].map(|id| answer(test, WorkerId(id), Question::Stashes(vec![AT])).duties[0]);
+    assert_eq!(answer(&test, WorkerId(2), Question::Parts(part(token, 4))).kept[0].step, 4);
+    assert_eq!(duties(&test), [Duty::Keep, Duty::Remove]);
+    test.end(token, AT, Outcome::Exit(85));
+    assert_eq!(duties(&test), [Duty::Keep; 2]);
+    let next = test.place(AT, &[]).expect("placed");
+    test.end(next, AT, Outcome::Exit(0));
+    assert_eq!(duties(&test), [Duty::Remove; 2]);
+}

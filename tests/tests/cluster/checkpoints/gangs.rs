@@ -149,3 +149,61 @@ fn cancel_without_a_store_keeps_the_last_save() {
     muster(&cluster, &format!("cp 1: {}", path("got").display()));
     assert!(path("got/checkpoints/step-1.pt").exists());
 }
+
+/// Each rank saves a shard, and rank 0 a common file too. The second attempt commits what it has got.
+const FOLDER_SHARDS: &str = r#"
+    if [ -z "$MUSTER_RESUME_FROM" ]; then
+        mkdir -p out; echo s$RANK > out/rank$RANK.bin
+        [ $RANK != 0 ] || echo common > out/config.bin
+    fi
+    echo "got:" $(cat out/*) "."
+    [ "$MUSTER_RESUME_STEP" != 2 ] || exit 0
+    muster checkpoint commit out --step $((${MUSTER_RESUME_STEP:-0} + 1))
+    exec sleep 600"#;
+
+#[test]
+fn unmerged_folder_has_only_own_shards_and_stays_whole() {
+    let cluster = Cluster::start(1, 2, &WORKER);
+    let fields = "workers: 2, checkpoint: {dir: out, resume_all: false, settle: 10m, grace: 1s}";
+    let job = submit(&cluster, fields, FOLDER_SHARDS);
+    for attempt in ["#1", "#2"] {
+        prints(&cluster, "checkpoint list 1", attempt);
+        muster(&cluster, "requeue 1");
+    }
+    assert_eq!(cluster.finished(job, SOON)["state"], "succeeded");
+    for rank in 0..2 {
+        prints(
+            &cluster,
+            &format!("logs 1.train#3 --rank {rank} --stdout"),
+            &format!("got: common s{rank} ."),
+        );
+    }
+}
+
+#[test]
+fn stash_replaces_the_download_of_intact_files_and_is_freed() {
+    // `b` changes after the commit, and keeps its size and time.
+    const RUN: &str = r#"
+        [ -z "$MUSTER_RESUME_FROM" ] || exec cat "$MUSTER_RESUME_FROM/a" "$MUSTER_RESUME_FROM/b"
+        cd "$MUSTER_CHECKPOINT_DIR"; echo reused > a; echo intact > b; touch -r a b
+        muster checkpoint commit "$MUSTER_CHECKPOINT_DIR" --step 1
+        echo broken > b; touch -r a b; echo ready
+        exec sleep 600"#;
+    let entries = |dir: std::path::PathBuf| std::fs::read_dir(dir).unwrap().map(|it| it.unwrap().path());
+    let cluster = Cluster::start(1, 1, &WORKER);
+    let job = submit(&cluster, "checkpoint: {grace: 1s}", RUN);
+    prints(&cluster, "checkpoint list 1", "#1");
+    prints(&cluster, "logs 1 --stdout", "ready");
+    let attempt = entries(cluster.dir.path().join("store/checkpoints/1/0/0")).next().unwrap();
+    let object = entries(attempt.join("1/rank-0")).find(|it| std::fs::read(it).unwrap() == b"reused\n");
+    std::fs::remove_file(object.unwrap()).unwrap();
+
+    muster(&cluster, "requeue 1");
+
+    assert_eq!(cluster.finished(job, SOON)["state"], "succeeded");
+    prints(&cluster, "logs 1 --stdout", "reused intact");
+    until("an empty stash", SOON, || {
+        let left: Vec<_> = entries(cluster.dir.path().join("w1/stash")).collect();
+        left.is_empty().then_some(()).ok_or(format!("{left:?}"))
+    });
+}

@@ -177,6 +177,9 @@ fn checkpoint_with_lost_data_falls_back_to_an_older_one() {
             std::fs::remove_dir_all(one).unwrap();
         }
     }
+    // The worker would resume from its own files.
+    let emptied = task.ask(3, "[p.unlink() for p in list(CHECKPOINTS.rglob('*')) if p.is_file()]");
+    assert!(emptied.starts_with("[None"), "{emptied}");
     task.exit(3, 85);
     let env = task.started(6, 0);
     assert_eq!((env["MUSTER_RESUME_FROM"].as_str(), env["MUSTER_RESUME_STEP"].as_str()), ("", ""));

@@ -169,7 +169,7 @@ impl Watcher {
             return self.listing.newest_save(candidate, &self.grader, &self.place.path);
         }
         let tree = &self.listing.scan.tree;
-        // The other ranks have only copies of what they have not written, and rank 0 has these too.
+        // The other ranks have only copies of what they have not written, and its writer stores it.
         let is_first = self.settings.rank == 0;
         let is_own = |path: &String| is_first || self.written.contains(path) || self.own.contains(path);
         let files = tree
@@ -321,7 +321,10 @@ impl Watcher {
         }
         if self.settings.scope == Scope::Folder {
             content.former = self.differ.former.clone();
-            content.notes = Some(self.notes(&nodes));
+            let has_own_save =
+                snapshot.save.serial > 0 && !snapshot.save.has_only_side_files && snapshot.doubt.is_none();
+            content.notes =
+                Some(FolderNotes { is_resized: self.is_resized && !has_own_save, ..self.notes(&nodes) });
         }
         let mut identity = blake3::Hasher::new();
         identity.update(format!("{:?}", snapshot.doubt.as_ref().map(|doubt| doubt.kind)).as_bytes());

@@ -9,12 +9,14 @@ use super::identity::SaveId;
 use super::lead::{DECLINED, LINGER_BRIEFLY, NEWS, PAUSE_MAX, PAUSE_MIN, PROPOSAL, Proposal, refusal_of};
 use super::looks::Demand;
 use super::numbering::{Address, Placement};
+use super::place::Start;
 use super::reason::UnsavedWork;
 use super::unpaired::UnpairedSave;
 use crate::CommitError;
 use crate::listing::{Held, Kind};
 use crate::saver::Saver;
 use crate::snapshot::scan::now_ms;
+use muster_grading::names::FileClass;
 use muster_grading::{CandidateKind, End, Manner, PATIENCE};
 use muster_model::training::grade::{Doubt, DoubtKind, StepSource};
 use std::cmp::Ordering;
@@ -71,7 +73,8 @@ struct Follower {
 impl Saver {
     /// Answers the proposals of rank 0, until this rank has ended.
     pub(super) async fn follow(self: &Arc<Self>) {
-        let mut follower = Follower::default();
+        let has_stored_work = self.has_unshared_work().await;
+        let mut follower = Follower { has_stored_work, ..Follower::default() };
         let mut pause = PAUSE_MIN;
         let mut active: Option<Instant> = None;
         loop {
@@ -119,6 +122,19 @@ impl Saver {
                 continue;
             }
             pause = PAUSE_MIN;
+        }
+    }
+
+    /// Whether this rank has got files back of which rank 0 has no copies. Rank 0 must then not commit alone.
+    async fn has_unshared_work(&self) -> bool {
+        if !self.whose.spec.is_unmerged || self.whose.resumed.is_none() {
+            return false;
+        }
+        let root = self.whose.root.clone();
+        match muster_proto::tasks::blocking(move || Start::read(&root)).await {
+            Ok(Ok(start)) => start.own.iter().any(|path| FileClass::of(path) != FileClass::Log),
+            // Without the record, the safe answer.
+            _ => true,
         }
     }
 

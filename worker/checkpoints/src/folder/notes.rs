@@ -1,7 +1,7 @@
 //! What the manifest of a folder has besides its files, and how the parts of a gang become one folder.
 //!
 //! The part of rank 0 has its whole folder, and that of another rank the files which that rank has written.
-//! After a resume, each rank has copies of the others' files. Those never replace a file that was written
+//! After a resume, a rank can have copies of the others' files. Those never replace a file that was written
 //! since, and never bring one back that was removed.
 
 use crate::manifest::{DirRow, LinkRow, Manifest};
@@ -29,6 +29,9 @@ pub struct FolderNotes {
     /// In a gang: the files and links that the rank has not written in its attempt, and what it has removed.
     pub inherited: BTreeSet<String>,
     pub removed: BTreeSet<String>,
+    /// The newest save is that of a gang of another size, so each rank needs all parts.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_resized: bool,
 }
 
 impl FolderNotes {
@@ -57,7 +60,7 @@ impl FolderNotes {
     }
 
     /// The hard links whose two names are files of `manifest` with the same content.
-    pub(super) fn hard_links_in<'a>(&'a self, manifest: &Manifest) -> HashMap<&'a str, &'a str> {
+    pub(crate) fn hard_links_in<'a>(&'a self, manifest: &Manifest) -> HashMap<&'a str, &'a str> {
         if self.hard_links.is_empty() {
             return HashMap::new();
         }
@@ -75,13 +78,13 @@ impl FolderNotes {
     }
 }
 
-fn paths(part: &Manifest) -> impl Iterator<Item = &str> {
+pub(crate) fn paths(part: &Manifest) -> impl Iterator<Item = &str> {
     let links = part.links.iter().chain(&part.outside).map(|row| row.path.as_str());
     part.files.iter().map(|row| row.path.as_str()).chain(links)
 }
 
 /// The files of the merged folder that this rank has not written.
-pub(super) fn written_by_others(parts: &[Manifest], rank: usize) -> BTreeSet<String> {
+pub(crate) fn written_by_others(parts: &[Manifest], rank: usize) -> BTreeSet<String> {
     let mut own: HashSet<&str> = parts.get(rank).into_iter().flat_map(paths).collect();
     // The part of rank 0 also has its copies of the others' files.
     if let Some(notes) = parts.first().and_then(|part| part.folder.as_ref()).filter(|_| rank == 0) {
@@ -201,7 +204,7 @@ impl Rotation {
 }
 
 /// Keeps the files and links that `keeps` selects, and the directories that have one or are not `is_gone`.
-fn retain(part: &mut Manifest, keeps: impl Fn(&str) -> bool, is_gone: impl Fn(&str) -> bool) {
+pub(crate) fn retain(part: &mut Manifest, keeps: impl Fn(&str) -> bool, is_gone: impl Fn(&str) -> bool) {
     let mut times = std::mem::take(&mut part.times).into_iter();
     let mut kept = Vec::new();
     let mut keep = |is_kept: bool| {

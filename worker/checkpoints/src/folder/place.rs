@@ -73,6 +73,9 @@ pub(crate) struct Start {
     /// How much of the restored files held data; see [`super::filling`].
     #[serde(default)]
     pub fillings: BTreeMap<String, u32>,
+    /// The restored save is that of a gang of another size.
+    #[serde(default)]
+    pub is_resized: bool,
 }
 
 impl Start {
@@ -93,6 +96,7 @@ impl Start {
             own: BTreeSet::new(),
             foreign: BTreeSet::new(),
             fillings: BTreeMap::new(),
+            is_resized: false,
         })
     }
 

@@ -1,24 +1,21 @@
 //! Prepares the folder before the program starts: checks its place, and puts the checkpoint there.
 
-use super::notes::{drop_stale, written_by_others};
 use super::place::{Place, Start, User};
-use crate::fetch::{FILES_AT_ONCE, download, finish, make, read_manifest, restore, unwritten};
+use crate::fetch::unwritten;
 use crate::known::{Base, KnownFile};
-use crate::local::Nearest;
-use crate::manifest::{FileRow, Manifest, Of};
-use crate::merge::union;
+use crate::restoring::parts::PartReader;
+use crate::restoring::plan::FolderPlan;
 use crate::resume_all::doubt_note;
 use crate::savers::Savers;
 use crate::snapshot::scan::{Node, scan};
-use futures::{StreamExt, TryStreamExt, stream};
-use muster_blobs::STORE_PATIENCE;
+use futures::future::BoxFuture;
 use muster_grading::Habits;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
-use muster_model::jobs::checkpoint::stored_at;
 use muster_model::training::guard::Guard;
-use muster_model::workers::instruction::{ResumeOrder, StartOrder};
-use std::collections::{BTreeSet, HashMap};
+use muster_model::training::restoring::RestoreOrder;
+use muster_model::workers::instruction::StartOrder;
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -142,9 +139,13 @@ impl Savers {
             own: BTreeSet::new(),
             foreign: BTreeSet::new(),
             fillings: Default::default(),
+            is_resized: false,
         };
-        if let Some(resume) = &launch.resume {
-            let (base, habits) = Box::pin(self.resume_folder(order, resume, &mut start)).await?;
+        if let Some(restore) = RestoreOrder::of(order) {
+            let resume = &restore.resume;
+            let resuming: BoxFuture<'_, _> = Box::pin(self.resume_folder(order, &restore, &mut start));
+            let (base, habits) = resuming.await?;
+            self.stash.close(order.at);
             saver.begins_from(resume, base, habits.as_ref());
             *saver.resume_note.lock() = doubt_note(resume);
         }
@@ -188,89 +189,38 @@ impl Savers {
         Err(Outcome::Launch(CauseKind::Mount.because(format!("checkpoint.dir {dir:?} {why}"))))
     }
 
-    /// Replaces the folder with the merged parts of all ranks. Returns its files, and the habits of this rank.
+    /// Replaces the folder with what this rank gets of it. Returns its files, and the habits of this rank.
     async fn resume_folder(
         &self,
         order: &StartOrder,
-        resume: &ResumeOrder,
+        restore: &RestoreOrder,
         start: &mut Start,
     ) -> Result<(Base, Option<Habits>), Outcome> {
-        let at = stored_at(order.at, resume.origin);
-        let of = Of {
-            at,
-            token: resume.token,
-            rank: resume.rank,
-            step: resume.step,
-            revision: resume.part.revision,
-        };
-        let nearest: Vec<Option<Nearest>> = (0..)
-            .zip(&resume.parts)
-            .map(|(rank, part)| Nearest::of(self.shelf.get(), Of { rank, ..of }, part))
-            .collect();
-        let mut reads = Vec::new();
-        for ((rank, part), near) in (0..).zip(&resume.parts).zip(&nearest) {
-            reads.push(read_manifest(STORE_PATIENCE, &self.store, near.as_ref(), Of { rank, ..of }, part));
-        }
-        let mut parts: Vec<Manifest> = stream::iter(reads).buffered(FILES_AT_ONCE).try_collect().await?;
-        let notes = drop_stale(&mut parts);
+        let reader = PartReader::new(self, restore);
+        let of = reader.of;
+        let FolderPlan { tree, sources, own, foreign, is_resized } = reader.folder().await?;
         let dir = order.launch.checkpoint.dir.as_deref().unwrap_or_default();
-        let shared = notes.as_ref().and_then(|notes| notes.shared.as_deref());
-        if start.place.is_shared != shared.is_some() || (start.place.is_shared && resume.origin.is_some()) {
+        let shared = tree.folder.as_ref().and_then(|notes| notes.shared.as_deref());
+        if start.place.is_shared != shared.is_some()
+            || (start.place.is_shared && restore.resume.origin.is_some())
+        {
             let why = "cannot be set back to a checkpoint: Muster copies and restores nothing on a shared file \
                        system; submit the job again, and the program continues from what its folder has";
             return Err(refused(dir, why));
         }
-        let own = parts.get(order.rank as usize);
-        let habits = own.and_then(|part| part.habits.clone());
-        if let Some(own) = own.filter(|_| order.rank > 0) {
-            let links = own.links.iter().chain(&own.outside).map(|row| row.path.clone());
-            start.own = own.files.iter().map(|row| row.path.clone()).chain(links).collect();
-        }
+        start.own = own;
+        start.is_resized = is_resized;
         if order.launch.checkpoint.done.is_some() {
-            start.foreign = written_by_others(&parts, order.rank as usize);
+            start.foreign = foreign;
         }
         if start.place.is_shared {
-            return Ok((Base::new(of, []), habits));
+            return Ok((Base::new(of, []), tree.habits));
         }
-        let mut sources: HashMap<&str, &Nearest> = HashMap::new();
-        for (part, near) in parts.iter().zip(&nearest) {
-            sources.extend(part.keys().filter_map(|key| Some((key, near.as_ref()?))));
-        }
-        // If the ranks have written different files of one name, each finds its own again.
-        let mut merged = union(of, own.into_iter().chain(&parts));
-        merged.folder = notes;
         let to = start.place.path.as_path();
-        let begun = to.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| make(to, &merged));
-        begun.map_err(|error| unwritten(&error))?;
-        let linked = merged.folder.as_ref().map(|notes| notes.hard_links_in(&merged)).unwrap_or_default();
-        let mut downloads = Vec::new();
-        for (number, row) in
-            merged.files.iter().enumerate().filter(|(_, row)| !linked.contains_key(row.path.as_str()))
-        {
-            downloads.push(self.bring(
-                sources.get(row.key.as_str()).copied(),
-                of,
-                row,
-                to,
-                merged.times.get(number),
-            ));
-        }
-        stream::iter(downloads).buffer_unordered(FILES_AT_ONCE).try_collect::<()>().await?;
-        finish(to, &merged).map_err(|error| unwritten(&error))?;
-        Ok((Base::new(of, merged.files.iter().map(KnownFile::untold)), habits))
-    }
-
-    async fn bring(
-        &self,
-        near: Option<&Nearest>,
-        of: Of,
-        row: &FileRow,
-        to: &Path,
-        modified: Option<&muster_model::artifacts::tree::times::Modified>,
-    ) -> Result<(), Outcome> {
-        let path = to.join(&row.path);
-        Box::pin(download(STORE_PATIENCE, &self.store, near, of, row, &path)).await?;
-        restore(row, &path, modified).map_err(|error| unwritten(&error))
+        to.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(|error| unwritten(&error))?;
+        let fetcher = self.fetcher(of, self.stash_for(order.at, order.token).await);
+        fetcher.fetch_tree(&tree, &sources, to).await?;
+        Ok((Base::new(of, tree.files.iter().map(KnownFile::untold)), tree.habits))
     }
 }
 

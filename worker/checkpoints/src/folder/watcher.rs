@@ -57,6 +57,7 @@ pub(super) struct Watcher {
     pub start: BTreeMap<String, Option<Stamp>>,
     pub own: BTreeSet<String>,
     pub fillings: BTreeMap<String, u32>,
+    pub is_resized: bool,
     /// The files of the last commit of an earlier agent, until the first look.
     adopted: Option<BTreeMap<String, Stamp>>,
     pub grader: Grader,
@@ -108,7 +109,7 @@ fn settings(whose: &Whose) -> io::Result<Settings> {
 
 impl Watcher {
     pub fn new(whose: &Whose, record: SavesRecord, copy_metrics: Option<fn(&Path)>) -> io::Result<Self> {
-        let Start { place, entries, own, fillings, .. } = Start::of(whose)?;
+        let Start { place, entries, own, fillings, is_resized, .. } = Start::of(whose)?;
         let settings = settings(whose)?;
         // An earlier agent may have started the task.
         let prepared = whose.dir.metadata().and_then(|found| found.created().or_else(|_| found.modified()));
@@ -118,6 +119,7 @@ impl Watcher {
             start: entries,
             own,
             fillings,
+            is_resized,
             adopted: Some(record.files),
             grader: Grader::new(settings.clone(), record.habits, started_ms),
             listing: FolderListing::default(),

@@ -1,7 +1,7 @@
 //! Tests of copies between two shelves on loopback, with a stand-in for the members.
 
 use super::{Ask, DIRECTORY, Nearest, PeerKey, Shelf};
-use crate::fetch::fetch_nearest;
+use crate::fetch::Fetcher;
 use crate::manifest::Of;
 use crate::sent::Sent;
 use crate::upload::What;
@@ -62,7 +62,7 @@ async fn local_copy_that_is_damaged_is_neither_resumed_nor_uploaded() {
     std::fs::write(shelves[0].dir(OF).join(OF.file_key("weights")), vec![8; 3_000_000]).unwrap();
 
     let near = Nearest::of(shelves.first(), OF, &part);
-    fetch_nearest(Duration::ZERO, store, near.as_ref(), OF, &part, &to).await.unwrap();
+    Fetcher::plain(Duration::ZERO, store, OF).fetch_part(near, &part, &to).await.unwrap();
 
     assert_eq!(std::fs::read(to.join("weights")).unwrap()[2_999_999], 7);
     for (shelf, is_intact) in shelves.iter().zip([false, true]) {

@@ -59,7 +59,7 @@ impl Shelf {
     }
 
     /// Asks until a member answers.
-    pub(super) async fn ask(&self, question: Question) -> Answer {
+    pub(crate) async fn ask(&self, question: Question) -> Answer {
         loop {
             if let Some(answer) = (self.member)(&question).await {
                 return answer;

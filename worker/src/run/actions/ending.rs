@@ -176,6 +176,10 @@ impl ActionRunner {
         if matches!(local.phase, Phase::Finishing { .. } | Phase::Over) {
             return None;
         }
+        if matches!(local.phase, Phase::Preparing { .. }) {
+            // It may have got its checkpoint, and waited for a rank that has failed.
+            drop(storing::stash_saves(&self.preparer, token));
+        }
         local.phase = Phase::Over;
         local.ended.cancel();
         local.saver.end();

@@ -22,7 +22,7 @@ use muster_blobs::Store;
 use muster_devices::Devices;
 use muster_model::artifacts::artifact::Artifact;
 use muster_model::compat::version::Rules;
-use muster_model::ids::IndexRef;
+use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::flaw::Remnant;
 use muster_model::jobs::flaw::{ABANDONED_MAX, WRITTEN_MAX};
@@ -247,6 +247,10 @@ pub(super) async fn store(
         }
         () = &mut freed => stopped.await,
     };
+    if let Some(stashing) = left.as_ref().and_then(|(preparer, _)| stash_saves(preparer, token)) {
+        // After a panic, the next attempt downloads the files.
+        let _ = stashing.await;
+    }
     let has_unsent_logs = !logs.is_sent().await;
     let remnants = crate::training::rank_failure::aged(remnants, begun.elapsed());
     let _ = internal.send(Internal::Finished {
@@ -259,6 +263,14 @@ pub(super) async fn store(
         logs.send_later(whose, &store).await;
         let _ = internal.send(Internal::LogsSent { token });
     }
+}
+
+/// Keeps the saves of an attempt for the next one on this worker. Nothing may read its files afterwards.
+pub(super) fn stash_saves(preparer: &Arc<Preparer>, token: u64) -> Option<tokio::task::JoinHandle<()>> {
+    let preparer = preparer.savers.has_saves(Token(token)).then(|| preparer.clone())?;
+    Some(tokio::task::spawn_blocking(move || {
+        preparer.savers.stash_saves(Token(token), &preparer.dirs.kept_files(token));
+    }))
 }
 
 /// Commits the last checkpoint. The log of the task reports a panic, like other reasons for a lost save.

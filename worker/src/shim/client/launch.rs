@@ -265,6 +265,12 @@ impl Dirs {
         self.kept.announce(&dirs, worker, log_cap)
     }
 
+    /// Tells which files of an ended attempt will be kept for its user. Blocks.
+    pub fn kept_files(&self, token: Token) -> impl Fn(&Path) -> bool + use<> {
+        let left = left::Left::of(&self.of(token));
+        move |file: &Path| left.as_ref().is_some_and(|left| left.has(file))
+    }
+
     /// Whether the attempt has certainly not started, because its files were not complete.
     #[must_use]
     pub fn is_preparing(&self, token: Token) -> bool {

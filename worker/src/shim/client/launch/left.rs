@@ -292,6 +292,12 @@ impl Left {
         listed(first.into_iter().map(|(_, name)| name))
     }
 
+    /// Whether this file of the attempt is among them.
+    pub fn has(&self, file: &Path) -> bool {
+        self.parts.iter().any(|(_, part)| file.starts_with(part))
+            && !file.ancestors().any(|above| self.stored.contains(above))
+    }
+
     /// The disk space of the files.
     pub fn bytes(&self) -> u64 {
         self.parts.iter().map(|(_, dir)| size(dir, &self.stored)).sum()

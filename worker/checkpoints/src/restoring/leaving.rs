@@ -1,0 +1,105 @@
+//! Moves the saves of an ended attempt, and the checkpoint that it got, to the stash. No file is read.
+
+use super::stash::{FileVersion, IndexStash, LeftFile};
+use crate::folder::place::Start;
+use crate::listing::open_below;
+use crate::saver::{Saver, Whose};
+use crate::savers::Savers;
+use crate::snapshot::scan::scan;
+use muster_grading::names::{name_of, parent_of};
+use muster_model::ids::{IndexRef, Token};
+use rustix::fs::{AtFlags, CWD, OFlags, linkat, unlinkat};
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+/// How long a resume waits for the files of an earlier attempt. The log can end an attempt before its worker does.
+const LEAVE_WITHIN: Duration = Duration::from_secs(2);
+
+impl Saver {
+    pub(super) fn may_have_saves(&self) -> bool {
+        self.has_restored.load(Relaxed) || self.has_asked.load(Relaxed) || self.is_watched.load(Relaxed)
+    }
+}
+
+impl Savers {
+    /// Whether [`Self::stash_saves`] has anything to do.
+    #[must_use]
+    pub fn has_saves(&self, token: Token) -> bool {
+        self.get(token).is_some_and(|saver| saver.may_have_saves())
+    }
+
+    /// Keeps the saves of an ended attempt for the next one. A file that `is_kept` for the user also stays in
+    /// its place. Blocks.
+    pub fn stash_saves(&self, token: Token, is_kept: &dyn Fn(&Path) -> bool) {
+        let Some(saver) = self.get(token) else { return };
+        let stashed = folders_of(&saver.whose).and_then(|folders| {
+            folders.iter().filter(|folder| folder.is_dir()).try_for_each(|folder| {
+                self.stash.get_or_create(saver.whose.at)?.add_folder(&saver.whose, folder, is_kept)
+            })
+        });
+        if let Err(error) = stashed {
+            tracing::debug!(%token, %error, "cannot keep the saves of an attempt; the next one downloads them");
+        }
+        saver.stashed.cancel();
+    }
+
+    /// The stash of the attempt `token`, with the files of the attempts before it.
+    pub(crate) async fn stash_for(&self, at: IndexRef, token: Token) -> Option<Arc<IndexStash>> {
+        for saver in self.of_index(at) {
+            saver.has_restored.fetch_or(saver.whose.token == token, Relaxed);
+            if saver.whose.token < token && saver.may_have_saves() {
+                let _ = tokio::time::timeout(LEAVE_WITHIN, saver.stashed.cancelled()).await;
+            }
+        }
+        self.stash.get(at)
+    }
+}
+
+/// The directories in which an attempt has files of checkpoints.
+fn folders_of(whose: &Whose) -> io::Result<Vec<PathBuf>> {
+    if whose.spec.dir.is_none() {
+        return Ok(vec![whose.dir.clone(), whose.root.join("resume"), whose.root.join(crate::RESUME_ALL)]);
+    }
+    let place = Start::read(&whose.root)?.place;
+    Ok(if place.is_shared { Vec::new() } else { vec![place.path] })
+}
+
+impl IndexStash {
+    fn add_folder(&self, whose: &Whose, folder: &Path, is_kept: &dyn Fn(&Path) -> bool) -> io::Result<()> {
+        // No link of the task is followed: the next attempt becomes the owner of these files.
+        let how = OFlags::RDONLY | OFlags::DIRECTORY;
+        let below = folder.strip_prefix(&whose.root).map_err(io::Error::other)?;
+        let below: PathBuf = below.components().collect();
+        let top = open_below(File::open(&whose.root)?.as_fd(), &below.to_string_lossy(), how)?;
+        for (path, node) in scan(folder)?.tree {
+            let Some(stamp) = node.stamp() else { continue };
+            let parent = open_below(top.as_fd(), parent_of(&path), how)?;
+            // All names of a file share one place.
+            let place = self.dir.join(format!("{}-{}", whose.token, stamp.ino));
+            let is_new = place.symlink_metadata().is_err();
+            if is_new {
+                linkat(&parent, name_of(&path), CWD, &place, AtFlags::empty())?;
+                self.bytes.fetch_add(stamp.size, Relaxed);
+            }
+            let origin = folder.join(&path);
+            let is_needless = !is_kept(&origin);
+            // Without one of its files, the rest of a committed path would count as a new save, and be kept.
+            let has_marks = folder == whose.dir;
+            if is_needless && !has_marks {
+                // In a read-only directory the name stays, and the file is copied later.
+                let _ = unlinkat(&parent, name_of(&path), AtFlags::empty());
+            }
+            let has_passing_name =
+                is_new && is_needless && has_marks && place.symlink_metadata()?.nlink() == 2;
+            let version = FileVersion { size: stamp.size, modified: stamp.modified };
+            self.left.lock().entry(version).or_default().push(LeftFile { origin, place, has_passing_name });
+        }
+        Ok(())
+    }
+}

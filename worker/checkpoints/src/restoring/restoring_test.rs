@@ -1,0 +1,138 @@
+//! Tests of what a rank gets, and of where it comes from.
+
+use super::parts::PartReader;
+use super::stash::{DIRECTORY, Stash};
+use crate::folder::notes::FolderNotes;
+use crate::manifest::{FileRow, Manifest, Of, sha256};
+use crate::savers::Savers;
+use muster_blobs::Store;
+use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
+use muster_model::jobs::checkpoint::{Part, PartTotals};
+use muster_model::training::restoring::RestoreOrder;
+use muster_model::workers::instruction::ResumeOrder;
+use std::sync::atomic::Ordering::Relaxed;
+
+const AT: IndexRef = IndexRef { job: JobId(1), task: TaskNo(0), index: 0 };
+const OF: Of = Of { at: AT, token: Token(5), rank: 0, step: 10, revision: 0 };
+const ALL: &str = "config rank0 rank1 rank2";
+
+/// A worker, and the checkpoint of four ranks. Rank 0 has a copy of another shard, and rank 3 saves nothing.
+struct SavedGang {
+    top: tempfile::TempDir,
+    savers: Savers,
+    parts: Vec<Part>,
+}
+
+impl SavedGang {
+    async fn new(is_resized: bool) -> Self {
+        let top = tempfile::tempdir().unwrap();
+        let store = Store::open(&format!("file://{}/store", top.path().display())).unwrap();
+        let mut parts = Vec::new();
+        for (rank, names) in (0..).zip(["config rank0 rank1", "rank1", "rank2", ""]) {
+            let of = Of { rank, ..OF };
+            let mut manifest = Manifest::new(of, 1);
+            let inherited = ["rank1".to_owned()].into();
+            manifest.folder = Some(FolderNotes { inherited, is_resized, ..FolderNotes::default() });
+            for name in names.split_whitespace() {
+                let key = Of { rank: if name == "rank1" { 1 } else { rank }, ..OF }.file_key(name);
+                store.put_at(&key, name.into()).await.unwrap();
+                manifest.files.push(FileRow {
+                    path: name.to_owned(),
+                    size: name.len() as u64,
+                    mode: 0o644,
+                    sha256: Some(sha256(name.as_bytes())),
+                    blake3: None,
+                    key,
+                });
+            }
+            let bytes = manifest.encode();
+            let files = manifest.files.len() as u32;
+            parts.push(Part { manifest: sha256(&bytes), size: manifest.size(), files, ..Part::default() });
+            store.put_at(&of.manifest_key(), bytes.into()).await.unwrap();
+        }
+        std::fs::create_dir(top.path().join(DIRECTORY)).unwrap();
+        let mut savers = Savers::new(store, top.path().join("socket"), Box::new(|_, _| {}));
+        savers.stash = Stash::open(top.path());
+        Self { top, savers, parts }
+    }
+
+    fn order(&self, rank: u32) -> RestoreOrder {
+        let resume = ResumeOrder {
+            step: OF.step,
+            token: OF.token,
+            rank,
+            part: self.parts[rank as usize],
+            parts: self.parts.clone(),
+            origin: None,
+            doubt: None,
+            totals: None,
+        };
+        RestoreOrder { at: AT, rank, ranks: 4, has_dir: true, is_unmerged: true, resume }
+    }
+
+    async fn names(&self, order: &RestoreOrder) -> String {
+        let plan = PartReader::new(&self.savers, order).folder().await.unwrap();
+        plan.tree.files.iter().map(|row| row.path.as_str()).collect::<Vec<_>>().join(" ")
+    }
+}
+
+#[tokio::test]
+async fn unmerged_folder_has_own_files_and_those_without_a_counterpart() {
+    let gang = SavedGang::new(false).await;
+    for (rank, expected) in (0..).zip(["config rank0", "config rank1", "config rank2", "config"]) {
+        assert_eq!(gang.names(&gang.order(rank)).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn unmerged_folder_is_whole_until_a_resized_gang_has_saved() {
+    let gang = SavedGang::new(false).await;
+    assert_eq!(gang.names(&RestoreOrder { ranks: 3, ..gang.order(0) }).await, ALL);
+    let amended = SavedGang::new(true).await;
+    assert_eq!(amended.names(&amended.order(0)).await, ALL);
+}
+
+#[tokio::test]
+async fn catalog_replaces_the_manifests_of_other_ranks_unless_it_is_damaged() {
+    for (is_unmerged, name, expected) in [(true, "outline", "config rank1"), (false, "manifests", ALL)] {
+        let gang = SavedGang::new(false).await;
+        let store = &gang.savers.store;
+        store.put_at(&format!("checkpoints/1/0/0/5/10/{name}.v0"), "damaged".into()).await.unwrap();
+        let mut order = RestoreOrder { is_unmerged, ..gang.order(1) };
+        assert_eq!(gang.names(&order).await, expected);
+
+        store.delete(vec![Of { rank: 2, ..OF }.manifest_key()]).await.unwrap();
+        order.resume.totals = Some(Box::new(PartTotals::of(&std::mem::take(&mut order.resume.parts))));
+
+        assert_eq!(gang.names(&order).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn stash_is_verified_and_serves_only_its_index() {
+    let gang = SavedGang::new(false).await;
+    let savers = &gang.savers;
+    let order = RestoreOrder { has_dir: false, ..gang.order(0) };
+    savers.fetch_ahead(&order).await.unwrap();
+    std::fs::write(savers.stash.get(AT).unwrap().place_of(sha256(b"config").into()), "cOnfig").unwrap();
+    let to = gang.top.path().join("resume");
+
+    let resume = ResumeOrder { origin: Some(AT.job), ..order.resume.clone() };
+    savers.fetch(Token(6), IndexRef { job: JobId(2), ..AT }, &resume, &to).await.unwrap();
+    assert_eq!(savers.restored.reused.load(Relaxed), 0);
+    savers.fetch(Token(7), AT, &order.resume, &to).await.unwrap();
+
+    assert_eq!(std::fs::read_to_string(to.join("config")).unwrap(), "config");
+    assert_eq!(savers.restored.reused.load(Relaxed), 10);
+    assert_eq!(savers.restored.downloaded.load(Relaxed), 16 + 16 + 6);
+}
+
+#[tokio::test]
+async fn stash_of_a_preparation_ends_with_its_hold() {
+    let gang = SavedGang::new(false).await;
+    let hold = gang.savers.hold_copies(AT);
+    gang.savers.fetch_ahead(&gang.order(0)).await.unwrap();
+    assert!(gang.savers.free_useless().is_empty() && gang.savers.stash.get(AT).is_some());
+    drop(hold);
+    assert!(gang.savers.free_useless().is_empty() && gang.savers.stash.get(AT).is_none());
+}
