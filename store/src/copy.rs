@@ -1,9 +1,11 @@
-//! Copies a file to or from a directory in one pass. Threads share reading, hashing and writing.
+//! Copies a file to or from a directory in one pass and in order. Threads share reading, hashing and writing.
 
-use crate::digest::{Check, Digests, Hashers};
+use crate::digest::{Digests, Hashes};
 use crate::disk::is_known;
 use crate::limits::{DIRECT_PIECE_BYTES, PIECE_BYTES, SYNC_AFTER_BYTES};
 use bytes::{Buf, BytesMut};
+use muster_model::artifacts::blob::BlobId;
+use muster_model::jobs::checkpoint::Sha256;
 use rustix::fs::{OFlags, fcntl_setfl};
 use sha2::Digest as _;
 use std::fs::File;
@@ -17,7 +19,7 @@ type Pieces = (usize, usize);
 const CACHED: Pieces = (PIECE_BYTES, 10);
 const DIRECT: Pieces = (DIRECT_PIECE_BYTES, 4);
 /// The size of a huge page.
-const HUGE_BYTES: usize = 2 << 20;
+pub(crate) const HUGE_BYTES: usize = 2 << 20;
 
 /// Reasons why a copy is incomplete.
 #[derive(Debug)]
@@ -29,6 +31,12 @@ pub(crate) enum CopyError {
     Stopped,
 }
 
+impl CopyError {
+    pub(crate) fn of_read(error: io::Error) -> Self {
+        if error.kind() == io::ErrorKind::UnexpectedEof { Self::Length } else { Self::Read(error) }
+    }
+}
+
 /// What a thread does with each piece. An error is one of a write.
 type Step<'a> = &'a mut (dyn FnMut(&[u8]) -> io::Result<()> + Send);
 
@@ -38,18 +46,27 @@ pub(crate) fn copy_in(
     from: &mut dyn Read,
     to: &File,
     size: u64,
+    hashes: Hashes,
     stop: &AtomicBool,
 ) -> Result<Digests, CopyError> {
-    let mut hashers = Hashers::default();
-    let Hashers { sha256, blake3 } = &mut hashers;
-    let fast: Step<'_> = &mut |piece| {
-        blake3::Hasher::update(blake3, piece);
+    let mut blake3 = blake3::Hasher::new();
+    let mut sha256 = (hashes == Hashes::Both).then(sha2::Sha256::new);
+    let mut feed_blake3 = |piece: &[u8]| -> io::Result<()> {
+        blake3::Hasher::update(&mut blake3, piece);
         Ok(())
     };
-    let slow: Step<'_> = &mut |piece| {
-        sha256.update(piece);
+    let mut feed_sha256 = |piece: &[u8]| -> io::Result<()> {
+        if let Some(hasher) = &mut sha256 {
+            sha2::Digest::update(hasher, piece);
+        }
         Ok(())
     };
+    let mut fast: Step<'_> = &mut feed_blake3;
+    let mut slow: Step<'_> = &mut feed_sha256;
+    // The longer step has a thread to itself.
+    if hashes == Hashes::Blake3 {
+        std::mem::swap(&mut fast, &mut slow);
+    }
     // The bytes have to reach the disk anyway. A detour through the page cache takes five times the
     // processor time, and displaces the data of tasks.
     if size > SYNC_AFTER_BYTES && is_known(to) && begin_direct(to) {
@@ -59,7 +76,8 @@ pub(crate) fn copy_in(
     } else {
         copy_cached(from, to, size, stop, fast, slow)?;
     }
-    Ok(hashers.finish())
+    let sha256 = sha256.map(|hasher| Sha256(hasher.finalize().into()));
+    Ok(Digests { sha256, blake3: BlobId(*blake3::Hasher::finalize(&blake3).as_bytes()) })
 }
 
 /// Writes past the page cache. From the first write that the system rejects or shortens, such as that of an
@@ -75,14 +93,14 @@ fn write_direct(mut to: &File, piece: &[u8]) -> io::Result<()> {
     to.write_all(&piece[written..])
 }
 
-fn begin_direct(file: &File) -> bool {
+pub(crate) fn begin_direct(file: &File) -> bool {
     #[cfg(not(target_os = "linux"))]
     return false;
     #[cfg(target_os = "linux")]
     fcntl_setfl(file, OFlags::DIRECT).is_ok()
 }
 
-fn end_direct(file: &File) -> io::Result<()> {
+pub(crate) fn end_direct(file: &File) -> io::Result<()> {
     fcntl_setfl(file, OFlags::empty()).map_err(io::Error::from)
 }
 
@@ -118,23 +136,21 @@ fn copy_cached(
     })
 }
 
-/// Copies `from` out of the store, as [`copy_in`], and passes the bytes to `check`. Does not sync.
+/// Copies `from` out of the store, as [`copy_in`], and returns its SHA-256. Does not sync.
 pub(crate) fn copy_out(
     from: &mut dyn Read,
-    mut to: &File,
+    to: &mut (dyn Write + Send),
     size: u64,
-    check: &mut Check,
     stop: &AtomicBool,
-) -> Result<(), CopyError> {
-    let is_slow = matches!(check, Check::Sha256(..));
+) -> Result<Sha256, CopyError> {
+    let mut hasher = sha2::Sha256::new();
     let write: Step<'_> = &mut |piece| to.write_all(piece);
     let hash: Step<'_> = &mut |piece| {
-        check.update(piece);
+        hasher.update(piece);
         Ok(())
     };
-    // The longer step has a thread to itself.
-    let (first, second) = if is_slow { (write, hash) } else { (hash, write) };
-    pipe(from, size, stop, CACHED, first, &mut [second])
+    pipe(from, size, stop, CACHED, write, &mut [hash])?;
+    Ok(Sha256(hasher.finalize().into()))
 }
 
 /// Reads exactly `size` bytes in pieces. Each goes to `first` on this thread, then through the `later`
@@ -153,10 +169,7 @@ fn pipe(
             return Err(CopyError::Stopped);
         }
         piece.truncate(usize::try_from(left).unwrap_or(piece_bytes));
-        from.read_exact(&mut piece).map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof => CopyError::Length,
-            _ => CopyError::Read(error),
-        })?;
+        from.read_exact(&mut piece).map_err(CopyError::of_read)?;
         left -= piece.len() as u64;
         first(&piece).map_err(CopyError::Write)?;
         Ok(piece)
@@ -199,7 +212,7 @@ fn pipe(
 
 /// Memory for a piece. That for direct writes has to be aligned to the blocks of the disk. In huge pages it is
 /// also contiguous, so the disk gets a few large segments instead of a thousand small ones.
-fn new_piece(bytes: usize) -> BytesMut {
+pub(crate) fn new_piece(bytes: usize) -> BytesMut {
     if bytes < HUGE_BYTES {
         return BytesMut::zeroed(bytes);
     }
@@ -216,16 +229,13 @@ fn new_piece(bytes: usize) -> BytesMut {
 }
 
 /// The result of a thread. Its panic continues on this one.
-pub(crate) fn joined(thread: ScopedJoinHandle<'_, io::Result<()>>) -> io::Result<()> {
+pub(crate) fn joined<T>(thread: ScopedJoinHandle<'_, T>) -> T {
     thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Digest;
-    use muster_model::artifacts::blob::BlobId;
-    use muster_model::jobs::checkpoint::Sha256;
     use std::io::Seek;
 
     static GO: AtomicBool = AtomicBool::new(false);
@@ -244,18 +254,12 @@ mod tests {
             let bytes: Vec<u8> = (0..size).map(|n| (n % 251) as u8).collect();
             let (sha256, blake3) = (Sha256(sha2::Sha256::digest(&bytes).into()), BlobId::of(&bytes));
             let to = tempfile::tempfile().unwrap();
-            assert_eq!(copy_in(&mut &bytes[..], &to, size as u64, &GO).unwrap(), Digests { sha256, blake3 });
+            let digests = copy_in(&mut &bytes[..], &to, size as u64, Hashes::Both, &GO).unwrap();
+            assert_eq!(digests, Digests { sha256: Some(sha256), blake3 });
             assert!(content(to) == bytes, "{size}");
-            for (digest, is_right) in [
-                (Digest::Sha256(sha256), true),
-                (Digest::Blake3(blake3), true),
-                (Digest::Sha256(Sha256(blake3.0)), false),
-                (Digest::Blake3(BlobId(sha256.0)), false),
-            ] {
-                let (to, mut check) = (tempfile::tempfile().unwrap(), Check::new(digest));
-                copy_out(&mut &bytes[..], &to, size as u64, &mut check, &GO).unwrap();
-                assert!(content(to) == bytes && check.finish("k").is_ok() == is_right, "{size} {digest:?}");
-            }
+            let mut back = Vec::<u8>::new();
+            assert_eq!(copy_out(&mut &bytes[..], &mut back, size as u64, &GO).unwrap(), sha256);
+            assert!(back == bytes, "{size}");
         }
     }
 
@@ -265,21 +269,19 @@ mod tests {
         for (bytes, size) in
             [(5, 6), (5, 4), (1, 0), (2 * PIECE_BYTES + 1, 2 * PIECE_BYTES), (PIECE_BYTES, 2 * PIECE_BYTES)]
         {
-            let copied = copy_in(&mut &vec![7_u8; bytes][..], &to, size as u64, &GO);
+            let copied = copy_in(&mut &vec![7_u8; bytes][..], &to, size as u64, Hashes::Both, &GO);
             assert!(matches!(copied, Err(CopyError::Length)), "{bytes}");
         }
-        let stopped = copy_in(&mut io::repeat(0), &to, 1 << 30, &AtomicBool::new(true));
+        let stopped = copy_in(&mut io::repeat(0), &to, 1 << 30, Hashes::Both, &AtomicBool::new(true));
         assert!(matches!(stopped, Err(CopyError::Stopped)));
     }
 
     #[test]
     fn copy_reports_a_failed_write_of_either_thread() {
         let read_only = File::open(tempfile::NamedTempFile::new().unwrap()).unwrap();
-        for digest in [Digest::Sha256(Sha256::default()), Digest::Blake3(BlobId([0; 32]))] {
-            let copied = copy_out(&mut io::repeat(0), &read_only, 1 << 30, &mut Check::new(digest), &GO);
-            assert!(matches!(copied, Err(CopyError::Write(_))), "{digest:?}");
-        }
-        let copied = copy_in(&mut io::repeat(0), &read_only, 1 << 30, &GO);
+        let copied = copy_out(&mut io::repeat(0), &mut &read_only, 1 << 30, &GO);
+        assert!(matches!(copied, Err(CopyError::Write(_))));
+        let copied = copy_in(&mut io::repeat(0), &read_only, 1 << 30, Hashes::Both, &GO);
         assert!(matches!(copied, Err(CopyError::Write(_))));
     }
 

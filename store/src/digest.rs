@@ -1,15 +1,28 @@
-//! The digests of a file. An upload computes both. A download verifies one, and BLAKE3 is about four times
-//! as fast as SHA-256, even with the instructions that processors have for the latter.
+//! The digests of a file. BLAKE3 is about four times as fast as SHA-256, even with the instructions that processors
+//! have for the latter, and several cores can share one file.
 
 use crate::StoreError;
+use crate::copy::{CopyError, copy_out};
+use crate::parallel::hash_file;
 use muster_model::artifacts::blob::BlobId;
 use muster_model::jobs::checkpoint::Sha256;
-use sha2::Digest as _;
+use std::fs::File;
+use std::io::{self, Seek};
+use std::sync::atomic::AtomicBool;
+
+/// The hashes that an upload computes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Hashes {
+    Blake3,
+    /// SHA-256 too, which limits a file to the speed of one core.
+    Both,
+}
 
 /// The digests of the bytes that were uploaded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Digests {
-    pub sha256: Sha256,
+    /// Only with [`Hashes::Both`].
+    pub sha256: Option<Sha256>,
     pub blake3: BlobId,
 }
 
@@ -25,6 +38,36 @@ impl Digest {
     #[must_use]
     pub fn fastest(sha256: Option<Sha256>, blake3: Option<BlobId>) -> Self {
         blake3.map_or(Self::Sha256(sha256.unwrap_or_default()), Self::Blake3)
+    }
+
+    /// Whether a file has this content and size. Blocks.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn matches(self, mut file: &File, size: u64) -> io::Result<bool> {
+        let found = match self {
+            Self::Blake3(_) => hash_file(file, size).map(Self::Blake3),
+            Self::Sha256(_) => {
+                file.rewind()?;
+                copy_out(&mut file, &mut io::sink(), size, &AtomicBool::new(false)).map(Self::Sha256)
+            }
+        };
+        match found {
+            Ok(found) => Ok(found == self),
+            Err(CopyError::Length) => Ok(false),
+            Err(CopyError::Read(error) | CopyError::Write(error)) => Err(error),
+            Err(CopyError::Stopped) => Err(io::ErrorKind::Interrupted.into()),
+        }
+    }
+
+    /// Fails unless this is the digest that was `found` for the object `key`.
+    pub(crate) fn check(self, found: Self, key: &str) -> Result<(), StoreError> {
+        let name = match self {
+            Self::Sha256(_) => "SHA-256",
+            Self::Blake3(_) => "BLAKE3 hash",
+        };
+        let damaged = || StoreError::damaged(key, format!("its {name} is {found}, not {self}"));
+        if found == self { Ok(()) } else { Err(damaged()) }
     }
 }
 
@@ -44,55 +87,21 @@ impl From<Sha256> for Digest {
     }
 }
 
-/// Computes [`Digests`]. Each field needs all bytes, so two threads can share the work.
-#[derive(Default)]
-pub(crate) struct Hashers {
-    pub sha256: sha2::Sha256,
-    pub blake3: blake3::Hasher,
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sha2::Digest as _;
+    use std::os::unix::fs::FileExt;
 
-impl Hashers {
-    pub(crate) fn finish(self) -> Digests {
-        Digests { sha256: Sha256(self.sha256.finalize().into()), blake3: finish(&self.blake3) }
-    }
-}
-
-/// Hashes a download, and knows the digest that it must have.
-pub(crate) enum Check {
-    Sha256(sha2::Sha256, Sha256),
-    Blake3(Box<blake3::Hasher>, BlobId),
-}
-
-impl Check {
-    pub(crate) fn new(expected: Digest) -> Self {
-        match expected {
-            Digest::Sha256(digest) => Self::Sha256(sha2::Sha256::new(), digest),
-            Digest::Blake3(digest) => Self::Blake3(Box::default(), digest),
+    #[test]
+    fn digest_matches_only_the_same_size_and_bytes() {
+        let file = tempfile::tempfile().unwrap();
+        let sha256 = Sha256(sha2::Sha256::digest(b"abc").into());
+        for digest in [Digest::Sha256(sha256), Digest::Blake3(BlobId::of(b"abc"))] {
+            file.write_all_at(b"abc", 0).unwrap();
+            assert_eq!([2, 3, 4].map(|size| digest.matches(&file, size).unwrap()), [false, true, false]);
+            file.write_all_at(b"x", 1).unwrap();
+            assert!(!digest.matches(&file, 3).unwrap());
         }
     }
-
-    pub(crate) fn update(&mut self, bytes: &[u8]) {
-        match self {
-            Self::Sha256(hasher, _) => hasher.update(bytes),
-            Self::Blake3(hasher, _) => {
-                blake3::Hasher::update(hasher, bytes);
-            }
-        }
-    }
-
-    /// Compares the digest of the object `key` with the expected one.
-    pub(crate) fn finish(self, key: &str) -> Result<(), StoreError> {
-        let (name, found, expected) = match self {
-            Self::Sha256(hasher, digest) => {
-                ("SHA-256", Sha256(hasher.finalize().into()).to_string(), digest.to_string())
-            }
-            Self::Blake3(hasher, digest) => ("BLAKE3 hash", finish(&hasher).to_string(), digest.to_string()),
-        };
-        let damaged = || StoreError::damaged(key, format!("its {name} is {found}, not {expected}"));
-        if found == expected { Ok(()) } else { Err(damaged()) }
-    }
-}
-
-fn finish(hasher: &blake3::Hasher) -> BlobId {
-    BlobId(*hasher.finalize().as_bytes())
 }

@@ -1,17 +1,20 @@
-//! Downloads files from a cloud in ranges, several in parallel. Each range is written at its offset while
-//! it arrives, so a slow one does not hold up the others. The hash follows in order, from the page cache.
+//! Downloads files from a cloud in ranges, several in parallel. Each range is hashed and written at its offset
+//! while it arrives, so a slow one does not hold up the others. Only SHA-256 follows in order, from the page cache.
 
 use crate::StoreError;
-use crate::digest::{Check, Digest};
+use crate::digest::Digest;
 use crate::limits::{FETCH_TRIES, IN_FLIGHT_BYTES, PART_BYTES, PIECE_BYTES, WRITE_BYTES};
 use crate::local::blocking;
 use crate::open::Client;
 use crate::room::Room;
+use crate::segments::{self, SegmentHash, SegmentHasher};
 use crate::target::Target;
 use crate::upload::tried;
 use futures::{StreamExt, stream};
+use muster_model::jobs::checkpoint::Sha256;
 use object_store::path::Path as Key;
 use object_store::{GetOptions, ObjectStore, ObjectStoreExt};
+use sha2::Digest as _;
 use std::fs::File;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
@@ -49,13 +52,12 @@ async fn fetch_once(
     (size, digest): (u64, Digest),
     room: &Arc<Room>,
 ) -> Result<(), StoreError> {
-    let (target, mut check) = (Target::beside(to)?, Check::new(digest));
+    let target = Target::beside(to)?;
     if size == 0 {
         // An empty object has no valid range to request.
         let found = client.objects.head(path).await.map_err(|error| StoreError::of(key, &error))?.size;
         is_as_long(key, found, size)?;
     }
-    let ranges = (0..size.div_ceil(PART_BYTES)).map(|n| n * PART_BYTES..((n + 1) * PART_BYTES).min(size));
     let download = Arc::new(Download {
         objects: client.objects.clone(),
         path: path.clone(),
@@ -64,25 +66,26 @@ async fn fetch_once(
         file: target.file.try_clone().map_err(StoreError::local("write", to))?,
         to: to.to_owned(),
     });
-    let mut parts = stream::iter(ranges)
+    let mut parts = stream::iter(segments::ranges(size))
         // A separate task continues the download while earlier parts are hashed.
         .map(|range| AbortOnDropHandle::new(tokio::spawn(download.clone().fetch(range, room.clone()))))
         .buffered(AHEAD);
-    let mut piece = vec![0_u8; size.min(PIECE_BYTES as u64) as usize];
+    let mut hashes = Vec::new();
+    let mut sha256 = sha2::Sha256::new();
     while let Some(part) = parts.next().await {
-        let range = part.unwrap_or_else(|error| Err(StoreError::unreachable(key, error.to_string())))?;
-        let download = download.clone();
-        (piece, check) = blocking(move |_| {
-            for at in (range.start..range.end).step_by(PIECE_BYTES) {
-                let bytes = &mut piece[..(range.end - at).min(PIECE_BYTES as u64) as usize];
-                download.file.read_exact_at(bytes, at).map_err(StoreError::local("read", &download.to))?;
-                check.update(bytes);
-            }
-            Ok((piece, check))
-        })
-        .await?;
+        let FetchedRange { range, hash } =
+            part.unwrap_or_else(|error| Err(StoreError::unreachable(key, error.to_string())))?;
+        hashes.push(hash);
+        if matches!(digest, Digest::Sha256(_)) {
+            let download = download.clone();
+            sha256 = blocking(move |_| download.read_again(range, sha256)).await?;
+        }
     }
-    check.finish(key)?;
+    let found = match digest {
+        Digest::Sha256(_) => Digest::Sha256(Sha256(sha256.finalize().into())),
+        Digest::Blake3(_) => Digest::Blake3(segments::root(hashes)),
+    };
+    digest.check(found, key)?;
     target.keep_as(to)
 }
 
@@ -103,21 +106,38 @@ struct Download {
     to: PathBuf,
 }
 
+struct FetchedRange {
+    range: Range<u64>,
+    hash: SegmentHash,
+}
+
 impl Download {
-    /// Writes one range to the file, and returns it. Each try begins at its start.
-    async fn fetch(self: Arc<Self>, range: Range<u64>, room: Arc<Room>) -> Result<Range<u64>, StoreError> {
-        let (_space, _) = room.take(range.end - range.start).await?;
-        let (start, end) = (range.start, range.end);
-        tried(|| self.clone().try_fetch(start, end)).await?;
-        Ok(range)
+    /// Adds a written range to `hasher`. Blocks.
+    fn read_again(&self, range: Range<u64>, mut hasher: sha2::Sha256) -> Result<sha2::Sha256, StoreError> {
+        let mut piece = vec![0_u8; self.size.min(PIECE_BYTES as u64) as usize];
+        for at in range.clone().step_by(PIECE_BYTES) {
+            let bytes = &mut piece[..(range.end - at).min(PIECE_BYTES as u64) as usize];
+            self.file.read_exact_at(bytes, at).map_err(StoreError::local("read", &self.to))?;
+            hasher.update(bytes);
+        }
+        Ok(hasher)
     }
 
-    async fn try_fetch(self: Arc<Self>, start: u64, end: u64) -> Result<(), StoreError> {
+    /// Writes one range to the file, and returns it. Each try begins at its start.
+    async fn fetch(self: Arc<Self>, range: Range<u64>, room: Arc<Room>) -> Result<FetchedRange, StoreError> {
+        let (_space, _) = room.take(range.end - range.start).await?;
+        let (start, end) = (range.start, range.end);
+        let hash = tried(|| self.clone().try_fetch(start, end)).await?;
+        Ok(FetchedRange { range, hash })
+    }
+
+    async fn try_fetch(self: Arc<Self>, start: u64, end: u64) -> Result<SegmentHash, StoreError> {
         let options = GetOptions { range: Some((start..end).into()), ..GetOptions::default() };
         let got = self.objects.get_opts(&self.path, options).await.map_err(|error| self.said(&error))?;
         is_as_long(&self.key, got.meta.size, self.size)?;
         let mut bytes = Vec::<u8>::with_capacity(((end - start) as usize).min(2 * WRITE_BYTES));
         let (mut body, mut reached) = (got.into_stream(), start);
+        let mut hasher = SegmentHasher::new(start, self.size);
         while let Some(piece) = body.next().await {
             let piece = piece.map_err(|error| self.said(&error))?;
             reached += piece.len() as u64;
@@ -128,12 +148,13 @@ impl Download {
             bytes.extend_from_slice(&piece);
             if bytes.len() >= WRITE_BYTES || reached == end {
                 let (download, at) = (self.clone(), reached - bytes.len() as u64);
-                bytes = blocking(move |_| {
+                (bytes, hasher) = blocking(move |_| {
+                    hasher.update(&bytes);
                     download
                         .file
                         .write_all_at(&bytes, at)
                         .map_err(StoreError::local("write", &download.to))?;
-                    Ok(bytes)
+                    Ok((bytes, hasher))
                 })
                 .await?;
                 bytes.clear();
@@ -142,7 +163,7 @@ impl Download {
         let wrong = || {
             StoreError::unreachable(&self.key, format!("{} of {} bytes came", reached - start, end - start))
         };
-        if reached == end { Ok(()) } else { Err(wrong()) }
+        if reached == end { Ok(hasher.finish()) } else { Err(wrong()) }
     }
 
     fn said(&self, error: &object_store::Error) -> StoreError {

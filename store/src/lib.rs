@@ -7,9 +7,9 @@
 //! missing, damaged, denied, full and unreachable.
 //!
 //! Code map: `address` store URLs · `open` creates a client from a URL · `store`, `listing` the calls ·
-//! `upload`, `download` large files in a cloud · `local`, `copy` large files in a directory ·
+//! `upload`, `payload`, `download` large files in a cloud · `local`, `copy`, `parallel` large files in a directory ·
 //! `marker`, `owned` to which cluster a store belongs · `private` who can read it · `staged` durable files of a directory, one or
-//! many · `disk` one sync for many · `reuse` blobs that exist · `digest` hashes of files · `room` memory for parts ·
+//! many · `disk` one sync for many · `reuse` blobs that exist · `digest`, `segments` hashes of files · `room` memory for parts ·
 //! `foreign`, `outside` inputs of users · `target` a file that appears atomically · `calls` metrics · `error` ·
 //! `limits` all constants.
 //!
@@ -30,9 +30,12 @@ mod marker;
 mod open;
 pub mod outside;
 mod owned;
+mod parallel;
+mod payload;
 mod private;
 mod reuse;
 mod room;
+mod segments;
 mod staged;
 mod store;
 mod target;
@@ -41,7 +44,7 @@ mod writable;
 
 pub use address::{StoreConfig, StoreOptions};
 pub use calls::Calls;
-pub use digest::{Digest, Digests};
+pub use digest::{Digest, Digests, Hashes};
 pub use error::StoreError;
 pub use listing::Listed;
 pub use marker::{Marker, expect_marker, inherit_store};

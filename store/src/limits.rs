@@ -59,6 +59,11 @@ pub const WRITE_BYTES: usize = 1 << 20;
 /// A larger file that is copied to a directory bypasses the page cache. Where it cannot, it is synced after
 /// so many bytes, while the copy goes on.
 pub const SYNC_AFTER_BYTES: u64 = 32 << 20;
+/// From this size on, a copy on several threads bypasses the page cache on the side of the directory.
+pub const DIRECT_FROM_BYTES: u64 = 8 << 20;
+/// Threads that share one file. Even with fewer cores, four keep the disk busy. Eight hash faster than disks read.
+pub const COPY_THREADS_MIN: usize = 4;
+pub const COPY_THREADS_MAX: usize = 8;
 
 /// Objects of a batch that are uploaded to a cloud in parallel.
 pub const PUTS_AT_ONCE: usize = 32;
@@ -90,10 +95,10 @@ pub fn upload_within(bytes: u64) -> Duration {
 }
 
 /// The part size for a file. All parts except the last have the same size, because some stores
-/// require it.
+/// require it. It is a multiple of [`PART_BYTES`], so that each part can be hashed by itself.
 #[must_use]
 pub fn part_bytes(file_bytes: u64) -> u64 {
-    file_bytes.div_ceil(PARTS_MAX).max(PART_BYTES)
+    file_bytes.div_ceil(PARTS_MAX).max(1).next_multiple_of(PART_BYTES)
 }
 
 #[cfg(test)]
@@ -105,7 +110,7 @@ mod tests {
         assert_eq!(part_bytes(0), PART_BYTES);
         assert_eq!(part_bytes(PART_BYTES * PARTS_MAX), PART_BYTES);
         for bytes in [PART_BYTES * PARTS_MAX + 1, 5 << 40] {
-            assert!(part_bytes(bytes) > PART_BYTES);
+            assert!(part_bytes(bytes) > PART_BYTES && part_bytes(bytes).is_multiple_of(PART_BYTES));
             assert!(bytes.div_ceil(part_bytes(bytes)) <= PARTS_MAX);
         }
     }

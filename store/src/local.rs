@@ -3,10 +3,11 @@
 //! by which it is recognised.
 
 use crate::StoreError;
-use crate::copy::{CopyError, copy_in, copy_out};
-use crate::digest::{Check, Digest, Digests};
+use crate::copy::{CopyError, copy_out};
+use crate::digest::{Digest, Digests};
 use crate::limits::RENEW_AFTER;
 use crate::marker::{self, MARKER, Marker};
+use crate::parallel::fetch_file;
 use crate::private;
 use crate::staged::{Staged, write_all};
 use crate::target::Target;
@@ -15,7 +16,7 @@ use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as Key;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -132,19 +133,19 @@ impl Local {
         .await
     }
 
-    /// Writes an object of exactly `size` bytes, which `from` returns.
-    pub(crate) async fn put_from(
+    /// Writes an object of exactly `size` bytes, which `copy` puts into a new file until it is stopped.
+    pub(crate) async fn put_with(
         &self,
         path: &Key,
         key: &str,
-        mut from: impl Read + Send + 'static,
         size: u64,
+        copy: impl FnOnce(&File, &AtomicBool) -> Result<Digests, CopyError> + Send + 'static,
     ) -> Result<Digests, StoreError> {
         let place = self.place(path, key)?;
         let key = key.to_owned();
         blocking(move |stop| {
             let staged = Staged::beside(&place).map_err(|error| StoreError::of_disk(&key, &error))?;
-            let copied = copy_in(&mut from, &staged.file, size, stop);
+            let copied = copy(&staged.file, stop);
             let digest = copied.map_err(|error| match error {
                 CopyError::Read(error) => StoreError::of_source(&key, error),
                 CopyError::Write(error) => StoreError::of_disk(&key, &error),
@@ -187,14 +188,18 @@ impl Local {
             if found != size {
                 return Err(StoreError::damaged(key, format!("it has {found} bytes, not {size}")));
             }
-            let (target, mut check) = (Target::beside(&to)?, Check::new(digest));
-            copy_out(&mut file, &target.file, size, &mut check, stop).map_err(|error| match error {
+            let target = Target::beside(&to)?;
+            let copied = match digest {
+                Digest::Blake3(_) => fetch_file(&file, &target.file, size, stop).map(Digest::Blake3),
+                Digest::Sha256(_) => copy_out(&mut file, &mut &target.file, size, stop).map(Digest::Sha256),
+            };
+            let copied = copied.map_err(|error| match error {
                 CopyError::Read(error) => of_disk(error),
                 CopyError::Write(error) => StoreError::local("write", &to)(error),
                 CopyError::Length => StoreError::damaged(key, "it changed while it was read"),
                 CopyError::Stopped => stopped(key),
             })?;
-            check.finish(key)?;
+            digest.check(copied, key)?;
             target.keep_as(&to)
         })
         .await

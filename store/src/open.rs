@@ -6,7 +6,8 @@ use crate::limits::{
     COMPLETE_WITHIN, CONNECT_WITHIN, REQUEST_WITHIN, RETRIES, RETRY_FOR, RETRY_PAUSE, RETRY_PAUSE_MAX,
 };
 use crate::local::Local;
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
+use crate::payload::{PayloadSender, Writer, is_protected};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::azure::{MicrosoftAzure, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorage, GoogleCloudStorageBuilder};
 use object_store::multipart::MultipartStore;
@@ -32,6 +33,7 @@ pub(crate) struct Client {
     pub signer: Arc<dyn Signer>,
     /// A second client, which waits longer. It only completes uploads.
     pub completer: Arc<dyn MultipartStore>,
+    pub payloads: PayloadSender,
 }
 
 impl Client {
@@ -40,7 +42,8 @@ impl Client {
         make: impl Fn(Duration) -> object_store::Result<T>,
     ) -> object_store::Result<Self> {
         let (client, completer) = (Arc::new(make(REQUEST_WITHIN)?), Arc::new(make(COMPLETE_WITHIN)?));
-        Ok(Self { objects: client.clone(), parts: client.clone(), signer: client, completer })
+        let payloads = PayloadSender::new(Writer::new(client.clone()));
+        Ok(Self { objects: client.clone(), parts: client.clone(), signer: client, completer, payloads })
     }
 }
 
@@ -57,7 +60,7 @@ pub(crate) fn open(
     // This fails if a provider is already installed. Any provider works.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let client = match cloud {
-        Cloud::S3 => Client::of(|time| s3(bucket, options, environment, time)),
+        Cloud::S3 => s3_client(bucket, options, environment),
         Cloud::Google => Client::of(|time| google(bucket, options, environment, time)),
         Cloud::Azure => Client::of(|time| azure(bucket, options, environment, time)),
     };
@@ -108,12 +111,27 @@ fn settings<'a, K: std::str::FromStr>(
     })
 }
 
+fn s3_client(
+    bucket: &str,
+    options: &StoreOptions,
+    environment: &[(String, String)],
+) -> object_store::Result<Client> {
+    let mut client = Client::of(|time| s3(bucket, options, environment, time).build())?;
+    let is_set_by_operator = environment.iter().any(|(name, _)| name == "AWS_UNSIGNED_PAYLOAD");
+    if !is_set_by_operator && is_protected(options.endpoint.as_deref()) {
+        let unsigned =
+            s3(bucket, options, environment, REQUEST_WITHIN).with_unsigned_payload(true).build()?;
+        client.payloads.unsigned = Some(Writer::new(Arc::new(unsigned)));
+    }
+    Ok(client)
+}
+
 fn s3(
     bucket: &str,
     options: &StoreOptions,
     environment: &[(String, String)],
     time: Duration,
-) -> object_store::Result<AmazonS3> {
+) -> AmazonS3Builder {
     let mut builder = settings(environment, "AWS_")
         .fold(AmazonS3Builder::new(), |builder, (key, value)| builder.with_config(key, value))
         .with_bucket_name(bucket)
@@ -132,7 +150,7 @@ fn s3(
         // This key is that of AWS_ENDPOINT_URL_S3, which the builder prefers to any other endpoint.
         builder = builder.with_config(AmazonS3ConfigKey::S3Endpoint, endpoint);
     }
-    builder.with_virtual_hosted_style_request(!in_path).build()
+    builder.with_virtual_hosted_style_request(!in_path)
 }
 
 fn google(
@@ -197,7 +215,7 @@ mod tests {
         let (options, times) = (StoreOptions::default(), RefCell::new(Vec::new()));
         let client = Client::of(|time| {
             times.borrow_mut().push(time);
-            s3("bucket", &options, &[], time)
+            s3("bucket", &options, &[], time).build()
         });
         let client = client.expect("a client");
         assert!(!Arc::ptr_eq(&client.parts, &client.completer));

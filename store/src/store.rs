@@ -3,11 +3,13 @@
 
 use crate::address::Address;
 use crate::calls::{Calls, Operation};
-use crate::digest::{Digest, Digests};
+use crate::copy::copy_in;
+use crate::digest::{Digest, Digests, Hashes};
 use crate::limits::{CALL_WITHIN, CHECK_WITHIN, PART_BYTES, PUTS_AT_ONCE, transfer_within, upload_within};
 use crate::listing::Listed;
 use crate::marker::{MARKER, Owner, PROBES};
 use crate::open::{Backend, Client, open};
+use crate::parallel::store_file;
 use crate::room::Room;
 use crate::upload::{self, Source};
 use crate::{StoreError, StoreOptions, download};
@@ -19,9 +21,10 @@ use object_store::{GetResult, GetResultPayload, MultipartUpload, ObjectStore, Ob
 use percent_encoding::percent_decode_str;
 use std::fmt;
 use std::fs::File;
-use std::io::{Read, Seek};
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 /// A handle to the store. Cheap to clone.
@@ -341,17 +344,22 @@ impl Store {
     /// # Errors
     /// [`StoreError::Changed`] if the file is shorter or longer, [`StoreError::Local`] if it cannot
     /// be read, or another error of the store.
-    pub async fn put_file(&self, key: &str, file: File, size: u64) -> Result<Digests, StoreError> {
+    pub async fn put_file(
+        &self,
+        key: &str,
+        file: File,
+        size: u64,
+        hashes: Hashes,
+    ) -> Result<Digests, StoreError> {
         self.admit(key).await?;
         self.call(Operation::Write, key, self.write_within(size), async {
             match &self.0.backend {
                 Backend::Local(local) => {
-                    let mut file = file;
-                    file.rewind().map_err(|error| StoreError::of_source(key, error))?;
-                    local.put_from(&self.path(key), key, file, size).await
+                    let copy = move |to: &File, stop: &AtomicBool| store_file(&file, to, size, hashes, stop);
+                    local.put_with(&self.path(key), key, size, copy).await
                 }
                 Backend::Cloud(client) => {
-                    let source = Source::file(key, file, size);
+                    let source = Source::file(key, file, size, hashes);
                     upload::send(client, &self.path(key), key, source, &self.0.room).await
                 }
             }
@@ -373,7 +381,12 @@ impl Store {
         self.admit(key).await?;
         self.call(Operation::Write, key, self.write_within(size), async {
             match &self.0.backend {
-                Backend::Local(local) => local.put_from(&self.path(key), key, from, size).await,
+                Backend::Local(local) => {
+                    let mut from = from;
+                    let copy =
+                        move |to: &File, stop: &AtomicBool| copy_in(&mut from, to, size, Hashes::Both, stop);
+                    local.put_with(&self.path(key), key, size, copy).await
+                }
                 Backend::Cloud(client) => {
                     let source = Source::reader(key, Box::new(from), size);
                     upload::send(client, &self.path(key), key, source, &self.0.room).await

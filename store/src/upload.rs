@@ -1,17 +1,20 @@
-//! Uploads files and large objects to a cloud in parts, several in parallel. Each part is retried
-//! separately.
+//! Uploads files and large objects to a cloud in parts, several in parallel. Each part is hashed and
+//! retried separately.
 
 use crate::StoreError;
-use crate::digest::{Digests, Hashers};
-use crate::limits::{PART_BYTES, PART_TRIES, PIECE_BYTES, RETRY_PAUSE, part_bytes};
+use crate::digest::{Digests, Hashes};
+use crate::limits::{PART_BYTES, PART_TRIES, RETRY_PAUSE, part_bytes};
 use crate::local::blocking;
 use crate::open::Client;
+use crate::payload::{PayloadSender, Writer};
 use crate::room::{Room, Space};
+use crate::segments::{self, SegmentHash};
 use crate::store::not_put;
 use bytes::Bytes;
-use object_store::ObjectStoreExt;
+use muster_model::jobs::checkpoint::Sha256;
 use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path as Key;
+use object_store::{ObjectStoreExt, PutPayload};
 use sha2::Digest as _;
 use std::fs::File;
 use std::io::{Read, Seek};
@@ -24,7 +27,7 @@ pub(crate) struct Source {
     key: String,
     size: u64,
     left: u64,
-    hashers: Box<Hashers>,
+    sha256: Option<sha2::Sha256>,
 }
 
 enum From {
@@ -34,19 +37,28 @@ enum From {
 }
 
 impl Source {
-    pub(crate) fn file(key: &str, file: File, size: u64) -> Self {
-        Self { from: From::File(file), key: key.to_owned(), size, left: size, hashers: Box::default() }
+    fn new(from: From, key: &str, size: u64, hashes: Hashes) -> Self {
+        let sha256 = (hashes == Hashes::Both).then(sha2::Sha256::new);
+        Self { from, key: key.to_owned(), size, left: size, sha256 }
+    }
+
+    pub(crate) fn file(key: &str, file: File, size: u64, hashes: Hashes) -> Self {
+        Self::new(From::File(file), key, size, hashes)
     }
 
     /// Exactly `size` bytes of a reader, which may block.
     pub(crate) fn reader(key: &str, reader: Box<dyn Read + Send>, size: u64) -> Self {
-        let from = From::Reader(reader);
-        Self { from, key: key.to_owned(), size, left: size, hashers: Box::default() }
+        Self::new(From::Reader(reader), key, size, Hashes::Both)
     }
 
     pub(crate) fn bytes(bytes: Bytes) -> Self {
         let size = bytes.len() as u64;
-        Self { from: From::Bytes(bytes), key: String::new(), size, left: size, hashers: Box::default() }
+        Self::new(From::Bytes(bytes), "", size, Hashes::Blake3)
+    }
+
+    fn finish(self, hashes: Vec<SegmentHash>) -> Digests {
+        let sha256 = self.sha256.map(|hasher| Sha256(hasher.finalize().into()));
+        Digests { sha256, blake3: segments::root(hashes) }
     }
 
     /// Reads the next `bytes`, or the rest, into the empty buffer `piece`. Blocks.
@@ -57,7 +69,6 @@ impl Source {
         let key = &self.key;
         let read = |error| StoreError::of_source(key, error);
         let from: &mut dyn Read = match &mut self.from {
-            // The caller has already hashed the bytes.
             From::Bytes(all) => return Ok(all.split_to(usize::try_from(bytes).unwrap_or(all.len()))),
             From::Reader(reader) => reader,
             From::File(file) => {
@@ -73,18 +84,9 @@ impl Source {
         if piece.len() as u64 != bytes || longer {
             return Err(StoreError::Changed { key: key.clone(), bytes: self.size });
         }
-        let Hashers { sha256, blake3 } = &mut *self.hashers;
-        std::thread::scope(|scope| {
-            let mut second = || {
-                blake3::Hasher::update(blake3, &piece);
-            };
-            if piece.len() > PIECE_BYTES {
-                scope.spawn(second);
-            } else {
-                second();
-            }
-            sha256.update(&piece);
-        });
+        if let Some(hasher) = &mut self.sha256 {
+            sha2::Digest::update(hasher, &piece);
+        }
         Ok(piece.into())
     }
 }
@@ -108,8 +110,18 @@ pub(crate) async fn send(
     let (_space, buffer) = room.take(source.size).await?;
     let size = source.size;
     let (source, bytes) = read(source, size, buffer).await?;
-    tried(|| async { client.objects.put(path, bytes.clone().into()).await.map_err(not_put(key)) }).await?;
-    Ok(source.hashers.finish())
+    let hashes = hash(bytes.clone(), 0, size).await?;
+    let put = |writer: Writer| {
+        let payload = PutPayload::from(bytes.clone());
+        async move { writer.objects.put(path, payload).await.map_err(not_put(key)) }
+    };
+    client.payloads.send(put).await?;
+    Ok(source.finish(hashes))
+}
+
+/// Hashes the bytes of a file from `start` on, on a blocking thread.
+async fn hash(bytes: Bytes, start: u64, file_bytes: u64) -> Result<Vec<SegmentHash>, StoreError> {
+    blocking(move |_| Ok(segments::hash_all(&bytes, start, file_bytes))).await
 }
 
 /// Uploads `source` in parts. A failed or dropped upload is aborted in the store too.
@@ -122,8 +134,15 @@ pub(crate) async fn in_parts(
 ) -> Result<Digests, StoreError> {
     let bytes = part_bytes(source.size);
     let id = tried(|| async { client.parts.create_multipart(path).await.map_err(not_put(key)) }).await?;
-    let mut upload = Upload { store: client.parts.clone(), path: path.clone(), id, open: true };
-    let mut sent = Vec::new();
+    let mut upload = Upload {
+        store: client.parts.clone(),
+        payloads: client.payloads.clone(),
+        path: path.clone(),
+        id,
+        size: source.size,
+        open: true,
+    };
+    let mut sent: Vec<SentPart> = Vec::new();
     let mut sending = JoinSet::new();
     while source.left > 0 {
         // The first part that fails ends the whole upload.
@@ -139,11 +158,12 @@ pub(crate) async fn in_parts(
     while let Some(part) = sending.join_next().await {
         sent.push(joined(part, key)?);
     }
-    sent.sort_unstable_by_key(|(number, _)| *number);
-    let parts = sent.into_iter().map(|(_, part)| part).collect();
+    sent.sort_unstable_by_key(|part| part.number);
+    let hashes: Vec<SegmentHash> = sent.iter().flat_map(|part| part.hashes.clone()).collect();
+    let parts = sent.into_iter().map(|part| part.id).collect();
     complete(client, path, key, &upload.id, parts, source.size).await?;
     upload.open = false;
-    Ok(source.hashers.finish())
+    Ok(source.finish(hashes))
 }
 
 /// Completes an upload of `size` bytes. If the response is lost, the object shows whether the store has
@@ -176,20 +196,27 @@ async fn complete(
     }
 }
 
-type Sent = (usize, PartId);
+struct SentPart {
+    number: usize,
+    id: PartId,
+    hashes: Vec<SegmentHash>,
+}
 
 fn joined(
-    part: Result<Result<Sent, StoreError>, tokio::task::JoinError>,
+    part: Result<Result<SentPart, StoreError>, tokio::task::JoinError>,
     key: &str,
-) -> Result<Sent, StoreError> {
+) -> Result<SentPart, StoreError> {
     part.unwrap_or_else(|error| Err(StoreError::unreachable(key, error.to_string())))
 }
 
 /// A multipart upload that exists in the store.
 struct Upload {
     store: Arc<dyn MultipartStore>,
+    payloads: PayloadSender,
     path: Key,
     id: String,
+    /// The size of the whole object.
+    size: u64,
     open: bool,
 }
 
@@ -200,15 +227,24 @@ impl Upload {
         number: usize,
         bytes: Bytes,
         space: Space,
-    ) -> impl Future<Output = Result<Sent, StoreError>> + Send + 'static {
-        let (store, path, id, key) = (self.store.clone(), self.path.clone(), self.id.clone(), key.to_owned());
+    ) -> impl Future<Output = Result<SentPart, StoreError>> + Send + 'static {
+        let payloads = self.payloads.clone();
+        let path = self.path.clone();
+        let id = self.id.clone();
+        let key = key.to_owned();
+        let size = self.size;
         async move {
-            let part = tried(|| async {
-                store.put_part(&path, &id, number, bytes.clone().into()).await.map_err(not_put(&key))
-            });
-            let part = part.await?;
+            let hashes = hash(bytes.clone(), number as u64 * part_bytes(size), size).await?;
+            let put = |writer: Writer| {
+                let payload = PutPayload::from(bytes.clone());
+                let path = path.clone();
+                let id = id.clone();
+                let key = key.clone();
+                async move { writer.parts.put_part(&path, &id, number, payload).await.map_err(not_put(&key)) }
+            };
+            let part = payloads.send(put).await?;
             space.give_back(bytes.try_into_mut().map(Into::into).unwrap_or_default());
-            Ok((number, part))
+            Ok(SentPart { number, id: part, hashes })
         }
     }
 }

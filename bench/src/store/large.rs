@@ -5,7 +5,7 @@ use crate::report::{Recorder, say};
 use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 use muster_store::limits::{IN_FLIGHT_BYTES, PART_BYTES};
-use muster_store::{Digest, Digests, Store};
+use muster_store::{Digest, Digests, Hashes, Store};
 use std::fs::File;
 use std::io::{Read, Write};
 use std::os::unix::fs::FileExt;
@@ -158,7 +158,9 @@ impl Bench {
     async fn upload(&self) -> Result<Vec<Digests>> {
         let sends = self.sources.iter().enumerate().map(async |(number, path)| {
             let file = File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
-            Ok::<_, anyhow::Error>(self.store.put_file(&self.key("ours", number), file, self.bytes).await?)
+            Ok::<_, anyhow::Error>(
+                self.store.put_file(&self.key("ours", number), file, self.bytes, Hashes::Blake3).await?,
+            )
         });
         try_join_all(sends).await
     }

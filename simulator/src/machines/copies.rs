@@ -78,8 +78,13 @@ impl World {
         }
         self.store.disks.doubled.extend((other != w).then_some(id));
         let copies = Copies { own: Some(answer.own), peer: Some(peer), is_pending: true, fallback: None };
-        let part =
-            Part { manifest: digest(upload.at, upload.place), size: step, files: 2, copies, revision: 0 };
+        let part = Part {
+            manifest: digest(upload.at, upload.place),
+            size: step,
+            files: 2,
+            copies,
+            ..Part::default()
+        };
         let saved = Saved {
             step,
             part,

@@ -2,7 +2,7 @@
 
 use crate::{LARGE, digest, file};
 use bytes::Bytes;
-use muster_store::{Marker, Store, StoreError, inherit_store};
+use muster_store::{Hashes, Marker, Store, StoreError, inherit_store};
 use std::io::{self, Read, Seek};
 use std::path::{Path, PathBuf};
 
@@ -35,7 +35,11 @@ async fn directory_files_round_trip_and_leave_no_residue() {
     let to = top.path().join("got");
     for (key, bytes) in [("c/none", 0), ("c/d/a b#1%2", 5), ("c/large", LARGE)] {
         let (file, sha256) = file(top.path(), bytes);
-        assert_eq!(store.put_file(key, file, bytes as u64).await.unwrap().sha256, sha256, "{key}");
+        assert_eq!(
+            store.put_file(key, file, bytes as u64, Hashes::Both).await.unwrap().sha256,
+            Some(sha256),
+            "{key}"
+        );
         store.get_file(key, &to, bytes as u64, sha256).await.unwrap();
         assert_eq!(digest(&to), sha256, "{key}");
     }
@@ -60,7 +64,7 @@ async fn object_is_written_from_a_reader_or_not_at_all() {
     let Rig { top, root, store } = &Rig::new();
     let (mut sent, sha256) = file(top.path(), LARGE);
     sent.rewind().unwrap();
-    assert_eq!(store.put_from("p/f", sent, LARGE as u64).await.unwrap().sha256, sha256);
+    assert_eq!(store.put_from("p/f", sent, LARGE as u64).await.unwrap().sha256, Some(sha256));
     assert_eq!(store.address_of("p/f"), format!("file://{}/p/f", root.display()));
     assert_eq!(digest(&root.join("p/f")), sha256);
     let lost = store.put_from("p/g", Read::chain(&b"ab"[..], Lost), 3).await;
@@ -90,13 +94,13 @@ async fn damaged_objects_and_changed_files_are_detected() {
     let to = top.path().join("got");
     for bytes in [100, LARGE] {
         for said in [bytes as u64 - 1, bytes as u64 + 1] {
-            let refused = store.put_file("f", file(top.path(), bytes).0, said).await;
+            let refused = store.put_file("f", file(top.path(), bytes).0, said, Hashes::Both).await;
             assert!(matches!(refused, Err(StoreError::Changed { .. })), "{refused:?}");
         }
     }
     assert_eq!(names(root), [""; 0]);
     let (sent, sha256) = file(top.path(), LARGE);
-    store.put_file("f", sent, LARGE as u64).await.unwrap();
+    store.put_file("f", sent, LARGE as u64, Hashes::Both).await.unwrap();
     let mut bytes = std::fs::read(root.join("f")).unwrap();
     bytes[LARGE / 2] ^= 1;
     std::fs::write(root.join("f"), &bytes).unwrap();
@@ -126,7 +130,7 @@ async fn missing_directory_is_temporary_and_never_created_again() {
         passing(store.exists_at("d/k").await.unwrap_err());
         passing(store.read_from("d/k", 0).await.unwrap_err());
         passing(store.put_at("d/l", Bytes::new()).await.unwrap_err());
-        passing(store.put_file("d/m", sent.try_clone().unwrap(), 10).await.unwrap_err());
+        passing(store.put_file("d/m", sent.try_clone().unwrap(), 10, Hashes::Both).await.unwrap_err());
         passing(store.list("d").await.unwrap_err());
         passing(store.delete(["d/k".to_owned()]).await.unwrap_err());
         passing(store.check().await.unwrap_err());

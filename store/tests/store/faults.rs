@@ -4,7 +4,7 @@
 use crate::server::{Asked, Fault};
 use crate::{LARGE, Rig, digest, open};
 use bytes::Bytes;
-use muster_store::StoreError;
+use muster_store::{Hashes, StoreError};
 use std::time::Duration;
 
 fn any(_: &Asked) -> bool {
@@ -41,12 +41,31 @@ async fn upload_retries_only_the_failed_part() {
         let before = rig.server.count(part).1;
         rig.server.plan(second_part, times, fault);
         let (file, sha256) = rig.file(LARGE);
-        assert_eq!(rig.store.put_file("f", file, LARGE as u64).await.unwrap().sha256, sha256);
+        assert_eq!(
+            rig.store.put_file("f", file, LARGE as u64, Hashes::Both).await.unwrap().sha256,
+            Some(sha256)
+        );
         assert_eq!(rig.server.count(part).1 - before, 3, "no part reached the store twice");
         rig.store.get_file("f", &rig.place("got"), LARGE as u64, sha256).await.unwrap();
         assert_eq!(digest(&rig.place("got")), sha256);
     }
     assert_eq!(rig.server.count(part).0, 6 + 7 + 2);
+}
+
+fn unsigned(asked: &Asked) -> bool {
+    asked.headers.get("x-amz-content-sha256").is_some_and(|hash| hash == "UNSIGNED-PAYLOAD")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn payload_is_unsigned_until_the_bucket_refuses_that() {
+    let Some(rig) = Rig::new().await else { return };
+    let digests = rig.store.put_file("f", rig.file(LARGE).0, LARGE as u64, Hashes::Blake3).await.unwrap();
+    assert_eq!((digests.sha256, rig.server.count(unsigned)), (None, (3, 3)));
+    rig.server.plan(unsigned, usize::MAX, Fault::Status(403, "<Error><Code>AccessDenied</Code></Error>"));
+    for key in ["g", "h"] {
+        rig.store.put_file(key, rig.file(10).0, 10, Hashes::Blake3).await.unwrap();
+    }
+    assert_eq!(rig.server.count(unsigned), (4, 3));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -58,14 +77,14 @@ async fn upload_is_aborted_after_failure_or_drop() {
         Fault::Status(400, "<Error><Code>EntityTooLarge</Code></Error>"),
     );
     let (file, _) = rig.file(LARGE);
-    let failed = rig.store.put_file("f", file, LARGE as u64).await.unwrap_err();
+    let failed = rig.store.put_file("f", file, LARGE as u64, Hashes::Both).await.unwrap_err();
     assert!(failed.to_string().contains("EntityTooLarge"), "{failed}");
     rig.server.forget_plans();
     rig.server.plan(second_part, usize::MAX, Fault::Hang);
     let (file, _) = rig.file(LARGE);
     let store = rig.store.clone();
     let before = rig.server.count(second_part).0;
-    let sending = tokio::spawn(async move { store.put_file("f", file, LARGE as u64).await });
+    let sending = tokio::spawn(async move { store.put_file("f", file, LARGE as u64, Hashes::Both).await });
     until(|| rig.server.count(second_part).0 > before).await;
     sending.abort();
     assert!(sending.await.unwrap_err().is_cancelled());
@@ -80,12 +99,12 @@ async fn upload_that_is_completed_without_a_response_succeeds() {
     let Some(rig) = Rig::new().await else { return };
     rig.server.plan(completion, 1, Fault::CutAnswer);
     let (file, sha256) = rig.file(LARGE);
-    assert_eq!(rig.store.put_file("f", file, LARGE as u64).await.unwrap().sha256, sha256);
+    assert_eq!(rig.store.put_file("f", file, LARGE as u64, Hashes::Both).await.unwrap().sha256, Some(sha256));
     rig.store.get_file("f", &rig.place("got"), LARGE as u64, sha256).await.unwrap();
     // The older object under the same key does not count as the result.
     rig.server.plan(completion, 1, Fault::Status(400, "<Error><Code>InvalidPart</Code></Error>"));
     let (file, _) = rig.file(LARGE);
-    let failed = rig.store.put_file("f", file, LARGE as u64).await.unwrap_err();
+    let failed = rig.store.put_file("f", file, LARGE as u64, Hashes::Both).await.unwrap_err();
     assert!(failed.to_string().contains("InvalidPart"), "{failed}");
 }
 
@@ -93,7 +112,7 @@ async fn upload_that_is_completed_without_a_response_succeeds() {
 async fn download_survives_cut_slow_and_busy_responses() {
     let Some(rig) = Rig::new().await else { return };
     let (file, sha256) = rig.file(LARGE);
-    rig.store.put_file("f", file, LARGE as u64).await.unwrap();
+    rig.store.put_file("f", file, LARGE as u64, Hashes::Both).await.unwrap();
     for fault in [Fault::CutAnswer, Fault::Slow, BUSY] {
         rig.server.plan(get, 3, fault.clone());
         let to = rig.place("got");
@@ -108,7 +127,7 @@ async fn download_survives_cut_slow_and_busy_responses() {
 async fn download_rejects_a_wrong_byte() {
     let Some(rig) = Rig::new().await else { return };
     let (file, sha256) = rig.file(LARGE);
-    rig.store.put_file("f", file, LARGE as u64).await.unwrap();
+    rig.store.put_file("f", file, LARGE as u64, Hashes::Both).await.unwrap();
     let to = rig.place("got");
 
     rig.server.plan(get, 1, Fault::FlipAnswer);
@@ -124,7 +143,7 @@ async fn download_rejects_a_wrong_byte() {
 
     rig.server.plan(put, 1, Fault::FlipRequest);
     let (file, sha256) = rig.file(1_000);
-    rig.store.put_file("g", file, 1_000).await.unwrap();
+    rig.store.put_file("g", file, 1_000, Hashes::Both).await.unwrap();
     let damaged = rig.store.get_file("g", &to, 1_000, sha256).await.unwrap_err();
     assert!(
         matches!(damaged, StoreError::Damaged { .. }),
@@ -175,7 +194,7 @@ async fn error_separates_denied_missing_and_unreachable() {
             && !denied.is_passing()
     );
     let (file, sha256) = rig.file(LARGE);
-    let refused = rig.store.put_file("f", file, LARGE as u64).await.unwrap_err();
+    let refused = rig.store.put_file("f", file, LARGE as u64, Hashes::Both).await.unwrap_err();
     assert!(matches!(refused, StoreError::Denied { .. }), "{refused:?}");
     let refused = rig.store.get_file("f", &rig.place("got"), 10, sha256).await.unwrap_err();
     assert!(matches!(refused, StoreError::Denied { .. }) && !refused.is_lost(), "{refused:?}");

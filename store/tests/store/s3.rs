@@ -3,7 +3,7 @@
 use crate::{LARGE, Rig, credentials, digest, open};
 use bytes::Bytes;
 use muster_model::artifacts::blob::BlobId;
-use muster_store::{Marker, Store, StoreError};
+use muster_store::{Hashes, Marker, Store, StoreError};
 use std::io::Seek;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -21,8 +21,8 @@ async fn s3_objects_are_stored_read_listed_and_deleted() {
 
     for (key, bytes) in [("c/none", 0), ("c/a b#1%2+é", 5), ("c/large", LARGE)] {
         let (file, sha256) = rig.file(bytes);
-        let digests = store.put_file(key, file, bytes as u64).await.unwrap();
-        assert_eq!(digests.sha256, sha256, "{key}");
+        let digests = store.put_file(key, file, bytes as u64, Hashes::Both).await.unwrap();
+        assert_eq!(digests.sha256, Some(sha256), "{key}");
         let to = rig.place("got");
         store.get_file(key, &to, bytes as u64, muster_store::Digest::Blake3(digests.blake3)).await.unwrap();
         assert_eq!(BlobId::of(&std::fs::read(&to).unwrap()), digests.blake3, "{key}");
@@ -49,7 +49,7 @@ async fn s3_object_is_written_from_a_reader() {
     for bytes in [5, LARGE] {
         let (mut file, sha256) = rig.file(bytes);
         file.rewind().unwrap();
-        assert_eq!(rig.store.put_from("p/f", file, bytes as u64).await.unwrap().sha256, sha256);
+        assert_eq!(rig.store.put_from("p/f", file, bytes as u64).await.unwrap().sha256, Some(sha256));
         rig.store.get_file("p/f", &rig.place("got"), bytes as u64, sha256).await.unwrap();
     }
     assert_eq!(rig.store.address_of("p/f"), "s3://bucket/some/prefix/p/f");
@@ -62,13 +62,13 @@ async fn s3_transfer_rejects_wrong_size_or_digest() {
     for bytes in [100, LARGE] {
         for said in [bytes as u64 - 1, bytes as u64 + 1] {
             let (file, _) = rig.file(bytes);
-            let refused = store.put_file("f", file, said).await;
+            let refused = store.put_file("f", file, said, Hashes::Both).await;
             assert!(matches!(refused, Err(StoreError::Changed { .. })), "{refused:?}");
         }
         assert!(!store.exists_at("f").await.unwrap(), "nothing under its name");
     }
     let (file, sha256) = rig.file(100);
-    store.put_file("f", file, 100).await.unwrap();
+    store.put_file("f", file, 100, Hashes::Both).await.unwrap();
     let to = rig.place("got");
     std::fs::write(&to, "before").unwrap();
     for (key, size, sha256) in

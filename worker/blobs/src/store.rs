@@ -5,7 +5,7 @@ use bytes::Bytes;
 use muster_failpoint::{Point, pass};
 use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::tree::{Manifest, Tree};
-use muster_store::{Digest, Digests, StoreError};
+use muster_store::{Digest, Digests, Hashes, StoreError};
 use std::fs::File;
 use std::ops::Deref;
 use std::path::Path;
@@ -173,8 +173,14 @@ impl Store {
     ///
     /// # Errors
     /// The file is longer or shorter or cannot be read, or another error of the store.
-    pub async fn put_file(&self, key: &str, file: File, size: u64) -> Result<Digests, BlobError> {
-        Ok(self.0.put_file(key, file, size).await?)
+    pub async fn put_file(
+        &self,
+        key: &str,
+        file: File,
+        size: u64,
+        hashes: Hashes,
+    ) -> Result<Digests, BlobError> {
+        Ok(self.0.put_file(key, file, size, hashes).await?)
     }
 
     /// Downloads the object `key` to the file `to`. The file appears only when it is complete and
@@ -243,15 +249,16 @@ mod tests {
         let store = Store::open(&format!("file://{}/store", top.path().display())).unwrap();
         let (from, to) = (top.path().join("from"), top.path().join("to"));
         std::fs::write(&from, "hello").unwrap();
-        let digest =
-            Digest::Blake3(store.put_file("a/b", File::open(&from).unwrap(), 5).await.unwrap().blake3);
+        let digest = Digest::Blake3(
+            store.put_file("a/b", File::open(&from).unwrap(), 5, Hashes::Blake3).await.unwrap().blake3,
+        );
         store.get_file("a/b", &to, (5, digest)).await.unwrap();
         assert_eq!(std::fs::read(&to).unwrap(), b"hello");
         assert_eq!(store.list("a").await.unwrap(), [("a/b".to_owned(), 5)]);
         store.delete(vec!["a/b".to_owned(), "a/c".to_owned()]).await.unwrap();
         let gone = store.get_file("a/b", &to, (5, digest)).await.unwrap_err();
         assert_eq!(gone.trouble(), Trouble::Gone);
-        let changed = store.put_file("a/b", File::open(&from).unwrap(), 6).await.unwrap_err();
+        let changed = store.put_file("a/b", File::open(&from).unwrap(), 6, Hashes::Blake3).await.unwrap_err();
         assert_eq!(changed.trouble(), Trouble::Local);
     }
 }

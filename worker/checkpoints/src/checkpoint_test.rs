@@ -305,6 +305,24 @@ async fn checkpoint_of_many_small_files_and_a_large_one_is_verified() {
 }
 
 #[tokio::test]
+async fn large_file_has_only_blake3_from_cluster_version_5() {
+    let rig = Rig::new();
+    rig.write("s/small", "1");
+    // The file of version 4 is not uploaded again, and keeps both hashes.
+    for (version, expected) in [(4, [2, 1]), (5, [2, 2])] {
+        rig.savers.set_rules(muster_model::compat::version::ClusterVersion(version).rules());
+        let step = u64::from(version);
+        rig.write(&format!("s/large-{step}"), &step.to_string().repeat(300_000));
+        rig.saver.commit(commit("s", step)).await.unwrap();
+        let name = format!("{step}/rank-0.json");
+        let manifest = rig.objects().into_iter().find(|object| object.ends_with(&name)).unwrap();
+        let text = fs::read_to_string(manifest).unwrap();
+        assert_eq!(["sha256", "blake3"].map(|hash| text.matches(hash).count()), expected, "{text}");
+        assert!(rig.resume().await.unwrap() == (step, read(&rig.top.path().join("ckpt/s"))));
+    }
+}
+
+#[tokio::test]
 async fn checkpoint_steps_only_increase_and_never_change_content() {
     let rig = Rig::new();
     rig.write("s/a", "one");

@@ -42,6 +42,9 @@ fn checkpoint_manifest_keeps_its_encoding() {
         decode: |bytes| Manifest::decode(bytes, of(), None).map_err(|error| error.to_string()),
     };
     golden.coded("manifest", &manifest, &stored);
+    manifest.files[0].sha256 = None;
+    manifest.files[0].blake3 = Some(muster_model::artifacts::blob::BlobId::of(b"model"));
+    golden.coded("only_blake3", &manifest, &stored);
     golden.bytes("manifest_key", of().manifest_key().as_bytes());
     golden.finish();
 }

@@ -28,6 +28,7 @@ use muster_model::jobs::job_spec::CheckpointSpec;
 use muster_model::training::grade::{Grade, StepSource};
 use muster_model::training::protection::Mark;
 use muster_model::workers::instruction::ResumeOrder;
+use muster_store::Hashes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -516,7 +517,8 @@ impl Saver {
             revision: found.map_or(0, |it| it.revision),
         };
         let held = found.map(|found| &found.listing);
-        let what = What { of, attempt: *attempt, dir, path: Path::new(&ask.path), held };
+        let hashes = if self.rules().large_files_lack_sha256() { Hashes::Blake3 } else { Hashes::Both };
+        let what = What { of, attempt: *attempt, dir, path: Path::new(&ask.path), held, hashes };
         let _storing = self.storing.read().await;
         state.sent.lock().begin(ask.step);
         let mut pause = PAUSE_FIRST;

@@ -17,6 +17,7 @@ use muster_failpoint::{Point, hit};
 use muster_host::clock::wall_ms;
 use muster_model::artifacts::tree::stays_inside;
 use muster_model::jobs::checkpoint::{Part, Sha256};
+use muster_store::Hashes;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::fs::File;
@@ -44,6 +45,7 @@ struct Wanted {
     row: FileRow,
     stamp: Stamp,
     candidates: Vec<KnownFile>,
+    hashes: Hashes,
 }
 
 /// The files to store, and the identity of the checkpoint.
@@ -56,6 +58,8 @@ pub struct What<'a> {
     pub path: &'a Path,
     /// The files of a folder, in place of those at the path.
     pub held: Option<&'a Arc<Listing>>,
+    /// The hashes of new large files. Small ones always have SHA-256 alone.
+    pub hashes: Hashes,
 }
 
 /// Files that the store may already have.
@@ -119,7 +123,7 @@ pub async fn store_checkpoint(store: &Store, what: What<'_>, have: Have<'_>) -> 
             path: path.to_owned(),
             size: stamp.size,
             mode,
-            sha256: Default::default(),
+            sha256: None,
             blake3: None,
             key: what.of.file_key(path),
         };
@@ -136,7 +140,8 @@ pub async fn store_checkpoint(store: &Store, what: What<'_>, have: Have<'_>) -> 
                 candidates.extend(former.filter(|file| file.size == stamp.size && named(file)).cloned());
             }
         }
-        Wanted { row, stamp: *stamp, candidates }
+        let hashes = if stamp.size > SMALL_MAX { what.hashes } else { Hashes::Both };
+        Wanted { row, stamp: *stamp, candidates, hashes }
     };
     let taken = known.is_some().then_some(what.of.step);
     // A batch that fails may have replaced some objects, so it has none that an earlier try has recorded.
@@ -148,7 +153,7 @@ pub async fn store_checkpoint(store: &Store, what: What<'_>, have: Have<'_>) -> 
     for (path, mode, stamp) in listing.files() {
         let Some(digest) = listing.stored(path) else { continue };
         let mut candidates = wanted(path, mode, stamp, None).candidates.into_iter();
-        let same = candidates.find(|file| file.sha256 == digest);
+        let same = candidates.find(|file| file.digest() == digest);
         let missing = || taken.map_or_else(|| listing.changed(path), |step| CommitError::StepTaken { step });
         files.push((mode, KnownFile { path: path.to_owned(), ..same.ok_or_else(missing)? }));
     }
@@ -205,6 +210,7 @@ pub async fn store_checkpoint(store: &Store, what: What<'_>, have: Have<'_>) -> 
             size: manifest.size(),
             files: count,
             revision: what.of.revision,
+            lacks_sha256: manifest.files.iter().any(|file| file.sha256.is_none()),
             ..Part::default()
         },
         mark: mark(&listing.entries),
@@ -240,11 +246,11 @@ fn look(
     wanted: &Wanted,
     taken: Option<u64>,
 ) -> Result<(File, Option<KnownFile>), CommitError> {
-    let Wanted { row, stamp, candidates } = wanted;
+    let Wanted { row, stamp, candidates, .. } = wanted;
     let changed = |_| listing.changed(&row.path);
     let mut file = listing.open(&row.path, stamp)?;
     for known in candidates {
-        if known.is(&mut file, stamp).map_err(changed)? {
+        if known.is(&file, stamp).map_err(changed)? {
             let row =
                 FileRow { sha256: known.sha256, blake3: known.blake3, key: known.key.clone(), ..row.clone() };
             let known = KnownFile::of(&row, &file, *stamp, now_ms()).map_err(changed)?;
@@ -268,13 +274,14 @@ async fn send_file(
 ) -> Result<(u32, KnownFile), CommitError> {
     let (row, stamp, listed) = (wanted.row.clone(), wanted.stamp, listing.clone());
     let mode = row.mode;
+    let hashes = wanted.hashes;
     let (file, found) = blocking(move || look(&listed, &wanted, taken)).await?;
     if let Some(found) = found {
         return Ok((mode, found));
     }
     let reading =
         file.try_clone().map_err(|source| CommitError::Read { path: row.path.clone().into(), source })?;
-    let digests = store.put_file(&row.key, reading, row.size).await;
+    let digests = store.put_file(&row.key, reading, row.size, hashes).await;
     // If the file changed while it was read, this is the reason to report, whatever the store
     // returned.
     if Stamp::of_file(&file).ok() != Some(stamp) {
@@ -310,7 +317,7 @@ async fn send_batch(
             }
             let mut bytes = vec![0; row.size as usize];
             let read = file.read_exact_at(&mut bytes, 0);
-            row.sha256 = sha256(&bytes);
+            row.sha256 = Some(sha256(&bytes));
             let known = read.and_then(|()| KnownFile::of(&row, &file, stamp, now_ms()));
             if Stamp::of_file(&file).ok() != Some(stamp) {
                 return Err(listing.changed(&row.path));

@@ -55,6 +55,7 @@ struct Manifest {
 #[derive(Deserialize)]
 struct FileRow {
     size: u64,
+    sha256: Option<serde::de::IgnoredAny>,
 }
 
 impl Later {
@@ -123,6 +124,7 @@ impl Later {
                         size,
                         files: read.files.len() as u32,
                         revision,
+                        lacks_sha256: read.files.iter().any(|file| file.sha256.is_none()),
                         ..Part::default()
                     });
                     grade = grade.with(&Grade { doubt: read.doubt, ..Grade::default() });

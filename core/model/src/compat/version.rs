@@ -149,6 +149,8 @@ rules! {
         /// Checkpoints have grades and revisions. A resume prefers a complete one, falls back only after a failure
         /// without progress and under the same paths, and keeps what it skips.
         saves_are_graded,
+        /// The large files of a checkpoint have only a BLAKE3 hash.
+        large_files_lack_sha256,
         /// A cancelled attempt stores its last save also without `strict`, and a rerun includes it meanwhile.
         cancels_keep_saves,
         /// A worker drops the preemption notice that a withdrawal names, also before its acknowledgement.

@@ -62,6 +62,9 @@ pub struct Part {
     /// Above 0 if the part replaces an earlier one of its step. All ranks report the same number.
     #[serde(skip)]
     pub revision: u32,
+    /// Its manifest has a file without SHA-256, so a worker of 0.4.0 cannot read it.
+    #[serde(skip)]
+    pub lacks_sha256: bool,
 }
 
 /// Identifies a save among those of its attempt. Later saves are greater.
@@ -97,6 +100,7 @@ impl Saved {
     pub fn forget_grade(&mut self) {
         self.grade = Grade::default();
         self.part.revision = 0;
+        self.part.lacks_sha256 = false;
         self.mark.bearing.is_opened = false;
     }
 }

@@ -121,6 +121,7 @@ fn golden_grades() {
     };
     let of_side_files = Grade { has_only_side_files: true, ..Grade::default() };
     golden.value("side_files", &Saved { grade: of_side_files, ..saved() });
+    golden.value("only_blake3", &Saved { part: Part { lacks_sha256: true, ..part(0xa7) }, ..saved() });
     let revised = Part { revision: 2, ..part(0xa6) };
     let mut report = Saved { part: revised, grade: grade.clone(), ..saved() };
     report.mark.bearing.is_opened = true;

@@ -15,11 +15,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio_util::sync::CancellationToken;
 
 /// A smaller file is always copied, bytes. A larger one is only kept open if the program does not overwrite it.
 const SMALL: u64 = 8 << 20;
 /// Maximum number of files that one snapshot keeps open.
 const OPEN_MAX: usize = 64;
+/// The same after the exit of the program, when no further snapshots pile up.
+const OPEN_AT_END_MAX: usize = 256;
 
 /// The files of the folder that the newest checkpoint has, by path.
 pub(super) type StoredFiles = HashMap<String, StoredFile>;
@@ -36,6 +39,22 @@ pub(super) struct StoredFile {
 pub(super) struct CommitFacts {
     pub stored: Option<Arc<StoredFiles>>,
     pub copies_all: bool,
+    /// Cancelled when the last process of the program has ended.
+    pub exited: CancellationToken,
+}
+
+impl CommitFacts {
+    /// Whether a file of this size cannot just stay open, beside the `open` ones of its snapshot.
+    fn needs_copy(&self, size: u64, open: usize, may_be_overwritten: bool) -> bool {
+        if self.copies_all || size < SMALL {
+            return true;
+        }
+        if self.exited.is_cancelled() {
+            open >= OPEN_AT_END_MAX
+        } else {
+            may_be_overwritten || open >= OPEN_MAX
+        }
+    }
 }
 
 /// What one snapshot leaves for the next one.
@@ -145,13 +164,16 @@ impl Capture<'_> {
         let is_listed =
             || Node::of(place, &file.metadata().ok()?).filter(|now| now.has_same_content(entry.node));
         let stamp = is_listed().and_then(|now| now.stamp().copied()).ok_or_else(changed)?;
-        let is_copied = is_copied || self.commits.copies_all || stamp.size < SMALL || self.open >= OPEN_MAX;
-        let copy =
-            match is_copied.then(|| self.capturer.directory.copy(&file, &stamp, &|| is_listed().is_some())) {
-                // Without space for a copy, the upload succeeds if it ends before the next save.
-                Some(Err(error)) if is_full(&error) && self.open < OPEN_MAX => None,
-                copy => copy.transpose()?,
-            };
+        let commits = self.commits;
+        let open = self.open;
+        // A program that saves for a stop exits during the copy, and the next attempt should not wait for the rest.
+        let needs_copy = || commits.needs_copy(stamp.size, open, is_copied);
+        let is_wanted = || needs_copy() && is_listed().is_some();
+        let copy = match needs_copy().then(|| self.capturer.directory.copy(&file, &stamp, &is_wanted)) {
+            // Without space for a copy, the upload succeeds if it ends before the next save.
+            Some(Err(error)) if !needs_copy() || (is_full(&error) && open < OPEN_MAX) => None,
+            copy => copy.transpose()?,
+        };
         is_listed().ok_or_else(changed)?;
         self.open += usize::from(copy.is_none());
         self.add(entry, Some(Arc::new(copy.unwrap_or_else(|| HeldFile::original(file, stamp)))), true);
@@ -189,5 +211,19 @@ impl Capture<'_> {
         if FileClass::of(entry.path) != FileClass::Log {
             self.snapshot.doubtful_files.push(entry.name.to_owned());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copy_of_a_large_file_is_needless_once_the_program_has_exited() {
+        let commits = CommitFacts::default();
+        assert!(commits.needs_copy(SMALL, 0, true) && commits.needs_copy(SMALL, OPEN_MAX, false));
+        commits.exited.cancel();
+        assert!(!commits.needs_copy(SMALL, OPEN_MAX, true));
+        assert!(commits.needs_copy(SMALL, OPEN_AT_END_MAX, false));
     }
 }

@@ -237,7 +237,11 @@ impl Saver {
     ) -> io::Result<Option<Snapshot>> {
         let commits = {
             let status = self.folder.status.lock();
-            CommitFacts { stored: status.stored.clone(), copies_all: status.copies_all }
+            CommitFacts {
+                stored: status.stored.clone(),
+                copies_all: status.copies_all,
+                exited: self.unwatched.clone(),
+            }
         };
         if commits.stored.is_none() && watcher.settings.scope == Scope::Folder {
             // The snapshot reads restored files too.

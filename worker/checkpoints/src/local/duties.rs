@@ -11,6 +11,7 @@ use muster_blobs::BlobError;
 use muster_model::jobs::checkpoint::Sha256;
 use muster_model::training::copies::{Duty, News, PartId, Question};
 use muster_proto::tasks;
+use muster_store::{Digest, Hashes};
 use std::collections::{BTreeMap, HashSet};
 use std::fs::File;
 use std::io;
@@ -106,15 +107,23 @@ impl Shelf {
 
     /// Verifies the file first, so that a damaged one never replaces the upload of the other holder.
     async fn upload_file(&self, dir: &Path, row: &FileRow) -> Result<bool, BlobError> {
-        let (path, size, sha256, fast) = (dir.join(&row.key), row.size, row.sha256, row.blake3);
+        let path = dir.join(&row.key);
+        let size = row.size;
+        let digest = row.digest();
         let verify = move || -> io::Result<Option<File>> {
-            let mut file = File::open(path)?;
-            let is_intact = file.metadata()?.len() == size && has_digest(&mut file, size, sha256, fast)?;
-            Ok(is_intact.then_some(file))
+            let file = File::open(path)?;
+            Ok(has_digest(&file, size, digest)?.then_some(file))
         };
         let verified = tasks::blocking(verify).await.map_err(|_| BlobError::Stopped)?;
         let Some(file) = readable(verified, dir)?.flatten() else { return Ok(false) };
-        Ok(self.store.put_file(&row.key, file, size).await?.sha256 == sha256)
+        Ok(match digest {
+            Digest::Blake3(hash) => {
+                self.store.put_file(&row.key, file, size, Hashes::Blake3).await?.blake3 == hash
+            }
+            Digest::Sha256(hash) => {
+                self.store.put_file(&row.key, file, size, Hashes::Both).await?.sha256 == Some(hash)
+            }
+        })
     }
 }
 
