@@ -34,9 +34,10 @@ impl Leader {
     pub(crate) fn check_understood(&self, worker: WorkerId, launch: &LaunchOrder) -> Result<(), String> {
         let (program, own) = (self.program_of(worker), env!("CARGO_PKG_VERSION"));
 
-        // It would look for the manifest under another key, and report the checkpoint as damaged.
-        if let Some(resume) = launch.resume.as_ref().filter(|resume| resume.part.revision > 0)
+        // The scheduler avoids such a worker, but its program can change after the plan.
+        if let Some(resume) = &launch.resume
             && !understood_by(program).rules().saves_are_graded()
+            && resume.parts.iter().chain([&resume.part]).any(order::needs_reader_of_0_5)
         {
             return Err(format!(
                 "the worker runs version {program}, which cannot read checkpoint {}; upgrade it to {own}",

@@ -261,12 +261,13 @@ impl Cycle {
             self.reserve_ahead(view, board, (&need, opened.request), placements);
         }
         // An equal request with a shorter time limit, or in another queue, may get a reserved worker.
-        // One that can move may also get a worker that awaits its reboot.
-        let delays_reboot = self.excluded.has(Exclusion::AwaitsReboot);
-        if self.reservations.has_refused || delays_reboot {
+        // One that can move may also get a worker that awaits its reboot, and one without checkpoints an old worker.
+        let may_suit_others =
+            self.excluded.has(Exclusion::AwaitsReboot) || self.excluded.has(Exclusion::Outdated);
+        if self.reservations.has_refused || may_suit_others {
             self.refused += 1 + facts.looks / LOOKS_PER_CLASS;
             let has_time = self.refused <= REFUSED_MAX;
-            if has_time && common.gang.is_none() && (common.timeout_ms.is_some() || delays_reboot) {
+            if has_time && common.gang.is_none() && (common.timeout_ms.is_some() || may_suit_others) {
                 return Then::NextClass;
             }
             if has_time || facts.looks == 0 {

@@ -112,6 +112,7 @@ pub struct View {
     pub(crate) touched: BTreeSet<WorkerId>,
     /// Workers that take only tasks that yield to their reboot.
     pub(crate) awaiting_reboot: BTreeMap<WorkerId, RebootAdmission>,
+    pub(crate) outdated_readers: crate::exclusions::outdated::OutdatedReaders,
     /// Quarantined devices by UUID.
     pub(crate) sick: BTreeMap<String, Quarantine>,
     pub(crate) breakers: BTreeMap<BreakerKey, Breaker>,
@@ -179,6 +180,7 @@ impl View {
         self.tick = delta.tick;
         self.learn_answers(&delta);
         self.questions.learn(&delta);
+        self.outdated_readers.learn(&delta);
         if let Some(fabric) = delta.fabric {
             self.learn_fabric(fabric);
         }

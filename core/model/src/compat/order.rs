@@ -5,6 +5,7 @@ use super::version::understood_by;
 use crate::artifacts::outside::is_new_hub_form;
 use crate::artifacts::task_artifacts::TaskArtifacts;
 use crate::ids::JobId;
+use crate::jobs::checkpoint::Part;
 use crate::jobs::packages::Kind;
 use crate::jobs::{job_spec::TaskCommon, process::ProcessSpec};
 use crate::workers::instruction::{LaunchOrder, Terms};
@@ -93,6 +94,13 @@ fn needs_worker_of_0_5(task: &TaskCommon) -> bool {
 #[must_use]
 pub fn knows_version_5(program: &str) -> bool {
     program.is_empty() || understood_by(program).rules().has_additions_of_0_5()
+}
+
+/// Whether a worker of 0.4.0 would report this part as damaged: it would look for the manifest under another key, or
+/// miss a hash in it.
+#[must_use]
+pub fn needs_reader_of_0_5(part: &Part) -> bool {
+    part.revision > 0 || part.lacks_sha256
 }
 
 /// Adds the constraints for the versions that the task needs.
