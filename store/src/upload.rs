@@ -112,7 +112,7 @@ pub(crate) async fn send(
     let (source, bytes) = read(source, size, buffer).await?;
     let hashes = hash(bytes.clone(), 0, size).await?;
     let put = |writer: Writer| {
-        let payload = PutPayload::from(bytes.clone());
+        let payload: PutPayload = bytes.clone().into();
         async move { writer.objects.put(path, payload).await.map_err(not_put(key)) }
     };
     client.payloads.send(put).await?;
@@ -236,7 +236,7 @@ impl Upload {
         async move {
             let hashes = hash(bytes.clone(), number as u64 * part_bytes(size), size).await?;
             let put = |writer: Writer| {
-                let payload = PutPayload::from(bytes.clone());
+                let payload: PutPayload = bytes.clone().into();
                 let path = path.clone();
                 let id = id.clone();
                 let key = key.clone();
