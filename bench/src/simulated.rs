@@ -249,6 +249,7 @@ impl Session {
                 | Instruction::Probe { .. }
                 | Instruction::Signal { .. }
                 | Instruction::Prepare(_)
+                | Instruction::PrepareAll { .. }
                 | Instruction::Peers { .. }
                 | Instruction::Proceed { .. }
                 | Instruction::Repair(_)

@@ -76,6 +76,7 @@ fn told(rig: &mut Rig) -> Vec<(u64, String)> {
             | Instruction::Probe { .. }
             | Instruction::Signal { .. }
             | Instruction::Prepare(_)
+            | Instruction::PrepareAll { .. }
             | Instruction::Repair(_)
             | Instruction::Peers { .. }
             | Instruction::Proceed { .. }

@@ -213,6 +213,7 @@ impl Agent {
             | Instruction::SaveStacks { .. }
             | Instruction::LimitStoring { .. }
             | Instruction::Prepare(_)
+            | Instruction::PrepareAll { .. }
             | Instruction::Peers { .. }
             | Instruction::Proceed { .. }
             | Instruction::Repair(_)

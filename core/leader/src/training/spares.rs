@@ -4,7 +4,7 @@ use crate::io::SessionId;
 use crate::step::Leader;
 use muster_format::Format;
 use muster_model::ids::WorkerId;
-use muster_model::training::seating::PrepareOrder;
+use muster_model::workers::instruction::PrepareOrder;
 use muster_model::workers::instruction::Instruction;
 
 /// Maximum number of trees in an order. An input from an array has one per index.
@@ -33,6 +33,7 @@ impl Leader {
             // Only a worker with an attempt gets secrets.
             container: container.filter(|container| container.login.is_none()),
             namespace: self.view.namespace_of(&spec.queue).to_owned(),
+            next: None,
         })
     }
 }

@@ -2,10 +2,8 @@
 //! has failed. Out of scope: the choice among them, which is the scheduler's.
 
 use super::stall::StallAction;
-use crate::artifacts::blob::BlobId;
-use crate::ids::{JobId, WorkerId};
+use crate::ids::WorkerId;
 use crate::jobs::attempt::Attempt;
-use crate::jobs::container::Container;
 use crate::jobs::job_spec::TaskCommon;
 use crate::jobs::retry::Backoff;
 use crate::time::Tick;
@@ -114,16 +112,6 @@ impl Seating {
         let places: BTreeMap<WorkerId, usize> = self.tried.iter().copied().zip(1..).collect();
         move |worker| places.get(&worker).copied().unwrap_or(0)
     }
-}
-
-/// What a spare downloads ahead.
-#[derive(Debug, Clone, PartialEq, Eq, Stored)]
-pub struct PrepareOrder {
-    pub job: JobId,
-    /// The manifests of the working directory and the inputs.
-    pub trees: Vec<BlobId>,
-    pub container: Option<Container>,
-    pub namespace: String,
 }
 
 impl TaskCommon {

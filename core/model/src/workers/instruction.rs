@@ -9,12 +9,12 @@ use crate::ids::JobId;
 use crate::ids::{IndexRef, Token};
 use crate::jobs::batch_change::Reach;
 use crate::jobs::checkpoint::{Part, Verdict};
+use crate::jobs::container::Container;
 use crate::jobs::job_spec::CheckpointSpec;
 use crate::jobs::{batch::Batch, process::ProcessSpec};
 use crate::services::service::Listening;
 use crate::training::grade::Doubt;
 use crate::training::peers::{GroupOrder, PeerTable};
-use crate::training::seating::PrepareOrder;
 use crate::workers::device_event::DeviceEvent;
 use crate::workers::notice::Notice;
 use muster_format::Stored;
@@ -67,7 +67,7 @@ pub enum Instruction {
     /// Save the stacks of the attempt before the stop that follows. Older workers do not get it.
     #[serde(skip)]
     SaveStacks { token: Token },
-    /// The worker is a spare: download what a rank of its gang needs.
+    /// `PrepareAll` with one order that lacks `next`, if the leader or the worker knows only cluster version 4.
     #[serde(skip)]
     Prepare(Box<PrepareOrder>),
     /// A task has `checkpoint.local`: listen for other workers.
@@ -95,6 +95,42 @@ pub enum Instruction {
     /// do so only with `keeps_outputs`. Older workers do not get it.
     #[serde(skip)]
     LimitStoring { token: Token, keeps_outputs: bool },
+    /// All that the worker prepares while it waits, with one order per index. An earlier order that the list lacks
+    /// is over. The leader sends each change at once, and repeats a list that is not empty after each heartbeat.
+    /// The order for an attempt that comes stays in the list until the attempt has started.
+    #[serde(skip)]
+    PrepareAll { orders: Vec<PrepareOrder> },
+}
+
+/// Number of renewals after which an order is over if the leader has not repeated it. A new leader does not know
+/// the orders of the last one, and cannot end them.
+pub const PREPARE_RENEWALS: u32 = 10;
+
+/// What a worker prepares for an attempt that it will probably get.
+#[derive(Debug, Clone, PartialEq, Eq, Stored)]
+pub struct PrepareOrder {
+    pub job: JobId,
+    /// The manifests of the working directory and the inputs.
+    pub trees: Vec<BlobId>,
+    /// `None` for an image that needs a login: only a worker with an attempt gets secrets.
+    pub container: Option<Container>,
+    pub namespace: String,
+    /// `None` before cluster version 5.
+    pub next: Option<Box<NextAttempt>>,
+}
+
+/// The attempt that a worker expects. It has no token and no devices yet.
+#[derive(Debug, Clone, PartialEq, Eq, Stored)]
+pub struct NextAttempt {
+    pub at: IndexRef,
+    /// `None` for a spare, which may replace any rank.
+    pub rank: Option<u32>,
+    /// The expected number of ranks. 1 without a gang.
+    pub ranks: u32,
+    /// As in the start order, with the newest checkpoint as `resume` (for a spare, that of rank 0). It lacks what
+    /// depends on the placement: `gang`, `group`, `terms`, the barrier and Slurm's variables. The manifests of its
+    /// `inputs` are in [`PrepareOrder::trees`] instead.
+    pub launch: LaunchOrder,
 }
 
 /// Everything that an attempt needs, with rendered templates.

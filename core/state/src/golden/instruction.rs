@@ -80,12 +80,27 @@ fn instructions() -> Vec<(String, Instruction)> {
         Instruction::Drill(device::event()),
         Instruction::StopNow { token: Token(1_142), signal: 15, grace_ms: 1_143, within_ms: Some(1_144) },
         Instruction::Signal { token: Token(1_145), signal: 10, number: 1_146 },
-        Instruction::Prepare(Box::new(muster_model::training::seating::PrepareOrder {
+        Instruction::Prepare(Box::new(muster_model::workers::instruction::PrepareOrder {
             job: muster_model::ids::JobId(1_903),
             trees: vec![muster_model::artifacts::blob::BlobId::of(b"tree")],
             container: None,
             namespace: "vision".to_owned(),
+            next: None,
         })),
+        Instruction::PrepareAll {
+            orders: vec![muster_model::workers::instruction::PrepareOrder {
+                job: muster_model::ids::JobId(1_904),
+                trees: Vec::new(),
+                container: None,
+                namespace: "vision".to_owned(),
+                next: Some(Box::new(muster_model::workers::instruction::NextAttempt {
+                    at: start_order().at,
+                    rank: Some(0),
+                    ranks: 1_905,
+                    launch: start_order().launch,
+                })),
+            }],
+        },
         Instruction::AcceptCopies,
         Instruction::Peers { token: Token(1_197), table: std::sync::Arc::default() },
         Instruction::Proceed { token: Token(1_198) },

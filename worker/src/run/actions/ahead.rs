@@ -2,7 +2,7 @@
 
 use crate::container::private::Asker;
 use crate::run::prepare::Preparer;
-use muster_model::training::seating::PrepareOrder;
+use muster_model::workers::instruction::PrepareOrder;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
