@@ -6,7 +6,7 @@ use muster_format::Format;
 use muster_model::compat::{order, version::understood_by};
 use muster_model::ids::WorkerId;
 use muster_model::jobs::attempt::Attempt;
-use muster_model::workers::instruction::LaunchOrder;
+use muster_model::workers::instruction::{Instruction, LaunchOrder, PrepareOrder};
 
 impl Leader {
     /// The format of the instructions in this session. The worker answers in the same one.
@@ -52,6 +52,17 @@ impl Leader {
                 "the worker runs version {program}, which lacks a setting of this job; upgrade it to {own}"
             )
         }))
+    }
+
+    /// Whether the worker understands [`Instruction::PrepareAll`].
+    pub(crate) fn knows_next_attempts(&self, worker: WorkerId) -> bool {
+        understood_by(self.program_of(worker)).min(self.view.version).rules().has_additions_of_0_5()
+    }
+
+    /// A worker of 0.3.0 or 0.4.0 prepares the trees and the image of one order.
+    pub(crate) fn older_preparation(&self, session: SessionId, orders: Vec<PrepareOrder>) -> Option<Instruction> {
+        let first = orders.into_iter().next().filter(|_| self.format_of(session) == Format::Tagged)?;
+        Some(Instruction::Prepare(Box::new(PrepareOrder { next: None, ..first })))
     }
 
     fn program_of(&self, worker: WorkerId) -> &str {

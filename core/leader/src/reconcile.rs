@@ -71,7 +71,7 @@ impl Leader {
         for token in questions.iter().filter(|token| held.binary_search(token).is_err()) {
             self.send_question(worker, *token);
         }
-        self.prepare_spare(session, worker);
+        self.repeat_preparations(session, worker);
         self.open_peer_port(session);
         let unknown = |t: &&Token| desired.binary_search(t).is_err() && !questions.contains(t);
         for token in held.iter().filter(unknown) {

@@ -259,6 +259,7 @@ impl Leader {
         self.instruct_postponed(tick);
         self.serve_large_gangs(now);
         self.group_peers.serve(&self.view, &mut self.sessions, now);
+        self.serve_preparations(tick);
         self.propose_all(tick, commands, &mut outputs);
         self.sessions.flush(&mut self.view, &mut outputs);
         outputs

@@ -17,6 +17,7 @@
 //! | How does it keep their resources? | `preempt` |
 //! | Which tasks move for it? | `moves` |
 //! | Which workers wait for it? | `reserving` |
+//! | Which workers prepare for its next attempt? | `successors` |
 //! | Why does it wait, and until when? | [`mod@explain`], [`forecast`], [`past`] |
 //! | How many machines does a pool need? | [`autoscale`] |
 //!
@@ -54,6 +55,7 @@ mod reserving;
 mod scale_first;
 mod slices;
 mod spared;
+mod successors;
 mod unit;
 mod unplaced;
 mod victims;
@@ -78,6 +80,7 @@ pub use queues::waiting::{Kept, ReservationSet, Waiting};
 pub use remembered::Spared;
 pub use reserving::kept_reservations::KeptReservation;
 pub use reserving::reservations::TaskReservation;
+pub use successors::known::{Preparation, PreparingWorkers, Successors};
 pub use view::{View, WorkerView};
 pub use workers::capacity_index::CapacityIndex;
 pub use workers::demand_profile::{Mix, Shape};

@@ -87,6 +87,23 @@ impl<'a> Opened<'a> {
         })
     }
 
+    /// The class of a live index, for the placement of its next attempt alone.
+    pub fn of_live(view: &'a View, at: IndexRef) -> Option<Self> {
+        let (job, common) = view.task_of(at)?;
+        Some(Self {
+            class: job.class(at.job, at.task),
+            // Only requests that wait have numbers.
+            request: u64::MAX,
+            job,
+            common,
+            asked: InUse::asked(&common.resources, common.gang.as_ref().map_or(1, |gang| u64::from(gang.min))),
+            indices: Box::new(std::iter::empty()),
+            passed: Rc::default(),
+            full_without: BTreeSet::new(),
+            facts: None,
+        })
+    }
+
     /// Counts an index that waits for another worker.
     pub fn pass(&self) {
         self.passed.set(self.passed.get() + 1);

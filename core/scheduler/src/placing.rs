@@ -145,6 +145,33 @@ impl Cycle {
         self.claim_room(view, board, tree, opened, &request, placements)
     }
 
+    /// Places the next attempt of a live index on room that is free now. It neither waits nor claims room.
+    pub(crate) fn place_ahead(
+        &mut self,
+        view: &View,
+        board: &mut CapacityIndex,
+        tree: &mut QueueTree,
+        at: IndexRef,
+    ) -> Option<Placement> {
+        let mut opened = Opened::of_live(view, at)?;
+        self.prepare_class(view, &mut opened);
+        let opened = &opened;
+        let facts = opened.facts.as_ref()?;
+        self.looks += if facts.looks > 0 || facts.candidates.is_some() { view.workers.len() } else { 0 };
+        let queue = tree.number(&opened.job.spec.queue);
+        let common = within_quotas(tree, queue, opened, &view.capacity.models)?;
+        let is_limited = matches!(common, Cow::Owned(_));
+        let ask = Ask::of(&common);
+        self.excluded.clone_from(&facts.excluded);
+        self.excluded.add_failures(&KnownView::of_suitable(view), at, false);
+        let asker = (!self.reservations.is_empty()).then(|| Asker::of(view, opened, at, tree, queue));
+        let request = IndexRequest { at, queue, facts, common: &common, ask: &ask, is_limited, asker };
+        let placement = self.hiding(view, board, &[Effect::Forbidden, Effect::Avoided], |cycle, board| {
+            cycle.place_with_kept(view, board, tree, opened, &request)
+        })?;
+        self.accept(view, board, tree, opened, &request, &placement).then_some(placement)
+    }
+
     /// Calculates the facts of a class with its first index, which is always tried, so that no class waits
     /// forever. Returns whether the cycle has time for the next index.
     fn prepare_class(&mut self, view: &View, opened: &mut Opened<'_>) -> bool {

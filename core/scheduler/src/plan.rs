@@ -72,34 +72,9 @@ pub fn plan(view: &mut View, now: Tick, policy: &Policy) -> Plan {
     let moves = view.review_moves(now);
     view.recall_gangs(now);
     view.rank_slices(now);
-    let mut cycle = Cycle {
-        now,
-        moves,
-        preemptions: Preemptions::new(view),
-        first_turns: FirstTurns::default(),
-        look_at: view.asked.values().min().map(|at| at.plus(ASKED_MS)),
-        gangs: Gangs::new(now),
-        keeping: Keeping::default(),
-        rooms: RoomsInCycle::default(),
-        facts: Facts::default(),
-        used: BTreeMap::new(),
-        placed: 0,
-        looks: 0,
-        reserved: 0,
-        in_time: 0,
-        outlooks: BTreeMap::new(),
-        able: BTreeMap::new(),
-        reservations: Reservations::new(view, &mut board, now),
-        searches: Searches::default(),
-        refused: 0,
-        groups: GroupTurns::default(),
-        excluded: Exclusions::default(),
-        replicas: Replicas::default(),
-        shrinking: view.shrinking_gangs(now),
-        growth: None,
-        awaiting: Vec::new(),
-        deadlocks: BTreeMap::new(),
-    };
+    let mut cycle = Cycle::new(view, &mut board, now);
+    cycle.moves = moves;
+    cycle.shrinking = view.shrinking_gangs(now);
     let placements = cycle.run(view, &mut board, policy);
     cycle.move_to_faster_models(view);
     cycle.show_reserved(view, &mut board);
@@ -193,6 +168,38 @@ pub(crate) struct Cycle {
 }
 
 impl Cycle {
+    /// Takes reserved workers out of `board`, until [`Self::show_reserved`].
+    pub(crate) fn new(view: &View, board: &mut CapacityIndex, now: Tick) -> Self {
+    Self {
+        now,
+moves: Vec::new(),
+        preemptions: Preemptions::new(view),
+        first_turns: FirstTurns::default(),
+        look_at: view.asked.values().min().map(|at| at.plus(ASKED_MS)),
+        gangs: Gangs::new(now),
+        keeping: Keeping::default(),
+        rooms: RoomsInCycle::default(),
+        facts: Facts::default(),
+        used: BTreeMap::new(),
+        placed: 0,
+        looks: 0,
+        reserved: 0,
+        in_time: 0,
+        outlooks: BTreeMap::new(),
+        able: BTreeMap::new(),
+        reservations: Reservations::new(view, board, now),
+        searches: Searches::default(),
+        refused: 0,
+        groups: GroupTurns::default(),
+        excluded: Exclusions::default(),
+        replicas: Replicas::default(),
+        shrinking: Vec::new(),
+        growth: None,
+        awaiting: Vec::new(),
+        deadlocks: BTreeMap::new(),
+}
+}
+
     fn run(&mut self, view: &View, board: &mut CapacityIndex, policy: &Policy) -> Vec<Placement> {
         let mut placements = Vec::new();
         let mut evicting = view.evicting.range::<Class, _>(..).peekable();

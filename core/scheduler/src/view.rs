@@ -167,6 +167,7 @@ pub struct View {
     /// The latest steps of moves, and when the leader has proposed them.
     proposed_moves: Vec<(MoveStep, Tick)>,
     pub(crate) warm: crate::workers::warm::Warm,
+    pub successors: crate::successors::known::Successors,
     pub groups: BTreeMap<GroupId, GroupView>,
     /// The indices that wait for the answer of a server. They are not in `queue`.
     pub questions: crate::Questions,
@@ -217,6 +218,9 @@ impl View {
         self.learn_seatings(delta.seatings, &delta.live);
         for (token, live) in delta.live {
             self.learn_live(token, live);
+            if let Some(live) = self.live.get(&token) {
+                self.successors.on_attempt(live);
+            }
         }
         for (id, state) in delta.groups {
             if let Some(group) = self.groups.get_mut(&id) {
@@ -273,6 +277,7 @@ impl View {
         self.altered.insert(id);
         if let Some(worker) = &worker {
             self.spot.know(&worker.spec);
+            self.successors.watched.extend((!worker.takes_work()).then_some(id));
         }
         if let Some(admission) = worker.as_ref().and_then(Worker::reboot_admission) {
             self.awaiting_reboot.insert(id, admission);

@@ -51,7 +51,7 @@ impl Cluster {
         let mut cluster =
             Self { now: 0, ids: Vec::new(), state: State::new(), view: View::default(), index: 0 };
         // The cluster version of 0.2.0 remembers neither the workers of a gang nor its culprits.
-        let version = if setup.policy <= Policy::Released { OLDEST } else { CURRENT };
+        let version = if setup.policy == Policy::Requeue { OLDEST } else { CURRENT };
         cluster.apply(&Command::SetVersion { version })?;
         for number in 0..workers {
             let spec = Box::new(worker(&format!("w{number}"), "H100", GPUS as u64));

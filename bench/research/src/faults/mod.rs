@@ -176,9 +176,18 @@ mod tests {
     fn faults_cost_less_with_each_feature() {
         let (exit, hang) = (rows("4", false), rows("4", true));
         assert!(exit[1].waiting_pct < exit[0].waiting_pct);
-        assert!(exit[2].restarts == 1 && exit[1].restarts > 1);
-        assert!(hang[3].restarts == 1 && hang[3].stall_pct < hang[2].stall_pct / 4.0);
-        assert!(hang[4].start_pct < hang[3].start_pct && hang[5].saving_pct < hang[4].saving_pct);
+        assert!(exit[1].restarts == 1 && exit[0].restarts > 1);
+        assert!(hang[2].restarts == 1 && hang[2].stall_pct < hang[1].stall_pct / 4.0);
+        assert!(hang[3].start_pct < hang[2].start_pct && hang[4].saving_pct < hang[3].saving_pct);
+    }
+
+    #[test]
+    fn faults_cost_the_lease_of_a_lost_server() {
+        let args = Line::parse_from(["x", "--traces", ".", "--ranks", "4", "--lease", "0"]).args;
+        let answering = compare(&args, &Trace::parse(TRACE).unwrap(), 18, false).unwrap();
+        for (lost, answering) in rows("4", false).iter().zip(&answering).skip(1) {
+            assert!(lost.stall_pct > answering.stall_pct, "{}", lost.policy);
+        }
     }
 
     #[test]

@@ -171,7 +171,8 @@ impl Group {
 
         let times = self.setup.times;
         let hang_ms = (times.stall_after * 1_000 + STACKS_MS).min(times.timeout * 1_000);
-        let until = self.after(STOP_MS + if self.setup.hangs { hang_ms } else { 0 });
+        let noticed_ms = if self.setup.hangs { hang_ms } else { 0 };
+        let until = self.after(STOP_MS + noticed_ms.max(times.lease_ms()));
         let before = self.training();
         for (number, replica) in self.replicas.iter_mut().enumerate() {
             let runs = matches!(replica.phase, Phase::Training | Phase::Starting { .. });
@@ -201,14 +202,16 @@ impl Group {
     fn advance(&mut self, number: usize) {
         let times = self.setup.times;
         let replica = &mut self.replicas[number];
+        let mut prepare_ms = times.prepare * 1_000;
         if matches!(replica.phase, Phase::Stopping { until } if until <= self.now) {
+            prepare_ms = times.prepare_after_lease_ms();
             replica.phase = Phase::Waiting;
         }
         let missing = replica.size - replica.servers.len();
         match replica.phase {
             Phase::Waiting if missing <= self.free.len() => {
                 replica.servers.extend(self.free.drain(..missing));
-                let until = self.after((times.prepare + times.start + times.save) * 1_000);
+                let until = self.after(prepare_ms + (times.start + times.save) * 1_000);
                 self.replicas[number].phase = Phase::Starting { until };
             }
             Phase::Starting { until } if until <= self.now => {
@@ -266,6 +269,7 @@ mod tests {
             start: 30,
             save: 40,
             local_save: 10,
+            lease: 0,
         };
         let args = ReplicaArgs { replicas: 4, exit_pause: 10, hang_pause: 10, step: 10 };
         let setup = ReplicaSetup { args, times, hangs: false, pause_ms: 20_000, servers, gang: 4 };

@@ -2,6 +2,7 @@
 
 use clap::value_parser;
 use muster_model::training::stall::{StallAction, StallSpec};
+use muster_model::workers::lease::{LEADER_LEASE_MS, leader_lease_ms};
 use std::ops::RangeInclusive;
 
 pub const GPUS: usize = 8;
@@ -16,7 +17,6 @@ pub const SECONDS: RangeInclusive<u64> = 1..=86_400;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Policy {
     Requeue,
-    Released,
     Culprit,
     Stall,
     Spares,
@@ -24,9 +24,8 @@ pub enum Policy {
     Suspects,
 }
 
-pub const POLICIES: [(Policy, &str); 7] = [
+pub const POLICIES: [(Policy, &str); 6] = [
     (Policy::Requeue, "plain requeue"),
-    (Policy::Released, "Muster 0.2.0"),
     (Policy::Culprit, "+ avoid the culprit"),
     (Policy::Stall, "+ restart on a stall"),
     (Policy::Spares, "+ spares"),
@@ -61,11 +60,24 @@ pub struct Times {
     /// The same for a local checkpoint.
     #[arg(long, value_name = "S", default_value_t = 10, value_parser = value_parser!(u64).range(SECONDS))]
     pub local_save: u64,
+    /// Seconds of the `lease`, for which Muster waits after each fault. 0 if faulty servers still answer.
+    #[arg(long, value_name = "S", default_value_t = 60, value_parser = value_parser!(u64).range(0..=86_400))]
+    pub lease: u64,
 }
 
 impl Times {
+    /// From the loss of a server until the leader ends its rank, ms.
+    pub fn lease_ms(self) -> u64 {
+        if self.lease == 0 { 0 } else { leader_lease_ms(self.lease * 1_000) }
+    }
+
+    /// What is left of the preparation of a lost server's replacement when the lease ends, ms.
+    pub fn prepare_after_lease_ms(self) -> u64 {
+        (self.prepare * 1_000).saturating_sub(self.lease_ms().saturating_sub(LEADER_LEASE_MS))
+    }
+
     pub fn sentences(self) -> Vec<String> {
-        let Self { timeout, stall_after, requeue, health, prepare, start, save, local_save } = self;
+        let Self { timeout, stall_after, requeue, health, prepare, start, save, local_save, lease } = self;
         vec![
             format!("one training has 90 % of the servers, each with {GPUS} GPUs; the others are free"),
             "each fault of one of its servers interrupts it; either all faults exit, or all hang".to_owned(),
@@ -76,6 +88,10 @@ impl Times {
             ),
             format!(
                 "with each policy, a health check every {health} s drains faulty servers until their repair"
+            ),
+            format!(
+                "each fault costs Muster the lease of a lost server, {lease} s, in which the next server prepares; \
+                 a plain requeue has no such wait"
             ),
             format!("the ranks stop in {} s, and the program starts in {start} s", STOP_MS / 1_000),
             format!(

@@ -79,6 +79,8 @@ struct World {
     attempt: Option<Attempt>,
     interval_ms: u64,
     load_ms: u64,
+    /// What a new server still needs for its preparation at the next placement.
+    prepare_ms: u64,
     tally: Tally,
 }
 
@@ -102,6 +104,7 @@ pub fn replay(setup: Setup, trace: &Trace) -> Result<Tally> {
         // An upload ends before the next save.
         interval_ms: interval_ms(setup.save_ms(), between_ms).max(setup.times.save * 1_000),
         load_ms: 0,
+        prepare_ms: setup.times.prepare * 1_000,
         tally: Tally::default(),
     };
     for fault in &trace.faults {
@@ -205,6 +208,7 @@ impl World {
                 }
             }
         } else if let Some((token, seats)) = self.cluster.place()? {
+            let prepared = now + std::mem::replace(&mut self.prepare_ms, times.prepare * 1_000);
             let mut started = now;
             for server in self.to_prepare.drain(..).chain(seats.iter().map(|worker| self.shown[*worker])) {
                 started = started.max(*self.servers[server].prepared.get_or_insert(prepared));
@@ -246,6 +250,11 @@ impl World {
             (noticed, attempt.stop) = (at, Some(stop));
         }
         attempt.cut = Some(cut);
+        // A server that was faulty at the placement has answered since, so it is not lost.
+        if setup.policy > Policy::Requeue && cluster.now > attempt.placed {
+            noticed = noticed.max(cluster.now + setup.times.lease_ms());
+            self.prepare_ms = setup.times.prepare_after_lease_ms();
+        }
         self.at(noticed + STOP_MS, Event::Ended);
     }
 

@@ -295,8 +295,13 @@ impl MemberApi for Members {
         call: Request<TaskReservationsRequest>,
     ) -> Result<Response<TaskReservationsReply>, Status> {
         self.gate.member(&call)?;
+        if let Some(job) = call.get_ref().preparing_for.map(muster_model::ids::JobId) {
+            let preparing = crate::jobs::preparing::to_messages(self.leader.preparing_workers(job).await);
+            return Ok(Response::new(TaskReservationsReply { preparing, ..TaskReservationsReply::default() }));
+        }
         let kept = self.leader.task_reservations().await;
-        Ok(Response::new(TaskReservationsReply { reservations: pack(self.forward.format(), &kept) }))
+        let reservations = pack(self.forward.format(), &kept);
+        Ok(Response::new(TaskReservationsReply { reservations, preparing: Vec::new() }))
     }
 
     async fn delivered(&self, call: Request<DeliveredRequest>) -> Result<Response<DeliveredReply>, Status> {

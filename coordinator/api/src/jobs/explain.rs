@@ -69,6 +69,7 @@ impl Service {
             notes: BTreeMap::new(),
             kept,
             late: LateWorkers::new(),
+            preparing: Vec::new(),
         }
     }
 
@@ -99,6 +100,7 @@ impl Service {
                 known.notes.entry(flaw.task).or_default().push(flaw.text);
             }
         }
+        known.preparing = Box::pin(self.preparing_workers(target.job)).await;
         // This comes last: it skips intact groups, and an index can crash during the slow reads above.
         known.late = Box::pin(self.late_workers(target.job)).await;
         let (mut doc, has_failed) = self.forward.read_now(|state, now| {
@@ -170,6 +172,7 @@ struct Known {
     /// The reservations of waiting tasks.
     kept: Vec<KeptReservation>,
     late: LateWorkers,
+    preparing: Vec<muster_proto::member::PreparingIndex>,
 }
 
 /// What the explanations of one call share: the reservations of tasks, and the judgement of each group.
@@ -377,6 +380,7 @@ fn task(
     let held = live().filter_map(|attempt| unreachable::holders_of(state, job, attempt, times));
     notes.extend(held.take(LOST_MAX));
     notes.extend(shared.silences.hanging_shim(state, job, no));
+    notes.extend(super::preparing::notes(state, job, no, index, &known.preparing));
     if position.is_some() && fitting == 0 {
         notes.extend(unreachable::kept(state, state.tick(), &known.leases).take(LOST_MAX));
     }

@@ -20,6 +20,7 @@ pub mod logs;
 pub mod name_conflict;
 mod placing;
 mod plan;
+pub(crate) mod preparing;
 pub mod rerun;
 pub(crate) mod resume_news;
 mod signal;

@@ -37,7 +37,7 @@ impl Service {
             return Some(self.leader.task_reservations().await);
         }
         let mut peer = self.forward.peers().at(&address).ok()?;
-        let reply = peer.task_reservations(TaskReservationsRequest {}).await.ok()?;
+        let reply = peer.task_reservations(TaskReservationsRequest::default()).await.ok()?;
         unpack(&reply.into_inner().reservations).ok()
     }
 }

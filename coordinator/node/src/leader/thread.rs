@@ -15,7 +15,7 @@ use muster_format::Stored;
 use muster_leader::serving::load::Loads;
 use muster_leader::{Input, Leader, Output};
 use muster_model::command::{Command, Report};
-use muster_model::ids::{Token, WorkerId};
+use muster_model::ids::{JobId, Token, WorkerId};
 use muster_model::reply::Replies;
 use muster_model::time::Wall;
 use muster_model::training::vitals::Vitals;
@@ -26,7 +26,7 @@ use muster_model::workers::notice::Notice;
 use muster_model::workers::telemetry::Telemetry;
 use muster_model::workers::worker::Incarnation;
 use muster_proto::supervise;
-use muster_scheduler::KeptReservation;
+use muster_scheduler::{KeptReservation, PreparingWorkers};
 use muster_state::Delta;
 use muster_storage::util::clock::{SUSPENDED_MS, boot_ms, wall_ms};
 use muster_telemetry::metrics::Counters;
@@ -131,6 +131,8 @@ pub enum ToLeader {
     },
     /// Asks for the reservations of waiting tasks. The sender is dropped if this member does not lead.
     TaskReservations(oneshot::Sender<Vec<KeptReservation>>),
+    /// The same for the workers that prepare for a job.
+    Preparing(JobId, oneshot::Sender<Vec<PreparingWorkers>>),
     /// See [`LeaderHandle::serving`]. The sender is dropped if this member does not lead.
     Serving(Option<Box<GatewayReportDoc>>, oneshot::Sender<Loads>),
     Stop,
@@ -207,6 +209,13 @@ impl LeaderHandle {
     pub async fn task_reservations(&self) -> Vec<KeptReservation> {
         let (reply, answer) = oneshot::channel();
         self.send(ToLeader::TaskReservations(reply));
+        answer.await.unwrap_or_default()
+    }
+
+    /// The workers that prepare for the next attempts of a job. Empty if this member does not lead.
+    pub async fn preparing_workers(&self, job: JobId) -> Vec<PreparingWorkers> {
+        let (reply, answer) = oneshot::channel();
+        self.send(ToLeader::Preparing(job, reply));
         answer.await.unwrap_or_default()
     }
 
@@ -407,6 +416,10 @@ impl<H: SideEffects> Thread<H> {
             ToLeader::MajorityReturned { away_ms } => Input::MajorityReturned { away_ms },
             ToLeader::TaskReservations(reply) => {
                 let _ = reply.send(self.leader.task_reservations());
+                return 1;
+            }
+            ToLeader::Preparing(job, reply) => {
+                let _ = reply.send(self.leader.preparing_workers(job));
                 return 1;
             }
             ToLeader::Serving(Some(report), reply) => {

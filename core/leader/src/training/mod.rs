@@ -13,9 +13,11 @@ pub(crate) mod large_gangs;
 mod large_gangs_test;
 pub(crate) mod moves;
 mod peer_ports;
+mod preparations;
+#[cfg(test)]
+mod preparations_test;
 pub(crate) mod pruning;
 mod slow_starts;
-mod spares;
 pub(crate) mod stalls;
 #[cfg(test)]
 mod stalls_test;

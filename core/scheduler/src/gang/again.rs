@@ -121,6 +121,7 @@ fn refilled(
         kept.iter().flat_map(|it| it.fabric.iter().enumerate()).collect();
     let levels = all.iter().map(|it| it.fabric.len()).max()?;
     let doubt = seating.doubt();
+    let spares: BTreeSet<WorkerId> = seating.spares.iter().copied().collect();
     let objections = |it: &Candidate<'_>| {
         let is_new = !staying.contains(&it.worker);
         let blame = seating.blame(it.worker);
@@ -129,7 +130,7 @@ fn refilled(
             doubt: doubt(it.worker),
             new: usize::from(is_new),
             blame,
-            unprepared: usize::from(!seating.spares.contains(&it.worker)),
+            unprepared: usize::from(!spares.contains(&it.worker)),
             new_labels: domains_of(it).filter(|domain| !domains.contains(*domain)).count(),
             new_switches: levels - it.fabric.iter().enumerate().filter(|it| switches.contains(it)).count(),
         }

@@ -17,6 +17,7 @@ use muster_model::time::Tick;
 use muster_model::training::seating::Seating;
 use muster_model::workers::resources::Resources;
 use muster_model::workers::used_resources::Used;
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What the tree decides for a gang, besides the levels and segments that the gang names.
@@ -53,14 +54,18 @@ impl Gangs {
         let gang = common.gang.as_deref()?;
         // 1. Choose the workers. One model for all ranks, in the order of preference, is better
         //    than a mixture.
-        let seating = view.seatings.of.get(&at);
+        let prepared: BTreeMap<WorkerId, usize> = view.prepared_workers(at).zip(0..).collect();
+        let seating = view.seatings.of.get(&at).map(|seating| with_prepared(seating, &prepared));
+        let seating = seating.as_deref();
         let fabric_use = self.fabric_use;
         let limited = seating
             .and_then(|it| it.size_max)
             .map(|size| Gang { max: gang.max.min(size).max(gang.min), ..gang.clone() });
         let gang = limited.as_ref().unwrap_or(gang);
         let mut fitting = choices(&common.resources).into_iter().filter_map(|resources| {
-            let candidates = candidates(view, used, usable, &resources, gang);
+            let mut candidates = candidates(view, used, usable, &resources, gang);
+            // New workers fill the free ranks in this order, so each gets the rank for which it has prepared.
+            candidates.sort_by_key(|it| prepared.get(&it.worker).copied().unwrap_or(usize::MAX));
             Some((resources, ranked_workers(view, gang, candidates, seating, fabric_use)?))
         });
         let (resources, mut workers) = match seating {
@@ -103,6 +108,16 @@ impl Gangs {
         taken.insert(free);
         Some(free)
     }
+}
+
+/// A new worker that has prepared for the gang is as good as a spare.
+fn with_prepared<'a>(seating: &'a Seating, prepared: &BTreeMap<WorkerId, usize>) -> Cow<'a, Seating> {
+    let mut widened = Cow::Borrowed(seating);
+    if !prepared.is_empty() {
+        let own: BTreeSet<WorkerId> = seating.workers.iter().chain(&seating.spares).copied().collect();
+        widened.to_mut().spares.extend(prepared.keys().copied().filter(|id| !own.contains(id)));
+    }
+    widened
 }
 
 /// The workers by rank. `None` if the gang does not fit.

@@ -217,7 +217,7 @@ impl Cycle {
     }
 
     /// Counts the seats of a group that starts in this cycle.
-    fn take_seats(
+    pub(crate) fn take_seats(
         &mut self,
         view: &View,
         board: &mut CapacityIndex,

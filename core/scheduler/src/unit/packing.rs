@@ -323,9 +323,12 @@ impl<'t> PackingTrial<'t> {
         }
         let is_first_choice =
             |id: &WorkerId| !is_safest || excluded.reason(*id).or(suited.excluded.reason(*id)).is_none();
-        // Its earlier workers have its files.
-        let earlier =
-            seating.into_iter().flat_map(|it| &it.workers).copied().filter(|id| with_room.contains_key(id));
+        // Prepared workers and its earlier ones have its files.
+        let mut equipped: Vec<WorkerId> = self.view.prepared_workers(at).filter(|_| is_safest).collect();
+        if equipped.is_empty() || !equipped.iter().all(|id| with_room.contains_key(id)) {
+            equipped.splice(..0, seating.into_iter().flat_map(|it| &it.workers).copied());
+        }
+        let earlier = equipped.iter().copied().filter(|id| with_room.contains_key(id));
         let ordered = || order.iter().map(|rank| rank.worker);
         let wanted = earlier.chain(ordered()).filter(is_first_choice);
         let compares_all = common.gang.as_ref().is_some_and(|gang| {

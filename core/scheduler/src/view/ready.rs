@@ -123,6 +123,11 @@ impl View {
         self.trip() || any
     }
 
+    /// Whether the index may be placed now, or after its delay.
+    pub(crate) fn is_pending(&self, at: IndexRef) -> bool {
+        self.is_offered(at) || self.due.contains_key(&at)
+    }
+
     /// When the next delayed index is due.
     #[must_use]
     pub fn next_wake(&self) -> Option<Tick> {

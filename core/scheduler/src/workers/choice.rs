@@ -21,11 +21,19 @@ impl Cycle {
         let choice = self.choose(view, board, ask)?;
         let choice = self.near_data(view, board, ask, at, choice.0).unwrap_or(choice);
         let choice = self.near_peers(view, board, ask, at, choice.0).unwrap_or(choice);
+        let choice = self.on_prepared(view, board, ask, at).unwrap_or(choice);
         let (worker, devices) = self.spread(view, board, ask, choice);
         let taken = self.used_of(view, worker);
         taken.take(&ask.resources, &devices);
         board.update(worker, taken);
         Some(Placement::single(at, Seat { worker, devices }))
+    }
+
+    /// The worker that has prepared for the index, if it still has room.
+    fn on_prepared(&mut self, view: &View, board: &CapacityIndex, ask: &Ask, at: IndexRef) -> Option<(WorkerId, Vec<Share>)> {
+        let id = view.prepared_workers(at).next()?;
+        let (_, shares) = board.offer_of(ask, id)?;
+        self.facts.hold(ask, id, &view.workers.get(&id)?.worker.spec).then_some((id, shares))
     }
 
     /// The worker with the most inputs of the task among those that cost little more than the `best` one.

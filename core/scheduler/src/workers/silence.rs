@@ -42,6 +42,7 @@ impl View {
         }
         (view.used.late, view.silent) = now;
         self.altered.insert(id);
+        self.successors.watched.extend((silence == Silence::Silent).then_some(id));
         self.review_moves_to(id);
         true
     }
