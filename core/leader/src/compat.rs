@@ -60,7 +60,11 @@ impl Leader {
     }
 
     /// A worker of 0.3.0 or 0.4.0 prepares the trees and the image of one order.
-    pub(crate) fn older_preparation(&self, session: SessionId, orders: Vec<PrepareOrder>) -> Option<Instruction> {
+    pub(crate) fn older_preparation(
+        &self,
+        session: SessionId,
+        orders: Vec<PrepareOrder>,
+    ) -> Option<Instruction> {
         let first = orders.into_iter().next().filter(|_| self.format_of(session) == Format::Tagged)?;
         Some(Instruction::Prepare(Box::new(PrepareOrder { next: None, ..first })))
     }

@@ -21,6 +21,7 @@ use muster_model::workers::lease::LEASE_MS;
 use muster_model::workers::spot::effective_every;
 use muster_model::workers::worker::WorkerSpec;
 use muster_state::LiveDelta;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Whether the checkpoint has something for `checkpoint.resume` to load. One with only logs has not.
@@ -65,19 +66,7 @@ impl Leader {
             Ok::<_, String>(DeviceOrder { uuid, milli: share.milli, memory: share.memory })
         };
         let devices = seat.devices.iter().map(device).collect::<Result<_, _>>()?;
-        let rendered = self.renderer.render(spec, at.job, at.task, at.index).map_err(|e| e.to_string())?;
-        let (shell, argv) = match rendered.run {
-            Run::Shell(text) => (Some(text.into_string()), Vec::new()),
-            Run::Exec(words) => (None, words.iter().map(str::to_owned).collect()),
-        };
-        let mut env = rendered.env;
-        if let Tracking::On(run) = &live.tracking {
-            run.add_to(&mut env, common.process.secrets.contains_key(EXPERIMENT_NAME));
-        }
-        env.extend(live.variables.iter().cloned());
-        if !live.missing.is_empty() {
-            env.insert("MUSTER_MISSING_INPUTS".to_owned(), live.missing.join(" "));
-        }
+        let mut launch = self.unplaced_launch(live)?;
 
         // Without the times of its files, equal content is recognised and adds no version.
         let path = |output: &OutputSpec| {
@@ -95,32 +84,21 @@ impl Leader {
             let process =
                 SlurmProcess { job, spec, task, position, rank, workers, restarts, pool, hosts: &hosts };
             let address = worker.and_then(|worker| self.view.fabric.slurm_variables(&worker.worker.spec));
+            let mut env: BTreeMap<String, String> = std::mem::take(&mut launch.env).into_iter().collect();
             // The user's own values come first, and the address in the tree before that of a lone node.
             for (name, value) in address.into_iter().flatten().chain(process.variables_with(list)) {
                 env.entry(name.to_owned()).or_insert(value);
             }
+            launch.env = env.into_iter().collect();
         }
         // The time of a gang counts from the start of its last rank, which its workers do not know.
         let timeout_ms = crate::timeouts::timeout_ms(&self.view, attempt).filter(|_| common.gang.is_none());
-        if let Some(of) = &spec.replica {
-            env.insert("MUSTER_SERVICE".to_owned(), of.service.name.clone());
-            env.insert("MUSTER_REVISION".to_owned(), of.revision.to_string());
-        }
         let resume = resume(live, rank)?;
-        let resume_command = rendered.resume.filter(|_| resume.as_ref().is_some_and(restores_save));
+        launch.checkpoint.resume =
+            launch.checkpoint.resume.take().filter(|_| resume.as_ref().is_some_and(restores_save));
+        launch.checkpoint.every_ms = self.save_interval_ms(live, launch.checkpoint.every_ms, shared);
         let waits_for_unit = needs_barrier(&self.view, spec, attempt);
         let launch = LaunchOrder {
-            job_name: spec.name.clone(),
-            task_name: task.name.to_string(),
-            queue: spec.queue.clone(),
-            index: task.array().and_then(|a| a.index(at.index)),
-            shell,
-            argv,
-            env: env.into_iter().collect(),
-            cpu_milli: common.resources.cpu_milli,
-            memory: common.resources.memory,
-            disk: common.resources.disk,
-            workdir: common.reuse.tree.or(spec.workdir),
             inputs: live.inputs.clone(),
             compared: task
                 .outputs()
@@ -137,32 +115,12 @@ impl Leader {
             restart_count: attempt.number - 1,
             resume,
             highest_kept: highest_kept(&live.kept).filter(|_| self.view.version.rules().saves_are_graded()),
-            checkpoint: CheckpointSpec {
-                dir: rendered.checkpoint_dir.map(Into::into),
-                done: rendered.checkpoint_done.map(Into::into),
-                resume: resume_command.map(Box::new),
-                ..self.checkpoint_spec(live, common, shared)
-            },
-            signal: common.stop.signal,
-            grace_ms: common.stop.grace_ms,
             gang: common.gang.is_some().then(|| self.gang_order(attempt, common, seat.worker, shared)),
             group: crate::training::group_starts::order(&self.view, attempt, rank, waits_for_unit),
             has_barrier: waits_for_unit && *shared.knows_barrier.get_or_init(|| self.knows_barrier(attempt)),
-            process: ProcessSpec { container: rendered.container.map(Box::new), ..common.process.clone() },
             terms: (attempt.lease_ms > LEASE_MS).then_some(Terms { lease_ms: attempt.lease_ms, timeout_ms }),
             ignores_checks: self.view.workers.get(&seat.worker).is_some_and(|it| it.worker.ignores_defects()),
-            question: None,
-            submitter: job.user.clone(),
-            directory: spec.directory.clone(),
-            batch: spec.batch.clone(),
-            batch_seconds: common.timeout_ms.filter(|_| spec.is_batch()).map(|ms| ms / 1_000),
-            objects: common.pinned_inputs().iter().filter(|it| it.manifest().is_none()).cloned().collect(),
-            listening: spec.replica.as_ref().map(|of| of.listening.clone()),
-            service_job: spec.replica.as_ref().and(spec.deployed_by.as_ref()).map(|(id, _)| *id),
-            namespace: (common.process.container.is_some()
-                || common.process.packages.is_some()
-                || common.pinned_inputs().iter().any(|input| input.outside().is_some()))
-            .then(|| self.view.namespace_of(&spec.queue).to_owned()),
+            ..launch
         };
         self.check_understood(seat.worker, &launch)?;
         Ok(StartOrder {
@@ -177,15 +135,74 @@ impl Leader {
         })
     }
 
-    /// The attempt's checkpoint settings. Where workers are lost often, it saves more often than the user
-    /// asked for.
-    fn checkpoint_spec(&self, live: &LiveDelta, common: &TaskCommon, shared: &Shared) -> CheckpointSpec {
-        let spec = common.checkpoint.as_deref().cloned().unwrap_or_default();
+    /// The part of a launch that depends on neither the workers nor the checkpoint, without the inputs. It also holds
+    /// for the next attempt.
+    pub(crate) fn unplaced_launch(&self, live: &LiveDelta) -> Result<LaunchOrder, String> {
+        let at = live.attempt.at;
+        let job = self.view.job(at.job).ok_or("the job does not exist any more")?;
+        let spec = &job.spec;
+        let task = spec.task(at.task).ok_or("the task does not exist any more")?;
+        let common = spec.common(task);
+        let rendered = self.renderer.render(spec, at.job, at.task, at.index).map_err(|e| e.to_string())?;
+        let (shell, argv) = match rendered.run {
+            Run::Shell(text) => (Some(text.into_string()), Vec::new()),
+            Run::Exec(words) => (None, words.iter().map(str::to_owned).collect()),
+        };
+        let mut env = rendered.env;
+        if let Tracking::On(run) = &live.tracking {
+            run.add_to(&mut env, common.process.secrets.contains_key(EXPERIMENT_NAME));
+        }
+        env.extend(live.variables.iter().cloned());
+        if !live.missing.is_empty() {
+            env.insert("MUSTER_MISSING_INPUTS".to_owned(), live.missing.join(" "));
+        }
+        if let Some(of) = &spec.replica {
+            env.insert("MUSTER_SERVICE".to_owned(), of.service.name.clone());
+            env.insert("MUSTER_REVISION".to_owned(), of.revision.to_string());
+        }
+        Ok(LaunchOrder {
+            job_name: spec.name.clone(),
+            task_name: task.name.to_string(),
+            queue: spec.queue.clone(),
+            index: task.array().and_then(|a| a.index(at.index)),
+            shell,
+            argv,
+            env: env.into_iter().collect(),
+            cpu_milli: common.resources.cpu_milli,
+            memory: common.resources.memory,
+            disk: common.resources.disk,
+            workdir: common.reuse.tree.or(spec.workdir),
+            checkpoint: CheckpointSpec {
+                dir: rendered.checkpoint_dir.map(Into::into),
+                done: rendered.checkpoint_done.map(Into::into),
+                resume: rendered.resume.map(Box::new),
+                ..common.checkpoint.as_deref().cloned().unwrap_or_default()
+            },
+            signal: common.stop.signal,
+            grace_ms: common.stop.grace_ms,
+            process: ProcessSpec { container: rendered.container.map(Box::new), ..common.process.clone() },
+            submitter: job.user.clone(),
+            directory: spec.directory.clone(),
+            batch: spec.batch.clone(),
+            batch_seconds: common.timeout_ms.filter(|_| spec.is_batch()).map(|ms| ms / 1_000),
+            objects: common.pinned_inputs().iter().filter(|it| it.manifest().is_none()).cloned().collect(),
+            listening: spec.replica.as_ref().map(|of| of.listening.clone()),
+            service_job: spec.replica.as_ref().and(spec.deployed_by.as_ref()).map(|(id, _)| *id),
+            namespace: (common.process.container.is_some()
+                || common.process.packages.is_some()
+                || common.pinned_inputs().iter().any(|input| input.outside().is_some()))
+            .then(|| self.view.namespace_of(&spec.queue).to_owned()),
+            ..LaunchOrder::default()
+        })
+    }
+
+    /// Where workers are lost often, an attempt saves more often than the user asked for.
+    fn save_interval_ms(&self, live: &LiveDelta, asked_ms: Option<u64>, shared: &Shared) -> Option<u64> {
         let seats = &live.attempt.seats;
         let save_ms = newest_save(&live.kept).map(|checkpoint| checkpoint.took_ms);
         let mtbf_ms = *shared.mtbf_ms.get_or_init(|| self.view.mtbf_ms(seats.iter().map(|seat| seat.worker)));
         let ranks = u32::try_from(seats.len()).unwrap_or(u32::MAX);
-        CheckpointSpec { every_ms: effective_every(spec.every_ms, save_ms, mtbf_ms, ranks), ..spec }
+        effective_every(asked_ms, save_ms, mtbf_ms, ranks)
     }
 
     fn nodes(&self, attempt: &Attempt) -> (Vec<String>, String) {

@@ -96,7 +96,10 @@ impl<'a> Opened<'a> {
             request: u64::MAX,
             job,
             common,
-            asked: InUse::asked(&common.resources, common.gang.as_ref().map_or(1, |gang| u64::from(gang.min))),
+            asked: InUse::asked(
+                &common.resources,
+                common.gang.as_ref().map_or(1, |gang| u64::from(gang.min)),
+            ),
             indices: Box::new(std::iter::empty()),
             passed: Rc::default(),
             full_without: BTreeSet::new(),

@@ -170,35 +170,35 @@ pub(crate) struct Cycle {
 impl Cycle {
     /// Takes reserved workers out of `board`, until [`Self::show_reserved`].
     pub(crate) fn new(view: &View, board: &mut CapacityIndex, now: Tick) -> Self {
-    Self {
-        now,
-moves: Vec::new(),
-        preemptions: Preemptions::new(view),
-        first_turns: FirstTurns::default(),
-        look_at: view.asked.values().min().map(|at| at.plus(ASKED_MS)),
-        gangs: Gangs::new(now),
-        keeping: Keeping::default(),
-        rooms: RoomsInCycle::default(),
-        facts: Facts::default(),
-        used: BTreeMap::new(),
-        placed: 0,
-        looks: 0,
-        reserved: 0,
-        in_time: 0,
-        outlooks: BTreeMap::new(),
-        able: BTreeMap::new(),
-        reservations: Reservations::new(view, board, now),
-        searches: Searches::default(),
-        refused: 0,
-        groups: GroupTurns::default(),
-        excluded: Exclusions::default(),
-        replicas: Replicas::default(),
-        shrinking: Vec::new(),
-        growth: None,
-        awaiting: Vec::new(),
-        deadlocks: BTreeMap::new(),
-}
-}
+        Self {
+            now,
+            moves: Vec::new(),
+            preemptions: Preemptions::new(view),
+            first_turns: FirstTurns::default(),
+            look_at: view.asked.values().min().map(|at| at.plus(ASKED_MS)),
+            gangs: Gangs::new(now),
+            keeping: Keeping::default(),
+            rooms: RoomsInCycle::default(),
+            facts: Facts::default(),
+            used: BTreeMap::new(),
+            placed: 0,
+            looks: 0,
+            reserved: 0,
+            in_time: 0,
+            outlooks: BTreeMap::new(),
+            able: BTreeMap::new(),
+            reservations: Reservations::new(view, board, now),
+            searches: Searches::default(),
+            refused: 0,
+            groups: GroupTurns::default(),
+            excluded: Exclusions::default(),
+            replicas: Replicas::default(),
+            shrinking: Vec::new(),
+            growth: None,
+            awaiting: Vec::new(),
+            deadlocks: BTreeMap::new(),
+        }
+    }
 
     fn run(&mut self, view: &View, board: &mut CapacityIndex, policy: &Policy) -> Vec<Placement> {
         let mut placements = Vec::new();

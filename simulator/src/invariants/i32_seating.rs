@@ -1,11 +1,14 @@
 //! I32: a worker that a gang uses again keeps its rank. A gang has at most the spares that its client
 //! asked for, and none of them runs one of its ranks. It pays for these workers, and for no others.
+//! A worker prepares for one existing rank of an index, with no checkpoint of another index.
 
 use super::i9_gangs::gang;
 use crate::world::World;
 use muster_model::command::Command;
 use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::jobs::placement::Seat;
+use muster_model::workers::instruction::{Instruction, NextAttempt};
+use std::collections::BTreeSet;
 
 /// Called before the oracle records the grant.
 pub(crate) fn on_granted(world: &mut World, m: usize, at: IndexRef, token: Token, seats: &[Seat]) {
@@ -35,6 +38,27 @@ pub(crate) fn on_applied(world: &mut World, m: usize, command: &Command) {
     if let Command::KeepSpares { token, .. } = command {
         check_spares(world, m, *token);
     }
+}
+
+/// Checks the orders to prepare, and takes them out. Simulated workers have nothing to download.
+pub(crate) fn take_preparations(world: &mut World, instructions: &mut Vec<Instruction>) {
+    for instruction in instructions.iter() {
+        let Instruction::PrepareAll { orders } = instruction else { continue };
+        let mut indices = BTreeSet::new();
+        for order in orders {
+            if !order.next.as_deref().is_some_and(|next| indices.insert(next.at) && is_possible(world, next))
+            {
+                world.violate(format!("I32: a worker prepares twice, or for no possible attempt: {order:?}"));
+            }
+        }
+    }
+    instructions.retain(|it| !matches!(it, Instruction::Prepare(_) | Instruction::PrepareAll { .. }));
+}
+
+fn is_possible(world: &World, next: &NextAttempt) -> bool {
+    let own = next.launch.resume.as_ref().filter(|resume| resume.origin.is_none());
+    let saver = own.and_then(|resume| world.oracle.granted.get(&resume.token));
+    next.rank.is_none_or(|rank| rank < next.ranks) && saver.is_none_or(|(at, _)| *at == next.at)
 }
 
 fn check_spares(world: &mut World, m: usize, token: Token) {

@@ -71,7 +71,12 @@ impl World {
                 Output::Close { session: SessionId(session) } => self.break_session(session, false),
                 Output::Instruct { session: SessionId(session), instructions } => {
                     let format = self.members[m].leader.format_of(SessionId(session));
-                    self.send_down(session, super::migration::sent(format, &instructions));
+                    let mut sent = super::migration::sent(format, &instructions);
+                    invariants::i32_seating::take_preparations(self, &mut sent);
+                    // A planted bug may have left an empty message.
+                    if !sent.is_empty() || instructions.is_empty() {
+                        self.send_down(session, sent);
+                    }
                 }
             }
         }

@@ -297,7 +297,10 @@ impl MemberApi for Members {
         self.gate.member(&call)?;
         if let Some(job) = call.get_ref().preparing_for.map(muster_model::ids::JobId) {
             let preparing = crate::jobs::preparing::to_messages(self.leader.preparing_workers(job).await);
-            return Ok(Response::new(TaskReservationsReply { preparing, ..TaskReservationsReply::default() }));
+            return Ok(Response::new(TaskReservationsReply {
+                preparing,
+                ..TaskReservationsReply::default()
+            }));
         }
         let kept = self.leader.task_reservations().await;
         let reservations = pack(self.forward.format(), &kept);

@@ -42,13 +42,20 @@ impl Service {
             return Some(to_messages(self.leader.preparing_workers(job).await));
         }
         let mut peer = self.forward.peers().at(&address).ok()?;
-        let reply = peer.task_reservations(TaskReservationsRequest { preparing_for: Some(job.0) }).await.ok()?;
+        let reply =
+            peer.task_reservations(TaskReservationsRequest { preparing_for: Some(job.0) }).await.ok()?;
         Some(reply.into_inner().preparing)
     }
 }
 
 /// The notes for a task, or for one of its indices.
-pub(super) fn notes(state: &State, job: &Job, no: TaskNo, index: Option<u32>, all: &[PreparingIndex]) -> Vec<String> {
+pub(super) fn notes(
+    state: &State,
+    job: &Job,
+    no: TaskNo,
+    index: Option<u32>,
+    all: &[PreparingIndex],
+) -> Vec<String> {
     let asked = all.iter().filter(|it| it.task == no.0 && index.is_none_or(|index| it.index == index));
     let notes = asked.filter_map(|it| {
         let attempt = state.attempt_of(IndexRef::new(job.id, no, it.index))?;

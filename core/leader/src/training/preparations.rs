@@ -5,8 +5,8 @@ use crate::checkpoints::resume_order;
 use crate::io::SessionId;
 use crate::step::Leader;
 use muster_model::ids::{JobId, WorkerId};
+use muster_model::jobs::checkpoint::next_resume;
 use muster_model::time::Tick;
-use muster_model::NEXTRESUME;
 use muster_model::workers::instruction::{Instruction, NextAttempt, PrepareOrder};
 use muster_scheduler::{Preparation, PreparingWorkers};
 

@@ -59,7 +59,8 @@ fn pass(rig: &mut Rig, seconds: u64, alive: &[u64]) {
         rig.now += 1_000;
         rig.test.tick = rig.now;
         for worker in alive {
-            let held: Vec<u64> = rig.test.state.tokens_of(WorkerId(*worker)).iter().map(|token| token.0).collect();
+            let held: Vec<u64> =
+                rig.test.state.tokens_of(WorkerId(*worker)).iter().map(|token| token.0).collect();
             rig.beat(*worker, &held);
         }
     }

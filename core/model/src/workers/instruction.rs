@@ -128,8 +128,8 @@ pub struct NextAttempt {
     /// The expected number of ranks. 1 without a gang.
     pub ranks: u32,
     /// As in the start order, with the newest checkpoint as `resume` (for a spare, that of rank 0). It lacks what
-    /// depends on the placement: `gang`, `group`, `terms`, the barrier and Slurm's variables. The manifests of its
-    /// `inputs` are in [`PrepareOrder::trees`] instead.
+    /// depends on the placement: `gang`, `group`, `terms`, outputs, the barrier and Slurm's variables. The
+    /// manifests of its `inputs` are in [`PrepareOrder::trees`] instead.
     pub launch: LaunchOrder,
 }
 

@@ -117,7 +117,9 @@ impl Cycle {
     /// Frees the seats of an attempt on the workers that stay.
     fn vacate(&mut self, view: &View, board: &mut CapacityIndex, attempt: &Attempt) {
         let Some((_, common)) = view.task_of(attempt.at) else { return };
-        for seat in attempt.seats.iter().filter(|seat| view.workers.get(&seat.worker).is_some_and(View::is_usable)) {
+        for seat in
+            attempt.seats.iter().filter(|seat| view.workers.get(&seat.worker).is_some_and(View::is_usable))
+        {
             let used = self.used_of(view, seat.worker);
             used.give_back_seat(attempt, &common.resources, seat);
             board.update(seat.worker, used);
@@ -163,7 +165,12 @@ impl Cycle {
 
     /// The seats on the workers of the last review, if those still suit. This needs no search, and keeps what they
     /// have prepared. A gang that would shrink searches again, because workers may have joined.
-    fn on_earlier_choice(&mut self, view: &View, attempt: &Attempt, used: &mut UsedByWorker) -> Option<Placement> {
+    fn on_earlier_choice(
+        &mut self,
+        view: &View,
+        attempt: &Attempt,
+        used: &mut UsedByWorker,
+    ) -> Option<Placement> {
         let at = attempt.at;
         let workers: Vec<WorkerId> = view.prepared_workers(at).collect();
         if workers.len() < attempt.seats.len().max(view.successors.workers_of(at).len()) {
@@ -171,10 +178,12 @@ impl Cycle {
         }
         let (job, common) = view.task_of(at)?;
         let ask = Ask::of(common);
-        let excluded = Exclusions::of_task(&KnownView::of_suitable(view), &mut self.facts, &job.spec, common, self.now);
+        let excluded =
+            Exclusions::of_task(&KnownView::of_suitable(view), &mut self.facts, &job.spec, common, self.now);
         let mut seats = Vec::new();
         for worker in workers {
-            let known = view.workers.get(&worker).filter(|it| excluded.admits(worker) && view.may_keep(at, it))?;
+            let known =
+                view.workers.get(&worker).filter(|it| excluded.admits(worker) && view.may_keep(at, it))?;
             if !suits(view, &mut self.facts, common, &ask, &excluded, known) {
                 return None;
             }

@@ -35,7 +35,9 @@ impl View {
         }
         // 1. The next workers of the attempts that leave theirs, and of those that move.
         let workers = &self.workers;
-        self.successors.watched.retain(|id| workers.get(id).is_some_and(|it| it.silent || !it.worker.takes_work()));
+        self.successors
+            .watched
+            .retain(|id| workers.get(id).is_some_and(|it| it.silent || !it.worker.takes_work()));
         let units = if self.awaits_connections(now) { Vec::new() } else { self.leaving_units(now) };
         let foresight = foresee(self, &units, now);
         let mut next = foresight.workers;
@@ -53,9 +55,12 @@ impl View {
         let mut all: BTreeMap<IndexRef, Successor> =
             earlier.filter_map(|(at, it)| Some((at, self.continued_successor(it, now)?))).collect();
         for (token, workers) in next {
-            let Some(live) = self.live.get(&token).filter(|live| self.may_continue(&live.attempt)) else { continue };
+            let Some(live) = self.live.get(&token).filter(|live| self.may_continue(&live.attempt)) else {
+                continue;
+            };
             let preparing = self.preparing_among(live, &workers);
-            let successor = Successor { last: Arc::clone(live), phase: SuccessorPhase::Live, workers, preparing };
+            let successor =
+                Successor { last: Arc::clone(live), phase: SuccessorPhase::Live, workers, preparing };
             all.insert(live.attempt.at, successor);
         }
         let seats: usize = all.values().map(|it| it.workers.len() + it.preparing.len()).sum();
@@ -66,7 +71,8 @@ impl View {
 
     /// The expected workers of an index by rank, without those that have become doubtful since.
     pub(crate) fn prepared_workers(&self, at: IndexRef) -> impl Iterator<Item = WorkerId> {
-        let is_sound = move |id: &WorkerId| self.workers.get(id).is_some_and(|it| !it.used.late && !it.used.suspect);
+        let is_sound =
+            move |id: &WorkerId| self.workers.get(id).is_some_and(|it| !it.used.late && !it.used.suspect);
         self.successors.workers_of(at).iter().copied().filter(is_sound)
     }
 
@@ -105,7 +111,8 @@ impl View {
 
     /// The attempts that lose a worker, and that have no target.
     fn leaving_attempts(&self, now: Tick) -> BTreeSet<Token> {
-        let mut tokens: BTreeSet<Token> = self.evicting.values().flatten().copied().take(LEAVING_MAX).collect();
+        let mut tokens: BTreeSet<Token> =
+            self.evicting.values().flatten().copied().take(LEAVING_MAX).collect();
         for id in self.successors.watched.iter().filter(|id| is_leaving(&self.workers[*id], now)) {
             if tokens.len() >= LEAVING_MAX {
                 break;
@@ -126,7 +133,10 @@ impl View {
     /// Whether another attempt would follow an interruption at once. A replica is replaced by another job.
     fn may_continue(&self, attempt: &Attempt) -> bool {
         let is_final = |reason: StopReason| {
-            matches!(reason, StopReason::Cancel | StopReason::GroupEnd | StopReason::Hold | StopReason::Budget)
+            matches!(
+                reason,
+                StopReason::Cancel | StopReason::GroupEnd | StopReason::Hold | StopReason::Budget
+            )
         };
         !attempt.stop.is_some_and(is_final)
             && self.jobs.get(&attempt.at.job).is_some_and(|job| {
@@ -150,7 +160,7 @@ impl View {
         if !self.has_files(live) {
             return BTreeMap::new();
         }
-        let mut equipped = BTreeSet::new();
+        let mut equipped: BTreeSet<WorkerId> = BTreeSet::new();
         if !workers.is_empty() && !self.ranks_lack_shards(live, workers.len()) {
             equipped.extend(live.attempt.seats.iter().map(|seat| seat.worker));
         }
@@ -185,7 +195,8 @@ impl View {
                 let group = self.group_id(at.job, at.task).and_then(|id| self.groups.get(&id));
                 let awaits_peers = group.is_some_and(|group| group.state.is_stopping);
                 let since = if awaits_peers { now } else { since };
-                let unlisted = if awaits_peers || self.is_pending(at) { None } else { unlisted.or(Some(now)) };
+                let unlisted =
+                    if awaits_peers || self.is_pending(at) { None } else { unlisted.or(Some(now)) };
                 if now.since(since) > WAIT_MS || unlisted.is_some_and(|from| now.since(from) > PLACEMENT_MS) {
                     return None;
                 }

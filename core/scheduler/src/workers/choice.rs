@@ -30,7 +30,13 @@ impl Cycle {
     }
 
     /// The worker that has prepared for the index, if it still has room.
-    fn on_prepared(&mut self, view: &View, board: &CapacityIndex, ask: &Ask, at: IndexRef) -> Option<(WorkerId, Vec<Share>)> {
+    fn on_prepared(
+        &mut self,
+        view: &View,
+        board: &CapacityIndex,
+        ask: &Ask,
+        at: IndexRef,
+    ) -> Option<(WorkerId, Vec<Share>)> {
         let id = view.prepared_workers(at).next()?;
         let (_, shares) = board.offer_of(ask, id)?;
         self.facts.hold(ask, id, &view.workers.get(&id)?.worker.spec).then_some((id, shares))
