@@ -1,5 +1,5 @@
 //! Reads what a summary needs beside the job's document. The summary has to appear during an outage too, so a
-//! part that cannot be read in time is left out. Logs, metrics and explanations need the same role as the job.
+//! part that cannot be read in time is only named. Logs, metrics and explanations need the same role as the job.
 
 use super::attempts::{self, ListedAttempt};
 use super::headline::{self, UsedSeat};
@@ -23,7 +23,7 @@ use muster_scheduler::Reasons;
 use muster_security::access::call;
 use muster_state::{Job, State};
 use muster_storage::util::clock::wall_ms;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -55,7 +55,34 @@ pub(super) struct JobEvidence {
     pub steps: BTreeMap<u64, u64>,
     /// Only if nothing of the job runs.
     pub explained: Option<ExplainDoc>,
+    pub unread: BTreeSet<UnreadPart>,
 }
+
+/// A read has failed or taken too long, so the lack of its answer says nothing about the job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum UnreadPart {
+    State,
+    Explanation,
+    Logs,
+    Progress,
+}
+
+impl UnreadPart {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::State => "checkpoints and stalls",
+            Self::Explanation => "reasons for the wait",
+            Self::Logs => "errors in the logs",
+            Self::Progress => "steps and metrics",
+        }
+    }
+}
+
+/// The verb that shows the part in full reports the reason.
+struct ReadFailure;
+
+/// `Ok(None)` if there is nothing to tell.
+type Reading<T> = Result<Option<T>, ReadFailure>;
 
 /// The newest checkpoint of an index.
 #[derive(Debug)]
@@ -83,30 +110,38 @@ impl Service {
             join_all(metrics),
             join_all(steps),
         );
+        let failures = [
+            of_state.is_err().then_some(UnreadPart::State),
+            explained.is_err().then_some(UnreadPart::Explanation),
+            errors.iter().any(Result::is_err).then_some(UnreadPart::Logs),
+            metrics.iter().any(Result::is_err).then_some(UnreadPart::Progress),
+            steps.iter().any(Result::is_err).then_some(UnreadPart::Progress),
+        ];
         JobEvidence {
+            unread: failures.into_iter().flatten().collect(),
             errors: by_token(&crashed, errors),
             metrics: by_token(&measured, metrics),
             steps: by_token(&measured, steps),
-            explained,
-            ..of_state.unwrap_or_default()
+            explained: explained.ok().flatten(),
+            ..of_state.ok().flatten().unwrap_or_default()
         }
     }
 
-    async fn evidence_of_state(&self, doc: &JobDoc) -> Option<JobEvidence> {
-        let found = self.find(&doc.id.to_string()).await.ok()?;
-        self.forward.read_now(|state, now| Some(read_state(state, found.job(state).ok()?, doc, now)))
+    async fn evidence_of_state(&self, doc: &JobDoc) -> Reading<JobEvidence> {
+        let found = self.find(&doc.id.to_string()).await.or(Err(ReadFailure))?;
+        Ok(self.forward.read_now(|state, now| Some(read_state(state, found.job(state).ok()?, doc, now))))
     }
 
-    async fn explanation_if_idle(&self, doc: &JobDoc) -> Option<ExplainDoc> {
+    async fn explanation_if_idle(&self, doc: &JobDoc) -> Reading<ExplainDoc> {
         if doc.state.has_ended() || doc.counts.live() > 0 {
-            return None;
+            return Ok(None);
         }
-        self.explain_with(&doc.id.to_string(), Patience::SUMMARY).await.ok()
+        self.explain_with(&doc.id.to_string(), Patience::SUMMARY).await.map(Some).or(Err(ReadFailure))
     }
 
     /// The error of the rank that failed first.
-    async fn logged_error(&self, job: u64, listed: ListedAttempt<'_>) -> Option<String> {
-        let (rank, kind) = failed_ranks(listed.attempt).first().copied()?;
+    async fn logged_error(&self, job: u64, listed: ListedAttempt<'_>) -> Reading<String> {
+        let Some((rank, kind)) = failed_ranks(listed.attempt).first().copied() else { return Ok(None) };
         // A call has one object in the audit log, which has to cover all these reads.
         call::reads(format!("output of {job}"));
         let query = LogQuery {
@@ -119,45 +154,49 @@ impl Service {
             tail: Some(TAIL_LINES),
             ..LogQuery::default()
         };
-        let mut items = self.logs(query).await.ok()?;
+        let mut items = self.logs(query).await.or(Err(ReadFailure))?;
         let mut bytes: Vec<u8> = Vec::new();
+        let mut has_gap = false;
         while let Some(item) = items.recv().await {
-            if let LogItem::Piece(piece) = item.ok()? {
+            let item = item.or(Err(ReadFailure))?;
+            has_gap |= matches!(item, LogItem::Note(_));
+            if let LogItem::Piece(piece) = item {
                 bytes.extend_from_slice(&piece.bytes);
                 let excess = bytes.len().saturating_sub(LOG_BYTES_MAX);
                 bytes.drain(..excess);
             }
         }
-        error_in(&String::from_utf8_lossy(&bytes), kind).as_deref().map(shortened)
+        let error = error_in(&String::from_utf8_lossy(&bytes), kind).as_deref().map(shortened);
+        if error.is_none() && has_gap { Err(ReadFailure) } else { Ok(error) }
     }
 
     /// Those of rank 0.
-    async fn last_metrics(&self, job: u64, listed: ListedAttempt<'_>) -> Option<MeasuredDoc> {
+    async fn last_metrics(&self, job: u64, listed: ListedAttempt<'_>) -> Reading<MeasuredDoc> {
         if self.store.outages().current().is_some() {
-            return None;
+            return Err(ReadFailure);
         }
         let id = format!("{job}.{}", listed.name());
         let query = UsageQuery { id, limit: 1, continued: true, ..UsageQuery::default() };
-        let mut usage = self.usage(&query).await.ok()?;
-        usage.attempts.pop().map(|it| it.measured)
+        let mut usage = self.usage(&query).await.or(Err(ReadFailure))?;
+        Ok(usage.attempts.pop().map(|it| it.measured))
     }
 
-    async fn current_step(&self, job: u64, listed: ListedAttempt<'_>) -> Option<u64> {
+    async fn current_step(&self, job: u64, listed: ListedAttempt<'_>) -> Reading<u64> {
         if !listed.is_live() {
-            return None;
+            return Ok(None);
         }
         let id = format!("{job}.{}", listed.name());
-        let doc = self.ranks(&id).await.ok()?;
-        doc.ranks.iter().find_map(|rank| rank.step)
+        let doc = self.ranks(&id).await.or(Err(ReadFailure))?;
+        Ok(doc.ranks.iter().find_map(|rank| rank.step))
     }
 }
 
-async fn in_time<T>(read: impl Future<Output = Option<T>>) -> Option<T> {
-    timeout(WITHIN, Box::pin(read)).await.ok().flatten()
+async fn in_time<T>(read: impl Future<Output = Reading<T>>) -> Reading<T> {
+    timeout(WITHIN, Box::pin(read)).await.or(Err(ReadFailure))?
 }
 
-fn by_token<T>(asked: &[ListedAttempt<'_>], answers: Vec<Option<T>>) -> BTreeMap<u64, T> {
-    asked.iter().zip(answers).filter_map(|(it, answer)| Some((it.attempt.token, answer?))).collect()
+fn by_token<T>(asked: &[ListedAttempt<'_>], answers: Vec<Reading<T>>) -> BTreeMap<u64, T> {
+    asked.iter().zip(answers).filter_map(|(it, answer)| Some((it.attempt.token, answer.ok()??))).collect()
 }
 
 fn read_state(state: &State, job: &Job, doc: &JobDoc, now: Tick) -> JobEvidence {

@@ -39,7 +39,9 @@ fn summary(job: &JobDoc, evidence: &JobEvidence, now_ms: i64) -> SummaryDoc {
     lines.extend(of_kind(SummaryLineKind::Waiting, waiting::lines(job, evidence)));
     lines.extend(of_kind(SummaryLineKind::Progress, progress::lines(job, evidence, now_ms)));
     lines.extend(of_kind(SummaryLineKind::Result, progress::results(job, evidence)));
-    lines.truncate(STATEMENTS_MAX);
+    let omission = omission(evidence);
+    lines.truncate(STATEMENTS_MAX - usize::from(omission.is_some()));
+    lines.extend(omission);
     let steps = next::steps(job, evidence);
     let room = LINES_MAX - lines.len() - steps.len();
     lines.extend(interruptions::lines(job, evidence, room));
@@ -49,6 +51,12 @@ fn summary(job: &JobDoc, evidence: &JobEvidence, now_ms: i64) -> SummaryDoc {
         lines,
         failed: failures::documents(job, evidence),
     }
+}
+
+fn omission(evidence: &JobEvidence) -> Option<SummaryLineDoc> {
+    let parts: Vec<&str> = evidence.unread.iter().map(|part| part.name()).collect();
+    let text = format!("missing here, because they could not be read: {}", parts.join("; "));
+    (!parts.is_empty()).then(|| SummaryLineDoc::new(SummaryLineKind::Omission, text))
 }
 
 fn of_kind(kind: SummaryLineKind, texts: Vec<String>) -> impl Iterator<Item = SummaryLineDoc> {

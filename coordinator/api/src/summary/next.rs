@@ -1,7 +1,7 @@
 //! What the user does next. The line of a current fault has its own next step.
 
 use super::attempts::{self, ListedAttempt};
-use super::evidence::JobEvidence;
+use super::evidence::{JobEvidence, UnreadPart};
 use super::waiting;
 use crate::jobs::explain::next_step;
 use muster_documents::JobDoc;
@@ -27,7 +27,7 @@ pub(super) fn steps(job: &JobDoc, evidence: &JobEvidence) -> Vec<String> {
         steps.push(format!("{change}; {explain}"));
     } else if job.counts.live() == 0 || job.counts.held > 0 || !waiting::lines(job, evidence).is_empty() {
         steps.push(explain);
-    } else if waiting::faults(job, evidence).is_empty() {
+    } else if waiting::faults(job, evidence).is_empty() && !evidence.unread.contains(&UnreadPart::State) {
         steps.push(format!(
             "the job continues by itself; `muster logs {} --follow` prints its output",
             job.id
@@ -59,7 +59,9 @@ fn after_failure(job: &JobDoc, failure: ListedAttempt<'_>, evidence: &JobEvidenc
 /// The hint of `muster explain` for this end.
 fn about_end(job: &JobDoc, listed: ListedAttempt<'_>, evidence: &JobEvidence) -> String {
     let hint = next_step(job.id, &format!("{}.{}", job.id, listed.name()), listed.attempt);
-    if hint.starts_with("muster logs ") && !evidence.errors.contains_key(&listed.attempt.token) {
+    let has_no_error =
+        !evidence.errors.contains_key(&listed.attempt.token) && !evidence.unread.contains(&UnreadPart::Logs);
+    if hint.starts_with("muster logs ") && has_no_error {
         return format!(
             "no error was found in its stderr; `{}` prints its output",
             hint.replace(" --stderr", "")

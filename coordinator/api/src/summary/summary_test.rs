@@ -62,6 +62,16 @@ fn summary_names_failed_indices_with_parameters_and_says_their_error_once() {
 }
 
 #[test]
+fn summary_does_not_call_an_unread_log_free_of_errors() {
+    let crash = AttemptDoc { cause_kind: Some(CauseKind::Exit), ..ended(1, "failed", "exited with code 1") };
+    let job = running(vec![task("t", vec![crash, live(2)])]);
+    assert!(texts(&job, &JobEvidence::default(), SummaryLineKind::Next)[0].contains("no error was found"));
+    let unread = JobEvidence { unread: [evidence::UnreadPart::Logs].into(), ..JobEvidence::default() };
+    assert!(texts(&job, &unread, SummaryLineKind::Next)[0].contains("--stderr` has the details"));
+    assert!(texts(&job, &unread, SummaryLineKind::Omission)[0].ends_with("errors in the logs"));
+}
+
+#[test]
 fn summary_keeps_the_newest_interruptions_and_the_next_step() {
     let mut all: Vec<_> = (1..=30).map(|number| ended(number, "evicted", "w1 was being drained")).collect();
     all.push(AttemptDoc { resumed_step: Some(60), resume_opened: true, ..live(31) });

@@ -55,6 +55,8 @@ pub enum SummaryLineKind {
     Interruption,
     /// The next step. Views put `next:` before it.
     Next,
+    /// What could not be read, and is missing in the other lines.
+    Omission,
     /// A kind of a newer member.
     #[serde(other)]
     Other,
