@@ -251,13 +251,20 @@ class Block:
         lines = (f" {line}".partition(" #")[0] for line in self.script)
         return any(not call["name"] for line in lines for call in CALL.finditer(line))
 
-    @property
-    def output(self) -> re.Pattern[str]:
-        """What the commands of a `console` example must print."""
+    def shows(self, printed: str) -> bool:
+        """Whether a `console` example has what its commands have printed."""
         shown = (line for line, command in zip(self.text.splitlines(), self.script, strict=True) if not command)
         text = re.escape(" ".join(" ".join(shown).split()))
         text = re.sub(r"\d+(\\\.\d+)*", r"[\\d.]+", text)
-        return re.compile(text.replace(r"\.\.\.", ".*").replace("…", ".*").replace(r"\ ", r"\s+"), re.DOTALL)
+        # Each piece takes its first match. One expression for all would try each combination before it fails.
+        pieces = rf"\A{text}\Z".replace(r"\.\.\.", "…").replace(r"\ ", r"\s+?").split("…")
+        position = 0
+        for piece in pieces:
+            found = re.compile(piece).search(printed, position)
+            if not found:
+                return False
+            position = found.end()
+        return True
 
 
 def ci_command(line: str) -> str:
@@ -422,7 +429,7 @@ class Page:
             return self.stopped("exit code 0", f"exit code {code}")
         for block in self.examples:
             compared = block.language == "console" and not block.varies
-            if compared and not block.output.fullmatch(self.printed(block.line, whole=True).strip()):
+            if compared and not block.shows(self.printed(block.line, whole=True).strip()):
                 return Failure(block.line, block.text.split("\n")[0], block.text, self.printed(block.line))
         return None
 
