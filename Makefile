@@ -7,7 +7,7 @@ SHELL := /bin/bash
 MAKEFLAGS += --no-print-directory
 
 SUITES := $(addprefix test-,upgrade full counts wheel packages gpu real resume growth faults faults-repeated torchft tune loop docs clients serving slurm ui ansible machines aws-guide machine-files)
-.PHONY: help setup build wheel package profile demo quick test test-system test-all $(SUITES) sim sim-plants model fuzz chaos soak check check-macos fix bench bench-pairs bench-pipelines bench-saves bench-serving docs clean
+.PHONY: help setup build wheel package profile demo quick test test-system test-all $(SUITES) sim sim-plants model fuzz chaos soak check check-macos fix bench bench-pairs bench-pipelines bench-resume bench-saves bench-serving docs clean
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 17
@@ -170,6 +170,9 @@ bench-pairs: build ## compare this binary with the released one; ARGS=--short ta
 
 bench-pipelines: build ## compare a pipeline in Muster, Airflow and Prefect; SYSTEMS=airflow runs only one
 	@bench/pipelines/compare.py $(SYSTEMS)
+
+bench-resume: $(OPTIMISED) ## time commits and resumes of 2 GiB beside cp and rclone; installs SeaweedFS, takes 25 minutes
+	@bench/resume.py $(ARGS)
 
 bench-saves: $(OPTIMISED) ## measure how much checkpoint.dir delays a program with saves of 2 GiB; takes 25 minutes
 	@bench/saves.py $(ARGS)

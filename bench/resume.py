@@ -1,142 +1,204 @@
 #!/usr/bin/env python3
-"""Measures a commit and a resume with `checkpoint.local`, beside the same with S3.
+"""Measures the way from a save back into training, with a directory and with SeaweedFS as the store.
 
-One member, two workers and moto run on loopback, so the figures show neither a network nor a real bucket,
-and the files are in the page cache. A resume is the time from the exit of one attempt to the start of the
-next program, which then verifies the file. The attempt exits after the upload, so nothing else is running.
+Each measure has a new cluster on loopback, in which `cp` or rclone copies the same amount as the floor. The exit code
+is 1 if a median exceeds its limit. MUSTER_BIN selects the program.
 """
+
+from __future__ import annotations
 
 import argparse
 import contextlib
 import json
 import os
-import platform
+import re
+import shutil
 import signal
-import socket
 import statistics
 import subprocess
 import sys
 import tempfile
 import time
-import urllib.request
+from collections import defaultdict
 from collections.abc import Callable, Iterator
+from datetime import datetime
+from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
-ROOT = Path(__file__).resolve().parent.parent
-BINARY = str(Path(os.environ.get("MUSTER_BIN", ROOT / "target/release/muster")).resolve())
-LIMIT = 600  # seconds for one step
-TASK = """set -e
-if [ -n "$MUSTER_RESUME_FROM" ]; then
-    date +%s.%N >"$MARKS/resumed"
-    cksum <"$MUSTER_RESUME_FROM/weights" | cmp - "$MARKS/sum"
-    exit
-fi
-head -c "$BYTES" /dev/urandom | tee "$MUSTER_CHECKPOINT_DIR/weights" | cksum >"$MARKS/sum"
-date +%s.%N >"$MARKS/saved"
-muster checkpoint commit "$MUSTER_CHECKPOINT_DIR" --step 1
-date +%s.%N >"$MARKS/committed"
-until [ -e "$MARKS/go" ]; do sleep 0.1; done
-date +%s.%N >"$MARKS/exited"
-exit 85
-"""
+import resume_program
+from resume_cluster import LIMIT, Cluster, install_peers, muster, signal_tree, until
+from resume_program import MIB, write_save
+from saves import checkpoints, print_machine, shown
+
+FOLDER = {"dir": "out", "done": "step-*/DONE", "grace": "2m"}
+LEASE_SECONDS = 30
+RANKS = 16
+DOWNLOADED = "muster_worker_checkpoint_downloaded_bytes_total"
 
 
-def muster(*words: str) -> str:
-    return subprocess.run([BINARY, *words], check=True, capture_output=True, text=True, timeout=LIMIT).stdout
+class Figure(NamedTuple):
+    name: str
+    value: float
+    limit: float
+    detail: str
 
 
-def until(what: str, probe: Callable[[], object], seconds: int = 30) -> None:
-    end = time.monotonic() + seconds
-    while time.monotonic() < end:
-        with contextlib.suppress(OSError, subprocess.CalledProcessError):
-            if probe():
-                return
-        time.sleep(0.2)
-    sys.exit(f"error: waited {seconds} s for {what}")
+def submit(cluster: Cluster, arguments: str, **fields: object) -> str:
+    project = cluster.top / "project"
+    project.mkdir(exist_ok=True)
+    shutil.copy(resume_program.__file__, project)
+    (project / "requirements.txt").write_text("numpy\n")
+    task = {"run": f"exec python3 resume_program.py {arguments}", **fields}
+    (project / "job.yaml").write_text(json.dumps({"workdir": ".", "tasks": {"train": task}}))
+    os.sync()
+    return muster("submit", str(project / "job.yaml")).strip()
 
 
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return int(server.getsockname()[1])
+def marked(job: str, event: str, attempt: int = 1, ranks: int = 1) -> float:
+    """Waits until all ranks have printed the event, and returns the time of the last one."""
+    end = time.monotonic() + LIMIT
+    while shown(job)["state"] != "failed" and time.monotonic() < end:
+        # The attempt may not exist yet.
+        with contextlib.suppress(subprocess.CalledProcessError):
+            times = re.findall(rf"mark {event} (\S+)", muster("logs", f"{job}.train#{attempt}"))
+            if len(times) >= ranks:
+                return max(map(float, times))
+        time.sleep(1)
+    sys.exit(f"error: attempt {attempt} has not printed `{event}`:\n{muster('show', job)}")
 
 
-@contextlib.contextmanager
-def daemon(*words: str) -> Iterator[None]:
-    with subprocess.Popen(words, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
-        try:
-            yield
-        finally:
-            # The shim of a worker would outlive it.
-            lists = Path(f"/proc/{process.pid}/task").glob("*/children")
-            children = [int(pid) for file in lists for pid in file.read_text().split()]
-            process.kill()
-            for pid in children:
-                with contextlib.suppress(ProcessLookupError):
-                    os.kill(pid, signal.SIGTERM)
+def committed(job: str) -> float:
+    muster("wait", job, "--until", "checkpoint")
+    return datetime.fromisoformat(checkpoints(job)[0]["committed"]).timestamp()
 
 
-def start(stack: contextlib.ExitStack, top: Path) -> None:
-    moto = os.environ.get("MUSTER_MOTO")
-    if not moto:
-        programs = subprocess.check_output([ROOT / "scripts/python-env.sh", "moto"], text=True)
-        moto = f"{programs.strip()}/moto_server"
-    for name in [name for name in os.environ if name.startswith(("MUSTER_", "AWS_"))]:
-        del os.environ[name]
-    os.environ.update(AWS_ACCESS_KEY_ID="test", AWS_SECRET_ACCESS_KEY="test", no_proxy="127.0.0.1")
-    os.environ.update(MUSTER_CONFIG_DIR=f"{top}/config", NO_PROXY="127.0.0.1")
-    port = free_port()
-    stack.enter_context(daemon(moto, "-H", "127.0.0.1", "-p", str(port)))
-    bucket = urllib.request.Request(f"http://127.0.0.1:{port}/bench", method="PUT")
-    until("moto", lambda: urllib.request.urlopen(bucket, timeout=10))
-    address, store = f"127.0.0.1:{free_port()}", f"s3://bench?endpoint=http://127.0.0.1:{port}"
-    member = ["--data-dir", f"{top}/c", "--listen", address, "--store-url", store, "--bootstrap"]
-    stack.enter_context(daemon(BINARY, "coordinator", *member))
-    until("the member", lambda: (top / "c/join-token").exists() and any((top / "config").iterdir()))
-    for name in ("w1", "w2"):
-        join = ["--join", address, "--join-token-file", f"{top}/c/join-token"]
-        own = ["--name", name, "--data-dir", f"{top}/{name}", "--isolation", "none", "--notice-sources", ""]
-        stack.enter_context(daemon(BINARY, "worker", *join, *own))
-    until("the workers", lambda: muster("workers").count("ready") >= 2)
+def floor(cluster: Cluster, mib: int, files: int, is_round_trip: bool = False) -> float:
+    with tempfile.TemporaryDirectory(dir=cluster.top) as folder:
+        os.sync()
+        write_save(Path(folder, "save"), mib, files)
+        seconds = cluster.store.copy_out(Path(folder, "save"))
+        return seconds + (cluster.store.copy_back(Path(folder, "back")) if is_round_trip else 0)
 
 
-def measure(top: Path, size: int, is_local: bool) -> tuple[float, float]:
-    """The seconds of a commit and of a resume."""
-    marks = Path(tempfile.mkdtemp(dir=top))
-    task: dict[str, object] = {"run": TASK, "env": {"MARKS": str(marks), "BYTES": str(size)}}
-    if is_local:
-        task["checkpoint"] = {"local": True}
-    (marks / "job.yaml").write_text(json.dumps({"tasks": {"train": task}}))
-    job = muster("submit", str(marks / "job.yaml")).strip()
+def commits(files: int, cluster: Cluster, mib: int) -> Iterator[Figure]:
+    cluster.add_workers(1)
+    by_verb = commit_seconds(submit(cluster, f"commit {mib} {files}"))
+    least = floor(cluster, mib, files)
+    by_folder = commit_seconds(submit(cluster, f"folder {mib} {files}", checkpoint=FOLDER))
+    for way, seconds in (("`checkpoint commit`", by_verb), ("commit with `dir`", by_folder)):
+        yield Figure(f"{way}, files: {files}, × the floor", seconds / least, 2, f"{seconds:.2f} s / {least:.2f} s")
 
-    def is_stored() -> bool:
-        listed = json.loads(muster("checkpoint", "list", job, "--output", "json"))["checkpoints"]
-        if is_local and listed and listed[0]["copies"] < 2:
-            sys.exit(f"error: the commit was not local:\n{muster('show', job)}")
-        return bool(listed) and not listed[0].get("local_only")
 
-    until("the upload", is_stored, LIMIT)
-    (marks / "go").touch()
-    muster("wait", job)
-    at = {name: float((marks / name).read_text()) for name in ("saved", "committed", "exited", "resumed")}
-    return at["committed"] - at["saved"], at["resumed"] - at["exited"]
+def commit_seconds(job: str) -> float:
+    seconds = committed(job) - marked(job, "saved")
+    muster("cancel", job)
+    until("the end of the job", lambda: shown(job)["state"] == "cancelled", LIMIT)
+    return seconds
+
+
+def notice(cluster: Cluster, mib: int) -> Iterator[Figure]:
+    [first] = cluster.add_workers(1)
+    least = floor(cluster, mib, 1, is_round_trip=True)
+    job = submit(cluster, f"notice {mib} 1", checkpoint=FOLDER, packages="requirements.txt")
+    marked(job, "started")
+    cluster.add_workers(1)
+    muster("worker", "notice", first, "--in", "2m")
+    marked(job, "verified", attempt=2)
+    exited = marked(job, "exited")
+    seconds = marked(job, "resumed", attempt=2) - exited
+    detail = f"{seconds:.2f} s / {least:.2f} s; committed after {committed(job) - exited:.2f} s"
+    yield Figure("notice: exit to start, × out and back", seconds / least, 1.5, detail)
+
+
+def loss(cluster: Cluster, mib: int) -> Iterator[Figure]:
+    [first] = cluster.add_workers(1)
+    job = submit(cluster, f"folder {mib} 1", checkpoint=FOLDER, packages="requirements.txt", lease=f"{LEASE_SECONDS}s")
+    committed(job)
+    cluster.add_workers(1)
+    signal_tree(cluster.pids[first], signal.SIGKILL)
+    killed = time.time()
+    marked(job, "verified", attempt=2)
+    resumed = marked(job, "resumed", attempt=2)
+    # The lease counts from its last renewal, so it can end before `killed + LEASE_SECONDS`.
+    ended = min(attempt["ended"] for attempt in shown(job)["tasks"][0]["attempts"] if attempt.get("ended"))
+    expired = min(datetime.fromisoformat(ended).timestamp(), killed + LEASE_SECONDS)
+    yield Figure("lost worker: s beyond the lease", resumed - expired, 3, f"{resumed - killed:.2f} s after the kill")
+
+
+def shards(cluster: Cluster, mib: int) -> Iterator[Figure]:
+    seated = cluster.add_workers(RANKS)
+    job = submit(cluster, f"folder {mib // RANKS} 1", workers=RANKS, checkpoint={**FOLDER, "resume_all": False})
+    committed(job)
+    for attempt, replaced in ((2, 1), (3, RANKS)):
+        before = cluster.counted(DOWNLOADED)
+        leaving = seated[-replaced:]
+        seated[-replaced:] = cluster.add_workers(replaced)
+        muster("worker", "drain", *leaving, "--deadline", "1m")
+        marked(job, "verified", attempt, RANKS)
+        fetched = (cluster.counted(DOWNLOADED) - before) / MIB
+        if fetched == 0:
+            sys.exit(f"error: the workers of this program do not count {DOWNLOADED}")
+        name = f"{RANKS} ranks, {replaced} on new workers: downloads, × the save"
+        yield Figure(name, fetched / mib, 1.2, f"{fetched:.0f} MiB")
+
+
+MEASURES: dict[str, Callable[[Cluster, int], Iterator[Figure]]] = {
+    "file": partial(commits, 1),
+    "files": partial(commits, 64),
+    "notice": notice,
+    "loss": loss,
+    "shards": shards,
+}
+
+
+def arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--measures", nargs="+", choices=MEASURES, default=list(MEASURES))
+    parser.add_argument("--stores", nargs="+", choices=["directory", "s3"], default=["directory", "s3"])
+    parser.add_argument("--mib", type=int, default=2048, help="size of the save (default: 2048)")
+    parser.add_argument("--runs", type=int, default=3, help="default: 3")
+    parser.add_argument("--dir", type=Path, default=tempfile.gettempdir(), help="on a disk (default: %(default)s)")
+    args = parser.parse_args()
+    if args.runs < 1 or args.mib < 64 or args.mib % 64:
+        parser.error("--runs must be at least 1, and --mib a multiple of 64")
+    return args
+
+
+def run(args: argparse.Namespace, store: str, measure: str) -> list[Figure]:
+    with contextlib.ExitStack() as stack:
+        top = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=args.dir.resolve(), ignore_cleanup_errors=True)))
+        # Tasks run as other users.
+        top.chmod(0o755)
+        return list(MEASURES[measure](Cluster(stack, top, store), args.mib))
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--mib", type=int, default=1024, help="size of the checkpoint (default: 1024)")
-    parser.add_argument("--runs", type=int, default=1, help="moto keeps the files of all runs (default: 1)")
-    args = parser.parse_args()
-    if min(args.mib, args.runs) < 1:
-        parser.error("--mib and --runs must be at least 1")
-    print(f"{muster('--version').strip()}; {os.cpu_count()} CPUs, {platform.machine()}; {args.mib} MiB")
-    with contextlib.ExitStack() as stack:
-        top = Path(stack.enter_context(tempfile.TemporaryDirectory(ignore_cleanup_errors=True)))
-        start(stack, top)
-        for name, is_local in (("S3 (moto)", False), ("local copy", True)):
-            runs = [measure(top, args.mib << 20, is_local) for _ in range(args.runs)]
-            commit, resume = (statistics.median(column) for column in zip(*runs, strict=True))
-            print(f"{name:<10}  commit {commit:6.2f} s  resume {resume:6.2f} s  (median of {args.runs})")
+    args = arguments()
+    install_peers()
+    for name in [name for name in os.environ if name.startswith(("MUSTER_", "AWS_"))]:
+        del os.environ[name]
+    os.environ.update(AWS_ACCESS_KEY_ID="test", AWS_SECRET_ACCESS_KEY="test")
+    os.environ.update(no_proxy="127.0.0.1", NO_PROXY="127.0.0.1")
+    print_machine(args.dir)
+    rows: dict[str, list[Figure]] = defaultdict(list)
+    for store in args.stores * args.runs:
+        for measure in args.measures:
+            for figure in run(args, store, measure):
+                print(f"{store}: {figure.name}: {figure.value:.2f} ({figure.detail})", flush=True)
+                rows[f"{store} | {figure.name}"].append(figure)
+    print(f"\n| store | measure, with {args.mib} MiB | median | range | limit |\n|---|---|---|---|---|")
+    is_missed = False
+    for name, figures in rows.items():
+        values = [figure.value for figure in figures]
+        median = statistics.median(values)
+        print(f"| {name} | {median:.2f} | {min(values):.2f} to {max(values):.2f} | {figures[0].limit} |")
+        is_missed |= median > figures[0].limit
+    sys.exit(is_missed)
 
 
 if __name__ == "__main__":
-    main()
+    try:
+        main()
+    except subprocess.CalledProcessError as error:
+        sys.exit(f"error: {' '.join(map(str, error.cmd))} ended with {error.returncode}:\n{error.stderr}")

@@ -23,7 +23,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from resume import BINARY, LIMIT, ROOT, daemon, free_port, muster, until
+from resume_cluster import BINARY, LIMIT, ROOT, daemon, free_port, muster, until
 from saves_program import GAP_SECONDS, MIB, SAVE, Report, Settings, block
 
 PROGRAM = Path(__file__).resolve().with_name("saves_program.py")

@@ -1,0 +1,150 @@
+"""A cluster on loopback for the benchmarks of checkpoints, with its store and the floor of that store."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import time
+import urllib.request
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parent.parent
+BINARY = str(Path(os.environ.get("MUSTER_BIN", ROOT / "target/release/muster")).resolve())
+PEERS = Path(os.environ.get("MUSTER_CACHE", Path.home() / ".cache/muster"), "bench-peers")
+LIMIT = 600  # seconds for one step
+
+
+def muster(*words: str) -> str:
+    return subprocess.run([BINARY, *words], check=True, capture_output=True, text=True, timeout=LIMIT).stdout
+
+
+def until(what: str, probe: Callable[[], object], seconds: int = 30) -> None:
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
+        with contextlib.suppress(OSError, subprocess.CalledProcessError):
+            if probe():
+                return
+        time.sleep(0.2)
+    sys.exit(f"error: waited {seconds} s for {what}")
+
+
+def free_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        return int(server.getsockname()[1])
+
+
+def signal_tree(pid: int, number: int) -> None:
+    """Kills a process, and signals all below it. The shim of a worker would outlive it."""
+    tree = [pid]
+    for parent in tree:
+        with contextlib.suppress(OSError):
+            lists = Path(f"/proc/{parent}/task").glob("*/children")
+            tree.extend(int(child) for file in lists for child in file.read_text().split())
+    for one in tree:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(one, signal.SIGKILL if one == pid else number)
+
+
+@contextlib.contextmanager
+def daemon(*words: str, log: Path = Path(os.devnull)) -> Iterator[int]:
+    with log.open("w") as output, subprocess.Popen(words, stdout=output, stderr=output) as process:
+        try:
+            yield process.pid
+        finally:
+            signal_tree(process.pid, signal.SIGTERM)
+
+
+def install_peers() -> None:
+    os.environ["PATH"] += f":{PEERS}/bin"
+    if all(shutil.which(name) for name in ("weed", "rclone", "uv")):
+        return
+    conda = shutil.which("micromamba") or shutil.which("mamba") or shutil.which("conda")
+    if not conda:
+        sys.exit("error: weed (SeaweedFS), rclone or uv is missing\nhint: install them, or install micromamba")
+    create = [conda, "create", "--yes", "--quiet", "--prefix", str(PEERS), "--channel", "conda-forge"]
+    subprocess.run([*create, "seaweedfs", "rclone", "uv"], check=True)
+
+
+def timed(*words: str | Path) -> float:
+    began = time.monotonic()
+    subprocess.run(words, check=True, capture_output=True, text=True, timeout=LIMIT)
+    return time.monotonic() - began
+
+
+class DirectoryStore:
+    def __init__(self, top: Path) -> None:
+        (top / "store").mkdir()
+        self.url = f"file://{top}/store"
+        self.copy = top / "floor"
+
+    def copy_out(self, source: Path) -> float:
+        return timed("cp", "-r", source, self.copy) + timed("sync", *self.copy.iterdir())
+
+    def copy_back(self, target: Path) -> float:
+        return timed("cp", "-r", self.copy, target)
+
+
+class SeaweedStore:
+    def __init__(self, stack: contextlib.ExitStack, top: Path) -> None:
+        (top / "store").mkdir()
+        port = free_port()
+        listeners = ["master.port", "volume.port", "filer.port"]
+        listeners += [f"{name}.grpc" for name in (*listeners, "s3.port")]
+        options = [f"-{name}={free_port()}" for name in listeners]
+        options += ["-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false", f"-dir={top}/store"]
+        options += ["-s3", f"-s3.port={port}", "-s3.port.iceberg=0", "-volume.max=32", "-master.raftHashicorp"]
+        stack.enter_context(daemon("weed", "server", *options, log=top / "weed.log"))
+        endpoint = f"http://127.0.0.1:{port}"
+        self.url = f"s3://bench/muster?endpoint={endpoint}"
+        self.bucket = f":s3,provider=SeaweedFS,env_auth,endpoint='{endpoint}':bench"
+        until("SeaweedFS", lambda: socket.create_connection(("127.0.0.1", port)), 60)
+        # The first object allocates the volumes of the bucket.
+        until("the bucket", lambda: timed("rclone", "copy", __file__, self.bucket), 60)
+
+    def copy_out(self, source: Path) -> float:
+        return timed("rclone", "copy", source, f"{self.bucket}/floor")
+
+    def copy_back(self, target: Path) -> float:
+        return timed("rclone", "copy", f"{self.bucket}/floor", target)
+
+
+class Cluster:
+    """One member. Its workers have the default isolation, and one CPU each."""
+
+    def __init__(self, stack: contextlib.ExitStack, top: Path, store: str) -> None:
+        self.stack = stack
+        self.top = top
+        self.address = f"127.0.0.1:{free_port()}"
+        self.pids: dict[str, int] = {}
+        self.metrics: list[str] = []
+        os.environ["MUSTER_CONFIG_DIR"] = f"{top}/config"
+        self.store = SeaweedStore(stack, top) if store == "s3" else DirectoryStore(top)
+        member = ["--data-dir", f"{top}/c", "--listen", self.address, "--store-url", self.store.url, "--bootstrap"]
+        stack.enter_context(daemon(BINARY, "coordinator", *member, log=top / "c.log"))
+        until("the member", lambda: (top / "c/join-token").exists() and any((top / "config").iterdir()))
+
+    def add_workers(self, count: int) -> list[str]:
+        names = [f"w{len(self.pids) + number:02}" for number in range(count)]
+        for name in names:
+            self.metrics.append(f"127.0.0.1:{free_port()}")
+            options = ["--join", self.address, "--join-token-file", f"{self.top}/c/join-token", "--name", name]
+            options += ["--data-dir", f"{self.top}/{name}", "--cpus", "1", "--notice-sources", ""]
+            options += ["--metrics-listen", self.metrics[-1]]
+            self.pids[name] = self.stack.enter_context(daemon(BINARY, "worker", *options, log=self.top / f"{name}.log"))
+        until("the workers", lambda: set(names) <= set(muster("workers").split()), 120)
+        return names
+
+    def counted(self, series: str) -> float:
+        """The sum of a counter over all workers."""
+        total = 0.0
+        for address in self.metrics:
+            with urllib.request.urlopen(f"http://{address}/metrics", timeout=10) as page:
+                lines = page.read().decode().splitlines()
+            total += sum(float(line.split()[-1]) for line in lines if line.startswith(series))
+        return total
