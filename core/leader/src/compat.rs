@@ -7,6 +7,7 @@ use muster_model::compat::{order, version::understood_by};
 use muster_model::ids::WorkerId;
 use muster_model::jobs::attempt::Attempt;
 use muster_model::workers::instruction::LaunchOrder;
+use muster_model::workers::packed_hosts::HostPacking;
 
 impl Leader {
     /// The format of the instructions in this session. The worker answers in the same one.
@@ -16,10 +17,11 @@ impl Leader {
         understood_by(program).min(self.view.version).rules().format()
     }
 
-    /// Whether the worker gets the hosts of this gang packed. A worker of 0.3.0 would see a gang without hosts.
-    pub(crate) fn packs_hosts(&self, attempt: &Attempt, worker: WorkerId) -> bool {
-        is_large(attempt)
-            && understood_by(self.program_of(worker)).min(self.view.version).rules().has_additions_of_0_4()
+    /// How the hosts of this gang are packed for the worker. One of 0.3.0 would see a gang without hosts.
+    pub(crate) fn host_packing(&self, attempt: &Attempt, worker: WorkerId) -> Option<HostPacking> {
+        let rules = understood_by(self.program_of(worker)).min(self.view.version).rules();
+        let packing = if rules.has_additions_of_0_5() { HostPacking::Columns } else { HostPacking::List };
+        (is_large(attempt) && rules.has_additions_of_0_4()).then_some(packing)
     }
 
     /// Whether the attempt can do without the barriers of 0.4.0. One older worker expects marks in the store from

@@ -18,6 +18,7 @@ use muster_model::training::lineage::newest_save;
 use muster_model::workers::instruction::{DeviceOrder, GangHost, GangOrder, LaunchOrder, StartOrder};
 use muster_model::workers::instruction::{ResumeOrder, Terms};
 use muster_model::workers::lease::LEASE_MS;
+use muster_model::workers::packed_hosts::HostPacking;
 use muster_model::workers::spot::effective_every;
 use muster_model::workers::worker::WorkerSpec;
 use muster_state::LiveDelta;
@@ -203,10 +204,12 @@ impl Leader {
         shared: &Shared,
     ) -> Arc<GangOrder> {
         let plain = shared.gang.get_or_init(|| Arc::new(self.plain_gang_order(attempt, common)));
-        if self.packs_hosts(attempt, worker) {
-            return shared.packed_gang.get_or_init(|| Arc::new(plain.packed())).clone();
-        }
-        plain.clone()
+        let Some(packing) = self.host_packing(attempt, worker) else { return plain.clone() };
+        let packed = match packing {
+            HostPacking::List => &shared.gang_as_list,
+            HostPacking::Columns => &shared.gang_as_columns,
+        };
+        packed.get_or_init(|| Arc::new(plain.packed(packing))).clone()
     }
 
     /// A host has one slot for each GPU, or for each whole CPU if it has no GPUs.
@@ -220,6 +223,6 @@ impl Leader {
                 slots: if seat.devices.is_empty() { cpus.max(1) } else { seat.devices.len() as u32 },
             }
         });
-        GangOrder { hosts: hosts.collect(), port: attempt.port, packed_hosts: Vec::new() }
+        GangOrder { hosts: hosts.collect(), port: attempt.port, ..GangOrder::default() }
     }
 }

@@ -319,7 +319,8 @@ fn at_risk(view: &View, worker: WorkerId, tick: Tick) -> u64 {
         let own = newest_complete(&live.kept).filter(|checkpoint| checkpoint.saver() == token);
         let since = own.map(|checkpoint| checkpoint.committed).or(live.attempt.started)?;
         let seats = &live.attempt.seats;
-        let devices: usize = seats.iter().map(|seat| seat.devices.len().max(1)).sum();
+        // All ranks ask for the same. A sum for each of their workers would grow with the square of a gang.
+        let devices = seats.len() * seats.first()?.devices.len().max(1);
         Some(tick.since(since.tick).saturating_mul(devices as u64))
     };
     view.tokens_of(worker).filter_map(of).sum()

@@ -35,7 +35,8 @@ pub(crate) fn is_large(attempt: &Attempt) -> bool {
 #[derive(Default)]
 pub(crate) struct Shared {
     pub gang: OnceCell<Arc<GangOrder>>,
-    pub packed_gang: OnceCell<Arc<GangOrder>>,
+    pub gang_as_list: OnceCell<Arc<GangOrder>>,
+    pub gang_as_columns: OnceCell<Arc<GangOrder>>,
     /// The names of the workers, and their list in the notation of Slurm.
     pub nodes: OnceCell<(Vec<String>, String)>,
     pub mtbf_ms: OnceCell<Option<u64>>,
@@ -119,7 +120,7 @@ impl Leader {
         let live = self.view.live.get(&token)?;
         let (rank, _) = live.attempt.seat_on(worker)?;
         let resumed = live.attempt.progress.restored_in(&live.kept);
-        let per_host = if self.packs_hosts(&live.attempt, worker) { PACKED_PER_HOST } else { 1 };
+        let per_host = if self.host_packing(&live.attempt, worker).is_some() { PACKED_PER_HOST } else { 1 };
         let size =
             live.attempt.seats.len() / per_host + resumed.map_or(0, |kept| kept.parts.len() * HOSTS_PER_PART);
         (state_of(&live.attempt, rank) == AttemptState::Starting).then_some(size)

@@ -11,6 +11,7 @@ use muster_model::jobs::checkpoint::{Part, Saved, Verdict};
 use muster_model::jobs::gang::SMALL_MAX;
 use muster_model::training::protection::Mark;
 use muster_model::workers::instruction::Instruction;
+use muster_model::workers::packed_hosts::HostPacking;
 use muster_model::workers::worker::{Incarnation, WorkerSpec};
 use muster_state::test_state::{TestJob, at, worker_spec};
 use std::ops::{Range, RangeInclusive};
@@ -93,7 +94,11 @@ fn further_ranks_start_when_earlier_ones_are_confirmed() {
 fn packed_hosts_reach_only_workers_that_can_unpack_them() {
     let mut rig = Rig::new();
     rig.apply(Command::SetVersion { version: CURRENT });
-    let (mut rig, _) = placed_on(rig, RANKS, |worker| if worker == 2 { "0.3.0" } else { "0.4.0" });
+    let (mut rig, _) = placed_on(rig, RANKS, |worker| match worker {
+        2 => "0.3.0",
+        3 => "0.4.0",
+        _ => "0.5.0",
+    });
     rig.now += ROUND_MS;
     rig.settle();
     let start_of = |session| {
@@ -106,10 +111,12 @@ fn packed_hosts_reach_only_workers_that_can_unpack_them() {
     };
     let old = gang(&start_of(2));
     assert_eq!((old.hosts.len(), old.packed_hosts.len()), (SMALL_MAX + 1, 0));
-    let mut new = start_of(3);
-    assert_eq!(gang(&new).hosts, []);
-    new.unpack_hosts().expect("unpacked");
-    assert_eq!(gang(&new), old);
+    for (session, packing) in [(3, HostPacking::List), (4, HostPacking::Columns)] {
+        let mut new = start_of(session);
+        assert_eq!((gang(&new).hosts.len(), gang(&new).packing), (0, packing));
+        new.unpack_hosts().expect("unpacked");
+        assert_eq!(gang(&new), old);
+    }
 }
 
 #[test]

@@ -267,6 +267,9 @@ pub struct GangOrder {
     /// The hosts of a large gang on their way to a worker, see [`super::packed_hosts`].
     #[serde(skip)]
     pub packed_hosts: Vec<u8>,
+    /// The form of `packed_hosts`.
+    #[serde(skip)]
+    pub packing: super::packed_hosts::HostPacking,
 }
 
 /// The host of a rank.

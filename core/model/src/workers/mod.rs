@@ -11,6 +11,7 @@ pub mod gpu_count;
 pub mod gpu_model;
 pub mod gpu_spec;
 pub mod health;
+mod host_columns;
 pub mod idle;
 pub mod instruction;
 pub mod lease;

@@ -5,10 +5,11 @@ use super::candidate::{Candidate, has_fabric};
 use super::topology::{labels, seats};
 use crate::view::{View, WorkerView};
 use crate::workers::feasible::fit;
+use core::net::IpAddr;
 use muster_model::command::Placement;
 use muster_model::fabric::SegmentDomain;
 use muster_model::ids::{IndexRef, WorkerId};
-use muster_model::jobs::gang::Gang;
+use muster_model::jobs::gang::{Gang, SMALL_MAX};
 use muster_model::jobs::job_spec::TaskCommon;
 use muster_model::jobs::placement::{GANG_PORTS, Seat};
 use muster_model::jobs::retry::mix;
@@ -72,6 +73,8 @@ impl Gangs {
         if !has_own_order && view.jobs.get(&at.job).is_some_and(|job| job.spec.is_batch()) {
             workers
                 .sort_by_key(|worker| view.workers.get(worker).map(|one| host_order(&one.worker.spec.name)));
+        } else if !has_own_order && view.fabric.is_empty() && seating.is_none() {
+            order_large_gang(view, &mut workers);
         }
         // 2. Choose a free port on the worker of rank 0.
         let port = self.port(view, *workers.first()?, at)?;
@@ -103,6 +106,18 @@ impl Gangs {
         taken.insert(free);
         Some(free)
     }
+}
+
+/// Sorts the ranks of a large gang by address. Each rank gets the list of all, and in the order in which the
+/// workers have joined, that takes more than a byte for each host in any encoding.
+fn order_large_gang(view: &View, workers: &mut [WorkerId]) {
+    if workers.len() <= SMALL_MAX {
+        return;
+    }
+    workers.sort_by_cached_key(|worker| {
+        let address = &view.workers.get(worker)?.worker.spec.address;
+        Some((address.parse::<IpAddr>().ok(), host_order(address)))
+    });
 }
 
 /// The workers by rank. `None` if the gang does not fit.
@@ -224,6 +239,24 @@ mod tests {
     use super::*;
     use muster_model::workers::fault_record::{Incident, Source};
     use muster_state::test_state::TestState;
+
+    #[test]
+    fn large_gang_is_ordered_by_address() {
+        let (mut test, mut view) = (TestState::new(), View::default());
+        for number in 0..=SMALL_MAX {
+            test.register(&format!("w{number}"), 0, "a", &[]);
+        }
+        view.learn(test.state.full_delta());
+        let mut workers: Vec<WorkerId> = view.workers.keys().copied().collect();
+        for id in &workers {
+            let known = view.workers.get_mut(id).unwrap();
+            std::sync::Arc::make_mut(&mut known.worker).spec.address = format!("10.0.{}.1", 130 - id.0);
+        }
+        order_large_gang(&view, &mut workers[..SMALL_MAX]);
+        assert!(workers.is_sorted());
+        order_large_gang(&view, &mut workers);
+        assert!(workers.iter().rev().is_sorted());
+    }
 
     #[test]
     fn suspect_is_only_taken_by_a_gang_that_needs_it() {

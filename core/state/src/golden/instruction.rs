@@ -46,7 +46,7 @@ fn launch_order() -> LaunchOrder {
         gang: Some(std::sync::Arc::new(GangOrder {
             hosts: vec![GangHost { address: "10.0.0.1".to_owned(), slots: 1_111 }],
             port: 20_003,
-            packed_hosts: Vec::new(),
+            ..GangOrder::default()
         })),
         ..LaunchOrder::default()
     }
