@@ -120,7 +120,8 @@ impl Leader {
     fn start_size(&self, token: Token, worker: WorkerId) -> Option<usize> {
         let live = self.view.live.get(&token)?;
         let (rank, _) = live.attempt.seat_on(worker)?;
-        let resumed = live.attempt.progress.restored_in(&live.kept);
+        let resumed =
+            live.attempt.progress.restored_in(&live.kept).filter(|_| !self.knows_part_totals(worker));
         let per_host = if self.host_packing(&live.attempt, worker).is_some() { PACKED_PER_HOST } else { 1 };
         let size =
             live.attempt.seats.len() / per_host + resumed.map_or(0, |kept| kept.parts.len() * HOSTS_PER_PART);
