@@ -7,6 +7,7 @@
 //! first.
 
 mod entry;
+mod expected;
 mod linked;
 
 pub use entry::CacheEntry;
@@ -18,7 +19,7 @@ use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::tree::names::on_disk;
 use muster_model::artifacts::tree::{Manifest, PART_BYTES, Tree};
 use parking_lot::Mutex;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::RwLock;
@@ -40,6 +41,8 @@ pub struct Cache {
 #[derive(Debug, Default)]
 struct State {
     slots: HashMap<BlobId, Slot>,
+    /// The preparations that need each tree or entry.
+    expected: HashMap<BlobId, BTreeSet<u64>>,
     linked: linked::LinkedFiles,
     uses: u64,
     hits: u64,
@@ -67,6 +70,13 @@ struct Slot {
     used: u64,
 }
 
+/// Why entries are removed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Shortage {
+    Limit,
+    Disk,
+}
+
 impl Cache {
     /// Opens the cache in `dir`, with the trees of an earlier agent.
     ///
@@ -74,6 +84,7 @@ impl Cache {
     /// The directory cannot be created.
     pub fn open(dir: PathBuf, store: Store, bytes_max: u64) -> Result<Self, BlobError> {
         std::fs::create_dir_all(&dir).map_err(BlobError::file("make", &dir))?;
+        expected::sweep(&dir);
         let mut state = State::default();
         for entry in std::fs::read_dir(&dir).map_err(BlobError::file("read", &dir))?.flatten() {
             let id = entry.file_name().to_str().and_then(|name| name.parse().ok());
@@ -131,7 +142,13 @@ impl Cache {
         let mut left = self.bytes_max;
         for manifest in manifests.iter().copied() {
             let dir = self.dir.join(manifest.to_string());
-            let _alone = self.touch(manifest).write_owned().await;
+            let lock = self.touch(manifest);
+            // The lock of a cached tree would wait for all who copy it.
+            if let Some(tree) = read_manifest(&dir, manifest) {
+                left = left.saturating_sub(tree.size());
+                continue;
+            }
+            let _alone = lock.write_owned().await;
             if let Some(tree) = read_manifest(&dir, manifest) {
                 left = left.saturating_sub(tree.size());
                 continue;
@@ -220,22 +237,22 @@ impl Cache {
 
     fn make_room(&self, manifest: BlobId, bytes: u64) {
         self.state.lock().slots.entry(manifest).or_default().bytes = bytes;
-        self.evict(self.usage().bytes.saturating_sub(self.bytes_max));
+        self.evict(self.usage().bytes.saturating_sub(self.bytes_max), Shortage::Limit);
     }
 
     /// Removes the least recently used entries until `bytes` are free. Returns whether they are.
-    fn evict(&self, mut bytes: u64) -> bool {
+    fn evict(&self, mut bytes: u64, shortage: Shortage) -> bool {
         let mut state = self.state.lock();
         // An entry stays while an attempt has its lock or waits for it.
         let unused = state.slots.iter().filter(|(_, slot)| Arc::strong_count(&slot.lock) == 1);
+        let unused = unused.filter(|(id, _)| shortage == Shortage::Disk || !state.expected.contains_key(*id));
         let mut oldest: Vec<_> = unused.map(|(id, slot)| (slot.used, *id, slot.bytes)).collect();
         oldest.sort_unstable();
         for (_, id, size) in oldest {
             if bytes == 0 {
                 break;
             }
-            let shared = self.dir.with_file_name(entry::SHARED).join(id.to_string());
-            let dir = if shared.exists() { shared } else { self.dir.join(id.to_string()) };
+            let dir = expected::place_of(&self.dir, id);
             if !entry::is_held(&dir) && Self::discard(&dir).is_ok() {
                 let inodes = state.slots.remove(&id).map(|slot| slot.linked).unwrap_or_default();
                 bytes = bytes.saturating_sub(size + state.linked.remove(&inodes));

@@ -51,6 +51,8 @@ pub struct FailedBuild {
     pub at: Instant,
     /// The number of its attempt.
     pub attempt: u32,
+    /// It ran ahead of an attempt.
+    pub is_ahead: bool,
     pub why: Unstarted,
 }
 

@@ -1,5 +1,6 @@
 //! Prepares the container of an attempt: its image, its files, and the command line of the engine.
 
+use super::ahead::stand_in::is_ahead;
 use super::prepare::{Preparer, refused};
 use super::start_watch::{Gauge, StartStep};
 use crate::container::arguments::Order;
@@ -22,6 +23,7 @@ use muster_devices::Device;
 use muster_isolation::cgroup::Limits;
 use muster_isolation::{Account, Isolator, guest, special_devices};
 use muster_model::access::secret::SecretUse;
+use muster_model::ids::Token;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::cause_kind::Unstarted;
@@ -80,7 +82,7 @@ impl Preparer {
         let (job, name) = (order.at.job.0, container.image.clone());
         let key = progress_key(job, order.token.0);
         // One report is enough for the indices of an array, and for the ranks of a gang.
-        let reports = order.at.index == 0 && order.rank == 0;
+        let reports = order.at.index == 0 && order.rank == 0 && !is_ahead(order.token);
         // A leader of 0.2.0 names only the queue, which is in one namespace.
         let namespace =
             order.launch.namespace.clone().unwrap_or_else(|| format!("queue {}", order.launch.queue));
@@ -281,7 +283,7 @@ impl Preparer {
         });
     }
 
-    /// Removes the containers of attempts up to the token `last`, except the `running` ones.
+    /// Removes the containers of preparations, and of attempts up to the token `last`, except the `running` ones.
     pub fn uncontain_all(&self, running: BTreeSet<u64>, last: u64) {
         let Some(containers) = self.containers.clone().filter(|containers| containers.tools.exist()) else {
             return;
@@ -289,8 +291,10 @@ impl Preparer {
         let stepped =
             running.iter().filter(|token| self.dirs.root(**token).join(super::step_containers::DIR).exists());
         containers.of_steps.lock().extend(stepped.map(|token| (*token, std::sync::Arc::default())));
+        let mut ahead = self.dirs.list();
+        ahead.retain(|token| is_ahead(Token(*token)));
         muster_proto::tasks::spawn(async move {
-            let is_over = |token: u64| token <= last && !running.contains(&token);
+            let is_over = |token: u64| (token <= last && !running.contains(&token)) || ahead.contains(&token);
             leftovers::sweep(&containers.images, &containers.names, is_over).await;
         });
     }

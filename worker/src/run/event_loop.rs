@@ -125,6 +125,7 @@ impl Worker {
                         self.runner.guard(boot_ms());
                         self.runner.stop_overdue(boot_ms());
                         self.runner.check_disk_use();
+                        self.runner.tend_preparations(boot_ms());
                         self.runner.report_vitals(boot_ms(), self.session.as_ref().map(|it| &it.outbox));
                         look_at = Instant::now() + LOOK_EVERY;
                     }

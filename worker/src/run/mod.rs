@@ -7,12 +7,14 @@
 //! one report message and one batch for the shim.
 
 mod actions;
+mod ahead;
 mod attempt;
 mod compat;
 mod containing;
 pub mod devices;
 mod error;
 mod event_loop;
+mod gathering;
 #[cfg(test)]
 mod golden;
 mod gpu_cleanup;

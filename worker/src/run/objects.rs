@@ -1,6 +1,7 @@
 //! Downloads the inputs of an attempt that are objects in buckets of users. The task gets a file only if it
 //! has the digest in the job file. Unlike other inputs from outside, it gets a copy that it may change.
 
+use super::ahead::stand_in::is_ahead;
 use super::outside::InputProgress;
 use super::prepare::{Preparer, without_directories};
 use crate::shim::client::AttemptDirs;
@@ -32,7 +33,7 @@ impl Preparer {
             let path = dirs.input(&input.name).join(object.key.rsplit('/').next().unwrap_or_default());
             let name = name_of(&object);
             let progress = InputProgress::new(&input.name, &name);
-            let fetch = Box::pin(self.fetch_object(&name, &of_task, &path, &progress));
+            let fetch = Box::pin(self.fetch_object(order, &name, &of_task, &path, &progress));
             let fetched = cancel.run_until_cancelled(progress.shown(self, order, fetch)).await;
             fetched.ok_or(Outcome::Fenced)?.map_err(|error| progress.failed(CauseKind::Launch, &error))?;
             placed.push((input.name.clone(), path));
@@ -56,6 +57,7 @@ impl Preparer {
 
     async fn fetch_object(
         &self,
+        order: &StartOrder,
         name: &OutsideName,
         of_task: &[(String, String)],
         to: &Path,
@@ -71,10 +73,13 @@ impl Preparer {
         let file =
             listing.files.first().ok_or_else(|| OutsideError::new("there is no object", "check its key"))?;
         if file.size > self.cache.usage().bytes_max {
+            if is_ahead(order.token) {
+                return Ok(());
+            }
             progress.total.store(file.size, Relaxed);
             return source.fetch(&listing, file, to, &progress.arrived).await;
         }
-        let entry = self.cache.entry(BlobId::of(&listing.encode())).await?;
+        let entry = self.cache_entry(order, BlobId::of(&listing.encode())).await?;
         let cached = entry.dir().join("object");
         if !entry.is_kept() {
             progress.total.store(file.size, Relaxed);
@@ -82,12 +87,14 @@ impl Preparer {
             tokio::fs::File::open(&cached).await?.sync_all().await?;
             entry.keep(file.size)?;
         }
-        tokio::fs::copy(cached, to).await?;
+        if !is_ahead(order.token) {
+            tokio::fs::copy(cached, to).await?;
+        }
         Ok(())
     }
 }
 
-fn name_of(object: &ObjectName) -> OutsideName {
+pub(super) fn name_of(object: &ObjectName) -> OutsideName {
     OutsideName {
         origin: Origin::Bucket,
         url: object.url(),

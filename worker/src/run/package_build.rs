@@ -1,5 +1,7 @@
 //! Builds an environment: the files of the build, its process, and its result.
 
+use super::ahead::room::is_memory_scarce;
+use super::ahead::stand_in::is_ahead;
 use super::packages::{Recipe, blocking, failed, unwritten};
 use super::prepare::Preparer;
 use crate::container::leftovers;
@@ -46,6 +48,16 @@ impl Drop for Cleanup<'_> {
         if let Some((all, token)) = self.preparer.containers.clone().zip(self.container) {
             tokio::spawn(async move { leftovers::remove(&all.images, &all.names, token).await });
         }
+    }
+}
+
+/// Users see the last logs in the order of these names. Those of preparations must not hide that of an attempt.
+fn log_key(order: &StartOrder) -> String {
+    let task = format!("{}/{}", builds_key(order.at.job.0), order.at.task.0);
+    if is_ahead(order.token) {
+        format!("{task}/{:020}-{}", 0, order.token.0)
+    } else {
+        format!("{task}/{:020}-{}", order.token.0, order.rank)
     }
 }
 
@@ -146,8 +158,11 @@ impl Preparer {
         let variables = recipe.order.launch.env.iter().filter(|(name, _)| settings::is_for_compiler(name));
         let key = format!("downloads {} {:?}", self.owner(recipe)?, variables.collect::<Vec<_>>());
         *recipe.progress.lock() = Some("waiting for another build".to_owned());
-        let entry =
-            tokio::time::timeout(DOWNLOADS_WITHIN, self.cache.entry(BlobId::of(key.as_bytes()))).await;
+        let entry = tokio::time::timeout(
+            DOWNLOADS_WITHIN,
+            self.cache_entry(&recipe.order, BlobId::of(key.as_bytes())),
+        )
+        .await;
         *recipe.progress.lock() = None;
         let Ok(entry) = entry else {
             fs::create_dir(root.join(downloads::DIR)).map_err(unwritten)?;
@@ -169,7 +184,7 @@ impl Preparer {
     ) -> Result<(), Outcome> {
         let Recipe { order, file, .. } = recipe;
         let job = order.at.job.0;
-        let key = format!("{}/{}/{:020}-{}", builds_key(job), order.at.task.0, order.token.0, order.rank);
+        let key = log_key(order);
         let store = || async {
             let mut log = failure::end_of_log(dirs, self.log_cap, u16::MAX);
             for (_, value) in secrets {
@@ -193,6 +208,9 @@ impl Preparer {
                 store().await;
                 if !self.dirs.has_space() {
                     return "the disk of the worker is full".to_owned();
+                }
+                if is_ahead(order.token) && is_memory_scarce() {
+                    return "the tasks of the worker need its memory".to_owned();
                 }
             }
             format!("the build did not end within {BUILD_HOURS} hours")

@@ -1,5 +1,6 @@
 //! Gives an attempt the environment of its `packages`: from the cache, or after a build.
 
+use super::ahead::stand_in::{is_ahead, steers_build};
 use super::prepare::{Preparer, disk_full, refused, unplaced};
 use super::start_watch::{Gauge, StartStep};
 use crate::container::images::Image;
@@ -114,7 +115,7 @@ impl Preparer {
         }
         let cuda = self.cuda_of(order).filter(|_| kind == Kind::Conda);
         let progress = Mutex::default();
-        let recipe = Recipe {
+        let mut recipe = Recipe {
             file,
             kind,
             order: for_build(order, &content),
@@ -127,6 +128,16 @@ impl Preparer {
             pid: AtomicU32::new(0),
             printed: AtomicU64::new(0),
         };
+        if is_ahead(order.token) && !order.launch.process.secrets.is_empty() {
+            // A build without the secrets is another environment, and must not decide on the versions. It
+            // leaves the downloads and the compiled wheels for the build of the attempt.
+            if steers_build(&order.launch.process, &recipe.content)
+                || self.pinned(order, &pin_name(&recipe)).await?.is_none()
+            {
+                return Ok(());
+            }
+            recipe.order.launch.process.secrets.clear();
+        }
         let doing = || {
             let step = recipe.progress.lock().as_ref().map_or_else(String::new, |step| format!(": {step}"));
             format!("is building the packages of {file}{step}")
@@ -135,6 +146,9 @@ impl Preparer {
         let shown: BoxFuture<'_, _> =
             Box::pin(self.showing(order, doing, Box::pin(self.environment(&recipe, &dirs.root))));
         let built = self.starts.during(step.about(pin_name(&recipe)), || recipe.gauge(), shown).await?;
+        if is_ahead(order.token) {
+            return Ok(());
+        }
         // A task that finds its environment in the cache differs from the project in the same way.
         let notes = recipe.content.project.warnings.iter().chain(&built.notes);
         let notes: Vec<String> = notes.map(|note| format!("[muster] warning: {note}")).collect();
@@ -255,7 +269,7 @@ impl Preparer {
         loop {
             variant += 1;
             let id = BlobId::of(format!("packages {key} {variant}").as_bytes());
-            let entry = self.cache.entry(id).await.map_err(unwritten)?;
+            let entry = self.cache_entry(order, id).await.map_err(unwritten)?;
             let is_new = !entry.is_kept();
             if is_new {
                 let wanted = pins.as_deref().map(|pins| String::from_utf8_lossy(pins).into_owned());
@@ -271,7 +285,9 @@ impl Preparer {
                 }
                 continue;
             };
-            entry.hold(attempt).map_err(unwritten)?;
+            if !is_ahead(order.token) {
+                entry.hold(attempt).map_err(unwritten)?;
+            }
             drop(entry);
             if pins.is_none() {
                 pins = Some(self.pin(order, &name, built.pins.clone().into()).await?);
@@ -299,14 +315,24 @@ impl Preparer {
             last.at > asked || (is_lasting && last.at.elapsed() < FAILURES_FOR)
         };
         let last = self.packages.failures.lock().get(&whose).cloned();
-        if let Some(last) = last.filter(holds) {
+        // A preparation fails no attempt: that builds again.
+        let counts = |last: &FailedBuild| !last.is_ahead || is_ahead(recipe.order.token);
+        if let Some(last) = last.filter(holds).filter(counts) {
             return Err(last.why.into());
         }
         let built = Box::pin(self.build(recipe, &entry.dir(), pins)).await;
         if let Err(Outcome::Launch(why)) = &built {
             let mut failures = self.packages.failures.lock();
             failures.retain(|_, last| last.at.elapsed() < FAILURES_FOR);
-            failures.insert(whose, FailedBuild { at: Instant::now(), attempt, why: why.clone() });
+            failures.insert(
+                whose,
+                FailedBuild {
+                    at: Instant::now(),
+                    attempt,
+                    is_ahead: is_ahead(recipe.order.token),
+                    why: why.clone(),
+                },
+            );
         }
         entry.keep_linked(&built?).map_err(unwritten)
     }

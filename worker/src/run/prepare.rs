@@ -17,6 +17,7 @@ use crate::shim::client::{AttemptDirs, Dirs, GangEnv, HostEnv, Launch, Run, Task
 use crate::stacks::recorder::with_recorder;
 use crate::usage::{printed, tensorboard};
 use crate::{batch, contract, secrets};
+use futures::future::{BoxFuture, try_join3};
 use muster_agent::StartOrder;
 use muster_blobs::{BlobError, Cache, STORE_PATIENCE, outage_reason, patiently};
 use muster_checkpoints::{Savers, folder};
@@ -77,6 +78,9 @@ pub struct Preparer {
     pub starts: super::start_watch::StartWatch,
 }
 
+/// A part of the files of an attempt, which is placed at the same time as the others.
+type Placing<'a, T> = BoxFuture<'a, Result<T, Outcome>>;
+
 /// What one attempt gets from the store and from a member.
 #[derive(Debug, Default)]
 struct Files {
@@ -136,53 +140,15 @@ impl Preparer {
         let dirs = self.dirs.prepare(order.token.0).map_err(without_directories)?;
         begin_preparing(&dirs).map_err(without_directories)?;
         let mut files = Files { image, ..Files::default() };
-        if let Some(manifest) = order.launch.workdir {
-            let work = dirs.work();
-            let place = || self.cache.place(manifest, &work, cancel);
-            let placed = patiently(STORE_PATIENCE, "the workdir", place).await;
-            files.workdir = Some(placed.map_err(|e| unplaced("the workdir", &e))?);
-            super::packages::add_written(order, &work).await?;
-        }
-        let start = files.workdir.clone().unwrap_or_else(|| dirs.scratch.clone());
-        let user =
-            self.account(order)?.map(|it| folder::User { uid: it.uid, gid: it.gid, groups: it.groups });
-        let folder = Box::pin(self.savers.place_folder(order, &start, user)).await?;
-        if folder.is_some() && order.launch.workdir.is_none() {
-            self.give(order, vec![dirs.scratch.clone()]).await?;
-        }
-        if order.launch.workdir.is_some() {
-            // The mark would otherwise see the new owner as a change.
-            self.give(order, vec![dirs.work()]).await?;
-            mark(&dirs, &kept_name(order)).await.map_err(|e| refused("its directories", e))?;
-        }
-        files.workdir = batch::find_directory(&order.launch).await?.or(files.workdir);
-        if order.launch.directory.is_some() && !order.launch.outputs.is_empty() {
-            // Older files in the directory are no outputs.
-            mark(&dirs, &kept_name(order)).await.map_err(|e| refused("its directories", e))?;
-        }
-        if let Some(dir) = order.launch.checkpoint.dir.as_deref().filter(|_| order.launch.resume.is_some()) {
-            mark_restored(&dirs, dir).map_err(|e| refused("its directories", e))?;
-        }
-        files.exported = batch::exported(&order.launch, &dirs.work(), self.account(order)?.as_ref())?;
-        for input in &order.launch.inputs {
-            if let Some(path) = self.place_element(input, &dirs, cancel).await? {
-                files.inputs.push((input.name.clone(), path));
-                continue;
-            }
-            let place = || self.place_input(input, &dirs, cancel);
-            let placed = patiently(STORE_PATIENCE, &input.name, place).await;
-            let path = placed.map_err(|e| unplaced(&format!("input {}", input.name), &e))?;
-            files.inputs.push((input.name.clone(), path));
-        }
-        files.inputs.extend(self.place_objects(order, &dirs, cancel).await?);
-        if let Some((resume, folder)) = order.launch.resume.as_ref().zip(folder.as_ref()) {
-            files.resume_all = Some(folder.clone());
-            files.resume = Some((folder.clone(), resume.step));
-        } else if let Some(resume) = &order.launch.resume {
-            let to = dirs.resume();
-            self.savers.fetch(order.token, order.at, resume, &to).await?;
-            files.resume_all = self.savers.fetch_all(order, &to).await?;
-            files.resume = Some((to, resume.step));
+        let start: Placing<'_, Option<PathBuf>> =
+            Box::pin(self.place_start(order, &dirs, &mut files, cancel));
+        let inputs: Placing<'_, Vec<(String, PathBuf)>> = Box::pin(self.place_inputs(order, &dirs, cancel));
+        let resume: Placing<'_, Option<PathBuf>> = Box::pin(self.place_resume(order, &dirs));
+        let (folder, inputs, merged) = try_join3(start, inputs, resume).await?;
+        files.inputs = inputs;
+        if let Some(resume) = &order.launch.resume {
+            files.resume_all = folder.clone().or(merged);
+            files.resume = Some((folder.clone().unwrap_or_else(|| dirs.resume()), resume.step));
         }
         self.give(
             order,
@@ -212,6 +178,78 @@ impl Preparer {
             let _ = cancel.run_until_cancelled(skipped).await.ok_or(Outcome::Fenced)?;
         }
         Ok(launch)
+    }
+
+    /// Places the directory in which the task starts. Returns the folder of `checkpoint.dir`.
+    async fn place_start(
+        &self,
+        order: &StartOrder,
+        dirs: &AttemptDirs,
+        files: &mut Files,
+        cancel: &CancellationToken,
+    ) -> Result<Option<PathBuf>, Outcome> {
+        if let Some(manifest) = order.launch.workdir {
+            let work = dirs.work();
+            let place = || self.cache.place(manifest, &work, cancel);
+            let placed = patiently(STORE_PATIENCE, "the workdir", place).await;
+            files.workdir = Some(placed.map_err(|e| unplaced("the workdir", &e))?);
+            super::packages::add_written(order, &work).await?;
+        }
+        let start = files.workdir.clone().unwrap_or_else(|| dirs.scratch.clone());
+        let user =
+            self.account(order)?.map(|it| folder::User { uid: it.uid, gid: it.gid, groups: it.groups });
+        let folder = Box::pin(self.savers.place_folder(order, &start, user)).await?;
+        if folder.is_some() && order.launch.workdir.is_none() {
+            self.give(order, vec![dirs.scratch.clone()]).await?;
+        }
+        if order.launch.workdir.is_some() {
+            // The mark would otherwise see the new owner as a change.
+            self.give(order, vec![dirs.work()]).await?;
+            mark(dirs, &kept_name(order)).await.map_err(|e| refused("its directories", e))?;
+        }
+        files.workdir = batch::find_directory(&order.launch).await?.or(files.workdir.take());
+        if order.launch.directory.is_some() && !order.launch.outputs.is_empty() {
+            // Older files in the directory are no outputs.
+            mark(dirs, &kept_name(order)).await.map_err(|e| refused("its directories", e))?;
+        }
+        if let Some(dir) = order.launch.checkpoint.dir.as_deref().filter(|_| order.launch.resume.is_some()) {
+            mark_restored(dirs, dir).map_err(|e| refused("its directories", e))?;
+        }
+        files.exported = batch::exported(&order.launch, &dirs.work(), self.account(order)?.as_ref())?;
+        Ok(folder)
+    }
+
+    /// Places a checkpoint that has no `checkpoint.dir`. Returns the merged parts of all ranks.
+    async fn place_resume(&self, order: &StartOrder, dirs: &AttemptDirs) -> Result<Option<PathBuf>, Outcome> {
+        let what = &order.launch;
+        let Some(resume) = what.resume.as_ref().filter(|_| what.checkpoint.dir.is_none()) else {
+            return Ok(None);
+        };
+        let to = dirs.resume();
+        self.savers.fetch(order.token, order.at, resume, &to).await?;
+        self.savers.fetch_all(order, &to).await
+    }
+
+    /// Returns the name of each input, and its path.
+    async fn place_inputs(
+        &self,
+        order: &StartOrder,
+        dirs: &AttemptDirs,
+        cancel: &CancellationToken,
+    ) -> Result<Vec<(String, PathBuf)>, Outcome> {
+        let mut inputs = Vec::new();
+        for input in &order.launch.inputs {
+            if let Some(path) = self.place_element(input, dirs, cancel).await? {
+                inputs.push((input.name.clone(), path));
+                continue;
+            }
+            let place = || self.place_input(input, dirs, cancel);
+            let placed = patiently(STORE_PATIENCE, &input.name, place).await;
+            let path = placed.map_err(|e| unplaced(&format!("input {}", input.name), &e))?;
+            inputs.push((input.name.clone(), path));
+        }
+        inputs.extend(self.place_objects(order, dirs, cancel).await?);
+        Ok(inputs)
     }
 
     /// Places an input. A single artifact is placed directly. The artifacts of an array are placed

@@ -1,6 +1,7 @@
 //! What the long steps of a preparation have in common: the variables of the task, a decision that holds
 //! for the whole job, and a line of progress for `muster ps` and `muster run`.
 
+use super::ahead::stand_in::is_ahead;
 use super::prepare::{Preparer, unplaced};
 use bytes::Bytes;
 use futures::TryFutureExt;
@@ -48,6 +49,9 @@ impl Preparer {
         doing: impl Fn() -> String,
         work: impl Future<Output = T>,
     ) -> T {
+        if is_ahead(order.token) {
+            return work.await;
+        }
         let (store, key) = (self.cache.store(), progress_key(order.at.job.0, order.token.0));
         let mut has_reported = false;
         let report = async {

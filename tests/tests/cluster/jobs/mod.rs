@@ -12,6 +12,7 @@ pub mod job_control;
 pub mod log_times;
 pub mod messages;
 mod packages;
+mod preparation;
 pub mod replay;
 pub mod results;
 pub mod samples;

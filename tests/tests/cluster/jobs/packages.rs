@@ -16,7 +16,7 @@ with zipfile.ZipFile(f'tiny-{v}-py3-none-any.whl', 'w') as z:
     z.writestr(f'tiny-{v}.dist-info/RECORD', '')
 ";
 
-fn publish(dir: &Path, version: &str) {
+pub(super) fn publish(dir: &Path, version: &str) {
     std::fs::create_dir_all(dir).unwrap();
     assert!(
         Command::new("python3").args(["-c", WHEEL, version]).current_dir(dir).status().unwrap().success()
@@ -24,7 +24,7 @@ fn publish(dir: &Path, version: &str) {
 }
 
 /// Adds a worker that has uv. Without it, the test is skipped.
-fn add_worker(cluster: &mut Cluster, name: &str, level: &str) -> bool {
+pub(super) fn add_worker(cluster: &mut Cluster, name: &str, level: &str) -> bool {
     let Ok(uv) = std::env::var("MUSTER_TEST_UV") else {
         muster_tests::skip("uv is missing; scripts/suites/test-rust.sh installs it");
         return false;

@@ -1,13 +1,14 @@
 //! Directories of the cache that their users fill: environments, and inputs from outside of the cluster.
 //! They count for the same limit as trees. Layout: `DIR/shared/<id>/{files,size,linked,held}`.
 
-use super::{Cache, DiskUse, Slot, State, linked};
+use super::{Cache, DiskUse, Shortage, Slot, State, linked};
 use muster_model::artifacts::blob::BlobId;
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::OwnedRwLockWriteGuard;
 
 /// The directory beside that of the trees. Every user can pass through it.
@@ -55,7 +56,7 @@ impl Cache {
         if dir.exists() {
             let aside = dir.with_extension(rand::random::<u64>().to_string());
             fs::rename(dir, &aside)?;
-            std::thread::Builder::new().spawn(move || remove(&aside))?;
+            std::thread::Builder::new().spawn(move || remove_patiently(&aside))?;
         }
         Ok(())
     }
@@ -118,7 +119,7 @@ impl CacheEntry {
     /// Removes other entries with this many bytes, for a disk that is too full. Returns whether it could.
     #[must_use]
     pub fn displace(&self, bytes: u64) -> bool {
-        self.cache.evict(bytes)
+        self.cache.evict(bytes, Shortage::Disk)
     }
 
     /// Protects the entry from removal as long as the directory of an attempt exists.
@@ -160,6 +161,16 @@ pub(super) fn is_held(top: &Path) -> bool {
 
 fn size(top: &Path) -> Option<u64> {
     fs::read_to_string(top.join(SIZE)).ok()?.parse().ok()
+}
+
+/// The processes of a cancelled build can still write for a moment.
+fn remove_patiently(dir: &Path) {
+    for seconds in [0, 1, 5, 30] {
+        if dir.exists() {
+            std::thread::sleep(Duration::from_secs(seconds));
+            remove(dir);
+        }
+    }
 }
 
 /// Also removes read-only directories.

@@ -1,46 +1,195 @@
-//! A spare downloads the files and the image of its gang ahead. A failure only costs time later.
+//! Begins and ends the preparations for attempts that this worker will probably get. Nothing is journaled,
+//! because the leader repeats its orders. Out of scope: their steps (`run::ahead`).
 
-use crate::container::private::Asker;
+use super::ActionRunner;
+use crate::run::ahead::{room, stand_in};
+use crate::run::attempt::Phase;
 use crate::run::prepare::Preparer;
-use muster_model::workers::instruction::PrepareOrder;
+use muster_agent::{Instruction, StartOrder};
+use muster_checkpoints::CopyHold;
+use muster_host::clock::boot_ms;
+use muster_model::ids::IndexRef;
+use muster_model::workers::instruction::{PREPARE_RENEWALS, PrepareOrder};
+use muster_proto::tasks;
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
-use tokio::task::JoinHandle;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::AbortOnDropHandle;
 
-/// Time after which the same order is executed again: it may have failed, or tasks may have displaced its
-/// files from the cache.
-const AGAIN_AFTER: Duration = Duration::from_secs(50);
+/// How long orders last on a worker that hears no leader, ms.
+const UNHEARD_MS: u64 = 10 * 60_000;
+/// The pause after preparations have filled the disk, ms. They would fill it again.
+const CROWDED_MS: u64 = 5 * 60_000;
 
-/// The last order, when it began, and its download.
+/// The orders of the leader, and the work for them. Times are boot times in ms.
 #[derive(Default)]
-pub(super) struct Ahead(Option<(PrepareOrder, Instant, JoinHandle<()>)>);
+pub(super) struct Preparations {
+    orders: BTreeMap<IndexRef, PrepareOrder>,
+    ordered_at: u64,
+    /// The number of renewals since then.
+    renewals: u32,
+    paused_until: u64,
+    running: BTreeMap<IndexRef, Preparation>,
+    /// The orders whose attempts have come. The leader repeats them until it hears of the start.
+    fulfilled: BTreeMap<IndexRef, PrepareOrder>,
+}
 
-impl Ahead {
-    /// Begins the download, unless one is running. The leader repeats the order.
-    pub(super) fn on_order(&mut self, preparer: &Arc<Preparer>, order: &PrepareOrder) {
-        let is_due = self.0.as_ref().is_none_or(|(last, begun, download)| {
-            download.is_finished() && (last != order || begun.elapsed() >= AGAIN_AFTER)
+/// The work for one order. Dropping it cancels the work, and frees what no attempt has needed.
+struct Preparation {
+    order: PrepareOrder,
+    /// The token of its stand-in.
+    token: u64,
+    /// The token of the attempt, once that has come.
+    attempt: Option<u64>,
+    checkpoint: Option<AbortOnDropHandle<()>>,
+    _files: DropGuard,
+    _copies: CopyHold,
+}
+
+impl Preparation {
+    fn begin(preparer: &Arc<Preparer>, order: &PrepareOrder) -> Self {
+        tracing::info!(job = order.job.0, "preparing for an expected attempt");
+        let start = stand_in::of(order);
+        let cancel = CancellationToken::new();
+        let begun = Self {
+            order: order.clone(),
+            token: start.token.0,
+            attempt: None,
+            _copies: preparer.savers.hold_copies(start.at),
+            _files: cancel.clone().drop_guard(),
+            checkpoint: fetch_checkpoint(preparer, order),
+        };
+        let preparer = preparer.clone();
+        let trees = order.trees.clone();
+        tasks::spawn(async move { preparer.keep_files_ahead(&start, &trees, &cancel).await });
+        begun
+    }
+
+    /// A newer checkpoint or another rank does not interrupt a build.
+    fn follow(&mut self, preparer: &Arc<Preparer>, order: &PrepareOrder) {
+        if self.attempt.is_some() || self.order == *order {
+            return;
+        }
+        if !has_same_files(&self.order, order) {
+            *self = Self::begin(preparer, order);
+            return;
+        }
+        if stand_in::restore_of(&self.order) != stand_in::restore_of(order) {
+            drop(self.checkpoint.take());
+            self.checkpoint = fetch_checkpoint(preparer, order);
+        }
+        self.order = order.clone();
+    }
+}
+
+fn fetch_checkpoint(preparer: &Arc<Preparer>, order: &PrepareOrder) -> Option<AbortOnDropHandle<()>> {
+    let restore = stand_in::restore_of(order)?;
+    let preparer = preparer.clone();
+    Some(AbortOnDropHandle::new(tasks::spawn(async move { preparer.checkpoint_ahead(&restore).await })))
+}
+
+fn has_same_files(old: &PrepareOrder, new: &PrepareOrder) -> bool {
+    let before = stand_in::of(old).launch;
+    let after = stand_in::of(new).launch;
+    old.trees == new.trees
+        && before.objects == after.objects
+        && before.namespace == after.namespace
+        && before.process.container == after.process.container
+        && before.process.packages == after.process.packages
+}
+
+impl Preparations {
+    fn on_orders(&mut self, orders: &[PrepareOrder]) {
+        self.orders = orders.iter().map(|order| (stand_in::index_of(order), order.clone())).collect();
+        self.ordered_at = boot_ms();
+        self.renewals = 0;
+    }
+
+    /// Lets an attempt take over what was prepared for it.
+    pub(super) fn on_launch(&mut self, preparer: &Preparer, order: &StartOrder) {
+        if order.launch.question.is_some() {
+            return;
+        }
+        self.fulfilled.extend(self.orders.get(&order.at).map(|it| (order.at, it.clone())));
+        for (at, preparation) in &mut self.running {
+            let is_expected = *at == order.at || (preparation.order.next.is_none() && at.job == order.at.job);
+            if is_expected {
+                preparation.attempt = Some(order.token.0);
+                preparer.cache.confirm_all(preparation.token);
+            }
+        }
+    }
+
+    /// Ends the work that is over. That of an attempt which `is_starting` goes on, because it waits for the result.
+    fn end_needless(&mut self, is_starting: impl Fn(u64) -> bool) {
+        self.running.retain(|at, preparation| match preparation.attempt {
+            Some(token) if is_starting(token) => true,
+            Some(_) => {
+                self.fulfilled.extend(self.orders.get(at).map(|order| (*at, order.clone())));
+                false
+            }
+            None => self.orders.contains_key(at),
         });
-        if is_due {
-            let download = tokio::spawn(download(preparer.clone(), order.clone()));
-            self.0 = Some((order.clone(), Instant::now(), download));
+        self.fulfilled.retain(|at, order| self.orders.get(at) == Some(&*order));
+    }
+
+    fn give_way(&mut self, now: u64) {
+        if self.running.values().any(|it| it.attempt.is_none()) {
+            tracing::warn!("the disk is nearly full; the worker stops preparing for expected attempts");
+            self.running.retain(|_, it| it.attempt.is_some());
+            self.paused_until = now + CROWDED_MS;
+        }
+    }
+
+    fn begin_ordered(&mut self, preparer: &Arc<Preparer>) {
+        for (at, order) in &self.orders {
+            if !self.fulfilled.contains_key(at) {
+                let begin = || Preparation::begin(preparer, order);
+                self.running.entry(*at).or_insert_with(begin).follow(preparer, order);
+            }
         }
     }
 }
 
-async fn download(preparer: Arc<Preparer>, order: PrepareOrder) {
-    let job = order.job.0;
-    if !preparer.dirs.has_space() {
-        return;
+impl ActionRunner {
+    /// Executes the instructions that prepare for the attempts of other workers.
+    pub fn prepare_ahead(&mut self, instructions: &[Instruction]) {
+        for instruction in instructions {
+            match instruction {
+                Instruction::PrepareAll { orders } => self.ahead.on_orders(orders),
+                Instruction::Prepare(order) => self.ahead.on_orders(std::slice::from_ref(&**order)),
+                Instruction::Renewed { .. } => self.ahead.renewals = self.ahead.renewals.saturating_add(1),
+                Instruction::AcceptCopies => {
+                    if let Some(shelf) = self.preparer.savers.shelf.get() {
+                        shelf.needed.notify_one();
+                    }
+                }
+                _ => {}
+            }
+        }
+        // An attempt first takes over its preparation, also if that has just left the list. The next look follows.
+        if !instructions.iter().any(|it| matches!(it, Instruction::Start(_))) {
+            self.tend_preparations(boot_ms());
+        }
     }
-    if let Err(error) = preparer.cache.fetch_ahead(&order.trees).await {
-        tracing::warn!(job, %error, "this spare cannot download the files of its gang; retrying");
-    }
-    let container = order.container.filter(|container| container.fault().is_none());
-    if let (Some(container), Some(containers)) = (container, &preparer.containers) {
-        let asker = Asker { namespace: &order.namespace, login: None };
-        if let Err(why) = containers.images.get(container, job, asker).await {
-            tracing::warn!(job, ?why, "this spare cannot pull the image of its gang; retrying");
+
+    /// Makes the preparations agree with the orders, the attempts and the disk.
+    pub fn tend_preparations(&mut self, now: u64) {
+        let all = &mut self.ahead;
+        if self.stopping || all.renewals > PREPARE_RENEWALS || now > all.ordered_at + UNHEARD_MS {
+            all.orders.clear();
+        }
+        let attempts = &self.attempts;
+        all.end_needless(|token| {
+            attempts.get(&token).is_some_and(|it| matches!(it.phase, Phase::Preparing { .. }))
+        });
+        if all.orders.is_empty() || now < all.paused_until {
+            return;
+        }
+        if room::spare_disk(self.preparer.dirs.worker_dir()) == 0 {
+            all.give_way(now);
+        } else {
+            all.begin_ordered(&self.preparer);
         }
     }
 }

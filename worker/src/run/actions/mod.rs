@@ -159,7 +159,7 @@ pub struct ActionRunner {
     kept_for_readers: BTreeSet<u64>,
     /// The shims that do not answer, by their only attempt.
     hanging: BTreeSet<Option<u64>>,
-    ahead: ahead::Ahead,
+    ahead: ahead::Preparations,
     peers: peers::PeerInboxes,
     shim_ends: ShimEnds,
     stalled: stacks::Stalled,
@@ -214,7 +214,7 @@ impl ActionRunner {
             unsent_logs: BTreeMap::new(),
             kept_for_readers: BTreeSet::new(),
             hanging: BTreeSet::new(),
-            ahead: ahead::Ahead::default(),
+            ahead: ahead::Preparations::default(),
             peers: peers::PeerInboxes::default(),
             shim_ends: ShimEnds::default(),
             stalled: BTreeMap::new(),
@@ -260,19 +260,6 @@ impl ActionRunner {
             unknown.into_iter().partition(|token| self.is_read(*token));
         self.kept_for_readers.extend(read);
         self.remove(unread);
-    }
-
-    /// Executes the instructions that prepare for the attempts of other workers.
-    pub fn prepare_ahead(&mut self, instructions: &[muster_agent::Instruction]) {
-        for instruction in instructions {
-            if let muster_agent::Instruction::Prepare(order) = instruction {
-                self.ahead.on_order(&self.preparer, order);
-            } else if let muster_agent::Instruction::AcceptCopies = instruction
-                && let Some(shelf) = self.preparer.savers.shelf.get()
-            {
-                shelf.needed.notify_one();
-            }
-        }
     }
 
     /// Removes kept files that are too old or whose space is needed.
@@ -353,6 +340,7 @@ impl ActionRunner {
     fn launch(&mut self, mut order: Box<StartOrder>, deadline: u64, turn: &mut Turn) {
         let token = order.token.0;
         self.preparer.paths.set_old_shim(self.has_old_shim());
+        self.ahead.on_launch(&self.preparer, &order);
         if self.stopping {
             turn.inputs.extend(
                 self.ended(token, Outcome::Launch(CauseKind::Launch.because("the worker is stopping"))),
@@ -379,17 +367,16 @@ impl ActionRunner {
             let server_outages = self.server_outages.clone();
             let mut joint = self.peers.start(&order);
             tokio::spawn(async move {
+                let asked = StartOrder::clone(&order);
+                let placing = CancellationToken::new();
+                let early: BoxFuture<'_, _> = Box::pin(preparer.download_early(&asked, &permits, &placing));
                 let work = async {
                     checked.await?;
                     let at = order.at;
                     // A large image must not delay the files of others. The boxes hide the types of these futures,
                     // which are nested too deeply for the compiler.
-                    let with_servers: BoxFuture<'_, _> = Box::pin(async {
-                        let image = preparer.image(&order).await?;
-                        preparer.add_packages(&mut order, image.as_ref(), rules, &cancel).await?;
-                        preparer.fetch_outside(&order).await?;
-                        preparer.ask_for_objects(&order, &cancel).await.map(|()| image)
-                    });
+                    let with_servers: BoxFuture<'_, _> =
+                        Box::pin(preparer.ask_servers(&asked, &mut order, rules, &cancel));
                     let image = server_outages.watching(at, rules, with_servers).await?;
                     if order.launch.question.is_some() {
                         return Err(ANSWERED);
@@ -398,6 +385,8 @@ impl ActionRunner {
                     let peers: BoxFuture<'_, _> = Box::pin(joint.add_variables(&preparer, &mut order));
                     peers.await?;
                     let permit = permits.acquire().await;
+                    preparer.await_workdir(&order).await;
+                    placing.cancel();
                     let step = StartStep::new(token, "placing its files");
                     let files: BoxFuture<'_, _> = Box::pin(preparer.prepare(&order, image, &cancel));
                     let placed = preparer.starts.during(step, || Gauge::Worker, files).await;
@@ -418,12 +407,13 @@ impl ActionRunner {
                         Err(panic) => Err(internal_error(&panic)),
                     },
                     () = cancel.cancelled() => Err(Outcome::Fenced),
-                    outcome = preparer.starts.time_out(token, timeout_ms) => {
-                        // Copies run on threads of their own.
-                        cancel.cancel();
-                        Err(outcome)
-                    }
+                    outcome = preparer.starts.time_out(token, timeout_ms) => Err(outcome),
+                    never = early => match never {},
                 };
+                if launch.is_err() {
+                    // Copies run on threads of their own.
+                    cancel.cancel();
+                }
                 let _ = internal.send(Internal::Prepared { token, launch });
             });
         }

@@ -5,6 +5,8 @@ mod progress;
 
 pub(super) use progress::InputProgress;
 
+use super::ahead::room::spare_disk;
+use super::ahead::stand_in::is_ahead;
 use super::prepare::{Preparer, refused, unplaced, without_directories};
 use crate::shim::client::launch::begin_preparing;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -106,7 +108,8 @@ impl Fetch<'_> {
         // Containers of two accounts of Azure can have the same URL.
         let account = self.credentials.iter().rfind(|it| it.0 == "AZURE_STORAGE_ACCOUNT_NAME");
         let id = BlobId::of(format!("input {namespace:?} {account:?} {}", self.name.url).as_bytes());
-        let entry = self.preparer.cache.entry(id).await.map_err(|error| refused("its cache", error))?;
+        let entry =
+            self.preparer.cache_entry(self.order, id).await.map_err(|error| refused("its cache", error))?;
         let reader = BlobId::of(format!("{:?}", self.credentials).as_bytes());
         let (job, is_bucket) = (self.reader(), self.name.origin == Origin::Bucket);
         let pool =
@@ -155,6 +158,10 @@ impl Fetch<'_> {
             }
             blocking(pool, Pool::prove).await?;
         }
+        // Without links, a task that needs the space can take it.
+        if is_ahead(self.order.token) {
+            return Ok(());
+        }
         // The links work without it, but the removal of their files would free no space.
         let _ = entry.hold(root);
         let mut to = root.join(OUTSIDE).join(&self.input.name);
@@ -171,7 +178,10 @@ impl Fetch<'_> {
         let usage = self.preparer.cache.usage();
         let (has, needs) =
             blocking(pool, move |pool| pool.measure(usage.bytes_max, free(&pool.dir)?)).await?;
-        let (free, others) = (free(&pool.dir)?, usage.bytes.saturating_sub(has));
+        // A preparation displaces nothing for its space.
+        let is_guess = is_ahead(self.order.token);
+        let free = if is_guess { spare_disk(&pool.dir) } else { free(&pool.dir)? };
+        let others = if is_guess { 0 } else { usage.bytes.saturating_sub(has) };
         if needs > free && (needs - free > others || !entry.displace(needs - free)) {
             let (needs, free, worker) = (needs >> 20, free >> 20, &self.preparer.worker);
             return Err(OutsideError::local(

@@ -1,0 +1,101 @@
+//! The start order with which a preparation runs, and what it leaves out. Only the worker of an attempt gets
+//! secrets, so each part that may need one waits for the attempt.
+
+use crate::packages::content::Content;
+use crate::packages::settings::is_for_build;
+use muster_agent::StartOrder;
+use muster_model::access::secret::SecretUse;
+use muster_model::ids::{IndexRef, TaskNo, Token};
+use muster_model::jobs::process::ProcessSpec;
+use muster_model::training::restoring::RestoreOrder;
+use muster_model::workers::instruction::{LaunchOrder, PrepareOrder};
+use muster_model::workers::server_question::QuestionOrder;
+use muster_store::outside::is_credential;
+
+/// The tokens of stand-ins begin here, beyond those of any cluster. They name directories and containers.
+const FIRST_TOKEN: u64 = 1 << 63;
+
+/// Whether this is the token of a stand-in.
+pub fn is_ahead(token: Token) -> bool {
+    token.0 >= FIRST_TOKEN
+}
+
+/// The index of an order. A leader of 0.4.0 names only the job.
+pub fn index_of(order: &PrepareOrder) -> IndexRef {
+    order.next.as_ref().map_or(IndexRef::new(order.job, TaskNo(0), 0), |next| next.at)
+}
+
+/// A stand-in with a new token. Like a question, it has no devices and starts no program.
+pub fn of(order: &PrepareOrder) -> StartOrder {
+    let mut launch = match &order.next {
+        Some(next) => next.launch.clone(),
+        None => LaunchOrder {
+            process: ProcessSpec {
+                container: order.container.clone().map(Box::new),
+                ..ProcessSpec::default()
+            },
+            namespace: Some(order.namespace.clone()),
+            ..LaunchOrder::default()
+        },
+    };
+    // It only counts on a worker with GPUs, where most tasks have some.
+    launch.question.get_or_insert(QuestionOrder { is_for_gpus: true });
+    StartOrder {
+        at: index_of(order),
+        number: 0,
+        token: Token(FIRST_TOKEN | rand::random::<u64>()),
+        term: 0,
+        heartbeat: 0,
+        rank: order.next.as_ref().and_then(|next| next.rank).unwrap_or(0),
+        devices: Vec::new(),
+        launch,
+    }
+}
+
+/// The checkpoint of an order. A spare fetches that of rank 0, which has the files that all ranks need.
+pub fn restore_of(order: &PrepareOrder) -> Option<RestoreOrder> {
+    let next = order.next.as_ref()?;
+    Some(RestoreOrder { ranks: next.ranks, ..RestoreOrder::of(&of(order))? })
+}
+
+/// Whether the image needs a secret. The packages then wait too, because they are built in it.
+pub fn needs_login(order: &StartOrder) -> bool {
+    order.launch.process.container.as_ref().is_some_and(|container| container.login.is_some())
+}
+
+/// The order with only the outside inputs whose credentials are no secrets.
+pub fn for_inputs(order: &StartOrder) -> StartOrder {
+    let mut order = order.clone();
+    let secrets = std::mem::take(&mut order.launch.process.secrets);
+    order.launch.objects.retain(|input| {
+        let name = input.outside().or_else(|| input.object().as_ref().map(crate::run::objects::name_of));
+        name.is_some_and(|name| !secrets.keys().any(|secret| is_credential(&name, secret)))
+    });
+    order
+}
+
+/// Whether a secret may decide where packages come from. Without it, an installer could take a public package
+/// that has the name of a private one.
+pub fn steers_build(process: &ProcessSpec, content: &Content) -> bool {
+    process.secrets.iter().any(|(name, how)| *how == SecretUse::File || is_for_build(name, content))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn preparation_builds_nothing_whose_index_may_be_a_secret() {
+        let mut content = Content::default();
+        content.variables.insert("DEPLOY_KEY".to_owned());
+        for (name, how, steers) in [
+            ("WANDB_API_KEY", SecretUse::Variable, false),
+            ("PIP_INDEX_URL", SecretUse::Variable, true),
+            ("DEPLOY_KEY", SecretUse::Variable, true),
+            ("settings", SecretUse::File, true),
+        ] {
+            let process = ProcessSpec { secrets: [(name.to_owned(), how)].into(), ..ProcessSpec::default() };
+            assert_eq!(steers_build(&process, &content), steers, "{name}");
+        }
+    }
+}
