@@ -93,7 +93,7 @@ impl Leader {
         }
         // The time of a gang counts from the start of its last rank, which its workers do not know.
         let timeout_ms = crate::timeouts::timeout_ms(&self.view, attempt).filter(|_| common.gang.is_none());
-        let resume = resume(live, rank)?;
+        let resume = resume(live, rank, self.knows_part_totals(seat.worker).then_some(&shared.part_totals))?;
         launch.checkpoint.resume =
             launch.checkpoint.resume.take().filter(|_| resume.as_ref().is_some_and(restores_save));
         launch.checkpoint.every_ms = self.save_interval_ms(live, launch.checkpoint.every_ms, shared);

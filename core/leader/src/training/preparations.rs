@@ -60,8 +60,10 @@ impl Leader {
         let at = last.attempt.at;
         let mut launch = self.unplaced_launch(last).ok()?;
         launch.restart_count = last.attempt.number;
-        launch.resume = next_resume(&last.kept, None, launch.checkpoint.dir.is_some())
-            .and_then(|checkpoint| resume_order(checkpoint, rank.unwrap_or(0)));
+        launch.resume =
+            next_resume(&last.kept, None, launch.checkpoint.dir.is_some()).and_then(|checkpoint| {
+                resume_order(checkpoint, rank.unwrap_or(0), Some(&std::cell::OnceCell::new()))
+            });
         let inputs = last.inputs.iter().flat_map(|input| &input.manifests).map(|(_, manifest)| *manifest);
         Some(PrepareOrder {
             job: at.job,
