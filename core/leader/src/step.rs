@@ -49,6 +49,7 @@ pub struct Leader {
     pub(crate) reports: Reports,
     pub(crate) rounds: Rounds,
     pub(crate) group_peers: GroupPeers,
+    pub(crate) prepared_totals: crate::training::preparations::SharedTotals,
     pub(crate) barriers: Barriers,
     /// The attempts whose start or stop is postponed, with the time of the next check.
     pub(crate) postponed: std::collections::BTreeSet<(Tick, muster_model::ids::Token)>,

@@ -13,7 +13,7 @@ pub(crate) mod large_gangs;
 mod large_gangs_test;
 pub(crate) mod moves;
 mod peer_ports;
-mod preparations;
+pub(crate) mod preparations;
 #[cfg(test)]
 mod preparations_test;
 pub(crate) mod pruning;

@@ -4,11 +4,13 @@
 use crate::checkpoints::resume_order;
 use crate::io::SessionId;
 use crate::step::Leader;
-use muster_model::ids::{JobId, WorkerId};
-use muster_model::jobs::checkpoint::next_resume;
+use muster_model::ids::{IndexRef, JobId, WorkerId};
+use muster_model::jobs::checkpoint::{PartTotals, next_resume};
 use muster_model::time::Tick;
 use muster_model::workers::instruction::{Instruction, NextAttempt, PrepareOrder};
 use muster_scheduler::{Preparation, PreparingWorkers};
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
 
 /// Maximum number of trees in an order. An input from an array has one per index.
 const TREES_MAX: usize = 256;
@@ -17,6 +19,10 @@ const TREES_MAX: usize = 256;
 const ORDERS_MAX: usize = 16;
 /// Maximum number of indices of a job that are reported.
 const REPORTED_MAX: usize = 1_000;
+
+/// The totals of the next checkpoint of each index, until the view changes. They read the parts of all ranks, so the
+/// orders of a gang share them.
+pub(crate) type SharedTotals = BTreeMap<IndexRef, OnceCell<PartTotals>>;
 
 impl Leader {
     /// The workers that prepare for the next attempts of a job. Empty if this member does not lead.
@@ -43,8 +49,10 @@ impl Leader {
     }
 
     fn send_preparations(&mut self, session: SessionId, worker: WorkerId) {
+        let mut totals = std::mem::take(&mut self.prepared_totals);
         let all = self.view.successors.on_worker(worker).take(ORDERS_MAX);
-        let orders: Vec<PrepareOrder> = all.filter_map(|it| self.prepare_order(it)).collect();
+        let orders: Vec<PrepareOrder> = all.filter_map(|it| self.prepare_order(it, &mut totals)).collect();
+        self.prepared_totals = totals;
         let instruction = if self.knows_next_attempts(worker) {
             Some(Instruction::PrepareAll { orders })
         } else {
@@ -56,12 +64,14 @@ impl Leader {
     }
 
     /// `None` if the job is gone or its templates fail. The start of the attempt reports that.
-    fn prepare_order(&self, Preparation { last, rank, ranks }: Preparation<'_>) -> Option<PrepareOrder> {
+    fn prepare_order(&self, preparation: Preparation<'_>, totals: &mut SharedTotals) -> Option<PrepareOrder> {
+        let Preparation { last, rank, ranks } = preparation;
         let at = last.attempt.at;
+        let totals = &*totals.entry(at).or_default();
         let mut launch = self.unplaced_launch(last).ok()?;
         launch.restart_count = last.attempt.number;
         launch.resume = next_resume(&last.kept, None, launch.checkpoint.dir.is_some())
-            .and_then(|checkpoint| resume_order(checkpoint, rank.unwrap_or(0)));
+            .and_then(|checkpoint| resume_order(checkpoint, rank.unwrap_or(0), Some(totals)));
         let inputs = last.inputs.iter().flat_map(|input| &input.manifests).map(|(_, manifest)| *manifest);
         Some(PrepareOrder {
             job: at.job,
