@@ -49,6 +49,7 @@ impl Leader {
         let asked = self.new_questions(&delta);
         // 2. Learn the new state.
         self.view.learn(delta);
+        self.prepared_totals.clear();
         self.must_plan = true;
         // 3. React to the changes.
         groups.into_iter().for_each(|id| self.group_peers.on_changed(&self.view, id));
