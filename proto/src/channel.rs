@@ -3,6 +3,7 @@
 //! Connections without TLS are only possible on loopback. A listener on another address without
 //! certificates is rejected before the port opens.
 
+use crate::purpose::Purpose;
 use crate::tls::{AuthorityHash, CertificateError, Certificates, Dialer, Fault, Usage};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -36,9 +37,15 @@ struct Windows {
     connection: u32,
 }
 
+impl Windows {
+    const fn prompt(purpose: Purpose) -> Self {
+        Self { stream: purpose.window(), connection: 16 << 20 }
+    }
+}
+
 /// For calls whose answers are read at once. Four answers that are not read would stop all others
 /// on the connection.
-const PROMPT: Windows = Windows { stream: 4 << 20, connection: 16 << 20 };
+const PROMPT: Windows = Windows::prompt(Purpose::Calls);
 /// For streams whose readers may pause. The window of the connection has room for the windows of
 /// all its streams, so no stream waits for the reader of another.
 const BULK: Windows = Windows { stream: 256 << 10, connection: STREAMS_MAX * (256 << 10) };
@@ -171,7 +178,15 @@ fn reason(error: &tonic::transport::Error) -> String {
 /// # Errors
 /// The address or the certificates are invalid. An unreachable peer is no error here.
 pub fn dial_lazy(address: &str, tls: Option<&Tls>) -> Result<Channel, ChannelError> {
-    Ok(endpoint(address, tls, PROMPT)?.connect_lazy())
+    dial_lazy_for(Purpose::Calls, address, tls)
+}
+
+/// Like [`dial_lazy`], and shows the member what the connection is for.
+///
+/// # Errors
+/// Those of [`dial_lazy`].
+pub fn dial_lazy_for(purpose: Purpose, address: &str, tls: Option<&Tls>) -> Result<Channel, ChannelError> {
+    Ok(endpoint(address, tls, Windows::prompt(purpose))?.marked(purpose).connect_lazy())
 }
 
 /// Like [`dial_lazy`], for streams whose readers may pause, such as logs. Calls that others wait
@@ -188,7 +203,16 @@ pub fn dial_bulk_lazy(address: &str, tls: Option<&Tls>) -> Result<Channel, Chann
 /// # Errors
 /// [`ChannelError`], also if the address is unreachable.
 pub async fn dial(address: &str, tls: Option<&Tls>) -> Result<Channel, ChannelError> {
-    endpoint(address, tls, PROMPT)?.connect().await.map_err(|error| ChannelError::of(address, error))
+    dial_for(Purpose::Calls, address, tls).await
+}
+
+/// Like [`dial`], and shows the member what the connection is for.
+///
+/// # Errors
+/// Those of [`dial`].
+pub async fn dial_for(purpose: Purpose, address: &str, tls: Option<&Tls>) -> Result<Channel, ChannelError> {
+    let dialer = endpoint(address, tls, Windows::prompt(purpose))?.marked(purpose);
+    dialer.connect().await.map_err(|error| ChannelError::of(address, error))
 }
 
 fn endpoint(address: &str, tls: Option<&Tls>, windows: Windows) -> Result<Dialer, ChannelError> {

@@ -14,6 +14,7 @@ pub mod compat;
 pub mod connections;
 pub mod convert;
 mod hanging;
+pub mod purpose;
 mod redacted;
 pub mod supervise;
 pub mod tasks;

@@ -31,6 +31,7 @@ mod replica;
 pub mod run;
 pub mod secrets;
 pub mod session;
+mod session_silence;
 pub mod shim;
 pub mod stacks;
 mod stored_log;

@@ -4,6 +4,8 @@
 use crate::certificate::Renewal;
 use crate::config::WorkerConfig;
 use crate::join::Identity;
+use crate::session_silence::SessionSilence;
+pub use crate::session_silence::UNHEARD;
 use muster_agent::{Instruction, Thinning};
 use muster_host::clock::boot_ms;
 use muster_model::ids::{Token, WorkerId};
@@ -13,8 +15,9 @@ use muster_model::workers::lease::{
 };
 use muster_model::workers::telemetry::Telemetry;
 use muster_proto::caller::{WORKER_REVOKED, retry_after};
-use muster_proto::channel::{Bearer, ChannelError, MESSAGE_BYTES_MAX, Tls, dial};
+use muster_proto::channel::{Bearer, ChannelError, MESSAGE_BYTES_MAX, Tls, dial_for};
 use muster_proto::convert::{BadBytes, pack_tagged, unpack};
+use muster_proto::purpose::Purpose;
 use muster_proto::tls::Fault;
 use muster_proto::worker::member_message::Kind as Down;
 use muster_proto::worker::worker_api_client::WorkerApiClient;
@@ -29,6 +32,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::{Sender, UnboundedSender, channel, unbounded_channel};
+use tokio::time::Instant;
 use tokio_stream::wrappers::{ReceiverStream, UnboundedReceiverStream};
 use tonic::Streaming;
 use tonic::transport::Channel;
@@ -47,10 +51,7 @@ const RETRY_LAST: Duration = Duration::from_secs(2);
 /// The interval over which reconnects are spread at random. If a member dies, all of its workers
 /// reconnect at the same time. The delay is part of the reconnect time that the lease allows for.
 const SPREAD: Duration = Duration::from_secs(1);
-/// Maximum time without an acknowledged heartbeat. After it, the member is assumed to have lost its
-/// leader, and another one is tried. The value allows for one renewal and one election.
-pub const UNHEARD: Duration = Duration::from_millis(RENEW_MS + FAILOVER_P99_MS);
-// The lease must outlast this time, a reconnect, and the time that the shim needs.
+// The lease must outlast `UNHEARD`, a reconnect, and the time that the shim needs.
 const _: () = assert!(
     RENEW_MS + FAILOVER_P99_MS + RECONNECT_P99_MS < WORKER_LEASE_MS - TERM_BEFORE_MS
         && SPREAD.as_millis() < RECONNECT_P99_MS as u128
@@ -146,9 +147,21 @@ pub struct Session {
     pub registered: Registered,
     pub outbox: Outbox,
     pub incoming: Streaming<MemberMessage>,
+    silence: Mutex<SessionSilence>,
 }
 
 impl Session {
+    /// When the worker gives this session up, unless it reads a renewal or hears that the leader lives.
+    #[must_use]
+    pub fn silent_at(&self) -> Instant {
+        self.silence.lock().limit()
+    }
+
+    /// The member has sent `LeaderLives`.
+    pub fn on_leader_lives(&self) {
+        self.silence.lock().on_leader_lives(Instant::now());
+    }
+
     /// The instructions in a message. Also follows the member's wish for fewer measurements.
     ///
     /// # Errors
@@ -173,6 +186,7 @@ impl Session {
         for instruction in &instructions {
             if let Instruction::Renewed { seq, term } = instruction {
                 thinning.on_renewed(boot_ms(), *seq, *term);
+                *self.silence.lock() = SessionSilence::since(Instant::now());
             }
         }
         Ok(instructions)
@@ -221,7 +235,7 @@ pub async fn open(
     register: Register,
     patience: Duration,
 ) -> Result<Session, SessionError> {
-    let connection = dial(&member, tls.as_ref()).await?;
+    let connection = dial_for(Purpose::Session, &member, tls.as_ref()).await?;
     let opened = open_over(connection, member.clone(), &token, register, patience).await;
     opened.map_err(|error| error.with_fault(member))
 }
@@ -260,8 +274,11 @@ pub async fn open_over(
     };
     let (registered, incoming) =
         tokio::time::timeout(patience, registration).await.map_err(|_| SessionError::Silent)??;
-    let thinning = Arc::new(Mutex::new(Thinning::new(WorkerId(registered.worker))));
-    Ok(Session { member, connection, registered, outbox: Outbox { control, logs, thinning }, incoming })
+    let mut thinning = Thinning::new(WorkerId(registered.worker));
+    thinning.on_registered(registered.thinning);
+    let outbox = Outbox { control, logs, thinning: Arc::new(Mutex::new(thinning)) };
+    let silence = Mutex::new(SessionSilence::since(Instant::now()));
+    Ok(Session { member, connection, registered, outbox, incoming, silence })
 }
 
 /// A revoked worker is like a removed one: no member accepts it again.
@@ -283,6 +300,8 @@ fn refusal(Refused { reason, hint, removed }: Refused) -> SessionError {
 pub struct Members {
     all: BTreeSet<String>,
     round: Vec<String>,
+    /// The member to which the open session is to move.
+    destination: Option<String>,
     pause: Duration,
     idle_patience: Duration,
     /// Renews the certificate for connections to the members.
@@ -294,6 +313,7 @@ impl Members {
         Self {
             all: all.into_iter().filter(|m| !m.is_empty()).collect(),
             round: Vec::new(),
+            destination: None,
             pause: RETRY_FIRST,
             idle_patience: REGISTER_TIMEOUT,
             renewal: None,
@@ -326,8 +346,22 @@ impl Members {
         }
     }
 
-    /// The next member of this round, in random order.
+    /// The member has sent `MoveSession`.
+    pub fn move_to(&mut self, member: String) {
+        self.destination = Some(member);
+    }
+
+    /// Whether a session is to be opened beside the current one, which it replaces only if it opens.
+    #[must_use]
+    pub fn is_moving(&self) -> bool {
+        self.destination.is_some()
+    }
+
+    /// The destination of a move, or else the next member of this round, in random order.
     pub fn pick(&mut self) -> String {
+        if let Some(member) = self.destination.take() {
+            return member;
+        }
         if self.round.is_empty() {
             self.round = self.all.iter().cloned().collect();
             self.round.shuffle(&mut rand::rng());
@@ -336,14 +370,20 @@ impl Members {
     }
 
     /// How long the answer to this registration may take. When thousands register at once, a fixed timeout
-    /// makes them discard and repeat each other's work. A worker with attempts cannot wait: its leases run out.
+    /// makes them discard and repeat each other's work. The leases of a worker with attempts run out, so
+    /// it waits longer only after two members were silent.
     #[must_use]
     pub fn patience(&self, register: &Register) -> Duration {
-        if register.held.is_empty() { self.idle_patience } else { REGISTER_TIMEOUT }
+        if register.held.is_empty() {
+            self.idle_patience
+        } else {
+            REGISTER_TIMEOUT.max(self.idle_patience / 2)
+        }
     }
 
     /// Records an open session with `member`. After its loss, the other members are tried first.
     pub fn opened(&mut self, member: &str) {
+        self.destination = None;
         self.pause = RETRY_FIRST;
         self.idle_patience = REGISTER_TIMEOUT;
         self.round = self.all.iter().filter(|m| *m != member).cloned().collect();
@@ -414,12 +454,21 @@ mod tests {
     }
 
     #[test]
-    fn only_a_worker_without_attempts_waits_longer_for_a_busy_member() {
+    fn session_move_is_tried_once() {
+        let mut members = Members::new(["a:1".to_owned()]);
+        members.move_to("b:1".to_owned());
+        assert!(members.is_moving());
+        assert_eq!([members.pick(), members.pick()], ["b:1", "a:1"]);
+        assert!(!members.is_moving());
+    }
+
+    #[test]
+    fn worker_without_attempts_waits_longest_for_a_busy_member() {
         let mut members = Members::new(["a:1".to_owned()]);
         let idle = Register::default();
         let busy = Register { held: vec![7], ..Register::default() };
-        for seconds in [3, 6, 12, 12] {
-            assert_eq!([&idle, &busy].map(|it| members.patience(it).as_secs()), [seconds, 3]);
+        for seconds in [[3, 3], [6, 3], [12, 6], [12, 6]] {
+            assert_eq!([&idle, &busy].map(|it| members.patience(it).as_secs()), seconds);
             members.failed(&SessionError::Silent);
         }
         members.opened("a:1");

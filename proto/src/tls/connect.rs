@@ -8,6 +8,7 @@ use super::certificates::Certificates;
 use super::fault::Fault;
 use super::stream::ClientStream;
 use crate::channel::{CONNECT_TIMEOUT, HANDSHAKE, Tls};
+use crate::purpose::Purpose;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use std::collections::HashMap;
@@ -38,7 +39,15 @@ impl Dialer {
             Some(origin) => endpoint.origin(origin),
             None => endpoint,
         };
-        Self { endpoint, connector: Connector { address: address.into(), tls: tls.cloned(), logs: false } }
+        let connector =
+            Connector { address: address.into(), tls: tls.cloned(), logs: false, purpose: Purpose::Calls };
+        Self { endpoint, connector }
+    }
+
+    /// Names the purpose in each TLS handshake.
+    pub fn marked(mut self, purpose: Purpose) -> Self {
+        self.connector.purpose = purpose;
+        self
     }
 
     /// A channel that connects at the first call. It logs why a handshake fails, because its calls
@@ -58,6 +67,7 @@ struct Connector {
     address: Arc<str>,
     tls: Option<Tls>,
     logs: bool,
+    purpose: Purpose,
 }
 
 impl Service<Uri> for Connector {
@@ -93,7 +103,11 @@ impl Connector {
         certificates.check_now().map_err(Fault::Own)?;
         let host = self.address.rsplit_once(':').map_or("", |(host, _)| host);
         let name = ServerName::try_from(host.trim_matches(['[', ']']))?.to_owned();
-        let handshake = TlsConnector::from(certificates.client.clone()).connect(name, stream);
+        let mut config = certificates.client.clone();
+        if let Some(mark) = self.purpose.protocol() {
+            Arc::make_mut(&mut config).alpn_protocols.push(mark.to_vec());
+        }
+        let handshake = TlsConnector::from(config).connect(name, stream);
         let authority = certificates.authority();
         match timeout(HANDSHAKE, handshake).await {
             Ok(Ok(stream)) => Ok(ClientStream::encrypted(stream, authority.to_owned())),

@@ -83,6 +83,13 @@ impl Thinning {
         self.one_in = one_in.clamp(1, THINNING_MAX);
     }
 
+    /// The same at the registration. Thousands of workers may register with this one, so the member counts as
+    /// late until it has answered a heartbeat in time.
+    pub fn on_registered(&mut self, one_in: u32) {
+        self.on_asked(one_in);
+        self.is_late = true;
+    }
+
     /// The worker has sent this heartbeat. `now` is in ms.
     pub fn on_heartbeat(&mut self, now: u64, seq: u64) {
         if let Some(previous) = self.unanswered.replace(SentBeat { seq, at: now }) {
@@ -194,6 +201,15 @@ mod tests {
         let mut thinning = thinning(0, 4);
         assert_eq!(sent(&mut thinning, &[900; 4], &[]), "++-+");
         thinning
+    }
+
+    #[test]
+    fn thinning_begins_with_the_registration_at_a_large_member() {
+        for (one_in, is_sent) in [(0, true), (4, false)] {
+            let mut thinning = Thinning::new(WorkerId(0));
+            thinning.on_registered(one_in);
+            assert_eq!(thinning.admits_telemetry(&Telemetry::default(), &[], false), is_sent);
+        }
     }
 
     #[test]

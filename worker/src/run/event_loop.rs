@@ -2,7 +2,7 @@
 
 use super::actions::Internal;
 use super::{LOOK_EVERY, STOP_PATIENCE, Shutdown, TURN_MAX, Worker};
-use crate::session::{Session, SessionError, UNHEARD};
+use crate::session::{Session, SessionError};
 use crate::shim::client::ShimEvent;
 use crate::{logs_upload, pulse, telemetry};
 use futures::future::{BoxFuture, OptionFuture};
@@ -47,14 +47,15 @@ impl Worker {
             if self.going.is_under() && self.is_gone(&notices) {
                 return;
             }
-            if self.session.is_none() && opening.is_none() && retry_at <= Instant::now() {
+            let needs_session = self.session.is_none() && retry_at <= Instant::now();
+            if opening.is_none() && (needs_session || self.members.is_moving()) {
                 opening = Some(self.dial());
             }
             let mut wake = upload_at.min(look_at).min(measure_at).min(stop_by.unwrap_or(upload_at));
             wake = wake.min(self.going.wake().unwrap_or(wake));
             wake = wake.min(self.runner.messages_due().unwrap_or(wake));
-            if self.session.is_some() {
-                wake = wake.min(self.heard + UNHEARD);
+            if let Some(session) = &self.session {
+                wake = wake.min(session.silent_at());
                 let beat = self.agent.next_wake().unwrap_or(0).saturating_sub(boot_ms());
                 wake = wake.min(Instant::now() + Duration::from_millis(beat));
             } else if opening.is_none() {
@@ -140,7 +141,7 @@ impl Worker {
                         }
                         measure_at = Instant::now() + telemetry::EVERY;
                     }
-                    if self.session.is_some() && self.heard + UNHEARD <= Instant::now() {
+                    if self.session.as_ref().is_some_and(|session| session.silent_at() <= Instant::now()) {
                         retry_at = self.lost(&SessionError::Silent, &mut inputs);
                     }
                     inputs.push(Input::Tick);

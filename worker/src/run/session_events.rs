@@ -33,6 +33,10 @@ impl Worker {
 
     pub(super) fn opened(&mut self, session: Session, inputs: &mut Vec<Input>) {
         tracing::info!(member = session.member, worker = session.registered.worker, "session opened");
+        if self.session.is_some() {
+            self.runner.session_lost();
+            inputs.push(Input::SessionClosed);
+        }
         self.outage.end();
         self.register.started = 0;
         let version = ClusterVersion(session.registered.cluster_version);
@@ -86,6 +90,10 @@ impl Worker {
     }
 
     pub(super) fn not_opened(&mut self, error: &SessionError) -> Instant {
+        if self.session.is_some() {
+            tracing::debug!(member = self.dialed, "cannot move the session; it stays: {error}");
+            return Instant::now();
+        }
         if let Some(pause) = self.pauses.recent() {
             tracing::warn!("this agent was paused for {} s; reconnecting", pause.as_secs());
         } else if self.outage.is_news(&self.dialed, error) {
@@ -155,6 +163,8 @@ impl Worker {
                     self.runner.log_requested(request, &session.outbox);
                 }
             }
+            Some(Down::LeaderLives(_)) => self.session.iter().for_each(Session::on_leader_lives),
+            Some(Down::MoveSession(to)) => self.members.move_to(to.member),
             Some(Down::Tunnel(request)) => self.tunnels.requested(request),
             Some(Down::Quarantined(message)) => {
                 self.opened.devices.expect_resets(muster_devices::Resetter::Operator, &message.by_operator);

@@ -238,6 +238,7 @@ impl Workers {
             members: self.members(),
             token,
             cluster_version: self.forward.read(State::version).0,
+            thinning: self.uplink.thinning(),
         };
         MemberMessage { kind: Some(member_message::Kind::Registered(registered)) }
     }
