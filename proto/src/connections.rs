@@ -1,6 +1,7 @@
 //! Bounds the open connections of a listener. Clients leave room for members and workers, and their idle
 //! connections are closed. Out of scope: calls, which the coordinator limits.
 
+use rustix::process::{Resource, getrlimit};
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,8 +16,13 @@ const MACHINE_WITHIN: Duration = Duration::from_secs(5);
 /// Minimum time between two log lines about the same address, and the number of remembered addresses.
 const REPORT_EVERY: Duration = Duration::from_secs(60);
 const REPORTED_MAX: usize = 1024;
+/// Number of files that no connection may use, or a quarter of the limit if that is less. A database that
+/// cannot open a file ends its member, and each of the two keeps up to 256 open.
+const FILES_KEPT: usize = 1024;
+/// Workers leave one of this many seats to members, which need new connections after an election.
+const MEMBERS_SHARE: usize = 64;
 
-/// Limits for the connections of clients. Those of members and workers are not limited.
+/// Limits for the connections of clients. Only the open files limit those of members and workers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConnectionLimits {
     /// Maximum number of open connections. An address other than loopback may have half of them.
@@ -35,6 +41,8 @@ pub struct Connections(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     limits: ConnectionLimits,
+    /// Maximum number of connections of all kinds.
+    all_max: usize,
     open: Mutex<Open>,
     /// Number of connections that were closed because there were too many.
     refused: AtomicU64,
@@ -42,6 +50,7 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct Open {
+    all: usize,
     /// Connections that no machine has used yet, in total and by address.
     clients: usize,
     by_address: HashMap<IpAddr, usize>,
@@ -63,11 +72,31 @@ impl Open {
 impl Connections {
     #[must_use]
     pub fn new(limits: ConnectionLimits) -> Self {
-        Self(Arc::new(Shared { limits, open: Mutex::default(), refused: AtomicU64::new(0) }))
+        let files = getrlimit(Resource::Nofile).current.and_then(|files| usize::try_from(files).ok());
+        Self::with_files(limits, files.unwrap_or(usize::MAX))
+    }
+
+    fn with_files(limits: ConnectionLimits, files: usize) -> Self {
+        let all_max = files - FILES_KEPT.min(files / 4);
+        Self(Arc::new(Shared { limits, all_max, open: Mutex::default(), refused: AtomicU64::new(0) }))
     }
 
     fn open(&self) -> MutexGuard<'_, Open> {
         self.0.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Number of open connections of all kinds.
+    pub(crate) fn all(&self) -> usize {
+        self.open().all
+    }
+
+    /// Whether the session of a worker may keep the seat that it has just taken. Otherwise the worker tries
+    /// another member.
+    pub(crate) fn admits_session(&self) -> bool {
+        let ConnectionLimits { clients, machines, .. } = self.0.limits;
+        let of_workers = |seats: usize| seats - seats / MEMBERS_SHARE;
+        let open = self.open();
+        open.all <= of_workers(self.0.all_max) && open.clients <= clients + of_workers(machines)
     }
 
     /// Number of open connections of clients.
@@ -95,7 +124,12 @@ impl Connections {
         }
         open.reported.insert(from, Instant::now());
         let (clients, of_address) = (open.clients, open.by_address.get(&from).copied().unwrap_or_default());
+        let all = open.all;
         drop(open);
+        if all >= self.0.all_max - self.0.all_max / MEMBERS_SHARE {
+            tracing::warn!(%from, all, "too many open files; new connections are closed; raise LimitNOFILE");
+            return;
+        }
         tracing::warn!(
             %from, clients, of_address,
             "too many open connections; new ones of clients are closed, members and workers still connect; \
@@ -111,12 +145,16 @@ impl Connections {
         let part = |all: usize| if from.is_loopback() { all } else { all.div_ceil(2) };
         let mut open = self.open();
         let of_address = open.by_address.get(&from).copied().unwrap_or_default();
-        if open.clients >= clients + machines || of_address >= part(clients) + part(machines) {
+        if open.all >= self.0.all_max
+            || open.clients >= clients + machines
+            || of_address >= part(clients) + part(machines)
+        {
             drop(open);
             self.refuse(Some(from));
             return None;
         }
         let is_surplus = open.clients >= clients || of_address >= part(clients);
+        open.all += 1;
         open.clients += 1;
         *open.by_address.entry(from).or_default() += 1;
         drop(open);
@@ -216,6 +254,7 @@ impl Drop for Occupied {
     fn drop(&mut self) {
         // A call that is still open may prove the machine later. The connection is removed only once.
         self.0.prove_machine();
+        self.0.connections.open().all -= 1;
     }
 }
 
@@ -228,6 +267,19 @@ mod tests {
 
     fn limited(clients: usize) -> Connections {
         Connections::new(ConnectionLimits { clients, machines: 2, idle: IDLE })
+    }
+
+    #[tokio::test]
+    async fn connections_of_workers_leave_files_to_members_and_databases() {
+        let limits = ConnectionLimits { clients: 8, machines: 2, idle: IDLE };
+        let connections = Connections::with_files(limits, 256);
+        let machine = || connections.enter(HERE).inspect(|seat| seat.0.prove_machine());
+        let worker = || machine().filter(|_| connections.admits_session());
+        let workers: Vec<Occupied> = (0..256).filter_map(|_| worker()).collect();
+        let members: Vec<Occupied> = (0..256).filter_map(|_| machine()).collect();
+        assert_eq!((workers.len(), members.len()), (189, 3));
+        drop((workers, members));
+        assert_eq!(connections.all(), 0);
     }
 
     #[tokio::test]

@@ -7,6 +7,7 @@ use muster_proto::member::member_api_client::MemberApiClient;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
+use tokio::runtime::Handle;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 
@@ -31,13 +32,15 @@ pub struct Peers {
     bearer: Bearer,
     tls: Option<Tls>,
     channels: Arc<Mutex<HashMap<(String, Lane), Channel>>>,
+    /// Runs the connections, also those that a thread for sessions needs first.
+    runtime: Option<Handle>,
 }
 
 impl Peers {
     /// Creates a collection without channels. `bearer` has the member token.
     #[must_use]
     pub fn new(bearer: Bearer, tls: Option<Tls>) -> Self {
-        Self { bearer, tls, channels: Arc::default() }
+        Self { bearer, tls, channels: Arc::default(), runtime: Handle::try_current().ok() }
     }
 
     /// A client for short calls to the member at `address`.
@@ -76,6 +79,7 @@ impl Peers {
         if let Some(channel) = channels.get(&key) {
             return Ok(channel.clone());
         }
+        let _entered = self.runtime.as_ref().map(Handle::enter);
         let channel = match lane {
             Lane::Calls | Lane::Sessions => dial_lazy(address, self.tls.as_ref())?,
             Lane::Bulk => dial_bulk_lazy(address, self.tls.as_ref())?,

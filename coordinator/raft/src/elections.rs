@@ -23,6 +23,9 @@ use crate::types::Types;
 
 /// Interval between checks of the election timeout.
 const LOOK: Duration = Duration::from_millis(20);
+/// A check that is later than this shows that the member stood still. Heartbeats may wait unread in its
+/// sockets, so it gives them the same time, once, before it looks.
+const STOOD_STILL: Duration = Duration::from_millis(200);
 /// The timeout doubles three times at most, to eight times the first one.
 const DOUBLINGS_MAX: u64 = 3;
 
@@ -95,7 +98,11 @@ pub async fn run<A: Answer, R: AsyncRuntime, S>(
     let mut patience = Patience::default();
     let mut asked = None;
     loop {
+        let due = Types::<A, R>::now() + LOOK;
         Types::<A, R>::sleep(LOOK).await;
+        if Types::<A, R>::now() > due + STOOD_STILL {
+            Types::<A, R>::sleep(STOOD_STILL).await;
+        }
         let read = raft.with_raft_state(|state| {
             let vote = state.vote_ref();
             (vote.leader_id.term, vote.committed, state.vote_last_modified())

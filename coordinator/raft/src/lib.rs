@@ -8,6 +8,7 @@
 //! - [`state_machine`]: rows and the last applied log ID in one write. Snapshots are copies of
 //!   `state/`.
 //! - [`elections`], [`heartbeats`]: the election timeout, and the interval of heartbeats.
+//! - [`long_work`]: neither of them waits for the state.
 //! - `commits`: followers learn of a commit with the next entries.
 //! - [`purge`]: how much of the log is kept for members that catch up.
 //! - `layout`: how openraft's types are stored and sent.
@@ -31,6 +32,7 @@ pub mod heartbeats;
 mod layout;
 pub mod log_format;
 pub mod log_store;
+pub mod long_work;
 pub mod machine;
 pub mod network;
 pub mod node;

@@ -32,6 +32,7 @@ use openraft::raft::{
 };
 use openraft::{BasicNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
@@ -69,6 +70,8 @@ pub struct Caller {
     pub(crate) catching_up: Arc<CatchingUp>,
     /// Whether followers learn of commits at once.
     pub(crate) urgency: Arc<Urgency>,
+    /// Runs the connections, also those that a thread for sessions needs first.
+    runtime: Option<Handle>,
 }
 
 impl Caller {
@@ -83,10 +86,12 @@ impl Caller {
             reads: Arc::default(),
             catching_up: Arc::default(),
             urgency: Arc::default(),
+            runtime: Handle::try_current().ok(),
         }
     }
 
     fn client(&self, address: &str) -> Result<Client, String> {
+        let _entered = self.runtime.as_ref().map(Handle::enter);
         let channel = dial_lazy(address, self.tls.as_ref()).map_err(|error| error.to_string())?;
         Ok(RaftClient::with_interceptor(channel, self.bearer.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)

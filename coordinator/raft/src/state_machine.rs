@@ -9,8 +9,10 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Instant;
 
 use crate::layout::{self, Encoded};
+use crate::long_work::{LONG, MachineLock, aside};
 use crate::machine::{Machine, Rows, decode};
 use crate::types::{LogId, Membership, SnapshotMeta, Types};
 use futures::{Stream, StreamExt};
@@ -31,6 +33,10 @@ pub const DIGEST: &[u8] = b"digest";
 
 /// Maximum number of entries whose rows are written together.
 const ENTRIES_A_WRITE: usize = 512;
+/// Entries of this size, bytes, take long to apply. They may be the registrations of a hundred workers.
+const LONG_BYTES: usize = 128 << 10;
+
+type Committed<M, R> = io::Result<EntryResponder<Types<<M as Machine>::Replies, R>>>;
 
 type Snapshot<D> = openraft::Snapshot<
     <<Types<(), crate::types::Tokio> as openraft::RaftTypeConfig>::LeaderId as openraft::vote::RaftLeaderId>::Committed,
@@ -73,6 +79,8 @@ pub struct StateMachine<M, R, D: Disk> {
     membership: Membership,
     digest: Digest,
     progress: watch::Sender<u64>,
+    /// Whether the last entries took long. Small ones can too, such as the reports of a large gang.
+    was_slow: bool,
     runtime: std::marker::PhantomData<fn() -> R>,
 }
 
@@ -111,6 +119,7 @@ impl<M: Machine, R: AsyncRuntime, D: Disk> StateMachine<M, R, D> {
             membership: Membership::default(),
             digest: Digest::default(),
             progress: watch::Sender::new(0),
+            was_slow: false,
             runtime: std::marker::PhantomData,
         };
         let machine = this.machine.clone();
@@ -148,6 +157,63 @@ impl<M: Machine, R: AsyncRuntime, D: Disk> StateMachine<M, R, D> {
         tracing::info!(index, %digest, "state read");
         machine.restore(&self.rows, index).map_err(|error| io::Error::other(error.to_string()))?;
         self.progress.send_replace(index);
+        Ok(())
+    }
+
+    fn bytes_of(chunk: &[Committed<M, R>]) -> usize {
+        let sizes = chunk.iter().flatten().map(|(entry, _)| match &entry.payload {
+            EntryPayload::Normal(blob) => blob.0.len(),
+            EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+        });
+        sizes.sum()
+    }
+
+    /// Applies entries, writes their rows together, and answers their proposers.
+    fn apply_chunk(&mut self, chunk: Vec<Committed<M, R>>) -> io::Result<()> {
+        hit(Point::ApplyBefore)?;
+        let mut changes = Vec::new();
+        let mut answers = Vec::with_capacity(chunk.len());
+        let mut membership_changed = false;
+        for item in chunk {
+            let (entry, responder) = item?;
+            let id = entry.log_id;
+            let reply = match entry.payload {
+                EntryPayload::Blank => None,
+                EntryPayload::Membership(membership) => {
+                    self.membership = Membership::new(Some(id), membership);
+                    membership_changed = true;
+                    None
+                }
+                EntryPayload::Normal(blob) => {
+                    let batch: M::Batch = decode(&blob.0)?;
+                    let reads_rows = MachineLock(&*self.machine).read().needs_rows(&batch);
+                    if reads_rows && !changes.is_empty() {
+                        self.store(std::mem::take(&mut changes), membership_changed)?;
+                    }
+                    let applied = MachineLock(&*self.machine).write().apply(id.index, &batch, &self.rows);
+                    // `store` adds up to three changes.
+                    changes.reserve(applied.rows.len() + 3);
+                    changes.extend(applied.rows.into_iter().map(|(key, value)| match value {
+                        Some(value) => Change::Put(Table::Data, key, value),
+                        None => Change::Delete(Table::Data, key),
+                    }));
+                    Some(applied.replies)
+                }
+            };
+            self.applied = Some(id);
+            if let Some(responder) = responder {
+                answers.push((responder, reply));
+            }
+        }
+        self.store(changes, membership_changed)?;
+        if let Some(applied) = &self.applied {
+            MachineLock(&*self.machine).write().stored(applied.index);
+            self.progress.send_replace(applied.index);
+        }
+        hit(Point::ApplyReplyBefore)?;
+        for (responder, reply) in answers {
+            responder.send(reply);
+        }
         Ok(())
     }
 
@@ -252,50 +318,11 @@ impl<M: Machine, R: AsyncRuntime, D: Disk> RaftStateMachine<Types<M::Replies, R>
     {
         let mut chunks = entries.ready_chunks(ENTRIES_A_WRITE);
         while let Some(chunk) = chunks.next().await {
-            hit(Point::ApplyBefore)?;
-            let mut changes = Vec::new();
-            let mut answers = Vec::with_capacity(chunk.len());
-            let mut membership_changed = false;
-            for item in chunk {
-                let (entry, responder) = item?;
-                let id = entry.log_id;
-                let reply = match entry.payload {
-                    EntryPayload::Blank => None,
-                    EntryPayload::Membership(membership) => {
-                        self.membership = Membership::new(Some(id), membership);
-                        membership_changed = true;
-                        None
-                    }
-                    EntryPayload::Normal(blob) => {
-                        let batch: M::Batch = decode(&blob.0)?;
-                        let reads_rows = self.machine.read().needs_rows(&batch);
-                        if reads_rows && !changes.is_empty() {
-                            self.store(std::mem::take(&mut changes), membership_changed)?;
-                        }
-                        let applied = self.machine.write().apply(id.index, &batch, &self.rows);
-                        // `store` adds up to three changes.
-                        changes.reserve(applied.rows.len() + 3);
-                        changes.extend(applied.rows.into_iter().map(|(key, value)| match value {
-                            Some(value) => Change::Put(Table::Data, key, value),
-                            None => Change::Delete(Table::Data, key),
-                        }));
-                        Some(applied.replies)
-                    }
-                };
-                self.applied = Some(id);
-                if let Some(responder) = responder {
-                    answers.push((responder, reply));
-                }
-            }
-            self.store(changes, membership_changed)?;
-            if let Some(applied) = &self.applied {
-                self.machine.write().stored(applied.index);
-                self.progress.send_replace(applied.index);
-            }
-            hit(Point::ApplyReplyBefore)?;
-            for (responder, reply) in answers {
-                responder.send(reply);
-            }
+            let is_long = self.was_slow || Self::bytes_of(&chunk) > LONG_BYTES;
+            let began = Instant::now();
+            let applied = if is_long { aside(|| self.apply_chunk(chunk)) } else { self.apply_chunk(chunk) };
+            applied?;
+            self.was_slow = began.elapsed() > LONG;
         }
         Ok(())
     }
@@ -316,14 +343,14 @@ impl<M: Machine, R: AsyncRuntime, D: Disk> RaftStateMachine<Types<M::Replies, R>
                 "the metadata of a snapshot is {found}, but its sender announced {meta}"
             )));
         }
-        {
+        aside(|| -> io::Result<()> {
             // Under the lock, so that readers see either the old state with the old rows or the new
             // state with the new rows.
             let machine = self.machine.clone();
             let mut machine = machine.write();
             shared.disk.install(&snapshot)?;
-            self.restore(&mut machine)?;
-        }
+            self.restore(&mut machine)
+        })?;
         *shared.snapshot.lock() = Some((found, snapshot));
         Ok(())
     }

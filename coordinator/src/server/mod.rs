@@ -14,6 +14,7 @@ mod routes;
 pub mod rules_test;
 #[cfg(test)]
 mod server_test;
+mod session_threads;
 mod shared_settings;
 #[cfg(test)]
 mod signals_test;
@@ -62,6 +63,8 @@ use muster_node::sessions::registry::Sessions;
 use muster_node::watch::Hub;
 use muster_proto::channel::{ChannelError, Tls, listen};
 use muster_proto::connections::Connections;
+use muster_proto::supervise;
+use muster_proto::tls::accept::accept_on;
 use muster_proto::tls::{self, refresh};
 use muster_raft::{MembershipError, Node};
 use muster_security::authority::{CurrentAuthority, Files, RECOVERY_KEY};
@@ -74,6 +77,7 @@ use muster_telemetry::traces::Exporter;
 use parking_lot::RwLock;
 use port::bind;
 use routes::{Checks, Routes};
+use session_threads::SessionThreads;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -123,6 +127,7 @@ pub struct Running {
     thread: std::thread::JoinHandle<()>,
     stop: CancellationToken,
     server: JoinHandle<Result<(), tonic::transport::Error>>,
+    session_threads: SessionThreads,
     traces: Exporter,
 }
 
@@ -232,6 +237,7 @@ impl Running {
         if !self.server.is_finished() && tokio::time::timeout(DRAIN, &mut self.server).await.is_err() {
             self.server.abort();
         }
+        drop(self.session_threads);
         // Before Raft, which logs an error for each proposal that it gets after its end.
         self.leader.send(ToLeader::Stop);
         self.node.shutdown().await;
@@ -285,7 +291,7 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
     // Fixes the time of the start.
     standing::started_ms();
     let (tls, serves_tls) = (config.all_tls(), config.serves_tls());
-    let server = listen(config.listen, Some(&tls))?;
+    let server = listen(config.listen, Some(&tls))?.accept_http1(true);
     // 2. Bind the port.
     let listener = bind(config.listen).await?;
     let address =
@@ -452,13 +458,14 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
         providers,
     });
     loops.start_use_cases(&service, config.mlflow.clone());
+    let uplink = Uplink::start(forward.clone(), leader.clone());
     let workers = Workers {
         forward: forward.clone(),
         sessions: sessions.clone(),
         certificates: certificates.clone(),
         registrar: Registrar::start(forward.clone()),
         names: Names { forward: forward.clone(), last_heard },
-        uplink: Uplink::start(forward.clone(), leader.clone()),
+        uplink: uplink.clone(),
         gate: gate.clone(),
         cluster_id: secrets.cluster_id.clone(),
         store: store.clone(),
@@ -472,6 +479,7 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
         settings: service.settings.clone(),
         forward: forward.clone(),
         sessions,
+        uplink,
         certificates,
         leader: leader.clone(),
         gate: gate.clone(),
@@ -501,8 +509,16 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
     let checks = Checks { guard, answered, requires_certificate: serves_tls && tls.has_ca(), machines };
     let routes = Routes::new(checks, for_users, for_machines, router);
     let stopped = stop.clone().cancelled_owned();
-    let incoming = tls::accept(listener, serves_tls.then(|| tls.clone()), connections);
-    let serving = server.accept_http1(true).serve_with_incoming_shutdown(routes, incoming, stopped);
+    let session_threads = SessionThreads::start().map_err(StartError::Thread)?;
+    let accepted =
+        accept_on(listener, serves_tls.then(|| tls.clone()), connections, &session_threads.runtimes);
+    for (runtime, incoming) in session_threads.runtimes.iter().zip(accepted.sessions) {
+        let stopped = stop.clone().cancelled_owned();
+        let serving = server.clone().serve_with_incoming_shutdown(routes.clone(), incoming, stopped);
+        // With a budget, only 128 workers would connect in each round over all sessions.
+        runtime.spawn(supervise::vital("sessions", tokio::task::coop::unconstrained(serving)));
+    }
+    let serving = server.serve_with_incoming_shutdown(routes, accepted.main, stopped);
     // `Running::failed` ends the member when this task ends, also by a panic.
     let server = muster_proto::tasks::spawn(serving);
     // 7. Write a new join token.
@@ -546,6 +562,7 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
         thread,
         stop,
         server,
+        session_threads,
         traces,
     })
 }

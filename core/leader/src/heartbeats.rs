@@ -9,6 +9,18 @@ use muster_model::workers::instruction::Instruction;
 use muster_model::workers::worker::WorkerState;
 
 impl Leader {
+    /// The part of a tick that leases need: the next leadership check, and the waiting instructions. It
+    /// decides nothing, so it is short also when a plan takes long.
+    pub fn serve_leases(&mut self) -> Vec<Output> {
+        let mut outputs = Vec::new();
+        if self.leads() {
+            self.leases.merge_heartbeats();
+            self.check_leadership(&mut outputs);
+            self.sessions.flush(&mut self.view, &mut outputs);
+        }
+        outputs
+    }
+
     /// Asks for a leadership check if a heartbeat or an order to a provider waits for one.
     pub(crate) fn check_leadership(&mut self, outputs: &mut Vec<Output>) {
         if let Some(batch) = self.leases.start_check(self.scaling.needs_check()) {
@@ -61,5 +73,28 @@ impl Leader {
         self.reconcile(now, id, worker, held);
         self.send_repair_order(worker, held, term, tick);
         self.gpu_health.on_heartbeat(&self.view, &mut self.sessions, id, worker, now, tick);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::{Input, SessionId};
+    use crate::leader_test::Rig;
+
+    #[test]
+    fn renewal_needs_no_tick_and_answers_only_the_newest_heartbeat() {
+        let mut rig = Rig::new();
+        rig.open_of(1, 1, "a");
+        for seq in 1..=3 {
+            rig.leader.step(0, Input::Heartbeat { session: SessionId(1), seq, held: Vec::new() });
+        }
+        let asked = rig.leader.serve_leases();
+        let [Output::Confirm { batch }] = asked[..] else { panic!("no check") };
+        rig.leader.step(0, Input::Confirmed { batch, ok: true });
+        let sent = rig.leader.serve_leases();
+        let [Output::Instruct { instructions, .. }] = &sent[..] else { panic!("no answer") };
+        let is_renewed = |seq| instructions.contains(&Instruction::Renewed { seq, term: 1 });
+        assert_eq!([1, 2, 3].map(is_renewed), [false, false, true]);
     }
 }

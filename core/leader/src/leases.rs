@@ -102,6 +102,14 @@ impl Leases {
         self.waiting.push(heartbeat);
     }
 
+    /// Keeps only the newest waiting heartbeat of each session, which renews all that the others would.
+    pub fn merge_heartbeats(&mut self) {
+        if self.checking.is_none() {
+            self.waiting.sort_unstable_by_key(|it| (it.session, std::cmp::Reverse(it.seq)));
+            self.waiting.dedup_by_key(|it| it.session);
+        }
+    }
+
     /// Drops the waiting heartbeats, because this member does not lead.
     pub fn drop_heartbeats(&mut self) {
         self.waiting.clear();

@@ -7,49 +7,79 @@ use super::fault::Fault;
 use super::server_stream::{LINGER, ServerStream};
 use crate::channel::{HANDSHAKE, Tls};
 use crate::connections::{Connections, Occupied};
+use crate::purpose::{HANDSHAKE_RECORD, Purpose};
 use crate::supervise;
 use std::collections::HashMap;
 use std::io;
 use std::mem::{Discriminant, discriminant};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 use tokio_rustls::TlsAcceptor;
 use tokio_stream::wrappers::ReceiverStream;
 
 /// Number of finished handshakes that may wait for the server. Further ones wait in their own
 /// tasks.
-const READY_MAX: usize = 64;
+const READY_MAX: usize = 4096;
 /// Pause after an error of the listener, for example because too many files are open.
 const PAUSE: Duration = Duration::from_millis(50);
 /// Minimum time between two log lines about the same machine, and the number of remembered
 /// machines.
 const REPORT_EVERY: Duration = Duration::from_secs(60);
 const REPORTED_MAX: usize = 1024;
-/// First byte of a TLS handshake. HTTP begins with the name of a method.
-const HANDSHAKE_RECORD: u8 = 0x16;
+/// Up to this number of open connections, sessions stay in the main runtime. They delay nothing there, and
+/// another thread would add to the time of each task.
+pub const FEW_CONNECTIONS: usize = 64;
+
+/// The connections for one server.
+pub type Incoming = ReceiverStream<io::Result<ServerStream>>;
+type Ready = mpsc::Sender<io::Result<ServerStream>>;
+
+/// The connections of a listener, by the runtime that has to serve them.
+pub struct Accepted {
+    pub main: Incoming,
+    /// In the order of the runtimes for sessions.
+    pub sessions: Vec<Incoming>,
+}
 
 /// Accepts connections until the stream is dropped. Without `files`, all are in clear text. Otherwise,
 /// each gets the certificates that are current at that moment. Clients with an invalid certificate are
 /// rejected. Clients without one are accepted: the services must check the [`Connection`].
 ///
 /// [`Connection`]: super::Connection
-pub fn accept(
+pub fn accept(listener: TcpListener, files: Option<Tls>, connections: Connections) -> Incoming {
+    accept_on(listener, files, connections, &[]).main
+}
+
+/// Like [`accept()`], and spreads the sessions of workers over these runtimes, with their handshakes.
+pub fn accept_on(
     listener: TcpListener,
     files: Option<Tls>,
     connections: Connections,
-) -> ReceiverStream<io::Result<ServerStream>> {
-    let (ready, incoming) = mpsc::channel(READY_MAX);
-    let reports = Arc::new(Reports::default());
+    runtimes: &[Handle],
+) -> Accepted {
+    let (main, incoming) = mpsc::channel(READY_MAX);
+    let mut sessions = Vec::new();
+    let mut servers = Vec::new();
+    for runtime in runtimes {
+        let (ready, incoming) = mpsc::channel(READY_MAX);
+        servers.push(SessionServer { runtime: runtime.clone(), ready });
+        sessions.push(ReceiverStream::new(incoming));
+    }
+    let next = AtomicUsize::new(0);
+    let acceptor =
+        Arc::new(Acceptor { files, connections, reports: Reports::default(), main, servers, next });
     supervise::spawn_vital("listener", async move {
         loop {
             let accepted = tokio::select! {
                 accepted = listener.accept() => accepted,
-                () = ready.closed() => return,
+                () = acceptor.main.closed() => return,
             };
             let (stream, from) = match accepted {
                 Ok(accepted) => accepted,
@@ -60,25 +90,87 @@ pub fn accept(
                 }
             };
             // Without a seat, the connection is closed.
-            let Some(seat) = connections.enter(from.ip()) else { continue };
+            let Some(seat) = acceptor.connections.enter(from.ip()) else { continue };
             let _ = stream.set_nodelay(true);
-            let Some(files) = files.clone() else {
-                let _ = ready.send(Ok(ServerStream::clear(stream, seat))).await;
-                continue;
-            };
-            let (ready, reports) = (ready.clone(), reports.clone());
-            tokio::spawn(async move {
-                match timeout(HANDSHAKE, open(stream, from, &files, seat)).await {
-                    Ok(Ok(stream)) => drop(ready.send(Ok(stream)).await),
-                    Ok(Err(Some(fault))) => reports.add(from.ip(), &fault),
-                    // The client left or was too slow, like a port scan or the check of a load
-                    // balancer.
-                    Ok(Err(None)) | Err(_) => {}
-                }
-            });
+            let arrival = Arrival { from, seat, deadline: tokio::time::Instant::now() + HANDSHAKE };
+            // Unsupervised: it serves one connection.
+            tokio::spawn(acceptor.clone().sort(stream, arrival));
         }
     });
-    ReceiverStream::new(incoming)
+    Accepted { main: ReceiverStream::new(incoming), sessions }
+}
+
+struct SessionServer {
+    runtime: Handle,
+    ready: Ready,
+}
+
+/// A connection before its handshake.
+struct Arrival {
+    from: SocketAddr,
+    seat: Occupied,
+    deadline: tokio::time::Instant,
+}
+
+struct Acceptor {
+    files: Option<Tls>,
+    connections: Connections,
+    reports: Reports,
+    main: Ready,
+    servers: Vec<SessionServer>,
+    /// Counts the sessions, so that the servers take turns.
+    next: AtomicUsize,
+}
+
+impl Acceptor {
+    /// Passes a connection to its runtime. An error closes only this connection.
+    async fn sort(self: Arc<Self>, stream: TcpStream, arrival: Arrival) -> io::Result<()> {
+        if !self.leaves_main(&stream, &arrival).await? {
+            self.finish(stream, arrival, &self.main).await;
+            return Ok(());
+        }
+        if !self.connections.admits_session() {
+            self.connections.refuse(Some(arrival.from.ip()));
+            return Ok(());
+        }
+        let server = &self.servers[self.next.fetch_add(1, Ordering::Relaxed) % self.servers.len()];
+        let ready = server.ready.clone();
+        let this = self.clone();
+        let _entered = server.runtime.enter();
+        // The socket wakes the runtime in which it is registered.
+        let stream = TcpStream::from_std(stream.into_std()?)?;
+        // Unsupervised: it serves one connection.
+        tokio::spawn(async move { this.finish(stream, arrival, &ready).await });
+        Ok(())
+    }
+
+    async fn leaves_main(&self, stream: &TcpStream, arrival: &Arrival) -> io::Result<bool> {
+        if self.servers.is_empty() {
+            return Ok(false);
+        }
+        // Browsers connect long before their first call.
+        let Ok(purpose) = timeout_at(arrival.deadline, Purpose::of(stream)).await else { return Ok(false) };
+        Ok(match purpose? {
+            Purpose::Calls => false,
+            Purpose::Session => self.connections.all() > FEW_CONNECTIONS,
+            Purpose::SharedSessions => true,
+        })
+    }
+
+    /// Completes the handshake, and passes the connection to its server.
+    async fn finish(&self, stream: TcpStream, arrival: Arrival, ready: &Ready) {
+        let Arrival { from, seat, deadline } = arrival;
+        let Some(files) = &self.files else {
+            let _ = ready.send(Ok(ServerStream::clear(stream, seat))).await;
+            return;
+        };
+        match timeout_at(deadline, open(stream, from, files, seat)).await {
+            Ok(Ok(stream)) => drop(ready.send(Ok(stream)).await),
+            Ok(Err(Some(fault))) => self.reports.add(from.ip(), &fault),
+            // The client left or was too slow, like a port scan or the check of a load balancer.
+            Ok(Err(None)) | Err(_) => {}
+        }
+    }
 }
 
 async fn open(

@@ -54,7 +54,12 @@ pub fn block_on(daemon: impl Future<Output = Done>) -> Done {
     // Databases and connections need more open files than the usual limit of 1,024.
     // Tasks get the old limit.
     open_files::raise(1 << 16);
-    let runtime = tokio::runtime::Builder::new_multi_thread()
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    // Clients leave one thread to Raft, so a single core needs two.
+    if std::thread::available_parallelism().is_ok_and(|cores| cores.get() == 1) {
+        builder.worker_threads(2);
+    }
+    let runtime = builder
         .enable_all()
         .build()
         .map_err(|error| Failure::new("IO", format!("cannot start threads: {error}")))?;

@@ -23,6 +23,7 @@ use muster_node::membership::shared_secret::SecretKeeper;
 use muster_node::membership::standing;
 use muster_node::restart::Restarts;
 use muster_node::sessions::certificates::Certificates;
+use muster_node::sessions::forwarder::Uplink;
 use muster_node::sessions::registry::{LogPart, Sessions};
 use muster_node::sessions::relay;
 use muster_node::store::Store;
@@ -63,6 +64,7 @@ const MEASURED_MAX: usize = 256;
 pub struct Members {
     pub forward: Forward,
     pub sessions: Sessions,
+    pub uplink: Uplink,
     pub certificates: Certificates,
     pub leader: LeaderHandle,
     pub gate: Gate,
@@ -204,6 +206,7 @@ impl MemberApi for Members {
             removed,
             has_recovery_key,
             settings: self.settings.hashes(),
+            served_sessions: self.uplink.served_sessions().map(|count| count as u64),
             ..own
         }))
     }

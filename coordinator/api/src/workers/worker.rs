@@ -31,7 +31,7 @@ use muster_node::leader::thread::Up;
 use muster_node::membership::record::add_event;
 use muster_node::peers::Leadership;
 use muster_node::sessions::certificates::Certificates;
-use muster_node::sessions::forwarder::Uplink;
+use muster_node::sessions::forwarder::{Admitted, Uplink};
 use muster_node::sessions::registration::Registrar;
 use muster_node::sessions::registry::Sessions;
 use muster_node::store::Store;
@@ -40,9 +40,9 @@ use muster_proto::channel::{MESSAGE_BYTES_MAX, bearer_of};
 use muster_proto::convert::{unpack, unpack_tagged};
 use muster_proto::worker::worker_api_server::{WorkerApi, WorkerApiServer};
 use muster_proto::worker::{
-    CopiesReply, CopiesRequest, JoinReply, JoinRequest, MemberMessage, Quarantined, Refused, Registered,
-    RenewReply, RenewRequest, SecretValue, SecretsReply, SecretsRequest, WorkerMessage, member_message,
-    worker_message,
+    CopiesReply, CopiesRequest, JoinReply, JoinRequest, MemberMessage, Quarantined, Refused, Register,
+    Registered, RenewReply, RenewRequest, SecretValue, SecretsReply, SecretsRequest, WorkerMessage,
+    member_message, worker_message,
 };
 use muster_security::authority::CurrentAuthority;
 use muster_security::{CertificateEnd, Gate, WorkerSubject};
@@ -120,14 +120,15 @@ impl Workers {
             // delay other workers.
             () = send.closed() => return Ok(()),
         };
-        let Some((worker, incarnation, held)) = admitted.filter(|_| !send.is_closed()) else {
+        let Some(admitted) = admitted.filter(|_| !send.is_closed()) else {
             return Ok(());
         };
         // 2. Forward the session to the current leader.
+        let worker = admitted.worker;
         let seat = self.sessions.sit(worker, send.clone());
         let _ = send.send(Ok(self.registered(worker, self.next_token(subject, &mut token))));
-        let mut faults = WorkerFaults::new(worker, incarnation.clone());
-        let linked = self.uplink.link(worker, incarnation, held, send.clone());
+        let mut faults = WorkerFaults::new(worker, admitted.incarnation.clone());
+        let linked = self.uplink.link(admitted, send.clone());
         // 3. Forward messages in both directions until one side ends.
         let mut given_up = String::new();
         let mut quarantined = None;
@@ -266,13 +267,15 @@ impl Workers {
         subject: &WorkerSubject,
         inbound: &mut Streaming<WorkerMessage>,
         send: &mpsc::UnboundedSender<Result<MemberMessage, Status>>,
-    ) -> Result<Option<(WorkerId, Incarnation, Vec<Token>)>, Status> {
+    ) -> Result<Option<Admitted>, Status> {
         let first = tokio::time::timeout(REGISTER_WITHIN, inbound.message())
             .await
             .map_err(|_| Status::deadline_exceeded("the first message of a session must be Register"))??;
         let Some(WorkerMessage { kind: Some(worker_message::Kind::Register(register)) }) = first else {
             return Err(Status::invalid_argument("the first message of a session must be Register"));
         };
+        let is_urgent = self.forward.read(|state| has_lease_at_risk(state, &subject.name, &register));
+        let turn = if is_urgent { None } else { Some(self.registrar.turn().await) };
         let mut spec: WorkerSpec = register.read_spec(self.forward.format()).map_err(ApiError::from)?;
         if !self.forward.read(|state| state.rules().gpus_are_counted()) {
             muster_model::compat::gpus::lower_worker(&mut spec);
@@ -317,14 +320,14 @@ impl Workers {
             add_event(&self.forward, format!("agent-{}-{}", incarnation.0, register.started), event);
         }
         if let Some(worker) = self.known(&spec, &incarnation) {
-            return Ok(Some((worker, incarnation, held)));
+            return Ok(Some(Admitted { worker, incarnation, held, turn }));
         }
         let registered = match self.names.check(name, incarnation.boot(), Some(&incarnation), &ended).await {
             Ok(()) => self.register(spec, &incarnation, &held, ended).await,
             Err(error) => Err(error),
         };
         match registered {
-            Ok(worker) => Ok(Some((worker, incarnation, held))),
+            Ok(worker) => Ok(Some(Admitted { worker, incarnation, held, turn })),
             Err(
                 error @ (ApiError::Rejected(_) | ApiError::NameTaken { .. } | ApiError::NameHasTasks { .. }),
             ) => refuse(error),
@@ -363,6 +366,12 @@ impl Workers {
             _ => Err(ApiError::Stopped("unexpected reply to a registration".to_owned())),
         }
     }
+}
+
+/// Whether a delay can cost the worker its attempts, or make it count as lost.
+fn has_lease_at_risk(state: &State, name: &str, register: &Register) -> bool {
+    let same = state.worker_named(name).filter(|worker| worker.incarnation.0 == register.incarnation);
+    !register.held.is_empty() || same.is_some_and(|worker| worker.state != WorkerState::Lost)
 }
 
 /// Whether the worker has registered before with the same data directory, since the last boot.

@@ -3,6 +3,9 @@
 //! A task passes the leader three times, and waking another thread takes longer than a step in a small
 //! cluster. So the leader's thread lends its work to the runtime while steps are short, and takes it back
 //! when they may delay other work. The order of the messages stays the same.
+//!
+//! In a large cluster a tick can be long, and a renewal would wait for three of them. There, leases are served
+//! between the ticks, which get only a share of the time.
 
 use super::thread::{SideEffects, Thread, ToLeader, Up};
 use muster_model::command::{Report, ReportKind};
@@ -23,6 +26,8 @@ const STARTS_WAIT: Duration = Duration::from_millis(2);
 const SLOW: Duration = Duration::from_millis(5);
 /// How long the thread keeps its work after a slow burst.
 const KEPT_FOR: Duration = Duration::from_secs(1);
+/// The longest pause after a tick, so that timers stay close to their time.
+const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// The leader with its messages.
 pub(super) struct Pace<H> {
@@ -32,12 +37,14 @@ pub(super) struct Pace<H> {
     due: Instant,
     /// Until then, the runtime gets no work.
     kept_until: Instant,
+    /// Until then, only leases are served.
+    paused_until: Instant,
 }
 
 impl<H: SideEffects> Pace<H> {
     pub fn new(thread: Thread<H>, receiver: Receiver<ToLeader>) -> Self {
         let now = Instant::now();
-        Self { thread, receiver, due: now, kept_until: now }
+        Self { thread, receiver, due: now, kept_until: now, paused_until: now }
     }
 
     /// Runs on the leader's thread until the leader stops. `arrived` is notified after each message.
@@ -104,14 +111,39 @@ impl<H: SideEffects> Pace<H> {
         // The first plan for a large submission is already left to the thread.
         let may_decide = self.thread.leads() && (!is_in_runtime || self.thread.is_small());
         if may_decide && self.due <= Instant::now() {
-            self.thread.tick();
-            self.due = Instant::now() + self.thread.interval();
+            self.decide();
         }
         if taken >= BURST || begun.elapsed() > SLOW {
             self.kept_until = Instant::now() + KEPT_FOR;
         }
         true
     }
+
+    /// Runs the tick that is due, or postpones it to the end of the pause.
+    fn decide(&mut self) {
+        let workers = self.thread.workers();
+        if is_large(workers) {
+            self.thread.serve_leases();
+        }
+        let begun = Instant::now();
+        if begun < self.paused_until {
+            self.due = self.paused_until;
+            return;
+        }
+        self.thread.tick();
+        let now = Instant::now();
+        self.paused_until = now + pause_after(now - begun, workers);
+        self.due = now + self.thread.interval();
+    }
+}
+
+fn is_large(workers: usize) -> bool {
+    !gathering(workers).is_zero()
+}
+
+/// The time without a tick after one that `took` so long. Messages and leases get two thirds of the thread.
+fn pause_after(took: Duration, workers: usize) -> Duration {
+    if is_large(workers) { (2 * took).min(PAUSE_MAX) } else { Duration::ZERO }
 }
 
 /// How long the routine messages of so many sessions are gathered. They then share one message between
@@ -138,6 +170,13 @@ fn patience(message: &ToLeader, workers: usize) -> Duration {
 mod tests {
     use super::*;
     use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
+
+    #[test]
+    fn long_tick_leaves_time_for_leases_in_a_large_cluster() {
+        for (took, workers, pause) in [(100, 999, 0), (100, 1_000, 200), (5_000, 20_000, 500)] {
+            assert_eq!(pause_after(Duration::from_millis(took), workers), Duration::from_millis(pause));
+        }
+    }
 
     #[test]
     fn only_starts_and_the_heartbeats_of_many_wait_for_a_tick() {

@@ -357,6 +357,12 @@ impl<H: SideEffects> Thread<H> {
         self.step(Input::Tick);
     }
 
+    /// Sends the renewals that are ready, and starts the check for the next ones.
+    pub(super) fn serve_leases(&mut self) {
+        let outputs = self.leader.serve_leases();
+        self.execute(outputs);
+    }
+
     /// Processes one message. Returns the number of its inputs. The clock is read for each input,
     /// not once per burst: a burst of ten thousand workers takes a while, and a lease starts when
     /// its heartbeat is received.
@@ -434,6 +440,10 @@ impl<H: SideEffects> Thread<H> {
         if outputs.iter().any(places) {
             self.sides.counters.planned(from.elapsed());
         }
+        self.execute(outputs);
+    }
+
+    fn execute(&mut self, outputs: Vec<Output>) {
         for output in outputs {
             match output {
                 Output::Propose { id, commands } => {

@@ -63,6 +63,7 @@ pub fn own(forward: &Forward, store: &Store) -> StandingReply {
         has_recovery_key: false,
         settings: std::collections::HashMap::new(),
         boot: BOOT.clone(),
+        served_sessions: None,
     }
 }
 

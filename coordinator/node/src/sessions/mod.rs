@@ -6,4 +6,6 @@ pub mod forwarder;
 pub mod registration;
 pub mod registry;
 pub mod relay;
+mod table;
 pub mod tunnels;
+mod upkeep;

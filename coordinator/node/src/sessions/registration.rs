@@ -7,11 +7,15 @@ use crate::forward::Forward;
 use muster_model::command::Command;
 use muster_model::reply::Reply;
 use muster_proto::supervise;
-use tokio::sync::{mpsc, oneshot};
+use std::sync::Arc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 /// Maximum number of registrations in one proposal. At about 1 KiB each, they stay far below the
 /// size limit of an entry.
 const BATCH: usize = 512;
+/// Maximum number of workers between their turn and their first renewal. It leaves room in each proposal for
+/// the workers that need no turn.
+const TURNS: usize = 384;
 
 type Waiting = (Command, oneshot::Sender<Reply>);
 
@@ -19,6 +23,7 @@ type Waiting = (Command, oneshot::Sender<Reply>);
 #[derive(Clone)]
 pub struct Registrar {
     queue: mpsc::UnboundedSender<Waiting>,
+    turns: Arc<Semaphore>,
 }
 
 impl Registrar {
@@ -27,7 +32,13 @@ impl Registrar {
     pub fn start(forward: Forward) -> Self {
         let (queue, waiting) = mpsc::unbounded_channel();
         supervise::spawn_vital("registration", serve(forward, waiting));
-        Self { queue }
+        Self { queue, turns: Arc::new(Semaphore::new(TURNS)) }
+    }
+
+    /// Waits for the turn of a worker that has no lease to lose. It lasts until the first renewal, so workers
+    /// are admitted as fast as the log and the leader serve them.
+    pub async fn turn(&self) -> OwnedSemaphorePermit {
+        self.turns.clone().acquire_owned().await.expect("the semaphore is never closed")
     }
 
     /// Proposes a registration on the leader. A rejection is an error.

@@ -34,6 +34,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::log_store::LogStore;
+use crate::long_work::MachineLock;
 use crate::machine::{Machine, Rows};
 use crate::network::{Caller, Network};
 use crate::open::{Opened, open};
@@ -202,8 +203,8 @@ impl<M: Machine> Node<M> {
 
     /// The replicated state.
     #[must_use]
-    pub fn machine(&self) -> &Arc<RwLock<M>> {
-        &self.0.machine
+    pub fn machine(&self) -> MachineLock<'_, M> {
+        MachineLock(&*self.0.machine)
     }
 
     /// Time since the last message of a leader.

@@ -115,16 +115,25 @@ impl<M: Machine> Node<M> {
     /// # Errors
     /// Those of [`ReadError`].
     pub async fn linearizable_read_index(&self) -> Result<u64, ReadError> {
-        let leader = self.0.status.borrow().leader.clone();
-        let index = match leader {
-            None => return Err(ReadError::NoLeader),
-            Some((id, _)) if id == self.0.config.member => self.confirm_leadership().await?,
-            Some((_, address)) => Box::pin(self.0.caller.read_index(&address))
-                .await
-                .map_err(|status| ReadError::LeaderUnreachable { reason: status.message().to_owned() })?,
-        };
+        let index = self.leader_read_index().await?;
         self.wait_applied(index).await?;
         Ok(index)
+    }
+
+    /// The index of [`Node::confirm_leadership`] on the leader. It proves that this member reaches a leader
+    /// with a majority.
+    ///
+    /// # Errors
+    /// Those of [`ReadError`].
+    pub async fn leader_read_index(&self) -> Result<u64, ReadError> {
+        let leader = self.0.status.borrow().leader.clone();
+        match leader {
+            None => Err(ReadError::NoLeader),
+            Some((id, _)) if id == self.0.config.member => self.confirm_leadership().await,
+            Some((_, address)) => Box::pin(self.0.caller.read_index(&address))
+                .await
+                .map_err(|status| ReadError::LeaderUnreachable { reason: status.message().to_owned() }),
+        }
     }
 
     /// Waits until this member has applied the entry at `index`.
