@@ -64,8 +64,7 @@ impl Preparer {
             && !placing.is_cancelled()
         {
             let trees = cached_trees(order);
-            // The previous attempt is about to leave its files to this one.
-            let restore = RestoreOrder::of(order).filter(|_| !self.is_place_taken(order));
+            let restore = RestoreOrder::of(order);
             let checkpoint: BoxFuture<'_, ()> = Box::pin(async {
                 if let Some(restore) = &restore {
                     let _ = self.savers.fetch_ahead(restore).await;

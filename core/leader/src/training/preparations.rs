@@ -8,6 +8,7 @@ use muster_model::ids::{JobId, WorkerId};
 use muster_model::jobs::checkpoint::next_resume;
 use muster_model::time::Tick;
 use muster_model::workers::instruction::{Instruction, NextAttempt, PrepareOrder};
+use muster_model::workers::server_question::QuestionOrder;
 use muster_scheduler::{Preparation, PreparingWorkers};
 
 /// Maximum number of trees in an order. An input from an array has one per index.
@@ -59,6 +60,9 @@ impl Leader {
     fn prepare_order(&self, Preparation { last, rank, ranks }: Preparation<'_>) -> Option<PrepareOrder> {
         let at = last.attempt.at;
         let mut launch = self.unplaced_launch(last).ok()?;
+        // As for a question, the worker runs the steps that need servers, without devices.
+        let is_for_gpus = last.attempt.seats.iter().any(|seat| !seat.devices.is_empty());
+        launch.question = Some(QuestionOrder { is_for_gpus });
         launch.restart_count = last.attempt.number;
         launch.resume =
             next_resume(&last.kept, None, launch.checkpoint.dir.is_some()).and_then(|checkpoint| {

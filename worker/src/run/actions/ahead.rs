@@ -61,6 +61,7 @@ impl Preparation {
         };
         let preparer = preparer.clone();
         let trees = order.trees.clone();
+        // Unsupervised: it ends with its order, and catches the panics of its steps.
         tasks::spawn(async move { preparer.keep_files_ahead(&start, &trees, &cancel).await });
         begun
     }

@@ -169,6 +169,8 @@ pub struct ActionRunner {
     monitors: vitals::SharedMonitors,
     uploads: Arc<Semaphore>,
     prepare_permits: Arc<Semaphore>,
+    /// For the downloads of starts that wait for a server. They must not delay those that do not.
+    early_permits: Arc<Semaphore>,
     server_outages: server_outages::ServerOutages,
     term: u64,
     /// The format of the cluster. A worker that goes back to its version can read the journal.
@@ -224,6 +226,7 @@ impl ActionRunner {
             monitors: Arc::default(),
             uploads: Arc::new(Semaphore::new(UPLOADING_MAX)),
             prepare_permits: Arc::new(Semaphore::new(PREPARING_MAX)),
+            early_permits: Arc::new(Semaphore::new(PREPARING_MAX)),
             server_outages: server_outages::ServerOutages::new(),
             term,
             uploading: false,
@@ -362,6 +365,7 @@ impl ActionRunner {
             local.phase = Phase::Preparing { deadline, cancel: cancel.clone(), stop: None };
             let (preparer, permits, internal) =
                 (self.preparer.clone(), self.prepare_permits.clone(), self.internal.clone());
+            let early_permits = self.early_permits.clone();
             let rules = self.rules;
             let timeout_ms = order.launch.process.start_timeout_ms;
             let server_outages = self.server_outages.clone();
@@ -369,7 +373,8 @@ impl ActionRunner {
             tokio::spawn(async move {
                 let asked = StartOrder::clone(&order);
                 let placing = CancellationToken::new();
-                let early: BoxFuture<'_, _> = Box::pin(preparer.download_early(&asked, &permits, &placing));
+                let early: BoxFuture<'_, _> =
+                    Box::pin(preparer.download_early(&asked, &early_permits, &placing));
                 let work = async {
                     checked.await?;
                     let at = order.at;

@@ -9,7 +9,6 @@ use muster_model::ids::{IndexRef, TaskNo, Token};
 use muster_model::jobs::process::ProcessSpec;
 use muster_model::training::restoring::RestoreOrder;
 use muster_model::workers::instruction::{LaunchOrder, PrepareOrder};
-use muster_model::workers::server_question::QuestionOrder;
 use muster_store::outside::is_credential;
 
 /// The tokens of stand-ins begin here, beyond those of any cluster. They name directories and containers.
@@ -27,7 +26,7 @@ pub fn index_of(order: &PrepareOrder) -> IndexRef {
 
 /// A stand-in with a new token. Like a question, it has no devices and starts no program.
 pub fn of(order: &PrepareOrder) -> StartOrder {
-    let mut launch = match &order.next {
+    let launch = match &order.next {
         Some(next) => next.launch.clone(),
         None => LaunchOrder {
             process: ProcessSpec {
@@ -38,8 +37,6 @@ pub fn of(order: &PrepareOrder) -> StartOrder {
             ..LaunchOrder::default()
         },
     };
-    // It only counts on a worker with GPUs, where most tasks have some.
-    launch.question.get_or_insert(QuestionOrder { is_for_gpus: true });
     StartOrder {
         at: index_of(order),
         number: 0,
