@@ -8,6 +8,7 @@ use muster_model::ids::{IndexRef, JobId, WorkerId};
 use muster_model::jobs::checkpoint::{PartTotals, next_resume};
 use muster_model::time::Tick;
 use muster_model::workers::instruction::{Instruction, NextAttempt, PrepareOrder};
+use muster_model::workers::server_question::QuestionOrder;
 use muster_scheduler::{Preparation, PreparingWorkers};
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -69,6 +70,9 @@ impl Leader {
         let at = last.attempt.at;
         let totals = &*totals.entry(at).or_default();
         let mut launch = self.unplaced_launch(last).ok()?;
+        // As for a question, the worker runs the steps that need servers, without devices.
+        let is_for_gpus = last.attempt.seats.iter().any(|seat| !seat.devices.is_empty());
+        launch.question = Some(QuestionOrder { is_for_gpus });
         launch.restart_count = last.attempt.number;
         launch.resume = next_resume(&last.kept, None, launch.checkpoint.dir.is_some())
             .and_then(|checkpoint| resume_order(checkpoint, rank.unwrap_or(0), Some(totals)));
