@@ -6,7 +6,7 @@ use muster_format::Format;
 use muster_model::compat::{order, version::understood_by};
 use muster_model::ids::WorkerId;
 use muster_model::jobs::attempt::Attempt;
-use muster_model::workers::instruction::LaunchOrder;
+use muster_model::workers::instruction::{Instruction, LaunchOrder, PrepareOrder};
 use muster_model::workers::packed_hosts::HostPacking;
 
 impl Leader {
@@ -32,6 +32,11 @@ impl Leader {
         })
     }
 
+    /// Whether the worker can resume without the list of all parts. One of 0.4.0 would restore only its own.
+    pub(crate) fn knows_part_totals(&self, worker: WorkerId) -> bool {
+        understood_by(self.program_of(worker)).min(self.view.version).rules().resumes_are_linear()
+    }
+
     /// Refuses an order with a setting that the worker would ignore.
     pub(crate) fn check_understood(&self, worker: WorkerId, launch: &LaunchOrder) -> Result<(), String> {
         let (program, own) = (self.program_of(worker), env!("CARGO_PKG_VERSION"));
@@ -55,6 +60,21 @@ impl Leader {
                 "the worker runs version {program}, which lacks a setting of this job; upgrade it to {own}"
             )
         }))
+    }
+
+    /// Whether the worker understands [`Instruction::PrepareAll`].
+    pub(crate) fn knows_next_attempts(&self, worker: WorkerId) -> bool {
+        understood_by(self.program_of(worker)).min(self.view.version).rules().has_additions_of_0_5()
+    }
+
+    /// A worker of 0.3.0 or 0.4.0 prepares the trees and the image of one order.
+    pub(crate) fn older_preparation(
+        &self,
+        session: SessionId,
+        orders: Vec<PrepareOrder>,
+    ) -> Option<Instruction> {
+        let first = orders.into_iter().next().filter(|_| self.format_of(session) == Format::Tagged)?;
+        Some(Instruction::Prepare(Box::new(PrepareOrder { next: None, ..first })))
     }
 
     fn program_of(&self, worker: WorkerId) -> &str {

@@ -49,6 +49,7 @@ pub struct Leader {
     pub(crate) reports: Reports,
     pub(crate) rounds: Rounds,
     pub(crate) group_peers: GroupPeers,
+    pub(crate) prepared_totals: crate::training::preparations::SharedTotals,
     pub(crate) barriers: Barriers,
     /// The attempts whose start or stop is postponed, with the time of the next check.
     pub(crate) postponed: std::collections::BTreeSet<(Tick, muster_model::ids::Token)>,
@@ -259,6 +260,7 @@ impl Leader {
         self.instruct_postponed(tick);
         self.serve_large_gangs(now);
         self.group_peers.serve(&self.view, &mut self.sessions, now);
+        self.serve_preparations(tick);
         self.propose_all(tick, commands, &mut outputs);
         self.sessions.flush(&mut self.view, &mut outputs);
         outputs
