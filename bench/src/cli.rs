@@ -77,6 +77,15 @@ pub fn run(verb: Verb, options: &Options, target: Option<Target>) -> Result<Fini
     }
     let mut measurement = Measurement::start(name, options)?;
     let record = &mut measurement.recorder;
+    if let Some(program) = &options.program {
+        if verb.runs_in_this_process() {
+            bail!(
+                "`muster bench {name}` starts no cluster; leave --program out, and run it with that program"
+            );
+        }
+        crate::program::choose(program)?;
+        record.note(format!("measured program: {}", program.display()));
+    }
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let local = tokio::task::LocalSet::new();
     let env = Env { options, target, dir: options.directory() };
@@ -131,6 +140,10 @@ impl Verb {
             Self::Store(_) => "store",
             Self::Container(_) => "container",
         }
+    }
+
+    fn runs_in_this_process(&self) -> bool {
+        matches!(self, Self::Apply(_) | Self::Gangs(_) | Self::Plan(_) | Self::Estimate(_) | Self::Store(_))
     }
 
     fn takes_a_cluster(&self) -> bool {

@@ -25,8 +25,6 @@ use tempfile::TempDir;
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Pause between two checks.
 const LOOK: Duration = Duration::from_millis(5);
-/// This program, even if its file was replaced in the meantime.
-const PROGRAM: &str = "/proc/self/exe";
 const MARK: &str = "BENCH_CLUSTER";
 
 /// A process with its log.
@@ -448,10 +446,10 @@ impl Cluster {
         .await
     }
 
-    /// A command of this program in the environment of this cluster.
+    /// A command of the measured program in the environment of this cluster.
     #[must_use]
     pub fn command(&self) -> Command {
-        let mut command = Command::new(PROGRAM);
+        let mut command = Command::new(crate::program::path());
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("MUSTER_"))
         {
             command.env_remove(name);

@@ -33,6 +33,7 @@ mod measurement;
 mod options;
 mod pace;
 mod procfs;
+mod program;
 mod ranges;
 mod report;
 pub mod research;

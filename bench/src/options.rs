@@ -27,6 +27,10 @@ pub struct Options {
     /// Keep the directory of the temporary cluster with its logs, and print its path.
     #[arg(long, global = true)]
     pub keep: bool,
+    /// Another `muster`, such as an earlier release, for the members, workers and commands of temporary
+    /// clusters. Default: this program.
+    #[arg(long, global = true, value_name = "FILE")]
+    pub program: Option<PathBuf>,
 }
 
 impl Options {
@@ -55,6 +59,10 @@ impl Options {
         }
         if self.keep {
             arguments.push("--keep".into());
+        }
+        if let Some(program) = &self.program {
+            arguments.push("--program".into());
+            arguments.push(program.into());
         }
         arguments
     }
@@ -103,7 +111,8 @@ mod tests {
         let default = parse(Vec::new());
         assert!(default.arguments().is_empty());
         let dir = Some("/a b".into());
-        let all = Options { output: Output::Json, seed: 7, dir, check: true, keep: true };
+        let program = Some("/opt/muster".into());
+        let all = Options { output: Output::Json, seed: 7, dir, check: true, keep: true, program };
         assert_eq!(parse(all.arguments()), all);
     }
 }

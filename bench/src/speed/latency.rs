@@ -39,7 +39,7 @@ pub async fn run(args: LatencyArgs, env: &Env<'_>, record: &mut Recorder) -> Res
         for round in 0..args.count + WARM_UP {
             let mut command = match &own {
                 Some(cluster) => cluster.command(),
-                None => Command::new("/proc/self/exe"),
+                None => Command::new(crate::program::path()),
             };
             if own.is_none() {
                 command.env("MUSTER_ADDRESS", target.addresses.join(",")).env("MUSTER_TOKEN", &target.token);
@@ -81,7 +81,7 @@ pub async fn run(args: LatencyArgs, env: &Env<'_>, record: &mut Recorder) -> Res
 
 /// Times of `muster --version`, ms.
 fn starts(count: u32) -> Result<Vec<f64>> {
-    let mut command = Command::new("/proc/self/exe");
+    let mut command = Command::new(crate::program::path());
     command.arg("--version").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut walls = (0..count + WARM_UP).map(|_| timed(&mut command)).collect::<Result<Vec<_>>>()?;
     Ok(walls.split_off(WARM_UP as usize))
