@@ -47,7 +47,7 @@ struct Inside {
     own: OwnedFd,
     namespaces: c_int,
     rules: Option<OwnedFd>,
-    filter: Vec<libc::sock_filter>,
+    filter: &'static [libc::sock_filter],
 }
 
 impl Entry {
@@ -137,7 +137,11 @@ impl Entry {
             // An error is ignored: without this right of the shim, `no_new_privs` has the same effect.
             let (yes, zero): (c_long, c_long) = (1, 0);
             for capability in 0..CAPABILITIES {
-                libc::prctl(libc::PR_CAPBSET_DROP, capability, zero, zero, zero);
+                if libc::prctl(libc::PR_CAPBSET_DROP, capability, zero, zero, zero) != 0
+                    && *libc::__errno_location() == libc::EINVAL
+                {
+                    break;
+                }
             }
             // RDMA locks its buffers in memory, which only root may do without this limit. An error is
             // ignored: the shim may lack the right to raise it.
@@ -183,7 +187,7 @@ impl Inside {
             own,
             namespaces: libc::CLONE_NEWNS | libc::CLONE_NEWIPC | network,
             rules: ruleset::rules(room, sandbox.pid())?,
-            filter: filter::assemble(),
+            filter: filter::FILTER.as_slice(),
         })
     }
 

@@ -1,9 +1,9 @@
 //! Gives an attempt its files. They belong to its user, and no other user can reach them. Everything
 //! else in its directory stays with the worker, which reads and writes there as root.
 
-use std::fs::Permissions;
-use std::io;
-use std::os::unix::fs::{PermissionsExt, chown, lchown};
+use std::fs::{File, Permissions};
+use std::io::{self, Read};
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, chown, lchown};
 use std::path::{Path, PathBuf};
 
 use walkdir::WalkDir;
@@ -40,6 +40,14 @@ pub fn give<'a>(dirs: impl IntoIterator<Item = &'a PathBuf>, account: &Account) 
     Ok(())
 }
 
+/// Whether [`give`] has given this directory to the user before.
+#[must_use]
+pub fn is_given(dir: &Path, account: &Account) -> bool {
+    dir.symlink_metadata().is_ok_and(|found| {
+        found.uid() == account.uid && found.gid() == account.gid && found.mode() == libc::S_IFDIR | 0o700
+    })
+}
+
 /// The entries of a directory, each directory after its content. Another attempt of the same user could replace
 /// what is in a directory that already belongs to it, for example by a link to a file of the machine.
 fn contents_first(dir: &Path) -> walkdir::IntoIter {
@@ -70,16 +78,19 @@ pub(crate) fn admit(root: &Path, account: &Account) -> io::Result<()> {
 pub(crate) fn furnish(root: &Path, account: &Account, disk: Option<u64>) -> io::Result<Furniture> {
     let room = root.join(ROOM);
     let (home, tmp, accounts) = (room.join("home"), room.join("tmp"), room.join("passwd"));
-    for dir in [&home, &tmp] {
-        std::fs::create_dir_all(dir)?;
+    // An earlier attempt of the job may have left both.
+    if !(is_given(&home, account) && tmp.is_dir()) {
+        for dir in [&home, &tmp] {
+            std::fs::create_dir_all(dir)?;
+        }
+        std::fs::set_permissions(&tmp, Permissions::from_mode(0o1777))?;
+        give([&home], account)?;
     }
-    give([&home], account)?;
-    std::fs::set_permissions(&tmp, Permissions::from_mode(0o1777))?;
     let home = account.home.clone().unwrap_or(home);
     list("/etc/passwd", &accounts, account, &account.line(&home.display().to_string()))?;
     list("/etc/group", &room.join(GROUPS), account, &format!("{}:x:{}:\n", account.name, account.gid))?;
     if let Some(disk) = disk {
-        std::fs::write(room.join(DISK), disk.to_string())?;
+        overwrite(&room.join(DISK), &disk.to_string())?;
     }
     Ok(Furniture { tmp, accounts })
 }
@@ -88,7 +99,7 @@ pub(crate) fn furnish(root: &Path, account: &Account, disk: Option<u64>) -> io::
 pub(crate) fn name_shared_group(root: &Path, gid: u32) -> io::Result<()> {
     let file = root.join(ROOM).join(GROUPS);
     let known = std::fs::read_to_string(&file)?;
-    std::fs::write(file, format!("muster-jobs:x:{gid}:\n{known}"))
+    overwrite(&file, &format!("muster-jobs:x:{gid}:\n{known}"))
 }
 
 /// Whether the attempt in `root` was prepared by a worker with the level `sandbox`.
@@ -107,14 +118,30 @@ fn list(of_machine: &str, copy: &Path, account: &Account, line: &str) -> io::Res
         }
         known.push_str(line);
     }
-    std::fs::write(copy, known)?;
-    std::fs::set_permissions(copy, Permissions::from_mode(0o644))
+    overwrite(copy, &known)
+}
+
+/// Makes `text` the content of a file that all users can read. The file of an earlier attempt is not emptied
+/// first, because ext4 would then write it to the disk at once.
+fn overwrite(path: &Path, text: &str) -> io::Result<()> {
+    let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
+    let mut old = Vec::with_capacity(text.len() + 1);
+    (&file).take(text.len() as u64 + 1).read_to_end(&mut old)?;
+    if old.is_empty() {
+        file.set_permissions(Permissions::from_mode(0o644))?;
+    }
+    if old != text.as_bytes() {
+        file.write_all_at(text.as_bytes(), 0)?;
+    }
+    if old.len() > text.len() {
+        file.set_len(text.len() as u64)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::os::unix::fs::MetadataExt;
 
     /// An account with the user of this test, so that root is not needed.
     fn own() -> Account {
@@ -159,6 +186,7 @@ mod tests {
         let top = tempfile::tempdir().unwrap();
         furnish(top.path(), &own(), None).unwrap();
         assert!(!top.path().join("room/disk").exists(), "only a sandbox has a limit");
+        furnish(top.path(), &own(), Some(5_000)).unwrap();
         let furniture = furnish(top.path(), &own(), Some(5)).unwrap();
         let known = std::fs::read_to_string(&furniture.accounts).unwrap();
         let last = known.lines().last().unwrap();

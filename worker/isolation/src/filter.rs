@@ -6,6 +6,7 @@
 //! with the numbers of the x32 ABI would pass a filter of the usual crate.
 
 use std::ffi::{c_int, c_long};
+use std::sync::LazyLock;
 
 use libc::sock_filter;
 
@@ -67,6 +68,9 @@ const NAMESPACES: c_int = libc::CLONE_NEWNS
     | libc::CLONE_NEWPID
     | libc::CLONE_NEWNET;
 
+/// The search compares this many calls one by one. With fewer, the longer code costs more than it saves.
+const COMPARED_MAX: usize = 3;
+
 const fn step(code: u32, yes: u8, no: u8, value: u32) -> sock_filter {
     sock_filter { code: code as u16, jt: yes, jf: no, k: value }
 }
@@ -89,7 +93,9 @@ const fn fail(error: c_int) -> sock_filter {
 }
 
 /// The filter for the processes of an attempt.
-pub(crate) fn assemble() -> Vec<sock_filter> {
+pub(crate) static FILTER: LazyLock<Vec<sock_filter>> = LazyLock::new(assemble);
+
+fn assemble() -> Vec<sock_filter> {
     // Programs of another architecture have other numbers.
     let mut code = vec![
         load(ARCH),
@@ -100,32 +106,56 @@ pub(crate) fn assemble() -> Vec<sock_filter> {
     if cfg!(target_arch = "x86_64") {
         code.extend([jump(libc::BPF_JGE, X32, 0, 1), fail(libc::ENOSYS)]);
     }
-    for (calls, error) in [(&DENIED[..], libc::EPERM), (&MISSING[..], libc::ENOSYS)] {
-        for call in calls {
-            code.extend([jump(libc::BPF_JEQ, *call as u32, 0, 1), fail(error)]);
-        }
+    let mut calls = [&DENIED[..], &MISSING[..], &WITHOUT_NAMESPACES[..]].concat();
+    calls.sort_unstable();
+    code.extend(search(&calls));
+    code
+}
+
+/// A binary search for the loaded number in the sorted `calls`. Linux runs each new filter once for every
+/// system call, to cache its results. With one list of comparisons, that took twice as long.
+fn search(calls: &[c_long]) -> Vec<sock_filter> {
+    let mut code = Vec::new();
+    if calls.len() > COMPARED_MAX {
+        let (lower, upper) = calls.split_at(calls.len() / 2);
+        let skipped = search(lower);
+        code.push(jump(libc::BPF_JGE, upper[0] as u32, skipped.len() as u8, 0));
+        code.extend(skipped);
+        code.extend(search(upper));
+        return code;
     }
-    for call in WITHOUT_NAMESPACES {
-        code.extend([
-            jump(libc::BPF_JEQ, call as u32, 0, 4),
+    for call in calls {
+        let skipped = verdict(*call);
+        code.push(jump(libc::BPF_JEQ, *call as u32, 0, skipped.len() as u8));
+        code.extend(skipped);
+    }
+    code.push(end(libc::SECCOMP_RET_ALLOW));
+    code
+}
+
+/// The last steps for a listed call.
+fn verdict(call: c_long) -> Vec<sock_filter> {
+    if WITHOUT_NAMESPACES.contains(&call) {
+        return vec![
             load(ARGUMENT),
             jump(libc::BPF_JSET, NAMESPACES as u32, 0, 1),
             fail(libc::EPERM),
             end(libc::SECCOMP_RET_ALLOW),
-        ]);
+        ];
     }
-    code.push(end(libc::SECCOMP_RET_ALLOW));
-    code
+    vec![fail(if MISSING.contains(&call) { libc::ENOSYS } else { libc::EPERM })]
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const STEPS_MAX: usize = 16;
+
     /// Executes the filter as the kernel would, for the steps that it uses.
     fn run(arch: u32, number: u32, argument: u32) -> u32 {
-        let (code, mut loaded, mut at) = (assemble(), 0, 0);
-        loop {
+        let (code, mut loaded, mut at) = (FILTER.as_slice(), 0, 0);
+        for _ in 0..STEPS_MAX {
             let sock_filter { code: op, jt, jf, k } = code[at];
             at += 1;
             let test = match u32::from(op) & 0xf0 {
@@ -144,6 +174,22 @@ mod tests {
                 other => panic!("{other:#x} is not a test of ours"),
             };
             at += usize::from(if test { jt } else { jf });
+        }
+        panic!("call {number} needs more than {STEPS_MAX} steps");
+    }
+
+    #[test]
+    fn seccomp_filter_finds_each_call_in_few_steps() {
+        assert!(FILTER.len() <= usize::from(u8::MAX), "each jump fits into its byte");
+        for call in 0..1_024 {
+            let expected = if MISSING.contains(&call) {
+                fail(libc::ENOSYS)
+            } else if DENIED.contains(&call) || WITHOUT_NAMESPACES.contains(&call) {
+                fail(libc::EPERM)
+            } else {
+                end(libc::SECCOMP_RET_ALLOW)
+            };
+            assert_eq!(run(ARCHITECTURE, call as u32, u32::MAX), expected.k, "{call}");
         }
     }
 

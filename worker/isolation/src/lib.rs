@@ -60,7 +60,7 @@ pub use config::{IsolationConfig, IsolationError, Level};
 #[cfg(target_os = "linux")]
 pub use enter::Entry;
 #[cfg(target_os = "linux")]
-pub use files::{ROOM, give, is_sandboxed};
+pub use files::{ROOM, give, is_given, is_sandboxed};
 #[cfg(target_os = "linux")]
 pub use first::Adopted;
 #[cfg(target_os = "linux")]
@@ -70,7 +70,7 @@ pub use order::{Isolation, Room};
 #[cfg(target_os = "linux")]
 pub use rights::{with_rights, with_rights_of};
 #[cfg(target_os = "linux")]
-pub use sandbox::{Sandbox, SandboxError, trial};
+pub use sandbox::{Blueprint, Sandbox, SandboxError, Setup, trial};
 #[cfg(target_os = "linux")]
 pub use steps::special_devices;
 

@@ -51,17 +51,40 @@ pub struct Sandbox {
     has_ended: bool,
 }
 
-impl Sandbox {
-    /// Creates the sandbox of an attempt that cannot open the `denied` devices.
+/// What the first process of a sandbox has to set up.
+#[derive(Debug)]
+pub struct Blueprint {
+    steps: Vec<Step>,
+    is_offline: bool,
+}
+
+/// A sandbox whose first process still sets it up, so that nothing may enter it. Dropping it ends the sandbox.
+#[derive(Debug)]
+pub struct Setup {
+    sandbox: Sandbox,
+    steps: Vec<Step>,
+}
+
+impl Blueprint {
+    /// For the sandbox of an attempt that cannot open the `denied` devices.
+    ///
+    /// # Errors
+    /// A path contains a zero byte.
+    pub fn new(room: &Room, denied: &[Node]) -> Result<Self, SandboxError> {
+        let devices = steps::devices(Path::new(DEVICES), denied, &room.devices);
+        Ok(Self { steps: steps::plan(room, &devices)?, is_offline: room.is_offline })
+    }
+
+    /// Creates the first process, and does not wait for it. It allocates nothing, so that several calls in a row
+    /// write to few pages, each of which the kernel has to copy.
     ///
     /// # Errors
     /// The kernel or this container does not allow it.
-    pub fn create(room: &Room, denied: &[Node]) -> Result<Self, SandboxError> {
-        let devices = steps::devices(Path::new(DEVICES), denied, &room.devices);
-        let steps = steps::plan(room, &devices)?;
+    pub fn begin(self) -> Result<Setup, SandboxError> {
+        let Self { steps, is_offline } = self;
         let (messages, out) =
             pipe_with(PipeFlags::CLOEXEC).map_err(|error| SandboxError::Namespaces(error.into()))?;
-        let network = if room.is_offline { libc::CLONE_NEWNET } else { 0 };
+        let network = if is_offline { libc::CLONE_NEWNET } else { 0 };
         let flags = libc::CLONE_NEWNS | libc::CLONE_NEWIPC | libc::CLONE_NEWPID | network | libc::SIGCHLD;
         let none: c_long = 0;
         // SAFETY: without CLONE_VM, the child is a copy of this process, as with fork. It never
@@ -78,11 +101,23 @@ impl Sandbox {
         }
         drop(out);
         let pid = i32::try_from(pid).unwrap_or(i32::MAX);
-        let mut sandbox = Self { pid, messages: messages.into(), is_asked: false, has_ended: false };
-        sandbox.await_setup(&steps)?;
-        Ok(sandbox)
+        let sandbox = Sandbox { pid, messages: messages.into(), is_asked: false, has_ended: false };
+        Ok(Setup { sandbox, steps })
     }
+}
 
+impl Setup {
+    /// Waits until the sandbox is ready.
+    ///
+    /// # Errors
+    /// A step has failed.
+    pub fn finish(mut self) -> Result<Sandbox, SandboxError> {
+        self.sandbox.await_setup(&self.steps)?;
+        Ok(self.sandbox)
+    }
+}
+
+impl Sandbox {
     fn await_setup(&mut self, steps: &[Step]) -> Result<(), SandboxError> {
         let mut message = [0u8; size_of::<Ready>()];
         self.messages.read_exact(&mut message).map_err(SandboxError::Namespaces)?;
@@ -105,6 +140,12 @@ impl Sandbox {
     /// Records that the first process was reaped.
     pub fn set_ended(&mut self) {
         self.has_ended = true;
+    }
+
+    /// Whether [`Sandbox::is_gone`] has asked the first process to end, and it was not reaped yet.
+    #[must_use]
+    pub fn is_ending(&self) -> bool {
+        self.is_asked && !self.has_ended
     }
 
     /// Whether the sandbox is gone. Call it when all processes of the attempt have ended, and again
@@ -162,7 +203,8 @@ pub fn trial(dir: &Path) -> Result<(), String> {
             accounts: text(&accounts),
             ..Room::default()
         };
-        Sandbox::create(&room, &[]).map(drop).map_err(|error| error.to_string())
+        let sandbox = Blueprint::new(&room, &[]).and_then(Blueprint::begin).and_then(Setup::finish);
+        sandbox.map(drop).map_err(|error| error.to_string())
     });
     let _ = std::fs::remove_dir_all(&attempts);
     tried

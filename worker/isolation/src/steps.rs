@@ -4,9 +4,11 @@
 //! the directories of attempts are replaced. Out of scope: executing the steps (`perform`).
 
 use std::ffi::{CStr, CString, NulError, c_ulong};
-use std::os::unix::ffi::OsStrExt;
+use std::mem::MaybeUninit;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
+
+use rustix::fs::RawDir;
 
 use crate::cgroup::devices::Node;
 use crate::order::Room;
@@ -138,18 +140,8 @@ fn is_guarded(name: &str) -> bool {
 /// The devices of an attempt that cannot open the `denied` ones: the standard devices, those of the
 /// GPU driver, and those at the paths in `more`. `dev`: the directory of the machine's devices.
 pub(crate) fn devices(dev: &Path, denied: &[Node], more: &[String]) -> Vec<Device> {
-    let is_gpu = |path: &Path| {
-        // WSL2 has one device for all GPUs.
-        path.file_name().is_some_and(|name| name.as_bytes().starts_with(b"nvidia") || name == "dxg")
-            && !path.is_symlink()
-    };
     let mut paths: Vec<PathBuf> = STANDARD.iter().map(|name| dev.join(name)).collect();
-    paths.extend(entries(dev).into_iter().filter(|path| is_gpu(path)));
-    if !denied.contains(&NVIDIA_CONTROL) {
-        let is_needed =
-            |path: &PathBuf| path.file_name().is_some_and(|it| is_of_jetson(&it.to_string_lossy()));
-        paths.extend(entries(dev).into_iter().filter(is_needed));
-    }
+    paths.extend(driver_entries(dev, !denied.contains(&NVIDIA_CONTROL)));
     paths.extend(more.iter().map(PathBuf::from));
     let mut found: Vec<Device> = Vec::new();
     while let Some(path) = paths.pop() {
@@ -181,6 +173,24 @@ pub fn special_devices(denied: &[Node], more: &[PathBuf]) -> Vec<PathBuf> {
     all.filter(|path| !STANDARD.iter().any(|name| *path == Path::new("/dev").join(name))).collect()
 }
 
+/// The entries of `dev` that belong to the GPU driver. Each sandbox reads them, because the driver creates some
+/// at their first use. Hundreds of others cost no allocation.
+fn driver_entries(dev: &Path, has_gpu: bool) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    let Ok(dir) = std::fs::File::open(dev) else { return found };
+    let mut buffer = [MaybeUninit::<u8>::uninit(); 4096];
+    let mut all = RawDir::new(&dir, &mut buffer);
+    while let Some(Ok(entry)) = all.next() {
+        let Ok(name) = entry.file_name().to_str() else { continue };
+        // WSL2 has one device for all GPUs.
+        let is_gpu = (name.starts_with("nvidia") || name == "dxg") && !dev.join(name).is_symlink();
+        if is_gpu || (has_gpu && is_of_jetson(name)) {
+            found.push(dev.join(name));
+        }
+    }
+    found
+}
+
 fn entries(dir: &Path) -> Vec<PathBuf> {
     std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
 }
@@ -208,7 +218,7 @@ pub(crate) fn plan(room: &Room, devices: &[Device]) -> Result<Vec<Step>, NulErro
     // 2. Protect the machine.
     plan.set("/", READ_ONLY, true)?;
     plan.put(tmp[0], "/tmp", NO_SETUID | NO_DEVICES)?;
-    if Path::new("/var/tmp").is_dir() && !Path::new("/var/tmp").is_symlink() {
+    if Path::new("/var/tmp").symlink_metadata().is_ok_and(|found| found.is_dir()) {
         plan.put(tmp[1], "/var/tmp", NO_SETUID | NO_DEVICES)?;
     }
     plan.put(accounts, "/etc/passwd", READ_ONLY)?;

@@ -1,10 +1,10 @@
 //! Isolates an attempt while it is prepared: its user, its files and its sandbox.
 
-use super::prepare::{Preparer, refused};
-use crate::shim::client::{HostEnv, TaskEnv};
+use super::prepare::{Preparer, is_quick, refused};
+use crate::shim::client::{AttemptDirs, HostEnv, TaskEnv};
 use muster_agent::StartOrder;
 use muster_devices::Amd;
-use muster_isolation::{Account, Isolation, Isolator, Task, give};
+use muster_isolation::{Account, Isolation, Isolator, Level, Task, give, is_given};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
 use std::path::{Path, PathBuf};
@@ -23,6 +23,18 @@ impl Preparer {
             account.groups.extend(crate::packages::built::group_of(&order.launch));
         }
         Ok(account)
+    }
+
+    /// The directories of an attempt that gets no files.
+    ///
+    /// # Errors
+    /// Errors of the file system.
+    pub(super) fn quick_dirs(&self, order: &StartOrder) -> std::io::Result<AttemptDirs> {
+        // A task with a part of a GPU may use MPS, and then has no sandbox.
+        if self.isolator.level() == Level::Sandbox && order.devices.is_empty() {
+            return self.dirs.prepare_sandboxed(order.token.0, order.at.job);
+        }
+        self.dirs.prepare(order.token.0)
     }
 
     /// Gives downloaded directories to the user of the attempt. They may have many files.
@@ -49,7 +61,11 @@ impl Preparer {
         let dirs = &task.dirs;
         crate::usage::give_metrics_file(&dirs.root, account.uid, account.gid)
             .map_err(|error| refused("its file of metrics", error))?;
-        let own = [dirs.scratch.clone(), dirs.out.clone(), dirs.ckpt.clone()];
+        let mut own = vec![dirs.scratch.clone(), dirs.out.clone(), dirs.ckpt.clone()];
+        if is_quick(order) {
+            // Root must not walk through reused directories, which the user of the job could change meanwhile.
+            own.retain(|dir| !is_given(dir, account));
+        }
         let merged =
             order.launch.resume.as_ref().filter(|it| it.parts.len() > 1 && task.resume_all.is_some());
         // Each file may fill another block.

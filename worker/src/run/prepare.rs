@@ -118,7 +118,7 @@ impl Preparer {
     /// # Errors
     /// The outcome of the attempt, which then does not start.
     pub fn prepare_quick(&self, order: &StartOrder) -> Result<Launch, Outcome> {
-        let dirs = self.dirs.prepare(order.token.0).map_err(without_directories)?;
+        let dirs = self.quick_dirs(order).map_err(without_directories)?;
         self.launch(order, dirs, Files::default())
     }
 

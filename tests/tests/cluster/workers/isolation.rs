@@ -67,6 +67,31 @@ fn isolation_is_the_default_of_a_new_cluster() {
     assert_eq!(user.trim() == geteuid().to_string(), worker["task_isolation"] == "none", "{user}: {worker}");
 }
 
+/// The tasks start in bursts, and get the directories that earlier ones have left empty.
+#[test]
+fn sandboxes_of_an_array_find_nothing_of_each_other() {
+    let Some(cluster) = isolated("sandbox", &[]) else { return };
+    let text = r#"
+name: sandboxes
+tasks:
+  look:
+    run: |
+      set -e
+      test $$ = 2
+      test -w "$(getent passwd "$(id -u)" | cut -d: -f6)"
+      for dir in . $HOME /tmp /dev/shm; do test -w $dir; test ! -e $dir/.mark; done
+      case $MUSTER_INDEX in
+        *3) touch /tmp/.mark ;;
+        *6) touch $HOME/.mark ;;
+        *9) chmod 500 . ;;
+        *) touch /dev/shm/.mark ;;
+      esac
+    array: "0-39"
+"#;
+    let doc = cluster.finished(cluster.submit(&cluster.file("job.yaml", text)), SOON);
+    assert_eq!(doc["state"], "succeeded", "{doc:#}{}", cluster.logs());
+}
+
 #[test]
 fn isolated_task_with_a_private_program_gets_the_next_step() {
     let Some(cluster) = isolated("user", &[]) else { return };

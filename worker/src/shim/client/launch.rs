@@ -3,18 +3,20 @@
 //! The directories are `DIR/attempts/TOKEN/{scratch,out,ckpt}`. Creating and removing four
 //! directories costs more than starting `/bin/true`, so sets that a task left empty are kept and
 //! renamed for the next attempt. Logs, inputs, the deadline file and other files are created only
-//! when there is something to write.
+//! when there is something to write. The set of a sandbox belongs to the user of its job, so only that job
+//! gets it again.
 
 mod kept;
 mod left;
 pub(crate) mod moved;
+mod spares;
 pub(crate) mod stray;
 mod untouched;
 
 pub use left::{begin_preparing, end_preparing, mark, mark_resumed};
 pub(crate) use left::{mark_restored, placed_at, restored_at, restored_folder};
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -25,15 +27,14 @@ use crate::secrets;
 use crate::shim::protocol::Token;
 use kept::Kept;
 use muster_host::ballast;
+use muster_model::ids::JobId;
 use muster_model::jobs::flaw::KeptFiles;
+use spares::{SPARE_MAX, SpareSet};
 use untouched::Empties;
 
 /// A longer shell command is written to a file. The kernel accepts 128 KiB in one argument,
 /// including the final zero byte.
 pub const INLINE_MAX: usize = (128 << 10) - 1;
-
-/// Maximum number of empty directory sets that are kept for reuse.
-const SPARE_MAX: usize = 64;
 
 /// The directories of one attempt. These are only paths: [`Dirs::prepare`] creates the first four
 /// directories.
@@ -117,7 +118,9 @@ pub struct Dirs {
     spares: PathBuf,
     /// The empty sets. Some still have the name of their last attempt, so a set is only renamed under
     /// this lock.
-    spare: Mutex<Vec<PathBuf>>,
+    spare: Mutex<Vec<SpareSet>>,
+    /// The jobs of the attempts from [`Dirs::prepare_sandboxed`], by their directories.
+    sandboxed: parking_lot::Mutex<HashMap<PathBuf, JobId>>,
     next: AtomicU64,
     kept: Kept,
     empties: Empties,
@@ -151,6 +154,7 @@ impl Dirs {
             spares: attempts.join("spare"),
             attempts,
             spare: Mutex::default(),
+            sandboxed: parking_lot::Mutex::default(),
             next: AtomicU64::new(0),
             kept: Kept::at(dir.join("kept")),
             empties: Empties::default(),
@@ -187,22 +191,13 @@ impl Dirs {
         std::fs::File::open(self.worker.join("kept").join(path.file_name().ok_or(io::ErrorKind::NotFound)?))
     }
 
-    /// Whether the directories are as [`Dirs::prepare`] has created them.
+    /// Whether the directories are as the attempt got them, and empty.
     #[must_use]
     pub fn is_untouched(&self, dirs: &AttemptDirs) -> bool {
-        self.empties.is_untouched(dirs, SystemTime::now())
-    }
-
-    /// Replaces [`Dirs::remove`] for an attempt that has left its directories untouched, unless it
-    /// returns false. It does not use the file system: the next attempt renames them, or [`Dirs::tidy`].
-    #[must_use]
-    pub fn reuse(&self, token: Token) -> bool {
-        let Ok(mut spare) = self.spare.try_lock() else { return false };
-        let has_room = spare.len() < SPARE_MAX;
-        if has_room {
-            spare.push(self.root(token));
+        if self.sandboxed.lock().contains_key(&dirs.root) {
+            return self.empties.is_untouched_sandbox(dirs, SystemTime::now());
         }
-        has_room
+        self.empties.is_untouched(dirs, SystemTime::now())
     }
 
     /// Creates empty directories for an attempt. For a repeated launch, the existing directories of
@@ -212,13 +207,29 @@ impl Dirs {
     /// Errors of the file system. A full disk is an error even if the directories would still fit,
     /// because the attempt would lose its output.
     pub fn prepare(&self, token: Token) -> io::Result<AttemptDirs> {
+        self.prepare_from_spare(token, None)
+    }
+
+    /// As [`Dirs::prepare`], for a sandbox into whose directories the worker places nothing. They may belong to the
+    /// user of `job` already.
+    ///
+    /// # Errors
+    /// As for [`Dirs::prepare`].
+    pub fn prepare_sandboxed(&self, token: Token, job: JobId) -> io::Result<AttemptDirs> {
+        let dirs = self.prepare_from_spare(token, Some(job))?;
+        self.sandboxed.lock().insert(dirs.root.clone(), job);
+        Ok(dirs)
+    }
+
+    fn prepare_from_spare(&self, token: Token, job: Option<JobId>) -> io::Result<AttemptDirs> {
         if !self.has_space() {
             return Err(io::Error::from_raw_os_error(libc::ENOSPC));
         }
         let dirs = self.of(token);
         let mut spare = self.spare();
-        if let Some(set) = spare.pop() {
-            if std::fs::rename(&set, &dirs.root).is_ok() {
+        if let Some(at) = spare.iter().rposition(|set| set.job.is_none() || set.job == job) {
+            let set = spare.remove(at);
+            if std::fs::rename(&set.root, &dirs.root).is_ok() {
                 return Ok(dirs);
             }
             // An earlier step of the preparation has made the directories.
@@ -294,12 +305,7 @@ impl Dirs {
     /// Removes kept files that are too old or whose space is needed, and reserves space again that
     /// was used on a full disk.
     pub fn tidy(&self) {
-        for set in self.spare().iter_mut().filter(|set| !set.starts_with(&self.spares)) {
-            let place = self.next_spare();
-            if std::fs::rename(&*set, &place).is_ok() {
-                *set = place;
-            }
-        }
+        self.tidy_spares();
         self.kept.tidy(SystemTime::now());
         if self.has_space() {
             self.reserve();
@@ -352,13 +358,18 @@ impl Dirs {
         let dirs = self.of(token);
         moved::move_back(&dirs.root)?;
         // An attempt can be forgotten twice.
-        self.spare().retain(|set| set.as_os_str() != dirs.root.as_os_str());
+        self.spare().retain(|set| set.root.as_os_str() != dirs.root.as_os_str());
+        // Its sandbox may never have existed, so its directories are not used again.
+        let job = self.sandboxed.lock().remove(&dirs.root);
+        if let Some(job) = job {
+            self.evict_spare(job);
+        }
         // Without their link, which is in these directories, the files of secrets would stay in memory.
         secrets::remove(&dirs.root)?;
         if self.spare().len() < SPARE_MAX && self.is_untouched(&dirs) {
             let set = self.next_spare();
             if std::fs::rename(&dirs.root, &set).is_ok() {
-                self.spare().push(set);
+                self.spare().push(SpareSet { root: set, job: None });
                 return Ok(());
             }
         }
@@ -383,7 +394,7 @@ impl Dirs {
         self.spares.join(self.next.fetch_add(1, Ordering::Relaxed).to_string())
     }
 
-    fn spare(&self) -> std::sync::MutexGuard<'_, Vec<PathBuf>> {
+    fn spare(&self) -> std::sync::MutexGuard<'_, Vec<SpareSet>> {
         self.spare.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -92,7 +92,7 @@ pub(super) struct Ended {
 }
 
 impl Server {
-    /// Prepares everything that the first process of an attempt needs.
+    /// Prepares everything that the first process of an attempt needs, except for its isolation.
     pub(super) fn prepare(&mut self, launch: Box<Launch>, now: u64) -> Result<Start, LaunchFailure> {
         if self.single && self.used {
             return Err(LaunchFailure::Occupied);
@@ -106,9 +106,10 @@ impl Server {
         let pipes = if launch.log_cap > 0 { Some((output_pipe()?, output_pipe()?)) } else { None };
         let mut group =
             self.backend.open(&launch.limits).map_err(|e| LaunchFailure::Cgroup { error: chain(&e) })?;
-        let isolated = self.isolate(&launch);
-        let prepared = isolated.and_then(|isolated| Ok((isolated, self.contain(&launch, &mut group)?)));
-        let (isolated, contained) = match prepared {
+        // A container gets the filter that is set at this time.
+        let network = self.filter_connections(&launch);
+        let prepared = network.and_then(|network| Ok((network, self.contain(&launch, &mut group)?)));
+        let (network, contained) = match prepared {
             Ok(prepared) => prepared,
             Err(reason) => {
                 self.backend.close(group);
@@ -122,7 +123,8 @@ impl Server {
         Ok(Start {
             launch,
             group,
-            isolated,
+            network,
+            isolated: None,
             contained,
             readers,
             writers,
@@ -170,7 +172,8 @@ impl Server {
         self.timers.insert((plan.due(), slot));
         self.by_token.insert(launch.token, slot);
         self.by_pid.insert(pid, slot);
-        self.by_pid.extend(isolated.sandbox.iter().map(|sandbox| (sandbox.pid(), slot)));
+        let sandbox = isolated.and_then(|isolated| isolated.sandbox);
+        self.by_pid.extend(sandbox.iter().map(|sandbox| (sandbox.pid(), slot)));
         if group.counts_oom() {
             self.memory_check = self.memory_check.min(now + MEMORY_CHECK_MS);
         }
@@ -194,7 +197,7 @@ impl Server {
             is_cut: false,
             is_contained: contained.is_some(),
             is_stopped_idle: false,
-            sandbox: isolated.sandbox,
+            sandbox,
             shared_memory: SharedMemory::default(),
             written: WrittenFiles::new(&launch.env),
             secrets: secrets::root_of(&launch.env),
@@ -264,7 +267,10 @@ impl Server {
             return;
         }
         let now = boot_ms();
-        let is_left = match attempt.group.members.is_empty() {
+        // The group was empty when its sandbox began to end, and is read again after that.
+        let is_ending = attempt.sandbox.as_ref().is_some_and(Sandbox::is_ending);
+        let is_empty = if is_ending { Ok(true) } else { attempt.group.members.is_empty() };
+        let is_left = match is_empty {
             Ok(true)
                 if attempt.is_sandbox_gone()
                     && attempt.shared_memory.is_removed(attempt.started_wall_ms, now) =>

@@ -3,6 +3,7 @@
 use rustix::event::epoll;
 
 use super::attempts::started;
+use super::isolating::blocked;
 use super::{KEY_AGENT, KEY_LISTENER, KEY_NEWCOMER, LAUNCHES_PER_TURN, Server, say, watch};
 use crate::shim::connection::Connection;
 use crate::shim::engine::runtime_of;
@@ -149,9 +150,10 @@ impl Server {
 
     pub(super) fn launch(&mut self, launch: Box<Launch>, now: u64) {
         let token = launch.token;
-        // Sandboxes and containers take long to prepare, and change the filter of connections.
-        let is_alone = launch.isolation.is_some() || runtime_of(&launch.env).is_some();
-        if is_alone || self.starts.iter().any(|start| start.launch.token == token) {
+        // A container takes long to prepare. The starts of a burst share one filter of connections.
+        let is_alone = runtime_of(&launch.env).is_some();
+        let mut prepared = self.starts.iter().map(|start| &start.launch);
+        if is_alone || prepared.any(|other| other.token == token || blocked(other) != blocked(&launch)) {
             self.start_all();
         }
         if let Some(held) = self.by_token.get(&token).and_then(|slot| self.slots[*slot].as_ref()) {

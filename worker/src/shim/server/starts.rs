@@ -30,7 +30,10 @@ const STARTERS_MAX: usize = 3;
 pub(super) struct Start {
     pub launch: Box<Launch>,
     pub group: Group,
-    pub isolated: Isolated,
+    /// The file with which the process joins the group whose connections are filtered.
+    pub network: Option<OwnedFd>,
+    /// `None` before [`Server::isolate_all`], and if that has failed.
+    pub isolated: Option<Isolated>,
     pub contained: Option<Contained>,
     /// The ends of the pipes for standard output and standard error. `None` without logs.
     pub readers: Option<(OwnedFd, OwnedFd)>,
@@ -46,6 +49,7 @@ pub(super) struct Start {
 impl Start {
     fn run(&mut self, spawner: &mut Spawner) {
         let writers = self.writers.take();
+        let Some(isolated) = &self.isolated else { return };
         self.boot_ms = boot_ms();
         // An earlier start may have waited for a disk.
         if Plan::new(self.launch.deadline_boot_ms).due() <= self.boot_ms {
@@ -61,8 +65,8 @@ impl Start {
             join: &self.group.join,
             into: engine.or(self.group.into.as_ref()),
             data_limit: self.group.data_limit,
-            network: self.isolated.network.as_ref(),
-            entry: self.isolated.entry.as_ref(),
+            network: self.network.as_ref(),
+            entry: isolated.entry.as_ref(),
         };
         pass(Point::ShimLaunchBefore);
         let first = self.contained.as_ref().map_or(&*self.launch, |contained| &contained.launch);
@@ -144,7 +148,8 @@ impl Starters {
 impl Server {
     /// Runs the prepared starts, and reports them in their order.
     pub(super) fn start_all(&mut self) {
-        let starts = std::mem::take(&mut self.starts);
+        let mut starts = std::mem::take(&mut self.starts);
+        self.isolate_all(&mut starts);
         if let Some(starters) = self.starters.as_ref().filter(|_| starts.len() >= BURST_MIN) {
             for start in starters.run(starts, &mut self.spawner) {
                 self.report_start(start);

@@ -4,10 +4,13 @@
 //! ctime, which no task can set, so one look at the ctime replaces reading the directory again.
 
 use super::AttemptDirs;
+use crate::usage::METRICS_FILE;
+use muster_isolation::ROOM;
 use rustix::fs::{AtFlags, FsWord, Mode, OFlags, RawDir, Stat};
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::mem::MaybeUninit;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -39,23 +42,45 @@ impl Empties {
     /// Whether the set consists of exactly the three directories, and all are empty. `now` must not
     /// be later than the call.
     pub fn is_untouched(&self, dirs: &AttemptDirs, now: SystemTime) -> bool {
-        let Some((root, mode)) = open_with_three_entries(&dirs.root) else { return false };
+        let Some((root, top)) = open_with_entries(&dirs.root, 3) else { return false };
         [&dirs.scratch, &dirs.out, &dirs.ckpt].into_iter().all(|dir| {
             let Some(name) = dir.file_name() else { return false };
             // A task may have changed the modes of its directories, and the next task must not
             // inherit them.
             rustix::fs::statat(&root, name, AtFlags::SYMLINK_NOFOLLOW)
-                .is_ok_and(|found| found.st_mode == mode && self.is_empty(dir, &found, now))
+                .is_ok_and(|found| found.st_mode == top.st_mode && self.holds(&found, now, || is_empty(dir)))
         })
     }
 
-    fn is_empty(&self, dir: &Path, found: &Stat, now: SystemTime) -> bool {
+    /// The same for the set of a sandbox, which also has the file of metrics, a home directory and `/tmp`. The task
+    /// cannot change its other entries.
+    pub fn is_untouched_sandbox(&self, dirs: &AttemptDirs, now: SystemTime) -> bool {
+        let Some((root, top)) = open_with_entries(&dirs.root, 5) else { return false };
+        let Some((room, _)) = open_with_entries(&dirs.root.join(ROOM), 5) else { return false };
+        let is_clean = |parent: &File, path: &Path, mode: u32, check: &dyn Fn(&Path) -> bool| {
+            let Some(name) = path.file_name() else { return false };
+            rustix::fs::statat(parent, name, AtFlags::SYMLINK_NOFOLLOW).is_ok_and(|found| {
+                found.st_mode == mode && self.holds(&found, now, || check(path) && has_no_attributes(path))
+            })
+        };
+        let private = libc::S_IFDIR | 0o700;
+        let is_unused = |tmp: &Path| has_only_mount_points(tmp, top.st_uid);
+        [&dirs.scratch, &dirs.out, &dirs.ckpt]
+            .into_iter()
+            .all(|dir| is_clean(&root, dir.as_path(), private, &is_empty))
+            && is_clean(&room, &dirs.root.join(ROOM).join("home"), private, &is_empty)
+            && is_clean(&room, &dirs.root.join(ROOM).join("tmp"), libc::S_IFDIR | 0o1777, &is_unused)
+            && is_clean(&root, &dirs.root.join(METRICS_FILE), libc::S_IFREG | 0o600, &is_empty_file)
+    }
+
+    /// Whether `check` finds an entry empty, or has done so since its last change.
+    fn holds(&self, found: &Stat, now: SystemTime, check: impl FnOnce() -> bool) -> bool {
         let known = || self.0.as_ref().map(|known| known.lock().unwrap_or_else(PoisonError::into_inner));
         let stamp = (found.st_dev, found.st_ino, found.st_ctime, i128::from(found.st_ctime_nsec));
         if known().is_some_and(|known| known.contains(&stamp)) {
             return true;
         }
-        let is_empty = std::fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_none());
+        let is_empty = check();
         if is_empty
             && is_settled(found, now)
             && let Some(mut known) = known()
@@ -69,6 +94,35 @@ impl Empties {
     }
 }
 
+fn is_empty(dir: &Path) -> bool {
+    std::fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_none())
+}
+
+fn is_empty_file(file: &Path) -> bool {
+    file.symlink_metadata().is_ok_and(|found| found.size() == 0 && found.nlink() == 1)
+}
+
+/// Whether `/tmp` of a sandbox has only the directories that lead to its mounts. They belong to the user of the
+/// `worker`, so the task can neither fill nor replace them.
+fn has_only_mount_points(tmp: &Path, worker: u32) -> bool {
+    let Ok(mut entries) = std::fs::read_dir(tmp) else { return false };
+    entries.all(|entry| {
+        let found = entry.and_then(|entry| entry.metadata());
+        found.is_ok_and(|found| found.uid() == worker && found.mode() == libc::S_IFDIR | 0o755)
+    })
+}
+
+/// Whether an entry has no extended attribute that a task can set, such as an access control list.
+fn has_no_attributes(path: &Path) -> bool {
+    let mut names = [0u8; 256];
+    match rustix::fs::llistxattr(path, &mut names[..]) {
+        Ok(length) => names[..length]
+            .split(|byte| *byte == 0)
+            .all(|name| name.is_empty() || name.starts_with(b"security.")),
+        Err(error) => error == rustix::io::Errno::OPNOTSUPP,
+    }
+}
+
 /// Whether each change after `now` gets another ctime.
 fn is_settled(found: &Stat, now: SystemTime) -> bool {
     let (Ok(seconds), Ok(nanos)) = (u64::try_from(found.st_ctime), u32::try_from(found.st_ctime_nsec)) else {
@@ -78,9 +132,9 @@ fn is_settled(found: &Stat, now: SystemTime) -> bool {
     now.duration_since(SystemTime::UNIX_EPOCH).is_ok_and(|now| now >= settled)
 }
 
-/// The directory `root` and its mode, if it has exactly three entries. It is always read, because
+/// The directory `root` and its status, if it has exactly `expected` entries. It is always read, because
 /// renaming it for the next attempt changes its ctime.
-fn open_with_three_entries(root: &Path) -> Option<(File, u32)> {
+fn open_with_entries(root: &Path, expected: usize) -> Option<(File, Stat)> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let dir = File::from(rustix::fs::open(root, flags, Mode::empty()).ok()?);
     let mut buffer = [MaybeUninit::<u8>::uninit(); 1024];
@@ -88,17 +142,18 @@ fn open_with_three_entries(root: &Path) -> Option<(File, u32)> {
     let mut count = 0;
     while let Some(entry) = entries.next() {
         count += usize::from(!matches!(entry.ok()?.file_name().to_bytes(), b"." | b".."));
-        if count > 3 {
+        if count > expected {
             return None;
         }
     }
-    let mode = rustix::fs::fstat(&dir).ok()?.st_mode;
-    (count == 3).then_some((dir, mode))
+    let status = rustix::fs::fstat(&dir).ok()?;
+    (count == expected).then_some((dir, status))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use muster_isolation::{Account, IsolationConfig, Isolator, Level, Task};
     use std::os::unix::fs::PermissionsExt;
 
     fn attempt(top: &Path, token: u64) -> AttemptDirs {
@@ -107,6 +162,58 @@ mod tests {
             std::fs::create_dir_all(dir).unwrap();
         }
         dirs
+    }
+
+    /// The set of a sandbox, for the user of this test.
+    fn sandboxed(top: &Path) -> AttemptDirs {
+        let dirs = attempt(top, 1);
+        let uid = rustix::process::geteuid().as_raw();
+        let gid = rustix::process::getegid().as_raw();
+        let account = Account {
+            name: "muster-7".into(),
+            uid,
+            gid,
+            groups: vec![],
+            home: None,
+            shell: "/bin/sh".into(),
+        };
+        let own = [dirs.scratch.clone(), dirs.out.clone(), dirs.ckpt.clone()];
+        let task = Task {
+            root: &dirs.root,
+            dirs: &own,
+            memory: 0,
+            disk: 0,
+            is_gang: false,
+            has_mps: false,
+            secrets: None,
+            extra_disk: 0,
+        };
+        let isolator = Isolator::new(Level::Sandbox, IsolationConfig::default(), top, None, false);
+        isolator.isolate(&task, &account).unwrap();
+        crate::usage::give_metrics_file(&dirs.root, uid, gid).unwrap();
+        dirs
+    }
+
+    #[test]
+    fn untouched_sandbox_shows_a_file_in_each_place() {
+        for name in [
+            "scratch/a",
+            "out/a",
+            "ckpt/a",
+            "room/home/.a",
+            "room/tmp/a",
+            "room/a",
+            "stdout.log",
+            METRICS_FILE,
+        ] {
+            let top = tempfile::tempdir().unwrap();
+            let dirs = sandboxed(top.path());
+            let empties = Empties::below(top.path());
+            assert!(empties.is_untouched_sandbox(&dirs, SystemTime::now()), "{name}");
+            assert!(!empties.is_untouched(&dirs, SystemTime::now()), "no other job gets it");
+            std::fs::write(dirs.root.join(name), "x").unwrap();
+            assert!(!empties.is_untouched_sandbox(&dirs, SystemTime::now()), "{name}");
+        }
     }
 
     fn known(empties: &Empties) -> usize {
