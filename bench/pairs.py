@@ -2,11 +2,13 @@
 """Compares this checkout's binary with the released one: dispatch, latency, the log, the store, start and size.
 
 The binaries run each benchmark in turns, and the one that starts alternates, so other load on the machine
-affects all. The table has the medians of all rounds. Its goals are the aims in bench/ranges/.
+affects all. The table has the medians of all rounds, and their ratio as the geometric mean of the pairs, with two
+standard errors. Its goals are the aims in bench/ranges/.
 """
 
 import argparse
 import json
+import math
 import os
 import statistics
 import subprocess
@@ -30,11 +32,13 @@ OPTIONS = {
     "store": ("--runs 2", "--runs 1 --size 128MiB --small-files 1000"),
     "start": ("", ""),
 }
+# These measure other processes, so our harness drives each binary. The store runs in the harness itself.
+SHARED_HARNESS = {"dispatch", "latency", "raft"}
 
 
 @dataclass(frozen=True)
 class Row:
-    """A figure. Rows with the same number are one goal, which is met if all of them are."""
+    """A figure. Rows with the same number are one goal, which is met if all of them are. 0 has no goal."""
 
     number: int
     text: str
@@ -66,6 +70,9 @@ ROWS = [
     Row(8, "`/bin/true` from a connected client, p50, ms", "latency", "connected_p50"),
     Row(9, "`muster --version`, p50, ms", "start", "version_p50"),
     Row(9, "stripped binary, MB", "start", "size", at_most=30),
+    Row(10, "CPU for each task in the sandbox, ratio to bubblewrap", "dispatch", "sandbox_cpu_of_bubblewrap"),
+    Row(0, "CPU for each task in the sandbox, ms", "dispatch", "sandbox_cpu_per_task", at_most=math.inf),
+    Row(0, "`/bin/true` in the sandbox, connected, p50, ms", "latency", "sandbox_connected_p50", at_most=math.inf),
 ]
 
 
@@ -96,34 +103,42 @@ def stripped_mb(binary: str) -> float:
         return os.path.getsize(copy.name) / 1e6
 
 
-def measure(binary: str, bench: str, options: list[str]) -> Figures:
+def measure(harness: str, binary: str, bench: str, options: list[str]) -> Figures:
     if bench == "start":
         return {"version_p50": start_ms(binary)}
-    report = json.loads(output(binary, "bench", bench, "-o", "json", *options))
-    figures: Figures = {one["name"]: one["value"] for one in report["figures"] if one["value"] is not None}
-    if figures.get("bare_cpu_per_task"):
-        figures.setdefault("cpu_of_bare_loop", figures["cpu_per_task"] / figures["bare_cpu_per_task"])
-    return figures
+    command = [harness, "bench", bench, "--program", binary] if bench in SHARED_HARNESS else [binary, "bench", bench]
+    report = json.loads(output(*command, "-o", "json", *options))
+    return {one["name"]: one["value"] for one in report["figures"] if one["value"] is not None}
 
 
-def table(rows: list[Row], released: dict[Row, float], ours: dict[Row, float], name: str = "ours") -> str:
-    """The table in Markdown. A figure that is missing is not met."""
-    lines = [f"| measure | `{RELEASE}` | {name} | goal | met | worse |", "|---|---|---|---|---|---|"]
+def compared(old: list[float], new: list[float], is_rising: bool) -> list[str]:
+    """The cells for the ratio of the pairs, and for whether it is worse by more than two standard errors."""
+    if not old or len(old) != len(new) or min(old + new) <= 0:
+        return ["", ""]
+    logs = [math.log(ours / released) for released, ours in zip(old, new, strict=True)]
+    mean = statistics.fmean(logs)
+    ratio = math.exp(mean)
+    errors = 2 * statistics.stdev(logs) / math.sqrt(len(logs)) if len(logs) > 1 else 0.0
+    text = f"{ratio:.2f} ± {ratio * errors:.2f}" if len(logs) > 1 else f"{ratio:.2f}"
+    return [text, f"by {abs(ratio - 1):.1%}" if (-mean if is_rising else mean) > errors else "no"]
+
+
+def table(rows: list[Row], released: dict[Row, list[float]], ours: dict[Row, list[float]], name: str = "ours") -> str:
+    """The table in Markdown, from the figures of all rounds. A figure that is missing is not met."""
+    lines = [f"| measure | `{RELEASE}` | {name} | goal | met | ratio | worse |", "|---|---|---|---|---|---|---|"]
+    goals = {row.number for row in rows} - {0}
     missed = set()
     for row in rows:
-        (is_rising, limit), old, new = row.goal(), released.get(row), ours.get(row)
-        is_met = new is not None and (new >= limit if is_rising else new <= limit)
+        is_rising, limit = row.goal()
+        old = released.get(row, [])
+        new = ours.get(row, [])
+        is_met = bool(new) and (statistics.median(new) >= limit if is_rising else statistics.median(new) <= limit)
         if not is_met:
             missed.add(row.number)
-        worse = ""
-        if old and new is not None:
-            loss = (old - new if is_rising else new - old) / old
-            worse = f"by {loss:.1%}" if loss > 0 else "no"
-        values = ["not measured" if value is None else f"{value:.2f}" for value in (old, new)]
-        cells = [row.text, *values, f"{'≥' if is_rising else '≤'} {limit}", "yes" if is_met else "no", worse]
-        lines.append(f"| {' | '.join(cells)} |")
-    goals = len({row.number for row in rows})
-    return "\n".join([*lines, "", f"{goals - len(missed)} of {goals} goals are met."])
+        medians = [f"{statistics.median(values):.2f}" if values else "not measured" for values in (old, new)]
+        goal = [f"{'≥' if is_rising else '≤'} {limit}", "yes" if is_met else "no"] if row.number else ["", ""]
+        lines.append(f"| {' | '.join([row.text, *medians, *goal, *compared(old, new, is_rising)])} |")
+    return "\n".join([*lines, "", f"{len(goals - missed)} of {len(goals)} goals are met."])
 
 
 def main() -> None:
@@ -154,7 +169,7 @@ def main() -> None:
                 print(f"{bench}, round {number + 1} of {rounds}: {side}", file=sys.stderr)
                 options = ["--dir", args.dir, *OPTIONS[bench][args.short].split()]
                 time.sleep(args.pause)
-                for name, value in measure(binaries[side], bench, options).items():
+                for name, value in measure(args.ours, binaries[side], bench, options).items():
                     found[side][f"{bench}.{name}"].append(value)
     if "start" in benches:
         for side, binary in binaries.items():
@@ -163,12 +178,12 @@ def main() -> None:
         args.json.write_text(json.dumps(found, indent=2) + "\n")
 
     rows = [row for row in ROWS if row.bench in benches]
-    medians = {
-        side: {row: statistics.median(values) for row in rows if (values := figures.get(f"{row.bench}.{row.figure}"))}
+    series = {
+        side: {row: values for row in rows if (values := figures.get(f"{row.bench}.{row.figure}"))}
         for side, figures in found.items()
     }
-    released = medians.pop("released")
-    for side, ours in medians.items():
+    released = series.pop("released")
+    for side, ours in series.items():
         print(table(rows, released, ours, side), end="\n\n")
     print(f"Medians of {rounds} rounds{', with small sizes' if args.short else ''}.")
 

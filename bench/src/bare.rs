@@ -6,6 +6,9 @@ use std::ptr;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Instant;
 
+/// Threads of the bare loop.
+pub const THREADS: usize = 2;
+
 /// Results of the baseline.
 #[derive(Debug, Clone, Copy)]
 pub struct Bare {
@@ -14,12 +17,13 @@ pub struct Bare {
     pub cpu_ms: f64,
 }
 
-/// Starts `/bin/true` `count` times with `posix_spawn`. Each of the `threads` threads starts one
-/// program at a time and waits for it.
+/// Starts `command` `count` times with `posix_spawn`. Each of the `threads` threads starts one
+/// program at a time and waits for it. Spaces separate its words.
 ///
 /// # Errors
 /// A program could not be started.
-pub fn spawn_and_wait(count: u32, threads: usize) -> Result<Bare> {
+pub fn spawn_and_wait(command: &str, count: u32, threads: usize) -> Result<Bare> {
+    let words = command.split(' ').map(CString::new).collect::<Result<Vec<_>, _>>()?;
     let before = cpu_ms();
     let started = Instant::now();
     let next = AtomicU32::new(0);
@@ -28,7 +32,7 @@ pub fn spawn_and_wait(count: u32, threads: usize) -> Result<Bare> {
         for _ in 0..threads {
             scope.spawn(|| {
                 while next.fetch_add(1, Ordering::Relaxed) < count {
-                    if !one() {
+                    if !one(&words) {
                         failed.fetch_add(1, Ordering::Relaxed);
                     }
                 }
@@ -38,20 +42,20 @@ pub fn spawn_and_wait(count: u32, threads: usize) -> Result<Bare> {
     let seconds = started.elapsed().as_secs_f64();
     match failed.into_inner() {
         0 => Ok(Bare { seconds, cpu_ms: cpu_ms() - before }),
-        n => bail!("{n} of {count} spawns of /bin/true failed"),
+        n => bail!("{n} of {count} spawns of {} failed", words[0].to_string_lossy()),
     }
 }
 
-fn one() -> bool {
-    let Ok(program) = CString::new("/bin/true") else { return false };
-    let argv = [program.as_ptr().cast_mut(), ptr::null_mut()];
+fn one(words: &[CString]) -> bool {
+    let Some(program) = words.first() else { return false };
+    let argv: Vec<_> = words.iter().map(|word| word.as_ptr().cast_mut()).chain([ptr::null_mut()]).collect();
     let envp = [ptr::null_mut()];
     let mut pid = 0;
     let mut status = 0;
     // SAFETY: all pointers refer to live, null-terminated data. The child belongs to this thread
     // and is waited for once.
     unsafe {
-        libc::posix_spawn(
+        libc::posix_spawnp(
             &raw mut pid,
             program.as_ptr(),
             ptr::null(),
@@ -83,6 +87,6 @@ mod tests {
 
     #[test]
     fn bare_loop_starts_every_child_and_waits_for_it() {
-        assert!(spawn_and_wait(20, 2).is_ok_and(|bare| bare.seconds > 0.0 && bare.cpu_ms > 0.0));
+        assert!(spawn_and_wait("/bin/true", 20, 2).is_ok_and(|bare| bare.seconds > 0.0 && bare.cpu_ms > 0.0));
     }
 }

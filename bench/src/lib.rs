@@ -8,6 +8,7 @@
 //! Code map: `cli` the verbs · `cluster` temporary processes · `client` submit and watch ·
 //! `simulated` a worker without programs · `procfs` CPU, memory and bytes written · `drive`
 //! closed-loop callers · `bare` the bare loop · `etcd` the other store · `pace` open-loop writes ·
+//! `program` the measured program · `sandboxed` the default isolation and bubblewrap ·
 //! `tls` a test CA · `dispatch`, `latency`, `dag`, `submit`, `apply`, `gangs`, `raft`, `failover`,
 //! `rolling`, `recover`, `readopt`, `evict`, `plan`, `queue`, `store`, `container`, `estimate`, `attach`,
 //! `dashboard`, `explain` one file for each verb, `herd` a folder.

@@ -32,11 +32,16 @@ class Counts(unittest.TestCase):
 
 class Pairs(unittest.TestCase):
     def test_each_row_has_a_goal_that_is_not_met_without_a_figure(self) -> None:
-        self.assertIn("0 of 9 goals are met", pairs.table(pairs.ROWS, {}, {}))
+        self.assertIn("0 of 10 goals are met", pairs.table(pairs.ROWS, {}, {}))
 
     def test_figure_can_meet_its_goal_and_be_worse(self) -> None:
         row = pairs.Row(1, "size", "start", "size", at_most=30)
-        self.assertIn("| size | 20.00 | 25.00 | ≤ 30 | yes | by 25.0% |", pairs.table([row], {row: 20}, {row: 25}))
+        table = pairs.table([row], {row: [20]}, {row: [25]})
+        self.assertIn("| size | 20.00 | 25.00 | ≤ 30 | yes | 1.25 | by 25.0% |", table)
+
+    def test_ratio_is_worse_only_beyond_two_standard_errors(self) -> None:
+        self.assertEqual(pairs.compared([10, 20], [10, 16.2], True), ["0.90 ± 0.19", "no"])
+        self.assertEqual(pairs.compared([10, 20], [9, 18], True), ["0.90 ± 0.00", "by 10.0%"])
 
 
 if __name__ == "__main__":

@@ -1,16 +1,14 @@
 //! `muster bench dispatch`: an array of tasks that run `/bin/true` on one worker, compared with the
 //! bare loop. With `--members`, a second cluster runs the same array in turns with the first.
 
+use super::sandboxed;
 use crate::cluster::Cluster;
 use crate::env::Env;
 use crate::report::{Recorder, median, say};
 use crate::{bare, client, jobs, procfs};
 use anyhow::{Context, Result, bail};
 
-/// Threads of the bare loop.
-const BARE_THREADS: usize = 2;
-
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Clone, Copy, clap::Args)]
 #[command(after_help = "Example:\n  muster bench dispatch --tasks 10000 --slots 64")]
 pub struct DispatchArgs {
     /// Indices of the array, each of which runs /bin/true.
@@ -31,6 +29,17 @@ pub struct DispatchArgs {
 }
 
 pub async fn run(args: DispatchArgs, env: &Env<'_>, record: &mut Recorder) -> Result<()> {
+    without_isolation(args, env, record).await?;
+    if env.target.is_none()
+        && let Some(cluster) = sandboxed::start(env, args.slots, args.tls, record).await?
+    {
+        sandboxed::dispatch(&cluster, args.tasks, args.runs, record).await?;
+    }
+    Ok(())
+}
+
+/// An existing cluster keeps the isolation that it has.
+async fn without_isolation(args: DispatchArgs, env: &Env<'_>, record: &mut Recorder) -> Result<()> {
     let own = match &env.target {
         Some(_) if args.tls => bail!("--tls is for a temporary cluster; leave --context and --address out"),
         Some(_) if args.members > 1 => {
@@ -58,7 +67,8 @@ pub async fn run(args: DispatchArgs, env: &Env<'_>, record: &mut Recorder) -> Re
     let (mut group_rates, mut group_leaders, mut leader_ratios) = (vec![], vec![], vec![]);
     for round in 1..=args.runs {
         let bare =
-            tokio::task::spawn_blocking(move || bare::spawn_and_wait(args.tasks, BARE_THREADS)).await??;
+            tokio::task::spawn_blocking(move || bare::spawn_and_wait("/bin/true", args.tasks, bare::THREADS))
+                .await??;
         let before = own.as_ref().map(cpu_ms).transpose()?;
         let seconds = client::run_job(&mut api, &job).await?;
         let after = own.as_ref().map(cpu_ms).transpose()?;

@@ -1,6 +1,7 @@
 //! `muster bench latency`: one command on an idle cluster, with the command line and with a client
 //! that is already connected. `muster --version` shows how much of it is the start of the program.
 
+use super::sandboxed;
 use crate::cluster::Cluster;
 use crate::env::Env;
 use crate::report::{Recorder, percentile};
@@ -11,6 +12,7 @@ use std::time::Instant;
 
 /// Number of runs before the measured ones.
 const WARM_UP: u32 = 5;
+const RUN: [&str; 3] = ["run", "--", "/bin/true"];
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:\n  muster bench latency -n 200")]
@@ -35,39 +37,18 @@ pub async fn run(args: LatencyArgs, env: &Env<'_>, record: &mut Recorder) -> Res
     if own.is_none() && target.tls.is_some() {
         record.note("a cluster with TLS: only the connected client is measured");
     } else {
-        let mut walls = Vec::new();
-        for round in 0..args.count + WARM_UP {
-            let mut command = match &own {
-                Some(cluster) => cluster.command(),
-                None => Command::new(crate::program::path()),
-            };
-            if own.is_none() {
-                command.env("MUSTER_ADDRESS", target.addresses.join(",")).env("MUSTER_TOKEN", &target.token);
-            }
-            command
-                .args(["run", "--", "/bin/true"])
-                .stdin(Stdio::null())
-                .stdout(Stdio::null())
-                .stderr(Stdio::piped());
-            let ms = tokio::task::spawn_blocking(move || timed(&mut command)).await??;
-            if round >= WARM_UP {
-                walls.push(ms);
-            }
+        let mut command = own.as_ref().map_or_else(|| Command::new(crate::program::path()), Cluster::command);
+        if own.is_none() {
+            command.env("MUSTER_ADDRESS", target.addresses.join(",")).env("MUSTER_TOKEN", &target.token);
         }
-        figures(record, "run", walls);
+        figures(record, "run", repeated(command, &RUN, args.count).await?);
     }
-    let count = args.count;
-    let starts = tokio::task::spawn_blocking(move || starts(count)).await??;
-    figures(record, "version", starts);
-    let job = jobs::single();
-    let mut walls = Vec::new();
-    for round in 0..args.count + WARM_UP {
-        let seconds = client::run_job(&mut api, &job).await?;
-        if round >= WARM_UP {
-            walls.push(seconds * 1000.0);
-        }
-    }
-    figures(record, "connected", walls);
+    figures(
+        record,
+        "version",
+        repeated(Command::new(crate::program::path()), &["--version"], args.count).await?,
+    );
+    figures(record, "connected", connected(&mut api, args.count).await?);
     if args.tls {
         record.note("mutual TLS");
     }
@@ -76,14 +57,42 @@ pub async fn run(args: LatencyArgs, env: &Env<'_>, record: &mut Recorder) -> Res
         "run: `muster run -- /bin/true` from exec to exit; {} runs each, one after the other",
         args.count
     ));
+    drop(own);
+    if env.target.is_none() {
+        in_sandbox(&args, env, record).await?;
+    }
     Ok(())
 }
 
-/// Times of `muster --version`, ms.
-fn starts(count: u32) -> Result<Vec<f64>> {
-    let mut command = Command::new(crate::program::path());
-    command.arg("--version").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
-    let mut walls = (0..count + WARM_UP).map(|_| timed(&mut command)).collect::<Result<Vec<_>>>()?;
+async fn in_sandbox(args: &LatencyArgs, env: &Env<'_>, record: &mut Recorder) -> Result<()> {
+    let Some(cluster) = sandboxed::start(env, 4, args.tls, record).await? else { return Ok(()) };
+    figures(record, "sandbox_run", repeated(cluster.command(), &RUN, args.count).await?);
+    figures(record, "sandbox_connected", connected(&mut cluster.connect().await?, args.count).await?);
+    if sandboxed::has_bubblewrap(record).await {
+        let mut walls = Vec::new();
+        for _ in 0..args.count {
+            walls.push(sandboxed::bubblewrap(1, 1).await?.seconds * 1000.0);
+        }
+        figures(record, "bubblewrap", walls);
+    }
+    Ok(())
+}
+
+/// Times of one task from a connected client, ms.
+async fn connected(api: &mut client::Api, count: u32) -> Result<Vec<f64>> {
+    let job = jobs::single();
+    let mut walls = Vec::new();
+    for _ in 0..count + WARM_UP {
+        walls.push(client::run_job(api, &job).await? * 1000.0);
+    }
+    Ok(walls.split_off(WARM_UP as usize))
+}
+
+/// Times of a command from exec to exit, ms.
+async fn repeated(mut command: Command, args: &[&str], count: u32) -> Result<Vec<f64>> {
+    command.args(args).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
+    let all = move || (0..count + WARM_UP).map(|_| timed(&mut command)).collect::<Result<Vec<_>>>();
+    let mut walls = tokio::task::spawn_blocking(all).await??;
     Ok(walls.split_off(WARM_UP as usize))
 }
 

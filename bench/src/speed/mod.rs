@@ -13,4 +13,5 @@ pub(crate) mod latency;
 pub(crate) mod plan;
 pub(crate) mod queue;
 pub(crate) mod raft;
+mod sandboxed;
 pub(crate) mod submit;
