@@ -32,7 +32,7 @@ fn checkpoint_manifest_keeps_its_encoding() {
         path: "step/model.bin".to_owned(),
         size: 308,
         mode: 0o640,
-        sha256: sha256(b"model"),
+        sha256: Some(sha256(b"model")),
         blake3: None,
         key: of().file_key("step/model.bin"),
     });
@@ -42,6 +42,9 @@ fn checkpoint_manifest_keeps_its_encoding() {
         decode: |bytes| Manifest::decode(bytes, of(), None).map_err(|error| error.to_string()),
     };
     golden.coded("manifest", &manifest, &stored);
+    manifest.files[0].sha256 = None;
+    manifest.files[0].blake3 = Some(muster_model::artifacts::blob::BlobId::of(b"model"));
+    golden.coded("only_blake3", &manifest, &stored);
     golden.bytes("manifest_key", of().manifest_key().as_bytes());
     golden.finish();
 }
@@ -70,7 +73,7 @@ fn checkpoint_sent_file_keeps_its_encoding() {
         size: 313,
         stamp: Some(Stamp { dev: 314, ino: 315, size: 316, modified: (317, 318) }),
         sample: sha256(b"sample"),
-        sha256: sha256(b"model"),
+        sha256: Some(sha256(b"model")),
         blake3: None,
         key: "checkpoints/key".to_owned(),
     };

@@ -28,6 +28,7 @@ use muster_model::jobs::job_spec::CheckpointSpec;
 use muster_model::training::grade::{Grade, StepSource};
 use muster_model::training::protection::Mark;
 use muster_model::workers::instruction::ResumeOrder;
+use muster_store::Hashes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -129,6 +130,10 @@ pub struct Saver {
     pub(crate) looks: Mutex<Looks>,
     /// Cancelled when the attempt ends: no commit starts or waits any more.
     pub(crate) over: CancellationToken,
+    /// The attempt has begun to take the files of its checkpoint.
+    pub(crate) has_restored: AtomicBool,
+    /// Cancelled when the stash has the files of the ended attempt, or will not get them.
+    pub(crate) stashed: CancellationToken,
     /// Stops only the watch.
     pub(crate) unwatched: CancellationToken,
     pub(crate) is_watched: AtomicBool,
@@ -195,6 +200,8 @@ impl Saver {
             has_asked: AtomicBool::new(false),
             looks: Mutex::default(),
             over: CancellationToken::new(),
+            has_restored: AtomicBool::new(false),
+            stashed: CancellationToken::new(),
             unwatched: CancellationToken::new(),
             is_watched: AtomicBool::new(false),
             folder: Folder::default(),
@@ -516,7 +523,8 @@ impl Saver {
             revision: found.map_or(0, |it| it.revision),
         };
         let held = found.map(|found| &found.listing);
-        let what = What { of, attempt: *attempt, dir, path: Path::new(&ask.path), held };
+        let hashes = if self.rules().large_files_lack_sha256() { Hashes::Blake3 } else { Hashes::Both };
+        let what = What { of, attempt: *attempt, dir, path: Path::new(&ask.path), held, hashes };
         let _storing = self.storing.read().await;
         state.sent.lock().begin(ask.step);
         let mut pause = PAUSE_FIRST;

@@ -149,6 +149,8 @@ rules! {
         /// Checkpoints have grades and revisions. A resume prefers a complete one, falls back only after a failure
         /// without progress and under the same paths, and keeps what it skips.
         saves_are_graded,
+        /// The large files of a checkpoint have only a BLAKE3 hash.
+        large_files_lack_sha256,
         /// A cancelled attempt stores its last save also without `strict`, and a rerun includes it meanwhile.
         cancels_keep_saves,
         /// A worker drops the preemption notice that a withdrawal names, also before its acknowledgement.
@@ -157,6 +159,8 @@ rules! {
         driver_steps_are_kept,
         /// Gangs wait at the barrier of the leader, and the log records which ranks wait at a barrier.
         barriers_are_recorded,
+        /// An order has only the totals of many parts. Members tell workers the parts, and which files to keep.
+        resumes_are_linear,
         /// A task remembers that its time limit is from its queue, and gets that of the next one when it moves.
         default_times_follow_queues,
         /// The books of a job have the cost in each queue that it has left.
