@@ -132,7 +132,7 @@ pub async fn workers(api: &mut Api) -> Result<WorkersDoc> {
     let (mut workers, mut after) = (Vec::new(), String::new());
     loop {
         let page = api
-            .list_workers_page(PageRequest { limit: PAGE, after, brief: true, as_rows: false })
+            .list_workers_page(PageRequest { limit: PAGE, after, brief: true, ..PageRequest::default() })
             .await?
             .into_inner();
         workers.extend(serde_json::from_str::<WorkersDoc>(&page.json)?.workers);

@@ -3,7 +3,7 @@
 
 use crate::failure::Failure;
 use crate::{Api, Client, parse};
-use muster_documents::{WorkerCriterion, WorkerDoc, WorkerRowDoc};
+use muster_documents::{TwinDoc, WorkerCriterion, WorkerDoc, WorkerRowDoc};
 use muster_proto::api::{Page, PageRequest};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -60,6 +60,9 @@ pub struct Listed {
     #[serde(default)]
     pub stale: bool,
     pub workers: Vec<WorkerDoc>,
+    /// Further workers, each like one of `workers`. Only [`table_of_workers`] returns some.
+    #[serde(default)]
+    pub twins: Vec<TwinDoc>,
 }
 
 /// A page of workers. A member of 0.3.0 sends no rows.
@@ -74,9 +77,10 @@ struct WorkerPage {
 }
 
 impl From<WorkerPage> for Listed {
-    fn from(WorkerPage { stale, mut workers, rows }: WorkerPage) -> Self {
+    fn from(WorkerPage { stale, mut workers, mut rows }: WorkerPage) -> Self {
+        let twins = rows.iter_mut().flat_map(|row| std::mem::take(&mut row.followed_by)).collect();
         workers.extend(rows.into_iter().map(WorkerDoc::from));
-        Self { stale, workers }
+        Self { stale, workers, twins }
     }
 }
 
@@ -93,8 +97,8 @@ pub async fn brief_workers(client: &mut Client, trust: Trust) -> Result<Listed, 
 /// # Errors
 /// As for [`fetch`].
 pub async fn table_of_workers(client: &mut Client, trust: Trust) -> Result<Listed, Failure> {
-    workers(client, trust, PageRequest { limit: ROWS, brief: true, as_rows: true, after: String::new() })
-        .await
+    let request = PageRequest { limit: ROWS, brief: true, as_rows: true, twins: true, after: String::new() };
+    workers(client, trust, request).await
 }
 
 async fn workers(client: &mut Client, trust: Trust, mut request: PageRequest) -> Result<Listed, Failure> {
@@ -113,6 +117,7 @@ async fn workers(client: &mut Client, trust: Trust, mut request: PageRequest) ->
         let part = part.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))?;
         all.stale |= part.stale;
         all.workers.extend(part.workers);
+        all.twins.extend(part.twins);
     }
     Ok(all)
 }

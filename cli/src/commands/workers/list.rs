@@ -12,7 +12,7 @@ use muster_client::output::{self, OutputArgs, names, time};
 use muster_client::pages::{self, List, Listed, Trust};
 use muster_documents::certificate::Warnings;
 use muster_documents::faults::end_pause;
-use muster_documents::{BreakerDoc, GpuDoc, NoticeDoc, WorkerCriterion, WorkerDoc, WorkerStateWord};
+use muster_documents::{BreakerDoc, GpuDoc, NoticeDoc, TwinDoc, WorkerCriterion, WorkerDoc, WorkerStateWord};
 use muster_model::sort::Order;
 use muster_model::values::rfc3339::parse_rfc3339;
 use muster_scheduler::Silence;
@@ -52,8 +52,9 @@ impl Args {
         } else {
             let mut listed = pages::table_of_workers(&mut client, Trust::MayBeStale).await?;
             listed.workers.retain(|worker| worker.is_selected_by(&self.state));
+            let twins = std::mem::take(&mut listed.twins);
             let workers = known(listed);
-            output::data(&text(&workers, time::now_ms()))?;
+            output::data(&text(&workers, &twins, time::now_ms()))?;
             // The process ends. For 20,000 workers, freeing the documents takes an eighth of its time.
             std::mem::forget(workers);
         }
@@ -66,16 +67,37 @@ fn state_parser() -> impl TypedValueParser<Value = WorkerCriterion> {
 }
 
 /// Without a leader, no member knows whether a worker still answers.
-fn known(Listed { stale, mut workers }: Listed) -> Vec<WorkerDoc> {
+fn known(Listed { stale, mut workers, .. }: Listed) -> Vec<WorkerDoc> {
     for worker in workers.iter_mut().filter(|worker| stale && worker.may_answer()) {
         worker.state = WorkerStateWord::Unknown("unknown".to_owned());
     }
     workers
 }
 
-fn text(workers: &[WorkerDoc], now_ms: i64) -> String {
-    let free = if Screen::stdout().width.is_some() { free_line(workers) } else { String::new() };
-    let mut text = format!("{}{free}{}", table(workers), pauses(workers));
+/// A line of the table.
+struct Line<'a> {
+    id: u64,
+    name: &'a str,
+    /// The position of the document with the other cells.
+    document: usize,
+}
+
+/// A line for each of the workers and for each of their twins.
+fn lines<'a>(workers: &'a [WorkerDoc], twins: &'a [TwinDoc]) -> Vec<Line<'a>> {
+    let own = workers.iter().enumerate().map(|(document, it)| Line { id: it.id, name: &it.name, document });
+    let mut all: Vec<Line<'a>> = own.collect();
+    let positions: BTreeMap<u64, usize> = all.iter().map(|line| (line.id, line.document)).collect();
+    for twin in twins {
+        // A filter that has removed a worker also removes its twins.
+        let Some(&document) = positions.get(&twin.like) else { continue };
+        all.push(Line { id: twin.id, name: &twin.name, document });
+    }
+    all
+}
+
+fn text(workers: &[WorkerDoc], twins: &[TwinDoc], now_ms: i64) -> String {
+    let free = if Screen::stdout().width.is_some() { free_line(workers, twins) } else { String::new() };
+    let mut text = format!("{}{free}{}", table(workers, twins), pauses(workers));
     for worker in workers {
         if let Some(attempt) = &worker.spare_of {
             let usage = if worker.leases.is_empty() { "idle" } else { "lent" };
@@ -98,17 +120,17 @@ fn defective(worker: &WorkerDoc) -> Option<String> {
 }
 
 /// How many GPUs can get a task now. Empty without GPUs.
-fn free_line(workers: &[WorkerDoc]) -> String {
-    let ready =
-        workers.iter().filter(|worker| shown_state(worker) == "ready").flat_map(|worker| &worker.gpus);
+fn free_line(workers: &[WorkerDoc], twins: &[TwinDoc]) -> String {
+    let listed: Vec<&WorkerDoc> = lines(workers, twins).iter().map(|line| &workers[line.document]).collect();
+    let ready = listed.iter().filter(|worker| shown_state(worker) == "ready").flat_map(|worker| &worker.gpus);
     let free = ready.filter(|gpu| gpu.held_by.is_none() && gpu.health == "healthy").count();
-    match workers.iter().map(|worker| worker.gpus.len()).sum::<usize>() {
+    match listed.iter().map(|worker| worker.gpus.len()).sum::<usize>() {
         0 => String::new(),
         all => format!("{free} of {all} GPUs are free; the columns show used/total\n"),
     }
 }
 
-fn table(workers: &[WorkerDoc]) -> String {
+fn table(workers: &[WorkerDoc], twins: &[TwinDoc]) -> String {
     // The column is only there while results are being stored.
     let is_storing = workers.iter().any(|worker| unstored::count(worker) > 0);
     let has_quarantine =
@@ -132,29 +154,36 @@ fn table(workers: &[WorkerDoc]) -> String {
         headings.insert(STORING_AT, ">STORING");
     }
     let mut table = Table::new(&headings);
-    let mut workers: Vec<_> = workers.iter().map(|worker| (names::key(&worker.name), worker)).collect();
-    workers.order_by(|a, b| a.0.cmp(&b.0));
-    for (_, worker) in workers {
-        let mut cells = vec![
-            worker.id.to_string(),
-            worker.name.clone(),
-            shown_state(worker),
-            worker.pool.clone(),
-            cpus(worker),
-            format!("{}/{}", time::size(worker.used_memory), time::size(worker.memory)),
-            gpus(worker),
-            worker.leases.len().to_string(),
-            worker.notice.as_ref().map(|n| notice(n, time::now_ms())).unwrap_or_default(),
-            isolation(worker),
-            worker.shown_version(),
-            worker.last_heartbeat.as_deref().map(|at| heard(at, time::now_ms())).unwrap_or_default(),
-        ];
-        if is_storing {
-            cells.insert(STORING_AT, unstored::count(worker).to_string());
-        }
-        table.row(cells);
+    let now_ms = time::now_ms();
+    let rest: Vec<Vec<String>> = workers.iter().map(|worker| cells(worker, is_storing, now_ms)).collect();
+    let mut sorted: Vec<_> =
+        lines(workers, twins).into_iter().map(|line| (names::key(line.name), line)).collect();
+    sorted.order_by(|a, b| a.0.cmp(&b.0));
+    for (_, line) in sorted {
+        let own = [line.id.to_string(), line.name.to_owned()];
+        table.row(own.into_iter().chain(rest[line.document].iter().cloned()));
     }
     table.render()
+}
+
+/// The cells of a worker after its ID and its name.
+fn cells(worker: &WorkerDoc, is_storing: bool, now_ms: i64) -> Vec<String> {
+    let mut cells = vec![
+        shown_state(worker),
+        worker.pool.clone(),
+        cpus(worker),
+        format!("{}/{}", time::size(worker.used_memory), time::size(worker.memory)),
+        gpus(worker),
+        worker.leases.len().to_string(),
+    ];
+    cells.extend(is_storing.then(|| unstored::count(worker).to_string()));
+    cells.extend([
+        worker.notice.as_ref().map(|it| notice(it, now_ms)).unwrap_or_default(),
+        isolation(worker),
+        worker.shown_version(),
+        worker.last_heartbeat.as_deref().map(|at| heard(at, now_ms)).unwrap_or_default(),
+    ]);
+    cells
 }
 
 /// How tasks are separated, and the reason if it could be better. Members of earlier versions only know
@@ -255,7 +284,50 @@ pub fn model(gpu: &GpuDoc) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_documents::LeaseDoc;
+    use muster_documents::{EqualGpus, LeaseDoc, RowPage, WorkerRowDoc};
+
+    /// Three workers for each of these differences.
+    fn varied_rows() -> Vec<WorkerRowDoc> {
+        let changes: [fn(&mut WorkerRowDoc); 14] = [
+            |_| {},
+            |row| row.worker.state = "lost".into(),
+            |row| row.worker.pool = "spot".into(),
+            |row| row.worker.used_memory = 1 << 30,
+            |row| row.worker.version = "0.4.0".into(),
+            |row| row.worker.disk_full = true,
+            |row| row.worker.heartbeat_seconds = Some(7.0),
+            |row| row.worker.leases.push(LeaseDoc::default()),
+            |row| row.gpus[0].count = 4,
+            |row| row.gpus[0].gpu.health = "quarantined".into(),
+            |row| row.gpus[0].gpu.held_by = Some(row.worker.name.clone()),
+            |row| row.worker.hardware_warnings.push("a port is down".into()),
+            |row| row.worker.spare_of = Some("1.a#1".into()),
+            |row| row.worker.certificate_ends = Some("1970-01-01T00:00:00Z".into()),
+        ];
+        let mut rows = Vec::new();
+        for (id, change) in (1_u64..).zip(changes.repeat(3)) {
+            let worker =
+                WorkerDoc { id, name: format!("w{id}"), state: "ready".into(), ..WorkerDoc::default() };
+            let gpu = GpuDoc { health: "healthy".into(), ..GpuDoc::default() };
+            let mut row = WorkerRowDoc::new(worker, vec![EqualGpus { gpu, count: 8 }]);
+            change(&mut row);
+            rows.push(row);
+        }
+        rows
+    }
+
+    #[test]
+    fn twins_do_not_change_the_text() {
+        let mut page = RowPage::new(100, true);
+        varied_rows().into_iter().for_each(|row| page.add(row, 1));
+        let rows = page.finish().rows;
+        let twins: Vec<TwinDoc> = rows.iter().flat_map(|row| row.followed_by.clone()).collect();
+        let originals: Vec<WorkerDoc> = rows.into_iter().map(WorkerDoc::from).collect();
+        let all: Vec<WorkerDoc> = varied_rows().into_iter().map(WorkerDoc::from).collect();
+        assert_eq!(twins.len(), 22);
+        assert_eq!(text(&originals, &twins, 1), text(&all, &[], 1));
+        assert_eq!(free_line(&originals, &twins), free_line(&all, &[]));
+    }
 
     #[test]
     fn isolation_has_its_reason_unless_it_is_the_highest() {
@@ -344,7 +416,7 @@ mod tests {
             ..WorkerDoc::default()
         });
         assert_eq!(gpus(&workers[0]), "0/2 H100 (1 quarantined)");
-        assert_eq!(free_line(&workers), "1 of 4 GPUs are free; the columns show used/total\n");
+        assert_eq!(free_line(&workers, &[]), "1 of 4 GPUs are free; the columns show used/total\n");
     }
 
     #[test]
@@ -356,11 +428,14 @@ mod tests {
             breaker,
             ..WorkerDoc::default()
         };
-        let text = table(&[
-            worker(1, "w1", None),
-            worker(2, "w10", None),
-            worker(3, "w2", Some(BreakerDoc { state: "open".into(), ..BreakerDoc::default() })),
-        ]);
+        let text = table(
+            &[
+                worker(1, "w1", None),
+                worker(2, "w10", None),
+                worker(3, "w2", Some(BreakerDoc { state: "open".into(), ..BreakerDoc::default() })),
+            ],
+            &[],
+        );
         let rows: Vec<Vec<&str>> =
             text.lines().skip(1).map(|line| line.split_whitespace().take(3).collect()).collect();
         assert_eq!(rows, [["1", "w1", "ready"], ["3", "w2", "paused"], ["2", "w10", "ready"]]);
@@ -373,7 +448,7 @@ mod tests {
         let worker = WorkerDoc { name: "w1".into(), certificate_ends, ..WorkerDoc::default() };
         let line = "\n\nthe certificate of worker w1 expired on 1970-01-01 00:00 UTC; if it is from [tls], \
                     replace it; if the cluster issued it, join the worker again\n";
-        assert!(text(&[worker], 1).ends_with(line));
+        assert!(text(&[worker], &[], 1).ends_with(line));
     }
 
     #[test]
@@ -401,7 +476,7 @@ mod tests {
         };
         assert_eq!(shown_state(&off), "drained, off");
         // No member needs to answer for that.
-        let listed = Listed { stale: true, workers: vec![off] };
+        let listed = Listed { stale: true, workers: vec![off], twins: Vec::new() };
         assert_eq!(known(listed)[0].state, WorkerStateWord::Drained);
     }
 
@@ -409,7 +484,7 @@ mod tests {
     fn worker_table_counts_results_that_are_being_stored() {
         let lease = LeaseDoc { state: "storing".into(), ..LeaseDoc::default() };
         let worker = WorkerDoc { leases: vec![lease], ..WorkerDoc::default() };
-        let text = table(&[worker, WorkerDoc::default()]);
+        let text = table(&[worker, WorkerDoc::default()], &[]);
         let column = text.find("STORING").expect("the column") + "STORING".len();
         let counts: Vec<&str> = text.lines().skip(1).map(|line| &line[column - 1..column]).collect();
         assert_eq!(counts, ["1", "0"], "{text}");

@@ -4,7 +4,7 @@
 use crate::access::visible::sees_queue;
 use crate::service::Service;
 use muster_documents::faults::{ClusterFaultDoc, ClusterFaultsDoc, FaultKind, WorkerFaults};
-use muster_documents::{ApprovalDoc, BudgetDoc, ClusterDoc, PoolDoc, SloDoc, WorkerDoc};
+use muster_documents::{ApprovalDoc, BudgetDoc, ClusterDoc, PoolDoc, SloDoc, WorkerRowDoc};
 use muster_model::access::grants::Role;
 use muster_model::ids::TaskNo;
 use muster_model::jobs::job::IndexState;
@@ -22,7 +22,7 @@ impl Service {
     pub async fn faults(&self) -> Result<ClusterFaultsDoc, ApiError> {
         self.forward.catch_up().await?;
         let cluster = Box::pin(self.cluster()).await;
-        Box::pin(self.faults_of(&cluster, |_: &[WorkerDoc]| {})).await
+        Box::pin(self.faults_of(&cluster, |_: &WorkerRowDoc| {})).await
     }
 
     /// As [`Self::faults`], for a view that also shows members and workers. `look` gets the workers as in
@@ -33,29 +33,39 @@ impl Service {
     pub async fn faults_of(
         &self,
         cluster: &ClusterDoc,
-        mut look: impl FnMut(&[WorkerDoc]),
+        mut look: impl FnMut(&WorkerRowDoc),
     ) -> Result<ClusterFaultsDoc, ApiError> {
         let now_ms = wall_ms();
         let mut of_workers = WorkerFaults::default();
-        let include = |workers: &[WorkerDoc]| {
-            of_workers.include(workers, now_ms);
-            look(workers);
+        let include = |row: &WorkerRowDoc| {
+            of_workers.include_row(row, now_ms);
+            look(row);
         };
-        self.scan_workers(include).await?;
+        // Each part waits for the leader, so they wait together.
+        let ((), pools, of_work) = tokio::try_join!(
+            Box::pin(self.scan_workers(include)),
+            Box::pin(self.list_pools()),
+            Box::pin(self.faults_of_work())
+        )?;
         let mut all = cluster.faults();
         all.extend(of_workers.finish());
         all.extend(self.forward.read(of_jobs));
-        let pools = self.list_pools().await?.pools;
-        all.extend(pools.iter().flat_map(PoolDoc::faults));
-        if may_view_work() {
-            let budgets = self.budgets().await?.budgets;
-            let objectives = self.list_slos().await?.objectives;
-            let approvals = self.list_approvals().await?.approvals;
-            all.extend(budgets.iter().filter_map(BudgetDoc::fault));
-            all.extend(objectives.iter().filter_map(SloDoc::fault));
-            all.extend(approvals.iter().map(ApprovalDoc::fault));
-        }
+        all.extend(pools.pools.iter().flat_map(PoolDoc::faults));
+        all.extend(of_work);
         Ok(list_for_caller(all))
+    }
+
+    /// The faults of budgets, service levels and approvals.
+    async fn faults_of_work(&self) -> Result<Vec<ClusterFaultDoc>, ApiError> {
+        let mut all = Vec::new();
+        if may_view_work() {
+            let (budgets, levels, approvals) =
+                tokio::try_join!(self.budgets(), self.list_slos(), self.list_approvals())?;
+            all.extend(budgets.budgets.iter().filter_map(BudgetDoc::fault));
+            all.extend(levels.objectives.iter().filter_map(SloDoc::fault));
+            all.extend(approvals.approvals.iter().map(ApprovalDoc::fault));
+        }
+        Ok(all)
     }
 }
 
@@ -117,6 +127,7 @@ fn awaits_start(state: &State, job: &Job, no: TaskNo) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use muster_documents::WorkerDoc;
     use muster_model::access::grants::Grant;
     use muster_model::command::Command;
     use muster_model::compat::version::CURRENT;

@@ -4,10 +4,13 @@ use super::convert::{attempt_name, attempt_state, devices, time};
 use crate::access::visible::{id_of, name_of};
 use crate::queues::reservations::wall_of;
 use crate::service::Service;
-use crate::workers::devices::{breaker_doc, health};
+use crate::workers::devices::breaker_doc;
+use crate::workers::gpu_docs::WorkerGpus;
 use crate::workers::spares;
+use crate::workers::telemetry::KnownToLeader;
 use muster_documents::{
-    GpuDoc, LeaseDoc, LinkDoc, NoticeDoc, RepairDoc, WorkerCriterion, WorkerDoc, WorkersDoc,
+    LeaseDoc, NoticeDoc, RepairDoc, RowPage, WorkerCriterion, WorkerDoc, WorkerRowDoc, WorkerRowsDoc,
+    WorkersDoc,
 };
 use muster_model::cost::accounting::price::label_warning;
 use muster_model::ids::WorkerId;
@@ -19,11 +22,12 @@ use muster_model::time::{Stamp, Tick, Wall};
 use muster_model::workers::notice::Noticed;
 use muster_model::workers::task_paths::PATHS_LABEL;
 use muster_model::workers::used_resources::Used;
-use muster_model::workers::worker::AMD_PREFIX;
-use muster_model::workers::worker::{ARCH_LABEL, Device, Worker, WorkerState};
+use muster_model::workers::worker::{ARCH_LABEL, Worker, WorkerState};
 use muster_node::error::ApiError;
 use muster_state::State;
+use muster_storage::util::clock::wall_ms;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 
 /// Number of workers that a list reads before it releases the lock of the state.
 const AT_ONCE: usize = 256;
@@ -37,8 +41,15 @@ pub enum Detail {
     /// As `Brief`, for a view that only counts GPUs. They lack UUIDs, names and compute capabilities, and the
     /// worker lacks `machine`, `joined` and `changed`.
     Rows,
-    /// As `Rows`, but each GPU has a sample with only its utilization.
+    /// As `Rows`, for sums: counted GPUs have a sample with only a utilization. No `last_heartbeat`.
     Loads,
+}
+
+impl Detail {
+    /// Whether documents have what [`Self::Rows`] lacks.
+    pub(crate) fn has_details(self) -> bool {
+        matches!(self, Self::Full | Self::Brief)
+    }
 }
 
 /// The stored text names no job, because each caller sees other ones.
@@ -56,11 +67,23 @@ fn repair_doc(state: &State, worker: &Worker) -> Option<RepairDoc> {
 }
 
 fn worker_doc(state: &State, now: Tick, worker: &Worker, detail: Detail) -> WorkerDoc {
+    let mut gpus = WorkerGpus::of(state, worker);
+    let doc = without_gpus(state, now, worker, detail, &mut gpus);
+    WorkerDoc { gpus: gpus.docs(detail), ..doc }
+}
+
+/// The rest of the document. Adds the attempts of its leases to `gpus`.
+fn without_gpus<'a>(
+    state: &'a State,
+    now: Tick,
+    worker: &Worker,
+    detail: Detail,
+    gpus: &mut WorkerGpus<'a>,
+) -> WorkerDoc {
     let spec = &worker.spec;
-    let has_details = matches!(detail, Detail::Full | Detail::Brief);
+    let has_details = detail.has_details();
     let unused = Used::default();
     let used = state.used_ref(worker.id).unwrap_or(&unused);
-    let mut holders = BTreeMap::new();
     let mut leases = Vec::new();
     for token in state.tokens_of(worker.id) {
         let Some(attempt) = state.attempt(token) else { continue };
@@ -72,14 +95,7 @@ fn worker_doc(state: &State, now: Tick, worker: &Worker, detail: Detail) -> Work
             Some((_, seat)) if !attempt.is_storing() => &seat.devices,
             _ => &[],
         };
-        for share in held {
-            let holder: &mut String = holders.entry(share.device).or_default();
-            // A shared device has several holders.
-            if !holder.is_empty() {
-                holder.push_str(", ");
-            }
-            holder.push_str(&name);
-        }
+        gpus.add_holder(&name, held);
         leases.push(LeaseDoc {
             attempt: name,
             job: id_of(state, attempt.at.job),
@@ -90,31 +106,6 @@ fn worker_doc(state: &State, now: Tick, worker: &Worker, detail: Detail) -> Work
             lease_seconds: attempt.lease_ms.div_ceil(1_000),
         });
     }
-    let mut kept = spares::kept_gpus(state, worker.id);
-    kept.retain(|number, _| !holders.contains_key(number));
-    holders.extend(kept.iter().map(|(number, holder)| (*number, holder.attempt.clone())));
-    let gpu = |(number, device): (usize, &Device)| {
-        let reason = state.quarantine_reason(device);
-        GpuDoc {
-            uuid: if has_details { device.uuid.clone() } else { String::new() },
-            model: device.model.clone(),
-            name: (has_details && !device.name.is_empty()).then(|| device.name.clone()),
-            memory: device.memory,
-            compute_capability: match device.compute_capability {
-                both @ 1.. if has_details => format!("{}.{}", both / 10, both % 10),
-                _ => String::new(),
-            },
-            simulated: device.simulated,
-            numa: device.numa.map(u32::from),
-            links: if detail == Detail::Full { links(device) } else { Vec::new() },
-            mig: device.mig.clone(),
-            health: if reason.is_some() { "quarantined" } else { health(device) }.to_owned(),
-            reason,
-            held_by: u16::try_from(number).ok().and_then(|number| holders.remove(&number)),
-            sample: None,
-            spare: u16::try_from(number).is_ok_and(|number| kept.contains_key(&number)),
-        }
-    };
     let deadline = worker
         .drain
         .as_ref()
@@ -135,7 +126,7 @@ fn worker_doc(state: &State, now: Tick, worker: &Worker, detail: Detail) -> Work
         cpus: spec.cpu_milli / 1_000,
         memory: spec.memory,
         disk: spec.disk,
-        gpus: spec.devices.iter().enumerate().map(gpu).collect(),
+        gpus: Vec::new(),
         isolation: spec.cgroup().to_owned(),
         task_isolation: task_isolation.to_owned(),
         task_isolation_reason: task_isolation_reason.to_owned(),
@@ -174,15 +165,6 @@ fn worker_doc(state: &State, now: Tick, worker: &Worker, detail: Detail) -> Work
         spare_of: spares::keeper(state, worker.id),
         repair: repair_doc(state, worker),
     }
-}
-
-fn links(device: &Device) -> Vec<LinkDoc> {
-    let docs = device.links.iter().map(|link| LinkDoc {
-        peer: u32::from(link.peer),
-        class: if device.uuid.starts_with(AMD_PREFIX) { "xgmi" } else { link.class.as_str() }.to_owned(),
-        lanes: u32::from(link.lanes),
-    });
-    docs.collect()
 }
 
 /// The labels without those with which workers report their container runtimes and architecture.
@@ -241,27 +223,81 @@ impl Service {
         Ok(WorkersDoc { workers })
     }
 
-    /// Passes all workers to `look`, a few at a time, so that a sum does not need all documents in memory.
-    /// They have [`Detail::Loads`].
+    /// Up to `limit` rows of the workers with a higher ID than `after`, and whether more workers follow.
     ///
     /// # Errors
     /// There is no leader.
-    pub async fn scan_workers(&self, mut look: impl FnMut(&[WorkerDoc])) -> Result<(), ApiError> {
+    pub async fn worker_rows(
+        &self,
+        after: u64,
+        limit: usize,
+        has_twins: bool,
+    ) -> Result<(WorkerRowsDoc, bool), ApiError> {
+        self.forward.catch_up().await?;
+        let first = WorkerId(after.saturating_add(1));
+        // With twins, the page can have any number of workers.
+        let ids: Vec<u64> = if has_twins {
+            Vec::new()
+        } else {
+            self.of_workers(first, limit, |_: &State, _: Tick, worker: &Worker| Some(worker.id.0)).await
+        };
+        let known = self.known_to_leader(ids, Detail::Rows).await;
+        let now_ms = wall_ms();
+        let mut page = RowPage::new(limit, has_twins);
+        let add = |row: WorkerRowDoc| {
+            if page.is_full() {
+                return ControlFlow::Break(());
+            }
+            page.add(row, now_ms);
+            ControlFlow::Continue(())
+        };
+        let has_more = self.each_row(first, &known, add).await.is_break();
+        if after == 0 {
+            self.forward.read(super::cost_gaps::warn_of_prices);
+        }
+        Ok((page.finish(), has_more))
+    }
+
+    /// Passes each worker to `look`, so that a sum does not need all documents in memory. They have
+    /// [`Detail::Loads`].
+    ///
+    /// # Errors
+    /// There is no leader.
+    pub async fn scan_workers(&self, mut look: impl FnMut(&WorkerRowDoc)) -> Result<(), ApiError> {
         self.forward.catch_up().await?;
         let known = self.known_to_leader(Vec::new(), Detail::Loads).await;
+        let pass_on = |row: WorkerRowDoc| {
+            look(&row);
+            ControlFlow::Continue(())
+        };
+        let _ = self.each_row(WorkerId(0), &known, pass_on).await;
+        Ok(())
+    }
+
+    /// Passes the rows of the workers from `first` on to `take`, until it breaks.
+    async fn each_row(
+        &self,
+        mut first: WorkerId,
+        known: &KnownToLeader,
+        mut take: impl FnMut(WorkerRowDoc) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
         let mut workers: Vec<WorkerDoc> = Vec::new();
-        let mut first = WorkerId(0);
+        let mut counted = Vec::new();
         loop {
             self.forward.read_now(|state, now| {
-                let next = state.workers_from(first).take(AT_ONCE);
-                workers.extend(next.map(|worker| worker_doc(state, now, worker, Detail::Loads)));
+                for worker in state.workers_from(first).take(AT_ONCE) {
+                    let mut gpus = WorkerGpus::of(state, worker);
+                    workers.push(without_gpus(state, now, worker, Detail::Rows, &mut gpus));
+                    counted.push(gpus.counted(known.loads(worker.id)));
+                }
             });
-            let Some(last) = workers.last() else { return Ok(()) };
+            let Some(last) = workers.last() else { return ControlFlow::Continue(()) };
             first = WorkerId(last.id + 1);
-            workers.iter_mut().for_each(|worker| known.add_to(worker));
             self.mark_revoked(&mut workers).await;
-            look(&workers);
-            workers.clear();
+            for (mut worker, gpus) in workers.drain(..).zip(counted.drain(..)) {
+                known.add_to(&mut worker);
+                take(WorkerRowDoc::new(worker, gpus))?;
+            }
             tokio::task::yield_now().await;
         }
     }

@@ -3,6 +3,7 @@
 pub mod burn_in;
 pub mod devices;
 mod drain;
+pub(crate) mod gpu_docs;
 pub mod gpu_history;
 pub(crate) mod gpu_use;
 pub(crate) mod hardware;

@@ -2,10 +2,12 @@
 //! twentieth of the bytes, and reads no sample of a GPU.
 
 use super::hardware::{in_order_of_devices, warnings};
-use super::pass::{EachWorker, Measurements};
+use super::pass::{EachWorker, Measurements, Visitor};
 use muster_format::Stored;
 use muster_model::ids::WorkerId;
 use muster_model::workers::telemetry::MachineSample;
+use muster_model::workers::worker::Worker;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 pub(crate) type Outlines = BTreeMap<WorkerId, Outline>;
@@ -23,20 +25,31 @@ pub(crate) struct Outline {
 }
 
 pub(crate) fn outlines(each_worker: EachWorker<'_>, measured: Measurements) -> Outlines {
-    // Each measured worker has a list of warnings, which is usually empty.
-    let warned = warnings(each_worker, &measured).into_iter();
-    let mut all: Outlines =
-        warned.map(|(id, warnings)| (id, Outline { warnings, ..Outline::default() })).collect();
-    each_worker(&mut |_, _, worker| {
-        let Some((telemetry, outline)) = measured.get(&worker.id).zip(all.get_mut(&worker.id)) else {
-            return;
-        };
-        let samples = in_order_of_devices(&worker.spec, &telemetry.devices);
-        outline.at = telemetry.at;
-        outline.machine = Some(telemetry.machine.clone());
-        outline.loads = samples.into_iter().map(|sample| sample?.utilization_permille).collect();
-    });
+    let plain: RefCell<Vec<(WorkerId, Outline)>> = RefCell::default();
+    // The warnings share the pass, because most of its time is the wait for samples in main memory.
+    let outlining = |visit: Visitor<'_>| {
+        each_worker(&mut |state, now, worker| {
+            visit(state, now, worker);
+            plain.borrow_mut().extend(without_warnings(worker, &measured).map(|it| (worker.id, it)));
+        });
+    };
+    let warned = warnings(&outlining, &measured);
+    let mut all: Outlines = plain.take().into_iter().collect();
+    for (id, texts) in warned.into_iter().filter(|(_, texts)| !texts.is_empty()) {
+        all.entry(id).or_default().warnings = texts;
+    }
     all
+}
+
+fn without_warnings(worker: &Worker, measured: &Measurements) -> Option<Outline> {
+    let telemetry = measured.get(&worker.id)?;
+    let samples = in_order_of_devices(&worker.spec, &telemetry.devices);
+    Some(Outline {
+        at: telemetry.at,
+        machine: Some(telemetry.machine.clone()),
+        loads: samples.into_iter().map(|sample| sample?.utilization_permille).collect(),
+        warnings: Vec::new(),
+    })
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use std::sync::Arc;
 const AT_ONCE: usize = 256;
 
 pub(crate) type Measurements = BTreeMap<WorkerId, Arc<Telemetry>>;
-type Visitor<'a> = &'a mut dyn FnMut(&State, Tick, &Worker);
+pub(crate) type Visitor<'a> = &'a mut dyn FnMut(&State, Tick, &Worker);
 /// Calls its argument for each worker.
 pub(crate) type EachWorker<'a> = &'a dyn Fn(Visitor<'_>);
 

@@ -200,11 +200,23 @@ pub(crate) struct KnownToLeader {
 }
 
 impl KnownToLeader {
+    /// The utilization of a worker's GPUs by their numbers. Empty without [`Detail::Loads`].
+    pub(crate) fn loads(&self, worker: WorkerId) -> &[Option<u32>] {
+        match &self.samples {
+            Samples::Outlined(all) if self.detail == Detail::Loads => {
+                all.get(&worker).map(|outline| outline.loads.as_slice()).unwrap_or_default()
+            }
+            _ => &[],
+        }
+    }
+
     pub(crate) fn add_to(&self, worker: &mut WorkerDoc) {
         let heard = self.heard.get(&WorkerId(worker.id));
         let age_ms = heard.map(|heard| i64::try_from(heard.age.as_millis()).unwrap_or(i64::MAX));
         worker.heartbeat_seconds = age_ms.map(|ms| ms as f64 / 1_000.0);
-        worker.last_heartbeat = age_ms.map(|ms| rfc3339(self.now.saturating_sub(ms)));
+        if self.detail != Detail::Loads {
+            worker.last_heartbeat = age_ms.map(|ms| rfc3339(self.now.saturating_sub(ms)));
+        }
         let certificate = heard.and_then(|heard| heard.certificate);
         worker.certificate_ends = certificate.map(|end| at_second(end.at));
         worker.certificate_ends_soon = certificate.is_some_and(|end| end.is_soon);
@@ -235,13 +247,9 @@ fn add_measurement(worker: &mut WorkerDoc, all: &Measured) {
 fn add_outline(worker: &mut WorkerDoc, all: &Outlines, detail: Detail) {
     let Some(outline) = all.get(&WorkerId(worker.id)) else { return };
     worker.hardware_warnings.clone_from(&outline.warnings);
-    let Some(machine) = outline.machine.clone() else { return };
-    if detail == Detail::Brief {
+    if detail == Detail::Brief
+        && let Some(machine) = outline.machine.clone()
+    {
         worker.machine = Some(MachineDoc::of(&Telemetry { at: outline.at, machine, ..Telemetry::default() }));
-    } else if detail == Detail::Loads {
-        for (gpu, load) in worker.gpus.iter_mut().zip(&outline.loads) {
-            gpu.sample =
-                Some(Box::new(GpuSampleDoc { utilization_permille: *load, ..GpuSampleDoc::default() }));
-        }
     }
 }

@@ -2,7 +2,6 @@
 
 use muster_api::service::Service;
 use muster_api::views::Detail;
-use muster_documents::{WorkerRowDoc, WorkerRowsDoc};
 use muster_node::error::ApiError;
 use muster_node::stale;
 use muster_proto::api::{Page, PageRequest};
@@ -55,19 +54,15 @@ pub async fn workers(service: &Service, request: PageRequest) -> Result<Response
             ApiError::BadRequest(format!("after: {text:?} is not the ID of a worker; use `next` of a page"))
         })?,
     };
-    let detail = match (request.as_rows, request.brief) {
-        (true, _) => Detail::Rows,
-        (false, true) => Detail::Brief,
-        (false, false) => Detail::Full,
-    };
+    if request.as_rows {
+        let (doc, has_more) = service.worker_rows(after, limit, request.twins).await?;
+        return answer(doc, has_more, |doc| &mut doc.rows, |row| row.last_id().to_string());
+    }
+    let detail = if request.brief { Detail::Brief } else { Detail::Full };
     let mut doc = service.workers_after(after, limit + 1, detail, &[]).await?;
     let has_more = doc.workers.len() > limit;
     doc.workers.truncate(limit);
     service.drills.mark(&mut doc.workers);
-    if request.as_rows {
-        let doc = WorkerRowsDoc { rows: doc.workers.into_iter().map(WorkerRowDoc::from).collect() };
-        return answer(doc, has_more, |doc| &mut doc.rows, |row| row.id().to_string());
-    }
     answer(doc, has_more, |doc| &mut doc.workers, |worker| worker.id.to_string())
 }
 

@@ -13,7 +13,7 @@ use maud::{Markup, html};
 use muster_api::cluster::events::EventFilter;
 use muster_api::views::JobFilter;
 use muster_documents::{
-    ClusterDoc, EventsDoc, ExplainDoc, JobSummary, JobsDoc, ShownJobState, StateCriterion, WorkerDoc,
+    ClusterDoc, EventsDoc, ExplainDoc, JobSummary, JobsDoc, ShownJobState, StateCriterion, WorkerRowDoc,
     WorkerStateWord,
 };
 use muster_http::rest::Problem;
@@ -98,10 +98,10 @@ struct WorkerSums {
 }
 
 impl WorkerSums {
-    fn include(&mut self, workers: &[WorkerDoc]) {
-        self.all += workers.len();
-        self.ready += workers.iter().filter(|worker| worker.state == WorkerStateWord::Ready).count();
-        self.gpus.include(workers);
+    fn include(&mut self, row: &WorkerRowDoc) {
+        self.all += 1;
+        self.ready += usize::from(row.worker.state == WorkerStateWord::Ready);
+        self.gpus.include(row);
     }
 }
 
@@ -124,21 +124,25 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let (service, now) = (&visit.service, wall_ms());
     let cluster = visit.read("GET /v1/cluster", async { Ok(service.cluster().await) }).await?;
     let mut sums = WorkerSums::default();
-    let scan = service.faults_of(&cluster, |workers: &[WorkerDoc]| sums.include(workers));
-    let found = visit.read(faults::GET, scan).await?;
+    let scan = Box::pin(service.faults_of(&cluster, |row: &WorkerRowDoc| sums.include(row)));
+    let queued_states = vec![StateCriterion::PENDING, StateCriterion::WAITING, StateCriterion::HELD];
+    let month = rfc3339(now).get(..7).unwrap_or_default().to_owned();
+    let newest = EventFilter { limit: LISTED as usize, ..EventFilter::default() };
+    // Each read waits for the leader, which takes long in a busy cluster, so they wait together.
+    let (found, running, waiting, queued, failed, cost, happened) = tokio::try_join!(
+        Box::pin(visit.read(faults::GET, scan)),
+        Box::pin(jobs(&visit, vec![StateCriterion::RUNNING_NOW], None)),
+        Box::pin(jobs(&visit, vec![StateCriterion::WAITING], None)),
+        Box::pin(jobs(&visit, queued_states, None)),
+        Box::pin(jobs(&visit, vec![StateCriterion::FAILED], Some(7 * DAY_MS))),
+        Box::pin(
+            visit.read_if_allowed("GET /v1/cost", service.cost("pool", None, Some(&month), Some(&month)))
+        ),
+        Box::pin(visit.read_if_allowed("Api/ListEvents", service.events(newest, Duration::ZERO)))
+    )?;
     let WorkerSums { all, ready, gpus } = sums;
     let past = history(&visit).await?;
     let further = if visit.wants_data { sources(&visit).await? } else { Value::Null };
-    let running = jobs(&visit, vec![StateCriterion::RUNNING_NOW], None).await?;
-    let waiting = jobs(&visit, vec![StateCriterion::WAITING], None).await?;
-    let queued_states = vec![StateCriterion::PENDING, StateCriterion::WAITING, StateCriterion::HELD];
-    let queued = jobs(&visit, queued_states, None).await?;
-    let failed = jobs(&visit, vec![StateCriterion::FAILED], Some(7 * DAY_MS)).await?;
-    let month = rfc3339(now).get(..7).unwrap_or_default().to_owned();
-    let cost =
-        visit.read_if_allowed("GET /v1/cost", service.cost("pool", None, Some(&month), Some(&month))).await?;
-    let newest = EventFilter { limit: LISTED as usize, ..EventFilter::default() };
-    let happened = visit.read_if_allowed("Api/ListEvents", service.events(newest, Duration::ZERO)).await?;
     let startable: Vec<u64> =
         queued.jobs.iter().filter(|job| job.shown_state() != ShownJobState::Held).map(|job| job.id).collect();
     let mut explained: Vec<ExplainDoc> = Vec::new();

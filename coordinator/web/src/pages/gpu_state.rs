@@ -3,7 +3,7 @@
 use crate::charts::bars;
 use crate::words::number;
 use maud::{Markup, html};
-use muster_documents::{GpuDoc, WorkerDoc, WorkerStateWord};
+use muster_documents::{GpuDoc, WorkerDoc, WorkerRowDoc, WorkerStateWord};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GpuState {
@@ -68,26 +68,33 @@ impl GpuState {
     }
 }
 
-/// The states of all GPUs of some workers.
+/// The number of GPUs in each state.
 #[derive(Default)]
-pub struct Tally(Vec<GpuState>);
+pub struct Tally([u64; GpuState::ALL.len()]);
 
 impl Tally {
     pub fn of<'a>(workers: impl IntoIterator<Item = &'a WorkerDoc>) -> Self {
-        let states = |worker: &'a WorkerDoc| worker.gpus.iter().map(move |gpu| GpuState::of(worker, gpu));
-        Self(workers.into_iter().flat_map(states).collect())
+        let mut tally = Self::default();
+        for worker in workers {
+            for gpu in &worker.gpus {
+                tally.0[GpuState::of(worker, gpu) as usize] += 1;
+            }
+        }
+        tally
     }
 
-    pub fn include(&mut self, workers: &[WorkerDoc]) {
-        self.0.extend(Self::of(workers).0);
+    pub fn include(&mut self, row: &WorkerRowDoc) {
+        for equal in &row.gpus {
+            self.0[GpuState::of(&row.worker, &equal.gpu) as usize] += u64::from(equal.count);
+        }
     }
 
     pub fn total(&self) -> u64 {
-        self.0.len() as u64
+        self.0.iter().sum()
     }
 
     pub fn count(&self, state: GpuState) -> u64 {
-        self.0.iter().filter(|found| **found == state).count() as u64
+        self.0[state as usize]
     }
 
     pub fn allocated(&self) -> u64 {

@@ -2,7 +2,7 @@
 
 use super::{ClusterFaultDoc, FaultKind};
 use crate::certificate::Warnings;
-use crate::{GpuDoc, WorkerDoc, WorkerStateWord, name_key};
+use crate::{GpuDoc, WorkerDoc, WorkerRowDoc, WorkerStateWord, name_key};
 use muster_model::sort::Order;
 use muster_model::workers::worker::UNMET_ISOLATION_LABEL;
 use std::collections::BTreeMap;
@@ -30,6 +30,15 @@ impl WorkerFaults {
             for holder in idle.filter_map(|gpu| gpu.held_by.clone()) {
                 *self.idle.entry(holder).or_default() += 1;
             }
+        }
+    }
+
+    /// As [`Self::include`]. Only GPUs with a fault are needed one by one.
+    pub fn include_row(&mut self, row: &WorkerRowDoc, now_ms: i64) {
+        if row.gpus.iter().any(|equal| equal.gpu.is_idle() || is_out_of_service(&row.worker, &equal.gpu)) {
+            self.include(&[WorkerDoc::from(row.clone())], now_ms);
+        } else {
+            self.include(std::slice::from_ref(&row.worker), now_ms);
         }
     }
 

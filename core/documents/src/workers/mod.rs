@@ -12,4 +12,5 @@ pub(crate) mod signal;
 pub(crate) mod state;
 pub(crate) mod suspect;
 pub(crate) mod topology;
+pub(crate) mod twins;
 pub(crate) mod worker;

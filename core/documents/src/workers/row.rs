@@ -1,6 +1,7 @@
 //! Workers as a table needs them. It counts GPUs and names none, so equal GPUs are sent once. With eight GPUs,
 //! that is less than half of the document.
 
+use super::twins::TwinDoc;
 use super::worker::{GpuDoc, WorkerDoc};
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Serialize, Serializer};
@@ -12,23 +13,26 @@ pub struct WorkerRowsDoc {
 }
 
 /// A worker without the UUIDs and the NUMA nodes of its GPUs.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct WorkerRowDoc {
     /// It lacks its GPUs.
     #[serde(serialize_with = "shown_fields")]
-    worker: WorkerDoc,
-    gpus: Vec<EqualGpus>,
+    pub worker: WorkerDoc,
+    pub gpus: Vec<EqualGpus>,
+    /// The workers between this row and the next one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub followed_by: Vec<TwinDoc>,
 }
 
 /// GPUs that follow each other.
-#[derive(Debug, Serialize, Deserialize)]
-struct EqualGpus {
-    gpu: GpuDoc,
-    count: u16,
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct EqualGpus {
+    pub gpu: GpuDoc,
+    pub count: u16,
 }
 
 /// Writes the fields that a reader requires, and those that `muster workers` shows or selects by, unless they
-/// have their defaults. That is less than half of the fields.
+/// have their defaults. That is less than half of the fields. `twins` has to compare each shown one.
 fn shown_fields<S: Serializer>(worker: &WorkerDoc, serializer: S) -> Result<S::Ok, S::Error> {
     let mut map = serializer.serialize_map(None)?;
     macro_rules! required {
@@ -54,23 +58,14 @@ fn unless_default<M: SerializeMap, T: Serialize + Default + PartialEq>(
 
 impl WorkerRowDoc {
     #[must_use]
-    pub fn id(&self) -> u64 {
-        self.worker.id
+    pub fn new(worker: WorkerDoc, gpus: Vec<EqualGpus>) -> Self {
+        Self { worker, gpus, followed_by: Vec::new() }
     }
-}
 
-impl From<WorkerDoc> for WorkerRowDoc {
-    fn from(mut worker: WorkerDoc) -> Self {
-        let mut gpus: Vec<EqualGpus> = Vec::new();
-        for gpu in std::mem::take(&mut worker.gpus) {
-            let gpu = GpuDoc { uuid: String::new(), numa: None, ..gpu };
-            match gpus.last_mut() {
-                Some(last) if last.gpu == gpu && last.count < u16::MAX => last.count += 1,
-                _ => gpus.push(EqualGpus { gpu, count: 1 }),
-            }
-        }
-        worker.leases.iter_mut().for_each(|lease| lease.devices.clear());
-        Self { worker, gpus }
+    /// The ID after which the next row begins.
+    #[must_use]
+    pub fn last_id(&self) -> u64 {
+        self.followed_by.last().map_or(self.worker.id, |twin| twin.id)
     }
 }
 
@@ -89,29 +84,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn worker_row_has_equal_gpus_once_and_keeps_their_order() {
-        let gpu = |uuid: &str, holder: Option<&str>| GpuDoc {
-            uuid: uuid.to_owned(),
-            held_by: holder.map(str::to_owned),
-            ..GpuDoc::default()
-        };
-        let worker = |uuids: [&str; 4]| {
-            let gpus = uuids.into_iter().zip([None, Some("1.a#1"), Some("1.a#1"), None]);
-            WorkerDoc {
-                id: 7,
-                gpus: gpus.map(|(uuid, holder)| gpu(uuid, holder)).collect(),
-                ..WorkerDoc::default()
-            }
-        };
-        let row = WorkerRowDoc::from(worker(["a", "b", "c", "d"]));
-        assert_eq!(row.gpus.iter().map(|equal| equal.count).collect::<Vec<_>>(), [1, 2, 1]);
-        assert_eq!(WorkerDoc::from(row), worker([""; 4]));
-    }
-
-    #[test]
     fn worker_row_is_read_without_defaults_and_fields_that_no_table_shows() {
         let shown = WorkerDoc { id: 7, state: "ready".into(), disk_full: true, ..WorkerDoc::default() };
-        let row = WorkerRowDoc::from(WorkerDoc { host: "h".to_owned(), ..shown.clone() });
+        let row = WorkerRowDoc::new(WorkerDoc { host: "h".to_owned(), ..shown.clone() }, Vec::new());
         let json = serde_json::to_string(&row).unwrap();
         assert!(!json.contains("null"), "{json}");
         assert_eq!(WorkerDoc::from(serde_json::from_str::<WorkerRowDoc>(&json).unwrap()), shown);

@@ -282,7 +282,13 @@ impl GpuDoc {
     pub fn is_idle(&self) -> bool {
         let load = self.sample.as_ref().and_then(|sample| sample.utilization_permille);
         let is_used = self.held_by.is_some() && !self.spare && self.health == "healthy";
-        is_used && load.is_some_and(|load| load < IDLE_BELOW)
+        is_used && load.is_some_and(Self::is_idle_load)
+    }
+
+    /// Whether this utilization is almost no load.
+    #[must_use]
+    pub fn is_idle_load(permille: u32) -> bool {
+        permille < IDLE_BELOW
     }
 }
 

@@ -164,7 +164,7 @@ fn grpc_lists_are_paged_for_clients_with_gzip() {
         let mut after = String::new();
         for (id, is_last) in [(1, false), (2, true)] {
             let page = api
-                .list_workers_page(PageRequest { limit: 1, after, brief: is_last, as_rows: false })
+                .list_workers_page(PageRequest { limit: 1, after, brief: is_last, ..PageRequest::default() })
                 .await
                 .unwrap()
                 .into_inner();
