@@ -284,6 +284,14 @@ impl Cluster {
         command
     }
 
+    /// Checks that each process still runs, unless it was killed.
+    ///
+    /// # Errors
+    /// As for [`Daemon::check`].
+    pub fn check(&mut self) -> Result<()> {
+        self.daemons.iter_mut().try_for_each(Daemon::check)
+    }
+
     /// Kills a member, by its number from 1. [`Cluster::restart_member`] starts it again.
     ///
     /// # Errors

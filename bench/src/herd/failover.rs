@@ -1,17 +1,17 @@
 //! Members die while the simulated workers run: the leader several times, and a follower with its
 //! share of the sessions. No lease may end because of that.
 
+use super::args::{HerdArgs, Part};
 use super::fleet::{Fleet, until};
 use super::load::Load;
-use crate::client::{self, Target};
-use crate::cluster::Cluster;
-use crate::report::say;
+use super::members::{Members, leadership, patiently};
+use super::{LIMIT, percentiles, sorted};
+use crate::client::{self, Api, Target};
+use crate::report::{Recorder, percentile, say};
 use anyhow::{Context, Result};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-/// Time limit for every state, far above all targets.
-const LIMIT: Duration = Duration::from_secs(60);
 /// Minimum time after a failover in which submissions are measured. It includes the reconnects.
 const AFTER: Duration = Duration::from_secs(3);
 
@@ -29,30 +29,71 @@ pub struct Cost {
     pub false_losses: u64,
 }
 
-/// Number of the leader, from 1.
+/// Kills a follower, and then the leaders.
 ///
 /// # Errors
-/// The cluster does not answer.
-pub async fn leader(target: &Target) -> Result<usize> {
-    let mut api = client::connect(target).await?;
-    let status = client::cluster_status(&mut api).await?;
-    usize::try_from(status.leader.context("no leader")?).context("a member's id")
+/// The cluster does not recover.
+pub async fn measure(
+    members: &mut Members,
+    fleet: &Fleet,
+    load: &Load,
+    args: &HerdArgs,
+    record: &mut Recorder,
+) -> Result<()> {
+    let tally = &fleet.tally;
+    let unheard = tally.unheard.load(Relaxed);
+    let tasks_lost = tally.tasks_lost();
+    let term = leadership(&fleet.target).await?.term;
+    let mut follower_lost = 0;
+    if args.has(Part::Follower) {
+        let (took, lost) = follower(members, fleet).await?;
+        record.figure("follower_renewed", took, "s");
+        follower_lost = lost;
+    }
+    let cost = leaders(members, fleet, load, args.failovers).await?;
+    percentiles(record, "failover", &sorted(cost.gaps), "s");
+    let renewed = sorted(cost.renewed);
+    record.figure("renewed_p50", percentile(&renewed, 50), "s");
+    record.figure("renewed_max", renewed.last().copied().unwrap_or(0.0), "s");
+    percentiles(record, "submit_failover", &sorted(cost.submits), "ms");
+    record.figure("false_losses", (cost.false_losses + follower_lost) as f64, "attempts and workers");
+    record.figure("tasks_lost", (tally.tasks_lost() - tasks_lost) as f64, "attempts");
+    record.figure("submits_failed", load.failed() as f64, "calls");
+    record.figure("failover_sessions_timed_out", (tally.unheard.load(Relaxed) - unheard) as f64, "sessions");
+    let elections = leadership(&fleet.target).await?.term.saturating_sub(term);
+    record.figure("failover_elections", elections as f64, "terms");
+    record.note(format!(
+        "{} failovers; sessions that workers closed without an answer: {}",
+        args.failovers,
+        tally.unheard.load(Relaxed)
+    ));
+    Ok(())
+}
+
+/// Kills a member, by its number from 1.
+fn kill(members: &mut Members, fleet: &Fleet, number: usize) -> Result<()> {
+    let killed_at = &fleet.tally.killed_at[number - 1];
+    // Its sessions break before the kill returns.
+    killed_at.store(u64::MAX, Relaxed);
+    members.cluster.kill_member(number)?;
+    killed_at.store(fleet.tally.micros(), Relaxed);
+    Ok(())
 }
 
 /// Kills and restarts the leader `times` times.
 ///
 /// # Errors
 /// The cluster does not recover.
-pub async fn leaders(cluster: &mut Cluster, fleet: &Fleet, load: &Load, times: u32) -> Result<Cost> {
+async fn leaders(members: &mut Members, fleet: &Fleet, load: &Load, times: u32) -> Result<Cost> {
     let mut cost = Cost::default();
     for round in 1..=times {
-        let (harm, before) = (fleet.tally.harm(), present(cluster.target()).await?);
-        let leader = leader(cluster.target()).await?;
+        let (harm, before) = (fleet.tally.harm(), present(&fleet.target).await?);
+        let leader = leadership(&fleet.target).await?.leader;
         let term = fleet.workers.iter().map(|worker| worker.term.load(Relaxed)).max().unwrap_or(0);
         let spread = fleet.spread();
         // 1. Kill the leader.
         let killed = Instant::now();
-        cluster.kill_member(leader)?;
+        kill(members, fleet, leader)?;
         let ready = until("an acknowledged write", LIMIT, || load.acknowledged_since(killed)).await?;
         // 2. Wait until the next leader has renewed every lease.
         fleet
@@ -63,9 +104,9 @@ pub async fn leaders(cluster: &mut Cluster, fleet: &Fleet, load: &Load, times: u
         let until = ready + AFTER.max(renewed);
         tokio::time::sleep_until(until.into()).await;
         // 3. Restart the member and count the losses.
-        cluster.restart_member(leader).await?;
+        members.restart(leader).await?;
         let lost =
-            before.saturating_sub(present(cluster.target()).await?) + fleet.tally.harm().saturating_sub(harm);
+            before.saturating_sub(present(&fleet.target).await?) + fleet.tally.harm().saturating_sub(harm);
         let during = load.samples().into_iter().filter(|s| (ready..until).contains(&s.began));
         cost.submits.extend(during.map(|sample| sample.took.as_secs_f64() * 1e3));
         cost.gaps.push((ready - killed).as_secs_f64());
@@ -85,23 +126,22 @@ pub async fn leaders(cluster: &mut Cluster, fleet: &Fleet, load: &Load, times: u
 ///
 /// # Errors
 /// The sessions are not opened again.
-pub async fn follower(cluster: &mut Cluster, fleet: &Fleet) -> Result<(f64, u64)> {
-    let (harm, before) = (fleet.tally.harm(), present(cluster.target()).await?);
-    let leader = leader(cluster.target()).await? - 1;
+async fn follower(members: &mut Members, fleet: &Fleet) -> Result<(f64, u64)> {
+    let (harm, before) = (fleet.tally.harm(), present(&fleet.target).await?);
+    let leader = leadership(&fleet.target).await?.leader - 1;
     let sessions =
         |member: usize| fleet.workers.iter().filter(move |w| w.member.load(Relaxed) == member as u64);
-    let others = (0..cluster.target().addresses.len()).filter(|member| *member != leader);
+    let others = (0..fleet.target.addresses.len()).filter(|member| *member != leader);
     let follower = others.max_by_key(|member| sessions(*member).count()).context("no follower")?;
     let theirs: Vec<usize> = sessions(follower).map(|worker| worker.number).collect();
     let killed = fleet.tally.micros();
-    cluster.kill_member(follower + 1)?;
+    kill(members, fleet, follower + 1)?;
     let is_theirs = |number: usize| theirs.binary_search(&number).is_ok();
     let took = fleet
         .until_all("its session at another member", LIMIT, |w| !is_theirs(w.number) || w.is_back(killed))
         .await?;
-    cluster.restart_member(follower + 1).await?;
-    let lost =
-        before.saturating_sub(present(cluster.target()).await?) + fleet.tally.harm().saturating_sub(harm);
+    members.restart(follower + 1).await?;
+    let lost = before.saturating_sub(present(&fleet.target).await?) + fleet.tally.harm().saturating_sub(harm);
     say(&format!(
         "member {} killed, a follower with {} sessions: all renewed elsewhere after {:.2} s, {lost} lost",
         follower + 1,
@@ -113,5 +153,5 @@ pub async fn follower(cluster: &mut Cluster, fleet: &Fleet) -> Result<(f64, u64)
 
 /// Number of workers that are not `lost` now.
 async fn present(target: &Target) -> Result<u64> {
-    client::present_workers(&mut client::connect(target).await?).await
+    patiently(target, async |mut api: Api| client::present_workers(&mut api).await).await
 }

@@ -1,17 +1,20 @@
 //! All simulated workers: they join, run, disappear and return.
 
+use super::args::HerdArgs;
+use super::connections::Connections;
 use super::lane::Lane;
 use super::tally::{Tally, Worker};
-use super::worker::{Config, Connections, Mode, run};
+use super::worker::{Config, Mode, run};
 use crate::client::Target;
+use crate::cluster::Cluster;
 use anyhow::{Context, Result, bail};
 use futures::{StreamExt, TryStreamExt};
+use muster_model::values::duration::Millis;
 use muster_model::workers::worker::WorkerSpec;
 use muster_proto::channel::{Bearer, dial_lazy};
 use muster_proto::worker::JoinRequest;
 use muster_proto::worker::worker_api_client::WorkerApiClient;
 use serde_json::{Value, json};
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -30,8 +33,12 @@ const LOOK: Duration = Duration::from_millis(20);
 
 /// The workers. They stop when the value is dropped.
 pub struct Fleet {
-    target: Target,
-    connections: Vec<Connections>,
+    pub target: Target,
+    /// The lease of the tasks that occupy a slot.
+    pub lease: Millis,
+    /// The version of the program that the workers stand for.
+    version: String,
+    connections: Vec<Arc<Connections>>,
     gate: Gate,
     /// GPUs of each slot.
     gpus: u16,
@@ -43,27 +50,30 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// Creates a fleet without workers. With 0 `connections`, each session has its own.
+    /// Creates a fleet without workers.
     ///
     /// # Errors
     /// The join token is missing, or the certificates are invalid.
-    pub fn new(target: &Target, join_token_file: &Path, connections: usize, gpus: u16) -> Result<Self> {
-        let join_token = std::fs::read_to_string(join_token_file).context("no join token")?;
+    pub fn new(cluster: &Cluster, args: &HerdArgs, version: String) -> Result<Self> {
+        let target = cluster.target();
+        let join_token = std::fs::read_to_string(cluster.join_token_file()).context("no join token")?;
         let channel = dial_lazy(&target.addresses[0], target.tls.as_ref())?;
         let lanes: Vec<Lane> = (0..LANES).map(|_| Lane::start()).collect::<Result<_, _>>()?;
         let shared = |number: usize| {
             let _entered = lanes[number % LANES].runtime.enter();
-            Connections::shared(&target.addresses, target.tls.as_ref())
+            Connections::shared(&target.addresses, target.tls.as_ref()).map(Arc::new)
         };
-        let connections = match connections {
-            0 => vec![Connections::Own],
+        let connections = match args.shared_connections() as usize {
+            0 => vec![Arc::new(Connections::Own(target.tls.clone()))],
             count => (0..count).map(shared).collect::<Result<_>>()?,
         };
         Ok(Self {
             target: target.clone(),
+            lease: args.lease,
+            version,
             connections,
             gate: Gate { channel, token: join_token.trim().to_owned() },
-            gpus,
+            gpus: args.gpus,
             tally: Arc::new(Tally::new()),
             workers: Vec::new(),
             modes: Vec::new(),
@@ -90,12 +100,11 @@ impl Fleet {
             let number = self.workers.len();
             let seen = Arc::new(Worker { number, ..Worker::default() });
             let config = Config {
-                spec: spec(number, self.gpus),
+                spec: spec(number, self.gpus, &self.version),
                 token,
                 gate: self.gate.clone(),
                 addresses: addresses.clone(),
                 connections: self.connections[number % self.connections.len()].clone(),
-                tls: self.target.tls.clone(),
                 seen: seen.clone(),
                 tally: self.tally.clone(),
             };
@@ -124,8 +133,11 @@ impl Fleet {
         holds: impl Fn(&Worker) -> bool,
     ) -> Result<Duration> {
         let began = Instant::now();
+        // A worker that has reached it is not checked again.
+        let mut reached = 0;
         loop {
-            if self.workers.iter().rev().all(|worker| holds(worker)) {
+            reached += self.workers[reached..].iter().take_while(|worker| holds(worker)).count();
+            if reached == self.workers.len() {
                 return Ok(began.elapsed());
             }
             if began.elapsed() > limit {
@@ -149,7 +161,7 @@ impl Fleet {
     /// Number of tasks that occupy a slot, over all workers.
     #[must_use]
     pub fn holds(&self) -> u64 {
-        self.workers.iter().map(|worker| worker.holds.load(Relaxed)).sum()
+        self.tally.holds.load(Relaxed)
     }
 
     /// Number of sessions at each member, for people.
@@ -207,7 +219,7 @@ pub fn name(number: usize, machine: u32) -> String {
     format!("h{number:05}-{machine}")
 }
 
-fn spec(number: usize, gpus: u16) -> WorkerSpec {
+fn spec(number: usize, gpus: u16, version: &str) -> WorkerSpec {
     let slots = if number == 0 { BIG_SLOTS } else { 1 };
     WorkerSpec {
         name: name(number, 1),
@@ -217,7 +229,7 @@ fn spec(number: usize, gpus: u16) -> WorkerSpec {
         disk: 1 << 40,
         devices: super::gpus::devices(&name(number, 1), slots as u16 * gpus),
         isolation: "simulated".to_owned(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: version.to_owned(),
         host: "herd".to_owned(),
         // The range for benchmarks (RFC 2544). These addresses only fill the host lists of gangs.
         address: format!("198.{}.{}.{}", 18 + number / 65_536, number / 256 % 256, number % 256),

@@ -31,20 +31,52 @@ pub fn devices(worker: &str, count: u16) -> Vec<Device> {
     (0..count).map(device).collect()
 }
 
-/// Sends the measurements of one round. Each task makes a step in every round.
-pub fn measure(outbox: &Outbox, round: u64, format: Format, devices: &[Device], running: &[Token]) {
-    if !running.is_empty() {
-        let steps = Some(Rhythm { count: round, age_ms: 0, longest_ms: VITALS_MS });
-        let of = |token: &Token| Vitals { token: *token, step: Some(round), steps, ..Vitals::default() };
-        let vitals: Vec<Vitals> = running.iter().map(of).collect();
-        outbox.send_vitals(&vitals);
-    }
-    if round.is_multiple_of(TELEMETRY_ROUNDS) {
-        let devices = devices.iter().map(|device| sample(device, !running.is_empty())).collect();
+/// The last measurement of a worker's devices. It only changes with their use, and building it for each of
+/// thousands of workers would take CPU from the members.
+#[derive(Default)]
+pub struct Meter {
+    last: Option<Reading>,
+}
+
+struct Reading {
+    is_busy: bool,
+    format: Format,
+    measured: Telemetry,
+    message: wire::Telemetry,
+}
+
+impl Reading {
+    fn of(devices: &[Device], is_busy: bool, format: Format) -> Self {
+        let devices = devices.iter().map(|device| sample(device, is_busy)).collect();
         let measured = Telemetry { devices, ..Telemetry::default() };
-        if outbox.admits_telemetry(&measured, running, false) {
-            let telemetry = pack(format, &measured);
-            outbox.send(Up::Telemetry(wire::Telemetry { telemetry, ..wire::Telemetry::default() }));
+        let message = wire::Telemetry { telemetry: pack(format, &measured), ..wire::Telemetry::default() };
+        Self { is_busy, format, measured, message }
+    }
+}
+
+impl Meter {
+    /// Sends the measurements of one round. Each task makes a step in every round.
+    pub fn measure(
+        &mut self,
+        outbox: &Outbox,
+        round: u64,
+        format: Format,
+        devices: &[Device],
+        running: &[Token],
+    ) {
+        let is_busy = !running.is_empty();
+        if is_busy {
+            let steps = Some(Rhythm { count: round, age_ms: 0, longest_ms: VITALS_MS });
+            let of = |token: &Token| Vitals { token: *token, step: Some(round), steps, ..Vitals::default() };
+            let vitals: Vec<Vitals> = running.iter().map(of).collect();
+            outbox.send_vitals(&vitals);
+        }
+        if round.is_multiple_of(TELEMETRY_ROUNDS) {
+            self.last.take_if(|last| last.is_busy != is_busy || last.format != format);
+            let reading = self.last.get_or_insert_with(|| Reading::of(devices, is_busy, format));
+            if outbox.admits_telemetry(&reading.measured, running, false) {
+                outbox.send(Up::Telemetry(reading.message.clone()));
+            }
         }
     }
 }

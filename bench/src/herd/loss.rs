@@ -22,7 +22,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 #[must_use]
 pub fn holding(fleet: &Fleet, count: usize) -> String {
     let range = format!("0-{}", count.saturating_sub(1));
-    let task = json!({"run": HOLD, "array": range, "lease": "10s", "resources": fleet.slot()});
+    let task = json!({"run": HOLD, "array": range, "lease": fleet.lease, "resources": fleet.slot()});
     json!({"name": "hold", "tasks": {"t": task}}).to_string()
 }
 
@@ -63,7 +63,7 @@ async fn round(fleet: &Fleet, api: &mut Api, lost: usize) -> Result<Vec<f64>> {
     // 2. Remove their machines.
     let gone = Instant::now();
     fleet.set(&victims, Mode::Gone);
-    let next = until("every task started elsewhere", LIMIT, || {
+    let next = until("every task started elsewhere", LIMIT + Duration::from_millis(fleet.lease.0), || {
         let mut launches = fleet.tally.launches(id);
         launches.retain(|(launch, _)| launch.number > 1);
         (launches.len() >= lost).then_some(launches)

@@ -8,8 +8,11 @@
 //!
 //! Code map: `fleet` all workers · `lane` their threads · `worker` one of them · `tasks` its tasks
 //! · `tally` measurements · `load` submissions at a constant rate · `failover`, `loss` lost members and workers
-//! · `gang` one large gang · `hosts` its hosts · `gpus` devices and measurements · `views` lists and pages.
+//! · `gang` one large gang · `hosts` its hosts · `gpus` devices and measurements · `views` lists and pages
+//! · `args` options · `connections` those of the workers · `members` the real processes.
 
+mod args;
+mod connections;
 mod failover;
 mod fleet;
 mod gang;
@@ -18,10 +21,13 @@ mod hosts;
 mod lane;
 mod load;
 mod loss;
+mod members;
 mod tally;
 mod tasks;
 mod views;
 mod worker;
+
+pub use args::HerdArgs;
 
 use crate::client::{self, Api};
 use crate::cluster::Cluster;
@@ -29,10 +35,10 @@ use crate::env::Env;
 use crate::report::{Recorder, median, percentile, say};
 use crate::{jobs, procfs};
 use anyhow::{Context, Result, ensure};
+use args::Part;
 use fleet::{BIG_SLOTS, Fleet, until};
 use load::Load;
-use muster_model::jobs::gang::RANKS_MAX;
-use muster_proto::channel::STREAMS_MAX;
+use members::{Members, leadership, unplanned_end};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -52,60 +58,33 @@ const LOST_MAX: usize = 250;
 /// Number of open files in addition to those of the sessions.
 const FILES: u64 = 500;
 
-#[derive(Debug, clap::Args)]
-#[command(
-    after_help = "Examples:\n  muster bench herd\n  muster bench herd --workers 1000 --failovers 3 --small 0\n  muster bench herd --tls"
-)]
-pub struct HerdArgs {
-    /// Number of workers, each with its own session.
-    #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(10..=100_000))]
-    workers: u32,
-    /// Number of times that the leader is killed and restarted.
-    #[arg(long, value_name = "N", default_value_t = 20)]
-    failovers: u32,
-    /// Size of the small fleet with which the loss of workers is compared; 0 for none.
-    #[arg(long, value_name = "N", default_value_t = 10)]
-    small: u32,
-    /// Number of measured worker losses for each fleet; 0 for none.
-    #[arg(long, value_name = "N", default_value_t = 200)]
-    samples: u32,
-    /// Number of connections to each member that sessions share; 0 gives each session its own, as
-    /// in production.
-    #[arg(long, value_name = "N", default_value_t = 0)]
-    connections: u32,
-    /// Number of workers of a gang whose start and end are measured; 0 for none.
-    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=i64::from(RANKS_MAX)))]
-    gang: u32,
-    /// Number of GPUs of each worker. With GPUs, workers also report measurements and progress.
-    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..=16))]
-    gpus: u16,
-    /// Use mutual TLS, with certificates from a CA that is created for this run.
-    #[arg(long)]
-    tls: bool,
+pub async fn run(args: HerdArgs, env: &Env<'_>, record: &mut Recorder) -> Result<()> {
+    let count = args.workers;
+    ensure!(args.gang <= count, "--gang {} exceeds {count} workers\nhint: raise --workers", args.gang);
+    if args.connections == 0 {
+        raise_files(u64::from(count) + FILES)?;
+    }
+    let certify = |dir: &std::path::Path| args.tls.then(|| crate::tls::certify(dir)).transpose();
+    let mut members = Members::new(Cluster::start_with(&env.dir, MEMBERS, env.options.keep, certify).await?);
+    let pids = members.pids();
+    let result = tokio::select! {
+        result = Box::pin(measure(&args, &mut members, record)) => result,
+        error = unplanned_end(pids) => Err(error),
+    };
+    // The end of a member explains any other error.
+    members.cluster.check().context("a member has ended during the benchmark; --keep keeps its whole log")?;
+    result
 }
 
-pub async fn run(args: HerdArgs, env: &Env<'_>, record: &mut Recorder) -> Result<()> {
+async fn measure(args: &HerdArgs, members: &mut Members, record: &mut Recorder) -> Result<()> {
     let count = args.workers as usize;
     let samples = args.samples as usize;
-    ensure!(args.gang <= args.workers, "--gang {} exceeds {count} workers\nhint: raise --workers", args.gang);
-    if args.connections == 0 {
-        raise_files(u64::from(args.workers) + FILES)?;
-    } else {
-        let alive = MEMBERS as u32 - args.failovers.min(1);
-        let needed = args.workers.div_ceil(alive * STREAMS_MAX);
-        ensure!(
-            args.connections >= needed,
-            "--connections {} cannot carry {count} sessions to {alive} members\nhint: use at least {needed}",
-            args.connections
-        );
-    }
-    // 1. Start three members.
-    let certify = |dir: &std::path::Path| args.tls.then(|| crate::tls::certify(dir)).transpose();
-    let mut cluster = Cluster::start_with(&env.dir, MEMBERS, env.options.keep, certify).await?;
+    // 1. Create a fleet of the members' version.
+    let cluster = &members.cluster;
     let mut api = cluster.connect().await?;
-    let mut fleet =
-        Fleet::new(cluster.target(), &cluster.join_token_file(), args.connections as usize, args.gpus)?;
-    let empty = resident(&cluster)?;
+    let first = client::cluster_status(&mut api).await?;
+    let mut fleet = Fleet::new(cluster, args, first.version.clone())?;
+    let empty = resident(cluster)?;
     // 2. Measure a small fleet, for comparison.
     let mut small = Vec::new();
     if args.small > 0 && samples > 0 {
@@ -121,50 +100,36 @@ pub async fn run(args: HerdArgs, env: &Env<'_>, record: &mut Recorder) -> Result
     say(&format!("{count} workers registered in {:.2} s: {} sessions", took.as_secs_f64(), fleet.spread()));
     let at_start = fleet.tally.unheard.load(Relaxed);
     record.figure("register_sessions_timed_out", at_start as f64, "sessions");
-    // 4. Measure the cluster at rest, and a gang.
-    rest(&cluster, &fleet, &empty, record).await?;
+    // 4. Measure the cluster at rest, and the gangs.
+    if args.has(Part::Rest) {
+        rest(cluster, &fleet, &empty, record).await?;
+        if args.has(Part::Views) {
+            views::measure(cluster, "rest_view", record).await?;
+        }
+    }
     if args.gang > 0 {
-        gang::measure(&fleet, &mut api, args.gang, record).await?;
+        gang::measure(&fleet, args, record).await?;
     }
     // 5. Let most workers run a task. The free ones take submissions and the tasks of lost workers.
     let lost = LOST_MAX.min(count / 4);
-    let busy = count - 2 * lost;
-    let held = hold(&fleet, &mut api, busy).await?;
-    record.figure("placed", held.as_secs_f64(), "s");
-    views::measure(&cluster, record).await?;
+    let busy = if args.needs_tasks() { count - 2 * lost } else { 0 };
+    if busy > 0 {
+        record.figure("placed", hold(&fleet, &mut api, busy).await?.as_secs_f64(), "s");
+        tokio::time::sleep(SETTLE).await;
+    }
+    if args.has(Part::Views) {
+        views::measure(cluster, "view", record).await?;
+    }
     let load = Load::start(cluster.target(), jobs::single(), PACE)?;
-    // The reports of the started tasks are still being processed.
-    tokio::time::sleep(SETTLE).await;
-    let (before, from) = (cpu(&cluster)?, Instant::now());
-    tokio::time::sleep(REST).await;
-    let cores = cores_since(&cluster, &before, from)?;
-    record.figure("busy_member_cpu_max", most(&cores), "cores");
-    record.figure("busy_members_cpu", cores.iter().sum::<f64>(), "cores");
-    record.figure("busy_member_memory_max", most(&resident(&cluster)?), "MiB");
-    let calm = load.samples().into_iter().filter(|sample| sample.began >= from);
-    let calm: Vec<f64> = calm.map(|sample| sample.took.as_secs_f64() * 1e3).collect();
-    percentiles(record, "submit_calm", &sorted(calm), "ms");
-    let timed_out = fleet.tally.unheard.load(Relaxed);
-    record.figure("sessions_timed_out", (timed_out - at_start) as f64, "sessions");
+    if args.has(Part::Busy) {
+        under_load(cluster, &load, record).await?;
+    }
+    record.figure("sessions_timed_out", (fleet.tally.unheard.load(Relaxed) - at_start) as f64, "sessions");
+    let term = leadership(cluster.target()).await?.term;
+    record.figure("elections", term.saturating_sub(first.term) as f64, "terms");
     // 6. Kill members.
     if args.failovers > 0 {
-        let (took, follower_lost) = failover::follower(&mut cluster, &fleet).await?;
-        record.figure("follower_renewed", took, "s");
-        let cost = failover::leaders(&mut cluster, &fleet, &load, args.failovers).await?;
-        percentiles(record, "failover", &sorted(cost.gaps), "s");
-        let renewed = sorted(cost.renewed);
-        record.figure("renewed_p50", percentile(&renewed, 50), "s");
-        record.figure("renewed_max", renewed.last().copied().unwrap_or(0.0), "s");
-        percentiles(record, "submit_failover", &sorted(cost.submits), "ms");
-        record.figure("false_losses", (cost.false_losses + follower_lost) as f64, "attempts and workers");
-        record.figure("submits_failed", load.failed() as f64, "calls");
-        let in_failovers = fleet.tally.unheard.load(Relaxed) - timed_out;
-        record.figure("failover_sessions_timed_out", in_failovers as f64, "sessions");
-        record.note(format!(
-            "{} failovers; sessions that workers closed without an answer: {}",
-            args.failovers,
-            fleet.tally.unheard.load(Relaxed)
-        ));
+        failover::measure(members, &fleet, &load, args, record).await?;
     }
     drop(load);
     // 7. Remove workers.
@@ -175,7 +140,8 @@ pub async fn run(args: HerdArgs, env: &Env<'_>, record: &mut Recorder) -> Result
             record.figure("loss_ratio", percentile(&large, 99) / percentile(&small, 99), "ratio");
         }
     }
-    notes(&args, busy, lost, record);
+    record.figure("sessions_broken", fleet.tally.broken.load(Relaxed) as f64, "sessions");
+    notes(args, busy, lost, record);
     Ok(())
 }
 
@@ -190,11 +156,11 @@ async fn grow(fleet: &mut Fleet, count: usize) -> Result<Duration> {
 
 /// Measures the resources of members while nothing happens.
 async fn rest(cluster: &Cluster, fleet: &Fleet, empty: &[f64], record: &mut Recorder) -> Result<()> {
-    let leader = failover::leader(cluster.target()).await?;
-    let (before, renewals, began) = (cpu(cluster)?, fleet.tally.renewals.load(Relaxed), Instant::now());
-    tokio::time::sleep(REST).await;
+    let leader = leadership(cluster.target()).await?.leader;
+    let renewals = fleet.tally.renewals.load(Relaxed);
+    let began = Instant::now();
+    let CpuUse { members: cores, harness } = CpuUse::measure(cluster).await?;
     let seconds = began.elapsed().as_secs_f64();
-    let cores = cores_since(cluster, &before, began)?;
     let memory = resident(cluster)?;
     for member in 1..=MEMBERS {
         let role = if member == leader { "leader" } else { "follower" };
@@ -207,6 +173,7 @@ async fn rest(cluster: &Cluster, fleet: &Fleet, empty: &[f64], record: &mut Reco
     }
     record.figure("leader_cpu", cores[leader - 1], "cores");
     record.figure("members_cpu", cores.iter().sum::<f64>(), "cores");
+    record.figure("harness_cpu", harness, "cores");
     record.figure("member_memory_max", most(&memory), "MiB");
     let above = memory.iter().zip(empty).map(|(memory, empty)| memory - empty).sum::<f64>();
     record.figure("memory_per_worker", above * 1024.0 / fleet.workers.len() as f64, "KiB");
@@ -214,15 +181,45 @@ async fn rest(cluster: &Cluster, fleet: &Fleet, empty: &[f64], record: &mut Reco
     Ok(())
 }
 
-/// CPU time of each member, ms.
-fn cpu(cluster: &Cluster) -> Result<Vec<f64>> {
-    cluster.member_pids().into_iter().map(|pid| Ok(procfs::cpu_ms(pid)?.unwrap_or(0.0))).collect()
+/// Measures the resources of members with tasks and submissions.
+async fn under_load(cluster: &Cluster, load: &Load, record: &mut Recorder) -> Result<()> {
+    let from = Instant::now();
+    let cores = CpuUse::measure(cluster).await?;
+    record.figure("busy_member_cpu_max", most(&cores.members), "cores");
+    record.figure("busy_members_cpu", cores.members.iter().sum::<f64>(), "cores");
+    record.figure("busy_harness_cpu", cores.harness, "cores");
+    record.figure("busy_member_memory_max", most(&resident(cluster)?), "MiB");
+    let calm = load.samples().into_iter().filter(|sample| sample.began >= from);
+    let calm: Vec<f64> = calm.map(|sample| sample.took.as_secs_f64() * 1e3).collect();
+    percentiles(record, "submit_calm", &sorted(calm), "ms");
+    Ok(())
 }
 
-/// The cores that each member has used since its CPU time was `before`.
-fn cores_since(cluster: &Cluster, before: &[f64], since: Instant) -> Result<Vec<f64>> {
-    let ms = since.elapsed().as_secs_f64() * 1e3;
-    Ok(cpu(cluster)?.iter().zip(before).map(|(after, before)| (after - before) / ms).collect())
+/// The cores that processes use.
+struct CpuUse {
+    members: Vec<f64>,
+    /// This process: the simulated workers and the clients.
+    harness: f64,
+}
+
+impl CpuUse {
+    /// Takes the time of [`REST`].
+    async fn measure(cluster: &Cluster) -> Result<Self> {
+        let mut pids = cluster.member_pids();
+        pids.push(std::process::id());
+        let before = cpu_ms(&pids)?;
+        let began = Instant::now();
+        tokio::time::sleep(REST).await;
+        let ms = began.elapsed().as_secs_f64() * 1e3;
+        let after = cpu_ms(&pids)?;
+        let cores: Vec<f64> =
+            after.iter().zip(&before).map(|(after, before)| (after - before) / ms).collect();
+        Ok(Self { members: cores[..MEMBERS].to_vec(), harness: cores[MEMBERS] })
+    }
+}
+
+fn cpu_ms(pids: &[u32]) -> Result<Vec<f64>> {
+    pids.iter().map(|pid| procfs::cpu_ms(*pid)?.context("a member has ended")).collect()
 }
 
 fn most(values: &[f64]) -> f64 {
@@ -261,7 +258,7 @@ fn percentiles(record: &mut Recorder, name: &str, sorted: &[f64], unit: &'static
 }
 
 fn notes(args: &HerdArgs, busy: usize, lost: usize, record: &mut Recorder) {
-    let connections = match args.connections {
+    let connections = match args.shared_connections() {
         0 => "a connection for each session".to_owned(),
         count => format!("{count} connections to each member, shared by sessions"),
     };
@@ -275,6 +272,14 @@ fn notes(args: &HerdArgs, busy: usize, lost: usize, record: &mut Recorder) {
          leader's first write",
         PACE.as_millis()
     ));
+    record.note(format!(
+        "lease: {}; harness: this process; elections: those before the first kill",
+        args.lease
+    ));
+    record.note("sessions_broken: their connection ended, although their member was not killed");
+    if args.has(Part::Views) {
+        record.note(if args.tls { "view: not measured with --tls" } else { views::METHOD });
+    }
     record.note(format!("the first worker has {BIG_SLOTS} times the resources of the others"));
     if args.samples > 0 {
         record.note(format!(

@@ -1,6 +1,8 @@
 //! Measurements of the workers, mostly in atomic counters: locks would be too slow for thousands of
 //! heartbeats per second.
 
+use super::MEMBERS;
+use super::tasks::Cue;
 use muster_model::ids::{IndexRef, JobId};
 use parking_lot::Mutex;
 use std::sync::atomic::AtomicU64;
@@ -32,6 +34,22 @@ pub struct Tally {
     pub killed: AtomicU64,
     /// Second and later attempts.
     pub again: AtomicU64,
+    /// Tasks that occupy a slot.
+    pub holds: AtomicU64,
+    /// Sessions that ended with their connection, although their member was not killed.
+    pub broken: AtomicU64,
+    /// When each member was killed last, as in [`Tally::micros`].
+    pub killed_at: [AtomicU64; MEMBERS],
+    /// Ranks that have learned of a commit.
+    pub committed: AtomicU64,
+    /// Ranks that have started from a checkpoint.
+    pub resumed: AtomicU64,
+    /// When rank 0 has followed [`Cue::Fail`].
+    pub failed_at: AtomicU64,
+    /// The size of the largest start instruction of a rank: without a checkpoint, and with one.
+    pub start_bytes: AtomicU64,
+    pub resume_bytes: AtomicU64,
+    cue: Mutex<Cue>,
     launches: Mutex<Vec<(Launch, Instant)>>,
 }
 
@@ -46,6 +64,15 @@ impl Tally {
             fenced: AtomicU64::new(0),
             killed: AtomicU64::new(0),
             again: AtomicU64::new(0),
+            holds: AtomicU64::new(0),
+            broken: AtomicU64::new(0),
+            killed_at: Default::default(),
+            committed: AtomicU64::new(0),
+            resumed: AtomicU64::new(0),
+            failed_at: AtomicU64::new(0),
+            start_bytes: AtomicU64::new(0),
+            resume_bytes: AtomicU64::new(0),
+            cue: Mutex::new(Cue::Run),
             launches: Mutex::new(Vec::new()),
         }
     }
@@ -60,6 +87,31 @@ impl Tally {
     #[must_use]
     pub fn micros_at(&self, at: Instant) -> u64 {
         u64::try_from(at.saturating_duration_since(self.began).as_micros()).unwrap_or(u64::MAX)
+    }
+
+    #[must_use]
+    pub fn cue(&self) -> Cue {
+        *self.cue.lock()
+    }
+
+    /// Workers see it in their next turn, at the latest with their next heartbeat.
+    pub fn set_cue(&self, cue: Cue) {
+        *self.cue.lock() = cue;
+    }
+
+    /// Records the number of tasks that occupy a slot of this worker.
+    pub fn set_holds(&self, worker: &Worker, holds: u64) {
+        let before = worker.holds.swap(holds, Relaxed);
+        if before != holds {
+            // The sum wraps too, so this also subtracts.
+            self.holds.fetch_add(holds.wrapping_sub(before), Relaxed);
+        }
+    }
+
+    /// Number of attempts that ended with their lease, or that the leader killed.
+    #[must_use]
+    pub fn tasks_lost(&self) -> u64 {
+        self.fenced.load(Relaxed) + self.killed.load(Relaxed)
     }
 
     pub fn launched(&self, launch: Launch) {
@@ -79,7 +131,7 @@ impl Tally {
     /// killed by the leader or were repeated.
     #[must_use]
     pub fn harm(&self) -> u64 {
-        [&self.fenced, &self.killed, &self.again].into_iter().map(|count| count.load(Relaxed)).sum()
+        self.tasks_lost() + self.again.load(Relaxed)
     }
 }
 

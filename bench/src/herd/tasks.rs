@@ -3,18 +3,39 @@
 //! shim.
 
 use muster_agent::{Input, StartOrder};
-use muster_model::ids::{IndexRef, Token};
+use muster_model::ids::Token;
 use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::checkpoint::{Part, Saved, Sha256};
+use muster_model::training::grade::Grade;
+use muster_model::training::protection::Mark;
 use muster_model::workers::lease::KILL_BEFORE_MS;
 use std::collections::BTreeMap;
 
 /// Command of a task that occupies its slot.
 pub const HOLD: [&str; 2] = ["/bin/sleep", "infinity"];
 
+/// What the programs of the tasks do now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cue {
+    Run,
+    /// Each rank reports its part of a checkpoint, once. The part has no files in the store.
+    Save,
+    /// Rank 0 exits with an error.
+    Fail,
+}
+
+/// A task that occupies its slot.
+#[derive(Debug)]
+struct Program {
+    rank: u32,
+    /// The step that it saves. `None` once it has.
+    unsaved_step: Option<u64>,
+}
+
 /// Tasks of one worker, and the deadline of its lease (boot-time clock, ms).
 #[derive(Debug, Default)]
 pub struct Tasks {
-    holding: BTreeMap<Token, IndexRef>,
+    holding: BTreeMap<Token, Program>,
     deadline: Option<u64>,
     /// The lease of its tasks, ms. They belong to the same job.
     lease_ms: u64,
@@ -37,16 +58,44 @@ impl Tasks {
     /// occupies its slot.
     pub fn launch(&mut self, order: &StartOrder, deadline: u64, inputs: &mut Vec<Input>) -> bool {
         let token = order.token;
-        self.deadline = Some(self.deadline.unwrap_or(0).max(deadline));
-        self.lease_ms = order.launch.lease_ms();
         inputs.push(Input::Started { token });
         let holds = order.launch.argv == HOLD;
         if holds {
-            self.holding.insert(token, order.at);
+            let earlier = self.deadline.filter(|_| !self.holding.is_empty());
+            self.deadline = earlier.max(Some(deadline));
+            self.lease_ms = order.launch.lease_ms();
+            self.holding.insert(token, Program { rank: order.rank, unsaved_step: Some(order.number.into()) });
         } else {
             inputs.push(ended(token, Outcome::Exit(0)));
         }
         holds
+    }
+
+    /// Follows [`Cue::Save`].
+    pub fn save(&mut self, inputs: &mut Vec<Input>) {
+        for (token, program) in &mut self.holding {
+            let Some(step) = program.unsaved_step.take() else { continue };
+            // Like a real digest, it cannot be compressed.
+            let part = Part { manifest: Sha256(rand::random()), size: 1 << 30, files: 1, ..Part::default() };
+            let saved = Saved {
+                step,
+                part,
+                single: false,
+                took_ms: 1,
+                mark: Mark::default(),
+                grade: Grade::default(),
+            };
+            inputs.push(Input::Saved { token: *token, saved });
+        }
+    }
+
+    /// Follows [`Cue::Fail`]. Returns whether rank 0 ran here.
+    pub fn fail(&mut self, inputs: &mut Vec<Input>) -> bool {
+        let first = self.holding.iter().find(|(_, program)| program.rank == 0);
+        let Some(token) = first.map(|(token, _)| *token) else { return false };
+        self.holding.remove(&token);
+        inputs.push(ended(token, Outcome::Exit(1)));
+        true
     }
 
     /// Extends the leases. They count from `sent`.
@@ -85,7 +134,7 @@ fn ended(token: Token, outcome: Outcome) -> Input {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_model::ids::{JobId, TaskNo};
+    use muster_model::ids::{IndexRef, JobId, TaskNo};
     use muster_model::workers::instruction::LaunchOrder;
     use muster_model::workers::lease::WORKER_LEASE_MS;
 
@@ -102,6 +151,19 @@ mod tests {
                 argv: argv.iter().map(|word| (*word).to_owned()).collect(),
                 ..LaunchOrder::default()
             },
+        }
+    }
+
+    #[test]
+    fn simulated_ranks_save_once_and_only_the_first_fails() {
+        for rank in [0, 1] {
+            let mut tasks = Tasks::default();
+            tasks.launch(&StartOrder { rank, ..order(1, &HOLD) }, 9_000, &mut Vec::new());
+            let mut inputs = Vec::new();
+            tasks.save(&mut inputs);
+            tasks.save(&mut inputs);
+            assert!(matches!(inputs[..], [Input::Saved { .. }]), "{inputs:?}");
+            assert_eq!(tasks.fail(&mut inputs), rank == 0);
         }
     }
 

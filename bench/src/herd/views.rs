@@ -7,20 +7,25 @@ use std::time::{Duration, Instant};
 
 /// The name of each figure, with a verb or a path.
 const VIEWS: [(&str, &str); 4] =
-    [("view_ps", "ps"), ("view_workers", "workers"), ("view_first_page", "/"), ("view_metrics", "/metrics")];
+    [("ps", "ps"), ("workers", "workers"), ("first_page", "/"), ("metrics", "/metrics")];
+pub const METHOD: &str = "view: one call to each member, until the last byte; the slowest counts";
+/// Calls share the measurements of workers for this time, so the list would speed up the first page.
+const SHARED_FOR: Duration = Duration::from_secs(5);
 /// Time limit for a page.
 const LIMIT: Duration = Duration::from_secs(120);
 
 /// Records each view on the member where it is slowest. Followers have to ask the leader.
-pub async fn measure(cluster: &Cluster, record: &mut Recorder) -> Result<()> {
+pub async fn measure(cluster: &Cluster, prefix: &str, record: &mut Recorder) -> Result<()> {
     let target = cluster.target();
     if target.tls.is_some() {
-        record.note("view: not measured with --tls");
         return Ok(());
     }
     // The client needs one, although it does not use TLS.
     let _ = rustls::crypto::ring::default_provider().install_default();
     for (name, view) in VIEWS {
+        if view == "/" {
+            tokio::time::sleep(SHARED_FOR).await;
+        }
         let mut slowest = Duration::ZERO;
         let mut sizes = Vec::new();
         for address in &target.addresses {
@@ -34,13 +39,12 @@ pub async fn measure(cluster: &Cluster, record: &mut Recorder) -> Result<()> {
             }
             slowest = slowest.max(began.elapsed());
         }
-        record.figure(name, slowest.as_secs_f64(), "s");
+        record.figure(format!("{prefix}_{name}"), slowest.as_secs_f64(), "s");
         // A follower omits the measurements if the leader is late. Such an answer would only look fast.
         if let Some(smallest) = sizes.into_iter().min() {
-            record.figure(format!("{name}_size_min"), smallest as f64 / 1e6, "MB");
+            record.figure(format!("{prefix}_{name}_size_min"), smallest as f64 / 1e6, "MB");
         }
     }
-    record.note("view: one call to each member, until the last byte; the slowest counts");
     Ok(())
 }
 

@@ -5,32 +5,38 @@
 //! A lost machine is replaced by one with another name, as in a cloud. With the same name, the
 //! leader would treat it as a flapping worker and pause it.
 
+use super::connections::{Connections, Opening, Registration};
 use super::fleet::{Gate, name};
-use super::gpus;
+use super::gpus::{self, Meter};
 use super::hosts::unpack_once;
 use super::tally::{Launch, Tally, Worker};
-use super::tasks::Tasks;
-use futures::future::{BoxFuture, OptionFuture};
+use super::tasks::{Cue, Tasks};
+use futures::future::OptionFuture;
 use muster_agent::{Action, Agent, Input, Instruction};
 use muster_format::Format;
 use muster_host::clock::boot_ms;
-use muster_model::compat::version::ClusterVersion;
+use muster_model::compat::version::{ClusterVersion, understood_by};
 use muster_model::ids::Token;
+use muster_model::jobs::checkpoint::Verdict;
 use muster_model::training::vitals::VITALS_MS;
 use muster_model::workers::worker::WorkerSpec;
-use muster_proto::channel::{Tls, dial_lazy};
+use muster_proto::convert::pack_tagged;
 use muster_proto::worker::member_message::Kind as Down;
 use muster_proto::worker::worker_message::Kind as Up;
-use muster_proto::worker::{Heartbeat, MemberMessage, Register};
-use muster_worker::session::{Members, Session, SessionError, UNHEARD, open, open_over};
-use std::collections::HashMap;
+use muster_proto::worker::{Heartbeat, Instructions, MemberMessage, Register};
+use muster_worker::session::{Members, Session, SessionError, UNHEARD};
+use std::error::Error as _;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
-use tonic::transport::Channel;
+use tonic::Status;
+
+/// How long a worker of 0.4.0 with attempts waits for the answer to a registration. Its other differences need
+/// no code: members of that version do not send the messages behind them.
+const PATIENCE_OF_0_4: Duration = Duration::from_secs(3);
 
 /// State of the worker's machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,34 +46,13 @@ pub enum Mode {
     Gone,
 }
 
-/// How workers connect.
-#[derive(Clone)]
-pub enum Connections {
-    /// Each session has its own connection, as in production.
-    Own,
-    /// Sessions to the same member share one connection.
-    Shared(HashMap<String, Channel>),
-}
-
-impl Connections {
-    /// Opens one connection to each member.
-    ///
-    /// # Errors
-    /// The certificates are invalid.
-    pub fn shared(addresses: &[String], tls: Option<&Tls>) -> anyhow::Result<Self> {
-        let channel = |address: &String| anyhow::Ok((address.clone(), dial_lazy(address, tls)?));
-        Ok(Self::Shared(addresses.iter().map(channel).collect::<anyhow::Result<_>>()?))
-    }
-}
-
 /// Configuration of a worker.
 pub struct Config {
     pub spec: WorkerSpec,
     pub token: String,
     pub gate: Gate,
     pub addresses: Arc<[String]>,
-    pub connections: Connections,
-    pub tls: Option<Tls>,
+    pub connections: Arc<Connections>,
     pub seen: Arc<Worker>,
     pub tally: Arc<Tally>,
 }
@@ -91,41 +76,46 @@ pub async fn run(mut config: Config, mut modes: watch::Receiver<Mode>) {
         if machine.serve(&mut modes).await.is_none() {
             return;
         }
-        config.seen.holds.store(0, Relaxed);
+        config.tally.set_holds(&config.seen, 0);
         // Keep the machine and its connections, silent, until it may return.
         if modes.wait_for(|mode| *mode == Mode::Run).await.is_err() {
             return;
         }
-        drop(machine);
+        machine.close_session(&mut Vec::new());
     }
 }
-
-type Opening = BoxFuture<'static, Result<Session, SessionError>>;
 
 struct Machine<'a> {
     config: &'a Config,
     agent: Agent,
     tasks: Tasks,
     members: Members,
-    incarnation: String,
+    /// Without the held tokens.
+    register: Register,
     session: Option<Session>,
     format: Format,
-    heard: Instant,
+    /// When the last registration began, and that of the open session, as in [`Tally::micros`].
+    dialed_at: u64,
+    session_dialed_at: u64,
+    meter: Meter,
     /// When the next measurements are due (boot-time clock, ms). `None` without GPUs.
     measure_at: Option<u64>,
 }
 
 impl<'a> Machine<'a> {
     fn boot(config: &'a Config) -> Self {
+        let incarnation = format!("{:032x}", rand::random::<u128>());
         Self {
             config,
             agent: Agent::new(Vec::new(), Token(0), 0),
             tasks: Tasks::default(),
             members: Members::new(config.addresses.iter().cloned()),
-            incarnation: format!("{:032x}", rand::random::<u128>()),
+            register: Register { incarnation, ..Register::default() }.with_spec(&config.spec),
             session: None,
             format: Format::Positional,
-            heard: Instant::now(),
+            dialed_at: 0,
+            session_dialed_at: 0,
+            meter: Meter::default(),
             measure_at: config.spec.devices.first().map(|_| boot_ms() + rand::random::<u64>() % VITALS_MS),
         }
     }
@@ -137,7 +127,8 @@ impl<'a> Machine<'a> {
         let mut gone = pin!(async { modes.wait_for(|mode| *mode == Mode::Gone).await.map(drop).ok() });
         let mut timer = pin!(sleep_until(retry_at));
         loop {
-            if self.session.is_none() && opening.is_none() && retry_at <= Instant::now() {
+            let needs_session = self.session.is_none() && retry_at <= Instant::now();
+            if opening.is_none() && (needs_session || self.members.is_moving()) {
                 opening = Some(self.dial());
             }
             let wake = self.wake(opening.is_none().then_some(retry_at));
@@ -153,17 +144,19 @@ impl<'a> Machine<'a> {
                 Some(message) = message => match message {
                     Ok(Some(message)) => self.heard_message(message, &mut inputs),
                     Ok(None) => retry_at = self.lost(&SessionError::Ended, &mut inputs),
-                    Err(status) => retry_at = self.lost(&SessionError::Status(Box::new(status)), &mut inputs),
+                    Err(status) => retry_at = self.broke(status, &mut inputs),
                 },
                 Some(opened) = opened => {
                     opening = None;
                     match opened {
                         Ok(session) => self.opened(session, &mut inputs),
+                        // The session was to move, and stays.
+                        Err(_) if self.session.is_some() => {}
                         Err(error) => retry_at = Instant::now() + self.members.failed(&error),
                     }
                 }
                 () = &mut timer => {
-                    if self.session.is_some() && self.heard + UNHEARD <= Instant::now() {
+                    if self.session.as_ref().is_some_and(|session| session.silent_at() <= Instant::now()) {
                         self.config.tally.unheard.fetch_add(1, Relaxed);
                         retry_at = self.lost(&SessionError::Silent, &mut inputs);
                     }
@@ -172,6 +165,7 @@ impl<'a> Machine<'a> {
                         self.config.tally.fenced.fetch_add(fenced, Relaxed);
                     }
                     self.measure();
+                    self.follow_cue(&mut inputs);
                     inputs.push(Input::Tick);
                 }
             }
@@ -186,7 +180,7 @@ impl<'a> Machine<'a> {
         let at = |ms: u64| now + Duration::from_millis(ms.saturating_sub(boot));
         let beat = self.agent.next_wake().map(at);
         let fence = self.tasks.fence_at().map(at);
-        let session = if self.session.is_some() { Some(self.heard + UNHEARD) } else { retry_at };
+        let session = self.session.as_ref().map(Session::silent_at).or(retry_at);
         let wakes = [beat, fence, session, self.measure_at.map(at)].into_iter().flatten();
         wakes.min().unwrap_or_else(|| Instant::now() + UNHEARD)
     }
@@ -198,7 +192,7 @@ impl<'a> Machine<'a> {
         // Real workers do not measure their devices at the same time.
         let round = due / VITALS_MS + self.config.seen.number as u64;
         if let Some(session) = &self.session {
-            gpus::measure(
+            self.meter.measure(
                 &session.outbox,
                 round,
                 self.format,
@@ -208,49 +202,87 @@ impl<'a> Machine<'a> {
         }
     }
 
-    fn dial(&mut self) -> Opening {
-        let held = self.agent.held().into_iter().map(|token| token.0).collect();
-        let register = Register { incarnation: self.incarnation.clone(), held, ..Register::default() }
-            .with_spec(&self.config.spec);
-        let (member, token) = (self.members.pick(), self.config.token.clone());
-        let patience = self.members.patience(&register);
-        match &self.config.connections {
-            Connections::Own => Box::pin(open(member, token, self.config.tls.clone(), register, patience)),
-            Connections::Shared(channels) => {
-                let channel = channels.get(&member).cloned();
-                Box::pin(async move {
-                    let channel = channel.ok_or(SessionError::Ended)?;
-                    open_over(channel, member, &token, register, patience).await
-                })
-            }
+    fn follow_cue(&mut self, inputs: &mut Vec<Input>) {
+        let tally = &self.config.tally;
+        let cue = tally.cue();
+        if cue == Cue::Save {
+            self.tasks.save(inputs);
+        } else if cue == Cue::Fail && self.tasks.fail(inputs) {
+            tally.failed_at.store(tally.micros(), Relaxed);
+            tally.set_cue(Cue::Run);
         }
     }
 
+    fn dial(&mut self) -> Opening {
+        let held = self.agent.held().into_iter().map(|token| token.0).collect();
+        let register = Register { held, ..self.register.clone() };
+        let is_old = understood_by(&self.config.spec.version) <= ClusterVersion(4);
+        let patience = if is_old && !register.held.is_empty() {
+            PATIENCE_OF_0_4
+        } else {
+            self.members.patience(&register)
+        };
+        self.dialed_at = self.config.tally.micros();
+        let member = self.members.pick();
+        self.config.connections.open(Registration {
+            member,
+            token: self.config.token.clone(),
+            register,
+            patience,
+        })
+    }
+
     fn opened(&mut self, session: Session, inputs: &mut Vec<Input>) {
+        self.close_session(inputs);
         self.members.opened(&session.member);
         let member = self.config.addresses.iter().position(|address| *address == session.member);
         self.config.seen.opened(member.unwrap_or(usize::MAX), self.config.tally.micros());
         self.config.tally.opened.fetch_add(1, Relaxed);
-        self.heard = Instant::now();
+        self.session_dialed_at = self.dialed_at;
         self.format = ClusterVersion(session.registered.cluster_version).rules().format();
         self.session = Some(session);
         inputs.push(Input::SessionOpened);
     }
 
+    fn close_session(&mut self, inputs: &mut Vec<Input>) {
+        if let Some(session) = self.session.take() {
+            self.config.connections.close(session);
+            inputs.push(Input::SessionClosed);
+        }
+    }
+
     fn lost(&mut self, error: &SessionError, inputs: &mut Vec<Input>) -> Instant {
-        self.session = None;
-        inputs.push(Input::SessionClosed);
+        self.close_session(inputs);
         Instant::now() + self.members.lost(error)
     }
 
+    fn broke(&mut self, status: Status, inputs: &mut Vec<Input>) -> Instant {
+        let tally = &self.config.tally;
+        let killed_at = tally.killed_at.get(self.config.seen.member.load(Relaxed) as usize);
+        // A status that the member has sent has no source.
+        if status.source().is_some() && killed_at.is_some_and(|at| at.load(Relaxed) < self.session_dialed_at)
+        {
+            tally.broken.fetch_add(1, Relaxed);
+        }
+        self.lost(&SessionError::Status(Box::new(status)), inputs)
+    }
+
     fn heard_message(&mut self, message: MemberMessage, inputs: &mut Vec<Input>) {
-        let Some(Down::Instructions(message)) = message.kind else { return };
+        match message.kind {
+            Some(Down::Instructions(message)) => self.on_instructions(&message, inputs),
+            Some(Down::LeaderLives(_)) => self.session.iter().for_each(Session::on_leader_lives),
+            Some(Down::MoveSession(to)) => self.members.move_to(to.member),
+            _ => {}
+        }
+    }
+
+    fn on_instructions(&mut self, message: &Instructions, inputs: &mut Vec<Input>) {
         let Some(session) = &self.session else { return };
-        let Ok(instructions) = session.read_with(&message, unpack_once) else { return };
+        let Ok(instructions) = session.read_with(message, unpack_once) else { return };
         self.format = Format::of(&message.instructions);
+        weigh_start(&self.config.tally, &instructions, message.instructions.len());
         for instruction in &instructions {
             if let Instruction::Renewed { term, .. } = instruction {
-                self.heard = Instant::now();
                 self.config.tally.renewals.fetch_add(1, Relaxed);
                 self.config.seen.renewed(*term, self.config.tally.micros());
             }
@@ -269,7 +301,7 @@ impl<'a> Machine<'a> {
             }
             inputs = self.perform(actions);
         }
-        self.config.seen.holds.store(self.tasks.count() as u64, Relaxed);
+        self.config.tally.set_holds(&self.config.seen, self.tasks.count() as u64);
     }
 
     fn perform(&mut self, actions: Vec<Action>) -> Vec<Input> {
@@ -288,6 +320,10 @@ impl<'a> Machine<'a> {
                         let launch =
                             Launch { worker: self.config.seen.number, at: order.at, number: order.number };
                         self.config.tally.launched(launch);
+                        self.config
+                            .tally
+                            .resumed
+                            .fetch_add(u64::from(order.launch.resume.is_some()), Relaxed);
                     }
                 }
                 Action::Renew { sent } => self.tasks.renew(sent),
@@ -299,11 +335,14 @@ impl<'a> Machine<'a> {
                         self.config.tally.killed.fetch_add(1, Relaxed);
                     }
                 }
+                Action::Verdict { verdict: Verdict::Committed { .. }, .. } => {
+                    self.config.tally.committed.fetch_add(1, Relaxed);
+                }
                 // The journal does not survive the loss of a machine.
                 Action::Journal(_) | Action::Forget { .. } => {}
                 // Its devices never fail.
                 Action::DeviceEvents(_) | Action::Probe { .. } => {}
-                // Its tasks save nothing, and its machine is never reclaimed.
+                // Its tasks wait for no verdict, and its machine is never reclaimed.
                 Action::Notice(_) | Action::Verdict { .. } | Action::Signal { .. } => {}
                 // It runs no services.
                 Action::Drain { .. } => {}
@@ -317,4 +356,17 @@ impl<'a> Machine<'a> {
             session.outbox.send(message);
         }
     }
+}
+
+/// Records the size of a rank's start instruction: the `bytes` of its message, without the other instructions.
+fn weigh_start(tally: &Tally, instructions: &[Instruction], bytes: usize) {
+    let is_start = |instruction: &&Instruction| matches!(instruction, Instruction::Start(_));
+    let mut starts = instructions.iter().filter(is_start);
+    let Some(Instruction::Start(order)) = starts.next() else { return };
+    if order.launch.gang.is_none() || starts.next().is_some() {
+        return;
+    }
+    let others: usize = instructions.iter().filter(|it| !is_start(it)).map(|it| pack_tagged(it).len()).sum();
+    let largest = if order.launch.resume.is_some() { &tally.resume_bytes } else { &tally.start_bytes };
+    largest.fetch_max(bytes.saturating_sub(others) as u64, Relaxed);
 }
