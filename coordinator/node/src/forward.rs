@@ -6,6 +6,7 @@
 use crate::compat::versions;
 use crate::core_machine::CoreMachine;
 use crate::error::ApiError;
+use crate::holds::{MeasuredHold, Slice};
 use crate::membership::majority::Majority;
 use crate::peers::{Leadership, Peers};
 use crate::proposer::Proposer;
@@ -23,6 +24,7 @@ use muster_security::access;
 use muster_state::State;
 use muster_storage::disk_space::{DiskFull, Room};
 use muster_storage::util::clock::wall_ms;
+use std::any::type_name_of_val;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -101,9 +103,34 @@ impl Forward {
         self.0.member
     }
 
-    /// Reads the state after the last applied entry.
+    /// Reads the state after the last applied entry. Log entries wait meanwhile, so an answer that grows with
+    /// a job or the cluster needs [`Forward::read_slices`].
     pub fn read<T>(&self, look: impl FnOnce(&State) -> T) -> T {
+        let _hold = MeasuredHold::begin(type_name_of_val(&look));
         look(self.0.node.machine().read().state())
+    }
+
+    /// Like [`Forward::read`], with what this member keeps beside the state.
+    pub fn read_machine<T>(&self, look: impl FnOnce(&CoreMachine) -> T) -> T {
+        let _hold = MeasuredHold::begin(type_name_of_val(&look));
+        look(&self.0.node.machine().read())
+    }
+
+    /// Repeats `look` until its slice has admitted all steps, and returns its last result. Log entries and
+    /// other calls are handled in between, so `look` has to keep its position by a key.
+    pub async fn read_slices<T>(&self, mut look: impl FnMut(&State, Tick, &mut Slice) -> T) -> T {
+        loop {
+            {
+                let _hold = MeasuredHold::begin(type_name_of_val(&look));
+                let mut slice = Slice::default();
+                let machine = self.0.node.machine().read();
+                let seen = look(machine.state(), machine.tick_now(), &mut slice);
+                if !slice.is_cut() {
+                    return seen;
+                }
+            }
+            tokio::task::yield_now().await;
+        }
     }
 
     /// Like [`Forward::read`], and waits until the rows of everything that was read are stored.
@@ -112,6 +139,7 @@ impl Forward {
     /// This member stops.
     pub async fn read_stored<T>(&self, look: impl FnOnce(&State) -> T) -> Result<T, ReadError> {
         let (seen, applied) = {
+            let _hold = MeasuredHold::begin(type_name_of_val(&look));
             let machine = self.0.node.machine().read();
             (look(machine.state()), machine.applied())
         };
@@ -121,6 +149,7 @@ impl Forward {
 
     /// Like [`Forward::read`], with the tick that a new log entry would have now.
     pub fn read_now<T>(&self, look: impl FnOnce(&State, Tick) -> T) -> T {
+        let _hold = MeasuredHold::begin(type_name_of_val(&look));
         let machine = self.0.node.machine().read();
         look(machine.state(), machine.tick_now())
     }

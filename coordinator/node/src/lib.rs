@@ -2,6 +2,7 @@
 //!
 //! - [`core_machine`]: connects the state to the log
 //! - [`proposer`], [`forward`]: proposals, on this member and on the leader
+//! - [`holds`]: the slices in which a long answer reads the state
 //! - [`leader`]: the leader's term, thread and measurements
 //! - [`membership`]: new, removed and unreachable members, and the cluster version
 //! - [`sessions`]: connections of workers and their route to the leader
@@ -28,6 +29,7 @@ pub mod gateway_table;
 #[cfg(test)]
 mod golden;
 pub mod history;
+pub mod holds;
 pub mod leader;
 pub mod learnt;
 pub mod limits;
