@@ -11,17 +11,24 @@ use muster_model::jobs::placement::WHOLE;
 use muster_model::workers::fleet::Fleet;
 use muster_model::workers::worker::WorkerSpec;
 
-/// Forecast cost of all tasks of the job in millionths of a USD, with one attempt for each index.
-/// `None` if a task has neither an expected run time (`expected` of a deadline) nor a timeout, or
-/// fits on no known worker.
+/// The workers and the machines of pools, each with its price in millionths of a USD per hour.
 #[must_use]
-pub fn forecast(spec: &JobSpec, workers: &[&WorkerSpec], fleet: &Fleet) -> Option<u64> {
+pub fn with_prices<'a>(
+    workers: impl Iterator<Item = &'a WorkerSpec>,
+    fleet: &'a Fleet,
+) -> Vec<(&'a WorkerSpec, u64)> {
     let mut all: Vec<(&WorkerSpec, u64)> =
-        workers.iter().map(|worker| (*worker, micro_usd_per_hour(worker, fleet))).collect();
+        workers.map(|worker| (worker, micro_usd_per_hour(worker, fleet))).collect();
     for pool in fleet.pools.values() {
         all.extend(pool.template.as_deref().map(|spec| (spec, pool.micro_usd_per_hour.unwrap_or(0))));
     }
-    let costs: Vec<Option<u128>> = spec.commons.iter().map(|common| of_one_index(common, &all)).collect();
+    all
+}
+
+/// Forecast cost of all tasks of the job in millionths of a USD, with one attempt for each index. `costs`
+/// has the result of [`of_one_index`] for each of its settings.
+#[must_use]
+pub fn total(spec: &JobSpec, costs: &[Option<u128>]) -> Option<u64> {
     let mut sum: u128 = 0;
     for task in &spec.tasks {
         let one = (*costs.get(task.common as usize)?)?;
@@ -30,8 +37,10 @@ pub fn forecast(spec: &JobSpec, workers: &[&WorkerSpec], fleet: &Fleet) -> Optio
     Some(u64::try_from(sum / PER_MICRO_USD).unwrap_or(u64::MAX))
 }
 
-/// Forecast cost of one index in attoUSD.
-fn of_one_index(common: &TaskCommon, workers: &[(&WorkerSpec, u64)]) -> Option<u128> {
+/// Forecast cost of one index in attoUSD. `None` if the task has neither an expected run time (`expected` of
+/// a deadline) nor a timeout, or fits on no known worker.
+#[must_use]
+pub fn of_one_index(common: &TaskCommon, workers: &[(&WorkerSpec, u64)]) -> Option<u128> {
     let ms = common.deadline.as_ref().map(|deadline| deadline.work_ms).or(common.timeout_ms)?;
     let seats = common.gang.as_ref().map_or(1, |gang| gang.min.max(1).saturating_add(gang.spares));
     let fits =
@@ -72,7 +81,10 @@ mod tests {
     }
 
     fn of(job: &TestJob, workers: &[&WorkerSpec]) -> Option<u64> {
-        forecast(&job.bytes().decode().expect("a job"), workers, &Fleet::default())
+        let spec = job.bytes().decode().expect("a job");
+        let fleet = Fleet::default();
+        let all = with_prices(workers.iter().copied(), &fleet);
+        total(&spec, &spec.commons.iter().map(|common| of_one_index(common, &all)).collect::<Vec<_>>())
     }
 
     #[test]

@@ -63,6 +63,7 @@ mod workers;
 pub use batch::{check_directory, check_partition_times, resolve_batch};
 pub use explain::by_group::ByGroup;
 pub use explain::checkpoint::{advice, shortened_interval};
+pub use explain::findings::ReasonFindings;
 pub use explain::pool_order::{add_pool_state, awaited_pool};
 pub use explain::reason::Reasons;
 pub use explain::request::request_warnings;

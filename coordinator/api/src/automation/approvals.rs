@@ -13,6 +13,7 @@ use muster_model::ids::{JobId, TaskNo};
 use muster_model::reply::Rejection;
 use muster_model::values::rfc3339::rfc3339;
 use muster_node::error::ApiError;
+use muster_node::holds::DOCUMENT_ROWS;
 use muster_node::notify::Link;
 use muster_proto::convert::TargetName;
 use muster_security::access::call::{self, Call, Identity};
@@ -100,13 +101,22 @@ impl Service {
     /// There is no leader.
     pub async fn list_approvals(&self) -> Result<ApprovalsDoc, ApiError> {
         self.forward.catch_up().await?;
-        Ok(self.forward.read(|state| {
-            let is_visible = |id: JobId| state.job(id).is_some_and(|job| sees_queue(state, &job.spec.queue));
-            let gates = state.notifications().gates().iter().filter(|((id, _), _)| is_visible(*id));
-            ApprovalsDoc {
-                approvals: gates.filter_map(|(at, gate)| approval_doc(state, *at, gate)).collect(),
+        let mut approvals = Vec::new();
+        let mut next = (JobId(0), TaskNo(0));
+        let read = self.forward.read_slices(|state, _, slice| {
+            for (at, gate) in state.notifications().gates().range(next..) {
+                next = *at;
+                if !slice.admit() {
+                    break;
+                }
+                if state.job(at.0).is_some_and(|job| sees_queue(state, &job.spec.queue)) {
+                    approvals.extend(approval_doc(state, *at, gate));
+                    slice.spend(DOCUMENT_ROWS);
+                }
             }
-        }))
+        });
+        read.await;
+        Ok(ApprovalsDoc { approvals })
     }
 
     /// `muster approve` and `muster reject`. `name` is a task, or a job of which one task waits.

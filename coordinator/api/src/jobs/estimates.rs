@@ -78,11 +78,10 @@ struct Made {
 impl Made {
     fn new(forward: &Forward, kept: Vec<KeptReservation>) -> Self {
         let began = Instant::now();
-        let (mut snapshot, wall) = {
-            let machine = forward.node().machine().read();
+        let (mut snapshot, wall) = forward.read_machine(|machine| {
             let (now, wall) = (machine.tick_now(), wall_ms());
             (Snapshot::of(machine.state(), &machine.learnt().run_times, now).with_reservations(kept), wall)
-        };
+        });
         let estimates = Estimates { forecast: forecast(&mut snapshot), wall };
         Self { snapshot, estimates, began, took: began.elapsed() }
     }
@@ -174,11 +173,18 @@ impl Service {
         target: &Target,
         patience: Patience,
     ) -> Result<(), ApiError> {
-        let waiting: Vec<(usize, TaskNo)> = self.forward.read(|state| {
-            let Some(job) = state.job(target.job) else { return Vec::new() };
-            let numbers = doc.tasks.iter().enumerate();
-            let numbers = numbers.filter_map(|(at, task)| Some((at, job.spec.find(&task.task)?)));
-            numbers.filter(|(_, no)| may_start(job, *no, target.index)).collect()
+        let Some(spec) = self.forward.read(|state| Some(state.job(target.job)?.spec.clone())) else {
+            return Ok(());
+        };
+        let mut waiting: Vec<(usize, TaskNo)> = doc
+            .tasks
+            .iter()
+            .enumerate()
+            .filter_map(|(at, task)| Some((at, spec.find(&task.task)?)))
+            .collect();
+        self.forward.read(|state| {
+            waiting
+                .retain(|(_, no)| state.job(target.job).is_some_and(|job| may_start(job, *no, target.index)));
         });
         let Some(&(first, _)) = waiting.first() else { return Ok(()) };
         let asked = Instant::now().checked_sub(patience.age).unwrap_or_else(Instant::now);
@@ -196,28 +202,39 @@ impl Service {
             return Ok(());
         };
         let estimates = estimates?;
-        let machine = self.forward.node().machine().read();
-        let state = machine.state();
-        let Some(job) = state.job(target.job) else { return Ok(()) };
-        let groups = ByGroup::default();
-        for (at, no) in waiting {
-            let estimate = estimates.describe(state, job, (no, target.index), &mut doc.tasks[at], &groups);
-            // A task that starts at once is no test of an estimate.
-            let waits = |estimate: &Estimate| estimate.expected > estimates.forecast.now();
-            if let Some(estimate) = estimate.filter(waits)
-                && target.index.is_none()
-                && may_start(job, no, None)
-            {
-                machine.learnt().accuracy.lock().on_stated(job.id, no, &estimate);
+        let mut waiting = waiting.into_iter();
+        let mut stated: Vec<(TaskNo, Estimate)> = Vec::new();
+        let read = self.forward.read_slices(|state, _, slice| {
+            let Some(job) = state.job(target.job) else { return };
+            let groups = ByGroup::default();
+            while let Some((at, no)) = slice.next_of(&mut waiting) {
+                let estimate =
+                    estimates.describe(state, job, (no, target.index), &mut doc.tasks[at], &groups);
+                // A task that starts at once is no test of an estimate.
+                let waits = |estimate: &Estimate| estimate.expected > estimates.forecast.now();
+                if let Some(estimate) = estimate.filter(waits)
+                    && target.index.is_none()
+                {
+                    stated.push((no, estimate));
+                }
             }
-        }
+            doc.chain = target.task.map(|no| estimates.chain(state, job, no, &groups)).unwrap_or_default();
+        });
+        read.await;
+        self.forward.read_machine(|machine| {
+            for (no, estimate) in &stated {
+                // The task may have started since its slice.
+                if machine.state().job(target.job).is_some_and(|job| may_start(job, *no, None)) {
+                    machine.learnt().accuracy.lock().on_stated(target.job, *no, estimate);
+                }
+            }
+        });
         // As for the other fields at the top, a task that can run next is the most informative.
         let next = &doc.tasks[doc.tasks.iter().position(|task| task.position.is_some()).unwrap_or(first)];
         doc.estimated_start.clone_from(&next.estimated_start);
         doc.earliest_start.clone_from(&next.earliest_start);
         doc.latest_start.clone_from(&next.latest_start);
         doc.estimate_note.clone_from(&next.estimate_note);
-        doc.chain = target.task.map(|no| estimates.chain(state, job, no, &groups)).unwrap_or_default();
         Ok(())
     }
 

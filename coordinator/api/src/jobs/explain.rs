@@ -1,6 +1,7 @@
 //! `muster explain`: why tasks wait, and how failed ones ended. Any member can explain this from its
 //! state.
 
+use super::archived::Found;
 use super::barrier::{BarrierTexts, awaits_peers, is_at_barrier};
 use super::estimates::Patience;
 use super::failed_resume;
@@ -24,17 +25,17 @@ use muster_model::jobs::job_spec::TaskCommon;
 use muster_model::jobs::placement::Seat;
 use muster_model::time::Tick;
 use muster_node::error::ApiError;
+use muster_node::holds::DOCUMENT_ROWS;
 use muster_node::membership::record::fold_events;
 use muster_node::stale;
-use muster_scheduler::{Blocker, Explanation, KeptReservation, Reasons, advice};
+use muster_scheduler::{Blocker, Explanation, KeptReservation, ReasonFindings, Reasons, advice};
 use muster_state::{Job, State};
 use std::collections::BTreeMap;
 
 /// Maximum number of explained ready tasks for a page, which describes no more. Each one can cost several
 /// plans.
 const PAGE_READY_MAX: usize = 5;
-/// Each ready task is checked against all workers under the lock of the state. No further one follows
-/// after this number of checks.
+/// Each ready task is checked against all workers. No further one follows after this number of checks.
 const CHECKS_MAX: usize = 500_000;
 /// Number of the first tasks of a job that can have notes although they have ended without a failure.
 const ENDED_MAX: u32 = 1_000;
@@ -101,44 +102,11 @@ impl Service {
         }
         // This comes last: it skips intact groups, and an index can crash during the slow reads above.
         known.late = Box::pin(self.late_workers(target.job)).await;
-        let (mut doc, has_failed) = self.forward.read_now(|state, now| {
-            let job = found.job(state)?;
-            let all = 0..u32::try_from(job.tasks().len()).unwrap_or(u32::MAX);
-            let matters = |no: TaskNo| {
-                no.0 < ENDED_MAX || matches!(job.task(no).outcome(), None | Some(TaskOutcome::Failed))
-            };
-            let asked =
-                all.map(TaskNo).filter(|no| target.task.map_or_else(|| matters(*no), |task| task == *no));
-            // The tasks for which a barrier waits come first, and must not be left out.
-            let (ready, others): (Vec<TaskNo>, Vec<TaskNo>) =
-                asked.partition(|no| awaits_peers(state, job, *no));
-            let asked = others.into_iter().chain(ready);
-            let has_name = target.task.is_some();
-            let shared = SharedFindings::new(state, now, &known.kept);
-            let explained = asked.map(|no| match why_skipped(job, no).filter(|_| has_name) {
-                Some(reason) => skipped(job, no, reason),
-                None => task(state, now, job, no, target.index, &known, &shared),
-            });
-            let tasks = first_waiting(explained, patience, state.workers().size_hint().0);
-            // A task that can run next is more informative than tasks that depend on it.
-            let first = tasks.iter().find(|t| t.position.is_some()).or_else(|| tasks.first()).cloned();
-            let first = first.unwrap_or_default();
-            let doc = ExplainDoc {
-                id: id.to_owned(),
-                past: None,
-                state: job.state().into(),
-                shown_state: Some(crate::views::shown_state(state, job)),
-                part_state: part_state(job, target).map(str::to_owned),
-                running: running(state, job, target),
-                blockers: first.blockers,
-                position: first.position,
-                smallest_change: first.smallest_change,
-                reuse: crate::views::reuse::reasons(job, target),
-                tasks,
-                ..ExplainDoc::default()
-            };
-            Ok::<_, ApiError>((doc, job.counts().failed > 0))
-        })?;
+        let (mut doc, has_failed) = Box::pin(self.explain_tasks(&found, &known, patience)).await?;
+        // A task that can run next is more informative than tasks that depend on it.
+        let first = doc.tasks.iter().find(|t| t.position.is_some()).or(doc.tasks.first()).cloned();
+        let TaskExplainDoc { blockers, position, smallest_change, .. } = first.unwrap_or_default();
+        doc = ExplainDoc { id: id.to_owned(), blockers, position, smallest_change, ..doc };
         let blockers = doc.tasks.iter_mut().flat_map(|task| &mut task.blockers).chain(&mut doc.blockers);
         self.add_pool_states(blockers.map(|blocker| &mut blocker.reason).collect()).await;
         // The forecast knows only the state, so it would start a replacement that a late worker blocks.
@@ -155,6 +123,82 @@ impl Service {
         add_ends(&mut doc, &job, target);
         Ok(doc)
     }
+
+    /// The state of the target and the first explanations that say something, and whether an index has failed.
+    async fn explain_tasks(
+        &self,
+        found: &Found,
+        known: &Known,
+        patience: Patience,
+    ) -> Result<(ExplainDoc, bool), ApiError> {
+        let target = &found.target;
+        let mut doc = ExplainDoc::default();
+        let mut has_failed = false;
+        let mut asked = Vec::<TaskNo>::new().into_iter();
+        let mut findings: Option<ReasonFindings> = None;
+        let read = self.forward.read_slices(|state, now, slice| {
+            let job = found.job(state)?;
+            // The head is that of the first slice, so a job that has ended has no waiting task.
+            if findings.is_none() {
+                doc.state = job.state().into();
+                doc.shown_state = Some(crate::views::shown_state(state, job));
+                doc.part_state = part_state(job, target).map(str::to_owned);
+                doc.running = running(state, job, target);
+                doc.reuse = crate::views::reuse::reasons(job, target);
+                has_failed = job.counts().failed > 0;
+                asked = asked_tasks(state, job, target).into_iter();
+            }
+            let shared = SharedFindings::new(state, now, &known.kept, findings.take());
+            let workers = state.workers().size_hint().0;
+            while !has_enough(&doc.tasks, patience, workers)
+                && let Some(no) = slice.next_of(&mut asked)
+            {
+                let explained = match why_skipped(job, no).filter(|_| target.task.is_some()) {
+                    Some(reason) => skipped(job, no, reason),
+                    None => task(state, now, job, no, target.index, known, &shared),
+                };
+                slice.spend(DOCUMENT_ROWS + explained.workers as usize);
+                doc.tasks.extend(waits(&explained).then_some(explained));
+            }
+            findings = Some(shared.reasons.into_findings());
+            Ok::<_, ApiError>(())
+        });
+        read.await?;
+        Ok((doc, has_failed))
+    }
+
+    /// The explanations of the first tasks of a job that is not submitted.
+    pub(super) async fn tasks_of_plan(&self, job: &Job) -> Vec<TaskExplainDoc> {
+        let kept = self.kept_reservations().await;
+        let known = Known { has_majority: stale::current().is_none(), ..Known::default() };
+        let mut first = 0..job.tasks().len().min(EXPLAINED_MAX) as u32;
+        let mut tasks = Vec::new();
+        let mut findings = None;
+        let read = self.forward.read_slices(|state, now, slice| {
+            let shared = SharedFindings::new(state, now, &kept, findings.take());
+            while let Some(no) = slice.next_of(&mut first) {
+                let explained = task(state, now, job, TaskNo(no), None, &known, &shared);
+                slice.spend(DOCUMENT_ROWS + explained.workers as usize);
+                tasks.push(explained);
+            }
+            findings = Some(shared.reasons.into_findings());
+        });
+        read.await;
+        tasks
+    }
+}
+
+/// The tasks that may have an explanation. Those for which a barrier waits come first, and must not be left out.
+fn asked_tasks(state: &State, job: &Job, target: &Target) -> Vec<TaskNo> {
+    if let Some(no) = target.task {
+        return vec![no];
+    }
+    let matters =
+        |no: &TaskNo| no.0 < ENDED_MAX || matches!(job.task(*no).outcome(), None | Some(TaskOutcome::Failed));
+    let all = (0..).map(TaskNo).take(job.tasks().len());
+    let (ready, others): (Vec<TaskNo>, Vec<TaskNo>) =
+        all.filter(matters).partition(|no| awaits_peers(state, job, *no));
+    [others, ready].concat()
 }
 
 /// Facts besides the state that explain why a task waits.
@@ -179,8 +223,14 @@ struct SharedFindings<'a> {
 }
 
 impl<'a> SharedFindings<'a> {
-    fn new(state: &'a State, now: Tick, kept: &'a [KeptReservation]) -> Self {
-        Self { reasons: Reasons::new(state, now).with_reservations(kept), silences: GroupSilences::default() }
+    fn new(
+        state: &'a State,
+        now: Tick,
+        kept: &'a [KeptReservation],
+        earlier: Option<ReasonFindings>,
+    ) -> Self {
+        let reasons = Reasons::new(state, now).with_reservations(kept).continuing(earlier);
+        Self { reasons, silences: GroupSilences::default() }
     }
 }
 
@@ -310,21 +360,12 @@ fn causes(job: u64, task: &TaskDoc) -> Vec<EndDoc> {
     ends
 }
 
-/// The first explanations that say something. Later ones are not calculated.
-fn first_waiting(
-    explained: impl Iterator<Item = TaskExplainDoc>,
-    patience: Patience,
-    workers: usize,
-) -> Vec<TaskExplainDoc> {
-    let (mut tasks, mut ready) = (Vec::new(), 0);
-    for task in explained.filter(waits).take(EXPLAINED_MAX) {
-        ready += usize::from(task.position.is_some());
-        tasks.push(task);
-        if (patience.is_for_page && ready == PAGE_READY_MAX) || ready * workers >= CHECKS_MAX {
-            break;
-        }
-    }
-    tasks
+/// Whether no further explanation is calculated after these.
+fn has_enough(tasks: &[TaskExplainDoc], patience: Patience, workers: usize) -> bool {
+    let ready = tasks.iter().filter(|task| task.position.is_some()).count();
+    tasks.len() >= EXPLAINED_MAX
+        || (patience.is_for_page && ready >= PAGE_READY_MAX)
+        || ready * workers >= CHECKS_MAX
 }
 
 /// Whether two notes are equal but for their first number, which may be a time that has advanced.
@@ -406,19 +447,6 @@ fn task(
         ..TaskExplainDoc::default()
     };
     if known.has_majority { explained } else { without_majority(explained) }
-}
-
-/// The explanations of the first tasks of a job that is not submitted.
-pub(crate) fn tasks_of_plan(
-    state: &State,
-    now: Tick,
-    job: &Job,
-    kept: &[KeptReservation],
-) -> Vec<TaskExplainDoc> {
-    let known = Known { has_majority: stale::current().is_none(), ..Known::default() };
-    let shared = SharedFindings::new(state, now, kept);
-    let first = (0..).map(TaskNo).take(job.tasks().len().min(EXPLAINED_MAX));
-    first.map(|no| task(state, now, job, no, None, &known, &shared)).collect()
 }
 
 /// Without a majority, no change of a ready task would start it.
@@ -573,11 +601,9 @@ mod tests {
 
     #[test]
     fn explain_for_a_page_calculates_only_the_ready_tasks_that_it_shows() {
+        let ready = vec![TaskExplainDoc { position: Some(1), ..Default::default() }; 1_000];
         let calculated = |(patience, workers)| {
-            let mut count = 0;
-            let ready = (1..1_000).map(|at| TaskExplainDoc { position: Some(at), ..Default::default() });
-            first_waiting(ready.inspect(|_| count += 1), patience, workers);
-            count
+            (0..ready.len()).take_while(|count| !has_enough(&ready[..*count], patience, workers)).count()
         };
         let cases = [(Patience::PAGE, 1), (Patience::CALL, 10_000), (Patience::CALL, 50_000)];
         assert_eq!(cases.map(calculated), [PAGE_READY_MAX, EXPLAINED_MAX, 10]);

@@ -26,7 +26,7 @@ use tokio::sync::Semaphore;
 const ROWS_MAX: u64 = 1_000_000;
 /// The search for the attempts of a job counts as this many rows.
 const ROWS_OF_JOB: u64 = 5;
-/// Number of jobs or workers that are read in one step, while log entries wait.
+/// Number of jobs that are read in one step, while log entries wait.
 const STEP: usize = 500;
 
 /// Calls that run at the same time. Others wait.
@@ -90,16 +90,8 @@ impl Service {
     }
 
     async fn known_workers(&self) -> Vec<KnownWorker> {
-        let ids: Vec<WorkerId> = self.forward.read(|state| state.workers().map(|worker| worker.id).collect());
-        let mut known = Vec::new();
-        for step in ids.chunks(STEP) {
-            self.forward.read(|state| {
-                let workers = step.iter().filter_map(|id| state.worker(*id));
-                known.extend(workers.map(|worker| KnownWorker::of(state, worker)));
-            });
-            tokio::task::yield_now().await;
-        }
-        known
+        self.of_workers(WorkerId(0), usize::MAX, |state, _, worker| Some(KnownWorker::of(state, worker)))
+            .await
     }
 
     /// The jobs other than `own` that may have had an attempt at this time.

@@ -1,12 +1,11 @@
 //! `muster plan`: what would happen to a job if it were submitted now. Nothing is written.
 
-use super::explain::tasks_of_plan;
 use super::submit::Submission;
 use super::turn::Turn;
 use crate::access::rights;
 use crate::access::visible::{check_queue, sees_queue};
 use crate::service::Service;
-use muster_documents::{PlanDoc, PlannedTaskDoc, TaskExplainDoc};
+use muster_documents::{PlanDoc, PlannedTaskDoc};
 use muster_job_file::Checked;
 use muster_model::artifacts::blob::BlobId;
 use muster_model::command::Command;
@@ -16,10 +15,9 @@ use muster_model::jobs::spec_bytes::SpecBytes;
 use muster_model::reply::Reply;
 use muster_model::time::{Stamp, Wall};
 use muster_node::error::ApiError;
-use muster_scheduler::cost_forecast::forecast;
 use muster_scheduler::{ByGroup, request_warnings};
 use muster_state::fill_times;
-use muster_state::{Entry, Job, Phase};
+use muster_state::{Entry, Job, Phase, State};
 use muster_storage::util::clock::wall_ms;
 use std::sync::Arc;
 
@@ -52,7 +50,7 @@ impl Service {
         self.refuse_impossible(&spec)?;
         let (mut spec, _) = self.encode_job(spec).await?;
         let of_times = self.time_warnings(&spec);
-        let forecast_micro_usd = self.forecast(&spec);
+        let forecast_micro_usd = self.forecast(&spec).await;
         let limits = self.forward.read(|state| state.queue_settings().specs().time_limits(&spec.queue));
         fill_times(limits, &mut spec);
         let (mut copy, tick) = self.forward.read_now(|state, now| (state.for_admission(), now));
@@ -68,31 +66,36 @@ impl Service {
         };
         let job = muster_proto::tasks::blocking(admit).await??;
         let estimates = self.estimates(Some(job.clone())).await?;
-        let kept = self.kept_reservations().await;
+        let explained = self.tasks_of_plan(&job).await;
+        let cost = self.expected_cost(&job.spec).await;
         let past_estimates = self.past_estimates();
-        Ok(self.forward.read_now(|state, now| {
-            let name = |id: &WorkerId| state.worker(*id).map(|worker| worker.spec.name.clone());
+        let mut tasks: Vec<PlannedTaskDoc> = Vec::new();
+        let mut explained = explained.into_iter();
+        let read = self.forward.read_slices(|state, _, slice| {
+            let name = |id: &WorkerId| worker_name(state, *id);
             let groups = ByGroup::default();
-            let planned = |(no, mut explanation): (TaskNo, TaskExplainDoc)| {
+            while let Some(mut explanation) = slice.next_of(&mut explained) {
+                let no = TaskNo(tasks.len() as u32);
                 if job.task(no).phase == Phase::Gated {
                     // The command for the answer needs the ID of a real job.
                     explanation.smallest_change = None;
                 }
                 let estimate = estimates.describe(state, &job, (no, None), &mut explanation, &groups);
-                PlannedTaskDoc {
+                tasks.push(PlannedTaskDoc {
                     explanation,
                     starts_now: estimate.is_some_and(|start| start.expected == estimates.forecast.now()),
                     indices: u64::from(job.task(no).indices.count(IndexState::Pending)),
                     indices_starting_now: estimates.forecast.starting_now(job.id, no),
                     workers: estimates.forecast.planned_workers(no).iter().filter_map(name).collect(),
                     deploys: job.common(no).deploy.is_some(),
-                }
-            };
-            let tasks: Vec<PlannedTaskDoc> =
-                (0..).map(TaskNo).zip(tasks_of_plan(state, now, &job, &kept)).map(planned).collect();
+                });
+            }
+        });
+        read.await;
+        Ok(self.forward.read(|state| {
+            let name = |id: &WorkerId| worker_name(state, *id);
             let is_seen = |id: &JobId| state.job(*id).is_some_and(|job| sees_queue(state, &job.spec.queue));
             let (seen, hidden): (Vec<JobId>, Vec<JobId>) = estimates.forecast.preempted().partition(is_seen);
-            let workers: Vec<_> = state.workers().map(|worker| &worker.spec).collect();
             let mut warnings = request_warnings(state, &job.spec, |queue| sees_queue(state, queue));
             warnings.extend(of_times.into_iter().chain(of_batch));
             let on_spare = |(no, task): (u32, &PlannedTaskDoc)| {
@@ -117,7 +120,7 @@ impl Service {
                     .min(),
                 preempts: seen.into_iter().map(|id| id.0).collect(),
                 preempts_hidden: hidden.len() as u64,
-                cost_usd: forecast(&job.spec, &workers, state.fleet()).map(|micro| micro as f64 / 1e6),
+                cost_usd: cost.map(|micro| micro as f64 / 1e6),
                 tasks_omitted: (job.tasks().len() - tasks.len()) as u64,
                 tasks,
                 past_estimates,
@@ -125,4 +128,8 @@ impl Service {
             }
         }))
     }
+}
+
+fn worker_name(state: &State, id: WorkerId) -> Option<String> {
+    state.worker(id).map(|worker| worker.spec.name.clone())
 }

@@ -137,7 +137,7 @@ impl Service {
         let warnings = unsent.into_iter().chain(self.check_possible(&spec).await?);
         doc.warnings.extend(warnings.map(|warning| warning.message));
         let (spec, bytes) = self.encode_job(spec).await?;
-        match self.propose_job(&request, bytes, self.forecast(&spec), false).await? {
+        match self.propose_job(&request, bytes, self.forecast(&spec).await, false).await? {
             Reply::Submitted { job, .. } => Ok(RerunDoc { job: job.0, ..doc }),
             _ => Err(ApiError::Stopped("unexpected reply to a submission".to_owned())),
         }

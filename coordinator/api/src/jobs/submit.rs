@@ -16,7 +16,6 @@ use muster_model::automation::definition::{DefinitionFault, DefinitionId, Firing
 use muster_model::automation::run_facts::RunFacts;
 use muster_model::command::{Command, Request};
 use muster_model::compat::gpus::lower_request;
-use muster_model::cost::budget::Scope;
 use muster_model::ids::JobId;
 use muster_model::jobs::job_spec::DEFAULT_PRIORITY;
 use muster_model::jobs::job_spec::JobSpec;
@@ -28,7 +27,7 @@ use muster_model::workers::worker::WorkerSpec;
 use muster_node::error::ApiError;
 use muster_node::proposer::BATCH_BYTES_MAX;
 use muster_node::store::patience::{deadline, patiently};
-use muster_scheduler::cost_forecast::forecast;
+use muster_scheduler::cost_forecast;
 use muster_scheduler::{could_ever_fit, fits_empty, nearest, request_warnings, resolve_batch};
 use muster_security::access::call;
 use muster_state::State;
@@ -160,7 +159,7 @@ impl Service {
             .chain(of_rights)
             .collect();
         // 3. Write it to the log.
-        let forecast = self.forecast(&spec);
+        let forecast = self.forecast(&spec).await;
         let (mut spec, bytes) = self.encode_job(spec).await?;
         let name = spec.name.clone();
         let reply = match of.and_then(|of| of.firing) {
@@ -363,16 +362,32 @@ impl Service {
     }
 
     /// The expected cost of the job. `None` if no budget needs it.
-    pub(crate) fn forecast(&self, spec: &JobSpec) -> Option<u64> {
-        self.forward.read(|state| {
-            let has_budget = |scope: &Scope| state.ledger().budgets().contains_key(scope);
-            let asked = spec.budget.is_some() || state.budget_scopes(&spec.queue).iter().any(has_budget);
-            if !asked {
-                return None;
+    pub(crate) async fn forecast(&self, spec: &JobSpec) -> Option<u64> {
+        let has_budget = |state: &State| {
+            state.budget_scopes(&spec.queue).iter().any(|scope| state.ledger().budgets().contains_key(scope))
+        };
+        if spec.budget.is_some() || self.forward.read(has_budget) {
+            self.expected_cost(spec).await
+        } else {
+            None
+        }
+    }
+
+    /// In millionths of a USD. Each task with its own settings is compared with all workers.
+    pub(crate) async fn expected_cost(&self, spec: &JobSpec) -> Option<u64> {
+        let mut costs = Vec::new();
+        let mut commons = spec.commons.iter();
+        let read = self.forward.read_slices(|state, _, slice| {
+            let workers =
+                cost_forecast::with_prices(state.workers().map(|worker| &worker.spec), state.fleet());
+            while let Some(common) = slice.next_of(&mut commons) {
+                let cost = cost_forecast::of_one_index(common, &workers);
+                slice.spend(if cost.is_some() { workers.len() } else { 0 });
+                costs.push(cost);
             }
-            let workers: Vec<_> = state.workers().map(|worker| &worker.spec).collect();
-            forecast(spec, &workers, state.fleet())
-        })
+        });
+        read.await;
+        cost_forecast::total(spec, &costs)
     }
 
     /// Rejects a job with a task that fits no registered worker and no machine of a pool.

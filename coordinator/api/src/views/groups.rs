@@ -31,10 +31,10 @@ pub(super) const FINISHED: &str = "stopped because its group had finished";
 /// All ended attempts of some groups. The lists of their tasks can have gaps.
 pub(super) type GroupHistory = BTreeMap<IndexRef, Vec<History>>;
 
-/// The groups that a document with these tasks has.
-pub(super) fn listed(spec: &JobSpec, tasks: &[TaskNo]) -> Vec<TaskGroup> {
+/// The numbers of the groups that a document with these tasks has.
+pub(super) fn listed(spec: &JobSpec, tasks: &[TaskNo]) -> Vec<u32> {
     let numbers: BTreeSet<u32> = tasks.iter().filter_map(|no| Some(spec.role_of(*no)?.number)).collect();
-    numbers.into_iter().take(GROUPS_MAX).map(|number| spec.groups[number as usize].clone()).collect()
+    numbers.into_iter().take(GROUPS_MAX).collect()
 }
 
 impl Service {

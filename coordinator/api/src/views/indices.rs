@@ -116,10 +116,17 @@ impl Service {
         let ended = ended.await??;
         // 3. Fill the document.
         let has_more = has_more || ended.len() < chosen.len();
-        let indices = self.forward.read(|state| {
-            let each = chosen.into_iter().zip(&ended);
-            each.map(|(index, ended)| index_doc(state, &spec, &notes, no, index, ended, last_token)).collect()
+        let mut docs: Vec<Vec<AttemptDoc>> = vec![Vec::new(); ended.len()];
+        let mut attempts = ended_before(&chosen, ended, last_token).into_iter();
+        let read = self.forward.read_slices(|state, _, slice| {
+            while let Some((at, ended)) = slice.next_of(&mut attempts) {
+                docs[at].push(ended_doc(state, &spec, &notes, &ended, chosen[at].failure.as_ref()));
+                slice.spend(ended.seats.len());
+            }
         });
+        read.await;
+        let indices =
+            chosen.into_iter().zip(docs).map(|(index, ended)| index_doc(&spec, no, index, ended)).collect();
         Ok((IndicesDoc { indices }, has_more))
     }
 }
@@ -207,23 +214,14 @@ fn word(job: &Job, no: TaskNo, stored: IndexState, live: Option<&Attempt>) -> &'
     }
 }
 
-/// An index with its attempts as they were when the page was chosen.
-fn index_doc(
-    state: &State,
-    spec: &JobSpec,
-    notes: &[JobNote],
-    no: TaskNo,
-    index: Chosen,
-    ended: &[History],
-    last_token: Token,
-) -> IndexAttemptsDoc {
-    let live = index.live.as_ref().map(|attempt| attempt.token);
-    let had_ended = |ended: &&History| ended.token <= last_token && Some(ended.token.0) != live;
-    let mut attempts: Vec<AttemptDoc> = ended
-        .iter()
-        .filter(had_ended)
-        .map(|ended| ended_doc(state, spec, notes, ended, index.failure.as_ref()))
-        .collect();
+/// The attempts that had ended when the page was chosen, each with the place of its index in the page.
+fn ended_before(chosen: &[Chosen], ended: Vec<Vec<History>>, last_token: Token) -> Vec<(usize, History)> {
+    let all = ended.into_iter().enumerate().flat_map(|(at, all)| all.into_iter().map(move |it| (at, it)));
+    let live = |at: usize| chosen[at].live.as_ref().map(|attempt| attempt.token);
+    all.filter(|(at, it)| it.token <= last_token && Some(it.token.0) != live(*at)).collect()
+}
+
+fn index_doc(spec: &JobSpec, no: TaskNo, index: Chosen, mut attempts: Vec<AttemptDoc>) -> IndexAttemptsDoc {
     attempts.extend(index.live);
     IndexAttemptsDoc {
         index: user_index(spec, no, index.position),

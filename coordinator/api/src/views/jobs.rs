@@ -1,4 +1,4 @@
-//! Lists of jobs. `job.rs` has the document of one job.
+//! Lists of jobs. `job` has the document of one job.
 
 use super::convert::{counts, split_live, time};
 use super::transfer::held_up;
@@ -11,6 +11,7 @@ use muster_model::ids::JobId;
 use muster_model::jobs::job::JobState;
 use muster_model::time::Stamp;
 use muster_node::error::ApiError;
+use muster_node::holds::DOCUMENT_ROWS;
 use muster_scheduler::Reasons;
 use muster_security::access::call;
 use muster_state::jobs::archived_job::ArchivedJob;
@@ -179,6 +180,13 @@ enum Known<'a> {
 }
 
 impl Known<'_> {
+    fn id(&self) -> JobId {
+        match self {
+            Self::InMemory(job) => job.id,
+            Self::Archived(id, _) => *id,
+        }
+    }
+
     fn queue(&self) -> &str {
         match self {
             Self::InMemory(job) => &job.spec.queue,
@@ -224,24 +232,39 @@ impl Service {
         let filter = JobFilter { since_ms: ago.or(filter.since_ms), ..filter.clone() };
         let outage = self.store.outages().current().map(|outage| outage.to_string());
         let kept = self.kept_reservations().await;
-        let mut doc = self.forward.read_now(|state, now| {
-            let mut reasons = Reasons::new(state, now).with_reservations(&kept);
-            let before = JobId(if filter.before == 0 { u64::MAX } else { filter.before });
+        let mut doc = JobsDoc { jobs: Vec::new(), omitted: filter.count.then_some(0) };
+        // A job keeps its ID when it is archived between two slices.
+        let mut before = JobId(if filter.before == 0 { u64::MAX } else { filter.before });
+        let mut findings = None;
+        let read = self.forward.read_slices(|state, now, slice| {
+            let mut reasons = Reasons::new(state, now).with_reservations(&kept).continuing(findings.take());
             let sees_all = call::sees_all();
-            let is_visible = |job: &Known<'_>| sees_all || sees_queue(state, job.queue());
-            let mut found = known(state, before).filter(|job| job.matches(state, &filter) && is_visible(job));
-            let jobs = found.by_ref().take(limit);
-            let jobs = jobs.map(|job| match job {
-                Known::InMemory(job) => {
-                    let live = || state.live_of_job(job.id);
-                    let reason = outage.as_deref().and_then(|outage| held_up(state, live(), outage));
-                    JobSummary { reason: reason.or_else(|| reasons.of_job(job)), ..summary(state, job) }
+            for job in known(state, before) {
+                if (doc.jobs.len() == limit && !filter.count) || !slice.admit() {
+                    break;
                 }
-                Known::Archived(id, job) => archived_summary(id, job),
-            });
-            let jobs = jobs.collect();
-            JobsDoc { jobs, omitted: filter.count.then(|| found.count() as u64) }
+                before = job.id();
+                if !(job.matches(state, &filter) && (sees_all || sees_queue(state, job.queue()))) {
+                    continue;
+                }
+                if doc.jobs.len() == limit {
+                    doc.omitted = doc.omitted.map(|count| count + 1);
+                    continue;
+                }
+                let checks = reasons.checks_left();
+                doc.jobs.push(match job {
+                    Known::InMemory(job) => {
+                        let live = || state.live_of_job(job.id);
+                        let reason = outage.as_deref().and_then(|outage| held_up(state, live(), outage));
+                        JobSummary { reason: reason.or_else(|| reasons.of_job(job)), ..summary(state, job) }
+                    }
+                    Known::Archived(id, job) => archived_summary(id, job),
+                });
+                slice.spend(DOCUMENT_ROWS + checks - reasons.checks_left());
+            }
+            findings = Some(reasons.into_findings());
         });
+        read.await;
         let reasons = doc.jobs.iter_mut().filter_map(|job| job.reason.as_mut());
         self.add_pool_states(reasons.collect()).await;
         self.add_progress_of_jobs(&mut doc).await;

@@ -6,13 +6,13 @@ use crate::jobs::archived::Found;
 use crate::service::Service;
 use muster_documents::JobDoc;
 use muster_model::artifacts::blob::log_key;
-use muster_model::ids::TaskNo;
-use muster_model::jobs::flaw::Flaw;
+use muster_model::ids::{JobId, TaskNo};
+use muster_model::jobs::flaw::{Flaw, JobFlaw};
+use muster_model::jobs::job_spec::JobSpec;
 use muster_model::jobs::left_save;
 use muster_model::sort::Order;
 use muster_model::training::guard::Course;
 use muster_model::values::rfc3339::parse_rfc3339;
-use muster_state::Job;
 use muster_storage::util::clock::wall_ms;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -47,8 +47,10 @@ struct Ended {
 impl Service {
     /// Adds the notes to the tasks of the document.
     pub(super) async fn note_left_saves(&self, found: &Found, doc: &mut JobDoc) {
-        let ended = self.forward.read(|state| found.job(state).map(|job| ended(job, doc, wall_ms())));
-        let ended = ended.unwrap_or_default();
+        let read =
+            self.forward.read(|state| found.job(state).map(|job| (job.spec.clone(), job.flaws.clone())));
+        let Ok((spec, flaws)) = read else { return };
+        let ended = ended(&spec, &flaws, doc, wall_ms());
         if ended.is_empty() || self.store.outages().current().is_some() {
             return;
         }
@@ -77,15 +79,16 @@ impl Service {
 }
 
 /// The last attempts of the document that may have left a save that is newer than all checkpoints.
-fn ended(job: &Job, doc: &JobDoc, now: i64) -> Vec<Ended> {
+fn ended(spec: &JobSpec, flaws: &[JobFlaw], doc: &JobDoc, now: i64) -> Vec<Ended> {
+    let common = |no: TaskNo| spec.common(&spec.tasks[no.0 as usize]);
     // Only tasks with `checkpoint.watch` or `dir` leave saves. A large job may have none.
-    let watches = |no: TaskNo| job.common(no).checkpoint.as_ref().is_some_and(|spec| spec.is_watched());
-    let numbers = (0..).zip(&job.spec.tasks).map(|(no, task)| (&*task.name, TaskNo(no)));
+    let watches = |no: TaskNo| common(no).checkpoint.as_ref().is_some_and(|spec| spec.is_watched());
+    let numbers = (0..).zip(&spec.tasks).map(|(no, task)| (&*task.name, TaskNo(no)));
     let numbers: BTreeMap<&str, TaskNo> = numbers.filter(|(_, no)| watches(*no)).collect();
     let mut all = Vec::new();
     for (place, task) in doc.tasks.iter().enumerate() {
         let Some(no) = numbers.get(task.name.as_str()).copied() else { continue };
-        let array = job.spec.task(no).and_then(|task| task.array());
+        let array = spec.task(no).and_then(|task| task.array());
         // Attempts are sorted by index and number. A later one may have succeeded or saved more.
         let (mut passed, mut later) = (None, None);
         for attempt in task.attempts.iter().rev().filter(|attempt| attempt.started.is_some()) {
@@ -96,18 +99,18 @@ fn ended(job: &Job, doc: &JobDoc, now: i64) -> Vec<Ended> {
             let at = attempt.ended.as_deref().and_then(|ended| parse_rfc3339(ended).ok());
             if let Some(at) = at.filter(|at| now - at < KEPT_MS && attempt.state != "succeeded") {
                 let position = attempt.index.and_then(|index| array?.position(index)).unwrap_or(0);
-                let has_diverged = job.flaws.iter().any(|one| {
+                let has_diverged = flaws.iter().any(|one| {
                     (one.task, one.index) == (no, Some(position))
                         && matches!(&one.flaw, Flaw::NotFinite(found) if found.course != Course::NeverFinite)
                 });
                 all.push(Ended {
                     task: place,
-                    name: attempt_name(&job.spec, job.id, no, position, attempt.number),
-                    log: log_key(job.id.0, no.0, position, attempt.number, 0, "stderr"),
+                    name: attempt_name(spec, JobId(doc.id), no, position, attempt.number),
+                    log: log_key(doc.id, no.0, position, attempt.number, 0, "stderr"),
                     at,
                     is_repeated,
                     has_diverged,
-                    dir: job.common(no).checkpoint.as_ref().and_then(|spec| spec.dir.clone()),
+                    dir: common(no).checkpoint.as_ref().and_then(|spec| spec.dir.clone()),
                 });
             }
             if attempt.state == "succeeded" || attempt.checkpoint_step.is_some() {
@@ -126,7 +129,6 @@ mod tests {
     use muster_documents::{AttemptDoc, TaskDoc};
     use muster_job_file::{Format, load};
     use muster_model::command::{Command, Request};
-    use muster_model::ids::JobId;
     use muster_model::jobs::spec_bytes::SpecBytes;
     use muster_model::time::Stamp;
     use muster_state::{Entry, State};
@@ -157,10 +159,13 @@ mod tests {
             attempts: attempts.iter().map(attempt).collect(),
             ..TaskDoc::default()
         };
-        let doc = JobDoc { tasks: vec![task], ..JobDoc::default() };
+        let doc = JobDoc { id: 1, tasks: vec![task], ..JobDoc::default() };
         let job = state.job(JobId(1)).expect("a job");
-        assert!(ended(job, &doc, KEPT_MS + 60_000).is_empty(), "the files are removed");
-        ended(job, &doc, 60_000).into_iter().map(|ended| format!("{} {}", ended.name, ended.log)).collect()
+        assert!(ended(&job.spec, &[], &doc, KEPT_MS + 60_000).is_empty(), "the files are removed");
+        ended(&job.spec, &[], &doc, 60_000)
+            .into_iter()
+            .map(|ended| format!("{} {}", ended.name, ended.log))
+            .collect()
     }
 
     #[test]

@@ -58,7 +58,8 @@ fn outputs(job: &Job, only: Option<TaskNo>, after: Option<&Place>, limit: usize)
     let mut outputs = Vec::new();
     let tasks = (0..).map(TaskNo).zip(job.tasks());
     for (no, run) in tasks.filter(|(no, _)| only.is_none_or(|only| only == *no)) {
-        for position in run.indices.with_artifacts() {
+        let is_earlier = |position: &u32| after.is_some_and(|after| (no.0, *position) < (after.0, after.1));
+        for position in run.indices.with_artifacts().skip_while(is_earlier) {
             let mut artifacts: Vec<&Artifact> = run.indices.artifacts(position).iter().collect();
             artifacts.order_by(|a, b| a.output().cmp(b.output()));
             for artifact in artifacts {

@@ -19,7 +19,8 @@ impl Service {
         let lines = self.forward.read(|state| {
             // The report of a stall tells more.
             let is_slow = |id: u64| state.live_of_job(JobId(id)).any(|it| it.verdicts.slow_start.is_some());
-            let all = doc.jobs.iter().enumerate().filter(|(_, job)| !is_slow(job.id));
+            let all =
+                doc.jobs.iter().enumerate().filter(|(_, job)| job.tasks.starting > 0 && !is_slow(job.id));
             let all = all.filter_map(|(n, job)| Some((n, key_of(state, state.live_of_job(JobId(job.id)))?)));
             all.take(READS_MAX).collect()
         });

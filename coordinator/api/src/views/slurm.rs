@@ -148,13 +148,16 @@ impl Service {
                 Ok::<_, std::io::Error>(attempts)
             });
             let attempts = read.await??;
-            self.forward.read(|state| {
-                rows.extend(ended.iter().map(|(position, stored)| {
-                    let row = ended_row(state, *stored, attempts.get(position));
-                    let indices = range(&spec, *position).into_iter().collect();
-                    SlurmRowDoc { indices, ended_ms: row.ended_ms.or(job_ended), ..row }
-                }));
+            let mut ended = ended.into_iter();
+            let read = self.forward.read_slices(|state, _, slice| {
+                while let Some((position, stored)) = slice.next_of(&mut ended) {
+                    let row = ended_row(state, stored, attempts.get(&position));
+                    slice.spend(row.nodes.len());
+                    let indices = range(&spec, position).into_iter().collect();
+                    rows.push(SlurmRowDoc { indices, ended_ms: row.ended_ms.or(job_ended), ..row });
+                }
             });
+            read.await;
         }
         if let Some(row) = rows.first_mut().filter(|_| doc.total.is_some() && job_ended.is_some()) {
             row.nodes = self.last_workers_of_groups(id, &spec).await?;
@@ -266,7 +269,10 @@ fn rows(state: &State, job: &Job, from: u32, with_ended: bool, why: &str) -> Row
         if stored.is_terminal() && !with_ended {
             continue;
         }
-        for position in first.max(from)..=last {
+        let mut next = first.max(from);
+        while next <= last {
+            let position = next;
+            next += 1;
             if found.size >= ROWS_MAX {
                 found.next = Some(position);
                 break 'all;
@@ -281,12 +287,16 @@ fn rows(state: &State, job: &Job, from: u32, with_ended: bool, why: &str) -> Row
             } else {
                 let (ranges, (index, _)) =
                     (&mut waiting[usize::from(stored == IndexState::Held)], index.unwrap_or_default());
+                // A million waiting indices are one step.
+                let array = job.spec.task(TASK).and_then(|task| task.array());
+                let more = array.map_or(0, |array| array.consecutive_after(position)).min(last - position);
+                next += more;
                 if let Some((_, end)) = ranges.last_mut().filter(|(_, end)| end.checked_add(1) == Some(index))
                 {
-                    *end = index;
+                    *end = index + more;
                     continue;
                 }
-                ranges.push((index, index));
+                ranges.push((index, index + more));
             }
             found.size += 1;
         }

@@ -8,7 +8,7 @@ use muster_node::error::ApiError;
 use muster_state::Job;
 
 /// Maximum number of tasks in a page. Without attempts, a task is cheaper.
-const TASKS_MAX: u32 = 1_000;
+pub(super) const TASKS_MAX: u32 = 1_000;
 const BRIEF_TASKS_MAX: u32 = 10_000;
 /// Of an array with more indices, only some are read from the history.
 const ARRAY_READ_MAX: u32 = 10_000;

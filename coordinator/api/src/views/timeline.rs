@@ -8,55 +8,94 @@ use muster_model::jobs::attempt::{Cause, StopReason};
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::checkpoint::Checkpoint;
 use muster_model::jobs::job_change::UpdatedLimits;
+use muster_model::jobs::job_spec::JobSpec;
 use muster_model::sort::Order;
 use muster_model::training::lineage::{Quality, newest_save};
 use muster_model::values::rfc3339::parse_rfc3339;
 use muster_state::{Job, State};
+use std::collections::BTreeSet;
 
 /// Maximum number of listed checkpoints, in the order of the job's indices.
 const CHECKPOINTS_MAX: usize = 1_000;
 /// In place of the message of an outage that has lasted.
 const UNAVAILABLE: &str = "could not start, because a server was unavailable";
 
-/// The timeline of these `tasks`. `numbers` begins with their numbers, in the same order.
-pub(super) fn timeline(state: &State, job: &Job, numbers: &[TaskNo], tasks: &[TaskDoc]) -> Vec<TimelineDoc> {
-    let run = job.spec.run.as_deref().map(|facts| facts.text()).unwrap_or_default();
-    let mut all =
-        vec![entry(&time(job.submitted), "job_submitted", format!("submitted by {}{run}", job.user))];
-    // A requeue has the same time as the stops that it causes, and precedes them.
-    all.extend(job.notes.iter().map(|note| entry(&time(note.at), &note.verb, note.text.clone())));
-    for (no, task) in numbers.iter().zip(tasks) {
+/// A timeline to which the listed tasks are added.
+#[derive(Default)]
+pub(super) struct Timeline {
+    events: Vec<TimelineDoc>,
+    /// Events that follow those of attempts with the same time.
+    later: Vec<TimelineDoc>,
+    has_failures: bool,
+    /// The group and the end of each listed attempt that failed.
+    group_failures: BTreeSet<(u32, String)>,
+}
+
+impl Timeline {
+    pub fn of_job(state: &State, job: &Job) -> Self {
+        let run = job.spec.run.as_deref().map(|facts| facts.text()).unwrap_or_default();
+        let mut events =
+            vec![entry(&time(job.submitted), "job_submitted", format!("submitted by {}{run}", job.user))];
+        // A requeue has the same time as the stops that it causes, and precedes them.
+        events.extend(job.notes.iter().map(|note| entry(&time(note.at), &note.verb, note.text.clone())));
+        let mut later = Vec::new();
+        of_checkpoints(&mut later, state, job);
+        of_budget(&mut later, state, job);
+        of_idle(&mut later, state, job);
+        if let Some(ended) = job.ended {
+            later.push(entry(&time(ended), "job_ended", format!("job {}", job.state().as_str())));
+        }
+        let has_failures = job.counts().failed + job.retried + job.lost > 0;
+        Self { events, later, has_failures, group_failures: BTreeSet::new() }
+    }
+
+    /// Needs all listed tasks, before the first is added.
+    pub fn learn_failures(&mut self, spec: &JobSpec, tasks: &[(TaskNo, TaskDoc)]) {
+        for (no, task) in tasks {
+            let failed = task.attempts.iter().filter(|it| it.state == "failed");
+            self.group_failures
+                .extend(failed.filter_map(|it| Some((spec.role_of(*no)?.number, it.ended.clone()?))));
+        }
+    }
+
+    pub fn add_task(&mut self, state: &State, job: &Job, no: TaskNo, task: &TaskDoc) {
         for attempt in &task.attempts {
             let live = state.attempt(Token(attempt.token));
             let stop = live.and_then(|live| live.stop).or_else(|| guessed_stop(state, attempt));
             let is_later = |at| attempt.ended.as_ref().is_some_and(|ended| time(at) >= *ended);
             let had_limit = !UpdatedLimits::of(&job.notes, &task.name, is_later).time;
-            let is_overdue = had_limit && is_overdue(attempt, job.common(*no).timeout_ms);
+            let is_overdue = had_limit && is_overdue(attempt, job.common(no).timeout_ms);
             let stop = match stop {
                 None | Some(StopReason::Cancel) if is_overdue => Some(StopReason::Timeout),
-                None if is_stopped_by_peer(job, *no, attempt, tasks) => Some(StopReason::Group),
+                None if self.is_stopped_by_peer(job, no, attempt) => Some(StopReason::Group),
                 stop => stop,
             };
-            let saved = Saved { kept: kept(state, job, *no, attempt), file: watched_file(job, *no) };
-            of_attempt(&mut all, task, attempt, stop, &saved);
+            let saved = Saved { kept: kept(state, job, no, attempt), file: watched_file(job, no) };
+            of_attempt(&mut self.events, task, attempt, stop, &saved);
         }
     }
-    of_checkpoints(&mut all, state, job);
-    of_budget(&mut all, state, job);
-    of_idle(&mut all, state, job);
-    if let Some(ended) = job.ended {
-        all.push(entry(&time(ended), "job_ended", format!("job {}", job.state().as_str())));
+
+    /// Whether a failure in its group has asked an attempt to stop that succeeded nevertheless.
+    fn is_stopped_by_peer(&self, job: &Job, no: TaskNo, attempt: &AttemptDoc) -> bool {
+        let stop = job.spec.role_of(no).map(|role| role.number).zip(attempt.asked_to_stop.clone());
+        attempt.cause.as_deref() == Some("exit(0)")
+            && stop.is_some_and(|it| self.group_failures.contains(&it))
     }
-    // RFC 3339 timestamps in UTC with a fixed number of digits can be sorted as text. Events with
-    // the same time keep their order.
-    all.order_by(|a, b| a.time.cmp(&b.time));
-    let extra = all.len().saturating_sub(LISTED_MAX);
-    if extra > 0 && job.counts().failed + job.retried + job.lost > 0 {
-        return TimelineDoc::most_important(&all, LISTED_MAX).into_iter().cloned().collect();
+
+    pub fn finish(self) -> Vec<TimelineDoc> {
+        let mut all = self.events;
+        all.extend(self.later);
+        // RFC 3339 timestamps in UTC with a fixed number of digits can be sorted as text. Events with
+        // the same time keep their order.
+        all.order_by(|a, b| a.time.cmp(&b.time));
+        let extra = all.len().saturating_sub(LISTED_MAX);
+        if extra > 0 && self.has_failures {
+            return TimelineDoc::most_important(&all, LISTED_MAX).into_iter().cloned().collect();
+        }
+        // Without failures, the newest events are listed, as in version 0.1.0.
+        all.drain(..extra);
+        all
     }
-    // Without failures, the newest events are listed, as in version 0.1.0.
-    all.drain(..extra);
-    all
 }
 
 fn entry(time: &str, event: &str, text: String) -> TimelineDoc {
@@ -100,17 +139,6 @@ fn guessed_stop(state: &State, attempt: &AttemptDoc) -> Option<StopReason> {
     let (worker, asked) = (state.worker_named(&attempt.worker)?, attempt.asked_to_stop.as_ref()?);
     let noticed = worker.notice.as_ref().filter(|noticed| worker.goes() && time(noticed.since) <= *asked);
     noticed.map(|_| StopReason::Notice)
-}
-
-/// Whether a failure in its group has asked an attempt to stop that succeeded nevertheless.
-fn is_stopped_by_peer(job: &Job, no: TaskNo, attempt: &AttemptDoc, tasks: &[TaskDoc]) -> bool {
-    let Some(group) = job.spec.group_of(no) else { return false };
-    let is_peer = |task: &TaskDoc| job.spec.find(&task.name).is_some_and(|no| group.tasks.contains(&no));
-    let has_asked = |it: &AttemptDoc| it.state == "failed" && it.ended == attempt.asked_to_stop;
-    attempt.cause.as_deref() == Some("exit(0)")
-        && attempt.asked_to_stop.is_some()
-        // The search for a name comes last, because it reads all tasks.
-        && tasks.iter().any(|task| task.attempts.iter().any(has_asked) && is_peer(task))
 }
 
 /// Whether the attempt was asked to stop because its timeout was over. A cancel that comes later

@@ -73,6 +73,20 @@ impl ArraySpec {
         }
     }
 
+    /// Number of the next positions whose indices follow that of this one without a gap, within its range.
+    #[must_use]
+    pub fn consecutive_after(&self, position: u32) -> u32 {
+        let Indices::Ranges(ranges) = &self.indices else { return self.count.saturating_sub(position + 1) };
+        let mut end = 0;
+        for range in ranges {
+            end += range.count;
+            if position < end {
+                return if range.step == 1 { end - position - 1 } else { 0 };
+            }
+        }
+        0
+    }
+
     /// The position of an index that the user wrote. `None` if the array has no such index.
     #[must_use]
     pub fn position(&self, index: u32) -> Option<u32> {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 /// A job, and the first task of one of its groups.
 type GroupKey = (JobId, Option<TaskNo>);
 
-/// One finding for each group. It is valid for one state at one time.
+/// One finding for each group. It is valid for one call.
 #[derive(Debug)]
 pub struct ByGroup<T>(RefCell<BTreeMap<GroupKey, T>>);
 

@@ -14,6 +14,7 @@ pub(crate) mod deadlock;
 mod excluded;
 #[cfg(test)]
 mod explain_test;
+pub(crate) mod findings;
 mod gang;
 mod group;
 pub(crate) mod group_size;

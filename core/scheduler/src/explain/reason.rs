@@ -3,15 +3,15 @@
 
 use super::avoided_worker::has_failed;
 use super::blocker::Obstacle;
+use super::findings::{ReasonFindings, ReasonKey};
 use super::queue::{FullModels, models, of_queue};
 use super::reserved::Reserved;
 use super::{Blocker, Explanation, of_cluster, of_command, of_job};
 use crate::reserving::kept_reservations::KeptReservation;
 use muster_documents::EndFacts;
-use muster_model::ids::{IndexRef, TaskNo};
+use muster_model::ids::TaskNo;
 use muster_model::jobs::attempt::{Attempt, AttemptState, StopReason};
 use muster_model::jobs::job::{IndexState, TaskOutcome};
-use muster_model::jobs::job_spec::TaskCommon;
 use muster_model::jobs::placement::Seat;
 use muster_model::queues::QueueTree;
 use muster_model::time::Tick;
@@ -30,8 +30,7 @@ const GROUP_PASSES: usize = 10;
 pub struct Reasons<'a> {
     state: &'a State,
     now: Tick,
-    /// Reasons by the settings of the task and the holders of the reservations that restrict it.
-    known: BTreeMap<(&'a TaskCommon, Vec<IndexRef>), Option<String>>,
+    known: BTreeMap<ReasonKey, Option<String>>,
     /// Number of workers that may still be checked.
     checks: usize,
     /// What the queues use, if they have limits.
@@ -60,6 +59,42 @@ impl<'a> Reasons<'a> {
     #[must_use]
     pub fn with_reservations(self, kept: &'a [KeptReservation]) -> Self {
         Self { reserved: Reserved::new(self.state, self.now, kept), ..self }
+    }
+
+    /// Continues the call that has made these findings in an earlier slice. It must follow `with_reservations`.
+    #[must_use]
+    pub fn continuing(mut self, earlier: Option<ReasonFindings>) -> Self {
+        if let Some(earlier) = earlier {
+            self.known = earlier.known;
+            self.checks = earlier.checks;
+            self.reserved.groups = earlier.groups;
+            self.reserved.of_tasks = earlier.reservations;
+        }
+        self
+    }
+
+    /// The findings for the next slice of this call.
+    #[must_use]
+    pub fn into_findings(self) -> ReasonFindings {
+        let mut groups = self.reserved.groups;
+        // A packing compares the view with the workers of the state, so both must have the same age.
+        groups.view.take();
+        ReasonFindings {
+            known: self.known,
+            checks: self.checks,
+            groups,
+            reservations: self.reserved.of_tasks,
+        }
+    }
+
+    /// Number of workers that the call may still check. Its decrease is the work of a reason.
+    #[must_use]
+    pub fn checks_left(&self) -> usize {
+        self.checks
+    }
+
+    fn key(&self, job: &Job, no: TaskNo) -> ReasonKey {
+        ReasonKey { spec: job.spec.clone(), task: no, holders: self.reserved.known_holders(job, no) }
     }
 
     /// As [`crate::explain_to`].
@@ -175,7 +210,7 @@ impl<'a> Reasons<'a> {
         let is_shared = common.deadline.is_none() && full.is_empty() && !has_failed(job, no, None)
             // A reservation may admit only one queue.
             && self.state.reservations().values().all(|reservation| reservation.queue.is_none());
-        if is_shared && let Some(known) = self.known.get(&(common, self.reserved.known_holders(job, no))) {
+        if is_shared && let Some(known) = self.known.get(&self.key(job, no)) {
             return known.clone();
         }
         let workers = self.state.workers().size_hint().0;
@@ -190,7 +225,8 @@ impl<'a> Reasons<'a> {
             other => other,
         };
         if is_shared {
-            self.known.insert((common, self.reserved.known_holders(job, no)), reason.clone());
+            let key = self.key(job, no);
+            self.known.insert(key, reason.clone());
         }
         reason
     }

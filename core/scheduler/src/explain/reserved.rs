@@ -77,7 +77,7 @@ pub(super) struct Reserved<'a> {
     pub state: &'a State,
     pub now: Tick,
     kept: &'a [KeptReservation],
-    of_tasks: OnceCell<Vec<TaskReservation>>,
+    pub of_tasks: OnceCell<Vec<TaskReservation>>,
     planned: OnceCell<Option<View>>,
     pub groups: JudgedGroups,
 }

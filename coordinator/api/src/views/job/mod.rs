@@ -1,38 +1,43 @@
 //! The document of one job, with all or some of its tasks.
 
-use super::attempts::{LaunchFailure, Listed, ended_doc, live_doc, omit_extra};
+mod draft;
+
+use self::draft::{JobDraft, JobQuery};
+use super::attempts::{Listed, live_doc, omit_extra};
 use super::convert::{counts, split_live};
-use super::fit::{LIST_BYTES_MAX, fit_task};
-use super::groups::{self, GroupAttempts};
 use super::index::{command, selected};
 use super::jobs::summary;
 use super::saving;
-use super::task_page::{Part, TaskPage, ends, parts, unread};
-use super::timeline::timeline;
+use super::task_page::{Part, TaskPage, unread};
 use super::transfer::{image, transfers};
 use crate::jobs::archived::Found;
-use crate::jobs::barrier::BarrierTexts;
-use crate::jobs::silent_peer::{self, GroupSilences, LateWorkers};
 use crate::jobs::unmet::why_skipped;
 use crate::queues::kept_reservations::is_ready;
 use crate::service::Service;
-use muster_documents::{JobDoc, LISTED_MAX, NeedDoc, TaskDoc};
+use muster_documents::{AttemptDoc, JobDoc, LISTED_MAX, NeedDoc, TaskDoc};
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_change::requests_text;
 use muster_model::jobs::job_spec::NeedWhen;
+use muster_model::sort::Order;
 use muster_node::error::ApiError;
 use muster_proto::convert::TargetName;
-use muster_scheduler::{KeptReservation, Reasons, advice};
+use muster_scheduler::{Reasons, advice};
 use muster_state::{Job, Phase, State};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How often a job is read at most if its attempts end meanwhile.
+/// How often a batch of tasks is read at most if its attempts end meanwhile.
 const READS_MAX: u32 = 5;
 
 /// The ended attempts of each task.
 type Ended = BTreeMap<TaskNo, Listed>;
+
+/// The listed ended attempts of a task, and their documents.
+struct EndedAttempts<'a> {
+    listed: &'a Listed,
+    docs: Vec<AttemptDoc>,
+}
 
 impl Service {
     /// The job with all its tasks.
@@ -97,134 +102,90 @@ impl Service {
         let is_brief = page.is_some_and(|page| page.brief);
         let waits = !is_brief && self.forward.read(|state| state.job(found.target.job).is_some_and(is_ready));
         let kept = if waits { self.kept_reservations().await } else { Vec::new() };
-        let mut reads = 0;
+        let target = &found.target;
+        let query = JobQuery {
+            page,
+            task: target.task,
+            wanted: target.task.zip(target.index).map(|(task, index)| IndexRef::new(target.job, task, index)),
+            kept: &kept,
+            outage: self.store.outages().current().map(|outage| outage.to_string()),
+        };
+        // 1. The head and the tasks.
+        let mut draft = JobDraft::default();
+        let mut reads = 1;
         loop {
-            reads += 1;
-            if let Some(mut read) = self.read_job_doc(found, page, &kept, reads == READS_MAX).await? {
-                self.note_left_saves(found, &mut read.0).await;
-                self.describe_images(&mut read.0).await;
-                self.add_progress_of_tasks(&mut read.0).await;
-                return Ok(read);
+            let is_added = Box::pin(self.add_batch(found, &query, &mut draft, reads == READS_MAX)).await?;
+            if is_added && draft.is_complete() {
+                break;
             }
+            reads = if is_added { 1 } else { reads + 1 };
         }
+        if page.is_none() {
+            draft.tasks.order_by_key(|(no, _)| *no);
+        }
+        // 2. The events of their attempts.
+        draft.timeline.learn_failures(&draft.spec, &draft.tasks);
+        let mut positions = 0..draft.tasks.len();
+        let read = self.forward.read_slices(|state, _, slice| {
+            let job = found.job(state)?;
+            while let Some(position) = slice.next_of(&mut positions) {
+                let (no, task) = &draft.tasks[position];
+                draft.timeline.add_task(state, job, *no, task);
+                slice.spend(task.attempts.len());
+            }
+            Ok::<_, ApiError>(())
+        });
+        read.await?;
+        // 3. What the store knows.
+        let (mut doc, next) = draft.finish(&query);
+        self.note_left_saves(found, &mut doc).await;
+        self.describe_images(&mut doc).await;
+        self.add_progress_of_tasks(&mut doc).await;
+        Ok((doc, next))
     }
 
-    /// `None` if an attempt ended between the two reads, which then would be in neither, unless this `is_last`.
-    async fn read_job_doc(
+    /// Adds the next tasks. Returns false, and adds none, if an attempt ended meanwhile, unless this `is_last`.
+    async fn add_batch(
         &self,
         found: &Found,
-        page: Option<&TaskPage>,
-        kept: &[KeptReservation],
+        query: &JobQuery<'_>,
+        draft: &mut JobDraft,
         is_last: bool,
-    ) -> Result<Option<(JobDoc, Option<u32>)>, ApiError> {
-        let target = &found.target;
-        let id = target.job;
-        let wanted = target.task.zip(target.index).map(|(task, index)| IndexRef::new(id, task, index));
-        let is_brief = page.is_some_and(|page| page.brief);
+    ) -> Result<bool, ApiError> {
+        let id = found.target.job;
         // 1. Choose the tasks.
-        let choose = |state: &State| {
-            let job = found.job(state)?;
-            let order = match page {
-                Some(page) => page.order(job, target.task),
-                None => TaskPage::default().order(job, None),
-            };
-            let limit = page.map_or(order.len(), TaskPage::limit).min(order.len());
-            let parts = if is_brief { Vec::new() } else { parts(job, &order[..limit], wanted) };
-            let before = ends(job, &order[..limit], wanted);
-            let groups = if is_brief { Vec::new() } else { groups::listed(&job.spec, &order[..limit]) };
-            Ok::<_, ApiError>((order, limit, parts, before, groups))
-        };
-        let (order, limit, parts, before, groups) = self.forward.read_stored(choose).await??;
+        let choose = |state: &State| Ok::<_, ApiError>(draft.next_batch(found.job(state)?, query));
+        let mut batch = self.forward.read_stored(choose).await??;
         // 2. Read their ended attempts from disk.
-        let mut ended = self.ended(id, parts, wanted).await?;
-        let history = Box::pin(self.group_history(id, &groups)).await?;
-        let silences = Box::pin(self.past_silences(&history)).await?;
-        let late = if groups.is_empty() { LateWorkers::new() } else { Box::pin(self.late_workers(id)).await };
-        // 3. Fill the document.
-        let outage = self.store.outages().current().map(|outage| outage.to_string());
-        self.forward.read_now(|state, now| {
-            let job = found.job(state)?;
-            if !is_brief && !is_last && ends(job, &order[..limit], wanted) != before {
-                return Ok(None);
+        batch.ended = self.ended(id, std::mem::take(&mut batch.parts), query.wanted).await?;
+        batch.history = Box::pin(self.group_history(id, &batch.groups)).await?;
+        batch.silences = Box::pin(self.past_silences(&batch.history)).await?;
+        if !batch.groups.is_empty() {
+            batch.late = Box::pin(self.late_workers(id)).await;
+        }
+        // 3. Fill their documents. These are measured between the slices.
+        loop {
+            let known = draft.tasks.len();
+            let is_current = self.forward.read_now(|state, now| {
+                let job = found.job(state)?;
+                let is_current = is_last || !draft.is_outdated(job, query, &batch);
+                if is_current {
+                    draft.add_slice(state, now, job, query, &mut batch);
+                }
+                Ok::<_, ApiError>(is_current)
+            })?;
+            if !is_current {
+                draft.tasks.truncate(batch.positions.start);
+                return Ok(false);
             }
-            let groups: Vec<GroupAttempts<'_>> = groups
-                .iter()
-                .map(|group| GroupAttempts::new(state, job, group, &history, &silences, now))
-                .collect();
-            let mut reasons = Reasons::new(state, now).with_reservations(kept);
-            let silent = GroupSilences::default();
-            let mut barriers = BarrierTexts::default();
-            // They have no size limit that a message of gRPC could rely on.
-            let has_settings = page.is_none_or(|page| !page.fits_message && !page.brief);
-            let params = job.spec.params.iter().filter(|_| has_settings);
-            let (mut tasks, mut bytes) = (Vec::with_capacity(limit), 0);
-            for no in &order[..limit] {
-                let mut doc = if is_brief {
-                    brief_doc(state, job, *no)
-                } else {
-                    let listed = ended.remove(no).unwrap_or_default();
-                    let effective_time = if job.spec.group_of(*no).is_some() {
-                        let only = (job.task(*no).indices.len() == 1).then_some(IndexRef::new(id, *no, 0));
-                        let at = wanted.or(only).filter(|_| target.task == Some(*no));
-                        at.and_then(|at| groups.iter().find_map(|group| group.of_index(at)))
-                    } else {
-                        super::effective::of_task(state, job, *no, (&listed, wanted), now)
-                    };
-                    TaskDoc {
-                        effective_time,
-                        ..task_doc(state, job, *no, &mut reasons, (&listed, wanted), outage.as_deref())
-                    }
-                };
-                for group in &groups {
-                    group.add_losses(*no, &mut doc);
-                    group.explain_ends(*no, &mut doc);
-                }
-                if !is_brief && let Some(wait) = barriers.of_task(state, job, *no) {
-                    // Clients show the blocker only for a task without a reason.
-                    doc.reason = doc.reason.take().map(|reason| format!("{reason}; {wait}"));
-                    doc.blocker = Some(wait);
-                }
-                doc.notes.extend(groups.iter().find_map(|group| group.early_exit_note(*no)));
-                let index = wanted.filter(|at| at.task == *no).map(|at| at.index);
-                if !is_brief
-                    && let Some(why) = silent_peer::reason(state, job, *no, index, &late, now, &silent)
-                {
-                    // Clients show the blocker only for a task without a reason.
-                    doc.reason = doc.reason.take().map(|reason| format!("{reason}; {why}"));
-                    doc.blocker = Some(why);
-                }
-                if has_settings && target.task == Some(*no) {
-                    let names = job.spec.env.keys().chain(job.common(*no).env.keys());
-                    let own: BTreeSet<&String> = names.collect();
-                    doc.variables = own.into_iter().cloned().collect();
-                }
-                if page.is_some_and(|page| page.fits_message) {
-                    bytes += fit_task(&mut doc);
-                    if bytes > LIST_BYTES_MAX && !tasks.is_empty() {
-                        break;
-                    }
-                }
-                tasks.push(doc);
+            if query.page.is_some_and(|page| page.fits_message) {
+                draft.fit(known);
             }
-            let next =
-                order.get(tasks.len()).map(|no| no.0).filter(|_| page.is_some_and(|p| p.from.is_some()));
-            let mut doc = JobDoc {
-                timeline: if is_brief { Vec::new() } else { timeline(state, job, &order, &tasks) },
-                tasks_omitted: (order.len() - tasks.len()) as u64,
-                tasks,
-                params: params.map(|(name, value)| (name.clone(), value.plain())).collect(),
-                groups: groups.iter().map(GroupAttempts::document).collect(),
-                ..head(state, job)
-            };
-            for flaw in doc.tasks.iter().flat_map(|task| super::partial_outputs::flaws(&job.spec, task)) {
-                let mut known = doc.flaws.iter();
-                if !known.any(|it| it.task == flaw.task && it.kind == flaw.kind && it.subject == flaw.subject)
-                {
-                    doc.flaws.push(flaw);
-                }
+            if draft.is_complete() || draft.tasks.len() == batch.positions.end {
+                return Ok(true);
             }
-            Ok(Some((doc, next)))
-        })
+            tokio::task::yield_now().await;
+        }
     }
 
     /// Reads parts of the history of a job.
@@ -332,15 +293,16 @@ fn task_doc<'a>(
     job: &'a Job,
     no: TaskNo,
     reasons: &mut Reasons<'a>,
-    (listed, wanted): (&Listed, Option<IndexRef>),
-    outage: Option<&str>,
+    EndedAttempts { listed, docs }: EndedAttempts<'_>,
+    query: &JobQuery<'_>,
 ) -> TaskDoc {
+    let wanted = query.wanted;
     let spec = &job.spec;
     let mut doc = TaskDoc {
         cause_kind: kind_without_attempt(job, no),
         search: super::search::summary(job, no),
         reason: job.task(no).reason.as_deref().map(str::to_owned),
-        blocker: transfers(state, job, no, outage)
+        blocker: transfers(state, job, no, query.outage.as_deref())
             .or_else(|| reasons.of_task(job, no))
             .or_else(|| why_skipped(job, no)),
         run: command(&spec.tasks[no.0 as usize].run),
@@ -370,14 +332,19 @@ fn task_doc<'a>(
     doc.notes.extend(super::task_paths::note(state, job, no, listed.iter()));
     doc.notes.extend(saving::notes(state, job, no, listed.iter()));
     // An attempt that has just ended may be in the history and in the state.
-    let live: BTreeSet<Token> = state.live_of_task(job.id, no).map(|attempt| attempt.token).collect();
-    let over = listed.iter().filter(|ended| !live.contains(&ended.token));
-    doc.attempts.extend(over.map(|ended| {
-        let failure = LaunchFailure::of(job, no, ended.at.index);
-        ended_doc(state, spec, &job.notes, ended, failure.as_ref())
-    }));
+    doc.attempts.extend(docs.into_iter().filter(|ended| state.attempt(Token(ended.token)).is_none()));
     doc.attempts_omitted = listed.omitted + unread(job, no, doc.attempts.len() as u64 + listed.omitted);
-    doc.attempts.extend(state.live_of_task(job.id, no).map(|attempt| live_doc(state, spec, attempt)));
+    // Of many live attempts, `omit_extra` keeps the last. An earlier one matters only if it is requested, or
+    // shows that a listed attempt was not the last of its index.
+    let early = state.live_of_task(job.id, no).count().saturating_sub(LISTED_MAX);
+    let needed: BTreeSet<IndexRef> = listed.iter().map(|ended| ended.at).chain(wanted).collect();
+    for (position, attempt) in state.live_of_task(job.id, no).enumerate() {
+        if position >= early || needed.contains(&attempt.at) {
+            doc.attempts.push(live_doc(state, spec, attempt));
+        } else {
+            doc.attempts_omitted += 1;
+        }
+    }
     doc.attempts.sort_by_key(|attempt| (attempt.index, attempt.number));
     omit_extra(&mut doc, LISTED_MAX);
     let doubtful = crate::training::doubtful::notes(state, job, no, wanted, &doc);
