@@ -5,6 +5,8 @@
 mod access_test;
 mod copied;
 mod error;
+#[cfg(test)]
+mod holds_test;
 mod identity;
 mod last_end;
 mod port;

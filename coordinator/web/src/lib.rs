@@ -50,6 +50,12 @@ const HEADERS: [(&str, &str); 3] = [
     ("referrer-policy", "same-origin"),
 ];
 
+/// The paths of all pages, such as `/jobs/{id}`.
+#[must_use]
+pub fn page_paths() -> Vec<&'static str> {
+    pages::all().into_iter().map(|(path, _)| path).collect()
+}
+
 /// The routes of the dashboard. Live updates end with `stop`.
 pub fn router(service: Service, stop: CancellationToken) -> Router {
     let live = Live::new(stop);
