@@ -6,7 +6,8 @@ use muster_format::Format;
 use muster_model::compat::{order, version::understood_by};
 use muster_model::ids::WorkerId;
 use muster_model::jobs::attempt::Attempt;
-use muster_model::workers::instruction::LaunchOrder;
+use muster_model::workers::instruction::{Instruction, LaunchOrder, PrepareOrder};
+use muster_model::workers::packed_hosts::HostPacking;
 
 impl Leader {
     /// The format of the instructions in this session. The worker answers in the same one.
@@ -16,10 +17,11 @@ impl Leader {
         understood_by(program).min(self.view.version).rules().format()
     }
 
-    /// Whether the worker gets the hosts of this gang packed. A worker of 0.3.0 would see a gang without hosts.
-    pub(crate) fn packs_hosts(&self, attempt: &Attempt, worker: WorkerId) -> bool {
-        is_large(attempt)
-            && understood_by(self.program_of(worker)).min(self.view.version).rules().has_additions_of_0_4()
+    /// How the hosts of this gang are packed for the worker. One of 0.3.0 would see a gang without hosts.
+    pub(crate) fn host_packing(&self, attempt: &Attempt, worker: WorkerId) -> Option<HostPacking> {
+        let rules = understood_by(self.program_of(worker)).min(self.view.version).rules();
+        let packing = if rules.has_additions_of_0_5() { HostPacking::Columns } else { HostPacking::List };
+        (is_large(attempt) && rules.has_additions_of_0_4()).then_some(packing)
     }
 
     /// Whether the attempt can do without the barriers of 0.4.0. One older worker expects marks in the store from
@@ -30,13 +32,19 @@ impl Leader {
         })
     }
 
+    /// Whether the worker can resume without the list of all parts. One of 0.4.0 would restore only its own.
+    pub(crate) fn knows_part_totals(&self, worker: WorkerId) -> bool {
+        understood_by(self.program_of(worker)).min(self.view.version).rules().resumes_are_linear()
+    }
+
     /// Refuses an order with a setting that the worker would ignore.
     pub(crate) fn check_understood(&self, worker: WorkerId, launch: &LaunchOrder) -> Result<(), String> {
         let (program, own) = (self.program_of(worker), env!("CARGO_PKG_VERSION"));
 
-        // It would look for the manifest under another key, and report the checkpoint as damaged.
-        if let Some(resume) = launch.resume.as_ref().filter(|resume| resume.part.revision > 0)
+        // The scheduler avoids such a worker, but its program can change after the plan.
+        if let Some(resume) = &launch.resume
             && !understood_by(program).rules().saves_are_graded()
+            && resume.parts.iter().chain([&resume.part]).any(order::needs_reader_of_0_5)
         {
             return Err(format!(
                 "the worker runs version {program}, which cannot read checkpoint {}; upgrade it to {own}",
@@ -52,6 +60,21 @@ impl Leader {
                 "the worker runs version {program}, which lacks a setting of this job; upgrade it to {own}"
             )
         }))
+    }
+
+    /// Whether the worker understands [`Instruction::PrepareAll`].
+    pub(crate) fn knows_next_attempts(&self, worker: WorkerId) -> bool {
+        understood_by(self.program_of(worker)).min(self.view.version).rules().has_additions_of_0_5()
+    }
+
+    /// A worker of 0.3.0 or 0.4.0 prepares the trees and the image of one order.
+    pub(crate) fn older_preparation(
+        &self,
+        session: SessionId,
+        orders: Vec<PrepareOrder>,
+    ) -> Option<Instruction> {
+        let first = orders.into_iter().next().filter(|_| self.format_of(session) == Format::Tagged)?;
+        Some(Instruction::Prepare(Box::new(PrepareOrder { next: None, ..first })))
     }
 
     fn program_of(&self, worker: WorkerId) -> &str {
