@@ -34,7 +34,7 @@ from saves import checkpoints, print_machine, shown
 FOLDER = {"dir": "out", "done": "step-*/DONE", "grace": "2m"}
 LEASE_SECONDS = 30
 RANKS = 16
-DOWNLOADED = "muster_worker_checkpoint_downloaded_bytes_total"
+DOWNLOADED = "muster_checkpoint_downloaded_bytes_total"
 
 
 class Figure(NamedTuple):
