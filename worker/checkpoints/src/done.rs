@@ -2,8 +2,9 @@
 //! Out of scope: the decision when a save is complete.
 
 use muster_grading::names::{Pattern, told_step};
+use muster_model::artifacts::tree::times::Modified;
 use muster_model::jobs::job_spec::CheckpointSpec;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 use walkdir::WalkDir;
@@ -31,6 +32,14 @@ pub fn newest_done(restored: &Path, spec: &CheckpointSpec, foreign: &BTreeSet<Pa
     // In some programs, the rank that finishes last writes the file for all.
     let current = own.filter(|own| step_of(own, restored) >= step_of(newest, restored));
     Some(current.unwrap_or(newest).clone())
+}
+
+/// As [`newest_done`], for files that only a manifest lists.
+pub(crate) fn newest_listed(files: &BTreeMap<String, Modified>, spec: &CheckpointSpec) -> Option<String> {
+    let patterns = patterns(spec.done.as_deref()?, spec.dir.as_deref());
+    let done =
+        files.iter().filter(|(path, _)| patterns.iter().any(|pattern| pattern.is_match(path.as_str())));
+    done.max_by_key(|(path, modified)| (**modified, path.len())).map(|(path, _)| path.clone())
 }
 
 fn step_of(file: &Path, restored: &Path) -> Option<u64> {

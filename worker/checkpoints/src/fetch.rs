@@ -30,12 +30,13 @@ use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
+use tokio::sync::OnceCell;
 
 /// Maximum number of files that are downloaded in parallel.
 pub(crate) const FILES_AT_ONCE: usize = 8;
 /// The name of the files in log lines.
-const WHAT: &str = "the checkpoint";
+pub(crate) const WHAT: &str = "the checkpoint";
 
 /// A downloaded checkpoint.
 #[derive(Debug)]
@@ -66,6 +67,8 @@ pub(crate) struct Fetcher {
     pub of: Of,
     pub stash: Option<Arc<IndexStash>>,
     pub restored: Arc<RestoredBytes>,
+    /// When the store got the manifest, by its own clock.
+    pub committed_at: OnceCell<Option<SystemTime>>,
 }
 
 #[cfg(test)]
@@ -81,7 +84,14 @@ pub(crate) async fn fetch_within(
 
 impl Fetcher {
     pub fn plain(patience: Duration, store: &Store, of: Of) -> Self {
-        Self { patience, store: store.clone(), of, stash: None, restored: Arc::default() }
+        Self {
+            patience,
+            store: store.clone(),
+            of,
+            stash: None,
+            restored: Arc::default(),
+            committed_at: OnceCell::new(),
+        }
     }
 
     /// Puts the part of one rank into the directory `to`, which is created again.
@@ -145,6 +155,7 @@ impl Fetcher {
                 && stash.take(file, &path).await
             {
                 self.restored.reused.fetch_add(file.row.size, Relaxed);
+                Box::pin(self.repair(file, &path)).await?;
                 original = Some(path);
             } else {
                 lacking.push(*file);
@@ -154,6 +165,7 @@ impl Fetcher {
             let path = to.join(&file.row.path);
             if let Some(original) = &original {
                 copy(original.clone(), path).await.map_err(|error| unwritten(&error))?;
+                Box::pin(self.repair(file, original)).await?;
             } else {
                 self.download(file, &path).await?;
                 original = Some(path);
@@ -225,7 +237,7 @@ pub(crate) async fn read_manifest(
     Ok(ReadManifest { manifest, bytes })
 }
 
-fn ended(of: Of, error: &BlobError) -> Outcome {
+pub(crate) fn ended(of: Of, error: &BlobError) -> Outcome {
     if let Some(reason) = outage_reason(error) {
         return Outcome::Launch(reason);
     }

@@ -90,6 +90,12 @@ pub struct FileRow {
 }
 
 impl FileRow {
+    /// Whether the key is one of [`Of::file_key`] for this rank, in any step.
+    pub(crate) fn is_uploaded_by(&self, rank: u32) -> bool {
+        let part = self.key.rsplit('/').nth(1).and_then(|part| part.split('.').next());
+        part.and_then(|part| part.strip_prefix("rank-")?.parse::<u32>().ok()) == Some(rank)
+    }
+
     /// The digest that identifies and verifies the content.
     #[must_use]
     pub fn digest(&self) -> Digest {

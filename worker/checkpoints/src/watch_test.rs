@@ -379,3 +379,18 @@ async fn file_of_done_completes_watched_files_although_it_does_not_match() {
     assert_eq!(rig.grades(), [(0, None)]);
     assert_eq!(rig.resume().await.unwrap(), (0, files(&[("DONE", "1"), ("model.pt", "weights")])));
 }
+
+#[tokio::test]
+async fn stash_leaves_a_rest_that_a_restarted_agent_does_not_commit() {
+    let rig = running("*.pt");
+    rig.save(&[("model.pt", "m")]).await;
+    rig.end(Manner::Finished).await;
+    let before = rig.resume().await.unwrap();
+    rig.savers.stash_saves(TOKEN, &|_| false);
+    rig.write("rest.pt", "r");
+
+    let restarted = Rig::with(spec("*.pt"), rig.top.clone(), rig.log.clone(), TOKEN, None);
+    restarted.end(Manner::Finished).await;
+
+    assert_eq!(restarted.resume().await.unwrap(), before);
+}

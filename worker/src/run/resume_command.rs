@@ -4,14 +4,13 @@
 use super::prepare::{Preparer, refused};
 use crate::shim::client::{AttemptDirs, logs};
 use muster_agent::StartOrder;
-use muster_checkpoints::folder::foreign_files;
+use muster_checkpoints::folder::{ForeignFiles, foreign_files};
 use muster_checkpoints::newest_done;
 use muster_isolation::with_rights;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::job_spec::Run;
 use muster_model::workers::instruction::LaunchOrder;
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use tokio_util::sync::CancellationToken;
@@ -61,13 +60,15 @@ impl Preparer {
         let account = self.account(order)?;
         let root = dirs.root.clone();
         let searched = tokio::task::spawn_blocking(move || -> io::Result<Option<PathBuf>> {
-            let foreign = if spec.dir.is_some() { foreign_files(&root)? } else { BTreeSet::new() };
-            let search = || restored.iter().find_map(|dir| newest_done(dir, &spec, &foreign));
+            let foreign = if spec.dir.is_some() { foreign_files(&root)? } else { ForeignFiles::default() };
+            let search = || restored.iter().find_map(|dir| newest_done(dir, &spec, &foreign.restored));
             // A shared folder can be closed to the worker, and can have files that the task may not see.
-            Ok(match &account {
+            let found = match &account {
                 Some(account) => with_rights(account, search),
                 None => search(),
-            })
+            };
+            // With an empty variable, this rank would start over while rank 0 resumes.
+            Ok(found.or(foreign.withheld_done))
         });
         let found = cancel.run_until_cancelled(searched).await.ok_or(Outcome::Fenced)?;
         found.map_err(io::Error::other).flatten().map_err(|error| refused("$MUSTER_RESUME_SAVE", error))

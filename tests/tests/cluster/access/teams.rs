@@ -422,3 +422,28 @@ fn removed_user_leaves_a_list_that_can_be_handed_over_or_stopped() {
     assert_eq!(admin.get("/v1/keys").json()["keys"], json!([]));
     assert_eq!(cluster.finished(2, SOON)["state"], "cancelled");
 }
+
+#[test]
+fn stash_of_one_team_never_reaches_another() {
+    // The files of both teams have the same name, size and time.
+    const RUN: &str = r#"
+        [ -z "$MUSTER_RESUME_FROM" ] || exec echo "got:" $(cat "$MUSTER_RESUME_FROM"/*) "."
+        cd "$MUSTER_CHECKPOINT_DIR"; echo $OWNER > model; touch -t 202001010000 model
+        muster checkpoint commit "$MUSTER_CHECKPOINT_DIR" --step 1
+        exec sleep 600"#;
+    let cluster = cluster_with("", &[]);
+    let mut held = Vec::new();
+    for (name, namespace) in [("ann", "default"), ("eva", "speech")] {
+        let user = User::new(&cluster, name, "submitter", namespace);
+        let task = json!({"run": RUN, "env": {"OWNER": name}, "checkpoint": {"grace": "1s"}});
+        let job = user.submit(&json!({"tasks": {"train": task}}));
+        user.sees(&format!("checkpoint list {job}"), "#1");
+        user.does(&format!("hold {job}"), "");
+        user.does(&format!("requeue {job}"), "");
+        held.push((user, name, job));
+    }
+    for (user, name, job) in held {
+        user.does(&format!("release {job}"), "");
+        user.sees(&format!("logs {job} --stdout"), &format!("got: {name} ."));
+    }
+}

@@ -207,3 +207,19 @@ fn stash_replaces_the_download_of_intact_files_and_is_freed() {
         left.is_empty().then_some(()).ok_or(format!("{left:?}"))
     });
 }
+
+#[test]
+fn unmerged_folder_names_the_save_to_a_rank_without_the_file_of_done() {
+    const RUN: &str = r#"
+        [ -z "$MUSTER_RESUME_FROM" ] || exec echo "got:" $(cat "$(dirname "$MUSTER_RESUME_SAVE")"/*) "."
+        mkdir -p out/step-1; echo s$RANK > out/step-1/rank$RANK.bin
+        muster checkpoint commit out --step 1
+        exec sleep 600"#;
+    let cluster = Cluster::start(1, 2, &WORKER);
+    let fields = "workers: 2, checkpoint: {dir: out, resume_all: false, done: 'step-*/rank0.bin', grace: 1s}";
+    let job = submit(&cluster, fields, RUN);
+    prints(&cluster, "checkpoint list 1", "#1");
+    muster(&cluster, "requeue 1");
+    assert_eq!(cluster.finished(job, SOON)["state"], "succeeded");
+    prints(&cluster, "logs 1 --rank 1 --stdout", "got: s1 .");
+}

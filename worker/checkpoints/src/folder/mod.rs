@@ -32,7 +32,7 @@ mod stopping;
 mod unpaired;
 mod watcher;
 
-pub use place::{RECORDS, User, committed_files, foreign_files, restored_files, stored};
+pub use place::{ForeignFiles, RECORDS, User, committed_files, foreign_files, restored_files, stored};
 
 use crate::saver::Saver;
 use crate::snapshot::scan::{ms_of, now_ms};
@@ -169,7 +169,8 @@ impl Saver {
     /// Starts to commit the saves of the program, until the attempt ends. Further calls have no effect.
     pub fn watch(self: &Arc<Self>) {
         let has_saves = self.whose.spec.dir.is_some() || self.whose.pattern().is_some();
-        if !has_saves || self.is_watched.swap(true, Ordering::Relaxed) {
+        if !has_saves || place::is_stashed(&self.whose.root) || self.is_watched.swap(true, Ordering::Relaxed)
+        {
             return;
         }
         supervise::spawn_restarting("checkpoint_folder", self.clone(), |saver| async move {

@@ -17,6 +17,7 @@ pub const RECORDS: &str = "folder";
 const SAVES: &str = "folder-saves";
 /// Exists if the attempt has ended, and a checkpoint has all that its folder has. It contains the path.
 const STORED: &str = "folder-stored";
+const STASHED: &str = "folder-stashed";
 
 /// The folder of one attempt.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,6 +77,9 @@ pub(crate) struct Start {
     /// The restored save is that of a gang of another size.
     #[serde(default)]
     pub is_resized: bool,
+    /// See [`ForeignFiles::withheld_done`].
+    #[serde(default)]
+    pub withheld_done: Option<String>,
 }
 
 impl Start {
@@ -97,6 +101,7 @@ impl Start {
             foreign: BTreeSet::new(),
             fillings: BTreeMap::new(),
             is_resized: false,
+            withheld_done: None,
         })
     }
 
@@ -149,6 +154,15 @@ pub(super) fn mark_stored(root: &Path, place: &Place) {
     }
 }
 
+/// Records that the saves of the ended attempt leave their folder, so that a restarted agent does not commit the rest.
+pub(crate) fn mark_stashed(root: &Path) -> io::Result<()> {
+    std::fs::write(root.join(STASHED), "")
+}
+
+pub(crate) fn is_stashed(root: &Path) -> bool {
+    root.join(STASHED).exists()
+}
+
 /// The folder of the ended attempt in `root`, if a checkpoint has all its files.
 #[must_use]
 pub fn stored(root: &Path) -> Option<PathBuf> {
@@ -168,13 +182,25 @@ pub fn restored_files(root: &Path) -> HashSet<PathBuf> {
     unchanged(root, BTreeMap::new())
 }
 
-/// The restored files in the folder of the attempt in `root` that only other ranks have written. Blocks.
+/// The files of a resumed folder that only other ranks have written.
+#[derive(Debug, Default)]
+pub struct ForeignFiles {
+    pub restored: BTreeSet<PathBuf>,
+    /// With `resume_all: false`: the newest file of `checkpoint.done` that only rank 0 gets.
+    pub withheld_done: Option<PathBuf>,
+}
+
+/// The foreign files of the attempt in `root`. Blocks.
 ///
 /// # Errors
 /// The attempt has no `checkpoint.dir`, or its record cannot be read.
-pub fn foreign_files(root: &Path) -> io::Result<BTreeSet<PathBuf>> {
+pub fn foreign_files(root: &Path) -> io::Result<ForeignFiles> {
     let start = Start::read(root)?;
-    Ok(start.foreign.iter().map(|path| start.place.path.join(path)).collect())
+    let placed = |path: &String| start.place.path.join(path);
+    Ok(ForeignFiles {
+        restored: start.foreign.iter().map(placed).collect(),
+        withheld_done: start.withheld_done.as_ref().map(placed),
+    })
 }
 
 fn unchanged(root: &Path, committed: BTreeMap<String, Stamp>) -> HashSet<PathBuf> {

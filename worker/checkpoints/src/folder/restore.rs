@@ -1,6 +1,7 @@
 //! Prepares the folder before the program starts: checks its place, and puts the checkpoint there.
 
 use super::place::{Place, Start, User};
+use crate::done::newest_listed;
 use crate::fetch::unwritten;
 use crate::known::{Base, KnownFile};
 use crate::restoring::parts::PartReader;
@@ -140,6 +141,7 @@ impl Savers {
             foreign: BTreeSet::new(),
             fillings: Default::default(),
             is_resized: false,
+            withheld_done: None,
         };
         if let Some(restore) = RestoreOrder::of(order) {
             let resume = &restore.resume;
@@ -198,7 +200,7 @@ impl Savers {
     ) -> Result<(Base, Option<Habits>), Outcome> {
         let reader = PartReader::new(self, restore);
         let of = reader.of;
-        let FolderPlan { tree, sources, own, foreign, is_resized } = reader.folder().await?;
+        let FolderPlan { tree, sources, own, foreign, is_resized, withheld } = reader.folder().await?;
         let dir = order.launch.checkpoint.dir.as_deref().unwrap_or_default();
         let shared = tree.folder.as_ref().and_then(|notes| notes.shared.as_deref());
         if start.place.is_shared != shared.is_some()
@@ -212,6 +214,7 @@ impl Savers {
         start.is_resized = is_resized;
         if order.launch.checkpoint.done.is_some() {
             start.foreign = foreign;
+            start.withheld_done = newest_listed(&withheld, &order.launch.checkpoint);
         }
         if start.place.is_shared {
             return Ok((Base::new(of, []), tree.habits));

@@ -1,7 +1,7 @@
 //! Moves the saves of an ended attempt, and the checkpoint that it got, to the stash. No file is read.
 
 use super::stash::{FileVersion, IndexStash, LeftFile};
-use crate::folder::place::Start;
+use crate::folder::place::{Start, mark_stashed};
 use crate::listing::open_below;
 use crate::saver::{Saver, Whose};
 use crate::savers::Savers;
@@ -12,7 +12,6 @@ use rustix::fs::{AtFlags, CWD, OFlags, linkat, unlinkat};
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -39,6 +38,7 @@ impl Savers {
     pub fn stash_saves(&self, token: Token, is_kept: &dyn Fn(&Path) -> bool) {
         let Some(saver) = self.get(token) else { return };
         let stashed = folders_of(&saver.whose).and_then(|folders| {
+            mark_stashed(&saver.whose.root)?;
             folders.iter().filter(|folder| folder.is_dir()).try_for_each(|folder| {
                 self.stash.get_or_create(saver.whose.at)?.add_folder(&saver.whose, folder, is_kept)
             })
@@ -88,17 +88,13 @@ impl IndexStash {
                 self.bytes.fetch_add(stamp.size, Relaxed);
             }
             let origin = folder.join(&path);
-            let is_needless = !is_kept(&origin);
-            // Without one of its files, the rest of a committed path would count as a new save, and be kept.
-            let has_marks = folder == whose.dir;
-            if is_needless && !has_marks {
+            // A name that vanished later would look like a use of the file by the next attempt.
+            if !is_kept(&origin) {
                 // In a read-only directory the name stays, and the file is copied later.
                 let _ = unlinkat(&parent, name_of(&path), AtFlags::empty());
             }
-            let has_passing_name =
-                is_new && is_needless && has_marks && place.symlink_metadata()?.nlink() == 2;
             let version = FileVersion { size: stamp.size, modified: stamp.modified };
-            self.left.lock().entry(version).or_default().push(LeftFile { origin, place, has_passing_name });
+            self.left.lock().entry(version).or_default().push(LeftFile { origin, place });
         }
         Ok(())
     }

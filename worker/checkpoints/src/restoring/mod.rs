@@ -11,6 +11,7 @@ mod catalog;
 mod leaving;
 pub(crate) mod parts;
 pub(crate) mod plan;
+mod repair;
 #[cfg(test)]
 mod restoring_test;
 mod shards;

@@ -4,8 +4,9 @@ use super::parts::{PartReader, Parts, Sources};
 use crate::folder::notes::{drop_stale, paths, written_by_others};
 use crate::manifest::Manifest;
 use crate::merge::union;
+use muster_model::artifacts::tree::times::Modified;
 use muster_model::jobs::attempt::Outcome;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The `checkpoint.dir` of one rank.
 pub(crate) struct FolderPlan {
@@ -16,6 +17,14 @@ pub(crate) struct FolderPlan {
     pub own: BTreeSet<String>,
     pub foreign: BTreeSet<String>,
     pub is_resized: bool,
+    /// The files that only rank 0 gets.
+    pub withheld: BTreeMap<String, Modified>,
+}
+
+/// The parts from which the folder of a rank is made.
+struct SelectedParts {
+    parts: Parts,
+    withheld: BTreeMap<String, Modified>,
 }
 
 impl PartReader<'_> {
@@ -35,7 +44,7 @@ impl PartReader<'_> {
 
     pub async fn folder(&self) -> Result<FolderPlan, Outcome> {
         let rank = self.order.rank;
-        let Parts { manifests, sources } = match self.own_shards().await? {
+        let SelectedParts { parts: Parts { manifests, sources }, withheld } = match self.own_shards().await? {
             Some(parts) => parts,
             None => {
                 let mut parts = self.all().await?;
@@ -43,7 +52,7 @@ impl PartReader<'_> {
                 if let Some(first) = parts.manifests.first_mut() {
                     first.folder = notes;
                 }
-                parts
+                SelectedParts { parts, withheld: BTreeMap::new() }
             }
         };
         let position = manifests.iter().position(|part| part.rank == rank).unwrap_or(manifests.len());
@@ -58,11 +67,12 @@ impl PartReader<'_> {
             foreign: written_by_others(&manifests, position),
             tree,
             sources,
+            withheld,
         })
     }
 
     /// What the rank gets of its own part and of that of rank 0. `None` if it gets all parts.
-    async fn own_shards(&self) -> Result<Option<Parts>, Outcome> {
+    async fn own_shards(&self) -> Result<Option<SelectedParts>, Outcome> {
         let order = self.order;
         if !order.is_unmerged || order.ranks == 1 || self.totals.count != order.ranks {
             return Ok(None);
@@ -75,8 +85,10 @@ impl PartReader<'_> {
         if self.of.rank > 0 {
             self.add(&mut parts, self.of.rank, &order.resume.part).await?;
         }
-        Box::pin(self.outline()).await?.select(&mut parts.manifests);
-        Ok(Some(parts))
+        let outline = Box::pin(self.outline()).await?;
+        let withheld = parts.manifests.first().map(|first| outline.shards_in(first)).unwrap_or_default();
+        outline.select(&mut parts.manifests);
+        Ok(Some(SelectedParts { parts, withheld }))
     }
 }
 

@@ -136,3 +136,25 @@ async fn stash_of_a_preparation_ends_with_its_hold() {
     drop(hold);
     assert!(gang.savers.free_useless().is_empty() && gang.savers.stash.get(AT).is_none());
 }
+
+#[tokio::test]
+async fn stash_repairs_objects_that_are_lost_cut_or_overwritten() {
+    let gang = SavedGang::new(false).await;
+    let store = &gang.savers.store;
+    let order = RestoreOrder { has_dir: false, ..gang.order(0) };
+    gang.savers.fetch_ahead(&order).await.unwrap();
+    let lost = OF.file_key("config");
+    let overwritten = OF.file_key("rank0");
+    let cut = Of { rank: 1, ..OF }.file_key("rank1");
+    store.delete(vec![lost.clone()]).await.unwrap();
+    store.put_at(&overwritten, "RANK0".into()).await.unwrap();
+    store.put_at(&cut, "ra".into()).await.unwrap();
+    let manifest = std::fs::File::open(gang.top.path().join("store").join(OF.manifest_key())).unwrap();
+    manifest.set_modified(std::time::UNIX_EPOCH).unwrap();
+
+    gang.savers.fetch(Token(6), AT, &order.resume, &gang.top.path().join("resume")).await.unwrap();
+
+    for (key, expected) in [(lost, "config"), (overwritten, "rank0"), (cut, "rank1")] {
+        assert_eq!(store.get_at(&key).await.unwrap(), expected);
+    }
+}

@@ -4,8 +4,9 @@
 use crate::folder::notes::{drop_stale, paths, retain};
 use crate::manifest::{FileRow, Manifest};
 use muster_grading::names::{ancestors, role_of};
+use muster_model::artifacts::tree::times::Modified;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 /// What the other parts say about the files of rank 0. Its size does not depend on the number of ranks.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -34,6 +35,13 @@ impl Outline {
         }
     }
 
+    /// The files that only rank 0 gets, with their times.
+    pub fn shards_in(&self, first: &Manifest) -> BTreeMap<String, Modified> {
+        let rows = first.files.iter().enumerate().filter(|(_, row)| self.shards.contains(&row.path));
+        rows.map(|(number, row)| (row.path.clone(), first.times.get(number).copied().unwrap_or_default()))
+            .collect()
+    }
+
     /// Reduces the part of rank 0, and that of another rank if it follows, to what the last of them gets.
     pub fn select(&self, parts: &mut [Manifest]) {
         let Some((first, rest)) = parts.split_first_mut() else { return };
@@ -60,7 +68,5 @@ impl Outline {
 
 /// Whether rank 0 has got a file at a resume, and another rank has uploaded it.
 fn is_from_other_rank(first: &Manifest, row: &FileRow) -> bool {
-    let uploader = row.key.rsplit('/').nth(1).and_then(|part| part.split('.').next());
-    first.folder.as_ref().is_some_and(|notes| notes.inherited.contains(&row.path))
-        && uploader != Some("rank-0")
+    first.folder.as_ref().is_some_and(|notes| notes.inherited.contains(&row.path)) && !row.is_uploaded_by(0)
 }

@@ -10,9 +10,9 @@ use muster_proto::tasks::blocking;
 use muster_store::Digest;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::fs::File;
+use std::fs::{File, Permissions};
 use std::io;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
@@ -68,8 +68,6 @@ pub(super) struct LeftFile {
     /// Its path in the directory of that attempt.
     pub origin: PathBuf,
     pub place: PathBuf,
-    /// It has one more name, which is removed with the attempt.
-    pub has_passing_name: bool,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -151,14 +149,14 @@ impl IndexStash {
         let size = wanted.row.size;
         let state = self.fetch_state(digest);
         let before = std::mem::replace(&mut *state.lock().await, FetchState::Claimed);
-        let (from, has_passing_name) = match self.left_like(wanted) {
-            _ if before == FetchState::Present => (self.place_of(digest), false),
-            Some(left) => (left.place, left.has_passing_name),
+        let from = match self.left_like(wanted) {
+            _ if before == FetchState::Present => self.place_of(digest),
+            Some(left) => left.place,
             None => return false,
         };
         let to = to.to_owned();
         let taken = blocking(move || {
-            let moved = move_file(&from, &to, has_passing_name);
+            let moved = move_file(&from, &to);
             let is_intact = moved.and_then(|()| has_digest(&File::open(&to)?, size, digest));
             if !matches!(is_intact, Ok(true)) {
                 // The download reports what is wrong with the place.
@@ -213,12 +211,15 @@ impl Drop for IndexStash {
 
 /// Renames a file. One that keeps another name is copied, because the attempt will own and change it. So is one
 /// for an attempt with a file system of its own. Blocks.
-fn move_file(from: &Path, to: &Path, has_passing_name: bool) -> io::Result<()> {
+fn move_file(from: &Path, to: &Path) -> io::Result<()> {
     let found = from.symlink_metadata()?;
     if !found.is_file() {
         return Err(io::ErrorKind::InvalidData.into());
     }
-    if found.nlink() <= 1 + u64::from(has_passing_name) && std::fs::rename(from, to).is_ok() {
+    // A worker without root cannot restore the mode of a file that a container's user owns.
+    let can_set_mode =
+        || std::fs::set_permissions(from, Permissions::from_mode(found.mode() & 0o777)).is_ok();
+    if found.nlink() == 1 && can_set_mode() && std::fs::rename(from, to).is_ok() {
         return Ok(());
     }
     copy_content(from, to)?;

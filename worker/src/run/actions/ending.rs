@@ -178,7 +178,7 @@ impl ActionRunner {
         }
         if matches!(local.phase, Phase::Preparing { .. }) {
             // It may have got its checkpoint, and waited for a rank that has failed.
-            drop(storing::stash_saves(&self.preparer, token));
+            drop(storing::stash_saves(&self.preparer, token, false));
         }
         local.phase = Phase::Over;
         local.ended.cancel();

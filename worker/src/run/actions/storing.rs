@@ -247,7 +247,9 @@ pub(super) async fn store(
         }
         () = &mut freed => stopped.await,
     };
-    if let Some(stashing) = left.as_ref().and_then(|(preparer, _)| stash_saves(preparer, token)) {
+    let has_outputs = !outputs.is_empty() || !compared.is_empty();
+    if let Some(stashing) = left.as_ref().and_then(|(preparer, _)| stash_saves(preparer, token, has_outputs))
+    {
         // After a panic, the next attempt downloads the files.
         let _ = stashing.await;
     }
@@ -265,11 +267,17 @@ pub(super) async fn store(
     }
 }
 
-/// Keeps the saves of an attempt for the next one on this worker. Nothing may read its files afterwards.
-pub(super) fn stash_saves(preparer: &Arc<Preparer>, token: u64) -> Option<tokio::task::JoinHandle<()>> {
+/// Keeps the saves of an attempt for the next one on this worker. Nothing may read its files afterwards, unless
+/// it `has_outputs`. These can be among the saves, and an agent that restarts now collects them again.
+pub(super) fn stash_saves(
+    preparer: &Arc<Preparer>,
+    token: u64,
+    has_outputs: bool,
+) -> Option<tokio::task::JoinHandle<()>> {
     let preparer = preparer.savers.has_saves(Token(token)).then(|| preparer.clone())?;
     Some(tokio::task::spawn_blocking(move || {
-        preparer.savers.stash_saves(Token(token), &preparer.dirs.kept_files(token));
+        let is_kept = preparer.dirs.kept_files(token);
+        preparer.savers.stash_saves(Token(token), &|file| has_outputs || is_kept(file));
     }))
 }
 
