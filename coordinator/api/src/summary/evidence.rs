@@ -12,8 +12,8 @@ use crate::jobs::usage::UsageQuery;
 use crate::service::Service;
 use crate::views::{matrix, source_name};
 use futures::future::join_all;
-use muster_documents::{ExplainDoc, JobDoc, LISTED_MAX, MeasuredDoc, save_name};
-use muster_model::ids::{IndexRef, JobId};
+use muster_documents::{ExplainDoc, JobDoc, LISTED_MAX, MeasuredDoc, TaskDoc, save_name};
+use muster_model::ids::{IndexRef, JobId, TaskNo};
 use muster_model::time::Tick;
 use muster_model::training::lineage::{Quality, newest_save};
 use muster_model::values::rfc3339::parse_rfc3339;
@@ -254,11 +254,19 @@ fn index_ref(job: &Job, listed: ListedAttempt<'_>) -> Option<IndexRef> {
     Some(IndexRef::new(job.id, no, position))
 }
 
+/// Finds the tasks in one pass. A search for each would hold the state for the square of a large job.
+fn numbered<'a>(job: &Job, tasks: impl Iterator<Item = &'a TaskDoc>) -> BTreeMap<TaskNo, &'a TaskDoc> {
+    let named: BTreeMap<&str, &TaskDoc> = tasks.map(|task| (task.name.as_str(), task)).collect();
+    let all = (0..).zip(job.spec.tasks.iter());
+    all.filter_map(|(no, task)| Some((TaskNo(no), *named.get(&*task.name)?))).take(named.len()).collect()
+}
+
 /// A note keeps the words that it has in the document, so that a view can leave out its repetition.
 fn verdicts(state: &State, job: &Job, doc: &JobDoc, now: Tick) -> Vec<String> {
     let mut all: Vec<String> = deadlock_warning(state, job, doc, now).into_iter().collect();
-    for task in doc.tasks.iter().filter(|task| task.counts.live() > 0 && !task.notes.is_empty()) {
-        let Some(no) = job.spec.find(&task.name) else { continue };
+    for (no, task) in
+        numbered(job, doc.tasks.iter().filter(|it| it.counts.live() > 0 && !it.notes.is_empty()))
+    {
         for verdict in state.verdict_notes(job, no, None, now) {
             let note = task.notes.iter().find(|note| is_same_note(note, &verdict));
             all.push(format!("{}: {}", task.name, note.unwrap_or(&verdict)));
@@ -271,8 +279,8 @@ fn verdicts(state: &State, job: &Job, doc: &JobDoc, now: Tick) -> Vec<String> {
 fn deadlock_warning(state: &State, job: &Job, doc: &JobDoc, now: Tick) -> Option<String> {
     deadlock(state, job)?;
     let reasons = Reasons::new(state, now);
-    doc.tasks.iter().find_map(|task| {
-        let warning = reasons.deadlock_note(job, job.spec.find(&task.name)?)?;
+    numbered(job, doc.tasks.iter()).into_iter().find_map(|(no, task)| {
+        let warning = reasons.deadlock_note(job, no)?;
         let note = task.notes.iter().find(|note| is_same_note(note, &warning));
         Some(format!("{}: {}", task.name, note.unwrap_or(&warning)))
     })

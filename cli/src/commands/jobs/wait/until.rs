@@ -152,7 +152,7 @@ fn running(job: &JobDoc, index: Option<u32>) -> Option<String> {
 fn progress(job: &JobDoc, index: Option<u32>) -> String {
     if let Some(text) = running(job, index) {
         return format!(
-            "{text}, and has no checkpoint yet; one needs `checkpoint.dir` or `muster checkpoint commit`"
+            "{text}, and the program's first save (in `checkpoint.dir`, or committed) is still to come"
         );
     }
     let state = match attempts(job, index).find(|it| it.cause.is_none()) {
