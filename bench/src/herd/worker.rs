@@ -34,7 +34,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 
-/// How long a worker of 0.4.0 with attempts waits for the answer to a registration. Its other differences need
+/// How long a worker of 0.4.0 with attempts waits for the answer to a registration. Most other differences need
 /// no code: members of that version do not send the messages behind them.
 const PATIENCE_OF_0_4: Duration = Duration::from_secs(3);
 
@@ -87,6 +87,8 @@ pub async fn run(mut config: Config, mut modes: watch::Receiver<Mode>) {
 
 struct Machine<'a> {
     config: &'a Config,
+    /// Whether it stands for a worker of 0.4.0.
+    is_old: bool,
     agent: Agent,
     tasks: Tasks,
     members: Members,
@@ -107,6 +109,7 @@ impl<'a> Machine<'a> {
         let incarnation = format!("{:032x}", rand::random::<u128>());
         Self {
             config,
+            is_old: understood_by(&config.spec.version) <= ClusterVersion(4),
             agent: Agent::new(Vec::new(), Token(0), 0),
             tasks: Tasks::default(),
             members: Members::new(config.addresses.iter().cloned()),
@@ -216,8 +219,7 @@ impl<'a> Machine<'a> {
     fn dial(&mut self) -> Opening {
         let held = self.agent.held().into_iter().map(|token| token.0).collect();
         let register = Register { held, ..self.register.clone() };
-        let is_old = understood_by(&self.config.spec.version) <= ClusterVersion(4);
-        let patience = if is_old && !register.held.is_empty() {
+        let patience = if self.is_old && !register.held.is_empty() {
             PATIENCE_OF_0_4
         } else {
             self.members.patience(&register)
@@ -280,6 +282,10 @@ impl<'a> Machine<'a> {
         let Some(session) = &self.session else { return };
         let Ok(instructions) = session.read_with(message, unpack_once) else { return };
         self.format = Format::of(&message.instructions);
+        // A worker of 0.4.0 repeats all reports at once.
+        if !self.is_old {
+            self.agent.on_thinning(message.thinning);
+        }
         weigh_start(&self.config.tally, &instructions, message.instructions.len());
         for instruction in &instructions {
             if let Instruction::Renewed { term, .. } = instruction {

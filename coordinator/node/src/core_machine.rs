@@ -117,12 +117,12 @@ impl CoreMachine {
     /// Starts to send deltas to the leader's thread. The whole state is sent first, through the
     /// same channel and under the same lock as the deltas, so that no delta is lost or sent before
     /// it. A delta is read from the state when it is sent, so it never contains outdated values.
-    pub fn start_leading(&mut self, term: u64) {
+    pub fn start_leading(&mut self, term: u64, whole: Delta) {
         self.leading = true;
         // An earlier leader may have sent these signals.
         self.changes.signals.clear();
         let unrenewed = self.unrenewed.ages(boot_ms());
-        let state = Box::new(Delta { unrenewed, ..self.state.full_delta() });
+        let state = Box::new(Delta { unrenewed, ..whole });
         self.leader.send(ToLeader::Elected { term, state });
     }
 

@@ -1,7 +1,7 @@
 //! Keeps long work on the state, and waits for its lock, from delaying heartbeats, votes and appends. These
 //! share the runtime with the calls of clients, so that a write needs no further thread.
 
-use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{RwLock, RwLockReadGuard, RwLockUpgradableReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
@@ -28,12 +28,31 @@ impl<'a, M> MachineLock<'a, M> {
         let lock = self.0;
         lock.try_write_for(LONG).unwrap_or_else(|| aside(|| lock.write()))
     }
+
+    /// A long read and a short change, with no other change in between. Other readers go on during the read,
+    /// also if a writer waits.
+    pub fn read_then_write<T>(&self, read: impl FnOnce(&M) -> T, write: impl FnOnce(&mut M, T)) {
+        aside(|| {
+            let machine = self.0.upgradable_read();
+            let seen = read(&machine);
+            let mut machine = RwLockUpgradableReadGuard::upgrade(machine);
+            write(&mut machine, seen);
+        });
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::sync::{Arc, mpsc};
+
+    #[test]
+    fn long_read_before_a_change_admits_only_readers() {
+        let state = RwLock::new([false; 2]);
+        let admitted = |_: &[bool; 2]| [state.try_read().is_some(), state.try_write().is_some()];
+        MachineLock(&state).read_then_write(admitted, |kept, seen| *kept = seen);
+        assert_eq!(*state.read(), [true, false]);
+    }
 
     #[test]
     fn wait_for_the_state_stops_no_other_task() {

@@ -23,12 +23,14 @@ use muster_model::jobs::flaw::Remnant;
 use muster_model::jobs::gang::SMALL_MAX;
 use muster_model::services::service::Health;
 use muster_model::workers::device_event::DeviceEvent;
-use muster_model::workers::lease::RENEW_MS;
+use muster_model::workers::lease::{LEASE_MS, RENEW_MS};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Number of forgotten tokens that are stored individually, so that tokens may arrive out of order.
 /// Older tokens are covered by the floor.
 const FORGOTTEN_MAX: usize = 16_384;
+/// The workers of a busy member repeat their acknowledged starts over this many heartbeats.
+const REPEAT_BEATS: u64 = 25;
 
 /// The rules of one worker.
 #[derive(Debug, Clone)]
@@ -40,6 +42,8 @@ pub struct Agent {
     floor: Token,
     lease: Lease,
     session: bool,
+    /// The member has thousands of sessions, or is overloaded.
+    is_member_busy: bool,
     next_heartbeat: u64,
     events: Events,
     evictions: Evictions,
@@ -68,6 +72,7 @@ enum Phase {
     /// `heard`: the log has recorded that the attempt runs.
     Running {
         heard: bool,
+        /// In the future while the repetition of an acknowledged start is postponed.
         reported: Option<u64>,
     },
     /// All processes have ended, and the results are being stored. This is reported with every
@@ -102,6 +107,7 @@ impl Agent {
             floor: highest_token,
             lease: Lease::new(term),
             session: false,
+            is_member_busy: false,
             next_heartbeat: 0,
             events: Events::default(),
             evictions: Evictions::default(),
@@ -123,6 +129,11 @@ impl Agent {
         if rank == 0 {
             self.replicas.add(token, drain_ms, was_ready);
         }
+    }
+
+    /// The member asks for one of this many measurements, which shows how busy it is.
+    pub fn on_thinning(&mut self, one_in: u32) {
+        self.is_member_busy = one_in > 1;
     }
 
     /// Handles one input at `now` (boot-time clock, ms) and returns the actions in their order.
@@ -503,8 +514,14 @@ impl Agent {
     }
 
     fn report_all(&mut self, now: u64, out: &mut Vec<Action>) {
-        let held = self.held.iter_mut().filter(|(_, held)| !held.killed);
-        let mut reports: Vec<Report> = held.flat_map(|(token, held)| held.reports(*token, now)).collect();
+        let mut reports = Vec::new();
+        for (token, held) in self.held.iter_mut().filter(|(_, held)| !held.killed) {
+            if self.is_member_busy && held.has_no_news(now) {
+                held.postpone_report(*token, now);
+            } else {
+                reports.extend(held.reports(*token, now));
+            }
+        }
         reports.extend(self.health_reports());
         if !reports.is_empty() {
             out.push(Action::Report(reports));
@@ -544,6 +561,19 @@ impl Held {
 
     fn is_live(&self) -> bool {
         !matches!(self.phase, Phase::Ended { .. })
+    }
+
+    /// Whether a leader has acknowledged all that there is to report.
+    fn has_no_news(&self, now: u64) -> bool {
+        let Phase::Running { heard, reported } = self.phase else { return false };
+        self.saving.is_none() && (heard || reported.is_some_and(|at| at > now))
+    }
+
+    /// After a failover, these reports and their answers would be twice as many messages as the renewals that
+    /// all workers wait for. They follow later, because a log that was restored may lack the start.
+    fn postpone_report(&mut self, token: Token, now: u64) {
+        let beats = token.0.wrapping_add(u64::from(self.rank)) % REPEAT_BEATS;
+        self.phase = Phase::Running { heard: false, reported: Some(now + LEASE_MS + beats * RENEW_MS) };
     }
 
     /// All current reports of the attempt. There are none before it runs. The checkpoint precedes

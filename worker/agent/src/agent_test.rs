@@ -486,3 +486,21 @@ fn storing_attempt_is_reported_until_it_ends() {
     let actions = rig.at(later, exit(9, 0));
     assert!(actions.contains(&Action::Report(vec![says_ended(9, Outcome::Exit(0), 5)])), "{actions:?}");
 }
+
+#[test]
+fn failover_at_a_busy_member_repeats_acknowledged_starts_later() {
+    let reported = |actions: Vec<Action>| -> Vec<u64> {
+        let reports = actions.into_iter().flat_map(|action| match action {
+            Action::Report(reports) => reports,
+            _ => Vec::new(),
+        });
+        reports.map(|report| report.token.0).collect()
+    };
+    let mut rig = Rig::new().running(1).running(2);
+    rig.0.on_thinning(4);
+    rig.told(1003, Instruction::Heard { tokens: vec![Token(1)] });
+    assert_eq!(reported(rig.at(2000, Input::SessionOpened)), [2]);
+    assert_eq!(reported(rig.told(3000, Instruction::Renewed { seq: 2, term: 2 })), [2]);
+    assert_eq!(reported(rig.at(13_000, Input::Tick)), [2]);
+    assert_eq!(reported(rig.at(17_000, Input::Tick)), [1, 2]);
+}

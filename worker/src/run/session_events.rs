@@ -134,6 +134,7 @@ impl Worker {
                 match session.read(&message) {
                     Ok(instructions) => {
                         self.runner.format = Format::of(&message.instructions);
+                        self.agent.on_thinning(message.thinning);
                         if instructions.iter().any(|i| matches!(i, muster_agent::Instruction::Renewed { .. }))
                         {
                             self.heard = Instant::now();

@@ -8,7 +8,6 @@ use crate::proposer::Proposer;
 use muster_model::command::Command;
 use muster_model::ids::MemberId;
 use muster_proto::supervise;
-use muster_raft::long_work::aside;
 use muster_raft::{Member, MembershipError, Node, Role};
 use muster_storage::util::clock::TermClock;
 use parking_lot::Mutex;
@@ -73,8 +72,11 @@ async fn run(
             let first = [event].into_iter().chain(outage).collect();
             if proposer.propose_in(Some(now.term), first).await.is_ok() && still_leads(&node, now.term) {
                 clock.begin(node.machine().read().state().tick());
-                // It copies the whole state.
-                aside(|| node.machine().write().start_leading(now.term));
+                // The workers of the former leader register during this copy of the whole state.
+                node.machine().read_then_write(
+                    |machine| machine.state().full_delta(),
+                    |machine, whole| machine.start_leading(now.term, whole),
+                );
                 led_term = Some(now.term);
                 previous = None;
                 sender.send_modify(|known| known.is_ready = true);

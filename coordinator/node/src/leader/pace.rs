@@ -106,7 +106,11 @@ impl<H: SideEffects> Pace<H> {
                 Ok(message) => message,
             };
             self.due = self.due.min(begun + patience(&message, self.thread.workers()));
+            let is_elected = matches!(message, ToLeader::Elected { .. });
             taken += self.thread.take(message);
+            if is_elected {
+                self.paused_until = Instant::now() + pause_after_election(self.thread.workers());
+            }
         }
         // The first plan for a large submission is already left to the thread.
         let may_decide = self.thread.leads() && (!is_in_runtime || self.thread.is_small());
@@ -146,6 +150,12 @@ fn pause_after(took: Duration, workers: usize) -> Duration {
     if is_large(workers) { (2 * took).min(PAUSE_MAX) } else { Duration::ZERO }
 }
 
+/// The time before the first tick of a term. All leases have been running out since the last leader ended, and
+/// the first plans are the longest, because they build the index of the workers.
+fn pause_after_election(workers: usize) -> Duration {
+    20 * gathering(workers)
+}
+
 /// How long the routine messages of so many sessions are gathered. They then share one message between
 /// members, and one check of the leadership. That is 2 ms for each full thousand, and at most 50.
 pub(crate) fn gathering(sessions: usize) -> Duration {
@@ -176,6 +186,11 @@ mod tests {
         for (took, workers, pause) in [(100, 999, 0), (100, 1_000, 200), (5_000, 20_000, 500)] {
             assert_eq!(pause_after(Duration::from_millis(took), workers), Duration::from_millis(pause));
         }
+    }
+
+    #[test]
+    fn election_in_a_large_cluster_is_followed_by_leases_alone() {
+        assert_eq!([999, 20_000, 100_000].map(|it| pause_after_election(it).as_millis()), [0, 800, 1_000]);
     }
 
     #[test]
