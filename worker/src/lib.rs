@@ -23,6 +23,7 @@ mod logs;
 mod logs_upload;
 pub mod machine;
 mod metrics;
+mod moved_session;
 mod outage;
 mod packages;
 pub mod pulse;

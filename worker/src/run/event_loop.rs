@@ -92,6 +92,9 @@ impl Worker {
                     Ok(None) => retry_at = self.lost(&SessionError::Ended, &mut inputs),
                     Err(status) => retry_at = self.lost(&SessionError::Status(Box::new(status)), &mut inputs),
                 },
+                Some(signals) = self.moved.signals() => {
+                    inputs.extend(signals.into_iter().map(Input::Instruction));
+                }
                 Some(opened) = opened => {
                     opening = None;
                     match opened {

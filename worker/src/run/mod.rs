@@ -48,6 +48,7 @@ use crate::container::Containers;
 use crate::container::detect::{self, Wish};
 use crate::join::{Identity, identity};
 use crate::metrics::{self, Board, Endpoint, Metrics, Sample};
+use crate::moved_session::MovedSession;
 use crate::outage::Outage;
 use crate::replica::Ports;
 use crate::run::devices::{Opened, open};
@@ -365,6 +366,7 @@ async fn run_worker(
         inventory,
         register,
         session: None,
+        moved: MovedSession::default(),
         connection,
         tunnels: tunnels.clone(),
         dialed: String::new(),
@@ -432,6 +434,7 @@ struct Worker {
     /// The registration without the held tokens.
     register: Register,
     session: Option<Session>,
+    moved: MovedSession,
     /// The connection of the session, for attempts that are being prepared.
     connection: watch::Sender<Option<Channel>>,
     tunnels: Arc<Tunnels>,

@@ -33,7 +33,8 @@ impl Worker {
 
     pub(super) fn opened(&mut self, session: Session, inputs: &mut Vec<Input>) {
         tracing::info!(member = session.member, worker = session.registered.worker, "session opened");
-        if self.session.is_some() {
+        if let Some(former) = self.session.take() {
+            self.moved.keep(former);
             self.runner.session_lost();
             inputs.push(Input::SessionClosed);
         }
@@ -109,6 +110,7 @@ impl Worker {
             None => tracing::warn!("session lost; reconnecting: {error}"),
         }
         self.session = None;
+        self.moved.close();
         self.connection.send_replace(None);
         self.runner.session_lost();
         inputs.push(Input::SessionClosed);
@@ -138,6 +140,7 @@ impl Worker {
                         if instructions.iter().any(|i| matches!(i, muster_agent::Instruction::Renewed { .. }))
                         {
                             self.heard = Instant::now();
+                            self.moved.close();
                         }
                         if instructions.contains(&muster_agent::Instruction::NoticeHeard) {
                             self.going.heard();

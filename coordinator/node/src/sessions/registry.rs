@@ -77,6 +77,7 @@ impl Drop for Seat {
             drop(held);
             // The dropped senders notify the readers.
             self.sessions.0.readers.lock().retain(|_, reader| reader.worker != self.worker);
+            self.sessions.0.tunnels.forget(self.worker);
         }
     }
 }

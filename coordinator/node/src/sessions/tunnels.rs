@@ -92,6 +92,11 @@ struct Request {
 pub struct Asked(Mutex<HashMap<u64, Request>>);
 
 impl Asked {
+    /// The session of the worker has ended. After a move, it calls back at another member.
+    pub(super) fn forget(&self, worker: WorkerId) {
+        self.0.lock().retain(|_, request| request.worker != worker);
+    }
+
     /// Takes the call with which `worker` answers. Returns the messages for it. `None` if it was not asked.
     pub fn answer(
         &self,
@@ -113,7 +118,7 @@ impl Asked {
     }
 }
 
-/// Opens a tunnel through the session of the worker. `None` if this member does not have it.
+/// Opens a tunnel through the session of the worker. `None` if this member does not have it, or loses it.
 pub async fn open_here(
     sessions: &Sessions,
     worker: WorkerId,
@@ -134,7 +139,7 @@ pub async fn open_here(
         let message = "the worker of the task has not answered in 10 s".to_owned();
         Err(refusal(NOT_READY, message, "`muster workers` shows its state and version"))
     };
-    Some(timeout(ANSWER_WITHIN, answered).await.ok().and_then(Result::ok).unwrap_or_else(silent))
+    timeout(ANSWER_WITHIN, answered).await.map_or_else(|_| Some(silent()), Result::ok)
 }
 
 /// Opens a tunnel into the attempt with this token on `worker`, through the member that has its session.
@@ -197,5 +202,23 @@ impl Stream for Messages {
         context: &mut std::task::Context<'_>,
     ) -> std::task::Poll<Option<TunnelPiece>> {
         self.0.poll_next_unpin(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn tunnel_is_left_to_other_members_when_the_session_moves() {
+        let sessions = Sessions::default();
+        let (send, mut sent) = tokio::sync::mpsc::unbounded_channel();
+        let seat = sessions.sit(WorkerId(1), send);
+        let moves = async move {
+            assert!(sent.recv().await.is_some());
+            drop(seat);
+        };
+        let (opened, ()) = tokio::join!(open_here(&sessions, WorkerId(1), Token(1), None), moves);
+        assert!(opened.is_none());
     }
 }
