@@ -16,6 +16,9 @@ pub struct HerdArgs {
     /// Number of times that the leader is killed and restarted.
     #[arg(long, value_name = "N", default_value_t = 20)]
     pub(super) failovers: u32,
+    /// After the last failover, measure how long the sessions take to spread over the members again.
+    #[arg(long)]
+    pub(super) spread: bool,
     /// Size of the small fleet with which the loss of workers is compared; 0 for none.
     #[arg(long, value_name = "N", default_value_t = 10)]
     pub(super) small: u32,

@@ -51,6 +51,11 @@ pub async fn measure(
         follower_lost = lost;
     }
     let cost = leaders(members, fleet, load, args.failovers).await?;
+    if args.spread {
+        let began = Instant::now();
+        until("sessions spread over the members", LIMIT, || fleet.is_spread().then_some(())).await?;
+        record.figure("sessions_spread", began.elapsed().as_secs_f64(), "s");
+    }
     percentiles(record, "failover", &sorted(cost.gaps), "s");
     let renewed = sorted(cost.renewed);
     record.figure("renewed_p50", percentile(&renewed, 50), "s");

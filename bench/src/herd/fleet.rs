@@ -28,6 +28,8 @@ pub const BIG_SLOTS: u64 = 16;
 const JOINING: usize = 64;
 /// Number of threads for the workers.
 const LANES: usize = 2;
+/// Members move no sessions for such a difference.
+const FEW_SESSIONS: usize = 16;
 /// Pause between two checks.
 const LOOK: Duration = Duration::from_millis(20);
 
@@ -167,13 +169,25 @@ impl Fleet {
     /// Number of sessions at each member, for people.
     #[must_use]
     pub fn spread(&self) -> String {
+        self.sessions().iter().map(ToString::to_string).collect::<Vec<_>>().join(" + ")
+    }
+
+    /// Whether the sessions of any two members differ by at most a fifth, or by a few.
+    #[must_use]
+    pub fn is_spread(&self) -> bool {
+        let counts = self.sessions();
+        let most = counts.iter().copied().max().unwrap_or(0);
+        counts.iter().all(|count| most - count <= FEW_SESSIONS.max(most / 5))
+    }
+
+    fn sessions(&self) -> Vec<usize> {
         let mut counts = vec![0_usize; self.target.addresses.len()];
         for worker in &self.workers {
             if let Some(count) = counts.get_mut(worker.member.load(Relaxed) as usize) {
                 *count += 1;
             }
         }
-        counts.iter().map(ToString::to_string).collect::<Vec<_>>().join(" + ")
+        counts
     }
 }
 

@@ -7,6 +7,7 @@ pub mod disk;
 pub mod doctor;
 pub mod drills;
 pub mod failover;
+pub mod herd;
 pub mod job_records;
 pub mod majority;
 pub mod operations;
