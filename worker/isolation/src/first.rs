@@ -71,6 +71,7 @@ pub(crate) unsafe fn run(steps: &[Step], out: RawFd) -> ! {
 unsafe fn adopt(awaited: &libc::sigset_t, out: RawFd) -> ! {
     // SAFETY: as for `run`.
     unsafe {
+        let signals = libc::signalfd(-1, awaited, libc::SFD_CLOEXEC);
         let mut rounds = None;
         loop {
             let mut ended = Adopted { status: 0, usage: std::mem::zeroed() };
@@ -80,6 +81,7 @@ unsafe fn adopt(awaited: &libc::sigset_t, out: RawFd) -> ! {
                 continue;
             }
             let signal = match &mut rounds {
+                None if signals >= 0 && loses_reader(out, signals) => libc::_exit(1),
                 None => libc::sigwaitinfo(awaited, ptr::null_mut()),
                 Some(0) => libc::_exit(0),
                 // No process is left.
@@ -95,6 +97,20 @@ unsafe fn adopt(awaited: &libc::sigset_t, out: RawFd) -> ! {
             }
         }
     }
+}
+
+/// Waits until `signals` is readable or the pipe `out` has no reader, and tells whether it has none.
+///
+/// The kernel sends no signal for a shim that had ended before this process first ran. The first message does not
+/// always show that, because the later sandboxes of a burst hold copies of the reader for a moment.
+fn loses_reader(out: RawFd, signals: RawFd) -> bool {
+    let mut watched = [
+        libc::pollfd { fd: out, events: 0, revents: 0 },
+        libc::pollfd { fd: signals, events: libc::POLLIN, revents: 0 },
+    ];
+    // SAFETY: the kernel uses only the two entries.
+    unsafe { libc::poll(watched.as_mut_ptr(), 2, -1) };
+    watched[0].revents & libc::POLLERR != 0
 }
 
 /// Closes all descriptors except `kept`, such as the sockets and the locks of the shim.
@@ -117,4 +133,23 @@ pub(crate) unsafe fn give_up_rights() {
     let none = [0u32; 6];
     // SAFETY: the kernel uses only these two arrays.
     unsafe { libc::syscall(libc::SYS_capset, header.as_mut_ptr(), none.as_ptr()) };
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rustix::pipe::{PipeFlags, pipe_with};
+    use std::os::fd::AsRawFd;
+
+    #[test]
+    fn first_process_notices_a_reader_that_leaves_after_its_message() {
+        let (reader, out) = pipe_with(PipeFlags::CLOEXEC).unwrap();
+        let (signals, sender) = pipe_with(PipeFlags::CLOEXEC).unwrap();
+        rustix::io::write(&out, b"ready").unwrap();
+        rustix::io::write(&sender, b"x").unwrap();
+        assert!(!loses_reader(out.as_raw_fd(), signals.as_raw_fd()));
+        rustix::io::read(&signals, &mut [0u8; 1][..]).unwrap();
+        drop(reader);
+        assert!(loses_reader(out.as_raw_fd(), signals.as_raw_fd()));
+    }
 }
