@@ -25,6 +25,10 @@ const SETTLED_COARSE: Duration = Duration::from_secs(2);
 /// Removed directories are not forgotten one by one: all are forgotten at this number.
 const KNOWN_MAX: usize = 8192;
 
+/// Maximum space of an empty entry of a sandbox, in blocks of 512 bytes. On ext4, a directory keeps the size that
+/// its removed files gave it, which would count against the disk limit of the next attempt.
+const BLOCKS_MAX: u8 = 64;
+
 /// Device, inode and ctime of a directory.
 type Stamp = (u64, u64, i64, i128);
 
@@ -60,7 +64,9 @@ impl Empties {
         let is_clean = |parent: &File, path: &Path, mode: u32, check: &dyn Fn(&Path) -> bool| {
             let Some(name) = path.file_name() else { return false };
             rustix::fs::statat(parent, name, AtFlags::SYMLINK_NOFOLLOW).is_ok_and(|found| {
-                found.st_mode == mode && self.holds(&found, now, || check(path) && has_no_attributes(path))
+                found.st_mode == mode
+                    && i128::from(found.st_blocks) <= i128::from(BLOCKS_MAX)
+                    && self.holds(&found, now, || check(path) && has_no_attributes(path))
             })
         };
         let private = libc::S_IFDIR | 0o700;
@@ -214,6 +220,19 @@ mod tests {
             std::fs::write(dirs.root.join(name), "x").unwrap();
             assert!(!empties.is_untouched_sandbox(&dirs, SystemTime::now()), "{name}");
         }
+    }
+
+    #[test]
+    fn untouched_sandbox_has_no_empty_entry_that_uses_space() {
+        let top = tempfile::tempdir().unwrap();
+        let dirs = sandboxed(top.path());
+        let metrics = File::options().write(true).open(dirs.root.join(METRICS_FILE)).unwrap();
+        let reserved = rustix::fs::fallocate(&metrics, rustix::fs::FallocateFlags::KEEP_SIZE, 0, 1 << 20);
+        if reserved.is_err() || metrics.metadata().unwrap().blocks() < 2_048 {
+            muster_skip::skip("this file system cannot reserve space");
+            return;
+        }
+        assert!(!Empties::below(top.path()).is_untouched_sandbox(&dirs, SystemTime::now()));
     }
 
     fn known(empties: &Empties) -> usize {
