@@ -66,6 +66,11 @@ pub(crate) fn admit(root: &Path, account: &Account) -> io::Result<()> {
             _ => {}
         }
     }
+    // Each change of a reused directory would be a write to the file system.
+    let found = root.metadata()?;
+    if found.gid() == account.gid && found.mode() == libc::S_IFDIR | 0o750 {
+        return Ok(());
+    }
     chown(root, None, Some(account.gid))?;
     std::fs::set_permissions(root, Permissions::from_mode(0o750))
 }

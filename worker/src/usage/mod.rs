@@ -26,7 +26,7 @@ use muster_model::jobs::usage::MEASURED_FROM_MS;
 use muster_model::workers::telemetry::DeviceSample;
 use parking_lot::Mutex;
 pub use processes::Processes;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 pub use tally::Gpu;
@@ -43,9 +43,15 @@ const STORE_AFTER_MS: (u64, u64) = (10_000, 60_000);
 /// # Errors
 /// Errors of the file system.
 pub fn give_metrics_file(root: &Path, uid: u32, gid: u32) -> std::io::Result<()> {
+    let file = root.join(METRICS_FILE);
+    // A reused file keeps its ctime, which shows at the end of the attempt that it is still empty.
+    if file.symlink_metadata().is_ok_and(|found| found.is_file() && found.uid() == uid && found.gid() == gid)
+    {
+        return Ok(());
+    }
     let mut options = std::fs::OpenOptions::new();
     options.append(true).create(true).mode(0o600).custom_flags(libc::O_NOFOLLOW);
-    std::os::unix::fs::fchown(options.open(root.join(METRICS_FILE))?, Some(uid), Some(gid))
+    std::os::unix::fs::fchown(options.open(file)?, Some(uid), Some(gid))
 }
 
 /// Whether the task of the attempt in `root` has written to its file of metrics.
