@@ -38,7 +38,9 @@ impl View {
         self.successors
             .watched
             .retain(|id| workers.get(id).is_some_and(|it| it.silent || !it.worker.takes_work()));
-        let units = if self.awaits_connections(now) { Vec::new() } else { self.leaving_units(now) };
+        let is_quiet = self.successors.watched.is_empty() && self.evicting.is_empty();
+        let units =
+            if is_quiet || self.awaits_connections(now) { Vec::new() } else { self.leaving_units(now) };
         let foresight = foresee(self, &units, now);
         let mut next = foresight.workers;
         for current in self.moves.values() {
@@ -171,13 +173,16 @@ impl View {
     }
 
     /// Whether the workers that stay should fetch the shards of the other ranks. Unless a worker is lost, a newer save
-    /// is likely, and the downloads would only slow it.
+    /// is likely, and the downloads would only slow it. Ranks that have not started are getting them already.
     fn ranks_lack_shards(&self, live: &LiveDelta, ranks: usize) -> bool {
         let seats = &live.attempt.seats;
         let spec = self.task_of(live.attempt.at).and_then(|(_, common)| common.checkpoint.as_deref());
         let gets_all = ranks != seats.len() || spec.is_none_or(|spec| !spec.is_unmerged);
         let mut workers = seats.iter().filter_map(|seat| self.workers.get(&seat.worker));
-        gets_all && !live.kept.is_empty() && workers.any(|it| it.worker.state == WorkerState::Lost)
+        gets_all
+            && live.attempt.started.is_some()
+            && !live.kept.is_empty()
+            && workers.any(|it| it.worker.state == WorkerState::Lost)
     }
 
     /// What is left of a successor if no live attempt asks for it again.

@@ -1,15 +1,20 @@
 //! Downloads a checkpoint into the stash before its attempt is placed.
 
+use super::leaving::folders_of;
 use super::parts::PartReader;
-use super::stash::{FetchState, IndexStash};
+use super::stash::{FetchState, FileVersion, IndexStash};
 use crate::fetch::{FILES_AT_ONCE, Fetcher, WantedFile, unwritten};
 use crate::savers::Savers;
+use crate::snapshot::scan::scan;
 use futures::{StreamExt, TryStreamExt, stream};
 use muster_host::capacity::free_disk;
 use muster_model::ids::IndexRef;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::training::restoring::RestoreOrder;
+use muster_proto::tasks::blocking;
+use std::collections::HashMap;
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -17,6 +22,32 @@ use std::sync::atomic::Ordering::Relaxed;
 #[derive(Debug)]
 pub struct CopyHold {
     _index: Arc<IndexRef>,
+}
+
+/// The saves of an attempt that still runs on this worker. They reach the stash at its end.
+#[derive(Default)]
+struct LiveFiles(HashMap<FileVersion, Vec<PathBuf>>);
+
+impl LiveFiles {
+    /// Blocks. What cannot be listed is downloaded.
+    fn in_folders(folders: impl Iterator<Item = PathBuf>) -> Self {
+        let mut files = Self::default();
+        for folder in folders {
+            let Ok(found) = scan(&folder) else { continue };
+            for (path, node) in found.tree {
+                let Some(stamp) = node.stamp() else { continue };
+                let version = FileVersion { size: stamp.size, modified: stamp.modified };
+                files.0.entry(version).or_default().push(folder.join(&path));
+            }
+        }
+        files
+    }
+
+    fn has(&self, wanted: &WantedFile<'_>) -> bool {
+        let Some(modified) = wanted.modified else { return false };
+        let alike = self.0.get(&FileVersion { size: wanted.row.size, modified });
+        alike.is_some_and(|paths| paths.iter().any(|path| path.ends_with(&wanted.row.path)))
+    }
 }
 
 impl Savers {
@@ -36,22 +67,29 @@ impl Savers {
     /// # Errors
     /// The checkpoint cannot be read, or the disk has too little space. No attempt fails by that.
     pub async fn fetch_ahead(&self, order: &RestoreOrder) -> Result<(), Outcome> {
-        // An attempt on this worker has most of the files, or is getting them.
-        for saver in self.of_index(order.at) {
-            if saver.may_have_saves() {
-                saver.stashed.cancelled().await;
-            }
-        }
         let stash = self.stash.get_or_create(order.at).map_err(|error| unwritten(&error))?;
         let filling: futures::future::BoxFuture<'_, _> = Box::pin(self.fill(&stash, order));
         let filled = stash.closed.run_until_cancelled(filling).await;
         filled.unwrap_or(Ok(()))
     }
 
+    /// A rank that has lost a peer runs until the end of that lease, which is the time to fetch the other shards.
+    async fn live_files(&self, at: IndexRef) -> LiveFiles {
+        let mut savers = self.of_index(at);
+        savers.retain(|saver| saver.may_have_saves() && !saver.stashed.is_cancelled());
+        let list = move || {
+            LiveFiles::in_folders(savers.iter().flat_map(|it| folders_of(&it.whose).unwrap_or_default()))
+        };
+        blocking(list).await.unwrap_or_default()
+    }
+
     async fn fill(&self, stash: &IndexStash, order: &RestoreOrder) -> Result<(), Outcome> {
         let reader = PartReader::new(self, order);
         let parts = reader.needed().await?;
-        let wanted = parts.files();
+        let live = self.live_files(order.at).await;
+        let mut wanted = parts.files();
+        // The attempt may have ended since the list was made.
+        wanted.retain(|file| !live.has(file) || stash.left_like(file).is_some());
         let bytes: u64 = wanted.iter().map(|file| file.row.size).sum();
         let lacking = stash.retain(&wanted).await;
         // The stash takes at most half of the free space.

@@ -62,7 +62,7 @@ impl Savers {
 }
 
 /// The directories in which an attempt has files of checkpoints.
-fn folders_of(whose: &Whose) -> io::Result<Vec<PathBuf>> {
+pub(super) fn folders_of(whose: &Whose) -> io::Result<Vec<PathBuf>> {
     if whose.spec.dir.is_none() {
         return Ok(vec![whose.dir.clone(), whose.root.join("resume"), whose.root.join(crate::RESUME_ALL)]);
     }

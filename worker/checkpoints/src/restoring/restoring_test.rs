@@ -4,10 +4,12 @@ use super::parts::PartReader;
 use super::stash::{DIRECTORY, Stash};
 use crate::folder::notes::FolderNotes;
 use crate::manifest::{FileRow, Manifest, Of, sha256};
+use crate::saver::Whose;
 use crate::savers::Savers;
 use muster_blobs::Store;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::checkpoint::{Part, PartTotals};
+use muster_model::jobs::job_spec::CheckpointSpec;
 use muster_model::training::restoring::RestoreOrder;
 use muster_model::workers::instruction::ResumeOrder;
 use std::sync::atomic::Ordering::Relaxed;
@@ -106,6 +108,29 @@ async fn catalog_replaces_the_manifests_of_other_ranks_unless_it_is_damaged() {
 
         assert_eq!(gang.names(&order).await, expected);
     }
+}
+
+#[tokio::test]
+async fn stash_gets_the_other_shards_while_the_own_rank_runs() {
+    let gang = SavedGang::new(false).await;
+    let saver = gang.savers.add(Whose {
+        at: AT,
+        attempt: 1,
+        token: OF.token,
+        rank: 3,
+        spec: CheckpointSpec::default(),
+        resumed: None,
+        highest_kept: None,
+        root: gang.top.path().to_owned(),
+        dir: gang.top.path().join("ckpt"),
+    });
+    saver.has_asked.store(true, Relaxed);
+    let order = RestoreOrder { is_unmerged: false, ..gang.order(3) };
+
+    let fetching = tokio::time::timeout(std::time::Duration::from_secs(20), gang.savers.fetch_ahead(&order));
+    fetching.await.unwrap().unwrap();
+
+    assert_eq!(gang.savers.restored.downloaded.load(Relaxed), 21);
 }
 
 #[tokio::test]
