@@ -1,6 +1,6 @@
 //! Gives an attempt the environment of its `packages`: from the cache, or after a build.
 
-use super::ahead::stand_in::{is_ahead, steers_build};
+use super::ahead::stand_in::{ignores_secrets, is_ahead, steers_build};
 use super::prepare::{Preparer, disk_full, refused, unplaced};
 use super::start_watch::{Gauge, StartStep};
 use crate::container::images::Image;
@@ -129,10 +129,12 @@ impl Preparer {
             printed: AtomicU64::new(0),
         };
         if is_ahead(order.token) && !order.launch.process.secrets.is_empty() {
-            // A build without the secrets is another environment, and must not decide on the versions. It
-            // leaves the downloads and the compiled wheels for the build of the attempt.
+            // A build without the secrets is another environment, and must not decide on the versions. If the
+            // attempt cannot take it, it still finds the downloads and the compiled wheels.
+            let Some(pins) = self.pinned(order, &pin_name(&recipe)).await? else { return Ok(()) };
+            let key = self.key_of(&recipe, &order.launch.process)?;
             if steers_build(&order.launch.process, &recipe.content)
-                || self.pinned(order, &pin_name(&recipe)).await?.is_none()
+                || Box::pin(self.kept_environment(order, &key, &pins, &dirs.root)).await?.is_some()
             {
                 return Ok(());
             }
@@ -255,20 +257,59 @@ impl Preparer {
         Ok(format!("{:?}", (what.namespace.as_ref().ok_or(&what.queue), &what.submitter, home, image)))
     }
 
+    /// What the entries share that were built with the secrets of `process`.
+    fn key_of(&self, recipe: &Recipe<'_>, process: &ProcessSpec) -> Result<String, Outcome> {
+        let guard = recipe.choice.for_guard(recipe.file, recipe.kind, &recipe.content.project);
+        Ok(format!("{} {:?}", pin_name(recipe), (self.owner(recipe)?, &process.secrets, &recipe.cuda, guard)))
+    }
+
+    /// The environment with these versions, if the cache has it. Waits for a build that is under way.
+    async fn kept_environment(
+        &self,
+        order: &StartOrder,
+        key: &str,
+        pins: &[u8],
+        attempt: &Path,
+    ) -> Result<Option<Built>, Outcome> {
+        for variant in 1..u32::MAX {
+            let entry = self.cache_entry(order, entry_id(key, variant)).await.map_err(unwritten)?;
+            if !entry.is_kept() {
+                break;
+            }
+            let built = self.usable(order, entry.dir()).await?;
+            if built.as_ref().is_some_and(|it| it.pins.as_bytes() == pins) {
+                if !is_ahead(order.token) {
+                    entry.hold(attempt).map_err(unwritten)?;
+                }
+                return Ok(built);
+            }
+        }
+        Ok(None)
+    }
+
     /// The environment with the versions of the job. The first attempt that has one decides on them.
     async fn environment(&self, recipe: &Recipe<'_>, attempt: &Path) -> Result<Built, Outcome> {
         let order = &recipe.order;
         let asked = Instant::now();
         let name = pin_name(recipe);
-        let guard = recipe.choice.for_guard(recipe.file, recipe.kind, &recipe.content.project);
-        let key =
-            format!("{name} {:?}", (self.owner(recipe)?, &order.launch.process.secrets, &recipe.cuda, guard));
+        let key = self.key_of(recipe, &order.launch.process)?;
         let mut pins = self.pinned(order, &name).await?;
+        if let Some(pins) = pins.as_deref()
+            && !order.launch.process.secrets.is_empty()
+            && ignores_secrets(&order.launch, &recipe.content)
+        {
+            let prepared = self.key_of(recipe, &ProcessSpec::default())?;
+            for key in [key.clone(), prepared] {
+                if let Some(built) = Box::pin(self.kept_environment(order, &key, pins, attempt)).await? {
+                    return Ok(built);
+                }
+            }
+        }
         // Other versions of the same content are in further entries.
         let mut variant = 0_u32;
         loop {
             variant += 1;
-            let id = BlobId::of(format!("packages {key} {variant}").as_bytes());
+            let id = entry_id(&key, variant);
             let entry = self.cache_entry(order, id).await.map_err(unwritten)?;
             let is_new = !entry.is_kept();
             if is_new {
@@ -359,6 +400,10 @@ impl Preparer {
         let tree = patiently(STORE_PATIENCE, "the workdir", || self.cache.tree(workdir)).await;
         Ok(traces::digest_of(&tree.map_err(|error| unplaced("the workdir", &error))?, paths))
     }
+}
+
+fn entry_id(key: &str, variant: u32) -> BlobId {
+    BlobId::of(format!("packages {key} {variant}").as_bytes())
 }
 
 /// The name under which a job pins the versions. It is the same on all workers.

@@ -16,11 +16,13 @@ fn training() -> Option<Cluster> {
     let top = cluster.dir.path().display().to_string();
     publish(&cluster.dir.path().join("p/wheels"), "1");
     cluster.file("p/r.txt", "--no-index\n-f wheels\ntiny\n");
+    crate::access::secrets::set(&cluster, "WANDB_API_KEY", "not for installers");
     let job = format!(
         "workdir: .
 tasks:
   train:
     packages: r.txt
+    secrets: {{WANDB_API_KEY: env}}
     lease: 20s
     checkpoint: {{grace: 2m}}
     run: |
@@ -83,6 +85,8 @@ fn files_of_job(path: &Path) -> Vec<PathBuf> {
 fn preparation_at_a_notice_serves_the_next_attempt() {
     let Some(cluster) = training() else { return };
     notice(&cluster);
+    let explained = cluster.cli.run(&["explain", "1"]).stdout;
+    assert!(explained.contains("worker w2 prepares"), "{explained}");
     cluster.file("exit", "");
     assert_resumes_with_one_build(&cluster);
 }

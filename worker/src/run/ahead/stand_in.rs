@@ -77,9 +77,27 @@ pub fn steers_build(process: &ProcessSpec, content: &Content) -> bool {
     process.secrets.iter().any(|(name, how)| *how == SecretUse::File || is_for_build(name, content))
 }
 
+/// Whether the environment that a preparation has built without secrets serves the attempt. Build code of the
+/// project could read any secret, and so could a keyring.
+pub fn ignores_secrets(launch: &LaunchOrder, content: &Content) -> bool {
+    let runs_own_code = ["dynamic", "compiled", "clones"].into_iter().any(|it| content.traits.contains(it));
+    let has_keyring = launch.env.iter().any(|(name, _)| name.contains("KEYRING"));
+    !(runs_own_code || has_keyring || steers_build(&launch.process, content))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn preparation_without_secrets_serves_no_project_with_build_code() {
+        let mut launch = LaunchOrder::default();
+        launch.process.secrets.insert("WANDB_API_KEY".to_owned(), SecretUse::Variable);
+        let mut content = Content::default();
+        assert!(ignores_secrets(&launch, &content));
+        content.traits.insert("dynamic");
+        assert!(!ignores_secrets(&launch, &content));
+    }
 
     #[test]
     fn preparation_builds_nothing_whose_index_may_be_a_secret() {
