@@ -48,9 +48,20 @@ impl KnownCluster for KnownState<'_> {
     }
 
     fn unable_to_resume(&self, _: &TaskCommon) -> Vec<WorkerId> {
-        let indices =
-            IndexRef::new(self.job.id, self.task, 0)..=IndexRef::new(self.job.id, self.task, u32::MAX);
-        if self.state.needs_new_reader(indices) { self.matching(is_outdated) } else { Vec::new() }
+        let job = self.job;
+        let needs_reader = |first: u32, last: u32| {
+            let indices =
+                IndexRef::new(job.id, TaskNo(first), 0)..=IndexRef::new(job.id, TaskNo(last), u32::MAX);
+            self.state.needs_new_reader(indices)
+        };
+        // The scheduler decides once for all tasks of a job that have the same settings.
+        let settings = job.spec.task(self.task).map(|task| task.common);
+        let mut alike = (0..).zip(job.spec.tasks.iter()).filter(|(_, task)| Some(task.common) == settings);
+        if needs_reader(0, u32::MAX) && alike.any(|(no, _)| needs_reader(no, no)) {
+            self.matching(is_outdated)
+        } else {
+            Vec::new()
+        }
     }
 
     /// The state has the order of the cheaper pool instead, which `of_cluster` names.
