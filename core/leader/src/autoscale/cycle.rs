@@ -138,6 +138,11 @@ impl Scaling {
             if worker.state == WorkerState::Lost || !view.fleet.pools.contains_key(&worker.spec.pool) {
                 continue;
             }
+            // The cooldown begins after a preparation. The worker stays idle, or its task would get another machine.
+            if view.successors.on_worker(*id).next().is_some() {
+                self.idle.remove(id);
+                self.gpus_idle.remove(id);
+            }
             let is_spare = view.gang_with_spare(*id).is_some();
             let is_empty = !is_spare && view.tokens_of(*id).next().is_none();
             if is_empty {

@@ -615,3 +615,28 @@ fn desired_capacity_is_sent_once_to_a_provider_that_lists_no_machines() {
     assert!(numbers.iter().all(|order| **order == Order::SetDesired(2)), "{:?}", cloud.record);
     assert_eq!((cloud.made, cloud.desired), (2, 0));
 }
+
+#[test]
+fn autoscaling_keeps_an_idle_machine_while_it_prepares() {
+    let mut cloud = Cloud::new(0, 2);
+    cloud.rig.apply(Command::SetVersion { version: CURRENT });
+    let spec = TestJob::new().task(&[]).gpus(8).array(2, None).lease(3_600_000).bytes();
+    let request = cloud.rig.test.request();
+    cloud.rig.apply(Command::Submit { request, spec, parts: 0, forecast_micro_usd: None });
+    cloud.until("both run", |cloud| cloud.live(1, 1).is_some());
+    let [saver, other] =
+        [0, 1].map(|index| cloud.rig.test.state.attempt_of(at(1, 0, index)).expect("placed").clone());
+    let lost = saver.first_worker().0;
+    for kind in [ReportKind::Running, ReportKind::Saved(muster_state::test_state::stored(5, 1))] {
+        let reports = vec![Report { token: saver.token, rank: 0, at: saver.at, kind }];
+        cloud.rig.step(Input::Reports { session: SessionId(lost), reports });
+    }
+    cloud.end(other.first_worker().0, other.token.0, 1, 1, 0);
+    let machine = cloud.machines.values_mut().find(|it| it.worker == Some((lost, true)));
+    machine.expect("joined").worker = Some((lost, false));
+
+    cloud.until("it resumes", |cloud| cloud.live(1, 0).is_some_and(|token| token != saver.token.0));
+
+    let next = cloud.rig.test.state.attempt_of(saver.at).expect("placed");
+    assert_eq!(next.first_worker(), other.first_worker());
+}

@@ -83,6 +83,12 @@ mod tests {
     }
 
     #[test]
+    fn move_lets_its_target_prepare() {
+        let (rig, _) = asking_leader();
+        assert_eq!(rig.leader.preparing_workers(at(1, 0, 0).job)[0].workers, [WorkerId(1)]);
+    }
+
+    #[test]
     fn move_sends_sigterm_after_the_requested_save() {
         let (mut rig, token) = asking_leader();
         rig.test.save(2, token, 0, at(1, 0, 0), stored(2, 2));

@@ -189,3 +189,37 @@ fn preparation_reaches_an_older_worker_in_its_form() {
     assert!(expected(&rig, 2).is_empty());
     assert!(rig.told.iter().any(|(_, it)| matches!(it, Instruction::Prepare(order) if order.next.is_none())));
 }
+
+#[test]
+fn preparation_of_a_gang_lets_survivors_run_for_the_lease_and_no_longer() {
+    let mut rig = running(3, &training().workers(2, 2));
+    report(&mut rig, &ReportKind::Saved(stored(5, 1)));
+    let grace = |rig: &Rig| {
+        rig.told.iter().find_map(|(_, instruction)| match instruction {
+            Instruction::Stop { grace_ms, .. } => Some(*grace_ms),
+            _ => None,
+        })
+    };
+    pass(&mut rig, 59, &[1, 3]);
+    assert_eq!([ranks(&rig, 1), ranks(&rig, 3)], [[Some(0)], [Some(1)]]);
+    assert_eq!(grace(&rig), None);
+    pass(&mut rig, 5, &[1, 3]);
+    assert_eq!(grace(&rig), Some(0));
+}
+
+#[test]
+fn preparation_begins_ten_minutes_before_the_deadline_of_a_drain() {
+    let mut rig = running(2, &training());
+    let worker = WorkerId(1);
+    let request = rig.test.request();
+    rig.apply(Command::Drain { request, worker, deadline_ms: Some(610_000), reason: String::new() });
+    pass(&mut rig, 5, &[1, 2]);
+    assert!(expected(&rig, 2).is_empty());
+    pass(&mut rig, 10, &[1, 2]);
+    assert_eq!(ranks(&rig, 2), [Some(0)]);
+
+    let request = rig.test.request();
+    rig.apply(Command::Undrain { request, worker });
+    pass(&mut rig, 1, &[1, 2]);
+    assert!(expected(&rig, 2).is_empty());
+}
