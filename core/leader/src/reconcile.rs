@@ -14,7 +14,7 @@ use muster_model::command::{Report, ReportKind};
 use muster_model::compat::order::knows_version_4;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::{
-    Attempt, AttemptState, Cause, PEER_GRACE_MS, QUICK_GRACE_MS, RankState, StopReason, TERM_TO_KILL_MS,
+    Attempt, AttemptState, PEER_GRACE_MS, QUICK_GRACE_MS, RankState, StopReason, TERM_TO_KILL_MS,
 };
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::services::service::Health;
@@ -114,21 +114,6 @@ impl Leader {
         (now < until && preemption::time_left(&self.view, attempt, now).is_none()).then_some(next)
     }
 
-    /// Whether a grace period would only delay the resume of a gang: the lease of a rank is over, and the others
-    /// cannot complete a checkpoint without it.
-    fn only_delays_resume(&self, attempt: &Attempt) -> bool {
-        if attempt.failed != Some(Cause::Lost) || !matches!(attempt.stop, None | Some(StopReason::Group)) {
-            return false;
-        }
-        let Some(job) = self.view.job(attempt.at.job) else { return false };
-        let spec =
-            job.spec.task(attempt.at.task).and_then(|task| job.spec.common(task).checkpoint.as_deref());
-        // A save in a shared directory needs no commit.
-        let may_save_alone =
-            spec.is_some_and(|it| it.is_single || it.dir.as_deref().is_some_and(|dir| dir.starts_with('/')));
-        !may_save_alone && self.view.live.get(&attempt.token).is_some_and(|live| !live.kept.is_empty())
-    }
-
     fn instruct_on(&mut self, token: Token, worker: WorkerId) {
         if self.view.live.get(&token).is_some_and(|live| is_large(&live.attempt)) {
             self.rounds.workers.entry(token).or_default().insert(worker);
@@ -192,7 +177,6 @@ impl Leader {
                 let broken = (is_replica && attempt.stop.is_none()).then_some(BROKEN_REPLICA_MS);
                 let within_ms = within_ms.into_iter().chain(broken).min();
                 let (signal, grace_ms) = match attempt.stop {
-                    _ if self.only_delays_resume(attempt) => (15, 0),
                     None if common.restarts_quickly() => (15, common.stop.grace_ms.min(QUICK_GRACE_MS)),
                     // Another rank of its gang has failed, and a checkpoint without that rank is useless.
                     None => (15, common.stop.grace_ms.min(PEER_GRACE_MS)),
