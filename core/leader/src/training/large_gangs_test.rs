@@ -11,7 +11,6 @@ use muster_model::jobs::checkpoint::{Part, Saved, Verdict};
 use muster_model::jobs::gang::SMALL_MAX;
 use muster_model::training::protection::Mark;
 use muster_model::workers::instruction::Instruction;
-use muster_model::workers::packed_hosts::HostPacking;
 use muster_model::workers::worker::{Incarnation, WorkerSpec};
 use muster_state::test_state::{TestJob, at, worker_spec};
 use std::ops::{Range, RangeInclusive};
@@ -111,9 +110,9 @@ fn packed_hosts_reach_only_workers_that_can_unpack_them() {
     };
     let old = gang(&start_of(2));
     assert_eq!((old.hosts.len(), old.packed_hosts.len()), (SMALL_MAX + 1, 0));
-    for (session, packing) in [(3, HostPacking::List), (4, HostPacking::Columns)] {
+    for (session, is_in_columns) in [(3, false), (4, true)] {
         let mut new = start_of(session);
-        assert_eq!((gang(&new).hosts.len(), gang(&new).packing), (0, packing));
+        assert_eq!((gang(&new).hosts.len(), gang(&new).is_in_columns), (0, is_in_columns));
         new.unpack_hosts().expect("unpacked");
         assert_eq!(gang(&new), old);
     }

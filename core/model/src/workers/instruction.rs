@@ -313,9 +313,9 @@ pub struct GangOrder {
     /// The hosts of a large gang on their way to a worker, see [`super::packed_hosts`].
     #[serde(skip)]
     pub packed_hosts: Vec<u8>,
-    /// The form of `packed_hosts`.
+    /// The form of `packed_hosts`. An enum would change the bytes of all orders.
     #[serde(skip)]
-    pub packing: super::packed_hosts::HostPacking,
+    pub is_in_columns: bool,
 }
 
 /// The host of a rank.

@@ -5,7 +5,7 @@
 use super::host_columns::HostColumns;
 use super::instruction::{GangHost, GangOrder, Instruction};
 use crate::jobs::gang::RANKS_MAX;
-use muster_format::{Read, Reader, Stored, Unreadable, Writer};
+use muster_format::{Read, Reader, Unreadable, Writer};
 use std::sync::Arc;
 
 /// Maximum size of the unpacked list. A host name has at most 253 bytes.
@@ -14,10 +14,9 @@ const UNPACKED_BYTES_MAX: usize = RANKS_MAX as usize * 1_024;
 const DEFLATE_LEVEL: u8 = 6;
 
 /// How the hosts are packed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Stored)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HostPacking {
     /// The list with LZ4. This ends with the release that no longer runs beside 0.4.0.
-    #[default]
     List,
     /// Columns with DEFLATE, from cluster version 5.
     Columns,
@@ -36,13 +35,19 @@ impl GangOrder {
                 miniz_oxide::deflate::compress_to_vec(&encoded, DEFLATE_LEVEL)
             }
         };
-        Self { hosts: Vec::new(), port: self.port, packed_hosts, packing }
+        Self {
+            hosts: Vec::new(),
+            port: self.port,
+            packed_hosts,
+            is_in_columns: packing == HostPacking::Columns,
+        }
     }
 
     fn unpacked(&self) -> Read<Self> {
-        let hosts = match self.packing {
-            HostPacking::List => hosts_of_list(&self.packed_hosts)?,
-            HostPacking::Columns => hosts_of_columns(&self.packed_hosts)?,
+        let hosts = if self.is_in_columns {
+            hosts_of_columns(&self.packed_hosts)?
+        } else {
+            hosts_of_list(&self.packed_hosts)?
         };
         Ok(Self { hosts, port: self.port, ..Self::default() })
     }
