@@ -118,7 +118,10 @@ impl Comparison<'_> {
         let own = self.layout.roles.get(role).map_or(0, |files| files.count);
         let before = self.like.get(1).map(|it| it.roles.get(role).map_or(0, |files| files.count));
         let has_numbers = self.layout.roles.keys().all(|role| role.contains('#'));
-        let is_needed = before.is_some() || (usual.is_data && (role.contains('#') || !has_numbers));
+        // If each save began with this role, one that has got to its step would have it by now.
+        let is_prelude = own == 0 && self.like.first().is_some_and(|it| it.preludes.contains(role));
+        let is_series = role.contains('#') && !is_prelude;
+        let is_needed = before.is_some() || (usual.is_data && (is_series || !has_numbers));
         let needed = before.unwrap_or(usual.count).min(usual.count);
         is_needed && !usual.is_optional && own < if counts_files { needed } else { needed.min(1) }
     }

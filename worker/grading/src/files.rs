@@ -48,6 +48,8 @@ pub(crate) struct FileState {
     pub was_new: bool,
     pub size: u64,
     pub changed_ms: i64,
+    /// The same by the clock of the file system, which orders files whichever look has found them.
+    pub stamped_ms: i64,
     pub is_renamed: bool,
     pub closing: Closing,
     /// `None` until it is read.
@@ -118,6 +120,7 @@ impl Grader {
             was_new: change.writing == Writing::New,
             size: 0,
             changed_ms: change.at_ms,
+            stamped_ms: change.at_ms,
             is_renamed: false,
             closing: Closing::Unseen,
             form: None,
@@ -142,7 +145,7 @@ impl Grader {
         self.files.insert(change.path.clone(), file);
     }
 
-    pub(crate) fn update_file(&mut self, change: &Change, is_disk_full: bool) {
+    pub(crate) fn update_file(&mut self, change: &Change, stamped_ms: i64, is_disk_full: bool) {
         let Some(file) = self.files.get_mut(&change.path) else { return };
         let is_version = file.is_replaced_by(change);
         if change.at_ms - file.changed_ms >= self.settings.settle_ms && file.closing != Closing::Open {
@@ -166,6 +169,7 @@ impl Grader {
         }
         file.size = change.size;
         file.changed_ms = change.at_ms;
+        file.stamped_ms = stamped_ms;
         file.is_renamed = change.is_renamed || change.is_link;
         file.form = None;
         file.has_met_full_disk |= is_disk_full;

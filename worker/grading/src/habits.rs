@@ -30,6 +30,9 @@ pub(crate) struct Layout {
     pub opener: String,
     /// The tables that got a row before the save had rested.
     pub followers: BTreeSet<String>,
+    /// The numbered roles without its step that were finished before all files with it, such as `frozen-0.pt`.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub preludes: BTreeSet<String>,
 }
 
 impl Layout {

@@ -44,6 +44,10 @@ pub(crate) struct Round {
     pub beginning: Beginning,
     /// The role of its first file.
     first: String,
+    /// The stamp of that file when a look found it, and the roles that were no later. Each of them may be the real
+    /// first one: a program closes a file and opens the next within one tick of the clock.
+    first_stamped_ms: i64,
+    earliest: BTreeSet<String>,
     pub began_ms: i64,
     pub last_ms: i64,
     /// For how long looks had seen no change before it.
@@ -68,6 +72,10 @@ impl Round {
         self.paths.contains(path)
     }
 
+    fn may_begin_with(&self, role: &str, stamped_ms: i64) -> bool {
+        stamped_ms <= self.first_stamped_ms || self.earliest.contains(role)
+    }
+
     /// Whether a new file has the number of the save after this one.
     fn precedes(&self, change: &Change, file: &FileState) -> bool {
         if let Some((series, step)) = &file.told {
@@ -84,6 +92,9 @@ impl Round {
     }
 
     fn add(&mut self, change: &Change, file: &FileState) {
+        if self.may_begin_with(&file.role, file.stamped_ms) {
+            self.earliest.insert(file.role.clone());
+        }
         let is_first = self.paths.insert(change.path.clone());
         if is_first && change.writing != Writing::New {
             self.overwritten.insert(change.path.clone());
@@ -125,6 +136,7 @@ impl Grader {
         let earliest_ms = self.looked_ms.min(look.now_ms);
         let mut changes = look.changes.clone();
         changes.sort_by_key(|change| (change.at_ms, self.settings.is_done(&change.path), change.written_ms));
+        let stamps: Vec<i64> = changes.iter().map(|change| change.at_ms).collect();
         // For each role, the position of its last change in this look.
         let mut positions = BTreeMap::new();
         for (position, change) in changes.iter_mut().enumerate() {
@@ -137,14 +149,14 @@ impl Grader {
             let file = self.files.get(&change.path).filter(|file| !file.is_busy && !is_next(file));
             positions.extend(file.map(|file| (file.role.clone(), position)));
         }
-        for (position, change) in changes.iter().enumerate() {
+        for (position, (change, stamped_ms)) in changes.iter().zip(stamps).enumerate() {
             if self.is_busy(&change.path) {
-                self.update_file(change, look.is_disk_full);
+                self.update_file(change, stamped_ms, look.is_disk_full);
                 self.on_addition(&change.path, change.at_ms);
                 continue;
             }
             let is_version = self.files.get(&change.path).is_some_and(|file| file.is_replaced_by(change));
-            match self.turn(change, is_version) {
+            match self.turn(change, stamped_ms, is_version) {
                 Turn::Joins => {}
                 Turn::Realigns => self.round = None,
                 Turn::Follows => {
@@ -152,12 +164,12 @@ impl Grader {
                     self.close_passed(later, change.at_ms, look.now_ms);
                 }
             }
-            self.update_file(change, look.is_disk_full);
+            self.update_file(change, stamped_ms, look.is_disk_full);
             self.join(change, look.now_ms);
         }
     }
 
-    fn turn(&self, change: &Change, is_version: bool) -> Turn {
+    fn turn(&self, change: &Change, stamped_ms: i64, is_version: bool) -> Turn {
         let Some((round, file)) = self.round.as_ref().zip(self.files.get(&change.path)) else {
             return Turn::Joins;
         };
@@ -171,7 +183,8 @@ impl Grader {
         if (is_own && is_version) || has_ended || round.precedes(change, file) {
             return Turn::Follows;
         }
-        let is_opener = self.habits.opener_with(&round.first) == Some(&file.role) && round.first != file.role;
+        let is_opener = self.habits.opener_with(&round.first) == Some(&file.role)
+            && !round.may_begin_with(&file.role, stamped_ms);
         if round.beginning != Beginning::Seen && is_opener && self.settings.done.is_none() {
             Turn::Realigns
         } else {
@@ -193,6 +206,8 @@ impl Grader {
                     _ => Beginning::Late,
                 },
                 first: file.role.clone(),
+                first_stamped_ms: file.stamped_ms,
+                earliest: BTreeSet::new(),
                 began_ms: change.at_ms,
                 last_ms: change.at_ms,
                 idle_ms: (self.looked_ms - self.changed_ms).max(0),
@@ -233,7 +248,7 @@ impl Grader {
             is_renamed: false,
             is_link: false,
         };
-        if self.turn(&change, false) == Turn::Follows {
+        if self.turn(&change, now_ms, false) == Turn::Follows {
             self.close_passed(std::iter::empty(), now_ms, now_ms);
         }
         self.join(&change, now_ms);
@@ -286,6 +301,7 @@ impl Grader {
         let opener = self.opener_within(&round, next_ms);
         let is_one_save = opener.is_none();
         if let Some(opener) = opener {
+            round.earliest = BTreeSet::from([opener.clone()]);
             round.first = opener;
             round.beginning = Beginning::Inferred;
         }
@@ -378,13 +394,36 @@ impl Grader {
         }
         // The first name may have been a temporary one.
         let oldest = self.files_of(round).min_by_key(|(_, file)| file.changed_ms).map(|(_, file)| &file.role);
-        let own = Some(&round.first).filter(|first| roles.contains_key(*first)).or(oldest);
+        let own = self.first_role(round).filter(|first| roles.contains_key(*first)).or(oldest);
         let own = own.map_or("", String::as_str);
         // Only a look that is in time after a rest shows which file comes first.
         let usual = self.habits.opener_with(own).filter(|usual| roles.contains_key(*usual));
         let is_known = matches!(round.beginning, Beginning::Seen | Beginning::Inferred);
         let opener = usual.filter(|_| !is_known).unwrap_or(own).to_owned();
-        Layout { roles, opener, followers: round.followers.clone() }
+        let preludes = self.preludes(round, &roles);
+        Layout { roles, opener, followers: round.followers.clone(), preludes }
+    }
+
+    /// Of the roles that may have begun a round, the one that was finished first. In a tie, the habit stays.
+    fn first_role<'a>(&'a self, round: &'a Round) -> Option<&'a String> {
+        let usual = self.habits.opener_with(&round.first).unwrap_or(&round.first);
+        let earliest = self.files_of(round).filter(|(_, file)| round.earliest.contains(&file.role));
+        earliest.min_by_key(|(_, file)| (file.stamped_ms, file.role != usual)).map(|(_, file)| &file.role)
+    }
+
+    /// See [`Layout::preludes`].
+    fn preludes(&self, round: &Round, roles: &BTreeMap<String, RoleFiles>) -> BTreeSet<String> {
+        let files = || self.files_of(round).map(|(_, file)| file);
+        let Some(step_ms) = files().filter(|it| it.told.is_some()).map(|it| it.stamped_ms).min() else {
+            return BTreeSet::new();
+        };
+        let has_step = |file: &FileState| round.steps.values().any(|step| file.number == Some(*step));
+        let mut preludes: BTreeSet<String> =
+            roles.keys().filter(|role| role.contains('#')).cloned().collect();
+        for file in files().filter(|file| file.stamped_ms >= step_ms || has_step(file)) {
+            preludes.remove(&file.role);
+        }
+        preludes
     }
 
     /// The step in the names of a round, with the file that has it.

@@ -317,3 +317,43 @@ fn side_files_are_told_from_the_saves_around_them() {
         }
     }
 }
+
+#[test]
+fn files_of_one_tick_do_not_teach_a_wrong_order() {
+    for (names, expected) in
+        [(["weights.bin", "rng.bin"], SAVE), (["rng.bin", "weights.bin"], doubtful(DoubtKind::Lacks))]
+    {
+        let mut run = Run::new(None);
+        // A look lists the file that was just opened before the one that was just closed.
+        run.open.push("rng.bin");
+        run.write("rng.bin", 0).now_ms -= 1;
+        run.write("weights.bin", SIZE).pass(100);
+        run.open.clear();
+        assert_eq!(run.write("rng.bin", SIZE).pass(3_000), [SAVE]);
+        // A late look finds one save, or the end of one and the beginning of the next.
+        run.now_ms += 1_000;
+        assert_eq!(run.write(names[0], SIZE).write(names[1], SIZE).pass(11_000), [expected], "{names:?}");
+    }
+}
+
+#[test]
+fn late_look_does_not_divide_files_of_one_tick() {
+    let mut run = Run::new(None);
+    run.save_pair();
+    run.now_ms += 1_000;
+    run.write("optimizer.bin", SIZE).now_ms -= 1;
+    assert_eq!(run.write("model.bin", SIZE).pass(3_000), [SAVE]);
+}
+
+#[test]
+fn second_save_needs_no_numbered_file_from_before_the_first_step() {
+    for (names, expected) in [
+        (["frozen-0.pt", "step-100/shard-0.pt"], SAVE),
+        (["step-100/shard-0.pt", "optimizer-0.pt"], doubtful(DoubtKind::Lacks)),
+        (["optimizer_100.pt", "step-100/shard-0.pt"], doubtful(DoubtKind::Lacks)),
+    ] {
+        let mut run = Run::new(None);
+        assert_eq!(run.write(names[0], SIZE).write(names[1], SIZE).pass(3_000), [SAVE]);
+        assert_eq!(run.write("step-200/shard-0.pt", SIZE).pass(11_000), [expected], "{names:?}");
+    }
+}

@@ -207,7 +207,11 @@ fn short_grace(
     let has_committed =
         attempt.committed.is_some() && own.next_back().is_none_or(|kept| kept.committed.tick >= asked);
     let then = if attempt.seats.len() > 1 {
-        ", because not all ranks had saved the same step".to_owned()
+        // Only the workers know whether any rank has saved.
+        format!(
+            "; a checkpoint needs the same save from all ranks that save; see `muster logs {} --stderr`",
+            name()
+        )
     } else {
         // The store may have been away, which only the worker knows.
         format!(
@@ -367,6 +371,6 @@ mod tests {
         assert!(!note.contains("checkpoint.grace"), "it does not save on request: {note}");
         let gang = History { seats: vec![Seat::whole(WorkerId(1), &[]); 2], ..asked(3_100, None) };
         let note = notes_of(checkpoint, &[gang]);
-        assert!(note.ends_with("because not all ranks had saved the same step"), "{note}");
+        assert!(note.ends_with("from all ranks that save; see `muster logs 1.t#1 --stderr`"), "{note}");
     }
 }

@@ -53,6 +53,9 @@ impl Args {
             .document::<CheckpointsDoc>(async |api| api.list_checkpoints(request.clone()).await)
             .await?;
         let doc = select(&found.checkpoints, &request.id, self.step)?;
+        if let Some(note) = newer_doubtful_note(&found.checkpoints, doc).filter(|_| self.step.is_none()) {
+            output::talk(&note);
+        }
         let to: PathBuf = self
             .path
             .map_or_else(|| format!("checkpoint-{}", doc.step).into(), |path| path.components().collect());
@@ -106,6 +109,18 @@ fn select<'a>(all: &'a [CheckpointDoc], id: &str, step: Option<u64>) -> Result<&
             .hint(format!("name one, as in `muster checkpoint get '{}'`", name(newest))));
     }
     Ok(newest)
+}
+
+/// Names the newest doubtful save after `selected`. `all` is of one index, and sorted by age.
+fn newer_doubtful_note(all: &[CheckpointDoc], selected: &CheckpointDoc) -> Option<String> {
+    let newer = all.iter().rev().take_while(|doc| doc.step != selected.step);
+    newer.filter(|doc| !doc.only_logs).find_map(|doc| {
+        let doubt = doc.doubt.as_ref()?;
+        let step = doc.step;
+        Some(format!(
+            "note: the newer checkpoint {step} is doubtful, because {doubt}; `--step {step}` downloads it"
+        ))
+    })
 }
 
 fn unwritten(error: impl std::fmt::Display) -> Failure {
@@ -202,5 +217,22 @@ async fn read(
             }
         }
         client.turn();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_newer_doubtful_checkpoint_is_named() {
+        let doc = |step, doubt: Option<&str>| CheckpointDoc {
+            step,
+            doubt: doubt.map(str::to_owned),
+            ..CheckpointDoc::default()
+        };
+        let all = [doc(2, Some("a")), doc(3, None), doc(4, Some("b"))];
+        assert!(newer_doubtful_note(&all, &all[1]).unwrap().contains("because b; `--step 4`"));
+        assert_eq!(newer_doubtful_note(&all[..2], &all[1]), None);
     }
 }
