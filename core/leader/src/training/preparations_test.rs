@@ -223,3 +223,11 @@ fn preparation_begins_ten_minutes_before_the_deadline_of_a_drain() {
     pass(&mut rig, 1, &[1, 2]);
     assert!(expected(&rig, 2).is_empty());
 }
+
+#[test]
+fn preparation_of_a_group_leaves_a_later_member_on_its_worker() {
+    let mut rig = running(3, &training().array(2, None).group(&[0], None, &[]));
+    pass(&mut rig, 12, &[2, 3]);
+    assert!(expected(&rig, 2).is_empty());
+    assert_eq!(expected(&rig, 3)[0].at, at(1, 0, 0));
+}

@@ -7,6 +7,7 @@
 
 pub(crate) mod closer;
 mod domain_search;
+mod staying;
 
 use super::domains::domain_of;
 use super::part::UnitPart;
@@ -183,7 +184,8 @@ impl<'a> UnitPacker<'a> {
 
     /// Seats for all indices beside `used`. `None` if one index has none.
     pub fn pack(&self, used: &UsedByWorker, rule: SeatRule<'_>) -> Option<Packing> {
-        let packing = self.pack_greedily(used, rule, FabricUse::WorkersAndOrder);
+        let staying = self.pack_staying_first(used, rule);
+        let packing = staying.or_else(|| self.pack_greedily(used, rule, FabricUse::WorkersAndOrder));
         if packing.is_some() || !self.competes_for_domains() || !self.may_fit(used, rule) {
             return packing;
         }
