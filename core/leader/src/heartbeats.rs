@@ -64,6 +64,7 @@ impl Leader {
         self.sessions.send(id, Instruction::Renewed { seq, term });
         let connected = self.view.workers.get(&worker).is_some_and(|w| w.connected);
         if is_first {
+            self.view.successors.on_new_session(worker);
             preemption::send_current(&self.view, &mut self.sessions, id, worker, tick);
         }
         if is_first || !connected || self.sessions.of_worker(worker) != Some(id) {

@@ -231,3 +231,20 @@ fn preparation_of_a_group_leaves_a_later_member_on_its_worker() {
     assert!(expected(&rig, 2).is_empty());
     assert_eq!(expected(&rig, 3)[0].at, at(1, 0, 0));
 }
+
+#[test]
+fn preparation_that_ended_between_two_sessions_is_ended_in_the_new_one() {
+    let mut rig = running(2, &training());
+    pass(&mut rig, 12, &[2]);
+    assert_eq!(ranks(&rig, 2), [Some(0)]);
+    join(&mut rig, 3, 8, OWN);
+    rig.step(Input::SessionClosed { session: crate::SessionId(2) });
+    pass(&mut rig, 2, &[3]);
+    assert_eq!(ranks(&rig, 3), [Some(0)]);
+
+    rig.open_of(2, 20, "a");
+    rig.beat(20, &[]);
+    pass(&mut rig, 1, &[3]);
+    let is_end = |it: &Instruction| matches!(it, Instruction::PrepareAll { orders } if orders.is_empty());
+    assert!(rig.told.iter().any(|(session, it)| *session == 20 && is_end(it)));
+}

@@ -56,6 +56,8 @@ pub struct Successors {
     pub(crate) watched: BTreeSet<WorkerId>,
     /// Workers whose preparations have changed.
     changed: BTreeSet<WorkerId>,
+    /// Workers that have had a preparation from this leader.
+    pub(super) asked: BTreeSet<WorkerId>,
     pub(super) next_review: Tick,
 }
 
@@ -87,7 +89,15 @@ impl Successors {
 
     /// The workers whose preparations have changed since the last call.
     pub fn take_changed(&mut self) -> BTreeSet<WorkerId> {
+        self.asked.extend(&self.changed);
         std::mem::take(&mut self.changed)
+    }
+
+    /// The worker has a new session. It may have missed the end of its preparations, which heartbeats do not repeat.
+    pub fn on_new_session(&mut self, worker: WorkerId) {
+        if self.asked.contains(&worker) {
+            self.changed.insert(worker);
+        }
     }
 
     /// A live attempt is new, or has changed.

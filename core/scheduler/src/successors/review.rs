@@ -38,6 +38,9 @@ impl View {
         self.successors
             .watched
             .retain(|id| workers.get(id).is_some_and(|it| it.silent || !it.worker.takes_work()));
+        if self.successors.asked.len() > workers.len() {
+            self.successors.asked.retain(|id| workers.contains_key(id));
+        }
         let is_quiet = self.successors.watched.is_empty() && self.evicting.is_empty();
         let units =
             if is_quiet || self.awaits_connections(now) { Vec::new() } else { self.leaving_units(now) };
