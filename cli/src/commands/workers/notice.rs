@@ -81,7 +81,7 @@ impl Args {
         }
         let stopped = match reply.indices {
             0 => String::new(),
-            n => format!("; {} asked to save and stop", plural(n, "attempt")),
+            n => format!("; {} on it asked to save and stop", plural(n, "attempt")),
         };
         output::talk(&format!("{} {}{stopped}", self.id, effect(kind, self.within, earlier)));
         Ok(DONE)

@@ -421,14 +421,14 @@ fn task(
     let held = live().filter_map(|attempt| unreachable::holders_of(state, job, attempt, times));
     notes.extend(held.take(LOST_MAX));
     notes.extend(shared.silences.hanging_shim(state, job, no));
-    notes.extend(super::preparing::notes(state, job, no, index, &known.preparing));
+    let outage = known.outage.as_deref();
+    notes.extend(super::preparing::notes(state, job, no, index, &known.preparing, outage));
     if position.is_some() && fitting == 0 {
         notes.extend(unreachable::kept(state, state.tick(), &known.leases).take(LOST_MAX));
     }
     let (ready, others): (Vec<&Attempt>, Vec<&Attempt>) =
         live().filter(|attempt| !state.is_unreachable(attempt)).partition(|attempt| is_at_barrier(attempt));
     let reachable = others.into_iter().chain(ready);
-    let outage = known.outage.as_deref();
     notes.extend(
         reachable.filter_map(|attempt| transfer(state, now, job, attempt, outage)).take(TRANSFERS_MAX),
     );

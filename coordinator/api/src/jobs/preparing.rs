@@ -55,24 +55,42 @@ pub(super) fn notes(
     no: TaskNo,
     index: Option<u32>,
     all: &[PreparingIndex],
+    outage: Option<&str>,
 ) -> Vec<String> {
     let asked = all.iter().filter(|it| it.task == no.0 && index.is_none_or(|index| it.index == index));
     let notes = asked.filter_map(|it| {
         let attempt = state.attempt_of(IndexRef::new(job.id, no, it.index))?;
-        Some(note(state, job, attempt, &it.workers))
+        Some(format!("{}; {}", note(state, job, attempt, &it.workers), failure_hint(outage)))
     });
     notes.take(NOTES_MAX).collect()
 }
 
-/// Names the workers that prepare for the attempt after this one.
+/// Names the workers that were asked to prepare for the attempt after this one.
 fn note(state: &State, job: &Job, attempt: &Attempt, workers: &[u64]) -> String {
     let known = workers.iter().take(NAMED_MAX).filter_map(|id| state.worker(WorkerId(*id)));
     let names = known.map(|worker| worker.spec.name.as_str()).collect::<Vec<_>>().join(", ");
     let subject = match workers.len() {
-        1 => format!("worker {names} prepares"),
-        count if count > NAMED_MAX => format!("workers {names} and {} more prepare", count - NAMED_MAX),
-        _ => format!("workers {names} prepare"),
+        1 => format!("worker {names} was"),
+        count if count > NAMED_MAX => format!("workers {names} and {} more were", count - NAMED_MAX),
+        _ => format!("workers {names} were"),
     };
     let name = attempt_name(&job.spec, job.id, attempt.at.task, attempt.at.index, attempt.number);
-    format!("{subject} for the next attempt, which can start when {name} has ended")
+    format!("{subject} asked to prepare for the next attempt, which can start when {name} has ended")
+}
+
+/// Workers do not report how a preparation goes. A member knows only its own `outage` of the store.
+fn failure_hint(outage: Option<&str>) -> String {
+    let hint = "if a preparation fails, the worker's log says why";
+    outage.map_or_else(|| hint.to_owned(), |outage| format!("{hint}; {outage}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn preparation_note_names_the_log_and_a_known_outage() {
+        assert!(failure_hint(None).ends_with("the worker's log says why"));
+        assert!(failure_hint(Some("the store is away")).ends_with("says why; the store is away"));
+    }
 }

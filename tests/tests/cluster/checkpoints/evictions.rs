@@ -70,7 +70,7 @@ fn notice_moves_a_task_and_can_be_withdrawn() {
     let cli = &cluster.cli;
     let ran = cli.run(&["worker", "notice", &worker, "--in", "30s", "--detail", "by the test", "--drill"]);
     assert_eq!(ran.code, Some(0), "{}", ran.stderr);
-    assert!(ran.stderr.contains("1 attempt asked to save and stop"), "{}", ran.stderr);
+    assert!(ran.stderr.contains("1 attempt on it asked to save and stop"), "{}", ran.stderr);
     let doc = moved(&cluster, job, &worker, "evicted(notice)");
     let events: Vec<&str> =
         doc["timeline"].as_array().unwrap().iter().map(|e| e["event"].as_str().unwrap()).collect();

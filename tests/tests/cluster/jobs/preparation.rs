@@ -86,7 +86,7 @@ fn preparation_at_a_notice_serves_the_next_attempt() {
     let Some(cluster) = training() else { return };
     notice(&cluster);
     let explained = cluster.cli.run(&["explain", "1"]).stdout;
-    assert!(explained.contains("worker w2 prepares"), "{explained}");
+    assert!(explained.contains("worker w2 was asked to prepare"), "{explained}");
     cluster.file("exit", "");
     assert_resumes_with_one_build(&cluster);
 }
