@@ -433,10 +433,10 @@ fn stash_of_one_team_never_reaches_another() {
         exec sleep 600"#;
     let cluster = cluster_with("", &[]);
     let mut held = Vec::new();
-    for (name, namespace) in [("ann", "default"), ("eva", "speech")] {
-        let user = User::new(&cluster, name, "submitter", namespace);
+    let ann = User::new(&cluster, "ann", "submitter", "default");
+    for (user, name, queue) in [(ann, "ann", "default"), (outsider(&cluster, "submitter"), "eva", "speech")] {
         let task = json!({"run": RUN, "env": {"OWNER": name}, "checkpoint": {"grace": "1s"}});
-        let job = user.submit(&json!({"tasks": {"train": task}}));
+        let job = user.submit(&json!({"queue": queue, "tasks": {"train": task}}));
         user.sees(&format!("checkpoint list {job}"), "#1");
         user.does(&format!("hold {job}"), "");
         user.does(&format!("requeue {job}"), "");
