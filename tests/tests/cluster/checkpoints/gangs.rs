@@ -164,7 +164,8 @@ const FOLDER_SHARDS: &str = r#"
 #[test]
 fn unmerged_folder_has_only_own_shards_and_stays_whole() {
     let cluster = Cluster::start(1, 2, &WORKER);
-    let fields = "workers: 2, checkpoint: {dir: out, resume_all: false, settle: 10m, grace: 1s}";
+    let fields =
+        "workers: 2, checkpoint: {dir: out, resume_all: false, done: none.txt, settle: 1s, grace: 1s}";
     let job = submit(&cluster, fields, FOLDER_SHARDS);
     for attempt in ["#1", "#2"] {
         prints(&cluster, "checkpoint list 1", attempt);
