@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 /// The work of a slice, in visited rows such as workers, ranks or edges.
-const ROWS_MAX: usize = 2_048;
+pub const ROWS_MAX: usize = 2_048;
 /// The rows that the document of a job or a task counts for.
 pub const DOCUMENT_ROWS: usize = 8;
 /// Also ends a slice, because a reader cannot count all work: a note on one task may search all workers.
@@ -26,7 +26,10 @@ impl Slice {
     /// Whether another step may follow, which counts as one row. Ask only if there is one.
     pub fn admit(&mut self) -> bool {
         let is_late = self.rows > 0 && self.began.get_or_insert_with(Instant::now).elapsed() >= TIME_MAX;
-        self.is_cut = is_late || self.rows >= ROWS_MAX;
+        self.is_cut = match METER.get() {
+            Some(meter) => self.rows >= (meter.slice_rows)(),
+            None => is_late || self.rows >= ROWS_MAX,
+        };
         self.rows += 1;
         !self.is_cut
     }
@@ -55,6 +58,8 @@ pub struct HoldMeter {
     pub work: fn() -> u64,
     /// Receives the function that has held the state, and its work.
     pub record: fn(&'static str, u64),
+    /// Replaces both limits of a slice. With the limit of time, its work would depend on the machine's load.
+    pub slice_rows: fn() -> usize,
 }
 
 /// Only tests set it.

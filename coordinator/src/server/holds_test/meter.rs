@@ -1,11 +1,12 @@
 //! Counts the allocations of each hold of the state. They stand for its work, and do not depend on the load of
 //! the machine. Out of scope: a search that allocates nothing.
 
-use muster_node::holds::{HoldMeter, METER};
+use muster_node::holds::{HoldMeter, METER, ROWS_MAX};
 use parking_lot::Mutex;
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 thread_local! {
     static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
@@ -13,6 +14,8 @@ thread_local! {
 
 /// The longest hold of each function.
 static LONGEST: Mutex<BTreeMap<&str, u64>> = Mutex::new(BTreeMap::new());
+
+static SLICE_ROWS: AtomicUsize = AtomicUsize::new(ROWS_MAX);
 
 struct CountingAllocator;
 
@@ -44,8 +47,17 @@ fn record(reader: &'static str, work: u64) {
     *known = work.max(*known);
 }
 
+/// Sets the size of the slices of a measurement.
+pub fn set_slice_rows(rows: usize) {
+    SLICE_ROWS.store(rows, Ordering::Relaxed);
+}
+
 /// The longest hold of each function since the last call. The first call starts the measurement.
 pub fn take_holds() -> BTreeMap<&'static str, u64> {
-    METER.get_or_init(|| HoldMeter { work: || ALLOCATIONS.get(), record });
+    METER.get_or_init(|| HoldMeter {
+        work: || ALLOCATIONS.get(),
+        record,
+        slice_rows: || SLICE_ROWS.load(Ordering::Relaxed),
+    });
     std::mem::take(&mut *LONGEST.lock())
 }

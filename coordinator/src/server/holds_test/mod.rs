@@ -1,22 +1,42 @@
 //! No call holds the state for long: each call that reads is tried with the largest job of each shape. The gate
-//! has a sixteenth of each limit, and `MUSTER_SCALE=full` the limits themselves.
+//! has smaller jobs and smaller slices, and `MUSTER_SCALE=full` the limits themselves.
+
+#![expect(clippy::print_stderr, reason = "the progress shows where a slow run is")]
 
 mod cluster;
 mod meter;
 mod requests;
 
 use self::cluster::ask;
+use self::requests::HttpRequest;
 use crate::Running;
 use muster_documents::{ApprovalsDoc, JobDoc, JobsDoc};
 use muster_model::command::{Command, ReportKind, Request};
 use muster_model::ids::JobId;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::spec_bytes::SpecBytes;
+use muster_node::holds::ROWS_MAX;
 use serde_json::{Value, json};
+use std::time::Instant;
+
+struct TestScale {
+    /// Divides the limits of a job.
+    divisor: u32,
+    slice_rows: usize,
+    /// The allocations of a slice of this size.
+    per_slice: u64,
+}
+
+fn scale() -> TestScale {
+    if std::env::var("MUSTER_SCALE").is_ok_and(|scale| scale == "full") {
+        TestScale { divisor: 1, slice_rows: ROWS_MAX, per_slice: 30_000 }
+    } else {
+        TestScale { divisor: 128, slice_rows: 32, per_slice: 2_000 }
+    }
+}
 
 /// The allocations of one hold: those of a slice, and a few for each row, as for a sum or a copy of names. A
 /// document for each task needs more, and so does a search of all workers for each.
-const PER_SLICE: u64 = 30_000;
 const PER_TASK: u64 = 3;
 /// With its GPUs and its attempts.
 const PER_WORKER: u64 = 300;
@@ -76,7 +96,7 @@ fn array_file(indices: u32) -> String {
 }
 
 fn shapes() -> [JobShape; 4] {
-    let divisor: u32 = if std::env::var("MUSTER_SCALE").is_ok_and(|scale| scale == "full") { 1 } else { 16 };
+    let divisor = scale().divisor;
     let tasks = 100_000 / divisor;
     let workers = 4_096 / divisor;
     let gang = job_file(
@@ -86,39 +106,71 @@ fn shapes() -> [JobShape; 4] {
     );
     let group = job_file(workers, &json!({"all": {"tasks": names(0..workers)}}), own_task);
     [
-        JobShape { name: "graph", file: graph_file(tasks), tasks, workers: 64 / divisor, is_unit: false },
+        JobShape {
+            name: "graph",
+            file: graph_file(tasks),
+            tasks,
+            workers: workers.div_ceil(64),
+            is_unit: false,
+        },
         JobShape { name: "array", file: array_file(1_000_000 / divisor), tasks: 1, workers, is_unit: false },
         JobShape { name: "gang", file: gang, tasks: 1, workers, is_unit: true },
         JobShape { name: "group", file: group, tasks: workers, workers, is_unit: true },
     ]
 }
 
-/// Tries each call with this job, and describes the holds that are too long.
-async fn long_holds(member: &Running, shape: &JobShape, job: u8, phase: &str) -> Vec<String> {
+/// Makes one call, and describes the holds that are too long.
+async fn long_holds_of(member: &Running, shape: &JobShape, request: &HttpRequest) -> Vec<String> {
     let waits = member.forward.read(|state| state.jobs().any(|it| it.counts().ready > 0));
+    let per_worker = if waits || request.line == "POST /v1/plan" { PER_WORKER_OF_PLANS } else { PER_WORKER };
+    let limit = |per_worker: u64| {
+        scale().per_slice + PER_TASK * u64::from(shape.tasks) + per_worker * u64::from(shape.workers)
+    };
     let mut found = Vec::new();
+    let (status, answer) = request.send(member).await;
+    if status == 500 || (status == 400 && answer.contains("missing")) {
+        found.push(format!("fails, or needs an entry in QUERIES: {answer}"));
+    }
+    for (reader, work) in meter::take_holds() {
+        // A forecast may outlast its call, so its limit is the same for all calls.
+        let most = if reader.contains(FORECAST_COPY) {
+            FORECAST_FACTOR * limit(PER_WORKER_OF_PLANS)
+        } else {
+            limit(per_worker)
+        };
+        if work > most {
+            found.push(format!("{reader} has {work} allocations in one hold, and may have {most}"));
+        }
+    }
+    found
+}
+
+/// Tries each call with this job.
+async fn long_holds(member: &Running, shape: &JobShape, job: u8, phase: &str) -> Vec<String> {
+    let began = Instant::now();
+    let mut found = Vec::new();
+    meter::set_slice_rows(scale().slice_rows);
     meter::take_holds();
     // A plan is about a new job, so the slow check of a large file is not repeated.
     let file = if phase == "running" { shape.file.clone() } else { array_file(2) };
     for request in requests::all(job, &file) {
-        let (status, answer) = request.send(member).await;
         let place = format!("{phase} {}: {}", shape.name, request.line);
-        if status == 500 || (status == 400 && answer.contains("missing")) {
-            found.push(format!("{place} fails, or needs an entry in QUERIES: {answer}"));
-        }
-        let per_worker =
-            if waits || request.line == "POST /v1/plan" { PER_WORKER_OF_PLANS } else { PER_WORKER };
-        let usual = PER_SLICE + PER_TASK * u64::from(shape.tasks) + per_worker * u64::from(shape.workers);
-        for (reader, work) in meter::take_holds() {
-            let most = if reader.contains(FORECAST_COPY) { FORECAST_FACTOR * usual } else { usual };
-            if work > most {
-                found.push(format!(
-                    "{place}: {reader} has {work} allocations in one hold, and may have {most}"
-                ));
-            }
+        eprintln!("{:6.2} s {place}", began.elapsed().as_secs_f64());
+        for fault in long_holds_of(member, shape, &request).await {
+            eprintln!("    {fault}");
+            found.push(format!("{place}: {fault}"));
         }
     }
     found
+}
+
+/// Whether the limits catch a planted fault: job 1 is read in slices without an end.
+async fn catches_whole_read(member: &Running, shape: &JobShape) -> bool {
+    meter::set_slice_rows(usize::MAX);
+    let found = long_holds_of(member, shape, &HttpRequest::rest("GET /v1/jobs/1", "")).await;
+    meter::set_slice_rows(scale().slice_rows);
+    eprintln!("without slices: {found:?}");
+    found.iter().any(|fault| fault.contains("in one hold"))
 }
 
 async fn fail_all(member: &Running) {
@@ -140,6 +192,10 @@ async fn holds_of_the_state_are_short_with_the_largest_jobs() {
         ask(&member, "POST /v1/jobs", &shape.file).await;
         cluster::fill(&member, shape.workers).await;
         found.extend(long_holds(&member, &shape, 1, "running").await);
+        // At full size, a job is also read in batches, which stay within the limits.
+        if shape.name == "graph" && scale().divisor > 1 && !catches_whole_read(&member, &shape).await {
+            found.push("the limits of this test allow a whole job in one hold".to_owned());
+        }
         if shape.is_unit {
             ask(&member, "POST /v1/jobs", &shape.file).await;
             found.extend(long_holds(&member, &shape, 2, "waiting").await);
