@@ -22,6 +22,8 @@ use std::time::Instant;
 struct TestScale {
     /// Divides the limits of a job.
     divisor: u32,
+    /// A waiting group is packed many times, each time with all pairs of a task and a worker.
+    group_tasks: u32,
     slice_rows: usize,
     /// The allocations of a slice of this size.
     per_slice: u64,
@@ -29,9 +31,9 @@ struct TestScale {
 
 fn scale() -> TestScale {
     if std::env::var("MUSTER_SCALE").is_ok_and(|scale| scale == "full") {
-        TestScale { divisor: 1, slice_rows: ROWS_MAX, per_slice: 30_000 }
+        TestScale { divisor: 1, group_tasks: 4_096, slice_rows: ROWS_MAX, per_slice: 30_000 }
     } else {
-        TestScale { divisor: 128, slice_rows: 32, per_slice: 2_000 }
+        TestScale { divisor: 128, group_tasks: 8, slice_rows: 32, per_slice: 2_000 }
     }
 }
 
@@ -70,7 +72,14 @@ fn names(numbers: std::ops::Range<u32>) -> Vec<String> {
 
 /// A task for a whole worker, with settings that no other has.
 fn own_task(no: u32) -> Value {
-    json!({"run": "x", "timeout": "1h", "resources": {"gpus": cluster::GPUS, "memory": format!("{}MiB", 100 + no)}})
+    json!({"run": "x", "resources": {"gpus": cluster::GPUS, "memory": format!("{}MiB", 100 + no)}})
+}
+
+/// The same with a known end, which reservations and forecasts need.
+fn timed_task(no: u32) -> Value {
+    let mut task = own_task(no);
+    task["timeout"] = json!("1h");
+    task
 }
 
 /// A quarter each of tasks with their own settings, in pairs, at a gate and in a chain. The last needs all.
@@ -79,6 +88,8 @@ fn graph_file(tasks: u32) -> String {
     let pair = |no: u32| (format!("g{no}"), json!({"tasks": names(no..no + 2)}));
     let pairs = Value::Object((quarter..2 * quarter - 1).step_by(2).map(pair).collect());
     job_file(tasks, &pairs, |no| match no / quarter {
+        // With known ends, each forecast of a graph takes seconds.
+        0 if scale().divisor == 1 => timed_task(no),
         0 => own_task(no),
         1 => json!({"run": "x", "resources": {"gpus": 1}}),
         2 => json!({"run": "x", "approve": {}}),
@@ -104,7 +115,8 @@ fn shapes() -> [JobShape; 4] {
         &json!({}),
         |_| json!({"run": "x", "workers": workers, "resources": {"gpus": cluster::GPUS}}),
     );
-    let group = job_file(workers, &json!({"all": {"tasks": names(0..workers)}}), own_task);
+    let peers = scale().group_tasks;
+    let group = job_file(peers, &json!({"all": {"tasks": names(0..peers)}}), timed_task);
     [
         JobShape {
             name: "graph",
@@ -115,7 +127,7 @@ fn shapes() -> [JobShape; 4] {
         },
         JobShape { name: "array", file: array_file(1_000_000 / divisor), tasks: 1, workers, is_unit: false },
         JobShape { name: "gang", file: gang, tasks: 1, workers, is_unit: true },
-        JobShape { name: "group", file: group, tasks: workers, workers, is_unit: true },
+        JobShape { name: "group", file: group, tasks: peers, workers: peers, is_unit: true },
     ]
 }
 
