@@ -148,7 +148,10 @@ impl IndexStash {
         let digest = wanted.row.digest();
         let size = wanted.row.size;
         let state = self.fetch_state(digest);
+        let is_on_its_way = state.try_lock().is_err();
         let before = std::mem::replace(&mut *state.lock().await, FetchState::Claimed);
+        // A download that ends now has just verified the bytes, as the attempt's own would.
+        let is_verified = is_on_its_way && before == FetchState::Present;
         let from = match self.left_like(wanted) {
             _ if before == FetchState::Present => self.place_of(digest),
             Some(left) => left.place,
@@ -157,7 +160,8 @@ impl IndexStash {
         let to = to.to_owned();
         let taken = blocking(move || {
             let moved = move_file(&from, &to);
-            let is_intact = moved.and_then(|()| has_digest(&File::open(&to)?, size, digest));
+            let is_intact =
+                moved.and_then(|()| Ok(is_verified || has_digest(&File::open(&to)?, size, digest)?));
             if !matches!(is_intact, Ok(true)) {
                 // The download reports what is wrong with the place.
                 let _ = std::fs::remove_file(&to);
