@@ -3,6 +3,7 @@
 use super::leaving::folders_of;
 use super::parts::PartReader;
 use super::stash::{FetchState, FileVersion, IndexStash};
+use super::verified::Verification;
 use crate::fetch::{FILES_AT_ONCE, Fetcher, WantedFile, unwritten};
 use crate::savers::Savers;
 use crate::snapshot::scan::scan;
@@ -17,6 +18,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
 
 /// Keeps the stash of an index. That is freed soon after the last hold is dropped, unless the index comes here.
 #[derive(Debug)]
@@ -111,9 +113,11 @@ impl Savers {
 async fn fetch_file(fetcher: &Fetcher, stash: &IndexStash, file: &WantedFile<'_>) -> Result<(), Outcome> {
     let digest = file.row.digest();
     let mut state = stash.fetch_state(digest).lock_owned().await;
-    if *state == FetchState::Absent {
-        fetcher.download(file, &stash.place_of(digest)).await?;
-        *state = FetchState::Present;
+    if matches!(*state, FetchState::Absent) {
+        let place = stash.place_of(digest);
+        fetcher.download(file, &place).await?;
+        let file = place.symlink_metadata().map_err(|error| unwritten(&error))?;
+        *state = FetchState::Present(Box::new(Verification { file, at: Instant::now() }));
     }
     Ok(())
 }

@@ -17,3 +17,4 @@ mod restoring_test;
 mod shards;
 pub(crate) mod stash;
 mod tending;
+mod verified;

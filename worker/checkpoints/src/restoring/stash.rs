@@ -1,6 +1,7 @@
 //! `stash/`: the files that this worker keeps for the next attempt of an index. No other index can get them, and
 //! each one is verified when it is used. Unlike the copies of local checkpoints, they can be dropped at any time.
 
+use super::verified::Verification;
 use crate::fetch::{WantedFile, copy_content};
 use crate::known::has_digest;
 use muster_host::clock::wall_ms;
@@ -70,11 +71,11 @@ pub(super) struct LeftFile {
     pub place: PathBuf,
 }
 
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default)]
 pub(super) enum FetchState {
     #[default]
     Absent,
-    Present,
+    Present(Box<Verification>),
     /// An attempt has taken the file, or gets it by itself.
     Claimed,
 }
@@ -148,17 +149,18 @@ impl IndexStash {
         let digest = wanted.row.digest();
         let size = wanted.row.size;
         let state = self.fetch_state(digest);
-        let is_on_its_way = state.try_lock().is_err();
         let before = std::mem::replace(&mut *state.lock().await, FetchState::Claimed);
-        // A download that ends now has just verified the bytes, as the attempt's own would.
-        let is_verified = is_on_its_way && before == FetchState::Present;
         let from = match self.left_like(wanted) {
-            _ if before == FetchState::Present => self.place_of(digest),
+            _ if matches!(before, FetchState::Present(_)) => self.place_of(digest),
             Some(left) => left.place,
             None => return false,
         };
         let to = to.to_owned();
         let taken = blocking(move || {
+            let is_verified = match before {
+                FetchState::Present(known) => known.holds_for(&from.symlink_metadata()?, Instant::now()),
+                FetchState::Absent | FetchState::Claimed => false,
+            };
             let moved = move_file(&from, &to);
             let is_intact =
                 moved.and_then(|()| Ok(is_verified || has_digest(&File::open(&to)?, size, digest)?));
@@ -198,7 +200,7 @@ impl IndexStash {
         let mut lacking = 0;
         for file in wanted {
             let state = self.fetch_state(file.row.digest());
-            let is_present = state.try_lock().is_ok_and(|state| *state == FetchState::Present);
+            let is_present = state.try_lock().is_ok_and(|state| matches!(*state, FetchState::Present(_)));
             if !is_present && self.left_like(file).is_none() {
                 lacking += file.row.size;
             }
