@@ -171,7 +171,7 @@ bench-pairs: build ## compare this binary with the released one; ARGS=--short ta
 bench-pipelines: build ## compare a pipeline in Muster, Airflow and Prefect; SYSTEMS=airflow runs only one
 	@bench/pipelines/compare.py $(SYSTEMS)
 
-bench-resume: $(OPTIMISED) ## time commits and resumes of 2 GiB beside cp and rclone; installs SeaweedFS, takes 25 minutes
+bench-resume: $(OPTIMISED) ## time commits and resumes of 2 GiB beside cp and rclone; installs SeaweedFS, takes an hour
 	@bench/resume.py $(ARGS)
 
 bench-saves: $(OPTIMISED) ## measure how much checkpoint.dir delays a program with saves of 2 GiB; takes 25 minutes

@@ -139,7 +139,7 @@ async fn stash_is_verified_and_serves_only_its_index() {
     let savers = &gang.savers;
     let order = RestoreOrder { has_dir: false, ..gang.order(0) };
     savers.fetch_ahead(&order).await.unwrap();
-    std::fs::write(savers.stash.get(AT).unwrap().place_of(sha256(b"config").into()), "cOnfig").unwrap();
+    std::fs::write(savers.stash.get(AT).unwrap().place_of(sha256(b"config").into()), "broken").unwrap();
     let to = gang.top.path().join("resume");
 
     let resume = ResumeOrder { origin: Some(AT.job), ..order.resume.clone() };
