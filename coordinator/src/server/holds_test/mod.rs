@@ -22,7 +22,7 @@ use std::time::Instant;
 struct TestScale {
     /// Divides the limits of a job.
     divisor: u32,
-    /// A waiting group is packed many times, each time with all pairs of a task and a worker.
+    /// A waiting group is packed in each cycle of each forecast.
     group_tasks: u32,
     slice_rows: usize,
     /// The allocations of a slice of this size.

@@ -165,7 +165,7 @@ impl Cycle {
         workers: &BTreeSet<WorkerId>,
         gone: &BTreeSet<Token>,
     ) -> Option<Packing> {
-        let mut suitable: Vec<Vec<WorkerId>> = Vec::new();
+        let mut suitable = Vec::new();
         for part in &mut request.packer.parts {
             let within =
                 workers.iter().copied().filter(|id| part.workers.binary_search(id).is_ok()).collect();

@@ -171,7 +171,7 @@ impl Cycle {
     ) -> Option<Candidates<'a>> {
         let Search { view, need, .. } = *search;
         let mut packer = UnitPacker::new(view, &mut self.facts, &need.asker.spec, parts, self.now);
-        packer.parts.iter_mut().for_each(|suited| suited.workers.retain(|id| workers.contains(id)));
+        packer.retain_workers(|id| workers.contains(&id));
         let mut holdings: BTreeMap<WorkerId, Vec<Holding<'a>>> =
             packer.workers().into_iter().map(|id| (id, search.holdings_on(id))).collect();
         let packing = self.first_packing(view, &need.asker, &packer, &holdings);
@@ -210,6 +210,10 @@ impl Cycle {
                 for (id, holding) in &ends[..count] {
                     let used = used.entry(*id).or_insert_with(|| view.workers[id].used.clone());
                     used.give_back(holding.resources, holding.devices);
+                }
+                if packer.is_hopeless(&used) {
+                    packer.count_looks(holdings.len());
+                    return None;
                 }
                 packer.pack(&used, &rule)
             })

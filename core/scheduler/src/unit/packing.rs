@@ -7,7 +7,9 @@
 
 pub(crate) mod closer;
 mod domain_search;
+mod shortlist;
 mod staying;
+mod suitable;
 
 use super::domains::domain_of;
 use super::part::UnitPart;
@@ -21,14 +23,18 @@ use closer::FabricRegion;
 use muster_model::command::Placement;
 use muster_model::fabric::FabricPlace;
 use muster_model::ids::{IndexRef, TaskNo, Token, WorkerId};
-use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
+use muster_model::jobs::job_spec::TaskCommon;
 use muster_model::jobs::placement::Seat;
 use muster_model::queues::InUse;
 use muster_model::time::Tick;
 use muster_model::workers::used_resources::Used;
+use shortlist::SharedOrder;
 use std::cell::Cell;
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+/// Number of parts from which a unit avoids checking each pair of a part and a worker. Fewer would save little.
+const MANY_PARTS: usize = 8;
 
 /// The use of some workers. The others have that of the view.
 pub(crate) type UsedByWorker = BTreeMap<WorkerId, Used>;
@@ -60,6 +66,13 @@ pub(crate) fn suits(
         && facts.hold(ask, worker.id, &worker.spec)
 }
 
+/// Whether a gang has to see all workers with room to choose its own.
+fn compares_all(common: &TaskCommon) -> bool {
+    let has_models = common.resources.gpus.as_ref().is_some_and(|it| it.model.len() > 1);
+    let gang = common.gang.as_ref();
+    gang.is_some_and(|it| it.require.is_some() || it.segment > 0 || !it.prefer.is_empty() || has_models)
+}
+
 /// Which workers an index tries first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Strategy {
@@ -73,7 +86,7 @@ enum Strategy {
 #[derive(Debug, Clone)]
 pub(crate) struct SuitedPart<'a> {
     pub part: UnitPart<'a>,
-    pub workers: Vec<WorkerId>,
+    pub workers: Rc<[WorkerId]>,
     /// A whole unit cannot wait for the wishes of one task, so the workers that it avoids are its last choice.
     excluded: Exclusions,
 }
@@ -137,34 +150,9 @@ struct WorkerRank {
 }
 
 impl<'a> UnitPacker<'a> {
-    /// A packer for the workers that take work, meet the constraints and are not excluded.
-    pub fn new(
-        view: &'a View,
-        facts: &mut Facts,
-        spec: &JobSpec,
-        parts: Vec<UnitPart<'a>>,
-        now: Tick,
-    ) -> Self {
-        let looks = Cell::new(parts.len() * view.workers.len());
-        let known = KnownView::new(view);
-        let suited = |part: UnitPart<'a>| {
-            let ask = Ask::of(part.common);
-            let excluded = Exclusions::of_task(&known, facts, spec, part.common, now);
-            let workers =
-                view.workers.iter().filter(|(_, it)| suits(view, facts, part.common, &ask, &excluded, it));
-            SuitedPart { workers: workers.map(|(id, _)| *id).collect(), part, excluded }
-        };
-        let mut parts: Vec<SuitedPart<'a>> = parts.into_iter().map(suited).collect();
-        parts.sort_by_cached_key(|it| {
-            let one = InUse::asked(&it.part.common.resources, 1);
-            (it.workers.len(), Reverse((one.gpu_milli, it.part.common.ranks(), one.cpu_milli, one.memory)))
-        });
-        Self { view, now, parts, looks }
-    }
-
     /// A packer for one index whose class has found its workers already.
     pub fn of_index(view: &'a View, part: UnitPart<'a>, workers: Vec<WorkerId>, now: Tick) -> Self {
-        let parts = vec![SuitedPart { part, workers, excluded: Exclusions::default() }];
+        let parts = vec![SuitedPart { part, workers: workers.into(), excluded: Exclusions::default() }];
         Self { view, now, parts, looks: Cell::new(0) }
     }
 
@@ -175,11 +163,6 @@ impl<'a> UnitPacker<'a> {
     /// The gang with the most ranks. It has the least choice of workers.
     pub fn widest_gang(&self) -> Option<&SuitedPart<'a>> {
         self.parts.iter().filter(|it| it.part.common.gang.is_some()).max_by_key(|it| it.part.common.ranks())
-    }
-
-    /// All workers that could run a part.
-    pub fn workers(&self) -> BTreeSet<WorkerId> {
-        self.parts.iter().flat_map(|it| &it.workers).copied().collect()
     }
 
     /// Seats for all indices beside `used`. `None` if one index has none.
@@ -243,6 +226,8 @@ impl<'a> UnitPacker<'a> {
 /// One greedy pass.
 struct PackingTrial<'t> {
     view: &'t View,
+    parts: &'t [SuitedPart<'t>],
+    shared: Option<SharedOrder>,
     looks: &'t Cell<usize>,
     rule: SeatRule<'t>,
     strategy: Strategy,
@@ -258,6 +243,8 @@ impl<'t> PackingTrial<'t> {
     fn new(packer: &'t UnitPacker<'_>, strategy: Strategy, used: &UsedByWorker, rule: SeatRule<'t>) -> Self {
         Self {
             view: packer.view,
+            parts: &packer.parts,
+            shared: None,
             looks: &packer.looks,
             rule,
             strategy,
@@ -271,7 +258,12 @@ impl<'t> PackingTrial<'t> {
 
     /// Returns whether all indices of the part have seats.
     fn place_part(&mut self, suited: &SuitedPart<'_>) -> bool {
-        let SuitedPart { part, workers, .. } = suited;
+        let shortlist = self.shortlist(suited);
+        self.place_among(suited, shortlist.as_deref().unwrap_or(&suited.workers))
+    }
+
+    fn place_among(&mut self, suited: &SuitedPart<'_>, workers: &[WorkerId]) -> bool {
+        let part = &suited.part;
         self.looks.set(self.looks.get() + workers.len());
         if part.common.gang.is_some() && part.common.group.is_none() {
             return self.place_gang_alone(part, workers);
@@ -316,7 +308,6 @@ impl<'t> PackingTrial<'t> {
         with_room: &BTreeMap<WorkerId, WorkerRank>,
     ) -> Vec<WorkerId> {
         let part = &suited.part;
-        let common = part.common;
         let is_safest = self.strategy == Strategy::Safest;
         let seating = self.view.seatings.of.get(&at).filter(|_| is_safest);
         let mut excluded = Exclusions::default();
@@ -333,13 +324,8 @@ impl<'t> PackingTrial<'t> {
         let earlier = equipped.iter().copied().filter(|id| with_room.contains_key(id));
         let ordered = || order.iter().map(|rank| rank.worker);
         let wanted = earlier.chain(ordered()).filter(is_first_choice);
-        let compares_all = common.gang.as_ref().is_some_and(|gang| {
-            gang.require.is_some()
-                || gang.segment > 0
-                || !gang.prefer.is_empty()
-                || common.resources.gpus.as_ref().is_some_and(|it| it.model.len() > 1)
-        });
-        let count = if compares_all { usize::MAX } else { self.offer_size(part, wanted.clone()) };
+        let count =
+            if compares_all(part.common) { usize::MAX } else { self.offer_size(part, wanted.clone()) };
         let mut seen = BTreeSet::new();
         let all = wanted.chain(ordered()).filter(|id| seen.insert(*id) && self.seat(part, *id).is_some());
         let offered: Vec<WorkerId> = all.take(count).collect();
@@ -371,7 +357,11 @@ impl<'t> PackingTrial<'t> {
 
     /// `None` if the worker has no seat. `replicas` is the number of the part's seats there.
     fn rank(&self, part: &UnitPart<'_>, worker: WorkerId, replicas: u32) -> Option<WorkerRank> {
-        self.seat(part, worker)?;
+        self.seat(part, worker).map(|_| self.rank_with_room(part, worker, replicas))
+    }
+
+    /// What this reads of the part must be equal for all parts that a [`SharedOrder`] serves.
+    fn rank_with_room(&self, part: &UnitPart<'_>, worker: WorkerId, replicas: u32) -> WorkerRank {
         let known = &self.view.workers[&worker];
         let spec = &known.worker.spec;
         let used = self.used.get(&worker).unwrap_or(&known.used);
@@ -384,10 +374,10 @@ impl<'t> PackingTrial<'t> {
             ..WorkerRank::default()
         };
         if self.strategy != Strategy::Safest {
-            return Some(by_room);
+            return by_room;
         }
         let is_needed = part.common.restarts_group();
-        Some(WorkerRank {
+        WorkerRank {
             is_suspect: used.late || used.suspect || known.worker.faults.points(self.view.tick) > 0,
             is_fragile: is_needed && self.has_replacements && spec.spot,
             wastes_gpus: part.common.resources.gpus.is_none() && !spec.devices.is_empty(),
@@ -395,6 +385,6 @@ impl<'t> PackingTrial<'t> {
             distance: self.region.map_or(0, |region| region.distance(self.view, known)),
             place: self.region.and(known.place),
             ..by_room
-        })
+        }
     }
 }

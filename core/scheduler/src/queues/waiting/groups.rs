@@ -68,9 +68,7 @@ impl ListedGroups {
         let unit = Unit::Group(id);
         self.asked.insert(unit, UnitPart::asked(&parts));
         let mut packer = UnitPacker::new(view, &mut self.facts, &job.spec, parts, view.tick);
-        for suited in &mut packer.parts {
-            suited.workers.retain(|worker| is_uncounted(view, id, *worker));
-        }
+        packer.retain_workers(|worker| is_uncounted(view, id, worker));
         let packing = packer.pack_some(&without_own(view, id), &|_, _, _| true);
         self.looks += packer.looks.get();
         for part in packer.parts.iter().map(|it| &it.part).filter(|part| packing.lacks(part) > 0) {

@@ -2,7 +2,9 @@
 //! `require` choose first, and try other domains until the rest fits too. The search has a limit, because this is
 //! bin packing. Out of scope: closeness (`closer`).
 
-use super::{Packing, PackingTrial, SeatRule, Strategy, SuitedPart, UnitPacker, UsedByWorker, WorkerRank};
+use super::{
+    MANY_PARTS, Packing, PackingTrial, SeatRule, Strategy, SuitedPart, UnitPacker, UsedByWorker, WorkerRank,
+};
 use crate::gang::placement::FabricUse;
 use crate::unit::domains::{RankDomain, demands_domains, domain_of, largest_domain};
 use crate::unit::part::UnitPart;
@@ -70,8 +72,12 @@ impl<'a> UnitPacker<'a> {
         block_size(&order.first()?.part).is_some().then_some(order)
     }
 
-    /// `false` if no packing can exist. That is so for most waiting groups, which then cost no search.
-    pub(super) fn may_fit(&self, used: &UsedByWorker, rule: SeatRule<'_>) -> bool {
+    /// Whether the sums show that a large unit does not fit. That saves all its greedy passes.
+    pub fn is_hopeless(&self, used: &UsedByWorker) -> bool {
+        self.parts.len() >= MANY_PARTS && self.lacks_gpus(used)
+    }
+
+    fn lacks_gpus(&self, used: &UsedByWorker) -> bool {
         let free_gpu_milli = |id: &WorkerId| {
             let known = &self.view.workers[id];
             let devices = used.get(id).unwrap_or(&known.used).devices.values();
@@ -79,7 +85,12 @@ impl<'a> UnitPacker<'a> {
             (known.worker.spec.devices.len() as u64 * 1_000).saturating_sub(taken)
         };
         let free: u64 = self.workers().iter().map(free_gpu_milli).sum();
-        if free < UnitPart::asked(self.parts.iter().map(|it| &it.part)).gpu_milli {
+        free < UnitPart::asked(self.parts.iter().map(|it| &it.part)).gpu_milli
+    }
+
+    /// `false` if no packing can exist. That is so for most waiting groups, which then cost no search.
+    pub(super) fn may_fit(&self, used: &UsedByWorker, rule: SeatRule<'_>) -> bool {
+        if self.lacks_gpus(used) {
             return false;
         }
         let trial = PackingTrial::new(self, Strategy::Fullest, used, rule);
@@ -95,7 +106,7 @@ impl<'a> UnitPacker<'a> {
     pub(super) fn search_domains(&self, used: &UsedByWorker, rule: SeatRule<'_>) -> Option<Packing> {
         let order = self.demanding_first()?;
         let mut rivals = PartsByWorker::new();
-        for worker in self.parts.iter().flat_map(|it| &it.workers) {
+        for worker in self.parts.iter().flat_map(|it| it.workers.iter()) {
             *rivals.entry(*worker).or_default() += 1;
         }
         for strategy in [Strategy::Safest, Strategy::Fullest, Strategy::Emptiest] {
