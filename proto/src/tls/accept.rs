@@ -149,12 +149,23 @@ impl Acceptor {
             return Ok(false);
         }
         // Browsers connect long before their first call.
-        let Ok(purpose) = timeout_at(arrival.deadline, Purpose::of(stream)).await else { return Ok(false) };
+        let Ok(purpose) = timeout_at(arrival.deadline, self.purpose(stream, arrival.from)).await else {
+            return Ok(false);
+        };
         Ok(match purpose? {
             Purpose::Calls => false,
             Purpose::Session => self.connections.all() > FEW_CONNECTIONS,
             Purpose::SharedSessions => true,
         })
+    }
+
+    async fn purpose(&self, stream: &TcpStream, from: SocketAddr) -> io::Result<Purpose> {
+        // Clear text gets its alert at once. `muster context create` of 0.4.0 waits for that, and sends no settings.
+        let needs_tls = self.files.as_ref().is_some_and(|files| !allows_clear_text(files, from));
+        if needs_tls && is_clear_text(stream).await? {
+            return Ok(Purpose::Calls);
+        }
+        Purpose::of(stream).await
     }
 
     /// Completes the handshake, and passes the connection to its server.
@@ -179,15 +190,23 @@ async fn open(
     files: &Tls,
     seat: Occupied,
 ) -> Result<ServerStream, Option<Fault>> {
-    if files.is_clear_on_loopback() && from.ip().to_canonical().is_loopback() {
-        let mut first = [0];
-        match stream.peek(&mut first).await {
-            Ok(1) if first[0] != HANDSHAKE_RECORD => return Ok(ServerStream::clear(stream, seat)),
-            Ok(1) => {}
-            _ => return Err(None),
-        }
+    if allows_clear_text(files, from) && is_clear_text(&stream).await.map_err(|_| None)? {
+        return Ok(ServerStream::clear(stream, seat));
     }
     shake(stream, files, seat).await
+}
+
+fn allows_clear_text(files: &Tls, from: SocketAddr) -> bool {
+    files.is_clear_on_loopback() && from.ip().to_canonical().is_loopback()
+}
+
+/// Waits for the first byte, and leaves it unread.
+async fn is_clear_text(stream: &TcpStream) -> io::Result<bool> {
+    let mut first = [0];
+    if stream.peek(&mut first).await? == 0 {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    Ok(first[0] != HANDSHAKE_RECORD)
 }
 
 async fn shake(stream: TcpStream, files: &Tls, seat: Occupied) -> Result<ServerStream, Option<Fault>> {

@@ -17,6 +17,8 @@ const END: &str = "-----END CERTIFICATE-----";
 const DATA_MAX: usize = 4096;
 /// First byte of a TLS alert, with which a member answers clear text that it does not accept.
 const ALERT: u8 = 21;
+/// The preface of HTTP/2 with an empty frame of settings. A member that accepts clear text waits for both.
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 /// The command with which a new user gets a context for the same cluster as `own`.
 #[must_use]
@@ -87,7 +89,7 @@ pub fn is_required(addresses: &[String]) -> bool {
 fn first_byte(address: SocketAddr) -> io::Result<u8> {
     let mut stream = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT)?;
     stream.set_read_timeout(Some(CONNECT_TIMEOUT))?;
-    stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")?;
+    stream.write_all(PREFACE)?;
     let mut first = [0];
     stream.read_exact(&mut first)?;
     Ok(first[0])
