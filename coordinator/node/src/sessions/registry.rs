@@ -75,8 +75,7 @@ impl Drop for Seat {
         if held.get(&self.worker).is_some_and(|held| held.number == self.number) {
             held.remove(&self.worker);
             drop(held);
-            // The dropped senders notify the readers.
-            self.sessions.0.readers.lock().retain(|_, reader| reader.worker != self.worker);
+            self.sessions.end_readers(self.worker);
             self.sessions.0.tunnels.forget(self.worker);
         }
     }
@@ -91,8 +90,14 @@ impl Sessions {
         let old = self.0.held.lock().insert(worker, Held { number, send, replaced: replaced.clone() });
         if let Some(old) = old {
             old.replaced.cancel();
+            self.end_readers(worker);
         }
         Seat { sessions: self.clone(), worker, number, replaced }
+    }
+
+    /// A worker answers no request of a former session. The dropped senders make the readers ask again.
+    fn end_readers(&self, worker: WorkerId) {
+        self.0.readers.lock().retain(|_, reader| reader.worker != worker);
     }
 
     /// Whether the worker is connected to this member.
@@ -236,7 +241,9 @@ mod tests {
     async fn newer_session_of_a_worker_replaces_the_older_one() {
         let sessions = Sessions::default();
         let first = sessions.sit(WorkerId(1), mpsc::unbounded_channel().0);
+        let reader = sessions.read_log(WorkerId(1), 5, false, 0, false).expect("connected");
         let second = sessions.sit(WorkerId(1), mpsc::unbounded_channel().0);
+        assert!(reader.receiver.is_closed(), "the reader would wait forever");
         assert!(first.replaced.is_cancelled() && !second.replaced.is_cancelled());
         drop(first);
         assert!(sessions.holds(WorkerId(1)));

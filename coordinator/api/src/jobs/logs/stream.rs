@@ -15,6 +15,7 @@ use muster_node::peers::Lane;
 use muster_node::sessions::registry::{LogPart, LogReader};
 use muster_proto::member::{WorkerLogChunk, WorkerLogRequest};
 use std::time::Duration;
+use tokio::time::Instant;
 use tonic::Streaming;
 
 /// A source is closed if the reader has not taken one part of its output within this time.
@@ -55,6 +56,7 @@ impl Service {
         };
         let mut pause = Duration::from_millis(50);
         let mut was_connected = false;
+        let mut missing_since: Option<Instant> = None;
         loop {
             let before = out.offset;
             let is_live = self.lives(one);
@@ -68,8 +70,7 @@ impl Service {
             }
             let follows = query.follow && is_live;
             let source = self.open_source(one, stderr, out.offset, follows && query.tail.is_none()).await;
-            let connected = source.is_some();
-            was_connected |= connected;
+            was_connected |= source.is_some();
             if let Some(source) = source {
                 match pump(source, &mut out).await? {
                     Pumped::All if follows && query.tail.is_some() => {
@@ -80,7 +81,14 @@ impl Service {
                     Pumped::All if follows || !is_live => return out.finish().await.map(|()| Reach::All),
                     Pumped::All => return out.finish().await.map(|()| Reach::SoFar),
                     // The reader paused, or the connection ended. The source has the rest.
-                    Pumped::Part if out.offset > before => continue,
+                    Pumped::Part if out.offset > before => {
+                        missing_since = None;
+                        continue;
+                    }
+                    // The attempt may not have reached its worker yet.
+                    Pumped::Failed if !query.follow && self.lives(one) => {
+                        return out.finish().await.map(|()| Reach::SoFar);
+                    }
                     Pumped::Part | Pumped::Failed => {}
                 }
             }
@@ -88,11 +96,13 @@ impl Service {
                 return self.finish_stored(one, was_connected, out).await;
             }
             if !query.follow {
-                if connected {
-                    return out.finish().await.map(|()| Reach::SoFar);
+                let since = *missing_since.get_or_insert_with(Instant::now);
+                if query.waits.pause_for_session(since, was_connected).await {
+                    continue;
                 }
-                // The store has a copy that is a few seconds old.
-                return Ok(self.finish_stored(one, was_connected, out).await?.max(Reach::SoFar));
+                // The store has a copy that is a few seconds old, so even all of it may lack the end.
+                let reach = self.finish_stored(one, was_connected, out).await?;
+                return Ok(if reach == Reach::All { Reach::Cut } else { reach });
             }
             // The worker is disconnected, or it cannot read the log now.
             tokio::time::sleep(pause).await;

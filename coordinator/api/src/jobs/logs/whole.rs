@@ -21,13 +21,18 @@ impl Service {
             is_lost: false,
             from: [0, 0],
         };
-        let mut source = self.open_source(one, false, 0, false).await?;
-        let mut all = Vec::new();
-        while all.len() <= BYTES_MAX {
-            match source.next().await? {
-                LogPart::Bytes { bytes, .. } => all.extend_from_slice(&bytes),
-                LogPart::End => return Some(all),
-                LogPart::Failed(_) => break,
+        // A move opens the new session before it ends the former one, so the second try needs no pause.
+        for _ in 0..2 {
+            let Some(mut source) = self.open_source(one, false, 0, false).await else { continue };
+            let mut all = Vec::new();
+            while let Some(part) = source.next().await {
+                match part {
+                    LogPart::Bytes { bytes, .. } if all.len() + bytes.len() <= BYTES_MAX => {
+                        all.extend_from_slice(&bytes);
+                    }
+                    LogPart::End => return Some(all),
+                    LogPart::Bytes { .. } | LogPart::Failed(_) => return None,
+                }
             }
         }
         None
