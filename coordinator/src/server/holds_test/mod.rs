@@ -47,7 +47,8 @@ const PER_WORKER_OF_PLANS: u64 = 3_000;
 /// A forecast needs a copy of the cluster at one moment, so it cannot be read in slices.
 const FORECAST_COPY: &str = "estimates::Made";
 const FORECAST_FACTOR: u64 = 4;
-/// A known exception: one slice of the explanation of the graph has about 18 allocations for each of its tasks.
+/// A known exception: in a small cluster, the scheduler plans all tasks twice to explain one of them: for the
+/// reservations, and for the end that would start it. No slice can end in between. The full graph gets no plans.
 const EXPLANATION: &str = "explain_tasks";
 const PER_EXPLAINED_TASK: u64 = 15;
 
@@ -150,7 +151,7 @@ async fn long_holds_of(member: &Running, shape: &JobShape, request: &HttpRequest
         // A forecast may outlast its call, so its limit is the same for all calls.
         let most = if reader.contains(FORECAST_COPY) {
             FORECAST_FACTOR * limit(PER_WORKER_OF_PLANS)
-        } else if reader.contains(EXPLANATION) && shape.name == "graph" {
+        } else if reader.contains(EXPLANATION) && shape.name == "graph" && scale().divisor > 1 {
             limit(per_worker) + PER_EXPLAINED_TASK * u64::from(shape.tasks)
         } else {
             limit(per_worker)
