@@ -247,6 +247,9 @@ pub fn listen(address: SocketAddr, tls: Option<&Tls>) -> Result<Server, ChannelE
     let server = Server::builder()
         .tcp_nodelay(true)
         .max_concurrent_streams(STREAMS_MAX)
+        // A member that was slow finds many calls that another one has given up. By default, 20 of them close
+        // the connection, with all other calls on it. They take no more memory than open streams.
+        .http2_max_pending_accept_reset_streams(Some(STREAMS_MAX as usize))
         .http2_keepalive_interval(Some(KEEPALIVE))
         .http2_keepalive_timeout(Some(KEEPALIVE))
         .initial_stream_window_size(PROMPT.stream)
@@ -318,6 +321,41 @@ mod tests {
         assert!(listen("[::1]:7070".parse().unwrap(), None).is_ok());
         let refused = listen("0.0.0.0:7070".parse().unwrap(), None).err().unwrap();
         assert!(refused.to_string().contains("0.0.0.0:7070 without TLS"), "{refused}");
+    }
+
+    #[tokio::test]
+    async fn connection_outlives_the_calls_that_were_given_up_while_the_server_was_slow() {
+        use tokio::io::{AsyncReadExt, AsyncWriteExt};
+        const HEADERS: u8 = 1;
+        const RESET: u8 = 3;
+        const SETTINGS: u8 = 4;
+        const PING: u8 = 6;
+        const GO_AWAY: u8 = 7;
+        let frame = |kind: u8, flags: u8, stream: u32, body: &[u8]| {
+            [&[0, 0, u8::try_from(body.len()).unwrap(), kind, flags], &stream.to_be_bytes()[..], body]
+                .concat()
+        };
+        let mut sent = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+        sent.extend(frame(SETTINGS, 0, 0, &[]));
+        for stream in (1..200).step_by(2) {
+            // `POST /` from the static table of HPACK, and the code for a cancelled stream.
+            sent.extend(frame(HEADERS, 4, stream, b"\x83\x86\x84"));
+            sent.extend(frame(RESET, 0, stream, &[0, 0, 0, 8]));
+        }
+        sent.extend(frame(PING, 0, 0, &[0; 8]));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let mut client = tokio::net::TcpStream::connect(address).await.unwrap();
+        client.write_all(&sent).await.unwrap();
+
+        let server = listen(address, None).unwrap().add_routes(tonic::service::Routes::default());
+        tokio::spawn(server.serve_with_incoming(tonic::transport::server::TcpIncoming::from(listener)));
+        let mut head = [0; 9];
+        while head[3] != PING {
+            client.read_exact(&mut head).await.unwrap();
+            assert_ne!(head[3], GO_AWAY);
+            client.read_exact(&mut vec![0; usize::from(head[2])]).await.unwrap();
+        }
     }
 
     #[tokio::test]
