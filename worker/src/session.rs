@@ -71,8 +71,10 @@ pub enum SessionError {
     /// An operator removed or revoked the worker, so a retry is useless.
     #[error("{0}")]
     Removed(String),
-    #[error("the member did not answer the registration in 3 s")]
+    #[error("the member did not answer the registration in time")]
     Silent,
+    #[error("no renewal of the lease has come through the member in time")]
+    Unrenewed,
     #[error("the member closed the session")]
     Ended,
 }
@@ -133,7 +135,7 @@ impl SessionError {
                     tonic::Code::Unauthenticated | tonic::Code::PermissionDenied | tonic::Code::Unimplemented
                 )
             }
-            Self::Channel(_) | Self::Silent | Self::Ended => false,
+            Self::Channel(_) | Self::Silent | Self::Unrenewed | Self::Ended => false,
         }
     }
 }
@@ -397,7 +399,7 @@ impl Members {
     #[must_use]
     pub fn lost(&self, error: &SessionError) -> Duration {
         match error {
-            SessionError::Silent => Duration::ZERO,
+            SessionError::Unrenewed => Duration::ZERO,
             _ => SPREAD.mul_f64(rand::rng().random_range(0.0..1.0)),
         }
     }
@@ -514,6 +516,6 @@ mod tests {
         let pauses: Vec<Duration> = (0..100).map(|_| members.lost(&SessionError::Ended)).collect();
         let (least, most) = (pauses.iter().min().expect("some"), pauses.iter().max().expect("some"));
         assert!(*most <= SPREAD && *most - *least > SPREAD / 2, "{least:?} to {most:?}");
-        assert_eq!(members.lost(&SessionError::Silent), Duration::ZERO);
+        assert_eq!(members.lost(&SessionError::Unrenewed), Duration::ZERO);
     }
 }

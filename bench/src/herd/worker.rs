@@ -161,7 +161,7 @@ impl<'a> Machine<'a> {
                 () = &mut timer => {
                     if self.session.as_ref().is_some_and(|session| session.silent_at() <= Instant::now()) {
                         self.config.tally.unheard.fetch_add(1, Relaxed);
-                        retry_at = self.lost(&SessionError::Silent, &mut inputs);
+                        retry_at = self.lost(&SessionError::Unrenewed, &mut inputs);
                     }
                     if self.tasks.fence_at().is_some_and(|at| at <= boot_ms()) {
                         let fenced = self.tasks.fence(&mut inputs);

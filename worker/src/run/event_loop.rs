@@ -146,7 +146,7 @@ impl Worker {
                         measure_at = Instant::now() + telemetry::EVERY;
                     }
                     if self.session.as_ref().is_some_and(|session| session.silent_at() <= Instant::now()) {
-                        retry_at = self.lost(&SessionError::Silent, &mut inputs);
+                        retry_at = self.lost(&SessionError::Unrenewed, &mut inputs);
                     }
                     inputs.push(Input::Tick);
                 }

@@ -63,8 +63,8 @@ async fn watch_lease<M: Machine>(raft: &Raft<C<M>, Sm<M>>, caller: &Caller, conf
             let limit_ms = config.heartbeat_interval;
             tracing::warn!(
                 limit_ms,
-                "the members are too far apart: a majority answers after {} ms, so this leader accepts no \
-                 changes; check the network between the members",
+                "the members are too far apart or overloaded: a majority answers after {} ms, so this leader \
+                 accepts no changes; check the network between the members, and their free CPU",
                 took.as_millis()
             );
         }
