@@ -5,6 +5,7 @@
 //! for users are in `muster_http`.
 
 pub mod access;
+pub mod answer_size;
 pub mod artifacts;
 pub mod automation;
 pub mod calls;

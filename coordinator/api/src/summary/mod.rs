@@ -13,6 +13,7 @@ mod progress;
 mod summary_test;
 mod waiting;
 
+use crate::answer_size::AnswerSize;
 use crate::service::Service;
 use evidence::JobEvidence;
 use muster_documents::{JobDoc, SummaryDoc, SummaryLineDoc, SummaryLineKind};
@@ -28,7 +29,7 @@ impl Service {
     /// metrics, so calls that only poll a job do not get one.
     pub async fn add_summary(&self, job: &mut JobDoc) {
         let evidence = Box::pin(self.job_evidence(job)).await;
-        job.summary = Some(summary(job, &evidence, wall_ms()));
+        job.summary = Some(AnswerSize::of_tasks(&job.tasks).run(|| summary(job, &evidence, wall_ms())));
     }
 }
 

@@ -2,6 +2,7 @@
 //! them, and writes them to the end of the task's stderr.
 
 use super::convert::attempt_name;
+use crate::answer_size::AnswerSize;
 use crate::jobs::archived::Found;
 use crate::service::Service;
 use muster_documents::JobDoc;
@@ -50,7 +51,7 @@ impl Service {
         let read =
             self.forward.read(|state| found.job(state).map(|job| (job.spec.clone(), job.flaws.clone())));
         let Ok((spec, flaws)) = read else { return };
-        let ended = ended(&spec, &flaws, doc, wall_ms());
+        let ended = AnswerSize::of_tasks(&doc.tasks).run(|| ended(&spec, &flaws, doc, wall_ms()));
         if ended.is_empty() || self.store.outages().current().is_some() {
             return;
         }

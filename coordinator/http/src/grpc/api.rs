@@ -1,6 +1,6 @@
 //! The gRPC adapter of `muster.api.v1.Api`: jobs, workers and members.
 
-use super::methods::{Grpc, accepts_stale, by, by_token, document, submit_reply, user};
+use super::methods::{Grpc, accepts_stale, by, by_token, document, job_json, submit_reply, user};
 use super::{blobs, change, job_events, logs, page, timeout};
 use futures::{Stream, StreamExt};
 use muster_api::access::{identities::NewJoinToken, secure::Step};
@@ -57,7 +57,6 @@ impl Grpc {
 
 impl api_server::Api for Grpc {
     methods! { |service| stale
-        get_job(GetRequest as it) => service.get_job(&it.id).await?,
         explain(GetRequest as it) => service.explain(&it.id).await?,
         explain_at(ExplainAtRequest as it) => service.explain_at(&it.id, &it.at).await?,
         list_checkpoints(GetRequest as it) => service.list_checkpoints(&it.id).await?,
@@ -209,6 +208,16 @@ impl api_server::Api for Grpc {
         document(&self.0.plan(submission).await?)
     }
 
+    async fn get_job(&self, call: Request<GetRequest>) -> Result<Response<Document>, Status> {
+        let accepts_stale = accepts_stale(&call);
+        let id = call.into_inner().id;
+        let view = async {
+            let json = job_json(self.0.get_job(&id).await?)?;
+            Ok(Response::new(Document { json }))
+        };
+        stale::allow(accepts_stale, view).await
+    }
+
     async fn get_job_page(&self, call: Request<JobPageRequest>) -> Result<Response<JobPage>, Status> {
         let accepts_stale = accepts_stale(&call);
         let JobPageRequest { id, states, failed, limit, from, brief, summary } = call.into_inner();
@@ -219,7 +228,7 @@ impl api_server::Api for Grpc {
             if summary && !brief {
                 self.0.add_summary(&mut doc).await;
             }
-            let json = stale::json(&doc).map_err(|error| Status::internal(error.to_string()))?;
+            let json = job_json(doc)?;
             Ok(Response::new(JobPage { json, next }))
         };
         stale::allow(accepts_stale, view).await

@@ -1,7 +1,9 @@
 //! What the methods of gRPC have in common.
 
+use muster_api::answer_size::AnswerSize;
 use muster_api::jobs::submit::Submitted;
 use muster_api::service::{Service, request};
+use muster_documents::JobDoc;
 use muster_model::{command, jobs::warning::SpecWarning};
 use muster_node::{error::ApiError, stale};
 use muster_proto::api::{Document, JobWarning, SubmitReply};
@@ -63,6 +65,12 @@ pub(super) fn accepts_stale<T>(call: &Request<T>) -> bool {
 pub(super) fn document<T: serde::Serialize>(doc: &T) -> Result<Response<Document>, Status> {
     let json = stale::json(doc).map_err(|error| Status::internal(error.to_string()))?;
     Ok(Response::new(Document { json }))
+}
+
+/// Encodes and frees the document of a job, which can be large.
+pub(super) fn job_json(job: JobDoc) -> Result<String, Status> {
+    let json = AnswerSize::of_tasks(&job.tasks).run(move || stale::json(&job));
+    json.map_err(|error| Status::internal(error.to_string()))
 }
 
 pub(super) fn submit_reply(done: Submitted) -> SubmitReply {

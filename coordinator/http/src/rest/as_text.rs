@@ -8,6 +8,7 @@ use axum::http::HeaderValue;
 use axum::http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE};
 use axum::middleware::Next;
 use axum::response::Response;
+use muster_api::answer_size::AnswerSize;
 use muster_calls::operation::PROBLEM_JSON;
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use std::fmt;
@@ -31,12 +32,13 @@ pub(super) async fn on_request(request: Request, next: Next) -> Response {
     // A document is in memory, so it can be read.
     let (mut parts, body) = response.into_parts();
     let json = to_bytes(body, usize::MAX).await.unwrap_or_default();
-    let Ok(document) = serde_json::from_slice::<Node>(&json) else {
+    let convert = || serde_json::from_slice::<Node>(&json).map(|document| text(&document));
+    let Ok(converted) = AnswerSize::of_body(&json).run(convert) else {
         return Response::from_parts(parts, json.into());
     };
     parts.headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
     parts.headers.remove(CONTENT_LENGTH);
-    Response::from_parts(parts, Body::from(text(&document)))
+    Response::from_parts(parts, Body::from(converted))
 }
 
 /// A JSON value whose fields keep their order.

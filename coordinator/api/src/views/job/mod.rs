@@ -10,6 +10,7 @@ use super::jobs::summary;
 use super::saving;
 use super::task_page::{Part, TaskPage, unread};
 use super::transfer::{image, transfers};
+use crate::answer_size::AnswerSize;
 use crate::jobs::archived::Found;
 use crate::jobs::unmet::why_skipped;
 use crate::queues::kept_reservations::is_ready;
@@ -120,11 +121,12 @@ impl Service {
             }
             reads = if is_added { 1 } else { reads + 1 };
         }
+        let size = AnswerSize::of_tasks(draft.tasks.iter().map(|(_, task)| task));
         if page.is_none() {
-            draft.tasks.order_by_key(|(no, _)| *no);
+            size.run(|| draft.tasks.order_by_key(|(no, _)| *no));
         }
         // 2. The events of their attempts.
-        draft.timeline.learn_failures(&draft.spec, &draft.tasks);
+        size.run(|| draft.timeline.learn_failures(&draft.spec, &draft.tasks));
         let mut positions = 0..draft.tasks.len();
         let read = self.forward.read_slices(|state, _, slice| {
             let job = found.job(state)?;
@@ -137,7 +139,7 @@ impl Service {
         });
         read.await?;
         // 3. What the store knows.
-        let (mut doc, next) = draft.finish(&query);
+        let (mut doc, next) = size.run(|| draft.finish(&query));
         self.note_left_saves(found, &mut doc).await;
         self.describe_images(&mut doc).await;
         self.add_progress_of_tasks(&mut doc).await;

@@ -12,6 +12,7 @@ use axum::response::{IntoResponse, Response};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures::{StreamExt, stream};
+use muster_api::answer_size::AnswerSize;
 use std::io::{self, Write};
 
 /// Size from which compression is useful, in bytes.
@@ -79,8 +80,9 @@ pub async fn reduce(request: Request, next: Next) -> Response {
     }
     let is_live = parts.extensions.get::<Live>().is_some();
     if parts.status == StatusCode::OK && !is_live && !parts.headers.contains_key(ETAG) {
+        let hash = AnswerSize::of_body(&bytes).run(|| blake3::hash(&bytes));
         // The tag is weak: it is the same for compressed documents.
-        let tag = format!("W/\"{}\"", &blake3::hash(&bytes).to_hex()[..32]);
+        let tag = format!("W/\"{}\"", &hash.to_hex()[..32]);
         let is_known = known.as_ref().is_some_and(|known| lists(known, &tag));
         if let Ok(tag) = HeaderValue::try_from(tag) {
             parts.headers.insert(ETAG, tag);

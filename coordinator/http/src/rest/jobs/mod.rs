@@ -21,6 +21,7 @@ use axum::http::header::LOCATION;
 use axum::http::{HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
+use muster_api::answer_size::AnswerSize;
 use muster_api::jobs::submit::{Submission, Submitted};
 use muster_api::service::{Service, Verb};
 use muster_api::views::{JobFilter, TaskPage};
@@ -474,7 +475,7 @@ async fn get(
     State(service): State<Service>,
     Id(id): Id,
     Query(asked): Query<Shown>,
-) -> Result<Doc<JobDoc>, Problem> {
+) -> Result<Response, Problem> {
     let (id, wait) = (job_id(&id)?, wait::parse(asked.wait.as_deref(), WAIT_MAX)?);
     if !wait.is_zero() {
         // An unknown job is an error at once.
@@ -486,7 +487,7 @@ async fn get(
             error = denied => return Err(error.into()),
         }
     }
-    Ok(Doc(match asked.fields {
+    let job = match asked.fields {
         Some(Fields::Summary) => service.get_job_summary(&id.to_string()).await?,
         Some(Fields::All) | None => {
             let mut job = service.get_job(&id.to_string()).await?;
@@ -495,7 +496,8 @@ async fn get(
             }
             job
         }
-    }))
+    };
+    Ok(AnswerSize::of_tasks(&job.tasks).run(|| Doc(job).into_response()))
 }
 
 /// Waits until a job is final, or forgotten.
@@ -525,7 +527,8 @@ async fn list_tasks(
     let wanted = TaskPage { from: Some(from), limit, brief, ..TaskPage::default() };
     let (JobDoc { tasks, tasks_omitted, .. }, _) = service.get_job_page(&id.to_string(), &wanted).await?;
     let last = tasks.last().filter(|_| tasks_omitted > 0).map(|task| task.name.clone());
-    Ok(page::linked(Doc(TasksDoc { tasks }), &uri, last.as_deref().map(|last| ("after", last))))
+    let next = last.as_deref().map(|last| ("after", last));
+    Ok(AnswerSize::of_tasks(&tasks).run(|| page::linked(Doc(TasksDoc { tasks }), &uri, next)))
 }
 
 async fn explain_target(
