@@ -43,6 +43,7 @@ impl Args {
 
 fn text(doc: &LineageDoc) -> String {
     let mut lines = Vec::new();
+    let mut has_tree = false;
     for (heading, is_upstream) in [("upstream", true), ("downstream", false)] {
         let tree = tree(doc, is_upstream);
         if tree.is_empty() {
@@ -50,11 +51,16 @@ fn text(doc: &LineageDoc) -> String {
         } else {
             lines.push(format!("{heading} of {}:", visible(&doc.root)));
             lines.extend(tree);
+            has_tree = true;
         }
     }
-    if doc.truncated {
+    if doc.truncated && has_tree {
         lines
             .push("more distant parts are left out; ask for the lineage of one of the last lines".to_owned());
+    } else if doc.truncated {
+        // Without an edge, only the tasks of a job can exceed the limit.
+        let job = visible(&doc.root);
+        lines.push(format!("this covers only the first tasks; `muster lineage {job}.TASK` shows any other"));
     }
     lines.join("\n") + "\n"
 }
@@ -119,6 +125,14 @@ mod tests {
         };
         let expected = "upstream of m:\n  m\n    a\n      d\n        s\n    b\n      d  (see above)\n\
             downstream of m: nothing\n";
+        assert_eq!(text(&doc), expected);
+    }
+
+    #[test]
+    fn lineage_that_is_cut_and_has_no_lines_points_to_the_tasks() {
+        let doc = LineageDoc { root: "8".into(), truncated: true, ..LineageDoc::default() };
+        let expected = "upstream of 8: nothing\ndownstream of 8: nothing\n\
+            this covers only the first tasks; `muster lineage 8.TASK` shows any other\n";
         assert_eq!(text(&doc), expected);
     }
 }

@@ -14,6 +14,10 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+/// Deeper layers are not indented further. The text of a chain would grow with the square of its length, and
+/// `format!` panics at a width above 65,535.
+const INDENTS_MAX: usize = 100;
+
 /// Output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum GraphFormat {
@@ -88,12 +92,16 @@ fn layers(job: &JobDoc) -> Vec<(usize, &TaskDoc)> {
     order
 }
 
+fn indent(layer: usize) -> String {
+    "  ".repeat(layer.min(INDENTS_MAX))
+}
+
 fn text(job: &JobDoc) -> String {
     let order = layers(job);
-    let width = order.iter().map(|(layer, t)| 2 * layer + t.name.len()).max().unwrap_or(0);
+    let width = order.iter().map(|(layer, t)| indent(*layer).len() + t.name.len()).max().unwrap_or(0);
     let mut out = format!("job {} `{}` {}\n", job.id, job.name, job.shown_state());
     for (layer, task) in order {
-        let name = format!("{}{}", "  ".repeat(layer), task.name);
+        let name = format!("{}{}", indent(layer), task.name);
         let _ = write!(out, "{name:width$}  {:9}  {}", task.state, summary::fraction(&task.counts));
         if !task.needs.is_empty() {
             let needs: Vec<String> = task
@@ -176,5 +184,14 @@ mod tests {
         assert!(text(&job).ends_with("    d  waiting    0/0  ← b, c\n"), "{}", text(&job));
         assert!(dot(&job).contains("\"a\" -> \"b\";"));
         assert_eq!(document(&job)["edges"].as_array().unwrap().len(), 4);
+    }
+
+    #[test]
+    fn graph_of_a_deep_chain_stops_indenting() {
+        let mut tasks = vec![task("t0", &[])];
+        tasks.extend((1..=33_000).map(|n| task(&format!("t{n}"), &[format!("t{}", n - 1).as_str()])));
+        let shown = text(&JobDoc { tasks, ..JobDoc::default() });
+        let expected = format!("{}t33000  waiting    0/0  ← t32999", "  ".repeat(INDENTS_MAX));
+        assert_eq!(shown.lines().next_back(), Some(expected.as_str()));
     }
 }
