@@ -25,3 +25,4 @@ pub mod views;
 pub mod workers;
 
 pub use service::Service;
+pub use summary::names_on_page;

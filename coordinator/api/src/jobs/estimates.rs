@@ -284,7 +284,7 @@ impl Estimates {
                 Some(estimate)
             }
             Err(why) => {
-                doc.estimate_note = awaited_approval(job, no).or_else(|| Some(why_none(state, job, why)));
+                doc.estimate_note = awaited_approval(job, no).or_else(|| Some(why_none(state, job, no, why)));
                 None
             }
         }
@@ -358,7 +358,7 @@ fn awaited_approval(job: &Job, no: TaskNo) -> Option<String> {
     None
 }
 
-fn why_none(state: &State, job: &Job, why: NoEstimate) -> String {
+fn why_none(state: &State, job: &Job, no: TaskNo, why: NoEstimate) -> String {
     let text = match why {
         NoEstimate::Holder(holder) => {
             let queue = &job.spec.queue;
@@ -384,9 +384,18 @@ fn why_none(state: &State, job: &Job, why: NoEstimate) -> String {
         NoEstimate::Moves => "the task starts when other tasks have saved and moved",
         NoEstimate::KeptForMove => "the free resources are kept for a move, which waits for a save",
         NoEstimate::TooLarge => "the start needs more or other workers than those in service",
-        NoEstimate::Never => "the task would not start even after all tasks with a known end have ended",
+        NoEstimate::Never => why_unreached(job.task(no).phase),
     };
     text.to_owned()
+}
+
+/// Why no scenario has started a task. One that waits for its needs has not asked for resources yet.
+fn why_unreached(phase: Phase) -> &'static str {
+    if phase == Phase::Waiting {
+        "the task waits for an earlier task, whose end is unknown"
+    } else {
+        "the task would not start even after all tasks with a known end have ended"
+    }
 }
 
 /// The task with an unknown end, for a user of `job`.
@@ -424,5 +433,11 @@ mod tests {
         assert_eq!(ages, [0, 10_200, 64_000]);
         let waits = [Patience::PAGE, Patience::CALL].map(|one| one.wait_after(Duration::from_secs(2)));
         assert_eq!(waits, [Duration::ZERO, Duration::from_secs(1)]);
+    }
+
+    #[test]
+    fn estimate_of_a_task_that_waits_for_its_needs_points_to_them() {
+        assert!(why_unreached(Phase::Waiting).contains("waits for an earlier task"));
+        assert!(why_unreached(Phase::Open).contains("would not start"));
     }
 }

@@ -15,7 +15,7 @@ mod waiting;
 
 use crate::service::Service;
 use evidence::JobEvidence;
-use muster_documents::{JobDoc, SummaryDoc, SummaryLineDoc, SummaryLineKind};
+use muster_documents::{JobDoc, SummaryDoc, SummaryLineDoc, SummaryLineKind, task_names};
 use muster_storage::util::clock::wall_ms;
 
 /// With the headline, they fit on the first screen.
@@ -61,6 +61,18 @@ fn omission(evidence: &JobEvidence) -> Option<SummaryLineDoc> {
 
 fn of_kind(kind: SummaryLineKind, texts: Vec<String>) -> impl Iterator<Item = SummaryLineDoc> {
     texts.into_iter().map(move |text| SummaryLineDoc::new(kind, text))
+}
+
+/// Marks the number in a text of `task_names` as a lower bound, if the job has tasks beyond the page from which
+/// the names come. The name of a task has no spaces.
+#[must_use]
+pub fn names_on_page(names: String, has_further_tasks: bool) -> String {
+    if has_further_tasks { names.replacen(" and ", " and at least ", 1) } else { names }
+}
+
+/// The names of some of the tasks that the document lists.
+fn listed_names(job: &JobDoc, names: &[impl AsRef<str>]) -> String {
+    names_on_page(task_names(names), job.tasks_omitted > 0)
 }
 
 /// The text on one line. A long one loses its middle, because tools print their verdict first or last.

@@ -2,7 +2,7 @@
 
 use super::attempts::{self, ListedAttempt};
 use super::evidence::{JobEvidence, LastSave};
-use super::shortened;
+use super::{listed_names, shortened};
 use muster_documents::figures::{number, span};
 use muster_documents::{JobDoc, TaskDoc, TaskMetricDoc, TaskStateWord, task_names};
 use muster_model::values::shell::quoted;
@@ -98,5 +98,5 @@ fn tasks_in(job: &JobDoc, state: &TaskStateWord) -> Option<String> {
     let names: Vec<&str> =
         job.tasks.iter().filter(|it| it.state == *state).map(|it| it.name.as_str()).collect();
     let verb = if names.len() == 1 { "was" } else { "were" };
-    (!names.is_empty()).then(|| format!("{} {verb} {}", task_names(&names), state.as_str()))
+    (!names.is_empty()).then(|| format!("{} {verb} {}", listed_names(job, &names), state.as_str()))
 }

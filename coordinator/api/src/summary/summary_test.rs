@@ -135,3 +135,13 @@ fn summary_promises_no_details_of_a_silent_crash_and_abridges_its_repetition() {
     job.summary = Some(summary(&job, &JobEvidence::default(), 0));
     assert_eq!(job.abridged(&cause).chars().count(), 61);
 }
+
+#[test]
+fn summary_of_a_page_of_tasks_counts_them_as_a_lower_bound() {
+    let blocked = TaskDoc { state: "ready".into(), blocker: Some("full".into()), ..task("t", Vec::new()) };
+    for (tasks_omitted, more) in [(0, "2"), (90, "at least 2")] {
+        let job = JobDoc { tasks_omitted, ..running(vec![blocked.clone(); 10]) };
+        let expected = format!("t, t, t, t, t, t, t, t and {more} more: full");
+        assert_eq!(texts(&job, &JobEvidence::default(), SummaryLineKind::Waiting), [expected]);
+    }
+}

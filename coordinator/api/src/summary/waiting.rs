@@ -2,7 +2,7 @@
 
 use super::attempts;
 use super::evidence::JobEvidence;
-use super::shortened;
+use super::{listed_names, shortened};
 use muster_documents::{ExplainDoc, JobDoc, SharedNote, TaskDoc, TaskStateWord, task_names};
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ pub(super) fn faults(job: &JobDoc, evidence: &JobEvidence) -> Vec<String> {
     let lost = (!lost.is_empty()).then(|| {
         format!(
             "a worker of {} is unreachable; `muster explain {}` says what follows",
-            task_names(&lost),
+            listed_names(job, &lost),
             job.id
         )
     });
@@ -29,7 +29,8 @@ pub(super) fn lines(job: &JobDoc, evidence: &JobEvidence) -> Vec<String> {
     // A task that can run next tells more than those that depend on it.
     blocked.sort_by_key(|task| task.state == TaskStateWord::Waiting);
     let reasons = SharedNote::all(blocked.iter().map(|task| (task.name.as_str(), task.blocker.as_slice())));
-    let line = |reason: &SharedNote<'_>| format!("{}: {}", task_names(&reason.tasks), shortened(reason.text));
+    let line =
+        |reason: &SharedNote<'_>| format!("{}: {}", listed_names(job, &reason.tasks), shortened(reason.text));
     let mut lines: Vec<String> = reasons.iter().take(LINES_MAX).map(line).collect();
     if let Some(explained) = &evidence.explained {
         if lines.is_empty() {

@@ -10,9 +10,10 @@ use crate::visit::Visit;
 use crate::words::{self, AttemptId, count};
 use maud::{Markup, html};
 use muster_api::jobs::logs::LogQuery;
+use muster_api::names_on_page;
 use muster_documents::{
-    AlikeTasks, ApprovalDoc, AttemptDoc, CostRowDoc, EndDoc, ExplainDoc, JobDoc, OutputsDoc, TaskDoc,
-    TaskStateWord, TimelineDoc,
+    AlikeTasks, ApprovalDoc, AttemptDoc, CostRowDoc, EXPLAINED_MAX, EndDoc, ExplainDoc, JobDoc, OutputsDoc,
+    TaskDoc, TaskStateWord, TimelineDoc,
 };
 use muster_model::ids::JobId;
 use muster_model::jobs::cause_kind::CauseKind;
@@ -114,7 +115,7 @@ pub fn waits(doc: &ExplainDoc, now: i64) -> Markup {
                 ul { @for tasks in &shown { @for blocker in tasks.first.blockers.iter().take(DESCRIBED) {
                     @let task = tasks.first;
                     li {
-                        code { (tasks.names()) } ": "
+                        code { (names_on_page(tasks.names(), doc.tasks.len() >= EXPLAINED_MAX)) } ": "
                         @if task.state == TaskStateWord::Ready && blocker.count > 0 {
                             "on " (blocker.count) " of " (count(task.workers, "worker")) ", "
                         }
