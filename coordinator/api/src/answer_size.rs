@@ -2,11 +2,11 @@
 //! Out of scope: reads of the state, which come in slices.
 
 use muster_documents::TaskDoc;
+use muster_node::large_json::SMALL_BYTES_MAX;
 use muster_raft::long_work::aside;
 
 /// Tasks, needs and attempts of a small answer. Their JSON takes about a millisecond.
 const SMALL_ROWS_MAX: usize = 1_000;
-const SMALL_BYTES_MAX: usize = 256 << 10;
 
 /// Whether a pass over an answer is long work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -30,6 +30,7 @@ pub mod gateway_table;
 mod golden;
 pub mod history;
 pub mod holds;
+pub mod large_json;
 pub mod leader;
 pub mod learnt;
 pub mod limits;

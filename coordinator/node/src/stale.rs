@@ -4,6 +4,7 @@
 //! parameter for this: [`crate::forward::Forward::catch_up`] asks [`accept`], and the answer is
 //! marked when it is written. Out of scope: changes, which always need a leader.
 
+use crate::large_json::encode;
 use muster_model::values::rfc3339::rfc3339;
 use serde::Serialize;
 use std::cell::Cell;
@@ -64,8 +65,8 @@ struct Marked<'a, T> {
 /// The document is no JSON object.
 pub fn json<T: Serialize>(doc: &T) -> serde_json::Result<String> {
     match current() {
-        Some(stale) => serde_json::to_string(&Marked { stale: true, as_of: stale.as_of(), doc }),
-        None => serde_json::to_string(doc),
+        Some(stale) => encode(&Marked { stale: true, as_of: stale.as_of(), doc }),
+        None => encode(doc),
     }
 }
 

@@ -13,6 +13,9 @@ use muster_calls::operation::PROBLEM_JSON;
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use std::fmt;
 
+/// One long cell must not make all rows as long, and `format!` panics at a width above 65,535.
+const PADDED_MAX: usize = 1_000;
+
 const JSON: &str = "application/json";
 const TEXT: &str = "text/plain";
 
@@ -160,7 +163,7 @@ fn table(rows: &[&[(String, Node)]], indent: &str) -> String {
     lines.extend(rows.iter().map(|row| names.iter().map(|name| cell(row, name)).collect()));
     let width =
         |column: usize| lines.iter().map(|line| line[column].chars().count()).max().unwrap_or_default();
-    let widths: Vec<usize> = (0..names.len()).map(width).collect();
+    let widths: Vec<usize> = (0..names.len()).map(|column| width(column).min(PADDED_MAX)).collect();
     let line = |line: &Vec<String>| {
         let cells = line.iter().zip(&widths).map(|(cell, &width)| format!("{cell:width$}"));
         format!("{indent}{}\n", cells.collect::<Vec<_>>().join("  ").trim_end())
@@ -186,6 +189,12 @@ mod tests {
                         12  fit       total=3 running=3  -\n\
                         7   evaluate  total=1 failed=1   team=a\n";
         assert_eq!(written(json), expected);
+    }
+
+    #[test]
+    fn text_keeps_a_very_long_cell() {
+        let long = "x".repeat(70_000);
+        assert!(written(&format!(r#"{{"jobs": [{{"name": "{long}", "id": 1}}]}}"#)).contains(&long));
     }
 
     #[test]
