@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 const VIEWS: [(&str, &str); 4] =
     [("ps", "ps"), ("workers", "workers"), ("first_page", "/"), ("metrics", "/metrics")];
 pub const METHOD: &str = "view: one call to each member, until the last byte; the slowest counts";
-/// Calls share the measurements of workers for this time, so the list would speed up the first page.
+/// Up to 2,000 workers, calls share their measurements for this time, so the list would speed up the first page.
 const SHARED_FOR: Duration = Duration::from_secs(5);
 /// Time limit for a page.
 const LIMIT: Duration = Duration::from_secs(120);

@@ -136,6 +136,11 @@ impl Loops {
         self.until_stopped(supervise::restarting("schedules", service.clone(), firings::run));
         self.until_stopped(supervise::restarting("replica_metrics", service.clone(), replica_metrics::run));
         self.start_with("gpu_history", service.gpu_history.clone(), |forward, history| history.keep(forward));
+        self.until_stopped(supervise::restarting(
+            "outlines",
+            service.clone(),
+            crate::workers::telemetry::keep_outlines_ready,
+        ));
         self.until_stopped(supervise::restarting("burn_in", service.clone(), burn_in::run));
         self.until_stopped(supervise::restarting("job_records", service.clone(), crate::records::run));
         self.until_stopped(supervise::restarting("mlflow", service.clone(), move |service| {

@@ -479,6 +479,7 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
     };
     let members = Members {
         settings: service.settings.clone(),
+        lists: service.lists.clone(),
         forward: forward.clone(),
         sessions,
         uplink,

@@ -5,8 +5,9 @@ use super::restart;
 use super::settings::SharedSettings;
 use crate::access::{audit, identities, users};
 use crate::guard::Guard;
-use crate::workers::outline::outlines;
+use crate::workers::outline::{Outlines, outlines};
 use crate::workers::signals::{self, WAIT_MAX};
+use crate::workers::telemetry::ListCache;
 use crate::workers::{heartbeats, pass, worker_credentials};
 use futures::stream::{self, BoxStream, StreamExt};
 use muster_format::Format;
@@ -65,6 +66,7 @@ pub struct Members {
     pub forward: Forward,
     pub sessions: Sessions,
     pub uplink: Uplink,
+    pub lists: Arc<ListCache>,
     pub certificates: Certificates,
     pub leader: LeaderHandle,
     pub gate: Gate,
@@ -82,6 +84,15 @@ pub struct Members {
 }
 
 impl Members {
+    /// The outlines of the measurements that this member has as the leader.
+    async fn own_outlines(&self) -> Arc<Outlines> {
+        if let Some(ready) = self.lists.ready_outlines() {
+            return ready;
+        }
+        let measured = self.leader.telemetries().fresh(Instant::now()).into_iter().collect();
+        Arc::new(pass::run(&self.forward, measured, outlines).await)
+    }
+
     /// Creates the service in a form that can be added to a server. It verifies tokens itself,
     /// because its calls need different ones.
     #[must_use]
@@ -267,15 +278,16 @@ impl MemberApi for Members {
             let telemetry = pack_tagged(&self.leader.telemetries().vitals().of(Token(token)));
             return Ok(Response::new(stream::iter([Ok(TelemetryReply { telemetry })]).boxed()));
         }
-        let fresh = self.leader.telemetries().fresh(Instant::now());
         if call.get_ref().outlines {
-            let measured = fresh.into_iter().collect();
-            let all = pass::run(&self.forward, measured, outlines).await;
-            let parts = stream::iter(all).chunks(MEASURED_MAX);
-            return Ok(Response::new(
-                parts.map(|part| Ok(TelemetryReply { telemetry: pack_tagged(&part) })).boxed(),
-            ));
+            let all = self.own_outlines().await;
+            let firsts: Vec<_> = all.keys().copied().step_by(MEASURED_MAX).collect();
+            let parts = stream::iter(firsts).map(move |first| {
+                let part: Vec<_> = all.range(first..).take(MEASURED_MAX).map(|(id, it)| (*id, it)).collect();
+                Ok(TelemetryReply { telemetry: pack_tagged(&part) })
+            });
+            return Ok(Response::new(parts.boxed()));
         }
+        let fresh = self.leader.telemetries().fresh(Instant::now());
         let format = self.forward.format();
         // Each part is encoded when the connection has room for it.
         let parts = stream::iter(fresh).chunks(MEASURED_MAX).map(move |part| {

@@ -6,11 +6,12 @@ use crate::queues::reservations::wall_of;
 use crate::service::Service;
 use crate::workers::devices::breaker_doc;
 use crate::workers::gpu_docs::WorkerGpus;
+use crate::workers::plain::PlainGpus;
 use crate::workers::spares;
 use crate::workers::telemetry::KnownToLeader;
 use muster_documents::{
-    LeaseDoc, NoticeDoc, RepairDoc, RowPage, WorkerCriterion, WorkerDoc, WorkerRowDoc, WorkerRowsDoc,
-    WorkersDoc,
+    EqualGpus, LeaseDoc, NoticeDoc, RepairDoc, RowPage, WorkerCriterion, WorkerDoc, WorkerRowDoc,
+    WorkerRowsDoc, WorkersDoc,
 };
 use muster_model::cost::accounting::price::label_warning;
 use muster_model::ids::WorkerId;
@@ -50,6 +51,14 @@ impl Detail {
     pub(crate) fn has_details(self) -> bool {
         matches!(self, Self::Full | Self::Brief)
     }
+}
+
+/// What a row needs beside the document of its worker.
+struct RowRest {
+    gpus: Vec<EqualGpus>,
+    is_plain: bool,
+    /// The number of workers for which the row stands.
+    workers: usize,
 }
 
 /// The stored text names no job, because each caller sees other ones.
@@ -244,7 +253,7 @@ impl Service {
         let known = self.known_to_leader(ids, Detail::Rows).await;
         let now_ms = wall_ms();
         let mut page = RowPage::new(limit, has_twins);
-        let add = |row: WorkerRowDoc| {
+        let add = |row: WorkerRowDoc, _: usize| {
             if page.is_full() {
                 return ControlFlow::Break(());
             }
@@ -259,44 +268,59 @@ impl Service {
     }
 
     /// Passes each worker to `look`, so that a sum does not need all documents in memory. They have
-    /// [`Detail::Loads`].
+    /// [`Detail::Loads`]. A ready worker without a fault may get the row of another one whose GPUs count alike.
     ///
     /// # Errors
     /// There is no leader.
     pub async fn scan_workers(&self, mut look: impl FnMut(&WorkerRowDoc)) -> Result<(), ApiError> {
         self.forward.catch_up().await?;
         let known = self.known_to_leader(Vec::new(), Detail::Loads).await;
-        let pass_on = |row: WorkerRowDoc| {
-            look(&row);
+        let pass_on = |row: WorkerRowDoc, workers: usize| {
+            (0..workers).for_each(|_| look(&row));
             ControlFlow::Continue(())
         };
         let _ = self.each_row(WorkerId(0), &known, pass_on).await;
         Ok(())
     }
 
-    /// Passes the rows of the workers from `first` on to `take`, until it breaks.
+    /// Passes the rows of the workers from `first` on to `take`, until it breaks. Each comes with the number of
+    /// workers for which it stands, which is above one only with [`Detail::Loads`].
     async fn each_row(
         &self,
         mut first: WorkerId,
         known: &KnownToLeader,
-        mut take: impl FnMut(WorkerRowDoc) -> ControlFlow<()>,
+        mut take: impl FnMut(WorkerRowDoc, usize) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         let mut workers: Vec<WorkerDoc> = Vec::new();
-        let mut counted = Vec::new();
+        let mut rests: Vec<RowRest> = Vec::new();
         loop {
             self.forward.read_now(|state, now| {
+                let mut positions: BTreeMap<PlainGpus, usize> = BTreeMap::new();
                 for worker in state.workers_from(first).take(AT_ONCE) {
+                    first = WorkerId(worker.id.0 + 1);
+                    let plain = known.plain_gpus(state, now, worker);
+                    let position = plain.map(|gpus| *positions.entry(gpus).or_insert(rests.len()));
+                    if let Some(alike) = position.and_then(|at| rests.get_mut(at)) {
+                        alike.workers += 1;
+                        continue;
+                    }
                     let mut gpus = WorkerGpus::of(state, worker);
                     workers.push(without_gpus(state, now, worker, Detail::Rows, &mut gpus));
-                    counted.push(gpus.counted(known.loads(worker.id)));
+                    let gpus = gpus.counted(known.loads(worker.id));
+                    rests.push(RowRest { gpus, is_plain: plain.is_some(), workers: 1 });
                 }
             });
-            let Some(last) = workers.last() else { return ControlFlow::Continue(()) };
-            first = WorkerId(last.id + 1);
+            if workers.is_empty() {
+                return ControlFlow::Continue(());
+            }
             self.mark_revoked(&mut workers).await;
-            for (mut worker, gpus) in workers.drain(..).zip(counted.drain(..)) {
+            for (mut worker, rest) in workers.drain(..).zip(rests.drain(..)) {
                 known.add_to(&mut worker);
-                take(WorkerRowDoc::new(worker, gpus))?;
+                debug_assert!(
+                    !rest.is_plain || worker.faults(known.now).is_empty(),
+                    "a new kind of fault needs a condition in `PlainGpus::of`"
+                );
+                take(WorkerRowDoc::new(worker, rest.gpus), rest.workers)?;
             }
             tokio::task::yield_now().await;
         }

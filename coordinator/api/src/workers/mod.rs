@@ -12,6 +12,7 @@ pub(crate) mod lease_ends;
 mod missing_gpus;
 pub(crate) mod outline;
 pub(crate) mod pass;
+pub(crate) mod plain;
 pub mod repairs;
 mod shim_ends;
 pub mod signals;

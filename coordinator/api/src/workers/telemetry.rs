@@ -3,18 +3,23 @@
 
 use super::outline::{Outlines, outlines};
 use super::pass::{self, EachWorker, Measurements};
+use super::plain::PlainGpus;
 use crate::cluster::at_second;
 use crate::service::Service;
 use crate::views::Detail;
 use muster_documents::{GpuSampleDoc, MachineDoc, NetworkPortDoc, WorkerDoc};
 use muster_model::ids::WorkerId;
+use muster_model::time::Tick;
 use muster_model::values::rfc3339::rfc3339;
 use muster_model::workers::telemetry::Telemetry;
+use muster_model::workers::worker::Worker;
 use muster_node::error::ApiError;
 use muster_node::leader::heartbeats::Heard;
 use muster_node::peers::Lane;
 use muster_proto::convert::{BadBytes, unpack, unpack_tagged};
 use muster_proto::member::TelemetryRequest;
+use muster_security::CertificateEnd;
+use muster_state::State;
 use muster_storage::util::clock::wall_ms;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,6 +36,11 @@ const MICROS_PER_WORKER: u64 = 200;
 const SHARED_ABOVE: u64 = 500;
 /// How long they are shared: the interval at which workers measure.
 const SHARED_FOR: Duration = Duration::from_secs(5);
+/// With more workers than this, a member derives the outlines before a call needs them. That costs the leader
+/// about 3 % of a core for 20,000 workers, and would be half the time of a list.
+const READY_ABOVE: u64 = 2_000;
+/// Outlines that were not renewed within this time are not used.
+const READY_FOR: Duration = Duration::from_secs(10);
 
 /// Decodes one message of the leader's answer.
 type ReadPart<T> = fn(&[u8]) -> Result<Vec<(WorkerId, T)>, BadBytes>;
@@ -53,8 +63,36 @@ impl Measured {
 pub struct ListCache {
     measured: SharedValue<Measured>,
     outlines: SharedValue<Outlines>,
+    /// Those of [`keep_outlines_ready`].
+    ready: parking_lot::Mutex<Option<ReadyOutlines>>,
     /// The workers at which the last pages of devices have ended, newest first.
     pub(super) page_ends: parking_lot::Mutex<Vec<WorkerId>>,
+}
+
+struct ReadyOutlines {
+    since: Instant,
+    all: Arc<Outlines>,
+}
+
+impl ListCache {
+    /// The outlines that a member of a large cluster has derived in the last seconds.
+    pub(crate) fn ready_outlines(&self) -> Option<Arc<Outlines>> {
+        self.ready.lock().as_ref().filter(|it| it.since.elapsed() < READY_FOR).map(|it| it.all.clone())
+    }
+}
+
+/// Renews the outlines of a large cluster as often as its workers measure, until it is dropped.
+pub(crate) async fn keep_outlines_ready(service: Service) {
+    loop {
+        tokio::time::sleep(SHARED_FOR).await;
+        let mut ready = None;
+        if service.worker_count() > READY_ABOVE {
+            let all = Box::pin(service.fetch_outlines()).await;
+            ready = Some(ReadyOutlines { since: Instant::now(), all: Arc::new(all) });
+        }
+        // The former ones are freed without the lock.
+        std::mem::swap(&mut *service.lists.ready.lock(), &mut ready);
+    }
 }
 
 /// A value that calls share for a while, and when it was fetched.
@@ -94,23 +132,26 @@ impl Service {
 
     /// What lists show of the measurements. Without the leader, only the warnings that need none.
     async fn outlines(&self) -> Arc<Outlines> {
-        let fetch = async {
-            let leader = self
-                .other_leader()
-                .filter(|_| self.forward.read(|state| state.rules().has_additions_of_0_4()));
-            let measured = match leader {
-                Some(address) => {
-                    let request = TelemetryRequest { vitals_of: None, outlines: true };
-                    match self.ask_leader(&address, request, unpack_tagged).await {
-                        Some(outlines) => return outlines,
-                        None => BTreeMap::new(),
-                    }
+        match self.lists.ready_outlines() {
+            Some(ready) => ready,
+            None => self.lists.outlines.get(self.worker_count(), self.fetch_outlines()).await,
+        }
+    }
+
+    async fn fetch_outlines(&self) -> Outlines {
+        let leader =
+            self.other_leader().filter(|_| self.forward.read(|state| state.rules().has_additions_of_0_4()));
+        let measured = match leader {
+            Some(address) => {
+                let request = TelemetryRequest { vitals_of: None, outlines: true };
+                match self.ask_leader(&address, request, unpack_tagged).await {
+                    Some(outlines) => return outlines,
+                    None => BTreeMap::new(),
                 }
-                None => self.leader_telemetry().await,
-            };
-            pass::run(&self.forward, measured, outlines).await
+            }
+            None => self.leader_telemetry().await,
         };
-        self.lists.outlines.get(self.worker_count(), fetch).await
+        pass::run(&self.forward, measured, outlines).await
     }
 
     fn worker_count(&self) -> u64 {
@@ -195,7 +236,7 @@ pub(crate) struct KnownToLeader {
     samples: Samples,
     heard: BTreeMap<WorkerId, Heard>,
     /// The time to which the ages of heartbeats refer, ms since 1970.
-    now: i64,
+    pub now: i64,
     detail: Detail,
 }
 
@@ -208,6 +249,24 @@ impl KnownToLeader {
             }
             _ => &[],
         }
+    }
+
+    /// What a sum needs of a worker without a fault. `None` for other workers, and without [`Detail::Loads`].
+    pub(crate) fn plain_gpus(&self, state: &State, now: Tick, worker: &Worker) -> Option<PlainGpus> {
+        let (Samples::Outlined(all), Detail::Loads) = (&self.samples, self.detail) else { return None };
+        let outline = all.get(&worker.id);
+        let certificate = self.heard.get(&worker.id).and_then(|heard| heard.certificate);
+        if outline.is_some_and(|it| !it.warnings.is_empty())
+            || certificate.is_some_and(|end| self.is_due(end))
+        {
+            return None;
+        }
+        PlainGpus::of(state, now, worker, outline.map(|it| it.loads.as_slice()).unwrap_or_default())
+    }
+
+    /// Whether a certificate ends soon, or has ended.
+    fn is_due(&self, end: CertificateEnd) -> bool {
+        end.is_soon || i128::from(end.at) * 1_000 <= i128::from(self.now)
     }
 
     pub(crate) fn add_to(&self, worker: &mut WorkerDoc) {
