@@ -33,6 +33,7 @@ impl World {
                 }
                 Event::AttemptPlaced { at, token, .. } => {
                     self.stats.attempts += 1;
+                    self.last_placed = self.now;
                     let Some(attempt) = self.members[m].state.attempt(*token) else { continue };
                     let seats = attempt.seats.clone();
                     invariants::i1_submissions::on_placed(self, at.job);

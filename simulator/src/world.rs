@@ -89,6 +89,8 @@ pub struct World {
     pub(crate) planted_changes: Changes,
     pub(crate) trace: Trace,
     pub(crate) stats: Stats,
+    /// When the newest attempt was placed, ms.
+    pub(crate) last_placed: u64,
     pub(crate) violations: Vec<String>,
     pub(crate) healed: bool,
 }
@@ -127,6 +129,7 @@ impl World {
             planted_changes: Changes::default(),
             trace: Trace::new(options.keep_trace),
             stats: Stats::default(),
+            last_placed: 0,
             violations: Vec::new(),
             healed: false,
             options,

@@ -91,6 +91,7 @@ fn seeds_of_past_failures_hold_every_property() {
         &[705_384, 706_045, 708_353, 9_006_895, 11_019_434].map(Options::hostile).map(as_then),
     );
     hold_every_property(&[32_000_052, 32_007_938].map(Options::new));
+    hold_every_property(&[Options::hostile(91_000_334)]);
 }
 
 /// The seeds are fixed, so that the gate has the same result on each day. `make sim` runs new ones.

@@ -56,10 +56,11 @@ pub(crate) fn on_renewed(world: &mut World, session: u64, seq: u64) {
 const RECENT_MS: u64 = 120_000;
 
 /// Whether attempts still begin. Gangs that need all workers run one after the other, which can take
-/// more than one liveness phase.
+/// more than one liveness phase. The phase can also end in the pause between two attempts.
 pub(crate) fn advances(world: &World) -> bool {
     let state = &world.members[world.most_applied()].state;
     state.live().any(|attempt| state.tick().since(attempt.placed.tick) < RECENT_MS)
+        || (world.now < world.last_placed + RECENT_MS && state.jobs().any(|job| !job.state().is_terminal()))
 }
 
 /// Whether jobs may only wait for a reboot that never began, because the agent died after it had recorded the
