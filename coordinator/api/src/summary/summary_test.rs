@@ -139,9 +139,10 @@ fn summary_promises_no_details_of_a_silent_crash_and_abridges_its_repetition() {
 #[test]
 fn summary_of_a_page_of_tasks_counts_them_as_a_lower_bound() {
     let blocked = TaskDoc { state: "ready".into(), blocker: Some("full".into()), ..task("t", Vec::new()) };
+    let tasks: Vec<TaskDoc> = (0..10).map(|n| TaskDoc { name: format!("t{n}"), ..blocked.clone() }).collect();
     for (tasks_omitted, more) in [(0, "2"), (90, "at least 2")] {
-        let job = JobDoc { tasks_omitted, ..running(vec![blocked.clone(); 10]) };
-        let expected = format!("t, t, t, t, t, t, t, t and {more} more: full");
+        let job = JobDoc { tasks_omitted, ..running(tasks.clone()) };
+        let expected = format!("t0, t1, t2, t3, t4, t5, t6, t7 and {more} more: full");
         assert_eq!(texts(&job, &JobEvidence::default(), SummaryLineKind::Waiting), [expected]);
     }
 }
