@@ -127,8 +127,8 @@ fn selected(state: &State, verb: Verb, request: &Request, filter: &JobFilter) ->
     let wants = |job: &&Job| {
         let name = job.id.to_string();
         may_change(state, &job.spec.queue)
-            && matches(state, job, &stateless)
-            && ((matches(state, job, filter) && can_change(verb, job.state()))
+            && matches(job, &stateless)
+            && ((matches(job, filter) && can_change(verb, job.state()))
                 || state.answer_to(&part(request, &name)).is_some())
     };
     let (jobs, others): (Vec<&Job>, Vec<&Job>) =
@@ -158,10 +158,7 @@ fn selected(state: &State, verb: Verb, request: &Request, filter: &JobFilter) ->
 fn warn_of_other_holds(state: &State, filter: &JobFilter) {
     let running = JobFilter { states: vec![StateCriterion::RUNNING], ..filter.clone() };
     let is_missed = |job: &&Job| {
-        job.held
-            && may_change(state, &job.spec.queue)
-            && matches(state, job, &running)
-            && !matches(state, job, filter)
+        job.held && may_change(state, &job.spec.queue) && matches(job, &running) && !matches(job, filter)
     };
     let missed: Vec<&Job> = state.jobs().filter(is_missed).collect();
     if let Some(first) = missed.first() {
@@ -181,8 +178,7 @@ fn warn_of_other_own_jobs(state: &State, verb: Verb, filter: &JobFilter) {
         return;
     }
     let of_token = JobFilter { user: caller.user, ..filter.clone() };
-    let missed =
-        state.jobs().filter(|job| can_change(verb, job.state()) && matches(state, job, &of_token)).count();
+    let missed = state.jobs().filter(|job| can_change(verb, job.state()) && matches(job, &of_token)).count();
     if missed > 0 {
         let user = &of_token.user;
         call::warn(format!(

@@ -34,3 +34,11 @@ pub struct CertificateEnd {
     /// Whether the certificate should be renewed now.
     pub is_soon: bool,
 }
+
+impl CertificateEnd {
+    /// Whether the certificate ends soon, or has ended at `now_ms`.
+    #[must_use]
+    pub fn is_due(self, now_ms: i64) -> bool {
+        self.is_soon || i128::from(self.at) * 1_000 <= i128::from(now_ms)
+    }
+}

@@ -161,7 +161,7 @@ impl JobFilter {
 }
 
 /// Whether the job passes the filter, apart from `before` and `limit`.
-pub(crate) fn matches(state: &State, job: &Job, filter: &JobFilter) -> bool {
+pub(crate) fn matches(job: &Job, filter: &JobFilter) -> bool {
     let spec = &job.spec;
     let facts = Facts {
         name: &spec.name,
@@ -170,7 +170,8 @@ pub(crate) fn matches(state: &State, job: &Job, filter: &JobFilter) -> bool {
         labels: &spec.labels,
         submitted: job.submitted,
     };
-    filter.passes(&facts, || job.state(), || job_counts(state, job))
+    // The shown state needs only the number of live indices, so no attempt is read.
+    filter.passes(&facts, || job.state(), || counts(&job.counts()))
 }
 
 /// A job of a list.
@@ -194,9 +195,9 @@ impl Known<'_> {
         }
     }
 
-    fn matches(&self, state: &State, filter: &JobFilter) -> bool {
+    fn matches(&self, filter: &JobFilter) -> bool {
         match self {
-            Self::InMemory(job) => matches(state, job, filter),
+            Self::InMemory(job) => matches(job, filter),
             Self::Archived(_, job) => {
                 let ArchivedJob { name, queue, user, labels, submitted, .. } = job;
                 let facts = Facts { name, queue, user, labels, submitted: *submitted };
@@ -244,7 +245,7 @@ impl Service {
                     break;
                 }
                 before = job.id();
-                if !(job.matches(state, &filter) && (sees_all || sees_queue(state, job.queue()))) {
+                if !(job.matches(&filter) && (sees_all || sees_queue(state, job.queue()))) {
                     continue;
                 }
                 if doc.jobs.len() == limit {
@@ -318,11 +319,10 @@ mod tests {
             labels: vec![label.to_owned()],
             ..JobFilter::default()
         };
-        let state = State::new();
         assert_eq!(doc.shown_state, Some(ShownJobState::Failed));
-        assert!(known.matches(&state, &with("failed", "team=a")));
+        assert!(known.matches(&with("failed", "team=a")));
         for (word, label) in [("failed", "team=b"), ("running", "team"), ("waiting", "team")] {
-            assert!(!known.matches(&state, &with(word, label)), "{word} {label}");
+            assert!(!known.matches(&with(word, label)), "{word} {label}");
         }
     }
 }

@@ -42,7 +42,8 @@ pub enum Detail {
     /// As `Brief`, for a view that only counts GPUs. They lack UUIDs, names and compute capabilities, and the
     /// worker lacks `machine`, `joined` and `changed`.
     Rows,
-    /// As `Rows`, for sums: counted GPUs have a sample with only a utilization. No `last_heartbeat`.
+    /// As `Rows`, for sums: counted GPUs have a sample with only a utilization. Only a worker whose
+    /// certificate is due has that and its heartbeat.
     Loads,
 }
 

@@ -19,6 +19,8 @@ use std::time::Duration;
 /// The file in the data directory. Each line has an hour since 1970 and the fields of [`GpuSums`].
 const FILE: &str = "gpu-history";
 const SAMPLE_EVERY: Duration = Duration::from_secs(60);
+/// With more workers, a sample takes several milliseconds.
+const LARGE_ABOVE: usize = 2_000;
 const HOUR_MS: i64 = 3_600_000;
 const HOURS: usize = 7 * 24;
 /// The ledger counts thousandths of GPUs.
@@ -129,11 +131,16 @@ impl GpuHistory {
         Self { file, week: Arc::new(Mutex::new(week)) }
     }
 
-    /// The last week. The present counts as one more sample, so a new cluster has a chart at once.
+    /// The last week. The present counts as one more sample, so a new cluster has a chart at once. A large
+    /// cluster saves that pass if it has a sample of this hour.
     #[must_use]
     pub fn doc(&self, forward: &Forward) -> GpuHistoryDoc {
         let now_ms = wall_ms();
         let mut week = self.week.lock().clone();
+        let is_large = forward.read(|state| state.workers().size_hint().0) > LARGE_ABOVE;
+        if is_large && week.0.contains_key(&(now_ms / HOUR_MS)) {
+            return week.doc(now_ms);
+        }
         if let Some(present) = forward.read_now(sample) {
             week.include(present, now_ms);
         }

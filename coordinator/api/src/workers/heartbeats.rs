@@ -8,6 +8,7 @@ use muster_node::leader::heartbeats::{Heard, Heartbeats};
 use muster_node::sessions::certificates::Certificates;
 use muster_proto::member::{HeartbeatsReply, HeartbeatsRequest, LastHeartbeat};
 use muster_security::CertificateEnd;
+use muster_storage::util::clock::wall_ms;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -37,12 +38,19 @@ impl LastHeard {
 
     /// As [`Self::all`], but only the workers with these IDs are needed.
     pub async fn among(&self, among: Vec<u64>) -> BTreeMap<WorkerId, Heard> {
-        self.ask(HeartbeatsRequest { worker: None, among }).await
+        self.ask(HeartbeatsRequest { among, ..HeartbeatsRequest::default() }).await
+    }
+
+    /// As [`Self::all`], but only the workers whose certificate ends soon or has ended are needed.
+    pub async fn with_due_certificates(&self) -> BTreeMap<WorkerId, Heard> {
+        self.ask(HeartbeatsRequest { due_certificates: true, ..HeartbeatsRequest::default() }).await
     }
 
     /// The last heartbeat of one worker. `None` if it is unknown.
     pub async fn of(&self, worker: WorkerId) -> Option<Heard> {
-        self.ask(HeartbeatsRequest { worker: Some(worker.0), among: Vec::new() }).await.remove(&worker)
+        self.ask(HeartbeatsRequest { worker: Some(worker.0), ..HeartbeatsRequest::default() })
+            .await
+            .remove(&worker)
     }
 
     async fn ask(&self, asked: HeartbeatsRequest) -> BTreeMap<WorkerId, Heard> {
@@ -73,7 +81,13 @@ impl LastHeard {
 pub fn reply(own: &Heartbeats, certificates: &Certificates, asked: &HeartbeatsRequest) -> HeartbeatsReply {
     let (worker, now) = (asked.worker, Instant::now());
     let ids = worker.iter().chain(&asked.among).copied().map(WorkerId);
-    let wanted = if worker.is_none() && asked.among.is_empty() { own.all(now) } else { own.among(ids, now) };
+    let wanted = if asked.due_certificates {
+        own.among(certificates.due(wall_ms()).into_iter(), now)
+    } else if worker.is_none() && asked.among.is_empty() {
+        own.all(now)
+    } else {
+        own.among(ids, now)
+    };
     let message = |(id, heard): (WorkerId, Heard)| {
         let certificate = certificates.of(id);
         LastHeartbeat {

@@ -56,7 +56,8 @@ fn is_out_of_service(state: &State, device: &Device) -> bool {
 /// Whether a gang keeps it as a spare, or an attempt of its former machine still has a lease.
 fn is_awaited(state: &State, worker: &Worker) -> bool {
     state.ledger().meter(worker.id).is_some_and(|meter| meter.spare.is_some())
-        || state.tokens_of(worker.id).into_iter().any(|token| worker.replaced(token).is_some())
+        || (!worker.earlier.replaced.is_empty()
+            && state.tokens_of(worker.id).into_iter().any(|token| worker.replaced(token).is_some()))
 }
 
 #[cfg(test)]

@@ -18,7 +18,6 @@ use muster_node::leader::heartbeats::Heard;
 use muster_node::peers::Lane;
 use muster_proto::convert::{BadBytes, unpack, unpack_tagged};
 use muster_proto::member::TelemetryRequest;
-use muster_security::CertificateEnd;
 use muster_state::State;
 use muster_storage::util::clock::wall_ms;
 use std::collections::BTreeMap;
@@ -219,7 +218,13 @@ impl Service {
 
     /// What the leader knows about the workers with these IDs. Without IDs, about all workers.
     pub(crate) async fn known_to_leader(&self, ids: Vec<u64>, detail: Detail) -> KnownToLeader {
-        let heard = async { (self.last_heard.among(ids).await, wall_ms()) };
+        let heard = async {
+            let heard = match detail {
+                Detail::Loads => self.last_heard.with_due_certificates().await,
+                Detail::Full | Detail::Brief | Detail::Rows => self.last_heard.among(ids).await,
+            };
+            (heard, wall_ms())
+        };
         let samples = async {
             match detail {
                 Detail::Full => Samples::Whole(self.telemetry().await),
@@ -257,25 +262,18 @@ impl KnownToLeader {
         let outline = all.get(&worker.id);
         let certificate = self.heard.get(&worker.id).and_then(|heard| heard.certificate);
         if outline.is_some_and(|it| !it.warnings.is_empty())
-            || certificate.is_some_and(|end| self.is_due(end))
+            || certificate.is_some_and(|end| end.is_due(self.now))
         {
             return None;
         }
         PlainGpus::of(state, now, worker, outline.map(|it| it.loads.as_slice()).unwrap_or_default())
     }
 
-    /// Whether a certificate ends soon, or has ended.
-    fn is_due(&self, end: CertificateEnd) -> bool {
-        end.is_soon || i128::from(end.at) * 1_000 <= i128::from(self.now)
-    }
-
     pub(crate) fn add_to(&self, worker: &mut WorkerDoc) {
         let heard = self.heard.get(&WorkerId(worker.id));
         let age_ms = heard.map(|heard| i64::try_from(heard.age.as_millis()).unwrap_or(i64::MAX));
         worker.heartbeat_seconds = age_ms.map(|ms| ms as f64 / 1_000.0);
-        if self.detail != Detail::Loads {
-            worker.last_heartbeat = age_ms.map(|ms| rfc3339(self.now.saturating_sub(ms)));
-        }
+        worker.last_heartbeat = age_ms.map(|ms| rfc3339(self.now.saturating_sub(ms)));
         let certificate = heard.and_then(|heard| heard.certificate);
         worker.certificate_ends = certificate.map(|end| at_second(end.at));
         worker.certificate_ends_soon = certificate.is_some_and(|end| end.is_soon);

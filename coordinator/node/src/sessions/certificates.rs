@@ -44,6 +44,12 @@ impl Certificates {
         self.0.lock().get(&worker).map(|(end, _)| *end)
     }
 
+    /// The workers whose certificate ends soon, or has ended at `now_ms`.
+    #[must_use]
+    pub fn due(&self, now_ms: i64) -> Vec<WorkerId> {
+        self.0.lock().iter().filter(|(_, (end, _))| end.is_due(now_ms)).map(|(worker, _)| *worker).collect()
+    }
+
     /// The certificates of the workers for which `holds` is true. Forgets workers that have been gone for
     /// a while.
     fn report(&self, holds: impl Fn(WorkerId) -> bool, now: Instant) -> Vec<WorkerCertificate> {
@@ -86,6 +92,17 @@ pub async fn run(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn certificate_is_due_if_it_ends_soon_or_has_ended_since_its_report() {
+        let known = Certificates::default();
+        for (worker, at, is_soon) in [(1, 100, false), (2, 300, true), (3, 300, false)] {
+            known.note(WorkerId(worker), CertificateEnd { at, is_soon }, Instant::now());
+        }
+        let mut due = known.due(200_000);
+        due.sort();
+        assert_eq!(due, [WorkerId(1), WorkerId(2)]);
+    }
 
     #[test]
     fn worker_certificates_are_reported_by_the_member_with_the_session() {

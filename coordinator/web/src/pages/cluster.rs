@@ -128,20 +128,25 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let queued_states = vec![StateCriterion::PENDING, StateCriterion::WAITING, StateCriterion::HELD];
     let month = rfc3339(now).get(..7).unwrap_or_default().to_owned();
     let newest = EventFilter { limit: LISTED as usize, ..EventFilter::default() };
+    let running_with_steps = async {
+        let running = jobs(&visit, vec![StateCriterion::RUNNING_NOW], None).await?;
+        let ids: Vec<u64> = running.jobs.iter().map(|job| job.id).collect();
+        Ok((running, super::ranks::steps(&visit, &ids).await?))
+    };
     // Each read waits for the leader, which takes long in a busy cluster, so they wait together.
-    let (found, running, waiting, queued, failed, cost, happened) = tokio::try_join!(
+    let (found, (running, steps), waiting, queued, failed, cost, happened, past) = tokio::try_join!(
         Box::pin(visit.read(faults::GET, scan)),
-        Box::pin(jobs(&visit, vec![StateCriterion::RUNNING_NOW], None)),
+        Box::pin(running_with_steps),
         Box::pin(jobs(&visit, vec![StateCriterion::WAITING], None)),
         Box::pin(jobs(&visit, queued_states, None)),
         Box::pin(jobs(&visit, vec![StateCriterion::FAILED], Some(7 * DAY_MS))),
         Box::pin(
             visit.read_if_allowed("GET /v1/cost", service.cost("pool", None, Some(&month), Some(&month)))
         ),
-        Box::pin(visit.read_if_allowed("Api/ListEvents", service.events(newest, Duration::ZERO)))
+        Box::pin(visit.read_if_allowed("Api/ListEvents", service.events(newest, Duration::ZERO))),
+        Box::pin(history(&visit))
     )?;
     let WorkerSums { all, ready, gpus } = sums;
-    let past = history(&visit).await?;
     let further = if visit.wants_data { sources(&visit).await? } else { Value::Null };
     let startable: Vec<u64> =
         queued.jobs.iter().filter(|job| job.shown_state() != ShownJobState::Held).map(|job| job.id).collect();
@@ -158,8 +163,6 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
             @if let Some(reason) = &job.reason { span.sub { (words::shortened(reason, 300)) } }
         }
     };
-    let ids: Vec<u64> = running.jobs.iter().map(|job| job.id).collect();
-    let steps = super::ranks::steps(&visit, &ids).await?;
     let progress = |job: &JobSummary| bars::progress_at(&job.tasks, steps.of_job(job.id));
     let estimate = |job: &JobSummary| {
         let found = explained.iter().find(|doc| doc.id == job.id.to_string());
