@@ -6,6 +6,7 @@ use muster_model::sort::Order;
 use muster_model::values::rfc3339::rfc3339;
 use muster_node::audit::{self, AuditFilter, Reads};
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use muster_proto::member::AuditReadsRequest;
 use muster_raft::Member;
 use muster_state::State;
@@ -23,7 +24,7 @@ const READS_WITHIN: Duration = Duration::from_secs(10);
 /// Disk errors, or the member stops.
 pub(crate) async fn listed(reads: &Reads, filter: AuditFilter) -> Result<Vec<AuditEntryDoc>, ApiError> {
     let reads = reads.clone();
-    let listed = muster_proto::tasks::blocking(move || reads.list(&filter)).await;
+    let listed = on_thread(move || reads.list(&filter)).await;
     Ok(listed.map_err(|error| ApiError::Stopped(error.to_string()))??)
 }
 
@@ -49,7 +50,7 @@ impl Service {
         let head = self.forward.read_stored(State::audit_head).await?;
         let filter = AuditFilter { limit: filter.limit.clamp(1, AUDIT_PAGE_MAX), ..filter };
         let history = self.history.clone();
-        let read = tokio::task::spawn_blocking(move || audit::list(&history, head, &filter));
+        let read = on_thread(move || audit::list(&history, head, &filter));
         let (entries, read) = read.await??;
         Ok(AuditDoc { entries, last: head.last, read })
     }
@@ -62,7 +63,7 @@ impl Service {
         self.forward.catch_up().await?;
         let head = self.forward.read_stored(State::audit_head).await?;
         let history = self.history.clone();
-        let found = tokio::task::spawn_blocking(move || audit::before(&history, head, since_ms));
+        let found = on_thread(move || audit::before(&history, head, since_ms));
         Ok(found.await??)
     }
 
@@ -124,7 +125,7 @@ impl Service {
         }
         // These are read before the log, which would otherwise lack an entry that is signed meanwhile.
         let heads = self.audit_heads.clone();
-        let kept = muster_proto::tasks::blocking(move || heads.kept()).await;
+        let kept = on_thread(move || heads.kept()).await;
         let kept = kept.map_err(|error| ApiError::Stopped(error.to_string()))?;
         signed.extend(
             kept.map_err(|error| ApiError::Stopped(format!("cannot read the file `audit-heads`: {error}")))?,
@@ -134,7 +135,7 @@ impl Service {
         let head = self.forward.read_stored(State::audit_head).await?;
         let (history, heads, member) =
             (self.history.clone(), self.audit_heads.clone(), self.forward.member());
-        let verified = tokio::task::spawn_blocking(move || {
+        let verified = on_thread(move || {
             signed.retain(|signed| is_current || signed.number <= head.last);
             let verified = audit::verify(&history, member, head, signed);
             let head = verified.fault.is_none().then(|| heads.sign(head.last, head.hash)).flatten();

@@ -10,6 +10,7 @@ use muster_model::artifacts::catalog::CollectionId;
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::job_spec::JobSpec;
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use muster_proto::convert::TargetName;
 use muster_state::State;
 use muster_state::artifacts::lineage::{Root, Sources};
@@ -31,7 +32,7 @@ impl Service {
         // Only pointers are copied while the state is locked.
         let mut sources = self.forward.read(|state| Sources::of(state, &namespace));
         sources.jobs.extend(job);
-        let built = tokio::task::spawn_blocking(move || sources.lineage(&root));
+        let built = on_thread(move || sources.lineage(&root));
         let mut doc = built.await?;
         self.forward.read(|state| describe(state, &namespace, &mut doc.nodes));
         Ok(LineageDoc { namespace, ..doc })

@@ -11,6 +11,7 @@ use muster_model::ids::{IndexRef, TaskNo};
 use muster_model::jobs::attempt::Cause;
 use muster_model::values::rfc3339::rfc3339;
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use muster_security::access::call;
 use muster_state::{Catalog, Job, State};
 use std::collections::BTreeMap;
@@ -84,7 +85,7 @@ impl Service {
         let Located { mut doc, at, .. } = self.locate(named).await?;
         let Some(at) = at else { return Ok(doc) };
         let history = self.history.clone();
-        let read = tokio::task::spawn_blocking(move || history.all(at.job, Some(at.task), Some(at.index)));
+        let read = on_thread(move || history.all(at.job, Some(at.task), Some(at.index)));
         let attempts = read.await??;
         let rejected = doc.rejected;
         let made_it = |cause: &Cause| {

@@ -8,6 +8,7 @@ use muster_documents::{EventDoc, JobEventDoc};
 use muster_model::automation::notify::{JOB_EVENTS_MAX, JobEvent};
 use muster_model::cluster_event::{ClusterEvent, EVENTS_MAX};
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use muster_security::access::call;
 use muster_state::State;
 use std::fmt;
@@ -96,7 +97,7 @@ impl Service {
             return Ok(vec![(kept, Streamed::Gap)]);
         }
         let history = self.history.clone();
-        let read = tokio::task::spawn_blocking(move || {
+        let read = on_thread(move || {
             let (mut cluster, mut jobs): (Vec<ClusterEvent>, Vec<JobEvent>) = (Vec::new(), Vec::new());
             history.visit_events(kept.cluster + 1, &mut |event| {
                 cluster.extend(Some(event).filter(|event| event.number <= newest.cluster));

@@ -5,6 +5,7 @@ use crate::views::time;
 use muster_documents::{EventDoc, EventsDoc};
 use muster_model::cluster_event::ClusterEvent;
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use muster_node::stale;
 use muster_state::State;
 use std::time::Duration;
@@ -67,7 +68,7 @@ impl Service {
         let newest = last.saturating_sub(u64::try_from(limit).unwrap_or(u64::MAX));
         let first = filter.after.unwrap_or(newest).saturating_add(1);
         let history = self.history.clone();
-        let read = tokio::task::spawn_blocking(move || {
+        let read = on_thread(move || {
             let mut events = Vec::new();
             history.visit_events(first, &mut |event| {
                 if filter.since_ms.is_none_or(|since| event.at.wall.0 >= since) {

@@ -6,6 +6,7 @@ use crate::service::{Service, find_in};
 use muster_model::command::Target;
 use muster_model::ids::JobId;
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use muster_proto::convert::TargetName;
 use muster_security::access::call;
 use muster_state::{Job, State};
@@ -73,7 +74,7 @@ impl Service {
         // The rows are written shortly after the state has changed.
         self.forward.catch_up().await?;
         let history = self.history.clone();
-        let read = tokio::task::spawn_blocking(move || history.archived(id));
+        let read = on_thread(move || history.archived(id));
         Ok(read.await??.map(Arc::new))
     }
 
@@ -81,7 +82,7 @@ impl Service {
     /// the object store.
     pub(crate) async fn has_history(&self, id: JobId) -> Result<bool, ApiError> {
         let history = self.history.clone();
-        let read = tokio::task::spawn_blocking(move || {
+        let read = on_thread(move || {
             let mut any = false;
             history.visit(id, None, None, &mut |_| {
                 any = true;

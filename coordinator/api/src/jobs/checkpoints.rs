@@ -15,6 +15,7 @@ use muster_model::jobs::job_spec::JobSpec;
 use muster_model::training::lineage::Quality;
 use muster_node::error::ApiError;
 use muster_node::forward::Forward;
+use muster_node::limits::on_thread;
 use muster_node::store::StoreError;
 use muster_proto::api::ReadCheckpointRequest;
 use muster_security::access::call;
@@ -43,7 +44,7 @@ impl Service {
             return Ok(Vec::new());
         }
         let (history, job) = (self.history.clone(), found.target.job);
-        Ok(tokio::task::spawn_blocking(move || history.archived_checkpoints(job)).await??)
+        Ok(on_thread(move || history.archived_checkpoints(job)).await??)
     }
 
     /// The manifest of a rank, or a file of the same index.

@@ -11,6 +11,7 @@ use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
 use muster_model::jobs::packages::Kind;
 use muster_model::values::nearest::nearest;
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use muster_node::store::{Store, StoreError};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,7 +56,7 @@ impl Service {
             files.companions.insert(list, found);
         }
         let mut owned = spec.clone();
-        let selected = tokio::task::spawn_blocking(move || add_code(&mut owned, &files).map(|b| (owned, b)));
+        let selected = on_thread(move || add_code(&mut owned, &files).map(|b| (owned, b)));
         let (resolved, blobs) = selected.await??;
         if !blobs.is_empty() {
             self.store.put_blobs(blobs.into_iter().collect()).await?;

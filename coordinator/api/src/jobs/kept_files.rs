@@ -9,6 +9,7 @@ use muster_model::jobs::attempt::Cause;
 use muster_model::jobs::flaw::{Remnant, listed};
 use muster_model::jobs::job::IndexState;
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use muster_node::sessions::tunnels::{self, Tunnel, refusal};
 use muster_proto::tunnel::NOT_READY;
 use muster_security::access::call;
@@ -90,7 +91,7 @@ impl Service {
         has_files: fn(&History) -> bool,
     ) -> Result<Vec<History>, ApiError> {
         let (history, job, task, index) = (self.history.clone(), target.job, target.task, target.index);
-        let read = tokio::task::spawn_blocking(move || {
+        let read = on_thread(move || {
             let mut all: Vec<History> = Vec::new();
             history.visit(job, task, index, &mut |ended| {
                 if number.is_some_and(|number| number != ended.number) || !has_files(&ended) {

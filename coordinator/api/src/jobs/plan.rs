@@ -15,6 +15,7 @@ use muster_model::jobs::spec_bytes::SpecBytes;
 use muster_model::reply::Reply;
 use muster_model::time::{Stamp, Wall};
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use muster_scheduler::{ByGroup, request_warnings};
 use muster_state::fill_times;
 use muster_state::{Entry, Job, Phase, State};
@@ -64,7 +65,7 @@ impl Service {
                 _ => Ok(Arc::new(Job::new(PLANNED, Arc::new(spec), String::new(), user, stamp))),
             }
         };
-        let job = muster_proto::tasks::blocking(admit).await??;
+        let job = on_thread(admit).await??;
         let estimates = self.estimates(Some(job.clone())).await?;
         let explained = self.tasks_of_plan(&job).await;
         let cost = self.expected_cost(&job.spec).await;

@@ -20,6 +20,7 @@ use muster_model::jobs::job_change::JobChange;
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::reply::{Rejection, Reply};
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use muster_node::store::StoreError;
 use muster_node::store::retention::is_complete;
 use muster_state::{Job, State};
@@ -73,7 +74,7 @@ impl Service {
         let mut from = asked.from.iter().map(find).collect::<Result<BTreeSet<TaskNo>, _>>()?;
         let (original, params) = (old.spec.clone(), asked.params);
         let turn = super::turn::Turn::of(params.iter().map(String::len).sum()).await;
-        let changed = tokio::task::spawn_blocking(turn.during(move || with_params(&original, &params)));
+        let changed = on_thread(turn.during(move || with_params(&original, &params)));
         let mut spec = changed.await?.map_err(ApiError::Spec)?;
         let continued =
             self.forward.read(|state| continue_from(state, &old, asked.from_step, &mut spec, &mut from))?;
@@ -101,7 +102,7 @@ impl Service {
         let left =
             self.forward.read(|state| super::checkpoints::left_behind(state, &old, &spec, &changes.from));
         // 3. Decide what runs again.
-        let planned = tokio::task::spawn_blocking(move || {
+        let planned = on_thread(move || {
             let all =
                 plan(&old, &mut spec, &changes).map_err(|error| ApiError::BadRequest(error.to_string()))?;
             let doc = describe(&old, &spec, &all);

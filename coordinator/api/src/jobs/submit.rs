@@ -25,6 +25,7 @@ use muster_model::reply::{Rejection, Reply};
 use muster_model::workers::resources::Resources;
 use muster_model::workers::worker::WorkerSpec;
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use muster_node::proposer::BATCH_BYTES_MAX;
 use muster_node::store::patience::{deadline, patiently};
 use muster_scheduler::cost_forecast;
@@ -215,7 +216,7 @@ impl Service {
             }
             Ok((checked, Vec::from_iter(warnings)))
         };
-        tokio::task::spawn_blocking(resolve).await?
+        on_thread(resolve).await?
     }
 
     /// Checks that the caller may use the queue, the secrets and the receivers of a job.
@@ -275,7 +276,7 @@ impl Service {
         }
         let (format, is_large) = (self.forward.format(), spec.tasks.len() > 100);
         let encode = move || SpecBytes::whole(&spec, format).map(|bytes| (spec, bytes));
-        match if is_large { muster_proto::tasks::blocking(encode).await? } else { encode() } {
+        match if is_large { on_thread(encode).await? } else { encode() } {
             Some(encoded) => Ok(encoded),
             None => Err(Box::pin(muster_node::compat::versions::too_old(&self.forward)).await),
         }

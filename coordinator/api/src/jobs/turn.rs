@@ -2,6 +2,7 @@
 
 use muster_job_file::Format;
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -41,7 +42,7 @@ impl Turn {
             return Ok((job, Self { _places: Some(Arc::new(held)) }));
         }
         let count = move || muster_job_file::check_size(&job, format, "job").map(|()| job);
-        let job = tokio::task::spawn_blocking(count).await?.map_err(ApiError::Spec)?;
+        let job = on_thread(count).await?.map_err(ApiError::Spec)?;
         Ok((job, Self::of(bytes).await))
     }
 

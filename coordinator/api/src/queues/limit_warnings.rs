@@ -10,6 +10,7 @@ use muster_model::queues::Specs;
 use muster_model::queues::queue::{ALL_QUEUES, QueueChange, QueueFault, QueueSetting};
 use muster_model::values::duration::Millis;
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use muster_state::State;
 use muster_state::fill_times;
 use std::sync::Arc;
@@ -147,7 +148,7 @@ impl Service {
             })));
             warnings
         };
-        Ok(muster_proto::tasks::blocking(evaluate).await?)
+        Ok(on_thread(evaluate).await?)
     }
 
     /// A warning if a job escapes from these settings by naming a new queue.

@@ -19,6 +19,7 @@ use muster_model::queues::queue::{ALL_QUEUES, Counted, QueueChange, QueueFault};
 use muster_model::queues::{InUse, QueueTree, Specs};
 use muster_model::reply::Rejection;
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use muster_scheduler::forecast::{RunTimes, Snapshot};
 use muster_state::State;
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,7 +87,7 @@ impl Service {
         });
         let after = after.map_err(Rejection::Queue)?;
         let look = move || (snapshot.with_reservations(kept).preempted_with(&after), after);
-        let (jobs, after) = muster_proto::tasks::blocking(look).await?;
+        let (jobs, after) = on_thread(look).await?;
         let more = self.forward.read(|state| unnamed(state, &after, &jobs, borrowed.as_slice()));
         borrowed.extend(more);
         Ok(())

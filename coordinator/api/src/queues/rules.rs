@@ -10,6 +10,7 @@ use muster_model::queues::queue::QueueFault;
 use muster_model::queues::site_limits::{QueueRule, Requirement};
 use muster_model::reply::Rejection;
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use muster_state::State;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -93,7 +94,7 @@ impl RuleCheck {
 /// Runs the check, if there is one.
 pub(crate) async fn enforce(check: Option<RuleCheck>) -> Result<(), ApiError> {
     let Some(check) = check else { return Ok(()) };
-    let fault = muster_proto::tasks::blocking(move || check.fault(&mut RuleCache::new())).await?;
+    let fault = on_thread(move || check.fault(&mut RuleCache::new())).await?;
     fault.map_or(Ok(()), |fault| Err(Rejection::Queue(fault).into()))
 }
 

@@ -9,6 +9,7 @@ use muster_model::ids::JobId;
 use muster_model::jobs::usage::{MEASURED_FROM_MS, usage_key};
 use muster_model::time::Wall;
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use muster_node::store::StoreError;
 use muster_node::store::records::damaged;
 use muster_records::files::array_key;
@@ -79,7 +80,7 @@ impl Service {
             return Ok(Vec::new());
         }
         let history = self.history.clone();
-        let read = tokio::task::spawn_blocking(move || {
+        let read = on_thread(move || {
             let mut keys = Vec::new();
             history.visit(job, None, None, &mut |attempt| {
                 if attempt.started.is_some_and(|start| is_measured(start.wall, attempt.ended.wall)) {

@@ -18,6 +18,7 @@ use muster_model::training::vitals::Rhythm;
 use muster_model::values::rfc3339::rfc3339;
 use muster_node::error::ApiError;
 use muster_node::leader::vitals::Heard;
+use muster_node::limits::on_thread;
 use muster_node::peers::Lane;
 use muster_proto::convert::{TargetName, unpack_tagged};
 use muster_proto::member::TelemetryRequest;
@@ -162,7 +163,7 @@ impl Service {
 
     async fn last_shown(&self, target: &Target, number: Option<u32>) -> Result<Option<Shown>, ApiError> {
         let (Target { job, task, index }, history) = (target.clone(), self.history.clone());
-        let read = tokio::task::spawn_blocking(move || {
+        let read = on_thread(move || {
             let order = |it: &History| (it.seats.len() > 1 && task.is_none(), it.token);
             let mut last: Option<History> = None;
             history.visit(job, task, index, &mut |one| {

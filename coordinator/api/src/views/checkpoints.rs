@@ -10,6 +10,7 @@ use muster_model::jobs::checkpoint::Checkpoint;
 use muster_model::training::grade::StepSource;
 use muster_model::training::lineage::Quality;
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use muster_state::{Job, State};
 use std::collections::BTreeMap;
 
@@ -35,7 +36,7 @@ impl Service {
         let Target { job: id, task, index } = found.target;
         // 1. Find the attempts that resumed from a checkpoint. The ended ones are on disk.
         let history = self.history.clone();
-        let ended = tokio::task::spawn_blocking(move || {
+        let ended = on_thread(move || {
             let mut began: BTreeMap<(IndexRef, u64), Resumed> = BTreeMap::new();
             history.visit(id, task, index, &mut |ended| {
                 if let Some(step) =

@@ -18,6 +18,7 @@ use muster_model::queues::InUse;
 use muster_model::time::Tick;
 use muster_model::training::group::{RELATED_MS, TaskGroup};
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use muster_node::membership::record::fold_events;
 use muster_state::{History, Job, State};
 use std::cell::OnceCell;
@@ -49,7 +50,7 @@ impl Service {
         }
         let tasks: Vec<TaskNo> = groups.iter().flat_map(|group| &group.tasks).copied().collect();
         let history = self.history.clone();
-        let read = tokio::task::spawn_blocking(move || {
+        let read = on_thread(move || {
             // One look saves a scan for each task of a job that has no ended attempt.
             let mut has_ended = false;
             history.visit(id, None, None, &mut |_| {

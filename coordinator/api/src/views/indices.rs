@@ -13,6 +13,7 @@ use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_change::JobNote;
 use muster_model::jobs::job_spec::JobSpec;
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use muster_proto::convert::TargetName;
 use muster_state::{History, Job, Phase, State};
 use std::ops::RangeInclusive;
@@ -101,7 +102,7 @@ impl Service {
         // 2. Read their ended attempts from disk.
         let wanted: Vec<u32> = chosen.iter().map(|index| index.position).collect();
         let history = self.history.clone();
-        let ended = tokio::task::spawn_blocking(move || {
+        let ended = on_thread(move || {
             let (mut all, mut count) = (Vec::new(), 0);
             for position in wanted {
                 let ended = history.all(id, Some(no), Some(position))?;

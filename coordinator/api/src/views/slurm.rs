@@ -13,6 +13,7 @@ use muster_model::jobs::placement::Seat;
 use muster_model::sort::Order;
 use muster_model::values::rfc3339::parse_rfc3339;
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use muster_state::{History, Job, State};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -136,7 +137,7 @@ impl Service {
         }
         if let Some((last, _)) = ended.last().copied() {
             let history = self.history.clone();
-            let read = tokio::task::spawn_blocking(move || {
+            let read = on_thread(move || {
                 let mut attempts = BTreeMap::new();
                 history.visit(id, Some(TASK), None, &mut |attempt| {
                     let position = attempt.at.index;
@@ -174,7 +175,7 @@ impl Service {
     async fn last_workers_of_groups(&self, id: JobId, spec: &JobSpec) -> Result<Vec<String>, ApiError> {
         let tasks: Vec<TaskNo> = spec.groups.iter().flat_map(|group| &group.tasks).copied().collect();
         let history = self.history.clone();
-        let read = tokio::task::spawn_blocking(move || {
+        let read = on_thread(move || {
             let mut last: BTreeMap<IndexRef, Vec<String>> = BTreeMap::new();
             for task in tasks {
                 history.visit(id, Some(task), None, &mut |attempt| {

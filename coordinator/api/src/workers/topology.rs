@@ -12,13 +12,13 @@ use muster_model::sort::Order;
 use muster_model::workers::worker::Worker;
 use muster_node::compat::versions::check_version_5;
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use muster_node::proposer::BATCH_BYTES_MAX;
 use muster_scheduler::stranded_jobs;
 use muster_security::access::call;
 use muster_state::State;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use tokio::task::spawn_blocking;
 
 /// A tree shares a log entry with its request and its record in the audit log.
 const TREE_BYTES_MAX: usize = BATCH_BYTES_MAX - 4096;
@@ -42,7 +42,7 @@ impl Service {
         import: TopologyImport,
         dry_run: bool,
     ) -> Result<TopologyImportDoc, ApiError> {
-        let tree = Arc::new(spawn_blocking(move || checked_tree(&import)).await??);
+        let tree = Arc::new(on_thread(move || checked_tree(&import)).await??);
         check_version_5(&self.forward).await?;
         self.forward.catch_up().await?;
         let stranded = self.forward.read(|state| stranded_warning(state, &tree));
@@ -75,7 +75,7 @@ impl Service {
         let workers: Vec<CountedWorker> = self
             .forward
             .read(|state| state.workers().map(|it| CountedWorker::of(state, &tree, it)).collect());
-        Ok(spawn_blocking(move || document(&tree, workers)).await?)
+        Ok(on_thread(move || document(&tree, workers)).await?)
     }
 }
 

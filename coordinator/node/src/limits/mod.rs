@@ -2,6 +2,7 @@
 //!
 //! - `callers`: rate and number of the calls of each caller, and the memory of their job files
 //! - `turns`: clients leave a thread for members and workers
+//! - `threads`: their long work gets a bounded number of further threads
 //! - `slow_request`, `unread_answer`: clients that send or read nothing
 //!
 //! Members and workers are not limited. Bounds of single messages belong to the services.
@@ -9,11 +10,13 @@
 mod callers;
 mod config;
 mod slow_request;
+mod threads;
 mod turns;
 mod unread_answer;
 
 pub use config::{LimitsConfig, LimitsError};
 pub use slow_request::CutOff;
+pub use threads::on_thread;
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -216,7 +219,7 @@ impl Admission {
 
     /// Answers the call while other clients and machines get their turns.
     pub async fn in_turns<F: Future>(&self, answer: Pin<&mut F>) -> F::Output {
-        self.limits.0.turns.take(answer).await
+        threads::CALLER.scope(self.name.clone(), self.limits.0.turns.take(answer)).await
     }
 
     /// Keeps the call open until the client has read the answer, but not if it stops reading.

@@ -25,6 +25,7 @@ use muster_model::command::{Command, Request};
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::time::Wall;
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use muster_security::access::call;
 use muster_state::State;
 use muster_storage::util::clock::wall_ms;
@@ -114,7 +115,7 @@ impl Service {
         workdir: Option<BlobId>,
     ) -> Result<DefinitionChangedDoc, ApiError> {
         let turn = crate::jobs::turn::Turn::of(job.len()).await;
-        let checked = muster_proto::tasks::blocking(turn.during(move || storable(&job, format))).await;
+        let checked = on_thread(turn.during(move || storable(&job, format))).await;
         let Storable { file, json, spec, backfill } =
             checked.map_err(|error| ApiError::Stopped(error.to_string()))??;
         self.forward.catch_up().await?;
@@ -358,7 +359,7 @@ impl Service {
             return Err(DefinitionFault::invalid(message, "leave out --reverse").into());
         }
         let (to, reverse) = (asked.to, asked.reverse);
-        let dates = tokio::task::spawn_blocking(move || {
+        let dates = on_thread(move || {
             // Each run would be refused if an input or a parameter has no value.
             muster_job_file::check_without_event(&file)?;
             let file = parse(file.as_bytes(), Format::Json, "job").map_err(ApiError::Spec)?;

@@ -10,6 +10,7 @@ use muster_model::automation::definition::{
 };
 use muster_model::command::Command;
 use muster_model::time::Wall;
+use muster_node::limits::on_thread;
 use muster_security::access::call;
 use muster_state::State;
 use std::collections::BTreeMap;
@@ -23,7 +24,7 @@ const RETRY_MAX: Duration = Duration::from_secs(300);
 const NAMED_MAX: usize = 5;
 
 async fn parsed(json: String) -> Option<JobFile> {
-    tokio::task::spawn_blocking(move || parse(json.as_bytes(), Format::Json, "job").ok()).await.ok()?
+    on_thread(move || parse(json.as_bytes(), Format::Json, "job").ok()).await.ok()?
 }
 
 /// Proposes the events of refused and skipped runs, until the member stops.

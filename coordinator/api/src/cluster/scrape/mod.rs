@@ -17,8 +17,8 @@ use crate::Service;
 use crate::workers::gpu_use::gpus_by_class;
 use muster_metrics::{Exposition, Format, Kind, write_process};
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use muster_proto::supervise::write_panics;
-use muster_proto::tasks::blocking;
 use muster_raft::Role;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -112,7 +112,7 @@ impl Service {
         let failures = self.counters.attempts().failures(seen.names.keys());
         let before_gpus = all.take();
         // A large cluster has millions of these samples, and the threads of the runtime also renew leases.
-        let of_workers = blocking(move || {
+        let of_workers = on_thread(move || {
             let grid = workers::write_gpus(&mut all, format, &seen.names, &measured.workers);
             workers::write_hardware(&mut all, &seen.names, &measured.workers, &measured.warnings);
             workers::write_worker_disks(&mut all, &seen.names, &measured.workers);

@@ -6,6 +6,7 @@ use muster_model::command::Target;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, AttemptState};
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use muster_security::access::call;
 use muster_state::History;
 use muster_storage::util::clock::wall_ms;
@@ -151,7 +152,7 @@ impl Service {
             ones.map(|(one, _)| ((one.at, one.number, one.rank), one)).collect()
         });
         let (history, job, task, position) = (self.history.clone(), scope.job, scope.task, scope.position);
-        let ended = tokio::task::spawn_blocking(move || history.all(job, task, position));
+        let ended = on_thread(move || history.all(job, task, position));
         let now = wall_ms();
         for ended in ended.await?? {
             if scope.holds(ended.at, ended.number) {

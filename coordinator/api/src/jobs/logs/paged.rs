@@ -7,6 +7,7 @@ use super::silent::UNSENT_MS;
 use super::{LOOKS, LogItem, LogQuery, Piece};
 use crate::service::Service;
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use muster_state::State;
 use muster_storage::util::clock::wall_ms;
 use std::collections::{BTreeMap, BTreeSet};
@@ -184,7 +185,7 @@ impl PagedLog {
         };
         let (live, is_final, last_token) = self.service.forward.read_stored(look).await?;
         let (history, cursor, now) = (self.service.history.clone(), self.cursor.clone(), wall_ms());
-        let ended = tokio::task::spawn_blocking(move || {
+        let ended = on_thread(move || {
             let mut ones = Vec::new();
             history.visit(scope.job, scope.task, scope.position, &mut |ended| {
                 if ended.token.0 <= last_token && scope.holds(ended.at, ended.number) {

@@ -8,6 +8,7 @@ use crate::views::attempt_name;
 use muster_model::artifacts::blob::log_key;
 use muster_model::jobs::attempt::Cause;
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use muster_node::store::pruned_logs::PrunedLogs;
 use muster_storage::util::clock::wall_ms;
 use muster_store::limits::REMOVE_AFTER_MIN;
@@ -68,9 +69,7 @@ impl Service {
     /// Why the attempt ended. `None` while it is live.
     async fn cause(&self, one: One) -> Result<Option<Cause>, ApiError> {
         let history = self.history.clone();
-        let ended = tokio::task::spawn_blocking(move || {
-            history.all(one.at.job, Some(one.at.task), Some(one.at.index))
-        });
+        let ended = on_thread(move || history.all(one.at.job, Some(one.at.task), Some(one.at.index)));
         let ended = ended.await??;
         Ok(ended.into_iter().find(|ended| ended.token == one.token).map(|ended| ended.cause))
     }

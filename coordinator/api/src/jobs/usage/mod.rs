@@ -20,6 +20,7 @@ use muster_model::sort::Order;
 use muster_model::time::{Stamp, Wall};
 use muster_model::values::nearest::nearest;
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use muster_node::store::events::past_outages;
 use muster_proto::convert::TargetName;
 use muster_state::{History, State};
@@ -245,7 +246,7 @@ impl Service {
             .collect()
         });
         let history = self.history.clone();
-        let ended = tokio::task::spawn_blocking(move || {
+        let ended = on_thread(move || {
             let (mut ended, mut seen) = (Vec::<Ran>::new(), 0);
             history.visit(job, task, index, &mut |one| {
                 let Some(ran) = Ran::ended(&one) else { return true };

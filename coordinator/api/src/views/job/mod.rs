@@ -23,6 +23,7 @@ use muster_model::jobs::job_change::requests_text;
 use muster_model::jobs::job_spec::NeedWhen;
 use muster_model::sort::Order;
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use muster_proto::convert::TargetName;
 use muster_scheduler::{Reasons, advice};
 use muster_state::{Job, Phase, State};
@@ -193,7 +194,7 @@ impl Service {
     /// Reads parts of the history of a job.
     async fn ended(&self, id: JobId, parts: Vec<Part>, wanted: Option<IndexRef>) -> Result<Ended, ApiError> {
         let history = self.history.clone();
-        let ended = tokio::task::spawn_blocking(move || {
+        let ended = on_thread(move || {
             let mut by_task = Ended::new();
             for (task, index) in parts {
                 history.visit(id, task, index, &mut |ended| {

@@ -13,6 +13,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures::{StreamExt, stream};
 use muster_api::answer_size::AnswerSize;
+use muster_node::limits::on_thread;
 use std::io::{self, Write};
 
 /// Size from which compression is useful, in bytes.
@@ -46,8 +47,7 @@ pub(crate) async fn in_parts(asked: &HeaderMap, parts: TextParts) -> io::Result<
     }
     set_gzip(&mut headers);
     // The threads of the runtime also renew leases.
-    let packed =
-        muster_proto::tasks::blocking(move || compressed_parts(parts)).await.map_err(io::Error::other)??;
+    let packed = on_thread(move || compressed_parts(parts)).await.map_err(io::Error::other)??;
     Ok(live((headers, Body::from(packed))))
 }
 
@@ -97,7 +97,7 @@ pub async fn reduce(request: Request, next: Next) -> Response {
         return Response::from_parts(parts, bytes.into());
     }
     let whole = bytes.clone();
-    match muster_proto::tasks::blocking(move || compressed(&whole)).await {
+    match on_thread(move || compressed(&whole)).await {
         Ok(Ok(packed)) => {
             set_gzip(&mut parts.headers);
             Response::from_parts(parts, packed.into())
