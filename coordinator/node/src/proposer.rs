@@ -17,7 +17,7 @@ use muster_telemetry::metrics::Counters;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 
 /// Maximum size of the commands in one entry, in bytes. It is below the 4 MiB limit of an entry.
 pub const BATCH_BYTES_MAX: usize = 3_584 << 10;
@@ -26,6 +26,13 @@ pub const BATCH_BYTES_MAX: usize = 3_584 << 10;
 const IN_FLIGHT: usize = 2;
 /// The same after an entry that had no room for all waiting commands.
 const IN_FLIGHT_FULL: usize = 4;
+
+/// Proposals without a term enter the queue while those before them have fewer bytes than this. The others wait
+/// with their callers, so they end with them, and the leader's decisions pass them.
+const ADMITTED_BYTES: usize = 1 << 20;
+/// A proposal counts with at least this size, and at most with that one, so that large ones fill all entries.
+const COUNTED_BYTES_MIN: usize = 256;
+const COUNTED_BYTES_MAX: usize = ADMITTED_BYTES / IN_FLIGHT_FULL;
 
 /// Receives the result of a proposal.
 type Done = Box<dyn FnOnce(Result<Replies, ProposeError>) + Send>;
@@ -43,6 +50,8 @@ struct Waiting {
 #[derive(Clone)]
 pub struct Proposer {
     queue: mpsc::UnboundedSender<Waiting>,
+    /// What is left of [`ADMITTED_BYTES`].
+    room: Arc<Semaphore>,
 }
 
 /// The size of the commands in an entry, in bytes.
@@ -56,7 +65,7 @@ impl Proposer {
     pub fn start(node: Node<CoreMachine>, clock: Arc<TermClock>, counters: Counters) -> Self {
         let (queue, waiting) = mpsc::unbounded_channel();
         supervise::spawn_vital("proposals", serve(node, clock, counters, waiting));
-        Self { queue }
+        Self { queue, room: Arc::new(Semaphore::new(ADMITTED_BYTES)) }
     }
 
     /// Queues commands without blocking and in order. `done` receives the result.
@@ -71,9 +80,11 @@ impl Proposer {
         done: impl FnOnce(Result<Replies, ProposeError>) + Send + 'static,
     ) {
         let bytes = weight(&commands);
-        if let Err(mpsc::error::SendError(lost)) =
-            self.queue.send(Waiting { commands, bytes, term, done: Box::new(done) })
-        {
+        self.send(Waiting { commands, bytes, term, done: Box::new(done) });
+    }
+
+    fn send(&self, waiting: Waiting) {
+        if let Err(mpsc::error::SendError(lost)) = self.queue.send(waiting) {
             (lost.done)(Err(stopped()));
         }
     }
@@ -96,9 +107,17 @@ impl Proposer {
         commands: Vec<Command>,
     ) -> Result<Replies, ProposeError> {
         let (sender, receiver) = oneshot::channel();
-        self.enqueue(term, commands, move |outcome| {
+        let bytes = weight(&commands);
+        let mut admitted = None;
+        if term.is_none() {
+            let counted = bytes.clamp(COUNTED_BYTES_MIN, COUNTED_BYTES_MAX) as u32;
+            admitted = Some(self.room.clone().acquire_many_owned(counted).await.map_err(|_| stopped())?);
+        }
+        let done: Done = Box::new(move |outcome| {
+            drop(admitted);
             let _ = sender.send(outcome);
         });
+        self.send(Waiting { commands, bytes, term, done });
         receiver.await.unwrap_or_else(|_| Err(stopped()))
     }
 }
@@ -239,6 +258,7 @@ fn again(error: &ProposeError) -> ProposeError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use futures::FutureExt;
     use muster_model::reply::Reply;
 
     fn waiting(term: Option<u64>, commands: usize) -> (Waiting, oneshot::Receiver<Option<Replies>>) {
@@ -246,6 +266,20 @@ mod tests {
         let done = move |outcome: Result<Replies, ProposeError>| drop(sender.send(outcome.ok()));
         let commands = vec![Command::Restored; commands];
         (Waiting { commands, bytes: 0, term, done: Box::new(done) }, receiver)
+    }
+
+    #[test]
+    fn abandoned_proposals_leave_a_bounded_backlog_that_admits_decisions() {
+        let (queue, mut queued) = mpsc::unbounded_channel();
+        let proposer = Proposer { queue, room: Arc::new(Semaphore::new(2 * COUNTED_BYTES_MIN)) };
+        let abandon = |term| drop(proposer.propose_in(term, vec![Command::Restored]).now_or_never());
+        for term in [None, None, None, None, Some(4)] {
+            abandon(term);
+        }
+        let terms: Vec<_> = std::iter::from_fn(|| Some(queued.try_recv().ok()?.term)).collect();
+        assert_eq!(terms, [None, None, Some(4)]);
+        abandon(None);
+        assert_eq!(queued.len(), 1, "the room is free again");
     }
 
     /// A submission is not rejected because it shared an entry with a decision of an earlier term.
