@@ -6,7 +6,7 @@ use muster_model::time::Tick;
 use muster_model::workers::telemetry::Telemetry;
 use muster_model::workers::worker::Worker;
 use muster_node::forward::Forward;
-use muster_proto::tasks::blocking;
+use muster_node::limits::on_thread;
 use muster_state::State;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub(crate) async fn run<T: Send + 'static>(
     pass: fn(EachWorker<'_>, Measurements) -> T,
 ) -> T {
     let forward = forward.clone();
-    let done = blocking(move || pass(&|visit: Visitor<'_>| each_worker(&forward, visit), measured));
+    let done = on_thread(move || pass(&|visit: Visitor<'_>| each_worker(&forward, visit), measured));
     match done.await {
         Ok(result) => result,
         // The call has to fail. An empty result would show a cluster without warnings.

@@ -15,6 +15,7 @@ use muster_model::workers::telemetry::Telemetry;
 use muster_model::workers::worker::Worker;
 use muster_node::error::ApiError;
 use muster_node::leader::heartbeats::Heard;
+use muster_node::limits::for_all_callers;
 use muster_node::peers::Lane;
 use muster_proto::convert::{BadBytes, unpack, unpack_tagged};
 use muster_proto::member::TelemetryRequest;
@@ -111,7 +112,8 @@ impl<T> SharedValue<T> {
         {
             return value.clone();
         }
-        let value = Arc::new(fetch.await);
+        let value =
+            Arc::new(if shared.is_some() { Box::pin(for_all_callers(fetch)).await } else { fetch.await });
         if let Some(mut shared) = shared {
             *shared = Some((Instant::now(), value.clone()));
         }

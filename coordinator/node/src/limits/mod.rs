@@ -16,7 +16,7 @@ mod unread_answer;
 
 pub use config::{LimitsConfig, LimitsError};
 pub use slow_request::CutOff;
-pub use threads::on_thread;
+pub use threads::{for_all_callers, for_this_caller, on_thread};
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -219,7 +219,7 @@ impl Admission {
 
     /// Answers the call while other clients and machines get their turns.
     pub async fn in_turns<F: Future>(&self, answer: Pin<&mut F>) -> F::Output {
-        threads::CALLER.scope(self.name.clone(), self.limits.0.turns.take(answer)).await
+        threads::CALLER.scope(Some(self.name.clone()), self.limits.0.turns.take(answer)).await
     }
 
     /// Keeps the call open until the client has read the answer, but not if it stops reading.

@@ -16,8 +16,8 @@ const OF_CALLER_MAX: usize = 32;
 const BUSY_CALLERS: usize = 3;
 
 tokio::task_local! {
-    /// The name under which the current call counts.
-    pub(super) static CALLER: Arc<str>;
+    /// The name under which the current call counts. `None` for work that serves all callers.
+    pub(super) static CALLER: Option<Arc<str>>;
 }
 
 static THREADS: LazyLock<ClientThreads> = LazyLock::new(|| {
@@ -25,19 +25,33 @@ static THREADS: LazyLock<ClientThreads> = LazyLock::new(|| {
     ClientThreads::new(cores.clamp(OF_CALLER_MIN, OF_CALLER_MAX))
 });
 
-/// Computes or reads the database on a blocking thread, when the caller's turn has come. Streams and loops count
-/// as one further caller. The work must not wait for the network or for other such work.
+/// Computes or reads the database on a blocking thread, when the caller's turn has come. All loops together
+/// count as one further caller. The work must not wait for the network or for other such work.
 ///
 /// # Errors
 /// `work` has panicked, or the runtime stops.
 pub async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
-    let turn = THREADS.turn_of(CALLER.try_with(Arc::clone).ok()).await;
+    let turn = THREADS.turn_of(current_caller()).await;
     muster_proto::tasks::blocking(move || {
         // The thread goes on after its caller has left.
         let _turn = turn;
         work()
     })
     .await
+}
+
+/// Keeps the current caller for work that becomes a task of its own.
+pub fn for_this_caller<F: Future>(work: F) -> impl Future<Output = F::Output> {
+    CALLER.scope(current_caller(), work)
+}
+
+/// Work for which other callers wait must not queue behind the backlog of the one that began it.
+pub fn for_all_callers<F: Future>(work: F) -> impl Future<Output = F::Output> {
+    CALLER.scope(None, work)
+}
+
+fn current_caller() -> Option<Arc<str>> {
+    CALLER.try_with(Clone::clone).ok().flatten()
 }
 
 struct ClientThreads {
@@ -99,10 +113,10 @@ mod tests {
         let _closed = gate.write().await;
         for _ in 0..600 {
             let gate = gate.clone();
-            let call = CALLER.scope("flood".into(), on_thread(move || drop(gate.blocking_read())));
+            let call = CALLER.scope(Some("flood".into()), on_thread(move || drop(gate.blocking_read())));
             assert!(tokio::task::coop::unconstrained(call).now_or_never().is_none());
         }
-        let other = CALLER.scope("other".into(), on_thread(|| 7));
+        let other = CALLER.scope(Some("other".into()), on_thread(|| 7));
         assert_eq!(tokio::time::timeout(Duration::from_secs(30), other).await.unwrap().unwrap(), 7);
     }
 }

@@ -1,6 +1,7 @@
 //! The bodies of answers. A client may pause, for example while a person reads a log in a pager. If it stops
 //! reading, the rest of the answer is dropped, and the call ends.
 
+use super::threads::CALLER;
 use super::{Admission, UNREAD};
 use axum::body::{Body, Bytes, HttpBody};
 use hyper::body::{Frame, SizeHint};
@@ -69,7 +70,8 @@ impl Rest {
         };
         let data = if self.part.is_empty() {
             self.passed = None;
-            match ready!(Pin::new(body).poll_frame(cx)) {
+            let caller = self.admission.as_ref().map(|admission| admission.name.clone());
+            match ready!(CALLER.sync_scope(caller, || Pin::new(body).poll_frame(cx))) {
                 Some(Ok(frame)) => match frame.into_data() {
                     Ok(data) => data,
                     Err(trailers) => return Poll::Ready(Some(Ok(trailers))),

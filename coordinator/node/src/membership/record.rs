@@ -24,7 +24,7 @@ pub async fn fold_events<T: Send + 'static>(
 ) -> Result<T, ApiError> {
     let last = forward.read(State::last_event);
     let history = HistoryReader::new(forward.node().rows());
-    let read = tokio::task::spawn_blocking(move || {
+    let read = crate::limits::on_thread(move || {
         history.visit_events(last.saturating_sub(EVENTS_MAX) + 1, &mut |event| {
             add(&mut folded, &event);
             true

@@ -45,7 +45,7 @@ pub async fn list(store: &Store, wants: impl Fn(Month) -> bool) -> Result<Vec<Re
 pub async fn read(store: &Store, file: RecordFile) -> Result<Vec<JobRecord>, StoreError> {
     let key = file.key();
     let bytes = store.get_at(&key).await?;
-    let parsed = tokio::task::spawn_blocking(move || files::parse(&bytes)).await;
+    let parsed = crate::limits::on_thread(move || files::parse(&bytes)).await;
     parsed.map_err(|error| damaged(&key, &error))?.map_err(|error| damaged(&key, &error))
 }
 

@@ -129,7 +129,7 @@ impl Service {
         }
         let service = self.clone();
         // Unsupervised: it serves one call.
-        tokio::spawn(async move {
+        tokio::spawn(muster_node::limits::for_this_caller(async move {
             let closed = sink.clone();
             let work = async {
                 let outcome = if query.follow {
@@ -145,7 +145,7 @@ impl Service {
                 () = work => {}
                 () = closed.closed() => {}
             }
-        });
+        }));
         Ok(receiver)
     }
 
