@@ -68,7 +68,11 @@ pub async fn run(node: Node<CoreMachine>) {
                     silent.as_secs()
                 ),
                 Change::Returned(Member { id, address, .. }, silent) => {
-                    tracing::info!(address, "member {id} answers again, after {} s", silent.as_secs());
+                    tracing::info!(
+                        address,
+                        "member {id} answers again, after at least {} s",
+                        silent.as_secs()
+                    );
                 }
             }
         }
