@@ -28,4 +28,4 @@ pub use scripted_task::ScriptedTask;
 pub use wait::{freeze, until};
 
 /// The cluster version of the current program.
-pub const CLUSTER_VERSION: u64 = 5;
+pub const CLUSTER_VERSION: u64 = 6;

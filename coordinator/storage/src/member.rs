@@ -163,9 +163,9 @@ mod tests {
     #[test]
     fn member_file_of_a_newer_format_is_refused() {
         let dir = tempfile::tempdir().expect("dir");
-        fs::write(dir.path().join("member.toml"), "format = 6\nsomething = \"new\"\n").expect("write");
+        fs::write(dir.path().join("member.toml"), "format = 7\nsomething = \"new\"\n").expect("write");
         let error = MemberFile::claim(dir.path(), "c1", 1).expect_err("newer");
-        assert!(matches!(error, StorageError::NewerFormat { found: 6, known: 5, .. }), "{error}");
+        assert!(matches!(error, StorageError::NewerFormat { found: 7, known: 6, .. }), "{error}");
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The barriers of 0.4.0: the ranks of a gang leave marks in the store, and a group has a flag of its own. They
 //! serve gangs with an older worker, and clusters below version 5. They end with the release that no longer runs
-//! beside 0.4.0, at the earliest 0.6.0.
+//! beside 0.4.0.
 
 use super::prepare::Preparer;
 use bytes::Bytes;

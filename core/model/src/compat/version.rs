@@ -18,13 +18,13 @@ pub const FIRST: ClusterVersion = ClusterVersion(1);
 /// The oldest version of a running member or worker. A leader raises older data to it in its first entry.
 pub const OLDEST: ClusterVersion = ClusterVersion(2);
 /// The newest version that this program supports.
-pub const CURRENT: ClusterVersion = ClusterVersion(5);
+pub const CURRENT: ClusterVersion = ClusterVersion(6);
 /// The next step for a program that is too old to run beside this one.
 pub const UPGRADE_FIRST: &str = "upgrade all members and workers to 0.2.0 first";
 
 /// The first program version of each cluster version, newest first.
-const PROGRAMS: [((u64, u64, u64), u32); 4] =
-    [((0, 5, 0), 5), ((0, 4, 0), 4), ((0, 3, 0), 3), ((0, 2, 0), 2)];
+const PROGRAMS: [((u64, u64, u64), u32); 5] =
+    [((0, 6, 0), 6), ((0, 5, 0), 5), ((0, 4, 0), 4), ((0, 3, 0), 3), ((0, 2, 0), 2)];
 
 /// What holds in a cluster version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -176,6 +176,10 @@ rules! {
         /// A refused reboot is repeated, its checks cover all earlier faults, and pools remember failed machines.
         repairs_drain_late,
     }
+    6: {
+        /// Jobs can have the fields of 0.6.0, and workers and leaders can send what it has added.
+        has_additions_of_0_6,
+    }
 }
 
 impl Rules {
@@ -249,7 +253,8 @@ mod tests {
             ("0.3.0", 3),
             ("0.4.0", 4),
             ("0.5.0", 5),
-            ("1.0", 5),
+            ("0.6.0", 6),
+            ("1.0", 6),
         ] {
             assert_eq!(understood_by(program), ClusterVersion(version), "{program}");
         }
