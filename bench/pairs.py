@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-RELEASE = "fa83d5f"
+RELEASE = "4c02021"
 Figures = dict[str, float]
 
 # The options of each benchmark for both binaries: in a full run, and in a short one.

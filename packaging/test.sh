@@ -79,8 +79,8 @@ build() { # build DIR VERSION PROGRAM
     quietly env MUSTER_PACKAGE_VERSION="$2" packaging/build.sh --fast --out "$1" --program "$3" --texts "$texts"
 }
 # Any program will do for the old version, and a small one is packaged faster.
-build "$work/old" 0.4.0 /usr/bin/true
-build "$work/new" 0.5.0 "$program"
+build "$work/old" 0.5.0 /usr/bin/true
+build "$work/new" 0.6.0 "$program"
 (cd "$work/new" && quietly sha256sum --check ./*.sha256)
 
 if command -v systemd-analyze >/dev/null; then
