@@ -21,6 +21,10 @@ const STRICT: &str = "strict: true\ntasks: {t: {run: 'false; true'}}";
 /// A job with a field that 0.3.0 lacks.
 const WITH_DIR: &str = "tasks: {t: {run: 'true', checkpoint: {dir: out}}}";
 
+/// A job with a field that 0.4.0 lacks.
+const WITH_DONE: &str =
+    "tasks: {t: {run: 'mkdir -p out/1; touch out/1/DONE', checkpoint: {dir: out, done: '*/DONE'}}}";
+
 /// The old side of an upgrade.
 struct Release {
     commit: &'static str,
@@ -32,6 +36,7 @@ const V0_1: Release = Release { commit: "931d86d", version: "0.1.0", cluster_ver
 const V0_2: Release = Release { commit: "93e3b41", version: "0.2.0", cluster_version: 2 };
 const V0_3: Release = Release { commit: "605b647", version: "0.3.0", cluster_version: 3 };
 const V0_4: Release = Release { commit: "fa83d5f", version: "0.4.0", cluster_version: 4 };
+const V0_5: Release = Release { commit: "4c02021", version: "0.5.0", cluster_version: 5 };
 
 impl Release {
     /// The released program, unoptimised. Reports the test as skipped if it is not in the cache.
@@ -55,7 +60,7 @@ impl Release {
 
 #[test]
 fn rolling_upgrade_loses_no_job_and_keeps_running_tasks() {
-    check_rolling_upgrade(&V0_4);
+    check_rolling_upgrade(&V0_5);
 }
 
 fn check_rolling_upgrade(old: &Release) {
@@ -101,10 +106,15 @@ fn check_rolling_upgrade(old: &Release) {
     assert_eq!(run_cached(&cluster), 1);
     let upgraded = cluster.member_address(2);
     bob.does(&format!("submit team.yaml --wait --address {upgraded}"), "");
-    if old.cluster_version < V0_4.cluster_version {
-        check_checkpoint_dir_is_refused(&cluster, old);
+    if old.cluster_version < V0_5.cluster_version {
+        check_job_is_refused(&cluster, old, WITH_DONE);
     } else {
-        check_checkpoint_dir_works(&cluster, 2);
+        check_job_succeeds(&cluster, 2, WITH_DONE);
+    }
+    if old.cluster_version < V0_4.cluster_version {
+        check_job_is_refused(&cluster, old, WITH_DIR);
+    } else {
+        check_job_succeeds(&cluster, 2, WITH_DIR);
     }
     if old.cluster_version < V0_3.cluster_version {
         check_additions_are_refused(&cluster, old);
@@ -190,10 +200,11 @@ fn check_additions_are_refused(cluster: &Cluster, old: &Release) {
     }
 }
 
-fn check_checkpoint_dir_is_refused(cluster: &Cluster, old: &Release) {
+/// The upgraded member refuses a job with a field that the old release lacks.
+fn check_job_is_refused(cluster: &Cluster, old: &Release, job: &str) {
     let upgraded = cluster.member_address(2);
     let reason = format!("runs version {}", old.version);
-    cluster.file("dir.yaml", WITH_DIR);
+    cluster.file("dir.yaml", job);
     for line in ["submit dir.yaml", "job put dir.yaml"] {
         User::first(cluster).cannot(&format!("{line} --address {upgraded}"), &reason);
     }
@@ -205,16 +216,20 @@ fn check_strict_job_fails(cluster: &Cluster) {
     assert_eq!(doc["tasks"][0]["attempts"][0]["cause"], "exit(1)", "{doc:#}{}", cluster.logs());
 }
 
-/// A job with `checkpoint.dir` is accepted by the member at this position, and succeeds.
-fn check_checkpoint_dir_works(cluster: &Cluster, at: usize) {
-    let file = cluster.file("dir.yaml", WITH_DIR);
+/// The member at this position accepts the job, and the job succeeds.
+fn check_job_succeeds(cluster: &Cluster, at: usize, job: &str) {
+    let file = cluster.file("dir.yaml", job);
     let ran = cluster.cli.run(&["submit", &file, "--wait", "--address", &cluster.member_address(at)]);
     assert_eq!(ran.code, Some(0), "{ran:?}{}", cluster.logs());
 }
 
 #[test]
 fn upgraded_cluster_accepts_a_worker_of_the_last_release_but_no_such_member() {
-    let old = &V0_4;
+    check_only_workers_return(&V0_5, WITH_DONE);
+}
+
+/// After an upgrade, a worker of the old release runs this job with the newest fields that it knows.
+fn check_only_workers_return(old: &Release, job: &str) {
     let Some(released) = old.program() else { return };
     let mut cluster = upgraded_pair(old, &released);
 
@@ -222,7 +237,7 @@ fn upgraded_cluster_accepts_a_worker_of_the_last_release_but_no_such_member() {
     cluster.add_worker("w1", &WORKER);
     cluster.wait_workers(1);
 
-    check_checkpoint_dir_works(&cluster, 0);
+    check_job_succeeds(&cluster, 0, job);
     assert_eq!(cluster.status().unwrap()["outdated"][0], format!("worker w1 runs version {}", old.version));
     check_member_cannot_return(&mut cluster, 1);
 }

@@ -1,14 +1,19 @@
 //! Upgrades from the releases before the last one.
 
 use super::{
-    STRICT, V0_1, V0_2, V0_3, WITH_DIR, WITHIN, WORKER, check_member_cannot_return, check_rolling_upgrade,
-    check_strict_job_fails, end_long_task, restart_member, run_cached, start_long_task, upgrade_worker,
-    upgraded_pair,
+    STRICT, V0_1, V0_2, V0_3, V0_4, WITH_DIR, WITHIN, WORKER, check_member_cannot_return,
+    check_only_workers_return, check_rolling_upgrade, check_strict_job_fails, end_long_task, restart_member,
+    run_cached, start_long_task, upgrade_worker, upgraded_pair,
 };
 use crate::access::secrets;
 use muster_tests::process::binary;
 use muster_tests::{CLUSTER_VERSION, Cluster, until};
 use std::path::Path;
+
+#[test]
+fn rolling_upgrade_from_0_4_loses_no_job_and_keeps_running_tasks() {
+    check_rolling_upgrade(&V0_4);
+}
 
 #[test]
 fn rolling_upgrade_from_0_3_loses_no_job_and_keeps_running_tasks() {
@@ -18,6 +23,11 @@ fn rolling_upgrade_from_0_3_loses_no_job_and_keeps_running_tasks() {
 #[test]
 fn rolling_upgrade_from_0_2_loses_no_job_and_keeps_running_tasks() {
     check_rolling_upgrade(&V0_2);
+}
+
+#[test]
+fn upgraded_cluster_accepts_a_worker_of_0_4_but_no_such_member() {
+    check_only_workers_return(&V0_4, WITH_DIR);
 }
 
 #[test]
