@@ -36,6 +36,7 @@ mod session_silence;
 pub mod shim;
 pub mod stacks;
 mod stored_log;
+mod task_program;
 mod telemetry;
 mod training;
 mod tunnels;

@@ -236,7 +236,7 @@ async fn granted(
     }
     let failed =
         |cause: std::io::Error| error(format!("cannot start the process that keeps the job: {cause}"));
-    let mut command = tokio::process::Command::new(std::env::current_exe().map_err(failed)?);
+    let mut command = tokio::process::Command::new(muster_host::own_program::running());
     // In its own group, Ctrl-C in the shell does not reach it.
     command.arg0(HOLDER).arg(job.to_string()).process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut holder = command.kill_on_drop(true).spawn().map_err(failed)?;

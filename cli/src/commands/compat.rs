@@ -2,6 +2,7 @@
 
 use muster_client::failure::{DONE, Done, Failure};
 use muster_client::output::{self, OutputArgs};
+use muster_host::own_program;
 use muster_model::jobs::slurm::PROGRAMS;
 use std::path::{Path, PathBuf};
 
@@ -38,7 +39,7 @@ impl Args {
     pub fn run(self) -> Done {
         let Scheduler::Slurm(Verb::Install { dir, output: format }) = self.scheduler;
         let program =
-            std::env::current_exe().map_err(|error| Failure::io("find", Path::new("muster"), &error))?;
+            own_program::file().map_err(|error| Failure::io("find", Path::new("muster"), &error))?;
         install(&dir, &program)?;
         if format.is_json() {
             output::document(
@@ -60,9 +61,8 @@ impl Args {
 
 /// Replaces only links to a `muster`, and changes nothing if the directory has other such programs.
 fn install(dir: &Path, program: &Path) -> Result<(), Failure> {
-    let is_own = |link: &Path| std::fs::read_link(link).is_ok_and(|to| to.file_name() == program.file_name());
     let links = PROGRAMS.map(|name| dir.join(name));
-    if let Some(other) = links.iter().find(|link| link.symlink_metadata().is_ok() && !is_own(link)) {
+    if let Some(other) = links.iter().find(|link| link.symlink_metadata().is_ok() && !is_own(link, program)) {
         return Err(Failure::new("IO", format!("{} exists and is not a link to muster", other.display()))
             .hint("choose another directory, and put it first in PATH"));
     }
@@ -74,6 +74,13 @@ fn install(dir: &Path, program: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Whether a link leads to this program or to another release, whose file can have its version in its name.
+fn is_own(link: &Path, program: &Path) -> bool {
+    let Ok(target) = link.read_link() else { return false };
+    let Some(name) = target.file_name() else { return false };
+    Some(name) == program.file_name() || name.to_string_lossy().starts_with(own_program::NAME)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -82,6 +89,7 @@ mod tests {
     fn slurm_install_renews_its_links_and_keeps_other_programs() {
         let dir = std::env::temp_dir().join(format!("muster-compat-{}", std::process::id()));
         install(&dir, Path::new("/old/muster")).unwrap();
+        install(&dir, Path::new("/opt/muster-0.5.0")).unwrap();
         install(&dir, Path::new("/new/muster")).unwrap();
         std::fs::remove_file(dir.join("sinfo")).unwrap();
         std::fs::write(dir.join("sinfo"), "real").unwrap();

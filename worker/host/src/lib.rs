@@ -11,6 +11,7 @@ pub mod file_id;
 pub mod interface;
 pub mod numa;
 pub mod own_job;
+pub mod own_program;
 pub mod peer;
 pub mod processes;
 pub mod replace;

@@ -31,12 +31,13 @@ pub struct Request {
 /// The document, or why the request has failed.
 pub type Answer = Result<String, String>;
 
-/// Gives a job the programs of Slurm that `dir` does not have yet, as links to `muster`.
+/// Gives a job the programs of Slurm that `dir` does not have yet, as links to `muster`. The link `muster` is for
+/// steps, which get the `PATH` of their caller also on a worker that has this program elsewhere.
 ///
 /// # Errors
 /// Errors of the file system.
 pub fn link_programs(dir: &Path, muster: &Path) -> io::Result<()> {
-    for name in PROGRAMS {
+    for name in PROGRAMS.into_iter().chain([crate::own_program::NAME]) {
         match std::os::unix::fs::symlink(muster, dir.join(name)) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
             _ => {}

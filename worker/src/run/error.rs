@@ -20,6 +20,8 @@ pub enum WorkerError {
     DataDir { dir: PathBuf, source: io::Error },
     #[error("cannot read the boot id: {0}")]
     BootId(io::Error),
+    #[error("cannot find the file of this program: {0}")]
+    OwnProgram(io::Error),
     #[error(transparent)]
     Join(#[from] JoinError),
     #[error(transparent)]
@@ -86,6 +88,7 @@ impl WorkerError {
                 "to use this machine again, delete that directory, and start the worker with a new join \
                  token: muster worker token --token-file FILE; `muster dev` needs no new token"
             }
+            Self::OwnProgram(_) => "mount /proc",
             Self::BootId(_) | Self::Journal(_) | Self::Shim(_) => "",
         }
     }

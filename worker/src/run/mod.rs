@@ -190,6 +190,7 @@ async fn run_worker(
     make_room(&journal, &dirs).await;
     // The next steps can fail, and the next agent does not learn of the reboot from the journal.
     let ended = last_boot::ended(&config.data_dir, journal.last_boot(), journal.incarnation());
+    let muster_dir = start::muster_dir(&config.data_dir)?;
     let shim_config = ShimConfig {
         program: config.shim_program.clone(),
         args: config.shim_args.clone(),
@@ -333,7 +334,7 @@ async fn run_worker(
         majors: Majors::read(),
         denies_devices: open_nodes.is_none(),
         mps,
-        host: HostEnv::capture(&config.env),
+        host: HostEnv::capture(&config.env, muster_dir),
         isolator,
         dirs,
         paths,

@@ -142,9 +142,9 @@ impl Preparer {
         let what = &mut order.launch;
         let own: Vec<String> =
             what.env.iter().map(|it| &it.0).chain(what.process.secrets.keys()).cloned().collect();
-        let beside = self.host.muster_dir.clone();
+        let beside = muster_host::own_program::folder().map_err(unwritten)?;
         let traits = content.traits.clone();
-        let of_worker = blocking(move || settings::provide(&tools, beside, &own, &traits)).await?;
+        let of_worker = blocking(move || settings::provide(&tools, Some(beside), &own, &traits)).await?;
         what.env.splice(..0, of_worker.into_iter().chain(recipe.cuda.clone()));
         let script = dirs.root.join(SCRIPT).display().to_string();
         let root = dirs.root.display().to_string();

@@ -11,6 +11,7 @@ use crate::shim::client::{Dirs, ShimClient};
 use muster_blobs::Store;
 use muster_checkpoints::socket;
 use muster_host::capacity::memory;
+use muster_host::own_program;
 use muster_isolation::choice::closed;
 use muster_isolation::{Isolator, Level, ROOM, Wish, choose, default};
 use muster_model::jobs::container::Mount;
@@ -63,6 +64,12 @@ pub fn make_shared_attempts(config: &WorkerConfig) -> Result<(), WorkerError> {
 pub fn data_dir(dir: &Path) -> impl FnOnce(std::io::Error) -> WorkerError {
     let dir = dir.to_owned();
     move |source| WorkerError::DataDir { dir, source }
+}
+
+/// A directory in which tasks find this program as `muster`. `dir`: the directory of the worker.
+pub fn muster_dir(dir: &Path) -> Result<PathBuf, WorkerError> {
+    let program = own_program::file().map_err(WorkerError::OwnProgram)?;
+    crate::task_program::provide(dir, &program).map_err(data_dir(dir))
 }
 
 /// Frees disk space before the start needs it. Removing many files may take longer than the start
@@ -119,13 +126,13 @@ pub fn isolator(
     if !choice.open.is_empty() {
         tracing::warn!(why = choice.open, "tasks can use the metadata service of a cloud");
     }
-    let program = std::env::current_exe().ok().and_then(|program| program.parent().map(Path::to_owned));
+    let program = own_program::folder().map_err(WorkerError::OwnProgram)?;
     if level > Level::None {
         report_closed_programs(program.clone());
     }
     let settings = config.isolation_settings.clone();
     let registered = choice.registered(cgroup);
-    let isolator = Isolator::new(level, settings, &config.data_dir, program, choice.open.is_empty());
+    let isolator = Isolator::new(level, settings, &config.data_dir, Some(program), choice.open.is_empty());
     if level > Level::None {
         for warning in isolator.warnings() {
             tracing::warn!("{warning}");
@@ -136,10 +143,10 @@ pub fn isolator(
 
 /// Warns about directories in the `PATH` of tasks that their users cannot enter. A task would start another
 /// program of the same name without any error. `own`: the directory of the worker's program.
-fn report_closed_programs(own: Option<PathBuf>) {
+fn report_closed_programs(own: PathBuf) {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let dirs: BTreeSet<PathBuf> =
-        std::env::split_paths(&path).chain(own).filter_map(|dir| closed(&dir)).collect();
+        std::env::split_paths(&path).chain([own]).filter_map(|dir| closed(&dir)).collect();
     if !dirs.is_empty() {
         tracing::warn!(
             ?dirs,

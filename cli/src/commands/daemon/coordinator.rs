@@ -147,6 +147,9 @@ async fn serve(config: CoordinatorConfig, name: String, compare: impl Fn() -> Re
         muster_client::context::directory().is_ok_and(|dir| dir.starts_with(&config.data_dir));
     let creates_context = config.bootstrap || has_own_context;
     let (start, dir) = (systemd::Start::begin(), config.data_dir.clone());
+    let program = muster_host::own_program::start_path().map_err(|error| {
+        Failure::new("IO", format!("cannot find the file of this program: {error}")).hint("mount /proc")
+    })?;
     // One listener for the whole life: the member already answers when its start ends, and a signal between
     // two listeners would be lost.
     let mut stop_signal = std::pin::pin!(asked_to_stop());
@@ -158,7 +161,8 @@ async fn serve(config: CoordinatorConfig, name: String, compare: impl Fn() -> Re
     introduce(&running, &name, creates_context)?;
     start.without_limit().ends_after(running.caught_up(systemd::PATIENCE));
     follow(running.user_tokens.clone(), running.node_status());
-    let (death, restart) = (running.asked_to_die(), restart::asked(running.restart_requests(), dir, compare));
+    let death = running.asked_to_die();
+    let restart = restart::asked(running.restart_requests(), program.clone(), dir, compare);
     let mut restarts = false;
     let failed = tokio::select! {
         how = stop_signal => {
@@ -179,7 +183,7 @@ async fn serve(config: CoordinatorConfig, name: String, compare: impl Fn() -> Re
     let (token, address) = (running.user_tokens.borrow().clone(), running.advertised.clone());
     running.stop().await;
     if restarts {
-        return Err(restart::replace());
+        return Err(restart::replace(&program));
     }
     let Some(error) = failed else { return Ok(DONE) };
     if matches!(error, StartError::Removed { .. })

@@ -6,9 +6,9 @@
 //! state that the kernel has, and shims continue, because they are separate processes.
 
 use muster_client::failure::{Failure, REFUSED};
+use muster_host::own_program;
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
@@ -21,8 +21,12 @@ pub const VERB: &str = "drill-dead";
 pub fn die(away: Duration) -> Failure {
     let mut args = std::env::args_os();
     let name = args.next().unwrap_or_else(|| "muster".into());
-    let error =
-        Command::new(image()).arg0(name).arg(VERB).arg(away.as_millis().to_string()).args(args).exec();
+    let error = Command::new(own_program::running())
+        .arg0(name)
+        .arg(VERB)
+        .arg(away.as_millis().to_string())
+        .args(args)
+        .exec();
     Failure::new("IO", format!("cannot crash this process for a drill: {error}"))
 }
 
@@ -32,12 +36,7 @@ pub fn stay_dead(name: OsString, mut args: impl Iterator<Item = OsString>) -> Ex
     let away =
         args.next().and_then(|ms| ms.to_str()?.parse().ok()).map_or(Duration::ZERO, Duration::from_millis);
     super::systemd::pause(away);
-    let error = Command::new(image()).arg0(name).args(args).exec();
+    let error = Command::new(own_program::running()).arg0(name).args(args).exec();
     muster_client::output::talk(&format!("error: cannot restart this process after a drill: {error}"));
     ExitCode::from(REFUSED)
-}
-
-/// Path of this process's program. It also works if the file was replaced.
-fn image() -> PathBuf {
-    std::env::current_exe().ok().filter(|path| path.exists()).unwrap_or_else(|| "/proc/self/exe".into())
 }

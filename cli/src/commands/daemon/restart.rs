@@ -3,11 +3,10 @@
 //! supervisor sees no exit, and none is needed.
 
 use muster_client::failure::Failure;
+use muster_host::own_program;
 use muster_node::restart::RestartRequest;
-use std::ffi::OsString;
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 use tokio::sync::mpsc::Receiver;
@@ -18,14 +17,16 @@ const CHECK_WITHIN: Duration = Duration::from_secs(20);
 const ANSWER_MAX: usize = 1_000;
 
 /// Completes when this process has to restart. Rejects requests while the installed program would
-/// not start, or while `compare` finds a setting that must not change.
+/// not start, or while `compare` finds a setting that must not change. `started`: the path by
+/// which this program was started.
 pub async fn asked(
     mut requests: Receiver<RestartRequest>,
+    started: PathBuf,
     dir: PathBuf,
     compare: impl Fn() -> Result<(), String>,
 ) {
     while let Some(request) = requests.recv().await {
-        let checked = check(&dir).await.and_then(|()| compare());
+        let checked = check(&started, &dir).await.and_then(|()| compare());
         let restarts = checked.is_ok();
         if let Err(reason) = &checked {
             tracing::warn!(reason, "an operator asked for a restart, but this process would not start again");
@@ -39,8 +40,8 @@ pub async fn asked(
 }
 
 /// Checks the configuration with the installed program.
-async fn check(dir: &std::path::Path) -> Result<(), String> {
-    let program = installed();
+async fn check(started: &Path, dir: &Path) -> Result<(), String> {
+    let program = installed(started);
     let place = program.display().to_string();
     let mut command = tokio::process::Command::new(&program);
     command.args(std::env::args_os().skip(1)).arg("--check-config");
@@ -65,8 +66,8 @@ async fn check(dir: &std::path::Path) -> Result<(), String> {
 
 /// Replaces this program by the installed one. Returns only if the system refuses.
 #[must_use]
-pub fn replace() -> Failure {
-    let program = installed();
+pub fn replace(started: &Path) -> Failure {
+    let program = installed(started);
     let mut args = std::env::args_os();
     let name = args.next().unwrap_or_else(|| "muster".into());
     let error = std::process::Command::new(&program).arg0(name).args(args).exec();
@@ -74,31 +75,8 @@ pub fn replace() -> Failure {
         .hint("start the member again")
 }
 
-/// The program at the path from which this one was started. An upgrade may have replaced the file.
-fn installed() -> PathBuf {
-    let started = std::env::current_exe().unwrap_or_default();
-    let path = without_mark(started);
-    if path.exists() { path } else { "/proc/self/exe".into() }
-}
-
-/// Removes the mark that the kernel adds to the path of a program whose file was replaced.
-fn without_mark(path: PathBuf) -> PathBuf {
-    match path.as_os_str().as_bytes().strip_suffix(b" (deleted)") {
-        Some(path) => OsString::from_vec(path.to_vec()).into(),
-        None => path,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn restart_uses_the_program_that_replaced_the_running_one() {
-        for (started, installed) in
-            [("/usr/bin/muster", "/usr/bin/muster"), ("/usr/bin/muster (deleted)", "/usr/bin/muster")]
-        {
-            assert_eq!(without_mark(started.into()), PathBuf::from(installed));
-        }
-    }
+/// The program at the path by which this one was `started`. An upgrade may have replaced the file, or changed a
+/// link on the way to it.
+fn installed(started: &Path) -> PathBuf {
+    if started.exists() { started.to_owned() } else { own_program::running() }
 }

@@ -17,6 +17,7 @@ pub mod keda;
 pub mod maintenance;
 mod network;
 pub mod pools;
+mod program_file;
 mod repairs;
 pub mod shims;
 mod topology;

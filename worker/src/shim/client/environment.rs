@@ -132,7 +132,7 @@ impl GangEnv {
 /// The variables that every task gets from the worker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HostEnv {
-    /// Directory of the worker's `muster` binary, which becomes the first entry of `PATH`.
+    /// A directory in which `muster` is the worker's program. It becomes the first entry of `PATH`.
     pub muster_dir: Option<PathBuf>,
     /// The variables to pass on that exist, and the login environment that completes them.
     pub passed: Vec<(String, String)>,
@@ -159,7 +159,7 @@ impl HostEnv {
     /// Reads the variables to pass on from this process: [`PASSED_ON`] and the operator's list.
     /// `MUSTER_*` is never passed on, because it is the worker's configuration.
     #[must_use]
-    pub fn capture(operator: &[String]) -> Self {
+    pub fn capture(operator: &[String], muster_dir: PathBuf) -> Self {
         let names = PASSED_ON.iter().copied().chain(operator.iter().map(String::as_str));
         let mut passed: Vec<(String, String)> = Vec::new();
         for name in names.filter(|n| !n.starts_with("MUSTER_")) {
@@ -167,11 +167,8 @@ impl HostEnv {
                 passed.push((name.to_owned(), value));
             }
         }
-        // `current_exe` resolves the link. The name by which the program was called may be relative
-        // or may no longer exist.
-        let muster_dir = std::env::current_exe().ok().and_then(|exe| exe.parent().map(Path::to_owned));
         complete_login(&mut passed, Account::own());
-        Self { muster_dir, passed }
+        Self { muster_dir: Some(muster_dir), passed }
     }
 }
 
@@ -621,11 +618,11 @@ mod tests {
     #[test]
     fn worker_environment_does_not_leak_into_tasks() {
         let expected = |name: &str| PASSED_ON.contains(&name) || name == "TERM";
-        let leaky = HostEnv::capture(&["MUSTER_SERVER_TOKEN".to_owned()]);
+        let leaky = HostEnv::capture(&["MUSTER_SERVER_TOKEN".to_owned()], "/opt/muster".into());
         assert!(leaky.passed.iter().all(|(n, _)| expected(n)));
         let other = std::env::vars().map(|(n, _)| n).find(|n| !expected(n) && !n.starts_with("MUSTER_"));
         if let Some(name) = other {
-            let named = HostEnv::capture(std::slice::from_ref(&name));
+            let named = HostEnv::capture(std::slice::from_ref(&name), "/opt/muster".into());
             assert!(named.passed.iter().any(|(n, _)| *n == name), "the operator listed {name}");
         }
     }
