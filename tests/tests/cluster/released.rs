@@ -48,6 +48,7 @@ const V0_2: Release = Release {
 };
 const V0_3: Release = Release { commit: "605b647", ..V0_2 };
 const V0_4: Release = Release { commit: "fa83d5f", ..V0_2 };
+const V0_5: Release = Release { commit: "4c02021", ..V0_2 };
 
 impl Release {
     fn file(&self, name: &str) -> PathBuf {
@@ -187,6 +188,11 @@ fn start_dev(release: &Release) -> DataCopy {
 
 #[test]
 fn released_dev_directory_still_works() {
+    check_dev_data(&V0_5, &start_dev(&V0_5));
+}
+
+#[test]
+fn released_dev_directory_of_0_4_still_works() {
     check_dev_data(&V0_4, &start_dev(&V0_4));
 }
 
@@ -207,6 +213,11 @@ fn released_dev_directory_of_0_1_still_works() {
 
 #[test]
 fn released_jobs_on_hold_run_with_their_settings() {
+    check_jobs_on_hold(&V0_5);
+}
+
+#[test]
+fn released_jobs_on_hold_of_0_4_run_with_their_settings() {
     check_jobs_on_hold(&V0_4);
 }
 
@@ -293,6 +304,11 @@ fn released_cluster_is_secured_step_by_step() {
 
 #[test]
 fn released_backup_restores_to_a_cluster() {
+    check_backup(&V0_5);
+}
+
+#[test]
+fn released_backup_of_0_4_restores_to_a_cluster() {
     check_backup(&V0_4);
 }
 
@@ -349,6 +365,11 @@ fn start_new_workers(copy: &mut DataCopy, address: &str) {
 
 #[test]
 fn released_cluster_of_three_still_works() {
+    check_cluster_of_three(&V0_5);
+}
+
+#[test]
+fn released_cluster_of_three_of_0_4_still_works() {
     check_cluster_of_three(&V0_4);
 }
 

@@ -1,6 +1,6 @@
 //! Trainings and groups in released data continue with the settings and checkpoints of their release.
 
-use super::{DataCopy, Release, V0_3, V0_4, WITHIN, start_dev};
+use super::{DataCopy, Release, V0_3, V0_4, V0_5, WITHIN, start_dev};
 use muster_tests::until;
 use serde_json::Value;
 
@@ -14,6 +14,11 @@ fn wait_success(copy: &DataCopy, job: &str, task: usize) -> Value {
 
 #[test]
 fn released_training_on_hold_resumes_after_its_stall() {
+    check_training_on_hold(&V0_5);
+}
+
+#[test]
+fn released_training_on_hold_of_0_4_resumes_after_its_stall() {
     check_training_on_hold(&V0_4);
 }
 
@@ -36,7 +41,16 @@ fn check_training_on_hold(release: &Release) {
 
 #[test]
 fn released_checkpoint_dir_comes_back_in_a_rerun() {
-    let copy = start_dev(&V0_4);
+    check_checkpoint_dir(&V0_5);
+}
+
+#[test]
+fn released_checkpoint_dir_of_0_4_comes_back_in_a_rerun() {
+    check_checkpoint_dir(&V0_4);
+}
+
+fn check_checkpoint_dir(release: &Release) {
+    let copy = start_dev(release);
     let folder = "11";
 
     until("the rerun of the job", WITHIN, || copy.cli.json(&["rerun", folder, "--failed"]));
@@ -49,7 +63,16 @@ fn released_checkpoint_dir_comes_back_in_a_rerun() {
 
 #[test]
 fn released_group_on_hold_replaces_its_client_and_ends_with_it() {
-    let copy = start_dev(&V0_4);
+    check_group_on_hold(&V0_5);
+}
+
+#[test]
+fn released_group_on_hold_of_0_4_replaces_its_client_and_ends_with_it() {
+    check_group_on_hold(&V0_4);
+}
+
+fn check_group_on_hold(release: &Release) {
+    let copy = start_dev(release);
     let together = "12";
 
     until("the release of the job", WITHIN, || copy.cli.json(&["release", together]));
@@ -59,4 +82,29 @@ fn released_group_on_hold_replaces_its_client_and_ends_with_it() {
     let doc = wait_success(&copy, together, 0);
     let attempts = [0, 1].map(|task| doc["tasks"][task]["attempts"].as_array().map(Vec::len));
     assert_eq!(attempts, [Some(1), Some(2)], "{doc:#}");
+}
+
+#[test]
+fn released_save_with_a_marker_goes_to_the_resume_command() {
+    let copy = start_dev(&V0_5);
+    let marked = "13";
+
+    until("the rerun of the job", WITHIN, || copy.cli.json(&["rerun", marked, "--failed"]));
+
+    // The command prints the folder of the save, and the hash of a file that is stored without SHA-256.
+    wait_success(&copy, marked, 0);
+    let hash = "2fb628c76ca147cbef4920b8abfb3246f8cecebca368f2dc284371cd04358a5d";
+    assert_eq!(copy.cli.run(&["logs", marked]).ok(), format!("step-3\n{hash}  weights\n"));
+}
+
+#[test]
+fn released_elastic_gang_on_hold_starts_with_its_segments() {
+    let copy = start_dev(&V0_5);
+    let fabric = "14";
+
+    until("the release of the job", WITHIN, || copy.cli.json(&["release", fabric]));
+
+    let doc = wait_success(&copy, fabric, 0);
+    let top = &doc["tasks"][0]["attempts"][0]["domains"][0];
+    assert_eq!(top["names"][0], "top", "{doc:#}");
 }
