@@ -87,6 +87,8 @@ pub enum DoubtKind {
     DiskFull,
     Ranks,
     NoSave,
+    /// The worker saw no process of the running task. Only from cluster version 6 on.
+    Unobserved,
 }
 
 /// What the log knows about the checkpoints of an attempt, also after they are removed.
@@ -150,6 +152,9 @@ impl fmt::Display for Doubt {
             DoubtKind::Ranks => f.write_str("not all ranks have made the same save"),
             DoubtKind::NoSave => {
                 write!(f, "the task has written only logs and descriptions, such as {file:?}")
+            }
+            DoubtKind::Unobserved => {
+                write!(f, "the worker could not see whether the task was still writing {file:?}")
             }
         }
     }
