@@ -106,9 +106,12 @@ pub fn verdicts() -> Vec<(String, Verdict)> {
 
 #[test]
 fn golden_grades() {
-    use DoubtKind::{DiskFull, Lacks, NoSave, Open, Ranks, Short, Temporary, Torn, Undeclared, Unsettled};
+    use DoubtKind::{
+        DiskFull, Lacks, NoSave, Open, Ranks, Short, Temporary, Torn, Undeclared, Unobserved, Unsettled,
+    };
     let mut golden = super::open("grade");
-    let kinds = [Open, Torn, Short, Lacks, Temporary, Unsettled, Undeclared, DiskFull, Ranks, NoSave];
+    let kinds =
+        [Open, Torn, Short, Lacks, Temporary, Unsettled, Undeclared, DiskFull, Ranks, NoSave, Unobserved];
     golden.variants("doubt_kind", &every_variant(kinds));
     let sources = [StepSource::Unknown, StepSource::Program, StepSource::Metrics, StepSource::Counter];
     let with_source =
