@@ -110,7 +110,7 @@ impl IndexSaves<'_> {
             )
         });
         Some(format!(
-            "{} has doubtful files, which kept changing or had no disk space for a copy, \
+            "{} has doubtful files, which were still being written or had no disk space for a copy, \
              and may be torn, outdated or missing: {}{}",
             self.title(newest),
             files.join(", "),
@@ -185,7 +185,7 @@ mod tests {
         assert_eq!(notes_of(std::slice::from_ref(&logs)), [""; 0]);
         let mut whole = checkpoint(10, None);
         whole.grade.doubtful_files = vec!["b.h5".to_owned()];
-        let expected = "checkpoint 10 of 7.t#1 has doubtful files, which kept changing or had no disk space for a copy, \
+        let expected = "checkpoint 10 of 7.t#1 has doubtful files, which were still being written or had no disk space for a copy, \
              and may be torn, outdated or missing: \"b.h5\"";
         assert!(notes_of(&[checkpoint(5, None), whole.clone()])[0].ends_with("--from-step 5`"));
         assert_eq!(notes_of(&[whole, logs]), [expected]);
