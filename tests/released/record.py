@@ -213,8 +213,8 @@ def walk(program: Program, verb: list[str]) -> list[tuple[str, str]]:
     text = program.help(verb)
     rows = complete(program, verb, text) + options(program, verb, text)
     commands = re.search(r"^Commands:\n((?: .*\n)+)", text, re.MULTILINE)
-    # The program's own help has groups, some with several names in a line.
-    listed = commands[1] if commands else "" if verb else text.split("\nOptions:")[0]
+    # The program's own help has examples before its usage, and then groups, some with several names in a line.
+    listed = commands[1] if commands else "" if verb else text.split("\nUsage:")[1].split("\nOptions:")[0]
     lines = re.findall(r"^ {2}([a-z][\w-]*(?:, [\w-]+)*)", listed, re.MULTILINE)
     for name in (name for line in lines for name in line.split(", ")):
         if name != "help":
