@@ -1,10 +1,10 @@
 //! The states of the folder that can become snapshots: a save, what follows it, or the progress in busy files.
 
 use super::files::FileState;
-use super::look::{End, Manner, Removal};
-use super::rounds::{Beginning, Round};
+use super::look::{End, Removal};
+use super::rounds::Round;
 use super::{Grader, Scope};
-use crate::names::{FileClass, is_first_part, is_scratch_of_database, name_of};
+use crate::names::{FileClass, is_called_best, is_first_part, is_scratch_of_database};
 use muster_model::training::grade::{Doubt, DoubtKind};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,6 +54,8 @@ pub struct Candidate {
     pub save: SaveFacts,
     /// New files that the program has begun after it.
     pub left_out: BTreeSet<String>,
+    /// New files that it has although their writer has not finished them, because they may be the work itself.
+    pub unfinished: BTreeSet<String>,
     /// What it has that the last snapshot lacks.
     pub weight: Weight,
     /// It cannot wait until a pause is allowed.
@@ -69,6 +71,7 @@ impl Candidate {
             doubt,
             save,
             left_out,
+            unfinished: BTreeSet::new(),
             weight: Weight::State,
             is_urgent: true,
             round: Some(round.serial),
@@ -113,7 +116,7 @@ impl Grader {
         let Some(file) = self.files.get(path) else { return };
         let weight = match file.class {
             FileClass::Log | FileClass::Description => Weight::Log,
-            _ if file.size == 0 => Weight::Log,
+            _ if file.size == 0 || self.is_unfinished_result(path, file) => Weight::Log,
             FileClass::Report => Weight::Report,
             FileClass::Rows => Weight::Rows,
             FileClass::Data | FileClass::Text | FileClass::Database => Weight::State,
@@ -157,16 +160,23 @@ impl Grader {
             all.extend(self.stream(now_ms));
         }
         let is_due = self.is_due(&present, now_ms);
+        let has_all = is_due && present.doubt.is_some();
+        let with_unfinished = if has_all { None } else { self.with_unfinished_results(present.save.serial) };
         match self.stream(now_ms).filter(|_| is_due && self.end.is_none() && present.doubt.is_some()) {
             Some(stream) => all.push(stream),
             None => all.extend(is_due.then_some(present)),
         }
+        all.extend(with_unfinished);
         all
     }
 
     /// The grade of the folder as it is now, whether or not a snapshot is due.
     #[must_use]
     pub fn present(&self, now_ms: i64) -> Candidate {
+        self.with_new_files(self.whole_folder(now_ms))
+    }
+
+    fn whole_folder(&self, now_ms: i64) -> Candidate {
         let Some(round) = self.round.as_ref().filter(|round| !round.is_taken) else {
             return self.addition(None, now_ms);
         };
@@ -181,8 +191,7 @@ impl Grader {
                         ..self.last.facts.clone()
                     };
                 }
-                let left_out = if doubt.is_none() { self.begun_shards() } else { BTreeSet::new() };
-                Candidate::of_round(round, doubt, save, left_out)
+                Candidate::of_round(round, doubt, save, BTreeSet::new())
             }
         }
     }
@@ -195,7 +204,7 @@ impl Grader {
             && last.facts.told.is_some()
             && (save.told == last.facts.told || (save.told.is_none() && save.number.is_none()));
         // A text that is written all the time may be a status. Its versions would push the real steps aside.
-        let is_status = round.beginning == Beginning::Hasty
+        let is_status = round.rest_ms().is_some_and(|rest_ms| rest_ms < self.settings.settle_ms)
             && self.settings.scope == Scope::Folder
             && !(save.has_data || last.facts.has_data || save.told.is_some() || round.is_declared)
             && save.ended_ms - last.since_ms < FALLBACK_MS;
@@ -204,19 +213,18 @@ impl Grader {
 
     /// The last save with what has followed it, or the progress of a program without saves.
     fn addition(&self, minor: Option<&Round>, now_ms: i64) -> Candidate {
-        let mut left_out = self.begun_shards();
+        let mut left_out = BTreeSet::new();
         // An empty file may mark a save that the end has interrupted.
-        let is_cut = self.end.is_some_and(|end| end.manner != Manner::Finished);
-        let marks = minor
-            .into_iter()
-            .flat_map(|round| self.files_of(round))
-            .filter(|(_, it)| it.size == 0 && it.was_new);
-        left_out.extend(marks.filter(|_| is_cut).map(|(path, _)| path.clone()));
+        let marks = minor.into_iter().flat_map(|round| self.files_of(round)).filter(|(_, it)| {
+            it.size == 0 && it.was_new && self.end.is_some_and(|end| end.may_cut(it.begun_ms))
+        });
+        left_out.extend(marks.map(|(path, _)| path.clone()));
         let mut candidate = Candidate {
             kind: CandidateKind::Amendment,
             doubt: self.last.lost.clone().map(|file| Doubt { kind: DoubtKind::Lacks, file }),
             save: self.last.facts.clone(),
             left_out,
+            unfinished: BTreeSet::new(),
             weight: self.additions.weight.max(minor.map(|_| Weight::Report)).unwrap_or(Weight::Log),
             is_urgent: false,
             round: minor.map(|round| round.serial),
@@ -225,10 +233,13 @@ impl Grader {
         // A program that is done removes what it has needed for a resume, and its result is complete without that.
         let is_result = has_work && self.last.lost.is_some() && self.end.is_some_and(End::is_done);
         let is_known = self.habits.has_progress || self.habits.main.is_some();
+        let cut_off =
+            self.interrupted_rewrite().map(|file| Doubt { kind: DoubtKind::Open, file: file.clone() });
+        candidate.doubt = candidate.doubt.or_else(|| cut_off.clone());
         if !is_result && (self.habits.has_save() || (!has_work && is_known)) {
             return candidate;
         }
-        let paths = self.additions.sizes.keys().chain(minor.iter().flat_map(|round| &round.paths));
+        let paths = self.additions.sizes.keys().chain(minor.iter().flat_map(|round| round.paths()));
         let name =
             paths.max_by_key(|path| self.files.get(*path).map(|file| file.size)).cloned().unwrap_or_default();
         let keeps_all = self.additions.weight < Some(Weight::State)
@@ -241,29 +252,10 @@ impl Grader {
             Some(done) if !is_result => {
                 Some(Doubt { kind: DoubtKind::Undeclared, file: done.text().to_owned() })
             }
-            _ => None,
+            _ => cut_off,
         };
         candidate.save = SaveFacts { serial, name, ended_ms: now_ms, ..SaveFacts::default() };
         candidate
-    }
-
-    /// New numbered tables that are not finished. The program would take half a shard for a whole one.
-    fn begun_shards(&self) -> BTreeSet<String> {
-        let begun = self
-            .files
-            .iter()
-            .filter(|(_, it)| it.class == FileClass::Rows && it.was_new && it.is_unfinished());
-        let shards = begun.filter(|(_, file)| {
-            let name = name_of(&file.role);
-            name.contains('#') && !name.contains("rank") && self.has_finished(&file.role)
-        });
-        shards.map(|(path, _)| path.clone()).collect()
-    }
-
-    /// Whether the program finishes files of this role one by one, and does not only have a number in one name.
-    fn has_finished(&self, role: &str) -> bool {
-        let is_named = ["part", "shard", "chunk", "batch"].iter().any(|word| name_of(role).contains(word));
-        is_named || self.files.values().any(|file| file.role == role && !file.is_unfinished())
     }
 
     /// A save before the current round, if the later ones have only added to the folder.
@@ -271,18 +263,19 @@ impl Grader {
         if self.flaw_in(passed).is_some() {
             return None;
         }
-        let mut left_out = self.begun_shards();
+        let save = self.facts(passed);
+        let mut left_out = BTreeSet::new();
         for path in self.untaken.iter().filter(|path| self.round_of(path) > passed.serial) {
             let file = self.files.get(path)?;
             let is_extra = passed.is_declared && !file.is_unfinished() && !self.habits.has_saved(&file.role);
-            if file.was_new && file.versions == 1 {
+            let is_own_step = file.named_step.as_ref().is_some_and(|(_, step)| Some(*step) <= save.told);
+            if file.was_new && file.versions == 1 && !is_own_step {
                 left_out.insert(path.clone());
             } else if !is_extra {
                 return None;
             }
         }
-        let save = self.facts(passed);
-        Some(Candidate::of_round(passed, None, save, left_out))
+        Some(self.with_new_files(Candidate::of_round(passed, None, save, left_out)))
     }
 
     /// The finished files of a round that never rests, because the program adds one result after the other.
@@ -293,25 +286,26 @@ impl Grader {
         }
         let unfinished =
             self.files_of(round).filter(|(_, it)| it.is_temporary || (it.is_unfinished() && !it.is_renamed));
-        let mut left_out = self.begun_shards();
+        let mut left_out = BTreeSet::new();
         left_out.extend(unfinished.map(|(path, _)| path.clone()));
         let save = SaveFacts { ended_ms: now_ms, ..self.facts(round) };
-        Some(Candidate {
+        Some(self.with_new_files(Candidate {
             kind: CandidateKind::Progress,
             doubt: None,
             save,
             left_out,
+            unfinished: BTreeSet::new(),
             weight: Weight::State,
             is_urgent: false,
             round: None,
-        })
+        }))
     }
 
     fn facts(&self, round: &Round) -> SaveFacts {
         let layout = self.layout(round);
         let has_data = layout.has_data();
         let has_only_side_files = !round.is_declared && self.has_only_side_files(&layout);
-        let told = self.told_in(round);
+        let told = self.step_in_names(round);
         // Rank 0 may write all shards by itself.
         let is_alone = |file: &FileState| layout.roles.get(&file.role).is_some_and(|files| files.count == 1);
         let has_parts = self
@@ -320,8 +314,11 @@ impl Grader {
         let number = self.number_in(round);
         let largest = self.files_of(round).max_by_key(|(_, file)| (file.class == FileClass::Data, file.size));
         let name = told.or(number).map(|(_, path)| path).or(largest.map(|(path, _)| path));
-        let usual =
-            layout.roles.into_iter().filter(|(_, files)| files.is_data == has_data && !files.is_optional);
+        let are_all_best =
+            layout.roles.iter().all(|(role, files)| files.is_data != has_data || is_called_best(role));
+        let usual = layout.roles.into_iter().filter(|(role, files)| {
+            files.is_data == has_data && !files.is_optional && (are_all_best || !is_called_best(role))
+        });
         // A round that has gone on after its snapshot is still the same save.
         let is_continued = round.serial == self.last.round;
         SaveFacts {
@@ -331,7 +328,7 @@ impl Grader {
             number: number.map(|(number, _)| number),
             reported: round.reported,
             ended_ms: round.last_ms,
-            idle_ms: round.idle_ms,
+            idle_ms: round.idle_ms(self.started_ms),
             roles: usual.map(|(role, _)| role).collect(),
             has_data,
             has_parts,

@@ -1,13 +1,16 @@
 //! Whether a round is a complete save. Nothing may speak against it, and one of these must speak for it:
 //!
 //! - the program declares it: by the file of `checkpoint.done`, a known last file, or the way in which it ends;
-//! - it has rested for `settle`, or the next save has begun;
-//! - it has the files of the last two saves, in their order.
+//! - it has rested for `settle` or for longer than a pause in such a save can be, or the next save has begun;
+//! - it has the files of the last saves, in their order.
 
-use super::files::{Closing, FileState};
-use super::habits::{Layout, RoleFiles};
+use super::boundaries::is_like_rest;
+use super::busy::HURRIED_MS;
+use super::files::{Closing, FileState, slack};
+use super::habits::{Habits, Layout};
 use super::look::{End, Form, Manner};
-use super::rounds::{Beginning, PAUSE_MS, Round};
+use super::needs::WITNESSES;
+use super::rounds::{PAUSE_MS, Round};
 use super::{Grader, PATIENCE, Scope};
 use crate::names::{FileClass, is_resume_point, name_of};
 use muster_model::training::grade::{Doubt, DoubtKind};
@@ -16,9 +19,8 @@ use muster_model::training::grade::{Doubt, DoubtKind};
 pub(crate) const QUIET_MS: i64 = 2_000;
 /// A signal has reached the program after this time, ms.
 const SIGNAL_MS: i64 = 100;
-/// A file is as large as usual if it lacks at most this fraction, or a few bytes, such as a digit in a text.
-const SLACK_FRACTION: u64 = 50;
-const SLACK_BYTES: u64 = 16;
+/// A shorter time without writes is no rest, however quickly a program saves, ms.
+const REST_MIN_MS: i64 = 150;
 /// A round with less than this fraction of the usual save's bytes is an addition to that save.
 const MINOR_FRACTION: u64 = 100;
 /// Ends of names in known formats, each with the file that rank 0 writes last: those of the `Trainer` of
@@ -34,12 +36,26 @@ fn ends_at_signal(file: &FileState, end: End) -> bool {
     end.signalled_ms.is_some_and(|at_ms| (0..=SIGNAL_MS).contains(&(file.changed_ms - at_ms)))
 }
 
+/// Whether the rest before a round was clearly longer than each pause in it. Otherwise it may be the end of one save
+/// and the beginning of the next.
+fn follows_rest(round: &Round) -> bool {
+    round
+        .rest_ms()
+        .is_none_or(|rest_ms| rest_ms >= HURRIED_MS && !is_like_rest(round.longest_pause_ms, rest_ms))
+}
+
+/// Whether a file is known to be finished, although no scan has seen that its writer has closed it.
+fn shows_its_end(file: &FileState, form: Option<Form>) -> bool {
+    file.is_renamed || matches!(form, Some(Form::Whole | Form::Closed))
+}
+
 /// A round beside the saves that are like it.
 struct Comparison<'a> {
     round: &'a Round,
     layout: Layout,
     /// At most two, the newest first.
     like: Vec<&'a Layout>,
+    habits: &'a Habits,
 }
 
 impl Comparison<'_> {
@@ -47,19 +63,18 @@ impl Comparison<'_> {
     fn has_usual_size(&self, file: &FileState) -> Option<bool> {
         let own = self.layout.roles.get(&file.role)?;
         let usual = self.like.first()?.roles.get(&file.role).filter(|usual| usual.count == own.count)?;
-        // The sizes of texts vary.
+        let is_usual =
+            own.bytes + slack(file.size) >= usual.bytes && (file.size > 0 || own.bytes >= usual.bytes);
+        // The sizes of texts vary, so a shorter one shows nothing.
         let is_text = file.class != FileClass::Data && file.size > 0;
-        let slack = SLACK_BYTES.max(file.size / SLACK_FRACTION);
-        Some(is_text || (own.bytes + slack >= usual.bytes && (file.size > 0 || own.bytes >= usual.bytes)))
+        (is_usual || !is_text).then_some(is_usual)
     }
 
-    /// Whether the last two saves had another size for this role, so that a size proves nothing.
+    /// Whether the last saves had different sizes for this role, so that a size proves nothing.
     fn size_varies(&self, file: &FileState) -> bool {
-        let mut sizes = self.like.iter().filter_map(|it| it.roles.get(&file.role)).map(|it| it.bytes);
-        sizes
-            .next()
-            .zip(sizes.next())
-            .is_some_and(|(a, b)| a.abs_diff(b) > SLACK_BYTES.max(a / SLACK_FRACTION))
+        let saves = self.habits.saves_with(&file.role).take(WITNESSES);
+        let mut sizes = saves.filter_map(|save| save.roles.get(&file.role)).map(|files| files.bytes);
+        sizes.next().is_some_and(|last| sizes.any(|earlier| last.abs_diff(earlier) > slack(last)))
     }
 
     /// Whether a file shows by itself that it is whole. `None` if nothing tells.
@@ -95,7 +110,13 @@ impl Comparison<'_> {
             }
             (Closing::Abandoned, _) if is_whole != Some(true) => Some(DoubtKind::Open),
             (_, Some(Form::Torn | Form::Unflushed)) if !is_usual => Some(DoubtKind::Torn),
-            (Closing::Unseen, _) if is_whole == Some(false) => Some(DoubtKind::Short),
+            (Closing::Unseen, _) if is_whole == Some(false) && self.has_usual_size(file) == Some(false) => {
+                Some(DoubtKind::Short)
+            }
+            (Closing::Unseen, _) if is_whole == Some(false) => Some(DoubtKind::Unobserved),
+            (Closing::Unobserved, form) if !self.round.is_declared && !shows_its_end(file, form) => {
+                Some(DoubtKind::Unobserved)
+            }
             // A handler that exits closes the file that the program was writing.
             (Closing::Closed, _)
                 if is_whole == Some(false) && end.is_some_and(|it| ends_at_signal(file, it)) =>
@@ -112,25 +133,12 @@ impl Comparison<'_> {
     fn has_followers(&self) -> bool {
         self.like.iter().all(|earlier| earlier.followers.is_subset(&self.round.followers))
     }
-
-    /// Whether the saves before had more files of a role. A first save often has files that never come again.
-    fn lacks(&self, role: &str, usual: &RoleFiles, counts_files: bool) -> bool {
-        let own = self.layout.roles.get(role).map_or(0, |files| files.count);
-        let before = self.like.get(1).map(|it| it.roles.get(role).map_or(0, |files| files.count));
-        let has_numbers = self.layout.roles.keys().all(|role| role.contains('#'));
-        // If each save began with this role, one that has got to its step would have it by now.
-        let is_prelude = own == 0 && self.like.first().is_some_and(|it| it.preludes.contains(role));
-        let is_series = role.contains('#') && !is_prelude;
-        let is_needed = before.is_some() || (usual.is_data && (is_series || !has_numbers));
-        let needed = before.unwrap_or(usual.count).min(usual.count);
-        is_needed && !usual.is_optional && own < if counts_files { needed } else { needed.min(1) }
-    }
 }
 
 impl Grader {
     fn compare<'a>(&'a self, round: &'a Round) -> Comparison<'a> {
         let layout = self.layout(round);
-        Comparison { round, like: self.habits.like(&layout), layout }
+        Comparison { round, like: self.habits.like(&layout), layout, habits: &self.habits }
     }
 
     /// Why the round is not known to be a complete save.
@@ -155,6 +163,7 @@ impl Grader {
             return Some(gap);
         }
         let has_evidence = quiet_ms >= self.settings.settle_ms
+            || self.has_outlasted_pauses(&compared, quiet_ms)
             || self.has_last_file(round)
             || self.is_as_usual(&compared, now_ms)
             || self.end.is_some_and(|end| is_minor || self.is_complete_at(end, &compared, quiet_ms));
@@ -192,18 +201,15 @@ impl Grader {
     /// What the round lacks: a file of the saves before, the last file of its format, or a final name.
     fn gap(&self, compared: &Comparison<'_>) -> Option<Doubt> {
         let round = compared.round;
-        let counts_files = !self.is_stream(round);
-        let mut usual = compared.like.first().into_iter().flat_map(|layout| &layout.roles);
-        if let Some((role, _)) = usual.find(|(role, files)| compared.lacks(role, files, counts_files)) {
-            return Some(doubt(DoubtKind::Lacks, role));
+        if let Some(role) = self.missing_role(round, &compared.layout) {
+            return Some(doubt(DoubtKind::Lacks, &self.example_of(role)));
         }
         let is_first = compared.like.is_empty();
         let lacks_last = |(end, last): &(&str, &str)| {
             round
-                .paths
-                .iter()
+                .paths()
                 .any(|path| path.ends_with(end) && (path.contains("checkpoint-") || *last == ".metadata"))
-                && round.paths.iter().all(|path| name_of(path) != *last)
+                && round.paths().all(|path| name_of(path) != *last)
         };
         if let Some((_, last)) =
             LAST_FILES.iter().find(|it| is_first && self.settings.rank == 0 && lacks_last(it))
@@ -212,6 +218,13 @@ impl Grader {
         }
         let (path, file) = self.last_file(round)?;
         (file.is_temporary && !self.habits.has_saved(&file.role)).then(|| doubt(DoubtKind::Temporary, path))
+    }
+
+    /// The newest file of a role, or else a pattern for it. Users do not know roles.
+    fn example_of(&self, role: &str) -> String {
+        let files = self.files.iter().filter(|(_, file)| file.role == role);
+        let newest = files.max_by_key(|(_, file)| file.changed_ms);
+        newest.map_or_else(|| role.replace('#', "*"), |(path, _)| path.clone())
     }
 
     pub(crate) fn last_file<'a>(&'a self, round: &'a Round) -> Option<(&'a String, &'a FileState)> {
@@ -227,33 +240,43 @@ impl Grader {
         is_last || (is_only_match && (file.is_renamed || file.form == Some(Form::Whole)))
     }
 
+    /// Whether the folder has rested for longer than the program can pause within a save: half of the longest rest in
+    /// its last cycle. That holds wherever the save has begun.
+    fn has_outlasted_pauses(&self, compared: &Comparison<'_>, quiet_ms: i64) -> bool {
+        let round = compared.round;
+        let Some(rest_ms) = round.rest_ms() else { return false };
+        let longest_ms = rest_ms.max(round.longest_pause_ms);
+        let has_cycle = !compared.like.is_empty() || self.files_of(round).all(|(_, file)| file.writes > 1);
+        has_cycle && quiet_ms >= REST_MIN_MS && is_like_rest(quiet_ms, longest_ms)
+    }
+
     /// Whether the round repeats the last two saves, so that it need not rest.
     fn is_as_usual(&self, compared: &Comparison<'_>, now_ms: i64) -> bool {
-        let Comparison { round, layout, like } = compared;
+        let Comparison { round, layout, like, .. } = compared;
         let [last, before] = like[..] else { return false };
-        let has_all =
-            layout.has_same_files(last) && layout.has_same_files(before) && compared.has_followers();
-        // If another file is older than the first one of a save, it is from the save before.
-        let first_ms = |role: Option<&str>| {
-            let files = self.files_of(round).filter(|(_, file)| role.is_none_or(|role| file.role == role));
-            files.map(|(_, file)| file.changed_ms).min()
-        };
-        let is_in_order = first_ms(Some(&last.opener)) == first_ms(None);
+        if !layout.has_same_files(last) || !layout.has_same_files(before) || !compared.has_followers() {
+            return false;
+        }
+        if !follows_rest(round) || !layout.has_order_of(last) || !self.has_all_known_files(compared) {
+            return false;
+        }
         let is_whole = self.files_of(round).all(|(_, file)| compared.is_whole(file, self.end) == Some(true));
-        let may_follow = self.end.is_some()
+        let has_gathered = self.end.is_some()
             || (self.settings.scope != Scope::MatchesOfGang
                 && now_ms - round.last_ms >= self.gathering_ms(round));
-        has_all && is_in_order && is_whole && may_follow && !self.has_other_changes(layout, now_ms)
+        is_whole && has_gathered && !self.has_other_changes(layout, now_ms)
+    }
+
+    /// Whether none of the last saves had a further file, or a further write of a file, that may still follow.
+    fn has_all_known_files(&self, compared: &Comparison<'_>) -> bool {
+        let layout = &compared.layout;
+        let mut saves = self.habits.overlapping(layout).take(WITNESSES);
+        saves.all(|save| !save.has_rewrites && !save.goes_beyond(layout))
     }
 
     /// How long a usual save waits for what the program adds or removes after it.
     fn gathering_ms(&self, round: &Round) -> i64 {
-        let mut times: Vec<i64> = self.files_of(round).map(|(_, file)| file.changed_ms).collect();
-        times.sort_unstable();
-        let pause_ms = times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(0);
-        // Without a rest before it, a state that is much shorter than a pause within it lies between two files.
-        let own_ms = if round.beginning == Beginning::Hasty { pause_ms / 2 } else { 0 };
-        own_ms.max((round.idle_ms / 8).min(PAUSE_MS))
+        (round.idle_ms(self.started_ms) / 8).min(PAUSE_MS)
     }
 
     /// Whether files of another kind have changed just now. They may be half of a save.
@@ -266,9 +289,7 @@ impl Grader {
 
     /// Whether the program has exited with 0 or 85, and no signal can have interrupted the round.
     fn is_declared_by_end(&self, round: &Round) -> bool {
-        self.end.is_some_and(|end| {
-            end.manner == Manner::Finished && end.signalled_ms.is_none_or(|at_ms| round.began_ms >= at_ms)
-        })
+        self.end.is_some_and(|end| !end.may_cut(round.began_ms))
     }
 
     /// What a save lacks that is complete only by the exit code. The program may have saved less on purpose, or a
@@ -292,7 +313,7 @@ impl Grader {
         // One earlier save may have been shorter than the usual one. That mixes nothing if no file is overwritten.
         let has_left_save =
             quiet_ms >= QUIET_MS || (end.manner != Manner::Killed && round.overwritten.is_empty());
-        let is_clear = is_whole && has_left_save && round.beginning != Beginning::Hasty;
+        let is_clear = is_whole && has_left_save && follows_rest(round) && self.has_all_known_files(compared);
         match compared.like.first() {
             Some(last) => is_clear && compared.layout.has_same_files(last) && compared.has_followers(),
             // A file of a new kind, such as a rescue, takes nothing from the save before.
@@ -314,7 +335,7 @@ impl Grader {
         self.settings.scope == Scope::Folder
             && self.settings.done.is_none()
             && round.overwritten.is_empty()
-            && self.told_in(round).is_none()
+            && self.step_in_names(round).is_none()
             && self.number_in(round).is_none()
             && self.files_of(round).filter(|(_, file)| file.role.contains('#')).nth(2).is_some()
     }
@@ -322,11 +343,12 @@ impl Grader {
     /// Whether a round only follows a save, as a report or a link does.
     pub(crate) fn is_minor_round(&self, round: &Round) -> bool {
         let files: Vec<&FileState> = self.files_of(round).map(|(_, file)| file).collect();
-        let is_of_next_step = self.told_in(round).is_some_and(|(step, _)| Some(step) != self.last.facts.told);
+        let is_of_next_step =
+            self.step_in_names(round).is_some_and(|(step, _)| Some(step) != self.last.facts.told);
         let is_own_save = round.serial == self.last.round && self.last.lost.is_none();
-        // With `done`, all that is no part of the usual save follows it.
-        let is_extra =
-            self.settings.done.is_some() && self.habits.main.is_some() && !self.has_usual_file(&files);
+        // With `done`, all that was no part of a save follows one.
+        let has_saved_file = files.iter().any(|file| self.habits.has_saved(&file.role));
+        let is_extra = self.settings.done.is_some() && self.habits.main.is_some() && !has_saved_file;
         !round.is_declared && !is_own_save && !is_of_next_step && (is_extra || self.is_minor(&files))
     }
 
@@ -340,11 +362,13 @@ impl Grader {
         // Many side files push the last real save out of the habits.
         !self.habits.saves().any(|earlier| earlier.overlaps(layout))
             || self.habits.saves().any(has_resume_point)
-            || self.files.values().any(|file| !file.is_busy && is_resume_point(&file.role))
+            || self.files.values().any(|file| !file.is_busy() && is_resume_point(&file.role))
     }
 
+    /// Whether one of these files has been in the usual save, or in one like it.
     fn has_usual_file(&self, files: &[&FileState]) -> bool {
-        let mut usual = self.habits.main.iter().map(|main| &main.layout);
+        let Some(main) = &self.habits.main else { return false };
+        let mut usual = self.habits.saves().filter(|layout| layout.overlaps(&main.layout));
         usual.any(|layout| files.iter().any(|file| layout.roles.contains_key(&file.role)))
     }
 
@@ -362,7 +386,7 @@ impl Grader {
             is_text || bytes < main.layout.bytes() / MINOR_FRACTION
         } else {
             // The data may have been prepared once, and a text that comes again may be the real save.
-            is_text && files.iter().all(|file| file.versions == 1)
+            is_text && files.iter().all(|file| file.writes == 1)
         };
         is_slight && !self.has_usual_file(files)
     }

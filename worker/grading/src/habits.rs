@@ -15,10 +15,14 @@ pub(crate) struct RoleFiles {
     pub count: u32,
     pub bytes: u64,
     pub is_data: bool,
-    /// A save can be complete without them.
+    /// They only describe the save, which can be complete without them.
     pub is_optional: bool,
     /// They lacked their end. If the program has gone on, that is how it writes them.
     pub is_torn: bool,
+    /// How long after the first file of the save the first of them was finished, ms.
+    pub after_ms: i64,
+    /// Their names have the step of the save.
+    pub has_step: bool,
 }
 
 /// The files of one save.
@@ -27,12 +31,14 @@ pub(crate) struct RoleFiles {
 pub(crate) struct Layout {
     pub roles: BTreeMap<String, RoleFiles>,
     /// The role that is written first.
-    pub opener: String,
+    #[serde(rename = "opener")]
+    pub first_role: String,
     /// The tables that got a row before the save had rested.
     pub followers: BTreeSet<String>,
-    /// The numbered roles without its step that were finished before all files with it, such as `frozen-0.pt`.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub preludes: BTreeSet<String>,
+    /// The rest before it, ms. `None` unless the scans have seen it begin after a rest, so that its order is right.
+    pub rest_ms: Option<i64>,
+    /// It has written a file more than once.
+    pub has_rewrites: bool,
 }
 
 impl Layout {
@@ -40,8 +46,26 @@ impl Layout {
         self.roles.keys().any(|role| other.roles.contains_key(role))
     }
 
+    pub fn count(&self, role: &str) -> u32 {
+        self.roles.get(role).map_or(0, |files| files.count)
+    }
+
     pub fn has_same_files(&self, other: &Self) -> bool {
         self.counts().eq(other.counts())
+    }
+
+    /// Whether it begins as an `earlier` save whose order is known.
+    pub fn has_order_of(&self, earlier: &Self) -> bool {
+        let is_first = self.roles.get(&earlier.first_role).is_some_and(|files| files.after_ms == 0);
+        is_first && (earlier.rest_ms.is_some() || self.roles.len() == 1)
+    }
+
+    /// Whether it has a file that `other` lacks, and that came after the files that both have.
+    pub fn goes_beyond(&self, other: &Self) -> bool {
+        let common = self.roles.iter().filter(|(role, _)| other.roles.contains_key(*role));
+        let last_common_ms = common.map(|(_, files)| files.after_ms).max();
+        let mut further = self.roles.iter().filter(|(role, _)| !other.roles.contains_key(*role));
+        further.any(|(_, files)| Some(files.after_ms) >= last_common_ms)
     }
 
     fn counts(&self) -> impl Iterator<Item = (&String, u32)> {
@@ -72,8 +96,6 @@ pub struct Habits {
     /// The oldest first.
     layouts: Vec<Layout>,
     pub(crate) main: Option<MainSave>,
-    /// A look has seen which file of a save comes first.
-    pub(crate) is_order_seen: bool,
     /// The roles that have stayed open through a save.
     busy: BTreeSet<String>,
     /// A snapshot has had work in busy files, and no save.
@@ -81,14 +103,33 @@ pub struct Habits {
 }
 
 impl Habits {
-    /// The last two saves that have a file like those of `layout`, the newest first.
-    pub(crate) fn like(&self, layout: &Layout) -> Vec<&Layout> {
-        self.layouts.iter().rev().filter(|earlier| earlier.overlaps(layout)).take(2).collect()
+    pub(crate) fn newest_first(&self) -> impl Iterator<Item = &Layout> {
+        self.layouts.iter().rev()
     }
 
-    /// The role that begins a save with this one.
-    pub(crate) fn opener_with(&self, role: &str) -> Option<&str> {
-        self.layouts.iter().rev().find(|it| it.roles.contains_key(role)).map(|it| it.opener.as_str())
+    /// The last two saves that have a file like those of `layout`, the newest first.
+    pub(crate) fn like(&self, layout: &Layout) -> Vec<&Layout> {
+        self.overlapping(layout).take(2).collect()
+    }
+
+    /// All of them.
+    pub(crate) fn overlapping<'a>(&'a self, layout: &Layout) -> impl Iterator<Item = &'a Layout> {
+        self.newest_first().filter(|earlier| earlier.overlaps(layout))
+    }
+
+    /// The saves that had a file of this role, the newest first.
+    pub(crate) fn saves_with(&self, role: &str) -> impl Iterator<Item = &Layout> {
+        self.newest_first().filter(move |layout| layout.roles.contains_key(role))
+    }
+
+    pub(crate) fn has_saved_with_others(&self, role: &str) -> bool {
+        self.saves_with(role).next().is_some_and(|last| last.roles.len() > 1)
+    }
+
+    /// Whether a save with this role has followed a rest of this length.
+    pub(crate) fn has_saved_after_rest(&self, role: &str, rest_ms: i64) -> bool {
+        let mut saves = self.saves().filter(|layout| layout.roles.contains_key(role));
+        saves.any(|layout| layout.rest_ms.is_none_or(|own_ms| own_ms >= rest_ms))
     }
 
     pub(crate) fn add(&mut self, layout: Layout) {
@@ -98,11 +139,17 @@ impl Habits {
         self.layouts.push(layout);
     }
 
-    pub(crate) fn add_busy(&mut self, role: &str) {
+    /// The files of this role are no parts of saves.
+    pub(crate) fn forget(&mut self, role: &str) {
         for layout in self.layouts.iter_mut().chain(self.main.as_mut().map(|main| &mut main.layout)) {
             layout.roles.remove(role);
         }
+        self.layouts.retain(|layout| !layout.roles.is_empty());
         self.main.take_if(|main| main.layout.roles.is_empty());
+    }
+
+    pub(crate) fn add_busy(&mut self, role: &str) {
+        self.forget(role);
         if self.busy.len() < ROLES_MAX {
             self.busy.insert(role.to_owned());
         }
@@ -132,6 +179,10 @@ impl Habits {
     #[must_use]
     pub fn has_recurring_data(&self) -> bool {
         self.main.as_ref().is_some_and(|main| main.is_recurring && main.layout.has_data())
+    }
+
+    pub(crate) fn has_recurring_save(&self) -> bool {
+        self.main.as_ref().is_some_and(|main| main.is_recurring)
     }
 
     #[must_use]

@@ -66,12 +66,16 @@ impl Grader {
         if let Some(current) = self.round.as_mut().filter(|_| is_current) {
             current.is_stored = true;
             current.is_taken = candidate.doubt.is_none();
+            if current.is_taken {
+                current.taken_writes = current.writes().len();
+            }
         }
         self.additions = Additions::default();
         if candidate.doubt.is_some() && candidate.kind != CandidateKind::Progress {
             return;
         }
         if is_current {
+            self.on_files_taken();
             self.untaken.clear();
         } else if let Some(passed) = &round {
             self.untaken.retain(|path| self.files.get(path).is_some_and(|file| file.round > passed.serial));

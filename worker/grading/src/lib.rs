@@ -1,21 +1,36 @@
 //! Grades the states of a folder, for `checkpoint.dir` and for `checkpoint.watch`. It is pure: files and times are
 //! arguments, so the simulator runs it too. Out of scope: how a state becomes a snapshot, and its commit.
 //!
-//! A grade orders snapshots, and never keeps one from being stored. The changes of a program form *rounds*
-//! (`rounds`), apart from those of *busy* files (`files`), which ride along. A round is a complete save if there
-//! is evidence for that (`evidence`), and doubtful otherwise.
+//! A grade orders snapshots, and never keeps one from being stored. The words of this crate:
+//!
+//! | word | meaning | file |
+//! |---|---|---|
+//! | scan | one listing of the folder, compared with the last one | `scan` |
+//! | role | a path without its numbers, which is the same in each save | `names` |
+//! | busy | a file that no save waits for, such as a log or a database | `busy`, `new_files` |
+//! | round | a series of writes that may be one save | `rounds` |
+//! | pause, rest | a time without writes within a save, and between two saves | `boundaries` |
+//! | habits | the files of the last saves, and their order | `learning`, `habits`, `needs` |
+//! | candidate | a state of the folder with its grade: complete, or doubtful | `evidence`, `candidates`, `pace` |
 //!
 //! ```text
-//! Look ──► files ──► rounds ──► evidence ◄── habits ──► Candidate ──► (snapshot) ──► Grader::taken
+//! FolderScan ──► files ──► rounds ──► evidence ◄── habits ──► Candidate ──► (snapshot) ──► Grader::taken
 //! ```
 
+mod boundaries;
+mod busy;
 mod candidates;
 mod evidence;
 mod files;
 mod habits;
+#[cfg(test)]
+mod irregular_test;
 mod last_save;
+mod learning;
 mod look;
 pub mod names;
+mod needs;
+mod new_files;
 mod pace;
 mod rounds;
 #[cfg(test)]
@@ -25,8 +40,10 @@ pub use candidates::{Candidate, CandidateKind, SaveFacts, Weight};
 pub use habits::Habits;
 pub use look::{Change, End, Form, FormReader, Look, Manner, OpenFile, Removal, Scope, Settings, Writing};
 
+use busy::LastWrites;
 use candidates::Additions;
 use files::FileState;
+use habits::Layout;
 use last_save::LastSave;
 use rounds::Round;
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,14 +61,20 @@ pub struct Grader {
     /// Those of them that are not busy, and that no complete snapshot has yet.
     untaken: BTreeSet<String>,
     round: Option<Round>,
+    /// When the last round ended.
+    rests_since_ms: Option<i64>,
+    /// The last round, if it was only a small part of a save. It is no habit unless it comes again.
+    fragment: Option<Layout>,
+    last_writes: LastWrites,
     /// The complete rounds before it that the folder still has, and no snapshot does. The oldest first.
     passed: Vec<Round>,
     /// The number of rounds and other serials so far.
     serials: u64,
     last: LastSave,
     additions: Additions,
-    /// The times of the last look, of the last change in a round, and of the last snapshot.
-    looked_ms: i64,
+    /// The times of the start, of the last scan, of the last change in a round, and of the last snapshot.
+    started_ms: i64,
+    scanned_ms: i64,
     changed_ms: i64,
     taken_ms: i64,
     /// Since when a round has waited for a complete snapshot.
@@ -72,11 +95,15 @@ impl Grader {
             files: BTreeMap::new(),
             untaken: BTreeSet::new(),
             round: None,
+            rests_since_ms: None,
+            fragment: None,
+            last_writes: LastWrites::default(),
             passed: Vec::new(),
             serials: 0,
             last: LastSave::at_start(started_ms),
             additions: Additions::default(),
-            looked_ms: started_ms,
+            started_ms,
+            scanned_ms: started_ms,
             changed_ms: started_ms,
             taken_ms: started_ms,
             unsaved_ms: started_ms,
@@ -103,7 +130,8 @@ impl Grader {
         self.on_writers(look);
         self.read_forms(forms);
         self.find_busy(look.now_ms);
-        self.looked_ms = look.now_ms;
+        self.drop_empty_rounds();
+        self.scanned_ms = look.now_ms;
         // 3. Grade.
         self.close_rested(look.now_ms);
         self.candidates(look.now_ms)
@@ -123,7 +151,7 @@ impl Grader {
     #[must_use]
     pub fn is_busy(&self, path: &str) -> bool {
         match self.files.get(path) {
-            Some(file) => file.is_busy,
+            Some(file) => file.is_busy(),
             None => self.begins_busy(path),
         }
     }

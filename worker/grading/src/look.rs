@@ -54,6 +54,8 @@ pub struct Look {
     pub abandoned: Vec<String>,
     /// The files whose writer a signal of Muster has ended.
     pub interrupted: Vec<String>,
+    /// The task runs, but the worker cannot see its processes, so `open` proves nothing.
+    pub are_writers_unknown: bool,
     pub is_disk_full: bool,
     /// The last step in the metrics.
     pub step: Option<u64>,
@@ -129,6 +131,11 @@ impl End {
     /// Whether the program has ended in order, and by itself.
     pub(crate) fn is_done(self) -> bool {
         self.manner == Manner::Finished && self.signalled_ms.is_none()
+    }
+
+    /// Whether it can have interrupted what the program began at this time.
+    pub(crate) fn may_cut(self, begun_ms: i64) -> bool {
+        self.manner != Manner::Finished || self.signalled_ms.is_some_and(|at_ms| begun_ms < at_ms)
     }
 }
 

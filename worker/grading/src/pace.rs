@@ -73,6 +73,9 @@ impl Grader {
     /// Whether the program is making a save that can be complete by `until_ms`, so that a stop should wait.
     #[must_use]
     pub fn is_saving(&self, now_ms: i64, until_ms: i64) -> bool {
+        if self.last_change_of_results_ms().is_some_and(|changed_ms| now_ms - changed_ms < IDLE_MS) {
+            return true;
+        }
         let Some(round) = self.round.as_ref().filter(|round| !round.is_taken) else { return false };
         let quiet_ms = now_ms - round.last_ms;
         let settle_ms = self.settings.settle_ms;

@@ -5,20 +5,22 @@ use super::*;
 use crate::names::Pattern;
 use muster_model::training::grade::DoubtKind;
 
-const SIZE: u64 = 100_000;
+pub(crate) const SIZE: u64 = 100_000;
 
 /// A folder and its grader.
-struct Run {
-    grader: Grader,
-    now_ms: i64,
+pub(crate) struct Run {
+    pub grader: Grader,
+    pub now_ms: i64,
     sizes: BTreeMap<String, u64>,
-    open: Vec<&'static str>,
-    next: Look,
-    taken: Vec<Candidate>,
+    pub open: Vec<&'static str>,
+    pub next: Look,
+    pub taken: Vec<Candidate>,
+    /// The program changes each save during its copy.
+    pub spoils_saves: bool,
 }
 
 impl Run {
-    fn new(done: Option<&str>) -> Self {
+    pub fn new(done: Option<&str>) -> Self {
         let done = done.map(|text| Pattern::new(text, None).unwrap());
         let settings = Settings { settle_ms: 1_000, scope: Scope::Folder, watch: None, done, rank: 0 };
         let grader = Grader::new(settings, Habits::default(), 0);
@@ -29,10 +31,26 @@ impl Run {
             open: Vec::new(),
             next: Look::default(),
             taken: Vec::new(),
+            spoils_saves: false,
         }
     }
 
-    fn write(&mut self, path: &str, size: u64) -> &mut Self {
+    /// The attempt after another one.
+    pub fn resuming(earlier: &Self) -> Self {
+        let grader = Grader::new(earlier.grader.settings.clone(), earlier.grader.habits.clone(), 0);
+        Self { grader, sizes: earlier.sizes.clone(), ..Self::new(None) }
+    }
+
+    /// Changes the old bytes of a file too.
+    pub fn overwrite(&mut self, path: &str, size: u64) -> &mut Self {
+        let change = self.write(path, size).next.changes.last_mut().unwrap();
+        if change.writing == Writing::Grown {
+            change.writing = Writing::Updated;
+        }
+        self
+    }
+
+    pub fn write(&mut self, path: &str, size: u64) -> &mut Self {
         let writing = match self.sizes.insert(path.to_owned(), size) {
             None => Writing::New,
             Some(old) if old < size => Writing::Grown,
@@ -58,28 +76,43 @@ impl Run {
         self
     }
 
-    fn look(&mut self, end: Option<End>) {
+    pub fn scan(&mut self, end: Option<End>) {
         let open = self.open.iter().filter(|_| end.is_none());
         let open = open.map(|path| OpenFile { path: (*path).to_owned(), is_mapped: false }).collect();
         let look = Look { now_ms: self.now_ms, open, end, ..std::mem::take(&mut self.next) };
         for candidate in self.grader.look(&look, &|_| Form::Unknown) {
+            if self.spoils_saves && candidate.kind == CandidateKind::Save {
+                self.grader.spoiled(&candidate);
+                continue;
+            }
             self.grader.taken(&candidate, self.now_ms);
             self.taken.push(candidate);
         }
     }
 
     /// Lets time pass. Returns the snapshots since the last call.
-    fn pass(&mut self, ms: i64) -> Vec<(CandidateKind, Option<DoubtKind>)> {
+    pub fn pass(&mut self, ms: i64) -> Vec<(CandidateKind, Option<DoubtKind>)> {
         for _ in 0..ms / 100 {
             self.now_ms += 100;
-            self.look(None);
+            self.scan(None);
         }
         self.taken.drain(..).map(|it| (it.kind, it.doubt.map(|doubt| doubt.kind))).collect()
     }
 
-    fn end(&mut self, manner: Manner) -> Vec<(CandidateKind, Option<DoubtKind>)> {
-        self.look(Some(End { manner, signalled_ms: None }));
+    pub fn end(&mut self, manner: Manner) -> Vec<(CandidateKind, Option<DoubtKind>)> {
+        self.scan(Some(End { manner, signalled_ms: None }));
         self.pass(0)
+    }
+
+    /// Writes files 100 ms apart, and rests.
+    pub fn save(&mut self, names: &[&str], rest_ms: i64) -> Vec<(CandidateKind, Option<DoubtKind>)> {
+        let mut taken = Vec::new();
+        for name in names {
+            let size = if name.ends_with(".json") { 300 } else { SIZE };
+            taken.extend(self.write(name, size).pass(100));
+        }
+        taken.extend(self.pass(rest_ms));
+        taken
     }
 
     fn save_pair(&mut self) -> Vec<(CandidateKind, Option<DoubtKind>)> {
@@ -87,11 +120,11 @@ impl Run {
     }
 }
 
-const SAVE: (CandidateKind, Option<DoubtKind>) = (CandidateKind::Save, None);
-const AMENDMENT: (CandidateKind, Option<DoubtKind>) = (CandidateKind::Amendment, None);
-const PROGRESS: (CandidateKind, Option<DoubtKind>) = (CandidateKind::Progress, None);
+pub(crate) const SAVE: (CandidateKind, Option<DoubtKind>) = (CandidateKind::Save, None);
+pub(crate) const AMENDMENT: (CandidateKind, Option<DoubtKind>) = (CandidateKind::Amendment, None);
+pub(crate) const PROGRESS: (CandidateKind, Option<DoubtKind>) = (CandidateKind::Progress, None);
 
-fn doubtful(kind: DoubtKind) -> (CandidateKind, Option<DoubtKind>) {
+pub(crate) fn doubtful(kind: DoubtKind) -> (CandidateKind, Option<DoubtKind>) {
     (CandidateKind::Save, Some(kind))
 }
 
@@ -238,7 +271,7 @@ fn save_before_a_begun_one_is_stored_without_it() {
     let mut run = Run::new(None);
     run.write("step-1/model.bin", SIZE).pass(200);
     run.open.push("step-2/model.bin");
-    run.write("step-2/model.bin", 10).look(None);
+    run.write("step-2/model.bin", 10).scan(None);
     let [passed] = &run.taken[..] else { panic!("{:?}", run.taken) };
     assert_eq!((passed.save.told, &passed.doubt), (Some(1), &None));
     assert_eq!(passed.left_out, BTreeSet::from(["step-2/model.bin".to_owned()]));
@@ -315,24 +348,6 @@ fn side_files_are_told_from_the_saves_around_them() {
             run.write(name, SIZE).pass(3_000);
             assert_eq!(run.grader.last_save().unwrap().has_only_side_files, name == side, "{name}");
         }
-    }
-}
-
-#[test]
-fn files_of_one_tick_do_not_teach_a_wrong_order() {
-    for (names, expected) in
-        [(["weights.bin", "rng.bin"], SAVE), (["rng.bin", "weights.bin"], doubtful(DoubtKind::Lacks))]
-    {
-        let mut run = Run::new(None);
-        // A look lists the file that was just opened before the one that was just closed.
-        run.open.push("rng.bin");
-        run.write("rng.bin", 0).now_ms -= 1;
-        run.write("weights.bin", SIZE).pass(100);
-        run.open.clear();
-        assert_eq!(run.write("rng.bin", SIZE).pass(3_000), [SAVE]);
-        // A late look finds one save, or the end of one and the beginning of the next.
-        run.now_ms += 1_000;
-        assert_eq!(run.write(names[0], SIZE).write(names[1], SIZE).pass(11_000), [expected], "{names:?}");
     }
 }
 

@@ -33,7 +33,7 @@ pub(super) struct Snapshot {
     pub save: SaveFacts,
     pub id: SaveId,
     pub content: Held,
-    /// The files that have changed during their copy, or that had no space for one.
+    /// The files that are not finished, that have changed during their copy, or that had no space for one.
     pub doubtful_files: Vec<String>,
     /// The files of the folder that it has whole, as they are there, with their names in it.
     pub sources: HashMap<String, (String, Node)>,
@@ -83,7 +83,7 @@ impl Watcher {
             save: candidate.save.clone(),
             id,
             content: Held { warnings: self.listing.scan.warnings.clone(), doubt, ..Held::default() },
-            doubtful_files: Vec::new(),
+            doubtful_files: candidate.unfinished.iter().cloned().collect(),
             sources: HashMap::new(),
             marks: Vec::new(),
             look: if candidate.left_out.is_empty() { self.changed } else { self.changed.saturating_sub(1) },
@@ -289,7 +289,9 @@ impl Watcher {
             // Without a save, nothing ties the instant of this rank to that of rank 0.
             let is_untied =
                 self.settings.rank > 0 && candidate.kind == CandidateKind::Progress && copy.held.is_some();
-            capture.snapshot.doubtful_files.extend((copy.is_doubtful || is_untied).then(|| name.to_owned()));
+            if (copy.is_doubtful || is_untied) && !candidate.unfinished.contains(&path) {
+                capture.snapshot.doubtful_files.push(name.to_owned());
+            }
             capture.add(SelectedEntry { path: &path, name, node: &copy.node }, copy.held, !copy.is_doubtful);
         }
         Ok(())

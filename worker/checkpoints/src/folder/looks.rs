@@ -1,6 +1,7 @@
 //! One look at the folder: grades it, takes the snapshots that are due, and says when to look again.
 
 use super::capture::Snapshot;
+use super::compat;
 use super::copied::{FilePair, are_copies};
 use super::holding::{CommitFacts, StoredFile, StoredFiles};
 use super::place::SavesRecord;
@@ -166,7 +167,10 @@ impl Saver {
                 Ok(())
             }
             // The next look sees what has changed.
-            Err(error) if is_changed(&error) && !watcher.has_ended => Ok(()),
+            Err(error) if is_changed(&error) && !watcher.has_ended => {
+                watcher.grader.spoiled(candidate);
+                Ok(())
+            }
             other => other.map(drop),
         }
     }
@@ -252,6 +256,7 @@ impl Saver {
         let snapshot = watcher.capture(candidate, id.clone(), &commits, is_needed);
         self.folder.status.lock().delay += watcher.capturer.get_mut().delay() - delay;
         let mut snapshot = snapshot?;
+        snapshot.iter_mut().for_each(|snapshot| compat::keep_doubt_readable(snapshot, self.rules()));
         watcher.grader.taken(candidate, watcher.looked_ms);
         if candidate.kind == CandidateKind::Save && candidate.doubt.is_none() {
             let mut status = self.folder.status.lock();

@@ -12,6 +12,7 @@
 
 mod capture;
 mod committing;
+mod compat;
 mod copied;
 mod filling;
 mod follower;

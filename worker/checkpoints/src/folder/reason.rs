@@ -57,7 +57,7 @@ impl Saver {
             (Some(doubt), _) if doubt.kind == DoubtKind::NoSave => return,
             (Some(doubt), _) => UnsavedWork::Doubtful { step, doubt: doubt.clone() }.line(),
             (None, Some(file)) => format!(
-                "the copy of {file:?} is doubtful: the task keeps changing it, or the disk has no space for a \
+                "the copy of {file:?} is doubtful: the task is still writing it, or the disk has no space for a \
                  copy, so it may be torn, outdated or missing in the checkpoint"
             ),
             (None, None) => return,

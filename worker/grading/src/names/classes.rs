@@ -98,7 +98,7 @@ impl FileClass {
     }
 }
 
-fn extension_of(name: &str) -> &str {
+pub(crate) fn extension_of(name: &str) -> &str {
     name.rsplit_once('.').map_or("", |(_, extension)| extension)
 }
 
@@ -155,12 +155,12 @@ pub fn is_usual_save(path: &str) -> bool {
 /// Whether the name is typical of the save from which a program resumes.
 pub(crate) fn is_resume_point(path: &str) -> bool {
     let name = name_of(path).to_ascii_lowercase();
-    is_usual_save(path) && !is_occasional(path) && !RESULT_WORDS.iter().any(|word| name.contains(word))
+    is_usual_save(path) && !is_called_best(&name) && !RESULT_WORDS.iter().any(|word| name.contains(word))
 }
 
-/// Whether the program writes this file only if its model has become better.
-pub fn is_occasional(path: &str) -> bool {
-    path.to_ascii_lowercase().contains("best")
+/// Whether the name suggests that the program writes this file only if its model has become better.
+pub fn is_called_best(path: &str) -> bool {
+    words(path).any(|word| word.eq_ignore_ascii_case("best"))
 }
 
 /// Whether the name calls the file the part of the first of several ranks.
