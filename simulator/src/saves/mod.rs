@@ -1,25 +1,27 @@
-//! I8 for the saves that a program makes by itself. The worker's real grader looks at a modelled folder, in time or
-//! late, and the program is stopped after each thing that it does. Then:
+//! I8 for the saves that a program makes by itself. A generator draws programs (`programs`) and runs them
+//! (`playing`). The worker's real grader scans their folders, in time or late (`scanner`), and each program is
+//! stopped at many points. The `oracle` knows the true saves, and demands:
 //!
-//! - no snapshot that is graded complete has half a save, or parts of two;
-//! - if the worker survives, a snapshot has all that the program has written;
-//! - if the looks are in time, the resume has each save that was complete two `settle` earlier.
-//!
-//! The oracle is the program's own way to load. Formats tell nothing here, and each copy succeeds.
+//! - whatever happened before, the second of two regular saves is complete, if the scans are in time;
+//! - after regular saves, no complete snapshot has half a save, parts of two, or half of a new file;
+//! - if the worker survives, a snapshot has all that the program has written.
 
+mod oracle;
+mod playing;
 mod programs;
+mod scanner;
+mod timeline;
 
 use crate::rng::Rng;
 use muster_grading::names::Pattern;
-use muster_grading::{
-    Change, End, Form, Grader, Habits, Look, Manner, OpenFile, Removal, Scope, Settings, Writing,
-};
-use programs::{File, Folder, STYLES, Style, Timeline};
+use muster_grading::{End, Manner, Scope, Settings};
+use oracle::{Oracle, WorkerView};
+use programs::{Program, SETTLE_MS, Work, between};
+use scanner::{LATE_MS, STOPS, Scanner, Stop, scan_pause_ms};
+use timeline::{Folder, Playback, Purpose};
 
-const SETTLE_MS: i64 = 1_000;
-/// A save that is this old has to come back, ms. Rows are stored less often while the worker runs.
-const ALLOWED_MS: i64 = 2 * SETTLE_MS;
-const ROWS_ALLOWED_MS: i64 = 7 * SETTLE_MS;
+/// The number of points at which each program is stopped.
+const STOPS_PER_PROGRAM: usize = 12;
 
 /// A bug that the check has to find.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,193 +32,131 @@ pub enum SavePlant {
     DiscardsDoubtful,
 }
 
-/// How a run is interrupted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stop {
-    LostWorker,
-    Kill,
-    Error,
-    /// A handler exits with 0 at the signal, wherever the program is.
-    Handler,
-}
-
-const STOPS: [Stop; 4] = [Stop::LostWorker, Stop::Kill, Stop::Error, Stop::Handler];
-
-/// The worker of one attempt.
+/// The worker of one attempt, and what it has stored.
 #[derive(Clone)]
-struct Worker {
-    style: Style,
+struct Attempt<'a> {
+    oracle: Oracle<'a>,
     plant: Option<SavePlant>,
-    grader: Grader,
-    seen: Folder,
+    scanner: Scanner,
+    /// Until when all scans were in time.
+    timely_until_ms: i64,
     /// The newest snapshot of any grade, and the save in the newest complete one.
     newest: Folder,
     complete: u64,
-    fault: Option<String>,
 }
 
-impl Worker {
-    fn new(style: Style, scope: Scope, plant: Option<SavePlant>) -> Self {
-        let done = Pattern::new("step-*/DONE", None).ok().filter(|_| style == Style::Declared);
-        let settings = Settings { settle_ms: SETTLE_MS, scope, watch: watch_of(style, scope), done, rank: 0 };
-        let grader = Grader::new(settings, Habits::default(), 0);
-        Self { style, plant, grader, seen: Folder::new(), newest: Folder::new(), complete: 0, fault: None }
-    }
-
-    fn look(&mut self, folder: &Folder, now_ms: i64, end: Option<End>) {
-        let is_new = |(path, file): &(&String, &File)| {
-            self.seen.get(*path).is_none_or(|old| old.changed_ms != file.changed_ms)
-        };
-        let gone = self.seen.iter().filter(|(path, _)| !folder.contains_key(*path));
-        let open = folder.iter().filter(|(_, file)| file.is_open && end.is_none());
-        let look = Look {
-            now_ms,
-            changes: folder
-                .iter()
-                .filter(is_new)
-                .map(|(path, file)| change(path, self.seen.get(path), file))
-                .collect(),
-            removals: gone.map(|(path, file)| Removal { path: path.clone(), size: file.size }).collect(),
-            open: open.map(|(path, _)| OpenFile { path: path.clone(), is_mapped: false }).collect(),
-            end,
-            ..Look::default()
-        };
-        self.seen.clone_from(folder);
-        for candidate in self.grader.look(&look, &|_| Form::Unknown) {
-            self.grader.taken(&candidate, now_ms);
-            let mut snapshot = folder.clone();
-            snapshot.retain(|path, _| !candidate.left_out.contains(path));
-            match (&candidate.doubt, self.style.load(&snapshot)) {
-                (Some(_), _) if self.plant == Some(SavePlant::DiscardsDoubtful) => continue,
-                (Some(_), _) => {}
-                (None, Some(save)) => self.complete = save,
-                (None, None) => {
-                    self.fault = Some(format!("at {now_ms} ms, half a save is graded complete: {snapshot:?}"))
+impl Attempt<'_> {
+    fn scan(&mut self, folder: &Folder, now_ms: i64, end: Option<End>) -> Result<(), String> {
+        let view = WorkerView { now_ms, timely_until_ms: self.timely_until_ms, has_ended: end.is_some() };
+        for snapshot in self.scanner.scan(folder, now_ms, end) {
+            let is_complete = snapshot.candidate.doubt.is_none();
+            if is_complete {
+                match self.oracle.load(&snapshot.folder) {
+                    Ok(save) => self.complete = save,
+                    Err(found) if self.oracle.forbids_mixing(&snapshot.folder, view) => {
+                        return Err(format!("it mixes: at {now_ms} ms, a complete snapshot has {found}"));
+                    }
+                    Err(_) => {}
                 }
             }
-            self.newest = snapshot;
+            if is_complete || self.plant != Some(SavePlant::DiscardsDoubtful) {
+                self.newest = snapshot.folder;
+            }
         }
+        Ok(())
     }
 
-    /// What is wrong after a stop at this time. `due`: the save that has to come back.
-    fn after_stop(mut self, stop: Stop, folder: &Folder, now_ms: i64, due: u64) -> Option<String> {
-        let end = match stop {
-            _ if self.plant == Some(SavePlant::TrustsEachEnd) => {
-                Some(End { manner: Manner::Finished, signalled_ms: None })
-            }
-            Stop::LostWorker => None,
-            Stop::Kill => Some(End { manner: Manner::Killed, signalled_ms: None }),
-            Stop::Error => Some(End { manner: Manner::Failed, signalled_ms: None }),
-            Stop::Handler => Some(End { manner: Manner::Finished, signalled_ms: Some(now_ms + 1) }),
+    /// `due`: the save that has to come back.
+    fn stop(mut self, stop: Stop, folder: &Folder, now_ms: i64, due: u64) -> Result<(), String> {
+        let end = match self.plant {
+            Some(SavePlant::TrustsEachEnd) => Some(End { manner: Manner::Finished, signalled_ms: None }),
+            _ => stop.end(now_ms),
         };
         if end.is_some() {
-            self.look(folder, now_ms + 2, end);
+            self.scan(folder, now_ms, end)?;
+            if let Some(path) = self.unstored_work(folder) {
+                return Err(format!("no snapshot has the last {path}"));
+            }
         }
-        let is_missing = |(path, file): &(&String, &File)| {
-            let is_work = file.size > 0 && !path.ends_with(".json");
-            is_work && self.newest.get(*path).is_none_or(|stored| stored.written_ms != file.written_ms)
-        };
-        let missing = folder.iter().find(is_missing).filter(|_| end.is_some());
-        let missing = missing.map(|(path, _)| format!("no snapshot has the last {path}"));
-        let old =
-            (self.complete < due).then(|| format!("the resume has save {}, and not {due}", self.complete));
-        self.fault.or(missing).or(old)
-    }
-}
-
-fn change(path: &str, old: Option<&File>, file: &File) -> Change {
-    let writing = match old {
-        None => Writing::New,
-        Some(old) if old.inode != file.inode || old.size > file.size => Writing::Replaced,
-        Some(old)
-            if old.size < file.size && (old.save == file.save || old.size == 0 || file.size < 1_000) =>
-        {
-            Writing::Grown
+        if self.complete < due {
+            return Err(format!("it does not heal: the resume has save {}, and not {due}", self.complete));
         }
-        Some(_) => Writing::Updated,
-    };
-    Change {
-        path: path.to_owned(),
-        at_ms: file.changed_ms,
-        written_ms: file.written_ms,
-        size: file.size,
-        writing,
-        is_renamed: file.changed_ms > file.written_ms,
-        is_link: false,
+        Ok(())
+    }
+
+    fn unstored_work<'a>(&self, folder: &'a Folder) -> Option<&'a String> {
+        let mut work = folder.iter().filter(|(_, file)| file.purpose != Purpose::Other && file.is_whole);
+        let unstored = work
+            .find(|(path, file)| self.newest.get(*path).is_none_or(|it| it.written_ms != file.written_ms));
+        unstored.map(|(path, _)| path)
     }
 }
 
-/// The number of the last save that was complete long enough before this time.
-fn due_save(timeline: &Timeline, style: Style, stop: Stop, now_ms: i64) -> u64 {
-    let allowed_ms =
-        if style == Style::Rows && stop == Stop::LostWorker { ROWS_ALLOWED_MS } else { ALLOWED_MS };
-    let due = timeline.saved_ms.iter().filter(|at_ms| **at_ms + allowed_ms <= now_ms).count() as u64;
-    // Saves that never rest are known only from the third on.
-    if style == Style::Tiny && due < 3 { 0 } else { due }
-}
-
-/// The pattern that a user would give this program as `checkpoint.watch`. `None` with `checkpoint.dir`.
-fn watch_of(style: Style, scope: Scope) -> Option<Pattern> {
-    let text = match style {
-        Style::Overwrite | Style::Rename => "model.bin",
-        Style::Pair | Style::WarmUp | Style::Hang | Style::Tiny => "*.bin",
-        Style::Directories | Style::Declared => "step-*",
-        Style::Status | Style::Buffer | Style::Table | Style::Rows => ".",
-    };
-    Pattern::new(text, None).ok().filter(|_| scope != Scope::Folder)
-}
-
-/// A gang with `watch` needs a step in each name.
-fn scopes_of(style: Style) -> &'static [Scope] {
-    match style {
-        Style::Directories | Style::Declared => &[Scope::Folder, Scope::Matches, Scope::MatchesOfGang],
-        _ => &[Scope::Folder, Scope::Matches],
-    }
-}
-
-/// Plays the program of this seed with `dir` and with `watch`, and returns the first violation.
+/// Plays the program of this seed, and returns the first violation.
 #[must_use]
 pub fn check(seed: u64, plant: Option<SavePlant>) -> Option<String> {
-    let style = STYLES[(seed % STYLES.len() as u64) as usize];
-    scopes_of(style).iter().find_map(|scope| check_scope(seed, style, *scope, plant))
+    let program = Program::draw(seed, 1);
+    let fault = check_rank(&program, seed, plant).err()?;
+    Some(format!("I8: {fault}; {program:?}"))
 }
 
-fn check_scope(seed: u64, style: Style, scope: Scope, plant: Option<SavePlant>) -> Option<String> {
-    let mut rng = Rng::new(seed, "saves");
-    let mut timeline = style.play(&mut rng);
-    if let Some(watch) = watch_of(style, scope) {
-        for (_, folder) in &mut timeline.states {
-            folder.retain(|path, _| watch.covers(path));
-        }
+fn settings(program: &Program, rng: &mut Rng) -> Settings {
+    let is_watched = program.work == Work::Saves && rng.chance(250);
+    Settings {
+        settle_ms: SETTLE_MS,
+        scope: if is_watched { Scope::Matches } else { Scope::Folder },
+        watch: is_watched.then(|| pattern(".")),
+        done: program.done().map(pattern),
+        rank: 0,
     }
+}
+
+fn pattern(text: &str) -> Pattern {
+    Pattern::new(text, None).expect("the generator has valid patterns")
+}
+
+fn check_rank(program: &Program, seed: u64, plant: Option<SavePlant>) -> Result<(), String> {
+    let rng = &mut Rng::new(seed, "scans");
+    let timeline = &playing::play(program, seed)[0];
+    let oracle = Oracle { program, timeline };
     let late_permille = rng.pick(&[0, 0, 50, 400]);
-    let mut worker = Worker::new(style, scope, plant);
-    let mut look_ms = 0;
-    let ends = timeline.states.iter().skip(1).map(|(at_ms, _)| *at_ms).chain([timeline.end_ms]);
-    for ((begin_ms, folder), end_ms) in
-        timeline.states.iter().zip(ends).filter(|((begin_ms, _), end_ms)| begin_ms < end_ms)
-    {
-        let stop_ms = begin_ms + rng.below((end_ms - begin_ms).unsigned_abs()).cast_signed();
-        let mut is_stopped = false;
-        while look_ms < end_ms || !is_stopped {
-            if !is_stopped && stop_ms < look_ms {
-                is_stopped = true;
-                let stop = rng.pick(&STOPS);
-                let due = if late_permille == 0 { due_save(&timeline, style, stop, stop_ms) } else { 0 };
-                if let Some(fault) = worker.clone().after_stop(stop, folder, stop_ms, due) {
-                    return Some(format!(
-                        "I8: {style:?} in {scope:?} with {late_permille} ‰ late looks, {stop:?} at {stop_ms} ms: {fault}"
-                    ));
-                }
-                continue;
+    let late_from_ms = rng.pick(&[0, timeline.end_ms / 2]);
+    let mut attempt = Attempt {
+        oracle,
+        plant,
+        scanner: Scanner::new(settings(program, rng)),
+        timely_until_ms: i64::MAX,
+        newest: Folder::new(),
+        complete: 0,
+    };
+    // Half of the stops directly follow a write, where most can go wrong.
+    let mut stops_ms: Vec<i64> = (0..STOPS_PER_PROGRAM)
+        .map(|count| {
+            let event_ms = timeline.events[rng.index(timeline.events.len())].at_ms;
+            if count % 2 == 0 { event_ms + between(rng, 0, 30) } else { between(rng, 0, timeline.end_ms) }
+        })
+        .chain([timeline.end_ms])
+        .collect();
+    stops_ms.sort_unstable();
+    let mut playback = Playback::new(timeline);
+    let mut scan_ms = 0;
+    for stop_ms in stops_ms {
+        while scan_ms < stop_ms {
+            playback.advance(scan_ms);
+            attempt.scan(&playback.folder, scan_ms, None)?;
+            let pause_ms = scan_pause_ms(rng, if scan_ms < late_from_ms { 0 } else { late_permille });
+            if pause_ms >= LATE_MS {
+                attempt.timely_until_ms = attempt.timely_until_ms.min(scan_ms);
             }
-            worker.look(folder, look_ms, None);
-            let pause_ms =
-                if rng.chance(late_permille) { rng.range(300, 6_000) } else { rng.range(100, 150) };
-            look_ms += pause_ms.cast_signed();
+            scan_ms += pause_ms;
         }
+        playback.advance(stop_ms);
+        let stop = rng.pick(&STOPS);
+        let due = if attempt.timely_until_ms < stop_ms { 0 } else { oracle.due_save(stop_ms) };
+        let stopped = attempt.clone().stop(stop, &playback.folder, stop_ms, due);
+        stopped.map_err(|fault| format!("{fault}, after {stop:?} at {stop_ms} ms"))?;
     }
-    None
+    Ok(())
 }
 
 #[cfg(test)]
@@ -224,17 +164,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn saves_are_whole_and_kept_with_late_looks_and_a_stop_at_each_point() {
-        let faults: Vec<_> = (0..360).filter_map(|seed| Some((seed, check(seed, None)?))).collect();
+    fn saves_of_generated_programs_heal_and_never_mix() {
+        let faults: Vec<_> = (0..300).filter_map(|seed| Some((seed, check(seed, None)?))).collect();
         assert!(faults.is_empty(), "{} seeds, such as {:?}", faults.len(), faults[0]);
     }
 
     #[test]
     fn saves_check_finds_its_planted_bugs() {
         for (plant, expected) in
-            [(SavePlant::TrustsEachEnd, "half a save"), (SavePlant::DiscardsDoubtful, "no snapshot")]
+            [(SavePlant::TrustsEachEnd, "it mixes"), (SavePlant::DiscardsDoubtful, "no snapshot")]
         {
-            let mut faults = (0..12).filter_map(|seed| check(seed, Some(plant)));
+            let mut faults = (0..40).filter_map(|seed| check(seed, Some(plant)));
             assert!(faults.any(|fault| fault.contains(expected)), "{plant:?}");
         }
     }

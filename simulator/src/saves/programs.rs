@@ -1,237 +1,231 @@
-//! Programs that save in the styles of real ones, as lists of what they do to their files, and what each finds
-//! when it resumes. Times are in ms, for a `settle` of one second.
+//! Draws a program that saves: its files and their order, how it writes them, its pauses, and what else it does to
+//! its folder. Times are in ms, for a `settle` of one second. Out of scope: the run of a program (`playing`).
 
 use crate::rng::Rng;
-use std::collections::BTreeMap;
 
-const SIZE: u64 = 200_000;
-const SAVES: u64 = 9;
+pub const SETTLE_MS: i64 = 1_000;
 
-/// How a program saves.
+/// Names of the files of a save. Some have a word that suggests a side file, although they make up the save.
+const NAMES: [[&str; 4]; 4] = [
+    ["model.pt", "optimizer.pt", "rng.bin", "state.json"],
+    ["weights.npz", "progress.json", "replay.pkl", "scheduler.pt"],
+    ["best_model.pt", "best_optim.pt", "best_scaler.bin", "best_state.json"],
+    ["chain.h5", "walkers.dat", "covariance.bin", "restart.txt"],
+];
+const DIRECTORIES: [&str; 6] = ["", "", "", "run/", "bestseller/", "best-lr/"];
+
+/// How a program writes a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Style {
-    /// One file that is overwritten, or that gets its name when it is whole and has any size.
-    Overwrite,
+pub enum Method {
+    /// Under a temporary name, which it changes when the file is whole.
     Rename,
-    /// Weights and optimizer, both overwritten.
-    Pair,
-    /// The same, but the first save has only the weights.
-    WarmUp,
-    /// The same, but the last save hangs between its files.
-    Hang,
-    /// The same, beside a status that is written all the time, or a buffer that stays open.
-    Status,
-    Buffer,
-    /// Two files that are saved more often than `settle`.
-    Tiny,
-    /// A directory for each save, of which two are kept.
-    Directories,
-    /// The same with pauses that are longer than `settle`, and with `checkpoint.done`.
-    Declared,
-    /// The weights, and then a row of a table from which the program takes its epoch.
-    Table,
-    /// Only rows, after one file that describes the run.
-    Rows,
+    InPlace,
+    /// In three pieces, for each of which it opens the file again.
+    Reopen,
+    /// It adds to the end of the file, which grows with each save.
+    Append,
 }
 
-pub const STYLES: [Style; 12] = {
-    use Style::{
-        Buffer, Declared, Directories, Hang, Overwrite, Pair, Rename, Rows, Status, Table, Tiny, WarmUp,
-    };
-    [Overwrite, Rename, Pair, WarmUp, Hang, Status, Buffer, Tiny, Directories, Declared, Table, Rows]
-};
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct File {
-    /// The number of the save that has written it, or of the rows of a table.
-    pub save: u64,
+/// One file of each save.
+#[derive(Debug, Clone)]
+pub struct Part {
+    pub name: String,
+    pub method: Method,
     pub size: u64,
-    pub is_whole: bool,
-    pub is_open: bool,
-    /// Changes when another file takes its name.
-    pub inode: u64,
-    pub changed_ms: i64,
-    pub written_ms: i64,
+    pub does_size_vary: bool,
+    /// The share of the saves that have it, ‰.
+    pub permille: u64,
 }
 
-pub type Folder = BTreeMap<String, File>;
-
-/// A run of a program: each state of its folder with its time, and when each save was complete.
-#[derive(Debug, Default)]
-pub struct Timeline {
-    pub states: Vec<(i64, Folder)>,
-    pub saved_ms: Vec<i64>,
-    pub end_ms: i64,
-}
-
-struct Writer<'a> {
-    rng: &'a mut Rng,
-    style: Style,
-    now_ms: i64,
-    inodes: u64,
-    folder: Folder,
-    timeline: Timeline,
-}
-
-impl Style {
-    pub fn play(self, rng: &mut Rng) -> Timeline {
-        let mut writer = Writer {
-            rng,
-            style: self,
-            now_ms: 0,
-            inodes: 0,
-            folder: Folder::new(),
-            timeline: Timeline::default(),
-        };
-        writer.note();
-        if self == Self::Rows {
-            writer.put("run_info.json", 0, 20, false);
-        }
-        for save in 1..=SAVES {
-            let is_frequent = matches!(self, Self::Tiny | Self::Rows);
-            writer.compute(if is_frequent { 300..=600 } else { 3_000..=5_000 });
-            if writer.save(save) {
-                writer.timeline.saved_ms.push(writer.now_ms);
-            }
-        }
-        writer.compute(if self == Self::Hang { 15_000..=15_000 } else { 3_000..=3_000 });
-        Timeline { end_ms: writer.now_ms, ..writer.timeline }
-    }
-
-    /// The save that the program finds. `None` if that is half of one, or parts of two.
-    pub fn load(self, folder: &Folder) -> Option<u64> {
-        let number = |path: &str| folder.get(path).map_or(Some(0), |file| file.is_whole.then_some(file.save));
-        let newest = folder
-            .keys()
-            .filter_map(|path| path.strip_prefix("step-")?.split('/').next()?.parse().ok())
-            .max();
-        let newest: u64 = newest.unwrap_or(0);
-        let paths = match self {
-            Self::Overwrite | Self::Rename => vec!["model.bin".to_owned()],
-            Self::Rows => vec!["predictions.jsonl".to_owned()],
-            Self::Table => vec!["model.bin".to_owned(), "history.csv".to_owned()],
-            Self::WarmUp if number("model.bin") == Some(1) => vec!["model.bin".to_owned()],
-            Self::Directories | Self::Declared => {
-                vec![format!("step-{newest}/model.bin"), format!("step-{newest}/optimizer.bin")]
-            }
-            _ => vec!["model.bin".to_owned(), "optimizer.bin".to_owned()],
-        };
-        let first = number(&paths[0])?;
-        paths.iter().all(|path| number(path) == Some(first)).then_some(first)
+impl Part {
+    pub fn is_optional(&self) -> bool {
+        self.permille < 1_000
     }
 }
 
-impl Writer<'_> {
-    /// Returns whether the save is complete.
-    fn save(&mut self, save: u64) -> bool {
-        match self.style {
-            Style::Overwrite => self.put("model.bin", save, SIZE, false),
-            Style::WarmUp if save == 1 => self.put("model.bin", save, SIZE, false),
-            Style::Hang if save == SAVES => {
-                self.put("model.bin", save, SIZE, false);
-                return false;
-            }
-            Style::Rename => {
-                let size = self.rng.pick(&[150_000, SIZE]);
-                self.put("model.bin", save, size, true);
-            }
-            Style::Pair | Style::WarmUp | Style::Hang | Style::Status | Style::Buffer => {
-                self.put("model.bin", save, SIZE, false);
-                self.compute(100..=500);
-                self.put("optimizer.bin", save, SIZE, false);
-            }
-            Style::Tiny => {
-                self.put("model.bin", save, 2_000, true);
-                self.put("optimizer.bin", save, 2_000, true);
-            }
-            Style::Directories | Style::Declared => self.save_directory(save),
-            Style::Table => {
-                self.put("model.bin", save, SIZE, true);
-                self.compute(100..=500);
-                self.append("history.csv");
-            }
-            Style::Rows => self.append("predictions.jsonl"),
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Naming {
+    /// Each save overwrites the one before it.
+    Fixed,
+    /// `step-30/model.pt` and `step-30-model.pt`. The program keeps two saves.
+    StepDirectories,
+    StepFiles,
+}
+
+/// What a program writes before its first save.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StartFile {
+    None,
+    /// This part alone, with the state of step 0.
+    Part(usize),
+    /// Prepared data, which it never writes again.
+    Data,
+    Description,
+}
+
+/// A file that changes beside the saves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SideFile {
+    None,
+    Log,
+    /// It gets a row after each save, from which the program takes its epoch.
+    Table,
+    /// A small text that is written again every 300 ms.
+    Status,
+    /// It stays open, and changes in place or grows.
+    Buffer,
+    Trajectory,
+}
+
+/// Where the work of a program is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Work {
+    Saves,
+    /// Saves, and after the last one a new file that takes several seconds.
+    SavesAndExport,
+    /// One new file after the other, each written for longer than `settle`. A resume skips those that exist.
+    Results,
+    /// Rows of one table.
+    Rows,
+    /// One file that it opens, changes and closes many times a second.
+    Samples,
+}
+
+#[derive(Debug, Clone)]
+pub struct Program {
+    pub work: Work,
+    pub parts: Vec<Part>,
+    pub directory: &'static str,
+    pub naming: Naming,
+    pub start_file: StartFile,
+    pub side_file: SideFile,
+    /// It ends each save with the file `DONE`, which the job names in `checkpoint.done`.
+    pub is_declared: bool,
+    pub saves: u64,
+    /// The shortest rest between two saves. Others are up to 60 % longer.
+    pub rest_ms: i64,
+    /// The longest pause within a regular save.
+    pub pause_ms: i64,
+    /// The share of the rests with a lone write of one part, and of the saves with a pause above `settle`, ‰.
+    pub lone_permille: u64,
+    pub slow_permille: u64,
+    /// Its last save never ends.
+    pub hangs: bool,
+    pub ranks: usize,
+    /// The ranks that save, from rank 0 on. The others write only a log.
+    pub saving_ranks: usize,
+    /// A rank begins its part of a save at most this much after the first one.
+    pub lag_ms: i64,
+}
+
+impl Program {
+    /// The program of a seed, for this number of ranks.
+    pub fn draw(seed: u64, ranks: usize) -> Self {
+        let rng = &mut Rng::new(seed, "program");
+        let is_fast = rng.chance(300);
+        let rest_ms = if is_fast { between(rng, 500, 1_100) } else { between(rng, 1_500, 4_000) };
+        let naming = rng.pick(&[Naming::Fixed, Naming::Fixed, Naming::StepDirectories, Naming::StepFiles]);
+        let parts = draw_parts(rng, naming, is_fast);
+        let work = if ranks > 1 { Work::Saves } else { draw_work(rng, &parts) };
+        let has_saves = matches!(work, Work::Saves | Work::SavesAndExport);
+        let longest_pause_ms = (rest_ms / 2).min(SETTLE_MS - 200);
+        Self {
+            work,
+            directory: rng.pick(&DIRECTORIES),
+            naming,
+            start_file: draw_start_file(rng, &parts),
+            parts,
+            side_file: if has_saves {
+                draw_side_file(rng, is_fast)
+            } else {
+                rng.pick(&[SideFile::None, SideFile::Log])
+            },
+            is_declared: has_saves && rng.chance(100),
+            saves: rng.range(5, 9),
+            rest_ms,
+            pause_ms: rng.pick(&[5, longest_pause_ms / 2, longest_pause_ms]),
+            lone_permille: rng.pick(&[0, 0, 150, 300]),
+            slow_permille: rng.pick(&[0, 0, 0, 150]),
+            hangs: work == Work::Saves && rng.chance(300),
+            ranks,
+            saving_ranks: if rng.chance(250) { 1 } else { ranks },
+            lag_ms: rng.pick(&[0, longest_pause_ms / 2, longest_pause_ms]),
         }
-        true
     }
 
-    fn save_directory(&mut self, save: u64) {
-        let is_declared = self.style == Style::Declared;
-        self.put(&format!("step-{save}/model.bin"), save, SIZE, false);
-        self.compute(if is_declared { 100..=2_500 } else { 100..=500 });
-        self.put(&format!("step-{save}/optimizer.bin"), save, SIZE, false);
-        if is_declared {
-            self.put(&format!("step-{save}/DONE"), save, 0, false);
+    /// The path of a part in a save of a rank.
+    pub fn path(&self, name: &str, save: u64, rank: usize) -> String {
+        let directory = self.directory;
+        let step = save * 10;
+        let name = if self.saving_ranks > 1 { format!("rank{rank}_{name}") } else { name.to_owned() };
+        match self.naming {
+            Naming::Fixed => format!("{directory}{name}"),
+            Naming::StepDirectories => format!("{directory}step-{step}/{name}"),
+            Naming::StepFiles => format!("{directory}step-{step}-{name}"),
         }
-        let old = format!("step-{}/", save.saturating_sub(2));
-        self.folder.retain(|path, _| !path.starts_with(&old));
-        self.note();
     }
 
-    /// Lets time pass, in which some programs write other files.
-    fn compute(&mut self, range: std::ops::RangeInclusive<u64>) {
-        let end_ms = self.now_ms + self.rng.range(*range.start(), *range.end()).cast_signed();
-        while self.now_ms + 300 < end_ms {
-            self.now_ms += 300;
-            match self.style {
-                Style::Status => self.write("status.json", |file| file.size = 20),
-                Style::Buffer => self.write("buffer.dat", |file| {
-                    file.size = SIZE;
-                    file.is_open = true;
-                }),
-                _ => {}
-            }
-        }
-        self.now_ms = end_ms;
+    /// The pattern for `checkpoint.done`.
+    pub fn done(&self) -> Option<&'static str> {
+        self.is_declared.then_some("**/*DONE")
     }
+}
 
-    fn put(&mut self, path: &str, save: u64, size: u64, is_renamed: bool) {
-        let first = if is_renamed { format!("{path}.tmp") } else { path.to_owned() };
-        let pieces = (size / 50_000).max(1);
-        for piece in 0..=pieces {
-            self.write(&first, |file| {
-                file.save = save;
-                file.size = size * piece / pieces;
-                file.is_whole = piece == pieces;
-                file.is_open = true;
-            });
-            self.now_ms += if piece == 0 { 1 } else { 20 };
-        }
-        if let Some(mut file) = self.folder.remove(&first) {
-            file.is_open = false;
-            file.changed_ms = if is_renamed { self.now_ms } else { file.changed_ms };
-            self.folder.insert(path.to_owned(), file);
-        }
-        self.note();
-        self.now_ms += 1;
-    }
+pub fn between(rng: &mut Rng, from_ms: i64, to_ms: i64) -> i64 {
+    rng.range(from_ms.unsigned_abs(), to_ms.unsigned_abs()).cast_signed()
+}
 
-    fn append(&mut self, path: &str) {
-        self.write(path, |file| {
-            file.save += 1;
-            file.size += 10;
-        });
-    }
+fn draw_work(rng: &mut Rng, parts: &[Part]) -> Work {
+    // Beside files that only grow, another one that grows looks like more of the same work.
+    let only_grows = parts.iter().all(|part| part.method == Method::Append || part.is_optional());
+    let export = if only_grows { Work::Saves } else { Work::SavesAndExport };
+    if rng.chance(800) { Work::Saves } else { rng.pick(&[export, Work::Results, Work::Rows, Work::Samples]) }
+}
 
-    fn write(&mut self, path: &str, change: impl FnOnce(&mut File)) {
-        self.inodes += 1;
-        let new = File {
-            save: 0,
-            size: 0,
-            is_whole: true,
-            is_open: false,
-            inode: self.inodes,
-            changed_ms: 0,
-            written_ms: 0,
-        };
-        let file = self.folder.entry(path.to_owned()).or_insert(new);
-        change(file);
-        file.changed_ms = self.now_ms;
-        file.written_ms = self.now_ms;
-        self.note();
+fn draw_parts(rng: &mut Rng, naming: Naming, is_fast: bool) -> Vec<Part> {
+    let mut names = rng.pick(&NAMES).to_vec();
+    let mut parts = Vec::new();
+    for _ in 0..rng.pick(&[1, 2, 2, 2, 3, 4]) {
+        let name = names.remove(rng.index(names.len()));
+        parts.push(draw_part(rng, name, naming, 1_000));
     }
+    // A text that comes quickly or with a step, and data now and then, look like reports beside the real saves.
+    let looks_like_reports =
+        (is_fast || naming == Naming::StepFiles) && parts.iter().all(|part| is_text(&part.name));
+    if rng.chance(300) && !looks_like_reports {
+        let name = rng.pick(&["best.pt", "lowest_loss.pt"]);
+        let permille = rng.pick(&[300, 700]);
+        let optional = draw_part(rng, name, naming, permille);
+        parts.insert(rng.index(parts.len() + 1), optional);
+    }
+    parts
+}
 
-    fn note(&mut self) {
-        self.timeline.states.push((self.now_ms, self.folder.clone()));
+fn draw_part(rng: &mut Rng, name: &str, naming: Naming, permille: u64) -> Part {
+    let methods = [Method::Rename, Method::Rename, Method::InPlace, Method::InPlace, Method::Reopen];
+    let can_grow = naming == Naming::Fixed && permille == 1_000;
+    let method = if can_grow && rng.chance(100) { Method::Append } else { rng.pick(&methods) };
+    Part {
+        name: name.to_owned(),
+        method,
+        size: if is_text(name) { 300 } else { rng.pick(&[60_000, 210_000, 420_000]) },
+        does_size_vary: method != Method::Reopen && rng.chance(200),
+        permille,
     }
+}
+
+fn is_text(name: &str) -> bool {
+    name.ends_with(".json") || name.ends_with(".txt")
+}
+
+fn draw_start_file(rng: &mut Rng, parts: &[Part]) -> StartFile {
+    let part = StartFile::Part(rng.index(parts.len()));
+    rng.pick(&[StartFile::None, StartFile::None, part, part, StartFile::Data, StartFile::Description])
+}
+
+fn draw_side_file(rng: &mut Rng, is_fast: bool) -> SideFile {
+    use SideFile::{Buffer, Log, Table, Trajectory};
+    // A status that comes about as often as the saves looks like a part of them.
+    let status = if is_fast { SideFile::None } else { SideFile::Status };
+    if rng.chance(500) { SideFile::None } else { rng.pick(&[Log, Table, status, Buffer, Trajectory]) }
 }
