@@ -128,6 +128,9 @@ pub enum ClusterEventKind {
     /// The reboot of a repair has waited for tasks for an hour.
     #[serde(skip)]
     RepairWaits,
+    /// The folder of a task goes on changing without a complete checkpoint. The subject is the ID of its job.
+    #[serde(skip)]
+    JobAtRisk,
 }
 
 impl ClusterEventKind {
@@ -232,6 +235,7 @@ impl ClusterEvent {
             Kind::RepairWaits => format!("worker {subject} still waits for its reboot"),
             Kind::NeedsRepair => format!("worker {subject} needs repair"),
             Kind::JobDeadlocked => format!("job {subject} is in a deadlock"),
+            Kind::JobAtRisk => format!("job {subject} has work at risk"),
             Kind::JobStalled => format!("job {subject} has stalled"),
             Kind::WorkerSuspected => format!("worker {subject} is a suspect"),
             Kind::GpusMissing => format!("worker {subject} has too few GPUs"),

@@ -566,4 +566,10 @@ pub enum Command {
         request: Request,
         tree: std::sync::Arc<crate::fabric::FabricTree>,
     },
+    /// The folder of a rank of this attempt goes on changing without a complete checkpoint.
+    #[serde(skip)]
+    NoteRisk {
+        token: Token,
+        warning: Box<crate::training::risk::RiskWarning>,
+    },
 }

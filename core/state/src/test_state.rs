@@ -31,6 +31,7 @@ pub struct TestState {
     pub state: State,
     pub index: u64,
     pub tick: u64,
+    pub wall: Wall,
     requests: u64,
 }
 
@@ -397,7 +398,7 @@ pub fn worker_spec(name: &str, cpus: u64, gpus: usize) -> WorkerSpec {
 impl TestState {
     /// An empty state.
     pub fn new() -> Self {
-        Self { state: State::new(), index: 0, tick: 0, requests: 0 }
+        Self { state: State::new(), index: 0, tick: 0, wall: Wall(0), requests: 0 }
     }
 
     /// A state with worker 1, `w1`, which has 8 CPUs and this number of GPUs.
@@ -425,7 +426,7 @@ impl TestState {
 
     pub fn apply(&mut self, command: Command) -> Applied {
         self.index += 1;
-        let stamp = Stamp { wall: Wall(0), tick: Tick(self.tick) };
+        let stamp = Stamp { wall: self.wall, tick: Tick(self.tick) };
         let applied = self.state.apply(Entry { index: self.index, stamp, command: &command });
         assert_eq!(self.state.check(), Ok(()), "after {command:?}");
         applied
@@ -434,7 +435,7 @@ impl TestState {
     /// Like [`Self::apply`], without the check, which takes long in a large state.
     pub fn apply_unchecked(&mut self, command: &Command) -> Applied {
         self.index += 1;
-        let stamp = Stamp { wall: Wall(0), tick: Tick(self.tick) };
+        let stamp = Stamp { wall: self.wall, tick: Tick(self.tick) };
         self.state.apply(Entry { index: self.index, stamp, command })
     }
 

@@ -116,7 +116,7 @@ pub struct Saver {
     /// The same for the newest watched checkpoint, as a line for the log of the task.
     pub(crate) lacks: Mutex<Option<String>>,
     /// The current obstacle of the commit in progress, for its error message.
-    waits_for: Mutex<String>,
+    pub(crate) waits_for: Mutex<String>,
     /// The last upload failed because the store cannot be used.
     pub(crate) lacks_store: AtomicBool,
     commits: TaskTracker,
@@ -268,6 +268,7 @@ impl Saver {
     fn on_saved(&self, step: u64) {
         self.saved_at.store(boot_ms(), Ordering::Relaxed);
         self.rhythm.lock().committed(step, Instant::now());
+        self.note_advance();
     }
 
     /// Boot time (ms) of the last commit of a complete save.

@@ -15,6 +15,7 @@ use muster_model::compat::version::{ClusterVersion, Rules};
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::checkpoint::Verdict;
+use muster_model::training::risk::RiskWarning;
 use muster_model::workers::instruction::ResumeOrder;
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -134,6 +135,19 @@ impl Savers {
             .iter()
             .filter_map(|(token, saver)| Some((token.0, saver.folder.obstacle()?)))
             .collect()
+    }
+
+    /// The attempts whose folders change without a complete checkpoint. `None` if there are none, or if a member
+    /// could not read them.
+    #[must_use]
+    pub fn risk_warnings(&self) -> Option<Vec<(Token, RiskWarning)>> {
+        if !self.rules().has_additions_of_0_6() {
+            return None;
+        }
+        let all = self.all.lock();
+        let found: Vec<_> =
+            all.iter().filter_map(|(token, saver)| Some((*token, saver.risk_warning()?))).collect();
+        (!found.is_empty()).then_some(found)
     }
 
     /// Executes a task's request.

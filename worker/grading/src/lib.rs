@@ -32,6 +32,7 @@ pub mod names;
 mod needs;
 mod new_files;
 mod pace;
+mod risk;
 mod rounds;
 #[cfg(test)]
 mod rules_test;
@@ -39,6 +40,7 @@ mod rules_test;
 pub use candidates::{Candidate, CandidateKind, SaveFacts, Weight};
 pub use habits::Habits;
 pub use look::{Change, End, Form, FormReader, Look, Manner, OpenFile, Removal, Scope, Settings, Writing};
+pub use risk::{RiskTracker, glob_of};
 
 use busy::LastWrites;
 use candidates::Additions;

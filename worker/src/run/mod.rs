@@ -538,6 +538,7 @@ impl Worker {
                 certificate_ends: ends_first(),
                 certificate_ending: is_ending(),
                 resumes: self.runner.resume_news().map(|all| muster_proto::convert::pack_tagged(&all)),
+                risks: self.runner.risks(),
                 unsaved: self.runner.unsaved().into_iter().collect(),
                 divergences: self.runner.divergences().map(|all| pack(self.runner.format, &all)),
             };
@@ -545,6 +546,7 @@ impl Worker {
             let is_needed = !message.given_up.is_empty()
                 || !message.unsaved.is_empty()
                 || message.divergences.is_some()
+                || message.risks.is_some()
                 || self.runner.has_replicas();
             if session.outbox.admits_telemetry(&measured, &self.agent.held(), is_needed) {
                 session.outbox.send(Up::Telemetry(message));

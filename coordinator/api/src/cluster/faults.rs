@@ -86,9 +86,11 @@ fn may_view_work() -> bool {
 
 fn of_jobs(state: &State) -> Vec<ClusterFaultDoc> {
     let jobs = state.jobs().filter(|job| job.ended.is_none() && sees_queue(state, &job.spec.queue));
-    jobs.flat_map(|job| [stall(state, job), deadlock(state, job), server_outage(state, job)])
-        .flatten()
-        .collect()
+    jobs.flat_map(|job| {
+        [stall(state, job), deadlock(state, job), work_at_risk(state, job), server_outage(state, job)]
+    })
+    .flatten()
+    .collect()
 }
 
 fn stall(state: &State, job: &Job) -> Option<ClusterFaultDoc> {
@@ -96,6 +98,12 @@ fn stall(state: &State, job: &Job) -> Option<ClusterFaultDoc> {
     let task = job.spec.task(attempt.at.task)?;
     let what = format!("is stalled: task {} of `{}` makes no progress", task.name, job.spec.name);
     Some(ClusterFaultDoc::of_job(FaultKind::Stall, job.id.0, &what))
+}
+
+fn work_at_risk(state: &State, job: &Job) -> Option<ClusterFaultDoc> {
+    let note = state.live_of_job(job.id).find_map(|attempt| state.risk_note(attempt))?;
+    let fault = ClusterFaultDoc::of_job(FaultKind::WorkAtRisk, job.id.0, &format!("has {note}"));
+    Some(fault.with_hint(format!("`muster show {}` says how much work a resume would repeat", job.id)))
 }
 
 /// The other group is not named, because it can be that of another team.
@@ -133,6 +141,7 @@ mod tests {
     use muster_model::compat::version::CURRENT;
     use muster_model::ids::{JobId, Token};
     use muster_model::time::Tick;
+    use muster_model::training::risk::{RiskCause, RiskWarning, WARNING_AFTER_MS};
     use muster_model::training::stall::Finding;
     use muster_security::access::call::{Call, Identity};
     use muster_state::test_state::{TestJob, TestState, at};
@@ -146,7 +155,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn faults_show_no_stall_of_another_namespace() {
+    async fn faults_show_no_stall_or_work_at_risk_of_another_namespace() {
         let mut test = TestState::with_worker(1);
         test.apply(Command::SetVersion { version: CURRENT });
         let job = test.submit(&TestJob::new().task(&[]).gpus(1));
@@ -154,9 +163,14 @@ mod tests {
         test.start(1, token, at(job, 0, 0));
         let finding = Finding::Stalled { since: Tick(0), suspects: Vec::new(), stops: false };
         test.apply(Command::JudgeAttempt { token: Token(token), finding });
+        test.tick += WARNING_AFTER_MS;
+        let warning = Box::new(RiskWarning { rank: 0, cause: RiskCause::Unknown, done: None });
+        test.apply(Command::NoteRisk { token: Token(token), warning });
         let state = &test.state;
         let own = state.access().namespace_of(&state.job(JobId(job)).expect("there").spec.queue);
-        for (namespace, expected) in [(own, vec![FaultKind::Stall]), ("speech", Vec::new())] {
+        for (namespace, expected) in
+            [(own, vec![FaultKind::Stall, FaultKind::WorkAtRisk]), ("speech", Vec::new())]
+        {
             let found = call::within(call_of(Role::Viewer, Some(namespace)), async { of_jobs(state) }).await;
             assert_eq!(found.into_iter().map(|fault| fault.kind).collect::<Vec<_>>(), expected);
         }

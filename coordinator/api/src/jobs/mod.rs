@@ -23,6 +23,7 @@ mod plan;
 pub(crate) mod preparing;
 pub mod rerun;
 pub(crate) mod resume_news;
+pub(crate) mod risk;
 mod signal;
 pub(crate) mod silent_peer;
 pub mod submit;

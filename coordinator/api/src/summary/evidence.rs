@@ -40,7 +40,7 @@ const LOG_BYTES_MAX: usize = 256 << 10;
 #[derive(Debug, Default)]
 pub(super) struct JobEvidence {
     pub seats: Vec<UsedSeat>,
-    /// The notes about stalls and stragglers, each with its task and its next step.
+    /// The notes about stalls, stragglers and work at risk, each with its task and its next step.
     pub verdicts: Vec<String>,
     /// Number of live attempts that make no progress.
     pub stalled: u64,
@@ -49,6 +49,8 @@ pub(super) struct JobEvidence {
     /// Of failed indices, as in `lr=0 seed=1`.
     pub parameters: BTreeMap<u64, String>,
     pub saves: BTreeMap<u64, LastSave>,
+    /// The attempts whose tasks have the field `checkpoint`.
+    pub with_checkpoints: BTreeSet<u64>,
     pub errors: BTreeMap<u64, String>,
     pub metrics: BTreeMap<u64, MeasuredDoc>,
     /// Of live attempts. The leader knows them before the store does.
@@ -216,9 +218,11 @@ fn read_state(state: &State, job: &Job, doc: &JobDoc, now: Tick) -> JobEvidence 
         }
     }
     for listed in attempts::measured(doc) {
-        let Some(save) = index_ref(job, listed).and_then(|at| newest_save(state.checkpoints(at))) else {
-            continue;
-        };
+        let Some(at) = index_ref(job, listed) else { continue };
+        if job.common(at.task).checkpoint.is_some() {
+            evidence.with_checkpoints.insert(listed.attempt.token);
+        }
+        let Some(save) = newest_save(state.checkpoints(at)) else { continue };
         let last = LastSave {
             name: save_name(save.step, source_name(save.grade.step_source).as_deref()),
             committed_ms: save.committed.wall.0,

@@ -19,11 +19,16 @@ pub(super) fn lines(job: &JobDoc, evidence: &JobEvidence, now_ms: i64) -> Vec<St
 
 fn line(job: &JobDoc, listed: ListedAttempt<'_>, evidence: &JobEvidence, now_ms: i64) -> Option<String> {
     let mut parts: Vec<String> = values(listed, evidence).into_iter().collect();
-    parts.extend(evidence.saves.get(&listed.attempt.token).map(|save| save_text(save, now_ms)));
+    parts.extend(checkpoint_text(listed, evidence, now_ms));
     if parts.is_empty() {
         return None;
     }
-    parts.extend(listed.effective_time(job).map(|time| format!("{:.1} % effective", time.percent)));
+    // The effective time counts the unsaved work of a running attempt as kept.
+    if listed.attempt.at_risk_warning.is_some() {
+        parts.push("its newer saves give no complete checkpoint".to_owned());
+    } else {
+        parts.extend(listed.effective_time(job).map(|time| format!("{:.1} % effective", time.percent)));
+    }
     Some(format!("{}: {}", listed.index_name(), parts.join("; ")))
 }
 
@@ -54,9 +59,27 @@ fn values(listed: ListedAttempt<'_>, evidence: &JobEvidence) -> Option<String> {
     (!parts.is_empty()).then(|| shortened(&parts.join(", ")) + mark)
 }
 
-fn save_text(save: &LastSave, now_ms: i64) -> String {
-    let doubt = if save.is_doubtful { " (doubtful)" } else { "" };
-    format!("last checkpoint at {}{doubt}, {} ago", save.name, span(now_ms - save.committed_ms))
+/// As in `last checkpoint at step ~70, 12 s at risk`.
+fn checkpoint_text(listed: ListedAttempt<'_>, evidence: &JobEvidence, now_ms: i64) -> Option<String> {
+    let token = listed.attempt.token;
+    let at_risk = listed.attempt.at_risk_seconds.map(at_risk_text);
+    let Some(LastSave { name, committed_ms, is_doubtful }) = evidence.saves.get(&token) else {
+        if !evidence.with_checkpoints.contains(&token) {
+            return None;
+        }
+        return Some(format!("no checkpoint yet, {}", at_risk?));
+    };
+    let doubt = if *is_doubtful { " (doubtful)" } else { "" };
+    let age = at_risk.unwrap_or_else(|| format!("{} ago", span(now_ms - committed_ms)));
+    Some(format!("last checkpoint at {name}{doubt}, {age}"))
+}
+
+fn at_risk_text(seconds: u64) -> String {
+    match seconds {
+        0..600 => format!("{seconds} s at risk"),
+        600..7_200 => format!("{} min at risk", seconds / 60),
+        _ => format!("{} h {} min at risk", seconds / 3_600, seconds / 60 % 60),
+    }
 }
 
 /// The winners of searches, what arrays have finished, and what a failure has prevented.

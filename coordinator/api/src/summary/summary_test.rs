@@ -117,6 +117,30 @@ fn summary_has_the_reason_of_the_scheduler_once_and_no_comfort_in_a_stall() {
 }
 
 #[test]
+fn summary_gives_the_work_at_risk_and_no_effective_time_beside_its_warning() {
+    let line = |attempt: AttemptDoc, evidence: &JobEvidence| {
+        let effective_time =
+            Some(Box::new(EffectiveTimeDoc { percent: 99.6, ..EffectiveTimeDoc::default() }));
+        let job = running(vec![TaskDoc { effective_time, ..task("t", vec![attempt]) }]);
+        texts(&job, evidence, SummaryLineKind::Progress).join("\n")
+    };
+    let at_risk = AttemptDoc { at_risk_seconds: Some(12), ..live(1) };
+    let mut evidence = JobEvidence { with_checkpoints: [0].into(), ..JobEvidence::default() };
+    assert_eq!(line(at_risk.clone(), &evidence), "t: no checkpoint yet, 12 s at risk; 99.6 % effective");
+    let save = evidence::LastSave { name: "step ~70".into(), committed_ms: -5_000, is_doubtful: false };
+    evidence.saves.insert(0, save);
+    assert_eq!(line(at_risk, &evidence), "t: last checkpoint at step ~70, 12 s at risk; 99.6 % effective");
+    assert_eq!(
+        line(ended(1, "failed", ""), &evidence),
+        "t: last checkpoint at step ~70, 5s ago; 99.6 % effective"
+    );
+    let warned = AttemptDoc { at_risk_seconds: Some(900), at_risk_warning: Some(String::new()), ..live(1) };
+    let expected =
+        "t: last checkpoint at step ~70, 15 min at risk; its newer saves give no complete checkpoint";
+    assert_eq!(line(warned, &evidence), expected);
+}
+
+#[test]
 fn summary_headline_has_a_stall_and_the_pause_before_a_rerun() {
     let again = AttemptDoc { placed: Some("1970-01-01T00:00:40.000Z".into()), ..live(2) };
     let mut job = running(vec![task("t", vec![ended(1, "failed", "killed"), again])]);

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 /// Maximum number of faults, and of reasons.
 const LINES_MAX: usize = 2;
 
-/// Stalls, stragglers, and attempts on lost workers.
+/// Stalls, stragglers, work at risk, and attempts on lost workers.
 pub(super) fn faults(job: &JobDoc, evidence: &JobEvidence) -> Vec<String> {
     let lost: Vec<String> =
         attempts::all(job).filter(|it| it.attempt.unreachable).map(|it| it.name()).collect();

@@ -13,9 +13,11 @@ use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_change::JobNote;
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::jobs::placement::Seat;
+use muster_model::time::Wall;
 use muster_model::training::moves::MovePurpose;
 use muster_model::training::stall::Verdicts;
 use muster_state::{AWAITED_HOURS, History, Job, State};
+use muster_storage::util::clock::wall_ms;
 use std::collections::{BTreeSet, VecDeque};
 
 /// The cause of an attempt that `stop_early` has cancelled.
@@ -317,9 +319,16 @@ pub(super) fn live_doc(state: &State, spec: &JobSpec, attempt: &Attempt) -> Atte
         asked_to_stop: attempt.asked.map(time),
         unreachable: state.is_unreachable(attempt),
         failed_rank: super::first_failure::so_far(attempt),
+        at_risk_seconds: at_risk_seconds(state, attempt),
+        at_risk_warning: attempt.risk_warning().map(ToString::to_string),
+        suggested_done: attempt.risk_warning().and_then(|warning| warning.done.clone()),
         ..with_save_facts(&attempt.verdicts)
     };
     with_ranks(doc, ranks, !attempt.ranks.is_empty())
+}
+
+pub(super) fn at_risk_seconds(state: &State, attempt: &Attempt) -> Option<u64> {
+    state.at_risk_ms(attempt, Wall(wall_ms())).map(|ms| ms / 1_000)
 }
 
 /// The end of a program that has not survived the request of a move.
@@ -375,7 +384,7 @@ mod tests {
     use muster_model::ids::{JobId, Token};
     use muster_model::jobs::attempt::{Cause, StopReason};
     use muster_model::jobs::cause_kind::Unstarted;
-    use muster_model::time::{Stamp, Tick, Wall};
+    use muster_model::time::{Stamp, Tick};
 
     fn ended(index: u32, cause: Cause) -> History {
         History {

@@ -82,6 +82,7 @@ pub(super) fn notes<'a>(
         let silent_ms = |started: Tick| state.tick().since(started);
         let attempt = state.live_of_task(job.id, no).find(|attempt| {
             attempt.progress.step().is_none()
+                && attempt.risk_warning().is_none()
                 && attempt.started.is_some_and(|started| silent_ms(started.tick) >= SILENT_MS)
         })?;
         let minutes = silent_ms(attempt.started?.tick) / 60_000;

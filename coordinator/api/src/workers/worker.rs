@@ -196,6 +196,10 @@ impl Workers {
                             let news = unpack_tagged(news).map_err(ApiError::from)?;
                             crate::jobs::resume_news::on_resume_news(&self.forward, worker, news);
                         }
+                        if let Some(risks) = &message.risks {
+                            let risks = unpack_tagged(risks).map_err(ApiError::from)?;
+                            crate::jobs::risk::on_risk_warnings(&self.forward, worker, risks);
+                        }
                         if let Some(at) = message.certificate_ends {
                             let end = CertificateEnd { at, is_soon: message.certificate_ending };
                             self.certificates.note(worker, end, Instant::now());

@@ -50,6 +50,8 @@ state_words! {
         CertificateExpired = "certificate_expired",
         Stall = "stall",
         Deadlock = "deadlock",
+        /// The folder of a task changes without a complete checkpoint.
+        WorkAtRisk = "work_at_risk",
         GpuOutOfService = "gpu_out_of_service",
         Repair = "repair",
         DrainedByFault = "drained_by_fault",
@@ -141,7 +143,8 @@ impl ClusterFaultDoc {
         fault.with_hint(format!("`muster explain {job}` shows why"))
     }
 
-    fn with_hint(self, hint: impl Into<String>) -> Self {
+    #[must_use]
+    pub fn with_hint(self, hint: impl Into<String>) -> Self {
         Self { hint: Some(hint.into()), ..self }
     }
 

@@ -266,6 +266,9 @@ pub struct TaskDoc {
     /// The file from which its environment is built.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub packages: Option<String>,
+    /// The greatest `at_risk_seconds` of its running attempts. In an array, that of the requested index.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at_risk_seconds: Option<u64>,
 }
 
 /// One index of an array with its own command.
@@ -403,6 +406,15 @@ pub struct AttemptDoc {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("format" = "date-time"))]
     pub program_ended: Option<String>,
+    /// While its program runs: the time since the state that a resume would take, or else since its start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at_risk_seconds: Option<u64>,
+    /// While its folder changes without a complete checkpoint: the reason and the next step, for people.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at_risk_warning: Option<String>,
+    /// With `at_risk_warning`: a value for `checkpoint.done` that fits its saves.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub suggested_done: Option<String>,
 }
 
 impl AttemptDoc {

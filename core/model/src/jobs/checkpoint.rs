@@ -289,6 +289,9 @@ pub struct Progress {
     /// The step of the checkpoint that the attempt got, if that has only logs. It has then not resumed.
     #[serde(skip)]
     pub restored_logs: Option<u64>,
+    /// `None` if there is nothing to record.
+    #[serde(skip)]
+    pub risk: Option<Box<crate::training::risk::RiskFacts>>,
 }
 
 impl Progress {

@@ -23,6 +23,8 @@ pub struct Grade {
     pub delay_ms: u64,
     /// Its new files, such as predictions, seem not to be those from which the program resumes. No move follows it.
     pub has_only_side_files: bool,
+    /// The report is an amendment with more than logs, such as rows or a database. Since cluster version 6.
+    pub amends_work: bool,
 }
 
 /// Where the step of a checkpoint comes from. The numbers are stored.
@@ -132,6 +134,7 @@ impl Grade {
         }
         self.is_amendment &= other.is_amendment;
         self.has_only_side_files &= other.has_only_side_files;
+        self.amends_work |= other.amends_work;
         self.delay_ms = self.delay_ms.max(other.delay_ms);
         self
     }

@@ -18,6 +18,7 @@ pub mod peers;
 pub mod protection;
 pub mod quiet;
 pub mod restoring;
+pub mod risk;
 pub mod seating;
 pub mod setback;
 pub mod slow_start;

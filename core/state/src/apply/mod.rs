@@ -266,6 +266,7 @@ impl Apply<'_> {
             Command::NoteDivergence { token, found } => Ok(self.note_divergence(*token, found)),
             Command::Move(step) => Ok(self.step_moves(step)),
             Command::NoteResume { token, news } => Ok(self.note_resume(*token, news)),
+            Command::NoteRisk { token, warning } => Ok(self.note_risk(*token, warning)),
             Command::NoteUnsaved { token, why } => Ok(self.note_unsaved(*token, why)),
             Command::Prune { token, curve } => Ok(self.prune(*token, curve)),
             Command::JudgeAttempt { token, finding } => Ok(self.judge_attempt(*token, finding)),

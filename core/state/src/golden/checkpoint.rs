@@ -15,6 +15,7 @@ use muster_model::training::copies::{
 };
 use muster_model::training::grade::{Doubt, DoubtKind, Grade, SaveFacts, StepSource};
 use muster_model::training::pace::{Pace, SavePause, SavedStep, SavedSteps};
+use muster_model::training::risk::{RiskCause, RiskFacts, RiskWarning};
 use muster_model::training::setback::{Setback, Symptom};
 use muster_model::training::stall::{Finding, Verdicts};
 use muster_model::training::timesheet::Timesheet;
@@ -93,6 +94,7 @@ pub fn progress() -> Progress {
         timesheet: None,
         taken: None,
         restored_logs: None,
+        risk: None,
     }
 }
 
@@ -102,6 +104,41 @@ pub fn verdicts() -> Vec<(String, Verdict)> {
         Verdict::Waits,
         Verdict::Refused("steps only grow".to_owned()),
     ])
+}
+
+pub fn risk_warning() -> RiskWarning {
+    RiskWarning { rank: 1, cause: RiskCause::Unpaired, done: Some("a".to_owned()) }
+}
+
+#[test]
+fn golden_risks() {
+    let mut golden = super::open("risk");
+    let text = || "b".to_owned();
+    let causes = [
+        RiskCause::Unknown,
+        RiskCause::Doubt(Doubt { kind: DoubtKind::Torn, file: text() }),
+        RiskCause::NeverRests(text()),
+        RiskCause::CopiesFail(text()),
+        RiskCause::Unwatched(text()),
+        RiskCause::OwnCommits,
+        RiskCause::Unpaired,
+        RiskCause::SlowUpload,
+        RiskCause::StoreUnreachable(text()),
+        RiskCause::CommitFailed(text()),
+        RiskCause::Unreadable(text()),
+    ];
+    let with_cause = |(name, cause)| {
+        let facts = RiskFacts {
+            amended: stamp(2).tick,
+            amended_work: Some(stamp(3).wall),
+            warning: Some(RiskWarning { cause, ..risk_warning() }),
+            warned: stamp(4).tick,
+        };
+        (name, Progress { risk: Some(Box::new(facts)), ..progress() })
+    };
+    golden.variants("cause", &every_variant(causes).into_iter().map(with_cause).collect::<Vec<_>>());
+    golden.value("amends_work", &Saved { grade: Grade { amends_work: true, ..Grade::default() }, ..saved() });
+    golden.finish();
 }
 
 #[test]
@@ -125,6 +162,7 @@ fn golden_grades() {
         is_amendment: true,
         delay_ms: 1,
         has_only_side_files: false,
+        amends_work: false,
     };
     let of_side_files = Grade { has_only_side_files: true, ..Grade::default() };
     golden.value("side_files", &Saved { grade: of_side_files, ..saved() });

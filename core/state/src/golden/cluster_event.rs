@@ -70,6 +70,7 @@ fn kinds() -> Vec<(String, Kind)> {
         Kind::NeedsRepair,
         Kind::JobDeadlocked,
         Kind::RepairWaits,
+        Kind::JobAtRisk,
     ])
 }
 

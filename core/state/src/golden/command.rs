@@ -97,6 +97,7 @@ fn of_jobs() -> Vec<Command> {
             why: muster_model::training::moves::MoveFailure::Needless,
         })),
         Command::NoteResume { token: Token(1_099), news: Box::new(super::flaw::resume_news()) },
+        Command::NoteRisk { token: Token(1_089), warning: Box::new(checkpoint::risk_warning()) },
         Command::NoteUnsaved { token: Token(1_090), why: "rank 1 has saved nothing".into() },
         Command::JudgeAttempt {
             token: Token(1_092),

@@ -52,10 +52,8 @@ impl State {
     #[must_use]
     pub fn verdict_notes(&self, job: &Job, no: TaskNo, index: Option<u32>, now: Tick) -> Vec<String> {
         let note = |attempt: &Attempt| {
-            let (text, task) = (self.verdict_text(attempt, now)?, job.spec.task(no)?);
-            let own = task.array().and_then(|array| array.index(attempt.at.index));
-            let own = own.map_or_else(String::new, |index| format!("[{index}]"));
-            let name = format!("{}.{}{own}", job.id, task.name);
+            let text = self.verdict_text(attempt, now)?;
+            let name = self.index_name(attempt.at)?;
             let id = quoted(&name);
             Some(match (&attempt.verdicts.stall, attempt.stop) {
                 (None, _) if attempt.verdicts.slow_start.is_some() => {
@@ -71,7 +69,7 @@ impl State {
             })
         };
         let live = self.live_of_task(job.id, no).filter(|it| index.is_none_or(|index| it.at.index == index));
-        live.filter_map(note).take(NAMED_MAX).collect()
+        live.flat_map(|attempt| [note(attempt), self.risk_note(attempt)]).flatten().take(NAMED_MAX).collect()
     }
 
     fn slow_start_text(&self, slow: &SlowStart, seats: &[Seat], now: Tick) -> String {

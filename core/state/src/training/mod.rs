@@ -13,6 +13,9 @@ mod heirs;
 mod moves;
 #[cfg(test)]
 mod moves_test;
+mod risk;
+#[cfg(test)]
+mod risk_test;
 #[cfg(test)]
 mod setback_test;
 #[cfg(test)]

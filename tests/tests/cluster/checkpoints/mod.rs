@@ -1,6 +1,7 @@
 //! Checkpoints with real processes: refused commits, a store that is down, a hanging worker, and
 //! lost data.
 
+pub mod at_risk;
 pub mod evictions;
 pub mod folders;
 pub mod gangs;

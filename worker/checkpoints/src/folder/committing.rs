@@ -19,7 +19,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 /// A program that saves all the time gets a commit after half of `settle`, but at least this often.
 const BETWEEN_MAX: Duration = Duration::from_secs(1);
@@ -311,6 +311,7 @@ impl Saver {
             is_amendment,
             delay_ms: u64::try_from(delay.as_millis()).unwrap_or(u64::MAX),
             has_only_side_files: self.adds_only_side_files(snapshot),
+            amends_work: is_amendment && snapshot.weight > Weight::Log && self.rules().has_additions_of_0_6(),
         };
         let shown = Path::new(self.whose.spec.dir.as_deref().unwrap_or_default());
         let listing = Listing::held(&self.whose.root, shown, content);
@@ -319,7 +320,7 @@ impl Saver {
         if source != StepSource::Program && !is_amendment {
             self.folder.status.lock().guessed.add(address.step, snapshot.save.ended_ms);
         }
-        let written = SystemTime::UNIX_EPOCH + Duration::from_millis(snapshot.save.ended_ms.unsigned_abs());
+        let written = self.time_of_work(snapshot);
         let found = FoundSave { listing, revision: address.revision, grade: grade.clone(), written, is_save };
         let done = self.commit_in_time(ask, Some(&found)).await;
         match &done {
@@ -374,6 +375,10 @@ impl Saver {
             status.delay = status.delay.saturating_sub(Duration::from_millis(grade.delay_ms));
             status.unsaved = grade.doubt.clone().map(|doubt| UnsavedWork::Doubtful { step, doubt });
             status.stored_look = Some(snapshot.look);
+            status.risk.failed_commit = None;
+            if is_complete && (!placement.is_amendment || snapshot.weight > Weight::Log) {
+                status.risk.on_advance();
+            }
             if is_complete {
                 status.complete_step = Some(step);
                 status.saved = Some(snapshot.made).filter(|_| !placement.is_amendment).or(status.saved);
@@ -411,6 +416,7 @@ impl Saver {
             why: format!("{}{hint}", self.why_over(&error)),
         };
         let line = failure.line();
+        self.note_failed_commit(&error, &snapshot.save.name, &line);
         let has_ended = {
             let mut status = self.folder.status.lock();
             // The reason for a save is not replaced by that for its logs.

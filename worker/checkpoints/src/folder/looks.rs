@@ -56,10 +56,14 @@ impl Saver {
                 return EVERY;
             }
             let looked = saver.watcher(&mut watcher).and_then(|watcher| saver.look_now(watcher, moment));
-            looked.unwrap_or_else(|error| {
+            let pause = looked.unwrap_or_else(|error| {
                 saver.on_unreadable(&error);
                 AFTER_ERROR
-            })
+            });
+            if let (Some(watcher), Moment::Running) = (watcher.as_mut(), moment) {
+                saver.check_risk(watcher);
+            }
+            pause
         };
         muster_proto::tasks::blocking(look).await.unwrap_or_else(|error| {
             let why = format!("the check of the saves could not run: {error}");
@@ -255,6 +259,8 @@ impl Saver {
         let delay = watcher.capturer.get_mut().delay();
         let snapshot = watcher.capture(candidate, id.clone(), &commits, is_needed);
         self.folder.status.lock().delay += watcher.capturer.get_mut().delay() - delay;
+        self.folder.status.lock().risk.failed_copy =
+            snapshot.as_ref().is_err_and(is_changed).then(|| candidate.save.name.clone());
         let mut snapshot = snapshot?;
         snapshot.iter_mut().for_each(|snapshot| compat::keep_doubt_readable(snapshot, self.rules()));
         watcher.grader.taken(candidate, watcher.looked_ms);

@@ -28,6 +28,7 @@ mod numbering;
 pub(crate) mod place;
 mod reason;
 pub(crate) mod restore;
+mod risk;
 mod selection;
 mod stopping;
 mod unpaired;
@@ -112,6 +113,7 @@ struct Status {
     /// The last of them that says why there is no checkpoint.
     obstacle: Option<String>,
     guessed: guessed::GuessedSaves,
+    risk: risk::RiskStatus,
 }
 
 impl Status {

@@ -18,7 +18,9 @@ use crate::snapshot::writers::{Search, Writers};
 use crate::writing::Writing;
 use crate::{committed, formats};
 use muster_grading::names::{Pattern, parent_of};
-use muster_grading::{Candidate, Form, Grader, Look, Manner, OpenFile, SaveFacts, Scope, Settings};
+use muster_grading::{
+    Candidate, Form, Grader, Look, Manner, OpenFile, RiskTracker, SaveFacts, Scope, Settings,
+};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
@@ -61,6 +63,7 @@ pub(super) struct Watcher {
     /// The files of the last commit of an earlier agent, until the first look.
     adopted: Option<BTreeMap<String, Stamp>>,
     pub grader: Grader,
+    pub risk: RiskTracker,
     pub listing: FolderListing,
     pub differ: Differ,
     pub writers: Writers,
@@ -114,7 +117,12 @@ impl Watcher {
         // An earlier agent may have started the task.
         let prepared = whose.dir.metadata().and_then(|found| found.created().or_else(|_| found.modified()));
         let started_ms = prepared.map_or_else(|_| now_ms(), ms_of);
+        let mut risk = RiskTracker::new(settings.clone());
+        if record.habits.has_save() {
+            risk.on_advance();
+        }
         Ok(Self {
+            risk,
             root: whose.root.clone(),
             start: entries,
             own,
@@ -183,6 +191,7 @@ impl Watcher {
             return Ok(Vec::new());
         }
         // 2. Describe the changes.
+        let old_others = std::mem::take(&mut self.listing.others);
         let old = std::mem::replace(&mut self.listing, listing).scan.tree;
         let Self { place, listing, differ, .. } = self;
         let difference = place
@@ -192,6 +201,7 @@ impl Watcher {
         look.abandoned = search.abandoned;
         self.note_changes(&look, &old);
         self.complete(&mut look);
+        self.track_risk(&look, &old_others);
         // 3. Grade.
         let Self { place, listing, grader, .. } = self;
         let form = |path: &str| {

@@ -212,6 +212,11 @@ impl ActionRunner {
         self.preparer.savers.obstacles()
     }
 
+    /// The attempts whose folders change without a complete checkpoint, as tagged bytes.
+    pub fn risks(&self) -> Option<bytes::Bytes> {
+        self.preparer.savers.risk_warnings().map(|all| muster_proto::convert::pack_tagged(&all))
+    }
+
     /// Asks each task to save if its checkpoint interval has passed. A task whose only signal is
     /// SIGTERM is not asked, and saves whenever it wants. The users of tasks whose saves nothing
     /// commits get a hint.

@@ -3,7 +3,7 @@
 mod draft;
 
 use self::draft::{JobDraft, JobQuery};
-use super::attempts::{Listed, live_doc, omit_extra};
+use super::attempts::{Listed, at_risk_seconds, live_doc, omit_extra};
 use super::convert::{counts, split_live};
 use super::index::{command, selected};
 use super::jobs::summary;
@@ -348,6 +348,9 @@ fn task_doc<'a>(
             doc.attempts_omitted += 1;
         }
     }
+    let selected = wanted.filter(|at| at.task == no);
+    let running = state.live_of_task(job.id, no).filter(|attempt| selected.is_none_or(|at| at == attempt.at));
+    doc.at_risk_seconds = running.filter_map(|attempt| at_risk_seconds(state, attempt)).max();
     doc.attempts.sort_by_key(|attempt| (attempt.index, attempt.number));
     omit_extra(&mut doc, LISTED_MAX);
     let doubtful = crate::training::doubtful::notes(state, job, no, wanted, &doc);

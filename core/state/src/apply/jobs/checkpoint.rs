@@ -112,6 +112,9 @@ impl Apply<'_> {
                 saved.step,
                 Amendment { parts, doubtful_files: grade.doubtful_files },
             );
+            if grade.amends_work {
+                self.note_amended_work(token, saved.step, mark.lag_ms);
+            }
         } else {
             self.commit_checkpoint(Checkpoint {
                 step: saved.step,
@@ -121,7 +124,7 @@ impl Apply<'_> {
                 committed: self.stamp,
                 took_ms,
                 protection: Protection { mark, ..Protection::default() },
-                grade: Grade { is_amendment: false, ..grade },
+                grade: Grade { is_amendment: false, amends_work: false, ..grade },
                 ..Checkpoint::default()
             });
         }
@@ -143,6 +146,7 @@ impl Apply<'_> {
         if !self.state.rules().saves_are_graded() {
             saved.forget_grade();
         }
+        saved.grade.amends_work &= self.state.rules().has_additions_of_0_6();
         saved
     }
 
@@ -161,7 +165,8 @@ impl Apply<'_> {
         }
         let mark = new.protection.mark;
         let source = new.grade.step_source;
-        let allows_move = new.quality() == Quality::Complete && !new.grade.has_only_side_files;
+        let is_complete = new.quality() == Quality::Complete;
+        let allows_move = is_complete && !new.grade.has_only_side_files;
         let kept = self.state.checkpoints.entry(at).or_default();
         let is_saved_work =
             new.quality() > Quality::OnlyLogs && Some(new.quality()) >= lineage::best_quality(kept);
@@ -179,6 +184,9 @@ impl Apply<'_> {
             if let Some(attempt) = self.state.live.get_mut(&token) {
                 attempt.progress.committed = Some(step);
                 attempt.progress.obstacle = None;
+                if is_complete {
+                    attempt.progress.risk = None;
+                }
             }
             self.change_save_facts(token, |facts| facts.committed_source = source);
             self.protect_checkpoints(at, mark, has_unheard_ranks);

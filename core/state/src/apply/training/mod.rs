@@ -8,5 +8,6 @@ mod growth;
 mod moves;
 mod pace;
 mod partial_outputs;
+mod risk;
 mod setback;
 pub(crate) mod stall;
