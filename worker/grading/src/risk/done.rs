@@ -1,13 +1,19 @@
 //! Proposes a value for `checkpoint.done`: the file that is written last before the longest rests. Between two
 //! saves a program computes, so those rests are the ends of its saves.
+//!
+//! A file from the middle of a save would make each checkpoint a mixed one, so in doubt there is no proposal.
 
 use super::series::{Series, Version, WriteHistory};
-use crate::names::{Pattern, is_occasional, is_temporary, name_of, parent_of, role_of};
-use std::collections::BTreeMap;
-use std::ops::Range;
+use crate::boundaries::is_like_rest;
+use crate::names::{FileClass, Pattern, is_called_best, is_temporary, name_of, parent_of, role_of};
+use std::cmp::Reverse;
 
-/// The number of recent cycles that decide. A lone write is outvoted.
+/// The number of recent versions that a glob must fit.
 const CYCLES_MAX: usize = 5;
+/// The longest rests may be odd ones, as for an evaluation, so this many are tried as the measure of a rest.
+const RESTS_TRIED: usize = 3;
+/// A save may write a text twice, but a text that comes this much more often than the data is a status.
+const STATUS_FACTOR: i64 = 3;
 
 pub(super) struct DoneProposal<'a> {
     pub glob: String,
@@ -15,77 +21,128 @@ pub(super) struct DoneProposal<'a> {
     pub newest_path: &'a str,
 }
 
+/// A version of the series at this position.
+#[derive(Clone, Copy)]
+struct SeriesWrite<'a> {
+    position: usize,
+    version: &'a Version,
+}
+
+/// The writes between two rests.
+type Burst<'a> = Vec<SeriesWrite<'a>>;
+
 /// `None` if no file ends each save, or if no glob selects only that file.
 pub(super) fn propose(history: &WriteHistory) -> Option<DoneProposal<'_>> {
-    // 1. The largest files, such as the model, give the cycle. A status file has a cycle of its own.
-    let repeated: Vec<&Series> = history
-        .unsaved_series()
-        .filter(|series| series.versions.len() > 1 && !series.is_restless())
-        .collect();
-    let main = repeated.iter().copied().max_by_key(|series| (!is_side_file(series), series.bytes()))?;
-    // A small status file must not stand for the work in a database beside it.
-    if history.unsaved_series().any(|other| other.is_restless() && newest_bytes(other) > main.bytes()) {
+    // 1. A file that never rests has a cycle of its own.
+    let repeated = history.unsaved_series().filter(|series| series.versions.len() > 1);
+    let named = repeated.filter(|series| !is_temporary(&series.newest().last_path));
+    let (restless, of_saves): (Vec<&Series>, Vec<&Series>) = named.partition(|series| series.is_restless());
+    let saved_bytes = of_saves.iter().map(|series| series.bytes()).max()?;
+    if restless.iter().any(|series| may_be_the_work(series, saved_bytes, history)) {
         return None;
     }
-    let cycles = cycles_of(main);
-    // 2. In each cycle, one of the files of the save comes before the longest rest.
-    let of_save: Vec<&Series> = repeated
-        .into_iter()
-        .filter(|series| std::ptr::eq(*series, main) || (!is_side_file(series) && follows(series, &cycles)))
-        .collect();
-    let mut votes: BTreeMap<usize, usize> = BTreeMap::new();
-    for position in cycles.iter().filter_map(|cycle| before_longest_rest(&of_save, cycle)) {
-        *votes.entry(position).or_default() += 1;
-    }
-    let (position, _) = votes.into_iter().max_by_key(|(_, count)| *count)?;
+    // 2. Divide the writes at their rests, and find the file that ends each part.
+    let of_saves: Vec<&Series> =
+        of_saves.iter().copied().filter(|it| !is_slow_status(it, &of_saves)).collect();
+    let writes = recent_writes(&of_saves);
+    let mut gaps_ms = gaps_ms(&writes);
+    gaps_ms.sort_unstable();
+    let mut rests_ms = gaps_ms.into_iter().rev().take(RESTS_TRIED);
+    let position = rests_ms.find_map(|rest_ms| last_of_bursts(&of_saves, &bursts(&writes, rest_ms)))?;
     // 3. Name it.
-    let last = of_save[position];
+    let last = of_saves[position];
     let glob = globs_for(last).into_iter().find(|glob| selects_only_ends(glob, last, history))?;
     Some(DoneProposal { glob, newest_path: &last.newest().last_path })
+}
+
+/// Whether a series that never rests is more than a status or a buffer. It is then the real work, or a part of
+/// quick saves.
+fn may_be_the_work(series: &Series, saved_bytes: u64, history: &WriteHistory) -> bool {
+    let is_beside_saves = series.is_status() || history.is_in_use(series);
+    !is_beside_saves || newest_bytes(series) > saved_bytes
+}
+
+/// Whether a status is written several times for each save of data.
+fn is_slow_status(series: &Series, all: &[&Series]) -> bool {
+    let data = all.iter().filter(|other| other.class == FileClass::Data);
+    let shortest_ms = data.map(|other| other.period_ms()).min();
+    series.is_status() && shortest_ms >= Some(series.period_ms() * STATUS_FACTOR)
 }
 
 fn newest_bytes(series: &Series) -> u64 {
     series.newest().sizes.values().sum()
 }
 
-/// Whether its name suggests that a later save may lack it, although the recent ones had it.
-fn is_side_file(series: &Series) -> bool {
-    let path = &series.newest().last_path;
-    is_occasional(path) || is_temporary(path)
-}
-
-/// The recent times from the beginning of one version to that of the next.
-fn cycles_of(main: &Series) -> Vec<Range<i64>> {
-    let pairs = main.versions.iter().zip(main.versions.iter().skip(1));
-    pairs.rev().take(CYCLES_MAX).map(|(old, new)| old.began_ms..new.began_ms).collect()
-}
-
-fn versions_in<'a>(series: &'a Series, cycle: &'a Range<i64>) -> impl Iterator<Item = &'a Version> {
-    series.versions.iter().filter(|version| cycle.contains(&version.began_ms))
-}
-
-/// Whether a series is written in each cycle, and in most of them only once.
-fn follows(series: &Series, cycles: &[Range<i64>]) -> bool {
-    let counts: Vec<usize> = cycles.iter().map(|cycle| versions_in(series, cycle).count()).collect();
-    let single = counts.iter().filter(|count| **count == 1).count();
-    !counts.contains(&0) && 2 * single >= counts.len()
-}
-
-/// The position of the series whose write is followed by the longest rest of a cycle.
-fn before_longest_rest(all: &[&Series], cycle: &Range<i64>) -> Option<usize> {
-    let mut writes: Vec<(&Version, usize)> = Vec::new();
+/// The writes of the time for which no series has forgotten a version, in the order of their beginnings.
+fn recent_writes<'a>(all: &[&'a Series]) -> Vec<SeriesWrite<'a>> {
+    let since_ms = all.iter().filter_map(|series| series.remembered_since_ms()).max();
+    let mut writes = Vec::new();
     for (position, series) in all.iter().enumerate() {
-        writes.extend(versions_in(series, cycle).map(|version| (version, position)));
+        let recent = series.versions.iter().filter(|version| Some(version.began_ms) >= since_ms);
+        writes.extend(recent.map(|version| SeriesWrite { position, version }));
     }
-    let rest_after = |ended_ms: i64| {
-        let later = writes.iter().filter(|(version, _)| version.ended_ms > ended_ms);
-        later.map(|(version, _)| version.began_ms).min().unwrap_or(cycle.end) - ended_ms
-    };
-    // File times are coarse. Of two files with the same time, the smaller one is rather the marker.
-    let last = writes.iter().max_by_key(|(version, position)| {
-        (rest_after(version.ended_ms), std::cmp::Reverse(newest_bytes(all[*position])))
+    writes.sort_by_key(|write| write.version.began_ms);
+    writes
+}
+
+/// The time without writes before each one. 0 for the first.
+fn gaps_ms(writes: &[SeriesWrite<'_>]) -> Vec<i64> {
+    let mut busy_until_ms = writes.first().map_or(0, |first| first.version.began_ms);
+    let gaps = writes.iter().map(|write| {
+        let gap_ms = write.version.began_ms - busy_until_ms;
+        busy_until_ms = busy_until_ms.max(write.version.ended_ms);
+        gap_ms
     });
-    last.map(|(_, position)| *position)
+    gaps.collect()
+}
+
+/// The bursts after which the program has rested. The last one may still go on.
+fn bursts<'a>(writes: &[SeriesWrite<'a>], rest_ms: i64) -> Vec<Burst<'a>> {
+    let mut ended = Vec::new();
+    let mut current = Burst::new();
+    for (write, gap_ms) in writes.iter().zip(gaps_ms(writes)) {
+        if gap_ms > 0 && is_like_rest(gap_ms, rest_ms) {
+            ended.push(std::mem::take(&mut current));
+        }
+        current.push(*write);
+    }
+    ended
+}
+
+/// The position of the series that most bursts have exactly once, and after all others that most have.
+fn last_of_bursts(all: &[&Series], bursts: &[Burst<'_>]) -> Option<usize> {
+    let count = |position: usize| bursts.iter().filter(|burst| ended_ms(burst, position).is_some()).count();
+    let mut usual: Vec<usize> =
+        (0..all.len()).filter(|position| 2 * count(*position) > bursts.len()).collect();
+    let is_data = |position: usize| all[position].class == FileClass::Data;
+    if (0..all.len()).any(is_data) && !usual.iter().copied().any(is_data) {
+        return None;
+    }
+    // Early in a training, each save may have a best model.
+    if usual.iter().any(|position| count(*position) == bursts.len() && is_other_data(all[*position])) {
+        usual.retain(|position| !is_called_best(&all[*position].newest().last_path));
+    }
+    let whole: Vec<&Burst<'_>> = bursts
+        .iter()
+        .filter(|burst| usual.iter().all(|position| ended_ms(burst, *position).is_some()))
+        .collect();
+    // File times are coarse. Of two files with the same time, the smaller one is rather the marker.
+    let mut lasts = whole.iter().filter_map(|burst| {
+        usual.iter().copied().max_by_key(|it| (ended_ms(burst, *it), Reverse(newest_bytes(all[*it]))))
+    });
+    let last = lasts.next()?;
+    // A lone write can be so close to a save that it is in its burst.
+    let once =
+        whole.iter().filter(|burst| burst.iter().filter(|it| it.position == last).count() == 1).count();
+    (once >= 2 && 3 * once >= 2 * whole.len() && lasts.all(|other| other == last)).then_some(last)
+}
+
+fn is_other_data(series: &Series) -> bool {
+    series.class == FileClass::Data && !is_called_best(&series.newest().last_path)
+}
+
+fn ended_ms(burst: &Burst<'_>, position: usize) -> Option<i64> {
+    burst.iter().filter(|write| write.position == position).map(|write| write.version.ended_ms).max()
 }
 
 /// The versions that are known to be finished. The newest one may still get shards.

@@ -1,12 +1,13 @@
 //! Sorts the changes of a folder into *series*, the files whose names differ only in numbers, and divides each
 //! series into *versions*, which are what one save writes of it. Out of scope: which series belong to one save.
 
+use crate::files::slack;
 use crate::names::{FileClass, is_temporary, likely_step, name_of, part_of, role_of, told_step};
 use crate::{Change, OpenFile, Writing};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The number of versions that are kept of a series.
-const VERSIONS_MAX: usize = 12;
+const VERSIONS_MAX: usize = 24;
 /// Maximum number of series. With random names, each file is one.
 const SERIES_MAX: usize = 4_096;
 /// A writer can finish a file between the listing and the search for open files. The rest of that write then
@@ -36,7 +37,7 @@ struct WrittenFile {
 
 #[derive(Debug, Clone)]
 pub(super) struct Series {
-    class: FileClass,
+    pub class: FileClass,
     /// The oldest first, and never empty.
     pub versions: VecDeque<Version>,
     /// The number of versions since the last advance.
@@ -94,9 +95,27 @@ impl Series {
 
     /// Whether the program changes it at any time, so that none of its writes ends a save.
     pub fn is_restless(&self) -> bool {
-        let pairs = self.versions.iter().zip(self.versions.iter().skip(1));
-        let hasty = pairs.filter(|(old, new)| new.is_in_place && new.began_ms - old.ended_ms < REST_MS);
-        self.class == FileClass::Database || 2 * hasty.count() > self.versions.len()
+        let mut pairs = self.versions.iter().zip(self.versions.iter().skip(1));
+        let is_hasty = pairs.all(|(old, new)| new.is_in_place && new.began_ms - old.ended_ms < REST_MS);
+        self.class == FileClass::Database || (is_hasty && self.versions.len() > 1)
+    }
+
+    /// Whether it is a text that always has about the same size.
+    pub fn is_status(&self) -> bool {
+        let mut sizes = self.versions.iter().map(|version| version.sizes.values().sum::<u64>());
+        let first = sizes.next().unwrap_or(0);
+        self.class != FileClass::Data && sizes.all(|size| size.abs_diff(first) <= slack(first))
+    }
+
+    /// The mean time from one version to the next.
+    pub fn period_ms(&self) -> i64 {
+        let intervals = i64::try_from(self.versions.len() - 1).unwrap_or(i64::MAX).max(1);
+        (self.newest().began_ms - self.versions[0].began_ms) / intervals
+    }
+
+    /// When its oldest version began, if it has forgotten earlier ones.
+    pub fn remembered_since_ms(&self) -> Option<i64> {
+        (self.versions.len() == VERSIONS_MAX).then(|| self.versions[0].began_ms)
     }
 }
 
@@ -179,6 +198,11 @@ impl WriteHistory {
     /// The series that have changed since the last advance.
     pub fn unsaved_series(&self) -> impl Iterator<Item = &Series> {
         self.series().filter(|series| series.unsaved > 0)
+    }
+
+    /// Whether a series is a database, a table, or a file that is open.
+    pub fn is_in_use(&self, series: &Series) -> bool {
+        series.class.is_busy() || self.open.contains(&series.newest().last_path)
     }
 
     /// The largest unsaved file that never rests.
