@@ -4,12 +4,14 @@
 //!
 //! - whatever happened before, the second of two regular saves is complete, if the scans are in time;
 //! - after regular saves, no complete snapshot has half a save, parts of two, or half of a new file;
-//! - if the worker survives, a snapshot has all that the program has written.
+//! - if the worker survives, a snapshot has all that the program has written;
+//! - if the checkpoints stop advancing, the worker warns (`silence`).
 
 mod oracle;
 mod playing;
 mod programs;
 mod scanner;
+mod silence;
 mod timeline;
 
 use crate::rng::Rng;
@@ -96,7 +98,7 @@ impl Attempt<'_> {
 #[must_use]
 pub fn check(seed: u64, plant: Option<SavePlant>) -> Option<String> {
     let program = Program::draw(seed, 1);
-    let fault = check_rank(&program, seed, plant).err()?;
+    let fault = check_rank(&program, seed, plant).and_then(|()| silence::check(seed)).err()?;
     Some(format!("I8: {fault}; {program:?}"))
 }
 

@@ -214,7 +214,7 @@ fn draw_part(rng: &mut Rng, name: &str, naming: Naming, permille: u64) -> Part {
     }
 }
 
-fn is_text(name: &str) -> bool {
+pub fn is_text(name: &str) -> bool {
     name.ends_with(".json") || name.ends_with(".txt")
 }
 
