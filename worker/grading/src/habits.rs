@@ -126,10 +126,9 @@ impl Habits {
         self.saves_with(role).next().is_some_and(|last| last.roles.len() > 1)
     }
 
-    /// Whether a save with this role has followed a rest of this length.
+    /// Whether the last save with this role may have followed a rest of this length.
     pub(crate) fn has_saved_after_rest(&self, role: &str, rest_ms: i64) -> bool {
-        let mut saves = self.saves().filter(|layout| layout.roles.contains_key(role));
-        saves.any(|layout| layout.rest_ms.is_none_or(|own_ms| own_ms >= rest_ms))
+        self.saves_with(role).next().is_some_and(|last| last.rest_ms.is_none_or(|own_ms| own_ms >= rest_ms))
     }
 
     pub(crate) fn add(&mut self, layout: Layout) {

@@ -275,3 +275,15 @@ fn first_scan_of_a_starved_worker_finds_the_save_before_a_crash() {
     let complete = run.taken.iter().rfind(|it| it.doubt.is_none()).unwrap();
     assert_eq!((complete.save.told, complete.left_out.len()), (Some(20), 1));
 }
+
+#[test]
+fn round_that_never_ends_forgets_its_temporary_files() {
+    let mut run = Run::new(Some("DONE"));
+    run.write("model.pt", SIZE);
+    for _ in 0..5_000 {
+        run.write("scratch.tmp", 10).pass(100);
+        run.remove("scratch.tmp").pass(100);
+    }
+    let round = run.grader.round.as_ref().unwrap();
+    assert!(round.has("model.pt") && round.writes().len() < 1_000, "{}", round.writes().len());
+}

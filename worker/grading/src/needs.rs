@@ -21,21 +21,22 @@ impl Grader {
         if self.fragment.as_ref().is_some_and(|fragment| fragment.has_same_files(layout)) {
             return None;
         }
-        let counts_files = !self.is_stream(round);
-        let absent = layout.roles.keys().find_map(|present| {
+        self.absent_role(round, layout).or_else(|| self.outdated_role(round, layout))
+    }
+
+    fn absent_role<'a>(&'a self, round: &Round, layout: &Layout) -> Option<&'a str> {
+        let known = self.habits.newest_first().flat_map(|save| &save.roles);
+        let mut fewer: BTreeSet<&str> = known
+            .filter(|(role, files)| layout.count(role) < files.count)
+            .map(|(role, _)| role.as_str())
+            .collect();
+        if !fewer.is_empty() && self.is_stream(round) {
+            fewer.retain(|role| layout.count(role) == 0);
+        }
+        layout.roles.keys().find_map(|present| {
             let saves = self.saves_for(present, round);
-            let mut usual = saves.first()?.roles.keys();
-            let missing = usual.find(|role| {
-                let own = layout.count(role);
-                let has_all = own >= saves[0].count(role) || (own > 0 && !counts_files);
-                !has_all
-                    && !self.is_side_file(role, present, saves[0])
-                    && own < self.needed_count(role, &saves)
-                    && !is_written_once(role, present, &saves)
-            });
-            missing.map(String::as_str)
-        });
-        absent.or_else(|| self.outdated_role(round, layout))
+            fewer.iter().copied().find(|role| layout.count(role) < self.needed_count(role, present, &saves))
+        })
     }
 
     /// A role that saves write after one of the round's newest files, but whose own file is older than a rest before
@@ -58,8 +59,7 @@ impl Grader {
     fn saves_for(&self, role: &str, round: &Round) -> Vec<&Layout> {
         let saves: Vec<&Layout> = self.habits.saves_with(role).collect();
         let directory = parent_of(role);
-        let is_next_step = self.step_in_names(round).map(|(step, _)| step) > self.last.facts.told;
-        if !saves.is_empty() || !is_next_step || !directory.contains('#') {
+        if !saves.is_empty() || !directory.contains('#') || !self.has_next_step(round) {
             return saves;
         }
         self.habits
@@ -68,9 +68,16 @@ impl Grader {
             .collect()
     }
 
-    /// How many files of a role these saves show to be needed. The newest save comes first.
-    fn needed_count(&self, role: &str, saves: &[&Layout]) -> u32 {
-        let Some(last) = saves.first() else { return 0 };
+    fn has_next_step(&self, round: &Round) -> bool {
+        round.highest_step() > self.last.facts.told
+    }
+
+    /// How many files of a role go with one of the role `present`. `saves`: those that had that, the newest first.
+    fn needed_count(&self, role: &str, present: &str, saves: &[&Layout]) -> u32 {
+        let Some(last) = saves.first().filter(|last| last.count(role) > 0) else { return 0 };
+        if self.is_side_file(role, present, last) || is_written_once(role, present, saves) {
+            return 0;
+        }
         // The saves before the first one with this role, such as the first weights alone, say nothing about it.
         let known = saves.iter().rposition(|save| save.count(role) > 0).map_or(0, |oldest| oldest + 1);
         match known {

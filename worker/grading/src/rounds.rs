@@ -12,6 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) const PAUSE_MS: i64 = 500;
 /// After a word such as `shard`, a number that jumps this far is a step, and does not count the parts.
 const JUMP: u64 = 10;
+/// A round that never ends, for example beside temporary files, forgets outdated writes beyond this number.
+const OUTDATED_MAX: usize = 4_096;
 
 /// One write of a file, from its opening to its closing, as far as the scans show it.
 #[derive(Debug, Clone)]
@@ -112,6 +114,10 @@ impl Round {
         write.named_step.as_ref().is_some_and(|(_, step)| self.has_step(*step))
     }
 
+    pub fn highest_step(&self) -> Option<u64> {
+        self.steps.values().max().copied()
+    }
+
     pub fn has_step(&self, step: u64) -> bool {
         self.steps.values().any(|own| *own == step)
     }
@@ -204,6 +210,20 @@ impl Round {
     }
 
     pub fn add(&mut self, write: FileWrite) {
+        self.push(write);
+        if self.writes.len() > 2 * self.positions.len() + OUTDATED_MAX {
+            *self = self.with_only(&self.current_writes());
+        }
+    }
+
+    /// The last write of each of its files, in their order.
+    fn current_writes(&self) -> Vec<&FileWrite> {
+        let is_current =
+            |(position, write): &(usize, &FileWrite)| self.positions.get(&write.path) == Some(position);
+        self.writes.iter().enumerate().filter(is_current).map(|(_, write)| write).collect()
+    }
+
+    fn push(&mut self, write: FileWrite) {
         let position = self.writes.len();
         if position == 0 {
             self.began_ms = write.began_ms;
@@ -291,7 +311,7 @@ impl Round {
     fn with_only(&self, writes: &[&FileWrite]) -> Self {
         let mut round = Self::new(self.serial, self.follows_ms);
         for write in writes {
-            round.add(FileWrite::clone(write));
+            round.push(FileWrite::clone(write));
         }
         round.positions.retain(|path, _| self.has(path));
         round.overwritten.retain(|path| self.has(path));

@@ -71,7 +71,7 @@ impl Run {
         self
     }
 
-    fn remove(&mut self, path: &str) -> &mut Self {
+    pub fn remove(&mut self, path: &str) -> &mut Self {
         self.next.removals.push(Removal { path: path.to_owned(), size: self.sizes.remove(path).unwrap() });
         self
     }
