@@ -19,7 +19,7 @@ usage: muster-sim --seed N [--mixed] [--hostile | --plant NAME] [--trace]
   --mixed       two teams on two racks, also judged for harm; with --plants, only the bugs that do harm
   --hostile     more faults, and longer tasks
   --plants      tests every planted bug until its invariant reports it; prints a table
-  --saves       grades the saves of modelled programs, with late looks and a stop at each point
+  --saves       grades the saves of generated programs, with late scans and a stop at any point
   --plant NAME  runs with a planted bug; the run must fail:";
 
 fn main() -> ExitCode {
