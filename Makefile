@@ -7,7 +7,7 @@ SHELL := /bin/bash
 MAKEFLAGS += --no-print-directory
 
 SUITES := $(addprefix test-,upgrade full counts wheel packages gpu real resume growth faults faults-repeated torchft tune loop docs clients serving slurm ui ansible machines aws-guide machine-files)
-.PHONY: help setup build wheel package profile demo quick test test-system test-all $(SUITES) sim sim-plants model fuzz chaos soak check check-macos fix bench bench-pairs bench-pipelines bench-resume bench-saves bench-serving docs clean
+.PHONY: help setup build wheel package profile demo quick mutants test test-system test-all $(SUITES) sim sim-plants model fuzz chaos soak check check-macos fix bench bench-pairs bench-pipelines bench-resume bench-saves bench-serving docs clean
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 17
@@ -32,6 +32,10 @@ demo: setup ## run a DAG on three members and two workers, and kill the leader m
 
 quick: setup ## check and test what you have changed, in minutes; BASE=COMMIT compares with that one, DRY=1 only lists
 	@scripts/suites/quick.sh $(if $(DRY),--dry-run) $(if $(BASE),--base "$(BASE)")
+
+mutants: setup ## plant COUNT=30 bugs in the changed lines of the pure crates, and print those that no test catches; BASE, CRATE, SEED
+	@export MUSTER_INCREMENTAL=1 && source scripts/env.sh && exec scripts/mutants.py $(if $(DRY),--dry-run) \
+		--base="$(BASE)" --crate="$(CRATE)" --match="$(MATCH)" --count="$(COUNT)" --seed="$(SEED)"
 
 test: setup ## run the quick tests, and real clusters for each subject; needs no root
 	@scripts/suites/test.sh
