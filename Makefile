@@ -6,8 +6,8 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 MAKEFLAGS += --no-print-directory
 
-SUITES := $(addprefix test-,upgrade full counts wheel packages gpu real resume growth faults faults-repeated torchft tune loop docs clients serving slurm ui ansible machines aws-guide machine-files)
-.PHONY: help setup build wheel package profile demo quick mutants test test-system test-all $(SUITES) sim sim-plants model fuzz chaos soak check check-macos fix bench bench-pairs bench-pipelines bench-resume bench-saves bench-serving docs clean
+SUITES := $(addprefix test-,upgrade full counts wheel packages dist gpu real resume growth faults faults-repeated torchft tune loop docs clients serving slurm ui ansible machines aws-guide machine-files)
+.PHONY: help setup build wheel package profile dist publish demo quick mutants test test-system test-all $(SUITES) sim sim-plants model fuzz chaos soak check check-macos fix bench bench-pairs bench-pipelines bench-resume bench-saves bench-serving docs clean
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 17
@@ -26,6 +26,12 @@ package: setup ## build .deb and .rpm for all distributions into target/packages
 
 profile: setup ## record target/muster.profdata; `make package PROFILE=target/muster.profdata` then builds a faster program
 	@packaging/profile.sh
+
+dist: setup ## build the files of a release for this architecture into target/dist; TAG=vX.Y.Z checks the tag, PROGRAM=FILE packs that one
+	@packaging/dist.sh $(if $(TAG),--tag "$(TAG)") $(if $(PROGRAM),--program "$(PROGRAM)") $(if $(PROFILE),--profile "$(PROFILE)")
+
+publish: ## create the release TAG=vX.Y.Z on GitHub from target/dist of both architectures; DRY=1 only checks and prints
+	@packaging/release.py publish "$(TAG)" $(if $(DRY),--dry-run)
 
 demo: setup ## run a DAG on three members and two workers, and kill the leader meanwhile
 	@scripts/demo.sh
@@ -70,6 +76,9 @@ test-wheel: $(OPTIMISED) ## install the wheel, and run the quick start of the RE
 test-packages: $(OPTIMISED) ## install, upgrade and remove the packages in an empty directory; needs root
 	@source scripts/env.sh && { has_program rpmbuild || install_packages "the tests are skipped" rpm || true; }
 	@packaging/test.sh "$$MUSTER_BIN"
+
+test-dist: ## install the wheel, .deb and .rpm of `make dist` in empty directories, and run a job with each; needs root
+	@packaging/test-dist.sh
 
 test-machine-files: setup ## replay recorded and published GPU machines through one list of checks
 	@scripts/suites/test-machine-files.sh

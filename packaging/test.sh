@@ -13,64 +13,8 @@ for tool in dpkg-deb dpkg rpmbuild rpm objcopy systemd-sysusers; do
     command -v "$tool" >/dev/null || skip "$tool is missing (apt-get install dpkg rpm binutils systemd)"
 done
 
-work=$(mktemp -d)
-clean() {
-    for root in "$work/deb" "$work/rpm"; do umount "$root/proc" 2>/dev/null || true; done
-    rm -rf --one-file-system "$work"
-}
-trap clean EXIT
-fail() { echo "packages: FAILED: $*" >&2; exit 1; }
-# Runs a command whose output matters only if it fails.
-quietly() { "$@" >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "$*"; }; }
+. packaging/empty-root.sh
 
-# A root directory with a shell, the tools of the maintainer scripts, and the libraries of all programs.
-new_root() { # new_root DIR
-    local tool file
-    mkdir -p "$1"/{dev,etc,proc,run,tmp,usr/bin,usr/lib,var/lib/dpkg/updates}
-    for file in bin lib lib64; do
-        mkdir -p "$1/usr/$file" && ln -s "usr/$file" "$1/$file"
-    done
-    for tool in sh cat chgrp chmod cp mkdir rm rmdir systemd-sysusers systemd-tmpfiles "$program"; do
-        tool=$(command -v "$tool")
-        [ "$tool" = "$program" ] || cp -L "$tool" "$1/usr/bin/"
-        ldd "$tool" | grep -o '/[^ ]*' | while read -r file; do
-            mkdir -p "$1$(dirname "$file")" && cp -L "$file" "$1$file"
-        done
-    done
-    # systemd-tmpfiles requires it.
-    mount -t proc proc "$1/proc"
-    touch "$1/dev/null" "$1/var/lib/dpkg/status"
-    echo 'root:x:0:0::/:/bin/sh' >"$1/etc/passwd"
-    echo 'root:x:0:' >"$1/etc/group"
-}
-
-# What must be true after an installation in $1.
-installed() {
-    chroot "$1" /usr/bin/muster --version >/dev/null || fail "the installed program does not start"
-    local found
-    found=$(cd "$1" && stat -c '%n %a %u:%g' etc/muster{,/tls,/coordinator.toml,/worker.toml,/gateway.toml} \
-        var/lib/muster/*)
-    diff - <(echo "$found") <<'TXT' || fail "wrong owners or permissions (left: expected)"
-etc/muster 750 0:970
-etc/muster/tls 750 0:970
-etc/muster/coordinator.toml 640 0:970
-etc/muster/worker.toml 640 0:970
-etc/muster/gateway.toml 640 0:970
-var/lib/muster/backups 700 970:970
-var/lib/muster/coordinator 700 970:970
-var/lib/muster/worker 711 0:0
-TXT
-    for file in prometheus/alerts.yaml grafana/muster.json; do
-        [ -s "$1/usr/share/muster/$file" ] || fail "$file is missing"
-    done
-    for daemon in coordinator worker; do
-        grep -qx "data_dir = \"/var/lib/muster/$daemon\"" "$1/etc/muster/$daemon.toml" \
-            || fail "$daemon.toml does not set the data directory"
-    done
-    grep -qx 'data_dir = "/var/lib/muster-gateway"' "$1/etc/muster/gateway.toml" \
-        || fail "gateway.toml does not set the data directory"
-    [ -s "$1/usr/lib/systemd/system/muster-gateway.service" ] || fail "the unit of the gateway is missing"
-}
 # An upgrade and a removal must keep what an operator has written.
 operate() { echo '# by the operator' >>"$1/etc/muster/worker.toml"; touch "$1/var/lib/muster/coordinator/member.toml"; }
 kept() { grep -q 'by the operator' "$1/etc/muster/worker.toml" || fail "the upgrade changed worker.toml"; }
@@ -92,8 +36,7 @@ if command -v systemd-analyze >/dev/null; then
 fi
 
 root="$work/deb"
-new_root "$root"
-deb() { quietly dpkg --root="$root" --force-depends --log=/dev/null "$@"; }
+new_root "$root" "$program"
 deb --install "$work"/old/muster_*.deb
 installed "$root"
 operate "$root"
@@ -108,9 +51,7 @@ deb --purge muster
 [ -z "$(find "$root/usr" -name '*muster*')" ] || fail "files are left: $(find "$root/usr" -name '*muster*')"
 
 root="$work/rpm"
-new_root "$root"
-# The directory has none of the packages that provide the libraries.
-red() { quietly rpm --root="$root" --nodeps "$@"; }
+new_root "$root" "$program"
 red --install "$work"/old/muster-0*.rpm
 installed "$root"
 operate "$root"
