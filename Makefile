@@ -165,7 +165,7 @@ MINUTES ?= 10
 fuzz: setup ## run parsers and decoders with damaged inputs, each for MINUTES=10
 	@scripts/suites/fuzz.sh $(MINUTES)
 
-check: setup ## check format, lints, rustdoc, dependencies, spelling and repository rules; edits nothing
+check: setup ## check format, lints, rustdoc, dependencies, workflows, spelling and repository rules; edits nothing
 	@scripts/check.sh
 
 check-macos: setup ## check that the client commands compile for aarch64-apple-darwin

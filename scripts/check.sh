@@ -13,6 +13,7 @@ step links scripts/doc_links.py
 step format cargo fmt --all --check
 step typos scripts/linter.sh typos --format brief
 step scripts scripts/lint-scripts.sh
+step workflows scripts/linter.sh actionlint
 step models scripts/python_models.py --check
 step manifest scripts/linter.sh kubernetes-validate --strict packaging/container/kubernetes.yaml
 step deny scripts/deny.sh

@@ -177,6 +177,8 @@ def add_text_checks(plan: Plan, files: list[str], root: Path) -> None:
         plan.steps["links"] = ["scripts/doc_links.py"]
     if scripts := [file for file in existing if is_script(file)]:
         plan.steps["lint"] = ["scripts/lint-scripts.sh", *scripts]
+    if any(file.startswith(".github/") for file in files):
+        plan.steps["workflows"] = ["scripts/linter.sh", "actionlint"]
     if any(file.endswith(".rs") or file in WORKSPACE_FILES for file in files):
         plan.steps["format"] = ["cargo", "fmt", "--all", "--check"]
 

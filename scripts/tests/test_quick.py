@@ -100,6 +100,9 @@ class Steps(unittest.TestCase):
         found = steps("python/muster/__init__.py", "scripts/quick.py")
         self.assertEqual(list(found), ["rules", "typos", "lint", "scripts", "models", "python"])
 
+    def test_workflow_gets_actionlint(self):
+        self.assertEqual(steps(".github/workflows/check.yml")["workflows"], "scripts/linter.sh actionlint")
+
     def test_suite_is_named_as_left_out(self):
         plan = quick.plan_for(["tests/ui/package.json"], CHECKOUT)
         self.assertIn("the suites of these files: make test-ui", plan.left_out)
