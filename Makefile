@@ -9,8 +9,13 @@ MAKEFLAGS += --no-print-directory
 SUITES := $(addprefix test-,upgrade full counts wheel packages dist gpu real resume growth faults faults-repeated torchft tune loop docs clients serving slurm ui ansible machines aws-guide machine-files)
 .PHONY: help setup build wheel package profile dist publish demo quick mutants test test-system test-all $(SUITES) sim sim-plants model fuzz chaos soak check check-macos fix bench bench-pairs bench-pipelines bench-resume bench-saves bench-serving docs clean
 
+DAILY := demo quick test check fix mutants
+DESCRIPTIONS := sed -n 's/^\([a-z-]*\):.*\#\# /  \1\t/p' Makefile | expand -t 24
 help: ## list the targets
-	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 17
+	@echo "Daily:"
+	@for target in $(DAILY); do $(DESCRIPTIONS) | grep "^  $$target "; done
+	@printf '\nOthers:\n'
+	@$(DESCRIPTIONS) | grep -v $(DAILY:%=-e '^  % ')
 
 setup: ## install missing system packages and Rust
 	@scripts/setup.sh
