@@ -45,7 +45,7 @@ quick: setup ## check and test what you have changed, in minutes; BASE=COMMIT co
 	@scripts/suites/quick.sh $(if $(DRY),--dry-run) $(if $(BASE),--base "$(BASE)")
 
 mutants: setup ## plant COUNT=30 bugs in the changed lines of the pure crates, and print those that no test catches; BASE, CRATE, SEED
-	@export MUSTER_INCREMENTAL=1 && source scripts/env.sh && exec scripts/mutants.py $(if $(DRY),--dry-run) \
+	@export MUSTER_INCREMENTAL=1 && source scripts/env.sh && exec scripts/mutants.py $(if $(DRY),--dry-run) $(if $(SLOW),--slow) \
 		--base="$(BASE)" --crate="$(CRATE)" --match="$(MATCH)" --count="$(COUNT)" --seed="$(SEED)"
 
 test: setup ## run the quick tests, and real clusters for each subject; needs no root

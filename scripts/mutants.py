@@ -2,7 +2,8 @@
 """`make mutants`: plants a seeded sample of bugs in the pure crates, and prints those that no test catches.
 
 cargo-mutants edits a copy of the checkout in target/mutants, so no interruption can leave a mutant in the checkout.
-The copy and its build results stay for the next run. Only the tests of the mutated crate run.
+The copy and its build results stay for the next run. Only the tests of the mutated crate run, and those
+of tests/slow-tests.txt only with --slow, because each survivor would wait for all of them.
 
 Exits with 1 if a mutant survives, and with 2 if there is no result.
 """
@@ -13,10 +14,10 @@ import argparse
 import fcntl
 import filecmp
 import hashlib
+import json
 import os
 import random
 import re
-import resource
 import shlex
 import shutil
 import signal
@@ -32,14 +33,18 @@ from quick import ROOT, Crate, GitError, git
 WORK = ROOT / "target/mutants"
 TREE = WORK / "tree"
 RESULTS = WORK / "mutants.out"
+NEXTEST_CONFIG = WORK / "nextest.toml"
 PURE_FOLDER = re.compile(r"(core/[^/]+|worker/agent|worker/grading)/")
 # It serves the tests of other crates, so it has no `#[cfg(test)]`.
 TEST_SUPPORT = "core/state/src/test_state.rs"
 DEFAULT_COUNT = 30
-# A mutant that allocates in an endless loop fails at this limit. The compiler needs less than half of it.
-MEMORY_LIMIT_BYTES = 8 << 30
-# A test run counts as hung after three times its usual duration, which leaves room for a busy machine.
-TIMEOUTS = ("--timeout-multiplier=3", "--minimum-test-timeout=30")
+# A mutant with an endless loop fails its test at one of these limits, and so counts as caught. Unlike a timeout, a limit
+# of CPU time also holds on a busy machine. The short one is for a process with one test of at most 4 s.
+SHORT_CPU_SECONDS = 30
+LONG_CPU_SECONDS = 600
+MEMORY_BYTES = 4 << 30
+# For a test that waits without computing, which is rare in a pure crate.
+TIMEOUTS = ("--timeout-multiplier=5", "--minimum-test-timeout=900")
 # Exit codes of cargo-mutants: all caught, some survived, some hung.
 FINISHED = (0, 2, 3)
 BASELINE_FAILED = 4
@@ -138,16 +143,25 @@ def list_mutants(selection: list[str]) -> list[str]:
     return done.stdout.splitlines()
 
 
-def runner_options() -> list[str]:
-    """nextest can stop at the first failure, and run the slow tests last. `cargo test` always runs all tests."""
+def has_nextest() -> bool:
+    """Whether nextest is installed, and can stop all tests at the first failure. `cargo test` always runs all."""
     usage = subprocess.run(["cargo", "nextest", "run", "--help"], capture_output=True, text=True, check=False).stdout
-    if "N:immediate" not in usage:
-        log("a current cargo-nextest would make this faster")
-        return ["--cargo-arg=--tests"]
-    slow = " | ".join(f"test({row[0]})" for row in quick.rows_of(ROOT / "tests/slow-tests.txt"))
-    config = WORK / "nextest.toml"
-    config.write_text(f"[[profile.default.overrides]]\nfilter = '{slow}'\npriority = -100\n")
-    return ["--test-tool=nextest", f"--cargo-arg=--config-file={config}", "--cargo-test-arg=--max-fail=1:immediate"]
+    return "N:immediate" in usage
+
+
+def runner_options(uses_nextest: bool, skipped_tests: list[str]) -> list[str]:
+    """The options of cargo-mutants that select the tests, and limit their processes."""
+    cpu_seconds = SHORT_CPU_SECONDS if uses_nextest and skipped_tests else LONG_CPU_SECONDS
+    limits = ["prlimit", f"--cpu={cpu_seconds}", f"--data={MEMORY_BYTES}", "--core=0"]
+    for_cargo = ["--tests", f"--config=target.'cfg(unix)'.runner={json.dumps(limits)}"]
+    for_tests = ["--", *quick.each_after("--skip", skipped_tests)]
+    if uses_nextest:
+        for_tests = [f"--config-file={NEXTEST_CONFIG}", "--max-fail=1:immediate", *for_tests]
+    return [
+        f"--test-tool={'nextest' if uses_nextest else 'cargo'}",
+        *(f"--cargo-arg={argument}" for argument in for_cargo),
+        *(f"--cargo-test-arg={argument}" for argument in for_tests),
+    ]
 
 
 def test_environment() -> dict[str, str]:
@@ -164,20 +178,21 @@ def test_environment() -> dict[str, str]:
     }
 
 
-def limit_resources() -> None:
-    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-    current, maximum = resource.getrlimit(resource.RLIMIT_DATA)
-    if current == resource.RLIM_INFINITY or current > MEMORY_LIMIT_BYTES:
-        resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_LIMIT_BYTES, maximum))
+def test_mutants(selection: list[str], left_out: set[str], runs_slow_tests: bool) -> Outcomes:
+    uses_nextest = has_nextest()
+    if not uses_nextest:
+        log("a current cargo-nextest would make this faster")
+    slow_tests = [row[0] for row in quick.rows_of(ROOT / "tests/slow-tests.txt")]
+    runner = runner_options(uses_nextest, skipped_tests=[] if runs_slow_tests else slow_tests)
+    # The settings of the gate start the slow tests first, and would fail a test because the machine is busy.
+    is_slow = " | ".join(f"test({name})" for name in slow_tests)
+    NEXTEST_CONFIG.write_text(f"[[profile.default.overrides]]\nfilter = '{is_slow}'\npriority = -100\n")
 
-
-def test_mutants(selection: list[str], left_out: set[str]) -> Outcomes:
     # `--iterate` leaves out exactly the names in this file. `--re` has no effect on mutants that delete a field.
     shutil.rmtree(RESULTS, ignore_errors=True)
     RESULTS.mkdir()
     (RESULTS / "caught.txt").write_text("".join(f"{name}\n" for name in left_out))
-    options = ["--iterate", "--in-place", "--caught", "--unviable", *TIMEOUTS, *runner_options(), *selection]
-    limit_resources()
+    options = ["--iterate", "--in-place", "--caught", "--unviable", *TIMEOUTS, *runner, *selection]
     with subprocess.Popen(cargo_mutants(*options), env=test_environment(), stdout=sys.stderr) as tool:
         try:
             status = tool.wait()
@@ -212,6 +227,7 @@ def report(outcomes: Outcomes, seconds: float) -> str:
 
 def repeat_command(args: argparse.Namespace, base: str | None, count: int, seed: int) -> str:
     values = {"CRATE": args.crate, "BASE": base, "MATCH": args.match, "COUNT": str(count), "SEED": str(seed)}
+    values["SLOW"] = "1" if args.slow else None
     return " ".join(["make mutants", *(f"{name}={shlex.quote(value)}" for name, value in values.items() if value)])
 
 
@@ -261,10 +277,11 @@ def run(args: argparse.Namespace) -> int:
             return 0
 
         # 4. The tests.
-        outcomes = test_mutants(selection, set(mutants) - set(sample))
+        outcomes = test_mutants(selection, set(mutants) - set(sample), args.slow)
     print(f"\n{report(outcomes, time.monotonic() - started)}\nrepeat: {repeat}")
     if outcomes.survived:
-        print(f"hint: {RESULTS.relative_to(ROOT)}/diff has each mutant; MATCH=FILE:LINE: tries one against a new test")
+        print(f"hint: {RESULTS.relative_to(ROOT)}/diff has each mutant")
+        print("hint: MATCH=FILE:LINE: tries those of one line again, and SLOW=1 adds the crate's slow tests")
     return 1 if outcomes.survived else 0
 
 
@@ -275,6 +292,7 @@ def main() -> int:
     parser.add_argument("--match", default="", help="only mutants with this text in their name")
     parser.add_argument("--count", help=f"size of the sample; default: {DEFAULT_COUNT}")
     parser.add_argument("--seed", help="default: a random one")
+    parser.add_argument("--slow", action="store_true", help="also run the crate's tests of tests/slow-tests.txt")
     parser.add_argument("--dry-run", action="store_true", help="only print the sample")
     for ending in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(ending, signal.default_int_handler)

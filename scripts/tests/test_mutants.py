@@ -55,6 +55,17 @@ class Sample(unittest.TestCase):
         self.assertEqual(mutants.report(outcomes, 61.2).split("\n"), ["hung: f", "survived: d", "survived: e", counts])
 
 
+class Runner(unittest.TestCase):
+    def test_slow_tests_are_skipped_with_both_runners(self):
+        for uses_nextest in (True, False):
+            options = mutants.runner_options(uses_nextest, skipped_tests=["slow"])
+            self.assertEqual(options[-3:], [f"--cargo-test-arg={word}" for word in ("--", "--skip", "slow")])
+
+    def test_short_cpu_limit_is_only_for_a_process_with_one_quick_test(self):
+        for uses_nextest, skipped, seconds in [(True, ["slow"], 30), (True, [], 600), (False, ["slow"], 600)]:
+            self.assertIn(f'"--cpu={seconds}"', " ".join(mutants.runner_options(uses_nextest, skipped)))
+
+
 class Checkout(unittest.TestCase):
     def setUp(self):
         folder = tempfile.TemporaryDirectory()
