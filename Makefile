@@ -33,7 +33,8 @@ profile: setup ## record target/muster.profdata; `make package PROFILE=target/mu
 	@packaging/profile.sh
 
 dist: setup ## build the files of a release for this architecture into target/dist; TAG=vX.Y.Z checks the tag, PROGRAM=FILE packs that one
-	@packaging/dist.sh $(if $(TAG),--tag "$(TAG)") $(if $(PROGRAM),--program "$(PROGRAM)") $(if $(PROFILE),--profile "$(PROFILE)")
+	@packaging/dist.sh $(if $(TAG),--tag "$(TAG)") $(if $(FAST),--fast) \
+		$(if $(PROGRAM),--program "$(PROGRAM)") $(if $(PROFILE),--profile "$(PROFILE)")
 
 publish: ## create the release TAG=vX.Y.Z on GitHub from target/dist of both architectures; DRY=1 only checks and prints
 	@packaging/release.py publish "$(TAG)" $(if $(DRY),--dry-run)

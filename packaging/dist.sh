@@ -2,11 +2,12 @@
 # Builds the files of a release for this machine's architecture into target/dist: the wheel, the files of
 # packaging/build.sh, and one file with all checksums. They all have the same program. Called by `make dist`.
 #
-#   packaging/dist.sh [--tag TAG] [--profile FILE | --program FILE]
+#   packaging/dist.sh [--tag TAG] [--profile FILE | --program FILE] [--fast]
 #
 #   --tag       refuse to build unless this checkout is that release; see packaging/release.py
 #   --profile   optimise the program with this result of packaging/profile.sh
 #   --program   pack this program instead of compiling one
+#   --fast      hardly compress, for a trial
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh
@@ -20,9 +21,10 @@ usage() {
     exit 2
 }
 
-tag='' profile='' program='' out=target/dist
+tag='' profile='' program='' fast='' out=target/dist
 while [ $# -gt 0 ]; do
     case "$1" in
+        --fast) fast=1; shift ;;
         --tag | --profile | --program) [ $# -ge 2 ] || usage; declare "${1#--}=$2"; shift 2 ;;
         *) usage ;;
     esac
@@ -40,8 +42,8 @@ wanted="muster $(packaging/release.py version)"
 
 # A failed build leaves no target/dist, so later steps cannot take old or partial files.
 rm -rf "$out" "$out.part"
-packaging/build.sh --program "$program" --out "$out.part" >/dev/null
-packaging/wheel.py "$program" --out "$out.part" >/dev/null
+packaging/build.sh ${fast:+--fast} --program "$program" --out "$out.part" >/dev/null
+packaging/wheel.py ${fast:+--fast} "$program" --out "$out.part" >/dev/null
 (cd "$out.part" && sums=(*.sha256) && sha256sum -- *.whl >>"${sums[0]}")
 mv "$out.part" "$out"
 printf '%s\n' "$out"/*
