@@ -147,6 +147,7 @@ impl Rig {
             highest_kept: resumed,
             root,
             dir,
+            processes: muster_host::attempt_processes::AttemptProcesses::of(std::process::id()),
         });
         Self { top, store, log, savers, saver }
     }

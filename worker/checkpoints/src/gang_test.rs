@@ -123,6 +123,7 @@ fn start(top: &Path, name: &str, saved: &[&[u64]], settle_ms: u64) -> (Arc<Mutex
                 highest_kept: None,
                 root,
                 dir,
+                processes: muster_host::attempt_processes::AttemptProcesses::of(std::process::id()),
             })
             .watch();
         gang.lock().ranks.push(Rank { savers: Arc::downgrade(&savers), offer: None, has_ended: false });

@@ -64,3 +64,4 @@ pub use resuming::Resuming;
 pub use saver::{Saver, Tell, Whose};
 pub use savers::Savers;
 pub use snapshot::held::is_own_directory;
+pub use snapshot::pause::release_traced_threads;

@@ -123,7 +123,7 @@ impl Saver {
         let Some(note) = self.take_resume_note() else { return };
         let saver = self.clone();
         tokio::task::spawn_blocking(move || {
-            if running_stderr::write(&saver.whose.variable(), &format!("[muster] {note}")).is_err() {
+            if running_stderr::write(&saver.whose.processes, &format!("[muster] {note}")).is_err() {
                 *saver.resume_note.lock() = Some(note);
             }
         });

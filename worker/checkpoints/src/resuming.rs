@@ -6,6 +6,8 @@
 mod best;
 #[cfg(target_os = "linux")]
 mod opens;
+#[cfg(target_os = "linux")]
+mod relevance;
 /// Other systems have only clients.
 #[cfg(not(target_os = "linux"))]
 mod opens {
@@ -36,7 +38,6 @@ use crate::saver::Whose;
 use crate::savers::Savers;
 use best::Best;
 use muster_grading::Habits;
-use muster_grading::names::{FileClass, role_of};
 use muster_model::ids::Token;
 use muster_model::training::bearing::{Bearing, MetricSteps, ResumeNews, SaveNumber};
 use opens::Opens;
@@ -61,16 +62,6 @@ struct Restored {
     tops: Vec<PathBuf>,
     /// Only for the folder of `checkpoint.dir`, in which the program also writes.
     habits: Option<Habits>,
-}
-
-impl Restored {
-    /// Whether the program would lose work by replacing this file.
-    fn is_save(&self, path: &str) -> bool {
-        match self.habits.as_ref().filter(|habits| habits.has_save()) {
-            Some(habits) => habits.is_usual(&role_of(path)),
-            None => FileClass::of(path) == FileClass::Data,
-        }
-    }
 }
 
 /// The observation of a checkpoint, until its result is final.

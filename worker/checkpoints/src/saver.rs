@@ -20,6 +20,7 @@ use crate::upload::{Have, Stored, What, store_checkpoint};
 use crate::{CommitError, committed};
 use muster_blobs::Store;
 use muster_grading::{Habits, Manner};
+use muster_host::attempt_processes::AttemptProcesses;
 use muster_host::clock::boot_ms;
 use muster_model::compat::version::Rules;
 use muster_model::ids::{IndexRef, Token};
@@ -67,17 +68,13 @@ pub struct Whose {
     /// The attempt's directory, and its checkpoint directory.
     pub root: PathBuf,
     pub dir: PathBuf,
+    pub processes: AttemptProcesses,
 }
 
 impl Whose {
     /// The pattern that this rank watches. With `checkpoint.single`, only rank 0 has one.
     pub(crate) fn pattern(&self) -> Option<&str> {
         self.spec.watch.as_deref().filter(|_| self.rank == 0 || !self.spec.is_single)
-    }
-
-    /// The variable that identifies the processes of the attempt.
-    pub(crate) fn variable(&self) -> String {
-        format!("MUSTER_CHECKPOINT_DIR={}", self.dir.display())
     }
 }
 

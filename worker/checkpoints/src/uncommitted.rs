@@ -105,7 +105,7 @@ impl Saver {
     /// Writes a hint to the stderr of the running task. Blocks.
     fn give(&self, hint: &str) {
         tracing::info!(token = %self.whose.token, hint, "the saves of a task are not committed");
-        if let Err(error) = running_stderr::write(&self.whose.variable(), &format!("[muster] {hint}")) {
+        if let Err(error) = running_stderr::write(&self.whose.processes, &format!("[muster] {hint}")) {
             tracing::debug!(token = %self.whose.token, %error, "cannot write to the stderr of a running task");
         }
     }

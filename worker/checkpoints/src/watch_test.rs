@@ -97,7 +97,7 @@ async fn watched_file_that_stays_open_is_doubtful_until_it_is_closed() {
     let script =
         "exec 3>epoch-10.pkl; printf half >&3; read go; printf ' and whole' >&3; exec 3>&-; read end";
     let mut program = Command::new("sh");
-    program.args(["-c", script]).env("MUSTER_CHECKPOINT_DIR", &rig.saver.whose.dir).current_dir(rig.path(""));
+    program.args(["-c", script]).current_dir(rig.path(""));
     let mut program = program.stdin(Stdio::piped()).spawn().unwrap();
     until("the doubtful checkpoint", || rig.grades() == [(10, Some(DoubtKind::Open))]).await;
     writeln!(program.stdin.as_ref().unwrap()).unwrap();

@@ -164,6 +164,12 @@ impl Habits {
         self.saves().any(|layout| layout.roles.contains_key(role))
     }
 
+    /// Whether several of the remembered saves have had a file of this role.
+    #[must_use]
+    pub fn is_recurring(&self, role: &str) -> bool {
+        self.saves_with(role).count() > 1
+    }
+
     pub(crate) fn saves(&self) -> impl Iterator<Item = &Layout> {
         self.layouts.iter().chain(self.main.as_ref().map(|main| &main.layout))
     }

@@ -1,5 +1,6 @@
 //! What all parts of a worker need from their machine: the clock, files and processes.
 
+pub mod attempt_processes;
 #[cfg(target_os = "linux")]
 pub mod ballast;
 pub mod capacity;
@@ -13,6 +14,7 @@ pub mod numa;
 pub mod own_job;
 pub mod own_program;
 pub mod peer;
+pub mod process_table;
 pub mod processes;
 pub mod replace;
 pub mod running_stderr;

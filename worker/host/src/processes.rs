@@ -1,9 +1,30 @@
-//! Finds processes and their parents in `/proc`.
+//! Reads single processes in `/proc`. Out of scope: the processes of an attempt ([`crate::attempt_processes`]).
 
-use crate::task_paths::ROOT_VARIABLE;
+/// The names of the first process in a container, and in a sandbox.
+pub const CONTAINER_INIT: &str = "muster-init";
+pub(crate) const SANDBOX_INIT: &str = "muster-sandbox";
+/// The programs around a container.
+const ENGINES: [&str; 10] = [
+    CONTAINER_INIT,
+    "podman",
+    "conmon",
+    "runc",
+    "crun",
+    "docker",
+    "apptainer",
+    "starter",
+    "starter-suid",
+    "squashfuse_ll",
+];
 
-/// The processes with this variable in their environment. If its value is the worker's path of a directory
-/// directly in that of an attempt, these are the processes of that attempt, which have another path for it. Blocks.
+/// Whether a process with this name only serves a container.
+#[must_use]
+pub fn is_engine_name(name: &str) -> bool {
+    ENGINES.contains(&name)
+}
+
+/// The processes with this variable in their environment. It finds the commands of the site, which have no shim and
+/// no cgroup. A program that sets its title overwrites its environment, so this is not for tasks. Blocks.
 #[must_use]
 pub fn with_variable(variable: &str) -> Vec<i32> {
     let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
@@ -17,15 +38,9 @@ pub fn parent(pid: i32) -> i32 {
     field(&status(pid), "PPid:").and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
-/// Whether [`with_variable`] finds this process. Blocks.
-#[must_use]
-pub fn has_variable(pid: i32, variable: &str) -> bool {
+fn has_variable(pid: i32, variable: &str) -> bool {
     let environment = std::fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
-    let root = variable.split_once('=').and_then(|(_, value)| value.rsplit_once('/'));
-    let of_attempt = root.map(|(root, _)| format!("{ROOT_VARIABLE}={root}"));
-    let is_meant =
-        |one: &[u8]| one == variable.as_bytes() || Some(one) == of_attempt.as_deref().map(str::as_bytes);
-    environment.split(|byte| *byte == 0).any(is_meant)
+    environment.split(|byte| *byte == 0).any(|one| one == variable.as_bytes())
 }
 
 /// `/proc/PID/status`. Empty if the process does not exist. The name in it can have any bytes.

@@ -2,18 +2,19 @@
 //! of the task's own output: the pipe from which the shim reads. This works with every version of
 //! the shim.
 
-use crate::processes::{parent, with_variable};
+use crate::attempt_processes::AttemptProcesses;
+use crate::processes::parent;
 use std::fs::{OpenOptions, read_dir, read_link};
 use std::io::{self, Write};
 use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
 use std::path::PathBuf;
 
-/// Writes a line for the task that has this variable in its environment. Blocks.
+/// Writes a line for the task with these processes. Blocks.
 ///
 /// # Errors
 /// The task has ended, it has redirected its stderr, or the pipe is full.
-pub fn write(variable: &str, line: &str) -> io::Result<()> {
-    let members = with_variable(variable);
+pub fn write(processes: &AttemptProcesses, line: &str) -> io::Result<()> {
+    let members = processes.visible().all;
     // The shim is the parent of the first process.
     let mut first = members.iter().filter(|pid| !members.contains(&parent(**pid)));
     let pipe = first.find_map(|pid| pipe_between(*pid, parent(*pid)));
@@ -43,18 +44,10 @@ mod tests {
 
     #[test]
     fn line_reaches_the_stderr_of_a_running_task() {
-        let value = format!("running-stderr-{}", std::process::id());
-        let variable = format!("MUSTER_CHECKPOINT_DIR={value}");
-        assert!(write(&variable, "nothing runs").is_err());
+        assert!(write(&AttemptProcesses::default(), "nothing runs").is_err());
         for (stderr, is_written) in [(Stdio::piped(), true), (Stdio::null(), false)] {
-            let mut task = Command::new("sleep");
-            let task = task.arg("1000").env("MUSTER_CHECKPOINT_DIR", &value).stderr(stderr);
-            let mut task = task.spawn().unwrap();
-            // `spawn` returns before the kernel has laid out the environment of the new program.
-            while with_variable(&variable).is_empty() {
-                std::thread::yield_now();
-            }
-            assert_eq!(write(&variable, "[muster] a hint").is_ok(), is_written);
+            let mut task = Command::new("sleep").arg("1000").stderr(stderr).spawn().unwrap();
+            assert_eq!(write(&AttemptProcesses::of(task.id()), "[muster] a hint").is_ok(), is_written);
             task.kill().unwrap();
             task.wait().unwrap();
             let mut text = String::new();

@@ -13,7 +13,7 @@ use std::path::{Component, Path, PathBuf};
 
 pub use muster_model::workers::task_paths::MOUNTS;
 
-/// The variable with the root of the attempt, which identifies its processes on a machine.
+/// The variable with the root of the attempt.
 pub const ROOT_VARIABLE: &str = "MUSTER_ATTEMPT_DIR";
 /// Maximum number of links on one path, as in the kernel.
 const LINKS_MAX: usize = 40;

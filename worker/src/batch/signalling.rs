@@ -1,8 +1,9 @@
 //! Signals for the script or the steps of a batch job: those of `scancel`, and the one before the time limit.
-//! The scratch directory identifies the attempt.
 
 use crate::shim::signals;
-use muster_host::processes::{parent, with_variable};
+use muster_host::attempt_processes::AttemptProcesses;
+use muster_host::process_table::Process;
+use muster_host::processes::parent;
 use muster_host::slurm_dir::DIR;
 use muster_isolation::guest::visitors;
 use muster_model::jobs::batch::Batch;
@@ -13,8 +14,8 @@ use std::time::Duration;
 const SCRATCH: &str = "MUSTER_SCRATCH_DIR";
 
 /// Sends a signal on the first worker. Each `srun` passes it on to its processes. Blocks.
-pub fn send(scratch: &Path, signal: i32, reach: Reach) {
-    let all = with_variable(&format!("{SCRATCH}={}", scratch.display()));
+pub fn send(processes: &AttemptProcesses, signal: i32, reach: Reach) {
+    let all = processes.visible().programs;
     let is = |pid: i32, name: &str| {
         std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|own| own.trim_end() == name)
     };
@@ -25,6 +26,12 @@ pub fn send(scratch: &Path, signal: i32, reach: Reach) {
         signals::deliver(&visitors::without(&all), signal);
     }
     signals::end_all(&meant, signal);
+}
+
+/// The attempt in which this process runs. Its first process leads the session, unless a sandbox hides it.
+fn own_attempt() -> AttemptProcesses {
+    let session = Process::read(std::process::id()).map(|own| own.session).filter(|session| *session > 0);
+    AttemptProcesses::of(session.unwrap_or_else(std::process::id))
 }
 
 /// The link whose text is the updated time limit in seconds. Each user can read a link, and never half of it.
@@ -65,7 +72,7 @@ impl Warning {
     pub fn send_if_due(&mut self, batch: &Batch, script: i32, ran: Duration) {
         match batch.signal.filter(|_| self.becomes_due(batch.signal_seconds, ran)) {
             Some(signal) if batch.signals_script => signals::end_all(&[script], signal),
-            Some(signal) => send(&self.scratch, signal, Reach::Steps),
+            Some(signal) => send(&own_attempt(), signal, Reach::Steps),
             None => {}
         }
     }

@@ -7,15 +7,14 @@
 //! The table belongs to the process and not to a worker, because several workers in one process
 //! (`muster dev`) use the same CPUs.
 
+use muster_host::process_table::ProcessTable;
 use nix::sched::{CpuSet, sched_getaffinity};
 use nix::unistd::Pid;
 use parking_lot::Mutex;
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
-
-/// The variable by which a process of an earlier agent's attempt is recognized.
-const DIRECTORY_OF: &str = "MUSTER_SCRATCH_DIR=";
 
 static MACHINE: LazyLock<Mutex<Table>> =
     LazyLock::new(|| Mutex::new(Table::new(affinity(0), core_of, std::process::id() as usize)));
@@ -29,14 +28,16 @@ pub fn offer(dir: &Path, cpu_milli: u64) {
 /// own. `near`: the CPUs near each of its GPUs.
 #[must_use]
 pub fn assign(attempt: &Path, cpu_millis: u32, near: &[&[u32]]) -> Vec<u32> {
-    let mut table = MACHINE.lock();
-    if let Some(attempts) = attempt.parent().filter(|dir| !table.adopted.contains(*dir)) {
-        table.adopted.insert(attempts.to_owned());
-        for (earlier, cpus) in running(attempts) {
-            table.adopt(earlier, cpus);
-        }
+    MACHINE.lock().assign(attempt, cpu_millis, near)
+}
+
+/// Records the CPUs of the attempts that an earlier agent has started: their directories, and their first processes.
+pub fn adopt(running: impl Iterator<Item = (PathBuf, u32)>) {
+    let processes = LazyCell::new(ProcessTable::read);
+    for (attempt, first) in running {
+        let members = processes.members(first).into_iter().flatten();
+        MACHINE.lock().adopt(attempt, members.flat_map(|pid| affinity(pid.cast_signed())).collect());
     }
-    table.assign(attempt, cpu_millis, near)
 }
 
 /// Releases the CPUs of an attempt that has ended.
@@ -55,8 +56,6 @@ struct Table {
     offers: BTreeMap<PathBuf, u64>,
     /// By the attempt's directory.
     held: BTreeMap<PathBuf, Vec<u32>>,
-    /// The directories whose running attempts were looked up.
-    adopted: BTreeSet<PathBuf>,
 }
 
 impl Table {
@@ -136,42 +135,6 @@ fn affinity(pid: i32) -> Vec<u32> {
     (0..CpuSet::count() as u32).filter(is_set).collect()
 }
 
-/// The running attempts with directories in `attempts`, and the CPUs that their processes may use.
-fn running(attempts: &Path) -> BTreeMap<PathBuf, BTreeSet<u32>> {
-    let mut found: BTreeMap<PathBuf, BTreeSet<u32>> = BTreeMap::new();
-    // Without earlier attempts, there is nothing to look for.
-    let has_any = std::fs::read_dir(attempts)
-        .is_ok_and(|dir| dir.flatten().filter(|e| e.file_name().to_str().is_some_and(is_token)).count() > 1);
-    if !has_any {
-        return found;
-    }
-    for entry in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
-        let pid = entry.file_name().to_str().and_then(|name| name.parse::<i32>().ok());
-        let Some((pid, environ)) = pid.zip(std::fs::read(entry.path().join("environ")).ok()) else {
-            continue;
-        };
-        if let Some(attempt) = attempt_of(&environ).filter(|attempt| attempt.parent() == Some(attempts)) {
-            found.entry(attempt).or_default().extend(affinity(pid));
-        }
-    }
-    found
-}
-
-fn is_token(name: &str) -> bool {
-    name.parse::<u64>().is_ok()
-}
-
-/// The directory of the attempt to which a process with this environment belongs.
-fn attempt_of(environ: &[u8]) -> Option<PathBuf> {
-    let value = |start: &str| {
-        let found = environ.split(|b| *b == 0).find_map(|entry| entry.strip_prefix(start.as_bytes()))?;
-        std::str::from_utf8(found).ok().map(Path::new)
-    };
-    // Attempts of 0.3.0 have only the second variable.
-    let root = value(&format!("{}=", muster_host::task_paths::ROOT_VARIABLE));
-    root.or_else(|| value(DIRECTORY_OF)?.parent()).map(Path::to_owned)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -228,9 +191,6 @@ mod tests {
         table.adopt("free".into(), [0, 1, 2].into());
         table.adopt("unknown".into(), BTreeSet::new());
         assert_eq!(table.assign(Path::new("b"), 1000, &[]), [2]);
-        let environ = b"PATH=/bin\0MUSTER_SCRATCH_DIR=/d/attempts/7/scratch\0X=1\0";
-        assert_eq!(attempt_of(environ), Some("/d/attempts/7".into()));
-        assert_eq!(attempt_of(b"PATH=/bin\0"), None);
     }
 
     #[test]

@@ -8,6 +8,7 @@ mod sockets;
 pub use ports::Ports;
 
 use muster_agent::HealthWatch;
+use muster_host::attempt_processes::AttemptProcesses;
 use muster_host::clock::boot_ms;
 use muster_model::services::replica_stop::DRAIN_MIN_MS;
 use muster_model::services::service::{Health, Listening};
@@ -45,6 +46,7 @@ pub struct Replica {
     /// Its first process, and the start of that (boot time, ms).
     pub pid: u32,
     pub started: u64,
+    pub processes: AttemptProcesses,
     /// The directory of the attempt.
     pub root: PathBuf,
 }
@@ -130,7 +132,7 @@ impl Replica {
         let Self { port, address, .. } = self;
         let limit_ms = self.listening.health.timeout_ms;
         let limit = Duration::from_millis(limit_ms);
-        let task = Task { scratch: self.root.join("scratch"), pid: self.pid, port: *port };
+        let task = Task { processes: self.processes.clone(), port: *port };
         let foreign_since = known.foreign_since.take();
         let stream = match timeout(limit, TcpStream::connect(address.as_str())).await {
             // A connection to an unused local port can reach itself.
@@ -189,7 +191,15 @@ mod tests {
         let health = HealthCheck { path, every_ms: 50, start_ms: 60_000, timeout_ms: 30_000, failures: 1 };
         let listening = Listening { port: Some(port), protocol: Protocol::Http, health, drain_ms: 0 };
         let address = format!("127.0.0.1:{port}");
-        Replica { listening, port, address, pid, started: 0, root: PathBuf::new() }
+        Replica {
+            listening,
+            port,
+            address,
+            pid,
+            started: 0,
+            processes: AttemptProcesses::of(pid),
+            root: PathBuf::new(),
+        }
     }
 
     #[tokio::test]

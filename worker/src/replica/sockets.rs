@@ -1,18 +1,14 @@
 //! Which TCP sockets of the machine belong to a replica. All calls block.
 
-use crate::usage::Processes;
-use muster_host::processes::with_variable;
+use muster_host::attempt_processes::AttemptProcesses;
 use muster_host::sockets::{ESTABLISHED, LISTEN, Socket, of_process, sockets};
 use std::collections::{BTreeSet, HashSet};
 use std::net::IpAddr;
-use std::path::PathBuf;
 
-/// The attempt of a replica, with its first process and its port.
+/// The attempt of a replica, with its processes and its port.
 #[derive(Debug)]
 pub struct Task {
-    /// Its scratch directory. Unlike its token, no task of another cluster on this machine has the same.
-    pub scratch: PathBuf,
-    pub pid: u32,
+    pub processes: AttemptProcesses,
     pub port: u16,
 }
 
@@ -52,18 +48,9 @@ impl Task {
 
     /// The sockets of all processes of the task. `None` if the worker may not see them.
     fn inodes(&self) -> Option<HashSet<u64>> {
-        // The processes of a container need not descend from the first one.
-        let marked = with_variable(&format!("MUSTER_SCRATCH_DIR={}", self.scratch.display()));
-        let all = Processes::read();
-        let mut pids = all.members(self.pid).unwrap_or_default();
-        for pid in marked.into_iter().map(i32::unsigned_abs) {
-            if !pids.contains(&pid) {
-                pids.extend(all.members(pid).unwrap_or_default());
-            }
-        }
         let mut inodes = HashSet::new();
-        for pid in pids {
-            inodes.extend(of_process(pid)?);
+        for pid in self.processes.visible().all {
+            inodes.extend(of_process(pid.unsigned_abs())?);
         }
         Some(inodes)
     }
@@ -95,7 +82,7 @@ mod tests {
     fn sockets_show_listeners_and_connections() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        let task = Task { scratch: "/none".into(), pid: std::process::id(), port: address.port() };
+        let task = Task { processes: AttemptProcesses::of(std::process::id()), port: address.port() };
         assert_eq!(task.holder(Some(address.ip())), Holder::Task);
         assert_eq!(
             task.other_listeners().unwrap(),
@@ -123,19 +110,19 @@ mod tests {
     async fn sockets_of_another_cluster_with_the_same_token_do_not_count() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
-        let start = |scratch: &str, stdin: std::process::Stdio| {
+        let start = |stdin: std::process::Stdio| {
             let mut command = tokio::process::Command::new("sh");
-            command.env("MUSTER_FENCING_TOKEN", "1").env("MUSTER_SCRATCH_DIR", scratch);
+            command.env("MUSTER_FENCING_TOKEN", "1");
             command.args(["-c", "echo; kill -STOP $$"]).stdout(std::process::Stdio::piped());
             command.stdin(stdin).kill_on_drop(true).spawn().unwrap()
         };
-        let silent = start("/a/1/scratch", std::process::Stdio::null());
-        let mut server = start("/b/1/scratch", std::os::fd::OwnedFd::from(listener).into());
+        let silent = start(std::process::Stdio::null());
+        let mut server = start(std::os::fd::OwnedFd::from(listener).into());
         tokio::io::AsyncReadExt::read_u8(server.stdout.as_mut().unwrap()).await.unwrap();
-        let task = |scratch: &str| Task { scratch: scratch.into(), pid: silent.id().unwrap(), port };
+        let task = |first: Option<u32>| Task { processes: AttemptProcesses::of(first.unwrap()), port };
 
-        let own = task("/a/1/scratch");
+        let own = task(silent.id());
         assert_eq!((own.holder(None), own.other_listeners()), (Holder::Other, None));
-        assert_eq!(task("/b/1/scratch").holder(None), Holder::Task, "as in a container");
+        assert_eq!(task(server.id()).holder(None), Holder::Task);
     }
 }

@@ -8,6 +8,7 @@
 //! ```
 
 use super::actions::guarding::Guarding;
+use super::failure_cover::FailureCover;
 use super::gpu_cleanup::HeldDevice;
 use super::prepare::kept_name;
 use crate::logs_upload::AttemptLogs;
@@ -16,6 +17,7 @@ use muster_agent::{Journaled, StartOrder};
 use muster_checkpoints::{Saver, Savers, Whose};
 use muster_format::Stored;
 use muster_format::Unreadable;
+use muster_host::attempt_processes::AttemptProcesses;
 use muster_model::artifacts::artifact::Artifact;
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::{Outcome, TERM_TO_KILL_MS};
@@ -119,6 +121,8 @@ pub struct KeptMore {
     /// The highest step of the kept checkpoints of its index at the start.
     #[serde(skip)]
     pub highest_kept: Option<u64>,
+    #[serde(skip)]
+    pub failure_cover: FailureCover,
 }
 
 impl KeptMore {
@@ -130,6 +134,7 @@ impl KeptMore {
             timeout_ms: order.and_then(|order| order.launch.terms?.timeout_ms),
             grace_ms: order.map_or(0, |order| order.launch.grace_ms),
             replica: None,
+            failure_cover: order.map_or(FailureCover::None, |order| FailureCover::of(&order.launch)),
             highest_kept: order.and_then(|order| order.launch.highest_kept),
             shared: order
                 .and_then(|order| crate::artifacts::places::SharedDirectory::of(&order.launch, order.rank)),
@@ -286,6 +291,7 @@ impl Local {
             highest_kept: more.highest_kept.max(kept.resumed),
             root: dirs.root,
             dir: dirs.ckpt,
+            processes: AttemptProcesses::default(),
         });
         Self {
             kept,

@@ -14,6 +14,7 @@ mod containing;
 pub mod devices;
 mod error;
 mod event_loop;
+mod failure_cover;
 mod gathering;
 #[cfg(test)]
 mod golden;
@@ -407,6 +408,7 @@ async fn run_worker(
     ));
     worker.serve(shim_events, internal_events, notices, shutdown).await;
     worker.runner.release();
+    muster_checkpoints::release_traced_threads();
     // The connections send the messages of the last turn.
     tokio::task::yield_now().await;
     match worker.removed {
@@ -476,6 +478,7 @@ impl Worker {
         let open = journaled.iter().filter(|entry| entry.result.is_none()).map(|entry| entry.token.0);
         let vanished: Vec<(u64, bool)> =
             open.filter(is_unheard).map(|token| (token, held.may_have_run(token))).collect();
+        runner.adopt_cpus(&held.running);
         for running in held.running {
             runner.runs_as(running.token, running.pid);
             runner.started(running.token, running.started_boot_ms);

@@ -9,7 +9,7 @@ pub const ENGINE_VARIABLE: &str = "MUSTER_ENGINE";
 /// The part of the engine's arguments that the shim replaces by the group of the attempt.
 pub const CGROUP: &str = "{cgroup}";
 /// The name of the first process in a container.
-pub const INIT: &str = "muster-init";
+pub const INIT: &str = muster_host::processes::CONTAINER_INIT;
 /// The files in the directory of an attempt: what the first process executes, and how it ended.
 pub const PROGRAM: &str = "container-program";
 pub const RECORD: &str = "container-record";

@@ -16,7 +16,6 @@
 use std::collections::HashSet;
 
 use super::process_tree::{PYTHON_WORKERS, Tree, command_line, is_suspended, readers};
-use muster_host::processes::with_variable;
 
 /// Whether every process must expect this signal. Other signals are only for programs that have a
 /// handler for them.
@@ -129,11 +128,11 @@ pub fn receivers(pids: &[i32], signal: i32) -> Vec<i32> {
     pids.iter().copied().filter(|pid| tree.handles(*pid) && !tree.is_helper(*pid)).collect()
 }
 
-/// Whether a program with this variable in its environment handles one of the signals, so that it can
+/// Whether one of the `programs` of an attempt handles one of the signals, so that it can
 /// save before it ends. The workers of a data loader do not count: they only end. Blocks.
 #[must_use]
-pub fn can_save(variable: &str, signals: [i32; 2]) -> bool {
-    let members = muster_isolation::guest::visitors::without(&with_variable(variable));
+pub fn can_save(programs: &[i32], signals: [i32; 2]) -> bool {
+    let members = muster_isolation::guest::visitors::without(programs);
     let is_worker = |pid: i32, tree: &Tree| {
         let line = command_line(pid);
         PYTHON_WORKERS.iter().any(|part| line.contains(part))
@@ -165,14 +164,12 @@ mod tests {
         use std::process::{Command, Stdio};
 
         let script = "(trap 'exit 0' TERM; echo ready; while :; do sleep 0.01; done); true";
-        let name = format!("MUSTER_TEST_SUBSHELL_{}", std::process::id());
-        let mut shell =
-            Command::new("sh").args(["-c", script]).env(&name, "1").stdout(Stdio::piped()).spawn().unwrap();
+        let mut shell = Command::new("sh").args(["-c", script]).stdout(Stdio::piped()).spawn().unwrap();
         let mut ready = String::new();
         BufReader::new(shell.stdout.take().unwrap()).read_line(&mut ready).unwrap();
-        let variable = format!("{name}=1");
-        let can = can_save(&variable, [libc::SIGTERM, libc::SIGUSR1]);
-        send(&with_variable(&variable), libc::SIGKILL);
+        let programs = muster_host::attempt_processes::AttemptProcesses::of(shell.id()).visible().programs;
+        let can = can_save(&programs, [libc::SIGTERM, libc::SIGUSR1]);
+        send(&programs, libc::SIGKILL);
         shell.kill().unwrap();
         shell.wait().unwrap();
         assert!(can);

@@ -6,6 +6,7 @@ use super::metrics::MetricsFile;
 use super::onsets::Onsets;
 use muster_checkpoints::Whose;
 use muster_documents::in_first_version;
+use muster_host::attempt_processes::AttemptProcesses;
 use muster_host::running_stderr;
 use muster_model::artifacts::late::{LAST_METRICS_MAX, LastMetrics, UNUSABLE};
 use muster_model::jobs::flaw::Flaw;
@@ -26,8 +27,7 @@ pub struct NanWatch {
     rank: u32,
     is_resumed: bool,
     root: std::path::PathBuf,
-    /// Identifies the processes of the task.
-    variable: String,
+    processes: AttemptProcesses,
     file: Mutex<MetricsFile>,
     found: Mutex<Option<Divergence>>,
     steps: Mutex<Option<MetricSteps>>,
@@ -45,7 +45,7 @@ impl NanWatch {
             rank: whose.rank,
             is_resumed: whose.resumed.is_some(),
             root: whose.root.clone(),
-            variable: format!("MUSTER_CHECKPOINT_DIR={}", whose.dir.display()),
+            processes: whose.processes.clone(),
             file: Mutex::new(file),
             found: Mutex::default(),
             steps: Mutex::default(),
@@ -114,7 +114,7 @@ impl NanWatch {
         let mut tried = self.tried.lock();
         for line in self.lines(&self.flaws(false), age_ms) {
             if tried.len() < LINES_MAX && tried.iter().all(|(old, _)| *old != line) {
-                let is_written = running_stderr::write(&self.variable, &line).is_ok();
+                let is_written = running_stderr::write(&self.processes, &line).is_ok();
                 tried.push((line, is_written));
             }
         }
@@ -230,6 +230,7 @@ mod tests {
                 highest_kept: None,
                 root: top.path().to_owned(),
                 dir: top.path().join("ckpt"),
+                processes: AttemptProcesses::default(),
             };
             let (flaws, _) = NanWatch::new(&whose, Some("loss".to_owned())).finish();
             let has_warning = flaws.iter().any(|flaw| matches!(flaw, Flaw::Unguarded { .. }));

@@ -61,6 +61,25 @@ fn save_is_committed_beside_an_open_database_and_a_map_and_a_crash_keeps_their_l
 }
 
 #[test]
+fn open_save_is_doubtful_although_its_writer_is_a_daemon_with_a_title() {
+    let cluster = Cluster::start(1, 1, &["--cpus", "2"]);
+    let task = ScriptedTask::submit(&cluster, "titled", FIELDS);
+    task.ask(1, &write("out/model.bin", "whole"));
+    until_stored(&cluster, &task, &[("model.bin", "whole")]);
+
+    // It has no variables, as after `setproctitle`, and neither its parent nor its session is left.
+    let daemon = "exec 3>out/model.bin; printf half >&3; exec sleep 600";
+    task.ask(1, &format!("subprocess.run(['env', '-i', 'setsid', '-f', '/bin/sh', '-c', '{daemon}'])"));
+
+    until("the doubtful checkpoint", SOON, || {
+        let listed = cluster.cli.run(&["checkpoint", "list", &task.job.to_string()]).stdout;
+        listed.contains("doubtful").then_some(()).ok_or(listed)
+    });
+    task.tell(1, "os.kill(os.getpid(), signal.SIGKILL)");
+    assert_eq!(task.ask(2, "pathlib.Path('out/model.bin').read_text()"), "whole");
+}
+
+#[test]
 fn removed_marker_and_late_row_amend_the_checkpoint_of_their_save() {
     let cluster = Cluster::start(1, 1, &["--cpus", "2"]);
     let task = ScriptedTask::submit(&cluster, "amended", FIELDS);

@@ -9,7 +9,7 @@ use super::selection::SelectedEntry;
 use super::watcher::Watcher;
 use crate::committed;
 use crate::listing::{Entry, Held, Kind};
-use crate::snapshot::busy::{BusyCopies, BusyFile, BusyFiles, Urgency};
+use crate::snapshot::busy::{BusyCopies, BusyFile, BusyFiles, BusyWriters, Urgency};
 use crate::snapshot::held::{changed, is_changed, is_full};
 use crate::snapshot::scan::{Node, ms};
 use muster_grading::names::{FileClass, ancestors, is_scratch_of_database, is_table, name_of};
@@ -258,16 +258,21 @@ impl Watcher {
                 FileClass::of(entry.path) == FileClass::Database && !is_scratch_of_database(entry.path);
             for end in DATABASE_FILES.iter().take(if is_database { usize::MAX } else { 1 }) {
                 let path = format!("{}{end}", entry.path);
+                let is_mapped = capture.capturer.mapped.contains(&path);
                 let file = BusyFile {
                     place: self.listing.place(&self.place.path, &path),
                     known: capture.known(*entry).filter(|_| end.is_empty()).cloned(),
-                    is_mapped: capture.capturer.mapped.contains(&path),
+                    is_mapped,
+                    // A database recovers from any instant, with the files beside it.
+                    is_reopened: self.writers.is_reopened(&path)
+                        && FileClass::of(&path) != FileClass::Database
+                        && !is_mapped,
                 };
                 files.insert(path, file);
             }
         }
-        let open = self.writers.open.iter().filter(|(path, _)| files.contains_key(*path));
-        let writers: BTreeSet<i32> = open.flat_map(|(_, writers)| writers.pids.iter().copied()).collect();
+        let seen = files.keys().flat_map(|path| self.writers.seen_writing(path)).collect();
+        let writers = BusyWriters { attempt: self.writers.processes.clone(), seen };
         let urgency = match candidate.kind {
             CandidateKind::Save if candidate.doubt.is_some() => Urgency::Doubtful,
             _ if candidate.is_urgent => Urgency::Now,
@@ -275,14 +280,13 @@ impl Watcher {
         };
         let Capturer { copier, directory, .. } = capture.capturer;
         let with_rights = |work: &mut dyn FnMut()| self.place.with_rights(work);
-        let copies =
-            match copier.copy(&files, writers.into_iter().collect(), urgency, directory, &with_rights) {
-                Err(error) if is_full(&error) && candidate.kind == CandidateKind::Save => {
-                    busy.iter().for_each(|entry| capture.skip(*entry));
-                    BusyCopies::new()
-                }
-                copies => copies?,
-            };
+        let copies = match copier.copy(&files, &writers, urgency, directory, &with_rights, Instant::now()) {
+            Err(error) if is_full(&error) && candidate.kind == CandidateKind::Save => {
+                busy.iter().for_each(|entry| capture.skip(*entry));
+                BusyCopies::new()
+            }
+            copies => copies?,
+        };
         let skipped = busy.first().map_or(0, |entry| entry.path.len() - entry.name.len());
         for (path, copy) in copies {
             let name = &path[skipped..];

@@ -130,12 +130,13 @@ impl Saver {
         Ok(pause.max(if watcher.place.is_shared { shared_pause } else { EVERY }))
     }
 
-    /// What the log of the ended task should say about a last save with fewer files than usual.
-    pub fn gap_note(&self) -> Option<String> {
+    /// What the log of the ended task should say about a last save with fewer files than usual, if a shell
+    /// may have hidden a failure. `advice`: how to prevent that.
+    pub fn gap_note(&self, advice: &str) -> Option<String> {
         let gap = self.folder.status.lock().gap_at_exit.clone()?;
         Some(format!(
             "the last save counts as complete because of the exit code, although {gap}; if a script has hidden a \
-             failure of the program, use an earlier checkpoint, and set `strict: true` or `checkpoint.done`"
+             failure of the program, use an earlier checkpoint, and {advice}"
         ))
     }
 

@@ -250,7 +250,7 @@ impl Saver {
         drop(status);
         tracing::warn!(token = %self.whose.token, hint, "a task gets a hint about its saves");
         // The log of the ended task has the reason for its last save.
-        let _ = running_stderr::write(&self.whose.variable(), &format!("[muster] {hint}"));
+        let _ = running_stderr::write(&self.whose.processes, &format!("[muster] {hint}"));
     }
 
     /// Runs [`Self::hint`] or [`Self::report_obstacle`] on a thread that may block.

@@ -132,7 +132,7 @@ impl Watcher {
             grader: Grader::new(settings.clone(), record.habits, started_ms),
             listing: FolderListing::default(),
             differ: Differ::default(),
-            writers: Writers::new(whose.variable()),
+            writers: Writers::new(whose.processes.clone()),
             searched: Instant::now(),
             versions: (place.ranks > 1).then(Versions::new),
             capturer: RefCell::new(Capturer::new(whose)),
@@ -254,7 +254,7 @@ impl Watcher {
 
     /// Searches the writers of the changed and the open files, if that can have news.
     fn search(&mut self, tree: &Tree) -> Search {
-        let open: Vec<String> = self.writers.open.keys().cloned().collect();
+        let open: Vec<String> = self.writers.open.keys().chain(&self.writers.unknown).cloned().collect();
         let mut files: BTreeMap<&str, &Node> =
             changed(&self.listing.scan.tree, tree).map(|(path, node)| (path.as_str(), node)).collect();
         let is_due = files.keys().any(|path| !self.writers.open.contains_key(*path))
@@ -303,6 +303,7 @@ impl Watcher {
             .mapped
             .extend(open.clone().filter(|(_, it)| it.is_mapped).map(|(path, _)| path.clone()));
         if look.end.is_none() {
+            look.are_writers_unknown = !self.writers.unknown.is_empty();
             look.open =
                 open.map(|(path, it)| OpenFile { path: path.clone(), is_mapped: it.is_mapped }).collect();
         }

@@ -123,6 +123,7 @@ async fn stash_gets_the_other_shards_while_the_own_rank_runs() {
         highest_kept: None,
         root: gang.top.path().to_owned(),
         dir: gang.top.path().join("ckpt"),
+        processes: muster_host::attempt_processes::AttemptProcesses::of(std::process::id()),
     });
     saver.has_asked.store(true, Relaxed);
     let order = RestoreOrder { is_unmerged: false, ..gang.order(3) };

@@ -1,12 +1,15 @@
 //! Copies the files that a program changes in place at any time, such as databases and maps, as they were at one
 //! instant. It tries three ways: while they happen to rest, during a pause, and while they change.
+//!
+//! A file that the program opens for each step, as with HDF5, is consistent only between two steps. So its instant is
+//! one at which it is closed.
 
-use super::held::{CopyDirectory, HeldFile, changed, digest, is_changed, open_original};
-use super::pause::Pause;
+use super::held::{CopyDirectory, HeldFile, changed, is_changed};
+use super::pass::{Check, Pass};
+use super::pause::Pauser;
 use super::scan::Node;
-use crate::listing::Stamp;
-use muster_grading::names::FileClass;
-use std::collections::BTreeMap;
+use muster_host::attempt_processes::AttemptProcesses;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -23,6 +26,15 @@ const SPEED: u64 = 500 << 20;
 const SMALL: u64 = 8 << 20;
 const TRIES: u32 = 5;
 const BETWEEN: Duration = Duration::from_millis(7);
+/// Pauses try for this long to meet the reopened files closed. No scan of the folder runs meanwhile.
+const CATCH_MAX: Duration = Duration::from_millis(250);
+/// Before each of them, the files are polled for this long, and this often. A shorter closing is met only by chance.
+const POLL_MAX: Duration = Duration::from_millis(10);
+const POLL_EVERY: Duration = Duration::from_micros(500);
+/// The time until they try again.
+const CATCH_AGAIN: Duration = Duration::from_secs(2);
+/// A copy is put off for at most this long, or for the time that earns its pause. Then a doubtful one has to do.
+const POSTPONED_MAX: Duration = Duration::from_secs(30);
 
 /// A file that may change during its copy. It need not exist.
 #[derive(Debug)]
@@ -31,6 +43,16 @@ pub(crate) struct BusyFile {
     /// A version that needs no copy, if the file is still that.
     pub known: Option<Node>,
     pub is_mapped: bool,
+    /// The program closes it between its steps, and it is consistent only then.
+    pub is_reopened: bool,
+}
+
+/// The processes that may write the files.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct BusyWriters {
+    pub attempt: AttemptProcesses,
+    /// Those that were seen writing them.
+    pub seen: BTreeSet<i32>,
 }
 
 /// One of them at the instant.
@@ -39,7 +61,7 @@ pub(crate) struct BusyCopy {
     pub node: Node,
     /// `None` if it is the known version.
     pub held: Option<Arc<HeldFile>>,
-    /// It has changed during the copy.
+    /// It has changed during the copy, or was in the middle of a step.
     pub is_doubtful: bool,
 }
 
@@ -62,54 +84,80 @@ pub(crate) type WithRights<'a> = &'a dyn Fn(&mut dyn FnMut());
 #[derive(Debug)]
 pub(crate) struct BusyCopier {
     started: Instant,
+    pauser: Pauser,
     /// The sum of all pauses.
     pub delay: Duration,
     speed: u64,
     /// The last copy without a pause has failed.
     is_restless: bool,
+    /// Since when a copy is put off.
+    postponed: Option<Instant>,
+    /// When the last pauses have failed to meet the reopened files closed.
+    missed: Option<Instant>,
 }
 
-/// One pass over the files.
-struct Pass<'a> {
-    files: &'a BusyFiles,
-    directory: &'a mut CopyDirectory,
-    with_rights: WithRights<'a>,
-}
-
-/// How a pass deals with a file that changes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Check {
-    /// It fails. Each file is read twice, because a write can be under way when its time is read.
-    Unpaused,
-    /// It fails, also after the deadline. `has_all_threads`: nothing can write through a map.
-    Paused { deadline: Instant, has_all_threads: bool },
-    /// The file is doubtful.
-    Lenient,
+/// The result of one pause.
+enum PausedCopy {
+    Copied(BusyCopies),
+    /// A reopened file was open.
+    InStep,
+    /// A file has changed nevertheless, or the time was too short.
+    Changed,
+    /// The kernel refuses it, or the program has been paused enough.
+    Impossible,
 }
 
 impl BusyCopier {
     pub fn new() -> Self {
-        Self { started: Instant::now(), delay: Duration::ZERO, speed: SPEED, is_restless: false }
+        Self::since(Instant::now())
     }
 
-    /// `writers`: the processes that have the files open.
-    ///
+    /// For a program that has run since then.
+    pub(super) fn since(started: Instant) -> Self {
+        Self {
+            started,
+            pauser: Pauser::default(),
+            delay: Duration::ZERO,
+            speed: SPEED,
+            is_restless: false,
+            postponed: None,
+            missed: None,
+        }
+    }
+
     /// # Errors
     /// [`changed`] if the snapshot should be tried later, or errors of the file system.
     pub fn copy(
         &mut self,
         files: &BusyFiles,
-        writers: Vec<i32>,
+        writers: &BusyWriters,
         urgency: Urgency,
         directory: &mut CopyDirectory,
         with_rights: WithRights<'_>,
+        now: Instant,
     ) -> io::Result<BusyCopies> {
-        let mut pass = Pass { files, directory, with_rights };
+        let accepts_open = urgency == Urgency::Doubtful;
+        let mut pass = Pass { files, processes: &writers.attempt, directory, with_rights, accepts_open };
+        let patience = POSTPONED_MAX.max(self.needed(pass.bytes()).min(PAUSE_MAX) * DELAY_SHARE);
+        let is_overdue = self.postponed.is_some_and(|since| now >= since + patience);
+        let urgency = if is_overdue && urgency == Urgency::Later { Urgency::Now } else { urgency };
+        let copied = self.try_all_ways(&mut pass, writers, urgency);
+        self.postponed = if copied.is_ok() { None } else { self.postponed.or(Some(now)) };
+        copied
+    }
+
+    fn try_all_ways(
+        &mut self,
+        pass: &mut Pass<'_>,
+        writers: &BusyWriters,
+        urgency: Urgency,
+    ) -> io::Result<BusyCopies> {
         let bytes = pass.bytes();
-        let needed = PAUSE_MIN + Duration::from_secs_f64(bytes as f64 / self.speed as f64);
-        let allowed = (self.started.elapsed() / DELAY_SHARE).saturating_sub(self.delay).min(PAUSE_MAX);
-        let can_pause = !writers.is_empty() && urgency != Urgency::Doubtful && needed <= PAUSE_MAX;
-        let should_wait = can_pause && needed > allowed && urgency == Urgency::Later;
+        let needed = self.needed(bytes);
+        let can_pause = urgency != Urgency::Doubtful && needed <= PAUSE_MAX;
+        let has_just_missed = self.missed.is_some_and(|at| at.elapsed() < CATCH_AGAIN);
+        let should_wait =
+            can_pause && urgency == Urgency::Later && (needed > self.allowed() || has_just_missed);
         if should_wait && self.is_restless && bytes > SMALL {
             return Err(changed());
         }
@@ -128,40 +176,92 @@ impl BusyCopier {
         if should_wait {
             return Err(changed());
         }
-        if can_pause && needed <= allowed {
-            match self.copy_paused(&mut pass, writers, allowed) {
-                Err(error) if is_changed(&error) => {}
-                copied => return copied,
-            }
+        if can_pause && let Some(copied) = self.copy_between_steps(pass, writers, urgency)? {
+            return Ok(copied);
         }
         // 3. A doubtful file is better than none.
+        pass.accepts_open = true;
         let began = Instant::now();
         let copied = pass.run(Check::Lenient)?;
         self.measure(bytes, began.elapsed());
         Ok(copied)
     }
 
+    /// Pauses the writers until it meets the reopened files closed. `None` if no pause helps.
+    fn copy_between_steps(
+        &mut self,
+        pass: &mut Pass<'_>,
+        writers: &BusyWriters,
+        urgency: Urgency,
+    ) -> io::Result<Option<BusyCopies>> {
+        let programs = writers.attempt.visible().programs;
+        let seen: Vec<i32> = programs.iter().copied().filter(|pid| writers.seen.contains(pid)).collect();
+        let mut pauses_all = seen.is_empty();
+        let give_up = Instant::now() + CATCH_MAX;
+        loop {
+            let pids = if pauses_all { writers.attempt.visible().programs } else { seen.clone() };
+            if urgency == Urgency::Later && self.allowed() < self.needed(pass.bytes()) {
+                return Err(changed());
+            }
+            // The last pause that the time allows takes the files as they are, unless the snapshot can wait.
+            let is_last = Instant::now() >= give_up || self.allowed() < self.needed(pass.bytes()) + PAUSE_MIN;
+            pass.accepts_open = is_last && urgency == Urgency::Now;
+            await_closing(pass);
+            match self.copy_paused(pass, &writers.attempt, pids)? {
+                PausedCopy::Copied(copies) => return Ok(Some(copies)),
+                PausedCopy::InStep if is_last => {
+                    self.missed = Some(Instant::now());
+                    return Err(changed());
+                }
+                PausedCopy::InStep => {}
+                // A process writes that no search has seen.
+                PausedCopy::Changed if !pauses_all && seen.len() < programs.len() => pauses_all = true,
+                PausedCopy::Changed | PausedCopy::Impossible => return Ok(None),
+            }
+        }
+    }
+
     fn copy_paused(
         &mut self,
         pass: &mut Pass<'_>,
-        writers: Vec<i32>,
-        allowed: Duration,
-    ) -> io::Result<BusyCopies> {
+        attempt: &AttemptProcesses,
+        pids: Vec<i32>,
+    ) -> io::Result<PausedCopy> {
         let bytes = pass.bytes();
+        let allowed = self.allowed();
+        if pids.is_empty() || self.needed(bytes) > allowed {
+            return Ok(PausedCopy::Impossible);
+        }
         let began = Instant::now();
         // The end of a pause takes a moment too.
         let deadline = began + allowed.saturating_sub(PAUSE_MIN / 5);
-        let pause = Pause::begin(writers, deadline).ok_or_else(changed)?;
-        let copied = pass.run(Check::Paused { deadline, has_all_threads: pause.is_whole });
+        let Some(pause) = self.pauser.begin(attempt, pids, deadline) else {
+            return Ok(PausedCopy::Impossible);
+        };
+        let copied = if !pass.accepts_open && pass.is_in_step() {
+            Ok(PausedCopy::InStep)
+        } else {
+            pass.run(Check::Paused { deadline, has_all_threads: pause.is_whole }).map(PausedCopy::Copied)
+        };
         let took = pause.end().saturating_duration_since(began);
         self.delay += took;
         match copied {
-            Ok(_) => self.measure(bytes, took),
+            Ok(PausedCopy::Copied(_)) => self.measure(bytes, took),
             // The next pause waits until there is more time for it.
             Err(_) if Instant::now() >= deadline => self.measure(bytes, took * 2),
-            Err(_) => {}
+            _ => {}
         }
-        copied
+        copied.or_else(|error| if is_changed(&error) { Ok(PausedCopy::Changed) } else { Err(error) })
+    }
+
+    /// The length of a pause in which this many bytes are copied.
+    fn needed(&self, bytes: u64) -> Duration {
+        PAUSE_MIN + Duration::from_secs_f64(bytes as f64 / self.speed as f64)
+    }
+
+    /// The longest pause that the program can have now.
+    fn allowed(&self) -> Duration {
+        (self.started.elapsed() / DELAY_SHARE).saturating_sub(self.delay).min(PAUSE_MAX)
     }
 
     /// Keeps a quarter of the measured speed in reserve.
@@ -172,95 +272,10 @@ impl BusyCopier {
     }
 }
 
-impl Pass<'_> {
-    fn list(files: &BusyFiles) -> BTreeMap<&str, Node> {
-        let nodes = files.iter().filter_map(|(path, file)| Some((path.as_str(), Node::at(&file.place)?)));
-        nodes.filter(|(_, node)| node.stamp().is_some()).collect()
+/// Waits briefly for an instant at which the reopened files are closed. That costs the program nothing.
+fn await_closing(pass: &Pass<'_>) {
+    let give_up = Instant::now() + POLL_MAX;
+    while pass.is_in_step() && Instant::now() < give_up {
+        std::thread::sleep(POLL_EVERY);
     }
-
-    /// The size of what has to be copied.
-    fn bytes(&self) -> u64 {
-        let mut bytes = 0;
-        (self.with_rights)(&mut || {
-            let listed = Self::list(self.files).into_iter();
-            bytes = listed
-                .filter(|(path, node)| !is_known(&self.files[*path], node))
-                .map(|(_, it)| it.size())
-                .sum();
-        });
-        bytes
-    }
-
-    fn run(&mut self, check: Check) -> io::Result<BusyCopies> {
-        let mut copied = Err(changed());
-        let with_rights = self.with_rights;
-        with_rights(&mut || copied = self.copy_all(check));
-        copied
-    }
-
-    fn copy_all(&mut self, check: Check) -> io::Result<BusyCopies> {
-        let before = Self::list(self.files);
-        let mut copies = BusyCopies::new();
-        for (path, node) in &before {
-            let file = &self.files[*path];
-            let held = match self.copy_one(path, file, node, check) {
-                // The program has removed it, as a database does with its journal.
-                Err(error) if check == Check::Lenient && error.kind() == io::ErrorKind::NotFound => continue,
-                held => held?,
-            };
-            copies.insert((*path).to_owned(), BusyCopy { node: node.clone(), held, is_doubtful: false });
-        }
-        // All copies exist before the first is compared, so there is an instant at which all were right.
-        for (path, copy) in &mut copies {
-            let file = &self.files[path];
-            let is_unchanged = Node::at(&file.place).as_ref() == Some(&copy.node);
-            let is_read_again = match check {
-                Check::Paused { has_all_threads, .. } => file.is_mapped && !has_all_threads,
-                Check::Unpaused | Check::Lenient => true,
-            };
-            copy.is_doubtful = !is_unchanged || (is_read_again && !has_same_bytes(file, copy));
-            if copy.is_doubtful && check != Check::Lenient {
-                return Err(changed());
-            }
-        }
-        let is_late = matches!(check, Check::Paused { deadline, .. } if Instant::now() >= deadline);
-        if check != Check::Lenient && (is_late || Self::list(self.files) != before) {
-            return Err(changed());
-        }
-        Ok(copies)
-    }
-
-    fn copy_one(
-        &mut self,
-        path: &str,
-        file: &BusyFile,
-        node: &Node,
-        check: Check,
-    ) -> io::Result<Option<Arc<HeldFile>>> {
-        let Some(listed) = node.stamp().filter(|_| !is_known(file, node)) else { return Ok(None) };
-        // A text that is written again and again is empty for a moment.
-        let is_text = matches!(FileClass::of(path), FileClass::Text | FileClass::Description);
-        if check == Check::Unpaused && is_text && listed.size == 0 {
-            return Err(changed());
-        }
-        let opened = open_original(&file.place)?;
-        let is_wanted = || match check {
-            Check::Unpaused => Stamp::of_file(&opened).is_ok_and(|now| now == *listed),
-            Check::Paused { deadline, .. } => Instant::now() < deadline,
-            Check::Lenient => true,
-        };
-        let stamp = if check == Check::Lenient { Stamp::of_file(&opened)? } else { *listed };
-        Ok(Some(Arc::new(self.directory.copy(&opened, &stamp, &is_wanted)?)))
-    }
-}
-
-fn is_known(file: &BusyFile, node: &Node) -> bool {
-    !file.is_mapped && file.known.as_ref() == Some(node)
-}
-
-/// A file that cannot be read is not known to be the same.
-fn has_same_bytes(file: &BusyFile, copy: &BusyCopy) -> bool {
-    let Some(held) = &copy.held else { return true };
-    let now = open_original(&file.place).and_then(|opened| digest(&opened));
-    now.is_ok_and(|now| held.digest().is_ok_and(|copied| copied == now))
 }

@@ -93,7 +93,8 @@ impl Differ {
     }
 }
 
-fn ends(file: &File, size: u64) -> Option<u64> {
+/// A hash of the first and the last piece of a file of this size.
+pub(crate) fn ends(file: &File, size: u64) -> Option<u64> {
     let mut hasher = DefaultHasher::new();
     let mut piece = vec![0; size.min(PIECE) as usize];
     for at in [0, size.saturating_sub(PIECE)] {

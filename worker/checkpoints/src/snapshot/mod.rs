@@ -6,8 +6,10 @@
 
 pub(crate) mod busy;
 pub(crate) mod changes;
+mod descriptors;
 pub(crate) mod held;
-mod pause;
+mod pass;
+pub(crate) mod pause;
 mod removal;
 pub(crate) mod scan;
 #[cfg(test)]

@@ -20,9 +20,9 @@ impl ActionRunner {
         }
         if reach == Reach::All {
             self.shim.deliver(token, signal);
-        } else if self.attempts.get(&token).is_some_and(|local| local.kept.rank == 0) {
-            let scratch = self.preparer.dirs.of(token).scratch;
-            tokio::task::spawn_blocking(move || signalling::send(&scratch, signal, reach));
+        } else if let Some(local) = self.attempts.get(&token).filter(|local| local.kept.rank == 0) {
+            let processes = local.saver.whose.processes.clone();
+            tokio::task::spawn_blocking(move || signalling::send(&processes, signal, reach));
         }
         let hangs = self.hanging.contains(&None) || self.hanging.contains(&Some(token));
         if let Some(outbox) = outbox.filter(|_| self.format == Format::Tagged && !hangs) {

@@ -7,6 +7,7 @@ use crate::shim::client::{AttemptDirs, Exit, ExitStatus, logs};
 use crate::shim::signals;
 use muster_checkpoints::Manner;
 use muster_checkpoints::{GraceOver, deadline};
+use muster_host::attempt_processes::AttemptProcesses;
 use muster_host::clock::boot_ms;
 use muster_model::jobs::attempt::{EXIT_SAVED, TERM_TO_KILL_MS};
 use muster_model::jobs::job_spec::StopSpec;
@@ -61,7 +62,7 @@ pub(super) fn tell_deadline(local: &mut Local, dirs: &AttemptDirs, grace_ms: u64
             local.grace = Some(Grace { since, begun, ms: grace_ms, until });
             local.saver.set_stopped(since);
             if local.kept.checkpoint.is_watched() && local.can_save.is_none() {
-                local.can_save = Some(can_save(dirs, local.kept.signal));
+                local.can_save = Some(can_save(&local.saver.whose.processes, local.kept.signal));
             }
         }
     }
@@ -82,11 +83,11 @@ pub(super) fn tell_deadline(local: &mut Local, dirs: &AttemptDirs, grace_ms: u64
 
 /// Finds out whether a program of the attempt can save after the signal. [`send_when_known`] sends the
 /// signal after that.
-pub(super) fn can_save(dirs: &AttemptDirs, signal: i32) -> CanSave {
+pub(super) fn can_save(processes: &AttemptProcesses, signal: i32) -> CanSave {
     let (result, found) = watch::channel(None);
-    let variable = format!("MUSTER_CHECKPOINT_DIR={}", dirs.ckpt.display());
+    let processes = processes.clone();
     tokio::task::spawn_blocking(move || {
-        result.send_replace(Some(signals::can_save(&variable, [signal, libc::SIGTERM])));
+        result.send_replace(Some(signals::can_save(&processes.visible().programs, [signal, libc::SIGTERM])));
     });
     found
 }
@@ -134,6 +135,7 @@ pub(super) fn last_of(local: &Local, exit: &Exit) -> impl Future<Output = ()> + 
     }
     let (can_save, over) = (local.can_save.clone(), grace_over(local, exit));
     let log = local.logs.file(true).clone();
+    let advice = local.more.failure_cover.advice();
     let is_done = exit.status == ExitStatus::Code(0) && (!exit.stopped || local.more.exit_zero_is_done);
     async move {
         let manner = match manner {
@@ -152,8 +154,8 @@ pub(super) fn last_of(local: &Local, exit: &Exit) -> impl Future<Output = ()> + 
         } else {
             saver.why_late()
         };
-        let lines =
-            saver.take_resume_note().into_iter().chain(saver.lacks()).chain(saver.gap_note()).chain(why);
+        let gap = advice.and_then(|advice| saver.gap_note(advice));
+        let lines = saver.take_resume_note().into_iter().chain(saver.lacks()).chain(gap).chain(why);
         let lines: Vec<String> = lines.map(|line| format!("[muster] {line}")).collect();
         if !lines.is_empty() {
             let append = move || logs::append(&log.path, log.cap, &lines.join("\n"));

@@ -78,6 +78,7 @@ impl ActionRunner {
         self.write_remark(token);
         let measured = self.store_measurements(exit, is_untouched);
         let local = self.attempts.get_mut(&token)?;
+        local.saver.whose.processes.on_end();
         if is_untouched {
             cpus::release(&self.preparer.dirs.root(token));
         } else {

@@ -35,7 +35,13 @@ impl ActionRunner {
     pub fn runs_as(&mut self, token: u64, pid: u32) {
         if let Some(local) = self.attempts.get_mut(&token) {
             local.pid = Some(pid);
+            local.saver.whose.processes.on_start(pid);
         }
+    }
+
+    /// Keeps new attempts from the CPUs of those that an earlier agent has started.
+    pub fn adopt_cpus(&self, running: &[crate::shim::protocol::Running]) {
+        crate::machine::cpus::adopt(running.iter().map(|it| (self.preparer.dirs.root(it.token), it.pid)));
     }
 
     /// Takes a sample of each running attempt, one round at a time.

@@ -53,7 +53,9 @@ impl ActionRunner {
             return;
         }
         let (address, root) = (self.ports.address(*port), self.preparer.dirs.of(token).root);
-        let replica = Replica { listening: listening.clone(), port: *port, address, pid, started, root };
+        let processes = local.saver.whose.processes.clone();
+        let replica =
+            Replica { listening: listening.clone(), port: *port, address, pid, started, processes, root };
         let internal = self.internal.clone();
         let tell = move |health| {
             let input = Input::Health { token: Token(token), health };

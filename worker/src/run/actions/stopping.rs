@@ -57,7 +57,6 @@ impl ActionRunner {
 
     /// Lets the program run on until its last save is committed, for `wait_ms` at most.
     fn stop_after_save(&mut self, token: u64, order: StopOrder, wait_ms: u64) {
-        let dirs = self.preparer.dirs.of(token);
         let Some(local) = self.attempts.get_mut(&token) else { return };
         checkpoint::limit(local, order.deadline);
         let waiting = CancellationToken::new();
@@ -72,8 +71,9 @@ impl ActionRunner {
         let awaiting = async move {
             // 1. A program that does not handle the signal does not need its grace period.
             let look_max = Duration::from_millis((order.grace_ms / 2).min(LOOK_MAX_MS));
-            let is_free =
-                checkpoint::known(&checkpoint::can_save(&dirs, signal), look_max).await == Some(false);
+            let is_free = checkpoint::known(&checkpoint::can_save(&saver.whose.processes, signal), look_max)
+                .await
+                == Some(false);
             let more_ms = if is_free && order.deadline.is_some() { order.grace_ms } else { 0 };
             let end = now.saturating_add(wait_ms.saturating_add(more_ms).min(WAIT_MAX_MS)).min(last);
             let end = Instant::now() + Duration::from_millis(end.saturating_sub(boot_ms()));
@@ -86,7 +86,7 @@ impl ActionRunner {
                 }
                 // 3. The signal follows a look at its handlers, which takes a while on a busy machine. The
                 //    program may have begun another save meanwhile.
-                let can_save = checkpoint::can_save(&dirs, order.signal);
+                let can_save = checkpoint::can_save(&saver.whose.processes, order.signal);
                 checkpoint::known(&can_save, checkpoint::LOOK_MAX).await;
                 // An upload can outlast the time.
                 let is_saving = timeout_at(end, saver.is_saving(end)).await.unwrap_or(false);

@@ -4,6 +4,7 @@
 use super::ActionRunner;
 use crate::run::attempt::Phase;
 use crate::shim::client::{Exit, ExitStatus};
+use crate::shim::signals;
 use muster_agent::Input;
 use muster_host::clock::{boot_ms, wall_ms};
 use muster_model::jobs::attempt::Outcome;
@@ -64,6 +65,8 @@ impl ActionRunner {
                     .into(),
             );
         }
+        // Without cgroups, the search for what a dead shim has left misses a program that has set its title.
+        signals::end_all(&local.saver.whose.processes.visible().all, libc::SIGKILL);
         // The next agent finds a shim that never had the attempt.
         self.preparer.dirs.mark_lost(token);
         self.preparer.uncontain(token);

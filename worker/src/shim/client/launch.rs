@@ -456,7 +456,7 @@ pub fn argv(run: Run<'_>, dirs: &AttemptDirs) -> io::Result<Vec<String>> {
 
 /// Whether a shell string only starts one program. The shell is then replaced by the program, as bash
 /// does by itself, so that signals and the exit code are those of the program.
-fn is_single_command(text: &str) -> bool {
+pub(crate) fn is_single_command(text: &str) -> bool {
     let text = text.trim();
     let is_plain = |c: char| c.is_alphanumeric() || " _-./=:,+@%^\"'{}[]$~*?".contains(c);
     let program = text.split(' ').next().unwrap_or_default();

@@ -2,22 +2,18 @@
 
 use super::{Server, contained};
 use crate::shim::connection::Connection;
-use crate::shim::engine::{CGROUP, INIT};
+use crate::shim::engine::CGROUP;
 use crate::shim::protocol::{Admission, Launch};
 use crate::shim::spawn::Place;
-use muster_host::processes::{field, status};
+use muster_host::processes::{field, is_engine_name, status};
 use muster_isolation::Entry;
 use std::error::Error;
 use std::os::fd::{AsRawFd, RawFd};
 use std::path::Path;
 
-/// The programs around a container.
-const ENGINES: [&str; 9] =
-    [INIT, "podman", "conmon", "runc", "crun", "docker", "apptainer", "starter", "squashfuse_ll"];
-
 /// Whether a process only serves a container. It gets no signal, and ends after the processes in that.
 pub(super) fn is_engine(pid: i32) -> bool {
-    field(&status(pid), "Name:").is_some_and(|name| ENGINES.contains(&name))
+    field(&status(pid), "Name:").is_some_and(is_engine_name)
 }
 
 impl Server {
