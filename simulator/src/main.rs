@@ -139,8 +139,10 @@ fn on_all_cores<T: Send>(numbers: Range<u64>, work: impl Fn(&dyn Fn() -> Option<
 
 fn saves(seeds: Range<u64>) -> ExitCode {
     let found = on_all_cores(seeds.clone(), |next| {
-        let faults =
-            std::iter::from_fn(next).filter_map(|seed| Some((seed, muster_sim::saves::check(seed, None)?)));
+        let check = |seed| {
+            muster_sim::saves::check(seed, None).or_else(|| muster_sim::saves::gangs::check(seed, None))
+        };
+        let faults = std::iter::from_fn(next).filter_map(|seed| Some((seed, check(seed)?)));
         faults.inspect(|(seed, fault)| println!("seed {seed} FAILED\n  {fault}")).count()
     });
     let failed: usize = found.into_iter().sum();

@@ -7,6 +7,7 @@
 //! - if the worker survives, a snapshot has all that the program has written;
 //! - if the checkpoints stop advancing, the worker warns (`silence`).
 
+pub mod gangs;
 mod oracle;
 mod playing;
 mod programs;

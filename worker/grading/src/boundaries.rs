@@ -134,13 +134,15 @@ impl Grader {
         let rests = round.pauses_ms(next.began_ms).take(earlier + 1);
         let rest_ms = rests.fold(round.certain_rest_ms(self.started_ms), i64::max);
         let is_short = pause_ms < self.settings.settle_ms && !is_like_rest(pause_ms, rest_ms);
+        let is_next_piece = !next.is_whole_version && self.is_first_piece(&round.writes()[earlier]);
         if round.has_left(&next.path) {
-            // The second return repeats a cycle.
-            return is_short && round.returns == 0;
+            // The second return repeats a cycle, unless the ranks in a shared folder add their pieces by turns.
+            let is_turn = is_next_piece && pause_ms < self.settings.settle_ms && round.has_parallel_files();
+            return (is_short && round.returns == 0) || is_turn;
         }
         let rewrites = round.writes().iter().rev().take_while(|write| write.role.starts_with(&next.role));
         let lasts_ms = next.began_ms - rewrites.last().map_or(next.began_ms, |first| first.began_ms);
-        if !next.is_whole_version && self.is_first_piece(&round.writes()[earlier]) {
+        if is_next_piece {
             return lasts_ms < self.patience_ms();
         }
         // Otherwise the program saves one file in quick succession, at first perhaps after others from its start.

@@ -27,6 +27,8 @@ pub struct SaveFacts {
     /// It has the work of the program up to this time. The program had saved nothing for `idle_ms` before it.
     pub ended_ms: i64,
     pub idle_ms: i64,
+    /// When it began. `None` if that is not certain.
+    pub began_ms: Option<i64>,
     /// The roles that it has each time.
     pub roles: Vec<String>,
     pub has_data: bool,
@@ -187,6 +189,8 @@ impl Grader {
                 if doubt.is_none() && self.extends_last(round, &save) {
                     save = SaveFacts {
                         ended_ms: save.ended_ms,
+                        idle_ms: save.idle_ms,
+                        began_ms: save.began_ms,
                         has_only_side_files: save.has_only_side_files,
                         ..self.last.facts.clone()
                     };
@@ -329,6 +333,7 @@ impl Grader {
             reported: round.reported,
             ended_ms: round.last_ms,
             idle_ms: round.idle_ms(self.started_ms),
+            began_ms: round.certain_beginning_ms(),
             roles: usual.map(|(role, _)| role).collect(),
             has_data,
             has_parts,

@@ -32,6 +32,7 @@ pub mod names;
 mod needs;
 mod new_files;
 mod pace;
+pub mod pairing;
 mod risk;
 mod rounds;
 #[cfg(test)]

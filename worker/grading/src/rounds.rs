@@ -105,6 +105,18 @@ impl Round {
         self.positions.values().map(|position| &self.writes[*position])
     }
 
+    /// Whether two of its files have the same role, as those of two ranks do.
+    pub fn has_parallel_files(&self) -> bool {
+        let mut roles = BTreeSet::new();
+        self.last_writes().any(|write| !roles.insert(&write.role))
+    }
+
+    /// When it began. `None` if it may be two saves: a late scan has found it, or it has returned to a file.
+    pub fn certain_beginning_ms(&self) -> Option<i64> {
+        let is_one_save = self.returns == 0 && self.writes.iter().all(|write| !write.is_found_late);
+        is_one_save.then_some(self.began_ms)
+    }
+
     pub fn has_steps(&self) -> bool {
         !self.steps.is_empty()
     }

@@ -4,6 +4,7 @@
 pub mod at_risk;
 pub mod evictions;
 pub mod folders;
+pub mod gang_stops;
 pub mod gangs;
 pub mod notices;
 pub mod restored_outputs;

@@ -48,7 +48,7 @@ fn notice_in(cluster: &Cluster, task: &ScriptedTask<'_>, attempt: u32, within: &
     notice_of(cluster, &worker, within);
 }
 
-fn notice_of(cluster: &Cluster, worker: &str, within: &str) {
+pub(super) fn notice_of(cluster: &Cluster, worker: &str, within: &str) {
     let ran = cluster.cli.run(&["worker", "notice", worker, "--in", within, "--drill"]);
     assert_eq!(ran.code, Some(0), "{}", ran.stderr);
 }
@@ -65,7 +65,7 @@ fn withdraw(cluster: &Cluster, doc: &Value) {
 }
 
 /// Waits until the first attempt of a job has to stop.
-fn until_asked(cluster: &Cluster, job: u64) {
+pub(super) fn until_asked(cluster: &Cluster, job: u64) {
     until("the request to stop", SOON, || {
         let doc = cluster.cli.json(&["show", &job.to_string()])?;
         let attempt = &doc["tasks"][0]["attempts"][0];

@@ -3,7 +3,6 @@
 
 use super::filling::filling;
 use super::holding::{Capture, Capturer, CommitFacts};
-use super::identity::SaveId;
 use super::notes::FolderNotes;
 use super::selection::SelectedEntry;
 use super::watcher::Watcher;
@@ -13,6 +12,7 @@ use crate::snapshot::busy::{BusyCopies, BusyFile, BusyFiles, BusyWriters, Urgenc
 use crate::snapshot::held::{changed, is_changed, is_full};
 use crate::snapshot::scan::{Node, ms};
 use muster_grading::names::{FileClass, ancestors, is_scratch_of_database, is_table, name_of};
+use muster_grading::pairing::SaveId;
 use muster_grading::{Candidate, CandidateKind, SaveFacts, Scope, Weight};
 use muster_model::jobs::checkpoint::Sha256;
 use muster_model::training::grade::{Doubt, DoubtKind};

@@ -13,6 +13,7 @@ use crate::saver::{FoundSave, Saver};
 use crate::snapshot::held::is_changed;
 use crate::{CommitError, committed};
 use muster_grading::names::{save_number, told_step};
+use muster_grading::pairing::{Decision, LogRules, Refusal, Request, pair};
 use muster_grading::{CandidateKind, Weight};
 use muster_model::training::grade::{Grade, StepSource};
 use std::io;
@@ -178,9 +179,16 @@ impl Saver {
     ) -> Result<(), CommitError> {
         let is_folder = self.whose.spec.dir.is_some();
         let is_gang = self.is_watched_gang();
-        let facts = self.facts_of(snapshot, std::mem::replace(&mut committer.number, snapshot.save.number));
-        if is_gang && let Some(why) = self.why_unshared(snapshot, facts, committer.tried).await {
-            return Err(CommitError::Refused(why));
+        let number_before = std::mem::replace(&mut committer.number, snapshot.save.number);
+        let facts = self.facts_of(snapshot, number_before);
+        if is_gang {
+            let rank = self.rank_view(committer.tried).await;
+            let save = self.folder.status.lock().held_save(snapshot);
+            if let Decision::Decline(refusal) =
+                pair(&rank.facts, Request::Named { save: &save, number_before })
+            {
+                return Err(self.explain_refusal(snapshot, refusal).await);
+            }
         }
         if snapshot.kind == CandidateKind::Save {
             self.resuming.note_save(save_number(&snapshot.save.name));
@@ -198,7 +206,7 @@ impl Saver {
             let is_folder_gang = self.folder.status.lock().ranks > 1;
             let done = if is_folder_gang {
                 Box::pin(self.lead(snapshot, placement, &mut committer.leader)).await
-            } else if is_gang && self.keeps_unpaired() {
+            } else if is_gang && self.log_rules() == LogRules::KeepsParts {
                 Box::pin(self.commit_watched_part(snapshot, placement)).await
             } else {
                 self.commit_snapshot(snapshot, snapshot.content.clone(), placement, is_folder).await
@@ -235,46 +243,26 @@ impl Saver {
         }
     }
 
-    /// Why the ranks of a gang with `watch` cannot commit this save. They agree only by the step in its name.
-    async fn why_unshared(
-        self: &Arc<Self>,
-        snapshot: &Snapshot,
-        facts: SnapshotFacts,
-        tried: Option<Address>,
-    ) -> Option<String> {
-        let newest = self.newest().await.max(tried.map(|address| address.step));
-        // A failed rank does not wait for the others, and the log keeps only one part of it: the best.
-        let is_best = match snapshot.doubt {
-            None => self.folder.status.lock().queue.iter().all(|it| it.doubt.is_some()),
-            Some(_) => tried <= self.newest_address(),
-        };
-        let is_left = is_best && self.keeps_unpaired();
-        let why = match facts.told {
-            _ if self.has_failed.load(Ordering::Relaxed) && !is_left => {
-                return Some("this rank has failed".to_owned());
+    /// The error for a save that a rank of a gang with `watch` does not store. The user hears of a lasting obstacle.
+    async fn explain_refusal(self: &Arc<Self>, snapshot: &Snapshot, refusal: Refusal) -> CommitError {
+        let why = match refusal {
+            Refusal::OtherSave => "another rank of the gang has not made the same save",
+            Refusal::Failed => "this rank has failed",
+            Refusal::StepPassed => "the gang has passed its step",
+            Refusal::FirstNumber => {
+                "a first save does not show yet that the number in its name is a step; a later save with a greater \
+                 number is committed, and names like `step-1.pt` count from the first save"
             }
-            Some(step) if Some(step) > newest => return None,
-            Some(_) if snapshot.save.told.is_some() => {
-                return Some("the gang has passed its step".to_owned());
-            }
-            None if facts.number.is_some() && snapshot.save.serial <= 1 => {
-                return Some(
-                    "a first save does not show yet that the number in its name is a step; a later save with a \
-                     greater number is committed, and names like `step-1.pt` count from the first save"
-                        .to_owned(),
-                );
-            }
-            _ => {
+            Refusal::NoStep => {
                 "its name does not tell the ranks of the gang that their files are from the same step; put the step \
                  number in the name, as in `step-500.pt`"
             }
         };
-        self.tell_user(
-            Self::report_obstacle,
-            format!("{} was not committed: {why}", snapshot.save.name.escape_debug()),
-        )
-        .await;
-        Some(why.to_owned())
+        if refusal == Refusal::NoStep {
+            let line = format!("{} was not committed: {why}", snapshot.save.name.escape_debug());
+            self.tell_user(Self::report_obstacle, line).await;
+        }
+        CommitError::Refused(why.to_owned())
     }
 
     /// Commits `content`, which is that of the snapshot or a part of it. `is_single`: it stands for all ranks.

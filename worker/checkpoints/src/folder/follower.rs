@@ -1,71 +1,47 @@
-//! A rank above 0 of a gang with `checkpoint.dir`. It answers each proposal of rank 0 ([`super::lead`]): it stores
-//! its own snapshot of the same save, waits if it lags, and declines if it has passed it. A rank that makes no saves
-//! stores its folder as it is.
+//! A rank above 0 of a gang with `checkpoint.dir`. It reads each proposal of rank 0 ([`super::lead`]), and stores the
+//! part that [`pair`] selects. Out of scope: the rules of that decision.
 
-use super::Status;
 use super::capture::Snapshot;
 use super::committing::RETRY_AFTER;
-use super::identity::SaveId;
-use super::lead::{DECLINED, LINGER_BRIEFLY, NEWS, PAUSE_MAX, PAUSE_MIN, PROPOSAL, Proposal, refusal_of};
+use super::lead::{DECLINED, NEWS, PAUSE_MAX, PAUSE_MIN, PROPOSAL, ProposalNote, refusal_of};
 use super::looks::Demand;
+use super::notes::Rotation;
 use super::numbering::{Address, Placement};
 use super::place::Start;
+use super::rank_facts::{RankView, doubt_of_ranks, millis};
 use super::reason::UnsavedWork;
-use super::unpaired::UnpairedSave;
 use crate::CommitError;
 use crate::listing::{Held, Kind};
 use crate::saver::Saver;
 use crate::snapshot::scan::now_ms;
 use muster_grading::names::FileClass;
-use muster_grading::{CandidateKind, End, Manner, PATIENCE};
-use muster_model::training::grade::{Doubt, DoubtKind, StepSource};
-use std::cmp::Ordering;
+use muster_grading::pairing::{
+    Bond, Content, Decision, Part, Proposal, RankFacts, RankHistory, Request, SaveId, UnpairedSave, pair,
+};
+use muster_grading::{CandidateKind, Weight};
+use muster_model::training::grade::{DoubtKind, StepSource};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
-/// How long a rank that has ended in order with a save waits for rank 0 to propose it.
-const LINGER: Duration = Duration::from_secs(60);
-/// Minimum time for which a rank that has never saved may be about to, and for which one that has may lag.
-const FIRST_LAG_MIN: Duration = Duration::from_secs(2);
-const LAG_MIN: Duration = Duration::from_secs(10);
-/// How long first saves must stay the only ones, if nothing else shows that they belong together.
-const FIRST_REST: Duration = Duration::from_secs(2);
 /// A rank asks for a checkpoint of its own work at most this often.
 const NEWS_EVERY: Duration = Duration::from_secs(30);
 /// The user hears of old saves on a rank's disk from this number on.
 const PILED_UP: usize = 3;
-
-/// What a rank does about a proposal.
-enum Answer {
-    /// It has the same save.
-    Offer(Arc<Snapshot>),
-    /// It stores its folder as it is, which goes with that of rank 0 unless the rank is in the middle of a save.
-    Present,
-    /// The same, although its folder does not go with that of rank 0.
-    Doubtful,
-    Decline,
-    Wait,
-}
 
 #[derive(Default)]
 struct Follower {
     answered: Option<Address>,
     /// The next proposal, and when it was first seen.
     seen: Option<(Address, Instant)>,
-    /// The serial of its last offered save, and the save of rank 0 that went with it.
-    offered: Option<(u64, SaveId)>,
-    /// The last save of rank 0 in which it has taken no part.
-    skipped: Option<SaveId>,
-    /// Whether rank 0 has been told that it makes no saves, and when it last told of its own work.
-    told_silent: Option<bool>,
+    history: RankHistory,
+    /// When it last told rank 0 of its own work.
     told_news: Option<Instant>,
-    /// The last proposal for which it has stored a part, and the save that it has announced after its end.
-    joined: Proposal,
+    /// That of the last proposal for which it has stored a part, and the save that it has announced after its end.
+    rotation: Rotation,
     announced: Option<UnpairedSave>,
-    has_stored_work: bool,
     has_warned: bool,
     has_warned_of_lag: bool,
 }
@@ -73,56 +49,65 @@ struct Follower {
 impl Saver {
     /// Answers the proposals of rank 0, until this rank has ended.
     pub(super) async fn follow(self: &Arc<Self>) {
-        let has_stored_work = self.has_unshared_work().await;
-        let mut follower = Follower { has_stored_work, ..Follower::default() };
+        let mut follower = Follower::default();
+        follower.history.has_stored_work = self.has_unshared_work().await;
         let mut pause = PAUSE_MIN;
         let mut active: Option<Instant> = None;
         loop {
-            let (ended, is_member, is_asked) = {
+            let (has_ended, is_member, is_asked) = {
                 let status = self.folder.status.lock();
+                let has_ended = status.ended.is_some();
                 let is_member = self.whose.rank < status.ranks && !self.has_asked.load(Relaxed);
                 let is_awaited = status.awaited.map(|(address, _)| address) > follower.answered;
                 let has_work = !status.queue.is_empty() || status.view.has_new_work;
-                (status.ended, is_member, is_member && (has_work || is_awaited || status.ended.is_some()))
+                (has_ended, is_member, is_member && (has_work || is_awaited || has_ended))
             };
-            if !is_member && ended.is_some() {
+            if !is_member && has_ended {
                 return;
             }
-            if ended.is_some() && active.is_none() {
+            if has_ended && active.is_none() {
                 active = Some(Instant::now());
                 follower.told_news = None;
                 pause = PAUSE_MIN;
             }
             if is_member {
-                self.tell_rank_0(&mut follower, ended).await;
-                self.warn_of_late_part(&mut follower).await;
+                let rank = self.view_of(&follower).await.facts;
+                self.tell_rank_0(&mut follower, &rank).await;
+                self.warn_of_late_part(&mut follower, &rank).await;
             }
-            let proposal = if is_asked { self.proposal().await } else { None };
-            let is_over = proposal.as_ref().is_some_and(|proposal| proposal.step.is_none());
-            if let Some(proposal) = proposal.filter(|it| it.address() > follower.answered)
-                && Box::pin(self.answer_proposal(&mut follower, &proposal)).await
+            let note = if is_asked { self.proposal().await } else { None };
+            let is_over = note.as_ref().is_some_and(|note| note.proposal.step.is_none());
+            if let Some(note) = note.filter(|note| note.proposal.address() > follower.answered)
+                && Box::pin(self.answer_proposal(&mut follower, &note)).await
             {
                 active = active.map(|_| Instant::now());
                 pause = PAUSE_MIN;
                 continue;
             }
-            if ended.is_some() && !is_over {
-                self.announce_unoffered(&mut follower).await;
-            }
-            if let Some((end, active)) = ended.zip(active)
-                && (is_over || active.elapsed() >= self.linger(end, &follower))
-            {
-                return Box::pin(self.leave_gang(&mut follower)).await;
+            if let Some(active) = active {
+                let rank = self.view_of(&follower).await;
+                if !is_over {
+                    self.announce_unoffered(&mut follower, &rank.facts).await;
+                }
+                if is_over || Some(millis(active.elapsed())) >= rank.facts.linger_ms() {
+                    return Box::pin(self.leave_gang(&mut follower, rank)).await;
+                }
             }
             let news = self.folder.news.notified();
             if !is_asked {
                 news.await;
             } else if timeout(pause, news).await.is_err() {
-                pause = (pause + pause / 4).min(if ended.is_some() { PAUSE_MIN } else { PAUSE_MAX });
+                pause = (pause + pause / 4).min(if has_ended { PAUSE_MIN } else { PAUSE_MAX });
                 continue;
             }
             pause = PAUSE_MIN;
         }
+    }
+
+    async fn view_of(&self, follower: &Follower) -> RankView {
+        let mut rank = self.rank_view(follower.answered).await;
+        rank.facts.history = follower.history.clone();
+        rank
     }
 
     /// Whether this rank has got files back of which rank 0 has no copies. Rank 0 must then not commit alone.
@@ -139,47 +124,28 @@ impl Saver {
     }
 
     /// The newest proposal.
-    async fn proposal(&self) -> Option<Proposal> {
-        let read = self.read_note::<Proposal>(PROPOSAL).await;
+    async fn proposal(&self) -> Option<ProposalNote> {
+        let read = self.read_note::<ProposalNote>(PROPOSAL).await;
         let awaited = self.folder.status.lock().awaited.map(|(address, _)| address.step);
         // Local checkpoints go on while the store is down, if the names have the step.
-        let is_hidden =
-            self.whose.spec.is_local && read.as_ref().is_none_or(|it| it.step.is_some() && it.step < awaited);
-        match awaited.filter(|_| is_hidden) {
-            Some(step) => Some(Proposal {
-                step: Some(step),
-                id: SaveId { told: Some(step), ..SaveId::default() },
-                ..Proposal::default()
-            }),
-            None => read,
+        let is_behind = |note: &ProposalNote| note.proposal.step.is_some() && note.proposal.step < awaited;
+        if awaited.is_none() || !self.whose.spec.is_local || !read.as_ref().is_none_or(is_behind) {
+            return read;
         }
+        let id = SaveId { step_in_name: awaited, ..SaveId::default() };
+        let proposal = Proposal { step: awaited, id, ..Proposal::default() };
+        Some(ProposalNote { proposal, rotation: Rotation::default() })
     }
 
     /// Tells rank 0 whether this rank makes saves, and whether it has work for which no proposal comes.
-    async fn tell_rank_0(&self, follower: &mut Follower, ended: Option<End>) {
-        let settle = Duration::from_millis(self.whose.spec.settle_ms);
-        let (is_silent, has_news) = {
-            let status = self.folder.status.lock();
-            let view = &status.view;
-            let is_writing =
-                view.has_round || status.queue.iter().any(|it| it.save.has_data) || view.has_new_work;
-            let has_shown = follower.skipped.is_some()
-                || self.whose.resumed.is_some()
-                || ended.is_some_and(|end| end.manner == Manner::Finished);
-            let has_saved = follower.offered.is_some() || follower.has_stored_work || view.has_recurring_data;
-            let is_saver = has_saved || is_writing;
-            let is_silent = (is_saver || has_shown || follower.told_silent.is_some()).then_some(!is_saver);
-            let is_unasked = |it: &Arc<Snapshot>| {
-                follower.offered.is_none() && it.save.has_data && it.made.elapsed() >= settle * 2
-            };
-            (is_silent, view.has_new_work || status.queue.iter().any(is_unasked))
-        };
-        if let Some(is_silent) = is_silent.filter(|_| is_silent != follower.told_silent)
-            && self.write_note(&self.whose.rank.to_string(), &is_silent).await
+    async fn tell_rank_0(&self, follower: &mut Follower, rank: &RankFacts) {
+        if let Some(participation) = rank.participation()
+            && Some(participation) != follower.history.reported
+            && self.write_note(&self.whose.rank.to_string(), &participation).await
         {
-            follower.told_silent = Some(is_silent);
+            follower.history.reported = Some(participation);
         }
-        if has_news
+        if rank.has_unasked_work()
             && follower.told_news.is_none_or(|at| at.elapsed() >= NEWS_EVERY)
             && self.write_note(NEWS, &now_ms()).await
         {
@@ -187,11 +153,8 @@ impl Saver {
         }
     }
 
-    /// Tells the user if this rank saves after all, although it has answered as one that makes no saves.
-    async fn warn_of_late_part(self: &Arc<Self>, follower: &mut Follower) {
-        let Some(skipped) = follower.skipped.as_ref().filter(|_| !follower.has_warned_of_lag) else { return };
-        let is_late = self.folder.status.lock().queue.iter().any(|it| it.id.is_part_like(skipped));
-        if is_late {
+    async fn warn_of_late_part(self: &Arc<Self>, follower: &mut Follower, rank: &RankFacts) {
+        if !follower.has_warned_of_lag && rank.has_late_part() {
             follower.has_warned_of_lag = true;
             let hint = format!(
                 "warning: rank {} has begun to save later than rank 0, so an earlier checkpoint may lack its \
@@ -202,51 +165,21 @@ impl Saver {
         }
     }
 
-    /// How long this rank waits for rank 0 after its end.
-    fn linger(&self, end: End, follower: &Follower) -> Duration {
-        let status = self.folder.status.lock();
-        let newest = status.queue.back();
-        let has_saved_for_end =
-            newest.is_some_and(|it| end.signalled_ms.is_none_or(|at_ms| it.save.ended_ms >= at_ms));
-        let has_work = newest.is_some() || status.view.has_new_work;
-        match end.manner {
-            Manner::Finished | Manner::Stopped if has_saved_for_end => LINGER,
-            _ if has_work => LINGER_BRIEFLY,
-            // The others hear of a failure only after this wait.
-            _ if self.has_failed.load(Relaxed) || follower.told_silent == Some(true) => Duration::ZERO,
-            _ => LINGER_BRIEFLY,
-        }
-    }
-
-    /// The newest save that no proposal has asked for.
-    fn unoffered(&self, follower: &Follower) -> Option<Arc<Snapshot>> {
-        self.folder.status.lock().queue.back().filter(|_| follower.told_silent != Some(true)).cloned()
-    }
-
-    /// Names a step for that save. Rank 0 may still propose it, but may also end at any moment.
-    async fn announce_unoffered(&self, follower: &mut Follower) {
-        let Some(newest) = self.unoffered(follower).filter(|_| self.keeps_unpaired()) else { return };
-        let used = self.newest().await.max(follower.answered.map(|address| address.step));
-        let told = newest.save.told.filter(|told| Some(*told) > used);
-        let next = used.max(self.whose.highest_kept).map_or(0, |step| step.saturating_add(1));
-        let save = UnpairedSave {
-            after: self.newest_address(),
-            step: told.unwrap_or(next),
-            is_told: told.is_some(),
-        };
-        if follower.announced.replace(save) != Some(save) {
+    async fn announce_unoffered(&self, follower: &mut Follower, rank: &RankFacts) {
+        if let Some(save) = rank.announcement()
+            && follower.announced.replace(save) != Some(save)
+        {
             self.announce_unpaired(save).await;
         }
     }
 
     /// Stores the folder once more if any rank has a save that the others lack.
-    async fn leave_gang(self: &Arc<Self>, follower: &mut Follower) {
-        let unoffered = self.unoffered(follower);
+    async fn leave_gang(self: &Arc<Self>, follower: &mut Follower, rank: RankView) {
+        let is_unsaved = rank.facts.has_unoffered_save();
         if let Some(part) = self.last_part(follower.answered).await {
-            let joined = std::mem::take(&mut follower.joined);
-            let content = self.without_rotated(&part.snapshot, &joined, follower).await;
-            Box::pin(self.leave_part(&part, content, unoffered.is_some())).await;
-        } else if let Some(newest) = unoffered {
+            let content = self.without_rotated(&part.snapshot, follower).await;
+            Box::pin(self.leave_part(&part, content, is_unsaved)).await;
+        } else if is_unsaved && let Some(newest) = rank.snapshots.last() {
             let why = "rank 0 has not made the same save".to_owned();
             self.folder.status.lock().unsaved =
                 Some(UnsavedWork::Failed { name: newest.save.name.clone(), why });
@@ -254,74 +187,70 @@ impl Saver {
     }
 
     /// Returns whether the proposal is answered.
-    async fn answer_proposal(self: &Arc<Self>, follower: &mut Follower, proposal: &Proposal) -> bool {
+    async fn answer_proposal(self: &Arc<Self>, follower: &mut Follower, note: &ProposalNote) -> bool {
+        let proposal = &note.proposal;
         let Some(address) = proposal.address() else { return false };
         let seen = follower.seen.filter(|(seen, _)| *seen == address).map_or_else(Instant::now, |(_, at)| at);
         follower.seen = Some((address, seen));
-        if address.revision == 0 && Some(address.step) <= self.newest().await {
+        let rank = self.view_of(follower).await;
+        if address.revision == 0 && Some(address.step) <= rank.facts.steps.committed {
             follower.answered = Some(address);
             return true;
         }
-        let answer = self.answer_to(follower, proposal, seen.elapsed());
-        let snapshot = match &answer {
-            Answer::Wait => return false,
-            Answer::Decline => None,
-            Answer::Offer(snapshot) => Some(snapshot.clone()),
-            Answer::Present | Answer::Doubtful => {
-                let is_any =
-                    proposal.is_doubtful || matches!(answer, Answer::Doubtful) || !proposal.is_addition;
-                // An error can come from a file that the program has just changed.
-                let Ok(snapshot) =
-                    self.snapshot_now(if is_any { Demand::Any } else { Demand::Complete }).await
-                else {
-                    return false;
-                };
-                snapshot
-            }
+        // 1. Decide.
+        let part = match pair(&rank.facts, Request::Proposed { proposal, waited_ms: millis(seen.elapsed()) })
+        {
+            Decision::Store(part) => part,
+            Decision::Wait => return false,
+            Decision::Decline(_) => return self.decline(follower, address).await,
         };
-        let Some(snapshot) = snapshot else {
-            let is_declined = self.write_note(DECLINED, &refusal_of(address)).await;
-            follower.answered = Some(address).filter(|_| is_declined).or(follower.answered);
-            return is_declined;
-        };
-        if is_outdated(&answer, proposal, snapshot.kind) && snapshot.doubt.is_none() {
-            // Only an offered snapshot has another owner.
+        // 2. Get the snapshot. An error can come from a file that the program has just changed.
+        let Ok(snapshot) = self.snapshot_of(part, rank).await else { return false };
+        let Some(snapshot) = snapshot else { return self.decline(follower, address).await };
+        let is_save = snapshot.kind == CandidateKind::Save;
+        if is_save && snapshot.doubt.is_none() && part.is_outdated_by_new_save(proposal) {
+            // Only a held snapshot has another owner.
             if let Some(save) = Arc::into_inner(snapshot) {
                 self.folder.status.lock().add(save, true);
             }
             return false;
         }
+        // 3. Store it.
         follower.answered = Some(address);
-        follower.has_stored_work |=
-            snapshot.kind != CandidateKind::Save && snapshot.weight >= muster_grading::Weight::Rows;
-        let mut content = self.without_rotated(&snapshot, proposal, follower).await;
-        match answer {
-            Answer::Offer(_) => {
-                follower.offered = Some((snapshot.save.serial, proposal.id.clone()));
-                if self.has_never_met(&snapshot, proposal) {
-                    content.doubt = Some(Doubt { kind: DoubtKind::Ranks, file: snapshot.save.name.clone() });
-                }
-            }
-            Answer::Doubtful => {
-                content.doubt = Some(Doubt { kind: DoubtKind::Ranks, file: snapshot.save.name.clone() })
-            }
-            _ if follower.offered.is_none() && !proposal.is_addition => {
-                follower.skipped = Some(proposal.id.clone())
-            }
-            _ => {}
+        follower.history.on_part(part, &snapshot.id, proposal);
+        follower.history.has_stored_work |= !is_save && snapshot.weight >= Weight::Rows;
+        follower.rotation.clone_from(&note.rotation);
+        let mut content = self.without_rotated(&snapshot, follower).await;
+        if matches!(part.bond, Bond::Unpaired(_)) {
+            content.doubt = Some(doubt_of_ranks(&snapshot));
         }
         // The logs of a rank without saves go with any save.
         content.doubt.take_if(|doubt| doubt.kind == DoubtKind::NoSave && !proposal.is_doubtful);
-        follower.joined.clone_from(proposal);
         self.store_part(&snapshot, content, proposal, address).await;
         true
     }
 
-    /// Whether one of the two saves of a new checkpoint was overwritten before the other one was complete.
-    fn has_never_met(&self, own: &Snapshot, proposal: &Proposal) -> bool {
-        let replaced_ms = self.folder.status.lock().replaced_ms(own);
-        let is_apart = proposal.id.has_missed(replaced_ms) || own.id.has_missed(proposal.replaced_ms);
-        is_apart && proposal.revision == 0 && self.rules().saves_are_graded()
+    /// `None` if the folder is not at rest, although the part needs that.
+    async fn snapshot_of(
+        self: &Arc<Self>,
+        part: Part,
+        rank: RankView,
+    ) -> std::io::Result<Option<Arc<Snapshot>>> {
+        match part.content {
+            Content::Held(position) => Ok(Some(rank.snapshots[position].clone())),
+            Content::Folder => self.snapshot_now(Demand::Any).await,
+            Content::FolderAtRest => self.snapshot_now(Demand::Complete).await,
+            Content::Requested(_) => unreachable!("a proposal has no snapshot of this rank"),
+        }
+    }
+
+    /// Returns whether the store has the refusal.
+    async fn decline(&self, follower: &mut Follower, address: Address) -> bool {
+        let is_declined = self.write_note(DECLINED, &refusal_of(address)).await;
+        if is_declined {
+            follower.answered = Some(address);
+        }
+        is_declined
     }
 
     async fn store_part(
@@ -378,87 +307,19 @@ impl Saver {
     async fn until_withdrawn(&self, address: Address) {
         loop {
             sleep(PAUSE_MAX).await;
-            if self.read_note::<Proposal>(PROPOSAL).await.is_some_and(|it| it.address() > Some(address)) {
+            let note = self.read_note::<ProposalNote>(PROPOSAL).await;
+            if note.is_some_and(|note| note.proposal.address() > Some(address)) {
                 return sleep(PAUSE_MAX).await;
             }
         }
     }
 
-    /// `waited`: since this rank has known the proposal.
-    fn answer_to(&self, follower: &Follower, proposal: &Proposal, waited: Duration) -> Answer {
-        let id = &proposal.id;
-        let settle_ms = self.whose.spec.settle_ms;
-        let settle = Duration::from_millis(settle_ms);
-        let status = self.folder.status.lock();
-        let view = &status.view;
-        let is_graded = self.rules().saves_are_graded();
-        let same = status.queue.iter().rev().find(|it| {
-            id.is_save()
-                && it.id.compare(id, settle_ms) == Ordering::Equal
-                && (it.id.has_data || !id.has_data)
-        });
-        if let Some(same) = same.filter(|same| same.doubt.is_none() || (is_graded && !proposal.is_addition)) {
-            return Answer::Offer(same.clone());
-        }
-        if let Some(answer) = answer_to_first(&status, proposal, waited, settle_ms) {
-            return answer;
-        }
-        let own = view.save.as_ref();
-        // It has given its part of this save already, and has made no other since.
-        let is_offered = follower.offered.as_ref().is_some_and(|(serial, with)| {
-            own.is_some_and(|(own, _)| own == serial)
-                && (proposal.is_addition || with.compare(id, settle_ms) == Ordering::Equal)
-        });
-        let is_saver = view.has_recurring_data
-            || id.has_parts
-            || own.is_some_and(|(_, own)| own.told.is_some() || own.shares_role(id))
-            || follower.offered.as_ref().is_some_and(|(_, with)| with.shares_role(id));
-        let has_ended = status.ended.is_some();
-        let do_both_save = is_saver && (id.is_save() || proposal.makes_saves);
-        let is_unchanged = own.is_none() && proposal.is_addition;
-        if (is_offered && !view.has_round) || (proposal.is_addition && !do_both_save) || is_unchanged {
-            return Answer::Present;
-        }
-        if proposal.is_doubtful {
-            return Answer::Present;
-        }
-        let is_overdue = waited >= settle.saturating_mul(PATIENCE as u32).max(LAG_MIN);
-        if is_saver {
-            let has_passed = own.is_some_and(|(_, own)| own.compare(id, settle_ms) == Ordering::Greater);
-            let is_stuck = is_overdue && !view.has_round && is_graded;
-            // No better snapshot follows the end, and a refusal would discard the work of both ranks.
-            let is_last_chance = has_ended && (!has_passed || status.complete_step.is_none());
-            if is_last_chance && is_graded && proposal.revision == 0 {
-                return Answer::Doubtful;
-            }
-            if proposal.is_addition || has_passed || has_ended {
-                return Answer::Decline;
-            }
-            return if is_stuck { Answer::Doubtful } else { Answer::Wait };
-        }
-        // A rank that is about to make its first save looks like one that never saves.
-        let lag = if status.stop.is_some() { FIRST_LAG_MIN } else { settle.max(FIRST_LAG_MIN) };
-        let is_known = follower.skipped.as_ref().is_some_and(|skipped| skipped.shares_role(id))
-            || follower.told_silent == Some(true) && self.whose.resumed.is_some();
-        if has_ended && self.has_failed.load(Relaxed) && !is_known {
-            return if is_graded { Answer::Doubtful } else { Answer::Decline };
-        }
-        let is_saving = view.has_round && !has_ended && !(is_overdue && is_graded);
-        let may_begin = !is_known && !has_ended && waited < lag;
-        if is_saving || may_begin { Answer::Wait } else { Answer::Present }
-    }
-
     /// The files of a snapshot without those of the saves that rank 0 has removed. Warns if these pile up.
-    async fn without_rotated(
-        self: &Arc<Self>,
-        snapshot: &Snapshot,
-        proposal: &Proposal,
-        follower: &mut Follower,
-    ) -> Held {
+    async fn without_rotated(self: &Arc<Self>, snapshot: &Snapshot, follower: &mut Follower) -> Held {
         let mut content = snapshot.content.clone();
         let mut saves = BTreeSet::new();
         content.entries.retain(|entry| {
-            let dropped = proposal.rotation.dropped(&entry.path, matches!(entry.kind, Kind::Dir { .. }));
+            let dropped = follower.rotation.dropped(&entry.path, matches!(entry.kind, Kind::Dir { .. }));
             saves.extend(dropped.filter(|_| matches!(entry.kind, Kind::File { .. })).map(str::to_owned));
             dropped.is_none()
         });
@@ -472,94 +333,5 @@ impl Saver {
             self.tell_user(Self::hint, hint).await;
         }
         content
-    }
-}
-
-/// Pairs the first saves of two ranks by the rest after them. Without that rest, the program may save so quickly that
-/// the first looks of the ranks have found different versions. `None` if this rule does not decide.
-fn answer_to_first(status: &Status, proposal: &Proposal, waited: Duration, settle_ms: u64) -> Option<Answer> {
-    let own = status.queue.iter().rev().find(|it| it.id.is_first_like(&proposal.id, settle_ms))?;
-    let has_later =
-        status.queue.iter().any(|it| it.kind == CandidateKind::Save && it.id.serial > own.id.serial);
-    let has_gone_on = has_later || status.view.has_round || proposal.replaced_ms.is_some();
-    if has_gone_on || own.doubt.is_some() || proposal.is_doubtful || status.ended.is_some() {
-        return None;
-    }
-    let has_rested = waited.min(own.made.elapsed()) >= FIRST_REST;
-    Some(if has_rested { Answer::Offer(own.clone()) } else { Answer::Wait })
-}
-
-/// Whether the snapshot for an answer has `found` a save that the answer did not know. That save may belong to the
-/// next one of rank 0, so the rank must decide again.
-fn is_outdated(answer: &Answer, proposal: &Proposal, found: CandidateKind) -> bool {
-    matches!(answer, Answer::Present)
-        && proposal.is_addition
-        && proposal.makes_saves
-        && found == CandidateKind::Save
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::checkpoint_test::Rig;
-
-    #[tokio::test]
-    async fn new_save_of_a_rank_does_not_join_the_restored_one_of_rank_0() {
-        let rig = Rig::watching("*");
-        let answer = |makes_saves: bool| {
-            let addition = Proposal {
-                step: Some(5),
-                revision: 1,
-                is_addition: true,
-                makes_saves,
-                ..Proposal::default()
-            };
-            rig.saver.answer_to(&Follower::default(), &addition, Duration::ZERO)
-        };
-        rig.saver.folder.status.lock().view.has_recurring_data = true;
-        assert!(matches!(answer(true), Answer::Present));
-        rig.saver.folder.status.lock().view.save = Some((1, SaveId::default()));
-        assert!(matches!(answer(true), Answer::Decline));
-        assert!(matches!(answer(false), Answer::Present));
-    }
-
-    #[tokio::test]
-    async fn first_saves_at_the_start_are_paired_after_a_rest() {
-        let rig = Rig::watching("*.pt");
-        rig.write("last.pt", "weights");
-        let first = |ended_ms: i64| SaveId {
-            serial: 1,
-            counts: [("last.pt".to_owned(), 1)].into(),
-            ended_ms,
-            ..SaveId::default()
-        };
-        let snapshot = rig.saver.snapshot_now(Demand::Declared).await.unwrap().unwrap();
-        let mut own = Arc::into_inner(snapshot).unwrap();
-        own.id = first(1);
-        own.made = Instant::now().checked_sub(FIRST_REST).unwrap();
-        {
-            let mut status = rig.saver.folder.status.lock();
-            status.view.save = Some((1, first(1)));
-            status.view.has_round = false;
-            status.add(own, true);
-        }
-        for ended_ms in 0..=2 {
-            let answer = |replaced_ms: Option<i64>, waited: Duration| {
-                let proposal =
-                    Proposal { step: Some(0), id: first(ended_ms), replaced_ms, ..Proposal::default() };
-                rig.saver.answer_to(&Follower::default(), &proposal, waited)
-            };
-            assert!(matches!(answer(None, Duration::ZERO), Answer::Wait));
-            assert!(matches!(answer(None, FIRST_REST), Answer::Offer(_)));
-            assert!(!matches!(answer(Some(50), FIRST_REST), Answer::Offer(_)));
-        }
-    }
-
-    #[test]
-    fn answer_to_an_addition_is_outdated_by_a_new_save() {
-        let addition = Proposal { is_addition: true, makes_saves: true, ..Proposal::default() };
-        assert!(is_outdated(&Answer::Present, &addition, CandidateKind::Save));
-        assert!(!is_outdated(&Answer::Present, &addition, CandidateKind::Amendment));
-        assert!(!is_outdated(&Answer::Doubtful, &addition, CandidateKind::Save));
     }
 }

@@ -5,16 +5,16 @@
 //! all ranks have stored it. Workers of 0.4.0 use the same objects, and ignore the fields that they do not know.
 
 use super::capture::Snapshot;
-use super::identity::SaveId;
 use super::looks::Demand;
 use super::notes::Rotation;
 use super::numbering::{Address, Placement};
+use super::rank_facts::doubt_of_ranks;
 use crate::CommitError;
 use crate::listing::Kind;
 use crate::saver::Saver;
 use muster_grading::CandidateKind;
+use muster_grading::pairing::{Bond, Decision, OtherRanks, Participation, Proposal, Request, SaveId, pair};
 use muster_model::jobs::image_version::job_pin_key;
-use muster_model::training::grade::{Doubt, DoubtKind};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -36,29 +36,13 @@ pub(super) const DECLINED: &str = "declined";
 /// Changes when another rank has work that no proposal has asked for.
 pub(super) const NEWS: &str = "news";
 
-/// The newest snapshot of rank 0.
+/// The content of [`PROPOSAL`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct Proposal {
-    /// `None` if rank 0 has ended.
-    pub step: Option<u64>,
-    pub revision: u32,
-    pub id: SaveId,
-    /// It is no new save, so the other ranks store their folders as they are.
-    pub is_addition: bool,
-    pub is_amendment: bool,
-    pub is_doubtful: bool,
-    /// Rank 0 makes saves. After a resume, `id` does not show that until the first new one.
-    pub makes_saves: bool,
+pub(super) struct ProposalNote {
+    #[serde(flatten)]
+    pub proposal: Proposal,
+    #[serde(default)]
     pub rotation: Rotation,
-    /// When rank 0 had overwritten this save, ms since 1970.
-    pub replaced_ms: Option<i64>,
-}
-
-impl Proposal {
-    pub fn address(&self) -> Option<Address> {
-        Some(Address { step: self.step?, revision: self.revision })
-    }
 }
 
 /// The content of [`DECLINED`]. Workers of 0.4.0 know only steps.
@@ -80,14 +64,6 @@ pub(super) struct Leader {
     /// When the snapshot was made that is stored without the other ranks. Its doubt changes the manifest, so it
     /// may need a second address, which must not be proposed again.
     unpaired: Option<Instant>,
-}
-
-/// Whether the other ranks make saves.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Others {
-    Silent,
-    Saving,
-    Unknown,
 }
 
 impl Saver {
@@ -115,61 +91,61 @@ impl Saver {
         leader: &mut Leader,
     ) -> Result<(), CommitError> {
         let mut content = snapshot.content.clone();
-        let is_silent = |others: Others| others == Others::Silent && !snapshot.id.has_parts;
+        let proposal = self.proposal_of(snapshot, placement);
         if !leader.is_alone && self.has_failed.load(Relaxed) {
-            leader.is_alone = is_silent(self.others(Duration::ZERO).await);
+            leader.is_alone = self.bond_without_others(&proposal, Duration::ZERO).await == Some(Bond::Alone);
         }
         if !leader.is_alone && leader.unpaired != Some(snapshot.made) {
             let done = tokio::select! {
                 done = self.commit_snapshot(snapshot, content.clone(), placement, false) => done,
-                why = self.propose(snapshot, placement) => Err(CommitError::Refused(why.to_owned())),
+                why = self.propose(snapshot, proposal.clone()) => Err(CommitError::Refused(why.to_owned())),
             };
             if !matches!(done, Err(CommitError::Refused(_))) {
                 return done;
             }
             let is_ending = self.stopped.lock().is_some() || self.unwatched.is_cancelled();
-            let others = self.others(if is_ending { PAUSE_MAX } else { Duration::ZERO }).await;
-            leader.is_alone = is_silent(others);
-            if !leader.is_alone && !self.is_last_chance(snapshot.kind, others) {
-                return done;
-            }
+            let patience = if is_ending { PAUSE_MAX } else { Duration::ZERO };
+            let Some(bond) = self.bond_without_others(&proposal, patience).await else { return done };
+            leader.is_alone = bond == Bond::Alone;
         }
         if !leader.is_alone {
             leader.unpaired = Some(snapshot.made);
-            content.doubt = Some(Doubt { kind: DoubtKind::Ranks, file: snapshot.save.name.clone() });
+            content.doubt = Some(doubt_of_ranks(snapshot));
         }
         self.commit_snapshot(snapshot, content, placement, true).await
     }
 
-    /// Whether a snapshot that the gang has refused is stored without the other ranks, as doubtful.
-    fn is_last_chance(&self, kind: CandidateKind, others: Others) -> bool {
-        // The log accepts no parts after such a commit, so no other snapshot may be waiting.
-        let is_last_save = kind == CandidateKind::Save && self.folder.status.lock().queue.is_empty();
-        // A rank that has died before its first write may have had a part. A failed rank 0 cannot wait for parts.
-        let gets_no_parts = others == Others::Unknown || (is_last_save && self.has_failed.load(Relaxed));
-        gets_no_parts && self.unwatched.is_cancelled() && self.rules().saves_are_graded()
+    /// How a proposal is stored without the other ranks. `None` if it is not.
+    async fn bond_without_others(&self, proposal: &Proposal, patience: Duration) -> Option<Bond> {
+        let others = self.others(patience).await;
+        match pair(&self.rank_view(None).await.facts, Request::Unanswered { proposal, others }) {
+            Decision::Store(part) => Some(part.bond),
+            Decision::Wait | Decision::Decline(_) => None,
+        }
     }
 
-    /// Proposes a snapshot. Returns why it cannot become a checkpoint, if that is so.
-    async fn propose(&self, snapshot: &Snapshot, placement: Placement) -> &'static str {
-        let Address { step, revision } = placement.address;
-        let entries =
-            snapshot.content.entries.iter().map(|it| (it.path.as_str(), matches!(it.kind, Kind::Dir { .. })));
-        let removed = snapshot.content.notes.as_ref().map(|notes| notes.removed.clone()).unwrap_or_default();
-        let makes_saves = self.folder.status.lock().view.has_saved;
-        let replaced_ms = || self.folder.status.lock().replaced_ms(snapshot);
-        let mut proposal = Proposal {
-            step: Some(step),
-            revision,
+    fn proposal_of(&self, snapshot: &Snapshot, placement: Placement) -> Proposal {
+        let status = self.folder.status.lock();
+        Proposal {
+            step: Some(placement.address.step),
+            revision: placement.address.revision,
             id: snapshot.id.clone(),
             is_addition: snapshot.kind != CandidateKind::Save,
             is_amendment: placement.is_amendment,
             is_doubtful: snapshot.doubt.is_some(),
-            makes_saves,
-            rotation: Rotation::of(entries, &removed),
-            replaced_ms: replaced_ms(),
-        };
-        while !self.write_note(PROPOSAL, &proposal).await {
+            makes_saves: status.view.has_saved,
+            replaced_ms: status.replaced_ms(snapshot),
+        }
+    }
+
+    /// Proposes a snapshot. Returns why it cannot become a checkpoint, if that is so.
+    async fn propose(&self, snapshot: &Snapshot, proposal: Proposal) -> &'static str {
+        let entries =
+            snapshot.content.entries.iter().map(|it| (it.path.as_str(), matches!(it.kind, Kind::Dir { .. })));
+        let removed = snapshot.content.notes.as_ref().map(|notes| notes.removed.clone()).unwrap_or_default();
+        let refusal = proposal.address().map(refusal_of);
+        let mut note = ProposalNote { proposal, rotation: Rotation::of(entries, &removed) };
+        while !self.write_note(PROPOSAL, &note).await {
             sleep(PAUSE_MAX).await;
         }
         let mut pause = PAUSE_MIN;
@@ -177,13 +153,13 @@ impl Saver {
         loop {
             sleep(pause).await;
             pause = (pause + pause / 4).min(PAUSE_MAX);
-            if self.read_note(DECLINED).await == Some(refusal_of(placement.address)) {
+            if self.read_note(DECLINED).await == refusal {
                 return why_declined(&snapshot.id);
             }
-            if proposal.replaced_ms.is_none() {
-                proposal.replaced_ms = replaced_ms();
-                if proposal.replaced_ms.is_some() && !self.write_note(PROPOSAL, &proposal).await {
-                    proposal.replaced_ms = None;
+            if note.proposal.replaced_ms.is_none() {
+                note.proposal.replaced_ms = self.folder.status.lock().replaced_ms(snapshot);
+                if note.proposal.replaced_ms.is_some() && !self.write_note(PROPOSAL, &note).await {
+                    note.proposal.replaced_ms = None;
                 }
             }
             // The other ranks may wait for this one in a collective, until they hear of its failure.
@@ -196,23 +172,23 @@ impl Saver {
     }
 
     /// What the other ranks have said about themselves. Those that have said nothing get `patience` for it.
-    async fn others(&self, patience: Duration) -> Others {
+    async fn others(&self, patience: Duration) -> OtherRanks {
         let began = Instant::now();
         let mut open: Vec<u32> = (1..self.folder.status.lock().ranks).collect();
         loop {
             for rank in std::mem::take(&mut open) {
-                match self.read_note::<bool>(&rank.to_string()).await {
-                    Some(true) => {}
-                    Some(false) => return Others::Saving,
-                    None if began.elapsed() > patience + CALL_MAX => return Others::Unknown,
+                match self.read_note::<Participation>(&rank.to_string()).await {
+                    Some(Participation::Silent) => {}
+                    Some(Participation::Saves) => return OtherRanks::Saving,
+                    None if began.elapsed() > patience + CALL_MAX => return OtherRanks::Unknown,
                     None => open.push(rank),
                 }
             }
             if open.is_empty() {
-                return Others::Silent;
+                return OtherRanks::Silent;
             }
             if began.elapsed() >= patience {
-                return Others::Unknown;
+                return OtherRanks::Unknown;
             }
             sleep(PAUSE_MIN).await;
         }
@@ -257,7 +233,7 @@ impl Saver {
     /// Tells the other ranks that no proposal follows.
     pub(super) async fn end_lead(&self) {
         if self.folder.status.lock().ranks > 1 {
-            self.write_note(PROPOSAL, &Proposal::default()).await;
+            self.write_note(PROPOSAL, &ProposalNote::default()).await;
         }
     }
 
@@ -274,7 +250,7 @@ impl Saver {
 
 /// Why a save of rank 0 that another rank has declined is no checkpoint.
 fn why_declined(id: &SaveId) -> &'static str {
-    if id.told.is_some() {
+    if id.step_in_name.is_some() {
         "another rank of the gang has not stored its part of this step"
     } else {
         "another rank of the gang has not made the same save; if the ranks save at different times, put the \
@@ -285,15 +261,27 @@ fn why_declined(id: &SaveId) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkpoint_test::Rig;
+    use muster_grading::pairing::UnpairedSave;
+    use serde_json::{Value, from_value, json, to_value};
 
-    #[tokio::test]
-    async fn last_save_of_a_failed_rank_0_is_stored_without_the_others() {
-        let rig = Rig::watching("*");
-        rig.saver.unwatched.cancel();
-        assert!(!rig.saver.is_last_chance(CandidateKind::Save, Others::Saving));
-        rig.saver.set_failed();
-        assert!(rig.saver.is_last_chance(CandidateKind::Save, Others::Saving));
-        assert!(!rig.saver.is_last_chance(CandidateKind::Amendment, Others::Saving));
+    fn repeated<T: Serialize + DeserializeOwned>(note: &Value) -> Value {
+        to_value(from_value::<T>(note.clone()).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn notes_of_a_gang_have_the_fields_of_0_5_0() {
+        let id = json!({
+            "told": 5, "number": 5, "counts": {"step-#.pt": 2}, "is_counted": true, "ended_ms": 9_000,
+            "idle_ms": 700, "has_data": true, "has_parts": false, "serial": 2,
+        });
+        let rotation = json!({"steps": {"/step-#.pt": [4, 5]}, "removed": [], "removed_up_to": {}});
+        let proposal = json!({
+            "step": 5, "revision": 1, "id": id, "is_addition": true, "is_amendment": true, "is_doubtful": false,
+            "makes_saves": true, "rotation": rotation, "replaced_ms": 9_500,
+        });
+        let unpaired = json!({"after": {"step": 4, "revision": 0}, "step": 5, "is_told": true});
+        assert_eq!(repeated::<ProposalNote>(&proposal), proposal);
+        assert_eq!(repeated::<UnpairedSave>(&unpaired), unpaired);
+        assert_eq!(to_value(Participation::Silent).unwrap(), json!(true));
     }
 }

@@ -48,6 +48,7 @@ pub(super) enum Demand {
 impl Saver {
     /// Looks at the folder. Returns the time until the next look.
     pub(super) async fn look_at_folder(self: &Arc<Self>, moment: Moment) -> Duration {
+        self.read_writes_of_others(moment).await;
         let saver = self.clone();
         let look = move || {
             let mut watcher = saver.folder.watcher.lock();
@@ -104,8 +105,12 @@ impl Saver {
     fn look_now(&self, watcher: &mut Watcher, moment: Moment) -> io::Result<Duration> {
         // Rank 0 looks for all.
         if watcher.settings.scope == Scope::Folder && self.whose.rank >= watcher.place.ranks {
-            return Ok(Duration::MAX);
+            let began_cpu = cpu_time();
+            let is_reporting = self.note_own_writes(watcher, moment);
+            let pause = EVERY.max(cpu_time().saturating_sub(began_cpu) * REST);
+            return Ok(if is_reporting { pause } else { Duration::MAX });
         }
+        self.pass_on_reports(watcher);
         let began = Instant::now();
         let began_cpu = cpu_time();
         self.resuming.look();
@@ -162,6 +167,10 @@ impl Saver {
             if candidate.kind != CandidateKind::Amendment || self.is_copy_of_resumed(watcher, candidate) {
                 watcher.grader.taken(candidate, watcher.looked_ms);
             }
+            return Ok(());
+        }
+        // A later look returns it again.
+        if watcher.awaits_other_ranks() {
             return Ok(());
         }
         match self.take(watcher, candidate, false) {
@@ -290,9 +299,9 @@ impl Saver {
 
     /// Tells the commits and the stops what the look has found.
     fn publish(&self, watcher: &mut Watcher, is_own: bool) {
-        let until_ms = self.folder.status.lock().stop.and_then(|stop| stop.until_ms());
-        let is_saving = until_ms.is_some_and(|until_ms| !is_own && self.is_saving_until(watcher, until_ms));
+        let is_saving = !is_own && self.is_in_save(watcher);
         let mut status = self.folder.status.lock();
+        status.gang.on_scan(watcher);
         let had_work = status.view.has_new_work;
         status.view = FolderView {
             bytes: watcher.grader.bytes(),

@@ -4,7 +4,8 @@
 //! ```text
 //! looks:    watcher (selection) ──► grading ──► capture ──► queue
 //!                                                             │
-//! commits:  committing (numbering) ──► saver     other ranks: follower ◄── lead (identity)
+//! commits:  committing (numbering) ──► saver     other ranks: follower ◄── lead (rank_facts)
+//! stops:    stopping ◄── reporting (the saves of the other ranks) ◄── sharing (their writes in a shared folder)
 //! next attempt: restore ◄── notes (the parts of all ranks as one folder)
 //! ```
 //!
@@ -18,7 +19,6 @@ mod filling;
 mod follower;
 mod guessed;
 mod holding;
-mod identity;
 mod lead;
 mod looks;
 mod metrics;
@@ -26,10 +26,13 @@ mod misplaced;
 pub(crate) mod notes;
 mod numbering;
 pub(crate) mod place;
+mod rank_facts;
 mod reason;
+mod reporting;
 pub(crate) mod restore;
 mod risk;
 mod selection;
+mod sharing;
 mod stopping;
 mod unpaired;
 mod watcher;
@@ -105,6 +108,7 @@ struct Status {
     /// What the last save lacks, if only the exit code has made it complete.
     gap_at_exit: Option<Doubt>,
     stop: Option<stopping::PendingStop>,
+    gang: reporting::GangStatus,
     /// How the last process has ended, after the last look.
     ended: Option<End>,
     /// The step for which the gang waits, and since when it has waited for any.
@@ -171,6 +175,7 @@ impl Folder {
 impl Saver {
     /// Starts to commit the saves of the program, until the attempt ends. Further calls have no effect.
     pub fn watch(self: &Arc<Self>) {
+        self.join_gang();
         let has_saves = self.whose.spec.dir.is_some() || self.whose.pattern().is_some();
         if !has_saves || place::is_stashed(&self.whose.root) || self.is_watched.swap(true, Ordering::Relaxed)
         {
@@ -185,6 +190,7 @@ impl Saver {
             };
             saver.unwatched.run_until_cancelled(looking).await;
         });
+        self.start_reports();
         supervise::spawn_restarting("checkpoint_folder_commits", self.clone(), |saver| async move {
             saver.over.run_until_cancelled(Box::pin(saver.commit_saves())).await;
             saver.folder.done.cancel();
@@ -199,10 +205,11 @@ impl Saver {
         }
         let end = End { manner, signalled_ms: self.stopped.lock().map(|at| ms_of(at) - TICK_MS) };
         let at_ms = self.ended.lock().map_or_else(now_ms, ms_of);
+        self.await_writes_of_others(manner).await;
         self.look_at_folder(Moment::Ended { end, at_ms }).await;
         self.folder.status.lock().ended = Some(end);
         self.folder.news.notify_one();
-        self.folder.done.cancelled().await;
+        tokio::join!(self.report_end(), self.folder.done.cancelled());
     }
 
     /// Removes the copies of the ended attempt.

@@ -6,14 +6,9 @@
 use super::capture::Snapshot;
 use muster_grading::CandidateKind;
 use muster_grading::names::STEP_MAX;
+pub(super) use muster_grading::pairing::Address;
 use muster_model::training::grade::{Doubt, DoubtKind, Grade, StepSource};
 use serde::{Deserialize, Serialize};
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct Address {
-    pub step: u64,
-    pub revision: u32,
-}
 
 /// How well a checkpoint is known to be complete, the best last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

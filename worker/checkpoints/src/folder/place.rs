@@ -18,6 +18,7 @@ const SAVES: &str = "folder-saves";
 /// Exists if the attempt has ended, and a checkpoint has all that its folder has. It contains the path.
 const STORED: &str = "folder-stored";
 const STASHED: &str = "folder-stashed";
+const GANG: &str = "folder-gang";
 
 /// The folder of one attempt.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,6 +112,25 @@ impl Start {
 
     pub fn read(root: &Path) -> io::Result<Self> {
         Ok(serde_json::from_slice(&std::fs::read(root.join(RECORDS))?)?)
+    }
+}
+
+/// The gang of an attempt with `dir` or `watch`.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct GangRecord {
+    pub size: u32,
+    /// All ranks save in one folder.
+    pub is_shared: bool,
+}
+
+impl GangRecord {
+    pub fn write(self, root: &Path) -> io::Result<()> {
+        std::fs::write(root.join(GANG), serde_json::to_vec(&self)?)
+    }
+
+    /// `None` for a single rank. An attempt that an agent of 0.5.0 has started goes on like a rank of that version.
+    pub(super) fn read(root: &Path) -> Option<Self> {
+        serde_json::from_slice(&std::fs::read(root.join(GANG)).ok()?).ok()
     }
 }
 

@@ -1,6 +1,6 @@
 //! Prepares the folder before the program starts: checks its place, and puts the checkpoint there.
 
-use super::place::{Place, Start, User};
+use super::place::{GangRecord, Place, Start, User};
 use crate::done::newest_listed;
 use crate::fetch::unwritten;
 use crate::known::{Base, KnownFile};
@@ -116,23 +116,23 @@ impl Savers {
         user: Option<User>,
     ) -> Result<Option<PathBuf>, Outcome> {
         let launch = &order.launch;
-        let (Some(dir), Some(saver)) = (launch.checkpoint.dir.as_deref(), self.get(order.token)) else {
-            return Ok(None);
-        };
+        let Some(saver) = self.get(order.token) else { return Ok(None) };
+        let dir = launch.checkpoint.dir.as_deref();
+        let is_shared = dir.is_some_and(|dir| dir.starts_with('/') || launch.directory.is_some());
+        let hosts = launch.gang.as_ref().map_or(1, |gang| gang.hosts.len());
+        let size = u32::try_from(hosts).unwrap_or(u32::MAX);
+        if size > 1 && launch.checkpoint.is_watched() {
+            GangRecord { size, is_shared }.write(&saver.whose.root).map_err(|error| unwritten(&error))?;
+        }
+        let Some(dir) = dir else { return Ok(None) };
         check_names(dir)?;
-        let is_shared = dir.starts_with('/') || launch.directory.is_some();
         let path = if is_shared {
             check_shared_guard(dir, launch.process.guard.as_deref())?;
             self.shared_place(Path::new(launch.directory.as_deref().unwrap_or("/")).join(dir), dir).await?
         } else {
             own_place(start, dir)?
         };
-        let hosts = launch.gang.as_ref().map_or(1, |gang| gang.hosts.len());
-        let ranks = if is_shared || launch.checkpoint.is_single {
-            1
-        } else {
-            u32::try_from(hosts).unwrap_or(u32::MAX)
-        };
+        let ranks = if is_shared || launch.checkpoint.is_single { 1 } else { size };
         let place = Place { path: path.clone(), is_shared, ranks, user };
         let mut start = Start {
             place,

@@ -1,12 +1,14 @@
 //! Before a program is stopped, its last save is committed, if there is time for this. The program runs on
 //! meanwhile.
 
+use super::Status;
 use super::looks::Moment;
 use super::watcher::Watcher;
 use crate::saver::Saver;
 use crate::snapshot::scan::{Node, ms, now_ms};
 use muster_grading::Scope;
 use muster_grading::names::{FileClass, is_temporary, name_of};
+use muster_grading::pairing::{OwnSaves, StopTimes};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -14,6 +16,10 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 /// Time between two looks at the status while a stop waits for a save, and for the next checkpoint of a gang.
 const AWAIT_EVERY: Duration = Duration::from_millis(50);
 const GANG_EVERY: Duration = Duration::from_millis(500);
+/// Time between two reads of the other ranks' reports while a stop waits.
+const REPORTS_EVERY: Duration = Duration::from_millis(150);
+/// Without a stop, the other ranks hear of a save that can be complete within this time, ms.
+const FORESIGHT_MS: i64 = 300_000;
 /// A file that was written outside of the saves this recently is about to be moved there, ms.
 const MOVED_WITHIN_MS: i64 = 1_000;
 /// A program that has not written to an open file for this long keeps it open for another reason, ms.
@@ -32,6 +38,12 @@ impl PendingStop {
         let left = self.until.checked_duration_since(Instant::now())?;
         Some(now_ms().saturating_add(i64::try_from(left.as_millis()).unwrap_or(i64::MAX)))
     }
+
+    pub fn times(self) -> StopTimes {
+        let now_ms = now_ms();
+        let waited_ms = i64::try_from(self.since.elapsed().as_millis()).unwrap_or(i64::MAX);
+        StopTimes { since_ms: now_ms.saturating_sub(waited_ms), now_ms }
+    }
 }
 
 impl Saver {
@@ -41,8 +53,8 @@ impl Saver {
         let waiting = async {
             let mut is_saving = self.is_saving(end).await;
             while is_saving && !self.unwatched.is_cancelled() {
-                sleep(AWAIT_EVERY).await;
-                is_saving = self.awaits_commit();
+                self.until_news_for_stop().await;
+                is_saving = self.holds_stop();
             }
         };
         // The end of the task stores what there is.
@@ -70,37 +82,72 @@ impl Saver {
         }
     }
 
-    /// Whether the program is saving or has just saved, so that a signal must wait if that is possible until `end`.
-    /// The look also records which files the signal may interrupt.
+    /// Whether a rank of the program is saving or has just saved, so that a signal must wait if that is possible until
+    /// `end`. The look also records which files the signal may interrupt.
     pub async fn is_saving(self: &Arc<Self>, end: Instant) -> bool {
-        if !self.is_watched.load(std::sync::atomic::Ordering::Relaxed) || self.unwatched.is_cancelled() {
+        let is_watched = self.is_watched.load(std::sync::atomic::Ordering::Relaxed);
+        if self.unwatched.is_cancelled() || (!is_watched && self.gang().is_none()) {
             return false;
         }
+        let since = Instant::now();
+        // First, because the report of rank 0 speaks for the gang once the stop is known.
+        self.read_reports().await;
         {
             let stop = &mut self.folder.status.lock().stop;
             // Another end is that of another stop.
-            *stop = stop
-                .filter(|stop| stop.until == end)
-                .or(Some(PendingStop { since: Instant::now(), until: end }));
+            *stop = stop.filter(|stop| stop.until == end).or(Some(PendingStop { since, until: end }));
         }
-        self.folder.news.notify_one();
-        self.look_at_folder(Moment::Running).await;
-        self.folder.stops.notify_one();
-        self.awaits_commit()
+        if is_watched {
+            self.folder.news.notify_one();
+            self.look_at_folder(Moment::Running).await;
+            self.folder.stops.notify_one();
+        }
+        self.holds_stop()
     }
 
-    fn awaits_commit(&self) -> bool {
+    async fn until_news_for_stop(self: &Arc<Self>) {
+        if self.gang().is_none() {
+            return sleep(AWAIT_EVERY).await;
+        }
+        sleep(REPORTS_EVERY).await;
+        if self.judges_shared_folder() {
+            // Only a look tells what the reported files mean.
+            self.look_at_folder(Moment::Running).await;
+        } else {
+            self.read_reports().await;
+        }
+    }
+
+    fn holds_stop(&self) -> bool {
         let status = self.folder.status.lock();
-        // A program that saves all the time is never idle.
-        let has_saved =
-            status.saved.zip(status.stop).is_some_and(|(made, stop)| made >= stop.since.into_std());
+        self.own_saves(&status).holds_stop()
+            || status.stop.is_some_and(|stop| status.gang.holds(stop.times()))
+    }
+
+    pub(super) fn own_saves(&self, status: &Status) -> OwnSaves {
         let commits_itself = self.whose.rank == 0 || self.whose.spec.dir.is_none();
-        !has_saved
-            && (status.view.is_saving || status.is_committing || (commits_itself && !status.queue.is_empty()))
+        let stop = status.stop.filter(|stop| stop.until_ms().is_some());
+        OwnSaves {
+            is_in_save: status.view.is_saving,
+            is_committing: status.is_committing || (commits_itself && !status.queue.is_empty()),
+            has_committed: status.saved.zip(stop).is_some_and(|(made, stop)| made >= stop.since.into_std()),
+            is_shared: status.is_shared,
+        }
+    }
+
+    /// Whether a stop would have to wait for the program, as far as a stop or another rank wants to know. Blocks.
+    pub(super) fn is_in_save(&self, watcher: &mut Watcher) -> bool {
+        let until_ms = self.folder.status.lock().stop.and_then(PendingStop::until_ms);
+        let is_own = match until_ms {
+            Some(until_ms) => self.is_saving_until(watcher, until_ms),
+            None if self.gang().is_none() => false,
+            None => watcher.grader.is_saving(watcher.looked_ms, watcher.looked_ms + FORESIGHT_MS),
+        };
+        is_own || watcher.has_save_of_other_rank()
     }
 
     /// Whether the program is making a save that can be complete by `until_ms`. Blocks.
-    pub(super) fn is_saving_until(&self, watcher: &mut Watcher, until_ms: i64) -> bool {
+    fn is_saving_until(&self, watcher: &mut Watcher, until_ms: i64) -> bool {
         if watcher.settings.scope != Scope::Folder
             && let Some(path) = self.unfinished_elsewhere(watcher)
         {

@@ -1,5 +1,5 @@
-//! Keeps the last save of a rank that the other ranks of its gang lack. The rank names a step for it in a small
-//! object of the store, and each rank stores what it has under that step when it ends. The checkpoint is doubtful.
+//! Stores the last save of a rank that the other ranks of its gang lack. The rank announces a step for it in a small
+//! object of the store, and each rank adds its part when it ends.
 //!
 //! No rank waits for another one here, because the log keeps the part of an ended rank.
 
@@ -7,11 +7,12 @@ use super::capture::Snapshot;
 use super::lead::{LINGER_BRIEFLY, PAUSE_MAX, PAUSE_MIN};
 use super::looks::Demand;
 use super::numbering::{Address, Placement};
+use super::rank_facts::doubt_of_ranks;
 use crate::CommitError;
 use crate::listing::Held;
 use crate::saver::Saver;
-use muster_model::training::grade::{Doubt, DoubtKind, StepSource};
-use serde::{Deserialize, Serialize};
+use muster_grading::pairing::{Decision, LogRules, Request, UnpairedSave, pair};
+use muster_model::training::grade::StepSource;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -22,16 +23,6 @@ const UNPAIRED: &str = "unpaired";
 /// The time that a report gets to reach the log. The news that a step waits may be about another rank's part.
 const REPORT_TIME: Duration = Duration::from_millis(500);
 
-/// A save that waits for the parts of other ranks. Of two, the greater one counts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct UnpairedSave {
-    /// The newest checkpoint at that time. A later one may have the save.
-    pub after: Option<Address>,
-    pub step: u64,
-    /// The step is in its name.
-    pub is_told: bool,
-}
-
 /// What an ended rank adds to an [`UnpairedSave`].
 pub(super) struct LastPart {
     pub snapshot: Arc<Snapshot>,
@@ -39,15 +30,6 @@ pub(super) struct LastPart {
 }
 
 impl Saver {
-    /// Members of 0.4.0 know no doubts, and a local part needs its attempt until it is committed.
-    pub(super) fn keeps_unpaired(&self) -> bool {
-        self.has_revisions() && !self.has_asked.load(Relaxed)
-    }
-
-    pub(super) fn newest_address(&self) -> Option<Address> {
-        self.folder.status.lock().newest.map(|newest| newest.address)
-    }
-
     /// Tells the other ranks of a save. If the store does not answer, it takes no parts either.
     pub(super) async fn announce_unpaired(&self, save: UnpairedSave) {
         if self.read_note::<UnpairedSave>(UNPAIRED).await < Some(save) {
@@ -61,7 +43,8 @@ impl Saver {
         snapshot: &Snapshot,
         placement: Placement,
     ) -> Result<(), CommitError> {
-        let save = UnpairedSave { after: self.newest_address(), step: placement.address.step, is_told: true };
+        let after = self.folder.status.lock().newest.map(|newest| newest.address);
+        let save = UnpairedSave { after, step: placement.address.step, is_step_in_name: true };
         let leaving = async {
             // Most saves are committed sooner, and need no announcement.
             let _ = timeout(PAUSE_MAX, self.unwatched.cancelled()).await;
@@ -89,17 +72,14 @@ impl Saver {
 
     /// The part that this ended rank owes to an announced save. `tried`: the highest address that it has used.
     pub(super) async fn last_part(self: &Arc<Self>, tried: Option<Address>) -> Option<LastPart> {
-        let has_checkpoint = self.folder.status.lock().complete_step.or(self.whose.resumed).is_some();
-        // With `watch`, a part has only one save. Ranks that resumed from these would find no common one.
-        if !self.keeps_unpaired() || (self.whose.spec.dir.is_none() && !has_checkpoint) {
+        if self.log_rules() != LogRules::KeepsParts {
             return None;
         }
         let save = self.read_note::<UnpairedSave>(UNPAIRED).await?;
+        let request = Request::Announced { save, is_whole_folder: self.whose.spec.dir.is_some() };
+        let Decision::Store(_) = pair(&self.rank_view(tried).await.facts, request) else { return None };
         let address = Address { step: save.step, revision: 0 };
-        if save.after != self.newest_address() || Some(address) <= tried {
-            return None;
-        }
-        let source = if save.is_told { StepSource::Program } else { StepSource::Counter };
+        let source = if save.is_step_in_name { StepSource::Program } else { StepSource::Counter };
         let placement = Placement { address, source, is_amendment: false };
         match self.snapshot_now(Demand::Any).await {
             Ok(snapshot) => snapshot.map(|snapshot| LastPart { snapshot, placement }),
@@ -112,7 +92,7 @@ impl Saver {
 
     /// Stores `content`, which is that of the part or less. `is_unsaved`: it has a save that no checkpoint has.
     pub(super) async fn leave_part(self: &Arc<Self>, part: &LastPart, mut content: Held, is_unsaved: bool) {
-        content.doubt = Some(Doubt { kind: DoubtKind::Ranks, file: part.snapshot.save.name.clone() });
+        content.doubt = Some(doubt_of_ranks(&part.snapshot));
         let done = tokio::select! {
             done = self.commit_snapshot(&part.snapshot, content, part.placement, false) => done,
             left = self.until_reported(part.placement.address) => Err(left),

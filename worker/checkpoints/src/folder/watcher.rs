@@ -1,13 +1,13 @@
 //! Follows the folder from look to look, and gives the grader its inputs. Everything here blocks.
 
 use super::holding::Capturer;
-use super::identity::SaveId;
 use super::looks::Moment;
 use super::metrics::reported_step;
 use super::misplaced::SearchPace;
 use super::notes::RotatedFiles;
 use super::place::{Place, SavesRecord, Start, mark_stored};
 use super::selection::FolderListing;
+use super::sharing::SharedFolder;
 use crate::listing::{Kind, Stamp};
 use crate::saver::Whose;
 use crate::snapshot::changes::{Differ, changed};
@@ -18,6 +18,7 @@ use crate::snapshot::writers::{Search, Writers};
 use crate::writing::Writing;
 use crate::{committed, formats};
 use muster_grading::names::{Pattern, parent_of};
+use muster_grading::pairing::SaveId;
 use muster_grading::{
     Candidate, Form, Grader, Look, Manner, OpenFile, RiskTracker, SaveFacts, Scope, Settings,
 };
@@ -70,6 +71,8 @@ pub(super) struct Watcher {
     searched: Instant,
     /// Only in a gang.
     versions: Option<Versions>,
+    /// Only for rank 0 of a gang that shares its folder.
+    pub shared: Option<SharedFolder>,
     /// It changes during a snapshot, which reads all the rest.
     pub capturer: RefCell<Capturer>,
     copy_metrics: Option<fn(&Path)>,
@@ -135,6 +138,7 @@ impl Watcher {
             writers: Writers::new(whose.processes.clone()),
             searched: Instant::now(),
             versions: (place.ranks > 1).then(Versions::new),
+            shared: SharedFolder::of(whose, settings.settle_ms),
             capturer: RefCell::new(Capturer::new(whose)),
             copy_metrics,
             step: None,
@@ -201,6 +205,9 @@ impl Watcher {
         look.abandoned = search.abandoned;
         self.note_changes(&look, &old);
         self.complete(&mut look);
+        if let Some(shared) = &mut self.shared {
+            shared.peers.complete(&mut look, &self.grader);
+        }
         self.track_risk(&look, &old_others);
         // 3. Grade.
         let Self { place, listing, grader, .. } = self;
