@@ -5,7 +5,7 @@ use super::programs::between;
 use super::timeline::{File, Folder};
 use crate::rng::Rng;
 use muster_grading::{
-    Candidate, Change, End, Form, Grader, Habits, Look, Manner, OpenFile, Removal, Settings, Writing,
+    Candidate, Change, End, FolderScan, Form, Grader, Habits, Manner, OpenFile, Removal, Settings, Writing,
 };
 
 /// How a run is interrupted.
@@ -65,19 +65,19 @@ impl Scanner {
     }
 
     /// What has changed since the last scan.
-    pub fn compare(&mut self, folder: &Folder, now_ms: i64, end: Option<End>) -> Look {
+    pub fn compare(&mut self, folder: &Folder, now_ms: i64, end: Option<End>) -> FolderScan {
         let changed = folder
             .iter()
             .filter(|(path, file)| self.seen.get(*path).is_none_or(|old| old.changed_ms != file.changed_ms));
         let gone = self.seen.iter().filter(|(path, _)| !folder.contains_key(*path));
         let open = folder.iter().filter(|(_, file)| file.is_open && end.is_none());
-        let scan = Look {
+        let scan = FolderScan {
             now_ms,
             changes: changed.map(|(path, file)| change(path, self.seen.get(path), file)).collect(),
             removals: gone.map(|(path, file)| Removal { path: path.clone(), size: file.size }).collect(),
             open: open.map(|(path, _)| OpenFile { path: path.clone(), is_mapped: false }).collect(),
             end,
-            ..Look::default()
+            ..FolderScan::default()
         };
         if !scan.changes.is_empty() || !scan.removals.is_empty() {
             self.seen.clone_from(folder);
@@ -85,9 +85,9 @@ impl Scanner {
         scan
     }
 
-    pub fn grade(&mut self, scan: &Look, folder: &Folder) -> Vec<Snapshot> {
+    pub fn grade(&mut self, scan: &FolderScan, folder: &Folder) -> Vec<Snapshot> {
         let mut snapshots = Vec::new();
-        for candidate in self.grader.look(scan, &|_| Form::Unknown) {
+        for candidate in self.grader.on_scan(scan, &|_| Form::Unknown) {
             self.grader.taken(&candidate, scan.now_ms);
             let mut folder = folder.clone();
             folder.retain(|path, _| !candidate.left_out.contains(path));

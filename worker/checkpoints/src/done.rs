@@ -1,7 +1,7 @@
 //! Finds the newest file of a restored checkpoint that matches `checkpoint.done`, for `$MUSTER_RESUME_SAVE`.
 //! Out of scope: the decision when a save is complete.
 
-use muster_grading::names::{Pattern, told_step};
+use muster_grading::names::{Pattern, step_in_name};
 use muster_model::artifacts::tree::times::Modified;
 use muster_model::jobs::job_spec::CheckpointSpec;
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,7 +43,7 @@ pub(crate) fn newest_listed(files: &BTreeMap<String, Modified>, spec: &Checkpoin
 }
 
 fn step_of(file: &Path, restored: &Path) -> Option<u64> {
-    told_step(file.strip_prefix(restored).ok()?.to_str()?).map(|(_, step)| step)
+    step_in_name(file.strip_prefix(restored).ok()?.to_str()?).map(|(_, step)| step)
 }
 
 /// The forms of the pattern for paths in the restored directory. Without `dir`, the restored copy lacks the

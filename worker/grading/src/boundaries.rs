@@ -5,8 +5,8 @@
 //! has the next step. No order that was learned earlier can keep these two rules from applying, so a wrong guess heals.
 
 use super::files::{Closing, FileState, slack};
-use super::look::{Change, Look, Removal, Writing};
 use super::rounds::{FileWrite, PAUSE_MS, Round};
+use super::scan::{Change, FolderScan, Removal, Writing};
 use super::{Grader, Scope};
 use crate::names::FileClass;
 use std::collections::BTreeMap;
@@ -40,7 +40,7 @@ impl Overwrites {
 }
 
 impl Grader {
-    pub(crate) fn on_changes(&mut self, scan: &Look) {
+    pub(crate) fn on_changes(&mut self, scan: &FolderScan) {
         // The clock of a file server can differ, but a change is always between two scans.
         let earliest_ms = self.scanned_ms.min(scan.now_ms);
         let mut changes = scan.changes.clone();

@@ -2,7 +2,7 @@
 //! waits for them. A file that was taken for busy is a save again as soon as it behaves like one.
 
 use super::files::{Closing, FileState, GROWTH};
-use super::look::{Change, Form, Writing};
+use super::scan::{Change, Form, Writing};
 use super::{Candidate, Grader};
 use crate::names::{FileClass, role_of};
 

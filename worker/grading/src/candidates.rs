@@ -1,8 +1,8 @@
 //! The states of the folder that can become snapshots: a save, what follows it, or the progress in busy files.
 
 use super::files::FileState;
-use super::look::{End, Removal};
 use super::rounds::Round;
+use super::scan::{End, Removal};
 use super::{Grader, Scope};
 use crate::names::{FileClass, is_called_best, is_first_part, is_scratch_of_database};
 use muster_model::training::grade::{Doubt, DoubtKind};
@@ -21,7 +21,7 @@ pub struct SaveFacts {
     /// Its most important file.
     pub name: String,
     /// The step in its names, a number in them that may be one, and the step of the metrics.
-    pub told: Option<u64>,
+    pub step_in_name: Option<u64>,
     pub number: Option<u64>,
     pub reported: Option<u64>,
     /// It has the work of the program up to this time. The program had saved nothing for `idle_ms` before it.
@@ -205,12 +205,13 @@ impl Grader {
         let last = &self.last;
         let is_late_part = self.settings.scope == Scope::Folder
             && last.lost.is_none()
-            && last.facts.told.is_some()
-            && (save.told == last.facts.told || (save.told.is_none() && save.number.is_none()));
+            && last.facts.step_in_name.is_some()
+            && (save.step_in_name == last.facts.step_in_name
+                || (save.step_in_name.is_none() && save.number.is_none()));
         // A text that is written all the time may be a status. Its versions would push the real steps aside.
         let is_status = round.rest_ms().is_some_and(|rest_ms| rest_ms < self.settings.settle_ms)
             && self.settings.scope == Scope::Folder
-            && !(save.has_data || last.facts.has_data || save.told.is_some() || round.is_declared)
+            && !(save.has_data || last.facts.has_data || save.step_in_name.is_some() || round.is_declared)
             && save.ended_ms - last.since_ms < FALLBACK_MS;
         last.round > 0 && round.serial != last.round && (is_late_part || is_status)
     }
@@ -272,7 +273,8 @@ impl Grader {
         for path in self.untaken.iter().filter(|path| self.round_of(path) > passed.serial) {
             let file = self.files.get(path)?;
             let is_extra = passed.is_declared && !file.is_unfinished() && !self.habits.has_saved(&file.role);
-            let is_own_step = file.named_step.as_ref().is_some_and(|(_, step)| Some(*step) <= save.told);
+            let is_own_step =
+                file.named_step.as_ref().is_some_and(|(_, step)| Some(*step) <= save.step_in_name);
             if file.was_new && file.versions == 1 && !is_own_step {
                 left_out.insert(path.clone());
             } else if !is_extra {
@@ -309,7 +311,7 @@ impl Grader {
         let layout = self.layout(round);
         let has_data = layout.has_data();
         let has_only_side_files = !round.is_declared && self.has_only_side_files(&layout);
-        let told = self.step_in_names(round);
+        let step_in_name = self.step_in_names(round);
         // Rank 0 may write all shards by itself.
         let is_alone = |file: &FileState| layout.roles.get(&file.role).is_some_and(|files| files.count == 1);
         let has_parts = self
@@ -317,7 +319,7 @@ impl Grader {
             .any(|(path, file)| is_first_part(path) && (is_alone(file) || path.contains("rank")));
         let number = self.number_in(round);
         let largest = self.files_of(round).max_by_key(|(_, file)| (file.class == FileClass::Data, file.size));
-        let name = told.or(number).map(|(_, path)| path).or(largest.map(|(path, _)| path));
+        let name = step_in_name.or(number).map(|(_, path)| path).or(largest.map(|(path, _)| path));
         let are_all_best =
             layout.roles.iter().all(|(role, files)| files.is_data != has_data || is_called_best(role));
         let usual = layout.roles.into_iter().filter(|(role, files)| {
@@ -328,7 +330,7 @@ impl Grader {
         SaveFacts {
             serial: if is_continued { self.last.facts.serial } else { round.serial },
             name: name.cloned().unwrap_or_default(),
-            told: told.map(|(step, _)| step),
+            step_in_name: step_in_name.map(|(step, _)| step),
             number: number.map(|(number, _)| number),
             reported: round.reported,
             ended_ms: round.last_ms,

@@ -8,9 +8,9 @@ use super::boundaries::is_like_rest;
 use super::busy::HURRIED_MS;
 use super::files::{Closing, FileState, slack};
 use super::habits::{Habits, Layout};
-use super::look::{End, Form, Manner};
 use super::needs::WITNESSES;
 use super::rounds::{PAUSE_MS, Round};
+use super::scan::{End, Form, Manner};
 use super::{Grader, PATIENCE, Scope};
 use crate::names::{FileClass, is_resume_point, name_of};
 use muster_model::training::grade::{Doubt, DoubtKind};
@@ -344,7 +344,7 @@ impl Grader {
     pub(crate) fn is_minor_round(&self, round: &Round) -> bool {
         let files: Vec<&FileState> = self.files_of(round).map(|(_, file)| file).collect();
         let is_of_next_step =
-            self.step_in_names(round).is_some_and(|(step, _)| Some(step) != self.last.facts.told);
+            self.step_in_names(round).is_some_and(|(step, _)| Some(step) != self.last.facts.step_in_name);
         let is_own_save = round.serial == self.last.round && self.last.lost.is_none();
         // With `done`, all that was no part of a save follows one.
         let has_saved_file = files.iter().any(|file| self.habits.has_saved(&file.role));

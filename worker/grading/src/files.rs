@@ -1,9 +1,9 @@
 //! The state of each changed file: its versions, and whether its writer has finished it.
 
 use super::busy::{Business, WritingRun};
-use super::look::{Change, Form, FormReader, Look, Writing};
+use super::scan::{Change, FolderScan, Form, FormReader, Writing};
 use super::{Grader, Manner};
-use crate::names::{FileClass, is_called_best, is_temporary, likely_step, role_of, told_step};
+use crate::names::{FileClass, is_called_best, is_temporary, likely_step, role_of, step_in_name};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A file that grows by this much within `settle` is a large save in progress, bytes.
@@ -24,9 +24,9 @@ pub(crate) fn slack(size: u64) -> u64 {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Closing {
     Open,
-    /// A look has found it closed while the task ran.
+    /// A scan has found it closed while the task ran.
     Closed,
-    /// The task ended before a look could tell.
+    /// The task ended before a scan could tell.
     Unseen,
     /// The scan that found it could not see the processes of the task.
     Unobserved,
@@ -73,7 +73,7 @@ pub(crate) struct FileState {
     /// Its size when it was last seen open, and the number of saves through which it has stayed so.
     open_size: u64,
     pub outlived: u32,
-    /// The last look has found it mapped, so it may have changed since without a trace.
+    /// The last scan has found it mapped, so it may have changed since without a trace.
     was_mapped: bool,
 }
 
@@ -86,7 +86,7 @@ impl FileState {
         self.closing != Closing::Closed
     }
 
-    /// Whether a change begins another version, and does not only continue the one that the last look has seen.
+    /// Whether a change begins another version, and does not only continue the one that the last scan has seen.
     pub fn is_replaced_by(&self, change: &Change) -> bool {
         match change.writing {
             Writing::New | Writing::Replaced => true,
@@ -131,7 +131,7 @@ impl Grader {
         FileState {
             role: role_of(path),
             class: if change.is_link { FileClass::Text } else { self.settings.class_of(path) },
-            named_step: told_step(path).map(|(name, step)| (role_of(name), step)),
+            named_step: step_in_name(path).map(|(name, step)| (role_of(name), step)),
             number: likely_step(path),
             is_temporary: is_temporary(path) && !self.settings.watch.iter().any(|it| it.names(path)),
             is_called_best: is_called_best(path),
@@ -157,7 +157,7 @@ impl Grader {
         }
     }
 
-    /// Finds out what kind of file has changed. Its size and writer stay those of the last look, because the round
+    /// Finds out what kind of file has changed. Its size and writer stay those of the last scan, because the round
     /// that this change ends is judged by them.
     pub(crate) fn introduce(&mut self, change: &Change) {
         let mut file = self.files.remove(&change.path).unwrap_or_else(|| self.new_file(change));
@@ -196,21 +196,21 @@ impl Grader {
     }
 
     /// Records which files are open, and how the others were closed.
-    pub(crate) fn on_writers(&mut self, look: &Look) {
+    pub(crate) fn on_writers(&mut self, scan: &FolderScan) {
         let open: BTreeMap<&str, bool> =
-            look.open.iter().map(|it| (it.path.as_str(), it.is_mapped)).collect();
-        let abandoned: BTreeSet<&String> = look.abandoned.iter().collect();
-        let interrupted: BTreeSet<&String> = look.interrupted.iter().collect();
+            scan.open.iter().map(|it| (it.path.as_str(), it.is_mapped)).collect();
+        let abandoned: BTreeSet<&String> = scan.abandoned.iter().collect();
+        let interrupted: BTreeSet<&String> = scan.interrupted.iter().collect();
         let mut finished = Vec::new();
         let mut mapped = Vec::new();
         for (path, file) in &mut self.files {
             let was_open = file.closing == Closing::Open;
             // A program that ends in order closes its files, unless a stop has cut it short.
-            let is_orderly = look.end.is_some_and(|end| {
+            let is_orderly = scan.end.is_some_and(|end| {
                 matches!(end.manner, Manner::Finished | Manner::Stopped)
                     && end.signalled_ms.is_none_or(|at_ms| file.grown_ms >= at_ms)
             });
-            let has_died = (look.end.is_some() && !is_orderly) || abandoned.contains(path);
+            let has_died = (scan.end.is_some() && !is_orderly) || abandoned.contains(path);
             let closing = match file.closing {
                 Closing::Unobserved if is_orderly => Closing::Closed,
                 _ if open.contains_key(path.as_str()) => Closing::Open,
@@ -218,7 +218,7 @@ impl Grader {
                 Closing::Open if has_died && file.size > file.open_size => Closing::Abandoned,
                 Closing::Open if has_died => Closing::Interrupted,
                 Closing::Unseen if has_died => Closing::Unseen,
-                Closing::Open | Closing::Unseen if look.are_writers_unknown => Closing::Unobserved,
+                Closing::Open | Closing::Unseen if scan.are_writers_unknown => Closing::Unobserved,
                 Closing::Open | Closing::Unseen => Closing::Closed,
                 other => other,
             };
@@ -241,10 +241,10 @@ impl Grader {
             file.closing = closing;
         }
         for path in mapped {
-            self.on_addition(&path, look.now_ms);
+            self.on_addition(&path, scan.now_ms);
         }
         for path in finished {
-            self.on_busy_file_closed(&path, look.now_ms);
+            self.on_busy_file_closed(&path, scan.now_ms);
         }
     }
 

@@ -273,7 +273,7 @@ fn first_scan_of_a_starved_worker_finds_the_save_before_a_crash() {
     }
     run.scan(Some(End { manner: Manner::Killed, signalled_ms: None }));
     let complete = run.taken.iter().rfind(|it| it.doubt.is_none()).unwrap();
-    assert_eq!((complete.save.told, complete.left_out.len()), (Some(20), 1));
+    assert_eq!((complete.save.step_in_name, complete.left_out.len()), (Some(20), 1));
 }
 
 #[test]

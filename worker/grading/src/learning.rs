@@ -2,8 +2,8 @@
 
 use super::Grader;
 use super::habits::{Habits, Layout, MainSave, ROLES_MAX, RoleFiles};
-use super::look::Form;
 use super::rounds::Round;
+use super::scan::Form;
 use crate::names::FileClass;
 use std::collections::BTreeMap;
 

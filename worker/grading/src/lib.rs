@@ -27,7 +27,6 @@ mod habits;
 mod irregular_test;
 mod last_save;
 mod learning;
-mod look;
 pub mod names;
 mod needs;
 mod new_files;
@@ -37,11 +36,14 @@ mod risk;
 mod rounds;
 #[cfg(test)]
 mod rules_test;
+mod scan;
 
 pub use candidates::{Candidate, CandidateKind, SaveFacts, Weight};
 pub use habits::Habits;
-pub use look::{Change, End, Form, FormReader, Look, Manner, OpenFile, Removal, Scope, Settings, Writing};
 pub use risk::{RiskTracker, glob_of};
+pub use scan::{
+    Change, End, FolderScan, Form, FormReader, Manner, OpenFile, Removal, Scope, Settings, Writing,
+};
 
 use busy::LastWrites;
 use candidates::Additions;
@@ -117,27 +119,27 @@ impl Grader {
     }
 
     /// Returns the states that should become snapshots now, the older one first. The caller confirms each with
-    /// [`Self::taken`]; otherwise a later look returns it again.
-    pub fn look(&mut self, look: &Look, forms: FormReader<'_>) -> Vec<Candidate> {
-        self.end = look.end;
-        if look.step != self.step {
-            self.step = look.step;
-            self.stepped_ms = look.now_ms;
+    /// [`Self::taken`]; otherwise a later scan returns it again.
+    pub fn on_scan(&mut self, scan: &FolderScan, forms: FormReader<'_>) -> Vec<Candidate> {
+        self.end = scan.end;
+        if scan.step != self.step {
+            self.step = scan.step;
+            self.stepped_ms = scan.now_ms;
         }
         // 1. Divide the changes into rounds.
-        for removal in &look.removals {
-            self.on_removal(removal, look.now_ms);
+        for removal in &scan.removals {
+            self.on_removal(removal, scan.now_ms);
         }
-        self.on_changes(look);
+        self.on_changes(scan);
         // 2. Find out which files are finished, and which ones never will be.
-        self.on_writers(look);
+        self.on_writers(scan);
         self.read_forms(forms);
-        self.find_busy(look.now_ms);
+        self.find_busy(scan.now_ms);
         self.drop_empty_rounds();
-        self.scanned_ms = look.now_ms;
+        self.scanned_ms = scan.now_ms;
         // 3. Grade.
-        self.close_rested(look.now_ms);
-        self.candidates(look.now_ms)
+        self.close_rested(scan.now_ms);
+        self.candidates(scan.now_ms)
     }
 
     #[must_use]

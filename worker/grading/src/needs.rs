@@ -69,7 +69,7 @@ impl Grader {
     }
 
     fn has_next_step(&self, round: &Round) -> bool {
-        round.highest_step() > self.last.facts.told
+        round.highest_step() > self.last.facts.step_in_name
     }
 
     /// How many files of a role go with one of the role `present`. `saves`: those that had that, the newest first.

@@ -3,7 +3,7 @@
 
 use super::Grader;
 use super::files::FileState;
-use super::look::Change;
+use super::scan::Change;
 use crate::names::{FileClass, part_of};
 use std::collections::{BTreeMap, BTreeSet};
 

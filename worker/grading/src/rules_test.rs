@@ -1,4 +1,4 @@
-//! One test for each rule, with a look every 100 ms and a `settle` of one second. The simulator has late looks and
+//! One test for each rule, with a scan every 100 ms and a `settle` of one second. The simulator has late scans and
 //! stops at each point.
 
 use super::*;
@@ -13,7 +13,7 @@ pub(crate) struct Run {
     pub now_ms: i64,
     sizes: BTreeMap<String, u64>,
     pub open: Vec<&'static str>,
-    pub next: Look,
+    pub next: FolderScan,
     pub taken: Vec<Candidate>,
     /// The program changes each save during its copy.
     pub spoils_saves: bool,
@@ -29,7 +29,7 @@ impl Run {
             now_ms: 0,
             sizes: BTreeMap::new(),
             open: Vec::new(),
-            next: Look::default(),
+            next: FolderScan::default(),
             taken: Vec::new(),
             spoils_saves: false,
         }
@@ -79,8 +79,8 @@ impl Run {
     pub fn scan(&mut self, end: Option<End>) {
         let open = self.open.iter().filter(|_| end.is_none());
         let open = open.map(|path| OpenFile { path: (*path).to_owned(), is_mapped: false }).collect();
-        let look = Look { now_ms: self.now_ms, open, end, ..std::mem::take(&mut self.next) };
-        for candidate in self.grader.look(&look, &|_| Form::Unknown) {
+        let scan = FolderScan { now_ms: self.now_ms, open, end, ..std::mem::take(&mut self.next) };
+        for candidate in self.grader.on_scan(&scan, &|_| Form::Unknown) {
             if self.spoils_saves && candidate.kind == CandidateKind::Save {
                 self.grader.spoiled(&candidate);
                 continue;
@@ -273,7 +273,7 @@ fn save_before_a_begun_one_is_stored_without_it() {
     run.open.push("step-2/model.bin");
     run.write("step-2/model.bin", 10).scan(None);
     let [passed] = &run.taken[..] else { panic!("{:?}", run.taken) };
-    assert_eq!((passed.save.told, &passed.doubt), (Some(1), &None));
+    assert_eq!((passed.save.step_in_name, &passed.doubt), (Some(1), &None));
     assert_eq!(passed.left_out, BTreeSet::from(["step-2/model.bin".to_owned()]));
 }
 
@@ -293,8 +293,8 @@ fn end_directly_after_a_snapshot_stores_a_mapped_file_again() {
     let mut run = Run::new(None);
     run.write("data.mdb", SIZE).now_ms = 2_000;
     let open = vec![OpenFile { path: "data.mdb".to_owned(), is_mapped: true }];
-    let look = Look { now_ms: run.now_ms, open, ..std::mem::take(&mut run.next) };
-    let due = run.grader.look(&look, &|_| Form::Unknown);
+    let scan = FolderScan { now_ms: run.now_ms, open, ..std::mem::take(&mut run.next) };
+    let due = run.grader.on_scan(&scan, &|_| Form::Unknown);
     run.grader.taken(&due[0], run.now_ms);
     assert_eq!(run.end(Manner::Killed), [PROGRESS]);
 }
@@ -341,7 +341,7 @@ fn gap_at_exit_names_the_file_that_the_last_save_lacks() {
 }
 
 #[test]
-fn side_files_are_told_from_the_saves_around_them() {
+fn side_files_differ_from_the_saves_around_them() {
     for side in ["val_predictions.pkl", "preds.pt", "best.pt"] {
         let mut run = Run::new(None);
         for name in ["model.ckpt", side, side, "model.ckpt"] {
@@ -352,7 +352,7 @@ fn side_files_are_told_from_the_saves_around_them() {
 }
 
 #[test]
-fn late_look_does_not_divide_files_of_one_tick() {
+fn late_scan_does_not_divide_files_of_one_tick() {
     let mut run = Run::new(None);
     run.save_pair();
     run.now_ms += 1_000;

@@ -138,7 +138,7 @@ impl<'a> RankWorker<'a> {
         self.playback.advance(now_ms);
         self.scanned_ms = now_ms;
         let scan = self.scanner.compare(&self.playback.folder, now_ms, self.end);
-        self.scanner.grader.look(&scan, &|_| muster_grading::Form::Unknown)
+        self.scanner.grader.on_scan(&scan, &|_| muster_grading::Form::Unknown)
     }
 
     /// Only rank 0 of a gang with `dir` stores anything but saves, and doubtful ones before its end.

@@ -191,7 +191,7 @@ impl Gang<'_> {
     fn scan_own_folder(&mut self, rank: usize) {
         let Reporter { playback, scanner, is_in_save, .. } = &mut self.ranks[rank];
         let scan = scanner.compare(&playback.folder, self.now_ms, None);
-        for candidate in scanner.grader.look(&scan, &|_| Form::Unknown) {
+        for candidate in scanner.grader.on_scan(&scan, &|_| Form::Unknown) {
             scanner.grader.taken(&candidate, self.now_ms);
         }
         *is_in_save = scanner.grader.is_saving(self.now_ms, self.now_ms + NOTICE_MS);
@@ -229,7 +229,7 @@ impl Gang<'_> {
         let Reporter { scanner, is_in_save, .. } = &mut self.ranks[0];
         let mut scan = scanner.compare(&view, now_ms, None);
         peers.complete(&mut scan, &scanner.grader);
-        let candidates = scanner.grader.look(&scan, &|_| Form::Unknown);
+        let candidates = scanner.grader.on_scan(&scan, &|_| Form::Unknown);
         let has_other_save =
             peers.has_save_in_progress(&scanner.grader, &|path| view.get(path).map(version_of));
         for candidate in candidates {

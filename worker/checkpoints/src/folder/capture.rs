@@ -39,8 +39,8 @@ pub(super) struct Snapshot {
     pub sources: HashMap<String, (String, Node)>,
     /// With `watch` alone: what [`committed`] records.
     pub marks: Vec<(String, Sha256)>,
-    /// The last look that it has all of.
-    pub look: u64,
+    /// The last scan that it has all of.
+    pub scan: u64,
     pub made: Instant,
     /// The size of its copies.
     pub copied: u64,
@@ -86,7 +86,7 @@ impl Watcher {
             doubtful_files: candidate.unfinished.iter().cloned().collect(),
             sources: HashMap::new(),
             marks: Vec::new(),
-            look: if candidate.left_out.is_empty() { self.changed } else { self.changed.saturating_sub(1) },
+            scan: if candidate.left_out.is_empty() { self.changed } else { self.changed.saturating_sub(1) },
             made: Instant::now(),
             copied: 0,
         }
@@ -384,16 +384,16 @@ impl Watcher {
 mod tests {
     use super::*;
     use crate::checkpoint_test::Rig;
-    use crate::folder::looks::Moment;
     use crate::folder::place::SavesRecord;
+    use crate::folder::scans::Moment;
 
     #[tokio::test]
     async fn held_save_outlasts_the_next_one_during_a_long_copy_of_busy_files() {
         let rig = Rig::watching("*.pt");
         rig.write("model.pt", "one");
         let mut watcher = Watcher::new(&rig.saver.whose, SavesRecord::default(), None).unwrap();
-        watcher.look(Moment::Running).unwrap();
-        let mut save = watcher.grader.present(watcher.looked_ms);
+        watcher.scan(Moment::Running).unwrap();
+        let mut save = watcher.grader.present(watcher.scanned_ms);
         save.doubt = None;
         let quiet = watcher.select(&save);
         assert!(!watcher.is_overtaken(&quiet, &save, Duration::MAX).unwrap());
@@ -408,11 +408,11 @@ mod tests {
             let rig = Rig::watching("*.bin");
             rig.write("replay.bin", &"x".repeat(1_000));
             let mut watcher = Watcher::new(&rig.saver.whose, SavesRecord::default(), None).unwrap();
-            watcher.look(Moment::Running).unwrap();
+            watcher.scan(Moment::Running).unwrap();
             watcher.start = crate::folder::place::Start::entries_of(&watcher.listing.scan.tree);
             watcher.fillings = crate::folder::filling::fillings(&watcher.place.path, &watcher.start);
             rig.write("replay.bin", &byte.repeat(1_000));
-            let mut amendment = watcher.grader.present(watcher.looked_ms);
+            let mut amendment = watcher.grader.present(watcher.scanned_ms);
             amendment.kind = CandidateKind::Amendment;
             amendment.save.serial = 0;
             assert_eq!(watcher.loss_of_restored(&amendment).is_some(), is_lost);

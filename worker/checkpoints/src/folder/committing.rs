@@ -3,16 +3,16 @@
 use super::capture::Snapshot;
 use super::holding::StoredFile;
 use super::lead::Leader;
-use super::looks::Demand;
 use super::numbering::{Address, NewestCommit, Placement, SnapshotFacts, UsedSteps, place};
 use super::place::{SavesRecord, Start};
 use super::reason::UnsavedWork;
+use super::scans::Demand;
 use crate::listing::{Held, Listing};
 use crate::protocol::{Commit, TIMEOUT_MAX};
 use crate::saver::{FoundSave, Saver};
 use crate::snapshot::held::is_changed;
 use crate::{CommitError, committed};
-use muster_grading::names::{save_number, told_step};
+use muster_grading::names::{save_number, step_in_name};
 use muster_grading::pairing::{Decision, LogRules, Refusal, Request, pair};
 use muster_grading::{CandidateKind, Weight};
 use muster_model::training::grade::{Grade, StepSource};
@@ -231,13 +231,15 @@ impl Saver {
         let save = &snapshot.save;
         let is_folder = self.whose.spec.dir.is_some();
         // The 50 in `resnet50.pt` is no step. With `watch` alone, each number in a name counts.
-        let is_glued = told_step(&save.name).is_none() && is_glued_to_word(&save.name, save.number);
+        let is_glued = step_in_name(&save.name).is_none() && is_glued_to_word(&save.name, save.number);
         let has_risen = before.is_some() && save.number > before;
         SnapshotFacts {
             kind: snapshot.kind,
             quality: SnapshotFacts::quality_of(snapshot),
             serial: save.serial,
-            told: save.told.or(save.number.filter(|_| !is_folder && self.has_peers() && has_risen)),
+            step_in_name: save
+                .step_in_name
+                .or(save.number.filter(|_| !is_folder && self.has_peers() && has_risen)),
             reported: save.reported.filter(|_| is_folder),
             number: save.number.filter(|_| !is_folder || !is_glued || has_risen),
         }
@@ -362,7 +364,7 @@ impl Saver {
             status.stored = stored;
             status.delay = status.delay.saturating_sub(Duration::from_millis(grade.delay_ms));
             status.unsaved = grade.doubt.clone().map(|doubt| UnsavedWork::Doubtful { step, doubt });
-            status.stored_look = Some(snapshot.look);
+            status.stored_scan = Some(snapshot.scan);
             status.risk.failed_commit = None;
             if is_complete && (!placement.is_amendment || snapshot.weight > Weight::Log) {
                 status.risk.on_advance();

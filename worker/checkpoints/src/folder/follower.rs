@@ -4,12 +4,12 @@
 use super::capture::Snapshot;
 use super::committing::RETRY_AFTER;
 use super::lead::{DECLINED, NEWS, PAUSE_MAX, PAUSE_MIN, PROPOSAL, ProposalNote, refusal_of};
-use super::looks::Demand;
 use super::notes::Rotation;
 use super::numbering::{Address, Placement};
 use super::place::Start;
 use super::rank_facts::{RankView, doubt_of_ranks, millis};
 use super::reason::UnsavedWork;
+use super::scans::Demand;
 use crate::CommitError;
 use crate::listing::{Held, Kind};
 use crate::saver::Saver;
@@ -38,7 +38,7 @@ struct Follower {
     seen: Option<(Address, Instant)>,
     history: RankHistory,
     /// When it last told rank 0 of its own work.
-    told_news: Option<Instant>,
+    news_sent: Option<Instant>,
     /// That of the last proposal for which it has stored a part, and the save that it has announced after its end.
     rotation: Rotation,
     announced: Option<UnpairedSave>,
@@ -67,7 +67,7 @@ impl Saver {
             }
             if has_ended && active.is_none() {
                 active = Some(Instant::now());
-                follower.told_news = None;
+                follower.news_sent = None;
                 pause = PAUSE_MIN;
             }
             if is_member {
@@ -146,10 +146,10 @@ impl Saver {
             follower.history.reported = Some(participation);
         }
         if rank.has_unasked_work()
-            && follower.told_news.is_none_or(|at| at.elapsed() >= NEWS_EVERY)
+            && follower.news_sent.is_none_or(|at| at.elapsed() >= NEWS_EVERY)
             && self.write_note(NEWS, &now_ms()).await
         {
-            follower.told_news = Some(Instant::now());
+            follower.news_sent = Some(Instant::now());
         }
     }
 

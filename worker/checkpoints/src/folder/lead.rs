@@ -5,10 +5,10 @@
 //! all ranks have stored it. Workers of 0.4.0 use the same objects, and ignore the fields that they do not know.
 
 use super::capture::Snapshot;
-use super::looks::Demand;
 use super::notes::Rotation;
 use super::numbering::{Address, Placement};
 use super::rank_facts::doubt_of_ranks;
+use super::scans::Demand;
 use crate::CommitError;
 use crate::listing::Kind;
 use crate::saver::Saver;

@@ -53,9 +53,9 @@ impl Saver {
             return;
         }
         pace.next = Instant::now() + (pace.began.elapsed() / 4).clamp(EVERY_MIN, EVERY_MAX);
-        let present = watcher.grader.present(watcher.looked_ms);
+        let present = watcher.grader.present(watcher.scanned_ms);
         let is_overdue =
-            watcher.looked_ms - present.save.ended_ms >= watcher.settings.settle_ms.saturating_mul(PATIENCE);
+            watcher.scanned_ms - present.save.ended_ms >= watcher.settings.settle_ms.saturating_mul(PATIENCE);
         if let Some(doubt) = present.doubt.filter(|doubt| {
             doubt.kind == DoubtKind::DiskFull || (is_overdue && doubt.kind == DoubtKind::Undeclared)
         }) {

@@ -2,14 +2,14 @@
 //! checkpoint directory that matches `checkpoint.watch`.
 //!
 //! ```text
-//! looks:    watcher (selection) ──► grading ──► capture ──► queue
+//! scans:    watcher (selection) ──► grading ──► capture ──► queue
 //!                                                             │
 //! commits:  committing (numbering) ──► saver     other ranks: follower ◄── lead (rank_facts)
 //! stops:    stopping ◄── reporting (the saves of the other ranks) ◄── sharing (their writes in a shared folder)
 //! next attempt: restore ◄── notes (the parts of all ranks as one folder)
 //! ```
 //!
-//! Looks go on during an upload, so the newest complete save is always held.
+//! Scans go on during an upload, so the newest complete save is always held.
 
 mod capture;
 mod committing;
@@ -20,7 +20,6 @@ mod follower;
 mod guessed;
 mod holding;
 mod lead;
-mod looks;
 mod metrics;
 mod misplaced;
 pub(crate) mod notes;
@@ -31,6 +30,7 @@ mod reason;
 mod reporting;
 pub(crate) mod restore;
 mod risk;
+mod scans;
 mod selection;
 mod sharing;
 mod stopping;
@@ -43,13 +43,13 @@ use crate::saver::Saver;
 use crate::snapshot::scan::{ms_of, now_ms};
 use capture::Snapshot;
 use holding::StoredFiles;
-use looks::Moment;
 use muster_grading::{CandidateKind, End, Manner};
 use muster_host::running_stderr;
 use muster_model::training::grade::Doubt;
 use muster_proto::supervise;
 use numbering::{Address, NewestCommit};
 use parking_lot::Mutex;
+use scans::Moment;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -69,27 +69,27 @@ const COPIED_MAX: u64 = 1 << 30;
 /// The watch of the folder of one attempt.
 #[derive(Debug, Default)]
 pub(crate) struct Folder {
-    /// Locked during a look, which blocks. `None` before the first one.
+    /// Locked during a scan, which blocks. `None` before the first one.
     watcher: Mutex<Option<Watcher>>,
     status: Mutex<Status>,
     /// There is a new snapshot or a request of the gang, or the attempt has ended.
     news: Notify,
-    /// A stop has begun to wait, so the next look is due.
+    /// A stop has begun to wait, so the next scan is due.
     stops: Notify,
     /// Cancelled after the last commit.
     done: CancellationToken,
 }
 
-/// What looks and commits tell each other.
+/// What scans and commits tell each other.
 #[derive(Debug, Default)]
 struct Status {
     /// The snapshots that wait for a commit, the oldest first.
     queue: VecDeque<Arc<Snapshot>>,
     is_committing: bool,
     newest: Option<NewestCommit>,
-    /// When the newest committed save was found complete, and the last look that a checkpoint has all of.
+    /// When the newest committed save was found complete, and the last scan that a checkpoint has all of.
     saved: Option<Instant>,
-    stored_look: Option<u64>,
+    stored_scan: Option<u64>,
     stored: Option<Arc<StoredFiles>>,
     /// A file has changed during its upload, so each one needs a copy.
     copies_all: bool,
@@ -109,7 +109,7 @@ struct Status {
     gap_at_exit: Option<Doubt>,
     stop: Option<stopping::PendingStop>,
     gang: reporting::GangStatus,
-    /// How the last process has ended, after the last look.
+    /// How the last process has ended, after the last scan.
     ended: Option<End>,
     /// The step for which the gang waits, and since when it has waited for any.
     awaited: Option<(Address, Instant)>,
@@ -182,13 +182,13 @@ impl Saver {
             return;
         }
         supervise::spawn_restarting("checkpoint_folder", self.clone(), |saver| async move {
-            let looking = async {
+            let scanning = async {
                 loop {
-                    let pause = saver.look_at_folder(Moment::Running).await;
+                    let pause = saver.scan_folder(Moment::Running).await;
                     let _ = tokio::time::timeout(pause, saver.folder.stops.notified()).await;
                 }
             };
-            saver.unwatched.run_until_cancelled(looking).await;
+            saver.unwatched.run_until_cancelled(scanning).await;
         });
         self.start_reports();
         supervise::spawn_restarting("checkpoint_folder_commits", self.clone(), |saver| async move {
@@ -206,7 +206,7 @@ impl Saver {
         let end = End { manner, signalled_ms: self.stopped.lock().map(|at| ms_of(at) - TICK_MS) };
         let at_ms = self.ended.lock().map_or_else(now_ms, ms_of);
         self.await_writes_of_others(manner).await;
-        self.look_at_folder(Moment::Ended { end, at_ms }).await;
+        self.scan_folder(Moment::Ended { end, at_ms }).await;
         self.folder.status.lock().ended = Some(end);
         self.folder.news.notify_one();
         tokio::join!(self.report_end(), self.folder.done.cancelled());
@@ -218,7 +218,7 @@ impl Saver {
         let release = move || {
             let mut status = saver.folder.status.lock();
             let queue = std::mem::take(&mut status.queue);
-            let stored = status.stored_look.or(saver.whose.resumed.map(|_| 0));
+            let stored = status.stored_scan.or(saver.whose.resumed.map(|_| 0));
             drop((status, queue));
             if let Some(watcher) = saver.folder.watcher.lock().as_mut() {
                 watcher.close(stored);

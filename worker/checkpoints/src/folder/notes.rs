@@ -6,7 +6,7 @@
 
 use crate::manifest::{DirRow, LinkRow, Manifest};
 use muster_blobs::times;
-use muster_grading::names::{ancestors, number_of, role_of, tells_step};
+use muster_grading::names::{ancestors, names_a_step, number_of, role_of};
 use muster_model::artifacts::tree::times::Modified;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -138,7 +138,7 @@ pub(super) struct Rotation {
     /// The steps of each name with a step, without its numbers.
     steps: BTreeMap<String, BTreeSet<u64>>,
     removed: BTreeSet<String>,
-    /// The highest removed step of each name. It stands for the earlier removals, which a look can miss.
+    /// The highest removed step of each name. It stands for the earlier removals, which a scan can miss.
     #[serde(default)]
     removed_up_to: BTreeMap<String, u64>,
 }
@@ -191,7 +191,7 @@ impl Rotation {
 
     fn step_of(path: &str, is_dir: bool) -> Option<(String, u64)> {
         let (above, name) = path.rsplit_once('/').unwrap_or(("", path));
-        let step = number_of(name).filter(|_| tells_step(name, is_dir))?;
+        let step = number_of(name).filter(|_| names_a_step(name, is_dir))?;
         Some((format!("{above}/{}", role_of(name)), step))
     }
 

@@ -68,7 +68,7 @@ pub(super) struct SnapshotFacts {
     pub quality: Quality,
     pub serial: u64,
     /// The step in its names, the step of the metrics, and another number in its names.
-    pub told: Option<u64>,
+    pub step_in_name: Option<u64>,
     pub reported: Option<u64>,
     pub number: Option<u64>,
 }
@@ -111,13 +111,13 @@ pub(super) fn place(facts: SnapshotFacts, used: UsedSteps) -> Placement {
     }
     // The program's step stays its own after a commit that has failed.
     let is_free = used.has_revisions && used.newest.is_some_and(|newest| Some(newest.address.step) < tried);
-    if let Some(step) = facts.told.filter(|told| is_free && Some(*told) == tried) {
+    if let Some(step) = facts.step_in_name.filter(|step| is_free && Some(*step) == tried) {
         return revise(step, false);
     }
     let reported = facts.reported.map(|reported| caught_up(reported, facts.number, tried));
     // The metrics of an addition are not those of a new save.
-    let reported = reported.filter(|_| facts.told.is_none() || facts.told > tried);
-    let own = [facts.told, reported, facts.number]
+    let reported = reported.filter(|_| facts.step_in_name.is_none() || facts.step_in_name > tried);
+    let own = [facts.step_in_name, reported, facts.number]
         .into_iter()
         .flatten()
         .find(|it| Some(*it) > tried && *it <= STEP_MAX);
@@ -132,18 +132,18 @@ fn replaces(facts: SnapshotFacts, newest: NewestCommit) -> bool {
             && facts.serial == 0
             && facts.quality == Quality::Exact;
     }
-    let has_later_step = facts.told.or(facts.reported).or(facts.number) > Some(newest.address.step);
-    let is_same_save = facts.serial == newest.serial && facts.told <= Some(newest.address.step);
+    let has_later_step = facts.step_in_name.or(facts.reported).or(facts.number) > Some(newest.address.step);
+    let is_same_save = facts.serial == newest.serial && facts.step_in_name <= Some(newest.address.step);
     // The log drops a doubtful checkpoint for a complete one anyway, so it must not use up the program's step.
     let reclaims_step = newest.quality == Quality::Doubtful
         && facts.quality > Quality::Doubtful
-        && facts.told.or(facts.number) == Some(newest.address.step);
+        && facts.step_in_name.or(facts.number) == Some(newest.address.step);
     facts.quality >= newest.quality
         && (is_same_save || reclaims_step || (newest.quality == Quality::OnlyLogs && !has_later_step))
 }
 
 fn source_of(step: u64, facts: SnapshotFacts) -> StepSource {
-    if facts.told.or(facts.number) == Some(step) {
+    if facts.step_in_name.or(facts.number) == Some(step) {
         StepSource::Program
     } else if facts.reported == Some(step) {
         StepSource::Metrics
@@ -156,7 +156,7 @@ fn source_of(step: u64, facts: SnapshotFacts) -> StepSource {
 /// late. They have then come at least half of the way from the `newest` step.
 fn caught_up(reported: u64, number: Option<u64>, newest: Option<u64>) -> u64 {
     let come = reported.saturating_sub(newest.unwrap_or(0));
-    // They can also be a little ahead, because the program goes on before a look finds its save.
+    // They can also be a little ahead, because the program goes on before a scan finds its save.
     let is_near =
         |number: &u64| number.abs_diff(reported) <= if *number > reported { come } else { come / 4 };
     number.filter(is_near).unwrap_or(reported)
@@ -168,8 +168,8 @@ mod tests {
     use CandidateKind::{Amendment, Save};
     use Quality::{Doubtful, Exact, OnlyLogs, WithDoubtfulFile};
 
-    fn facts(kind: CandidateKind, quality: Quality, serial: u64, told: Option<u64>) -> SnapshotFacts {
-        SnapshotFacts { kind, quality, serial, told, reported: None, number: None }
+    fn facts(kind: CandidateKind, quality: Quality, serial: u64, step_in_name: Option<u64>) -> SnapshotFacts {
+        SnapshotFacts { kind, quality, serial, step_in_name, reported: None, number: None }
     }
 
     /// Step 10 is committed with this quality, from the save with serial 1.

@@ -67,7 +67,7 @@ impl Saver {
 
     /// Records what the ended task has left, unless a snapshot has it. The commits may replace that. Blocks.
     pub(super) fn note_last_state(&self, watcher: &Watcher) {
-        let present = watcher.grader.present(watcher.looked_ms);
+        let present = watcher.grader.present(watcher.scanned_ms);
         let has_snapshot = !self.folder.status.lock().queue.is_empty();
         let elsewhere =
             watcher.elsewhere.as_ref().map(|(path, _)| path).filter(|it| self.whose.root.join(it).is_file());

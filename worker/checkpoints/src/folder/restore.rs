@@ -155,7 +155,7 @@ impl Savers {
         let is_amendable = launch.resume.is_some() && order.rank == 0 && !is_shared;
         let record = move || {
             let list = || scan(&start.place.path).map(|found| Start::entries_of(&found.tree));
-            // The files of the attempt are not its user's yet. The first look reports an error.
+            // The files of the attempt are not its user's yet. The first scan reports an error.
             if is_watched {
                 start.entries =
                     if is_shared { start.place.with_rights(list) } else { list() }.unwrap_or_default();

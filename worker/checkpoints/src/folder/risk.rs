@@ -9,7 +9,7 @@ use crate::saver::Saver;
 use crate::snapshot::changes::changed;
 use crate::snapshot::scan::{Tree, ms, now_ms};
 use muster_grading::names::{FileClass, is_temporary};
-use muster_grading::{CandidateKind, Change, Look, Scope, Weight, Writing, glob_of};
+use muster_grading::{CandidateKind, Change, FolderScan, Scope, Weight, Writing, glob_of};
 use muster_model::training::grade::DoubtKind;
 use muster_model::training::risk::{RiskCause, RiskWarning};
 use std::sync::atomic::Ordering;
@@ -43,10 +43,10 @@ impl RiskStatus {
 
 impl Watcher {
     /// Passes a scan to the tracker. `old_others`: the files that `watch` did not match in the scan before.
-    pub(super) fn track_risk(&mut self, scan: &Look, old_others: &Tree) {
+    pub(super) fn track_risk(&mut self, scan: &FolderScan, old_others: &Tree) {
         if self.place.is_shared {
             let changes = scan.changes.iter().filter(|change| self.is_shared_save(change)).cloned().collect();
-            self.risk.on_scan(&Look { changes, ..scan.clone() });
+            self.risk.on_scan(&FolderScan { changes, ..scan.clone() });
         } else if self.has_no_match() {
             let changes = changed(old_others, &self.listing.others).map(|(path, node)| Change {
                 path: path.clone(),
@@ -64,7 +64,7 @@ impl Watcher {
             // A file that is being written may still get a name that matches.
             let changes =
                 changes.filter(|it| it.writing != Writing::Grown && !is_temporary(&it.path)).collect();
-            self.risk.on_scan(&Look { now_ms: scan.now_ms, changes, ..Look::default() });
+            self.risk.on_scan(&FolderScan { now_ms: scan.now_ms, changes, ..FolderScan::default() });
         } else {
             self.risk.on_scan(scan);
         }
@@ -199,7 +199,7 @@ impl Saver {
         if let Some(glob) = watcher.fitting_watch() {
             return RiskCause::Unwatched(glob);
         }
-        match watcher.grader.present(watcher.looked_ms).doubt {
+        match watcher.grader.present(watcher.scanned_ms).doubt {
             Some(doubt) if doubt.kind == DoubtKind::Ranks => RiskCause::Unpaired,
             Some(doubt) => RiskCause::Doubt(doubt),
             // Such a rank stores a complete save only when rank 0 has made the same one.

@@ -1,8 +1,8 @@
 //! A folder that the ranks of a gang share. Each rank above 0 finds the files that it writes there, and rank 0 adds
 //! them to its scans. Out of scope: which of them belong to a save.
 
-use super::looks::Moment;
 use super::place::GangRecord;
+use super::scans::Moment;
 use super::watcher::Watcher;
 use crate::saver::{Saver, Whose};
 use crate::snapshot::held::open_original;

@@ -2,7 +2,7 @@
 //! meanwhile.
 
 use super::Status;
-use super::looks::Moment;
+use super::scans::Moment;
 use super::watcher::Watcher;
 use crate::saver::Saver;
 use crate::snapshot::scan::{Node, ms, now_ms};
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-/// Time between two looks at the status while a stop waits for a save, and for the next checkpoint of a gang.
+/// Time between two checks of the status while a stop waits for a save, and for the next checkpoint of a gang.
 const AWAIT_EVERY: Duration = Duration::from_millis(50);
 const GANG_EVERY: Duration = Duration::from_millis(500);
 /// Time between two reads of the other ranks' reports while a stop waits.
@@ -83,7 +83,7 @@ impl Saver {
     }
 
     /// Whether a rank of the program is saving or has just saved, so that a signal must wait if that is possible until
-    /// `end`. The look also records which files the signal may interrupt.
+    /// `end`. The scan also records which files the signal may interrupt.
     pub async fn is_saving(self: &Arc<Self>, end: Instant) -> bool {
         let is_watched = self.is_watched.load(std::sync::atomic::Ordering::Relaxed);
         if self.unwatched.is_cancelled() || (!is_watched && self.gang().is_none()) {
@@ -99,7 +99,7 @@ impl Saver {
         }
         if is_watched {
             self.folder.news.notify_one();
-            self.look_at_folder(Moment::Running).await;
+            self.scan_folder(Moment::Running).await;
             self.folder.stops.notify_one();
         }
         self.holds_stop()
@@ -111,8 +111,8 @@ impl Saver {
         }
         sleep(REPORTS_EVERY).await;
         if self.judges_shared_folder() {
-            // Only a look tells what the reported files mean.
-            self.look_at_folder(Moment::Running).await;
+            // Only a scan tells what the reported files mean.
+            self.scan_folder(Moment::Running).await;
         } else {
             self.read_reports().await;
         }
@@ -141,7 +141,7 @@ impl Saver {
         let is_own = match until_ms {
             Some(until_ms) => self.is_saving_until(watcher, until_ms),
             None if self.gang().is_none() => false,
-            None => watcher.grader.is_saving(watcher.looked_ms, watcher.looked_ms + FORESIGHT_MS),
+            None => watcher.grader.is_saving(watcher.scanned_ms, watcher.scanned_ms + FORESIGHT_MS),
         };
         is_own || watcher.has_save_of_other_rank()
     }
@@ -155,7 +155,7 @@ impl Saver {
         }
         let is_moving =
             watcher.elsewhere.as_ref().is_some_and(|(_, at_ms)| now_ms() - at_ms < MOVED_WITHIN_MS);
-        is_moving || watcher.grader.is_saving(watcher.looked_ms, until_ms)
+        is_moving || watcher.grader.is_saving(watcher.scanned_ms, until_ms)
     }
 
     /// A file that does not match `watch` yet, relative to the directory of the attempt. Careful programs write a

@@ -5,9 +5,9 @@
 
 use super::capture::Snapshot;
 use super::lead::{LINGER_BRIEFLY, PAUSE_MAX, PAUSE_MIN};
-use super::looks::Demand;
 use super::numbering::{Address, Placement};
 use super::rank_facts::doubt_of_ranks;
+use super::scans::Demand;
 use crate::CommitError;
 use crate::listing::Held;
 use crate::saver::Saver;

@@ -1,11 +1,11 @@
-//! Follows the folder from look to look, and gives the grader its inputs. Everything here blocks.
+//! Follows the folder from scan to scan, and gives the grader its inputs. Everything here blocks.
 
 use super::holding::Capturer;
-use super::looks::Moment;
 use super::metrics::reported_step;
 use super::misplaced::SearchPace;
 use super::notes::RotatedFiles;
 use super::place::{Place, SavesRecord, Start, mark_stored};
+use super::scans::Moment;
 use super::selection::FolderListing;
 use super::sharing::SharedFolder;
 use crate::listing::{Kind, Stamp};
@@ -20,7 +20,7 @@ use crate::{committed, formats};
 use muster_grading::names::{Pattern, parent_of};
 use muster_grading::pairing::SaveId;
 use muster_grading::{
-    Candidate, Form, Grader, Look, Manner, OpenFile, RiskTracker, SaveFacts, Scope, Settings,
+    Candidate, FolderScan, Form, Grader, Manner, OpenFile, RiskTracker, SaveFacts, Scope, Settings,
 };
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -33,7 +33,7 @@ const SEARCH_EVERY: Duration = Duration::from_secs(1);
 /// A disk with less free space is full, bytes.
 const FREE_MIN: u64 = 1 << 20;
 
-/// What the last look has found, for those who cannot wait for the next one.
+/// What the last scan has found, for those who cannot wait for the next one.
 #[derive(Debug, Clone, Default)]
 pub(super) struct FolderView {
     /// The size of the save in progress.
@@ -61,7 +61,7 @@ pub(super) struct Watcher {
     pub own: BTreeSet<String>,
     pub fillings: BTreeMap<String, u32>,
     pub is_resized: bool,
-    /// The files of the last commit of an earlier agent, until the first look.
+    /// The files of the last commit of an earlier agent, until the first scan.
     adopted: Option<BTreeMap<String, Stamp>>,
     pub grader: Grader,
     pub risk: RiskTracker,
@@ -81,10 +81,10 @@ pub(super) struct Watcher {
     pub written: HashSet<String>,
     pub removed: BTreeSet<String>,
     pub rotated: RotatedFiles,
-    /// The number of looks, that of the last one with a change, and the time of the last one.
-    pub looks: u64,
+    /// The number of scans, that of the last one with a change, and the time of the last one.
+    pub scans: u64,
     pub changed: u64,
-    pub looked_ms: i64,
+    pub scanned_ms: i64,
     pub has_ended: bool,
     /// A file that the program was writing outside of its saves during a stop, and when it was seen last.
     pub elsewhere: Option<(String, i64)>,
@@ -145,9 +145,9 @@ impl Watcher {
             written: HashSet::new(),
             removed: BTreeSet::new(),
             rotated: RotatedFiles::default(),
-            looks: 0,
+            scans: 0,
             changed: 0,
-            looked_ms: started_ms,
+            scanned_ms: started_ms,
             has_ended: false,
             elsewhere: None,
             searches: SearchPace::new(),
@@ -179,17 +179,19 @@ impl Watcher {
     }
 
     /// Returns the states that should become snapshots.
-    pub fn look(&mut self, moment: Moment) -> io::Result<Vec<Candidate>> {
-        let mut look = match moment {
-            Moment::Running => Look { now_ms: now_ms(), ..Look::default() },
-            Moment::Ended { end, at_ms } => Look { now_ms: at_ms, end: Some(end), ..Look::default() },
+    pub fn scan(&mut self, moment: Moment) -> io::Result<Vec<Candidate>> {
+        let mut scan = match moment {
+            Moment::Running => FolderScan { now_ms: now_ms(), ..FolderScan::default() },
+            Moment::Ended { end, at_ms } => {
+                FolderScan { now_ms: at_ms, end: Some(end), ..FolderScan::default() }
+            }
         };
         // 1. List the files, and then find their writers.
         let listing = self.place.with_rights(|| self.list())?;
         if let Some(adopted) = self.adopted.take() {
-            self.listing.scan.tree = self.before_first_look(&listing.scan.tree, &adopted);
+            self.listing.scan.tree = self.before_first_scan(&listing.scan.tree, &adopted);
         }
-        let search = if look.end.is_none() { self.search(&listing.scan.tree) } else { Search::default() };
+        let search = if scan.end.is_none() { self.search(&listing.scan.tree) } else { Search::default() };
         if search.is_over {
             // The news of the end follows.
             return Ok(Vec::new());
@@ -200,15 +202,15 @@ impl Watcher {
         let Self { place, listing, differ, .. } = self;
         let difference = place
             .with_rights(|| differ.compare(&old, &listing.scan.tree, |it| listing.place(&place.path, it)));
-        look.changes = difference.changes;
-        look.removals = difference.removals;
-        look.abandoned = search.abandoned;
-        self.note_changes(&look, &old);
-        self.complete(&mut look);
+        scan.changes = difference.changes;
+        scan.removals = difference.removals;
+        scan.abandoned = search.abandoned;
+        self.note_changes(&scan, &old);
+        self.complete(&mut scan);
         if let Some(shared) = &mut self.shared {
-            shared.peers.complete(&mut look, &self.grader);
+            shared.peers.complete(&mut scan, &self.grader);
         }
-        self.track_risk(&look, &old_others);
+        self.track_risk(&scan, &old_others);
         // 3. Grade.
         let Self { place, listing, grader, .. } = self;
         let form = |path: &str| {
@@ -216,11 +218,11 @@ impl Watcher {
             // The snapshot reports a file that cannot be read.
             open_original(&file).and_then(|opened| formats::form(&file, &opened)).unwrap_or(Form::Unknown)
         };
-        Ok(place.with_rights(|| grader.look(&look, &form)))
+        Ok(place.with_rights(|| grader.on_scan(&scan, &form)))
     }
 
     /// The entries that were there at the start, or that an earlier agent has committed.
-    fn before_first_look(&mut self, now: &Tree, adopted: &BTreeMap<String, Stamp>) -> Tree {
+    fn before_first_scan(&mut self, now: &Tree, adopted: &BTreeMap<String, Stamp>) -> Tree {
         let mut known = self.start.clone();
         if !adopted.is_empty() && self.settings.scope == Scope::Folder && self.settings.rank == 0 {
             known.retain(|_, stamp| stamp.is_none());
@@ -274,13 +276,13 @@ impl Watcher {
         self.writers.search(files.into_iter())
     }
 
-    fn note_changes(&mut self, look: &Look, old: &Tree) {
+    fn note_changes(&mut self, scan: &FolderScan, old: &Tree) {
         let tree = &self.listing.scan.tree;
-        self.looks += 1;
-        self.looked_ms = look.now_ms;
-        self.has_ended = look.end.is_some();
-        self.written.extend(look.changes.iter().map(|change| change.path.clone()));
-        for removal in &look.removals {
+        self.scans += 1;
+        self.scanned_ms = scan.now_ms;
+        self.has_ended = scan.end.is_some();
+        self.written.extend(scan.changes.iter().map(|change| change.path.clone()));
+        for removal in &scan.removals {
             self.written.remove(&removal.path);
         }
         let is_outermost = |path: &str| parent_of(path).is_empty() || tree.contains_key(parent_of(path));
@@ -294,8 +296,8 @@ impl Watcher {
                 }
             }
         }
-        if !look.changes.is_empty() || !look.removals.is_empty() {
-            self.changed = self.looks;
+        if !scan.changes.is_empty() || !scan.removals.is_empty() {
+            self.changed = self.scans;
         }
         if let Some(versions) = &mut self.versions {
             versions.observe(&self.place.path, tree, &|path| self.written.contains(path));
@@ -303,34 +305,34 @@ impl Watcher {
     }
 
     /// Adds what is known apart from the listing.
-    fn complete(&mut self, look: &mut Look) {
+    fn complete(&mut self, scan: &mut FolderScan) {
         let open = self.writers.open.iter();
         self.capturer
             .get_mut()
             .mapped
             .extend(open.clone().filter(|(_, it)| it.is_mapped).map(|(path, _)| path.clone()));
-        if look.end.is_none() {
-            look.are_writers_unknown = !self.writers.unknown.is_empty();
-            look.open =
+        if scan.end.is_none() {
+            scan.are_writers_unknown = !self.writers.unknown.is_empty();
+            scan.open =
                 open.map(|(path, it)| OpenFile { path: path.clone(), is_mapped: it.is_mapped }).collect();
         }
         let has_save =
-            self.grader.has_round() || look.changes.iter().any(|it| !self.grader.is_busy(&it.path));
+            self.grader.has_round() || scan.changes.iter().any(|it| !self.grader.is_busy(&it.path));
         if has_save {
             // A step that the program prints reaches the metrics only now and then.
-            self.copy_metrics.iter().filter(|_| !look.changes.is_empty()).for_each(|copy| copy(&self.root));
+            self.copy_metrics.iter().filter(|_| !scan.changes.is_empty()).for_each(|copy| copy(&self.root));
             self.step = reported_step(&self.root);
             let disk = rustix::fs::statvfs(&self.place.path);
-            look.is_disk_full =
+            scan.is_disk_full =
                 disk.is_ok_and(|it| it.f_blocks > 0 && it.f_bavail.saturating_mul(it.f_frsize) < FREE_MIN);
         }
-        look.step = self.step;
+        scan.step = self.step;
         // The shim records what its signals meet in the checkpoint directory, also while no agent runs.
         if has_save && self.settings.scope != Scope::Folder {
-            look.interrupted = Writing::interrupted(&self.root, &self.place.path);
+            scan.interrupted = Writing::interrupted(&self.root, &self.place.path);
             let signalled =
-                Writing::read(&self.root).filter(|_| look.end.is_some_and(|it| it.manner == Manner::Killed));
-            look.interrupted.extend(signalled.into_iter().flat_map(|it| it.unchanged(&self.place.path)));
+                Writing::read(&self.root).filter(|_| scan.end.is_some_and(|it| it.manner == Manner::Killed));
+            scan.interrupted.extend(signalled.into_iter().flat_map(|it| it.unchanged(&self.place.path)));
         }
     }
 
@@ -343,7 +345,7 @@ impl Watcher {
         SaveId::of(save, counts)
     }
 
-    /// Removes all copies. `stored`: the last look that a checkpoint has all of.
+    /// Removes all copies. `stored`: the last scan that a checkpoint has all of.
     pub fn close(&mut self, stored: Option<u64>) {
         self.capturer.get_mut().close();
         if stored >= Some(self.changed) && self.settings.scope == Scope::Folder {

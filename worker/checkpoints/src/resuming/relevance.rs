@@ -86,7 +86,7 @@ fn beside_saves(file: &RestoredFile, began: SystemTime, habits: &Habits) -> Rele
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use muster_grading::{Change, Form, Grader, Look, Scope, Settings, Writing};
+    use muster_grading::{Change, FolderScan, Form, Grader, Scope, Settings, Writing};
     use std::time::Duration;
 
     /// The habits of a program that writes these groups of files, with a long rest after each.
@@ -104,9 +104,12 @@ pub(super) mod tests {
                 is_renamed: true,
                 is_link: false,
             };
-            let first =
-                Look { now_ms: at_ms, changes: group.iter().map(change).collect(), ..Look::default() };
-            for look in [first, Look { now_ms: at_ms + 5_000, ..Look::default() }] {
+            let first = FolderScan {
+                now_ms: at_ms,
+                changes: group.iter().map(change).collect(),
+                ..FolderScan::default()
+            };
+            for look in [first, FolderScan { now_ms: at_ms + 5_000, ..FolderScan::default() }] {
                 for candidate in grader.look(&look, &|_| Form::Unknown) {
                     grader.taken(&candidate, look.now_ms);
                 }

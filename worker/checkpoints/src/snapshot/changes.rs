@@ -12,7 +12,7 @@ use std::path::PathBuf;
 
 /// Size of the two pieces of a file that show whether it has only grown, bytes.
 const PIECE: u64 = 256;
-/// Maximum number of files that one look reads for that.
+/// Maximum number of files that one scan reads for that.
 const READ_MAX: usize = 1_024;
 
 /// What the listings so far have shown.
@@ -84,7 +84,7 @@ impl Differ {
         if !before.is_same_file(node) || node.size() < before.size() {
             return Writing::Replaced;
         }
-        // No look has read a file that was there at the start. Only its name then tells that it grows.
+        // No scan has read a file that was there at the start. Only its name then tells that it grows.
         let has_old_bytes = match known {
             Some(known) => file.and_then(|file| ends(file, before.size())) == Some(known),
             None => before.size() == 0 || muster_grading::names::FileClass::of(path).only_grows(),

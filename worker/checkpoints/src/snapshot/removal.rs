@@ -1,6 +1,6 @@
 //! Removes the copies that no snapshot needs any more. Out of scope: making them.
 //!
-//! One removal can take a millisecond, as on ext4 with `discard`. With 100,000 files, that would delay the next look
+//! One removal can take a millisecond, as on ext4 with `discard`. With 100,000 files, that would delay the next scan
 //! or the end of the attempt for minutes, so a thread removes the small ones.
 
 use rustix::fs::AtFlags;

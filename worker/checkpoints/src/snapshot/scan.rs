@@ -29,7 +29,7 @@ pub struct Node {
 /// All entries by their paths in the folder.
 pub type Tree = BTreeMap<String, Node>;
 
-/// The result of one look.
+/// The result of one scan.
 #[derive(Debug, Default)]
 pub struct Scan {
     /// The folder itself. `None` if it does not exist.

@@ -1,4 +1,4 @@
-//! Counts how often a program has written the files of each role, with inotify. A look sees only the last version
+//! Counts how often a program has written the files of each role, with inotify. A scan sees only the last version
 //! of a file, but the ranks of a gang must agree on the number of a save.
 
 use super::scan::Tree;

@@ -11,7 +11,9 @@ pub use classes::{
     is_called_best, is_first_part, is_scratch_of_database, is_table, is_temporary, is_usual_save, role_of,
 };
 pub use pattern::Pattern;
-pub use steps::{STEP_MAX, fold_of, likely_step, number_of, part_of, save_number, tells_step, told_step};
+pub use steps::{
+    STEP_MAX, fold_of, likely_step, names_a_step, number_of, part_of, save_number, step_in_name,
+};
 
 /// The path and the directories above it, the path first.
 pub fn ancestors(path: &str) -> impl Iterator<Item = &str> {

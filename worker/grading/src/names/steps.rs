@@ -16,11 +16,11 @@ const STEPS: [&str; 5] = ["step", "epoch", "iter", "iteration", "update"];
 const STEP_DIRS: [&str; 2] = ["checkpoint", "ckpt"];
 
 /// The innermost name on the path that a word calls a step, as the path up to it, and that step.
-pub fn told_step(path: &str) -> Option<(&str, u64)> {
+pub fn step_in_name(path: &str) -> Option<(&str, u64)> {
     ancestors(path).find_map(|above| {
         let has_word = name_of(above).contains(char::is_alphabetic);
         let number = number_of(above).filter(|number| *number <= STEP_MAX)?;
-        (has_word && tells_step(above, above.len() < path.len())).then_some((above, number))
+        (has_word && names_a_step(above, above.len() < path.len())).then_some((above, number))
     })
 }
 
@@ -39,9 +39,9 @@ fn is_of_run(dir: &str) -> bool {
 
 /// The number of the save with this file, by which the state sees whether a program has started over.
 pub fn save_number(file: &str) -> Option<SaveNumber> {
-    let likely = told_step(file).map(|(_, step)| step).or_else(|| likely_step(file))?;
+    let likely = step_in_name(file).map(|(_, step)| step).or_else(|| likely_step(file))?;
     let path = ancestors(file).find(|path| number_of(path) == Some(likely))?;
-    let is_step = tells_step(path, likely > SLOT_MAX && path.len() < file.len());
+    let is_step = names_a_step(path, likely > SLOT_MAX && path.len() < file.len());
     Some(SaveNumber { number: likely, series: name_hash(&series_of(path)), is_step })
 }
 
@@ -83,7 +83,7 @@ pub fn fold_of(path: &str) -> Option<u64> {
 /// Whether the name states that its number is a step, as `step-500.pt` does. The 50 in
 /// `resnet50.pt` never changes. Directories such as `checkpoint-500` and `500` are named after
 /// steps too.
-pub fn tells_step(path: &str, is_dir: bool) -> bool {
+pub fn names_a_step(path: &str, is_dir: bool) -> bool {
     let name = without_part(name_of(path));
     let Some(stem) = stem_of(&name) else { return false };
     if after_step(stem).is_some() {
@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn step_is_found_in_a_path() {
-        for (path, told, likely) in [
+        for (path, named, likely) in [
             ("epoch=3-step=10.ckpt", Some(10), Some(10)),
             ("epoch=3-v1.ckpt", Some(3), Some(3)),
             ("checkpoint-500/model-00001-of-00004.safetensors", Some(500), Some(500)),
@@ -186,7 +186,7 @@ mod tests {
             ("2026-12-01_10-20-56/last.pt", None, None),
             ("version_3/last.ckpt", None, None),
         ] {
-            assert_eq!((told_step(path).map(|it| it.1), likely_step(path)), (told, likely), "{path}");
+            assert_eq!((step_in_name(path).map(|it| it.1), likely_step(path)), (named, likely), "{path}");
         }
     }
 

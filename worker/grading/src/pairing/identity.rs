@@ -65,7 +65,7 @@ impl SaveId {
     pub fn of(save: &SaveFacts, counts: Option<BTreeMap<String, u32>>) -> Self {
         let count = |role: &String| counts.as_ref().and_then(|all| all.get(role).copied()).unwrap_or(1);
         Self {
-            step_in_name: save.told,
+            step_in_name: save.step_in_name,
             number: save.number,
             counts: save.roles.iter().take(ROLES_MAX).map(|role| (role.clone(), count(role))).collect(),
             is_counted: counts.is_some(),

@@ -6,7 +6,7 @@ use super::compat::ShrunkFiles;
 use super::own_writes::{FileVersion, WriteState, WrittenFile};
 use super::reports::GangReports;
 use crate::names::{is_temporary, role_of};
-use crate::{Grader, Look, OpenFile, PATIENCE};
+use crate::{FolderScan, Grader, OpenFile, PATIENCE};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The time that the report of an open file usually needs to reach rank 0, ms.
@@ -55,7 +55,7 @@ impl PeerWrites {
     }
 
     /// Adds the open files of the other ranks to a scan of rank 0, before the `grader` gets it.
-    pub fn complete(&mut self, scan: &mut Look, grader: &Grader) {
+    pub fn complete(&mut self, scan: &mut FolderScan, grader: &Grader) {
         self.scanned_ms = scan.now_ms;
         let reported = self.files.iter().filter(|file| !matches!(file.state, WriteState::Closed(_)));
         let mut open: BTreeSet<String> = reported.map(|file| file.path.clone()).collect();
@@ -84,7 +84,7 @@ impl PeerWrites {
 
     /// The files that no report calls open, although they may be. Otherwise a file would seem to be written twice:
     /// before its report and after it.
-    fn possibly_open(&mut self, scan: &Look) -> Vec<String> {
+    fn possibly_open(&mut self, scan: &FolderScan) -> Vec<String> {
         let written = scan.changes.iter().filter(|change| !change.is_renamed && !change.is_link);
         self.unreported.extend(written.map(|change| (change.path.clone(), change.at_ms.min(scan.now_ms))));
         self.unreported.retain(|_, changed_ms| scan.now_ms - *changed_ms < REPORT_MS);
@@ -186,8 +186,11 @@ mod tests {
                 is_renamed: false,
                 is_link: false,
             };
-            let mut scan =
-                Look { now_ms, changes: size.map(change).into_iter().collect(), ..Look::default() };
+            let mut scan = FolderScan {
+                now_ms,
+                changes: size.map(change).into_iter().collect(),
+                ..FolderScan::default()
+            };
             peers.complete(&mut scan, &grader());
             scan.open.len()
         };

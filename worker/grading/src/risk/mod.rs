@@ -12,7 +12,7 @@ mod risk_test;
 mod series;
 
 use crate::names::FileClass;
-use crate::{Change, Look, Settings, Writing};
+use crate::{Change, FolderScan, Settings, Writing};
 use muster_model::training::grade::{Doubt, DoubtKind};
 use muster_model::training::risk::{RiskCause, RiskWarning, WARNING_AFTER_MS};
 use series::WriteHistory;
@@ -90,7 +90,7 @@ impl RiskTracker {
     }
 
     /// Takes the changes, the removals and the open files of a scan.
-    pub fn on_scan(&mut self, scan: &Look) {
+    pub fn on_scan(&mut self, scan: &FolderScan) {
         for removal in &scan.removals {
             self.history.on_removal(&removal.path);
         }

@@ -38,7 +38,12 @@ impl Folder {
         };
         let open =
             is_open.then(|| OpenFile { path: path.to_owned(), is_mapped: false }).into_iter().collect();
-        self.tracker.on_scan(&Look { now_ms: self.now_ms, changes: vec![change], open, ..Look::default() });
+        self.tracker.on_scan(&FolderScan {
+            now_ms: self.now_ms,
+            changes: vec![change],
+            open,
+            ..FolderScan::default()
+        });
         self.now_ms += 200;
     }
 

@@ -2,7 +2,7 @@
 //! series into *versions*, which are what one save writes of it. Out of scope: which series belong to one save.
 
 use crate::files::slack;
-use crate::names::{FileClass, is_temporary, likely_step, name_of, part_of, role_of, told_step};
+use crate::names::{FileClass, is_temporary, likely_step, name_of, part_of, role_of, step_in_name};
 use crate::{Change, OpenFile, Writing};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -62,7 +62,7 @@ impl Version {
             ended_ms: change.at_ms,
             sizes: BTreeMap::from([(change.path.clone(), change.size)]),
             last_path: change.path.clone(),
-            step: step_in_name(&change.path),
+            step: step_of(&change.path),
             is_in_place: matches!(change.writing, Writing::Grown | Writing::Updated),
         }
     }
@@ -75,7 +75,7 @@ impl Version {
 
     /// Whether a new write of `path` is another shard of this version.
     fn has_room_for(&self, path: &str) -> bool {
-        if self.sizes.contains_key(path) || step_in_name(path) != self.step {
+        if self.sizes.contains_key(path) || step_of(path) != self.step {
             return false;
         }
         // Without a step, a name with another time or hash is another save.
@@ -212,6 +212,6 @@ impl WriteHistory {
     }
 }
 
-fn step_in_name(path: &str) -> Option<u64> {
-    told_step(path).map(|(_, step)| step).or_else(|| likely_step(path))
+fn step_of(path: &str) -> Option<u64> {
+    step_in_name(path).map(|(_, step)| step).or_else(|| likely_step(path))
 }

@@ -72,7 +72,7 @@ impl Pauser {
     /// refuses, as it does for another user's process or beside a debugger.
     #[cfg(target_os = "linux")]
     pub fn begin(&self, attempt: &AttemptProcesses, writers: Vec<i32>, deadline: Instant) -> Option<Pause> {
-        let (release, told_to_release) = channel::<()>();
+        let (release, release_order) = channel::<()>();
         let (report_stop, stopped) = channel();
         let (report_release, released) = channel();
         let attempt = attempt.clone();
@@ -85,7 +85,7 @@ impl Pauser {
             let is_whole = tracer.stop_all(&attempt, writers, deadline);
             if report_stop.send(is_whole).is_ok() && is_whole.is_some() {
                 // The sender never sends. It is dropped at the end of the pause.
-                let _ = told_to_release.recv_timeout(deadline.saturating_duration_since(Instant::now()));
+                let _ = release_order.recv_timeout(deadline.saturating_duration_since(Instant::now()));
             }
             let is_tracing = tracer.release();
             drop(turn);

@@ -1,4 +1,4 @@
-//! One look at the folder: grades it, takes the snapshots that are due, and says when to look again.
+//! One scan of the folder: grades it, takes the snapshots that are due, and says when to scan again.
 
 use super::capture::Snapshot;
 use super::compat;
@@ -18,10 +18,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// Minimum time between two looks. A shared file system serves many machines.
+/// Minimum time between two scans. A shared file system serves many machines.
 const EVERY: Duration = Duration::from_millis(100);
 const EVERY_SHARED: Duration = Duration::from_millis(500);
-/// The pause after a look is this many times its processor time, so that looks need little of a core.
+/// The pause after a scan is this many times its processor time, so that scans need little of a core.
 const REST: u32 = 20;
 /// For this time after a change, ms, the next one may follow soon, and the pause is shorter.
 const ACTIVE_MS: i64 = 2_000;
@@ -46,18 +46,18 @@ pub(super) enum Demand {
 }
 
 impl Saver {
-    /// Looks at the folder. Returns the time until the next look.
-    pub(super) async fn look_at_folder(self: &Arc<Self>, moment: Moment) -> Duration {
+    /// Scans the folder. Returns the time until the next scan.
+    pub(super) async fn scan_folder(self: &Arc<Self>, moment: Moment) -> Duration {
         self.read_writes_of_others(moment).await;
         let saver = self.clone();
-        let look = move || {
+        let scan = move || {
             let mut watcher = saver.folder.watcher.lock();
-            // A look that has waited for the last one must not take the end for a pause.
+            // A scan that has waited for the last one must not take the end for a pause.
             if matches!(moment, Moment::Running) && saver.unwatched.is_cancelled() {
                 return EVERY;
             }
-            let looked = saver.watcher(&mut watcher).and_then(|watcher| saver.look_now(watcher, moment));
-            let pause = looked.unwrap_or_else(|error| {
+            let scanned = saver.watcher(&mut watcher).and_then(|watcher| saver.scan_now(watcher, moment));
+            let pause = scanned.unwrap_or_else(|error| {
                 saver.on_unreadable(&error);
                 AFTER_ERROR
             });
@@ -66,7 +66,7 @@ impl Saver {
             }
             pause
         };
-        muster_proto::tasks::blocking(look).await.unwrap_or_else(|error| {
+        muster_proto::tasks::blocking(scan).await.unwrap_or_else(|error| {
             let why = format!("the check of the saves could not run: {error}");
             self.folder.status.lock().unsaved = Some(UnsavedWork::Unreadable(why));
             AFTER_ERROR
@@ -102,8 +102,8 @@ impl Saver {
         Ok(watcher.insert(new))
     }
 
-    fn look_now(&self, watcher: &mut Watcher, moment: Moment) -> io::Result<Duration> {
-        // Rank 0 looks for all.
+    fn scan_now(&self, watcher: &mut Watcher, moment: Moment) -> io::Result<Duration> {
+        // Rank 0 scans for all.
         if watcher.settings.scope == Scope::Folder && self.whose.rank >= watcher.place.ranks {
             let began_cpu = cpu_time();
             let is_reporting = self.note_own_writes(watcher, moment);
@@ -113,9 +113,9 @@ impl Saver {
         self.pass_on_reports(watcher);
         let began = Instant::now();
         let began_cpu = cpu_time();
-        self.resuming.look();
+        self.resuming.on_scan();
         let candidates = self.grade(watcher, moment)?;
-        // On a busy machine, a look takes long without any work. Snapshots have their own pace.
+        // On a busy machine, a scan takes long without any work. Snapshots have their own pace.
         let took = cpu_time().saturating_sub(began_cpu);
         let shared_pause = EVERY_SHARED.max(began.elapsed() * REST_IN_SAVES);
         // A program that commits its folder by itself knows best when a save is complete.
@@ -130,7 +130,7 @@ impl Saver {
             self.look_for_obstacles(watcher);
         }
         let is_active =
-            now_ms() - watcher.grader.changed_ms() < ACTIVE_MS || watcher.changed == watcher.looks;
+            now_ms() - watcher.grader.changed_ms() < ACTIVE_MS || watcher.changed == watcher.scans;
         let pause = took * if is_active { REST_IN_SAVES } else { REST };
         Ok(pause.max(if watcher.place.is_shared { shared_pause } else { EVERY }))
     }
@@ -145,10 +145,10 @@ impl Saver {
         ))
     }
 
-    /// Lets the watcher look. After its first look, the restored files are known to be in the store.
+    /// Lets the watcher scan. After its first scan, the restored files are known to be in the store.
     fn grade(&self, watcher: &mut Watcher, moment: Moment) -> io::Result<Vec<Candidate>> {
-        let candidates = watcher.look(moment)?;
-        if let Some(base) = self.folder_base.lock().take_if(|_| watcher.looks > 0) {
+        let candidates = watcher.scan(moment)?;
+        if let Some(base) = self.folder_base.lock().take_if(|_| watcher.scans > 0) {
             self.folder.status.lock().stored = Some(Arc::new(restored(watcher, &base)));
         }
         Ok(candidates)
@@ -165,11 +165,11 @@ impl Saver {
         if !self.is_wanted(watcher, candidate) {
             // What cannot be an amendment waits for the next save, or for the end.
             if candidate.kind != CandidateKind::Amendment || self.is_copy_of_resumed(watcher, candidate) {
-                watcher.grader.taken(candidate, watcher.looked_ms);
+                watcher.grader.taken(candidate, watcher.scanned_ms);
             }
             return Ok(());
         }
-        // A later look returns it again.
+        // A later scan returns it again.
         if watcher.awaits_other_ranks() {
             return Ok(());
         }
@@ -180,7 +180,7 @@ impl Saver {
                 self.folder.news.notify_one();
                 Ok(())
             }
-            // The next look sees what has changed.
+            // The next scan sees what has changed.
             Err(error) if is_changed(&error) && !watcher.has_ended => {
                 watcher.grader.spoiled(candidate);
                 Ok(())
@@ -273,7 +273,7 @@ impl Saver {
             snapshot.as_ref().is_err_and(is_changed).then(|| candidate.save.name.clone());
         let mut snapshot = snapshot?;
         snapshot.iter_mut().for_each(|snapshot| compat::keep_doubt_readable(snapshot, self.rules()));
-        watcher.grader.taken(candidate, watcher.looked_ms);
+        watcher.grader.taken(candidate, watcher.scanned_ms);
         if candidate.kind == CandidateKind::Save && candidate.doubt.is_none() {
             let mut status = self.folder.status.lock();
             status.view.save = Some((candidate.save.serial, id));
@@ -297,7 +297,7 @@ impl Saver {
         Ok(snapshot)
     }
 
-    /// Tells the commits and the stops what the look has found.
+    /// Tells the commits and the stops what the scan has found.
     fn publish(&self, watcher: &mut Watcher, is_own: bool) {
         let is_saving = !is_own && self.is_in_save(watcher);
         let mut status = self.folder.status.lock();
@@ -312,7 +312,7 @@ impl Saver {
             has_saved: watcher.grader.habits().has_save(),
             has_new_work: watcher.grader.has_new_work(),
         };
-        if status.view.has_new_work != had_work || (watcher.changed == watcher.looks && self.whose.rank > 0) {
+        if status.view.has_new_work != had_work || (watcher.changed == watcher.scans && self.whose.rank > 0) {
             self.folder.news.notify_one();
         }
         status.unsaved.take_if(|unsaved| matches!(unsaved, UnsavedWork::Unreadable(_)));
@@ -328,11 +328,11 @@ impl Saver {
         let take = move || {
             let mut watcher = saver.folder.watcher.lock();
             let watcher = saver.watcher(&mut watcher)?;
-            // Before the last look, a closed file may be one whose writer has died.
+            // Before the last scan, a closed file may be one whose writer has died.
             if !watcher.has_ended && !saver.unwatched.is_cancelled() {
                 saver.grade(watcher, Moment::Running)?;
             }
-            let mut present = watcher.grader.present(watcher.looked_ms);
+            let mut present = watcher.grader.present(watcher.scanned_ms);
             if demand == Demand::Declared {
                 present.kind = CandidateKind::Save;
                 present.doubt = None;

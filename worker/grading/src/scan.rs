@@ -18,7 +18,7 @@ pub struct Settings {
 pub enum Scope {
     /// The whole folder.
     Folder,
-    /// The newest save that matches `watch`. The looks have only files that match.
+    /// The newest save that matches `watch`. The scans have only files that match.
     Matches,
     /// The same in a gang, whose ranks commit each step once.
     MatchesOfGang,
@@ -41,9 +41,9 @@ impl Settings {
     }
 }
 
-/// What has happened in the folder since the last look.
+/// What has happened in the folder since the last scan.
 #[derive(Debug, Clone, Default)]
-pub struct Look {
+pub struct FolderScan {
     /// When the listing began, or when the task ended.
     pub now_ms: i64,
     pub changes: Vec<Change>,
@@ -77,7 +77,7 @@ pub struct Change {
     pub is_link: bool,
 }
 
-/// How a file differs from the last look.
+/// How a file differs from the last scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Writing {
     New,
