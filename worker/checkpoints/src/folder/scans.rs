@@ -113,7 +113,7 @@ impl Saver {
         self.pass_on_reports(watcher);
         let began = Instant::now();
         let began_cpu = cpu_time();
-        self.resuming.on_scan();
+        self.resuming.look();
         let candidates = self.grade(watcher, moment)?;
         // On a busy machine, a scan takes long without any work. Snapshots have their own pace.
         let took = cpu_time().saturating_sub(began_cpu);

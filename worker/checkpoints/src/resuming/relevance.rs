@@ -109,9 +109,9 @@ pub(super) mod tests {
                 changes: group.iter().map(change).collect(),
                 ..FolderScan::default()
             };
-            for look in [first, FolderScan { now_ms: at_ms + 5_000, ..FolderScan::default() }] {
-                for candidate in grader.look(&look, &|_| Form::Unknown) {
-                    grader.taken(&candidate, look.now_ms);
+            for scan in [first, FolderScan { now_ms: at_ms + 5_000, ..FolderScan::default() }] {
+                for candidate in grader.on_scan(&scan, &|_| Form::Unknown) {
+                    grader.taken(&candidate, scan.now_ms);
                 }
             }
         }
