@@ -181,6 +181,8 @@ class AttemptDoc(TypedDict):
     """One attempt."""
 
     asked_to_stop: str | None
+    at_risk_seconds: NotRequired[int | None]
+    at_risk_warning: NotRequired[str | None]
     cause: str | None
     cause_kind: str | None
     cause_subject: NotRequired[str | None]
@@ -211,6 +213,7 @@ class AttemptDoc(TypedDict):
     resumed_step_source: NotRequired[str | None]
     started: str | None
     state: str
+    suggested_done: NotRequired[str | None]
     token: int
     unreachable: bool
     worker: str
@@ -3072,6 +3075,7 @@ class TaskDoc(TypedDict):
     """One task of a job."""
 
     array: bool
+    at_risk_seconds: NotRequired[int | None]
     attempts: list[AttemptDoc]
     attempts_omitted: int
     blocker: str | None

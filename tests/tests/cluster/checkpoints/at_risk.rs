@@ -83,7 +83,7 @@ fn at_risk_warning_names_a_done_that_fits_and_lasts_until_a_checkpoint() {
     assert_eq!(events.matches(advice).count(), 2, "{events}");
     // 4. A task that does not run has no work at risk.
     for job in jobs {
-        cluster.cli.run(&["cancel", &job.to_string()]).ok();
+        let _ = cluster.cli.run(&["cancel", &job.to_string()]).ok();
         assert!(!cluster.finished(job, SOON).to_string().contains("at_risk"));
     }
 }
