@@ -202,11 +202,9 @@ impl Grader {
             self.files.entry(path.clone()).and_modify(|file| file.round = begun.serial);
         }
         let found_late = begun.writes().iter().filter(|write| write.is_found_late && !write.is_new);
-        self.close_passed(
-            round,
-            found_late.map(|write| &write.role).chain(overwritten.clone().map(|role| &*role)),
-            now_ms,
-        );
+        let mut unseen: Vec<&String> = overwritten.clone().collect();
+        unseen.extend(found_late.map(|write| &write.role));
+        self.close_passed(round, unseen.into_iter(), now_ms);
         self.passed.retain(|passed| begun.paths().all(|path| !passed.has(path)));
         self.round = Some(begun);
         // After a late scan, the longest rest can be one in which it has missed writes, so this part may be over too.

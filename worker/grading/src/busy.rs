@@ -1,7 +1,10 @@
 //! Finds the *busy* files, which change at any time or stay open, as logs, databases and trajectories do. No save
 //! waits for them. A file that was taken for busy is a save again as soon as it behaves like one.
 
+use super::evidence::SIGNAL_MS;
 use super::files::{Closing, FileState, GROWTH};
+use super::habits::Layout;
+use super::rounds::Round;
 use super::scan::{Change, Form, Writing};
 use super::{Candidate, Grader};
 use crate::names::{FileClass, role_of};
@@ -15,12 +18,14 @@ pub(crate) const HURRIED_MS: i64 = 250;
 const SPOILED_COPIES: u32 = 3;
 /// A file that stays open through this many saves is busy, whatever else is known about it.
 const OUTLIVED: u32 = 2;
+/// A text to which this many rounds have only added, beside saves of data, is a table.
+const LONE_ADDITIONS: u32 = 2;
 
 /// Why a file is busy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Business {
     /// It is a log, a table or a database.
-    Name,
+    Class,
     StaysOpen,
     /// The program opens, changes and closes it again and again.
     NeverRests,
@@ -116,7 +121,7 @@ impl Grader {
     /// Why a file is busy from its first change on.
     pub(crate) fn known_business(&self, path: &str) -> Option<Business> {
         if self.settings.class_of(path).is_busy() {
-            return Some(Business::Name);
+            return Some(Business::Class);
         }
         self.habits.is_busy(&role_of(path)).then_some(Business::StaysOpen)
     }
@@ -262,10 +267,38 @@ impl Grader {
         let mut restless = self.files.iter().filter(|(_, file)| file.business == Some(Business::NeverRests));
         let cut = restless.find(|(_, file)| match file.closing {
             Closing::Interrupted => true,
-            Closing::Abandoned | Closing::Unseen => file.size == 0,
+            Closing::Abandoned | Closing::Unseen => file.size == 0 || self.was_updating_at_end(file),
             Closing::Open | Closing::Closed | Closing::Unobserved => false,
         });
         cut.map(|(path, _)| path)
+    }
+
+    fn was_updating_at_end(&self, file: &FileState) -> bool {
+        file.class == FileClass::Data
+            && file.may_be_half_updated()
+            && self.scanned_ms - file.changed_ms <= SIGNAL_MS
+    }
+
+    /// Counts a round that has ended, if it has only added to texts while the program saves data in other files. Such
+    /// a text is a table, however long it rests. Returns whether the round was of that kind.
+    pub(crate) fn find_tables(&mut self, round: &Round) -> bool {
+        let is_addition = round.writes().iter().all(|write| !write.is_whole_version)
+            && self.files_of(round).all(|(_, file)| file.class == FileClass::Text && file.versions == 1);
+        if round.is_declared || !is_addition || !self.habits.saves().any(Layout::has_data) {
+            return false;
+        }
+        for path in round.paths() {
+            let Some(file) = self.files.get_mut(path) else { continue };
+            file.lone_additions += 1;
+            if file.lone_additions >= LONE_ADDITIONS {
+                file.class = FileClass::Rows;
+                file.business = Some(Business::Class);
+                self.habits.forget(&file.role);
+                self.last.release(path);
+                self.untaken.remove(path);
+            }
+        }
+        true
     }
 
     /// A round has ended at this time. Counts it for the files that were open through it.

@@ -272,7 +272,9 @@ impl Grader {
         let mut left_out = BTreeSet::new();
         for path in self.untaken.iter().filter(|path| self.round_of(path) > passed.serial) {
             let file = self.files.get(path)?;
-            let is_extra = passed.is_declared && !file.is_unfinished() && !self.habits.has_saved(&file.role);
+            let is_extra = passed.is_declared
+                && !file.is_unfinished()
+                && !self.begins_next_save(file, Some(passed.last_ms));
             let is_own_step =
                 file.named_step.as_ref().is_some_and(|(_, step)| Some(*step) <= save.step_in_name);
             if file.was_new && file.versions == 1 && !is_own_step {

@@ -18,7 +18,7 @@ use muster_model::training::grade::{Doubt, DoubtKind};
 /// A program that has changed nothing for this long before a stop is not between two files, ms.
 pub(crate) const QUIET_MS: i64 = 2_000;
 /// A signal has reached the program after this time, ms.
-const SIGNAL_MS: i64 = 100;
+pub(crate) const SIGNAL_MS: i64 = 100;
 /// A shorter time without writes is no rest, however quickly a program saves, ms.
 const REST_MIN_MS: i64 = 150;
 /// A round with less than this fraction of the usual save's bytes is an addition to that save.
@@ -83,6 +83,8 @@ impl Comparison<'_> {
         match file.form {
             Some(Form::Whole) => Some(true),
             _ if file.is_renamed => Some(true),
+            // Its header and its size also fit while the program changes it in place.
+            Some(Form::Closed) if file.may_be_half_updated() => None,
             Some(Form::Closed) if was_killed => Some(true),
             _ if file.closing != Closing::Closed && self.size_varies(file) && !self.has_same_size(file) => {
                 Some(false)
@@ -346,10 +348,28 @@ impl Grader {
         let is_of_next_step =
             self.step_in_names(round).is_some_and(|(step, _)| Some(step) != self.last.facts.step_in_name);
         let is_own_save = round.serial == self.last.round && self.last.lost.is_none();
-        // With `done`, all that was no part of a save follows one.
-        let has_saved_file = files.iter().any(|file| self.habits.has_saved(&file.role));
-        let is_extra = self.settings.done.is_some() && self.habits.main.is_some() && !has_saved_file;
-        !round.is_declared && !is_own_save && !is_of_next_step && (is_extra || self.is_minor(&files))
+        !round.is_declared
+            && !is_own_save
+            && !is_of_next_step
+            && (self.follows_done(round) || self.is_minor(&files))
+    }
+
+    /// With `done`, all that was no part of a save follows one.
+    pub(crate) fn follows_done(&self, round: &Round) -> bool {
+        self.settings.done.is_some()
+            && self.habits.main.is_some()
+            && !self.files_of(round).any(|(_, file)| self.begins_next_save(file, round.follows_ms))
+    }
+
+    /// Whether a file that comes after that of `checkpoint.done`, which was written at `done_ms`, is a part of the next
+    /// save. One that directly follows needs better evidence: if it were wrongly taken for such a part, each later save
+    /// would seem to confirm that.
+    pub(crate) fn begins_next_save(&self, file: &FileState, done_ms: Option<i64>) -> bool {
+        if done_ms.is_some_and(|done_ms| file.begun_ms - done_ms < PAUSE_MS) {
+            !file.is_called_best && self.habits.has_saved_before_done(&file.role)
+        } else {
+            self.habits.has_saved(&file.role)
+        }
     }
 
     /// Whether a round with this layout seems to renew no file from which the program resumes. Only names tell

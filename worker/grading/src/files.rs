@@ -73,6 +73,8 @@ pub(crate) struct FileState {
     /// Its size when it was last seen open, and the number of saves through which it has stayed so.
     open_size: u64,
     pub outlived: u32,
+    /// The number of rounds that have only added to it and to other texts, since its last version.
+    pub lone_additions: u32,
     /// The last scan has found it mapped, so it may have changed since without a trace.
     was_mapped: bool,
 }
@@ -84,6 +86,12 @@ impl FileState {
 
     pub fn is_unfinished(&self) -> bool {
         self.closing != Closing::Closed
+    }
+
+    /// Whether its writer has died, perhaps after it had changed only some of its old bytes.
+    pub fn may_be_half_updated(&self) -> bool {
+        let has_old_bytes = !self.is_renamed && (self.versions > 1 || !self.was_new);
+        has_old_bytes && matches!(self.closing, Closing::Unseen | Closing::Abandoned)
     }
 
     /// Whether a change begins another version, and does not only continue the one that the last scan has seen.
@@ -153,6 +161,7 @@ impl Grader {
             grown_ms: change.at_ms,
             open_size: 0,
             outlived: 0,
+            lone_additions: 0,
             was_mapped: false,
         }
     }
@@ -182,6 +191,7 @@ impl Grader {
         }
         if is_version {
             file.versions += 1;
+            file.lone_additions = 0;
             file.has_met_full_disk = false;
         }
         if is_version || has_rested || change.size.saturating_sub(file.grown_size) >= GROWTH {

@@ -23,6 +23,8 @@ pub(crate) struct RoleFiles {
     pub after_ms: i64,
     /// Their names have the step of the save.
     pub has_step: bool,
+    /// They have the same time as the file of `checkpoint.done`, so they may have followed it.
+    pub is_tied_with_done: bool,
 }
 
 /// The files of one save.
@@ -162,6 +164,17 @@ impl Habits {
     #[must_use]
     pub fn has_saved(&self, role: &str) -> bool {
         self.saves().any(|layout| layout.roles.contains_key(role))
+    }
+
+    /// Whether a save has certainly written a file of this role before that of `checkpoint.done`.
+    pub(crate) fn has_saved_before_done(&self, role: &str) -> bool {
+        self.saves().filter_map(|layout| layout.roles.get(role)).any(|files| !files.is_tied_with_done)
+    }
+
+    /// Whether a save has had a file of this role together with one of the newest real save.
+    #[must_use]
+    pub fn has_saved_with_usual(&self, role: &str) -> bool {
+        self.saves_with(role).any(|layout| layout.roles.keys().any(|other| self.is_usual(other)))
     }
 
     /// Whether several of the remembered saves have had a file of this role.

@@ -287,3 +287,99 @@ fn round_that_never_ends_forgets_its_temporary_files() {
     let round = run.grader.round.as_ref().unwrap();
     assert!(round.has("model.pt") && round.writes().len() < 1_000, "{}", round.writes().len());
 }
+
+#[test]
+fn files_that_follow_done_cost_no_later_save() {
+    // The first of them can have the same time as the file of `done`, or have come before it once.
+    for (followers, is_tied) in [(["latest.bin", "ema.bin"], true), (["best.bin", "best_optim.bin"], false)] {
+        let mut run = Run::new(Some("DONE"));
+        run.write("model.pt", SIZE).write(followers[0], SIZE);
+        run.now_ms -= i64::from(is_tied);
+        run.write("DONE", 1).write(followers[1], SIZE).pass(3_000);
+        for save in 2..6 {
+            run.write("model.pt", SIZE).write("DONE", 1).write(followers[0], SIZE).write(followers[1], SIZE);
+            assert_eq!(run.pass(3_000).first(), Some(&SAVE), "{followers:?}, save {save}");
+        }
+    }
+}
+
+#[test]
+fn save_that_begins_directly_after_done_is_no_addition() {
+    let mut run = Run::new(Some("DONE"));
+    run.save(&["first.bin"], 3_000);
+    for _ in 0..12 {
+        run.write("second.bin", SIZE).write("DONE", 1).write("first.bin", SIZE);
+        assert_eq!(run.pass(3_000).iter().find(|(_, doubt)| doubt.is_none()), None);
+    }
+}
+
+#[test]
+fn first_save_after_a_resume_needs_no_file_of_the_start() {
+    let mut first = Run::new(None);
+    first.save(&["data.idx", "version.bin"], 3_000);
+    first.save(&PAIR, 3_000);
+    first.save(&PAIR, 3_000);
+    let mut run = Run::resuming(&first);
+    assert_eq!(run.save(&["data.idx"], 3_000), []);
+    assert_eq!(run.save(&PAIR, 3_000), [SAVE]);
+}
+
+#[test]
+fn files_of_the_start_are_not_needed_once_the_program_has_gone_on() {
+    for (start_ms, has_log, expected) in [(0, true, true), (0, false, false), (8_000, true, false)] {
+        let mut run = Run::new(None);
+        run.pass(start_ms);
+        run.save(&["search.ckp", "distances.bin"], 8_000);
+        assert_eq!(run.save(&["search.ckp"], 1_500), []);
+        if has_log {
+            run.write("run.log", 10);
+        }
+        assert_eq!(run.pass(500) == [SAVE], expected, "start at {start_ms} ms, log: {has_log}");
+    }
+}
+
+#[test]
+fn text_that_grows_between_the_saves_is_no_save() {
+    let mut run = Run::new(None);
+    let mut saves = 0;
+    for row in 1..=24 {
+        run.write("scalars.json", row * 100);
+        if row % 4 == 0 {
+            run.write("model.pt", SIZE);
+        }
+        let taken = run.pass(2_000);
+        saves += taken.iter().filter(|it| row > 12 && **it == SAVE).count();
+    }
+    assert_eq!(saves, 3);
+    assert!(run.grader.is_busy("scalars.json"));
+    assert_eq!(run.overwrite("scalars.json", 100).pass(100), []);
+    assert!(!run.grader.is_busy("scalars.json"));
+}
+
+#[test]
+fn header_does_not_vouch_for_a_file_that_was_changed_in_place_at_a_kill() {
+    for (is_seen_closed, is_complete) in [(false, false), (true, true)] {
+        let mut run = Run::new(None);
+        run.form = Form::Closed;
+        for _ in 0..3 {
+            run.save(&["chain.h5"], 3_000);
+        }
+        run.overwrite("chain.h5", SIZE);
+        if is_seen_closed {
+            run.scan(None);
+        }
+        assert_eq!(run.end(Manner::Killed) == [SAVE], is_complete);
+    }
+}
+
+#[test]
+fn kill_directly_after_a_change_of_a_reopened_file_is_doubtful() {
+    for (quiet_ms, doubt) in [(0, Some(DoubtKind::Open)), (500, None)] {
+        let mut run = Run::new(None);
+        for _ in 0..20 {
+            run.overwrite("chain.h5", SIZE).pass(100);
+        }
+        run.overwrite("chain.h5", SIZE).now_ms += quiet_ms;
+        assert_eq!(run.end(Manner::Killed), [(CandidateKind::Progress, doubt)]);
+    }
+}

@@ -13,7 +13,7 @@ const FRAGMENT_FRACTION: u64 = 4;
 impl Grader {
     /// Remembers the layout of a round that has ended.
     pub(crate) fn learn(&mut self, round: &Round) {
-        if self.is_minor_round(round) {
+        if self.find_tables(round) || self.is_minor_round(round) {
             return;
         }
         let layout = self.layout(round);
@@ -61,12 +61,14 @@ impl Grader {
     pub(crate) fn layout(&self, round: &Round) -> Layout {
         let first = round.last_writes().min_by_key(|write| write.stamped_ms);
         let first_ms = first.map_or(0, |write| write.stamped_ms);
+        let done = round.writes().last().filter(|_| round.is_declared);
         let mut roles: BTreeMap<String, RoleFiles> = BTreeMap::new();
         for write in round.last_writes() {
             let Some(file) = self.files.get(&write.path) else { continue };
             let after_ms = write.stamped_ms - first_ms;
             if !roles.contains_key(&file.role) {
-                roles.insert(file.role.clone(), RoleFiles { after_ms, ..RoleFiles::default() });
+                let files = RoleFiles { after_ms, is_tied_with_done: true, ..RoleFiles::default() };
+                roles.insert(file.role.clone(), files);
             }
             let Some(files) = roles.get_mut(&file.role) else { continue };
             files.count += 1;
@@ -74,6 +76,8 @@ impl Grader {
             files.after_ms = files.after_ms.min(after_ms);
             files.is_data |= file.class == FileClass::Data && write.size > 0;
             files.has_step |= file.number.is_some_and(|number| round.has_step(number));
+            files.is_tied_with_done &=
+                done.is_some_and(|done| done.stamped_ms == write.stamped_ms && done.path != write.path);
             files.is_optional = file.class == FileClass::Description;
             // The form is that of the newest version.
             files.is_torn |=

@@ -4,6 +4,7 @@
 //! it. A name can only suggest that, and only for a side file.
 
 use super::Grader;
+use super::boundaries::is_like_rest;
 use super::habits::Layout;
 use super::rounds::Round;
 use crate::names::{is_called_best, parent_of};
@@ -21,6 +22,9 @@ impl Grader {
         if self.fragment.as_ref().is_some_and(|fragment| fragment.has_same_files(layout)) {
             return None;
         }
+        if self.follows_done(round) && self.is_minor_round(round) {
+            return None;
+        }
         self.absent_role(round, layout).or_else(|| self.outdated_role(round, layout))
     }
 
@@ -33,10 +37,35 @@ impl Grader {
         if !fewer.is_empty() && self.is_stream(round) {
             fewer.retain(|role| layout.count(role) == 0);
         }
-        layout.roles.keys().find_map(|present| {
+        self.judged_roles(round, layout).into_iter().find_map(|present| {
             let saves = self.saves_for(present, round);
+            if self.has_left_start(round, &saves) {
+                return None;
+            }
             fewer.iter().copied().find(|role| layout.count(role) < self.needed_count(role, present, &saves))
         })
+    }
+
+    /// The roles of a round whose needs count. If a usual save has followed a rest, what came before the rest was a
+    /// lone write, such as that of a start, and the program has not hung in it.
+    fn judged_roles<'a>(&self, round: &'a Round, layout: &'a Layout) -> BTreeSet<&'a String> {
+        if let Some(rested_ms) = round.last_rest_end_ms(self.settings.settle_ms) {
+            let newest = round.last_writes().filter(|write| write.ended_ms >= rested_ms);
+            let newest: BTreeSet<&String> = newest.map(|write| &write.role).collect();
+            if newest.iter().any(|role| self.habits.is_usual(role) && self.habits.is_recurring(role)) {
+                return newest;
+            }
+        }
+        layout.roles.keys().collect()
+    }
+
+    /// Whether the only one of the `saves` was the start of the program, which has computed before the round and has
+    /// written its logs after it. A start has files that never come again.
+    fn has_left_start(&self, round: &Round, saves: &[&Layout]) -> bool {
+        let ([start], Some(rest_ms)) = (saves, round.rest_ms()) else { return false };
+        let settled_ms = round.last_ms + self.settings.settle_ms;
+        start.rest_ms.is_none_or(|own_ms| !is_like_rest(own_ms, rest_ms))
+            && self.files.values().any(|file| file.class.only_grows() && file.changed_ms >= settled_ms)
     }
 
     /// A role that saves write after one of the round's newest files, but whose own file is older than a rest before

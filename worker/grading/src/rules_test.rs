@@ -17,6 +17,8 @@ pub(crate) struct Run {
     pub taken: Vec<Candidate>,
     /// The program changes each save during its copy.
     pub spoils_saves: bool,
+    /// That of each file.
+    pub form: Form,
 }
 
 impl Run {
@@ -32,6 +34,7 @@ impl Run {
             next: FolderScan::default(),
             taken: Vec::new(),
             spoils_saves: false,
+            form: Form::Unknown,
         }
     }
 
@@ -80,7 +83,7 @@ impl Run {
         let open = self.open.iter().filter(|_| end.is_none());
         let open = open.map(|path| OpenFile { path: (*path).to_owned(), is_mapped: false }).collect();
         let scan = FolderScan { now_ms: self.now_ms, open, end, ..std::mem::take(&mut self.next) };
-        for candidate in self.grader.on_scan(&scan, &|_| Form::Unknown) {
+        for candidate in self.grader.on_scan(&scan, &|_| self.form) {
             if self.spoils_saves && candidate.kind == CandidateKind::Save {
                 self.grader.spoiled(&candidate);
                 continue;

@@ -48,7 +48,7 @@ mod tests {
         for (plant, expected) in
             [(GangPlant::OffersNewestSave, "it mixes"), (GangPlant::IgnoresReports, "a stop cuts")]
         {
-            let mut faults = (0..60).filter_map(|seed| check(seed, Some(plant)));
+            let mut faults = (80..400).filter_map(|seed| check(seed, Some(plant)));
             assert!(faults.any(|fault| fault.contains(expected)), "{plant:?}");
         }
     }

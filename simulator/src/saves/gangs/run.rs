@@ -118,8 +118,8 @@ impl GangRun {
         }
     }
 
-    /// Whether the workers have seen two regular saves before this one, and nothing else since. Before that, a rank that lags looks like one that never saves, and a
-    /// lone write like the rank's part of the next save.
+    /// Whether the workers have seen two regular saves before this one, and nothing else since. Before that, a rank
+    /// that lags looks like one that never saves, and a lone write like the rank's part of the next save.
     fn forbids_mixing(&self, save: u64, now_ms: i64) -> bool {
         let is_seen = |number: &u64| {
             let next_ms = self.began_ms(number + 1) + self.setup.drift_ms;

@@ -77,6 +77,8 @@ fn beside_saves(file: &RestoredFile, began: SystemTime, habits: &Habits) -> Rele
         _ if is_called_best(path) => Relevance::None,
         _ if file.modified > began => Relevance::Work,
         FileClass::Data if is_recurring => Relevance::Work,
+        // It may be the real save, and the newest one only a result.
+        FileClass::Data if habits.has_saved_with_usual(&role_of(path)) => Relevance::Unclear,
         FileClass::Text if is_recurring => Relevance::Unclear,
         FileClass::Text => Relevance::None,
         _ => Relevance::Input,
@@ -139,6 +141,9 @@ pub(super) mod tests {
             modified: SystemTime::UNIX_EPOCH + Duration::from_secs(second),
         };
         assert_eq!(relevances(&expected.map(file), &habits), expected.map(|(.., relevance)| relevance));
+        let result_last = habits_after(&[&["search.ckp", "tree.bin"], &["tree.bin"], &["tree.bin"]]);
+        let files = [("search.ckp", 1, Unclear), ("tree.bin", 9, Save)];
+        assert_eq!(relevances(&files.map(file), &result_last), [Unclear, Save]);
         let only_best = habits_after(&[&["best.pt"], &["best.pt"]]);
         assert_eq!(relevances(&[file(("best.pt", 1, Save))], &only_best), [Save]);
     }

@@ -26,7 +26,10 @@ pub fn step_in_name(path: &str) -> Option<(&str, u64)> {
 
 /// The innermost number on the path that may be a step: 500 in `model_500.pkl`, but no part of a date.
 pub fn likely_step(path: &str) -> Option<u64> {
-    let mut names = ancestors(path).filter(|above| above.len() == path.len() || !is_of_run(name_of(above)));
+    // The name of a file can have several numbers beside a word, as in `model_12_0.98765.pt`.
+    let has_word = stem_of(name_of(path)).is_some_and(|stem| stem.contains(char::is_alphabetic));
+    let mut names =
+        ancestors(path).filter(|above| (above.len() == path.len() && has_word) || !is_of_run(name_of(above)));
     names.find_map(number_of).filter(|number| *number < NUMBER_MAX)
 }
 
@@ -184,6 +187,7 @@ mod tests {
             ("model_7_0.25.pt", None, Some(7)),
             ("shard-3.pt", None, None),
             ("2026-12-01_10-20-56/last.pt", None, None),
+            ("20261201_102056/20261201_102056.json", None, None),
             ("version_3/last.ckpt", None, None),
         ] {
             assert_eq!((step_in_name(path).map(|it| it.1), likely_step(path)), (named, likely), "{path}");
