@@ -84,7 +84,7 @@ impl Comparison<'_> {
             Some(Form::Whole) => Some(true),
             _ if file.is_renamed => Some(true),
             // Its header and its size also fit while the program changes it in place.
-            Some(Form::Closed) if file.may_be_half_updated() => None,
+            Some(Form::Closed | Form::InPlace) if file.may_be_half_updated() => None,
             Some(Form::Closed) if was_killed => Some(true),
             _ if file.closing != Closing::Closed && self.size_varies(file) && !self.has_same_size(file) => {
                 Some(false)

@@ -358,9 +358,14 @@ fn text_that_grows_between_the_saves_is_no_save() {
 
 #[test]
 fn header_does_not_vouch_for_a_file_that_was_changed_in_place_at_a_kill() {
-    for (is_seen_closed, is_complete) in [(false, false), (true, true)] {
+    for (form, is_seen_closed, is_complete) in [
+        (Form::Closed, false, false),
+        (Form::InPlace, false, false),
+        (Form::InPlace, true, true),
+        (Form::Whole, false, true),
+    ] {
         let mut run = Run::new(None);
-        run.form = Form::Closed;
+        run.form = form;
         for _ in 0..3 {
             run.save(&["chain.h5"], 3_000);
         }
@@ -368,7 +373,7 @@ fn header_does_not_vouch_for_a_file_that_was_changed_in_place_at_a_kill() {
         if is_seen_closed {
             run.scan(None);
         }
-        assert_eq!(run.end(Manner::Killed) == [SAVE], is_complete);
+        assert_eq!(run.end(Manner::Killed) == [SAVE], is_complete, "{form:?}");
     }
 }
 

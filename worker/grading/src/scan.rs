@@ -112,6 +112,8 @@ pub enum Form {
     Torn,
     /// Its header has another size. That is normal for an HDF5 file while it is open.
     Unflushed,
+    /// Programs change this format in place, and its header does not tell whether one has finished.
+    InPlace,
     /// The format does not tell, or not completely.
     Unknown,
 }

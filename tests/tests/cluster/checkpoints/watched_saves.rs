@@ -395,11 +395,13 @@ fn overwritten_saves_since_a_crash_of_all_daemons_are_kept() {
         let text = json!({"name": mode, "tasks": {"t": task}}).to_string();
         (cluster.submit(&cluster.file(&format!("{mode}.yaml"), &text)), told)
     });
-    // The first checkpoint has only one file if a busy machine delays the other one for `settle`.
+    // The first two checkpoints have one file each if a busy machine delays the second one for `settle`. Two more show
+    // that the files belong together.
     for (job, _) in &jobs {
-        until("the second checkpoint", SOON, || {
+        until("the fourth checkpoint", SOON, || {
             let doc = cluster.cli.json(&["checkpoint", "list", &job.to_string()])?;
-            let is_saved = doc["checkpoints"].as_array().is_some_and(|all| all.len() > 1);
+            let mut checkpoints = doc["checkpoints"].as_array().into_iter().flatten();
+            let is_saved = checkpoints.any(|checkpoint| checkpoint["step"].as_u64() >= Some(3));
             is_saved.then_some(()).ok_or_else(|| cluster.logs())
         });
     }

@@ -121,10 +121,10 @@ fn hdf5(head: &[u8; HDF5_HEAD], size: u64) -> Form {
     let end = number(head, base + 16, 8);
     let is_usual = number_size == 8 && number(head, base, 8) == 0;
     match end.cmp(&size) {
-        _ if !is_usual => Form::Unknown,
-        Ordering::Equal if is_open => Form::Unknown,
+        _ if !is_usual => Form::InPlace,
+        Ordering::Equal if is_open => Form::InPlace,
         Ordering::Equal => Form::Closed,
-        Ordering::Less if !is_open => Form::Unknown,
+        Ordering::Less if !is_open => Form::InPlace,
         Ordering::Less | Ordering::Greater => Form::Unflushed,
     }
 }
@@ -222,9 +222,9 @@ mod tests {
         // The program has closed the file, or still has it open.
         for (is_open, end, expected) in [
             (0, 100, Form::Closed),
-            (0, 99, Form::Unknown),
+            (0, 99, Form::InPlace),
             (0, 101, Form::Unflushed),
-            (1, 100, Form::Unknown),
+            (1, 100, Form::InPlace),
             (1, 48, Form::Unflushed),
         ] {
             for version in 0..4 {
