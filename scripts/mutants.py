@@ -38,8 +38,8 @@ PURE_FOLDER = re.compile(r"(core/[^/]+|worker/agent|worker/grading)/")
 # It serves the tests of other crates, so it has no `#[cfg(test)]`.
 TEST_SUPPORT = "core/state/src/test_state.rs"
 DEFAULT_COUNT = 30
-# A mutant with an endless loop fails its test at one of these limits, and so counts as caught. Unlike a timeout, a limit
-# of CPU time also holds on a busy machine. The short one is for a process with one test of at most 4 s.
+# A mutant with an endless loop fails its test at one of these limits, and so counts as caught. Unlike a timeout, a
+# limit of CPU time also holds on a busy machine. The short one is for a process with one test of at most 4 s.
 SHORT_CPU_SECONDS = 30
 LONG_CPU_SECONDS = 600
 MEMORY_BYTES = 4 << 30
