@@ -9,6 +9,7 @@ use muster_model::queues::queue::{ALL_QUEUES, Counted, QueueChange, QueueSetting
 use muster_model::reply::Reply;
 use muster_model::time::Tick;
 use muster_model::training::group::STARVED_MS;
+use muster_model::workers::fault_record::{Incident, Source};
 use muster_model::workers::worker::Incarnation;
 use muster_state::test_state::{TestJob, TestState, at, stored};
 
@@ -149,6 +150,18 @@ fn groups_that_compete_start_one_after_the_other() {
     rig.end(at(1, 1, 1), Outcome::Exit(0));
     rig.elect();
     assert_eq!(rig.cycle(), [2; 4]);
+}
+
+#[test]
+fn group_avoids_a_worker_that_has_had_a_fault() {
+    for suspect in [WorkerId(1), WorkerId(2), WorkerId(3)] {
+        let mut rig = GroupRig::new(&[1, 1, 1]);
+        let known = rig.view.workers.get_mut(&suspect).unwrap();
+        std::sync::Arc::make_mut(&mut known.worker).faults.add(Incident::of_machine(Source::Gpu, Tick(0)));
+        rig.submit(&pair());
+        assert_eq!(rig.cycle(), [1, 1]);
+        assert!(![at(1, 0, 0), at(1, 1, 0)].map(|at| rig.worker_of(at)).contains(&suspect), "{suspect:?}");
+    }
 }
 
 #[test]
