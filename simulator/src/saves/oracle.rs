@@ -3,7 +3,7 @@
 //! It demands only what an observer of the folder can know. Each exception is a named function, with the two
 //! programs that look the same.
 
-use super::programs::{Method, Naming, Program, SETTLE_MS, SideFile, StartFile, Work};
+use super::programs::{Method, Naming, Program, SETTLE_MS, SideFile, StartFile, Work, is_text};
 use super::timeline::{Folder, Purpose, Timeline, TrueSave};
 
 /// The time that a worker needs to notice that a wait is over: two scans.
@@ -126,6 +126,11 @@ impl Oracle<'_> {
             folder.values().any(|file| !file.is_whole && file.purpose == Purpose::Part(number));
         let present: Vec<usize> =
             save.files.values().copied().filter(|part| !missing.contains(part)).collect();
+        let are_tables =
+            |parts: &[usize]| !parts.is_empty() && parts.iter().all(|part| self.is_table(*part, save));
+        if are_tables(&present) || are_tables(&missing) {
+            return true;
+        }
         // The last save is still whole beside a file that it did not have, as beside a rescue or a best model.
         let has_come_alone = |part: usize| self.timeline.lone_writes.iter().any(|write| write.part == part);
         let is_side_file = |part: usize| self.program.parts[part].is_optional() && has_come_alone(part);
@@ -148,6 +153,26 @@ impl Oracle<'_> {
                 .iter()
                 .all(|part| self.is_new(*part, save) || (is_late && self.program.parts[*part].is_optional()))
         }
+    }
+
+    /// A text to which the program has twice added without writing data looks like a log of metrics beside the real
+    /// saves. It comes along as a table does.
+    fn is_table(&self, part: usize, save: &TrueSave) -> bool {
+        let parts = &self.program.parts;
+        if !self.is_growing_text(part) || parts.iter().all(|other| is_text(&other.name)) {
+            return false;
+        }
+        let lone_writes = self.timeline.lone_writes.iter();
+        let lone_writes = lone_writes.filter(|write| write.part == part && write.began_ms < save.began_ms);
+        let saves = self.timeline.saves.iter().take_while(|it| it.number < save.number);
+        let without_data =
+            saves.filter(|it| it.is_slow || it.files.values().all(|part| self.is_growing_text(*part)));
+        lone_writes.count() + without_data.count() >= 2
+    }
+
+    fn is_growing_text(&self, part: usize) -> bool {
+        let file = &self.program.parts[part];
+        file.method == Method::Append && is_text(&file.name)
     }
 
     /// Whether an observer has lately seen something like a save without this part.
@@ -203,6 +228,9 @@ impl Oracle<'_> {
             Work::Rows | Work::Samples => return Some(ended_ms + pace_ms),
             Work::Results => return (save.number > 1).then_some(ended_ms + pace_ms),
             Work::Saves | Work::SavesAndExport => {}
+        }
+        if save.files.values().any(|part| self.is_table(*part, save)) {
+            return None;
         }
         let before = self.save(save.number - 1)?;
         let rest_before_ms = save.began_ms - before.ended_ms?;
