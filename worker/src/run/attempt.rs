@@ -121,8 +121,9 @@ pub struct KeptMore {
     /// The highest step of the kept checkpoints of its index at the start.
     #[serde(skip)]
     pub highest_kept: Option<u64>,
+    /// `None` in the record of an agent of 0.5.0, which lacks the field.
     #[serde(skip)]
-    pub failure_cover: FailureCover,
+    pub failure_cover: Option<FailureCover>,
 }
 
 impl KeptMore {
@@ -134,7 +135,7 @@ impl KeptMore {
             timeout_ms: order.and_then(|order| order.launch.terms?.timeout_ms),
             grace_ms: order.map_or(0, |order| order.launch.grace_ms),
             replica: None,
-            failure_cover: order.map_or(FailureCover::None, |order| FailureCover::of(&order.launch)),
+            failure_cover: order.map(|order| FailureCover::of(&order.launch)),
             highest_kept: order.and_then(|order| order.launch.highest_kept),
             shared: order
                 .and_then(|order| crate::artifacts::places::SharedDirectory::of(&order.launch, order.rank)),

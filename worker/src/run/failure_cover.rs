@@ -8,10 +8,8 @@ use muster_model::jobs::strict::{is_plain_shell, takes_strict_shell};
 use muster_model::workers::instruction::LaunchOrder;
 
 /// What can hide a failure of the program.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Stored)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Stored)]
 pub enum FailureCover {
-    /// Also in the records of older workers, which do not tell.
-    #[default]
     None,
     /// The commands of the job, which `strict` would end at the first failure.
     LenientCommands,

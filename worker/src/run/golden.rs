@@ -98,3 +98,10 @@ fn journal_keeps_its_encoding() {
     golden.coded("journal", &held, &Codec::<Vec<Record>> { encode: |records| write(records), decode: read });
     golden.finish();
 }
+
+#[test]
+fn settings_of_an_attempt_need_no_field_that_an_older_agent_lacks() {
+    const EMPTY_MAP: u8 = 0xa0;
+    let more = muster_format::decode(muster_format::Kind::Row, &[muster_format::TAGGED, EMPTY_MAP]);
+    assert_eq!(more.ok(), Some(super::attempt::KeptMore::default()));
+}

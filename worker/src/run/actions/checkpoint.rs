@@ -3,6 +3,7 @@
 
 use super::ActionRunner;
 use crate::run::attempt::{Grace, Local, Phase};
+use crate::run::failure_cover::FailureCover;
 use crate::shim::client::{AttemptDirs, Exit, ExitStatus, logs};
 use crate::shim::signals;
 use muster_checkpoints::Manner;
@@ -135,7 +136,7 @@ pub(super) fn last_of(local: &Local, exit: &Exit) -> impl Future<Output = ()> + 
     }
     let (can_save, over) = (local.can_save.clone(), grace_over(local, exit));
     let log = local.logs.file(true).clone();
-    let advice = local.more.failure_cover.advice();
+    let advice = local.more.failure_cover.and_then(FailureCover::advice);
     let is_done = exit.status == ExitStatus::Code(0) && (!exit.stopped || local.more.exit_zero_is_done);
     async move {
         let manner = match manner {
