@@ -388,3 +388,38 @@ fn kill_directly_after_a_change_of_a_reopened_file_is_doubtful() {
         assert_eq!(run.end(Manner::Killed), [(CandidateKind::Progress, doubt)]);
     }
 }
+
+#[test]
+fn round_lasts_from_its_first_write_until_its_snapshot_or_its_removal() {
+    let mut run = Run::new(None);
+    run.save(&PAIR, 200);
+    assert!(run.grader.has_round());
+    assert_eq!(run.pass(800), [SAVE]);
+    assert!(!run.grader.has_round());
+    run.pass(3_000);
+    run.save(&["scratch.tmp"], 0);
+    assert!(run.grader.has_round());
+    run.remove("scratch.tmp").pass(100);
+    assert!(!run.grader.has_round());
+}
+
+#[test]
+fn restored_save_is_lost_when_its_data_is_overwritten_but_not_its_description() {
+    let mut first = Run::new(None);
+    first.save(&["config.json", "model.pt"], 3_000);
+    for (path, expected) in [("config.json", None), ("model.pt", Some("model.pt"))] {
+        let mut run = Run::resuming(&first);
+        run.save(&[path], 0);
+        assert_eq!(run.grader.last.lost.as_deref(), expected);
+    }
+}
+
+#[test]
+fn part_of_the_saves_that_is_slow_once_does_not_become_busy() {
+    let mut run = Run::new(Some("DONE"));
+    run.save(&["model.pt", "DONE"], 3_000);
+    run.open.push("model.pt");
+    run.save(&["model.pt"], 200);
+    run.grader.count_outlived(run.now_ms);
+    assert!(!run.grader.habits.is_busy("model.pt"));
+}
