@@ -423,3 +423,9 @@ fn part_of_the_saves_that_is_slow_once_does_not_become_busy() {
     run.grader.count_outlived(run.now_ms);
     assert!(!run.grader.habits.is_busy("model.pt"));
 }
+
+#[test]
+fn only_a_table_is_cut_at_its_last_whole_line() {
+    assert!(names::is_table("out/rows.JSONL"));
+    assert!(!names::is_table("rows.csv/model.pt"));
+}

@@ -337,3 +337,18 @@ fn members_of_0_4_get_no_doubtful_part() {
     assert_eq!(answer(&rank, &proposal(save(3)), 10 * SETTLE_MS), Decision::Wait);
     assert_eq!(answer(&ended(Manner::Killed, rank), &proposal(save(3)), 0), OTHER_SAVE);
 }
+
+#[test]
+fn rank_with_work_never_lets_rank_0_commit_alone() {
+    let resumed =
+        RankFacts { steps: StepFacts { resumed: Some(3), ..StepFacts::default() }, ..rank_with(&[]) };
+    assert_eq!(resumed.participation(), Some(Participation::Silent));
+    for rank in [
+        in_save(resumed.clone()),
+        RankFacts { has_new_work: true, ..resumed.clone() },
+        RankFacts { has_recurring_data: true, ..resumed.clone() },
+        RankFacts { held: vec![held(save(4))], ..resumed },
+    ] {
+        assert_eq!(rank.participation(), Some(Participation::Saves), "{rank:?}");
+    }
+}
