@@ -416,12 +416,13 @@ fn restored_save_is_lost_when_its_data_is_overwritten_but_not_its_description() 
 
 #[test]
 fn part_of_the_saves_that_is_slow_once_does_not_become_busy() {
-    let mut run = Run::new(Some("DONE"));
-    run.save(&["model.pt", "DONE"], 3_000);
+    let mut run = Run::new(None);
+    for _ in 0..3 {
+        run.save(&PAIR, 3_000);
+    }
     run.open.push("model.pt");
-    run.save(&["model.pt"], 200);
-    run.grader.count_outlived(run.now_ms);
-    assert!(!run.grader.habits.is_busy("model.pt"));
+    assert_eq!(run.save(&["model.pt"], 2_000), []);
+    assert!(!run.grader.is_busy("model.pt"));
 }
 
 #[test]
