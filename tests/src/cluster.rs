@@ -389,3 +389,14 @@ pub fn pids_with(needle: &str) -> Vec<Pid> {
     };
     entries.flatten().filter_map(|e| named(e.path())).collect()
 }
+
+/// Renames the directory of a store back from `away`. A write that was under way when it left has created the
+/// directory again, with only its own file. That one joins the others.
+pub fn bring_store_back(away: &Path, store: &Path) {
+    if store.exists() {
+        let mut copy = std::process::Command::new("cp");
+        assert!(copy.arg("-a").arg(store.join(".")).arg(away).status().expect("cp").success());
+        std::fs::remove_dir_all(store).expect("the new directory");
+    }
+    std::fs::rename(away, store).expect("the store");
+}

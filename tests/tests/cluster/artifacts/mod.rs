@@ -149,7 +149,7 @@ tasks:
         both_are("storing")?;
         (finished.elapsed() >= outage).then_some(()).ok_or_else(|| "the outage continues".to_owned())
     });
-    std::fs::rename(&away, &store).unwrap();
+    muster_tests::cluster::bring_store_back(&away, &store);
     let doc = cluster.finished(job, soon);
     let attempts = [0_usize, 1, 2].map(|task| doc["tasks"][task]["attempts"].as_array().map(Vec::len));
     assert_eq!((doc["state"].as_str(), attempts), (Some("succeeded"), [Some(1); 3]), "{doc:#}");
@@ -193,7 +193,7 @@ tasks:
     );
     assert_eq!((ran.code, ran.stderr.as_str()), (Some(0), expected.as_str()));
     wait_for(["storing", "cancelled"]);
-    std::fs::rename(&away, &store).unwrap();
+    muster_tests::cluster::bring_store_back(&away, &store);
     let number = job.parse().unwrap();
     let doc = cluster.finished(number, Duration::from_secs(60));
     let states = [doc["state"].as_str(), doc["tasks"][0]["state"].as_str()];

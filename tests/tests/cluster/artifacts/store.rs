@@ -90,7 +90,7 @@ fn store_outage_is_reported_and_ends() {
     check(0, "");
     std::fs::rename(&store, &away).unwrap();
     check(4, ".muster-store does not exist");
-    std::fs::rename(&away, &store).unwrap();
+    muster_tests::cluster::bring_store_back(&away, &store);
     check(0, "");
     let log = cluster.member_log(0);
     assert_eq!(log.matches("the store cannot be used").count(), 1, "{log}");

@@ -143,7 +143,7 @@ fn cancel_without_a_store_keeps_the_last_save() {
     muster(&cluster, "cancel 1 2");
     prints(&cluster, "show 2 --output json", "\"storing\"");
     assert_eq!(cluster.finished(1, SOON)["state"], "cancelled");
-    std::fs::rename(path("away"), path("store")).unwrap();
+    muster_tests::cluster::bring_store_back(&path("away"), &path("store"));
     prints(&cluster, "checkpoint list 2", "#1");
     prints(&cluster, "show 1", "kept/1.main-1");
     muster(&cluster, &format!("cp 1: {}", path("got").display()));

@@ -142,7 +142,7 @@ fn checkpoint_resume_waits_for_the_end_of_a_store_outage() {
         let log = std::fs::read_to_string(cluster.dir.path().join("w1.log")).unwrap_or_default();
         log.contains("cannot read files from the store").then_some(()).ok_or_else(|| cluster.logs())
     });
-    std::fs::rename(&away, &store).unwrap();
+    muster_tests::cluster::bring_store_back(&away, &store);
     assert_eq!(task.started(2, 0)["MUSTER_RESUME_STEP"], "1");
     task.exit(2, 0);
     let (_, ends) = task.ends();

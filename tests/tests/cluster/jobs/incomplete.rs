@@ -32,7 +32,7 @@ tasks:
     std::fs::rename(&store, &away).unwrap();
     assert_eq!(cluster.finished(job, WITHIN)["state"], "succeeded");
     cluster.kill_agent("w1");
-    std::fs::rename(&away, &store).unwrap();
+    muster_tests::cluster::bring_store_back(&away, &store);
     until_said(&cluster, &logs, "may be incomplete");
     until_said(&cluster, &best, "may be incomplete");
 

@@ -171,7 +171,7 @@ fn dev_keeps_unstored_results_after_ctrl_c() {
     dev.wait().unwrap();
     let said = std::fs::read_to_string(&log).unwrap();
 
-    std::fs::rename(&away, &store).unwrap();
+    muster_tests::cluster::bring_store_back(&away, &store);
     let mut dev = cli.daemon(&args, &log);
     let attempts = attempts_in("succeeded");
     dev.kill().unwrap();
