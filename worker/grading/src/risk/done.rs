@@ -12,6 +12,8 @@ use std::cmp::Reverse;
 const CYCLES_MAX: usize = 5;
 /// The longest rests may be odd ones, as for an evaluation, so this many are tried as the measure of a rest.
 const RESTS_TRIED: usize = 3;
+/// How often the burst that goes on may have its last file: once in a save, and once alone beside it.
+const UNENDED_MAX: usize = 2;
 /// A save may write a text twice, but a text that comes this much more often than the data is a status.
 const STATUS_FACTOR: i64 = 3;
 
@@ -48,7 +50,7 @@ pub(super) fn propose(history: &WriteHistory) -> Option<DoneProposal<'_>> {
     let mut gaps_ms = gaps_ms(&writes);
     gaps_ms.sort_unstable();
     let mut rests_ms = gaps_ms.into_iter().rev().take(RESTS_TRIED);
-    let position = rests_ms.find_map(|rest_ms| last_of_bursts(&of_saves, &bursts(&writes, rest_ms)))?;
+    let position = rests_ms.find_map(|rest_ms| last_before_rests(&of_saves, &writes, rest_ms))?;
     // 3. Name it.
     let last = of_saves[position];
     let glob = globs_for(last).into_iter().find(|glob| selects_only_ends(glob, last, history))?;
@@ -94,6 +96,15 @@ fn gaps_ms(writes: &[SeriesWrite<'_>]) -> Vec<i64> {
         gap_ms
     });
     gaps.collect()
+}
+
+/// The position of the series that ends each save, if this is the measure of a rest.
+fn last_before_rests(all: &[&Series], writes: &[SeriesWrite<'_>], rest_ms: i64) -> Option<usize> {
+    let ended = bursts(writes, rest_ms);
+    let last = last_of_bursts(all, &ended)?;
+    // After an odd long rest at the start, all later saves would be one burst that nobody has looked at.
+    let unended = &writes[ended.iter().map(Vec::len).sum::<usize>()..];
+    (unended.iter().filter(|write| write.position == last).count() <= UNENDED_MAX).then_some(last)
 }
 
 /// The bursts after which the program has rested. The last one may still go on.

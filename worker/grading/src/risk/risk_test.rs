@@ -192,6 +192,15 @@ fn risk_warning_proposes_the_same_done_in_spite_of_lone_writes_and_a_status_file
 }
 
 #[test]
+fn risk_warning_takes_no_long_rests_at_the_start_for_those_between_saves() {
+    let mut folder = Folder::new();
+    folder.save(0, &["model.pt"], 20_000);
+    folder.save(1, &["model.pt", "state.json"], 15_000);
+    folder.saves(&["model.pt", "state.json"]);
+    assert_eq!(folder.done().as_deref(), Some("state.json"));
+}
+
+#[test]
 fn risk_warning_says_that_done_never_matches_and_names_one_that_would() {
     let mut folder = Folder::with_done(Some("DONE"));
     folder.saves(&["step-{}/model.pt", "step-{}/DONE"]);
