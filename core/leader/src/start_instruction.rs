@@ -98,6 +98,11 @@ impl Leader {
         launch.checkpoint.resume =
             launch.checkpoint.resume.take().filter(|_| resume.as_ref().is_some_and(restores_save));
         launch.checkpoint.every_ms = self.save_interval_ms(live, launch.checkpoint.every_ms, shared);
+        if launch.batch_seconds.is_some() {
+            // After a move, the script has only the rest of its queue's `--max-time`.
+            launch.batch_seconds =
+                self.view.mover(attempt.token).and_then(|it| it.limit_ms()).map(|ms| ms / 1_000);
+        }
         let waits_for_unit = needs_barrier(&self.view, spec, attempt);
         let launch = LaunchOrder {
             inputs: live.inputs.clone(),

@@ -73,5 +73,7 @@ pub(crate) fn timeout_ms(view: &View, attempt: &Attempt) -> Option<u64> {
     let spec = &view.job(attempt.at.job)?.spec;
     let common = spec.common(&spec.tasks[attempt.at.task.0 as usize]);
     let left_ms = common.total_timeout_ms.and_then(|_| view.live.get(&attempt.token)?.left_ms);
-    common.timeout_ms.into_iter().chain(left_ms).min()
+    let has_moved = attempt.verdicts.moves.is_some();
+    let own_ms = if has_moved { view.mover(attempt.token)?.limit_ms() } else { common.timeout_ms };
+    own_ms.into_iter().chain(left_ms).min()
 }

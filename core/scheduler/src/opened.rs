@@ -33,6 +33,10 @@ pub(crate) struct Opened<'a> {
     pub full_without: BTreeSet<&'a [WorkerId]>,
     /// Calculated with the first index.
     pub facts: Option<ClassFacts>,
+    /// In a first turn, the workers that are meant for its index.
+    pub promised: Vec<WorkerId>,
+    /// Whether this is the second turn of an index that has let others of its queue preempt first.
+    pub was_postponed: bool,
 }
 
 /// What is equal for all indices of a class.
@@ -84,6 +88,8 @@ impl<'a> Opened<'a> {
             passed,
             full_without: BTreeSet::new(),
             facts: None,
+            promised: Vec::new(),
+            was_postponed: false,
         })
     }
 
@@ -104,6 +110,8 @@ impl<'a> Opened<'a> {
             passed: Rc::default(),
             full_without: BTreeSet::new(),
             facts: None,
+            promised: Vec::new(),
+            was_postponed: false,
         })
     }
 

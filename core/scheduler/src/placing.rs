@@ -1,10 +1,14 @@
 //! The turn of one index: its quotas, its excluded workers, its best workers, and what follows if it does
 //! not fit. Out of scope: the order of the turns (`plan`).
 
+use crate::elastic::sizes::{SizeRequest, at_most};
 use crate::exclusions::{Effect, Exclusion, Exclusions, KnownView, may_wait_for_another_worker};
+use crate::moves::guests::GuestRequest;
+use crate::moves::room::Shortage;
 use crate::opened::{ClassFacts, Opened};
 use crate::plan::{Cycle, LOOKS_MAX, Then, names_workers};
 use crate::queues::quotas::within_quotas;
+use crate::queues::shares::Right;
 use crate::queues::turns::Turn;
 use crate::reserving::reservations::{Asker, Need};
 use crate::view::View;
@@ -14,16 +18,29 @@ use crate::workers::spot::DEADLINES_MAX;
 use muster_model::command::Placement;
 use muster_model::ids::{IndexRef, WorkerId};
 use muster_model::jobs::job_spec::TaskCommon;
-use muster_model::queues::{InUse, QueueTree};
+use muster_model::queues::{Claim, InUse, QueueTree};
 use muster_model::training::group::GroupId;
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 /// Maximum number of classes that a cycle passes in search of tasks that are short enough for reserved
 /// workers. A class that looks at each worker counts once more for every [`LOOKS_PER_CLASS`] of them.
 const REFUSED_MAX: usize = 1_000;
 const LOOKS_PER_CLASS: usize = 50;
 
+/// Maximum number of other requests of its queue that an index is compared with before it preempts.
+const SIBLINGS_MAX: usize = 16;
+
+/// What free and kept workers mean for an index.
+enum IndexOutcome {
+    Placed(Placement),
+    /// It gets better workers in a moment.
+    WaitsForOwnWorkers,
+    NoRoom,
+}
+
 /// An index with its request, as far as the quotas allow that.
+#[derive(Clone)]
 struct IndexRequest<'a> {
     at: IndexRef,
     queue: usize,
@@ -86,7 +103,7 @@ impl Cycle {
         at: IndexRef,
     ) -> Then {
         // 1. What is equal for the whole class.
-        let has_turn = self.prepare_class(view, &mut turn.opened);
+        let has_turn = self.prepare_class(view, &mut turn.opened, at);
         let queue = turn.queue;
         let opened = &turn.opened;
         let Some(facts) = opened.facts.as_ref().filter(|_| has_turn) else { return Then::NextClass };
@@ -95,7 +112,10 @@ impl Cycle {
         }
         // 2. What the quotas of the queue and the limits of the user allow.
         let Some(common) = within_quotas(tree, queue, opened, &view.capacity.models) else {
-            let waits = self.preempt(view, board, (tree, queue), (opened, opened.common), at)
+            let mut room = self.find_room(view, tree, at, Shortage::Quota);
+            let waits = self.take_room(view, board, tree, room.take_if(|room| room.is_prompt))
+                || self.preempt(view, board, (tree, queue), (opened, opened.common), at)
+                || self.take_room(view, board, tree, room)
                 || self.end_deadlock(view, board, tree, at);
             return if waits { Then::NextIndex } else { Then::NextLane };
         };
@@ -119,13 +139,29 @@ impl Cycle {
         // 4. The best of the other workers.
         let asker = (!self.reservations.is_empty()).then(|| Asker::of(view, opened, at, tree, queue));
         let request = IndexRequest { at, queue, facts, common: &common, ask: &ask, is_limited, asker };
+        let first_size = view.first_size(opened, &common, at);
         self.replicas.set_current(opened.job.spec.replica.as_deref());
         self.reservations.has_refused = false;
-        let placement = self.hiding(view, board, &[Effect::Forbidden, Effect::Avoided], |cycle, board| {
-            cycle.place_with_kept(view, board, tree, opened, &request)
+        let outcome = self.hiding(view, board, &[Effect::Forbidden, Effect::Avoided], |cycle, board| {
+            cycle.place_with_kept(
+                view,
+                board,
+                tree,
+                opened,
+                &IndexRequest { common: &first_size, ..request.clone() },
+            )
         });
         self.replicas.set_current(None);
+        let guest = GuestRequest { at, common: &common, ask: &ask, asker: request.asker.as_ref() };
+        let placement = match outcome {
+            IndexOutcome::Placed(placement) => Some(placement),
+            IndexOutcome::WaitsForOwnWorkers => return Then::NextIndex,
+            IndexOutcome::NoRoom => self.place_as_guest(view, board, guest, placements),
+        };
         if let Some(placement) = placement {
+            if self.awaits_its_quota(view, board, tree, opened, &request, &placement) {
+                return Then::NextIndex;
+            }
             if !self.accept(view, board, tree, opened, &request, &placement) {
                 return Then::NextLane;
             }
@@ -134,7 +170,7 @@ impl Cycle {
         }
         // 5. An index may wait for a spot worker, or for a worker where it has not failed. The indices behind
         //    it do not have to.
-        if facts.outlook.is_some() || self.keeping.waits {
+        if facts.outlook.is_some() {
             return Then::NextIndex;
         }
         if !failed.is_empty() && self.choose(view, board, &ask).is_some() {
@@ -154,7 +190,7 @@ impl Cycle {
         at: IndexRef,
     ) -> Option<Placement> {
         let mut opened = Opened::of_live(view, at)?;
-        self.prepare_class(view, &mut opened);
+        self.prepare_class(view, &mut opened, at);
         let opened = &opened;
         let facts = opened.facts.as_ref()?;
         self.looks += if facts.looks > 0 || facts.candidates.is_some() { view.workers.len() } else { 0 };
@@ -166,15 +202,92 @@ impl Cycle {
         self.excluded.add_failures(&KnownView::of_suitable(view), at, false);
         let asker = (!self.reservations.is_empty()).then(|| Asker::of(view, opened, at, tree, queue));
         let request = IndexRequest { at, queue, facts, common: &common, ask: &ask, is_limited, asker };
-        let placement = self.hiding(view, board, &[Effect::Forbidden, Effect::Avoided], |cycle, board| {
+        let outcome = self.hiding(view, board, &[Effect::Forbidden, Effect::Avoided], |cycle, board| {
             cycle.place_with_kept(view, board, tree, opened, &request)
-        })?;
+        });
+        let IndexOutcome::Placed(placement) = outcome else { return None };
         self.accept(view, board, tree, opened, &request, &placement).then_some(placement)
+    }
+
+    /// The sizes above its `min` for which an elastic gang may preempt: those within its quota.
+    fn owed_sizes(&self, view: &View, tree: &QueueTree, request: &IndexRequest<'_>) -> Vec<usize> {
+        if request.facts.candidates.is_none() || !view.specs.has_limits() {
+            return Vec::new();
+        }
+        let sized = SizeRequest { common: request.common, queue: request.queue, counted: 0 };
+        self.sizes_to_claim(view, tree, sized, request.at, Right::Quota)
+    }
+
+    /// An elastic gang has this `placement`, but borrowers may have more of its quota. Returns whether it takes that
+    /// back first. It then gives up the placement, because a gang without `grow` would stay small for its whole run.
+    fn awaits_its_quota(
+        &mut self,
+        view: &View,
+        board: &mut CapacityIndex,
+        tree: &mut QueueTree,
+        opened: &Opened<'_>,
+        request: &IndexRequest<'_>,
+        placement: &Placement,
+    ) -> bool {
+        let IndexRequest { at, queue, facts, common, ask, .. } = *request;
+        let mut sizes = self.owed_sizes(view, tree, request);
+        let (Some(largest), Some(candidates)) = (sizes.last().copied(), &facts.candidates) else {
+            return false;
+        };
+        if self.awaits_machine(view, opened) {
+            return false;
+        }
+        self.vacate_seats(view, board, common, &placement.seats);
+        let open = match &request.asker {
+            Some(asker) => self.unreserved(view, (asker, ask), candidates),
+            None => candidates.clone(),
+        };
+        let free =
+            self.choose_gang(view, &open, &at_most(common, largest), at).map_or(0, |seats| seats.len());
+        sizes.retain(|size| *size > free.max(placement.seats.len()));
+        let waits = self.preempt_for_size(view, board, (tree, queue), (opened, common), at, &sizes);
+        if !waits {
+            self.occupy_seats(view, board, common, &placement.seats);
+        }
+        waits
+    }
+
+    /// Whether the index borrows, while a later one of its queue and priority fits in the quota. That one preempts
+    /// first, because the queue would have no quota left for it afterwards.
+    fn lets_sibling_preempt_first(
+        &self,
+        view: &View,
+        tree: &QueueTree,
+        opened: &Opened<'_>,
+        queue: usize,
+    ) -> bool {
+        if opened.was_postponed || self.first_turns.is_current || tree.nominal(queue).is_empty() {
+            return false;
+        }
+        let claim = Claim::new(tree, queue, opened.job.spec.priority, opened.asked.clone());
+        if claim.is_owed()
+            || !self.preemptions.may_search(view, &claim)
+            || view.slices.listed(&opened.job.spec.queue).is_some()
+        {
+            return false;
+        }
+        let Some(mut walk) = view.lanes.walk(&opened.job.spec.queue) else { return false };
+        for _ in 0..SIBLINGS_MAX {
+            let Some(other) = Opened::next(view, &mut walk, &BTreeSet::new()) else { break };
+            walk.close_lane();
+            if other.class > opened.class
+                && other.class.0 == opened.class.0
+                && tree.owed_levels(queue, &other.asked) != 0
+            {
+                return true;
+            }
+        }
+        false
     }
 
     /// Calculates the facts of a class with its first index, which is always tried, so that no class waits
     /// forever. Returns whether the cycle has time for the next index.
-    fn prepare_class(&mut self, view: &View, opened: &mut Opened<'_>) -> bool {
+    fn prepare_class(&mut self, view: &View, opened: &mut Opened<'_>, at: IndexRef) -> bool {
         if let Some(facts) = &opened.facts {
             self.looks += facts.looks;
             return facts.looks == 0 || self.looks <= LOOKS_MAX;
@@ -191,6 +304,10 @@ impl Cycle {
         let mut candidates = common.gang.as_ref().map(|_| self.candidates(view, &ask));
         if let Some(candidates) = &mut candidates {
             candidates.retain(|worker| excluded.admits(*worker));
+            if !opened.promised.is_empty() {
+                let left = self.left_to_victims(view, at, &opened.promised);
+                candidates.retain(|worker| !left.contains(worker));
+            }
         }
         let has_deadline = common.deadline.is_some() && candidates.is_none();
         let outlook = has_deadline.then(|| self.outlook(view, &ask));
@@ -204,13 +321,13 @@ impl Cycle {
     }
 
     /// Calls `place` while the excluded workers with these effects are out of the capacity index.
-    fn hiding(
+    fn hiding<T>(
         &mut self,
         view: &View,
         board: &mut CapacityIndex,
         effects: &[Effect],
-        place: impl FnOnce(&mut Self, &mut CapacityIndex) -> Option<Placement>,
-    ) -> Option<Placement> {
+        place: impl FnOnce(&mut Self, &mut CapacityIndex) -> T,
+    ) -> T {
         if self.excluded.is_empty() {
             return place(self, board);
         }
@@ -236,7 +353,7 @@ impl Cycle {
             view.workers.get(&id).map(|view| &view.worker.spec)
         });
         if tree.room(request.queue, &opened.job.user, &taken, 1) == 0 {
-            self.undo(view, board, request.common, placement);
+            self.vacate_seats(view, board, request.common, &placement.seats);
             return false;
         }
         tree.take(request.queue, &opened.job.user, &taken);
@@ -264,13 +381,20 @@ impl Cycle {
         let IndexRequest { at, queue, facts, common, .. } = *request;
         let may_claim = self.excluded.may_claim_room();
         let awaits_machine = may_claim && self.awaits_machine(view, opened);
-        let mut room = if may_claim { self.find_room(view, tree, at) } else { None };
-        if self.take_room(view, board, tree, room.take_if(|room| room.is_prompt))
-            || (may_claim
-                && !awaits_machine
-                && self.preempt(view, board, (tree, queue), (opened, common), at))
-            || self.take_room(view, board, tree, room)
-        {
+        let mut room = if may_claim { self.find_room(view, tree, at, Shortage::Workers) } else { None };
+        if self.take_room(view, board, tree, room.take_if(|room| room.is_prompt)) {
+            return Then::NextIndex;
+        }
+        let is_postponed = may_claim && self.lets_sibling_preempt_first(view, tree, opened, queue);
+        if may_claim && !awaits_machine && !is_postponed {
+            let sizes = self.owed_sizes(view, tree, request);
+            if self.preempt_for_size(view, board, (tree, queue), (opened, common), at, &sizes)
+                || self.preempt(view, board, (tree, queue), (opened, common), at)
+            {
+                return Then::NextIndex;
+            }
+        }
+        if self.take_room(view, board, tree, room) {
             return Then::NextIndex;
         }
         if may_claim && !awaits_machine && self.end_deadlock(view, board, tree, at) {
@@ -286,6 +410,9 @@ impl Cycle {
         if may_claim && !self.first_turns.is_current {
             let need = Need { at, asker: Asker::of(view, opened, at, tree, queue), ask: request.ask.clone() };
             self.reserve_ahead(view, board, (&need, opened.request), placements);
+        }
+        if is_postponed {
+            return Then::Postponed(at);
         }
         // An equal request with a shorter time limit, or in another queue, may get a reserved worker.
         // One that can move may also get a worker that awaits its reboot, and one without checkpoints an old worker.
@@ -313,13 +440,12 @@ impl Cycle {
         tree: &mut QueueTree,
         opened: &Opened<'_>,
         request: &IndexRequest<'_>,
-    ) -> Option<Placement> {
-        self.keeping.waits = self.awaits_target(view, request.at);
-        if self.keeping.waits {
-            return None;
+    ) -> IndexOutcome {
+        if self.awaits_target(view, request.at) {
+            return IndexOutcome::WaitsForOwnWorkers;
         }
         if let Some(placement) = self.place_on_target(view, board, request.at, request.common, request.ask) {
-            return Some(placement);
+            return IndexOutcome::Placed(placement);
         }
         let place = |cycle: &mut Self, board: &mut CapacityIndex| match &request.asker {
             Some(asker) => cycle.place_with_reserved(view, board, request, asker),
@@ -329,16 +455,15 @@ impl Cycle {
         let has_last_choices =
             request.facts.candidates.is_none() && !self.excluded.workers(&[Effect::LastChoice]).is_empty();
         let first = has_last_choices.then(|| self.hiding(view, board, &[Effect::LastChoice], place));
-        let found = first.flatten().or_else(|| place(self, board));
-        self.keeping.waits = self.awaits_own(view, tree, request.at, found.as_ref());
-        if self.keeping.waits {
-            self.undo(view, board, request.common, &found?);
-            return None;
+        let mut found = first.flatten().or_else(|| place(self, board));
+        if self.awaits_own(view, tree, request.at, found.as_ref()) {
+            self.vacate_seats(view, board, request.common, found.as_ref().map_or(&[], |it| &it.seats));
+            return IndexOutcome::WaitsForOwnWorkers;
         }
         if found.is_none() && self.open_for(view, board, (tree, request.queue), opened, request.at) {
-            return place(self, board);
+            found = place(self, board);
         }
-        found
+        found.map_or(IndexOutcome::NoRoom, IndexOutcome::Placed)
     }
 
     /// Places an index on the best workers.
@@ -386,14 +511,5 @@ impl Cycle {
         }
         self.used_of(view, seat.worker).take(&ask.resources, &seat.devices);
         Some(Placement::single(at, seat))
-    }
-
-    /// Frees the resources of a placement that is not made.
-    fn undo(&mut self, view: &View, board: &mut CapacityIndex, common: &TaskCommon, placement: &Placement) {
-        for seat in &placement.seats {
-            let used = self.used_of(view, seat.worker);
-            used.give_back(&common.resources, &seat.devices);
-            board.update(seat.worker, used);
-        }
     }
 }

@@ -2,16 +2,19 @@
 //! the best score.
 
 use crate::elastic::known::{GrowthCheck, ShrinkingGang};
+use crate::elastic::steps::StepOutcome;
 use crate::exclusions::Exclusions;
 use crate::gang::kept::Keeping;
-use crate::gang::placement::Gangs;
+use crate::gang::placement::GangPorts;
 use crate::group::deadlock::DeadlockNews;
 use crate::group::turn::GroupTurns;
+use crate::moves::admission::PromisedMoney;
 use crate::moves::known::RoomsInCycle;
 use crate::opened::Opened;
 use crate::preempt::{ASKED_MS, Preemption, Preemptions};
-use crate::queues::first_turns::FirstTurns;
-use crate::queues::turns::Turns;
+use crate::queues::first_turns::{FirstTurns, turn_of};
+use crate::queues::shares::Shares;
+use crate::queues::turns::{NextTurn, Turn, Turns};
 use crate::replicas::Replicas;
 use crate::reserving::backfill::Searches;
 use crate::reserving::reservations::Reservations;
@@ -21,13 +24,14 @@ use crate::workers::facts::Facts;
 use crate::workers::ranking::Ask;
 use crate::workers::spot_pools::Outlook;
 use muster_model::command::Placement;
-use muster_model::ids::WorkerId;
+use muster_model::ids::{IndexRef, WorkerId};
 use muster_model::time::Tick;
 use muster_model::training::group::GroupId;
 use muster_model::training::moves::MoveStep;
 use muster_model::workers::used_resources::Used;
 use muster_model::workers::worker::INSTANCE_LABEL;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 /// Limits of a plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,8 +78,8 @@ pub fn plan(view: &mut View, now: Tick, policy: &Policy) -> Plan {
     view.rank_slices(now);
     let mut cycle = Cycle::new(view, &mut board, now);
     cycle.moves = moves;
-    cycle.shrinking = view.shrinking_gangs(now);
-    let placements = cycle.run(view, &mut board, policy);
+    let shrinking = view.shrinking_gangs(now);
+    let CycleOutcome { placements, growth } = cycle.run(view, &mut board, policy, shrinking);
     cycle.move_to_faster_models(view);
     cycle.show_reserved(view, &mut board);
     let is_cut = cycle.placed >= policy.placements_max;
@@ -85,7 +89,7 @@ pub fn plan(view: &mut View, now: Tick, policy: &Policy) -> Plan {
     //    in the next cycle.
     view.touched.extend(cycle.used.into_keys());
     view.board = board;
-    if let Some(check) = cycle.growth {
+    if let Some(check) = growth {
         view.elastic.check = check;
     }
     view.preemptors = cycle.first_turns.next;
@@ -121,6 +125,22 @@ pub(crate) enum Then {
     NextLane,
     /// The same in all queues: no worker has room.
     Full,
+    /// As `NextLane`, but this index has another turn when its queue has no others.
+    Postponed(IndexRef),
+}
+
+/// What the turns of a cycle have decided, apart from stops.
+struct CycleOutcome {
+    placements: Vec<Placement>,
+    /// `None` if no check for growth was due.
+    growth: Option<GrowthCheck>,
+}
+
+/// An index that has let others of its queue preempt first.
+struct PostponedIndex {
+    at: IndexRef,
+    queue: usize,
+    request: u64,
 }
 
 /// Data of one scheduling cycle.
@@ -132,7 +152,9 @@ pub(crate) struct Cycle {
     pub(crate) first_turns: FirstTurns,
     /// When the next task can be preempted for one that waits.
     pub(crate) look_at: Option<Tick>,
-    pub(crate) gangs: Gangs,
+    pub(crate) ports: GangPorts,
+    pub(crate) shares: Rc<Shares>,
+    pub(crate) money: PromisedMoney,
     pub(crate) keeping: Keeping,
     pub(crate) rooms: RoomsInCycle,
     pub(crate) facts: Facts,
@@ -158,9 +180,6 @@ pub(crate) struct Cycle {
     /// Of the current index.
     pub(crate) excluded: Exclusions,
     pub(crate) replicas: Replicas,
-    pub(crate) shrinking: Vec<ShrinkingGang>,
-    /// `None` if no check was due.
-    pub(crate) growth: Option<GrowthCheck>,
     /// Classes that begin to wait for a new machine.
     pub(crate) awaiting: Vec<Class>,
     /// The groups that are in a deadlock.
@@ -176,7 +195,9 @@ impl Cycle {
             preemptions: Preemptions::new(view),
             first_turns: FirstTurns::default(),
             look_at: view.asked.values().min().map(|at| at.plus(ASKED_MS)),
-            gangs: Gangs::new(now),
+            ports: GangPorts::new(now),
+            shares: Rc::default(),
+            money: PromisedMoney::default(),
             keeping: Keeping::default(),
             rooms: RoomsInCycle::default(),
             facts: Facts::default(),
@@ -193,47 +214,98 @@ impl Cycle {
             groups: GroupTurns::default(),
             excluded: Exclusions::default(),
             replicas: Replicas::default(),
-            shrinking: Vec::new(),
-            growth: None,
             awaiting: Vec::new(),
             deadlocks: BTreeMap::new(),
         }
     }
 
-    fn run(&mut self, view: &View, board: &mut CapacityIndex, policy: &Policy) -> Vec<Placement> {
+    fn run(
+        &mut self,
+        view: &View,
+        board: &mut CapacityIndex,
+        policy: &Policy,
+        mut shrinking: Vec<ShrinkingGang>,
+    ) -> CycleOutcome {
+        // 1. What earlier cycles have promised.
         let mut placements = Vec::new();
-        let mut evicting = view.evicting.range::<Class, _>(..).peekable();
-        let mut full: BTreeSet<u64> = BTreeSet::new();
         let mut turns = Turns::new(view, self.now);
+        self.shares = Rc::clone(&turns.shares);
         self.restore_reservations(view, board, &mut turns.tree);
         self.keep_targets(view, board, &mut turns.tree);
         self.keep_seats(view, board, &mut turns.tree);
         self.take_first_turns(view, board, &mut turns, policy, &mut placements);
         self.restart_groups(view, board, &mut turns.tree, policy, &mut placements);
-        while (full.len() < view.lanes.requests() || view.slices.is_on)
-            && let Some(mut turn) = turns.take()
+        // 2. Waiting tasks and the steps of elastic gangs, in one order.
+        let mut growth = self.begin_growth(view, &mut turns);
+        let mut evicting = view.evicting.range::<Class, _>(..).peekable();
+        let mut full: BTreeSet<u64> = BTreeSet::new();
+        let mut postponed: Vec<PostponedIndex> = Vec::new();
+        while (full.len() < view.lanes.requests() || view.slices.is_on || turns.has_steps())
+            && let Some(next) = turns.take()
         {
+            let mut turn = match next {
+                NextTurn::Index(turn) => turn,
+                NextTurn::Step(step) => {
+                    // Evicted and preempted tasks will wait in a moment.
+                    let last = view.evicting.keys().next_back().filter(|_| step.is_running());
+                    self.reserve(view, board, &mut evicting, last.unwrap_or(&step.class));
+                    let claim = step.claim(&turns.tree);
+                    shrinking = self.shrink_gangs(
+                        view,
+                        board,
+                        &mut turns,
+                        shrinking,
+                        Some(&claim),
+                        policy,
+                        &mut placements,
+                    );
+                    let queue = step.queue;
+                    match self.take_step(view, board, &mut turns, *step, &mut growth, &mut placements) {
+                        StepOutcome::Next(step) => turns.add_step(*step),
+                        StepOutcome::Done => turns.rank_again(queue),
+                    }
+                    continue;
+                }
+            };
             loop {
                 if self.placed >= policy.placements_max {
-                    return placements;
+                    return CycleOutcome { placements, growth: None };
                 }
                 self.reserve(view, board, &mut evicting, &turn.opened.class);
-                self.shrink_gangs(view, board, &mut turns, Some(&turn), policy, &mut placements);
-                let then = if turn.walk.listed.is_some() {
-                    self.next_in_slice(view, board, &mut turns.tree, &mut turn, &mut placements)
-                } else {
-                    self.next_index(view, board, &mut turns.tree, &mut turn, &mut placements)
-                };
+                if !shrinking.is_empty() {
+                    let claim = turn.claim(&turns.tree);
+                    shrinking = self.shrink_gangs(
+                        view,
+                        board,
+                        &mut turns,
+                        shrinking,
+                        Some(&claim),
+                        policy,
+                        &mut placements,
+                    );
+                }
+                let then = self.take_turn(view, board, &mut turns, &mut turn, &mut placements);
                 match then {
                     Then::NextIndex | Then::NextClass => {}
                     Then::NextLane => turn.walk.close_lane(),
                     Then::Full => {
                         full.insert(turn.opened.request);
                     }
+                    Then::Postponed(at) => {
+                        postponed.push(PostponedIndex {
+                            at,
+                            queue: turn.queue,
+                            request: turn.opened.request,
+                        });
+                        turn.walk.close_lane();
+                    }
                 }
                 if then != Then::NextIndex {
                     let Some(opened) = Opened::next(view, &mut turn.walk, &full) else {
-                        turns.end(turn.queue);
+                        let own: Vec<PostponedIndex> =
+                            postponed.extract_if(.., |it| it.queue == turn.queue).collect();
+                        self.serve_postponed(view, board, &mut turns, &own, &mut placements);
+                        turns.rank_again(turn.queue);
                         break;
                     };
                     turn.opened = opened;
@@ -245,8 +317,53 @@ impl Cycle {
                 }
             }
         }
-        self.shrink_gangs(view, board, &mut turns, None, policy, &mut placements);
-        self.grow_gangs(view, board, &mut turns.tree, &mut evicting);
-        placements
+        // 3. What has not had its turn, and the steps that follow from it.
+        self.serve_postponed(view, board, &mut turns, &postponed, &mut placements);
+        self.shrink_gangs(view, board, &mut turns, shrinking, None, policy, &mut placements);
+        while let Some(mut step) = turns.take_any_step() {
+            while let StepOutcome::Next(next) =
+                self.take_step(view, board, &mut turns, step, &mut growth, &mut placements)
+            {
+                step = *next;
+            }
+        }
+        CycleOutcome { placements, growth: self.end_growth(view, &mut turns.tree, growth) }
+    }
+
+    /// The turn of the next index. An elastic gang that it places waits for its next step.
+    pub(crate) fn take_turn<'a>(
+        &mut self,
+        view: &'a View,
+        board: &mut CapacityIndex,
+        turns: &mut Turns<'a>,
+        turn: &mut Turn<'a>,
+        placements: &mut Vec<Placement>,
+    ) -> Then {
+        let position = placements.len();
+        let then = if turn.walk.listed.is_some() {
+            self.next_in_slice(view, board, &mut turns.tree, turn, placements)
+        } else {
+            self.next_index(view, board, &mut turns.tree, turn, placements)
+        };
+        if let Some(step) = placements.get(position).and_then(|it| view.first_step(turn, it, position)) {
+            turns.add_step(step);
+        }
+        then
+    }
+
+    fn serve_postponed<'a>(
+        &mut self,
+        view: &'a View,
+        board: &mut CapacityIndex,
+        turns: &mut Turns<'a>,
+        postponed: &[PostponedIndex],
+        placements: &mut Vec<Placement>,
+    ) {
+        for index in postponed {
+            let Some(mut turn) = turn_of(view, &mut turns.tree, index.at) else { continue };
+            turn.opened.request = index.request;
+            turn.opened.was_postponed = true;
+            self.take_turn(view, board, turns, &mut turn, placements);
+        }
     }
 }

@@ -4,14 +4,19 @@
 //! As long as attempts are stopping, each cycle finds again which tasks fit without them, and reserves the
 //! resources: first for the tasks that have preempted them (`first_turns`), then in the order of the queue.
 
+mod consequences;
+#[cfg(test)]
+mod consequences_test;
 mod one_seat;
 pub(crate) mod several_seats;
 
+use crate::elastic::sizes::{largest, with_ranks};
 use crate::opened::Opened;
 use crate::plan::Cycle;
 use crate::reserving::reservations::Asker;
 use crate::unit::packing::UsedByWorker;
 use crate::victims::Victim;
+use crate::victims::refunds::with_refunds;
 use crate::view::View;
 use crate::workers::capacity_index::CapacityIndex;
 use muster_model::command::Placement;
@@ -110,6 +115,13 @@ pub(crate) struct Choice {
     pub taken: InUse,
 }
 
+/// A claim within its quota that a limit still blocks takes that back on any worker.
+fn reach_of(tree: &QueueTree, claim: &Claim, user: &str) -> Reach {
+    let is_limited =
+        claim.is_owed() && claim.taker.is_none() && tree.room(claim.queue, user, &claim.asked, 1) == 0;
+    if is_limited { Reach::AllWorkers } else { Reach::SuitableWorkers }
+}
+
 impl Cycle {
     /// The index does not fit. Returns whether it will when running attempts have stopped. Their resources
     /// are then reserved for it.
@@ -135,13 +147,47 @@ impl Cycle {
         }
         let asker = Asker::of(view, opened, at, tree, queue);
         self.reservations.bar(&asker, self.now, &mut self.excluded);
-        let is_limited =
-            claim.is_owed() && taker.is_none() && tree.room(queue, &opened.job.user, &claim.asked, 1) == 0;
-        let reach = if is_limited { Reach::AllWorkers } else { Reach::SuitableWorkers };
-        let request = SeatRequest { claim: &claim, user: &opened.job.user, common };
-        let choice = self.after_stops(view, tree, |cycle, tree| match &facts.candidates {
-            Some(candidates) => cycle.choose_for_gang(view, tree, request, at, candidates, reach),
-            None => cycle.choose_for_seat(view, tree, request, at, &facts.ask, reach),
+        let user = &opened.job.user;
+        let choice = self.choose_victims(view, tree, &claim, user, &|cycle, tree, claim| {
+            let reach = reach_of(tree, claim, user);
+            let request = SeatRequest { claim, user, common };
+            match &facts.candidates {
+                Some(candidates) => cycle.choose_for_gang(view, tree, request, at, candidates, reach),
+                None => cycle.choose_for_seat(view, tree, request, at, &facts.ask, reach),
+            }
+        });
+        choice.map(|choice| self.stop_for(view, board, tree, at, &asker, choice)).is_some()
+    }
+
+    /// As [`Self::preempt`], for the largest of these `sizes` of an elastic gang. Its quota covers all of them.
+    pub(crate) fn preempt_for_size(
+        &mut self,
+        view: &View,
+        board: &mut CapacityIndex,
+        (tree, queue): (&mut QueueTree, usize),
+        (opened, common): (&Opened<'_>, &TaskCommon),
+        at: IndexRef,
+        sizes: &[usize],
+    ) -> bool {
+        let Some(candidates) = opened.facts.as_ref().and_then(|facts| facts.candidates.as_ref()) else {
+            return false;
+        };
+        if sizes.is_empty()
+            || common.deadline.is_some()
+            || !self.preemptions.begin_search(view, &Claim::of_quota(tree, queue, opened.asked.clone()))
+        {
+            return false;
+        }
+        let asker = Asker::of(view, opened, at, tree, queue);
+        self.reservations.bar(&asker, self.now, &mut self.excluded);
+        let user = &opened.job.user;
+        let choice = largest(sizes, |size| {
+            let common = &with_ranks(common, size);
+            let claim = Claim::of_quota(tree, queue, InUse::asked(&common.resources, size as u64));
+            self.choose_victims(view, tree, &claim, user, &|cycle, tree, claim| {
+                let reach = reach_of(tree, claim, user);
+                cycle.choose_for_gang(view, tree, SeatRequest { claim, user, common }, at, candidates, reach)
+            })
         });
         choice.map(|choice| self.stop_for(view, board, tree, at, &asker, choice)).is_some()
     }
@@ -198,11 +244,8 @@ impl Cycle {
         if !view.specs.has_limits() {
             return choose(self, tree);
         }
-        // A choice stops nothing yet, so both calls get the same attempts.
-        view.refund_attempts(tree, &self.preemptions.stopping);
-        let choice = choose(self, tree);
-        view.charge_attempts(tree, &self.preemptions.stopping);
-        choice
+        let refunds = view.refunds_of(tree, &self.preemptions.stopping);
+        with_refunds(tree, &refunds, |tree| choose(self, tree))
     }
 
     /// The resources in use once all stopping attempts have stopped.

@@ -381,8 +381,10 @@ fn preemption_matches_the_exhaustive_search() {
             for _ in 0..below(5) {
                 test.tick += below(20_000);
                 let gpus = below(3).min(4 - device);
-                let task =
-                    TestJob::new().task(&[]).cpus(1_000 + below(2) * 1_000).priority(below(3) as u8 * 20);
+                let task = TestJob::new().task(&[]).cpus(1_000 + below(2) * 1_000);
+                // Within one queue, the lower priority would be the victim at any cost.
+                let priority = below(3) as u8 * 20;
+                let task = task.priority(priority).queue(&format!("q{priority}"));
                 let task = if gpus > 0 { task.gpus(gpus as u32) } else { task };
                 let devices: Vec<u16> = (device..device + gpus).map(|number| number as u16).collect();
                 run(&mut test, &task, worker, &devices);

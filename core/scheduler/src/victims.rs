@@ -17,6 +17,10 @@ use refunds::Refunds;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+/// What each point above [`Claim::first_priorities`] adds to the cost of a victim. It is more than the unsaved work of
+/// 3,000 GPUs in a day, and a hundred times as much still is less than the cost of waiting for a time slice.
+const COST_PER_PRIORITY: u64 = 1 << 48;
+
 /// An attempt that can be preempted, with what follows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Victim {
@@ -33,8 +37,8 @@ pub(crate) struct Victim {
     asked: InUse,
     pub group: Option<Box<VictimGroup>>,
     /// A task with a deadline preempts no others.
-    has_deadline: bool,
-    /// Whether it is a gang that continues on the workers that the claim leaves, and so claims none back.
+    pub has_deadline: bool,
+    /// Whether it is a gang that continues on the workers that the claim leaves.
     pub shrinks: bool,
 }
 
@@ -67,7 +71,7 @@ impl Victim {
     }
 
     /// What its unit needs to start again.
-    fn asked_again(&self) -> &InUse {
+    pub fn asked_again(&self) -> &InUse {
         self.whole_group().and(self.stake()).map_or(&self.asked, |stake| &stake.asked)
     }
 
@@ -75,7 +79,7 @@ impl Victim {
         self.group.as_ref().map(|group| &*group.stake)
     }
 
-    fn is_open_to(&self, claim: &Claim, tree: &QueueTree) -> bool {
+    pub fn is_open_to(&self, claim: &Claim, tree: &QueueTree) -> bool {
         let own =
             Holder { queue: self.queue, priority: self.priority, asked: &self.asked, in_use: &self.in_use };
         stake::may_take(claim, tree, own, self.stake())
@@ -160,7 +164,9 @@ impl View {
                 || stake::is_saved(victim.unit, kept, victim.stake()))
             && victim.is_open_to(claim, tree)
         {
-            return Some(victim);
+            let first = claim.first_priorities.get(&queue).copied().unwrap_or(u8::MAX);
+            let surcharge = u64::from(victim.priority.saturating_sub(first)) * COST_PER_PRIORITY;
+            return Some(Victim { cost: victim.cost.saturating_add(surcharge), ..victim });
         }
         let cost = self.slices.later_cost(claim.taker, token)?;
         self.holder(tree, token, stopping, now).map(|victim| Victim { cost, ..victim })
@@ -300,15 +306,27 @@ impl View {
             asked: &claim.asked,
             in_use: &claim.asked,
         };
-        let mut rivals = all
-            .iter()
-            .filter(|victim| victim.queue != claim.queue && !victim.has_deadline && !victim.shrinks);
+        let mut rivals = all.iter().filter(|victim| victim.queue != claim.queue && !victim.has_deadline);
         let is_undone = self.specs.is_preemptible(tree.name(claim.queue))
-            && rivals.any(|it| {
-                Claim::new(tree, it.queue, it.priority, it.asked_again().clone()).may_take(tree, running)
-            });
+            && rivals.any(|victim| self.takes_back(tree, victim, running));
         tree.give_back(claim.queue, user, &claim.asked);
         refunds.undo(tree);
         may_take && !is_undone
+    }
+
+    /// Whether a victim could preempt the task that runs in its place. The `tree` has that task, and not the victim.
+    fn takes_back(&self, tree: &mut QueueTree, victim: &Victim, running: Holder<'_>) -> bool {
+        let Some(mover) = self.mover(victim.token).filter(|_| victim.shrinks) else {
+            return Claim::new(tree, victim.queue, victim.priority, victim.asked_again().clone())
+                .may_take(tree, running);
+        };
+        // A gang that continues with the rest asks for its next worker.
+        let mut rest = victim.in_use.clone();
+        rest.remove(running.in_use);
+        tree.take(victim.queue, &victim.user, &rest);
+        let step = Claim::of_quota(tree, victim.queue, InUse::asked(&mover.common.resources, 1));
+        let may_take = step.may_take(tree, running);
+        tree.give_back(victim.queue, &victim.user, &rest);
+        may_take
     }
 }

@@ -18,6 +18,7 @@ use crate::workers::capacity_index::CapacityIndex;
 use crate::workers::spot_pools::SpotPools;
 use muster_model::access::grants::DEFAULT_NAMESPACE;
 use muster_model::compat::version::ClusterVersion;
+use muster_model::cost::budget::{BudgetRow, Scope};
 use muster_model::fabric::{FabricPlace, FabricTree};
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, StopReason};
@@ -153,6 +154,8 @@ pub struct View {
     /// Reservations of operators by name, and those of waiting tasks.
     pub(crate) reservations: BTreeMap<String, Arc<Reservation>>,
     pub(crate) backfill: Backfill,
+    /// The budgets as of their last check.
+    pub(crate) budgets: BTreeMap<Scope, BudgetRow>,
     /// The order in queues with time slices.
     pub(crate) slices: Slices,
     pub(crate) replicas: KnownReplicas,
@@ -253,6 +256,12 @@ impl View {
             match reservation {
                 Some(reservation) => self.reservations.insert(name, Arc::new(reservation)),
                 None => self.reservations.remove(&name),
+            };
+        }
+        for (scope, row) in delta.budgets {
+            match row {
+                Some(row) => self.budgets.insert(scope, row),
+                None => self.budgets.remove(&scope),
             };
         }
         self.learn_devices(delta.devices);

@@ -9,6 +9,7 @@ use muster_model::artifacts::artifact::InputOrder;
 use muster_model::artifacts::task_artifacts::PinnedInput;
 use muster_model::automation::mlflow::Tracking;
 use muster_model::compat::version::ClusterVersion;
+use muster_model::cost::budget::{BudgetRow, Scope};
 use muster_model::fabric::FabricTree;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::Attempt;
@@ -78,6 +79,8 @@ pub struct Delta {
     pub namespaces: Option<Arc<Namespaces>>,
     /// Past use of queues.
     pub past_use: Vec<(String, Option<PastUse>)>,
+    /// `None` if a budget was removed.
+    pub budgets: Vec<(Scope, Option<BudgetRow>)>,
     /// Reservations of operators by name. `None` if one was removed.
     pub reservations: Vec<(String, Option<Reservation>)>,
     /// `None` if the service was deleted.
@@ -217,6 +220,9 @@ impl State {
                 Key::PastUse(name) => {
                     delta.past_use.push((name.clone(), self.queues.past().get(name).copied()));
                 }
+                Key::Budget(scope) => {
+                    delta.budgets.push((scope.clone(), self.ledger.budgets().get(scope).cloned()))
+                }
                 Key::Reservation(name) => {
                     delta.reservations.push((name.clone(), self.reservations.get(name).cloned()));
                 }
@@ -289,6 +295,8 @@ impl State {
         let specs = self.queues.specs().iter();
         delta.queues = specs.map(|(name, spec)| (name.clone(), Some(spec.clone()))).collect();
         delta.past_use = self.queues.past().iter().map(|(name, past)| (name.clone(), Some(*past))).collect();
+        delta.budgets =
+            self.ledger.budgets().iter().map(|(it, row)| (it.clone(), Some(row.clone()))).collect();
         delta.reservations =
             self.reservations.iter().map(|(name, r)| (name.clone(), Some(r.clone()))).collect();
         delta.scales = self.scales().iter().map(|(name, scale)| (name.clone(), scale.clone())).collect();

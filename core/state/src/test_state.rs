@@ -105,6 +105,13 @@ impl TestJob {
         job
     }
 
+    /// Sets the GPU models that the last task accepts, the best first.
+    pub fn models(mut self, models: &[&str]) -> Self {
+        self.last().resources.gpus.get_or_insert_default().model =
+            models.iter().map(|&it| it.to_owned()).collect();
+        self
+    }
+
     /// Sets the required link between the GPUs of the last task.
     pub fn link(mut self, link: GpuLink) -> Self {
         self.last().resources.gpus.get_or_insert_default().link = link;

@@ -102,6 +102,8 @@ inputs! {
         pub strict: Option<String>,
         /// `on` or `off`: whether tasks can be moved at a save, to make room for a waiting one.
         pub moves: Option<String>,
+        /// `on` or `off`: whether running gangs with `elastic.grow` take further workers.
+        pub growth: Option<String>,
         /// The `timeout` of tasks that set none, as in `4h`.
         pub time: Option<String>,
         /// The longest `timeout`.

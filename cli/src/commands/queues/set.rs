@@ -98,6 +98,9 @@ pub struct Args {
     /// Whether tasks past `--min-run` move at a save, to make room for others: `on` or `off`. Default: off.
     #[arg(long, value_name = "ON")]
     moves: Option<String>,
+    /// Whether running gangs with `elastic.grow` take further workers: `on` or `off`. Default: on.
+    #[arg(long, value_name = "ON")]
+    growth: Option<String>,
     /// Whether jobs without `strict` are strict, except scripts for Slurm: `on` or `off`. Default: off.
     #[arg(long, value_name = "ON", num_args = 0..=1, default_missing_value = "on")]
     strict: Option<String>,
@@ -186,6 +189,7 @@ impl Args {
             half_life: self.half_life.clone(),
             create: self.create.clone(),
             moves: self.moves.clone(),
+            growth: self.growth.clone(),
             strict: self.strict.clone(),
             time: self.time.clone(),
             max_time: self.max_time.clone(),

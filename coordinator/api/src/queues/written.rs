@@ -36,7 +36,9 @@ impl Service {
     ) -> Result<QueueChangeDoc, ApiError> {
         let settings = settings(asked)?;
         let has_site_limit = settings.iter().any(super::limit_warnings::is_site_limit);
-        if settings.iter().any(needs_version_5) {
+        if settings.iter().any(|setting| matches!(setting, QueueSetting::Growth(_))) {
+            muster_node::compat::versions::check_version_6(&self.forward).await?;
+        } else if settings.iter().any(needs_version_5) {
             muster_node::compat::versions::check_version_5(&self.forward).await?;
         } else if has_site_limit {
             muster_node::compat::versions::check_version_4(&self.forward).await?;
@@ -146,6 +148,9 @@ fn settings(asked: &QueueUpdate) -> Result<Vec<QueueSetting>, ApiError> {
     }
     if let Some(text) = &asked.moves {
         all.push(QueueSetting::Moves(given(text, on_or_off)?));
+    }
+    if let Some(text) = &asked.growth {
+        all.push(QueueSetting::Growth(given(text, on_or_off)?));
     }
     if let Some(text) = &asked.strict {
         all.push(QueueSetting::Strict(given(text, on_or_off)?));

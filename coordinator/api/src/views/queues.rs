@@ -56,6 +56,7 @@ fn settings(spec: &QueueSpec) -> BTreeMap<String, String> {
         ("half_life", spec.half_life_ms.map(time)),
         ("create", spec.create.map(on)),
         ("moves", spec.moves.map(on)),
+        ("growth", spec.growth.map(on)),
         ("strict", spec.strict.map(on)),
         ("time", spec.time_ms.map(time)),
         ("max_time", spec.max_time_ms.map(time)),

@@ -27,6 +27,7 @@ impl queues_server::Queues for Grpc {
                 create: it.create,
                 strict: it.strict,
                 moves: it.moves,
+                growth: it.growth,
                 time: it.time,
                 max_time: it.max_time,
                 max_grace: it.max_grace,

@@ -204,6 +204,14 @@ pub async fn check_version_5(forward: &Forward) -> Result<(), ApiError> {
     check_rule(forward, Rules::has_additions_of_0_5).await
 }
 
+/// As [`check_version_4`], for members of 0.5.0.
+///
+/// # Errors
+/// [`ApiError::ClusterTooOld`] with the name of an outdated member or worker.
+pub async fn check_version_6(forward: &Forward) -> Result<(), ApiError> {
+    check_rule(forward, Rules::has_additions_of_0_6).await
+}
+
 async fn check_rule(forward: &Forward, holds: fn(Rules) -> bool) -> Result<(), ApiError> {
     let is_raised = || forward.read(|state| holds(state.rules()));
     if !is_raised() {

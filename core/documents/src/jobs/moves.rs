@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// A move, and what it has cost.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct MoveDoc {
-    /// `make_room` or `grow`.
+    /// `make_room`, `grow` or `shrink`.
     pub purpose: String,
     /// Number of workers before the move.
     pub from_workers: u32,

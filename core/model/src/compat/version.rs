@@ -179,6 +179,10 @@ rules! {
     6: {
         /// Jobs can have the fields of 0.6.0, and workers and leaders can send what it has added.
         has_additions_of_0_6,
+        /// A gang shrinks at a save, takes its quota back while it runs, and reserves the cost of its further workers.
+        /// A quota is judged after the stops that it causes. A move keeps the used part of `--max-time`, knows the
+        /// future of both its ends, and lets short tasks finish there.
+        growth_is_a_loan,
     }
 }
 

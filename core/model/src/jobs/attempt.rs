@@ -71,6 +71,9 @@ pub enum StopReason {
     /// It has saved, and restarts with more workers.
     #[serde(skip)]
     Grow,
+    /// It has saved, and restarts with fewer workers, because another queue has a right to the others.
+    #[serde(skip)]
+    Shrink,
 }
 
 impl StopReason {
@@ -93,7 +96,7 @@ impl StopReason {
     /// Whether the task restarts on seats that are kept for it.
     #[must_use]
     pub fn is_move_at_save(self) -> bool {
-        matches!(self, Self::MakeRoom | Self::Grow)
+        matches!(self, Self::MakeRoom | Self::Grow | Self::Shrink)
     }
 }
 

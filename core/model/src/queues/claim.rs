@@ -3,6 +3,7 @@
 
 use super::in_use::InUse;
 use super::tree::QueueTree;
+use std::collections::BTreeMap;
 
 /// A running attempt, as a claim sees it.
 #[derive(Debug, Clone, Copy)]
@@ -25,6 +26,8 @@ pub struct Claim {
     /// Its position in the order of a queue with time slices, if slices can end for it. Only the scheduler
     /// sets it.
     pub taker: Option<usize>,
+    /// By queue, the priority above which its tasks are the last choice. Only the scheduler sets it.
+    pub first_priorities: BTreeMap<usize, u8>,
     /// Whether it fits in all quotas from its queue to the top.
     is_guaranteed: bool,
     /// See [`QueueTree::owed_levels`].
@@ -36,7 +39,34 @@ impl Claim {
     pub fn new(tree: &QueueTree, queue: usize, priority: u8, asked: InUse) -> Self {
         let is_guaranteed = tree.guaranteed(queue, &asked) > 0;
         let owed_levels = tree.owed_levels(queue, &asked);
-        Self { queue, priority, asked, taker: None, is_guaranteed, owed_levels }
+        Self {
+            queue,
+            priority,
+            asked,
+            taker: None,
+            first_priorities: BTreeMap::new(),
+            is_guaranteed,
+            owed_levels,
+        }
+    }
+
+    /// The claim of a gang for workers above its `min`. Only a quota gives a right to those, and no priority.
+    #[must_use]
+    pub fn of_quota(tree: &QueueTree, queue: usize, asked: InUse) -> Self {
+        Self::new(tree, queue, 0, asked)
+    }
+
+    /// The same claim with the rights that it has in this tree. A stop in a queue above it can create some.
+    #[must_use]
+    pub fn judged_again(&self, tree: &QueueTree) -> Self {
+        let is_guaranteed = tree.guaranteed(self.queue, &self.asked) > 0;
+        Self { is_guaranteed, owed_levels: tree.owed_levels(self.queue, &self.asked), ..self.clone() }
+    }
+
+    /// Whether more queues owe it what they borrow than the `other` one.
+    #[must_use]
+    pub fn reaches_beyond(&self, other: &Self) -> bool {
+        self.owed_levels > other.owed_levels
     }
 
     /// Whether it fits in the quota of its queue, so that some others have to give back what they borrow.
@@ -46,9 +76,10 @@ impl Claim {
     }
 
     /// Whether it fits in the quotas on its path below the lowest queue that includes the holder too.
-    fn is_owed_by(&self, tree: &QueueTree, holder: usize) -> bool {
-        let apart = tree.path(self.queue).take_while(|at| tree.path(holder).all(|other| other != *at));
-        apart.count().checked_sub(1).is_some_and(|level| self.owed_levels & (1 << level) != 0)
+    #[must_use]
+    pub fn is_owed_by(&self, tree: &QueueTree, holder: usize) -> bool {
+        let level = tree.apart(self.queue, holder).count().checked_sub(1);
+        level.is_some_and(|level| self.owed_levels & (1 << level) != 0)
     }
 
     /// Whether it may preempt the tasks of this queue with this priority that no quota protects.

@@ -220,6 +220,9 @@ pub enum QueueSetting {
     /// Whether its tasks can be moved to make room.
     #[serde(skip)]
     Moves(Option<bool>),
+    /// Whether its gangs with `elastic.grow` take further workers while they run.
+    #[serde(skip)]
+    Growth(Option<bool>),
 }
 
 /// The settings of a queue.
@@ -250,6 +253,7 @@ pub struct QueueSpec {
     pub require: Option<Requirement>,
     pub require_message: Option<String>,
     pub moves: Option<bool>,
+    pub growth: Option<bool>,
 }
 
 impl Default for QueueSpec {
@@ -280,6 +284,7 @@ impl Default for QueueSpec {
             require: None,
             require_message: None,
             moves: None,
+            growth: None,
         }
     }
 }
@@ -325,6 +330,7 @@ impl QueueSpec {
             QueueSetting::Create(create) => self.create = create,
             QueueSetting::Strict(strict) => self.strict = strict,
             QueueSetting::Moves(moves) => self.moves = moves,
+            QueueSetting::Growth(growth) => self.growth = growth,
             QueueSetting::Order(order) => self.order = order,
             QueueSetting::Slice(slice_ms) => self.slice_ms = slice_ms,
             QueueSetting::Time(ms) => self.time_ms = ms,
@@ -375,6 +381,7 @@ impl QueueSpec {
         all.extend(self.require.clone().map(|rule| QueueSetting::Require(Some(rule))));
         all.extend(self.require_message.clone().map(|text| QueueSetting::RequireMessage(Some(text))));
         all.extend(self.moves.map(|on| QueueSetting::Moves(Some(on))));
+        all.extend(self.growth.map(|on| QueueSetting::Growth(Some(on))));
         all
     }
 

@@ -4,6 +4,7 @@
 use super::in_use::InUse;
 use super::namespaces::Namespaces;
 use super::slicing::Slicing;
+use crate::cost::budget::Scope;
 use crate::jobs::job_spec::JobSpec;
 use crate::queues::queue::{ALL_QUEUES, Counted, DEPTH_MAX, HALF_LIFE_MS, MIN_RUN_MS, QueueFault, QueueSpec};
 use crate::queues::queue_order::{QueueOrder, SLICE_MS};
@@ -65,6 +66,26 @@ impl Specs {
     #[must_use]
     pub fn has_moves(&self) -> bool {
         self.queues.values().any(|spec| spec.moves == Some(true))
+    }
+
+    /// Whether running gangs of the queue may take further workers.
+    #[must_use]
+    pub fn allows_growth(&self, queue: &str) -> bool {
+        self.inherited(queue, |spec| spec.growth).unwrap_or(true)
+    }
+
+    /// The monthly budgets that a job of this queue counts for. `has_children` says whether a budget includes the
+    /// queues below its own.
+    #[must_use]
+    pub fn budget_scopes(
+        &self,
+        queue: &str,
+        namespace: &str,
+        has_children: impl Fn(&Scope) -> bool,
+    ) -> Vec<Scope> {
+        let above = self.above(queue).skip(1).map(|(name, _)| Scope::Queue(name.to_owned()));
+        let own = [Scope::Queue(queue.to_owned()), Scope::Namespace(namespace.to_owned())];
+        own.into_iter().chain(above.filter(has_children)).collect()
     }
 
     /// Whether tasks of the queue can only be preempted once they have a checkpoint.

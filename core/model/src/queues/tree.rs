@@ -106,6 +106,8 @@ struct Cover {
     room: u64,
     /// Whether the queue uses more than its quota of a resource of the task.
     is_exceeded: bool,
+    /// Whether it leaves a part of each such quota unused.
+    has_rest: bool,
 }
 
 impl QueueTree {
@@ -390,7 +392,7 @@ impl QueueTree {
     /// The only comparison of a task with a quota, so that what may take resources back also keeps them.
     fn cover(&self, number: usize, task: &InUse) -> Cover {
         let node = &self.nodes[number];
-        let mut cover = Cover { is_counted: false, room: u64::MAX, is_exceeded: false };
+        let mut cover = Cover { is_counted: false, room: u64::MAX, is_exceeded: false, has_rest: true };
         for (counted, nominal) in &node.nominal {
             let step = self.amount(task, counted);
             let in_use = self.amount(&node.in_use, counted);
@@ -398,6 +400,7 @@ impl QueueTree {
             cover.is_counted |= task.gpu_milli == 0 || matches!(counted, Counted::Gpus | Counted::Model(_));
             cover.room = cover.room.min(room);
             cover.is_exceeded |= in_use > *nominal;
+            cover.has_rest &= in_use < *nominal;
         }
         cover
     }
@@ -466,8 +469,24 @@ impl QueueTree {
     /// tasks run on borrowed resources.
     #[must_use]
     pub fn protects(&self, holder: usize, claimant: usize, task: &InUse) -> bool {
-        let apart = self.path(holder).take_while(|at| self.path(claimant).all(|other| other != *at));
-        apart.map(|at| self.cover(at, task)).any(|cover| cover.is_counted && !cover.is_exceeded)
+        self.apart(holder, claimant).map(|at| self.cover(at, task)).any(|it| it.is_counted && !it.is_exceeded)
+    }
+
+    /// Whether such a quota is not used up.
+    #[must_use]
+    pub fn is_below_quota(&self, holder: usize, claimant: usize, task: &InUse) -> bool {
+        self.apart(holder, claimant).map(|at| self.cover(at, task)).any(|it| it.is_counted && it.has_rest)
+    }
+
+    /// Whether the request fits in the quota of this queue, whatever those above it have left.
+    #[must_use]
+    pub fn fits_quota(&self, number: usize, asked: &InUse) -> bool {
+        self.cover(number, asked).room > 0
+    }
+
+    /// The queue and those above it, as far as they do not include the `other` one.
+    pub fn apart(&self, number: usize, other: usize) -> impl Iterator<Item = usize> + '_ {
+        self.path(number).take_while(move |at| self.path(other).all(|above| above != *at))
     }
 
     /// Whether a quota of this queue or of one above it counts single GPU models.

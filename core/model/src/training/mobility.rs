@@ -2,7 +2,8 @@
 //! `explain` all ask here. Out of scope: the steps of a move (`moves`).
 
 use super::lineage::newest_complete;
-use super::moves::{MoveFacts, MovePurpose, SaveRhythm, SaveWay};
+use super::moves::{MoveFacts, MovePurpose, SaveRequest, SaveRhythm, SaveWay};
+use crate::compat::version::Rules;
 use crate::jobs::attempt::{Attempt, Cause, EXIT_SAVED, Outcome, StopReason};
 use crate::jobs::checkpoint::Checkpoint;
 use crate::jobs::job_spec::{JobSpec, StopSpec, TaskCommon};
@@ -32,6 +33,8 @@ const LATE_COMMITS_MAX: u32 = 3;
 pub enum MoveObstacle {
     /// Its queue has no `--moves on`, or its gang no `grow`.
     NotAllowed,
+    /// Its queue has `--growth off`.
+    NoGrowth,
     Group,
     Replica,
     Deadline,
@@ -62,6 +65,7 @@ impl MoveObstacle {
     pub fn text(self) -> &'static str {
         match self {
             Self::NotAllowed => "the queue of a task allows no moves",
+            Self::NoGrowth => "the queue of a task has `--growth off`",
             Self::Group => "a task is in a group",
             Self::Replica => "a task is a replica of a service",
             Self::Deadline => "a task has a deadline",
@@ -113,6 +117,7 @@ pub struct Mover<'a> {
     /// The checkpoints of its index.
     pub kept: &'a [Checkpoint],
     pub queues: &'a Specs,
+    pub rules: Rules,
 }
 
 impl Mover<'_> {
@@ -123,16 +128,35 @@ impl Mover<'_> {
     /// Why no move can begin now. `None` if one can.
     #[must_use]
     pub fn obstacle(&self, purpose: MovePurpose, now: Tick) -> Option<MoveObstacle> {
+        if purpose == MovePurpose::Shrink && self.is_shrinking() {
+            return self.veto(purpose);
+        }
         let facts = self.facts();
-        let pause = facts.and_then(|it| it.last_ended).map(|at| at.plus(PAUSE_STARTS * self.start_ms()));
+        let pause = self.pause_until(purpose).filter(|until| now < *until);
         let obstacles = [
             self.veto(purpose),
             self.restart_obstacle(now),
             self.attempt.current_move().map(|_| MoveObstacle::Moving),
             facts.filter(|it| it.missed_saves > 0).map(|_| MoveObstacle::MissedSave),
-            pause.filter(|until| now < *until).map(MoveObstacle::Pause),
+            pause.map(MoveObstacle::Pause),
         ];
         obstacles.into_iter().flatten().min()
+    }
+
+    /// Whether a move to fewer workers is under way. A further one only narrows its target.
+    #[must_use]
+    pub fn is_shrinking(&self) -> bool {
+        self.attempt.current_move().is_some_and(|current| current.shrinks)
+    }
+
+    /// The end of the pause after its last move. Another queue does not wait for a pause that a completed move has
+    /// begun: the gang has chosen to grow, and cannot shrink more often than it has grown.
+    fn pause_until(&self, purpose: MovePurpose) -> Option<Tick> {
+        let facts = self.facts()?;
+        if purpose == MovePurpose::Shrink && facts.last_ended != facts.last_given_up {
+            return None;
+        }
+        Some(facts.last_ended?.plus(PAUSE_STARTS * self.start_ms()))
     }
 
     /// The obstacles that also end a move that waits for its save.
@@ -140,12 +164,15 @@ impl Mover<'_> {
     pub fn veto(&self, purpose: MovePurpose) -> Option<MoveObstacle> {
         let is_allowed = match purpose {
             MovePurpose::MakeRoom => self.queues.allows_moves(&self.job.queue),
-            MovePurpose::Grow => self.common.gang.as_ref().is_some_and(|gang| gang.grow),
+            MovePurpose::Grow => self.common.grows(),
+            MovePurpose::Shrink => self.common.grows() && self.rules.growth_is_a_loan(),
         };
+        let is_forbidden = purpose == MovePurpose::Grow && !self.queues.allows_growth(&self.job.queue);
         let has_started_over =
             self.attempt.verdicts.has_started_over() || self.facts().is_some_and(|it| it.has_started_over);
         first_obstacle(&[
             (!is_allowed, MoveObstacle::NotAllowed),
+            (is_forbidden, MoveObstacle::NoGrowth),
             (self.job.batch.as_deref().is_some_and(|batch| batch.no_requeue), MoveObstacle::NoRequeue),
             (has_started_over, MoveObstacle::StartedOver),
             (self.is_held, MoveObstacle::Held),
@@ -187,10 +214,55 @@ impl Mover<'_> {
     /// Whether a move has asked for a save, and the newest checkpoint is from before that.
     #[must_use]
     pub fn owes_save(&self) -> bool {
-        self.facts().and_then(|facts| facts.request).is_some_and(|request| {
-            saved_until(self.attempt, self.kept)
-                .is_none_or(|saved| saved.plus(FILE_TIME_SLACK_MS) < request.sent)
-        })
+        let Some(request) = self.facts().and_then(|facts| facts.request) else { return false };
+        let Some(saved) = saved_until(self.attempt, self.kept) else { return true };
+        saved.plus(FILE_TIME_SLACK_MS) < request.sent && !self.has_saved_by_clock(request)
+    }
+
+    /// Whether the newest save was written after the request, by the clock. The age of a save at its commit is real
+    /// time, but ticks stand still without a leader, so in ticks a save before a failover seems older than it is.
+    fn has_saved_by_clock(&self, request: SaveRequest) -> bool {
+        let Some(since) = request.sent_wall else { return false };
+        let Some(own) = newest_complete(self.kept).filter(|it| it.saver() == self.attempt.token) else {
+            return false;
+        };
+        let ended = self.attempt.verdicts.program_ended().unwrap_or(own.committed);
+        let written =
+            ended.wall.0.min(own.committed.wall.0).saturating_sub_unsigned(own.protection.mark.lag_ms);
+        request.sent <= own.committed.tick
+            && !own.grade.has_only_side_files
+            && since.0 <= written.saturating_add_unsigned(FILE_TIME_SLACK_MS)
+    }
+
+    /// The time limit of an attempt that follows so much run time before moves, ms. Each attempt has its `timeout`
+    /// again, but together they keep to the `--max-time` of the queue, or to a longer limit that an operator has set.
+    #[must_use]
+    pub fn limit_after(&self, earlier_run_ms: u64) -> Option<u64> {
+        let timeout_ms = self.common.timeout_ms?;
+        if earlier_run_ms == 0 {
+            return Some(timeout_ms);
+        }
+        let Some(max_ms) = self.queues.time_limits(&self.job.queue).max_ms else { return Some(timeout_ms) };
+        Some(timeout_ms.min(max_ms.max(timeout_ms).saturating_sub(earlier_run_ms)))
+    }
+
+    /// The time limit of this attempt, ms.
+    #[must_use]
+    pub fn limit_ms(&self) -> Option<u64> {
+        self.limit_after(self.facts().map_or(0, |facts| facts.earlier_run_ms))
+    }
+
+    /// What is left of that limit, ms.
+    #[must_use]
+    pub fn left_ms(&self, now: Tick) -> Option<u64> {
+        let ran_ms = self.attempt.started.map_or(0, |started| now.since(started.tick));
+        Some(self.limit_ms()?.saturating_sub(ran_ms))
+    }
+
+    /// The time limit after a move with a save at `now`, ms.
+    #[must_use]
+    pub fn next_limit_ms(&self, now: Tick) -> Option<u64> {
+        self.limit_after(run_ms_until(self.attempt, now))
     }
 
     /// The end of a rank that has answered a request, if the save is missing.
@@ -207,8 +279,9 @@ impl Mover<'_> {
     /// The rhythm with the save that has just been committed. `None` if no move needs it.
     #[must_use]
     pub fn rhythm_after_commit(&self) -> Option<SaveRhythm> {
-        let may_move =
-            [MovePurpose::MakeRoom, MovePurpose::Grow].into_iter().any(|it| self.veto(it).is_none());
+        let may_move = [MovePurpose::MakeRoom, MovePurpose::Grow, MovePurpose::Shrink]
+            .into_iter()
+            .any(|it| self.veto(it).is_none());
         let saved = saved_until(self.attempt, self.kept).filter(|_| may_move)?;
         let interval_ms =
             rhythm_of(self.attempt).map_or_else(|| self.interval_ms(), |last| saved.since(last.saved));
@@ -256,16 +329,13 @@ impl Mover<'_> {
     #[must_use]
     pub fn has_saved_on_stop(&self, outcome: &Outcome) -> Option<bool> {
         let attempt = self.attempt;
-        let asked = attempt.asked.filter(|_| attempt.stop.is_some() && attempt.started.is_some())?.tick;
+        let asked = attempt.asked.filter(|_| attempt.stop.is_some() && attempt.started.is_some())?;
         // A regular save can fall into the stop of a program that ignores the signal, or dies of it.
         let is_orderly = matches!(outcome, Outcome::Evicted | Outcome::Exit(0..=EXIT_SIGNAL));
         let is_later_upload =
-            newest_complete(self.kept).is_some_and(|it| it.took_ms <= it.committed.tick.since(asked));
-        Some(
-            is_orderly
-                && is_later_upload
-                && saved_until(attempt, self.kept).is_some_and(|saved| asked < saved),
-        )
+            newest_complete(self.kept).is_some_and(|it| it.took_ms <= it.committed.tick.since(asked.tick));
+        let is_later_save = saved_until(attempt, self.kept).is_some_and(|saved| asked.tick < saved);
+        Some(is_orderly && is_later_upload && is_later_save)
     }
 
     /// The duration of its last start, ms.
@@ -322,6 +392,16 @@ impl Mover<'_> {
 pub fn measured_start_ms(attempt: &Attempt) -> u64 {
     let launch_ms = attempt.started.map_or(0, |started| started.tick.since(attempt.placed.tick));
     launch_ms.saturating_add(attempt.verdicts.pace.as_ref().map_or(0, |pace| pace.begun_ms))
+}
+
+/// The run time that a move with a save at `saved` leaves to the next attempt, ms. That one loads again, so the time
+/// in which this one has loaded does not count.
+#[must_use]
+pub fn run_ms_until(attempt: &Attempt, saved: Tick) -> u64 {
+    let ran_ms = attempt.started.map_or(0, |started| saved.since(started.tick));
+    let loaded_ms = attempt.verdicts.pace.as_ref().map_or(0, |pace| pace.begun_ms);
+    let earlier_ms = attempt.verdicts.moves.as_ref().map_or(0, |facts| facts.earlier_run_ms);
+    earlier_ms.saturating_add(ran_ms.saturating_sub(loaded_ms))
 }
 
 /// Until when the work of the attempt is in a complete checkpoint. `None` if it has committed none.

@@ -8,12 +8,16 @@
 //! 3. Until that stop, [`MoveStep::GiveUp`] ends the move, and the task runs on.
 //! 4. When the attempt has ended, its index has the move. The scheduler places it on the target, or else
 //!    anywhere. The new attempt records its [`Arrival`].
+//!
+//! A gang that shrinks moves to some of its own seats. Until its attempt has ended, a further `Begin` can narrow
+//! that target, so that one restart serves all tasks that come before the save.
 
 use crate::ids::{IndexRef, Token, WorkerId};
-use crate::jobs::attempt::{Cause, StopReason};
+use crate::jobs::attempt::{Attempt, Cause, StopReason};
 use crate::jobs::checkpoint::SaveId;
+use crate::jobs::job_spec::TaskCommon;
 use crate::jobs::placement::Seat;
-use crate::time::Tick;
+use crate::time::{Tick, Wall};
 use muster_format::Stored;
 
 /// How long the target is kept after the end of the stopped attempt, ms. A failover takes less.
@@ -22,7 +26,7 @@ pub const TARGET_KEPT_MS: u64 = 60_000;
 /// The room that moves make.
 #[derive(Debug, Clone, PartialEq, Eq, Stored)]
 pub struct Room {
-    /// The index that waits for it. It stands for its group, if it has one.
+    /// The index that waits for it, or a running gang that wants to grow. It stands for its group, if it has one.
     pub at: IndexRef,
     /// All workers on which the unit is to start.
     pub workers: Vec<WorkerId>,
@@ -34,13 +38,20 @@ pub enum MovePurpose {
     #[default]
     MakeRoom,
     Grow,
+    Shrink,
 }
 
 impl MovePurpose {
-    /// The purpose of a move that makes this room, or none.
+    const ALL: [Self; 3] = [Self::MakeRoom, Self::Grow, Self::Shrink];
+
+    /// The purpose of a move of the attempt to `target` that makes this room, or none.
     #[must_use]
-    pub fn of(room: Option<&Room>) -> Self {
-        if room.is_some() { Self::MakeRoom } else { Self::Grow }
+    pub fn of(attempt: &Attempt, target: &[Seat], room: Option<&Room>) -> Self {
+        match room {
+            None => Self::Grow,
+            Some(_) if target.len() < attempt.seats.len() => Self::Shrink,
+            Some(_) => Self::MakeRoom,
+        }
     }
 
     #[must_use]
@@ -48,13 +59,14 @@ impl MovePurpose {
         match self {
             Self::MakeRoom => StopReason::MakeRoom,
             Self::Grow => StopReason::Grow,
+            Self::Shrink => StopReason::Shrink,
         }
     }
 
     /// The purpose of the move with which an attempt has ended.
     #[must_use]
     pub fn of_cause(cause: &Cause) -> Option<Self> {
-        [Self::MakeRoom, Self::Grow].into_iter().find(|it| *cause == Cause::Evicted(it.stop_reason()))
+        Self::ALL.into_iter().find(|it| *cause == Cause::Evicted(it.stop_reason()))
     }
 
     /// The end of a sentence about the move.
@@ -63,6 +75,7 @@ impl MovePurpose {
         match self {
             Self::MakeRoom => "to make room for a waiting task",
             Self::Grow => "to grow to more workers",
+            Self::Shrink => "to give workers back to another queue",
         }
     }
 
@@ -72,6 +85,7 @@ impl MovePurpose {
         match self {
             Self::MakeRoom => "make_room",
             Self::Grow => "grow",
+            Self::Shrink => "shrink",
         }
     }
 }
@@ -110,6 +124,8 @@ pub struct SaveRequest {
     pub until: Tick,
     /// The attempt's last save before it.
     pub last_save: Option<SaveId>,
+    /// `sent` by the clock. `None` before cluster version 6.
+    pub sent_wall: Option<Wall>,
 }
 
 /// A move that has begun.
@@ -125,12 +141,26 @@ pub struct Move {
     pub begun: Tick,
     /// Before the stop: the deadline for the save. After the attempt's end: until when the target is kept.
     pub until: Tick,
+    /// Whether the target is a part of the attempt's own seats.
+    pub shrinks: bool,
 }
 
 impl Move {
     #[must_use]
     pub fn purpose(&self) -> MovePurpose {
-        MovePurpose::of(self.room.as_ref())
+        match self.room {
+            None => MovePurpose::Grow,
+            Some(_) if self.shrinks => MovePurpose::Shrink,
+            Some(_) => MovePurpose::MakeRoom,
+        }
+    }
+
+    /// Whether another attempt has come during the wait for the save, and has to end before its deadline. Such a
+    /// *guest* may use the target and the room.
+    #[must_use]
+    pub fn has_guest(&self, other: &Attempt, common: &TaskCommon) -> bool {
+        let placed = other.placed.tick;
+        self.begun <= placed && common.longest_ms().is_some_and(|ms| placed.plus(ms) <= self.until)
     }
 }
 
@@ -147,6 +177,7 @@ pub enum MoveFailure {
     /// The task may not move any more.
     Forbidden,
     Quota,
+    Budget,
 }
 
 impl MoveFailure {
@@ -159,6 +190,7 @@ impl MoveFailure {
             Self::OtherMove => "another task could not move",
             Self::Forbidden => "it may no longer move",
             Self::Quota => "a quota or limit no longer allows the move",
+            Self::Budget => "a budget no longer allows the further workers",
         }
     }
 }
@@ -215,6 +247,8 @@ pub struct MoveFacts {
     pub failed_save: Option<Cause>,
     /// When a move of this attempt last ended without a stop.
     pub last_given_up: Option<Tick>,
+    /// The run time of the attempts before this one that have only ended to move, without what the moves cost, ms.
+    pub earlier_run_ms: u64,
 }
 
 /// An attempt and its new seats.

@@ -90,6 +90,13 @@ impl Worker {
         self.repair().is_some_and(|repair| repair.phase == RepairPhase::Waiting && repair.wait.is_some())
     }
 
+    /// Whether a repair or its provider is known to stop the tasks of this machine. Waiting work may still start
+    /// there, but no running task leaves its place for it.
+    #[must_use]
+    pub fn awaits_interruption(&self) -> bool {
+        self.notice.is_some() || self.repair().is_some_and(|repair| repair.phase != RepairPhase::NeedsRepair)
+    }
+
     /// `None` unless it awaits its reboot.
     #[must_use]
     pub fn reboot_admission(&self) -> Option<RebootAdmission> {

@@ -33,14 +33,14 @@ fn machine(pool: &str, gpus: usize) -> WorkerSpec {
     }
 }
 
-pub(super) fn gpus(count: u32) -> Resources {
+pub(crate) fn gpus(count: u32) -> Resources {
     let gpus = GpuRequest { amount: GpuAmount::Whole(count), ..GpuRequest::default() };
     Resources { gpus: Some(gpus), ..Resources::default() }
 }
 
 /// A fleet with its existing workers and waiting tasks.
 #[derive(Default)]
-pub(super) struct Scene {
+pub(crate) struct Scene {
     pub fleet: Fleet,
     pub scales: BTreeMap<String, PoolScale>,
     pub groups: BTreeMap<String, GroupSeen>,

@@ -11,7 +11,7 @@
 mod asking;
 pub mod decide;
 #[cfg(test)]
-mod decide_test;
+pub(crate) mod decide_test;
 mod demand;
 mod pools;
 #[cfg(test)]

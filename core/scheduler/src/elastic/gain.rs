@@ -21,7 +21,7 @@ pub(super) fn lacking_gain(
     let estimate = mover.estimate(now);
     let needed_ms = break_even_ms(estimate.cost_ms, mover.attempt.seats.len(), size);
     let ran_ms = mover.attempt.started.map_or(0, |started| now.since(started.tick));
-    let limit_ms = mover.common.timeout_ms.into_iter().chain(total_left_ms).min();
+    let limit_ms = mover.limit_ms().into_iter().chain(total_left_ms).min();
     if limit_ms.is_some_and(|ms| ms.saturating_sub(ran_ms + estimate.free_in_ms) <= needed_ms) {
         return Some(GrowthVerdict::NearTimeLimit);
     }

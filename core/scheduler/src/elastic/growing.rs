@@ -1,83 +1,89 @@
-//! Growth: after all waiting tasks have had their turns, running gangs take the workers that are left. Out of
-//! scope: the move that brings them there.
+//! The step of a running gang: it takes free workers, and begins its move when it gets no more. Out of scope: the
+//! workers that others have to give back (`reclaiming`), and the move itself.
 
 use super::gain::lacking_gain;
-use super::known::{GrowthCheck, GrowthVerdict, next_size};
+use super::growth_round::GrowthRound;
+use super::known::GrowthVerdict;
+use super::sizes::{at_most, largest, sizes_above};
+use super::steps::{GangPhase, GangStep, StepOutcome};
 use crate::exclusions::{Exclusions, KnownView};
+use crate::moves::admission::{Refusal, Resize};
+use crate::moves::under_way::seats_apart;
 use crate::opened::Opened;
 use crate::plan::Cycle;
-use crate::reserving::reserve::Evicting;
+use crate::queues::shares::Right;
+use crate::reserving::reservations::{Asker, TaskReservation};
+use crate::unit::packing::seats_of_index;
+use crate::unit::part::UnitPart;
 use crate::view::{View, WorkerView};
 use crate::workers::capacity_index::CapacityIndex;
-use crate::workers::feasible::can_take;
+use crate::workers::feasible::{can_take, fits_empty};
 use crate::workers::ranking::Ask;
-use muster_model::ids::{Token, WorkerId};
-use muster_model::jobs::attempt::Attempt;
-use muster_model::jobs::job_spec::TaskCommon;
+use muster_model::command::Placement;
+use muster_model::ids::WorkerId;
 use muster_model::jobs::placement::Seat;
 use muster_model::queues::{InUse, QueueTree};
+use muster_model::time::Tick;
 use muster_model::training::mobility::{MoveObstacle, Mover};
-use muster_model::training::moves::{MoveFailure, MovePurpose, MoveStep, PlannedMove};
+use muster_model::training::moves::{MoveStep, PlannedMove};
 use muster_model::workers::fleet::Fleet;
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
-/// Time between two checks, ms.
-const CHECK_MS: u64 = 1_000;
-/// Number of workers after which a check searches for no further gang. This takes some milliseconds.
-const LOOKS_MAX: usize = 20_000;
 /// How long a size below the largest one has to be available, ms. Workers often become free one after the other,
 /// and a gang that took the first would have to pause before it takes the others.
 const SETTLE_MS: u64 = 5_000;
-/// Maximum number of different waiting requests of a queue that a check considers.
-const REQUESTS_MAX: usize = 16;
 
 /// A running gang that may move now.
-struct SmallGang<'a> {
-    mover: Mover<'a>,
-    queue: usize,
-    user: &'a str,
-    own: BTreeSet<WorkerId>,
-    /// The task with the larger sizes that its quotas allow.
-    larger: TaskCommon,
+#[derive(Clone)]
+pub(crate) struct RunningGang<'a> {
+    pub mover: Mover<'a>,
+    /// The workers on which it could restart if they had room. `None` before its first step.
+    suitable: Option<Rc<[WorkerId]>>,
 }
 
-/// The first waiting classes of each queue, one for each request.
-fn waiting_requests(view: &View) -> Vec<Opened<'_>> {
-    let mut all = Vec::new();
-    for (_, mut walk) in view.lanes.walks() {
-        for _ in 0..REQUESTS_MAX {
-            let Some(opened) = Opened::next(view, &mut walk, &BTreeSet::new()) else { break };
-            walk.close_lane();
-            all.push(opened);
-        }
+impl<'a> RunningGang<'a> {
+    pub fn new(mover: Mover<'a>) -> Self {
+        Self { mover, suitable: None }
     }
-    // An array at its `max_running` waits for no worker.
-    all.retain_mut(|opened| opened.indices.next().is_some());
-    all
+}
+
+/// What one step of a running gang knows.
+pub(super) struct GrowthTurn<'t, 'a> {
+    pub mover: Mover<'a>,
+    pub asker: Asker,
+    pub right: Right,
+    pub suitable: Rc<[WorkerId]>,
+    /// The waiting tasks that come before it whatever the order says: those of its own queue, and all for a loan.
+    pub ahead: Vec<&'t Opened<'a>>,
+    pub waiting: &'t [Opened<'a>],
 }
 
 /// Whether a quota that the gang shares with a waiting task would lack room for that task after this growth.
-fn takes_needed_quota(tree: &mut QueueTree, gang: &SmallGang<'_>, more: &InUse, other: &Opened<'_>) -> bool {
+fn takes_needed_quota(tree: &mut QueueTree, step: &GangStep<'_>, more: &InUse, other: &Opened<'_>) -> bool {
     let queue = tree.number(&other.job.spec.queue);
     let user = &other.job.user;
-    let seat = InUse::asked(&gang.mover.common.resources, 1);
+    let seat = InUse::asked(&step.common.resources, 1);
     let before = tree.allowed(queue, user, &seat, u64::MAX);
-    tree.take(gang.queue, gang.user, more);
+    tree.take(step.queue, &step.job.user, more);
     let is_shared = tree.allowed(queue, user, &seat, u64::MAX) < before;
     let is_blocked = tree.allowed(queue, user, &other.asked, 1) == 0;
-    tree.give_back(gang.queue, gang.user, more);
+    tree.give_back(step.queue, &step.job.user, more);
     is_shared && is_blocked
-}
-
-/// What the gang uses on `target` beyond what it uses now.
-fn added_use(view: &View, attempt: &Attempt, common: &TaskCommon, target: &[Seat]) -> InUse {
-    let mut more = view.use_of_seats(common, target);
-    more.remove(&view.in_use(attempt));
-    more
 }
 
 fn gpu_model(known: &WorkerView) -> Option<&str> {
     known.worker.spec.devices.first().map(|gpu| gpu.model.as_str())
+}
+
+impl From<Refusal> for GrowthVerdict {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::Worker => Self::NoWorkers,
+            Refusal::Quota => Self::Quota,
+            Refusal::Budget => Self::Budget,
+        }
+    }
 }
 
 impl View {
@@ -93,222 +99,283 @@ impl View {
         self.elastic.with_headroom.contains(&known.worker.spec.pool)
             && self.tokens_of(known.worker.id).next().is_none()
     }
+
+    /// Why a growth to this size gains less than it costs.
+    pub(super) fn lacking_gain(&self, mover: &Mover<'_>, size: usize, now: Tick) -> Option<GrowthVerdict> {
+        let total_left_ms = mover.common.total_timeout_ms.and(self.live[&mover.attempt.token].left_ms);
+        lacking_gain(mover, total_left_ms, size, now)
+    }
+
+    /// Counts the growths that wait for their saves in the quotas, or takes that back. Waiting tasks may still take
+    /// these quotas, but other gangs may not.
+    fn count_growths(&self, tree: &mut QueueTree, count: fn(&mut QueueTree, usize, &str, &InUse)) {
+        for (attempt, growth) in self.growths_under_way() {
+            let Some((job, common)) = self.task_of(attempt.at) else { continue };
+            let queue = tree.number(&job.spec.queue);
+            count(tree, queue, &job.user, &self.added_use(common, &attempt.seats, &growth.target));
+        }
+    }
 }
 
 impl Cycle {
-    /// Begins the moves of the gangs that grow, the highest priority first, then the oldest job.
-    pub(crate) fn grow_gangs(
+    /// Takes the largest of these `sizes` that the gang can have.
+    #[expect(clippy::too_many_arguments, reason = "the parts of a cycle that a step reads and changes")]
+    pub(super) fn grow<'a>(
         &mut self,
-        view: &View,
-        board: &mut CapacityIndex,
-        tree: &mut QueueTree,
-        evicting: &mut Evicting<'_>,
-    ) {
-        let last = &view.elastic.check;
-        if view.elastic.small.is_empty() {
-            return;
-        }
-        self.review_growths(view, tree);
-        if self.now < last.next {
-            self.plan_again_at(last.next);
-            return;
-        }
-        // 1. Evicted tasks will wait in a moment.
-        if let Some(class) = view.evicting.keys().next_back() {
-            self.reserve(view, board, evicting, class);
-        }
-        // 2. The order. In a large cluster, a check continues where the last one has stopped.
-        let mut tokens: Vec<Token> = view.elastic.small.iter().copied().collect();
-        tokens.sort_by_cached_key(|token| {
-            let at = view.live.get(token)?.attempt.at;
-            Some(view.jobs.get(&at.job)?.class(at.job, at.task))
-        });
-        let first = tokens.iter().position(|token| Some(*token) == last.skipped).unwrap_or(0);
-        // 3. The verdicts.
-        let mut check =
-            GrowthCheck { verdicts: last.verdicts.clone(), next: self.now.plus(CHECK_MS), skipped: None };
-        check.verdicts.retain(|token, _| view.elastic.small.contains(token));
-        let waiting = waiting_requests(view);
-        let looks_max = self.looks + LOOKS_MAX;
-        for token in tokens.into_iter().skip(first) {
-            if self.looks > looks_max {
-                check.skipped = Some(token);
-                break;
-            }
-            let verdict = match self.small_gang(view, tree, token) {
-                Ok(gang) => self.grow(view, board, tree, &gang, &waiting),
-                Err(verdict) => verdict,
-            };
-            if let Some(due) = verdict.ends() {
-                self.plan_again_at(due);
-            }
-            check.verdicts.insert(token, verdict);
-        }
-        if first > 0 || check.skipped.is_some() {
-            self.plan_again_at(check.next);
-        }
-        self.growth = Some(check);
-    }
-
-    /// A growth that waits for its save ends if a task has reserved a new worker since. Otherwise it keeps its quota
-    /// from other gangs.
-    fn review_growths(&mut self, view: &View, tree: &mut QueueTree) {
-        for attempt in view.elastic.small.iter().filter_map(|token| Some(&view.live.get(token)?.attempt)) {
-            let Some(growth) = attempt.move_awaiting_save().filter(|it| it.purpose() == MovePurpose::Grow)
-            else {
-                continue;
-            };
-            let Some((job, common)) = view.task_of(attempt.at) else { continue };
-            let is_needed =
-                |seat: &Seat| self.is_reserved_by_task(seat.worker) && attempt.seat_on(seat.worker).is_none();
-            if growth.target.iter().any(is_needed) {
-                self.moves.push(MoveStep::GiveUp { token: attempt.token, why: MoveFailure::Needless });
-            } else {
-                let queue = tree.number(&job.spec.queue);
-                tree.take(queue, &job.user, &added_use(view, attempt, common, &growth.target));
-            }
-        }
-    }
-
-    fn is_reserved_by_task(&self, id: WorkerId) -> bool {
-        self.reservations.of_tasks.iter().any(|held| held.later.contains_key(&id))
-    }
-
-    fn small_gang<'a>(
-        &self,
         view: &'a View,
+        board: &mut CapacityIndex,
         tree: &mut QueueTree,
-        token: Token,
-    ) -> Result<SmallGang<'a>, GrowthVerdict> {
-        let mover = view.mover(token).filter(|_| !self.preemptions.is_stopping(token));
-        let mover = mover.ok_or(GrowthVerdict::Immobile(MoveObstacle::NotRunning))?;
-        if view.seatings.of.get(&mover.attempt.at).is_some_and(|it| it.size_max.is_some()) {
-            return Err(GrowthVerdict::Undone);
+        mut step: GangStep<'a>,
+        sizes: &[usize],
+        round: &mut GrowthRound,
+        placements: &[Placement],
+    ) -> StepOutcome<'a> {
+        let GangPhase::Running(RunningGang { mover, suitable }) = &step.phase else {
+            return StepOutcome::Done;
+        };
+        let mover = *mover;
+        let token = mover.attempt.token;
+        let is_first = suitable.is_none();
+        // 1. A task with an earlier turn may have stopped the gang since the cycle began.
+        if self.preemptions.is_stopping(token) || self.rooms.is_moving(token) {
+            self.resize_growth(view, board, tree, &mut step, mover.attempt.seats.clone());
+            round.record(token, GrowthVerdict::Immobile(MoveObstacle::Moving));
+            return StepOutcome::Done;
         }
-        if let Some(obstacle) = mover.obstacle(MovePurpose::Grow, self.now) {
-            return Err(GrowthVerdict::Immobile(obstacle));
+        if is_first && !self.rooms.is_coming_for(step.at) && !round.has_time_for(token) {
+            return StepOutcome::Done;
         }
-        if self.rooms.is_moving(token) {
-            return Err(GrowthVerdict::Immobile(MoveObstacle::Moving));
-        }
-        // An open circuit breaker of its command would keep it from restarting.
-        if view.command_room(mover.attempt.at.job, mover.attempt.at.task) == 0 {
-            return Err(GrowthVerdict::Breaker);
-        }
-        let seats = &mover.attempt.seats;
-        let queue = tree.number(&mover.job.queue);
-        let user = view.jobs[&mover.attempt.at.job].user.as_str();
-        let mut larger = mover.common.clone();
-        if let Some(gang) = larger.gang.as_deref_mut() {
-            let room = tree.room(queue, user, &view.use_of_seats(mover.common, &seats[..1]), gang.max.into());
-            let largest = gang.largest_size(seats.len() + room as usize).filter(|size| *size > seats.len());
-            let largest = largest.ok_or(GrowthVerdict::Quota)?;
-            gang.min = next_size(mover.common, seats.len()).unwrap_or(largest) as u32;
-            gang.max = largest as u32;
-        }
-        Ok(SmallGang { mover, queue, user, own: seats.iter().map(|seat| seat.worker).collect(), larger })
+        let suitable = suitable.clone().unwrap_or_else(|| self.workers_for_growth(view, &mover).into());
+        step.phase = GangPhase::Running(RunningGang { mover, suitable: Some(Rc::clone(&suitable)) });
+        round.looks += if is_first { view.workers.len() } else { suitable.len() };
+        // 2. The step.
+        view.count_growths(tree, QueueTree::take);
+        let waiting = view.waiting_requests(placements);
+        let right = self.shares.right_to(view, tree, step.queue, &step.asked);
+        let is_ahead =
+            |other: &&Opened<'_>| right == Right::Loan || other.job.spec.queue == step.job.spec.queue;
+        let ahead = waiting.iter().filter(is_ahead).collect();
+        let turn = GrowthTurn { mover, asker: step.asker(tree), right, suitable, ahead, waiting: &waiting };
+        let verdict = match self.larger_target(view, tree, &step, &turn, sizes) {
+            Ok(target) => {
+                self.resize_growth(view, board, tree, &mut step, target);
+                // A further step follows if a larger size exists. It also finds out why the gang cannot have it.
+                let has_next_size = step.ask_for_next_size();
+                (!has_next_size).then(|| self.finish_growth(view, board, tree, &mut step, &turn, None))
+            }
+            Err(why) => Some(self.finish_growth(view, board, tree, &mut step, &turn, Some(why))),
+        };
+        view.count_growths(tree, QueueTree::give_back);
+        let Some(verdict) = verdict else { return StepOutcome::Next(Box::new(step)) };
+        round.record(token, verdict);
+        StepOutcome::Done
     }
 
-    fn grow(
+    /// The seats for the largest of these sizes that free workers allow, or why there are none.
+    fn larger_target(
+        &self,
+        view: &View,
+        tree: &mut QueueTree,
+        step: &GangStep<'_>,
+        turn: &GrowthTurn<'_, '_>,
+        sizes: &[usize],
+    ) -> Result<Vec<Seat>, GrowthVerdict> {
+        if tree.room(step.queue, &step.job.user, &step.asked, 1) == 0 {
+            return Err(GrowthVerdict::Quota);
+        }
+        // 1. The workers.
+        let held: BTreeSet<WorkerId> = step.seats.iter().map(|seat| seat.worker).collect();
+        let has_room = |id: &WorkerId| {
+            held.contains(id)
+                || can_take(&step.common.resources, &view.workers[id].worker.spec, self.used_now(view, *id))
+        };
+        let free: Vec<WorkerId> = turn.suitable.iter().copied().filter(has_room).collect();
+        let open: Vec<WorkerId> =
+            free.iter().copied().filter(|id| !self.is_needed(view, turn, *id)).collect();
+        let Some(best) = self.growth_target(view, step, &turn.mover, &open, usize::MAX) else {
+            let is_needed = open.len() < free.len()
+                && self.growth_target(view, step, &turn.mover, &free, usize::MAX).is_some();
+            return Err(if is_needed { GrowthVerdict::Needed } else { GrowthVerdict::NoWorkers });
+        };
+        // 2. A step must not keep workers from other tasks if not even all of them are worth a restart.
+        if let Some(verdict) = view.lacking_gain(&turn.mover, best.len(), self.now) {
+            return Err(verdict);
+        }
+        // 3. The size.
+        let mut why = GrowthVerdict::NoWorkers;
+        let found = largest(sizes, |size| {
+            let target = if size >= best.len() {
+                best.clone()
+            } else {
+                self.growth_target(view, step, &turn.mover, &open, size)?
+            };
+            let Some(objection) = self.objection(view, tree, step, turn, &target) else {
+                return Some(target);
+            };
+            why = objection;
+            None
+        });
+        found.ok_or(why)
+    }
+
+    /// What speaks against a growth to `target`.
+    fn objection(
+        &self,
+        view: &View,
+        tree: &mut QueueTree,
+        step: &GangStep<'_>,
+        turn: &GrowthTurn<'_, '_>,
+        target: &[Seat],
+    ) -> Option<GrowthVerdict> {
+        if let Some(refusal) = self.refusal(view, tree, Resize { at: step.at, counted: &step.seats, target })
+        {
+            return Some(refusal.into());
+        }
+        let more = view.added_use(step.common, &step.seats, target);
+        if turn.ahead.iter().any(|other| takes_needed_quota(tree, step, &more, other))
+            || Self::invites_preemption(view, tree, step, target, turn.waiting)
+        {
+            return Some(GrowthVerdict::Needed);
+        }
+        None
+    }
+
+    /// Replaces the seats of the step, so that later turns get neither these workers nor this quota.
+    fn resize_growth(
         &mut self,
         view: &View,
         board: &mut CapacityIndex,
         tree: &mut QueueTree,
-        gang: &SmallGang<'_>,
-        waiting: &[Opened<'_>],
+        step: &mut GangStep<'_>,
+        target: Vec<Seat>,
+    ) {
+        let GangPhase::Running(RunningGang { mover, .. }) = &step.phase else { return };
+        let earlier = seats_apart(&step.seats, &mover.attempt.seats);
+        let new = seats_apart(&target, &mover.attempt.seats);
+        self.vacate_seats(view, board, step.common, &earlier);
+        self.preemptions.on_freed(step.common, &earlier);
+        self.occupy_seats(view, board, step.common, &new);
+        self.preemptions.on_placed(step.common, &new);
+        self.count_resize(view, tree, Resize { at: step.at, counted: &step.seats, target: &target });
+        step.seats = target;
+    }
+
+    /// The gang gets no more free workers, for this reason or because it has its largest size.
+    fn finish_growth(
+        &mut self,
+        view: &View,
+        board: &mut CapacityIndex,
+        tree: &mut QueueTree,
+        step: &mut GangStep<'_>,
+        turn: &GrowthTurn<'_, '_>,
+        why: Option<GrowthVerdict>,
     ) -> GrowthVerdict {
-        let Mover { attempt, common, .. } = gang.mover;
-        let token = attempt.token;
-        // 1. The seats.
-        let suitable = self.workers_for_growth(view, gang);
-        let open: Vec<WorkerId> =
-            suitable.iter().copied().filter(|id| !self.is_needed(view, gang, waiting, *id)).collect();
-        let Some(target) = self.growth_target(view, gang, &open) else {
-            let is_needed = open.len() < suitable.len() && self.larger_seats(view, gang, &suitable).is_some();
-            return if is_needed { GrowthVerdict::Needed } else { GrowthVerdict::NoWorkers };
+        let attempt = turn.mover.attempt;
+        let size = step.seats.len();
+        let lacking = match why {
+            Some(why) if size == attempt.seats.len() => Some(why),
+            _ => view.lacking_gain(&turn.mover, size, self.now),
         };
-        // 2. The quotas, for which the models of the GPUs are only known now.
-        let more = added_use(view, attempt, common, &target);
-        if tree.room(gang.queue, gang.user, &more, 1) == 0 {
-            return GrowthVerdict::Quota;
+        // 1. Workers that others have borrowed.
+        if let Some(size) = self.reclaim(view, board, tree, step, turn, lacking.is_none()) {
+            return GrowthVerdict::Reclaims { size };
         }
-        if waiting.iter().any(|other| takes_needed_quota(tree, gang, &more, other)) {
-            return GrowthVerdict::Needed;
-        }
-        // 3. The gain.
-        let size = target.len();
-        let total_left_ms = common.total_timeout_ms.and(view.live[&token].left_ms);
-        if let Some(verdict) = lacking_gain(&gang.mover, total_left_ms, size, self.now) {
+        if let Some(verdict) = lacking {
+            self.resize_growth(view, board, tree, step, attempt.seats.clone());
             return verdict;
         }
-        // 4. Later gangs get neither these workers nor this quota.
-        tree.take(gang.queue, gang.user, &more);
-        for seat in target.iter().filter(|seat| !gang.own.contains(&seat.worker)) {
-            let used = self.used_of(view, seat.worker);
-            used.take(&common.resources, &seat.devices);
-            board.update(seat.worker, used);
-        }
-        let until = match view.elastic.check.verdicts.get(&token) {
+        // 2. The move.
+        let until = match view.elastic.check.verdicts.get(&attempt.token) {
             Some(GrowthVerdict::Settling { size: before, until }) if size <= *before => *until,
             _ => self.now.plus(SETTLE_MS),
         };
-        if self.now < until && next_size(&gang.larger, size).is_some() {
+        let awaits_workers = matches!(why, Some(GrowthVerdict::NoWorkers | GrowthVerdict::Needed));
+        if self.now < until && awaits_workers && !sizes_above(step.common, size).is_empty() {
             return GrowthVerdict::Settling { size, until };
         }
-        self.moves.push(MoveStep::Begin { moves: vec![PlannedMove { token, target }], room: None });
+        let planned = PlannedMove { token: attempt.token, target: step.seats.clone() };
+        self.moves.push(MoveStep::Begin { moves: vec![planned], room: None });
         GrowthVerdict::Grows { size }
     }
 
-    /// The workers on which the gang may restart: its own, and others with room.
-    fn workers_for_growth(&mut self, view: &View, gang: &SmallGang<'_>) -> Vec<WorkerId> {
-        let Mover { attempt, job, common, .. } = gang.mover;
+    /// The workers on which the gang may restart once they have room, with its own.
+    fn workers_for_growth(&mut self, view: &View, mover: &Mover<'_>) -> Vec<WorkerId> {
+        let Mover { attempt, job, common, .. } = *mover;
         let excluded =
             Exclusions::of_task(&KnownView::of_suitable(view), &mut self.facts, job, common, self.now);
+        let own: BTreeSet<WorkerId> = attempt.seats.iter().map(|seat| seat.worker).collect();
         let models: BTreeSet<Option<&str>> =
-            gang.own.iter().filter_map(|id| view.workers.get(id)).map(gpu_model).collect();
+            own.iter().filter_map(|id| view.workers.get(id)).map(gpu_model).collect();
+        let has_spot = own.iter().filter_map(|id| view.workers.get(id)).any(|it| it.worker.spec.spot);
         let culprit =
             view.seatings.of.get(&attempt.at).filter(|it| it.repeats > 1).and_then(|it| it.suspect());
-        self.looks += view.workers.len();
+        // An empty machine is no headroom if a task of another queue would take it now.
+        let leaves_headroom = !view.has_other_waiting_queue(&job.queue);
         let mut workers = self.candidates(view, &Ask::of(common));
         workers.retain(|id| {
             let known = &view.workers[id];
-            // The slowest rank sets the pace, and one that fails stops all.
+            // The slowest rank sets the pace, and one that fails or gets a notice stops all.
             let is_peer = common.resources.gpus.is_none() || models.contains(&gpu_model(known));
             let is_gain = is_peer
-                && !known.used.late
+                && (has_spot || !known.worker.spec.spot)
                 && Some(*id) != culprit
-                && !view.is_headroom(known)
-                && can_take(&common.resources, &known.worker.spec, self.used_now(view, *id));
-            (is_gain || gang.own.contains(id)) && excluded.admits(*id) && view.may_keep(attempt.at, known)
+                && !(leaves_headroom && view.is_headroom(known))
+                && fits_empty(&common.resources, &known.worker.spec)
+                && view.may_move_to(attempt.at, known);
+            (is_gain || own.contains(id)) && excluded.admits(*id) && view.may_keep(attempt.at, known)
         });
         workers
     }
 
+    /// Whether a task that comes before a growth with this right has reserved the worker.
+    pub(super) fn is_reserved_from_growth(&self, asker: &Asker, right: Right, id: WorkerId) -> bool {
+        let is_ahead = |held: &TaskReservation| {
+            right == Right::Loan || held.need.asker.spec.queue == asker.spec.queue || held.binds(asker)
+        };
+        self.reservations.of_tasks.iter().any(|held| held.later.contains_key(&id) && is_ahead(held))
+    }
+
     /// Whether a waiting task needs a worker on which the gang could restart.
-    fn is_needed(&self, view: &View, gang: &SmallGang<'_>, waiting: &[Opened<'_>], id: WorkerId) -> bool {
-        let is_reserved = self.is_reserved_by_task(id);
-        if gang.own.contains(&id) {
+    pub(super) fn is_needed(&self, view: &View, turn: &GrowthTurn<'_, '_>, id: WorkerId) -> bool {
+        let is_reserved = self.is_reserved_from_growth(&turn.asker, turn.right, id);
+        if turn.mover.attempt.seat_on(id).is_some() {
             // A restart renews the time limit with which the reservation has planned.
-            return is_reserved && gang.mover.common.timeout_ms.is_some();
+            return is_reserved && turn.mover.common.timeout_ms.is_some();
         }
         // A unit that waits for further machines reserves nothing, and its pool would replace this one.
         let spec = &view.workers[&id].worker.spec;
-        let collects_it = |other: &Opened<'_>| {
+        let collects_it = |other: &&Opened<'_>| {
             (other.common.gang.is_some() || other.common.group.is_some())
-                && can_take(&other.common.resources, spec, self.used_now(view, id))
+                && fits_empty(&other.common.resources, spec)
         };
-        is_reserved || (view.fleet.pools.contains_key(&spec.pool) && waiting.iter().any(collects_it))
+        is_reserved || (view.fleet.pools.contains_key(&spec.pool) && turn.ahead.iter().any(collects_it))
     }
 
-    /// The most seats among these workers. Unless a topology decides, the ranks stay where their files are.
+    /// More seats than the step has, and at most `size`, among these workers. Takes nothing. Unless a topology
+    /// decides, the ranks stay where their files are.
     fn growth_target(
-        &mut self,
+        &self,
         view: &View,
-        gang: &SmallGang<'_>,
+        step: &GangStep<'_>,
+        mover: &Mover<'_>,
         workers: &[WorkerId],
+        size: usize,
     ) -> Option<Vec<Seat>> {
-        let Mover { attempt, job, common, .. } = gang.mover;
-        let mut seats = self.larger_seats(view, gang, workers)?;
+        let Mover { attempt, job, common, .. } = *mover;
+        if workers.len() <= step.seats.len() {
+            return None;
+        }
+        // 1. Where the larger gang would be placed if its attempt had ended.
+        let mut used = self.used.clone();
+        view.free_in(attempt.token, &mut used);
+        for seat in seats_apart(&step.seats, &attempt.seats) {
+            used.get_mut(&seat.worker)?.give_back(&common.resources, &seat.devices);
+        }
+        let mut larger = at_most(common, size).into_owned();
+        larger.gang.as_mut()?.min = step.seats.len() as u32 + 1;
+        let mut seats =
+            seats_of_index(view, UnitPart::of_index(attempt.at, &larger), workers, &used, self.now)?;
+        // 2. Its ranks.
         for seat in &mut seats {
             if let Some((_, own)) = attempt.seat_on(seat.worker) {
                 seat.clone_from(own);
@@ -318,22 +385,11 @@ impl Cycle {
             .gang
             .as_ref()
             .is_some_and(|it| it.require.is_some() || !it.prefer.is_empty() || it.segment > 0);
-        let may_stay = workers.iter().filter(|id| gang.own.contains(id)).count() == gang.own.len();
+        let may_stay = attempt.seats.iter().all(|seat| workers.binary_search(&seat.worker).is_ok());
         if has_topology || !view.fabric.is_empty() || job.is_batch() || !may_stay {
             return Some(seats);
         }
-        let new = seats.iter().filter(|seat| !gang.own.contains(&seat.worker));
-        Some(attempt.seats.iter().chain(new).take(seats.len()).cloned().collect())
-    }
-
-    /// Where the larger gang would be placed if its attempt had ended. Takes nothing.
-    fn larger_seats(&mut self, view: &View, gang: &SmallGang<'_>, workers: &[WorkerId]) -> Option<Vec<Seat>> {
-        if workers.len() <= gang.own.len() {
-            return None;
-        }
-        let attempt = gang.mover.attempt;
-        let mut used = self.used.clone();
-        view.free_in(attempt.token, &mut used);
-        self.gangs.place(view, &mut used, workers, &gang.larger, attempt.at).map(|placement| placement.seats)
+        let new = seats_apart(&seats, &attempt.seats);
+        Some(attempt.seats.iter().cloned().chain(new).take(seats.len()).collect())
     }
 }

@@ -15,6 +15,7 @@ pub(crate) enum GrowthVerdict {
     Undone,
     Breaker,
     Quota,
+    Budget,
     NoWorkers,
     /// A waiting task needs the workers or the quota.
     Needed,
@@ -29,6 +30,10 @@ pub(crate) enum GrowthVerdict {
     Grows {
         size: usize,
     },
+    /// Others stop or shrink, so that it can have this size.
+    Reclaims {
+        size: usize,
+    },
 }
 
 impl GrowthVerdict {
@@ -40,6 +45,8 @@ impl GrowthVerdict {
             Self::Breaker
             | Self::Undone
             | Self::Quota
+            | Self::Budget
+            | Self::Reclaims { .. }
             | Self::NoWorkers
             | Self::Needed
             | Self::NearTimeLimit
@@ -54,8 +61,8 @@ pub(crate) struct GrowthCheck {
     pub verdicts: BTreeMap<Token, GrowthVerdict>,
     /// The earliest time of the next check.
     pub next: Tick,
-    /// The first gang for which it had no time.
-    pub skipped: Option<Token>,
+    /// The gangs for which it had no time.
+    pub skipped: BTreeSet<Token>,
 }
 
 /// The part of the view.
@@ -64,6 +71,8 @@ pub(crate) struct ElasticGangs {
     /// Running attempts that could be larger.
     pub small: BTreeSet<Token>,
     pub check: GrowthCheck,
+    /// Live attempts with `grow` that could be smaller.
+    pub large: BTreeSet<Token>,
     /// The pools that would replace an empty machine that a gang takes.
     pub with_headroom: BTreeSet<String>,
     /// Preempted attempts that only store their results, and the indices that wait after that.
@@ -101,10 +110,14 @@ impl ElasticGangs {
         }
         if !add {
             self.small.remove(&attempt.token);
+            self.large.remove(&attempt.token);
             self.storing.remove(&attempt.token);
             return;
         }
         self.shrinking.remove(&attempt.at);
+        if attempt.seats.len() > common.ranks() as usize {
+            self.large.insert(attempt.token);
+        }
         if attempt.is_storing() && matches!(attempt.stop, Some(StopReason::Preemption(_))) {
             self.storing.insert(attempt.token);
         } else if next_size(common, attempt.seats.len()).is_some() {

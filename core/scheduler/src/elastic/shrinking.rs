@@ -5,16 +5,17 @@
 use super::known::ShrinkingGang;
 use crate::gang::kept::Purpose;
 use crate::plan::{Cycle, Policy};
-use crate::queues::turns::{Turn, Turns};
+use crate::queues::turns::Turns;
 use crate::remembered::Preemptor;
 use crate::view::View;
 use crate::workers::capacity_index::CapacityIndex;
 use crate::workers::feasible::can_take;
 use muster_model::command::Placement;
-use muster_model::ids::WorkerId;
+use muster_model::ids::{IndexRef, WorkerId};
 use muster_model::queues::Claim;
 use muster_model::time::Tick;
 use muster_model::training::seating::KEEP_MS;
+use std::collections::BTreeSet;
 
 /// How long a gang keeps its workers beyond its grace period while it stores its last save, ms. An outage of the
 /// store must not leave them idle.
@@ -34,28 +35,25 @@ impl View {
 }
 
 impl Cycle {
-    /// Serves the preempted gangs that come before the `next` turn, or all of them.
-    pub(crate) fn shrink_gangs(
+    /// Serves the preempted gangs that come before the `next` claim, or all of them. Returns the others.
+    #[expect(clippy::too_many_arguments, reason = "it passes most of them on to a first turn")]
+    pub(crate) fn shrink_gangs<'a>(
         &mut self,
-        view: &View,
+        view: &'a View,
         board: &mut CapacityIndex,
-        turns: &mut Turns<'_>,
-        next: Option<&Turn<'_>>,
+        turns: &mut Turns<'a>,
+        shrinking: Vec<ShrinkingGang>,
+        next: Option<&Claim>,
         policy: &Policy,
         placements: &mut Vec<Placement>,
-    ) {
-        if self.shrinking.is_empty() {
-            return;
-        }
-        let claim = next.map(|it| {
-            Claim::new(&turns.tree, it.queue, it.opened.job.spec.priority, it.opened.asked.clone())
-        });
-        for gang in std::mem::take(&mut self.shrinking) {
+    ) -> Vec<ShrinkingGang> {
+        let mut later = Vec::new();
+        for gang in shrinking {
             let at = gang.at;
             let Some(job) = view.jobs.get(&at.job).filter(|job| !job.held) else { continue };
             let queue = turns.tree.number(&job.spec.queue);
-            if claim.as_ref().is_some_and(|claim| claim.outranks(&turns.tree, queue, job.spec.priority)) {
-                self.shrinking.push(gang);
+            if next.is_some_and(|claim| claim.outranks(&turns.tree, queue, job.spec.priority)) {
+                later.push(gang);
                 continue;
             }
             let Some(workers) = self.workers_left(view, gang) else { continue };
@@ -65,6 +63,37 @@ impl Cycle {
                 self.serve_first(view, board, turns, [&Preemptor { at, workers }], policy, placements);
             }
         }
+        later
+    }
+
+    /// The workers that a preemptor leaves to gangs that continue without the `promised` ones. It could otherwise
+    /// take all workers of the gang that stops first, although each was to give only some.
+    pub(crate) fn left_to_victims(
+        &self,
+        view: &View,
+        at: IndexRef,
+        promised: &[WorkerId],
+    ) -> BTreeSet<WorkerId> {
+        let live =
+            self.preemptions.stopping.iter().chain(&view.elastic.storing).filter_map(|it| view.live.get(it));
+        let stopping =
+            live.map(|it| (it.attempt.at, it.attempt.seats.iter().map(|seat| seat.worker).collect()));
+        let waiting = view
+            .elastic
+            .shrinking
+            .iter()
+            .filter_map(|at| Some((*at, view.seatings.of.get(at)?.workers.clone())));
+        let promised: BTreeSet<&WorkerId> = promised.iter().collect();
+        let mut left = BTreeSet::new();
+        for (victim, mut workers) in stopping.chain(waiting).filter(|(victim, _)| *victim != at) {
+            let before = workers.len();
+            workers.retain(|id| !promised.contains(id));
+            let gang = view.common_at(victim).and_then(|it| it.gang.as_deref()).filter(|gang| gang.grow);
+            if workers.len() < before && gang.is_some_and(|gang| gang.largest_size(workers.len()).is_some()) {
+                left.extend(workers);
+            }
+        }
+        left
     }
 
     /// The workers of the gang that still have room for a rank. `None` if they are too few, or its time is over.

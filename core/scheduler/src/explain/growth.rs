@@ -9,7 +9,8 @@ use muster_model::jobs::attempt::Attempt;
 use muster_model::queues::InUse;
 use muster_model::time::Tick;
 use muster_model::training::moves::MovePurpose;
-use muster_state::Job;
+use muster_model::workers::worker::WorkerSpec;
+use muster_state::{Job, State};
 
 /// The note on this index, or on the first one that could be larger.
 pub(super) fn note(reserved: &Reserved<'_>, job: &Job, no: TaskNo, index: Option<u32>) -> Option<String> {
@@ -35,6 +36,9 @@ pub(super) fn note(reserved: &Reserved<'_>, job: &Job, no: TaskNo, index: Option
         let more = InUse::asked(&common.resources, (next - attempt.seats.len()) as u64);
         note.extend(tree.limit(queue, &job.user, &more).map(|limit| format!(" ({limit})")));
     }
+    if verdict == Some(GrowthVerdict::NoWorkers) && passes_over_spot(reserved.state, attempt, &workers) {
+        note.push_str("; a gang on on-demand machines does not grow onto spot machines");
+    }
     // Only the leader knows which pools have headroom.
     let is_expected = attempt.current_move().is_none()
         && matches!(verdict, Some(GrowthVerdict::Grows { .. } | GrowthVerdict::Settling { .. }));
@@ -42,6 +46,11 @@ pub(super) fn note(reserved: &Reserved<'_>, job: &Job, no: TaskNo, index: Option
         note.push_str(", unless they are empty machines of a pool with `headroom`");
     }
     Some(note)
+}
+
+fn passes_over_spot(state: &State, attempt: &Attempt, suitable: &[&WorkerSpec]) -> bool {
+    let mut own = attempt.seats.iter().filter_map(|seat| state.worker(seat.worker));
+    own.all(|worker| !worker.spec.spot) && suitable.iter().any(|worker| worker.spot)
 }
 
 /// `None` if only a plan could tell, and the cluster is too large for one.
@@ -63,10 +72,18 @@ fn text(verdict: Option<GrowthVerdict>, ranks: usize, next: usize, now: Tick) ->
         Some(GrowthVerdict::Grows { size } | GrowthVerdict::Settling { size, .. }) => {
             return format!("the gang grows from {ranks} to {size} workers when it has saved");
         }
+        Some(GrowthVerdict::Reclaims { size }) => {
+            return format!(
+                "the gang grows from {ranks} to {size} workers when other queues have given them back"
+            );
+        }
         Some(GrowthVerdict::Immobile(obstacle)) => obstacle.explanation(),
         Some(GrowthVerdict::Undone) => "it has failed after an earlier growth",
         Some(GrowthVerdict::Breaker) => "the command's circuit breaker is open",
         Some(GrowthVerdict::Quota) => "a quota or limit allows no more",
+        Some(GrowthVerdict::Budget) => {
+            "a budget cannot reserve the cost of more workers until the time limit"
+        }
         Some(GrowthVerdict::NoWorkers) => "too few suitable workers are free",
         Some(GrowthVerdict::Needed) => "a waiting task needs the workers or the quota",
         Some(GrowthVerdict::TooYoung(_)) => "it has not run long enough to be worth a restart",

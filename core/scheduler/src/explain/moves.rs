@@ -33,8 +33,16 @@ fn is_scattered(state: &State, asked: &InUse) -> bool {
 
 /// Whether moves are making room for the task or its group.
 pub(crate) fn awaits_moves(state: &State, job: &Job, no: TaskNo) -> bool {
-    state.queue_settings().specs().has_moves()
-        && state.live_moves().any(|(_, it)| makes_room_for(it, job, no))
+    state.live_moves().any(|(_, it)| makes_room_for(it, job, no))
+}
+
+/// Whether a gang of another queue than the job's could give workers back, now or after a pause or a first save.
+pub(crate) fn has_grown_rival(state: &State, job: &Job) -> bool {
+    state.live().filter(|it| it.seats.len() > 1).filter_map(|it| state.mover(it.token)).any(|gang| {
+        gang.job.queue != job.spec.queue
+            && gang.attempt.seats.len() > gang.common.ranks() as usize
+            && gang.veto(MovePurpose::Shrink).is_none()
+    })
 }
 
 /// Whether moves could make room for the task before any other one ends, now or after a pause.
@@ -50,9 +58,6 @@ pub(crate) fn may_get_room(state: &State, job: &Job, no: TaskNo, now: Tick) -> b
 
 /// The moves that make room for the task or its group.
 pub(super) fn awaited(state: &State, job: &Job, no: TaskNo, sees: &dyn Fn(&Job) -> bool) -> Option<Blocker> {
-    if !state.queue_settings().specs().has_moves() {
-        return None;
-    }
     let moves: Vec<(IndexRef, &Move)> =
         state.live_moves().filter(|(_, it)| makes_room_for(it, job, no)).collect();
     let count = match moves.len() {
@@ -88,20 +93,27 @@ fn describe(state: &State, current: &Move, sees: &dyn Fn(&Job) -> bool) -> Optio
         SaveWay::Awaited => "after its next save",
         SaveWay::Asked | SaveWay::OnStop => "when it has saved",
     };
+    if current.shrinks {
+        return Some(format!(
+            "{who} shrinks from {} to {} workers {when}",
+            attempt.seats.len(),
+            current.target.len()
+        ));
+    }
     Some(format!("{who} moves from {} to {} {when}", names(&attempt.seats), names(&current.target)))
+}
+
+/// The workers of a target. A gang that shrinks stays where it is.
+fn new_workers(current: &Move) -> impl Iterator<Item = WorkerId> {
+    current.target.iter().take_while(|_| !current.shrinks).map(|seat| seat.worker)
 }
 
 /// The workers on which moves keep seats from the tasks of this job, each with the reason.
 pub(super) fn kept_workers(state: &State, asker: &Job) -> BTreeMap<WorkerId, String> {
     let mut kept = BTreeMap::new();
-    if !state.queue_settings().specs().has_moves() {
-        return kept;
-    }
     for (_, current) in state.live_moves() {
         let Some(room) = &current.room else { continue };
-        kept.extend(
-            current.target.iter().map(|seat| (seat.worker, "kept for a task that moves there".to_owned())),
-        );
+        kept.extend(new_workers(current).map(|id| (id, "kept for a task that moves there".to_owned())));
         if room.at.job != asker.id {
             kept.extend(
                 room.workers.iter().map(|id| (*id, "kept for a task for which others move".to_owned())),
@@ -114,11 +126,9 @@ pub(super) fn kept_workers(state: &State, asker: &Job) -> BTreeMap<WorkerId, Str
 /// The workers whose free resources are kept for the target or the room of a move.
 pub(super) fn claimed_workers(state: &State) -> BTreeSet<WorkerId> {
     let mut claimed = BTreeSet::new();
-    if state.queue_settings().specs().has_moves() {
-        for (_, current) in state.live_moves() {
-            let Some(room) = &current.room else { continue };
-            claimed.extend(current.target.iter().map(|seat| seat.worker).chain(room.workers.iter().copied()));
-        }
+    for (_, current) in state.live_moves() {
+        let Some(room) = &current.room else { continue };
+        claimed.extend(new_workers(current).chain(room.workers.iter().copied()));
     }
     claimed
 }
@@ -158,6 +168,9 @@ pub(super) fn own_note(
 /// Why no task moves for a unit that only lacks room, and asks for this much.
 pub(super) fn note(reserved: &Reserved<'_>, job: &Job, no: TaskNo, asked: &InUse) -> Option<String> {
     let state = reserved.state;
+    if let Some(note) = loan_note(reserved, job, no) {
+        return Some(note);
+    }
     let why = if state.queue_settings().specs().has_moves() {
         let Some(verdicts) = reserved.planned().map(|view| &view.rooms.verdicts) else {
             let text = "no task moves to make room now; each needs a checkpoint, a new place, \
@@ -183,14 +196,36 @@ pub(super) fn note(reserved: &Reserved<'_>, job: &Job, no: TaskNo, asked: &InUse
     Some(format!("no task moves to make room: {}", reason(why, reserved.now)))
 }
 
+/// What a gang of another queue that is above its quota and share does for the unit.
+fn loan_note(reserved: &Reserved<'_>, job: &Job, no: TaskNo) -> Option<String> {
+    if !has_grown_rival(reserved.state, job) {
+        return None;
+    }
+    let verdicts = &reserved.planned()?.rooms.verdicts;
+    let (_, verdict) = verdicts.iter().find(|(at, _)| is_of_unit(job, no, **at))?;
+    match verdict {
+        Ok(()) => Some("moves of running tasks are about to make room for it".to_owned()),
+        Err(why @ NoMoves::Loan(_)) => {
+            Some(format!("no gang gives workers back yet: {}", reason(*why, reserved.now)))
+        }
+        Err(why @ NoMoves::NoLoan) => {
+            Some(format!("no gang gives workers back: {}", reason(*why, reserved.now)))
+        }
+        Err(_) => None,
+    }
+}
+
 fn reason(why: NoMoves, now: Tick) -> String {
     match why {
         NoMoves::TooFewFree => "the free resources of all workers together are too few".to_owned(),
-        NoMoves::NoTarget => "no other worker has a suitable place for the tasks in the way".to_owned(),
+        NoMoves::NoTarget => "no other worker has a suitable place for the tasks in the way: one that is free, not reserved, and as \
+             good in its GPUs, its price and its topology".to_owned(),
         NoMoves::Withheld => "other waiting tasks come first, or no move would free enough".to_owned(),
         NoMoves::NotSooner => "running tasks end soon, so it would not start clearly sooner".to_owned(),
+        NoMoves::TooDear => "the restarts would cost more GPU time than it is expected to use".to_owned(),
+        NoMoves::NoLoan => "the gangs with `grow` have too few above the quotas and shares of their queues".to_owned(),
         NoMoves::TooLarge => "none of the cheapest choices has a new place for each task".to_owned(),
-        NoMoves::Obstacle(obstacle) => match obstacle.ends() {
+        NoMoves::Obstacle(obstacle) | NoMoves::Loan(obstacle) => match obstacle.ends() {
             Some(until) => {
                 format!("{}; it can move in {} s", obstacle.explanation(), until.since(now).div_ceil(1_000))
             }

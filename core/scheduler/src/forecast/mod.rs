@@ -22,7 +22,7 @@ pub use snapshot::Snapshot;
 
 use crate::explain::by_group::ByGroup;
 use crate::explain::holders::awaits_slice;
-use crate::explain::moves::{awaits_moves, may_get_room, needs_claimed_workers};
+use crate::explain::moves::{awaits_moves, has_grown_rival, may_get_room, needs_claimed_workers};
 use crate::explain::pool_order::awaits_machine;
 use crate::unit::domains::{demands_domains, largest_domain};
 use crate::workers::facts::Facts;
@@ -114,6 +114,8 @@ pub struct Forecast {
     now: Tick,
     last_job: JobId,
     capacity: InUse,
+    /// Whether a gang could shrink. Without that or `--moves`, no estimate has to look at the live attempts.
+    has_loans: bool,
     /// Never empty.
     outcomes: Vec<Outcome>,
 }
@@ -147,7 +149,14 @@ impl Forecast {
             }
             outcomes.push(outcome);
         }
-        Self { now: snapshot.now, last_job: snapshot.last_job, capacity: view.capacity.clone(), outcomes }
+        let has_loans = !view.elastic.large.is_empty();
+        Self {
+            now: snapshot.now,
+            last_job: snapshot.last_job,
+            capacity: view.capacity.clone(),
+            has_loans,
+            outcomes,
+        }
     }
 
     /// The time of the snapshot.
@@ -206,10 +215,11 @@ impl Forecast {
             return Err(NoEstimate::Deadlock);
         }
         let is_ready = job.task(no).phase == Phase::Open;
-        if is_ready && awaits_moves(state, job, no) {
+        let may_move = is_ready && (self.has_loans || state.queue_settings().specs().has_moves());
+        if may_move && awaits_moves(state, job, no) {
             return Err(NoEstimate::Moves);
         }
-        if is_ready && self.starting_now(job.id, no) > 0 && needs_claimed_workers(state, job, no) {
+        if may_move && self.starting_now(job.id, no) > 0 && needs_claimed_workers(state, job, no) {
             return Err(NoEstimate::KeptForMove);
         }
         if is_ready
@@ -247,7 +257,9 @@ impl Forecast {
         };
         // A scenario has no checkpoints, and each real one can end a time slice or let a task move.
         let is_sliced = is_ready && state.queue_settings().specs().slicing(&job.spec.queue).is_some();
-        let may_start_at_save = is_sliced || (is_ready && may_get_room(state, job, decisive, self.now));
+        let may_start_at_save = is_sliced
+            || (may_move && may_get_room(state, job, decisive, self.now))
+            || (is_ready && self.has_loans && has_grown_rival(state, job));
         let earliest = earlier_after.map_or(earliest, |holder| holder.since);
         Ok(Estimate {
             earliest: pause_end.min(expected).max(if may_start_at_save { self.now } else { earliest }),

@@ -1,7 +1,7 @@
 //! Tests of gang placement: comparison with an exhaustive search on small clusters.
 
 use super::candidate::Candidate;
-use super::topology::{seats, spread};
+use super::topology::seats;
 use muster_model::ids::WorkerId;
 use muster_model::jobs::gang::Gang;
 use muster_model::jobs::retry::mix;
@@ -33,6 +33,17 @@ fn cluster(rolls: &mut Rolls) -> Vec<Candidate<'static>> {
             }
         })
         .collect()
+}
+
+/// Number of domains that the members use for each label from this level on, the widest first. A worker without
+/// the label is a domain of its own.
+fn spread(set: &[usize], level: usize, candidates: &[Candidate<'_>]) -> Vec<usize> {
+    let count = |depth: usize| {
+        let places = set.iter().map(|at| &candidates[*at].place[level..=depth]);
+        let (unknown, named): (Vec<_>, Vec<_>) = places.partition(|it| it[depth - level].is_empty());
+        unknown.len() + named.into_iter().collect::<BTreeSet<_>>().len()
+    };
+    (level..candidates[0].place.len()).map(count).collect()
 }
 
 /// The maximum number of ranks that fit, and the minimum spread for that number, over all possible
@@ -84,16 +95,8 @@ fn gang_placement_matches_the_exhaustive_search() {
             assert_eq!(distinct.len(), set.len(), "case {case}: {workers:?}");
             (set.len(), spread(&set, level, &candidates))
         });
-        let (placed_now, size) = (got.is_some(), got.as_ref().map(|g| g.0));
-        assert_eq!(size, expected.as_ref().map(|e| e.0), "case {case}: {gang:?} {candidates:?} {found:?}");
-        // The widest label has the minimum number of domains. The next one too, if one domain of
-        // the widest label contains the gang.
-        if let (Some((_, got)), Some((_, least))) = (&got, &expected) {
-            assert_eq!(got[0], least[0], "case {case}: {gang:?} {candidates:?} {found:?}");
-            if least[0] == 1 {
-                assert_eq!(got, least, "case {case}: {gang:?} {candidates:?} {found:?}");
-            }
-        }
+        let placed_now = got.is_some();
+        assert_eq!(got, expected, "case {case}: {gang:?} {candidates:?} {found:?}");
         placed += u32::from(placed_now);
         refused += u32::from(!placed_now);
     }

@@ -6,6 +6,7 @@ use super::segment_spares::SpareOffer;
 use crate::opened::Opened;
 use crate::plan::Cycle;
 use crate::preempt::Preemption;
+use crate::queues::shares::Right;
 use crate::view::View;
 use crate::workers::capacity_index::CapacityIndex;
 use crate::workers::feasible::{can_take, fit};
@@ -58,7 +59,7 @@ impl Cycle {
             let spec = &view.workers.get(&worker).filter(|it| view.may_keep(at, it))?.worker.spec;
             let used = self.used_now(view, worker);
             let devices = match purpose {
-                Purpose::Ranks | Purpose::Target | Purpose::Growth => fit(&common.resources, spec, used)?,
+                Purpose::Ranks | Purpose::Target | Purpose::Growth(_) => fit(&common.resources, spec, used)?,
                 Purpose::Spares | Purpose::NeededSpares => view.room_on_spare(tree, at, worker, used)?.0,
             };
             Some(Seat { worker, devices })
@@ -209,13 +210,23 @@ impl Cycle {
     }
 }
 
+/// Whether a claim of another queue comes before a growth with this right and priority. Shares change all the time,
+/// so they do not end a growth that has had its turn.
+fn precedes_growth(claim: &Claim, right: Right, priority: u8) -> bool {
+    match right {
+        Right::Quota => claim.is_owed() && claim.priority > priority,
+        Right::Share => claim.is_owed() || claim.priority > priority,
+        Right::Loan => true,
+    }
+}
+
 /// Whether another index with this claim may use the seats.
 fn may_use(view: &View, tree: &mut QueueTree, kept: &KeptSeats, (at, claim): (IndexRef, &Claim)) -> bool {
     let Some((job, common)) = view.task_of(kept.at) else { return true };
     let (queue, priority) = (tree.number(&job.spec.queue), job.spec.priority);
     let is_preemptible = view.specs.is_preemptible(&job.spec.queue);
-    if kept.purpose == Purpose::Growth {
-        return true;
+    if let Purpose::Growth(right) = kept.purpose {
+        return claim.queue == queue || precedes_growth(claim, right, priority);
     }
     if !kept.purpose.is_spare() {
         let asked = InUse::asked(&common.resources, 1);

@@ -1,5 +1,6 @@
 //! What the view and a cycle know about the workers that gangs keep.
 
+use crate::queues::shares::Right;
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::placement::Seat;
 use muster_model::time::Tick;
@@ -32,8 +33,8 @@ pub(crate) enum Purpose {
     NeededSpares,
     /// Where a task that makes room will restart. Its quota still counts its old seats.
     Target,
-    /// The further seats of a growing gang. Until the gang stops, any waiting task may take them.
-    Growth,
+    /// The further seats of a growing gang. Until the gang stops, a task that comes before this right may take them.
+    Growth(Right),
 }
 
 impl Purpose {
@@ -56,8 +57,6 @@ pub(crate) struct Keeping {
     pub closed: Vec<KeptSeats>,
     /// Those that the current index may use.
     pub open: Vec<KeptSeats>,
-    /// Whether the current index waits for its own workers.
-    pub waits: bool,
     /// Whether another class with the request of the current index may find room on a kept worker.
     pub has_refused: bool,
 }

@@ -9,8 +9,8 @@ use muster_model::ids::WorkerId;
 use muster_model::jobs::gang::Gang;
 use std::collections::BTreeMap;
 
-/// The workers by rank, in the fewest domains. `None` if the gang does not fit.
-pub(super) fn closest_seats(gang: &Gang, candidates: &[Candidate<'_>]) -> Option<Vec<WorkerId>> {
+/// The workers by rank, in the fewest domains. `None` if the gang does not fit. `candidates` are sorted, best first.
+pub(crate) fn closest_seats(gang: &Gang, candidates: &[Candidate<'_>]) -> Option<Vec<WorkerId>> {
     // 1. The size is the largest that one required domain can hold.
     let mut domains: BTreeMap<Option<&String>, Vec<usize>> = BTreeMap::new();
     for (seat, candidate) in candidates.iter().enumerate().filter(|(_, it)| it.takes_rank_of(gang)) {

@@ -29,70 +29,75 @@ pub(crate) enum FabricUse {
     OrderOnly,
 }
 
-/// Ports that gangs have taken in this cycle.
-pub(crate) struct Gangs {
-    now: Tick,
+/// A gang, and the workers among which it chooses.
+pub(crate) struct GangOffer<'a> {
+    pub at: IndexRef,
+    pub common: &'a TaskCommon,
+    /// Its constraints hold for them.
+    pub workers: &'a [WorkerId],
+    pub allows: &'a dyn Fn(&Seat) -> bool,
     pub fabric_use: FabricUse,
-    /// Ports by the worker of rank 0.
+}
+
+/// The seats of all ranks beside `used`. `None` if the gang does not fit. Only `UnitPacker` calls this.
+pub(crate) fn gang_seats(
+    view: &View,
+    used: &BTreeMap<WorkerId, Used>,
+    offer: &GangOffer<'_>,
+) -> Option<Vec<Seat>> {
+    let GangOffer { at, common, fabric_use, .. } = *offer;
+    let gang = common.gang.as_deref()?;
+    // 1. Choose the workers. One model for all ranks, in the order of preference, is better
+    //    than a mixture.
+    let prepared: BTreeMap<WorkerId, usize> = view.prepared_workers(at).zip(0..).collect();
+    let seating = view.seatings.of.get(&at).map(|seating| with_prepared(seating, &prepared));
+    let seating = seating.as_deref();
+    let limited = seating
+        .and_then(|it| it.size_max)
+        .map(|size| Gang { max: gang.max.min(size).max(gang.min), ..gang.clone() });
+    let gang = limited.as_ref().unwrap_or(gang);
+    let mut fitting = choices(&common.resources).into_iter().filter_map(|resources| {
+        let mut candidates = candidates(view, used, offer, &resources, gang);
+        // New workers fill the free ranks in this order, so each gets the rank for which it has prepared.
+        candidates.sort_by_key(|it| prepared.get(&it.worker).copied().unwrap_or(usize::MAX));
+        Some((resources, ranked_workers(view, gang, candidates, seating, fabric_use)?))
+    });
+    let (resources, mut workers) = match seating {
+        Some(seating) => fitting.min_by_key(|(_, workers)| cost(seating, workers)),
+        None => fitting.next(),
+    }?;
+    // Slurm lists nodes by name, and runs the script on the first. A topology has its own order.
+    let has_own_order = gang.segment > 0 || !labels(gang).is_empty();
+    if !has_own_order && view.jobs.get(&at.job).is_some_and(|job| job.spec.is_batch()) {
+        workers.sort_by_key(|worker| view.workers.get(worker).map(|one| host_order(&one.worker.spec.name)));
+    } else if !has_own_order && view.fabric.is_empty() && seating.is_none() {
+        order_large_gang(view, &mut workers);
+    }
+    // 2. Choose the devices.
+    let seat_on = |worker: WorkerId| {
+        let known = view.workers.get(&worker)?;
+        let devices = fit(&resources, &known.worker.spec, used.get(&worker).unwrap_or(&known.used))?;
+        Some(Seat { worker, devices })
+    };
+    workers.into_iter().map(seat_on).collect()
+}
+
+/// Ports that gangs have taken in this cycle.
+pub(crate) struct GangPorts {
+    now: Tick,
+    /// By the worker of rank 0.
     ports: BTreeMap<WorkerId, BTreeSet<u16>>,
 }
 
-impl Gangs {
+impl GangPorts {
     pub(crate) fn new(now: Tick) -> Self {
-        Self { now, fabric_use: FabricUse::WorkersAndOrder, ports: BTreeMap::new() }
+        Self { now, ports: BTreeMap::new() }
     }
 
-    /// Places all ranks of the index, and adds their resources to `used`. `None` if the gang does
-    /// not fit now. `usable` are the workers for which its constraints hold.
-    pub(crate) fn place(
-        &mut self,
-        view: &View,
-        used: &mut BTreeMap<WorkerId, Used>,
-        usable: &[WorkerId],
-        common: &TaskCommon,
-        at: IndexRef,
-    ) -> Option<Placement> {
-        let gang = common.gang.as_deref()?;
-        // 1. Choose the workers. One model for all ranks, in the order of preference, is better
-        //    than a mixture.
-        let prepared: BTreeMap<WorkerId, usize> = view.prepared_workers(at).zip(0..).collect();
-        let seating = view.seatings.of.get(&at).map(|seating| with_prepared(seating, &prepared));
-        let seating = seating.as_deref();
-        let fabric_use = self.fabric_use;
-        let limited = seating
-            .and_then(|it| it.size_max)
-            .map(|size| Gang { max: gang.max.min(size).max(gang.min), ..gang.clone() });
-        let gang = limited.as_ref().unwrap_or(gang);
-        let mut fitting = choices(&common.resources).into_iter().filter_map(|resources| {
-            let mut candidates = candidates(view, used, usable, &resources, gang);
-            // New workers fill the free ranks in this order, so each gets the rank for which it has prepared.
-            candidates.sort_by_key(|it| prepared.get(&it.worker).copied().unwrap_or(usize::MAX));
-            Some((resources, ranked_workers(view, gang, candidates, seating, fabric_use)?))
-        });
-        let (resources, mut workers) = match seating {
-            Some(seating) => fitting.min_by_key(|(_, workers)| cost(seating, workers)),
-            None => fitting.next(),
-        }?;
-        // Slurm lists nodes by name, and runs the script on the first. A topology has its own order.
-        let has_own_order = gang.segment > 0 || !labels(gang).is_empty();
-        if !has_own_order && view.jobs.get(&at.job).is_some_and(|job| job.spec.is_batch()) {
-            workers
-                .sort_by_key(|worker| view.workers.get(worker).map(|one| host_order(&one.worker.spec.name)));
-        } else if !has_own_order && view.fabric.is_empty() && seating.is_none() {
-            order_large_gang(view, &mut workers);
-        }
-        // 2. Choose a free port on the worker of rank 0.
-        let port = self.port(view, *workers.first()?, at)?;
-        // 3. Choose the devices.
-        let mut taken = Vec::with_capacity(workers.len());
-        for worker in workers {
-            let view = view.workers.get(&worker)?;
-            let used = used.entry(worker).or_insert_with(|| view.used.clone());
-            let devices = fit(&resources, &view.worker.spec, used)?;
-            used.take(&resources, &devices);
-            taken.push(Seat { worker, devices });
-        }
-        Some(Placement { at, seats: taken, port })
+    /// The placement with a free port on the worker of rank 0.
+    pub(crate) fn placement(&mut self, view: &View, at: IndexRef, seats: Vec<Seat>) -> Option<Placement> {
+        let port = self.port(view, seats.first()?.worker, at)?;
+        Some(Placement { at, seats, port })
     }
 
     /// A port of the worker that no live attempt uses. The search starts at a position that depends
@@ -214,17 +219,21 @@ struct CandidateRank {
 fn candidates<'a>(
     view: &'a View,
     used: &BTreeMap<WorkerId, Used>,
-    usable: &[WorkerId],
+    offer: &GangOffer<'_>,
     resources: &Resources,
     gang: &Gang,
 ) -> Vec<Candidate<'a>> {
     let now = view.tick;
     let mut ranked: Vec<(CandidateRank, &WorkerView)> = Vec::new();
-    for worker in usable {
+    for worker in offer.workers {
         let Some(view) = view.workers.get(worker) else { continue };
         let (spec, used) = (&view.worker.spec, used.get(worker).unwrap_or(&view.used));
         let Some(devices) = fit(resources, spec, used) else { continue };
-        let asked: u32 = devices.iter().map(|share| u32::from(share.milli)).sum();
+        let seat = Seat { worker: *worker, devices };
+        if !(offer.allows)(&seat) {
+            continue;
+        }
+        let asked: u32 = seat.devices.iter().map(|share| u32::from(share.milli)).sum();
         let taken: u32 = used.devices.values().map(|taken| u32::from(taken.milli)).sum();
         let gpus_left = (spec.devices.len() as u32 * 1_000).saturating_sub(taken + asked);
         let cpu_left = spec.cpu_milli - used.cpu_milli - resources.cpu_milli;

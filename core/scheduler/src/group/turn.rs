@@ -1,6 +1,7 @@
 //! The turn of a group in a cycle. It has the steps of a single index (`placing`), each for the whole group.
 
 use super::known::GroupStart;
+use crate::moves::room::Shortage;
 use crate::opened::Opened;
 use crate::plan::{Cycle, LOOKS_MAX, Policy, Then};
 use crate::preempt::several_seats::Reach;
@@ -87,7 +88,10 @@ impl Cycle {
         let may_fit = has_quota && self.groups.looks <= LOOKS_MAX && self.groups.may_fit(view, &claim.asked);
         // Searches in vain leave time for later groups that fit.
         let may_preempt = self.groups.looks <= LOOKS_MAX / 2 && self.preemptions.may_search(view, &claim);
-        if may_fit || may_preempt || self.first_turns.is_current {
+        let may_recall = self.groups.looks <= LOOKS_MAX / 2
+            && self.rooms.has_loans
+            && self.has_debtor(view, tree, turn.queue, &claim.asked);
+        if may_fit || may_preempt || may_recall || self.first_turns.is_current {
             let request = self.unit_request(view, tree, view.unit_starting_with(at), parts);
             let has_room = self.try_group(view, board, tree, &turn.opened, &request, placements);
             self.groups.looks += request.packer.looks.get();
@@ -127,7 +131,8 @@ impl Cycle {
         }
         // 2. Workers of attempts that move, or that it may preempt.
         let has_quota = request.has_quota_for(tree, &request.asked);
-        let mut room = if has_quota { self.find_room(view, tree, request.at) } else { None };
+        let shortage = if has_quota { Shortage::Workers } else { Shortage::Quota };
+        let mut room = self.find_room(view, tree, request.at, shortage);
         self.take_room(view, board, tree, room.take_if(|room| room.is_prompt))
             || self.preempt_for_group(view, board, tree, opened, request)
             || self.take_room(view, board, tree, room)
@@ -149,10 +154,10 @@ impl Cycle {
         if !self.preemptions.begin_search(view, &claim) {
             return false;
         }
-        let choice = self.after_stops(view, tree, |cycle, tree| {
+        let choice = self.choose_victims(view, tree, &claim, request.user, &|cycle, tree, claim| {
             let is_limited = !request.has_quota_for(tree, &request.asked);
             let reach = if is_limited { Reach::AllWorkers } else { Reach::SuitableWorkers };
-            cycle.choose_for_seats(view, tree, &claim, request, reach)
+            cycle.choose_for_seats(view, tree, claim, request, reach)
         });
         choice.map(|choice| self.stop_for(view, board, tree, request.at, &request.asker, choice)).is_some()
     }
@@ -227,11 +232,7 @@ impl Cycle {
     ) {
         for Placement { at, seats, .. } in &packing.placements {
             let Some((_, common)) = view.task_of(*at) else { continue };
-            for seat in seats {
-                let used = self.used_of(view, seat.worker);
-                used.take(&common.resources, &seat.devices);
-                board.update(seat.worker, used);
-            }
+            self.occupy_seats(view, board, common, seats);
             self.preemptions.on_placed(common, seats);
             self.count_in_reservations(view, board, &request.asker.for_task(at.task), seats);
             self.placed += seats.len();

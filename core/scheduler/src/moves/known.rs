@@ -1,6 +1,7 @@
 //! What the view and a cycle know about the room that moves make.
 
 use muster_model::ids::{IndexRef, Token, WorkerId};
+use muster_model::queues::InUse;
 use muster_model::time::Tick;
 use muster_model::training::mobility::MoveObstacle;
 use muster_model::training::moves::Room;
@@ -16,6 +17,12 @@ pub(crate) enum NoMoves {
     /// Other units or a quota have the room first.
     Withheld,
     NotSooner,
+    /// The restarts would cost more GPU time than the unit uses.
+    TooDear,
+    /// No gang of another queue has enough workers above its quota and share.
+    NoLoan,
+    /// One has, but cannot shrink.
+    Loan(MoveObstacle),
     /// The search has reached its bound.
     TooLarge,
 }
@@ -30,6 +37,8 @@ pub(crate) struct RoomMemory {
     pub paused: BTreeMap<IndexRef, Tick>,
     /// The result of each search of the last cycle.
     pub verdicts: BTreeMap<IndexRef, Result<(), NoMoves>>,
+    /// The waiting units whose reservations moves have passed. That happens once for each.
+    pub passed: BTreeSet<IndexRef>,
 }
 
 /// A room whose moves have begun in an earlier cycle.
@@ -42,12 +51,21 @@ pub(super) struct ComingRoom {
 }
 
 /// A live attempt that moves to make room.
-#[derive(Debug)]
-pub(super) struct Departure {
+#[derive(Debug, Clone)]
+pub(crate) struct Departure {
     /// A gang may stay on its other workers.
     pub from: BTreeSet<WorkerId>,
     /// Until when a preemption would free them no sooner.
     pub prompt_until: Tick,
+    /// What a gang that shrinks returns to its quotas. `None` for another move.
+    pub returned: Option<InUse>,
+}
+
+/// A worker of the target or the room of moves that wait for their saves.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct IdleEnd {
+    pub save_due: Tick,
+    pub deadline: Tick,
 }
 
 /// The part of a cycle.
@@ -55,8 +73,15 @@ pub(super) struct Departure {
 pub(crate) struct RoomsInCycle {
     /// Whether any queue allows moves.
     pub(super) is_on: bool,
+    /// Whether any gang could shrink.
+    pub has_loans: bool,
     pub(super) coming: Vec<ComingRoom>,
-    pub(super) departures: BTreeMap<Token, Departure>,
+    pub departures: BTreeMap<Token, Departure>,
+    pub(super) idle_ends: BTreeMap<WorkerId, IdleEnd>,
+    /// The live attempts on these ends that leave in time.
+    pub(super) guests: BTreeSet<Token>,
+    /// The units that [`RoomMemory::passed`] gains.
+    pub(super) passed: Vec<IndexRef>,
     /// Number of the workers and attempts that searches have looked at.
     pub(super) looks: usize,
     pub(super) verdicts: BTreeMap<IndexRef, Result<(), NoMoves>>,
@@ -68,7 +93,19 @@ impl RoomsInCycle {
         self.departures.contains_key(&token)
     }
 
-    pub(super) fn leaves(&self, token: Token, worker: WorkerId) -> bool {
+    pub fn is_shrinking(&self, token: Token) -> bool {
+        self.departures.get(&token).is_some_and(|it| it.returned.is_some())
+    }
+
+    pub fn has_shrinking(&self) -> bool {
+        self.departures.values().any(|it| it.returned.is_some())
+    }
+
+    pub fn is_coming_for(&self, at: IndexRef) -> bool {
+        self.coming.iter().any(|it| it.room.at == at)
+    }
+
+    pub fn leaves(&self, token: Token, worker: WorkerId) -> bool {
         self.departures.get(&token).is_some_and(|it| it.from.contains(&worker))
     }
 }

@@ -3,18 +3,21 @@
 
 use super::known::{Departure, NoMoves};
 use super::under_way::seats_apart;
+use crate::elastic::sizes::{SizeRequest, at_most, largest, with_ranks};
 use crate::gang::kept::{KeptSeats, Purpose};
 use crate::group::known::ReadyUnit;
 use crate::plan::Cycle;
 use crate::preempt::Choice;
-use crate::preempt::several_seats::at_its_smallest;
-use crate::reserving::reservations::{Asker, is_large};
+use crate::queues::shares::Right;
+use crate::reserving::reservations::{Asker, TaskReservation, is_large};
 use crate::unit::packing::{Packing, UnitPacker, UsedByWorker, suits};
 use crate::unit::part::UnitPart;
 use crate::unit::request::{Moment, UnitRequest};
+use crate::victims::refunds::{QuotaRefund, with_refunds};
 use crate::view::View;
 use crate::workers::capacity_index::CapacityIndex;
 use crate::workers::ranking::Ask;
+use muster_model::command::Placement;
 use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::queues::QueueTree;
 use muster_model::training::moves::{MoveStep, PlannedMove, Room, SaveWay};
@@ -33,7 +36,7 @@ const LOOKS_PER_MS: usize = 16;
 const IN_VAIN_MS: u64 = 60_000;
 
 /// The seats of a unit after some moves, and those of the moves that have not begun.
-pub(super) struct Clearing {
+pub(crate) struct Clearing {
     pub packing: Packing,
     pub moves: Vec<PlannedMove>,
 }
@@ -45,21 +48,83 @@ pub(crate) struct RoomOffer {
     clearing: Clearing,
     /// Whether a preemption would be no faster.
     pub is_prompt: bool,
+    /// The waiting units whose reservations it passes.
+    passed: Vec<IndexRef>,
+}
+
+impl RoomOffer {
+    pub fn placements(&self) -> &[Placement] {
+        &self.clearing.packing.placements
+    }
+}
+
+/// What keeps a unit from starting.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Shortage {
+    Workers,
+    /// A quota or a limit. Only a gang that shrinks frees some, because any other move keeps its quota.
+    Quota,
 }
 
 impl Cycle {
     /// The room that moves can make for the unit of the current index.
-    pub(crate) fn find_room(&mut self, view: &View, tree: &mut QueueTree, at: IndexRef) -> Option<RoomOffer> {
+    pub(crate) fn find_room(
+        &mut self,
+        view: &View,
+        tree: &mut QueueTree,
+        at: IndexRef,
+        shortage: Shortage,
+    ) -> Option<RoomOffer> {
+        let may_move = self.rooms.is_on && shortage == Shortage::Workers;
         // A task that has lost its target moves no others, so there are no chains.
-        if !self.rooms.is_on || view.moves.contains_key(&at) {
+        if !(may_move || self.rooms.has_loans) || view.moves.contains_key(&at) {
             return None;
         }
-        let smallest = at_its_smallest(view.common_at(at)?);
+        let smallest = at_most(view.common_at(at)?, 0);
         let mut ready = view.ready_unit(at)?;
         if !ready.unit.is_group() {
             ready.parts = vec![UnitPart::of_index(at, &smallest)];
         }
-        // 1. Its own room, or one whose unit comes later in the order.
+        let found = self.after_moves(view, tree, |cycle, tree| {
+            cycle.coming_room(view, tree, &ready, at).or_else(|| cycle.room_by_loans(view, tree, &ready, at))
+        });
+        if found.is_some() || !may_move {
+            return found;
+        }
+        self.room_by_moves(view, tree, &ready, at)
+    }
+
+    /// Calls `choose` with the quotas as they are once all gangs that shrink have restarted.
+    pub(crate) fn after_moves<T>(
+        &mut self,
+        view: &View,
+        tree: &mut QueueTree,
+        choose: impl FnOnce(&mut Self, &mut QueueTree) -> T,
+    ) -> T {
+        let mut refunds = Vec::new();
+        for (token, departure) in &self.rooms.departures {
+            let attempt = view.live.get(token).map(|live| &live.attempt).filter(|it| !it.is_storing());
+            if let Some((job, returned)) =
+                attempt.and_then(|it| view.jobs.get(&it.at.job)).zip(departure.returned.clone())
+            {
+                refunds.push(QuotaRefund {
+                    queue: tree.number(&job.spec.queue),
+                    user: &job.user,
+                    in_use: returned,
+                });
+            }
+        }
+        with_refunds(tree, &refunds, |tree| choose(self, tree))
+    }
+
+    /// Its own room, or one whose unit comes later in the order.
+    fn coming_room(
+        &mut self,
+        view: &View,
+        tree: &mut QueueTree,
+        ready: &ReadyUnit<'_>,
+        at: IndexRef,
+    ) -> Option<RoomOffer> {
         let may_take_over = !self.first_turns.is_current && self.rooms.looks < CYCLE_LOOKS_MAX;
         let open =
             self.rooms.coming.iter().filter(|it| !it.is_claimed && (it.room.at == at || may_take_over));
@@ -67,7 +132,7 @@ impl Cycle {
         open.sort_by_key(|room| room.at != at);
         for room in open {
             let workers: BTreeSet<WorkerId> = room.workers.into_iter().collect();
-            let mut request = self.request_on(view, tree, &ready, workers.iter().copied());
+            let mut request = self.request_on(view, tree, ready, workers.iter().copied());
             let packing = self.pack_after_moves(view, tree, &mut request, &workers, &BTreeSet::new());
             if room.at != at {
                 self.rooms.looks += request.packer.looks.get();
@@ -76,28 +141,140 @@ impl Cycle {
                 return Some(self.offer_room(view, &request, Clearing { packing, moves: Vec::new() }));
             }
         }
-        // 2. New moves. A small task that only a reservation keeps from a seat does not wait for scattered GPUs, and
-        //    a long queue has hundreds of them.
-        if self.reservations.has_refused && !is_large(&smallest) {
-            self.rooms.verdicts.insert(at, Err(NoMoves::Withheld));
+        None
+    }
+
+    /// The room that gangs of other queues give back. An elastic unit asks for all to which it has a right, so that
+    /// they restart only once.
+    fn room_by_loans(
+        &mut self,
+        view: &View,
+        tree: &mut QueueTree,
+        ready: &ReadyUnit<'_>,
+        at: IndexRef,
+    ) -> Option<RoomOffer> {
+        let queue = tree.number(&view.jobs[&at.job].spec.queue);
+        if !self.rooms.has_loans || !self.has_debtor(view, tree, queue, &UnitPart::asked(&ready.parts)) {
+            return None;
+        }
+        // Seats that are coming have to be held in each cycle, or the unit would preempt for them.
+        let is_coming = self.rooms.has_shrinking() && self.rooms.looks < CYCLE_LOOKS_MAX;
+        if !is_coming && !self.may_search_room(view, at) {
+            return None;
+        }
+        let common = view.common_at(at)?;
+        let mut sizes = vec![common.ranks() as usize];
+        sizes.extend(self.sizes_to_claim(
+            view,
+            tree,
+            SizeRequest { common, queue, counted: 0 },
+            at,
+            Right::Share,
+        ));
+        let mut why = NoMoves::NoLoan;
+        let found = largest(&sizes, |size| {
+            let sized = with_ranks(common, size);
+            let parts = if ready.unit.is_group() {
+                ready.parts.clone()
+            } else {
+                vec![UnitPart::of_index(at, &sized)]
+            };
+            let mut request = self.request_on(
+                view,
+                tree,
+                &ReadyUnit { unit: ready.unit, parts },
+                view.workers.keys().copied(),
+            );
+            let found = self.clear_by_loans(view, tree, &mut request);
+            self.rooms.looks += view.workers.len() + request.packer.looks.get();
+            let clearing = found.inspect_err(|reason| why = *reason).ok()?;
+            Some(self.offer_room(view, &request, clearing))
+        });
+        self.rooms.verdicts.insert(at, if found.is_some() { Ok(()) } else { Err(why) });
+        found
+    }
+
+    /// The room that new moves can make.
+    fn room_by_moves(
+        &mut self,
+        view: &View,
+        tree: &mut QueueTree,
+        ready: &ReadyUnit<'_>,
+        at: IndexRef,
+    ) -> Option<RoomOffer> {
+        let is_first_search = self.rooms.verdicts.is_empty();
+        // A small task that only a reservation keeps from a seat does not wait for scattered GPUs, and a long queue
+        // has hundreds of them.
+        if self.reservations.has_refused && !is_large(ready.parts[0].common) {
+            self.note_no_moves(at, NoMoves::Withheld);
             return None;
         }
         if !self.may_search_room(view, at) {
             return None;
         }
-        if self.rooms.verdicts.is_empty() {
+        if is_first_search {
             // The first search of a cycle adds up what is free. In a full cluster, all searches end with that.
             self.rooms.looks += view.workers.len().min(CYCLE_LOOKS_MAX / 2);
         }
         if !self.groups.may_fit(view, &UnitPart::asked(&ready.parts)) {
-            self.rooms.verdicts.insert(at, Err(NoMoves::TooFewFree));
+            self.note_no_moves(at, NoMoves::TooFewFree);
             return None;
         }
-        let mut request = self.request_on(view, tree, &ready, view.workers.keys().copied());
-        let found = self.search_moves(view, tree, &mut request);
+        let mut request = self.request_on(view, tree, ready, view.workers.keys().copied());
+        let mut passed = Vec::new();
+        let found = self.search_moves(view, tree, &mut request).or_else(|why| {
+            passed = self.passable_reservations(view, &request.asker);
+            self.search_past_reservations(view, tree, &mut request, &passed).ok_or(why)
+        });
         self.rooms.looks += view.workers.len() + request.packer.looks.get();
-        self.rooms.verdicts.insert(at, found.as_ref().map(|_| ()).map_err(|why| *why));
-        Some(self.offer_room(view, &request, found.ok()?))
+        match found {
+            Ok(clearing) => {
+                self.rooms.verdicts.insert(at, Ok(()));
+                Some(RoomOffer { passed, ..self.offer_room(view, &request, clearing) })
+            }
+            Err(why) => {
+                self.note_no_moves(at, why);
+                None
+            }
+        }
+    }
+
+    /// A gang that will shrink is the better news, so that reason stays.
+    fn note_no_moves(&mut self, at: IndexRef, why: NoMoves) {
+        if !matches!(self.rooms.verdicts.get(&at), Some(Err(NoMoves::Loan(_)))) {
+            self.rooms.verdicts.insert(at, Err(why));
+        }
+    }
+
+    /// The units that are only older than the asker, lack more than is free, and wait for tasks without a time limit.
+    /// Their GPUs would idle with no known end. Each is passed once, because moves could otherwise starve it.
+    fn passable_reservations(&self, view: &View, asker: &Asker) -> Vec<IndexRef> {
+        let is_passable = |held: &&TaskReservation| {
+            let holder = &held.need.asker;
+            held.start().is_none()
+                && (holder.borrows, holder.class.0) >= (asker.borrows, asker.class.0)
+                && self.rooms.verdicts.get(&held.at()) == Some(&Err(NoMoves::TooFewFree))
+                && !view.rooms.passed.contains(&held.at())
+                && !self.rooms.passed.contains(&held.at())
+        };
+        self.reservations.of_tasks.iter().filter(is_passable).map(TaskReservation::at).collect()
+    }
+
+    fn search_past_reservations(
+        &mut self,
+        view: &View,
+        tree: &QueueTree,
+        request: &mut UnitRequest<'_>,
+        passed: &[IndexRef],
+    ) -> Option<Clearing> {
+        if passed.is_empty() {
+            return None;
+        }
+        let all = self.reservations.of_tasks.clone();
+        self.reservations.of_tasks.retain(|held| !passed.contains(&held.at()));
+        let found = self.search_moves(view, tree, request).ok();
+        self.reservations.of_tasks = all;
+        found
     }
 
     fn may_search_room(&mut self, view: &View, at: IndexRef) -> bool {
@@ -127,22 +304,24 @@ impl Cycle {
             return self.unit_request(view, tree, ready.unit, ready.parts.clone());
         }
         let part = ready.parts[0].clone();
+        let at = UnitPart::first(&ready.parts);
         let ask = Ask::of(part.common);
         let is_suitable = |id: &WorkerId| {
-            view.workers
-                .get(id)
-                .is_some_and(|it| suits(view, &mut self.facts, part.common, &ask, &self.excluded, it))
+            view.workers.get(id).is_some_and(|it| {
+                suits(view, &mut self.facts, part.common, &ask, &self.excluded, it) && view.may_keep(at, it)
+            })
         };
-        let workers = workers.filter(is_suitable).collect();
-        let packer = UnitPacker::of_index(view, part, workers, self.now);
-        UnitRequest::new(view, tree, ready.unit, UnitPart::first(&ready.parts), packer)
+        let workers: Vec<WorkerId> = workers.filter(is_suitable).collect();
+        let packer = UnitPacker::of_index(view, part, &workers, self.now);
+        UnitRequest::new(view, tree, ready.unit, at, packer)
     }
 
     /// Resources in use on a worker once the stopping attempts, the moving ones and those in `gone` have left.
-    pub(super) fn used_after_moves(&self, view: &View, worker: WorkerId, gone: &BTreeSet<Token>) -> Used {
+    pub(crate) fn used_after_moves(&self, view: &View, worker: WorkerId, gone: &BTreeSet<Token>) -> Used {
         let mut used = self.used_later(view, worker);
         for token in view.tokens_of(worker).filter(|token| !self.preemptions.is_stopping(*token)) {
-            if gone.contains(&token) || self.rooms.leaves(token, worker) {
+            if gone.contains(&token) || self.rooms.leaves(token, worker) || self.rooms.guests.contains(&token)
+            {
                 view.take_out(token, worker, &mut used);
             }
         }
@@ -157,7 +336,7 @@ impl Cycle {
     }
 
     /// Seats for the unit on these workers at that time. It leaves the request as it was.
-    pub(super) fn pack_after_moves(
+    pub(crate) fn pack_after_moves(
         &self,
         view: &View,
         tree: &QueueTree,
@@ -194,7 +373,12 @@ impl Cycle {
             .collect()
     }
 
-    fn offer_room(&mut self, view: &View, request: &UnitRequest<'_>, clearing: Clearing) -> RoomOffer {
+    pub(crate) fn offer_room(
+        &mut self,
+        view: &View,
+        request: &UnitRequest<'_>,
+        clearing: Clearing,
+    ) -> RoomOffer {
         let awaited = self.awaited_departures(&clearing.packing);
         let until = awaited.iter().map(|token| self.rooms.departures[token].prompt_until).min();
         if let Some(until) = until.filter(|until| self.now < *until) {
@@ -206,7 +390,7 @@ impl Cycle {
                 .iter()
                 .filter_map(|it| view.mover(it.token))
                 .all(|it| it.way() != SaveWay::Awaited);
-        RoomOffer { at: request.at, asker: request.asker.clone(), clearing, is_prompt }
+        RoomOffer { at: request.at, asker: request.asker.clone(), clearing, is_prompt, passed: Vec::new() }
     }
 
     /// Begins the moves of the offer, and keeps their targets and the room. Returns whether there is an offer.
@@ -217,16 +401,19 @@ impl Cycle {
         tree: &mut QueueTree,
         offer: Option<RoomOffer>,
     ) -> bool {
-        let Some(RoomOffer { at, asker, clearing: Clearing { packing, moves }, .. }) = offer else {
+        let Some(RoomOffer { at, asker, clearing: Clearing { packing, mut moves }, passed, .. }) = offer
+        else {
             return false;
         };
+        self.rooms.passed.extend(passed);
         let awaited = self.awaited_departures(&packing);
         for coming in &mut self.rooms.coming {
             coming.is_claimed |= coming.tokens.iter().any(|token| awaited.contains(token));
         }
         for PlannedMove { token, target } in &moves {
             let Some(mover) = view.mover(*token) else { continue };
-            self.rooms.departures.insert(*token, Departure::new(&mover, target, self.now));
+            let begun = mover.attempt.current_move().map_or(self.now, |current| current.begun);
+            self.rooms.departures.insert(*token, Departure::new(view, &mover, target, begun));
             let seats = seats_apart(target, &mover.attempt.seats);
             for held in &mut self.reservations.of_tasks {
                 for seat in &seats {
@@ -238,6 +425,7 @@ impl Cycle {
             let kept = KeptSeats { at: mover.attempt.at, purpose: Purpose::Target, seats };
             self.set_closed(view, board, tree, kept, true);
         }
+        moves.retain(|planned| !self.narrow_begun_move(planned));
         if !moves.is_empty() {
             let room = Room { at, workers: packing.own.keys().copied().collect() };
             self.moves.push(MoveStep::Begin { moves, room: Some(room) });
@@ -254,6 +442,19 @@ impl Cycle {
         true
     }
 
+    /// Gives a shrink that this cycle has begun a smaller target. Returns whether there is one.
+    fn narrow_begun_move(&mut self, planned: &PlannedMove) -> bool {
+        for step in &mut self.moves {
+            if let MoveStep::Begin { moves, .. } = step
+                && let Some(begun) = moves.iter_mut().find(|it| it.token == planned.token)
+            {
+                begun.target.clone_from(&planned.target);
+                return true;
+            }
+        }
+        false
+    }
+
     /// Ends needless moves, and sets when the next searches begin. `is_cut`: not all tasks have had their turn.
     pub(crate) fn finish_rooms(&mut self, view: &mut View, is_cut: bool) {
         if !is_cut {
@@ -261,7 +462,11 @@ impl Cycle {
         }
         let now = self.now;
         let looks = self.rooms.looks;
+        let mut passed = std::mem::take(&mut view.rooms.passed);
+        passed.retain(|at| view.is_offered(*at));
+        passed.extend(self.rooms.passed.drain(..));
         let memory = &mut view.rooms;
+        memory.passed = passed;
         memory.verdicts = std::mem::take(&mut self.rooms.verdicts);
         memory.paused.retain(|_, until| now < *until);
         if looks > FREE_LOOKS {

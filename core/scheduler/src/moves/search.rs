@@ -14,7 +14,8 @@ use crate::view::View;
 use crate::workers::feasible::can_take;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::queues::QueueTree;
-use muster_model::training::mobility::MoveObstacle;
+use muster_model::time::Tick;
+use muster_model::training::mobility::{MoveObstacle, Mover};
 use muster_model::training::moves::MovePurpose;
 use muster_model::workers::resources::Resources;
 use std::cmp::Reverse;
@@ -22,6 +23,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A wait that is not worth a move, ms.
 const SHORT_WAIT_MS: u64 = 60_000;
+/// A task without a time limit is expected to run for as long as it has waited, and at least this long, ms.
+const UNKNOWN_RUN_MS: u64 = 3_600_000;
 /// Maximum number of choices that a search tries.
 const ROUNDS_MAX: usize = 64;
 
@@ -42,16 +45,27 @@ struct MoveSearch<'a> {
     places: BTreeMap<&'a Resources, Vec<WorkerId>>,
     /// The reason on the worker that comes closest to having room.
     obstacle: Option<MoveObstacle>,
+    /// Whether a worker would have room if its tasks had targets.
     lacks_target: bool,
 }
 
 impl MoveSearch<'_> {
     fn why_not(&self) -> NoMoves {
         match self.obstacle {
+            Some(obstacle) if obstacle.ends().is_some() => NoMoves::Obstacle(obstacle),
+            // A task that may move is closer to making room than one that may not.
+            _ if self.lacks_target => NoMoves::NoTarget,
             Some(obstacle) => NoMoves::Obstacle(obstacle),
-            None if self.lacks_target => NoMoves::NoTarget,
             None => NoMoves::Withheld,
         }
+    }
+}
+
+/// `--moves on` is no help for a task that could not move with it either.
+fn decisive_obstacle(mover: &Mover<'_>, first: MoveObstacle, now: Tick) -> MoveObstacle {
+    match mover.restart_obstacle(now) {
+        Some(other) if first == MoveObstacle::NotAllowed && other.ends().is_none() => other,
+        _ => first,
     }
 }
 
@@ -97,10 +111,10 @@ impl Cycle {
             let mut movers: BTreeSet<Token> = chosen.flat_map(|it| &it.tokens).copied().collect();
             packing = self.with_fewest_movers(view, tree, request, &search, &packing, &mut movers)?;
             let stuck = match self.targets_for(view, tree, request, &packing, &movers) {
-                Ok(moves) if self.is_clearly_sooner(view, tree, request, &all, &movers) => {
+                Ok(moves) => {
+                    self.check_gain(view, tree, request, &all, &movers)?;
                     return Ok(Clearing { packing, moves });
                 }
-                Ok(_) => return Err(NoMoves::NotSooner),
                 Err(stuck) => stuck,
             };
             search.costs.remove(&stuck);
@@ -124,6 +138,7 @@ impl Cycle {
     ) {
         let mut obstacles: Vec<(MoveObstacle, Token)> = Vec::new();
         let mut gone = BTreeSet::new();
+        let mut has_stuck_task = false;
         for token in view.tokens_of(worker) {
             request.packer.count_looks(1);
             let stays = !self.preemptions.is_stopping(token) && !self.rooms.is_moving(token);
@@ -131,7 +146,7 @@ impl Cycle {
                 continue;
             };
             if let Some(obstacle) = mover.obstacle(MovePurpose::MakeRoom, self.now) {
-                obstacles.push((obstacle, token));
+                obstacles.push((decisive_obstacle(&mover, obstacle, self.now), token));
                 continue;
             }
             let resources = &mover.common.resources;
@@ -143,7 +158,8 @@ impl Cycle {
                 open.map(|(id, _)| *id).take(2).collect()
             });
             if places.iter().all(|id| *id == worker) {
-                search.lacks_target = true;
+                has_stuck_task = true;
+                gone.insert(token);
                 continue;
             }
             // The target is idle until the save, which matters if that is far away.
@@ -156,7 +172,7 @@ impl Cycle {
         if let Some(due) = obstacles.iter().filter_map(|(obstacle, _)| obstacle.ends()).min() {
             self.plan_again_at(due);
         }
-        if obstacles.is_empty() {
+        if obstacles.is_empty() && !has_stuck_task {
             return;
         }
         // The obstacles that pass first are the last in their order.
@@ -169,7 +185,11 @@ impl Cycle {
             view.take_out(token, worker, &mut used);
             decisive = Some(obstacle);
         }
-        search.obstacle = search.obstacle.max(decisive);
+        if has_stuck_task {
+            search.lacks_target |= decisive.is_none();
+        } else {
+            search.obstacle = search.obstacle.max(decisive);
+        }
     }
 
     /// The cheapest moves that give the unit a seat on the worker. A group may need several seats, so it gets all.
@@ -264,24 +284,63 @@ impl Cycle {
         if movers.is_empty() { Err(NoMoves::Withheld) } else { Ok(packing) }
     }
 
-    /// Whether time limits give the unit no start within twice the time of the moves and a short wait.
-    fn is_clearly_sooner(
-        &self,
+    /// The moves have to bring more GPU time into use than they cost.
+    fn check_gain(
+        &mut self,
         view: &View,
         tree: &QueueTree,
         request: &mut UnitRequest<'_>,
         all: &BTreeSet<WorkerId>,
         movers: &BTreeSet<Token>,
+    ) -> Result<(), NoMoves> {
+        let mut cost: u64 = 0;
+        let mut moves_ms = 0;
+        for mover in movers.iter().filter_map(|token| view.mover(*token)) {
+            let estimate = mover.estimate(self.now);
+            cost = cost
+                .saturating_add(estimate.cost_ms.saturating_mul(size_of_use(&view.in_use(mover.attempt))));
+            moves_ms = moves_ms.max(estimate.free_in_ms + estimate.cost_ms);
+        }
+        let break_even_ms = cost / size_of_use(&request.asked);
+        if self.expected_use_ms(view, request, break_even_ms) <= break_even_ms {
+            return Err(NoMoves::TooDear);
+        }
+        let sooner_ms = (2 * moves_ms + SHORT_WAIT_MS).max(moves_ms + break_even_ms);
+        if self.starts_within(view, tree, request, all, sooner_ms) { Err(NoMoves::NotSooner) } else { Ok(()) }
+    }
+
+    /// For how long the unit and the waiting indices of its array use a room, ms.
+    fn expected_use_ms(&mut self, view: &View, request: &UnitRequest<'_>, needed_ms: u64) -> u64 {
+        let at = request.at;
+        let limits = request.packer.parts.iter().map(|it| it.part.common.timeout_ms);
+        let Some(limit_ms) = limits.collect::<Option<Vec<u64>>>().and_then(|all| all.into_iter().max())
+        else {
+            let submitted = view.jobs[&at.job].submitted;
+            if needed_ms >= UNKNOWN_RUN_MS.max(self.now.since(submitted)) {
+                self.plan_again_at(submitted.plus(needed_ms + 1));
+            }
+            return UNKNOWN_RUN_MS.max(self.now.since(submitted));
+        };
+        let array = view.arrays.get(&(at.job, at.task)).filter(|_| !request.unit.is_group());
+        limit_ms.saturating_mul(array.map_or(1, |indices| indices.count()))
+    }
+
+    /// Whether time limits give the unit a start within this time.
+    fn starts_within(
+        &self,
+        view: &View,
+        tree: &QueueTree,
+        request: &mut UnitRequest<'_>,
+        all: &BTreeSet<WorkerId>,
+        ms: u64,
     ) -> bool {
-        let estimates = movers.iter().filter_map(|token| Some(view.mover(*token)?.estimate(self.now)));
-        let moves_ms = estimates.map(|it| it.free_in_ms + it.cost_ms).max().unwrap_or(0);
-        let soon = End::At(self.now.plus(2 * moves_ms + SHORT_WAIT_MS));
+        let soon = End::At(self.now.plus(ms));
         let mut ending = BTreeSet::new();
         for worker in all {
             ending.extend(view.tokens_of(*worker).filter(|token| {
                 view.holdings_among(*worker, std::iter::once(*token)).iter().any(|it| it.end <= soon)
             }));
         }
-        ending.is_empty() || self.pack_after_moves(view, tree, request, all, &ending).is_none()
+        !ending.is_empty() && self.pack_after_moves(view, tree, request, all, &ending).is_some()
     }
 }

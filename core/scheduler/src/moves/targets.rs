@@ -1,6 +1,9 @@
 //! The new seats of the tasks that make room. They are free now, so no move waits for another one.
 
+use super::admission::Resize;
+use super::lasting_harm::{is_seat_as_good, is_target_as_good};
 use super::under_way::seats_apart;
+use crate::elastic::sizes::with_ranks;
 use crate::exclusions::{Exclusions, KnownView};
 use crate::plan::Cycle;
 use crate::reserving::reservations::TaskReservation;
@@ -45,7 +48,6 @@ impl Cycle {
         let mut moves = Vec::new();
         for mover in movers {
             let token = mover.attempt.token;
-            view.refund_attempts(&mut tree, [&token]);
             let open = self.open_workers(view, &mover, room, &taken);
             request.packer.count_looks(view.workers.len());
             let target = self.take_target(view, &mut tree, request, &mover, &open, &taken).ok_or(token)?;
@@ -74,7 +76,7 @@ impl Cycle {
             let is_open = if own.contains(id) {
                 !room.own.contains_key(id)
             } else {
-                let is_sound = !it.used.late && !it.used.suspect;
+                let is_sound = view.may_move_to(attempt.at, it) && !it.used.suspect;
                 is_sound && can_take(&common.resources, &it.worker.spec, self.used_now(view, *id))
             };
             if !is_open
@@ -111,13 +113,12 @@ impl Cycle {
         // An open circuit breaker of its command would keep it from restarting.
         let job = view.jobs.get(&at.job).filter(|_| view.command_room(at.job, at.task) > 0)?;
         let queue = tree.number(&job.spec.queue);
-        let mut common = mover.common.clone();
-        if let Some(gang) = &mut common.gang {
-            gang.min = attempt.seats.len() as u32;
-            gang.max = gang.min;
-        }
-        let has_quota =
-            |seats: &[Seat]| tree.room(queue, &job.user, &view.use_of_seats(&common, seats), 1) > 0;
+        let common = with_ranks(mover.common, attempt.seats.len());
+        // Only a quota of a GPU model can lack room for one seat.
+        let has_quota = |seat: &Seat| {
+            let more = view.added_use(&common, &attempt.seats, std::slice::from_ref(seat));
+            tree.room(queue, &job.user, &more, 1) > 0
+        };
         // The task moves for the unit, so it passes the same reservations.
         let is_ahead = |held: &&TaskReservation| {
             view.unit_starting_with(held.at()) != request.unit && held.binds(&request.asker)
@@ -126,12 +127,12 @@ impl Cycle {
         let own: BTreeSet<WorkerId> = attempt.seats.iter().map(|seat| seat.worker).collect();
         let rule = |_: &UnitPart<'_>, seat: &Seat, _: &Packing| {
             own.contains(&seat.worker)
-                || (is_as_good(view, seat, &attempt.seats[0])
-                    && has_quota(std::slice::from_ref(seat))
+                || (is_seat_as_good(view, mover, seat)
+                    && has_quota(seat)
                     && ahead.iter().all(|held| leaves_room(view, held, &common.resources, seat, taken)))
         };
-        let workers = open.keys().copied().collect();
-        let packer = UnitPacker::of_index(view, UnitPart::of_index(at, &common), workers, self.now);
+        let workers: Vec<WorkerId> = open.keys().copied().collect();
+        let packer = UnitPacker::of_index(view, UnitPart::of_index(at, &common), &workers, self.now);
         let mut target = packer.pack(open, &rule)?.placements.pop()?.seats;
         // Where a rank stays, only its present devices are kept for it.
         for seat in &mut target {
@@ -139,9 +140,11 @@ impl Cycle {
                 seat.clone_from(old);
             }
         }
-        if !has_quota(&target) {
+        let resize = Resize { at, counted: &attempt.seats, target: &target };
+        if !is_target_as_good(view, mover, &target) || self.refusal(view, tree, resize).is_some() {
             return None;
         }
+        tree.give_back(queue, &job.user, &view.in_use(attempt));
         tree.take(queue, &job.user, &view.use_of_seats(&common, &target));
         Some(target)
     }
@@ -151,19 +154,6 @@ fn add_seats(used: &mut UsedByWorker, resources: &Resources, seats: &[Seat]) {
     for seat in seats {
         used.entry(seat.worker).or_default().take(resources, &seat.devices);
     }
-}
-
-/// A task that runs well must not run out of GPU memory or lose its machine because it has made room.
-fn is_as_good(view: &View, new: &Seat, old: &Seat) -> bool {
-    let spec = |seat: &Seat| view.workers.get(&seat.worker).map(|it| &it.worker.spec);
-    let is_spot = |seat: &Seat| spec(seat).is_some_and(|it| it.spot);
-    let memory = |seat: &Seat| {
-        let devices =
-            seat.devices.iter().filter_map(|share| spec(seat)?.devices.get(usize::from(share.device)));
-        devices.map(|device| device.memory).min().unwrap_or(0)
-    };
-    // Equal cards report slightly different sizes.
-    memory(new) >= memory(old) - memory(old) / 50 && (is_spot(old) || !is_spot(new))
 }
 
 /// Whether the reserved task still starts in time beside this seat and those in `taken`.

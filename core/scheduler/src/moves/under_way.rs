@@ -1,6 +1,7 @@
 //! Moves that have begun. Their targets are kept seats, and both the waiting unit and the stopped task have a first
 //! turn. Each cycle derives this from the stored moves, so a new leader does the same.
 
+use super::admission::{Refusal, Resize};
 use super::known::{ComingRoom, Departure};
 use crate::gang::kept::{KeptSeats, Purpose};
 use crate::plan::Cycle;
@@ -18,20 +19,24 @@ use muster_model::queues::{InUse, QueueTree};
 use muster_model::time::Tick;
 use muster_model::training::mobility::Mover;
 use muster_model::training::moves::{Move, MoveFailure, MoveStep, Room, SaveWay, TARGET_KEPT_MS};
+use muster_model::workers::used_resources::Used;
 use std::collections::BTreeSet;
 
 /// Maximum number of waiting classes that are compared with the unit of a room.
 const RIVALS_MAX: usize = 256;
 
 impl Departure {
-    pub(super) fn new(mover: &Mover<'_>, target: &[Seat], begun: Tick) -> Self {
+    pub(crate) fn new(view: &View, mover: &Mover<'_>, target: &[Seat], begun: Tick) -> Self {
         let mut from: BTreeSet<WorkerId> = mover.attempt.seats.iter().map(|seat| seat.worker).collect();
         for seat in target {
             from.remove(&seat.worker);
         }
         let asked = mover.attempt.asked.map(|asked| asked.tick);
         let signalled = asked.or((mover.way() != SaveWay::Awaited).then_some(begun));
-        Self { from, prompt_until: signalled.map_or(begun, |at| at.plus(mover.common.stop.grace_ms)) }
+        let prompt_until = signalled.map_or(begun, |at| at.plus(mover.common.stop.grace_ms));
+        let seats = &mover.attempt.seats;
+        let returned = (target.len() < seats.len()).then(|| view.added_use(mover.common, target, seats));
+        Self { from, prompt_until, returned }
     }
 }
 
@@ -39,8 +44,11 @@ impl Cycle {
     /// Takes the targets of all moves, before any index is placed.
     pub(crate) fn keep_targets(&mut self, view: &View, board: &mut CapacityIndex, tree: &mut QueueTree) {
         self.rooms.is_on = !view.rooms.is_off && view.specs.has_moves();
+        self.rooms.has_loans =
+            !view.rooms.is_off && !view.elastic.large.is_empty() && view.version.rules().growth_is_a_loan();
         for (at, current) in &view.moves {
             if !self.gives_up(current.token) {
+                self.note_idle_ends(view, current);
                 self.keep_target(view, board, tree, *at, current);
             }
         }
@@ -50,7 +58,9 @@ impl Cycle {
             let Some(room) = current.room.as_ref().filter(|room| !failed.contains(room)) else { continue };
             let token = current.token;
             if let Some(mover) = view.mover(token) {
-                self.rooms.departures.insert(token, Departure::new(&mover, &current.target, current.begun));
+                self.rooms
+                    .departures
+                    .insert(token, Departure::new(view, &mover, &current.target, current.begun));
             }
             let coming = &mut self.rooms.coming;
             match coming.iter_mut().find(|it| it.room == *room) {
@@ -64,6 +74,13 @@ impl Cycle {
 
     fn gives_up(&self, attempt: Token) -> bool {
         self.moves.iter().any(|step| matches!(step, MoveStep::GiveUp { token, .. } if *token == attempt))
+    }
+
+    /// Whether this cycle has begun a move of the attempt.
+    pub(crate) fn begins_move(&self, token: Token) -> bool {
+        self.moves.iter().any(
+            |step| matches!(step, MoveStep::Begin { moves, .. } if moves.iter().any(|it| it.token == token)),
+        )
     }
 
     fn keep_target(
@@ -87,30 +104,41 @@ impl Cycle {
         let holder = view.live.get(&current.token).map(|live| &live.attempt).filter(|it| !it.is_storing());
         let old = holder.map_or(&[][..], |attempt| &attempt.seats);
         let new = seats_apart(&current.target, old);
-        let seats: Vec<Seat> = new.iter().filter_map(|seat| self.seat_like(view, at, common, seat)).collect();
+        let like = |seat: &Seat| {
+            let used = self.without_guests(view, seat.worker, self.used_on(view, seat.worker)?.clone());
+            seat_like(view, at, common, seat, &used)
+        };
+        let seats: Vec<Seat> = new.iter().filter_map(like).collect();
         let runs = holder.is_some_and(|attempt| attempt.is_undisturbed());
         let purpose = match &current.room {
             Some(_) if holder.is_some() => Purpose::Target,
-            None if runs => Purpose::Growth,
+            None if runs => {
+                let queue = tree.number(&job.spec.queue);
+                Purpose::Growth(self.shares.right_to(
+                    view,
+                    tree,
+                    queue,
+                    &view.added_use(common, old, &current.target),
+                ))
+            }
             _ => Purpose::Ranks,
         };
-        // 2. An attempt does not stop for seats or a quota that another task has taken.
+        // 2. An attempt does not stop for seats, a quota or money that another task has taken.
         if runs {
-            let queue = tree.number(&job.spec.queue);
-            view.refund_attempts(tree, [&current.token]);
-            let has_quota = tree.room(queue, &job.user, &view.use_of_seats(common, &current.target), 1) > 0;
-            view.charge_attempts(tree, [&current.token]);
-            if !has_quota || seats.len() < new.len() {
-                let why = if !has_quota {
-                    MoveFailure::Quota
-                } else if purpose == Purpose::Growth {
-                    MoveFailure::Needless
-                } else {
-                    MoveFailure::TargetLost
-                };
+            let resize = Resize { at, counted: old, target: &current.target };
+            let failure = match self.refusal(view, tree, resize) {
+                Some(Refusal::Quota) => Some(MoveFailure::Quota),
+                Some(Refusal::Budget) => Some(MoveFailure::Budget),
+                Some(Refusal::Worker) => Some(MoveFailure::TargetLost),
+                None if seats.len() == new.len() => None,
+                None if current.room.is_none() => Some(MoveFailure::Needless),
+                None => Some(MoveFailure::TargetLost),
+            };
+            if let Some(why) = failure {
                 self.moves.push(MoveStep::GiveUp { token: current.token, why });
                 return;
             }
+            self.promise_money(view, resize);
         }
         self.set_closed(view, board, tree, KeptSeats { at, purpose, seats }, true);
         // 3. A preemptor would count on all seats of a stopping gang.
@@ -121,18 +149,9 @@ impl Cycle {
         }
     }
 
-    /// The seat if it is free, or else another one on its worker.
-    fn seat_like(&self, view: &View, at: IndexRef, common: &TaskCommon, seat: &Seat) -> Option<Seat> {
-        let spec = &view.workers.get(&seat.worker).filter(|it| view.may_keep(at, it))?.worker.spec;
-        let used = self.used_now(view, seat.worker);
-        let has_devices = seat.devices.iter().all(|share| {
-            let device = spec.devices.get(usize::from(share.device));
-            device.is_some_and(|device| !device.absent && used.has_room(share, device.memory))
-        });
-        if has_devices && has_room(&common.resources, spec, used) {
-            return Some(seat.clone());
-        }
-        Some(Seat { worker: seat.worker, devices: fit(&common.resources, spec, used)? })
+    /// `None` if the worker has been removed.
+    fn used_on<'a>(&'a self, view: &'a View, worker: WorkerId) -> Option<&'a Used> {
+        view.workers.contains_key(&worker).then(|| self.used_now(view, worker))
     }
 
     /// The first turns of moves. Waiting units come first, so that no task returns to the room that it has left.
@@ -192,7 +211,7 @@ impl Cycle {
             if !suits || self.excluded.forbids(seat.worker) {
                 return None;
             }
-            seats.push(self.seat_like(view, at, common, seat)?);
+            seats.push(seat_like(view, at, common, seat, self.used_on(view, seat.worker)?)?);
         }
         if common.gang.is_some() {
             let mut workers: Vec<WorkerId> = seats.iter().map(|seat| seat.worker).collect();
@@ -219,8 +238,21 @@ impl Cycle {
     }
 }
 
+/// The seat if it is free beside `used`, or else another one on its worker.
+fn seat_like(view: &View, at: IndexRef, common: &TaskCommon, seat: &Seat, used: &Used) -> Option<Seat> {
+    let spec = &view.workers.get(&seat.worker).filter(|it| view.may_keep(at, it))?.worker.spec;
+    let has_devices = seat.devices.iter().all(|share| {
+        let device = spec.devices.get(usize::from(share.device));
+        device.is_some_and(|device| !device.absent && used.has_room(share, device.memory))
+    });
+    if has_devices && has_room(&common.resources, spec, used) {
+        return Some(seat.clone());
+    }
+    Some(Seat { worker: seat.worker, devices: fit(&common.resources, spec, used)? })
+}
+
 /// The seats on whose workers `others` has none.
-pub(super) fn seats_apart(seats: &[Seat], others: &[Seat]) -> Vec<Seat> {
+pub(crate) fn seats_apart(seats: &[Seat], others: &[Seat]) -> Vec<Seat> {
     let taken: BTreeSet<WorkerId> = others.iter().map(|seat| seat.worker).collect();
     seats.iter().filter(|seat| !taken.contains(&seat.worker)).cloned().collect()
 }

@@ -3,6 +3,8 @@
 
 use super::Choice;
 use super::one_seat::{Room, SeatRequest};
+use crate::elastic::known::continues_without;
+use crate::elastic::sizes::at_most;
 use crate::exclusions::Exclusions;
 use crate::plan::{Cycle, LOOKS_MAX};
 use crate::unit::domains::{domain_of, segment_size, whole_segments};
@@ -12,14 +14,13 @@ use crate::unit::request::{Moment, UnitRequest};
 use crate::victims::Victim;
 use crate::victims::refunds::{Refunds, needed_victims};
 use crate::view::View;
+use crate::workers::feasible::can_take;
 use muster_model::ids::{IndexRef, Token, WorkerId};
-use muster_model::jobs::job_spec::TaskCommon;
 use muster_model::jobs::placement::WHOLE;
 use muster_model::queues::{Claim, QueueTree};
 use muster_model::workers::used_resources::Used;
 use muster_model::workers::worker::WorkerSpec;
 use muster_state::Unit;
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of domains in which a search tries to make room. Only quotas make a second one necessary.
@@ -81,17 +82,6 @@ pub(crate) fn least<T>(most: usize, mut find: impl FnMut(usize) -> Option<T>) ->
     Some(best)
 }
 
-/// The task with the least number of ranks. No attempt stops for the further ranks of an elastic gang.
-pub(crate) fn at_its_smallest(common: &TaskCommon) -> Cow<'_, TaskCommon> {
-    let mut smallest = Cow::Borrowed(common);
-    if common.gang.as_ref().is_some_and(|gang| gang.max > gang.min)
-        && let Some(gang) = &mut smallest.to_mut().gang
-    {
-        gang.max = gang.min;
-    }
-    smallest
-}
-
 impl Cycle {
     /// The choice for a gang that starts alone. `candidates` are the workers for which its constraints hold.
     pub(super) fn choose_for_gang(
@@ -103,13 +93,33 @@ impl Cycle {
         candidates: &[WorkerId],
         reach: Reach,
     ) -> Option<Choice> {
-        let common = at_its_smallest(request.common);
-        let workers = candidates.iter().copied().filter(|id| !self.excluded.forbids(*id)).collect();
-        let packer = UnitPacker::of_index(view, UnitPart::of_index(at, &common), workers, self.now);
-        let unit = UnitRequest::new(view, tree, view.unit_starting_with(at), at, packer);
-        let choice = self.choose_for_seats(view, tree, request.claim, &unit, reach);
-        self.looks += unit.packer.looks.get();
-        choice
+        let common = at_most(request.common, 0);
+        let mut choose_among = |cycle: &mut Self, workers: &[WorkerId]| {
+            let packer = UnitPacker::of_index(view, UnitPart::of_index(at, &common), workers, cycle.now);
+            let unit = UnitRequest::new(view, tree, view.unit_starting_with(at), at, packer);
+            let choice = cycle.choose_for_seats(view, tree, request.claim, &unit, reach);
+            cycle.looks += unit.packer.looks.get();
+            choice
+        };
+        let mut workers: Vec<WorkerId> =
+            candidates.iter().copied().filter(|id| !self.excluded.forbids(*id)).collect();
+        let choice = choose_among(self, &workers)?;
+        if !choice
+            .victims
+            .iter()
+            .any(|victim| view.elastic.large.contains(&victim.token) && !runs_on(view, victim, &choice))
+        {
+            return Some(choice);
+        }
+        // Several gangs that each give a worker and run on are better than one that has to wait.
+        let spare = spare_workers(view);
+        workers.retain(|id| {
+            spare.contains(id)
+                || can_take(&common.resources, &view.workers[id].worker.spec, &self.used_later(view, *id))
+        });
+        let milder = choose_among(self, &workers)
+            .filter(|it| it.victims.iter().all(|victim| runs_on(view, victim, it)));
+        milder.or(Some(choice))
     }
 
     /// The choice for any unit. The quotas are those after the stopping attempts have stopped.
@@ -335,6 +345,20 @@ impl Cycle {
         refunds.undo(tree);
         Some(Trial { packing: packing?, used })
     }
+}
+
+/// Whether the victim is a gang that continues on the workers that the choice leaves to it.
+fn runs_on(view: &View, victim: &Victim, choice: &Choice) -> bool {
+    let Some(mover) = view.mover(victim.token) else { return false };
+    let seats = choice.placements.iter().flat_map(|placement| &placement.seats);
+    let taken = seats.filter(|seat| mover.attempt.seat_on(seat.worker).is_some()).count();
+    continues_without(mover.attempt, mover.common, taken as u32)
+}
+
+/// The workers of the ranks that gangs with `grow` have beyond their `min`.
+fn spare_workers(view: &View) -> BTreeSet<WorkerId> {
+    let gangs = view.elastic.large.iter().filter_map(|token| view.mover(*token));
+    gangs.flat_map(|it| &it.attempt.seats[it.common.ranks() as usize..]).map(|seat| seat.worker).collect()
 }
 
 fn shares_worker(view: &View, token: Token, packing: &Packing) -> bool {

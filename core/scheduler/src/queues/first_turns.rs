@@ -42,7 +42,7 @@ impl FirstTurns {
 }
 
 /// A turn for this index alone. `None` if it may not be placed now.
-fn turn_of<'a>(view: &'a View, tree: &mut QueueTree, at: IndexRef) -> Option<Turn<'a>> {
+pub(crate) fn turn_of<'a>(view: &'a View, tree: &mut QueueTree, at: IndexRef) -> Option<Turn<'a>> {
     let spec = &view.jobs.get(&at.job).filter(|job| !job.held)?.spec;
     let class = (Reverse(spec.priority), at.job, spec.task(at.task)?.common);
     // A first turn reserves no workers, so it needs no number of its request.
@@ -54,11 +54,11 @@ fn turn_of<'a>(view: &'a View, tree: &mut QueueTree, at: IndexRef) -> Option<Tur
 
 impl Cycle {
     /// Places the preemptors of earlier cycles, or keeps the resources of the stopping attempts for them.
-    pub(crate) fn take_first_turns(
+    pub(crate) fn take_first_turns<'a>(
         &mut self,
-        view: &View,
+        view: &'a View,
         board: &mut CapacityIndex,
-        turns: &mut Turns<'_>,
+        turns: &mut Turns<'a>,
         policy: &Policy,
         placements: &mut Vec<Placement>,
     ) {
@@ -67,11 +67,11 @@ impl Cycle {
     }
 
     /// Gives each of these indices a turn outside the order of the queues.
-    pub(crate) fn serve_first<'p>(
+    pub(crate) fn serve_first<'a, 'p>(
         &mut self,
-        view: &View,
+        view: &'a View,
         board: &mut CapacityIndex,
-        turns: &mut Turns<'_>,
+        turns: &mut Turns<'a>,
         preemptors: impl IntoIterator<Item = &'p Preemptor>,
         policy: &Policy,
         placements: &mut Vec<Placement>,
@@ -85,7 +85,8 @@ impl Cycle {
             }
             let (placed, waiting) = (placements.len(), self.first_turns.next.len());
             let yielded = self.yield_workers(&preemptor.workers);
-            self.next_index(view, board, &mut turns.tree, &mut turn, placements);
+            turn.opened.promised.clone_from(&preemptor.workers);
+            self.take_turn(view, board, turns, &mut turn, placements);
             for held in &mut self.reservations.of_tasks {
                 if let Some(before) = yielded.get(&held.need.asker.class) {
                     held.yielded.clone_from(before);

@@ -5,6 +5,7 @@ pub(crate) mod first_turns;
 mod first_turns_test;
 pub(crate) mod lanes;
 pub(crate) mod quotas;
+pub(crate) mod shares;
 pub(crate) mod turns;
 #[cfg(test)]
 mod turns_test;

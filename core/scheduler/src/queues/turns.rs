@@ -9,26 +9,44 @@
 //! In a tree of queues, the rules 1, 3 and 4 apply among the queues with the same parent. The jobs of a
 //! queue with others below it take part as a queue of weight 1 without a quota.
 //!
+//! Each step of an elastic gang above its `min` has a turn too. Within its queue, a gang that starts keeps the place
+//! of its job, and one that runs follows the waiting tasks. A step that would soon be undone comes after all
+//! others, see [`Precedence`].
+//!
 //! The order is sorted again only where a queue has changed, so a turn costs the same with any number of
 //! tasks.
 
 use super::lanes::Walk;
+use super::shares::{Right, Shares};
+use crate::elastic::steps::GangStep;
 use crate::opened::Opened;
 use crate::view::{Class, View};
 use muster_model::queues::queue::WEIGHT_MAX;
-use muster_model::queues::{InUse, PastUse, QueueTree, WHOLE_SHARE, share_now};
+use muster_model::queues::{Claim, InUse, PastUse, QueueTree, share_now};
 use muster_model::time::Tick;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 /// The number of the root in the tree.
 const ROOT: usize = 0;
 /// Factor of all shares, so that those of queues with a large weight are exact too.
 const WEIGHTS: u64 = WEIGHT_MAX as u64;
 
+/// What comes before all rules of the order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Precedence {
+    Regular,
+    /// A gang with `grow` would give these workers back to a task that waits now.
+    Loan,
+    /// A gang has preempted for fewer workers, and its victims may use the rest.
+    AfterVictims,
+}
+
 /// What decides which queue is next, the most important first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
+    precedence: Precedence,
     /// Whether the task has no quota that counts against the siblings of the ranked queue. Otherwise, tasks
     /// that were preempted for it could take its place again.
     borrows_here: bool,
@@ -44,14 +62,12 @@ struct Rank {
     owed_above: u64,
 }
 
-/// Past use of a queue, and its part of the cluster.
+/// Past use of a queue.
 #[derive(Debug, Clone, Default)]
 struct Fairness {
     /// Of the queue itself, and with those below it.
     own: PastUse,
     past: PastUse,
-    /// Half of its part, in units of [`WHOLE_SHARE`].
-    half: u64,
 }
 
 /// The turn of a queue: its next class, and the walk over those behind it.
@@ -61,9 +77,28 @@ pub(crate) struct Turn<'a> {
     pub walk: Walk<'a>,
 }
 
+impl Turn<'_> {
+    pub fn claim(&self, tree: &QueueTree) -> Claim {
+        Claim::new(tree, self.queue, self.opened.job.spec.priority, self.opened.asked.clone())
+    }
+}
+
+/// Who asks for workers next.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "most turns are those of an index, which a box would slow down"
+)]
+pub(crate) enum NextTurn<'a> {
+    Index(Turn<'a>),
+    Step(Box<GangStep<'a>>),
+}
+
 /// The queues with waiting tasks, in their order.
 pub(crate) struct Turns<'a> {
     pub tree: QueueTree,
+    pub shares: Rc<Shares>,
+    /// The waiting steps by queue. No list is empty.
+    steps: BTreeMap<usize, Vec<GangStep<'a>>>,
     /// The waiting turns by queue, and their number. A turn is large, and a map would move many of them.
     turns: Vec<Option<Turn<'a>>>,
     count: usize,
@@ -72,7 +107,7 @@ pub(crate) struct Turns<'a> {
     /// The rank of each queue in the set of its parent, and the rank of its own jobs.
     ranks: Vec<(Option<Rank>, Option<Rank>)>,
     fairness: Vec<Fairness>,
-    capacity: &'a InUse,
+    view: &'a View,
     half_life_ms: u64,
 }
 
@@ -98,84 +133,138 @@ impl<'a> Turns<'a> {
             fairness[queue].own = past;
             tree.path(queue).for_each(|at| fairness[at].past.add(&past));
         }
-        // 3. The part of each queue that has or wants work.
-        let mut weights = vec![0_u64; tree.count()];
-        let mut is_active = vec![false; tree.count()];
-        let in_use = (1..tree.count()).filter(|queue| *tree.in_use(*queue) != InUse::default());
-        for queue in turns.keys().copied().chain(in_use) {
-            for at in tree.path(queue) {
-                if !std::mem::replace(&mut is_active[at], true) {
-                    weights[tree.parent(at)] += u64::from(tree.weight(at));
-                }
-            }
-        }
-        for queue in (1..tree.count()).filter(|queue| is_active[*queue]) {
-            let part =
-                |whole: u64, at: usize| whole * u64::from(tree.weight(at)) / weights[tree.parent(at)].max(1);
-            fairness[queue].half = tree.path(queue).fold(WHOLE_SHARE, part) / 2;
-        }
         let mut all = Self {
+            shares: Rc::new(Shares::new(&tree, turns.keys().copied())),
+            steps: BTreeMap::new(),
             waiting: vec![BTreeSet::new(); tree.count()],
             ranks: vec![(None, None); tree.count()],
             turns: std::iter::repeat_with(|| None).take(tree.count()).collect(),
             count: 0,
             tree,
             fairness,
-            capacity: &view.capacity,
+            view,
             half_life_ms,
         };
         turns.into_values().for_each(|turn| all.put_back(turn));
         all
     }
 
-    /// Whether no other queue waits. Its turn then never ends.
+    /// Whether nothing else waits. The current turn then never ends.
     pub fn is_empty(&self) -> bool {
-        self.count == 0
+        self.count == 0 && self.steps.is_empty()
     }
 
-    /// Takes the next turn. [`Self::put_back`] or [`Self::end`] has to follow.
-    pub fn take(&mut self) -> Option<Turn<'a>> {
+    pub fn has_steps(&self) -> bool {
+        !self.steps.is_empty()
+    }
+
+    /// Whether a task or a step of another queue waits for its turn.
+    pub fn has_rival(&self, queue: usize) -> bool {
+        self.count > usize::from(self.turns[queue].is_some())
+            || self.steps.keys().any(|other| *other != queue)
+    }
+
+    /// Takes the next turn. [`Self::put_back`] or [`Self::rank_again`] has to follow.
+    pub fn take(&mut self) -> Option<NextTurn<'a>> {
         let mut at = ROOT;
         loop {
             let (_, next) = *self.waiting[at].first()?;
             if next == at {
-                let turn = self.turns[at].take()?;
-                self.count -= 1;
-                return Some(turn);
+                return self.take_from(at);
             }
             at = next;
         }
     }
 
+    /// Takes a step after the last turn of a task.
+    pub fn take_any_step(&mut self) -> Option<GangStep<'a>> {
+        let mut first = self.steps.first_entry()?;
+        let step = first.get_mut().remove(0);
+        if first.get().is_empty() {
+            first.remove();
+        }
+        Some(step)
+    }
+
+    fn take_from(&mut self, queue: usize) -> Option<NextTurn<'a>> {
+        let Some((_, position)) = self.leading_step(queue) else {
+            let turn = self.turns[queue].take()?;
+            self.count -= 1;
+            return Some(NextTurn::Index(turn));
+        };
+        let steps = self.steps.get_mut(&queue)?;
+        let step = steps.remove(position);
+        if steps.is_empty() {
+            self.steps.remove(&queue);
+        }
+        Some(NextTurn::Step(Box::new(step)))
+    }
+
     /// The queue waits for its next turn. What it uses may have changed.
     pub fn put_back(&mut self, turn: Turn<'a>) {
-        let (queue, opened) = (turn.queue, &turn.opened);
-        let Fairness { own, .. } = &self.fairness[queue];
-        let own_use = self.tree.own_use(queue);
-        let rank = Rank {
-            borrows_here: true,
-            borrows: self.tree.guaranteed(queue, &opened.asked) == 0,
-            priority: opened.class.0,
-            has_part: true,
-            share: own.share(own_use, self.capacity, self.half_life_ms).saturating_mul(WEIGHTS),
-            first: opened.class,
-            owed_above: self.tree.owed_levels(queue, &opened.asked),
-        };
+        let queue = turn.queue;
         self.count += usize::from(self.turns[queue].replace(turn).is_none());
-        self.rank(queue, Some(rank));
+        self.rank_again(queue);
     }
 
-    /// What the queue uses has changed outside its turn.
+    pub fn add_step(&mut self, step: GangStep<'a>) {
+        let queue = step.queue;
+        self.steps.entry(queue).or_default().push(step);
+        self.rank_again(queue);
+    }
+
+    /// What the queue uses or waits for has changed.
     pub fn rank_again(&mut self, queue: usize) {
-        if let Some(turn) = self.turns.get_mut(queue).and_then(Option::take) {
-            self.count -= 1;
-            self.put_back(turn);
-        }
+        let own = match self.leading_step(queue) {
+            Some((precedence, position)) => {
+                let step = &self.steps[&queue][position];
+                Some(self.own_rank(queue, precedence, step.class, &step.asked))
+            }
+            None => self.turns[queue]
+                .as_ref()
+                .map(|turn| self.own_rank(queue, Precedence::Regular, turn.opened.class, &turn.opened.asked)),
+        };
+        self.rank(queue, own);
     }
 
-    /// The queue has no more tasks that can be placed in this cycle.
-    pub fn end(&mut self, queue: usize) {
-        self.rank(queue, None);
+    /// The position of the step that is next in its queue. `None` if a waiting task comes first.
+    fn leading_step(&self, queue: usize) -> Option<(Precedence, usize)> {
+        let steps = self.steps.get(&queue)?.iter().enumerate();
+        let places =
+            steps.map(|(position, it)| (self.precedence_of(it), it.is_running(), it.class, position));
+        let (precedence, is_running, class, position) = places.min()?;
+        let Some(turn) = &self.turns[queue] else { return Some((precedence, position)) };
+        let keeps_place = precedence == Precedence::Regular && !is_running && class <= turn.opened.class;
+        keeps_place.then_some((precedence, position))
+    }
+
+    fn precedence_of(&self, step: &GangStep<'_>) -> Precedence {
+        if step.has_victims() {
+            return Precedence::AfterVictims;
+        }
+        if step.common.grows()
+            && self.shares.right_to(self.view, &self.tree, step.queue, &step.asked) == Right::Loan
+        {
+            return Precedence::Loan;
+        }
+        Precedence::Regular
+    }
+
+    /// The rank of a request among those of the queues below its own.
+    fn own_rank(&self, queue: usize, precedence: Precedence, class: Class, asked: &InUse) -> Rank {
+        let past = &self.fairness[queue].own;
+        Rank {
+            precedence,
+            borrows_here: true,
+            borrows: self.tree.guaranteed(queue, asked) == 0,
+            priority: class.0,
+            has_part: true,
+            share: past
+                .share(self.tree.own_use(queue), &self.view.capacity, self.half_life_ms)
+                .saturating_mul(WEIGHTS),
+            first: class,
+            owed_above: self.tree.owed_levels(queue, asked),
+        }
     }
 
     /// Sorts the queue and those above it again. `own` is the rank of its own jobs.
@@ -197,13 +286,14 @@ impl<'a> Turns<'a> {
 
     /// The rank of a queue among those with the same parent. `best` is that of its next task.
     fn rank_of(&self, queue: usize, best: &Rank) -> Rank {
-        let Fairness { past, half, .. } = &self.fairness[queue];
+        let past = &self.fairness[queue].past;
+        let capacity = &self.view.capacity;
         let in_use = self.tree.in_use(queue);
-        let share = past.share(in_use, self.capacity, self.half_life_ms).saturating_mul(WEIGHTS);
+        let share = past.share(in_use, capacity, self.half_life_ms).saturating_mul(WEIGHTS);
         Rank {
             borrows_here: best.owed_above & 1 == 0,
             owed_above: best.owed_above >> 1,
-            has_part: share_now(in_use, self.capacity) >= *half,
+            has_part: share_now(in_use, capacity) >= self.shares.part(queue) / 2,
             share: share / u64::from(self.tree.weight(queue)),
             ..*best
         }

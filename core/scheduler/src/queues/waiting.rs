@@ -112,7 +112,9 @@ impl View {
     /// Returns what others do not lend to the rest.
     fn keep_allowed(&self, listed: &ListedGroups, all: &mut Vec<Waiting<'_>>) -> Kept {
         let mut tree = QueueTree::new(&self.specs, &self.uses, || self.free_resources());
-        self.refund_attempts(&mut tree, &self.stopping);
+        for refund in self.refunds_of(&mut tree, &self.stopping) {
+            tree.give_back(refund.queue, refund.user, &refund.in_use);
+        }
         let mut tasks = BTreeMap::new();
         // The requests of these tasks and their numbers of workers, by queue.
         let mut refused: BTreeMap<usize, BTreeSet<(&Resources, u64)>> = BTreeMap::new();

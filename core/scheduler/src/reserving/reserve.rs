@@ -49,16 +49,27 @@ impl Cycle {
                     return;
                 }
                 self.reserved += 1;
-                let found = match common.gang {
-                    Some(_) => self.reserve_gang(view, board, &ask, common, attempt),
-                    None => self.place(view, board, &ask, attempt.at).is_some(),
-                };
-                if !found {
+                if !self.reserve_attempt(view, board, &ask, common, attempt) {
                     // A request that does not fit now will not fit later in this cycle, nor will
                     // the next one of the same class.
                     break;
                 }
             }
+        }
+    }
+
+    /// Returns whether the next attempt after this one has a place.
+    pub(crate) fn reserve_attempt(
+        &mut self,
+        view: &View,
+        board: &mut CapacityIndex,
+        ask: &Ask,
+        common: &TaskCommon,
+        attempt: &Attempt,
+    ) -> bool {
+        match common.gang {
+            Some(_) => self.reserve_gang(view, board, ask, common, attempt),
+            None => self.place(view, board, ask, attempt.at).is_some(),
         }
     }
 

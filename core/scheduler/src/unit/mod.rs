@@ -6,3 +6,6 @@ pub(crate) mod packing;
 pub(crate) mod part;
 pub(crate) mod request;
 pub(crate) mod stake;
+
+#[cfg(test)]
+mod agreement_test;

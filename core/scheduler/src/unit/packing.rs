@@ -1,9 +1,12 @@
-//! Which workers can hold a unit. It finds seats for all its indices on a copy of the workers' use, so that a
-//! failure holds nothing. Placement, preemption, reservations, pools and `explain` differ only in the copy that
-//! they pass.
+//! Which workers can hold a unit. It finds seats for all its indices beside a given use of the workers, and takes
+//! nothing. Gangs and groups get all their seats here: for a start, a preemption, a move and a growth.
 //!
-//! For a group this is bin packing, so it tries a few greedy orders and can miss a solution that needs every
-//! last GPU. With a tree or with segments, `domain_search` follows.
+//! Two callers answer the same question faster in their own way, and `agreement_test` compares them with this one:
+//! single tasks use the capacity index, and pools count equal machines (`autoscale::demand`). The reservations and
+//! the explanations of a gang count workers by domain (`domains`).
+//!
+//! A gang fits whenever its workers exist. For a group this is bin packing, so it tries a few greedy orders and can
+//! miss a solution that needs every last GPU. If its gangs demand domains, `domain_search` follows.
 
 pub(crate) mod closer;
 mod domain_search;
@@ -11,10 +14,10 @@ mod shortlist;
 mod staying;
 mod suitable;
 
-use super::domains::domain_of;
+use super::domains::{demands_domains, domain_of};
 use super::part::UnitPart;
 use crate::exclusions::{Exclusions, KnownView};
-use crate::gang::placement::{FabricUse, Gangs};
+use crate::gang::placement::{FabricUse, GangOffer, GangPorts, gang_seats};
 use crate::view::{View, WorkerView};
 use crate::workers::facts::Facts;
 use crate::workers::feasible::{can_take, fit, fits_empty};
@@ -64,6 +67,18 @@ pub(crate) fn suits(
         && domain_of(&view.fabric, common.gang.as_deref(), &worker.spec).is_some()
         && !excluded.forbids(worker.id)
         && facts.hold(ask, worker.id, &worker.spec)
+}
+
+/// The seats of one index among these workers, beside `used`.
+pub(crate) fn seats_of_index(
+    view: &View,
+    part: UnitPart<'_>,
+    workers: &[WorkerId],
+    used: &UsedByWorker,
+    now: Tick,
+) -> Option<Vec<Seat>> {
+    let mut packing = UnitPacker::of_index(view, part, workers, now).pack(used, &|_, _, _| true)?;
+    Some(packing.placements.pop()?.seats)
 }
 
 /// Whether a gang has to see all workers with room to choose its own.
@@ -128,6 +143,8 @@ pub(crate) struct UnitPacker<'a> {
     pub parts: Vec<SuitedPart<'a>>,
     /// Number of workers that it has checked.
     pub looks: Cell<usize>,
+    /// Whether it is one index that has no peers to leave room for.
+    is_alone: bool,
 }
 
 /// What speaks against a worker, the most important first.
@@ -151,9 +168,9 @@ struct WorkerRank {
 
 impl<'a> UnitPacker<'a> {
     /// A packer for one index whose class has found its workers already.
-    pub fn of_index(view: &'a View, part: UnitPart<'a>, workers: Vec<WorkerId>, now: Tick) -> Self {
+    pub fn of_index(view: &'a View, part: UnitPart<'a>, workers: &[WorkerId], now: Tick) -> Self {
         let parts = vec![SuitedPart { part, workers: workers.into(), excluded: Exclusions::default() }];
-        Self { view, now, parts, looks: Cell::new(0) }
+        Self { view, now, parts, looks: Cell::new(0), is_alone: true }
     }
 
     pub fn count_looks(&self, looks: usize) {
@@ -167,6 +184,9 @@ impl<'a> UnitPacker<'a> {
 
     /// Seats for all indices beside `used`. `None` if one index has none.
     pub fn pack(&self, used: &UsedByWorker, rule: SeatRule<'_>) -> Option<Packing> {
+        if self.is_alone && self.parts[0].part.common.gang.is_some() {
+            return self.pack_lone_gang(used, rule);
+        }
         let staying = self.pack_staying_first(used, rule);
         let packing = staying.or_else(|| self.pack_greedily(used, rule, FabricUse::WorkersAndOrder));
         if packing.is_some() || !self.competes_for_domains() || !self.may_fit(used, rule) {
@@ -181,12 +201,30 @@ impl<'a> UnitPacker<'a> {
         self.search_domains(used, rule)
     }
 
-    /// Whether the domains of one index can be in the way of another. Labels alone have only the greedy orders, so
-    /// that an upgrade changes no plan.
+    /// A lone gang chooses among all workers, and its choice is exact, so it needs neither orders nor a second try.
+    fn pack_lone_gang(&self, used: &UsedByWorker, rule: SeatRule<'_>) -> Option<Packing> {
+        let SuitedPart { part, workers, .. } = &self.parts[0];
+        self.count_looks(workers.len());
+        let at = UnitPart::first(std::slice::from_ref(part));
+        let mut packing = Packing::default();
+        let allows = |seat: &Seat| rule(part, seat, &packing);
+        let offer = GangOffer {
+            at,
+            common: part.common,
+            workers,
+            allows: &allows,
+            fabric_use: FabricUse::WorkersAndOrder,
+        };
+        let seats = gang_seats(self.view, used, &offer)?;
+        packing.add(self.view, part, GangPorts::new(self.now).placement(self.view, at, seats)?);
+        Some(packing)
+    }
+
+    /// Whether the domains of one index can be in the way of another.
     fn competes_for_domains(&self) -> bool {
         let mut gangs = self.parts.iter().filter_map(|it| it.part.common.gang.as_deref());
         self.parts.iter().map(|it| it.part.indices.len()).sum::<usize>() > 1
-            && gangs.any(|gang| gang.segment > 0 || !self.view.fabric.is_empty())
+            && gangs.any(|gang| demands_domains(gang) || !self.view.fabric.is_empty())
     }
 
     fn pack_greedily(
@@ -198,7 +236,7 @@ impl<'a> UnitPacker<'a> {
         let mut order: Vec<&SuitedPart<'a>> = self.parts.iter().collect();
         for strategy in [Strategy::Safest, Strategy::Fullest, Strategy::Emptiest, Strategy::Fullest] {
             let mut trial = PackingTrial::new(self, strategy, used, rule);
-            trial.gangs.fabric_use = fabric_use;
+            trial.fabric_use = fabric_use;
             match order.iter().position(|part| !trial.place_part(part)) {
                 None => return Some(trial.packing),
                 // No order helps an index that has no room by itself.
@@ -235,7 +273,8 @@ struct PackingTrial<'t> {
     /// Where in the fabric the unit should be.
     region: Option<&'t FabricRegion>,
     used: UsedByWorker,
-    gangs: Gangs,
+    fabric_use: FabricUse,
+    ports: GangPorts,
     packing: Packing,
 }
 
@@ -251,7 +290,8 @@ impl<'t> PackingTrial<'t> {
             has_replacements: packer.parts.iter().any(|it| !it.part.common.restarts_group()),
             region: None,
             used: used.clone(),
-            gangs: Gangs::new(packer.now),
+            fabric_use: FabricUse::WorkersAndOrder,
+            ports: GangPorts::new(packer.now),
             packing: Packing::default(),
         }
     }
@@ -265,9 +305,6 @@ impl<'t> PackingTrial<'t> {
     fn place_among(&mut self, suited: &SuitedPart<'_>, workers: &[WorkerId]) -> bool {
         let part = &suited.part;
         self.looks.set(self.looks.get() + workers.len());
-        if part.common.gang.is_some() && part.common.group.is_none() {
-            return self.place_gang_alone(part, workers);
-        }
         let mut ranks: BTreeMap<WorkerId, WorkerRank> =
             workers.iter().filter_map(|id| Some((*id, self.rank(part, *id, 0)?))).collect();
         let mut order: BTreeSet<WorkerRank> = ranks.values().copied().collect();
@@ -286,16 +323,6 @@ impl<'t> PackingTrial<'t> {
                 }
             }
         }
-        true
-    }
-
-    /// A gang outside of groups has no peers to leave room for, so it chooses among all workers.
-    fn place_gang_alone(&mut self, part: &UnitPart<'_>, workers: &[WorkerId]) -> bool {
-        let offered: Vec<WorkerId> =
-            workers.iter().copied().filter(|id| self.seat(part, *id).is_some()).collect();
-        let at = UnitPart::first(std::slice::from_ref(part));
-        let Some(placement) = self.place_index(part, at, &offered) else { return false };
-        self.packing.add(self.view, part, placement);
         true
     }
 
@@ -334,14 +361,20 @@ impl<'t> PackingTrial<'t> {
     }
 
     fn place_index(&mut self, part: &UnitPart<'_>, at: IndexRef, offered: &[WorkerId]) -> Option<Placement> {
-        if part.common.gang.is_some() {
-            return self.gangs.place(self.view, &mut self.used, offered, part.common, at);
+        let common = part.common;
+        let placement = if common.gang.is_some() {
+            let offer =
+                GangOffer { at, common, workers: offered, allows: &|_| true, fabric_use: self.fabric_use };
+            self.ports.placement(self.view, at, gang_seats(self.view, &self.used, &offer)?)?
+        } else {
+            Placement::single(at, self.seat(part, *offered.first()?)?)
+        };
+        for seat in &placement.seats {
+            let used =
+                self.used.entry(seat.worker).or_insert_with(|| self.view.workers[&seat.worker].used.clone());
+            used.take(&common.resources, &seat.devices);
         }
-        let seat = self.seat(part, *offered.first()?)?;
-        let used =
-            self.used.entry(seat.worker).or_insert_with(|| self.view.workers[&seat.worker].used.clone());
-        used.take(&part.common.resources, &seat.devices);
-        Some(Placement::single(at, seat))
+        Some(placement)
     }
 
     /// The next seat of the part on a worker, if that has room and the rule allows it.

@@ -61,6 +61,45 @@ impl<'v> Refunds<'v> {
     }
 }
 
+/// What a stop or a move will return to the quotas of a queue.
+pub(crate) struct QuotaRefund<'a> {
+    pub queue: usize,
+    pub user: &'a str,
+    pub in_use: InUse,
+}
+
+/// Calls `choose` with the tree as it is after these refunds.
+pub(crate) fn with_refunds<T>(
+    tree: &mut QueueTree,
+    refunds: &[QuotaRefund<'_>],
+    choose: impl FnOnce(&mut QueueTree) -> T,
+) -> T {
+    refunds.iter().for_each(|it| tree.give_back(it.queue, it.user, &it.in_use));
+    let choice = choose(tree);
+    refunds.iter().for_each(|it| tree.take(it.queue, it.user, &it.in_use));
+    choice
+}
+
+impl View {
+    /// What these live attempts return when they have stopped. One that moves keeps what it needs on its target.
+    pub(crate) fn refunds_of<'t>(
+        &self,
+        tree: &mut QueueTree,
+        tokens: impl IntoIterator<Item = &'t Token>,
+    ) -> Vec<QuotaRefund<'_>> {
+        let mut all = Vec::new();
+        for attempt in tokens.into_iter().filter_map(|token| Some(&self.live.get(token)?.attempt)) {
+            let Some((job, common)) = self.task_of(attempt.at) else { continue };
+            let mut in_use = self.in_use(attempt);
+            if let Some(current) = attempt.current_move().filter(|_| attempt.stop.is_some()) {
+                in_use.remove(&self.use_of_seats(common, &current.target));
+            }
+            all.push(QuotaRefund { queue: tree.number(&job.spec.queue), user: &job.user, in_use });
+        }
+        all
+    }
+}
+
 /// Cheap attempts among `all` without which the quotas and limits allow the claim of this user. None of them
 /// is superfluous. `None` if all that it can preempt together are not enough.
 pub(crate) fn freeing_limits(

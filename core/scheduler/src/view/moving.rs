@@ -28,6 +28,7 @@ impl View {
             is_held: job.held,
             kept: &live.kept,
             queues: &self.specs,
+            rules: self.version.rules(),
         })
     }
 
@@ -71,14 +72,10 @@ impl View {
                 .get(id)
                 .is_some_and(|it| Self::is_usable(it) || (is_connecting && it.worker.takes_work()))
         };
-        let is_wanted = current
-            .room
-            .as_ref()
-            .is_none_or(|room| self.is_offered(room.at) && room.workers.iter().all(is_there));
-        let is_late = |id: WorkerId| {
-            mover.attempt.seat_on(id).is_none() && self.workers.get(&id).is_some_and(|it| it.used.late)
-        };
-        let has_target = current.target.iter().all(|seat| is_there(&seat.worker) && !is_late(seat.worker));
+        let is_wanted = current.room.as_ref().is_none_or(|room| {
+            (self.is_offered(room.at) || self.wants_growth(room.at)) && room.workers.iter().all(is_there)
+        });
+        let has_target = current.target.iter().all(|seat| is_there(&seat.worker));
         let failures = [
             (mover.veto(current.purpose()).is_some(), MoveFailure::Forbidden),
             (!is_wanted, MoveFailure::Needless),
@@ -96,7 +93,7 @@ impl View {
     }
 
     /// Whether the index may be placed now.
-    pub(super) fn is_offered(&self, at: IndexRef) -> bool {
+    pub(crate) fn is_offered(&self, at: IndexRef) -> bool {
         let Some(job) = self.jobs.get(&at.job).filter(|job| !job.held) else { return false };
         self.queue.get(&job.class(at.job, at.task)).is_some_and(|all| all.contains(at.task.0))
             && self.arrays.get(&(at.job, at.task)).is_none_or(|all| all.contains(at.index))

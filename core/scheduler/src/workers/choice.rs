@@ -1,6 +1,8 @@
 //! The workers that a cycle chooses for one index.
 
 use crate::plan::{Cycle, names_workers};
+use crate::unit::packing::seats_of_index;
+use crate::unit::part::UnitPart;
 use crate::view::View;
 use crate::workers::capacity_index::CapacityIndex;
 use crate::workers::ranking::Ask;
@@ -83,6 +85,36 @@ impl Cycle {
         self.used.entry(worker).or_insert_with(|| view.workers[&worker].used.clone())
     }
 
+    /// Counts these seats as used on their workers.
+    pub(crate) fn occupy_seats(
+        &mut self,
+        view: &View,
+        board: &mut CapacityIndex,
+        common: &TaskCommon,
+        seats: &[Seat],
+    ) {
+        for seat in seats {
+            let used = self.used_of(view, seat.worker);
+            used.take(&common.resources, &seat.devices);
+            board.update(seat.worker, used);
+        }
+    }
+
+    /// Undoes [`Self::occupy_seats`].
+    pub(crate) fn vacate_seats(
+        &mut self,
+        view: &View,
+        board: &mut CapacityIndex,
+        common: &TaskCommon,
+        seats: &[Seat],
+    ) {
+        for seat in seats {
+            let used = self.used_of(view, seat.worker);
+            used.give_back(&common.resources, &seat.devices);
+            board.update(seat.worker, used);
+        }
+    }
+
     pub(crate) fn place_gang(
         &mut self,
         view: &View,
@@ -91,6 +123,20 @@ impl Cycle {
         common: &TaskCommon,
         at: IndexRef,
     ) -> Option<Placement> {
+        let seats = self.choose_gang(view, candidates, common, at)?;
+        let placement = self.ports.placement(view, at, seats)?;
+        self.occupy_seats(view, board, common, &placement.seats);
+        Some(placement)
+    }
+
+    /// The best seats for a gang among the `candidates`. Takes nothing.
+    pub(crate) fn choose_gang(
+        &mut self,
+        view: &View,
+        candidates: &[WorkerId],
+        common: &TaskCommon,
+        at: IndexRef,
+    ) -> Option<Vec<Seat>> {
         let mut preferred = self.replicas.preferred(view, candidates);
         preferred.extend(self.around_peers(view, candidates, common, at));
         // The size, the topology and the past of a gang matter more than a download.
@@ -105,14 +151,9 @@ impl Cycle {
             );
         }
         let mut tries = preferred.iter().map(Vec::as_slice).chain([candidates]);
-        let placement =
-            tries.find_map(|workers| self.gangs.place(view, &mut self.used, workers, common, at))?;
-        for seat in &placement.seats {
-            if let Some(used) = self.used.get(&seat.worker) {
-                board.update(seat.worker, used);
-            }
-        }
-        Some(placement)
+        tries.find_map(|workers| {
+            seats_of_index(view, UnitPart::of_index(at, common), workers, &self.used, self.now)
+        })
     }
 
     /// Workers for which the constraints hold.

@@ -14,10 +14,9 @@ impl State {
     /// The monthly budgets that a job of this queue counts for.
     #[must_use]
     pub fn budget_scopes(&self, queue: &str) -> Vec<Scope> {
-        let above = self.queues.specs().above(queue).skip(1).map(|(name, _)| Scope::Queue(name.to_owned()));
-        let above = above.filter(|it| self.ledger.budgets.get(it).is_some_and(|row| row.budget.has_children));
-        let namespace = Scope::Namespace(self.access.namespace_of(queue).to_owned());
-        [Scope::Queue(queue.to_owned()), namespace].into_iter().chain(above).collect()
+        let has_children =
+            |scope: &Scope| self.ledger.budgets.get(scope).is_some_and(|row| row.budget.has_children);
+        self.queues.specs().budget_scopes(queue, self.access.namespace_of(queue), has_children)
     }
 
     /// All budgets that a job counts for.

@@ -4,6 +4,7 @@ pub(crate) mod accounting;
 mod budgets;
 #[cfg(test)]
 mod budgets_test;
+mod elastic;
 #[cfg(test)]
 mod ledger_test;
 mod records;

@@ -1,10 +1,10 @@
 //! The timesheet of an attempt: which attempts have one, and its price.
 
 use crate::store::State;
-use muster_model::cost::accounting::price::price_of;
+use muster_model::cost::accounting::price::{price_of, price_of_seat};
 use muster_model::ids::Token;
 use muster_model::jobs::attempt::Attempt;
-use muster_model::jobs::placement::{Seat, WHOLE};
+use muster_model::jobs::placement::Seat;
 use muster_model::time::Tick;
 use muster_model::training::bearing::SLOT_MAX;
 use muster_model::training::lineage::saves;
@@ -52,12 +52,8 @@ impl State {
     pub fn price_of_seats(&self, seats: &[Seat], cpu_milli: u64) -> Option<u64> {
         seats.iter().try_fold(0, |sum: u64, seat| {
             let spec = &self.workers.get(&seat.worker)?.spec;
-            let (own, all) = match seat.devices.iter().map(|share| u64::from(share.milli)).sum::<u64>() {
-                0 => (cpu_milli, spec.cpu_milli),
-                milli => (milli, spec.devices.len() as u64 * u64::from(WHOLE)),
-            };
             let price = price_of(spec, &self.fleet, self.rules())?;
-            Some(sum.saturating_add(price.saturating_mul(own) / all.max(own).max(1)))
+            Some(sum.saturating_add(price_of_seat(seat, cpu_milli, spec, price)))
         })
     }
 

@@ -31,6 +31,7 @@ pub fn stop_reasons() -> Vec<(String, StopReason)> {
         StopReason::GroupEnd,
         StopReason::MakeRoom,
         StopReason::Grow,
+        StopReason::Shrink,
     ])
 }
 
@@ -231,7 +232,7 @@ fn golden_moves() {
     let until = stamp(4).tick;
     let last_save = Some(muster_model::jobs::checkpoint::SaveId { step: 5, revision: 6 });
     let facts = MoveFacts {
-        current: Some(Move { token, target, room, way: SaveWay::Asked, begun, until }),
+        current: Some(Move { token, target, room, way: SaveWay::Asked, begun, until, shrinks: false }),
         arrival: Some(Arrival {
             purpose,
             stop_ms: 7,
@@ -246,10 +247,11 @@ fn golden_moves() {
         missed_saves: 12,
         saves_on_stop: true,
         has_started_over: true,
-        request: Some(SaveRequest { number: 13, purpose, sent: begun, until, last_save }),
+        request: Some(SaveRequest { number: 13, purpose, sent: begun, until, last_save, sent_wall: None }),
         rhythm: Some(SaveRhythm { saved: stamp(16).tick, interval_ms: 17 }),
         late_commits: 18,
         failed_save: Some(Cause::Exit(19)),
+        earlier_run_ms: 0,
         last_given_up: None,
     };
     let failure = Some(MoveFailure::Quota);
@@ -257,9 +259,18 @@ fn golden_moves() {
     moving.verdicts.moves =
         Some(Box::new(MoveFacts { failure, last_given_up: Some(until), ..MoveFacts::default() }));
     golden.value("given_up", &moving);
-    moving.verdicts.moves = Some(Box::new(facts));
+    moving.verdicts.moves = Some(Box::new(facts.clone()));
     golden.value("attempt", &moving);
     let memory = crate::jobs::job::indices::Memory { moves: moving.verdicts.moves, ..Default::default() };
     golden.value("memory", &memory);
+    let purpose = MovePurpose::Shrink;
+    moving.verdicts.moves = Some(Box::new(MoveFacts {
+        current: facts.current.map(|current| Move { shrinks: true, ..current }),
+        request: facts.request.map(|it| SaveRequest { purpose, sent_wall: Some(stamp(20).wall), ..it }),
+        failure: Some(MoveFailure::Budget),
+        earlier_run_ms: 21,
+        ..MoveFacts::default()
+    }));
+    golden.value("shrinking", &moving);
     golden.finish();
 }

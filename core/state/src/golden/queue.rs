@@ -47,6 +47,7 @@ pub fn settings() -> Vec<(String, QueueSetting)> {
         QueueSetting::RequireMessage(Some("why".to_owned())),
         QueueSetting::MaxGrace(Some(1_395)),
         QueueSetting::Moves(Some(true)),
+        QueueSetting::Growth(Some(false)),
     ])
 }
 

@@ -18,6 +18,7 @@ impl State {
             is_held: job.held,
             kept: self.checkpoints(attempt.at),
             queues: self.queues.specs(),
+            rules: self.rules(),
         })
     }
 

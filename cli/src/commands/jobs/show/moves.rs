@@ -12,10 +12,10 @@ pub(super) fn lines(task: &TaskDoc, summary: &[SummaryLineDoc]) -> impl Iterator
         if summary.iter().any(|line| line.text.contains(&cost)) {
             return None;
         }
-        let why = if moved.purpose == MovePurpose::Grow.name() {
-            format!("grow from {} to {} workers", moved.from_workers, attempt.ranks.len())
-        } else {
+        let why = if moved.purpose == MovePurpose::MakeRoom.name() {
             "make room".to_owned()
+        } else {
+            format!("{} from {} to {} workers", moved.purpose, moved.from_workers, attempt.ranks.len())
         };
         let name = attempt_name(task, attempt);
         Some(format!("{name} moved to {why}; {cost}\n"))

@@ -2,6 +2,7 @@
 
 use super::amount::PER_MICRO_USD;
 use crate::compat::version::{CURRENT, Rules};
+use crate::jobs::placement::{Seat, WHOLE};
 use crate::workers::fleet::Fleet;
 use crate::workers::worker::WorkerSpec;
 use std::collections::BTreeMap;
@@ -25,6 +26,22 @@ pub fn price_of(spec: &WorkerSpec, fleet: &Fleet, rules: Rules) -> Option<u64> {
 #[must_use]
 pub fn micro_usd_per_hour(spec: &WorkerSpec, fleet: &Fleet) -> u64 {
     price_of(spec, fleet, CURRENT.rules()).unwrap_or(0)
+}
+
+/// The price of a seat on a worker with this price: its share of the GPUs, or else of the CPUs.
+#[must_use]
+pub fn price_of_seat(seat: &Seat, cpu_milli: u64, spec: &WorkerSpec, price: u64) -> u64 {
+    let (own, all) = match seat.devices.iter().map(|share| u64::from(share.milli)).sum::<u64>() {
+        0 => (cpu_milli, spec.cpu_milli),
+        milli => (milli, spec.devices.len() as u64 * u64::from(WHOLE)),
+    };
+    price.saturating_mul(own) / all.max(own).max(1)
+}
+
+/// What this time costs, in millionths of a USD.
+#[must_use]
+pub fn cost_of_time(micro_usd_per_hour: u64, ms: u64) -> u64 {
+    u64::try_from(u128::from(micro_usd_per_hour) * u128::from(ms) / HOUR_MS).unwrap_or(u64::MAX)
 }
 
 /// A warning if the worker's label is no price.

@@ -114,7 +114,7 @@ impl<'a> UnitPacker<'a> {
             let mut path = DecisionPath::default();
             loop {
                 let mut trial = PackingTrial::new(self, strategy, used, rule);
-                trial.gangs.fabric_use = FabricUse::OrderOnly;
+                trial.fabric_use = FabricUse::OrderOnly;
                 if order.iter().all(|part| trial.place_on_path(part, &rivals, &mut path)) {
                     return Some(trial.packing);
                 }

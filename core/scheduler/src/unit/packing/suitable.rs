@@ -96,7 +96,8 @@ impl<'a> UnitPacker<'a> {
             let one = InUse::asked(&it.part.common.resources, 1);
             (it.workers.len(), Reverse((one.gpu_milli, it.part.common.ranks(), one.cpu_milli, one.memory)))
         });
-        Self { view, now, parts: suited, looks: Cell::new(looks) }
+        let is_alone = matches!(&suited[..], [only] if only.part.common.group.is_none());
+        Self { view, now, parts: suited, looks: Cell::new(looks), is_alone }
     }
 
     /// All workers that could run a part.

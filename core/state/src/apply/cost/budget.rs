@@ -13,7 +13,7 @@ use muster_model::ids::{JobId, Token};
 use muster_model::jobs::attempt::StopReason;
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::reply::{Rejection, Reply};
-use muster_model::time::Stamp;
+use muster_model::time::{Stamp, Tick};
 use std::collections::BTreeMap;
 
 /// Maximum number of queues with a budget, because all budgets are checked once a minute.
@@ -55,7 +55,7 @@ impl State {
         let months = self.ledger.monthly_budgets().filter_map(|row| row.month);
         let month = months.filter(|month| month.before() == own).max().unwrap_or(own);
         let all = self.spent_by_scope(month, now);
-        let reserved = self.reserved_by_scope(&all);
+        let reserved = self.reserved_by_scope(&all, now.tick);
         let current = |(scope, row): (&Scope, &BudgetRow)| {
             let is_old = row.month.is_some_and(|of_row| of_row != month);
             let mut row = if is_old { BudgetRow::new(row.budget, Some(month)) } else { row.clone() };
@@ -99,13 +99,17 @@ impl State {
     }
 
     /// Forecast cost of admitted jobs that is not spent yet.
-    fn reserved_by_scope(&self, all: &BTreeMap<Scope, Spent>) -> BTreeMap<Scope, u64> {
+    fn reserved_by_scope(&self, all: &BTreeMap<Scope, Spent>, now: Tick) -> BTreeMap<Scope, u64> {
         let mut reserved: BTreeMap<Scope, u64> = BTreeMap::new();
         for job in self.jobs.values().filter(|job| job.ended.is_none()) {
-            let Some(forecast) = self.ledger.jobs.get(&job.id).and_then(|books| books.forecast) else {
+            let forecast = self.ledger.jobs.get(&job.id).and_then(|books| books.forecast);
+            let elastic = self.elastic_cost(job, now);
+            if forecast.is_none() && elastic.further == 0 {
                 continue;
-            };
-            let rest = forecast.saturating_sub(charged(all, &Scope::Job(job.id), false));
+            }
+            // The further workers have also spent from the forecast, which is that of the least size.
+            let rest = forecast.unwrap_or(0).saturating_sub(charged(all, &Scope::Job(job.id), false));
+            let rest = rest.max(elastic.least).saturating_add(elastic.further);
             for scope in self.budget_scopes(&job.spec.queue).into_iter().chain([Scope::Job(job.id)]) {
                 let sum = reserved.entry(scope).or_default();
                 *sum = sum.saturating_add(rest);
@@ -239,7 +243,7 @@ impl Apply<'_> {
             totals.checked = totals.capacity_at(self.stamp.tick).money;
         }
         // 2. Forecast cost of admitted jobs that is not spent yet.
-        let reserved = self.state.reserved_by_scope(&all);
+        let reserved = self.state.reserved_by_scope(&all, self.stamp.tick);
         // 3. Each budget.
         for (scope, mut row) in (*self.state.ledger.budgets).clone() {
             self.roll(&mut row);

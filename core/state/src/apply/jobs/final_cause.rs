@@ -88,6 +88,7 @@ pub(crate) fn cause_of(outcome: &Outcome, remnants: &[Remnant], attempt: &Attemp
                 | StopReason::Move
                 | StopReason::MakeRoom
                 | StopReason::Grow
+                | StopReason::Shrink
                 | StopReason::Group),
             ),
             _,

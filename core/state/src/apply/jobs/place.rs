@@ -58,7 +58,21 @@ impl Apply<'_> {
                 }
             }
         }
+        self.reserve_further_workers(&accepted)?;
         Ok(Reply::Placed { accepted, refused })
+    }
+
+    /// The next submission must see what these attempts reserve beyond the forecasts of their jobs.
+    fn reserve_further_workers(&mut self, placed: &[Token]) -> Answer {
+        if !self.state.rules().growth_is_a_loan() || self.state.ledger.budgets.is_empty() {
+            return Ok(Reply::Done);
+        }
+        let mut attempts = placed.iter().filter_map(|token| self.state.attempt(*token));
+        if attempts.any(|it| self.state.is_above_least_size(it)) {
+            self.look_at_budgets()
+        } else {
+            Ok(Reply::Done)
+        }
     }
 
     fn fits(&self, placement: &Placement) -> bool {

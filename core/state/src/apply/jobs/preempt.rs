@@ -12,28 +12,83 @@ impl Apply<'_> {
     /// all of them if it does not wait any more.
     pub(crate) fn preempt(&mut self, at: IndexRef, tokens: &[Token]) -> Answer {
         let mut indices = self.end_slices(at, tokens) + self.stop_starved(at, tokens);
-        let Some((mut tree, claim)) = self.claim_of(at) else { return Ok(Reply::Changed { indices }) };
-        for token in tokens {
-            let Some(attempt) = self.state.live.get(token) else { continue };
-            let Some(job) = self.state.jobs.get(&attempt.at.job) else { continue };
-            let queue = tree.number(&job.spec.queue);
-            let resources = &job.common(attempt.at.task).resources;
-            let workers = &self.state.workers;
-            let in_use = InUse::of_attempt(attempt, resources, |id| workers.get(&id).map(|w| &w.spec));
-            let asked = InUse::asked(resources, 1);
-            let holder = Holder { queue, priority: job.spec.priority, asked: &asked, in_use: &in_use };
-            let is_running = attempt.stop.is_none() && !attempt.is_storing() && attempt.at.job != at.job;
-            let has_borrowed = self.state.seating(at).is_some_and(|seating| seating.has_lent_to(attempt));
-            let may_stop = is_running
-                && self.state.queues.specs().is_preemptible(&job.spec.queue)
-                && (claim.is_accepted(&tree, holder) || (has_borrowed && claim.may_recall(&tree, holder)));
-            if !may_stop {
-                continue;
+        let Some((mut tree, mut claim)) = self.claim_of(at).or_else(|| self.claim_of_growth(at)) else {
+            return Ok(Reply::Changed { indices });
+        };
+        let mut refused = tokens.to_vec();
+        loop {
+            refused.retain(|token| {
+                let stopped = self.stop_for_claim(&mut tree, &claim, at, *token);
+                indices += u64::from(stopped == Some(true));
+                stopped.is_none()
+            });
+            if refused.is_empty() || !self.state.rules().growth_is_a_loan() {
+                break;
             }
-            tree.give_back(queue, &job.user, &in_use);
-            indices += u64::from(self.stop_attempt(*token, StopReason::Preemption(at.job)));
+            // A stop in the claim's own queue, or in one beside it, can bring it within a quota above.
+            let mut after_stops = self.tree_after_stops();
+            // Each tree numbers the queues without settings as it meets them. Those have no quota to come within.
+            if after_stops.number(tree.name(claim.queue)) != claim.queue {
+                break;
+            }
+            let wider = claim.judged_again(&after_stops);
+            if !wider.reaches_beyond(&claim) {
+                break;
+            }
+            claim = wider;
         }
         Ok(Reply::Changed { indices })
+    }
+
+    /// Returns whether the attempt was newly asked to stop. `None` if the claim may not preempt it.
+    fn stop_for_claim(
+        &mut self,
+        tree: &mut QueueTree,
+        claim: &Claim,
+        at: IndexRef,
+        token: Token,
+    ) -> Option<bool> {
+        let attempt = self.state.live.get(&token)?;
+        let job = self.state.jobs.get(&attempt.at.job)?;
+        let queue = tree.number(&job.spec.queue);
+        let resources = &job.common(attempt.at.task).resources;
+        let workers = &self.state.workers;
+        let in_use = InUse::of_attempt(attempt, resources, |id| workers.get(&id).map(|w| &w.spec));
+        let asked = InUse::asked(resources, 1);
+        let holder = Holder { queue, priority: job.spec.priority, asked: &asked, in_use: &in_use };
+        let is_running = attempt.stop.is_none() && !attempt.is_storing() && attempt.at.job != at.job;
+        let has_borrowed = self.state.seating(at).is_some_and(|seating| seating.has_lent_to(attempt));
+        let may_stop = is_running
+            && self.state.queues.specs().is_preemptible(&job.spec.queue)
+            && (claim.is_accepted(tree, holder) || (has_borrowed && claim.may_recall(tree, holder)));
+        if !may_stop {
+            return None;
+        }
+        tree.give_back(queue, &job.user, &in_use);
+        Some(self.stop_attempt(token, StopReason::Preemption(at.job)))
+    }
+
+    /// The quotas once all stopping attempts have ended. One that moves keeps its part.
+    fn tree_after_stops(&self) -> QueueTree {
+        let mut tree = self.state.queue_tree();
+        let leaving = self.state.live().filter(|it| it.stop.is_some() || it.failed.is_some());
+        for attempt in leaving.filter(|it| it.current_move().is_none()) {
+            let Some(job) = self.state.jobs.get(&attempt.at.job) else { continue };
+            let resources = &job.common(attempt.at.task).resources;
+            let in_use = InUse::of_attempt(attempt, resources, |id| self.state.worker(id).map(|it| &it.spec));
+            let queue = tree.number(&job.spec.queue);
+            tree.give_back(queue, &job.user, &in_use);
+        }
+        tree
+    }
+
+    /// What a running gang asks for with its next worker.
+    fn claim_of_growth(&self, at: IndexRef) -> Option<(QueueTree, Claim)> {
+        let mover = self.growing_gang(at)?;
+        let mut tree = self.state.queue_tree();
+        let queue = tree.number(&mover.job.queue);
+        let claim = Claim::of_quota(&tree, queue, InUse::asked(&mover.common.resources, 1));
+        Some((tree, claim))
     }
 
     /// Asks those attempts to stop whose time slice can end for this index of their queue. An attempt that

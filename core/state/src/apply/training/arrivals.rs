@@ -7,8 +7,9 @@ use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, Cause, Outcome};
 use muster_model::jobs::checkpoint::Checkpoint;
 use muster_model::jobs::placement::{Seat, WHOLE};
+use muster_model::time::Tick;
 use muster_model::training::lineage::newest_complete;
-use muster_model::training::mobility::{measured_start_ms, saved_until};
+use muster_model::training::mobility::{measured_start_ms, run_ms_until, saved_until};
 use muster_model::training::moves::{Arrival, Move, MoveFacts, MovePurpose, SaveWay, TARGET_KEPT_MS};
 
 fn gpu_ms(seats: &[Seat], ms: u64) -> u64 {
@@ -73,7 +74,14 @@ impl Apply<'_> {
             }
         });
         let current = old.current.filter(|_| arrival.is_some());
+        let earlier_run_ms = match arrival {
+            Some(arrival) if self.state.rules().growth_is_a_loan() => {
+                run_ms_until(attempt, Tick(attempt.verdicts.ran_until(now).0.saturating_sub(arrival.stop_ms)))
+            }
+            _ => 0,
+        };
         let left = MoveFacts {
+            earlier_run_ms,
             current: current.map(|it| Move { until: now.plus(TARGET_KEPT_MS), ..it }),
             arrival,
             last_ended: arrival.map(|_| now).or(old.last_ended),

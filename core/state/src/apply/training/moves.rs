@@ -10,7 +10,7 @@ use muster_model::jobs::job::IndexState;
 use muster_model::jobs::placement::Seat;
 use muster_model::reply::Reply;
 use muster_model::time::Tick;
-use muster_model::training::mobility::PAUSE_STARTS;
+use muster_model::training::mobility::{Mover, PAUSE_STARTS};
 use muster_model::training::moves::{
     Move, MoveFacts, MoveFailure, MovePurpose, MoveStep, PlannedMove, Room, SaveRequest, SaveWay,
 };
@@ -19,6 +19,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// What moves are going to use on each worker.
 type Promised = BTreeMap<WorkerId, Used>;
+
+/// Whether the [guests](Move::has_guest) on a target count as its users.
+#[derive(Clone, Copy)]
+enum Guests<'a> {
+    Stay,
+    Leave(&'a Move),
+}
+
+/// Whether the target is a part of the seats that the gang has, or keeps after a shrink that is under way.
+fn only_gives_back(attempt: &Attempt, target: &[Seat]) -> bool {
+    let present = attempt.current_move().map_or(&attempt.seats, |current| &current.target);
+    let workers: BTreeSet<WorkerId> = present.iter().map(|seat| seat.worker).collect();
+    target.len() < present.len() && target.iter().all(|seat| workers.contains(&seat.worker))
+}
 
 /// The verb of the notes about moves in a job's timeline.
 const NOTE_VERB: &str = "move";
@@ -47,8 +61,11 @@ impl Apply<'_> {
         }
         moves.iter().all(|PlannedMove { token, target }| {
             let is_possible = self.state.mover(*token).is_some_and(|mover| {
-                mover.obstacle(MovePurpose::of(room), self.stamp.tick).is_none()
-                    && self.is_target_free(mover.attempt, target, &promised)
+                let purpose = MovePurpose::of(mover.attempt, target, room);
+                mover.obstacle(purpose, self.stamp.tick).is_none()
+                    && (purpose != MovePurpose::Shrink || only_gives_back(mover.attempt, target))
+                    && self.is_affordable(&mover, target)
+                    && self.is_target_free(mover.attempt, target, &promised, Guests::Stay)
             });
             self.promise_target(*token, target, &mut promised);
             is_possible
@@ -65,12 +82,41 @@ impl Apply<'_> {
         }
     }
 
+    fn is_affordable(&self, mover: &Mover<'_>, target: &[Seat]) -> bool {
+        !self.state.rules().growth_is_a_loan()
+            || target.len() <= mover.attempt.seats.len()
+            || self.state.affords_growth(mover, target, self.stamp.tick)
+    }
+
+    /// What a worker uses if the guests of the move have ended.
+    fn used_without_guests(&self, current: &Move, worker: WorkerId) -> Used {
+        let mut used = self.state.used(worker);
+        for other in self.state.tokens_of(worker).iter().filter_map(|token| self.state.mover(*token)) {
+            if let Some((_, seat)) = other.attempt.seat_on(worker)
+                && other.attempt.token != current.token
+                && current.has_guest(other.attempt, other.common)
+            {
+                used.give_back_seat(other.attempt, &other.common.resources, seat);
+            }
+        }
+        used
+    }
+
     /// Whether the next attempt could start on these seats if this one ended now.
-    fn is_target_free(&self, attempt: &Attempt, target: &[Seat], promised: &Promised) -> bool {
+    fn is_target_free(
+        &self,
+        attempt: &Attempt,
+        target: &[Seat],
+        promised: &Promised,
+        guests: Guests<'_>,
+    ) -> bool {
         let Some(job) = self.state.job(attempt.at.job) else { return false };
         let common = job.common(attempt.at.task);
         let has_room = |seat: &Seat| {
-            let mut used = self.state.used(seat.worker);
+            let mut used = match guests {
+                Guests::Stay => self.state.used(seat.worker),
+                Guests::Leave(current) => self.used_without_guests(current, seat.worker),
+            };
             if let Some((_, own)) = attempt.seat_on(seat.worker) {
                 used.give_back_seat(attempt, &common.resources, own);
             }
@@ -89,12 +135,42 @@ impl Apply<'_> {
             && self.reservations_admit(&placement)
             && self.reboots_admit(&placement)
             && self.breakers_let_pass(&placement)
+            && !self.leads_to_interruption(attempt, target)
     }
 
-    /// Whether the unit still waits, and its workers still take work. Growth needs neither.
+    fn leads_to_interruption(&self, attempt: &Attempt, target: &[Seat]) -> bool {
+        let new = target.iter().filter(|seat| attempt.seat_on(seat.worker).is_none());
+        self.state.rules().growth_is_a_loan()
+            && new.filter_map(|seat| self.state.worker(seat.worker)).any(|it| it.awaits_interruption())
+    }
+
+    /// Whether the unit still waits, and may still use the workers. Growth has no room.
     fn is_room_wanted(&self, room: Option<&Room>) -> bool {
-        let takes_work = |id: &WorkerId| self.state.worker(*id).is_some_and(|worker| worker.takes_work());
-        room.is_none_or(|room| self.waits_for_seats(room.at) && room.workers.iter().all(takes_work))
+        let Some(room) = room else { return true };
+        if !room.workers.iter().all(|id| self.state.worker(*id).is_some_and(|worker| worker.takes_work())) {
+            return false;
+        }
+        if !self.state.rules().growth_is_a_loan() {
+            return self.waits_for_seats(room.at);
+        }
+        if !self.waits_for_seats(room.at) && self.growing_gang(room.at).is_none() {
+            return false;
+        }
+        // The room does not say which task of a group gets which worker, so only the scheduler judges those.
+        let is_group =
+            self.state.job(room.at.job).is_some_and(|job| job.common(room.at.task).group.is_some());
+        let seats = room.workers.iter().map(|id| Seat::whole(*id, &[])).collect();
+        let placement = Placement { at: room.at, seats, port: 0 };
+        is_group || (self.reservations_admit(&placement) && self.reboots_admit(&placement))
+    }
+
+    /// The running gang of this index, if others may have to give it workers.
+    pub(crate) fn growing_gang(&self, at: IndexRef) -> Option<Mover<'_>> {
+        let mover = self.state.mover(self.state.attempt_of(at)?.token)?;
+        let may_grow = self.state.rules().growth_is_a_loan()
+            && mover.attempt.is_undisturbed()
+            && mover.veto(MovePurpose::Grow).is_none();
+        may_grow.then_some(mover)
     }
 
     /// Whether the index waits, and is neither held nor cancelled.
@@ -112,7 +188,12 @@ impl Apply<'_> {
         let token = planned.token;
         let begun = self.stamp.tick;
         let Some(mover) = self.state.mover(token) else { return };
-        let purpose = MovePurpose::of(room);
+        if mover.is_shrinking() {
+            return self.narrow_target(planned);
+        }
+        let purpose = MovePurpose::of(mover.attempt, &planned.target, room);
+        let shrinks = purpose == MovePurpose::Shrink;
+        let sent_wall = self.state.rules().growth_is_a_loan().then_some(self.stamp.wall);
         let way = mover.way();
         let until = mover.save_deadline(begun);
         let last_save = mover.attempt.progress.last_save();
@@ -121,7 +202,7 @@ impl Apply<'_> {
             return;
         };
         self.change_move_facts(token, |facts| {
-            facts.current = Some(Move { token, target, room: room.cloned(), way, begun, until });
+            facts.current = Some(Move { token, target, room: room.cloned(), way, begun, until, shrinks });
             // A second signal could interrupt the save for a move that was given up.
             let unanswered = facts.request.filter(|it| begun < it.until && it.last_save == last_save);
             facts.request = (way == SaveWay::Asked).then_some(SaveRequest {
@@ -130,6 +211,7 @@ impl Apply<'_> {
                 sent: unanswered.map_or(begun, |it| it.sent),
                 until,
                 last_save,
+                sent_wall: unanswered.map_or(sent_wall, |it| it.sent_wall),
             });
             facts.failure = None;
             facts.late_commits = 0;
@@ -139,30 +221,48 @@ impl Apply<'_> {
         }
     }
 
+    fn narrow_target(&mut self, planned: &PlannedMove) {
+        let target = planned.target.iter().map(|seat| self.granted(seat)).collect();
+        self.change_move_facts(planned.token, |facts| {
+            if let Some(current) = &mut facts.current {
+                current.target = target;
+            }
+        });
+    }
+
     /// The attempt has committed a complete save. If a move waits for that, the stop follows in this entry.
     pub(crate) fn move_after_save(&mut self, token: Token) {
         self.note_save_for_moves(token);
         let Some(mover) = self.state.mover(token) else { return };
         let Some(current) = mover.attempt.move_awaiting_save() else { return };
         let reason = current.purpose().stop_reason();
+        let is_free = self.is_target_free(mover.attempt, &current.target, &Promised::new(), Guests::Stay);
         // The leader's `GiveUp` may come later than this commit.
         let failure = if mover.veto(current.purpose()).is_some() {
             Some(MoveFailure::Forbidden)
         } else if !self.is_room_wanted(current.room.as_ref()) {
             Some(MoveFailure::Needless)
-        } else if !self.is_target_free(mover.attempt, &current.target, &Promised::new()) {
+        } else if !self.is_affordable(&mover, &current.target) {
+            Some(MoveFailure::Budget)
+        } else if !is_free && !self.awaits_guests(&mover, current) {
             Some(MoveFailure::TargetLost)
         } else {
             None
         };
         if let Some(why) = failure {
             self.give_up_move(token, why);
-        } else if mover.is_commit_late(self.stamp.tick) {
+        } else if !is_free || mover.is_commit_late(self.stamp.tick) {
             let until = mover.save_deadline(self.stamp.tick);
             self.await_next_save(token, until);
         } else if !mover.owes_save() {
             self.stop_attempt(token, reason);
         }
+    }
+
+    /// Whether a save has come before the end of a guest on the target. The move then follows a later one.
+    fn awaits_guests(&self, mover: &Mover<'_>, current: &Move) -> bool {
+        self.state.rules().growth_is_a_loan()
+            && self.is_target_free(mover.attempt, &current.target, &Promised::new(), Guests::Leave(current))
     }
 
     fn note_save_for_moves(&mut self, token: Token) {
