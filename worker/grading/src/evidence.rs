@@ -381,6 +381,7 @@ impl Grader {
         }
         // Many side files push the last real save out of the habits.
         !self.habits.saves().any(|earlier| earlier.overlaps(layout))
+            || self.habits.lacks_main_data(layout)
             || self.habits.saves().any(has_resume_point)
             || self.files.values().any(|file| !file.is_busy() && is_resume_point(&file.role))
     }

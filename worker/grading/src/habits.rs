@@ -199,6 +199,18 @@ impl Habits {
         self.main.as_ref().is_some_and(|main| main.is_recurring && main.layout.has_data())
     }
 
+    /// Whether most of the remembered saves have renewed a file that this one lacks, and that is larger than all of it.
+    pub(crate) fn lacks_main_data(&self, layout: &Layout) -> bool {
+        let mut known = self.layouts.iter().flat_map(|save| &save.roles);
+        known.any(|(role, files)| {
+            files.is_data
+                && files.bytes > layout.bytes()
+                && layout.count(role) == 0
+                && self.is_recurring(role)
+                && 2 * self.saves_with(role).count() > self.layouts.len()
+        })
+    }
+
     pub(crate) fn has_recurring_save(&self) -> bool {
         self.main.as_ref().is_some_and(|main| main.is_recurring)
     }

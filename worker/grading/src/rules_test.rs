@@ -355,6 +355,17 @@ fn side_files_differ_from_the_saves_around_them() {
 }
 
 #[test]
+fn side_file_that_the_first_save_had_too_renews_no_state() {
+    let mut run = Run::new(None);
+    run.write("r.ckp.gz", SIZE).write("r.treefile", SIZE / 2).pass(3_000);
+    for name in ["r.ckp.gz", "r.ckp.gz", "r.treefile", "r.ckp.gz", "r.treefile"] {
+        let is_side = name == "r.treefile";
+        run.write(name, if is_side { SIZE / 2 } else { SIZE }).pass(30_000);
+        assert_eq!(run.grader.last_save().unwrap().has_only_side_files, is_side, "{name}");
+    }
+}
+
+#[test]
 fn late_scan_does_not_divide_files_of_one_tick() {
     let mut run = Run::new(None);
     run.save_pair();

@@ -176,7 +176,7 @@ impl fmt::Display for RiskWarning {
 pub struct RiskFacts {
     /// When an amendment has last added more than logs.
     pub amended: Tick,
-    /// The amended checkpoint has the work up to this time.
+    /// The newest checkpoint has the work up to this time, after an amendment or if it has only renewed side files.
     pub amended_work: Option<Wall>,
     /// The verdict that all views read, and when the log took it.
     pub warning: Option<RiskWarning>,
@@ -193,12 +193,21 @@ impl Attempt {
         if self.state == AttemptState::Starting || self.is_storing() {
             return None;
         }
-        let started = self.started?.wall;
-        let saved = newest_save(kept).filter(|save| save.saver() == self.token).map(time_of_save);
-        let amended = self.progress.risk.as_ref().and_then(|facts| facts.amended_work);
-        let since = saved.into_iter().chain(amended).fold(started, Wall::max);
         // The clocks of two members can differ.
-        Some(now.0.saturating_sub(since.0).max(0).unsigned_abs())
+        Some(now.0.saturating_sub(self.safe_until(kept)?.0).max(0).unsigned_abs())
+    }
+
+    /// The time of the state that a resume would take. A commit of side files alone leaves it as it was.
+    #[must_use]
+    pub fn safe_until(&self, kept: &[Checkpoint]) -> Option<Wall> {
+        let started = self.started?.wall;
+        let noted = self.progress.risk.as_ref().and_then(|facts| facts.amended_work);
+        let saved = match newest_save(kept) {
+            Some(save) if save.saver() != self.token => None,
+            Some(save) if save.grade.has_only_side_files && noted.is_some() => None,
+            own => own.map(time_of_save),
+        };
+        Some(saved.into_iter().chain(noted).fold(started, Wall::max))
     }
 
     /// The warning that its folder changes without a complete checkpoint, while the program runs.

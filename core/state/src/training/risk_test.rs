@@ -113,6 +113,21 @@ fn at_risk_counts_from_the_save_that_a_resume_would_take() {
 }
 
 #[test]
+fn at_risk_goes_on_counting_after_commits_of_side_files() {
+    let mut scene = Scene::new(CURRENT);
+    scene.save(complete(1, 0));
+    for step in 2..=4 {
+        let mut side = complete(step, 0);
+        side.grade.has_only_side_files = true;
+        scene.save(side);
+    }
+    scene.save(amendment(4, 1, true));
+    assert_eq!(scene.at_risk(), Some(240));
+    scene.save(complete(5, 0));
+    assert_eq!(scene.at_risk(), Some(0));
+}
+
+#[test]
 fn risk_warning_has_one_event_and_lasts_until_a_complete_checkpoint_advances() {
     let mut scene = Scene::new(CURRENT);
     assert_eq!(scene.warn(MINUTE, 0, RiskCause::Unknown), 1);

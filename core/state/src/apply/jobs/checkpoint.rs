@@ -22,6 +22,7 @@ use muster_model::training::copies::pinned;
 use muster_model::training::grade::Grade;
 use muster_model::training::lineage::{self, DOUBTFUL_MAX, Quality};
 use muster_model::training::protection::{Mark, Protection, hold, protect};
+use muster_model::training::risk::RiskFacts;
 use muster_model::training::setback::drop_skipped;
 use std::borrow::Cow;
 
@@ -167,6 +168,11 @@ impl Apply<'_> {
         let source = new.grade.step_source;
         let is_complete = new.quality() == Quality::Complete;
         let allows_move = is_complete && !new.grade.has_only_side_files;
+        let mut risk = None;
+        if new.grade.has_only_side_files && self.state.rules().has_additions_of_0_6() {
+            let amended_work = attempt.safe_until(self.state.checkpoints(at));
+            risk = Some(Box::new(RiskFacts { amended_work, ..RiskFacts::default() }));
+        }
         let kept = self.state.checkpoints.entry(at).or_default();
         let is_saved_work =
             new.quality() > Quality::OnlyLogs && Some(new.quality()) >= lineage::best_quality(kept);
@@ -185,7 +191,7 @@ impl Apply<'_> {
                 attempt.progress.committed = Some(step);
                 attempt.progress.obstacle = None;
                 if is_complete {
-                    attempt.progress.risk = None;
+                    attempt.progress.risk = risk;
                 }
             }
             self.change_save_facts(token, |facts| facts.committed_source = source);

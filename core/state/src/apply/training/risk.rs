@@ -49,11 +49,11 @@ impl Apply<'_> {
         let now = self.stamp;
         let Some(attempt) = self.state.live.get_mut(&token) else { return };
         let kept = self.state.checkpoints.get(&attempt.at).map_or(&[][..], Vec::as_slice);
-        if newest_complete(kept).is_none_or(|newest| newest.step != step) {
-            return;
-        }
+        let Some(newest) = newest_complete(kept).filter(|newest| newest.step == step) else { return };
         let earlier = attempt.progress.risk.as_ref().and_then(|facts| facts.amended_work);
-        let amended_work = earlier.max(Some(Wall(now.wall.0.saturating_sub_unsigned(lag_ms))));
+        let reported = Wall(now.wall.0.saturating_sub_unsigned(lag_ms));
+        let amended_work =
+            if newest.grade.has_only_side_files { earlier } else { earlier.max(Some(reported)) };
         attempt.progress.risk =
             Some(Box::new(RiskFacts { amended: now.tick, amended_work, ..RiskFacts::default() }));
     }
