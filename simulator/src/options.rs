@@ -16,6 +16,9 @@ pub const QUIET_MS: u64 = 60_000;
 /// Idle time at the end of some runs, ms: a cluster that is unused for a while.
 pub const IDLE_MS: u64 = 15 * 60 * 1000;
 
+/// The first seed of a mixed run that may be a contest. Tests name earlier ones for what their runs reach.
+const FIRST_CONTEST: u64 = 10_000;
+
 /// Runs in 1,000 that have pools.
 const CLOUDED_PERMILLE: u64 = 300;
 /// Minimum length of the phase with faults in a run with pools, ms.
@@ -71,6 +74,8 @@ pub struct Options {
     pub groups: bool,
     /// The options were created by [`Options::mixed`]. Such a run has groups with each seed.
     pub mixed: bool,
+    /// A mixed run in which long jobs of three teams compete, and which judges where each team ends up.
+    pub contest: bool,
     /// Most jobs repeat an earlier one, with cached tasks.
     pub cached: bool,
     /// Jobs publish and read versions of collections, which users change.
@@ -131,8 +136,10 @@ impl Options {
     #[must_use]
     pub fn mixed(seed: u64) -> Self {
         let mut rng = Rng::new(seed, "mixed options");
-        let calm = Self::calm_and_mixed(seed);
-        if rng.chance(350) {
+        let is_contest = seed >= FIRST_CONTEST && Rng::new(seed, "contests").chance(500);
+        let calm = if is_contest { Self::calm_contest(seed) } else { Self::calm_and_mixed(seed) };
+        // Only a long time without a fault shows where a contest ends.
+        if rng.chance(if is_contest { 750 } else { 350 }) {
             return calm;
         }
         let faulty = Self {
@@ -142,7 +149,7 @@ impl Options {
             failure_permille: rng.pick(&[0, 50, 150]),
             ..calm
         };
-        faulty.clouded(rng.chance(250)).with_repairs(rng.chance(300))
+        faulty.clouded(rng.chance(250) && !is_contest).with_repairs(rng.chance(300))
     }
 
     /// The same with many faults.
@@ -156,9 +163,14 @@ impl Options {
     #[must_use]
     pub fn has_moves(&self) -> bool {
         match self.plant {
+            _ if self.contest => true,
             Some(plant) => plant.invariant() == "I47",
             None => self.mixed && self.seed >= 1_000 && Rng::new(self.seed, "with moves").chance(400),
         }
+    }
+
+    fn calm_contest(seed: u64) -> Self {
+        Self { contest: true, safety_ms: crate::harm::CONTEST_MS, ..Self::calm_and_mixed(seed) }
     }
 
     fn calm_and_mixed(seed: u64) -> Self {
@@ -222,6 +234,7 @@ impl Options {
             repairs: false,
             groups: false,
             mixed: false,
+            contest: false,
             hostile: false,
             plant: None,
         }
@@ -266,6 +279,9 @@ impl Options {
         if plant.invariant() == "I47" {
             // Urgent jobs would take the room that a second move needs.
             return Self { plant: Some(plant), jobs: 0, ..Self::calm_and_mixed(seed) };
+        }
+        if plant.needs_contest() {
+            return Self { plant: Some(plant), ..Self::calm_contest(seed) };
         }
         if plant.does_harm() {
             return Self { plant: Some(plant), ..Self::calm_and_mixed(seed) };

@@ -70,7 +70,7 @@ impl World {
                 | Cause::GroupEnded
                 | Cause::Saved
                 | Cause::Evicted(StopReason::Preemption(_) | StopReason::Group)
-                | Cause::Evicted(StopReason::MakeRoom | StopReason::Grow)
+                | Cause::Evicted(StopReason::MakeRoom | StopReason::Grow | StopReason::Shrink)
         );
         harm.promised.retain(|waiting, _| is_planned && waiting.job != at.job);
         harm.passes.retain(|(_, passing), _| *cause == Cause::Timeout || passing.job != at.job);

@@ -3,6 +3,7 @@
 //! Other work can end between a decision and the log. So "needed" has only the rules that hold in each state of
 //! the cluster.
 
+use super::contest::victims_for_room;
 use super::workload::{RACK, fills_machine};
 use super::{Eviction, WATCH_EVERY_MS, gpus_of_unit};
 use crate::reference::Place;
@@ -79,9 +80,8 @@ fn is_scattered(world: &World, eviction: &Eviction) -> Option<String> {
         return None;
     }
     let domain = |worker: WorkerId| if gang.is_some() { rack_of(world, worker) } else { worker.to_string() };
-    let domains: Vec<BTreeSet<String>> = eviction
-        .victims
-        .iter()
+    let domains: Vec<BTreeSet<String>> = victims_for_room(world, eviction)
+        .into_iter()
         .map(|it| freed_workers(world, it).into_iter().map(domain).collect())
         .collect();
     let has_common = domains.first()?.iter().any(|one| domains.iter().all(|all| all.contains(one)));
@@ -115,7 +115,7 @@ fn frees_too_much(world: &World, eviction: &Eviction) -> Option<String> {
         return None;
     }
     let mut units: BTreeSet<(JobId, Option<IndexRef>)> = BTreeSet::new();
-    for at in eviction.victims.iter().map(|victim| victim.at) {
+    for at in victims_for_room(world, eviction).into_iter().map(|victim| victim.at) {
         let spec = reference.spec(at.job)?;
         if fills_machine(spec.common(spec.task(at.task)?)) {
             continue;

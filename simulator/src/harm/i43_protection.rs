@@ -47,7 +47,8 @@ pub(super) fn on_eviction(world: &mut World, eviction: &Eviction) {
 
 /// A move needs the consent of the queue or the gang, and respects the minimum run time. Growth has no `room`.
 pub(super) fn on_move(world: &mut World, attempt: &Attempt, room: Option<&Room>, now: Tick) {
-    let is_allowed = if room.is_some() {
+    let keeps_size = attempt.current_move().is_some_and(|it| it.target.len() == attempt.seats.len());
+    let is_allowed = if keeps_size {
         world.oracle.reference.spec(attempt.at.job).is_some_and(|spec| world.allows_moves(&spec.queue))
     } else {
         crate::invariants::i9_gangs::gang(world, attempt.at).is_some_and(|gang| gang.grow)

@@ -65,10 +65,14 @@ pub(super) fn on_placed(world: &mut World, at: IndexRef, seats: &[Seat]) {
     }
 }
 
-/// No gang grows while another one waits for all workers, except onto the machines of a pool.
+/// No gang grows while one of its queue waits for all workers, except onto the machines of a pool.
 pub(super) fn on_growth(world: &mut World, attempt: &Attempt, decided: u64) {
     let harm = &world.oracle.harm;
-    let mut waiting = harm.wide.iter().filter(|(gang, _)| !harm.touched.contains(*gang));
+    let queue_of = |job: JobId| world.oracle.reference.spec(job).map(|spec| &spec.queue);
+    let mut waiting = harm
+        .wide
+        .iter()
+        .filter(|(gang, _)| !harm.touched.contains(*gang) && queue_of(**gang) == queue_of(attempt.at.job));
     let passed = waiting.find(|(_, since)| harm.calm.since.max(**since) + RESERVES_MS < decided);
     if let Some((gang, since)) = passed.filter(|_| !world.options.cloud) {
         let grower = described(attempt);

@@ -225,10 +225,12 @@ fn check_mover(world: &mut World, attempt: &Attempt, now: Tick) {
     let start_ms = attempt.started.map_or(0, |started| started.tick.since(attempt.placed.tick));
     let pause_ms = PAUSE_STARTS * start_ms.max(START_MIN_MS);
     let since_ms = harm.moves.last_stop.get(&attempt.at).map(|last| now.since(*last));
+    // Another queue does not wait for the pause.
+    let shrinks = attempt.current_move().is_some_and(|it| it.target.len() < attempt.seats.len());
     let mover = described(attempt);
     if harm.moves.started_over.contains(&attempt.at) {
         world.violate(format!("I47: {mover} moves, although it has started over"));
-    } else if let Some(since_ms) = since_ms.filter(|ms| *ms < pause_ms) {
+    } else if let Some(since_ms) = since_ms.filter(|ms| *ms < pause_ms && !shrinks) {
         world.violate(format!("I47: {mover} moves again after {since_ms} of {pause_ms} ms"));
     }
 }
@@ -237,7 +239,11 @@ fn on_stopped(world: &mut World, m: usize, attempt: &Attempt, has_committed: boo
     let now = world.members[m].state.tick();
     check_mover(world, attempt, now);
     world.stats.moves += 1;
-    let purpose = if attempt.stop == Some(StopReason::Grow) { "MovedToGrow" } else { "MovedForRoom" };
+    let purpose = match attempt.stop {
+        Some(StopReason::Grow) => "MovedToGrow",
+        Some(StopReason::Shrink) => "MovedToShrink",
+        _ => "MovedForRoom",
+    };
     world.oracle.seen.insert(purpose.to_owned());
     let records = &mut world.oracle.harm.moves;
     records.last_stop.insert(attempt.at, now);

@@ -1,12 +1,13 @@
 //! Harm: work that is stopped for nothing, and GPUs that are held for nothing. Only *mixed* runs judge it, because
-//! the verdicts rest on what their workload leaves out: shares of GPUs, spares, limits above a team, and small
-//! tasks that lack CPUs.
+//! the verdicts rest on what their workload leaves out: shares of GPUs, spares, and small tasks that lack CPUs.
+//! Nested quotas are only in a `contest`.
 //!
 //! The records follow the log, the jobs as their clients wrote them, and the machines. They never ask the
 //! scheduler. Where they cannot know what a leader knew, they decide for the product.
 
 mod barrier;
 mod calm;
+mod contest;
 mod i42_evictions;
 mod i43_protection;
 mod i44_waits;
@@ -29,6 +30,7 @@ use muster_model::time::Tick;
 use muster_state::Applied;
 use std::collections::{BTreeMap, BTreeSet};
 
+pub(crate) use contest::CONTEST_MS;
 pub(crate) use i43_protection::PROTECTED_DEADLOCK_MS;
 pub(crate) use i47_moves::judge_growth;
 
@@ -39,6 +41,7 @@ const WATCH_EVERY_MS: u64 = 250;
 #[derive(Default)]
 pub(crate) struct HarmRecords {
     calm: calm::CalmPeriod,
+    contest: contest::ContestRecords,
     fabric: i46_segments::FabricRecords,
     moves: i47_moves::MoveRecords,
     /// When a leader has first decided to preempt each attempt.
@@ -151,6 +154,7 @@ impl World {
             i43_protection::on_eviction(self, &eviction);
         }
         i47_moves::on_applied(self, m, command, applied);
+        contest::on_applied(self, m, command, applied);
         let live: BTreeSet<JobId> = self.oracle.live.values().map(|(at, _)| at.job).collect();
         self.oracle.harm.begun.retain(|job| live.contains(job));
         self.oracle.harm.outages.retain(|job, _| live.contains(job));
@@ -167,6 +171,7 @@ impl World {
         i43_protection::follow_repairs(self, m);
         i42_evictions::check_promises(self, m);
         i44_waits::check_barriers(self, m);
+        contest::watch(self, m);
         self.plant_preemptions_in_outages();
     }
 

@@ -1,5 +1,6 @@
 //! The two teams of a mixed run. The settings of their queues follow from the seed, and never change.
 
+use super::contest::ContestTeams;
 use crate::mutations::Plant;
 use crate::rng::Rng;
 use crate::users::accounts::announced;
@@ -39,6 +40,9 @@ impl World {
 
     /// Whether tasks of the queue move to make room. That is independent of its protection.
     pub(super) fn allows_moves(&self, queue: &str) -> bool {
+        if self.options.contest {
+            return ContestTeams::of(self.options.seed).get(queue).is_some_and(|team| team.allows_moves);
+        }
         self.options.has_moves()
             && TEAMS.contains(&queue)
             && Rng::new(self.options.seed, &format!("moves of {queue}")).chance(800)
@@ -47,14 +51,18 @@ impl World {
     /// The settings, until the log has them. They share the entry of a call, so no job runs without them.
     pub(crate) fn missing_team_settings(&self, op: usize) -> Vec<Command> {
         let mut commands = Vec::new();
-        for queue in [ALL_QUEUES].into_iter().chain(TEAMS) {
+        let mut all: Vec<(&str, Vec<QueueSetting>)> =
+            [ALL_QUEUES].into_iter().chain(TEAMS).map(|queue| (queue, self.settings_of(queue))).collect();
+        if self.options.contest {
+            all.extend(ContestTeams::of(self.options.seed).0.iter().map(|team| (team.name, team.settings())));
+        }
+        for (queue, settings) in all {
             if self.oracle.quotas.0.contains_key(queue) {
                 continue;
             }
             let id = format!("team-{queue}-{op}-{}", self.now);
             let request = Request { id, user: FIRST_USER.to_owned() };
-            let change =
-                Box::new(QueueChange::Set { queue: queue.to_owned(), settings: self.settings_of(queue) });
+            let change = Box::new(QueueChange::Set { queue: queue.to_owned(), settings });
             commands.push(announced(FIRST_USER, String::new(), 1));
             commands.push(Command::ChangeQueue { request, change });
         }

@@ -45,6 +45,15 @@ pub(super) fn fills_machine(common: &TaskCommon) -> bool {
 impl World {
     pub(crate) fn plan_mixed_run(&mut self) {
         self.build_racks();
+        if self.options.contest {
+            self.plan_contest();
+        } else {
+            self.plan_groups_of_teams();
+        }
+        self.at(1_000, Event::WatchHarm);
+    }
+
+    fn plan_groups_of_teams(&mut self) {
         let mut rng = Rng::new(self.options.seed, "mixed");
         let span = self.options.safety_ms;
         // 1. Work with a low priority fills the cluster.
@@ -85,7 +94,6 @@ impl World {
         if self.options.cloud {
             self.plan_pool_jobs();
         }
-        self.at(1_000, Event::WatchHarm);
     }
 
     /// The fate of a process of a team.
@@ -99,7 +107,9 @@ impl World {
             TIMED => Fate { run_ms: LIMIT_MS / 5, ..fate },
             CRASHER => Fate { run_ms: 1_000, outcome: Outcome::Exit(1), ..fate },
             name => {
-                Fate { run_ms: moving_jobs::run_ms(name, order, fate.run_ms).unwrap_or(fate.run_ms), ..fate }
+                let own = moving_jobs::run_ms(name, order, fate.run_ms);
+                let run_ms = own.or_else(|| self.run_ms_in_contest(name, order, fate.run_ms));
+                Fate { run_ms: run_ms.unwrap_or(fate.run_ms), ..fate }
             }
         }
     }

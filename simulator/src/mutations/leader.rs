@@ -98,11 +98,16 @@ impl World {
             }
             Input::Delta(mut delta) => {
                 self.plant_in_movers(&mut delta);
+                self.plant_in_machines(&mut delta);
                 Input::Delta(delta)
             }
             Input::Gateway(mut report) => {
                 self.plant_in_load(&mut report);
                 Input::Gateway(report)
+            }
+            Input::Elected { term, mut state } => {
+                self.plant_in_machines(&mut state);
+                Input::Elected { term, state }
             }
             other => other,
         }

@@ -146,6 +146,11 @@ pub enum Plant {
     PassesReservations,
     ExcusesAll,
     SplitsSegments,
+    PreemptorTakesAll,
+    MoveFreesQuota,
+    KeepsGrowth,
+    JudgesQuotaEarly,
+    MovesAnywhere,
 }
 
 /// Plant, name, invariant that must catch it, description.
@@ -421,6 +426,26 @@ const TABLE: &[(Plant, &str, &str, &str)] = &[
     ),
     (Plant::ExcusesAll, "excuses-all", "I45", "the state excuses all crashes of a group"),
     (Plant::SplitsSegments, "splits-segments", "I46", "a gang is placed without regard to its segments"),
+    (
+        Plant::PreemptorTakesAll,
+        "preemptor-takes-all",
+        "I48",
+        "a gang that has preempted starts at its largest size",
+    ),
+    (
+        Plant::MoveFreesQuota,
+        "move-frees-quota",
+        "I42",
+        "a waiting task counts on the quota of one that moves",
+    ),
+    (Plant::KeepsGrowth, "keeps-growth", "I49", "no gang gives workers back"),
+    (
+        Plant::JudgesQuotaEarly,
+        "judges-quota-early",
+        "I49",
+        "a quota is judged before the stops that it causes",
+    ),
+    (Plant::MovesAnywhere, "moves-anywhere", "I50", "a move ignores the GPU model and the price"),
 ];
 
 impl Plant {
@@ -450,7 +475,13 @@ impl Plant {
     /// Whether the bug needs a mixed run.
     #[must_use]
     pub fn does_harm(self) -> bool {
-        ["I42", "I43", "I44", "I45", "I46", "I47"].contains(&self.invariant())
+        self.needs_contest() || ["I42", "I43", "I44", "I45", "I46", "I47"].contains(&self.invariant())
+    }
+
+    /// Whether that run has to be a contest.
+    #[must_use]
+    pub fn needs_contest(self) -> bool {
+        self == Self::MoveFreesQuota || ["I48", "I49", "I50"].contains(&self.invariant())
     }
 
     /// The description of the bug.

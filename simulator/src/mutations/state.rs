@@ -30,6 +30,7 @@ impl World {
             let command = self.plant_in_segments(command);
             let command = self.plant_in_groups(command);
             let command = self.plant_in_victims(command);
+            let command = self.plant_in_contest(command);
             match command {
                 Command::SubmitHeld { request, spec, parts, forecast_micro_usd }
                     if self.planted.is(Plant::StartsHeld) =>

@@ -142,7 +142,7 @@ impl World {
     /// Plans calls of users on a job, once its id is known.
     pub(crate) fn plan_mutations(&mut self, job: JobId) {
         // Each call excuses the waits around it, so a mixed run has fewer.
-        if self.options.mixed && !job.0.is_multiple_of(3) {
+        if self.options.mixed && !job.0.is_multiple_of(if self.options.contest { 7 } else { 3 }) {
             return;
         }
         let count = self.clients.rng.below(4);
