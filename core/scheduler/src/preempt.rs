@@ -156,6 +156,10 @@ impl Cycle {
                 None => cycle.choose_for_seat(view, tree, request, at, &facts.ask, reach),
             }
         });
+        let room = choice.as_ref().and_then(|choice| self.room_in_place_of(view, tree, at, choice));
+        if self.take_room(view, board, tree, room) {
+            return true;
+        }
         choice.map(|choice| self.stop_for(view, board, tree, at, &asker, choice)).is_some()
     }
 

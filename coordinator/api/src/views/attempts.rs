@@ -252,7 +252,8 @@ pub(super) fn ended_doc(
     let uuid = culprit.as_ref().and_then(|it| it.gpu.as_deref());
     let gpu = uuid.and_then(|uuid| gpu_number(state, ended, uuid));
     let cause_text = EndFacts { rank, gpu, ran_ms, ..facts }.text(&ended.cause);
-    let cause_text = failed_save_text(ended).unwrap_or(cause_text);
+    let cause_text =
+        failed_save_text(ended).or_else(|| used_up_text(ended, &facts, ran_ms)).unwrap_or(cause_text);
     let cause_text = match uuid.filter(|_| gpu.is_none()) {
         Some(uuid) => format!("{cause_text} ({uuid})"),
         None => cause_text,
@@ -336,6 +337,18 @@ fn failed_save_text(ended: &History) -> Option<String> {
     let purpose = MovePurpose::of_cause(&ended.cause)?;
     let end = EndFacts::default().text(ended.verdicts.moves.as_ref()?.failed_save.as_ref()?);
     Some(format!("failed to save and {end}, then moved {}", purpose.text()))
+}
+
+/// The end of an attempt that had less than its `timeout`, because its task had run before a move.
+fn used_up_text(ended: &History, facts: &EndFacts<'_>, ran_ms: Option<u64>) -> Option<String> {
+    /// A worker ends an attempt by its own clock.
+    const SLACK_MS: u64 = 1_000;
+    let earlier_ms = ended.verdicts.moves.as_ref()?.earlier_run_ms;
+    let ran_ms = ran_ms.or_else(|| Some(ended.ended.tick.since(ended.started?.tick)))?;
+    let is_early = facts.total_timeout_ms.is_none() && ran_ms + SLACK_MS < facts.timeout_ms?;
+    (ended.cause == Cause::Timeout && earlier_ms > 0 && is_early).then(|| {
+        "stopped at the `--max-time` of its queue, which includes the time before its move".to_owned()
+    })
 }
 
 /// A document with only the facts about the checkpoints and the move of an attempt.

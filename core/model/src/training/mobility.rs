@@ -14,6 +14,9 @@ use crate::time::Tick;
 pub const PAUSE_STARTS: u64 = 10;
 /// No start counts as shorter, ms. The log does not see a program load unless it reports steps.
 const START_MIN_MS: u64 = 1_000;
+/// A regular save may be early or late by one part in so many of its interval, and by this time, ms.
+const SPREAD_PARTS: u64 = 20;
+const SPREAD_MIN_MS: u64 = 5_000;
 /// What a move waits for a save beyond twice the expected time, ms.
 const SAVE_SLACK_MS: u64 = 20_000;
 /// A shell reports the signal that has ended its command with an exit code above this one.
@@ -174,7 +177,8 @@ impl Mover<'_> {
             (!is_allowed, MoveObstacle::NotAllowed),
             (is_forbidden, MoveObstacle::NoGrowth),
             (self.job.batch.as_deref().is_some_and(|batch| batch.no_requeue), MoveObstacle::NoRequeue),
-            (has_started_over, MoveObstacle::StartedOver),
+            // Otherwise a program could keep its loan for ever by ignoring its saves.
+            (has_started_over && purpose != MovePurpose::Shrink, MoveObstacle::StartedOver),
             (self.is_held, MoveObstacle::Held),
         ])
     }
@@ -354,6 +358,19 @@ impl Mover<'_> {
             SaveWay::Awaited => self.interval_ms().abs_diff(self.unsaved_ms(now)),
         };
         MoveEstimate { free_in_ms: wait_ms + upload_ms, cost_ms: upload_ms + self.start_ms() }
+    }
+
+    /// The earliest time of the next save after which it can move. `None` if that is overdue, so that nobody knows.
+    #[must_use]
+    pub fn next_save(&self, now: Tick) -> Option<Tick> {
+        if self.way() != SaveWay::Awaited {
+            return Some(now);
+        }
+        let interval_ms = self.interval_ms();
+        let unsaved_ms = self.unsaved_ms(now);
+        let spread_ms = interval_ms / SPREAD_PARTS + SPREAD_MIN_MS;
+        (unsaved_ms <= interval_ms + spread_ms)
+            .then(|| now.plus(interval_ms.saturating_sub(unsaved_ms + spread_ms)))
     }
 
     /// Until when a move that begins now waits for the save.

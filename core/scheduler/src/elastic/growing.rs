@@ -32,7 +32,7 @@ use std::rc::Rc;
 
 /// How long a size below the largest one has to be available, ms. Workers often become free one after the other,
 /// and a gang that took the first would have to pause before it takes the others.
-const SETTLE_MS: u64 = 5_000;
+pub(super) const SETTLE_MS: u64 = 5_000;
 
 /// A running gang that may move now.
 #[derive(Clone)]
@@ -277,12 +277,13 @@ impl Cycle {
             _ => view.lacking_gain(&turn.mover, size, self.now),
         };
         // 1. Workers that others have borrowed.
-        if let Some(size) = self.reclaim(view, board, tree, step, turn, lacking.is_none()) {
-            return GrowthVerdict::Reclaims { size };
+        let reclaimed = self.reclaim(view, board, tree, step, turn, lacking.is_none());
+        if let Some(verdict @ GrowthVerdict::Reclaims { .. }) = reclaimed {
+            return verdict;
         }
         if let Some(verdict) = lacking {
             self.resize_growth(view, board, tree, step, attempt.seats.clone());
-            return verdict;
+            return reclaimed.unwrap_or(verdict);
         }
         // 2. The move.
         let until = match view.elastic.check.verdicts.get(&attempt.token) {

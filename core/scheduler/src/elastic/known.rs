@@ -30,6 +30,9 @@ pub(crate) enum GrowthVerdict {
     Grows {
         size: usize,
     },
+    /// Others have to give workers back, but those would idle until its next save. It asks at this tick, if the time of
+    /// that save is known.
+    AwaitsSave(Option<Tick>),
     /// Others stop or shrink, so that it can have this size.
     Reclaims {
         size: usize,
@@ -41,6 +44,7 @@ impl GrowthVerdict {
     pub fn ends(self) -> Option<Tick> {
         match self {
             Self::Immobile(obstacle) => obstacle.ends(),
+            Self::AwaitsSave(due) => due,
             Self::TooYoung(until) | Self::Settling { until, .. } => Some(until),
             Self::Breaker
             | Self::Undone

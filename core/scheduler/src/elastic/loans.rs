@@ -5,10 +5,12 @@
 use crate::moves::known::{Departure, NoMoves};
 use crate::moves::room::Clearing;
 use crate::plan::Cycle;
+use crate::preempt::Choice;
 use crate::preempt::several_seats::least;
 use crate::unit::domains::segment_size;
 use crate::unit::packing::Packing;
 use crate::unit::request::UnitRequest;
+use crate::victims::refunds::Refunds;
 use crate::view::View;
 use crate::workers::feasible::can_take;
 use muster_model::ids::{Token, WorkerId};
@@ -25,6 +27,8 @@ struct Debtor<'a> {
     user: &'a str,
     /// What it has once a shrink that is under way is over, by rank.
     seats: Vec<Seat>,
+    /// Those of its workers on which it could not start again, as after a drain. It leaves them in any case.
+    closed: BTreeSet<WorkerId>,
     /// The most seats that it gives back.
     owed: usize,
 }
@@ -34,12 +38,15 @@ impl Debtor<'_> {
         segment_size(self.mover.common.gang.as_deref())
     }
 
+    fn is_closed(&self, workers: &[WorkerId]) -> bool {
+        workers.iter().any(|id| self.closed.contains(id))
+    }
+
     /// Its seats without the segments on these workers, at a size that it takes. The last ranks go first.
     fn target_without(&self, workers: &BTreeSet<WorkerId>) -> Option<Vec<Seat>> {
-        let kept = self
-            .seats
-            .chunks(self.segment())
-            .filter(|it| it.iter().all(|seat| !workers.contains(&seat.worker)));
+        let kept = self.seats.chunks(self.segment()).filter(|it| {
+            it.iter().all(|seat| !workers.contains(&seat.worker) && !self.closed.contains(&seat.worker))
+        });
         let mut target: Vec<Seat> = kept.flatten().cloned().collect();
         target.truncate(self.mover.common.gang.as_ref()?.largest_size(target.len())?);
         (target.len() + self.owed >= self.seats.len()).then_some(target)
@@ -78,36 +85,66 @@ impl Cycle {
         {
             return Ok(Clearing { packing, moves: Vec::new() });
         }
-        // 2. The shortest list of the segments that cost least.
-        let debtors = self.debtors(view, tree, request)?;
-        let (mut useful, others): (Vec<LentSegment>, Vec<LentSegment>) = segments_of(&debtors)
+        // 2. Further ones.
+        let claim = Claim::of_quota(tree, request.queue, request.asked.clone());
+        let debtors = self.debtors(view, tree, &claim, request)?;
+        let has_closed = debtors.iter().any(|it| !it.closed.is_empty());
+        let why = if has_closed { NoMoves::LoanOnClosedWorkers } else { NoMoves::NoLoan };
+        self.clear_by_debtors(view, tree, request, &debtors).ok_or(why)
+    }
+
+    /// The seats of the unit when gangs of its own queue have given back what they would owe to a victim of the choice.
+    pub(crate) fn clear_in_place_of(
+        &mut self,
+        view: &View,
+        tree: &mut QueueTree,
+        request: &mut UnitRequest<'_>,
+        choice: &Choice,
+    ) -> Option<Clearing> {
+        let victim = choice.victims.iter().find(|it| it.queue != request.queue)?;
+        let mut later = tree.clone();
+        let _ = Refunds::of(&mut later, &choice.victims);
+        later.take(request.queue, request.user, &choice.taken);
+        let returning = Claim::of_quota(&later, victim.queue, victim.asked_again().clone());
+        let mut debtors = self.debtors(view, &mut later, &returning, request).ok()?;
+        debtors.retain(|it| it.queue == request.queue);
+        self.clear_by_debtors(view, tree, request, &debtors)
+    }
+
+    fn clear_by_debtors(
+        &mut self,
+        view: &View,
+        tree: &mut QueueTree,
+        request: &mut UnitRequest<'_>,
+        debtors: &[Debtor<'_>],
+    ) -> Option<Clearing> {
+        // 1. The shortest list of the segments that cost least.
+        let (mut useful, others): (Vec<LentSegment>, Vec<LentSegment>) = segments_of(debtors)
             .partition(|it| self.has_seat_without(view, request, &debtors[it.debtor], it));
         if !request.has_quota_for(tree, &request.asked) {
             // A limit above both queues blocks the unit, and any worker frees that.
             useful.extend(others);
         }
-        let within_debts = within_debts(&debtors, &useful);
+        let within_debts = within_debts(debtors, &useful);
         let cheapest = least(within_debts.len(), |count| {
             let repayment = repayment_of(within_debts[..count].iter().copied());
-            self.clear_with(view, tree, request, &debtors, &repayment)
+            self.clear_with(view, tree, request, debtors, &repayment)
         });
-        // 3. A topology may need other segments of the same gangs.
+        // 2. A topology may need other segments of the same gangs.
         let (repayment, clearing) = match cheapest {
             Some((count, clearing)) => (repayment_of(within_debts[..count].iter().copied()), Some(clearing)),
             None => (repayment_of(&useful), None),
         };
         let packing = match &clearing {
             Some(clearing) => clearing.packing.own.keys().copied().collect(),
-            None => self
-                .workers_without_limit(view, tree, request, &debtors, &repayment)
-                .ok_or(NoMoves::NoLoan)?,
+            None => self.workers_without_limit(view, tree, request, debtors, &repayment)?,
         };
-        // 4. No gang restarts for workers that the unit does not take.
+        // 3. No gang restarts for workers that the unit does not take.
         let taken = useful.iter().filter(|it| it.workers.iter().any(|id| packing.contains(id)));
         let mut needed = repayment_of(taken);
         needed.retain(|debtor, _| repayment.contains_key(debtor));
-        let found = self.clear_with(view, tree, request, &debtors, &needed).or(clearing);
-        found.filter(|it| !it.moves.is_empty()).ok_or(NoMoves::NoLoan)
+        let found = self.clear_with(view, tree, request, debtors, &needed).or(clearing);
+        found.filter(|it| !it.moves.is_empty())
     }
 
     /// Whether the queue has a right against one with a gang above its `min`. Most waiting tasks end here.
@@ -120,19 +157,19 @@ impl Cycle {
         })
     }
 
-    /// The gangs that owe workers to the unit and can shrink now, in the order in which they should.
+    /// The gangs that owe workers to the claim and can shrink now, in the order in which they should.
     fn debtors<'a>(
         &mut self,
         view: &'a View,
         tree: &mut QueueTree,
+        claim: &Claim,
         request: &UnitRequest<'_>,
     ) -> Result<Vec<Debtor<'a>>, NoMoves> {
-        let claim = Claim::of_quota(tree, request.queue, request.asked.clone());
         let mut gangs: Vec<Debtor<'a>> = view
             .elastic
             .large
             .iter()
-            .filter_map(|token| self.other_gang(view, tree, request.queue, *token))
+            .filter_map(|token| self.other_gang(view, tree, claim.queue, *token))
             .collect();
         request.packer.count_looks(gangs.len());
         // A gang that shrinks anyway loses no further time.
@@ -146,7 +183,7 @@ impl Cycle {
         // Gangs of one queue share its debt, so each counts for those after it.
         let mut repaid = tree.clone();
         for mut gang in gangs {
-            gang.owed = self.owed_seats(view, &mut repaid, &claim, &gang);
+            gang.owed = self.owed_seats(view, &mut repaid, claim, &gang);
             if gang.owed == 0 {
                 continue;
             }
@@ -184,9 +221,11 @@ impl Cycle {
         if is_busy || queue == claimant || view.command_room(at.job, at.task) == 0 {
             return None;
         }
-        let seats =
+        let seats: Vec<Seat> =
             mover.attempt.seats.iter().filter(|it| !self.rooms.leaves(token, it.worker)).cloned().collect();
-        Some(Debtor { mover, queue, user: &view.jobs[&at.job].user, seats, owed: 0 })
+        let is_open = |id: &WorkerId| view.workers.get(id).is_some_and(|it| view.may_keep(at, it));
+        let closed = seats.iter().map(|seat| seat.worker).filter(|id| !is_open(id)).collect();
+        Some(Debtor { mover, queue, user: &view.jobs[&at.job].user, seats, closed, owed: 0 })
     }
 
     /// The number of seats that the gang owes to the claim. The `tree` stays as it is.
@@ -307,20 +346,27 @@ impl Cycle {
     }
 }
 
-/// The segments of all debtors, each from its last ranks on.
+/// The segments of all debtors. Each begins with those that it leaves anyway, and then with its last ranks.
 fn segments_of<'d>(debtors: &'d [Debtor<'_>]) -> impl Iterator<Item = LentSegment> + 'd {
     debtors.iter().enumerate().flat_map(|(debtor, it)| {
-        let segments = it.seats.chunks(it.segment()).rev();
+        let lent =
+            |seats: &[Seat]| LentSegment { debtor, workers: seats.iter().map(|seat| seat.worker).collect() };
+        let mut segments: Vec<LentSegment> = it.seats.chunks(it.segment()).rev().map(lent).collect();
+        segments.sort_by_key(|segment| !it.is_closed(&segment.workers));
         segments
-            .map(move |seats| LentSegment { debtor, workers: seats.iter().map(|seat| seat.worker).collect() })
     })
 }
 
 /// The first of these segments, as far as their debtors owe them.
 fn within_debts<'s>(debtors: &[Debtor<'_>], segments: &'s [LentSegment]) -> Vec<&'s LentSegment> {
     let mut given = vec![0; debtors.len()];
-    let is_owed = |segment: &&LentSegment| {
+    for segment in segments_of(debtors).filter(|it| debtors[it.debtor].is_closed(&it.workers)) {
         given[segment.debtor] += segment.workers.len();
+    }
+    let is_owed = |segment: &&LentSegment| {
+        if !debtors[segment.debtor].is_closed(&segment.workers) {
+            given[segment.debtor] += segment.workers.len();
+        }
         given[segment.debtor] <= debtors[segment.debtor].owed
     };
     segments.iter().filter(is_owed).collect()

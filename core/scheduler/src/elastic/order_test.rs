@@ -1,15 +1,18 @@
 //! Tests of where elastic gangs of several queues end up.
 
 use super::site::{Site, growing, parent, quota, task};
+use crate::forecast::{RunTimes, Snapshot};
 use muster_model::command::Command;
 use muster_model::cost::accounting::price::PRICE_LABEL;
 use muster_model::cost::budget::{Budget, OnExceed, Scope};
 use muster_model::ids::JobId;
 use muster_model::jobs::attempt::StopReason::{Grow, Preemption, Shrink};
-use muster_model::queues::queue::{ALL_QUEUES, Counted, QueueSetting};
+use muster_model::queues::queue::{ALL_QUEUES, Counted, QueueChange, QueueSetting};
+use muster_model::time::Tick;
 use muster_state::test_state::whole;
 
 const HOUR_MS: u64 = 3_600_000;
+const SIGUSR1: i32 = 10;
 
 fn without_preemption(workers: usize) -> Site {
     let mut site = Site::new(workers, 1);
@@ -90,11 +93,33 @@ fn growth_takes_its_quota_back_from_borrowers() {
     site.run(&growing("b", 1, 4));
     assert_eq!(site.sizes(), [3, 1]);
     site.set("b", [quota(3)]);
+    assert_eq!(site.cycle().preemptions, [], "the workers would idle until the next save");
+    assert!(site.explained(2).contains("shortly before its next save"), "{}", site.explained(2));
+    site.wait(30_000);
     site.cycle();
     assert!(site.explained(2).contains("from 1 to 3 workers when other queues"), "{}", site.explained(2));
+    site.end_stopping();
+    site.wait(6_000);
+    site.cycle();
+    assert!(site.explained(1).contains("kept for a gang that grows"), "{}", site.explained(1));
+    site.save_all();
     site.settle();
     let preempted = (1, Preemption(JobId(2)));
     assert_eq!((site.sizes(), site.stops), (vec![1, 3], vec![preempted, preempted, (2, Grow)]));
+}
+
+#[test]
+fn growth_keeps_what_it_has_taken_from_a_sibling_with_a_higher_priority() {
+    let mut site = Site::new(2, 1);
+    site.set("org", [quota(2)]);
+    site.set("a", [parent("org"), quota(2), QueueSetting::Growth(Some(false))]);
+    site.set("b", [parent("org"), QueueSetting::Preemption(Some(false))]);
+    site.run(&task("b", 1).priority(90));
+    site.run(&growing("a", 1, 2));
+    site.set("b", [QueueSetting::Preemption(Some(true))]);
+    site.set("a", [QueueSetting::Growth(Some(true))]);
+    site.settle();
+    assert_eq!((site.sizes(), site.stops.len()), (vec![0, 2], 2));
 }
 
 #[test]
@@ -217,6 +242,76 @@ fn loan_frees_a_limit_above_both_queues() {
     site.run(&growing("a", 1, 4));
     site.run(&task("b", 1));
     assert_eq!(site.sizes(), [1, 1]);
+}
+
+#[test]
+fn loan_returns_although_the_program_ignores_its_saves() {
+    let mut site = without_preemption(2);
+    site.run(&growing("a", 1, 3));
+    site.add_worker(1, |_| ());
+    site.ignores_saves = true;
+    site.settle();
+    assert_eq!(site.sizes(), [3]);
+    site.run(&task("b", 1));
+    assert_eq!(site.sizes(), [2, 1]);
+}
+
+#[test]
+fn loan_returns_past_an_older_gang_that_it_cannot_serve() {
+    for (priority, expected) in [(50, [3, 0, 1]), (90, [4, 0, 0])] {
+        let mut site = without_preemption(4);
+        site.run(&growing("a", 1, 4));
+        site.run(&task("z", 1).workers(4, 4).priority(priority));
+        site.run(&task("b", 1));
+        assert_eq!(site.sizes(), expected);
+        assert_eq!(site.explained(3).contains("has reserved them"), priority == 90);
+    }
+}
+
+#[test]
+fn loan_returns_between_siblings_up_to_the_share() {
+    let mut site = without_preemption(4);
+    site.set("org", [QueueSetting::Weight(1)]);
+    site.set("a", [parent("org")]);
+    site.set("b", [parent("org")]);
+    site.run(&growing("a", 1, 4));
+    site.run(&task("b", 1).workers(1, 4));
+    assert_eq!(site.sizes(), [2, 2]);
+}
+
+#[test]
+fn loan_returns_in_place_of_a_preemption_that_would_cause_it() {
+    let mut site = Site::new(4, 1);
+    site.run(&task("b", 1).workers(2, 2).priority(20));
+    site.run(&growing("a", 1, 4).priority(80).stops_with(SIGUSR1));
+    site.test.submit(&task("a", 1).priority(80));
+    site.cycle();
+    site.save_all();
+    site.settle();
+    assert_eq!((site.sizes(), site.stops), (vec![2, 1, 1], vec![(2, Shrink)]));
+}
+
+#[test]
+fn loan_returns_with_the_workers_on_which_the_gang_could_not_restart() {
+    for (reserved, evicts, expected) in [(1, false, [2, 1]), (2, false, [4, 0]), (4, true, [3, 1])] {
+        let mut site = without_preemption(4);
+        site.run(&growing("a", 1, 4));
+        (1..=reserved).for_each(|number| site.reserve(&format!("w{number}"), evicts));
+        site.run(&task("b", 1));
+        assert_eq!(site.sizes(), expected);
+        assert_eq!(site.explained(2).contains("drained or reserved"), reserved == 2);
+    }
+}
+
+#[test]
+fn dry_run_names_the_jobs_that_a_growth_would_preempt() {
+    let mut site = Site::new(2, 1);
+    site.run(&task("a", 1));
+    site.run(&growing("b", 1, 2));
+    let change = QueueChange::Set { queue: "b".to_owned(), settings: vec![quota(2)] };
+    let after = site.test.state.queues_after(&change).unwrap();
+    let snapshot = Snapshot::of(&site.test.state, &RunTimes::default(), Tick(site.test.tick));
+    assert_eq!(Vec::from_iter(snapshot.preempted_with(&after)), [JobId(1)]);
 }
 
 #[test]

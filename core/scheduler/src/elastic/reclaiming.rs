@@ -2,7 +2,8 @@
 //! its quota, from any borrower. Its further ranks ask as a gang of their own. Out of scope: the growth onto these
 //! workers, for which it has the first turns by its right when they are free.
 
-use super::growing::GrowthTurn;
+use super::growing::{GrowthTurn, SETTLE_MS};
+use super::known::GrowthVerdict;
 use super::sizes::{largest, with_ranks};
 use super::steps::GangStep;
 use crate::moves::admission::{Refusal, Resize};
@@ -21,6 +22,7 @@ use muster_model::command::Placement;
 use muster_model::ids::WorkerId;
 use muster_model::jobs::job_spec::TaskCommon;
 use muster_model::queues::{Claim, QueueTree};
+use muster_model::time::Tick;
 use muster_state::Unit;
 use std::collections::BTreeSet;
 
@@ -41,7 +43,7 @@ fn seats_in(placements: &[Placement]) -> usize {
 }
 
 impl Cycle {
-    /// Returns the size that the gang will have when others have stopped or shrunk. `can_grow`: free workers are
+    /// Lets others stop or shrink for the gang. `None` if they cannot or need not. `can_grow`: free workers are
     /// worth a growth now, so it does not wait for the next save of another gang.
     pub(super) fn reclaim(
         &mut self,
@@ -51,7 +53,7 @@ impl Cycle {
         step: &GangStep<'_>,
         turn: &GrowthTurn<'_, '_>,
         can_grow: bool,
-    ) -> Option<usize> {
+    ) -> Option<GrowthVerdict> {
         if turn.right == Right::Loan || !view.version.rules().growth_is_a_loan() {
             return None;
         }
@@ -67,20 +69,41 @@ impl Cycle {
             return None;
         }
         let further = FurtherRanks { step, workers: self.workers_to_reclaim(view, step, turn) };
-        let mut room = self.room_for_growth(view, tree, &further, &by_share);
-        let mut size_of_room = room.as_ref().map(|room| size + seats_in(room.placements()));
-        if self.take_room(view, board, tree, room.take_if(|room| room.is_prompt)) {
-            return size_of_room;
-        }
-        if let Some(choice) = self.victims_for_growth(view, tree, &further, &by_quota) {
-            let larger = size + seats_in(&choice.placements);
+        let room = self.room_for_growth(view, tree, &further, &by_share);
+        let is_prompt = room.as_ref().is_some_and(|room| room.is_prompt);
+        if !is_prompt && let Some(choice) = self.victims_for_growth(view, tree, &further, &by_quota) {
+            let victims = choice.victims.iter().filter_map(|it| view.mover(it.token));
+            let stop_ms = victims.map(|it| it.common.stop.grace_ms).max();
+            if let Some(verdict) = self.too_early(view, turn, stop_ms) {
+                return Some(verdict);
+            }
+            let size = size + seats_in(&choice.placements);
             self.stop_for(view, board, tree, step.at, &turn.asker, choice);
-            return Some(larger);
+            return Some(GrowthVerdict::Reclaims { size });
         }
-        if can_grow || !self.take_room(view, board, tree, room) {
-            size_of_room = None;
+        let room = room.filter(|_| is_prompt || !can_grow)?;
+        let debtors = room.new_moves().iter().filter_map(|it| view.mover(it.token));
+        let stop_ms = debtors.map(|it| it.estimate(self.now).free_in_ms + it.common.stop.grace_ms).max();
+        if let Some(verdict) = self.too_early(view, turn, stop_ms) {
+            return Some(verdict);
         }
-        size_of_room
+        let size = size + seats_in(room.placements());
+        self.take_room(view, board, tree, Some(room));
+        Some(GrowthVerdict::Reclaims { size })
+    }
+
+    /// Whether workers that are free within `stop_ms` would idle until the gang saves. Without that time, nothing new
+    /// has to stop.
+    fn too_early(
+        &self,
+        view: &View,
+        turn: &GrowthTurn<'_, '_>,
+        stop_ms: Option<u64>,
+    ) -> Option<GrowthVerdict> {
+        // A forecast asks only whom the gang will stop.
+        let lead_ms = stop_ms.filter(|_| !view.rooms.is_off)? + SETTLE_MS;
+        let due = turn.mover.next_save(self.now).map(|save| Tick(save.0.saturating_sub(lead_ms)));
+        due.is_none_or(|due| self.now < due).then_some(GrowthVerdict::AwaitsSave(due))
     }
 
     /// The workers that the gang lacks, and on which it would grow if they were free.

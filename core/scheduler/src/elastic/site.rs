@@ -6,10 +6,12 @@ use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::attempt::{Attempt, Outcome, StopReason};
 use muster_model::queues::queue::{ALL_QUEUES, Counted, QueueChange, QueueSetting};
+use muster_model::queues::reservation::{NewReservation, ReservedTime};
 use muster_model::reply::Reply;
 use muster_model::time::{Tick, Wall};
 use muster_model::workers::worker::{Incarnation, WorkerSpec};
 use muster_state::test_state::{TestJob, TestState, stored, worker_spec};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The time of one round, ms. It is longer than the minimum run time.
 const ROUND_MS: u64 = 40_000;
@@ -19,6 +21,8 @@ pub(crate) struct Site {
     view: View,
     /// Each attempt that has been stopped, by its job.
     pub stops: Vec<(u64, StopReason)>,
+    /// Whether programs write their saves without having read one.
+    pub ignores_saves: bool,
     step: u64,
 }
 
@@ -41,7 +45,13 @@ pub(crate) fn parent(name: &str) -> QueueSetting {
 impl Site {
     /// With preemption, and so many workers with so many GPUs.
     pub fn new(workers: usize, gpus: usize) -> Self {
-        let mut site = Self { test: TestState::new(), view: View::default(), stops: Vec::new(), step: 0 };
+        let mut site = Self {
+            test: TestState::new(),
+            view: View::default(),
+            stops: Vec::new(),
+            ignores_saves: false,
+            step: 0,
+        };
         site.apply(Command::SetVersion { version: CURRENT });
         site.set(ALL_QUEUES, [QueueSetting::Preemption(Some(true))]);
         (0..workers).for_each(|_| site.add_worker(gpus, |_| ()));
@@ -68,6 +78,25 @@ impl Site {
         assert_eq!(self.apply(Command::ChangeQueue { request, change }), Reply::Done);
     }
 
+    /// Reserves the worker for maintenance in 100 minutes.
+    pub fn reserve(&mut self, worker: &str, evicts: bool) {
+        let new = NewReservation {
+            workers: BTreeSet::from([worker.to_owned()]),
+            labels: BTreeMap::new(),
+            start: ReservedTime::After(6_000_000),
+            end: ReservedTime::After(9_000_000),
+            queue: None,
+            reason: String::new(),
+            evicts,
+        };
+        let request = self.test.request();
+        self.apply(Command::ChangeReservation {
+            request,
+            name: format!("fans-{worker}"),
+            new: Some(Box::new(new)),
+        });
+    }
+
     /// Submits a job, and lets the cluster come to rest.
     pub fn run(&mut self, job: &TestJob) -> u64 {
         let job = self.test.submit(job);
@@ -80,7 +109,7 @@ impl Site {
         self.test.wall = Wall(self.test.wall.0 + ms.cast_signed());
     }
 
-    /// One cycle of a leader that remembers only whom it has preempted for, and when its gangs may grow.
+    /// One cycle of a leader that remembers only whom it has preempted or reserved for, and when its gangs may grow.
     pub fn cycle(&mut self) -> Plan {
         self.apply(Command::Settle);
         let mut view = View::default();
@@ -91,6 +120,7 @@ impl Site {
         view.preemptors.retain(|it| self.test.state.attempt_of(it.at).is_none());
         view.elastic.check = std::mem::take(&mut self.view.elastic.check);
         view.rooms = std::mem::take(&mut self.view.rooms);
+        view.backfill = std::mem::take(&mut self.view.backfill);
         let planned = plan(&mut view, Tick(self.test.tick), &Policy::default());
         self.view = view;
         let placed = self.apply(Command::ApplyPlan { placements: planned.placements.clone() });
@@ -124,7 +154,9 @@ impl Site {
         self.step += 1;
         for attempt in self.live().into_iter().filter(|it| it.stop.is_none()) {
             for (rank, seat) in (0..).zip(&attempt.seats) {
-                self.test.save(seat.worker.0, attempt.token.0, rank, attempt.at, stored(self.step, 1));
+                let mut saved = stored(self.step, 1);
+                saved.mark.bearing.is_unopened = self.ignores_saves && attempt.number > 1;
+                self.test.save(seat.worker.0, attempt.token.0, rank, attempt.at, saved);
             }
         }
     }
@@ -149,6 +181,7 @@ impl Site {
             let before = self.stops.len();
             self.end_stopping();
             self.wait(ROUND_MS);
+            self.end_stopping();
             self.save_all();
             quiet_rounds = if self.stops.len() == before { quiet_rounds + 1 } else { 0 };
         }

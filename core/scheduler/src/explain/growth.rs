@@ -78,6 +78,8 @@ fn text(verdict: Option<GrowthVerdict>, ranks: usize, next: usize, now: Tick) ->
             );
         }
         Some(GrowthVerdict::Immobile(obstacle)) => obstacle.explanation(),
+        Some(GrowthVerdict::AwaitsSave(Some(_))) => "it takes its workers back shortly before its next save",
+        Some(GrowthVerdict::AwaitsSave(None)) => "it takes its workers back once it saves regularly",
         Some(GrowthVerdict::Undone) => "it has failed after an earlier growth",
         Some(GrowthVerdict::Breaker) => "the command's circuit breaker is open",
         Some(GrowthVerdict::Quota) => "a quota or limit allows no more",

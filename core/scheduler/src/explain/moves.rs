@@ -8,7 +8,7 @@ use muster_model::ids::{IndexRef, JobId, TaskNo, WorkerId};
 use muster_model::jobs::placement::Seat;
 use muster_model::queues::InUse;
 use muster_model::time::Tick;
-use muster_model::training::mobility::MoveObstacle;
+use muster_model::training::mobility::{MoveObstacle, Mover};
 use muster_model::training::moves::{Move, MovePurpose, SaveWay};
 use muster_state::{Job, State};
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,10 +38,15 @@ pub(crate) fn awaits_moves(state: &State, job: &Job, no: TaskNo) -> bool {
 
 /// Whether a gang of another queue than the job's could give workers back, now or after a pause or a first save.
 pub(crate) fn has_grown_rival(state: &State, job: &Job) -> bool {
-    state.live().filter(|it| it.seats.len() > 1).filter_map(|it| state.mover(it.token)).any(|gang| {
+    grown_rivals(state, job).any(|gang| gang.veto(MovePurpose::Shrink).is_none())
+}
+
+/// The gangs of other queues that have `grow`, and more workers than their `min`.
+fn grown_rivals<'a>(state: &'a State, job: &'a Job) -> impl Iterator<Item = Mover<'a>> {
+    state.live().filter(|it| it.seats.len() > 1).filter_map(|it| state.mover(it.token)).filter(|gang| {
         gang.job.queue != job.spec.queue
+            && gang.common.grows()
             && gang.attempt.seats.len() > gang.common.ranks() as usize
-            && gang.veto(MovePurpose::Shrink).is_none()
     })
 }
 
@@ -108,9 +113,19 @@ fn new_workers(current: &Move) -> impl Iterator<Item = WorkerId> {
     current.target.iter().take_while(|_| !current.shrinks).map(|seat| seat.worker)
 }
 
+/// The further workers of the gangs of other queues that are about to grow. A task that may take them does so at once.
+fn workers_of_growths<'a>(state: &'a State, asker: &'a Job) -> impl Iterator<Item = WorkerId> + 'a {
+    let growths = state.live_moves().filter(|(_, it)| it.room.is_none());
+    let gangs = growths.filter_map(|(_, it)| Some((state.mover(it.token)?, it)));
+    gangs
+        .filter(|(gang, _)| gang.job.queue != asker.spec.queue)
+        .flat_map(|(gang, growth)| new_workers(growth).filter(move |id| gang.attempt.seat_on(*id).is_none()))
+}
+
 /// The workers on which moves keep seats from the tasks of this job, each with the reason.
 pub(super) fn kept_workers(state: &State, asker: &Job) -> BTreeMap<WorkerId, String> {
     let mut kept = BTreeMap::new();
+    kept.extend(workers_of_growths(state, asker).map(|id| (id, "kept for a gang that grows".to_owned())));
     for (_, current) in state.live_moves() {
         let Some(room) = &current.room else { continue };
         kept.extend(new_workers(current).map(|id| (id, "kept for a task that moves there".to_owned())));
@@ -135,7 +150,8 @@ pub(super) fn claimed_workers(state: &State) -> BTreeSet<WorkerId> {
 
 /// Whether the task has room only with workers that moves keep.
 pub(crate) fn needs_claimed_workers(state: &State, job: &Job, no: TaskNo) -> bool {
-    let claimed = claimed_workers(state);
+    let mut claimed = claimed_workers(state);
+    claimed.extend(workers_of_growths(state, job));
     if claimed.is_empty() {
         return false;
     }
@@ -198,14 +214,12 @@ pub(super) fn note(reserved: &Reserved<'_>, job: &Job, no: TaskNo, asked: &InUse
 
 /// What a gang of another queue that is above its quota and share does for the unit.
 fn loan_note(reserved: &Reserved<'_>, job: &Job, no: TaskNo) -> Option<String> {
-    if !has_grown_rival(reserved.state, job) {
-        return None;
-    }
+    grown_rivals(reserved.state, job).next()?;
     let verdicts = &reserved.planned()?.rooms.verdicts;
     let (_, verdict) = verdicts.iter().find(|(at, _)| is_of_unit(job, no, **at))?;
     match verdict {
         Ok(()) => Some("moves of running tasks are about to make room for it".to_owned()),
-        Err(why @ NoMoves::Loan(_)) => {
+        Err(why) if why.is_about_loan() => {
             Some(format!("no gang gives workers back yet: {}", reason(*why, reserved.now)))
         }
         Err(why @ NoMoves::NoLoan) => {
@@ -224,6 +238,8 @@ fn reason(why: NoMoves, now: Tick) -> String {
         NoMoves::NotSooner => "running tasks end soon, so it would not start clearly sooner".to_owned(),
         NoMoves::TooDear => "the restarts would cost more GPU time than it is expected to use".to_owned(),
         NoMoves::NoLoan => "the gangs with `grow` have too few above the quotas and shares of their queues".to_owned(),
+        NoMoves::LoanOnClosedWorkers => "it could not restart on enough of its other workers, which are drained or reserved".to_owned(),
+        NoMoves::LoanReserved => "a waiting task that comes first has reserved them".to_owned(),
         NoMoves::TooLarge => "none of the cheapest choices has a new place for each task".to_owned(),
         NoMoves::Obstacle(obstacle) | NoMoves::Loan(obstacle) => match obstacle.ends() {
             Some(until) => {

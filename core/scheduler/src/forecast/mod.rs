@@ -114,8 +114,8 @@ pub struct Forecast {
     now: Tick,
     last_job: JobId,
     capacity: InUse,
-    /// Whether a gang could shrink. Without that or `--moves`, no estimate has to look at the live attempts.
-    has_loans: bool,
+    /// Whether a gang could shrink or grow. Without that or `--moves`, no estimate has to look at the live attempts.
+    has_elastic_gangs: bool,
     /// Never empty.
     outcomes: Vec<Outcome>,
 }
@@ -149,12 +149,11 @@ impl Forecast {
             }
             outcomes.push(outcome);
         }
-        let has_loans = !view.elastic.large.is_empty();
         Self {
             now: snapshot.now,
             last_job: snapshot.last_job,
             capacity: view.capacity.clone(),
-            has_loans,
+            has_elastic_gangs: snapshot.has_elastic_gangs,
             outcomes,
         }
     }
@@ -215,7 +214,7 @@ impl Forecast {
             return Err(NoEstimate::Deadlock);
         }
         let is_ready = job.task(no).phase == Phase::Open;
-        let may_move = is_ready && (self.has_loans || state.queue_settings().specs().has_moves());
+        let may_move = is_ready && (self.has_elastic_gangs || state.queue_settings().specs().has_moves());
         if may_move && awaits_moves(state, job, no) {
             return Err(NoEstimate::Moves);
         }
@@ -259,7 +258,7 @@ impl Forecast {
         let is_sliced = is_ready && state.queue_settings().specs().slicing(&job.spec.queue).is_some();
         let may_start_at_save = is_sliced
             || (may_move && may_get_room(state, job, decisive, self.now))
-            || (is_ready && self.has_loans && has_grown_rival(state, job));
+            || (is_ready && self.has_elastic_gangs && has_grown_rival(state, job));
         let earliest = earlier_after.map_or(earliest, |holder| holder.since);
         Ok(Estimate {
             earliest: pause_end.min(expected).max(if may_start_at_save { self.now } else { earliest }),

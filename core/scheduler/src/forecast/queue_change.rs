@@ -13,10 +13,13 @@ impl Snapshot {
     /// or after their minimal run time.
     #[must_use]
     pub fn preempted_with(mut self, after: &Specs) -> BTreeSet<JobId> {
-        if self.waiting == 0 || !(after.has_preemption() || after.has_slices()) {
+        if !(after.has_preemption() || after.has_slices()) {
             return BTreeSet::new();
         }
-        self.settle();
+        self.build_view();
+        if self.waiting == 0 && self.view.elastic.small.is_empty() {
+            return BTreeSet::new();
+        }
         let mut jobs = BTreeSet::new();
         // Both are needed: a task that has just started is a cheaper victim than the one that stops at once.
         for is_later in [false, true] {

@@ -31,6 +31,8 @@ pub struct Snapshot {
     /// Number of indices that have not started, and number of different gangs among them.
     pub(super) waiting: u64,
     pub(super) gangs: u64,
+    /// Whether a live gang could grow or shrink. The view tells it.
+    pub(super) has_elastic_gangs: bool,
     pub(super) last_job: JobId,
     pub(super) last_token: Token,
     /// The job that is not submitted.
@@ -51,6 +53,7 @@ impl Snapshot {
             groups: BTreeMap::new(),
             waiting: 0,
             gangs: 0,
+            has_elastic_gangs: false,
             last_job: state.last_job(),
             last_token: state.last_token(),
             planned: None,
@@ -121,8 +124,14 @@ impl Snapshot {
         }
     }
 
-    /// Builds the view. Only the leader knows which workers answer, so all that are not lost do.
+    /// Builds the view for scenarios, none of which lets a gang grow.
     pub(super) fn settle(&mut self) {
+        self.build_view();
+        self.view.elastic.small.clear();
+    }
+
+    /// Only the leader knows which workers answer, so all that are not lost do.
+    pub(super) fn build_view(&mut self) {
         let Some(delta) = self.unlearnt.take() else { return };
         let workers: Vec<WorkerId> = delta.workers.iter().map(|(id, _)| *id).collect();
         self.view.learn(delta);
@@ -131,7 +140,7 @@ impl Snapshot {
         // No scenario carries out a move.
         self.view.rooms.is_off = true;
         self.view.moves.clear();
-        self.view.elastic.small.clear();
+        self.has_elastic_gangs = !self.view.elastic.small.is_empty() || !self.view.elastic.large.is_empty();
         self.view.set_board();
     }
 }

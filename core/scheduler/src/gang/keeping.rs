@@ -211,11 +211,13 @@ impl Cycle {
 }
 
 /// Whether a claim of another queue comes before a growth with this right and priority. Shares change all the time,
-/// so they do not end a growth that has had its turn.
-fn precedes_growth(claim: &Claim, right: Right, priority: u8) -> bool {
+/// so they do not end a growth that has had its turn. A quota above both queues gives neither a right.
+fn precedes_growth(tree: &QueueTree, claim: &Claim, growth: &Claim, right: Right) -> bool {
+    let is_owed = claim.is_owed_by(tree, growth.queue);
+    let is_higher = claim.priority > growth.priority;
     match right {
-        Right::Quota => claim.is_owed() && claim.priority > priority,
-        Right::Share => claim.is_owed() || claim.priority > priority,
+        Right::Quota if growth.is_owed_by(tree, claim.queue) => is_owed && is_higher,
+        Right::Quota | Right::Share => is_owed || is_higher,
         Right::Loan => true,
     }
 }
@@ -226,7 +228,8 @@ fn may_use(view: &View, tree: &mut QueueTree, kept: &KeptSeats, (at, claim): (In
     let (queue, priority) = (tree.number(&job.spec.queue), job.spec.priority);
     let is_preemptible = view.specs.is_preemptible(&job.spec.queue);
     if let Purpose::Growth(right) = kept.purpose {
-        return claim.queue == queue || precedes_growth(claim, right, priority);
+        let growth = Claim::new(tree, queue, priority, view.use_of_seats(common, &kept.seats));
+        return claim.queue == queue || precedes_growth(tree, claim, &growth, right);
     }
     if !kept.purpose.is_spare() {
         let asked = InUse::asked(&common.resources, 1);

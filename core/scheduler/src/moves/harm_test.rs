@@ -6,11 +6,9 @@ use muster_model::cost::accounting::price::PRICE_LABEL;
 use muster_model::fabric::{FabricTree, HostPath};
 use muster_model::jobs::attempt::{Outcome, StopReason::MakeRoom};
 use muster_model::queues::queue::{Counted, QueueSetting};
-use muster_model::queues::reservation::{NewReservation, ReservedTime};
 use muster_model::training::moves::{MoveFailure, MoveStep};
 use muster_model::workers::worker::WorkerSpec;
 use muster_state::test_state::{TestJob, at, stored};
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 fn on(worker: &str, job: TestJob) -> TestJob {
@@ -24,24 +22,6 @@ fn with_mover(mover: &TestJob, change: impl FnOnce(&mut WorkerSpec)) -> Site {
     site.run(mover);
     site.add_worker(1, change);
     site
-}
-
-fn reserve(site: &mut Site, worker: &str) {
-    let new = NewReservation {
-        workers: BTreeSet::from([worker.to_owned()]),
-        labels: BTreeMap::new(),
-        start: ReservedTime::After(6_000_000),
-        end: ReservedTime::After(9_000_000),
-        queue: None,
-        reason: String::new(),
-        evicts: false,
-    };
-    let request = site.test.request();
-    site.apply(Command::ChangeReservation {
-        request,
-        name: format!("fans-{worker}"),
-        new: Some(Box::new(new)),
-    });
 }
 
 #[test]
@@ -115,7 +95,7 @@ fn move_ends_when_its_room_is_reserved() {
         let mut site = with_mover(&task("a", 1), |_| ());
         site.test.submit(&task("b", 2));
         site.cycle();
-        reserve(&mut site, "w1");
+        site.reserve("w1", false);
         if has_cycle {
             assert!(matches!(site.cycle().moves[..], [MoveStep::GiveUp { why: MoveFailure::Needless, .. }]));
         }
@@ -130,8 +110,8 @@ fn reserved_target_is_the_reason_although_another_task_may_not_move() {
     let mut site = with_mover(&task("a", 1), |_| ());
     site.add_worker(2, |_| ());
     site.run(&on("w3", task("b", 1)));
-    reserve(&mut site, "w2");
-    reserve(&mut site, "w3");
+    site.reserve("w2", false);
+    site.reserve("w3", false);
     site.run(&task("b", 2).timeout(600_000));
     assert!(site.explained(3).contains("not reserved"), "{}", site.explained(3));
 }

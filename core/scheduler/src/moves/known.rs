@@ -23,8 +23,19 @@ pub(crate) enum NoMoves {
     NoLoan,
     /// One has, but cannot shrink.
     Loan(MoveObstacle),
+    /// One has, but could not restart on enough of its other workers.
+    LoanOnClosedWorkers,
+    /// One has, but a unit that comes first has reserved those workers.
+    LoanReserved,
     /// The search has reached its bound.
     TooLarge,
+}
+
+impl NoMoves {
+    /// Whether a gang owes workers to the unit.
+    pub fn is_about_loan(self) -> bool {
+        matches!(self, Self::Loan(_) | Self::LoanOnClosedWorkers | Self::LoanReserved)
+    }
 }
 
 /// The part of the view.
@@ -37,7 +48,7 @@ pub(crate) struct RoomMemory {
     pub paused: BTreeMap<IndexRef, Tick>,
     /// The result of each search of the last cycle.
     pub verdicts: BTreeMap<IndexRef, Result<(), NoMoves>>,
-    /// The waiting units whose reservations moves have passed. That happens once for each.
+    /// The waiting units whose reservations moves have passed. Other than loans, they do so once for each.
     pub passed: BTreeSet<IndexRef>,
 }
 

@@ -56,6 +56,10 @@ impl RoomOffer {
     pub fn placements(&self) -> &[Placement] {
         &self.clearing.packing.placements
     }
+
+    pub fn new_moves(&self) -> &[PlannedMove] {
+        &self.clearing.moves
+    }
 }
 
 /// What keeps a unit from starting.
@@ -64,6 +68,12 @@ pub(crate) enum Shortage {
     Workers,
     /// A quota or a limit. Only a gang that shrinks frees some, because any other move keeps its quota.
     Quota,
+}
+
+/// Whether a reservation has no known start, and comes before the asker by neither its quota nor its priority.
+fn is_only_older(held: &TaskReservation, asker: &Asker) -> bool {
+    let holder = &held.need.asker;
+    held.start().is_none() && (holder.borrows, holder.class.0) >= (asker.borrows, asker.class.0)
 }
 
 impl Cycle {
@@ -185,13 +195,58 @@ impl Cycle {
                 &ReadyUnit { unit: ready.unit, parts },
                 view.workers.keys().copied(),
             );
-            let found = self.clear_by_loans(view, tree, &mut request);
+            let found = self.offer_of_loans(view, tree, &mut request);
             self.rooms.looks += view.workers.len() + request.packer.looks.get();
-            let clearing = found.inspect_err(|reason| why = *reason).ok()?;
-            Some(self.offer_room(view, &request, clearing))
+            found.inspect_err(|reason| why = *reason).ok()
         });
         self.rooms.verdicts.insert(at, if found.is_some() { Ok(()) } else { Err(why) });
         found
+    }
+
+    /// A unit that waits without a known end does not keep loans from others: the workers would stay with the gang.
+    /// That cannot starve it, because a loan has an end.
+    fn offer_of_loans(
+        &mut self,
+        view: &View,
+        tree: &mut QueueTree,
+        request: &mut UnitRequest<'_>,
+    ) -> Result<RoomOffer, NoMoves> {
+        match self.clear_by_loans(view, tree, request) {
+            Ok(clearing) => return Ok(self.offer_room(view, request, clearing)),
+            Err(NoMoves::NoLoan) => {}
+            Err(why) => return Err(why),
+        }
+        let held = &self.reservations.of_tasks;
+        let all: Vec<IndexRef> = held.iter().map(TaskReservation::at).collect();
+        let passed: Vec<IndexRef> =
+            held.iter().filter(|it| is_only_older(it, &request.asker)).map(TaskReservation::at).collect();
+        if let Some(clearing) = self.past_reservations(&passed, |it| it.clear_by_loans(view, tree, request)) {
+            return Ok(RoomOffer { passed, ..self.offer_room(view, request, clearing) });
+        }
+        let is_reserved = passed.len() < all.len()
+            && self.past_reservations(&all, |it| it.clear_by_loans(view, tree, request)).is_some();
+        Err(if is_reserved { NoMoves::LoanReserved } else { NoMoves::NoLoan })
+    }
+
+    /// The room that a gang of the unit's own queue makes, if it would otherwise shrink for these victims. `None` if
+    /// their stop would be faster.
+    pub(crate) fn room_in_place_of(
+        &mut self,
+        view: &View,
+        tree: &mut QueueTree,
+        at: IndexRef,
+        choice: &Choice,
+    ) -> Option<RoomOffer> {
+        if !self.rooms.has_loans || choice.victims.is_empty() || !self.may_search_room(view, at) {
+            return None;
+        }
+        let smallest = at_most(view.common_at(at)?, 0);
+        let unit = view.ready_unit(at).map(|ready| ready.unit).filter(|unit| !unit.is_group())?;
+        let ready = ReadyUnit { unit, parts: vec![UnitPart::of_index(at, &smallest)] };
+        let mut request = self.request_on(view, tree, &ready, view.workers.keys().copied());
+        let clearing = self.clear_in_place_of(view, tree, &mut request, choice);
+        self.rooms.looks += view.workers.len() + request.packer.looks.get();
+        Some(self.offer_room(view, &request, clearing?)).filter(|room| room.is_prompt)
     }
 
     /// The room that new moves can make.
@@ -224,7 +279,7 @@ impl Cycle {
         let mut passed = Vec::new();
         let found = self.search_moves(view, tree, &mut request).or_else(|why| {
             passed = self.passable_reservations(view, &request.asker);
-            self.search_past_reservations(view, tree, &mut request, &passed).ok_or(why)
+            self.past_reservations(&passed, |it| it.search_moves(view, tree, &mut request)).ok_or(why)
         });
         self.rooms.looks += view.workers.len() + request.packer.looks.get();
         match found {
@@ -241,7 +296,7 @@ impl Cycle {
 
     /// A gang that will shrink is the better news, so that reason stays.
     fn note_no_moves(&mut self, at: IndexRef, why: NoMoves) {
-        if !matches!(self.rooms.verdicts.get(&at), Some(Err(NoMoves::Loan(_)))) {
+        if !matches!(self.rooms.verdicts.get(&at), Some(Err(why)) if why.is_about_loan()) {
             self.rooms.verdicts.insert(at, Err(why));
         }
     }
@@ -250,9 +305,7 @@ impl Cycle {
     /// Their GPUs would idle with no known end. Each is passed once, because moves could otherwise starve it.
     fn passable_reservations(&self, view: &View, asker: &Asker) -> Vec<IndexRef> {
         let is_passable = |held: &&TaskReservation| {
-            let holder = &held.need.asker;
-            held.start().is_none()
-                && (holder.borrows, holder.class.0) >= (asker.borrows, asker.class.0)
+            is_only_older(held, asker)
                 && self.rooms.verdicts.get(&held.at()) == Some(&Err(NoMoves::TooFewFree))
                 && !view.rooms.passed.contains(&held.at())
                 && !self.rooms.passed.contains(&held.at())
@@ -260,19 +313,18 @@ impl Cycle {
         self.reservations.of_tasks.iter().filter(is_passable).map(TaskReservation::at).collect()
     }
 
-    fn search_past_reservations(
+    /// Searches as if the `passed` units had reserved nothing.
+    fn past_reservations(
         &mut self,
-        view: &View,
-        tree: &QueueTree,
-        request: &mut UnitRequest<'_>,
         passed: &[IndexRef],
+        search: impl FnOnce(&mut Self) -> Result<Clearing, NoMoves>,
     ) -> Option<Clearing> {
         if passed.is_empty() {
             return None;
         }
         let all = self.reservations.of_tasks.clone();
         self.reservations.of_tasks.retain(|held| !passed.contains(&held.at()));
-        let found = self.search_moves(view, tree, request).ok();
+        let found = search(self).ok();
         self.reservations.of_tasks = all;
         found
     }

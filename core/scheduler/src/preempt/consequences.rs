@@ -174,7 +174,9 @@ impl Cycle {
                 choice.victims.insert(position, spared);
             }
         }
-        let is_allowed = is_rightful(tree, claim, &choice.victims)
+        // A claim that may preempt all these anyway has failed for another reason, such as a reservation.
+        let is_allowed = choice.victims.iter().any(|victim| !victim.is_open_to(claim, tree))
+            && is_rightful(tree, claim, &choice.victims)
             && outlasts_restarts(tree, claim, user, &choice, needed)
             && view.may_stop_together(tree, &wider, user, choice.victims.iter());
         is_allowed.then_some(choice)

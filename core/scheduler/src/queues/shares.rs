@@ -75,15 +75,12 @@ impl Shares {
         self.share_of(view, in_use) + ROUNDING < part
     }
 
-    /// Whether the queue has at most its part on each level if it also uses `more`.
-    pub fn has_room(&self, view: &View, tree: &QueueTree, queue: usize, more: &InUse) -> bool {
-        let fits = |in_use: &InUse, part: u64| {
-            let mut all = in_use.clone();
-            all.add(more);
-            self.share_of(view, &all) <= part + ROUNDING
-        };
-        fits(tree.own_use(queue), self.own_part(queue))
-            && tree.path(queue).all(|at| fits(tree.in_use(at), self.part(at)))
+    /// Whether the jobs of the queue have at most their part if they also use `more`. A sibling may keep their parent
+    /// above its own, which only counts against the queues outside.
+    fn has_room(&self, view: &View, tree: &QueueTree, queue: usize, more: &InUse) -> bool {
+        let mut all = tree.own_use(queue).clone();
+        all.add(more);
+        self.share_of(view, &all) <= self.own_part(queue) + ROUNDING
     }
 
     /// The right of a queue to use `more`.

@@ -132,7 +132,10 @@ impl Cycle {
         board: &mut CapacityIndex,
         tree: &mut QueueTree,
     ) {
-        for old in view.backfill.held.iter().filter(|held| held.is_firm) {
+        // The unit for which moves have passed a reservation has its first turn before that is renewed.
+        let has_rooms = view.moves.values().any(|it| it.room.is_some());
+        let is_passed = |held: &TaskReservation| has_rooms && view.rooms.passed.contains(&held.at());
+        for old in view.backfill.held.iter().filter(|held| held.is_firm && !is_passed(held)) {
             let Asker { class, spec, .. } = &old.need.asker;
             let waits = view.queue.contains_key(class);
             let Some(job) = view.jobs.get(&class.1).filter(|job| waits && !job.held) else { continue };

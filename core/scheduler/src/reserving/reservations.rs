@@ -24,6 +24,9 @@ use muster_state::{RunLimit, Unit};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+/// A running task restarts on a worker only if no reservation evicts it there within this time, ms.
+const STAY_MIN_MS: u64 = 3_600_000;
+
 /// The class that asks for a worker.
 #[derive(Debug, Clone)]
 pub(crate) struct Asker {
@@ -350,6 +353,7 @@ impl View {
         self.reservations.values().all(|reservation| {
             !reservation.workers.contains(&worker.name)
                 || reservation.admits(&job.spec.queue, longest_ms, self.tick)
+                || (reservation.evicts && self.tick.plus(STAY_MIN_MS) <= reservation.evicts_at(common))
         })
     }
 }
