@@ -114,6 +114,12 @@ fn moves_make_room_and_grow_gangs() {
 }
 
 #[test]
+fn contests_shrink_gangs_and_come_to_rest() {
+    let all = (10_000..).map(Options::mixed).filter(|options| options.contest);
+    assert_reached(["MovedToShrink", "RightsJudged"], all.take(60));
+}
+
+#[test]
 fn repairs_reach_every_step() {
     let all = (0..).map(Options::new).filter(|options| options.repairs);
     let steps = ["RepairReset", "MovedForRepair", "RepairReboot", "RepairFinish", "RepairGiveUp"];

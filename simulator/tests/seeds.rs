@@ -68,6 +68,16 @@ fn moves_hold_every_property() {
 }
 
 #[test]
+fn contests_hold_every_property() {
+    let all = (10_000..).map(Options::mixed).filter(|options| options.contest);
+    hold_every_property(&all.take(scaled(30)).collect::<Vec<_>>());
+    // A gang preempted a sibling for its growth, and gave way to it again, without an end.
+    hold_every_property(&[Options::mixed(12_705)]);
+    // A task stopped more of its own queue than it needed, in order to pass a reservation.
+    hold_every_property(&[Options::mixed(13_058)]);
+}
+
+#[test]
 fn mixed_seeds_with_trees_split_no_segment() {
     hold_every_property(&(1_000..).take(scaled(10)).map(Options::mixed).collect::<Vec<_>>());
     hold_every_property(&(1_100..).take(scaled(4)).map(Options::hostile_and_mixed).collect::<Vec<_>>());

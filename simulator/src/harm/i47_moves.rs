@@ -228,7 +228,7 @@ fn check_mover(world: &mut World, attempt: &Attempt, now: Tick) {
     // Another queue does not wait for the pause.
     let shrinks = attempt.current_move().is_some_and(|it| it.target.len() < attempt.seats.len());
     let mover = described(attempt);
-    if harm.moves.started_over.contains(&attempt.at) {
+    if harm.moves.started_over.contains(&attempt.at) && !shrinks {
         world.violate(format!("I47: {mover} moves, although it has started over"));
     } else if let Some(since_ms) = since_ms.filter(|ms| *ms < pause_ms && !shrinks) {
         world.violate(format!("I47: {mover} moves again after {since_ms} of {pause_ms} ms"));

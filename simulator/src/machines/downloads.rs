@@ -34,7 +34,8 @@ impl World {
             .options
             .plant
             .map_or(SEEDS.contains(&seed) && seed % 8 == 3, |plant| plant.invariant() == "I35");
-        if !(is_wanted || self.options.mixed) || self.healed || order.launch.listening.is_some() {
+        let has_outages = (is_wanted || self.options.mixed) && !self.has_reliable_servers();
+        if !has_outages || self.healed || order.launch.listening.is_some() {
             return None;
         }
         let server = self.server_of(order.at)?;

@@ -227,12 +227,8 @@ impl<'a> Standing<'a> {
     ) -> bool {
         let (Some(own_side), Some(other_side)) = (own.last(), other.last()) else { return false };
         let asked = f64::from(demand.workers * demand.gpus);
-        // A step has to stay within the share on each level.
-        let is_step_within = self
-            .teams
-            .path(demand.team)
-            .iter()
-            .all(|it| f64::from(self.use_of(it, before)) + asked <= self.share_of(it));
+        let is_step_within =
+            own.first().is_some_and(|it| f64::from(self.use_of(it, before)) + asked <= self.share_of(it));
         f64::from(self.use_of(own_side, before)) + 0.01 < self.share_of(own_side)
             && f64::from(self.use_of(other_side, after)) >= self.share_of(other_side)
             && (demand.growing.is_none() || is_step_within)

@@ -23,7 +23,7 @@ impl World {
             Command::ApplyPlan { placements } if self.planted.is(Plant::PreemptorTakesAll) => {
                 let preemptors = &self.oracle.harm.contest.preemptors;
                 if let Some(first) = placements.first_mut().filter(|it| preemptors.contains(&it.at.job)) {
-                    take_all_free_workers(state, first);
+                    take_all_free_workers(state, &ContestTeams::of(self.options.seed), first);
                 }
             }
             Command::Move(step) if self.planted.is(Plant::KeepsGrowth) => {
@@ -104,9 +104,12 @@ impl World {
 }
 
 /// Gives an elastic gang its largest size. Apply then refuses the later placements of the plan.
-fn take_all_free_workers(state: &State, placement: &mut Placement) {
-    let Some(common) = state.job(placement.at.job).map(|job| job.common(placement.at.task)) else { return };
-    let Some(gang) = &common.gang else { return };
+fn take_all_free_workers(state: &State, teams: &ContestTeams, placement: &mut Placement) {
+    let Some(job) = state.job(placement.at.job) else { return };
+    let common = job.common(placement.at.task);
+    // Apply would refuse this placement too, and the leader would repeat it without an end.
+    let is_limited = teams.limit(&job.spec.queue) < u32::MAX || job.spec.budget.is_some();
+    let Some(gang) = common.gang.as_ref().filter(|_| !is_limited) else { return };
     let count = common.resources.gpu_count() as usize;
     let mut seats = placement.seats.clone();
     for worker in state.workers().filter(|it| placement.seats.iter().all(|seat| seat.worker != it.id)) {

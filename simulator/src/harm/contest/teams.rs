@@ -93,7 +93,7 @@ impl ContestTeams {
             may_borrow: quota == 0 || !rng.chance(theme.limited_permille()),
             weight: rng.pick(&[1, 1, 2, 3]),
             is_preemptible: rng.chance(if theme == Theme::Anything { 650 } else { 850 }),
-            allows_moves: rng.chance(if theme == Theme::TightLimit && quota == 0 { 300 } else { 800 }),
+            allows_moves: if theme == Theme::TightLimit { quota > 0 } else { rng.chance(800) },
         };
         Self([ORG].into_iter().chain(TEAMS).zip(quotas).map(team).collect())
     }

@@ -46,9 +46,10 @@ impl World {
     }
 
     fn plan_elastic_gangs(&mut self, rng: &mut Rng) {
+        let grow_permille = rng.pick(&[0, 500, 1_000]);
         for queue in [VISION, GUESTS, SPEECH].into_iter().take(rng.pick(&[2, 2, 3])) {
             let common = saving(rng, GPUS);
-            let job = elastic_job(rng, common, 1);
+            let job = elastic_job(rng, common, 1, grow_permille);
             let delay = rng.range(0, ARRIVALS_MS);
             self.plan_in_contest(rng, delay, queue, job);
         }
@@ -69,11 +70,13 @@ impl World {
     }
 
     fn plan_tight_limit(&mut self, rng: &mut Rng) {
+        // The job that waits for the limit comes before the one for which a task moves.
+        let mut delay = ARRIVALS_MS / 3;
         for (queue, priority, machines) in [(GUESTS, 90, 1), (VISION, 10, 3)] {
-            let scattered = job_of(THINNING, saving(rng, 1), GPUS * machines);
+            let scattered = job_of(THINNING, with_checkpoint(with_gpus(1)), GPUS * machines);
             self.plan_group(rng, 0, JobSpec { queue: queue.to_owned(), priority, ..scattered });
             let whole = job_of(LASTING, saving(rng, GPUS), 1);
-            let delay = rng.range(ARRIVALS_MS / 3, ARRIVALS_MS);
+            delay += rng.below(ARRIVALS_MS / 3);
             self.plan_group(rng, delay, JobSpec { queue: queue.to_owned(), priority, ..whole });
         }
     }
@@ -95,6 +98,11 @@ impl World {
             let delay = rng.range(first_ms, ARRIVALS_MS);
             self.plan_in_contest(rng, delay, queue, job);
         }
+    }
+
+    /// Whether the servers of this run never fail. An outage hides for a long time where a contest ends.
+    pub(crate) fn has_reliable_servers(&self) -> bool {
+        self.options.contest && Rng::new(self.options.seed, "contest servers").chance(800)
     }
 
     fn price_machines(&mut self, rng: &mut Rng) {
@@ -135,13 +143,14 @@ fn contest_job(rng: &mut Rng, grain: Grain, limit: u32) -> JobSpec {
             common.gang = Some(Box::new(Gang { min, max: min, ..Gang::default() }));
             job_of(LASTING, common, 1)
         }
-        _ => elastic_job(rng, common, min.min(2)),
+        _ => elastic_job(rng, common, min.min(2), 700),
     }
 }
 
-fn elastic_job(rng: &mut Rng, mut common: TaskCommon, min: u32) -> JobSpec {
+fn elastic_job(rng: &mut Rng, mut common: TaskCommon, min: u32, grow_permille: u64) -> JobSpec {
     let sizes = if rng.chance(150) { vec![min, 4] } else { Vec::new() };
-    common.gang = Some(Box::new(Gang { min, max: 4, grow: rng.chance(700), sizes, ..Gang::default() }));
+    common.gang =
+        Some(Box::new(Gang { min, max: 4, grow: rng.chance(grow_permille), sizes, ..Gang::default() }));
     if !rng.chance(150) {
         return job_of(LASTING, common, 1);
     }
