@@ -1,4 +1,4 @@
-//! Real programs with `checkpoint.dir` move, so that scattered GPUs become one free worker.
+//! Real programs with `checkpoint.dir` move, so that a waiting task gets a whole worker.
 
 use muster_tests::{Cluster, until};
 use std::time::Duration;
@@ -67,4 +67,43 @@ fn moves_make_room_and_repeat_no_step() {
             "{text}"
         );
     }
+}
+
+/// Saves at its start and on request. Its first rank appends the size of the gang to a file.
+const GANG: &str = r#"save() { [ "$RANK" != 0 ] || date +%s%N >out/model.pt; }
+mkdir -p out; trap save USR1; save
+[ "$RANK" != 0 ] || echo "$WORLD_SIZE" >>"$1"
+while :; do sleep 300 & wait $!; done
+"#;
+
+#[test]
+fn gang_gives_a_worker_back_without_preemption() {
+    let cluster = Cluster::start(1, 2, &["--cpus", "4", "--gpus", "1xH100-80GB", "--notice-sources", ""]);
+    let settings = ["queue", "set", "a", "--min-run", "1s", "--preemption", "off", "--growth", "off"];
+    let _ = cluster.cli.run(&settings).ok();
+    let script = cluster.file("gang.sh", GANG);
+    let sizes = cluster.file("sizes", "");
+    let submit = |queue: &str, fields: &str| {
+        let text = format!("{{queue: {queue}, tasks: {{t: {{resources: {{gpus: 1}}, {fields}}}}}}}\n");
+        cluster.submit(&cluster.file("job.yaml", &text)).to_string()
+    };
+    let has_had = |expected: &str| {
+        until("the sizes of the gang", SOON, || {
+            let text = std::fs::read_to_string(&sizes).unwrap();
+            if text == expected { Ok(()) } else { Err(text) }
+        });
+    };
+    let elastic =
+        "elastic: {min: 1, max: 2, grow: true}, checkpoint: {dir: out, settle: 300ms, signal: SIGUSR1}";
+    let gang = submit("a", &format!("{elastic}, run: [bash, {script}, {sizes}]"));
+    has_had("2\n");
+
+    let other = submit("b", "run: 'true'");
+
+    has_had("2\n1\n");
+    let _ = cluster.cli.run(&["wait", &other]).ok();
+    until("the reason why it stays small", SOON, || {
+        let text = cluster.cli.run(&["explain", &gang]).ok();
+        if text.contains("--growth off") { Ok(()) } else { Err(text) }
+    });
 }
