@@ -2142,6 +2142,7 @@ class QueueUpdate(TypedDict):
 
     borrow: NotRequired[list[str] | None]
     create: NotRequired[str | None]
+    growth: NotRequired[str | None]
     half_life: NotRequired[str | None]
     lease: NotRequired[str | None]
     lease_max: NotRequired[str | None]

@@ -55,7 +55,7 @@ fn planted_harm_is_caught_by_its_invariants() {
     let first_seeds = [
         (Plant::MovesUnsaved, 8),
         (Plant::ChargesMoves, 18),
-        (Plant::ForgetsPause, 45),
+        (Plant::ForgetsPause, 22),
         (Plant::MovesForgetful, 6),
         (Plant::PreemptsInOutage, 3),
         (Plant::EmptiesRacks, 5),
@@ -64,6 +64,11 @@ fn planted_harm_is_caught_by_its_invariants() {
         (Plant::PassesReservations, 113),
         (Plant::ExcusesAll, 2),
         (Plant::SplitsSegments, 0),
+        (Plant::PreemptorTakesAll, 19),
+        (Plant::MoveFreesQuota, 38),
+        (Plant::KeepsGrowth, 3),
+        (Plant::JudgesQuotaEarly, 57),
+        (Plant::MovesAnywhere, 53),
     ];
     assert_eq!(first_seeds.len(), Plant::all().filter(|plant| plant.does_harm()).count());
     for (plant, first) in first_seeds {

@@ -360,7 +360,7 @@ impl Mover<'_> {
         MoveEstimate { free_in_ms: wait_ms + upload_ms, cost_ms: upload_ms + self.start_ms() }
     }
 
-    /// The earliest time of the next save after which it can move. `None` if that is overdue, so that nobody knows.
+    /// The earliest time of the next save after which it can move. `None` if that is overdue.
     #[must_use]
     pub fn next_save(&self, now: Tick) -> Option<Tick> {
         if self.way() != SaveWay::Awaited {

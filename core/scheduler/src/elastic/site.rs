@@ -109,7 +109,7 @@ impl Site {
         self.test.wall = Wall(self.test.wall.0 + ms.cast_signed());
     }
 
-    /// One cycle of a leader that remembers only whom it has preempted or reserved for, and when its gangs may grow.
+    /// One cycle of a leader that remembers only its preemptors, its reservations, and when gangs may grow.
     pub fn cycle(&mut self) -> Plan {
         self.apply(Command::Settle);
         let mut view = View::default();

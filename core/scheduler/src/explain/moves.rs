@@ -230,22 +230,28 @@ fn loan_note(reserved: &Reserved<'_>, job: &Job, no: TaskNo) -> Option<String> {
 }
 
 fn reason(why: NoMoves, now: Tick) -> String {
-    match why {
-        NoMoves::TooFewFree => "the free resources of all workers together are too few".to_owned(),
-        NoMoves::NoTarget => "no other worker has a suitable place for the tasks in the way: one that is free, not reserved, and as \
-             good in its GPUs, its price and its topology".to_owned(),
-        NoMoves::Withheld => "other waiting tasks come first, or no move would free enough".to_owned(),
-        NoMoves::NotSooner => "running tasks end soon, so it would not start clearly sooner".to_owned(),
-        NoMoves::TooDear => "the restarts would cost more GPU time than it is expected to use".to_owned(),
-        NoMoves::NoLoan => "the gangs with `grow` have too few above the quotas and shares of their queues".to_owned(),
-        NoMoves::LoanOnClosedWorkers => "it could not restart on enough of its other workers, which are drained or reserved".to_owned(),
-        NoMoves::LoanReserved => "a waiting task that comes first has reserved them".to_owned(),
-        NoMoves::TooLarge => "none of the cheapest choices has a new place for each task".to_owned(),
+    let text = match why {
+        NoMoves::TooFewFree => "the free resources of all workers together are too few",
+        NoMoves::NoTarget => {
+            "no other worker has a suitable place for the tasks in the way: one that is free, not reserved, \
+             and as good in its GPUs, its price and its topology"
+        }
+        NoMoves::Withheld => "other waiting tasks come first, or no move would free enough",
+        NoMoves::NotSooner => "running tasks end soon, so it would not start clearly sooner",
+        NoMoves::TooDear => "the restarts would cost more GPU time than it is expected to use",
+        NoMoves::NoLoan => "the gangs with `grow` have too few above the quotas and shares of their queues",
+        NoMoves::LoanOnClosedWorkers => {
+            "it could not restart on enough of its other workers, which are drained or reserved"
+        }
+        NoMoves::LoanReserved => "a waiting task that comes first has reserved them",
+        NoMoves::TooLarge => "none of the cheapest choices has a new place for each task",
         NoMoves::Obstacle(obstacle) | NoMoves::Loan(obstacle) => match obstacle.ends() {
             Some(until) => {
-                format!("{}; it can move in {} s", obstacle.explanation(), until.since(now).div_ceil(1_000))
+                let left_s = until.since(now).div_ceil(1_000);
+                return format!("{}; it can move in {left_s} s", obstacle.explanation());
             }
-            None => obstacle.explanation().to_owned(),
+            None => obstacle.explanation(),
         },
-    }
+    };
+    text.to_owned()
 }

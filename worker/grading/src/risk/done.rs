@@ -102,7 +102,7 @@ fn gaps_ms(writes: &[SeriesWrite<'_>]) -> Vec<i64> {
 fn last_before_rests(all: &[&Series], writes: &[SeriesWrite<'_>], rest_ms: i64) -> Option<usize> {
     let ended = bursts(writes, rest_ms);
     let last = last_of_bursts(all, &ended)?;
-    // After an odd long rest at the start, all later saves would be one burst that nobody has looked at.
+    // After an odd long rest at the start, all later saves would be one burst that never ends.
     let unended = &writes[ended.iter().map(Vec::len).sum::<usize>()..];
     (unended.iter().filter(|write| write.position == last).count() <= UNENDED_MAX).then_some(last)
 }
