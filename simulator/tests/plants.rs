@@ -67,8 +67,8 @@ fn planted_harm_is_caught_by_its_invariants() {
         (Plant::PreemptorTakesAll, 19),
         (Plant::MoveFreesQuota, 38),
         (Plant::KeepsGrowth, 3),
-        (Plant::JudgesQuotaEarly, 57),
-        (Plant::MovesAnywhere, 53),
+        (Plant::JudgesQuotaEarly, 20),
+        (Plant::MovesAnywhere, 9),
     ];
     assert_eq!(first_seeds.len(), Plant::all().filter(|plant| plant.does_harm()).count());
     for (plant, first) in first_seeds {
