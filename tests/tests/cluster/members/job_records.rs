@@ -100,7 +100,7 @@ fn job_records_add_up_to_the_cost_report_across_a_failover_and_a_restore() {
     let _ = old.cli.run(&["cancel", "4"]).ok();
     wait_for_gauge(&old, 1);
     assert_ne!(old.cli.run(&BY_JOB).code, Some(0), "a report without the store would be incomplete");
-    muster_tests::cluster::bring_store_back(&path("away"), &store);
+    muster_tests::cluster::bring_store_back(path("away").as_ref(), store.as_ref());
     wait_for_books(&old.cli, &store, &["succeeded", "succeeded", "failed", "cancelled"]);
     let spent = old.cli.json(&BY_JOB).unwrap()["total"]["usd"]["total"].as_f64().unwrap();
     (0..3).filter(|at| *at != doomed).for_each(|at| old.kill_member(at));
