@@ -22,7 +22,7 @@ use crate::workers::ranking::Ask;
 use muster_model::command::Placement;
 use muster_model::ids::WorkerId;
 use muster_model::jobs::placement::Seat;
-use muster_model::queues::{InUse, QueueTree};
+use muster_model::queues::{Claim, InUse, QueueTree};
 use muster_model::time::Tick;
 use muster_model::training::mobility::{MoveObstacle, Mover};
 use muster_model::training::moves::{MoveStep, PlannedMove};
@@ -54,6 +54,8 @@ pub(super) struct GrowthTurn<'t, 'a> {
     pub asker: Asker,
     pub right: Right,
     pub suitable: Rc<[WorkerId]>,
+    /// The workers that tasks have reserved which come before it.
+    pub reserved: BTreeSet<WorkerId>,
     /// The waiting tasks that come before it whatever the order says: those of its own queue, and all for a loan.
     pub ahead: Vec<&'t Opened<'a>>,
     pub waiting: &'t [Opened<'a>],
@@ -70,6 +72,15 @@ fn takes_needed_quota(tree: &mut QueueTree, step: &GangStep<'_>, more: &InUse, o
     let is_blocked = tree.allowed(queue, user, &other.asked, 1) == 0;
     tree.give_back(step.queue, &step.job.user, more);
     is_shared && is_blocked
+}
+
+/// Whether the growth could preempt the waiting task. That may still be within a quota above both, so it does not count
+/// as a borrower.
+fn yields_to_growth(tree: &mut QueueTree, held: &TaskReservation, growth: &Claim) -> bool {
+    let common = held.need.asker.common();
+    let queue = tree.number(&held.need.asker.spec.queue);
+    let waiting = Claim::of_quota(tree, queue, InUse::asked(&common.resources, common.ranks().into()));
+    growth.is_owed_by(tree, queue) && !waiting.is_owed_by(tree, growth.queue)
 }
 
 fn gpu_model(known: &WorkerView) -> Option<&str> {
@@ -155,7 +166,10 @@ impl Cycle {
         let is_ahead =
             |other: &&Opened<'_>| right == Right::Loan || other.job.spec.queue == step.job.spec.queue;
         let ahead = waiting.iter().filter(is_ahead).collect();
-        let turn = GrowthTurn { mover, asker: step.asker(tree), right, suitable, ahead, waiting: &waiting };
+        let asker = step.asker(tree);
+        let claim = step.claim(tree);
+        let reserved = self.reserved_from_growth(tree, &claim, &asker, right);
+        let turn = GrowthTurn { mover, asker, right, suitable, reserved, ahead, waiting: &waiting };
         let verdict = match self.larger_target(view, tree, &step, &turn, sizes) {
             Ok(target) => {
                 self.resize_growth(view, board, tree, &mut step, target);
@@ -328,17 +342,25 @@ impl Cycle {
         workers
     }
 
-    /// Whether a task that comes before a growth with this right has reserved the worker.
-    pub(super) fn is_reserved_from_growth(&self, asker: &Asker, right: Right, id: WorkerId) -> bool {
-        let is_ahead = |held: &TaskReservation| {
-            right == Right::Loan || held.need.asker.spec.queue == asker.spec.queue || held.binds(asker)
-        };
-        self.reservations.of_tasks.iter().any(|held| held.later.contains_key(&id) && is_ahead(held))
+    /// The workers that tasks have reserved which come before a growth with this claim and right.
+    pub(super) fn reserved_from_growth(
+        &self,
+        tree: &mut QueueTree,
+        growth: &Claim,
+        asker: &Asker,
+        right: Right,
+    ) -> BTreeSet<WorkerId> {
+        let ahead = self.reservations.of_tasks.iter().filter(|held| {
+            right == Right::Loan
+                || held.need.asker.spec.queue == asker.spec.queue
+                || (held.binds(asker) && !yields_to_growth(tree, held, growth))
+        });
+        ahead.flat_map(TaskReservation::workers).collect()
     }
 
     /// Whether a waiting task needs a worker on which the gang could restart.
     pub(super) fn is_needed(&self, view: &View, turn: &GrowthTurn<'_, '_>, id: WorkerId) -> bool {
-        let is_reserved = self.is_reserved_from_growth(&turn.asker, turn.right, id);
+        let is_reserved = turn.reserved.contains(&id);
         if turn.mover.attempt.seat_on(id).is_some() {
             // A restart renews the time limit with which the reservation has planned.
             return is_reserved && turn.mover.common.timeout_ms.is_some();

@@ -12,7 +12,7 @@ use crate::view::View;
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::Attempt;
 use muster_model::jobs::placement::Seat;
-use muster_model::queues::{InUse, QueueTree};
+use muster_model::queues::{Claim, InUse, QueueTree};
 use muster_model::training::mobility::MoveObstacle;
 use muster_model::training::moves::{Move, MoveFailure, MovePurpose, MoveStep};
 use std::collections::BTreeSet;
@@ -183,6 +183,8 @@ impl Cycle {
         let asker = Asker::new(job.class(attempt.at.job, attempt.at.task), job, &more, tree, queue);
         let right = self.shares.right_to(view, tree, queue, &more);
         let mut new = target.iter().filter(|seat| attempt.seat_on(seat.worker).is_none());
-        new.any(|seat| self.is_reserved_from_growth(&asker, right, seat.worker))
+        let claim = Claim::of_quota(tree, queue, more);
+        let reserved = self.reserved_from_growth(tree, &claim, &asker, right);
+        new.any(|seat| reserved.contains(&seat.worker))
     }
 }

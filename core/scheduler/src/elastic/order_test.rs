@@ -110,16 +110,16 @@ fn growth_takes_its_quota_back_from_borrowers() {
 
 #[test]
 fn growth_keeps_what_it_has_taken_from_a_sibling_with_a_higher_priority() {
-    let mut site = Site::new(2, 1);
-    site.set("org", [quota(2)]);
-    site.set("a", [parent("org"), quota(2), QueueSetting::Growth(Some(false))]);
+    let mut site = Site::new(3, 1);
+    site.set("org", [quota(3)]);
+    site.set("a", [parent("org"), quota(3), QueueSetting::Growth(Some(false))]);
     site.set("b", [parent("org"), QueueSetting::Preemption(Some(false))]);
-    site.run(&task("b", 1).priority(90));
-    site.run(&growing("a", 1, 2));
+    site.run(&task("b", 1).workers(2, 2).priority(90));
+    site.run(&growing("a", 1, 3));
     site.set("b", [QueueSetting::Preemption(Some(true))]);
     site.set("a", [QueueSetting::Growth(Some(true))]);
     site.settle();
-    assert_eq!((site.sizes(), site.stops.len()), (vec![0, 2], 2));
+    assert_eq!((site.sizes(), site.stops.len()), (vec![0, 3], 2));
 }
 
 #[test]
