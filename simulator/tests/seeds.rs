@@ -71,8 +71,8 @@ fn moves_hold_every_property() {
 fn contests_hold_every_property() {
     let all = (10_000..).map(Options::mixed).filter(|options| options.contest);
     hold_every_property(&all.take(scaled(30)).collect::<Vec<_>>());
-    // A gang preempted a sibling for its growth, and gave way to it again, without an end.
-    hold_every_property(&[Options::mixed(12_705)]);
+    // A gang preempted another one for its growth, and gave way to it again, without an end.
+    hold_every_property(&[12_705, 14_135].map(Options::mixed));
     // A task stopped more of its own queue than it needed, in order to pass a reservation.
     hold_every_property(&[Options::mixed(13_058)]);
 }

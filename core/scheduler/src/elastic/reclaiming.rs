@@ -21,9 +21,11 @@ use crate::workers::capacity_index::CapacityIndex;
 use muster_model::command::Placement;
 use muster_model::ids::WorkerId;
 use muster_model::jobs::job_spec::TaskCommon;
+use muster_model::jobs::placement::Seat;
 use muster_model::queues::{Claim, QueueTree};
 use muster_model::time::Tick;
 use muster_state::Unit;
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 /// The further ranks of a running gang, and where they could be.
@@ -142,10 +144,24 @@ impl Cycle {
         UnitRequest::new(view, tree, Unit::Index(at), at, packer)
     }
 
-    /// Whether the budgets allow these further seats. The search has judged the quotas after the stops.
-    fn affords(&self, view: &View, tree: &mut QueueTree, step: &GangStep<'_>, further: &[Placement]) -> bool {
-        let target: Vec<_> =
-            step.seats.iter().chain(further.iter().flat_map(|it| &it.seats)).cloned().collect();
+    /// Whether the budgets allow so many further seats on the dearest workers. The growth chooses its workers later,
+    /// and others must not stop for one that it then cannot pay. The search has judged the quotas after the stops.
+    fn affords(
+        &self,
+        view: &View,
+        tree: &mut QueueTree,
+        further: &FurtherRanks<'_, '_>,
+        count: usize,
+    ) -> bool {
+        let step = further.step;
+        if !view.reserves_money(step.at) {
+            return true;
+        }
+        let like_own = |id: &WorkerId| Seat { worker: *id, devices: step.seats[0].devices.clone() };
+        let mut dearest: Vec<Seat> = further.workers.iter().map(like_own).collect();
+        dearest
+            .sort_by_cached_key(|seat| Reverse(view.price_of_seats(step.common, std::slice::from_ref(seat))));
+        let target: Vec<Seat> = step.seats.iter().cloned().chain(dearest.into_iter().take(count)).collect();
         self.refusal(view, tree, Resize { at: step.at, counted: &step.seats, target: &target })
             != Some(Refusal::Budget)
     }
@@ -165,7 +181,8 @@ impl Cycle {
                 let task = further.task(size);
                 let mut request = cycle.request_of_further(view, tree, further, &task);
                 let clearing = cycle.clear_by_loans(view, tree, &mut request).ok()?;
-                let is_affordable = cycle.affords(view, tree, further.step, &clearing.packing.placements);
+                let is_affordable =
+                    cycle.affords(view, tree, further, seats_in(&clearing.packing.placements));
                 is_affordable.then(|| cycle.offer_room(view, &request, clearing))
             })
         })
@@ -195,7 +212,7 @@ impl Cycle {
                 cycle.choose_for_seats(view, tree, claim, &request, reach)
             })?;
             let awaits_stop = !choice.victims.is_empty() || !self.preemptions.stopping.is_empty();
-            (awaits_stop && self.affords(view, tree, step, &choice.placements)).then_some(choice)
+            (awaits_stop && self.affords(view, tree, further, seats_in(&choice.placements))).then_some(choice)
         })
     }
 }

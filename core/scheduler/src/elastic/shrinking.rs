@@ -56,7 +56,13 @@ impl Cycle {
                 later.push(gang);
                 continue;
             }
-            let Some(workers) = self.workers_left(view, gang) else { continue };
+            let Some(mut workers) = self.workers_left(view, gang) else { continue };
+            // Its own quota can give it the turn before the growth that has preempted it, but only for its `min`.
+            if turns.has_growth_against(queue, job.spec.priority)
+                && let Some(common) = view.common_at(at)
+            {
+                workers.truncate(common.ranks() as usize);
+            }
             if gang.storing.is_some() {
                 self.keep_on(view, board, &mut turns.tree, (at, Purpose::Ranks), &workers);
             } else if !self.first_turns.served.contains(&at) && placements.iter().all(|it| it.at != at) {

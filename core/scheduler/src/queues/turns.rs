@@ -158,6 +158,12 @@ impl<'a> Turns<'a> {
         !self.steps.is_empty()
     }
 
+    /// Whether a running gang waits for its turn whose quota outranks the tasks of this queue and priority.
+    pub fn has_growth_against(&self, queue: usize, priority: u8) -> bool {
+        let mut growths = self.steps.values().flatten().filter(|step| step.is_running());
+        growths.any(|step| step.claim(&self.tree).outranks(&self.tree, queue, priority))
+    }
+
     /// Whether a task or a step of another queue waits for its turn.
     pub fn has_rival(&self, queue: usize) -> bool {
         self.count > usize::from(self.turns[queue].is_some())
