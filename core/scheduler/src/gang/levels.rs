@@ -73,18 +73,17 @@ fn levels_with_spares(gang: &Gang, candidates: &[Candidate<'_>], size: usize) ->
 
 /// Numbers in the order of the names.
 fn numbered<T: Ord>(names: impl Iterator<Item = Option<T>>) -> Vec<u32> {
-    let mut known: Vec<Option<u32>> = Vec::new();
-    let mut members: BTreeMap<T, Vec<usize>> = BTreeMap::new();
-    for name in names {
-        if let Some(name) = name {
-            members.entry(name).or_default().push(known.len());
-        }
-        known.push(None);
+    let names: Vec<Option<T>> = names.collect();
+    // Neighbours often share their domain, and comparing names takes most of the time of a small gang.
+    let runs: Vec<&[Option<T>]> = names.chunk_by(PartialEq::eq).collect();
+    let mut order: Vec<usize> = (0..runs.len()).filter(|run| runs[*run][0].is_some()).collect();
+    order.sort_unstable_by_key(|run| &runs[*run][0]);
+    let mut numbers: Vec<Option<u32>> = vec![None; runs.len()];
+    for (number, alike) in (0..).zip(order.chunk_by(|a, b| runs[*a][0] == runs[*b][0])) {
+        alike.iter().for_each(|run| numbers[*run] = Some(number));
     }
-    for (number, seats) in (0..).zip(members.into_values()) {
-        seats.into_iter().for_each(|seat| known[seat] = Some(number));
-    }
-    completed(known)
+    let known = runs.iter().zip(numbers).flat_map(|(run, number)| std::iter::repeat_n(number, run.len()));
+    completed(known.collect())
 }
 
 /// Makes each seat without a domain a domain of its own, because its location is unknown.
