@@ -73,6 +73,8 @@ fn contests_hold_every_property() {
     hold_every_property(&all.take(scaled(30)).collect::<Vec<_>>());
     // A gang preempted another one for its growth, and gave way to it again, without an end.
     hold_every_property(&[12_705, 14_135].map(Options::mixed));
+    // The victims of a growth started again in its place, or took the quota that they had left.
+    hold_every_property(&[16_247, 19_921].map(Options::mixed));
     // A task stopped more of its own queue than it needed, in order to pass a reservation.
     hold_every_property(&[Options::mixed(13_058)]);
 }

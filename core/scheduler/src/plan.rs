@@ -246,9 +246,12 @@ impl Cycle {
             let mut turn = match next {
                 NextTurn::Index(turn) => turn,
                 NextTurn::Step(step) => {
-                    // Evicted and preempted tasks will wait in a moment.
-                    let last = view.evicting.keys().next_back().filter(|_| step.is_running());
-                    self.reserve(view, board, &mut evicting, last.unwrap_or(&step.class));
+                    // Evicted and preempted tasks will wait in a moment. But a victim must not reserve what
+                    // another one has left for the gang.
+                    if !turns.is_reclaiming(&step) {
+                        let last = if step.is_running() { view.evicting.keys().next_back() } else { None };
+                        self.reserve(view, board, &mut evicting, last.unwrap_or(&step.class));
+                    }
                     let claim = step.claim(&turns.tree);
                     shrinking = self.shrink_gangs(
                         view,

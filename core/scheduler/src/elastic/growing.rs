@@ -57,6 +57,7 @@ pub(super) struct GrowthTurn<'t, 'a> {
     /// The workers that tasks have reserved which come before it.
     pub reserved: BTreeSet<WorkerId>,
     /// The waiting tasks that come before it whatever the order says: those of its own queue, and all for a loan.
+    /// None once it has stopped others.
     pub ahead: Vec<&'t Opened<'a>>,
     pub waiting: &'t [Opened<'a>],
 }
@@ -163,12 +164,15 @@ impl Cycle {
         view.count_growths(tree, QueueTree::take);
         let waiting = view.waiting_requests(placements);
         let right = self.shares.right_to(view, tree, step.queue, &step.asked);
+        let promised = view.elastic.check.promised_to(token, right);
         let is_ahead =
             |other: &&Opened<'_>| right == Right::Loan || other.job.spec.queue == step.job.spec.queue;
-        let ahead = waiting.iter().filter(is_ahead).collect();
+        let ahead = if promised.is_empty() { waiting.iter().filter(is_ahead).collect() } else { Vec::new() };
         let asker = step.asker(tree);
         let claim = step.claim(tree);
-        let reserved = self.reserved_from_growth(tree, &claim, &asker, right);
+        let mut reserved = self.reserved_from_growth(tree, &claim, &asker, right);
+        reserved.retain(|worker| !promised.contains(worker));
+        let yielded = self.yield_workers(promised);
         let turn = GrowthTurn { mover, asker, right, suitable, reserved, ahead, waiting: &waiting };
         let verdict = match self.larger_target(view, tree, &step, &turn, sizes) {
             Ok(target) => {
@@ -179,6 +183,7 @@ impl Cycle {
             }
             Err(why) => Some(self.finish_growth(view, board, tree, &mut step, &turn, Some(why))),
         };
+        self.end_yielding(&yielded);
         view.count_growths(tree, QueueTree::give_back);
         let Some(verdict) = verdict else { return StepOutcome::Next(Box::new(step)) };
         round.record(token, verdict);
@@ -302,6 +307,8 @@ impl Cycle {
         // 2. The move.
         let until = match view.elastic.check.verdicts.get(&attempt.token) {
             Some(GrowthVerdict::Settling { size: before, until }) if size <= *before => *until,
+            // Its victims wait now, and only a move keeps them from these workers.
+            Some(GrowthVerdict::Reclaims { .. }) => self.now,
             _ => self.now.plus(SETTLE_MS),
         };
         let awaits_workers = matches!(why, Some(GrowthVerdict::NoWorkers | GrowthVerdict::Needed));

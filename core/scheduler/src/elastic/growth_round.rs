@@ -9,13 +9,13 @@ use crate::queues::shares::Right;
 use crate::queues::turns::Turns;
 use crate::reserving::reservations::Asker;
 use crate::view::View;
-use muster_model::ids::{IndexRef, Token};
+use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::jobs::attempt::Attempt;
 use muster_model::jobs::placement::Seat;
 use muster_model::queues::{Claim, InUse, QueueTree};
 use muster_model::training::mobility::MoveObstacle;
 use muster_model::training::moves::{Move, MoveFailure, MovePurpose, MoveStep};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Time between two checks, unless a gang competes with another queue, ms.
 const CHECK_MS: u64 = 1_000;
@@ -49,10 +49,10 @@ impl GrowthRound {
 }
 
 impl View {
-    /// The growths that wait for their saves.
+    /// The growths that wait for their saves, and to which a waiting task may still put an end.
     pub(super) fn growths_under_way(&self) -> impl Iterator<Item = (&Attempt, &Move)> {
         let attempts = self.moves.values().filter_map(|it| Some(&self.live.get(&it.token)?.attempt));
-        attempts.filter_map(|it| {
+        attempts.filter(|it| !self.elastic.check.claimed.contains_key(&it.token)).filter_map(|it| {
             Some((it, it.move_awaiting_save().filter(|it| it.purpose() == MovePurpose::Grow)?))
         })
     }
@@ -78,7 +78,7 @@ impl Cycle {
         let mut check = GrowthCheck {
             verdicts: last.verdicts.clone(),
             next: self.now.plus(CHECK_MS),
-            skipped: BTreeSet::new(),
+            ..GrowthCheck::default()
         };
         check.verdicts.retain(|token, _| view.elastic.small.contains(token));
         let mut steps = Vec::new();
@@ -106,6 +106,7 @@ impl Cycle {
     /// Whether the gang would lose workers to which it has a right if it had no turn in this cycle.
     fn cannot_wait(&self, view: &View, tree: &QueueTree, step: &GangStep<'_>) -> bool {
         self.rooms.is_coming_for(step.at)
+            || step.has_claimed(view)
             || (view.has_other_waiting_queue(&step.job.spec.queue)
                 && self.shares.right_to(view, tree, step.queue, &step.asked) != Right::Loan)
     }
@@ -157,7 +158,8 @@ impl Cycle {
                 self.moves.push(MoveStep::GiveUp { token: attempt.token, why: MoveFailure::Needless });
             }
         }
-        let check = round.check?;
+        let mut check = round.check?;
+        check.claimed = self.claimed_workers(view, &check);
         if let Some(due) =
             check.verdicts.values().filter_map(|it| it.ends()).filter(|due| self.now < *due).min()
         {
@@ -167,6 +169,29 @@ impl Cycle {
             self.plan_again_at(check.next);
         }
         Some(check)
+    }
+
+    /// [`GrowthCheck::claimed`] after these verdicts.
+    fn claimed_workers(&self, view: &View, check: &GrowthCheck) -> BTreeMap<Token, Vec<WorkerId>> {
+        let mut claimed = BTreeMap::new();
+        for (token, verdict) in &check.verdicts {
+            let earlier = view.elastic.check.claimed.get(token).cloned();
+            let at = view.live[token].attempt.at;
+            let has_victims = earlier.is_some() || self.preemptions.planned.iter().any(|it| it.at == at);
+            let workers = match verdict {
+                GrowthVerdict::Reclaims { .. } if has_victims => {
+                    let held = self.preemptions.held.iter().filter(|it| it.at == at);
+                    // Some workers of an earlier claim may be free already.
+                    let mut all: BTreeSet<WorkerId> = earlier.into_iter().flatten().collect();
+                    all.extend(held.flat_map(|it| &it.seats).map(|seat| seat.worker));
+                    Some(all.into_iter().collect())
+                }
+                GrowthVerdict::Grows { .. } | GrowthVerdict::Immobile(MoveObstacle::Moving) => earlier,
+                _ => None,
+            };
+            claimed.extend(workers.map(|workers| (*token, workers)));
+        }
+        claimed
     }
 
     /// Whether a task that comes before the growth has reserved one of its new workers since it began.

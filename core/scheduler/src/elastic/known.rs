@@ -1,6 +1,7 @@
 //! What the view knows about gangs that change their size. A new leader rebuilds it from the state.
 
-use muster_model::ids::{IndexRef, Token};
+use crate::queues::shares::Right;
+use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, StopReason};
 use muster_model::jobs::job_spec::TaskCommon;
 use muster_model::time::Tick;
@@ -67,6 +68,19 @@ pub(crate) struct GrowthCheck {
     pub next: Tick,
     /// The gangs for which it had no time.
     pub skipped: BTreeSet<Token>,
+    /// The workers that a gang has preempted others for, until it stops for that growth.
+    pub claimed: BTreeMap<Token, Vec<WorkerId>>,
+}
+
+impl GrowthCheck {
+    /// The workers on which a growth with this right has a first turn, as a preemptor has. If a waiting task could
+    /// reserve one meanwhile, the victims would start there again, and the gang would stop the next ones.
+    pub fn promised_to(&self, token: Token, right: Right) -> &[WorkerId] {
+        match self.claimed.get(&token) {
+            Some(workers) if right == Right::Quota => workers,
+            _ => &[],
+        }
+    }
 }
 
 /// The part of the view.

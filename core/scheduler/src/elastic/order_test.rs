@@ -109,6 +109,33 @@ fn growth_takes_its_quota_back_from_borrowers() {
 }
 
 #[test]
+fn growth_keeps_the_place_of_its_first_victim_while_a_job_of_its_queue_waits() {
+    let mut site = Site::new(4, 2);
+    site.set("a", [quota(2)]);
+    site.run(&task("a", 1).array(6, None).priority(90));
+    site.run(&task("b", 2).workers(1, 2).grows_to(&[]));
+    site.run(&task("b", 2).workers(2, 2).priority(10));
+    site.set("b", [quota(4)]);
+    site.settle();
+    let preempted = (1, Preemption(JobId(2)));
+    assert_eq!((site.sizes(), site.stops), (vec![4, 2, 0], vec![preempted, preempted, (2, Grow)]));
+}
+
+#[test]
+fn growth_keeps_the_room_in_a_limit_that_its_victim_has_left() {
+    let mut site = Site::new(4, 1);
+    site.set("org", [quota(3), QueueSetting::Borrow(Counted::Gpus, Some(0))]);
+    site.set("a", [parent("org"), quota(1)]);
+    site.set("b", [parent("org"), quota(1)]);
+    site.run(&task("a", 1).array(2, None));
+    site.run(&growing("b", 1, 2));
+    site.run(&task("b", 1).workers(2, 2).priority(10));
+    site.set("b", [quota(2)]);
+    site.settle();
+    assert_eq!((site.sizes(), site.stops), (vec![1, 2, 0], vec![(1, Preemption(JobId(2))), (2, Grow)]));
+}
+
+#[test]
 fn growth_keeps_what_it_has_taken_from_a_sibling_with_a_higher_priority() {
     let mut site = Site::new(3, 1);
     site.set("org", [quota(3)]);

@@ -62,6 +62,12 @@ impl<'a> GangStep<'a> {
         matches!(&self.phase, GangPhase::Starting(gang) if gang.has_victims)
     }
 
+    /// Whether the gang has preempted others for its growth.
+    pub fn has_claimed(&self, view: &View) -> bool {
+        let GangPhase::Running(gang) = &self.phase else { return false };
+        view.elastic.check.claimed.contains_key(&gang.mover.attempt.token)
+    }
+
     pub fn claim(&self, tree: &QueueTree) -> Claim {
         Claim::of_quota(tree, self.queue, self.asked.clone())
     }

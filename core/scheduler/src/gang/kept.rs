@@ -25,7 +25,8 @@ pub(crate) struct Seatings {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// The workers of the last attempt, or the target of one that has stopped for a move. They count against quotas.
+    /// The workers of the last attempt, or the target of one that has stopped for a move or has preempted for it. They
+    /// count against quotas.
     Ranks,
     /// The spares of a running gang, which it lends.
     Spares,

@@ -112,7 +112,8 @@ impl Cycle {
         let runs = holder.is_some_and(|attempt| attempt.is_undisturbed());
         let purpose = match &current.room {
             Some(_) if holder.is_some() => Purpose::Target,
-            None if runs => {
+            // A gang that has stopped others keeps the seats and the quota, or they would start again on these.
+            None if runs && !view.elastic.check.claimed.contains_key(&current.token) => {
                 let queue = tree.number(&job.spec.queue);
                 Purpose::Growth(self.shares.right_to(
                     view,

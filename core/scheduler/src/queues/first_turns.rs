@@ -87,11 +87,7 @@ impl Cycle {
             let yielded = self.yield_workers(&preemptor.workers);
             turn.opened.promised.clone_from(&preemptor.workers);
             self.take_turn(view, board, turns, &mut turn, placements);
-            for held in &mut self.reservations.of_tasks {
-                if let Some(before) = yielded.get(&held.need.asker.class) {
-                    held.yielded.clone_from(before);
-                }
-            }
+            self.end_yielding(&yielded);
             // The log may refuse the placement. The view forgets the preemptor when it has an attempt.
             if placements.len() > placed {
                 self.first_turns.next.push(preemptor.clone());
@@ -106,12 +102,21 @@ impl Cycle {
 
     /// Opens these workers whatever waiting tasks have reserved there: the preemption has left room for the
     /// reservations that came before it. Returns what each one had yielded until now.
-    fn yield_workers(&mut self, workers: &[WorkerId]) -> BTreeMap<Class, BTreeSet<WorkerId>> {
+    pub(crate) fn yield_workers(&mut self, workers: &[WorkerId]) -> BTreeMap<Class, BTreeSet<WorkerId>> {
         let mut before = BTreeMap::new();
         for held in &mut self.reservations.of_tasks {
             before.insert(held.need.asker.class, held.yielded.clone());
             held.yielded.extend(workers.iter().copied());
         }
         before
+    }
+
+    /// Undoes [`Self::yield_workers`], which has returned `yielded`.
+    pub(crate) fn end_yielding(&mut self, yielded: &BTreeMap<Class, BTreeSet<WorkerId>>) {
+        for held in &mut self.reservations.of_tasks {
+            if let Some(before) = yielded.get(&held.need.asker.class) {
+                held.yielded.clone_from(before);
+            }
+        }
     }
 }

@@ -10,8 +10,8 @@
 //! queue with others below it take part as a queue of weight 1 without a quota.
 //!
 //! Each step of an elastic gang above its `min` has a turn too. Within its queue, a gang that starts keeps the place
-//! of its job, and one that runs follows the waiting tasks. A step that would soon be undone comes after all
-//! others, see [`Precedence`].
+//! of its job, and one that runs follows the waiting tasks. A step for which others stop comes before all
+//! turns, and one that would soon be undone after them, see [`Precedence`].
 //!
 //! The order is sorted again only where a queue has changed, so a turn costs the same with any number of
 //! tasks.
@@ -36,6 +36,8 @@ const WEIGHTS: u64 = WEIGHT_MAX as u64;
 /// What comes before all rules of the order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Precedence {
+    /// Borrowers stop for a gang that grows within its quota. They would otherwise start again in its place.
+    Reclaiming,
     Regular,
     /// A gang with `grow` would give these workers back to a task that waits now.
     Loan,
@@ -241,19 +243,26 @@ impl<'a> Turns<'a> {
         let (precedence, is_running, class, position) = places.min()?;
         let Some(turn) = &self.turns[queue] else { return Some((precedence, position)) };
         let keeps_place = precedence == Precedence::Regular && !is_running && class <= turn.opened.class;
-        keeps_place.then_some((precedence, position))
+        (keeps_place || precedence == Precedence::Reclaiming).then_some((precedence, position))
+    }
+
+    /// Whether the step comes before all others, because borrowers stop for it.
+    pub fn is_reclaiming(&self, step: &GangStep<'_>) -> bool {
+        self.precedence_of(step) == Precedence::Reclaiming
     }
 
     fn precedence_of(&self, step: &GangStep<'_>) -> Precedence {
         if step.has_victims() {
             return Precedence::AfterVictims;
         }
-        if step.common.grows()
-            && self.shares.right_to(self.view, &self.tree, step.queue, &step.asked) == Right::Loan
-        {
-            return Precedence::Loan;
+        if !step.common.grows() {
+            return Precedence::Regular;
         }
-        Precedence::Regular
+        match self.shares.right_to(self.view, &self.tree, step.queue, &step.asked) {
+            Right::Loan => Precedence::Loan,
+            Right::Quota if step.has_claimed(self.view) => Precedence::Reclaiming,
+            Right::Quota | Right::Share => Precedence::Regular,
+        }
     }
 
     /// The rank of a request among those of the queues below its own.
