@@ -436,10 +436,8 @@ impl World {
                 self.saver_asks_again(w, token);
             } else if let Entry::Vacant(exit) = machine.exits.entry(token) {
                 // The agent died after writing the journal and before the launch.
-                exit.insert((
-                    Outcome::Launch(CauseKind::Launch.because("its agent ended before the launch")),
-                    0,
-                ));
+                let why = CauseKind::AgentRestarted.because("its agent ended before the launch");
+                exit.insert((Outcome::Launch(why), 0));
                 self.notice(w, token, Notice::Ended, 1);
             } else {
                 self.store_results(w, token, 1);
