@@ -80,7 +80,7 @@ impl MoveObstacle {
             Self::NoCheckpoint => "a task has not committed a checkpoint yet",
             Self::MissedSave => "a task has not saved since a move waited for it",
             Self::MinRun(_) => "a task has not had the minimum run time of its queue yet",
-            Self::Pause(_) => "the last move of a task was too recent",
+            Self::Pause(_) => "a task pauses after a move that was made or given up",
         }
     }
 
@@ -89,7 +89,7 @@ impl MoveObstacle {
     pub fn explanation(self) -> &'static str {
         match self {
             Self::NotAllowed => {
-                "the queue of a task allows no moves; an operator allows them with `muster queue set NAME --moves on`"
+                "the queue of a task allows no moves; an admin allows them with `muster queue set NAME --moves on`"
             }
             Self::NoCheckpoint => {
                 "a task has no complete checkpoint; a program that saves only when it is stopped has none \
