@@ -3,11 +3,10 @@
 
 use super::evidence::SIGNAL_MS;
 use super::files::{Closing, FileState, GROWTH};
-use super::habits::Layout;
 use super::rounds::Round;
 use super::scan::{Change, Form, Writing};
 use super::{Candidate, Grader};
-use crate::names::{FileClass, role_of};
+use crate::names::{FileClass, is_usual_save, role_of};
 
 /// A side file is written this often in a row while nothing is saved.
 const LONE_WRITES: u32 = 3;
@@ -207,7 +206,19 @@ impl Grader {
     /// Whether the program keeps adding to a file, as to a log, while it writes nothing else.
     fn is_appended_to(&self, file: &FileState) -> bool {
         let lasts_ms = file.changed_ms - file.grown_ms;
-        file.run.lone_appends >= LONE_WRITES && lasts_ms >= self.time_for_pieces_ms(file)
+        file.run.lone_appends >= LONE_WRITES
+            && lasts_ms >= self.time_for_pieces_ms(file)
+            && !self.is_part_of_growing_save(file)
+    }
+
+    /// Whether the saves add to this data and to other data, and the program has written nothing else since it began
+    /// these files. As busy files, they could be stored between the two additions of one save.
+    fn is_part_of_growing_save(&self, file: &FileState) -> bool {
+        if file.class != FileClass::Data || !self.habits.has_saved_with_others(&file.role) {
+            return false;
+        }
+        let mut growing = self.files.values().filter(|it| it.class == FileClass::Data && it.only_has_grown());
+        growing.any(|it| self.last_writes.version_ms <= Some(it.first_ms))
     }
 
     /// Whether the versions of a file follow each other too quickly for a snapshot between two of them.
@@ -284,7 +295,7 @@ impl Grader {
     pub(crate) fn find_tables(&mut self, round: &Round) -> bool {
         let is_addition = round.writes().iter().all(|write| !write.is_whole_version)
             && self.files_of(round).all(|(_, file)| file.class == FileClass::Text && file.versions == 1);
-        if round.is_declared || !is_addition || !self.habits.saves().any(Layout::has_data) {
+        if round.is_declared || !is_addition || !self.saves_data() {
             return false;
         }
         for path in round.paths() {
@@ -299,6 +310,13 @@ impl Grader {
             }
         }
         true
+    }
+
+    /// Whether the program saves its state as data. Data that it has written once may only be prepared input.
+    fn saves_data(&self) -> bool {
+        let roles = self.habits.saves().flat_map(|save| &save.roles);
+        let mut data = roles.filter(|(_, files)| files.is_data);
+        data.any(|(role, files)| files.has_step || self.habits.is_recurring(role) || is_usual_save(role))
     }
 
     /// A round has ended at this time. Counts it for the files that were open through it.

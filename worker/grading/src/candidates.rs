@@ -322,8 +322,10 @@ impl Grader {
         let number = self.number_in(round);
         let largest = self.files_of(round).max_by_key(|(_, file)| (file.class == FileClass::Data, file.size));
         let name = step_in_name.or(number).map(|(_, path)| path).or(largest.map(|(path, _)| path));
-        let are_all_best =
-            layout.roles.iter().all(|(role, files)| files.is_data != has_data || is_called_best(role));
+        // An empty file only marks a save, so it does not make the others side files.
+        let mut contents =
+            layout.roles.iter().filter(|(_, files)| files.is_data == has_data && files.bytes > 0);
+        let are_all_best = contents.all(|(role, _)| is_called_best(role));
         let usual = layout.roles.into_iter().filter(|(role, files)| {
             files.is_data == has_data && !files.is_optional && (are_all_best || !is_called_best(role))
         });

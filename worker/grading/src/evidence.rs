@@ -366,10 +366,17 @@ impl Grader {
     /// would seem to confirm that.
     pub(crate) fn begins_next_save(&self, file: &FileState, done_ms: Option<i64>) -> bool {
         if done_ms.is_some_and(|done_ms| file.begun_ms - done_ms < PAUSE_MS) {
-            !file.is_called_best && self.habits.has_saved_before_done(&file.role)
+            (!file.is_called_best || self.has_later_step(file))
+                && self.habits.has_saved_before_done(&file.role)
         } else {
             self.habits.has_saved(&file.role)
         }
+    }
+
+    /// Whether the name of a file has a step after that of the last save.
+    fn has_later_step(&self, file: &FileState) -> bool {
+        let steps = file.named_step.as_ref().zip(self.last.facts.step_in_name);
+        steps.is_some_and(|((_, own), last)| *own > last)
     }
 
     /// Whether a round with this layout seems to renew no file from which the program resumes. Only names tell

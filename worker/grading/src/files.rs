@@ -56,6 +56,8 @@ pub(crate) struct FileState {
     /// Its first version has replaced nothing.
     pub was_new: bool,
     pub size: u64,
+    /// When it changed first.
+    pub first_ms: i64,
     /// When its last write began, and when it changed last.
     pub begun_ms: i64,
     pub changed_ms: i64,
@@ -86,6 +88,11 @@ impl FileState {
 
     pub fn is_unfinished(&self) -> bool {
         self.closing != Closing::Closed
+    }
+
+    /// Whether the program has added to it, and has never written it again.
+    pub fn only_has_grown(&self) -> bool {
+        self.versions == 1 && self.writes > 1
     }
 
     /// Whether its writer has died, perhaps after it had changed only some of its old bytes.
@@ -149,6 +156,7 @@ impl Grader {
             writes: 0,
             was_new: change.writing == Writing::New,
             size: 0,
+            first_ms: change.at_ms,
             begun_ms: change.at_ms,
             changed_ms: change.at_ms,
             is_renamed: false,

@@ -102,6 +102,12 @@ impl Grader {
         self.round.as_ref().is_some_and(|round| !round.is_taken)
     }
 
+    /// Whether that round has gone on after a complete snapshot of it.
+    #[must_use]
+    pub fn is_save_continued(&self) -> bool {
+        self.round.as_ref().is_some_and(|round| !round.is_taken && round.serial == self.last.round)
+    }
+
     /// Whether busy files have work that no snapshot has.
     #[must_use]
     pub fn has_new_work(&self) -> bool {

@@ -218,6 +218,7 @@ impl<'a> RankWorker<'a> {
             folder: if grader.has_round() { FolderState::InSave } else { FolderState::AtRest },
             held: self.queue.iter().map(|snapshot| self.held(snapshot, now_ms)).collect(),
             newest_save: self.newest_save.clone(),
+            is_save_continued: grader.is_save_continued(),
             has_recurring_data: grader.habits().has_recurring_data(),
             has_new_work: grader.has_new_work(),
             steps: self.steps,

@@ -69,6 +69,7 @@ impl Saver {
             folder: if view.has_round { FolderState::InSave } else { FolderState::AtRest },
             held: status.queue.iter().map(|snapshot| status.held_save(snapshot)).collect(),
             newest_save: view.save.as_ref().map(|(_, id)| id.clone()),
+            is_save_continued: view.is_save_continued,
             has_recurring_data: view.has_recurring_data,
             has_new_work: view.has_new_work,
             steps: StepFacts {

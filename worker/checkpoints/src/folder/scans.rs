@@ -306,6 +306,7 @@ impl Saver {
         status.view = FolderView {
             bytes: watcher.grader.bytes(),
             has_round: watcher.grader.has_round(),
+            is_save_continued: watcher.grader.is_save_continued(),
             is_saving,
             save: status.view.save.take(),
             has_recurring_data: watcher.grader.habits().has_recurring_data(),

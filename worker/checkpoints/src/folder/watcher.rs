@@ -43,6 +43,8 @@ pub(super) struct FolderView {
     pub is_saving: bool,
     /// The newest complete save of this attempt, and its serial.
     pub save: Option<(u64, SaveId)>,
+    /// The program has written more for that save since its snapshot.
+    pub is_save_continued: bool,
     /// The program saves data again and again, also in earlier attempts.
     pub has_recurring_data: bool,
     /// It has made at least one save, also in earlier attempts.

@@ -23,6 +23,8 @@ pub struct RankFacts {
     pub held: Vec<HeldSave>,
     /// The newest complete save of this attempt.
     pub newest_save: Option<SaveId>,
+    /// The program has written more for that save since its snapshot.
+    pub is_save_continued: bool,
     /// The program saves data again and again, also in earlier attempts.
     pub has_recurring_data: bool,
     /// Busy files have work that no snapshot has.

@@ -10,6 +10,8 @@ use super::step::{Content, Decision, Mismatch, Refusal};
 const FIRST_LAG_MIN_MS: u64 = 2_000;
 /// How long first saves must stay the only ones, if nothing else shows that they belong together, ms.
 const FIRST_REST_MS: u64 = 2_000;
+/// A save that goes on after its snapshot is complete again after at most this many times `settle`.
+const COMPLETING_SETTLES: u64 = 2;
 
 pub(super) fn answer(rank: &RankFacts, proposal: &Proposal, waited_ms: u64) -> Decision {
     let proposal = &as_understood(rank, proposal);
@@ -69,8 +71,9 @@ fn same_save(rank: &RankFacts, proposal: &Proposal, waited_ms: u64) -> Option<De
         None
     } else if evidence == Evidence::Count && has_nearer_save(rank, position, &proposal.id) {
         Some(Decision::unpaired(Content::Held(position), Mismatch::Ambiguous))
-    } else if evidence < Evidence::Coincidence
-        && may_make_nearer_save(rank, position, &proposal.id, waited_ms)
+    } else if (evidence < Evidence::Coincidence
+        && may_make_nearer_save(rank, position, &proposal.id, waited_ms))
+        || is_completing(rank, position, &proposal.id, waited_ms)
     {
         Some(Decision::Wait)
     } else {
@@ -102,6 +105,15 @@ fn may_make_nearer_save(rank: &RankFacts, position: usize, proposed: &SaveId, wa
         FolderState::InSave => !rank.is_overdue(waited_ms),
         FolderState::AtRest => waited_ms < Distance::of(own, proposed).pause_ms.min(rank.settle_ms),
     }
+}
+
+/// Whether the rank is adding to its newest save, which lacks a file that rank 0 has. No later proposal would ask for it.
+fn is_completing(rank: &RankFacts, position: usize, proposed: &SaveId, waited_ms: u64) -> bool {
+    let own = &rank.held[position].id;
+    let is_newest = rank.newest_save.as_ref().is_some_and(|newest| newest.serial == own.serial);
+    let lacks_file = proposed.counts.keys().any(|role| !own.counts.contains_key(role));
+    let has_time = waited_ms < rank.settle_ms.saturating_mul(COMPLETING_SETTLES) && !rank.has_ended();
+    rank.is_save_continued && is_newest && lacks_file && has_time
 }
 
 /// Pairs the first saves of two ranks by the rest after them. Without that rest, the program may save so quickly that

@@ -92,6 +92,16 @@ fn earlier_save_with_the_same_count_waits_for_a_nearer_one() {
 }
 
 #[test]
+fn rank_that_adds_a_file_of_rank_0_to_its_save_waits_for_that() {
+    let rank = RankFacts { is_save_continued: true, ..in_save(rank_with(&[named(3)])) };
+    let mut with_best = proposal(named(3));
+    with_best.id.counts.insert("best_#.pt".to_owned(), 1);
+    assert_eq!(answer(&rank, &with_best, 0), Decision::Wait);
+    assert_eq!(answer(&rank, &with_best, 2 * SETTLE_MS), Decision::paired(Held(0)));
+    assert_eq!(answer(&rank, &proposal(named(3)), 0), Decision::paired(Held(0)));
+}
+
+#[test]
 fn same_count_is_doubtful_if_another_save_is_near() {
     let near = SaveId { ended_ms: save(3).ended_ms + 40_000, ..save(2) };
     let decision = answer(&rank_with(&[near, save_at(3, 4)]), &proposal(save(3)), 0);

@@ -129,9 +129,10 @@ fn last_of_bursts(all: &[&Series], bursts: &[Burst<'_>]) -> Option<usize> {
     if (0..all.len()).any(is_data) && !usual.iter().copied().any(is_data) {
         return None;
     }
-    // Early in a training, each save may have a best model.
-    if usual.iter().any(|position| count(*position) == bursts.len() && is_other_data(all[*position])) {
-        usual.retain(|position| !is_called_best(&all[*position].newest().last_path));
+    let has_other_data =
+        usual.iter().any(|position| count(*position) == bursts.len() && is_other_data(all[*position]));
+    if has_other_data {
+        usual.retain(|position| !(is_best(all[*position]) && has_been_skipped(bursts, *position)));
     }
     let whole: Vec<&Burst<'_>> = bursts
         .iter()
@@ -142,14 +143,28 @@ fn last_of_bursts(all: &[&Series], bursts: &[Burst<'_>]) -> Option<usize> {
         usual.iter().copied().max_by_key(|it| (ended_ms(burst, *it), Reverse(newest_bytes(all[*it]))))
     });
     let last = lasts.next()?;
+    // Early in a training, each save may have a best model. But so far, it may also be a part of the save.
+    if has_other_data && is_best(all[last]) {
+        return None;
+    }
     // A lone write can be so close to a save that it is in its burst.
     let once =
         whole.iter().filter(|burst| burst.iter().filter(|it| it.position == last).count() == 1).count();
     (once >= 2 && 3 * once >= 2 * whole.len() && lasts.all(|other| other == last)).then_some(last)
 }
 
+/// Whether a burst has lacked the series after one that had it. Earlier ones may be from before the first save.
+fn has_been_skipped(bursts: &[Burst<'_>], position: usize) -> bool {
+    let presences = bursts.iter().map(|burst| ended_ms(burst, position).is_some());
+    presences.skip_while(|is_present| !is_present).any(|is_present| !is_present)
+}
+
 fn is_other_data(series: &Series) -> bool {
-    series.class == FileClass::Data && !is_called_best(&series.newest().last_path)
+    series.class == FileClass::Data && !is_best(series)
+}
+
+fn is_best(series: &Series) -> bool {
+    is_called_best(&series.newest().last_path)
 }
 
 fn ended_ms(burst: &Burst<'_>, position: usize) -> Option<i64> {

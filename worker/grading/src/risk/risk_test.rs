@@ -162,7 +162,6 @@ fn risk_warning_proposes_the_file_before_the_longest_rests() {
         (&["model.pt", "state.json"][..], "state.json"),
         (&["state.json", "model.pt"], "model.pt"),
         (&["resnet50-model.pt"], "resnet50-model.pt"),
-        (&["model.pt", "state.json", "best-model.pt"], "state.json"),
         (&["step-{}/model.pt", "step-{}/meta.json"], "step-*/meta.json"),
         (&["step-{}/model.pt", "LATEST"], "LATEST"),
         (&["epoch=0-step={}-model.ckpt"], "epoch=*-step=*-model.ckpt"),
@@ -175,6 +174,16 @@ fn risk_warning_proposes_the_file_before_the_longest_rests() {
         folder.saves(files);
         assert_eq!(folder.done().as_deref(), Some(expected), "{files:?}");
     }
+}
+
+#[test]
+fn risk_warning_proposes_a_done_before_a_best_model_once_a_save_has_lacked_that() {
+    let mut folder = Folder::new();
+    folder.saves(&["model.pt", "state.json", "best-model.pt"]);
+    assert_eq!(folder.done(), None);
+    folder.save(130, &["model.pt", "state.json"], 7_000);
+    folder.save(140, &["model.pt", "state.json", "best-model.pt"], 7_000);
+    assert_eq!(folder.done().as_deref(), Some("state.json"));
 }
 
 #[test]
