@@ -211,14 +211,15 @@ impl Grader {
             && !self.is_part_of_growing_save(file)
     }
 
-    /// Whether the saves add to this data and to other data, and the program has written nothing else since it began
-    /// these files. As busy files, they could be stored between the two additions of one save.
+    /// Whether the saves add to this file and to others, one of them data, and the program has written nothing else
+    /// since it began these. As busy files, they could be stored between the two additions of one save.
     fn is_part_of_growing_save(&self, file: &FileState) -> bool {
-        if file.class != FileClass::Data || !self.habits.has_saved_with_others(&file.role) {
+        if !self.habits.has_saved_with_others(&file.role) {
             return false;
         }
-        let mut growing = self.files.values().filter(|it| it.class == FileClass::Data && it.only_has_grown());
-        growing.any(|it| self.last_writes.version_ms <= Some(it.first_ms))
+        let growing = || self.files.values().filter(|it| it.only_has_grown() && !it.is_busy());
+        growing().any(|it| it.class == FileClass::Data)
+            && growing().any(|it| self.last_writes.version_ms <= Some(it.first_ms))
     }
 
     /// Whether the versions of a file follow each other too quickly for a snapshot between two of them.

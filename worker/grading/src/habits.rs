@@ -211,8 +211,10 @@ impl Habits {
         })
     }
 
+    /// Whether the program saves again and again, also if its newest save is of a new kind.
     pub(crate) fn has_recurring_save(&self) -> bool {
-        self.main.as_ref().is_some_and(|main| main.is_recurring)
+        let mut roles = self.layouts.iter().flat_map(|layout| layout.roles.keys());
+        self.main.as_ref().is_some_and(|main| main.is_recurring) || roles.any(|role| self.is_recurring(role))
     }
 
     #[must_use]
