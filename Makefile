@@ -6,7 +6,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 MAKEFLAGS += --no-print-directory
 
-SUITES := $(addprefix test-,upgrade full counts wheel packages dist gpu real resume growth faults faults-repeated torchft tune loop docs clients serving slurm ui ansible machines aws-guide machine-files)
+SUITES := $(addprefix test-,upgrade long full counts wheel packages dist gpu real resume growth faults faults-repeated torchft tune loop docs clients serving slurm ui ansible machines aws-guide machine-files)
 .PHONY: help setup build wheel package profile dist publish demo quick mutants test test-system test-all $(SUITES) sim sim-plants model fuzz chaos soak check check-macos fix bench bench-pairs bench-pipelines bench-resume bench-saves bench-serving docs clean
 
 DAILY := demo quick test check fix mutants
@@ -67,6 +67,9 @@ LAST_RELEASE := 4c02021
 test-upgrade: setup ## upgrade clusters of the last release, which it builds once, and of older ones that are built
 	@scripts/released.sh $(LAST_RELEASE)
 	@scripts/suites/test-rust.sh --selected --workspace --test cluster upgrade::
+
+test-long: setup ## run the Rust tests that compute too long for the gate; do so after a change of the simulator
+	@scripts/suites/test-rust.sh --long
 
 test-full: $(OPTIMISED) ## run the long versions of the Rust tests, with optimisation
 	@seed=$$(date +%s); echo "property tests: PROPTEST_RNG_SEED=$${PROPTEST_RNG_SEED:=$$seed}"; \

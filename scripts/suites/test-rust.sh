@@ -6,7 +6,8 @@
 # A first argument selects another mode:
 #
 #   --quick      for `make test`: not tests/slow-tests.txt, and only tests/quick-clusters.txt
-#   --system     for `make test-system`: all others
+#   --system     for `make test-system`: all others but tests/long-tests.txt
+#   --long       for `make test-long`: that list
 #   --selected   only the packages and targets that further arguments select; installs no system package
 #   --units      the same in the sizes of `cargo test`, and without a build of the program
 set -euo pipefail
@@ -72,8 +73,13 @@ case "${1:-}" in
     ;;
 --system)
     provide_peers
-    run --workspace --tests "${@:2}" -- $(names slow-tests)
-    run --workspace --test cluster --test chaos "${@:2}" -- $(names quick-clusters --skip) --skip upgrade::earlier::
+    run --workspace --tests "${@:2}" -- $(names slow-tests) $(names long-tests --skip)
+    run --workspace --test cluster --test chaos "${@:2}" -- $(names quick-clusters --skip) \
+        $(names long-tests --skip) --skip upgrade::earlier::
+    ;;
+--long)
+    provide_peers
+    run --workspace --tests --test cluster "${@:2}" -- $(names long-tests)
     ;;
 --units)
     # A crate may have no unit tests.

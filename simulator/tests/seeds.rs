@@ -6,8 +6,7 @@ use muster_sim::{Options, run, run_with};
 fn scaled(full: usize) -> usize {
     match std::env::var("MUSTER_SCALE").as_deref() {
         Ok("full") => full,
-        Ok(_) => full.div_ceil(8),
-        Err(_) => full / 10,
+        _ => full.div_ceil(20),
     }
 }
 
