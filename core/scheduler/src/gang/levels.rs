@@ -74,7 +74,7 @@ fn levels_with_spares(gang: &Gang, candidates: &[Candidate<'_>], size: usize) ->
 /// Numbers in the order of the names.
 fn numbered<T: Ord>(names: impl Iterator<Item = Option<T>>) -> Vec<u32> {
     let names: Vec<Option<T>> = names.collect();
-    // Neighbours often share their domain, and comparing names takes most of the time of a small gang.
+    // Neighbours often share their domain, so sorting their runs compares fewer names.
     let runs: Vec<&[Option<T>]> = names.chunk_by(PartialEq::eq).collect();
     let mut order: Vec<usize> = (0..runs.len()).filter(|run| runs[*run][0].is_some()).collect();
     order.sort_unstable_by_key(|run| &runs[*run][0]);
