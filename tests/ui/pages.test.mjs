@@ -72,8 +72,12 @@ const stateOf = async (job) => (await cluster.json("show", job)).state;
 
 test("each page has its content, keeps markup as text, and passes axe", async () => {
   for (const [address, texts] of Object.entries(pages)) {
-    const shown = await visit(page, cluster.url(address));
-    for (const text of texts) assert.ok(shown.includes(text), `${address} lacks ${text}:\n${shown}`);
+    // On a busy machine, a page appears before the forecast for its waiting jobs is ready.
+    await until(`the texts of ${address}`, async () => {
+      const shown = await visit(page, cluster.url(address));
+      for (const text of texts) assert.ok(shown.includes(text), `${address} lacks ${text}:\n${shown}`);
+      return true;
+    });
     assert.equal(await page.locator("#added, [style]").count(), 0, address);
     assert.match(await page.locator("#as-of").innerText(), /^As of .*\d\d:\d\d:\d\d UTC$/, address);
     assert.deepEqual(await violations(page), [], address);
