@@ -332,14 +332,19 @@ async fn overwritten_save_of_an_outage_is_committed_if_the_next_one_is_interrupt
     rig.write("last.pkl", "epoch 1");
     until("the first commit", || !rig.grades().is_empty()).await;
     // That commit waits for the coordinators.
+    let has_copy = |text: &str| {
+        let paths =
+            walkdir::WalkDir::new(rig.top.path()).into_iter().flatten().map(walkdir::DirEntry::into_path);
+        paths
+            .filter(|path| *path != rig.path("last.pkl"))
+            .any(|path| fs::read(path).is_ok_and(|it| it == text.as_bytes()))
+    };
     for text in ["epoch 2", "epoch 3"] {
         rig.write("last.pkl", text);
-        let copies = || walkdir::WalkDir::new(rig.top.path()).into_iter().flatten();
-        let is_copy = |path: PathBuf| {
-            path != rig.path("last.pkl") && fs::read(path).is_ok_and(|it| it == text.as_bytes())
-        };
-        until("the copy", || copies().any(|entry| is_copy(entry.into_path()))).await;
+        until("the copy", || has_copy(text)).await;
     }
+    // A copy exists before it is checked against its original. Only then does it replace the one before.
+    until("the end of the older copy", || !has_copy("epoch 2")).await;
     rig.write("last.pkl", "ep");
     rig.signal(&["last.pkl"]);
     let answer = async {
