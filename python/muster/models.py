@@ -968,9 +968,11 @@ class DeviceDoc(TypedDict):
     breaker: BreakerDoc | None
     ends: dict[str, int]
     faults: int
+    foreign_memory: NotRequired[int | None]
     health: str
     history: list[DeviceNoteDoc]
     holders: list[HolderDoc]
+    idle: NotRequired[bool]
     index: int | None
     memory: int
     model: str
@@ -1185,8 +1187,10 @@ class GpuDoc(TypedDict):
     """One GPU of a worker."""
 
     compute_capability: str
+    foreign_memory: NotRequired[int | None]
     health: str
     held_by: str | None
+    idle: NotRequired[bool]
     links: list[LinkDoc]
     memory: int
     mig: str | None
@@ -2144,6 +2148,7 @@ class QueueUpdate(TypedDict):
     create: NotRequired[str | None]
     growth: NotRequired[str | None]
     half_life: NotRequired[str | None]
+    idle: NotRequired[str | None]
     lease: NotRequired[str | None]
     lease_max: NotRequired[str | None]
     lend: NotRequired[list[str] | None]
@@ -3341,11 +3346,13 @@ class UnusedTaskDoc(TypedDict):
     """A task with a larger request than it needed, or whose GPUs mostly wait. Requests are those of one worker."""
 
     attempts: int
+    enough_gpu_memory: NotRequired[int | None]
     enough_gpus: float | None
     enough_memory: int | None
     gpu_memory_peak: int | None
     gpu_permille: int | None
     gpus: int
+    idle_gpu_seconds: NotRequired[float | None]
     job: int
     memory: int
     memory_peak: int | None
@@ -3399,6 +3406,7 @@ class UsageSummaryDoc(TypedDict):
     gpu_memory: MeanPeakDoc | None
     gpu_permille: MeanPeakDoc | None
     gpus: list[GpuUsageDoc]
+    idle_gpu_ms: NotRequired[int | None]
     memory: MeanPeakDoc | None
     power_milliwatts: MeanPeakDoc | None
     samples: int

@@ -8,6 +8,7 @@ use muster_devices::amd::Search;
 use muster_devices::machine::{self, MachineError, MachineFile};
 use muster_devices::nvml::{LIBRARY, Source};
 use muster_devices::ports::PortChoice;
+use muster_devices::selection::GpuSelection;
 use muster_isolation::{IsolationConfig, IsolationError, Level};
 use muster_model::jobs::container::Mount;
 use muster_model::values::duration::Millis;
@@ -115,6 +116,9 @@ pub struct WorkerConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct DevicesConfig {
+    /// The GPUs to offer. Default: those that the worker's own variables select, or else all.
+    pub only: Option<Vec<GpuName>>,
+    pub foreign_memory: ForeignMemoryRule,
     /// The file that injects faults into simulated devices. Default: `gpu-faults` in the data
     /// directory.
     pub fault_file: Option<PathBuf>,
@@ -144,7 +148,39 @@ pub struct DevicesConfig {
     pub is_trial: bool,
 }
 
+/// A GPU by its number or its UUID.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(untagged, expecting = "the number or the UUID of a GPU")]
+pub enum GpuName {
+    Number(u32),
+    Text(String),
+}
+
+/// What GPU memory of programs outside of Muster means for new tasks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ForeignMemoryRule {
+    /// It is not free.
+    #[default]
+    Count,
+    Ignore,
+}
+
 impl DevicesConfig {
+    /// The real GPUs that the worker was given. `None` for all.
+    #[must_use]
+    pub fn selection(&self) -> Option<GpuSelection> {
+        let entries = |name: &GpuName| match name {
+            GpuName::Number(number) => vec![number.to_string()],
+            // As in the variables.
+            GpuName::Text(text) => {
+                text.split(',').filter(|it| !it.trim().is_empty()).map(str::to_owned).collect()
+            }
+        };
+        let only: Option<Vec<String>> = self.only.as_ref().map(|all| all.iter().flat_map(entries).collect());
+        GpuSelection::of(only.as_deref(), |name| Some(std::env::var_os(name)?.to_string_lossy().into_owned()))
+    }
+
     /// The directory below which all files of the kernel about devices are read.
     #[must_use]
     pub fn root(&self) -> PathBuf {
@@ -256,6 +292,8 @@ pub enum ConfigError {
     Machine(#[from] MachineError),
     #[error("a worker cannot both simulate GPUs and replay a machine file")]
     MachineAndGpus,
+    #[error("devices.only names the GPU {entry:?}, but this machine has {known}")]
+    UnknownGpu { entry: String, known: String },
     #[error(transparent)]
     Store(#[from] muster_store::StoreError),
     #[error(transparent)]
@@ -290,6 +328,7 @@ impl ConfigError {
             Self::Gpus(_) => "write --gpus 8xH100-80GB, or in a file gpus = \"8xH100-80GB\"",
             Self::Machine(error) => error.hint(),
             Self::MachineAndGpus => "remove `gpus` or `devices.machine`",
+            Self::UnknownGpu { .. } => "write numbers or UUIDs as `nvidia-smi -L` prints them",
             Self::Store(error) => error.hint(),
             Self::Notice(error) => error.hint(),
             Self::Isolation(error) => error.hint(),

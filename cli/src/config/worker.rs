@@ -183,7 +183,14 @@ const DEVICES: Section = Section {
         text("devices.fault_file", NO_FLAG)
             .example("/run/muster/gpu-faults")
             .default_is("`gpu-faults` in the data directory")
-            .help("File with the faults that simulated GPUs report"),
+            .help("File with the faults, loads and other programs that simulated GPUs report"),
+        list("devices.only", NO_FLAG)
+            .example("0")
+            .default_is("those in the worker's `CUDA_VISIBLE_DEVICES` or `ROCR_VISIBLE_DEVICES`, or else all")
+            .help("The GPUs to offer, by UUID or by their number in `nvidia-smi`"),
+        text("devices.foreign_memory", NO_FLAG)
+            .default("count")
+            .help("`count`: GPU memory that other programs hold is not free; `ignore`: tasks start anyway"),
         text("devices.kernel_log", NO_FLAG)
             .example("/var/log/kern.log")
             .default_is("`/dev/kmsg`, if the worker may read it")

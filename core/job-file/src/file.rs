@@ -379,6 +379,15 @@ impl JobFile {
         serde_json::to_string(self).expect("a job file is JSON")
     }
 
+    /// Whether the file has a value that members of 0.5.0 cannot parse.
+    #[must_use]
+    pub fn needs_version_6(&self) -> bool {
+        let usual = self.defaults.iter().filter_map(|defaults| defaults.resources.as_ref());
+        let own = self.tasks.0.iter().filter_map(|(_, task)| task.resources.as_deref());
+        let mut fractions = usual.chain(own).filter_map(|resources| resources.gpus.as_ref()?.0.fraction);
+        fractions.any(|fraction| matches!(fraction, crate::fields::request::Fraction::Memory(_)))
+    }
+
     /// Whether the file has a field that members of 0.4.0 cannot parse.
     #[must_use]
     pub fn needs_version_5(&self) -> bool {

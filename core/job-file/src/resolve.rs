@@ -576,4 +576,4 @@ impl<'a> Resolver<'a> {
 }
 
 /// Every job stores these settings at least once, so their size is limited.
-const _: () = assert!(size_of::<TaskCommon>() <= 768);
+const _: () = assert!(size_of::<TaskCommon>() <= 776);

@@ -62,8 +62,8 @@ schema!(Cpus, "Cpus", false, |_g| json_schema!({
     "type": ["number", "string"], "format": "muster-cpus", "examples": [2, 0.5]
 }));
 schema!(Fraction, "Fraction", false, |_g| json_schema!({
-    "description": "A fraction of one GPU.",
-    "type": ["number", "string"], "format": "muster-fraction", "examples": [0.5, "1/6"]
+    "description": "A fraction of one GPU, or a size of its memory.",
+    "type": ["number", "string"], "format": "muster-fraction", "examples": [0.5, "1/6", "12GiB"]
 }));
 schema!(RunFile, "Run", false, |_g| json_schema!({
     "description": "A string for /bin/sh -c, or a list of arguments that is executed without a shell.",

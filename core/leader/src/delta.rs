@@ -116,7 +116,6 @@ impl Leader {
             changes.ended.extend(ranks.map(|(rank, seat)| (*token, rank, seat.worker)));
             if live.is_none() {
                 self.timeouts.on_ended(&self.view, *token);
-                self.idle_gpus.on_ended(*token);
                 self.stalls.on_ended(*token);
             }
         }

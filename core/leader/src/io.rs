@@ -60,14 +60,10 @@ pub enum Input {
         session: SessionId,
         notice: Notice,
     },
-    /// A worker measured its devices: some are in use (`computing`), some are idle (`empty`), and the others
-    /// are unknown. Measurements never enter the log.
+    /// A worker measured its devices. Measurements never enter the log.
     Measured {
         worker: WorkerId,
-        computing: Vec<String>,
-        empty: Vec<String>,
-        /// Attempts that got input through a tunnel.
-        entered: Vec<Token>,
+        gpus: GpuUse,
     },
     /// A worker measured the progress of its ranks.
     Vitals {
@@ -209,4 +205,17 @@ pub struct PoolUse {
     pub cpu_milli_granted: u64,
     /// Number of workers in each state.
     pub workers: BTreeMap<&'static str, u32>,
+}
+
+/// What a measurement says about the use of a worker's devices, each by its UUID.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct GpuUse {
+    /// Devices with at least one process.
+    pub computing: Vec<String>,
+    /// Devices without a process and without load.
+    pub empty: Vec<String>,
+    /// Attempts that got input through a tunnel.
+    pub entered: Vec<Token>,
+    pub idle: Vec<muster_model::workers::idle::IdleGpu>,
+    pub foreign: muster_model::workers::foreign_memory::ForeignMemory,
 }

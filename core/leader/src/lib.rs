@@ -55,6 +55,6 @@ mod timeouts;
 mod timers;
 mod training;
 
-pub use io::{Input, Output, PoolUse, SessionId, Signals};
+pub use io::{GpuUse, Input, Output, PoolUse, SessionId, Signals};
 pub use step::Leader;
 pub use timers::KEEP_JOBS_MS;

@@ -234,6 +234,7 @@ impl Leader {
             if self.on_question_report(worker, &report) {
                 continue;
             }
+            self.idle_gpus.on_report(report.token);
             // The log of 0.2.0 has no such fields.
             match &mut report.kind {
                 _ if self.view.version.rules().is_tagged() => {}

@@ -3,7 +3,7 @@
 
 use crate::autoscale::{Cycle, Scaling};
 use crate::conditions::Conditions;
-use crate::gpu::{ForeignProcesses, GpuHealth, IdleGpus};
+use crate::gpu::{EmptyGpus, ForeignMemories, ForeignProcesses, GpuHealth, IdleGpus};
 use crate::io::{Input, Output};
 use crate::leases::{Heartbeat, Leases};
 use crate::lookups::Lookups;
@@ -70,7 +70,9 @@ pub struct Leader {
     pub(crate) gpu_health: GpuHealth,
     pub(crate) preemption: Preemption,
     pub(crate) foreign_processes: ForeignProcesses,
+    pub(crate) foreign_memories: ForeignMemories,
     pub(crate) idle_gpus: IdleGpus,
+    pub(crate) empty_gpus: EmptyGpus,
     pub(crate) scaling: Scaling,
     pub(crate) services: Services,
     pub(crate) renderer: Renderer,
@@ -96,7 +98,7 @@ impl Leader {
     /// Sets the policy for attempts whose GPUs are idle.
     #[must_use]
     pub fn with_idle(self, idle: Option<IdlePolicy>) -> Self {
-        Self { idle_gpus: IdleGpus::new(idle), ..self }
+        Self { empty_gpus: EmptyGpus::new(idle), ..self }
     }
 
     /// Sets how long finished jobs are kept, ms.
@@ -146,10 +148,12 @@ impl Leader {
             Input::Notice { session, notice } => {
                 self.preemption.on_notice(&self.view, &mut self.sessions, session, notice, tick);
             }
-            Input::Measured { worker, computing, empty, entered } => {
-                self.must_plan |= self.foreign_processes.on_measured(&mut self.view, worker, &computing);
-                self.idle_gpus.on_measured(&self.view, tick, worker, &empty);
-                self.idle_gpus.on_entered(worker, &entered);
+            Input::Measured { worker, gpus } => {
+                self.must_plan |= self.foreign_processes.on_measured(&mut self.view, worker, &gpus.computing);
+                self.must_plan |=
+                    self.foreign_memories.on_measured(&mut self.view, now, worker, gpus.foreign);
+                self.idle_gpus.on_measured(&self.view, tick, worker, &gpus.idle);
+                self.empty_gpus.on_measured(&self.view, tick, worker, &gpus.empty, &gpus.entered);
             }
             Input::Vitals { worker, mut vitals } => {
                 self.pruning.on_vitals(&self.view, worker, &mut vitals);
@@ -198,7 +202,7 @@ impl Leader {
             leases: self.leases.next_term(),
             proposals: self.proposals.next_term(),
             gpu_health: self.gpu_health.next_term(),
-            idle_gpus: self.idle_gpus.next_term(),
+            empty_gpus: self.empty_gpus.next_term(),
             scaling: self.scaling.next_term(),
             keep_jobs: self.keep_jobs,
             ..Self::new()
@@ -219,6 +223,8 @@ impl Leader {
         self.on_delta(now, state);
         let tick = self.tick(now);
         self.leases.on_elected(&self.view, now, tick, &known);
+        self.foreign_memories.on_elected(&self.view, now);
+        self.idle_gpus.on_elected(&mut self.view, now);
     }
 
     /// This member still leads after it was suspended, or after it had no majority. Workers could not renew

@@ -102,7 +102,9 @@ impl Leader {
         commands.extend(self.timers.check_budgets(now, tick, self.view.live.len()));
         commands.extend(self.barriers.due(&self.view, &mut self.sessions, now, tick));
         commands.extend(self.stalls.due(&self.view, now, tick));
-        commands.extend(self.idle_gpus.due(&self.view, now, tick));
+        commands.extend(self.empty_gpus.due(&self.view, now, tick));
+        self.must_plan |= self.idle_gpus.due(&mut self.view, now, tick, &mut commands);
+        self.must_plan |= self.foreign_memories.due(&mut self.view, now, &mut commands);
         commands.extend(self.services.due(&self.view, now, tick));
         if self.timers.is_spot_check_due(now) {
             self.view.look_at_spot();

@@ -131,6 +131,9 @@ pub enum ClusterEventKind {
     /// The folder of a task goes on changing without a complete checkpoint. The subject is the ID of its job.
     #[serde(skip)]
     JobAtRisk,
+    /// An idle task will soon yield its GPUs to waiting ones. The subject is the ID of its job.
+    #[serde(skip)]
+    JobIdle,
 }
 
 impl ClusterEventKind {
@@ -235,6 +238,7 @@ impl ClusterEvent {
             Kind::RepairWaits => format!("worker {subject} still waits for its reboot"),
             Kind::NeedsRepair => format!("worker {subject} needs repair"),
             Kind::JobDeadlocked => format!("job {subject} is in a deadlock"),
+            Kind::JobIdle => format!("job {subject} holds idle GPUs"),
             Kind::JobAtRisk => format!("job {subject} has work at risk"),
             Kind::JobStalled => format!("job {subject} has stalled"),
             Kind::WorkerSuspected => format!("worker {subject} is a suspect"),

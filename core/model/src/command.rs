@@ -572,4 +572,15 @@ pub enum Command {
         token: Token,
         warning: Box<crate::training::risk::RiskWarning>,
     },
+    /// The leader has found that attempts hold idle GPUs, or no longer do.
+    #[serde(skip)]
+    JudgeIdle {
+        verdicts: Vec<crate::workers::idle::IdleVerdict>,
+    },
+    /// Replaces what programs outside of Muster hold of a worker's GPUs.
+    #[serde(skip)]
+    SetForeignMemory {
+        worker: WorkerId,
+        held: crate::workers::foreign_memory::ForeignMemory,
+    },
 }

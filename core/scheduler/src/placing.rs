@@ -111,13 +111,16 @@ impl Cycle {
             self.excluded.clone_from(&facts.excluded);
         }
         // 2. What the quotas of the queue and the limits of the user allow.
-        let Some(common) = within_quotas(tree, queue, opened, &view.capacity.models) else {
+        let Some(common) = within_quotas(tree, queue, opened, view) else {
             let mut room = self.find_room(view, tree, at, Shortage::Quota);
             let waits = self.take_room(view, board, tree, room.take_if(|room| room.is_prompt))
                 || self.preempt(view, board, (tree, queue), (opened, opened.common), at)
                 || self.take_room(view, board, tree, room)
                 || self.end_deadlock(view, board, tree, at);
-            return if waits { Then::NextIndex } else { Then::NextLane };
+            if waits {
+                return Then::NextIndex;
+            }
+            return self.pass_with_fewer_victims(view, board, opened, at).unwrap_or(Then::NextLane);
         };
         let is_limited = matches!(common, Cow::Owned(_));
         let mut ask = Cow::Borrowed(&facts.ask);
@@ -195,7 +198,7 @@ impl Cycle {
         let facts = opened.facts.as_ref()?;
         self.looks += if facts.looks > 0 || facts.candidates.is_some() { view.workers.len() } else { 0 };
         let queue = tree.number(&opened.job.spec.queue);
-        let common = within_quotas(tree, queue, opened, &view.capacity.models)?;
+        let common = within_quotas(tree, queue, opened, view)?;
         let is_limited = matches!(common, Cow::Owned(_));
         let ask = Ask::of(&common);
         self.excluded.clone_from(&facts.excluded);
@@ -407,6 +410,9 @@ impl Cycle {
             self.replicas.on_stuck(of, opened.request);
             return Then::NextClass;
         }
+        if let Some(then) = self.pass_with_fewer_victims(view, board, opened, at) {
+            return then;
+        }
         if may_claim && !self.first_turns.is_current {
             let need = Need { at, asker: Asker::of(view, opened, at, tree, queue), ask: request.ask.clone() };
             self.reserve_ahead(view, board, (&need, opened.request), placements);
@@ -430,6 +436,26 @@ impl Cycle {
         }
         // An equal request does not fit later in this cycle either.
         if request.is_limited || awaits_machine { Then::NextLane } else { Then::Full }
+    }
+
+    /// An index that has fewer victims than an equal request neither reserves workers, nor speaks for the tasks
+    /// behind it. Either would keep those from their victims. `None` for any other index.
+    fn pass_with_fewer_victims(
+        &mut self,
+        view: &View,
+        board: &mut CapacityIndex,
+        opened: &Opened<'_>,
+        at: IndexRef,
+    ) -> Option<Then> {
+        if !self.preemptions.has_fewer_victims(view, at) || self.refused >= REFUSED_MAX {
+            return None;
+        }
+        self.refused += 1 + opened.facts.as_ref().map_or(0, |facts| facts.looks) / LOOKS_PER_CLASS;
+        if view.has_yielded(at) {
+            return Some(Then::NextIndex);
+        }
+        self.release(view, board, opened.class);
+        Some(Then::NextClass)
     }
 
     /// Places an index, and uses what other gangs keep last. A gang may prefer to wait for its own workers.

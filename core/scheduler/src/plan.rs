@@ -192,7 +192,7 @@ impl Cycle {
         Self {
             now,
             moves: Vec::new(),
-            preemptions: Preemptions::new(view),
+            preemptions: Preemptions::new(view, now),
             first_turns: FirstTurns::default(),
             look_at: view.asked.values().min().map(|at| at.plus(ASKED_MS)),
             ports: GangPorts::new(now),

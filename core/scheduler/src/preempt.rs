@@ -24,6 +24,7 @@ use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::jobs::job_spec::TaskCommon;
 use muster_model::jobs::placement::Seat;
 use muster_model::queues::{Claim, InUse, QueueTree};
+use muster_model::time::Tick;
 use muster_model::workers::used_resources::Used;
 use muster_state::LiveDelta;
 use one_seat::SeatRequest;
@@ -52,6 +53,8 @@ pub(crate) struct Preemptions {
     pub planned: Vec<Preemption>,
     /// Whether tasks of any queue can be preempted. Calculated once, because it looks at all queues.
     is_on: bool,
+    /// The idle attempts that stop for any waiting task.
+    yielding: Vec<Token>,
     /// Attempts that are stopping, or will be.
     pub stopping: BTreeSet<Token>,
     /// Resources in use on workers once these have stopped, with what is reserved there.
@@ -64,15 +67,22 @@ pub(crate) struct Preemptions {
 }
 
 impl Preemptions {
-    pub fn new(view: &View) -> Self {
+    pub fn new(view: &View, now: Tick) -> Self {
         let stopping = view.stopping.iter().chain(view.asked.keys()).copied().collect();
-        Self { is_on: view.specs.has_preemption(), stopping, ..Self::default() }
+        let yielding = view.yielding(now).collect();
+        Self { is_on: view.specs.has_preemption(), yielding, stopping, ..Self::default() }
+    }
+
+    /// Whether an equal request may preempt where this index cannot: it has yielded, or idle attempts are its own.
+    pub fn has_fewer_victims(&self, view: &View, at: IndexRef) -> bool {
+        let is_own = |token: &Token| view.live.get(token).is_some_and(|live| live.attempt.at.job == at.job);
+        view.has_yielded(at) || self.yielding.iter().any(is_own)
     }
 
     /// Whether a search for this claim is allowed and can find anything.
     pub fn may_search(&self, view: &View, claim: &Claim) -> bool {
-        let is_lowest = view.levels.keys().next().is_none_or(|lowest| *lowest >= claim.priority);
-        let has_chance = !self.stopping.is_empty() || !is_lowest || claim.is_owed();
+        let finds_idle = claim.waiting_job.is_some() && !self.yielding.is_empty();
+        let has_chance = !self.stopping.is_empty() || may_outrank(view, claim) || finds_idle;
         self.searches < SEARCHES_MAX && (claim.taker.is_some() || (self.is_on && has_chance))
     }
 
@@ -107,6 +117,11 @@ impl Preemptions {
     }
 }
 
+/// Whether the priority or the quota of the claim may give it a right to a running attempt.
+fn may_outrank(view: &View, claim: &Claim) -> bool {
+    claim.is_owed() || view.levels.keys().next().is_some_and(|lowest| *lowest < claim.priority)
+}
+
 /// A set of attempts to stop, and where a unit could start without them.
 pub(crate) struct Choice {
     pub victims: Vec<Victim>,
@@ -137,11 +152,12 @@ impl Cycle {
         let is_allowed = taker.is_some() || self.preemptions.is_on;
         let Some(facts) = opened.facts.as_ref().filter(|_| is_allowed) else { return false };
         // A task with a deadline also waits for the right kind of worker, which this does not decide.
-        if common.deadline.is_some() || self.preemptions.searches >= SEARCHES_MAX {
+        if common.deadline.is_some() || self.preemptions.searches >= SEARCHES_MAX || view.has_yielded(at) {
             return false;
         }
         let mut claim = Claim::new(tree, queue, opened.job.spec.priority, opened.asked.clone());
         claim.taker = taker;
+        claim.waiting_job = Some(at.job);
         if !self.preemptions.begin_search(view, &claim) {
             return false;
         }
@@ -178,6 +194,7 @@ impl Cycle {
         };
         if sizes.is_empty()
             || common.deadline.is_some()
+            || view.has_yielded(at)
             || !self.preemptions.begin_search(view, &Claim::of_quota(tree, queue, opened.asked.clone()))
         {
             return false;
@@ -264,8 +281,8 @@ impl Cycle {
         used
     }
 
-    /// Workers for which `suits` is true, with attempts that the claim can preempt. Those with the lowest priority
-    /// are first, because a cycle cannot consider all attempts of a large cluster.
+    /// Workers for which `suits` is true, with attempts that the claim can preempt. Idle ones and those with the
+    /// lowest priority are first, because a cycle cannot consider all attempts of a large cluster.
     fn workers_with_victims(
         &mut self,
         view: &View,
@@ -275,7 +292,11 @@ impl Cycle {
     ) -> BTreeSet<WorkerId> {
         let mut workers = BTreeSet::new();
         let mut is_suitable: BTreeMap<WorkerId, bool> = BTreeMap::new();
-        for token in view.levels.values().flatten() {
+        let idle = self.preemptions.yielding.clone();
+        // A search that only idle attempts have made worthwhile must leave the time of the cycle to others.
+        let has_other_victims = idle.is_empty() || claim.taker.is_some() || may_outrank(view, claim);
+        let others = view.levels.values().flatten().take_while(|_| has_other_victims);
+        for token in idle.iter().chain(others) {
             if self.preemptions.considered >= CONSIDERED_MAX {
                 break;
             }

@@ -8,6 +8,8 @@ use crate::unit::stake::{self, GroupStake, UnsavedWork};
 use crate::view::View;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::Attempt;
+use muster_model::jobs::checkpoint::Checkpoint;
+use muster_model::jobs::placement::WHOLE;
 use muster_model::queues::{Claim, Holder, InUse, QueueTree};
 use muster_model::time::Tick;
 use muster_model::training::group::GroupId;
@@ -40,6 +42,8 @@ pub(crate) struct Victim {
     pub has_deadline: bool,
     /// Whether it is a gang that continues on the workers that the claim leaves.
     pub shrinks: bool,
+    /// Whether it stops because it is idle. No priority or quota protects it, and it preempts no others afterwards.
+    pub is_idle: bool,
 }
 
 /// The group of a victim.
@@ -82,7 +86,12 @@ impl Victim {
     pub fn is_open_to(&self, claim: &Claim, tree: &QueueTree) -> bool {
         let own =
             Holder { queue: self.queue, priority: self.priority, asked: &self.asked, in_use: &self.in_use };
-        stake::may_take(claim, tree, own, self.stake())
+        self.is_idle || stake::may_take(claim, tree, own, self.stake())
+    }
+
+    /// Whether it can preempt others when it waits again.
+    pub fn may_preempt_later(&self) -> bool {
+        !self.has_deadline && !self.is_idle
     }
 
     /// Whether this attempt stops with the victim.
@@ -128,6 +137,7 @@ impl View {
             group,
             has_deadline: common.deadline.is_some(),
             shrinks: false,
+            is_idle: false,
         })
     }
 
@@ -150,6 +160,15 @@ impl View {
         {
             return None;
         }
+        if claim.waiting_job.is_some_and(|waiting| waiting != attempt.at.job)
+            && self.yields(attempt, now)
+            && let Some(victim) = self.holder(tree, token, stopping, now)
+            && !self.is_protected_as_unsaved(&job.spec.queue, &victim, kept)
+        {
+            // It loses no GPU work by waiting, so it costs less than any restart. Small ones still go first.
+            let cost = victim.freed().gpu_milli.div_ceil(WHOLE.into()).max(1);
+            return Some(Victim { cost, is_idle: true, ..victim });
+        }
         if let Some(cost) = self.slices.cost(claim.taker, token) {
             return self.holder(tree, token, stopping, now).map(|victim| Victim { cost, ..victim });
         }
@@ -160,8 +179,7 @@ impl View {
             && self.specs.is_preemptible(&job.spec.queue)
             && claim.outranks(tree, queue, job.spec.priority)
             && let Some(victim) = self.holder(tree, token, stopping, now)
-            && (!self.specs.protects_unsaved(&job.spec.queue)
-                || stake::is_saved(victim.unit, kept, victim.stake()))
+            && !self.is_protected_as_unsaved(&job.spec.queue, &victim, kept)
             && victim.is_open_to(claim, tree)
         {
             let first = claim.first_priorities.get(&queue).copied().unwrap_or(u8::MAX);
@@ -170,6 +188,11 @@ impl View {
         }
         let cost = self.slices.later_cost(claim.taker, token)?;
         self.holder(tree, token, stopping, now).map(|victim| Victim { cost, ..victim })
+    }
+
+    /// Whether `--preemption saved` of this queue protects the victim, whose index has the checkpoints `kept`.
+    fn is_protected_as_unsaved(&self, queue: &str, victim: &Victim, kept: &[Checkpoint]) -> bool {
+        self.specs.protects_unsaved(queue) && !stake::is_saved(victim.unit, kept, victim.stake())
     }
 
     /// What a live attempt uses.
@@ -306,7 +329,8 @@ impl View {
             asked: &claim.asked,
             in_use: &claim.asked,
         };
-        let mut rivals = all.iter().filter(|victim| victim.queue != claim.queue && !victim.has_deadline);
+        let mut rivals =
+            all.iter().filter(|victim| victim.queue != claim.queue && victim.may_preempt_later());
         let is_undone = self.specs.is_preemptible(tree.name(claim.queue))
             && rivals.any(|victim| self.takes_back(tree, victim, running));
         tree.give_back(claim.queue, user, &claim.asked);

@@ -1,6 +1,7 @@
 //! The leader's view of the state: its own copy for planning and instructions. Deltas update it, so
 //! planning needs no lock that would block apply.
 
+mod gpu_use;
 mod moving;
 mod ready;
 mod seatings;
@@ -176,6 +177,9 @@ pub struct View {
     /// The indices that wait for the answer of a server. They are not in `queue`.
     pub questions: crate::Questions,
     pub(crate) suspicions: crate::workers::suspicions::Suspicions,
+    pub(crate) gpu_use: gpu_use::GpuUse,
+    /// The memory of the largest GPU that a worker has had, in bytes.
+    pub(crate) largest_gpu: u64,
 }
 
 impl View {
@@ -213,12 +217,14 @@ impl View {
             }
         }
         for task in delta.tasks {
+            self.gpu_use.on_reread(&task);
             self.learn_task(&task);
         }
         for (at, not_before) in delta.returned {
             self.put_back(at, not_before);
         }
         self.worked.extend(delta.worked);
+        self.gpu_use.on_yielded(&delta.yielded);
         self.learn_moves(delta.moves, &delta.live);
         self.learn_seatings(delta.seatings, &delta.live);
         for (token, live) in delta.live {
@@ -288,6 +294,8 @@ impl View {
         self.altered.insert(id);
         if let Some(worker) = &worker {
             self.spot.know(&worker.spec);
+            self.largest_gpu =
+                worker.spec.devices.iter().map(|it| it.memory).fold(self.largest_gpu, u64::max);
             self.successors.watched.extend((!worker.takes_work()).then_some(id));
         }
         if let Some(admission) = worker.as_ref().and_then(Worker::reboot_admission) {
@@ -331,6 +339,7 @@ impl View {
             }
         }
         self.update_suspect(id);
+        self.update_foreign_memory(id);
         recounted.iter().for_each(|live| self.count_use(&live.attempt, true));
         self.mask(id);
     }
@@ -357,6 +366,7 @@ impl View {
     }
 
     fn learn_live(&mut self, token: Token, live: Option<LiveDelta>) {
+        self.gpu_use.on_attempt(token, live.as_ref().map(|live| &live.attempt));
         if let Some(new) = live.as_ref().map(|live| &live.attempt).filter(|new| new.seats.len() > 1)
             && let Some(old) = self.live.get(&token).map(|live| &live.attempt)
             && (old.state, old.stop, &old.failed, &old.seats)
@@ -466,6 +476,7 @@ impl View {
         }
         let Some(job) = self.jobs.remove(&id) else { return };
         self.in_time.remove(&id);
+        self.gpu_use.on_job_ended(id);
         for number in 0..job.spec.groups.len() as u32 {
             self.groups.remove(&GroupId { job: id, number });
         }

@@ -100,6 +100,8 @@ pub struct Delta {
     pub questions: Vec<OpenQuestion>,
     /// The indices of those tasks whose question is answered or waived.
     pub answered: Vec<IndexRef>,
+    /// The indices in `tasks` and `returned` whose last attempt has yielded.
+    pub yielded: Vec<IndexRef>,
 }
 
 /// A new or changed job. `spec` is `None` if the view no longer needs the job.
@@ -251,6 +253,8 @@ impl State {
                 .filter(|i| i.state(at.index) == Some(IndexState::Pending))
                 .map(|i| i.memory(at.index).map_or(Tick(0), |m| m.not_before));
             delta.returned.extend(not_before.map(|tick| (*at, tick)));
+            let memory = not_before.and_then(|_| self.job(at.job)?.task(at.task).indices.memory(at.index));
+            delta.yielded.extend(memory.is_some_and(|it| it.has_yielded).then_some(*at));
             delta.moves.extend(not_before.and_then(|_| self.waiting_move(*at)).map(|it| (*at, it.clone())));
         }
         self.add_seatings(&mut delta);
@@ -377,6 +381,9 @@ impl State {
                     && job.open_question(no, *i).is_none()
             });
             delayed = late.map(|(i, m)| (i, m.not_before)).collect();
+            let yielded = run.indices.memories().filter(|(_, m)| m.has_yielded).map(|(i, _)| i);
+            let yielded = yielded.filter(|i| run.indices.state(*i) == Some(IndexState::Pending));
+            delta.yielded.extend(yielded.map(|i| IndexRef::new(id, no, i)));
             let moved = run.indices.memories().filter(|(_, m)| m.moves.is_some());
             let moved = moved.map(|(i, _)| IndexRef::new(id, no, i));
             delta.moves.extend(moved.filter_map(|at| Some((at, self.waiting_move(at)?.clone()))));

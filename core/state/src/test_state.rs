@@ -94,6 +94,15 @@ impl TestJob {
     }
 
     /// Requests one GPU of this model for the last task.
+    /// A part of these bytes, in a cluster whose smallest GPU has `smallest` bytes.
+    pub fn part(mut self, bytes: u64, smallest: u64) -> Self {
+        let mut request =
+            GpuRequest { amount: GpuAmount::Fraction(1), part_bytes: bytes, ..GpuRequest::default() };
+        request.expect_part_on(smallest);
+        self.last().resources.gpus = Some(request);
+        self
+    }
+
     pub fn one_gpu_of(self, model: &str) -> Self {
         self.gpus_of(1, model)
     }

@@ -104,6 +104,8 @@ inputs! {
         pub moves: Option<String>,
         /// `on` or `off`: whether running gangs with `elastic.grow` take further workers.
         pub growth: Option<String>,
+        /// How long a task may have no load on its GPUs before it yields to a waiting one, as in `30m`.
+        pub idle: Option<String>,
         /// The `timeout` of tasks that set none, as in `4h`.
         pub time: Option<String>,
         /// The longest `timeout`.

@@ -8,6 +8,7 @@
 mod agent;
 mod events;
 mod evict;
+mod gpu_use;
 mod health;
 pub mod input;
 mod lease;
@@ -24,6 +25,7 @@ mod evict_test;
 mod replicas_test;
 
 pub use agent::Agent;
+pub use gpu_use::{GpuHolders, GpuUse};
 pub use health::HealthWatch;
 pub use input::{Action, Adopted, Input, Instruction, Journaled, StartOrder};
 pub use lease::deadline;

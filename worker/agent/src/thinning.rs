@@ -7,6 +7,7 @@
 
 use muster_model::ids::{Token, WorkerId};
 use muster_model::training::vitals::{VITALS_MS, Vitals};
+use muster_model::workers::foreign_memory::ALLOWANCE;
 use muster_model::workers::network::PortSample;
 use muster_model::workers::telemetry::{DeviceSample, THINNING_MAX, Telemetry};
 
@@ -123,12 +124,14 @@ impl Thinning {
     pub fn admits_telemetry(&mut self, telemetry: &Telemetry, attempts: &[Token], is_needed: bool) -> bool {
         let is_first = self.sent.is_none() || self.sent_attempts != attempts;
         let has_news = is_first || self.sent.as_ref().is_some_and(|sent| differs(sent, telemetry));
-        // The ledger books idle GPUs of an attempt only between two measurements that show them.
+        // The leader acts on an idle GPU, or on one that other programs hold, only while its measurements are fresh.
         let may_hold_idle = !attempts.is_empty() && telemetry.devices.iter().any(is_idle);
+        let has_foreign = telemetry.devices.iter().any(has_foreign_memory);
         // After an election or the start of a large job, this is the first measurement of thousands of workers.
         let is_urgent =
             if self.is_overloaded() { has_news && !is_first } else { has_news || self.must_confirm };
-        let is_needed = is_needed || is_urgent || may_hold_idle || !telemetry.entered.is_empty();
+        let is_needed =
+            is_needed || is_urgent || may_hold_idle || has_foreign || !telemetry.entered.is_empty();
         if !self.telemetry.admits(self.one_in, is_needed) {
             return false;
         }
@@ -150,7 +153,12 @@ fn only_advances(vitals: &Vitals) -> bool {
 }
 
 fn is_idle(device: &DeviceSample) -> bool {
-    device.utilization_permille == Some(0)
+    device.utilization_permille == Some(0) || device.idle_ms > 0
+}
+
+/// The driver itself holds some memory of most GPUs.
+fn has_foreign_memory(device: &DeviceSample) -> bool {
+    device.foreign_memory > ALLOWANCE
 }
 
 /// Whether a decision or a warning can follow from the difference.
@@ -159,6 +167,7 @@ fn differs(sent: &Telemetry, new: &Telemetry) -> bool {
         a.uuid == b.uuid
             && a.processes.is_empty() == b.processes.is_empty()
             && is_idle(a) == is_idle(b)
+            && has_foreign_memory(a) == has_foreign_memory(b)
             && a.unhealthy == b.unhealthy
             && a.fabric == b.fabric
             && a.conditions() == b.conditions()
@@ -237,7 +246,11 @@ mod tests {
         lost.devices[0].unhealthy = Some("lost".to_owned());
         let entered = Telemetry { entered: vec![Token(1)], ..load(900) };
         let with_port = Telemetry { ports: vec![PortSample::default()], ..load(900) };
-        for telemetry in [lost, entered, with_port] {
+        let mut crowded = load(900);
+        crowded.devices[0].foreign_memory = 2 << 30;
+        let mut idle = load(20);
+        idle.devices[0].idle_ms = 30_000;
+        for telemetry in [lost, entered, with_port, crowded, idle] {
             assert!(settled().admits_telemetry(&telemetry, &[], false), "{telemetry:?}");
         }
         assert!(settled().admits_telemetry(&load(900), &[], true));

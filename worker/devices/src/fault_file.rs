@@ -4,9 +4,12 @@
 //! Each line has the form `WHAT WHICH [TEXT]`. WHAT is `xid 79`, `ecc`, `lost`, `thermal`, `hung`,
 //! a condition or `recovered`, and WHICH is a UUID or a number. Only lines that are added after the worker's
 //! start have an effect, and only after they end with a newline.
+//!
+//! The lines `load WHICH PERCENT` and `foreign WHICH SIZE` set what a device measures, until a later line with
+//! another value or with `none`. They describe a state and no event, so they also hold from before the start.
 
 use crate::event::{Event, EventKind, seen};
-use crate::simulated::Simulated;
+use crate::simulated::{Simulated, SimulatedUse, UseLine, named_device, uses_of};
 use crate::{Device, Devices, Health, Sample};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -28,8 +31,9 @@ pub struct Faulty {
 /// Creates the simulated devices of a worker with its fault file.
 #[must_use]
 pub fn faulty(path: PathBuf, devices: Simulated) -> Arc<dyn Devices> {
-    let uuids = devices.fingerprint().into_iter().map(|device| device.uuid).collect();
-    Arc::new(Faulty { devices, uuids, file: Mutex::new(FaultFile::open(path)) })
+    let uuids: Vec<String> = devices.fingerprint().into_iter().map(|device| device.uuid).collect();
+    let file = Mutex::new(FaultFile::open(path, &uuids));
+    Arc::new(Faulty { devices, uuids, file })
 }
 
 impl Devices for Faulty {
@@ -45,7 +49,12 @@ impl Devices for Faulty {
     }
 
     fn sample(&self) -> Vec<Sample> {
-        self.devices.sample()
+        let file = self.file.lock();
+        let measured = |sample: Sample| match file.uses.get(&sample.uuid) {
+            Some(simulated) => simulated.added_to(sample),
+            None => sample,
+        };
+        self.devices.sample().into_iter().map(measured).collect()
     }
 
     fn events(&self) -> Vec<Event> {
@@ -62,14 +71,18 @@ pub struct FaultFile {
     changed: Option<(SystemTime, u64)>,
     /// UUIDs of the faulty devices, with the reasons.
     pub sick: BTreeMap<String, String>,
+    /// What the devices measure, by UUID.
+    uses: BTreeMap<String, SimulatedUse>,
 }
 
 impl FaultFile {
     /// Opens the file at `path`, which may not exist yet.
     #[must_use]
-    pub fn open(path: PathBuf) -> Self {
-        let mut file = Self { path, lines: 0, changed: None, sick: BTreeMap::new() };
-        file.lines = file.read().len();
+    pub fn open(path: PathBuf, uuids: &[String]) -> Self {
+        let mut file = Self { path, lines: 0, changed: None, sick: BTreeMap::new(), uses: BTreeMap::new() };
+        let lines = file.read();
+        file.lines = lines.len();
+        file.uses = uses_of(&lines, uuids);
         file
     }
 
@@ -96,12 +109,18 @@ impl FaultFile {
         // A shorter file was rewritten, so all of its lines are new.
         let first = if lines.len() < self.lines { 0 } else { self.lines };
         self.lines = lines.len();
+        self.uses = uses_of(&lines, uuids);
         let mut events = Vec::new();
         for (number, line) in lines.iter().enumerate().skip(first) {
             if line.trim().is_empty() || line.starts_with('#') {
                 continue;
             }
-            match event(line, uuids) {
+            let parsed = match UseLine::parse(line, uuids) {
+                Ok(Some(_)) => continue,
+                Ok(None) => event(line, uuids),
+                Err(reason) => Err(reason),
+            };
+            match parsed {
                 Ok(event) => {
                     self.note(&event);
                     events.push(event);
@@ -144,15 +163,12 @@ fn event(line: &str, uuids: &[String]) -> Result<Event, String> {
         "recovered" => EventKind::Recovered,
         other => EventKind::Condition(other.parse().map_err(|_| {
             format!(
-                "`{other}` is not one of xid, ecc, lost, thermal, hung, recovered, fabric_not_ready, \
+                "`{other}` is not one of load, foreign, xid, ecc, lost, thermal, hung, recovered, fabric_not_ready, \
                  nvlink_degraded, remapping_failed, power_brake"
             )
         })?),
     };
-    let which = next("the device")?;
-    let by_number = || which.parse::<usize>().ok().and_then(|number| uuids.get(number));
-    let uuid = uuids.iter().find(|uuid| *uuid == which).or_else(by_number);
-    let uuid = uuid.ok_or_else(|| format!("`{which}` is not a device of this worker"))?;
+    let uuid = named_device(next("the device")?, uuids)?;
     Ok(seen(uuid, kind, words.collect::<Vec<_>>().join(" ")))
 }
 
@@ -171,7 +187,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("faults");
         std::fs::write(&path, "xid 48 0\n").unwrap();
-        let mut file = FaultFile::open(path.clone());
+        let mut file = FaultFile::open(path.clone(), &[]);
         assert_eq!(added(&mut file), []);
 
         std::fs::write(&path, "xid 48 0\nxid 79 1 pid 7\nbroken\nxid 1").unwrap();
@@ -205,8 +221,23 @@ mod tests {
     fn fault_file_with_invalid_utf8_keeps_its_other_lines() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("faults");
-        let mut file = FaultFile::open(path.clone());
+        let mut file = FaultFile::open(path.clone(), &[]);
         std::fs::write(&path, b"\xff\nthermal 0\n").unwrap();
         assert_eq!(added(&mut file), [("GPU-a".into(), EventKind::Thermal, String::new())]);
+    }
+
+    #[test]
+    fn fault_file_sets_the_load_and_the_foreign_memory_of_simulated_gpus() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("faults");
+        std::fs::write(&path, "foreign 1 78GiB\n").unwrap();
+        let gpus = faulty(path.clone(), Simulated::parse("2xH100-80GiB", "w1").unwrap());
+        let measured = || {
+            assert_eq!(gpus.events(), []);
+            gpus.sample().iter().map(|it| (it.utilization_permille, it.memory_used)).collect::<Vec<_>>()
+        };
+        assert_eq!(measured(), [(None, None), (None, Some(78 << 30))]);
+        std::fs::write(&path, "foreign 1 78GiB\nload 0 85%\nload 0 101\nload 1 0\nforeign 1 none\n").unwrap();
+        assert_eq!(measured(), [(Some(850), Some(0)), (Some(0), Some(0))]);
     }
 }

@@ -15,11 +15,13 @@ pub mod machine;
 pub mod mps;
 pub mod nodes;
 pub mod nvml;
+pub mod offered;
 mod origins;
 pub mod ports;
 pub mod real;
 #[cfg(test)]
 mod real_test;
+pub mod selection;
 pub mod simulated;
 pub mod together;
 pub mod visible;
@@ -30,6 +32,7 @@ use muster_isolation::cgroup::devices::Node;
 use muster_model::workers::gpu_count::GpuCount;
 pub use muster_model::workers::telemetry::DeviceSample as Sample;
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Instant;
@@ -166,6 +169,19 @@ pub struct Inventory {
     pub amd_nodes: Vec<Node>,
     /// One for each driver that has answered or failed.
     pub counts: Vec<GpuCount>,
+    /// The devices of the machine that the worker was not given.
+    pub withheld: Vec<Device>,
+}
+
+impl Inventory {
+    /// All devices that CUDA and the kernel know. Those in `devices` keep their positions.
+    #[must_use]
+    pub fn of_machine(&self) -> Cow<'_, [Device]> {
+        if self.withheld.is_empty() {
+            return Cow::Borrowed(&self.devices);
+        }
+        Cow::Owned([&self.devices[..], &self.withheld].concat())
+    }
 }
 
 /// Whether a device can be used.
@@ -245,6 +261,11 @@ pub trait Devices: Send + Sync {
 
     /// Whether the worker may still have this whole GPU open, which would make its reset fail.
     fn is_open(&self, _gpu: &str) -> bool {
+        false
+    }
+
+    /// Whether the machine has this device, but the worker was not given it.
+    fn is_withheld(&self, _uuid: &str) -> bool {
         false
     }
 

@@ -30,6 +30,11 @@ impl Origins {
         listed.retain(|pid| self.0.get(pid) != Some(&Origin::Outside) || file(*pid, "stat").is_empty());
         listed
     }
+
+    /// Those of the last list that were never a part of a task.
+    pub fn outside(&self) -> Vec<u32> {
+        self.0.iter().filter(|(_, origin)| **origin == Origin::Outside).map(|(pid, _)| *pid).collect()
+    }
 }
 
 /// `None` if the process has ended, or is ending.

@@ -1,7 +1,10 @@
 //! Simulated GPUs from a specification such as `8xH100-80GB` or `4xA100-40GB,2xL4-24GB`.
 
 use crate::{Device, Devices, Event, Health, Link, LinkClass, Mig, Sample};
+use muster_model::values::size::Size;
 use muster_model::workers::gpu_spec::{self, GpuSpecError};
+use muster_model::workers::telemetry::DeviceProcess;
+use std::collections::BTreeMap;
 
 /// A worker's simulated GPUs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -59,6 +62,76 @@ impl Devices for Simulated {
     fn events(&self) -> Vec<Event> {
         Vec::new()
     }
+}
+
+/// What a simulated GPU was told to measure.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct SimulatedUse {
+    load_permille: Option<u32>,
+    foreign_bytes: Option<u64>,
+}
+
+impl SimulatedUse {
+    pub fn added_to(self, mut sample: Sample) -> Sample {
+        sample.utilization_permille = self.load_permille;
+        sample.memory_used = self.foreign_bytes.or(self.load_permille.map(|_| 0));
+        if let Some(bytes) = self.foreign_bytes.filter(|bytes| *bytes > 0) {
+            // No real process has the ID 0.
+            sample.processes = vec![DeviceProcess { pid: 0, memory: Some(bytes) }];
+            sample.outside_pids = vec![0];
+        }
+        sample
+    }
+}
+
+/// A line of the fault file that sets a measurement. `None` removes it.
+pub(crate) enum UseLine<'a> {
+    Load { uuid: &'a String, permille: Option<u32> },
+    Foreign { uuid: &'a String, bytes: Option<u64> },
+}
+
+impl<'a> UseLine<'a> {
+    /// `None` for a line of another kind.
+    pub fn parse(line: &str, uuids: &'a [String]) -> Result<Option<Self>, String> {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        Ok(Some(match words[..] {
+            ["load", which, "none"] => Self::Load { uuid: named_device(which, uuids)?, permille: None },
+            ["foreign", which, "none"] => Self::Foreign { uuid: named_device(which, uuids)?, bytes: None },
+            ["load", which, text] => {
+                let percent =
+                    text.trim_end_matches('%').parse::<u32>().ok().filter(|percent| *percent <= 100);
+                let percent = percent.ok_or_else(|| format!("`{text}` is not a load from 0 to 100"))?;
+                Self::Load { uuid: named_device(which, uuids)?, permille: Some(percent * 10) }
+            }
+            ["foreign", which, text] => {
+                let size = Size::parse(text).map_err(|error| error.to_string())?;
+                Self::Foreign { uuid: named_device(which, uuids)?, bytes: Some(size.bytes()) }
+            }
+            ["load" | "foreign", ..] => {
+                return Err(format!("`{line}` is not like `load 0 85` or `foreign 0 78GiB`"));
+            }
+            _ => return Ok(None),
+        }))
+    }
+}
+
+/// What these lines of a fault file leave set, by UUID. The reader of new lines reports the invalid ones.
+pub(crate) fn uses_of(lines: &[String], uuids: &[String]) -> BTreeMap<String, SimulatedUse> {
+    let mut all: BTreeMap<String, SimulatedUse> = BTreeMap::new();
+    for line in lines.iter().filter_map(|line| UseLine::parse(line, uuids).ok().flatten()) {
+        match line {
+            UseLine::Load { uuid, permille } => all.entry(uuid.clone()).or_default().load_permille = permille,
+            UseLine::Foreign { uuid, bytes } => all.entry(uuid.clone()).or_default().foreign_bytes = bytes,
+        }
+    }
+    all
+}
+
+/// The UUID of the device that a line names by its UUID or its number.
+pub(crate) fn named_device<'a>(which: &str, uuids: &'a [String]) -> Result<&'a String, String> {
+    let by_number = || which.parse::<usize>().ok().and_then(|number| uuids.get(number));
+    let uuid = uuids.iter().find(|uuid| *uuid == which).or_else(by_number);
+    uuid.ok_or_else(|| format!("`{which}` is not a device of this worker"))
 }
 
 /// An instance of a GPU that is not part of the specification.

@@ -131,6 +131,9 @@ impl Repairer {
 
     async fn reset(&self, order: &RepairOrder) -> Result<(), String> {
         check_is_on("reset", &self.config.reset)?;
+        if let Some(gpu) = order.gpus.iter().find(|gpu| self.devices.is_withheld(gpu)) {
+            return Err(format!("it was not tried, because the worker was not given {gpu}"));
+        }
         let devices = self.devices.fingerprint();
         if let Some(why) = order.gpus.iter().find_map(|gpu| reset_obstacle(&self.config.reset, gpu, &devices))
         {

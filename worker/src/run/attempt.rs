@@ -124,6 +124,9 @@ pub struct KeptMore {
     /// `None` in the record of an agent of 0.5.0, which lacks the field.
     #[serde(skip)]
     pub failure_cover: Option<FailureCover>,
+    /// All its devices. `Kept` has only the real ones.
+    #[serde(skip)]
+    pub devices: Vec<DeviceOrder>,
 }
 
 impl KeptMore {
@@ -135,6 +138,7 @@ impl KeptMore {
             timeout_ms: order.and_then(|order| order.launch.terms?.timeout_ms),
             grace_ms: order.map_or(0, |order| order.launch.grace_ms),
             replica: None,
+            devices: order.map(|order| order.devices.clone()).unwrap_or_default(),
             failure_cover: order.map(|order| FailureCover::of(&order.launch)),
             highest_kept: order.and_then(|order| order.launch.highest_kept),
             shared: order

@@ -1,12 +1,14 @@
 //! Selects the worker's devices: simulated ones if configured, else the machine's own GPUs, which
 //! only one worker of the machine can use.
 
-use crate::config::WorkerConfig;
+use crate::config::{ConfigError, WorkerConfig};
 use muster_devices::amd::{AmdGpus, Expected};
 use muster_devices::fault_file::{self, faulty};
 use muster_devices::machine::{MachineError, MachineFile, REPLAYED_LABEL};
 use muster_devices::nvml::Options;
+use muster_devices::offered::{OfferedGpus, WITHHELD_FILE};
 use muster_devices::real::{Place, RealGpus};
+use muster_devices::selection::GpuSelection;
 use muster_devices::simulated::Simulated;
 use muster_devices::together::Together;
 use muster_devices::{Devices, Inventory};
@@ -33,6 +35,18 @@ impl Opened {
         let faults =
             config.devices.fault_file.clone().unwrap_or_else(|| config.data_dir.join(fault_file::NAME));
         Self { devices: faulty(faults, devices), inventory }
+    }
+
+    /// Only the devices that the worker in `dir` was given.
+    fn narrowed(self, selection: Option<GpuSelection>, dir: &Path) -> Self {
+        let Some(selection) = selection else {
+            // The file does not exist unless the last agent was given only some.
+            let _ = std::fs::remove_file(dir.join(WITHHELD_FILE));
+            return self;
+        };
+        let is_first_start = !dir.join(super::start::JOURNAL_FILE).exists();
+        let offered = OfferedGpus::new(self.devices, self.inventory, selection, dir, is_first_start);
+        Self { inventory: offered.inventory(), devices: Arc::new(offered) }
     }
 
     /// Waits until the driver has answered, but not longer than `patience`. Returns the current
@@ -75,7 +89,9 @@ pub fn open(config: &WorkerConfig, name: &str, boot: &str) -> Result<Opened, Gpu
         return Ok(Opened::simulated(config, simulated));
     }
     let library = config.devices.nvml();
-    let locks_machine = !config.devices.is_trial && config.devices.replay_root.is_none();
+    let selection = config.devices.selection();
+    let takes_gpus = selection.as_ref().is_none_or(|selection| !selection.is_empty());
+    let locks_machine = takes_gpus && !config.devices.is_trial && config.devices.replay_root.is_none();
     let lock = |driver: &OsStr| match lock_path(driver) {
         path if !locks_machine => config.data_dir.join(path.file_name().unwrap_or_default()),
         path => path,
@@ -100,12 +116,50 @@ pub fn open(config: &WorkerConfig, name: &str, boot: &str) -> Result<Opened, Gpu
         Ok(Opened { inventory: both.inventory.clone(), devices: Arc::new(both) })
     });
     match started {
-        Ok(opened) => Ok(opened),
+        Ok(opened) => Ok(opened.narrowed(selection, &config.data_dir)),
         Err(error) => {
             tracing::error!(%error, "cannot start the thread that opens the GPUs; the worker offers none");
             Ok(Opened::simulated(config, simulated))
         }
     }
+}
+
+/// Logs which GPUs a worker offers that was given only some, and turns its reboots off, because other people use
+/// the machine too.
+///
+/// # Errors
+/// The configuration names a GPU that does not exist. A worker with attempts only logs that, so that they continue.
+pub fn announce_selection(
+    config: &mut WorkerConfig,
+    inventory: &Inventory,
+    is_idle: bool,
+) -> Result<(), ConfigError> {
+    let Some(selection) = config.devices.selection().filter(|_| config.gpus.is_none()) else { return Ok(()) };
+    config.repair.reboot.clear();
+    let machine = inventory.of_machine();
+    let is_listed = !inventory.is_opening && !inventory.is_unlisted;
+    if let Some(entry) = selection.unknown_entry(&machine).filter(|_| is_listed) {
+        let uuids: Vec<&str> = machine.iter().map(|device| device.uuid.as_str()).collect();
+        let known = if uuids.is_empty() {
+            "none".to_owned()
+        } else {
+            format!("{}: {}", uuids.len(), uuids.join(", "))
+        };
+        let error = ConfigError::UnknownGpu { entry: entry.to_owned(), known };
+        if is_idle {
+            return Err(error);
+        }
+        tracing::error!(hint = error.hint(), "{error}");
+    }
+    let offered = selection.select(&machine);
+    tracing::warn!(
+        ?offered,
+        "the worker offers {} of the machine's {} GPUs, because of {selection}; it resets no other one, and never \
+         reboots the machine",
+        offered.len(),
+        machine.len()
+    );
+    Ok(())
 }
 
 /// The lock file: one for each library, in a directory that all users of the machine share.

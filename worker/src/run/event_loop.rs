@@ -131,6 +131,9 @@ impl Worker {
                         self.runner.check_disk_use();
                         self.runner.tend_preparations(boot_ms());
                         self.runner.report_vitals(boot_ms(), self.session.as_ref().map(|it| &it.outbox));
+                        if self.gpu_use.has_resting_gpu() {
+                            self.gpu_use.on_samples(&self.opened.devices.sample());
+                        }
                         look_at = Instant::now() + LOOK_EVERY;
                     }
                     if measure_at <= Instant::now() {

@@ -44,6 +44,7 @@ pub use error::WorkerError;
 
 use crate::checks::repairer::Repairer;
 use crate::cloud::instance::Which;
+use crate::config::ForeignMemoryRule;
 use crate::config::WorkerConfig;
 use crate::container::Containers;
 use crate::container::detect::{self, Wish};
@@ -62,6 +63,7 @@ use crate::{last_boot, machine, removal, secrets, shim};
 use actions::{ActionRunner, Internal};
 use futures::future::BoxFuture;
 use inventory::DiskOffer;
+use muster_agent::GpuUse;
 use muster_agent::{Agent, Input};
 use muster_blobs::{Cache, GivenUp, Store};
 use muster_checkpoints::{Savers, socket};
@@ -235,6 +237,7 @@ async fn run_worker(
     let place = socket::place(&config.data_dir).map_err(WorkerError::TaskSocket)?;
     let (isolator, isolation) = isolator(&config, &place, &client, held.is_old)?;
     let (inventory, engines) = tokio::join!(opened.settled(patience), detect::find(&wish, &isolator));
+    devices::announce_selection(&mut config, &inventory, is_idle)?;
     if held.is_outdated {
         config.labels.insert(OLD_SHIM_LABEL.to_owned(), "true".to_owned());
         tracing::warn!(
@@ -356,6 +359,7 @@ async fn run_worker(
     runner.follow(last_version::read(&config.data_dir));
     let members = Members::certified(&config, &identity, bearer.clone());
     let mut worker = Worker {
+        gpu_use: GpuUse::new(config.devices.foreign_memory == ForeignMemoryRule::Ignore),
         agent: Agent::new(Vec::new(), Token(0), 0),
         runner,
         thread,
@@ -450,6 +454,7 @@ struct Worker {
     /// The worker's devices. No other worker of the machine can use them.
     opened: Opened,
     gauge: Gauge,
+    gpu_use: GpuUse,
     recent: Recent,
     offer: DiskOffer,
     /// Asks for the labels of the instance, if its ID was unknown at the start.
@@ -531,6 +536,7 @@ impl Worker {
         self.board.publish(Sample { is_connected: self.session.is_some(), heard, ..self.runner.sample() });
         let mut measured = self.gauge.measure(&*self.opened.devices);
         measured.entered = self.tunnels.take_entered();
+        self.gpu_use.complete(boot_ms(), &mut measured, &self.runner.gpu_holders());
         self.recent.add(&measured);
         self.runner.sample_attempts(&measured);
         if let Some(session) = &self.session {

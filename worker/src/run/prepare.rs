@@ -312,8 +312,9 @@ impl Preparer {
             Some(GangEnv { hosts: vec![master.address], master_port: master.port, ..GangEnv::default() })
         });
         let inventory = self.inventory.borrow().clone();
-        let devices = &inventory.devices;
-        let shares = shares(devices, &order.devices)?;
+        let shares = shares(&inventory.devices, &order.devices)?;
+        let machine = inventory.of_machine();
+        let devices = &machine[..];
         let gpus: Vec<String> = order.devices.iter().map(|device| device.uuid.clone()).collect();
         let numbers: Vec<usize> = shares.iter().map(|share| usize::from(share.device)).collect();
         let denied = self.denied(&inventory, &numbers);
@@ -494,7 +495,8 @@ impl Preparer {
     fn denied(&self, inventory: &Inventory, numbers: &[usize]) -> Vec<Node> {
         // The driver has not listed its GPUs yet, so the machine has some that no attempt can use.
         let unlisted = [Device::default()];
-        let devices: &[Device] = if inventory.is_unlisted { &unlisted[..] } else { &inventory.devices };
+        let machine = inventory.of_machine();
+        let devices: &[Device] = if inventory.is_unlisted { &unlisted[..] } else { &machine };
         // The driver may have been loaded after the start of the worker.
         let is_unknown =
             self.majors.uvm.is_none() && devices.iter().any(|it| !it.simulated && it.amd.is_none());

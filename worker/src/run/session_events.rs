@@ -9,11 +9,19 @@ use muster_agent::Input;
 use muster_format::Format;
 use muster_model::compat::version::ClusterVersion;
 use muster_model::jobs::usage::SAMPLES_TOKEN;
+use muster_model::workers::foreign_memory::ALLOWANCE;
+use muster_model::workers::telemetry::DeviceSample;
 use muster_proto::convert::pack_tagged;
 use muster_proto::worker::member_message::Kind as Down;
 use muster_proto::worker::worker_message::Kind as Up;
 use muster_proto::worker::{MemberMessage, Register, RepairMessage};
 use tokio::time::Instant;
+
+/// Whether a GPU shows a program that belongs to no attempt. `is_held`: an attempt has the GPU.
+fn has_other_programs(gpu: &DeviceSample, is_held: bool) -> bool {
+    let is_occupied = !gpu.processes.is_empty() || gpu.unlisted_memory > ALLOWANCE;
+    !gpu.outside_pids.is_empty() || (is_occupied && !is_held)
+}
 
 impl Worker {
     pub(super) fn dial(&mut self) -> Opening {
@@ -61,6 +69,17 @@ impl Worker {
         self.connection.send_replace(Some(session.connection.clone()));
         self.tunnels.connected(session.member.clone(), self.members.tls());
         self.session = Some(session);
+        // The first heartbeat makes the worker usable, so the leader must know of a full GPU before it.
+        let held = self.runner.gpu_holders();
+        if self
+            .opened
+            .devices
+            .sample()
+            .iter()
+            .any(|gpu| has_other_programs(gpu, held.contains_key(&gpu.uuid)))
+        {
+            self.measure();
+        }
         inputs.push(Input::SessionOpened);
     }
 

@@ -23,6 +23,9 @@ use std::time::Duration;
 use tokio::net::UnixListener;
 use tokio::time::Instant;
 
+/// The name of the journal in the data directory.
+pub(super) const JOURNAL_FILE: &str = "journal";
+
 /// How long to wait for the journal's lock. A previous agent that was just killed may still hold
 /// it.
 const LOCK_PATIENCE: Duration = Duration::from_secs(10);
@@ -85,7 +88,7 @@ pub async fn make_room(journal: &Journal, dirs: &Arc<Dirs>) {
 pub async fn open_journal(dir: &Path, boot: &str) -> Result<Journal, WorkerError> {
     let give_up = Instant::now() + LOCK_PATIENCE;
     loop {
-        match Journal::open(&dir.join("journal"), boot) {
+        match Journal::open(&dir.join(JOURNAL_FILE), boot) {
             Err(JournalError::Locked { .. }) if Instant::now() < give_up => {
                 tokio::time::sleep(Duration::from_millis(50)).await
             }

@@ -2,12 +2,13 @@
 
 use super::processes::Used;
 use muster_documents::{GpuUsageDoc, MeanPeakDoc, MeasuredDoc, UsagePointDoc, UsageSummaryDoc};
+use muster_model::workers::foreign_memory::ALLOWANCE;
 use muster_model::workers::telemetry::DeviceSample;
 
 /// Maximum number of points. After that, neighbours are merged.
 const POINTS_MAX: usize = 240;
 
-/// A real GPU of the attempt.
+/// A GPU of the attempt.
 #[derive(Debug, Clone)]
 pub struct Gpu {
     pub uuid: String,
@@ -15,6 +16,7 @@ pub struct Gpu {
     pub is_shared: bool,
     /// Its memory in bytes.
     pub memory: u64,
+    pub is_simulated: bool,
 }
 
 /// The samples of one quantity.
@@ -106,19 +108,33 @@ pub struct Tally {
     width: u64,
     /// The age and the CPU time of the attempt at the last sample, ms.
     last: (u64, u64),
+    /// The idle time of its whole GPUs, and that of each at the last sample, ms.
+    idle_ms: u64,
+    last_idle_ms: Vec<u64>,
 }
 
 impl Tally {
     pub fn new(gpus: Vec<Gpu>) -> Self {
+        let last_idle_ms = vec![0; gpus.len()];
         let gpus = gpus.into_iter().map(|gpu| (gpu, [Sum::default(); 4])).collect();
-        Self { gpus, whole: Span::default(), curve: Vec::new(), width: 1, last: (0, 0) }
+        Self {
+            gpus,
+            whole: Span::default(),
+            curve: Vec::new(),
+            width: 1,
+            last: (0, 0),
+            idle_ms: 0,
+            last_idle_ms,
+        }
     }
 
     /// Adds a sample of an attempt of this age. `devices` are all devices of the worker.
     pub fn add(&mut self, unix_ms: i64, age_ms: u64, used: &Used, devices: &[DeviceSample]) {
         let mut each: Vec<[Option<u64>; 5]> = Vec::new();
-        for (gpu, sums) in &mut self.gpus {
+        for ((gpu, sums), last_idle_ms) in self.gpus.iter_mut().zip(&mut self.last_idle_ms) {
             let sample = devices.iter().find(|device| device.uuid == gpu.uuid);
+            let idle_ms = sample.filter(|_| !gpu.is_shared).map_or(0, |sample| sample.idle_ms);
+            self.idle_ms += idle_ms.saturating_sub(std::mem::replace(last_idle_ms, idle_ms));
             let values = sample.map_or([None; 5], |sample| of_gpu(sample, gpu.is_shared, used));
             sums.iter_mut().zip(values).for_each(|(sum, value)| sum.add(Sum::of(value)));
             each.push(values);
@@ -173,7 +189,9 @@ impl Tally {
             gpus,
             sm_permille,
             tensor_permille,
+            idle_gpu_ms,
         } = &earlier.summary;
+        self.idle_ms += idle_gpu_ms.unwrap_or(0);
         let sum = |doc: &Option<MeanPeakDoc>| Sum::of_doc(*doc, *samples);
         let sums =
             [gpu_permille, gpu_memory, sm_permille, tensor_permille, power_milliwatts, cpu_milli, memory]
@@ -202,7 +220,9 @@ impl Tally {
     pub fn docs(&self) -> (UsageSummaryDoc, Vec<UsagePointDoc>) {
         let [gpu_permille, gpu_memory, sm_permille, tensor_permille, power_milliwatts, cpu_milli, memory] =
             self.whole.sums.map(Sum::doc);
-        let gpus = self.gpus.iter().map(|(gpu, [permille, memory, sm, tensor])| GpuUsageDoc {
+        let measured =
+            self.gpus.iter().filter(|(gpu, [permille, ..])| !gpu.is_simulated || permille.count > 0);
+        let gpus = measured.map(|(gpu, [permille, memory, sm, tensor])| GpuUsageDoc {
             uuid: gpu.uuid.clone(),
             permille: permille.doc(),
             memory: memory.doc(),
@@ -220,6 +240,7 @@ impl Tally {
             gpus: gpus.collect(),
             sm_permille,
             tensor_permille,
+            idle_gpu_ms: (self.idle_ms > 0).then_some(self.idle_ms),
         };
         (summary, self.curve.iter().map(Span::point).collect())
     }
@@ -238,9 +259,10 @@ fn of_gpu(sample: &DeviceSample, is_shared: bool, used: &Used) -> [Option<u64>; 
         ];
     }
     let wide = |value: Option<u32>| value.map(u64::from);
+    let foreign = if sample.foreign_memory > ALLOWANCE { sample.foreign_memory } else { 0 };
     [
         wide(sample.utilization_permille),
-        sample.memory_used,
+        sample.memory_used.map(|used| used.saturating_sub(foreign)),
         wide(sample.sm_permille),
         wide(sample.tensor_permille),
         wide(sample.power_mw),
@@ -253,7 +275,7 @@ mod tests {
     use muster_model::workers::telemetry::DeviceProcess;
 
     fn gpu(uuid: &str, is_shared: bool) -> Gpu {
-        Gpu { uuid: uuid.to_owned(), is_shared, memory: 80 }
+        Gpu { uuid: uuid.to_owned(), is_shared, memory: 80, is_simulated: false }
     }
 
     fn device(uuid: &str, permille: u32) -> DeviceSample {

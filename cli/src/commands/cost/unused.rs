@@ -45,11 +45,16 @@ pub(super) fn table(doc: &UnusedDoc) -> String {
 
 /// The smaller request, as in a job file, and the time for which that is no remedy.
 fn enough(task: &UnusedTaskDoc) -> String {
-    let gpus = task.enough_gpus.map(|gpus| format!("gpus: {gpus}"));
+    let gpus = task.enough_gpus.map(|gpus| match task.enough_gpu_memory {
+        Some(bytes) => format!("gpus: {{fraction: {}GiB}}", bytes >> 30),
+        None if gpus.fract() > 0.0 => format!("gpus: {{fraction: {gpus}}}"),
+        None => format!("gpus: {gpus}"),
+    });
+    let idle = task.idle_gpu_seconds.map(|seconds| format!("idle for {:.2} GPU-h", seconds / 3_600.0));
     let memory = task.enough_memory.map(|bytes| format!("memory: {}", size(bytes)));
     let waiting = task.waiting_gpu_seconds.filter(|seconds| *seconds > 0.0);
     let waiting = waiting.map(|seconds| format!("waits for {:.2} GPU-h", seconds / 3_600.0));
-    let parts: Vec<String> = gpus.into_iter().chain(memory).chain(waiting).collect();
+    let parts: Vec<String> = gpus.into_iter().chain(memory).chain(idle).chain(waiting).collect();
     parts.join(", ") + if task.running { " (so far)" } else { "" }
 }
 
@@ -98,7 +103,7 @@ mod tests {
         let task =
             UnusedTaskDoc { job: 7, task: "fit".into(), enough_gpus, enough_memory, ..Default::default() };
         let doc = UnusedDoc { tasks: vec![task], jobs_examined: 1, more: false };
-        assert!(table(&doc).ends_with("gpus: 0.25, memory: 2GiB\n"), "{}", table(&doc));
+        assert!(table(&doc).ends_with("gpus: {fraction: 0.25}, memory: 2GiB\n"), "{}", table(&doc));
         assert!(csv(&doc).ends_with("\n7,fit,,0,,0.25,0,0,,2147483648,,,\n"), "{}", csv(&doc));
     }
 }

@@ -120,12 +120,18 @@ fn request(task: &TaskSpec, common: &TaskCommon) -> Value {
     let resources = &common.resources;
     let size = |bytes: u64| (bytes > 0).then_some(bytes);
     let gpus = resources.gpus.as_ref().map(|gpus| {
-        json!({
+        let mut doc = json!({
             "count": f64::from(gpus.amount.devices()) * f64::from(gpus.amount.milli()) / 1_000.0,
             "model": muster_model::compat::gpus::lower_request(gpus).model,
             "memory": size(gpus.memory),
             "mig": gpus.amount.profile(),
-        })
+        });
+        if gpus.part_bytes > 0 {
+            // Its share depends on the GPU that it gets.
+            doc["count"] = Value::Null;
+            doc["fraction_bytes"] = gpus.part_bytes.into();
+        }
+        doc
     });
     json!({
         "task": &*task.name,
@@ -221,6 +227,7 @@ fn service_line(spec: &JobSpec, task: &TaskSpec) -> Option<String> {
 fn gpus(request: &GpuRequest) -> String {
     let amount = match &request.amount {
         GpuAmount::Whole(count) | GpuAmount::Mig(_, count) => count.to_string(),
+        GpuAmount::Fraction(_) if request.part_bytes > 0 => format!("{} of 1", Size(request.part_bytes)),
         GpuAmount::Fraction(milli) => (f64::from(*milli) / 1_000.0).to_string(),
     };
     let names = [request.model.join("|"), request.amount.profile().unwrap_or_default().to_owned()];

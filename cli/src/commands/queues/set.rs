@@ -101,6 +101,9 @@ pub struct Args {
     /// Whether running gangs with `elastic.grow` take further workers: `on` or `off`. Default: on.
     #[arg(long, value_name = "ON")]
     growth: Option<String>,
+    /// How long a task may have no load on its GPUs before any waiting task preempts it. Default: no limit.
+    #[arg(long, value_name = "TIME")]
+    idle: Option<String>,
     /// Whether jobs without `strict` are strict, except scripts for Slurm: `on` or `off`. Default: off.
     #[arg(long, value_name = "ON", num_args = 0..=1, default_missing_value = "on")]
     strict: Option<String>,
@@ -190,6 +193,7 @@ impl Args {
             create: self.create.clone(),
             moves: self.moves.clone(),
             growth: self.growth.clone(),
+            idle: self.idle.clone(),
             strict: self.strict.clone(),
             time: self.time.clone(),
             max_time: self.max_time.clone(),

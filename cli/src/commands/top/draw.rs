@@ -136,7 +136,8 @@ mod tests {
         let free = GpuDoc { uuid: "a".into(), health: "healthy".into(), ..GpuDoc::default() };
         let sample =
             Some(Box::new(GpuSampleDoc { utilization_permille: Some(0), ..GpuSampleDoc::default() }));
-        let held = GpuDoc { uuid: "b".into(), held_by: Some("9.t#1".into()), sample, ..free.clone() };
+        let held =
+            GpuDoc { uuid: "b".into(), held_by: Some("9.t#1".into()), sample, idle: true, ..free.clone() };
         let lease =
             LeaseDoc { attempt: "9.t#1".into(), job: 9, devices: vec!["b".into()], ..Default::default() };
         let (name, state) = ("w1".into(), "ready".into());

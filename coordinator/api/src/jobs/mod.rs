@@ -12,6 +12,7 @@ pub mod explain;
 mod explain_at;
 mod failed_resume;
 mod from_step;
+pub(crate) mod gpu_parts;
 mod hidden_holders;
 pub(crate) mod ignored;
 pub mod job_change;

@@ -263,6 +263,10 @@ impl Service {
             deploys.for_each(|deploy| deploy.service.has_stated_drain = false);
             spec.commons.iter_mut().for_each(|common| common.stop.has_stated_sigterm = false);
         }
+        if spec.commons.iter().any(muster_model::compat::order::needs_version_6) {
+            Box::pin(muster_node::compat::versions::check_version_6(&self.forward)).await?;
+            self.forward.read(|state| super::gpu_parts::expect_shares(state, &mut spec));
+        }
         if spec.commons.iter().any(muster_model::compat::order::needs_version_5) {
             Box::pin(muster_node::compat::versions::check_version_5(&self.forward)).await?;
         }

@@ -176,6 +176,7 @@ impl Service {
         let limits = self.forward.read(|state| state.queue_settings().specs().time_limits(&spec.queue));
         fill_times(limits, &mut spec);
         let check = self.forward.read(|state| {
+            crate::jobs::gpu_parts::expect_shares(state, &mut spec);
             let specs = state.queue_settings().specs();
             RuleCheck::new(state, specs, Arc::new(spec), &request.user, "the job".to_owned())
         });

@@ -7,6 +7,7 @@ use muster_calls::queues::{QueueUpdate, ReservationRequest};
 use muster_documents::QueueChangeDoc;
 use muster_expr::rule::JobRule;
 use muster_model::command::Request;
+use muster_model::queues::Specs;
 use muster_model::queues::queue::{ALL_QUEUES, Counted, QueueChange, QueueSetting};
 use muster_model::queues::queue_order::QueueOrder;
 use muster_model::queues::reservation::{NewReservation, ReservedTime};
@@ -36,7 +37,7 @@ impl Service {
     ) -> Result<QueueChangeDoc, ApiError> {
         let settings = settings(asked)?;
         let has_site_limit = settings.iter().any(super::limit_warnings::is_site_limit);
-        if settings.iter().any(|setting| matches!(setting, QueueSetting::Growth(_))) {
+        if settings.iter().any(|setting| matches!(setting, QueueSetting::Growth(_) | QueueSetting::Idle(_))) {
             muster_node::compat::versions::check_version_6(&self.forward).await?;
         } else if settings.iter().any(needs_version_5) {
             muster_node::compat::versions::check_version_5(&self.forward).await?;
@@ -53,11 +54,35 @@ impl Service {
         if amounts.into_iter().flatten().flatten().any(|amount| !amount.ends_with(NONE)) {
             self.warn_of_escape(&doc.queue, false);
         }
+        if asked.idle.is_some() || asked.preemption.is_some() {
+            // The change is made, whether this succeeds or not.
+            let _ = self.forward.catch_up().await;
+            let is_removed = asked.idle.as_deref().is_some_and(|text| [NONE, "off"].contains(&text));
+            let warning = self
+                .forward
+                .read(|state| idle_warning(state.queue_settings().specs(), &doc.queue, is_removed));
+            doc.warnings.extend(warning);
+        }
         if let Some(parent) = asked.parent.as_ref().filter(|parent| *parent != NONE) {
             doc.warnings.extend(self.forward.read(|state| foreign_parent(state, &doc.queue, parent)));
         }
         Ok(doc)
     }
+}
+
+/// Says which tasks the idle time of a queue does not reach, or that one still applies after it `is_removed`.
+fn idle_warning(specs: &Specs, queue: &str, is_removed: bool) -> Option<String> {
+    let limit = Millis(specs.idle_limit(queue)?.ms);
+    if is_removed {
+        return Some(format!(
+            "queue {queue:?} inherits `--idle {limit}`; to exempt it, give it a longer time"
+        ));
+    }
+    if !specs.is_preemptible(queue) {
+        return Some("no idle task yields while preemption is off; add `--preemption on`".to_owned());
+    }
+    let text = "with `--preemption saved`, an idle task without a checkpoint does not yield";
+    specs.protects_unsaved(queue).then(|| text.to_owned())
 }
 
 /// Whether a member of 0.4.0 could not read the setting, or would refuse every job because of it.
@@ -151,6 +176,9 @@ fn settings(asked: &QueueUpdate) -> Result<Vec<QueueSetting>, ApiError> {
     }
     if let Some(text) = &asked.growth {
         all.push(QueueSetting::Growth(given(text, on_or_off)?));
+    }
+    if let Some(text) = &asked.idle {
+        all.push(QueueSetting::Idle(if text == "off" { None } else { given(text, run_time)? }));
     }
     if let Some(text) = &asked.strict {
         all.push(QueueSetting::Strict(given(text, on_or_off)?));

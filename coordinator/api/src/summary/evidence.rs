@@ -51,6 +51,7 @@ pub(super) struct JobEvidence {
     pub saves: BTreeMap<u64, LastSave>,
     /// The attempts whose tasks have the field `checkpoint`.
     pub with_checkpoints: BTreeSet<u64>,
+    pub requests: BTreeMap<u64, super::waste::TaskRequest>,
     pub errors: BTreeMap<u64, String>,
     pub metrics: BTreeMap<u64, MeasuredDoc>,
     /// Of live attempts. The leader knows them before the store does.
@@ -219,7 +220,11 @@ fn read_state(state: &State, job: &Job, doc: &JobDoc, now: Tick) -> JobEvidence 
     }
     for listed in attempts::measured(doc) {
         let Some(at) = index_ref(job, listed) else { continue };
-        if job.common(at.task).checkpoint.is_some() {
+        let common = job.common(at.task);
+        let has_peers = common.ranks() > 1 || common.group.is_some();
+        let request = super::waste::TaskRequest { cpu_milli: common.resources.cpu_milli, has_peers };
+        evidence.requests.insert(listed.attempt.token, request);
+        if common.checkpoint.is_some() {
             evidence.with_checkpoints.insert(listed.attempt.token);
         }
         let Some(save) = newest_save(state.checkpoints(at)) else { continue };

@@ -12,6 +12,7 @@ mod progress;
 #[cfg(test)]
 mod summary_test;
 mod waiting;
+mod waste;
 
 use crate::answer_size::AnswerSize;
 use crate::service::Service;
@@ -40,6 +41,7 @@ fn summary(job: &JobDoc, evidence: &JobEvidence, now_ms: i64) -> SummaryDoc {
     lines.extend(of_kind(SummaryLineKind::Waiting, waiting::lines(job, evidence)));
     lines.extend(of_kind(SummaryLineKind::Progress, progress::lines(job, evidence, now_ms)));
     lines.extend(of_kind(SummaryLineKind::Result, progress::results(job, evidence)));
+    lines.extend(of_kind(SummaryLineKind::Progress, waste::lines(job, evidence)));
     let omission = omission(evidence);
     lines.truncate(STATEMENTS_MAX - usize::from(omission.is_some()));
     lines.extend(omission);

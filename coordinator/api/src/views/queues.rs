@@ -57,6 +57,7 @@ fn settings(spec: &QueueSpec) -> BTreeMap<String, String> {
         ("create", spec.create.map(on)),
         ("moves", spec.moves.map(on)),
         ("growth", spec.growth.map(on)),
+        ("idle", spec.idle_ms.map(time)),
         ("strict", spec.strict.map(on)),
         ("time", spec.time_ms.map(time)),
         ("max_time", spec.max_time_ms.map(time)),

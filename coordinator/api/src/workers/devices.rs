@@ -100,6 +100,7 @@ fn of_worker(worker: &Worker, number: u16, device: &Device) -> DeviceDoc {
         memory: device.memory,
         simulated: device.simulated,
         health: health(device).to_owned(),
+        foreign_memory: worker.foreign_memory.get(&device.uuid).copied(),
         ..DeviceDoc::default()
     }
 }
@@ -134,9 +135,11 @@ fn device_docs(state: &State, now: Tick, worker: &Worker, measured: &Measured) -
     let mut docs = Vec::new();
     let mut held = holders(state, worker.id);
     let breaker = breaker_doc(state, now, worker.id);
+    let idle: Vec<u16> = super::gpu_use::idle_shares(state, worker.id).map(|share| share.device).collect();
     for (number, device) in (0_u16..).zip(&worker.spec.devices) {
         let mut doc = of_worker(worker, number, device);
         doc.holders = held.remove(&number).unwrap_or_default();
+        doc.idle = idle.contains(&number);
         doc.breaker = breaker.clone();
         if let Some(record) = state.devices().get(&device.uuid) {
             add_record(&mut doc, record);

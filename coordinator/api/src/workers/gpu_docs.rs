@@ -4,9 +4,10 @@ use super::devices::health;
 use crate::views::Detail;
 use muster_documents::{EqualGpus, GpuDoc, GpuSampleDoc, HolderDoc, LinkDoc};
 use muster_model::jobs::placement::Share;
+use muster_model::workers::foreign_memory::ForeignMemory;
 use muster_model::workers::worker::{AMD_PREFIX, Device, Worker};
 use muster_state::State;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The GPUs of an attempt on one worker.
 struct Holding<'a> {
@@ -27,13 +28,17 @@ pub(crate) struct WorkerGpus<'a> {
     holdings: Vec<Holding<'a>>,
     /// Those that a gang keeps on its spare.
     kept: BTreeMap<u16, HolderDoc>,
+    idle: BTreeSet<usize>,
+    foreign: &'a ForeignMemory,
 }
 
 impl<'a> WorkerGpus<'a> {
     /// The GPUs without the attempts that run on them.
     pub(crate) fn of(state: &'a State, worker: &'a Worker) -> Self {
         let kept = super::spares::kept_gpus(state, worker.id);
-        Self { state, devices: &worker.spec.devices, holdings: Vec::new(), kept }
+        let idle = super::gpu_use::idle_shares(state, worker.id).map(|share| share.device.into()).collect();
+        let foreign = &worker.foreign_memory;
+        Self { state, devices: &worker.spec.devices, holdings: Vec::new(), kept, idle, foreign }
     }
 
     pub(crate) fn add_holder(&mut self, attempt: &str, shares: &'a [Share]) {
@@ -46,15 +51,15 @@ impl<'a> WorkerGpus<'a> {
         (0..self.devices.len()).map(|number| self.doc(number, detail)).collect()
     }
 
-    /// One document for equal GPUs that follow each other. With `loads`, their utilization by number, idle and
-    /// busy ones are not equal, and the sample has the load of the first.
+    /// One document for equal GPUs that follow each other. With `loads`, their utilization by number,
+    /// measured ones differ from the others, and the sample has the load of the first.
     pub(crate) fn counted(&self, loads: &[Option<u32>]) -> Vec<EqualGpus> {
         let load = |number: usize| loads.get(number).copied().flatten();
         let mut all: Vec<EqualGpus> = Vec::with_capacity(1);
         for number in 0..self.devices.len() {
             if let Some(last) = all.last_mut().filter(|last| last.count < u16::MAX)
                 && self.is_like_previous(number, &last.gpu)
-                && load(number).map(GpuDoc::is_idle_load) == load(number - 1).map(GpuDoc::is_idle_load)
+                && load(number).is_some() == load(number - 1).is_some()
             {
                 last.count += 1;
                 continue;
@@ -79,6 +84,8 @@ impl<'a> WorkerGpus<'a> {
             && self.state.quarantine_reason(device) == previous.reason
             && self.holdings.iter().all(|holding| holding.has(number) == holding.has(number - 1))
             && self.keeper(number) == self.keeper(number - 1)
+            && self.idle.contains(&number) == previous.idle
+            && self.foreign.get(&device.uuid).copied() == previous.foreign_memory
     }
 
     fn keeper(&self, number: usize) -> Option<&String> {
@@ -116,6 +123,8 @@ impl<'a> WorkerGpus<'a> {
             held_by: users.or_else(|| keeper.cloned()),
             sample: None,
             spare: keeper.is_some(),
+            idle: self.idle.contains(&number),
+            foreign_memory: self.foreign.get(&device.uuid).copied(),
         }
     }
 }
@@ -140,14 +149,20 @@ mod tests {
         let mut devices = vec![Device::default(); 8];
         devices[7].absent = true;
         let shares = [1, 2, 3].map(|device| Share { device, milli: 1_000, memory: 0 });
-        let mut gpus =
-            WorkerGpus { state: &state, devices: &devices, holdings: Vec::new(), kept: BTreeMap::new() };
+        let mut gpus = WorkerGpus {
+            state: &state,
+            devices: &devices,
+            holdings: Vec::new(),
+            kept: BTreeMap::new(),
+            idle: [3].into(),
+            foreign: &ForeignMemory::new(),
+        };
         gpus.add_holder("1.a#1", &shares);
 
         let counts =
             |loads: &[Option<u32>]| gpus.counted(loads).iter().map(|it| it.count).collect::<Vec<_>>();
-        assert_eq!(counts(&[]), [1, 3, 3, 1]);
-        assert_eq!(counts(&[None, Some(900), Some(800), Some(0)]), [1, 2, 1, 3, 1]);
+        assert_eq!(counts(&[]), [1, 2, 1, 3, 1]);
+        assert_eq!(counts(&[None, Some(900), None, Some(0)]), [1, 1, 1, 1, 3, 1]);
         let row = WorkerRowDoc::new(WorkerDoc::default(), gpus.counted(&[]));
         assert_eq!(WorkerDoc::from(row).gpus, gpus.docs(Detail::Rows));
     }

@@ -4,25 +4,26 @@
 use muster_model::cost::accounting::Class;
 use muster_model::cost::accounting::meter::class_of;
 use muster_model::ids::WorkerId;
-use muster_model::workers::telemetry::Telemetry;
-use muster_model::workers::worker::Worker;
-use muster_node::leader::telemetry::Looked;
+use muster_model::jobs::attempt::Attempt;
+use muster_model::jobs::placement::Share;
 use muster_state::State;
-use std::collections::BTreeMap;
-use std::sync::Arc;
 
 /// Thousandths of GPUs by the number of their class. The sum is all GPUs of the workers that are not
 /// lost.
-pub(crate) fn gpus_by_class(state: &State, measured: &BTreeMap<WorkerId, Arc<Telemetry>>) -> [u64; 8] {
+pub(crate) fn gpus_by_class(state: &State) -> [u64; 8] {
     let mut classes = [0; 8];
     for worker in state.workers().filter(|worker| !worker.spec.devices.is_empty()) {
         let of_worker = state.classes_of(worker.id);
         classes.iter_mut().zip(of_worker).for_each(|(sum, part)| *sum += part);
-        let empty = measured.get(&worker.id).map_or(0, |telemetry| held_empty(state, worker, telemetry));
-        // A measurement can be older than the state.
-        let empty = empty.min(of_worker[Class::Useful as usize]);
-        classes[Class::Useful as usize] -= empty;
-        classes[Class::HeldEmpty as usize] += empty;
+    }
+    for attempt in state.live().filter(|it| it.verdicts.idle.is_some() && it.verdicts.stall.is_none()) {
+        let running = (0..).zip(&attempt.seats).filter(|(rank, _)| class_of(attempt, *rank) == Class::Useful);
+        let shares = running.flat_map(|(_, seat)| idle_shares_of(attempt, seat.worker));
+        // A lost worker counts in no class.
+        let idle =
+            shares.map(|share| u64::from(share.milli)).sum::<u64>().min(classes[Class::Useful as usize]);
+        classes[Class::Useful as usize] -= idle;
+        classes[Class::HeldEmpty as usize] += idle;
     }
     // The GPUs of stalled attempts are held without use.
     let stalled = std::mem::take(&mut classes[Class::Lost as usize]);
@@ -30,27 +31,17 @@ pub(crate) fn gpus_by_class(state: &State, measured: &BTreeMap<WorkerId, Arc<Tel
     classes
 }
 
-/// Thousandths of the worker's GPUs that a running task holds without using them.
-fn held_empty(state: &State, worker: &Worker, telemetry: &Telemetry) -> u64 {
-    // The usual case needs no copies of UUIDs.
-    if telemetry.devices.iter().all(|device| device.utilization_permille != Some(0)) {
-        return 0;
-    }
-    let empty = Looked::of(telemetry).empty;
-    let is_empty = |number: u16| {
-        let device = worker.spec.devices.get(usize::from(number));
-        device.is_some_and(|device| !device.simulated && empty.contains(&device.uuid))
-    };
-    let attempts = state.tokens_of(worker.id).into_iter().filter_map(|token| state.attempt(token));
-    let held = attempts.filter_map(|attempt| {
-        let (rank, seat) = attempt.seat_on(worker.id)?;
-        let is_useful = class_of(attempt, rank) == Class::Useful
-            && !attempt.is_storing()
-            && attempt.verdicts.stall.is_none();
-        let shares = seat.devices.iter().filter(|share| is_useful && is_empty(share.device));
-        Some(shares.map(|share| u64::from(share.milli)).sum::<u64>())
-    });
-    held.sum()
+/// The shares of the worker's GPUs that are idle by the verdicts of the log.
+pub(crate) fn idle_shares(state: &State, worker: WorkerId) -> impl Iterator<Item = &Share> {
+    let attempts = state.tokens_of(worker).into_iter().filter_map(|token| state.attempt(token));
+    attempts.flat_map(move |attempt| idle_shares_of(attempt, worker))
+}
+
+fn idle_shares_of(attempt: &Attempt, worker: WorkerId) -> impl Iterator<Item = &Share> {
+    // The search for a seat is long in a large gang.
+    let is_idle = attempt.verdicts.idle.is_some() && !attempt.is_storing();
+    let seat = if is_idle { attempt.seat_on(worker) } else { None };
+    seat.into_iter().flat_map(|(_, seat)| &seat.devices).filter(|it| attempt.verdicts.is_idle_on(it.device))
 }
 
 #[cfg(test)]
@@ -62,7 +53,7 @@ mod tests {
     use muster_model::jobs::placement::Seat;
     use muster_model::jobs::spec_bytes::SpecBytes;
     use muster_model::time::Stamp;
-    use muster_model::workers::telemetry::DeviceSample;
+    use muster_model::workers::idle::{IdleVerdict, Idleness};
     use muster_model::workers::worker::{Device, Incarnation, WorkerSpec};
     use muster_state::Entry;
 
@@ -103,22 +94,16 @@ mod tests {
 
     #[test]
     fn gpus_are_counted_in_the_class_of_their_present_use() {
-        let (state, mut measured) = (state(), BTreeMap::new());
-        let of = |measured: &BTreeMap<WorkerId, Arc<Telemetry>>, class: Class| {
-            gpus_by_class(&state, measured)[class as usize]
-        };
+        let mut state = state();
+        let of = |state: &State, class: Class| gpus_by_class(state)[class as usize];
         let expected = [(Class::Useful, 1_000), (Class::Starting, 1_000), (Class::Idle, 1_000)];
-        assert!(expected.iter().all(|(class, parts)| of(&measured, *class) == *parts));
-        // All GPUs are measured as empty, but only the one of the running task is held in vain.
-        let sample = |n: u32| DeviceSample {
-            uuid: format!("GPU-{n}"),
-            memory_used: Some(0),
-            utilization_permille: Some(0),
-            ..DeviceSample::default()
-        };
-        let telemetry = Telemetry { devices: (0..3).map(sample).collect(), ..Telemetry::default() };
-        measured.insert(WorkerId(1), Arc::new(telemetry));
+        assert!(expected.iter().all(|(class, parts)| of(&state, *class) == *parts));
+        // Only the GPU of the running task is held in vain.
+        let idle =
+            |attempt: &Attempt| IdleVerdict { token: attempt.token, idleness: Some(Idleness::default()) };
+        let command = &Command::JudgeIdle { verdicts: state.live().map(idle).collect() };
+        state.apply(Entry { index: 5, stamp: Stamp::default(), command });
         let expected = [(Class::Useful, 0), (Class::HeldEmpty, 1_000), (Class::Idle, 1_000)];
-        assert!(expected.iter().all(|(class, parts)| of(&measured, *class) == *parts));
+        assert!(expected.iter().all(|(class, parts)| of(&state, *class) == *parts));
     }
 }

@@ -2,7 +2,6 @@
 //! would take most of its time in a large cluster.
 
 use super::devices::breaker_doc;
-use muster_documents::GpuDoc;
 use muster_model::time::Tick;
 use muster_model::workers::worker::{Device, UNMET_ISOLATION_LABEL, Worker, WorkerState};
 use muster_state::State;
@@ -22,10 +21,13 @@ impl PlainGpus {
         if is_hindered(state, now, worker) || has_flaw(state, now, worker) || is_awaited(state, worker) {
             return None;
         }
+        if !worker.foreign_memory.is_empty() || super::gpu_use::idle_shares(state, worker.id).next().is_some()
+        {
+            return None;
+        }
         let mut gpus = Self { all: worker.spec.devices.len(), busy: 0, unmeasured: 0 };
         for number in state.used_ref(worker.id).into_iter().flat_map(|used| used.devices.keys()) {
             match loads.get(usize::from(*number)).copied().flatten() {
-                Some(load) if GpuDoc::is_idle_load(load) => return None,
                 Some(_) => gpus.busy += 1,
                 None => gpus.unmeasured += 1,
             }
@@ -116,9 +118,9 @@ mod tests {
         let loads = [Some(900), None, Some(0)];
         let expected = PlainGpus { all: 3, busy: 1, unmeasured: 1 };
         assert_eq!(PlainGpus::of(&state, Tick(0), &worker, &loads), Some(expected));
-        assert_eq!(PlainGpus::of(&state, Tick(0), &worker, &[Some(0)]), None, "a held GPU is idle");
 
-        let faults: [fn(&mut Worker); 4] = [
+        let faults: [fn(&mut Worker); 5] = [
+            |it| it.foreign_memory = [("c".to_owned(), 1 << 30)].into(),
             |it| it.state = WorkerState::Draining,
             |it| it.disk_full = true,
             |it| it.shim_hangs = true,

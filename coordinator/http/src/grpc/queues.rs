@@ -28,6 +28,7 @@ impl queues_server::Queues for Grpc {
                 strict: it.strict,
                 moves: it.moves,
                 growth: it.growth,
+                idle: it.idle,
                 time: it.time,
                 max_time: it.max_time,
                 max_grace: it.max_grace,

@@ -137,7 +137,7 @@ fn ups() -> Vec<(&'static str, Up)> {
         Up::DeviceEvents(vec![event()]),
         Up::Notice(notice()),
         Up::Telemetry(WorkerId(315), Box::new(measured())),
-        Up::Computing(WorkerId(316), Looked { computing, empty, entered: Vec::new() }),
+        Up::Computing(WorkerId(316), Looked { computing, empty, ..Looked::default() }),
         Up::Closed,
     ];
     variants!(Up { Opened, Heartbeat, Reports, DeviceEvents, Notice, Telemetry, Computing, Closed } but Vitals, samples)

@@ -3,7 +3,7 @@
 use super::telemetry::Looked;
 use super::thread::{Down, ToSession, Up};
 use muster_format::Format;
-use muster_leader::{Input, SessionId};
+use muster_leader::{GpuUse, Input, SessionId};
 use muster_model::workers::instruction::Instruction;
 use muster_proto::convert::pack;
 use std::collections::BTreeMap;
@@ -64,8 +64,8 @@ impl Lines {
             Up::Heartbeat { seq, held } => Some(Input::Heartbeat { session, seq, held }),
             Up::Reports(reports) => Some(Input::Reports { session, reports }),
             Up::DeviceEvents(events) => Some(Input::DeviceEvents { session, events }),
-            Up::Computing(worker, Looked { computing, empty, entered }) => {
-                Some(Input::Measured { worker, computing, empty, entered })
+            Up::Computing(worker, Looked { computing, empty, entered, idle, foreign }) => {
+                Some(Input::Measured { worker, gpus: GpuUse { computing, empty, entered, idle, foreign } })
             }
             Up::Vitals(worker, vitals) => Some(Input::Vitals { worker, vitals }),
             Up::Notice(notice) => Some(Input::Notice { session, notice }),

@@ -5,6 +5,8 @@
 use super::vitals::LastVitals;
 use muster_format::Stored;
 use muster_model::ids::{Token, WorkerId};
+use muster_model::workers::foreign_memory::ForeignMemory;
+use muster_model::workers::idle::IdleGpu;
 use muster_model::workers::telemetry::{DeviceSample, Telemetry};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -30,11 +32,12 @@ impl Telemetries {
     }
 
     /// Stores a measurement. Returns the use of the worker's devices if any device is known to be
-    /// in use or idle, and once more after that has changed to none.
+    /// in use or idle, and once more after that has changed to none. The first one may end a verdict of the
+    /// last leader.
     pub fn record(&self, worker: WorkerId, telemetry: Telemetry) -> Option<Looked> {
         let now = Looked::of(&telemetry);
         let before = self.0.lock().insert(worker, (Instant::now(), Arc::new(telemetry)));
-        let did = before.is_some_and(|(_, before)| Looked::of(&before) != Looked::default());
+        let did = before.is_none_or(|(_, before)| Looked::of(&before) != Looked::default());
         (did || now != Looked::default()).then_some(now)
     }
 
@@ -68,6 +71,10 @@ pub struct Looked {
     /// As [`Telemetry::entered`].
     #[serde(skip)]
     pub entered: Vec<Token>,
+    #[serde(skip)]
+    pub idle: Vec<IdleGpu>,
+    #[serde(skip)]
+    pub foreign: ForeignMemory,
 }
 
 impl Looked {
@@ -82,10 +89,13 @@ impl Looked {
         let answers = |d: &DeviceSample| d.unhealthy.is_none() && d.memory_used.is_some();
         // A MIG instance has no utilization, and a list of processes that could not be read is empty, too.
         let rests = |d: &DeviceSample| d.processes.is_empty() && d.utilization_permille == Some(0);
+        let crowded = telemetry.devices.iter().filter(|device| device.foreign_memory > 0);
         Self {
             computing: uuids(&|device| !device.processes.is_empty()),
             empty: uuids(&|device| answers(device) && rests(device)),
             entered: telemetry.entered.clone(),
+            idle: telemetry.devices.iter().filter_map(DeviceSample::idle).collect(),
+            foreign: crowded.map(|device| (device.uuid.clone(), device.foreign_memory)).collect(),
         }
     }
 }
@@ -123,7 +133,8 @@ mod tests {
             table.record(WorkerId(1), Telemetry { devices: vec![device], ..Telemetry::default() })
         };
         let there = Some(Looked { computing: vec!["GPU-a".to_owned()], ..Looked::default() });
-        assert_eq!([measured(&[]), measured(&[7]), measured(&[7])], [None, there.clone(), there]);
+        assert_eq!([measured(&[]), measured(&[])], [Some(Looked::default()), None]);
+        assert_eq!([measured(&[7]), measured(&[7])], [there.clone(), there]);
         assert_eq!([measured(&[]), measured(&[])], [Some(Looked::default()), None]);
     }
 

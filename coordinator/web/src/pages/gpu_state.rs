@@ -4,6 +4,7 @@ use crate::charts::bars;
 use crate::words::number;
 use maud::{Markup, html};
 use muster_documents::{GpuDoc, WorkerDoc, WorkerRowDoc, WorkerStateWord};
+use muster_model::workers::foreign_memory::is_taken;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GpuState {
@@ -15,7 +16,7 @@ pub enum GpuState {
     /// Idle on the spare of a gang.
     Spare,
     Free,
-    /// Healthy and not allocated, but its worker takes no tasks.
+    /// Healthy and not allocated, but its worker takes no tasks, or other programs hold its memory.
     Closed,
     Broken,
 }
@@ -38,7 +39,7 @@ impl GpuState {
             _ if gpu.is_idle() => Self::Idle,
             (Some(_), Some(_)) => Self::InUse,
             (Some(_), None) => Self::Unmeasured,
-            (None, _) if is_open => Self::Free,
+            (None, _) if is_open && !is_taken(gpu.foreign_memory.unwrap_or(0), gpu.memory) => Self::Free,
             (None, _) => Self::Closed,
         }
     }
@@ -62,7 +63,7 @@ impl GpuState {
             Self::Unmeasured => "allocated, not measured",
             Self::Spare => "kept as a spare",
             Self::Free => "free",
-            Self::Closed => "on a worker that takes no tasks",
+            Self::Closed => "not open to tasks",
             Self::Broken => "broken or lost",
         }
     }
@@ -122,11 +123,12 @@ mod tests {
     use muster_documents::GpuSampleDoc;
 
     #[test]
-    fn dashboard_calls_a_gpu_idle_only_after_a_measurement() {
+    fn dashboard_calls_a_gpu_idle_only_after_a_verdict() {
         let state = |worker: &str, is_held: bool, load: Option<u32>| {
             let gpu = GpuDoc {
                 health: "healthy".to_owned(),
                 held_by: is_held.then(|| "1.a#1".to_owned()),
+                idle: load == Some(10),
                 sample: Some(Box::new(GpuSampleDoc {
                     utilization_permille: load,
                     ..GpuSampleDoc::default()
@@ -136,7 +138,7 @@ mod tests {
             GpuState::of(&WorkerDoc { state: worker.into(), ..WorkerDoc::default() }, &gpu)
         };
         assert_eq!(state("ready", true, Some(10)), GpuState::Idle);
-        assert_eq!(state("ready", true, Some(900)), GpuState::InUse);
+        assert_eq!(state("ready", true, Some(0)), GpuState::InUse);
         assert_eq!(state("ready", true, None), GpuState::Unmeasured);
         assert_eq!(state("ready", false, Some(0)), GpuState::Free);
         assert_eq!(state("draining", false, Some(0)), GpuState::Closed);

@@ -1,7 +1,7 @@
 //! Tests of the rules that find faults, and of the order of their list.
 
 use super::{ClusterFaultsDoc, FaultKind, WorkerFaults};
-use crate::{BreakerDoc, ClusterDoc, GpuDoc, GpuSampleDoc, LeaseDoc, MemberDoc, RepairDoc, WorkerDoc};
+use crate::{BreakerDoc, ClusterDoc, GpuDoc, LeaseDoc, MemberDoc, RepairDoc, WorkerDoc};
 
 const DAY_MS: i64 = 86_400_000;
 
@@ -98,8 +98,8 @@ fn faults_of_certificates_degrade_only_after_their_end() {
 
 #[test]
 fn faults_count_the_idle_gpus_of_a_gang_across_workers() {
-    let sample = Some(Box::new(GpuSampleDoc { utilization_permille: Some(0), ..GpuSampleDoc::default() }));
-    let gpu = GpuDoc { health: "healthy".into(), held_by: Some("1.a#1".into()), sample, ..GpuDoc::default() };
+    let gpu =
+        GpuDoc { health: "healthy".into(), held_by: Some("1.a#1".into()), idle: true, ..GpuDoc::default() };
     let doc =
         of_workers(&["w1", "w2"].map(|name| WorkerDoc { gpus: vec![gpu.clone()], ..worker(name, "ready") }));
     assert_eq!((texts(&doc), doc.faults[0].job), (vec!["1.a#1 holds 2 idle GPUs"], Some(1)));

@@ -33,13 +33,16 @@ pub struct UsageSummaryDoc {
     pub cpu_milli: Option<MeanPeakDoc>,
     /// Bytes.
     pub memory: Option<MeanPeakDoc>,
-    /// Each of its GPUs, except simulated ones.
+    /// Each of its GPUs, except simulated ones without a load.
     pub gpus: Vec<GpuUsageDoc>,
     /// Busy streaming multiprocessors (SMs) in thousandths, as the mean of its GPUs. `null` before Hopper,
     /// and for shared GPUs.
     pub sm_permille: Option<MeanPeakDoc>,
     /// The same for the tensor cores.
     pub tensor_permille: Option<MeanPeakDoc>,
+    /// The time in which its whole GPUs were idle, as a sum over them. Missing if there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub idle_gpu_ms: Option<u64>,
 }
 
 /// What an attempt has used of one GPU.
@@ -298,7 +301,13 @@ pub struct UnusedTaskDoc {
     pub gpu_memory_peak: Option<u64>,
     /// The value of `gpus` that would have been enough. `null` if the request fits.
     pub enough_gpus: Option<f64>,
-    /// GPU time of these attempts beyond `enough_gpus`.
+    /// With `enough_gpus` below 1: the value of `fraction` that would have been enough, in bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub enough_gpu_memory: Option<u64>,
+    /// GPU time in which they were idle. Missing if there is none, and for a gang or a group.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub idle_gpu_seconds: Option<f64>,
+    /// GPU time of these attempts beyond `enough_gpus`, and at least their idle time.
     pub unused_gpu_seconds: f64,
     /// Requested bytes. 0 without a request.
     pub memory: u64,

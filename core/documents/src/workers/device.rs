@@ -47,6 +47,12 @@ pub struct DeviceDoc {
     pub breaker: Option<BreakerDoc>,
     /// Attempts that hold a part of the device.
     pub holders: Vec<HolderDoc>,
+    /// Whether they have had no load on it for at least 30 s. A gang or a group only counts as a whole.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub idle: bool,
+    /// Bytes that programs outside of Muster hold. Missing if they keep no task away.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub foreign_memory: Option<u64>,
     /// Last measurement. `null` until there is one.
     #[serde(default)]
     pub sample: Option<GpuSampleDoc>,

@@ -7,9 +7,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Below this utilization in thousandths, an allocated GPU counts as idle.
-const IDLE_BELOW: u32 = 50;
-
 /// Output of `muster workers`.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct WorkersDoc {
@@ -227,6 +224,12 @@ pub struct GpuDoc {
     /// The attempt in `held_by` does not run here, but keeps the idle device on a spare.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub spare: bool,
+    /// The attempt in `held_by` has had no load on it for at least 30 s. A gang or a group only counts as a whole.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub idle: bool,
+    /// Bytes that programs outside of Muster hold. Missing if they keep no task away.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub foreign_memory: Option<u64>,
 }
 
 /// The connection from one GPU of a worker to another.
@@ -277,18 +280,10 @@ pub fn name_key(name: &str) -> (&str, u64, usize) {
 }
 
 impl GpuDoc {
-    /// Whether an attempt runs on it, and the last measurement shows almost no load.
+    /// Whether it works, but the attempt that runs on it is idle.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        let load = self.sample.as_ref().and_then(|sample| sample.utilization_permille);
-        let is_used = self.held_by.is_some() && !self.spare && self.health == "healthy";
-        is_used && load.is_some_and(Self::is_idle_load)
-    }
-
-    /// Whether this utilization is almost no load.
-    #[must_use]
-    pub fn is_idle_load(permille: u32) -> bool {
-        permille < IDLE_BELOW
+        self.idle && self.health == "healthy"
     }
 }
 

@@ -47,7 +47,7 @@ pub struct GpuTable {
     /// How the GPUs must be connected. Default: `any`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link: Option<LinkFile>,
-    /// Fraction of one GPU, between 0 and 1, such as `0.5` or `1/6`.
+    /// Fraction of one GPU, such as `0.5` or `1/6`, or the GPU memory that the task needs, such as `12GiB`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fraction: Option<Fraction>,
     /// MIG profile, such as `1g.10gb`.
@@ -55,12 +55,17 @@ pub struct GpuTable {
     pub mig: Option<String>,
 }
 
-/// A fraction, written as `0.5` or `1/6`.
+/// A part of one GPU.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Fraction(pub f64);
+pub enum Fraction {
+    /// Written as `0.5` or `1/6`.
+    Share(f64),
+    /// Written as `12GiB`.
+    Memory(Size),
+}
 
 impl Fraction {
-    /// Parses `0.5` or `1/6`.
+    /// Parses `0.5`, `1/6` or `12GiB`.
     ///
     /// # Errors
     /// The text has another form.
@@ -70,14 +75,29 @@ impl Fraction {
             Some((part, whole)) => number(part).zip(number(whole)).map(|(part, whole)| part / whole),
             None => number(text),
         };
-        let value = value.filter(|value| value.is_finite());
-        value.map(Self).ok_or_else(|| format!("invalid fraction `{text}`: write `0.5` or `1/6`"))
+        if let Some(value) = value.filter(|value| value.is_finite()) {
+            return Ok(Self::Share(value));
+        }
+        if has_unit(text) {
+            return Size::parse(text.trim()).map(Self::Memory).map_err(|error| error.to_string());
+        }
+        Err(format!("invalid fraction `{text}`: write `0.5`, `1/6` or `12GiB`"))
     }
+}
+
+/// Whether the text is a number and letters, as a size is.
+fn has_unit(text: &str) -> bool {
+    let number = text.trim().trim_end_matches(|c: char| c.is_ascii_alphabetic());
+    number.len() < text.trim().len() && number.trim().parse::<f64>().is_ok()
 }
 
 impl Serialize for Fraction {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_f64(self.0)
+        match self {
+            Self::Share(share) => serializer.serialize_f64(*share),
+            // A bare number would be a share.
+            Self::Memory(size) => serializer.collect_str(&format_args!("{}B", size.bytes())),
+        }
     }
 }
 
@@ -87,19 +107,19 @@ impl<'de> Deserialize<'de> for Fraction {
         impl Visitor<'_> for V {
             type Value = Fraction;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a fraction such as 0.5 or 1/6")
+                f.write_str("a fraction such as 0.5, 1/6 or 12GiB")
             }
             fn visit_str<E: de::Error>(self, v: &str) -> Result<Fraction, E> {
                 Fraction::parse(v).map_err(E::custom)
             }
             fn visit_u64<E: de::Error>(self, v: u64) -> Result<Fraction, E> {
-                Ok(Fraction(v as f64))
+                Ok(Fraction::Share(v as f64))
             }
             fn visit_i64<E: de::Error>(self, v: i64) -> Result<Fraction, E> {
-                Ok(Fraction(v as f64))
+                Ok(Fraction::Share(v as f64))
             }
             fn visit_f64<E: de::Error>(self, v: f64) -> Result<Fraction, E> {
-                Ok(Fraction(v))
+                Ok(Fraction::Share(v))
             }
         }
         deserializer.deserialize_any(V)
@@ -123,12 +143,16 @@ pub enum LinkFile {
 pub struct GpusFile(pub GpuTable);
 
 impl GpusFile {
-    /// Parses `2`, `2xH100`, `H100:2`, or the name of a model for one GPU.
+    /// Parses `2`, `2xH100`, `H100:2`, the name of a model for one GPU, or a part of one: `12GiB` or
+    /// `{fraction: 0.5}`.
     ///
     /// # Errors
     /// The text has another form.
     pub fn parse(text: &str) -> Result<Self, String> {
         let trimmed = text.trim();
+        if let Some(fraction) = written_part(trimmed)? {
+            return Ok(Self(GpuTable { fraction: Some(fraction), ..GpuTable::default() }));
+        }
         let of = |count: u32, name: &str| {
             // `H100/1g.10gb-10GB` is the name of a MIG instance.
             let (model, mig) = name.split_once('/').map_or((name, None), |(model, mig)| (model, Some(mig)));
@@ -198,6 +222,17 @@ impl GpusFile {
         };
         Err(format!("invalid GPU request `{text}`: {hint}"))
     }
+}
+
+/// The part of a GPU in a request that is one text, as on the command line.
+fn written_part(text: &str) -> Result<Option<Fraction>, String> {
+    let field = text.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')).unwrap_or(text);
+    if let Some((name, value)) = field.split_once([':', '='])
+        && name.trim() == "fraction"
+    {
+        return Fraction::parse(value).map(Some);
+    }
+    Ok(Size::parse(text).ok().filter(|_| has_unit(text)).map(Fraction::Memory))
 }
 
 impl Serialize for GpusFile {

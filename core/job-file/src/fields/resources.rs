@@ -2,7 +2,7 @@
 //! that Muster prints, and with the memory size under which they are sold.
 
 use super::faults::Faults;
-use super::request::{GpuTable, LinkFile, ResourcesFile};
+use super::request::{Fraction, GpuTable, LinkFile, ResourcesFile};
 use crate::error::SpecCode;
 use muster_model::jobs::placement::WHOLE;
 use muster_model::values::size::Size;
@@ -15,6 +15,9 @@ const GPUS: u32 = 1_024;
 /// Minimum size of memory and disk in bytes. Smaller numbers are usually meant in another unit: Slurm
 /// counts memory in MiB.
 const SIZE_MIN: u64 = 1 << 20;
+
+/// A part in bytes counts as a share of a GPU of this size, until a member compares it with those of its cluster.
+const USUAL_GPU_BYTES: u64 = 80 << 30;
 
 /// The resources of a task.
 pub(crate) fn resources(file: &ResourcesFile, faults: &mut Faults) -> Resources {
@@ -55,7 +58,13 @@ fn gpus(file: &GpuTable, faults: &mut Faults) -> Option<GpuRequest> {
     // The size in the name of a board is not that of its MIG instances.
     let implied = if file.mig.is_some() && model.iter().all(|it| is_full_name(it)) { 0 } else { implied };
     let memory = file.memory.map_or(0, |m| nominal(m.bytes())).max(implied);
-    amount.map(|amount| GpuRequest { amount, model, memory, compute_capability, link })
+    let part_bytes = match file.fraction {
+        Some(Fraction::Memory(size)) => size.bytes(),
+        Some(Fraction::Share(_)) | None => 0,
+    };
+    let mut request = GpuRequest { amount: amount?, model, memory, compute_capability, link, part_bytes };
+    request.expect_part_on(USUAL_GPU_BYTES);
+    Some(request)
 }
 
 /// Reports a size that is too small to be meant.
@@ -89,7 +98,7 @@ fn amount(file: &GpuTable, faults: &mut Faults) -> Option<GpuAmount> {
     if count > GPUS {
         wrong("", format!("{count} GPUs on one worker: at most {GPUS}"));
     }
-    match (file.fraction.map(|fraction| fraction.0), &file.mig) {
+    match (file.fraction, &file.mig) {
         (Some(_), Some(_)) => {
             wrong("", "`fraction` and `mig` cannot be combined: keep one of them".to_owned());
             None
@@ -102,8 +111,21 @@ fn amount(file: &GpuTable, faults: &mut Faults) -> Option<GpuAmount> {
             if linked {
                 wrong(".link", "`link` joins several GPUs and `fraction` is a part of one".to_owned());
             }
+            let fraction = match fraction {
+                Fraction::Share(share) => share,
+                Fraction::Memory(size) if size.bytes() >= SIZE_MIN => return Some(GpuAmount::Fraction(1)),
+                Fraction::Memory(size) => {
+                    wrong(".fraction", format!("the part of {size} is too small: at least 1MiB"));
+                    return None;
+                }
+            };
             if !(fraction > 0.0 && fraction <= 1.0) {
-                wrong(".fraction", format!("invalid fraction {fraction}: it must be above 0 and at most 1"));
+                let unit =
+                    if fraction > 1.0 { format!(", or a size such as {fraction}GiB") } else { String::new() };
+                wrong(
+                    ".fraction",
+                    format!("invalid fraction {fraction}: it must be above 0 and at most 1{unit}"),
+                );
                 return None;
             }
             // Rounded down, so that six sixths fit on one GPU. The small term corrects products
@@ -220,5 +242,34 @@ mod tests {
             assert_eq!(milli(&format!("gpus: {{fraction: {fraction}}}")), expected, "{fraction}");
         }
         assert!(resources("gpus: {fraction: 0.0004}").is_err());
+    }
+
+    #[test]
+    fn gpu_fraction_in_bytes_survives_the_way_to_a_member() {
+        for text in
+            ["{fraction: 12GiB}", "{fraction: 12 GiB}", "12GiB", "'{fraction: 12GiB}'", "fraction=12GiB"]
+        {
+            let file = format!("name: x\ntasks: {{a: {{run: x, resources: {{gpus: {text}}}}}}}");
+            let (file, _) = load(file.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]).expect(text);
+            assert!(file.needs_version_6(), "{text}");
+            let (_, job) =
+                load(file.to_json().as_bytes(), Format::Json, "x.json", &[] as &[&str]).expect(text);
+            let gpus = job.spec.commons[0].resources.gpus.clone().expect("GPUs");
+            assert_eq!((gpus.amount, gpus.part_bytes), (GpuAmount::Fraction(150), 12 << 30), "{text}");
+        }
+    }
+
+    #[test]
+    fn gpu_fraction_in_bytes_is_refused_with_its_value() {
+        for (text, part) in [
+            ("12G", "12GiB"),
+            ("12", "or a size such as 12GiB"),
+            ("0GiB", "too small"),
+            ("half", "`half`"),
+            ("12GiB, count: 2", "keep one of them"),
+        ] {
+            let error = resources(&format!("gpus: {{fraction: {text}}}")).expect_err(text);
+            assert!(error.contains(part), "{error}");
+        }
     }
 }

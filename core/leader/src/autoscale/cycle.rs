@@ -170,7 +170,7 @@ impl Scaling {
                 id: *id,
                 kind: *self.kinds.entry(*id).or_insert_with(|| kind(&worker.spec)),
                 spec: &worker.spec,
-                gpus_out: of.quarantined(),
+                gpus_out: of.unusable_gpus(),
                 reservations: view.reservations_of(worker),
                 is_broken: (view.is_broken(*id) && !worker.repair().is_some_and(|it| it.is_under_way()))
                     || worker.admission() == Some(Grade::Failed),

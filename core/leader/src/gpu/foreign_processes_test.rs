@@ -1,6 +1,6 @@
 //! Tests of foreign processes on GPUs, from the measurement to the placement.
 
-use crate::{Input, Leader, Output, SessionId};
+use crate::{GpuUse, Input, Leader, Output, SessionId};
 use muster_model::command::Command;
 use muster_model::ids::WorkerId;
 use muster_model::jobs::placement::Share;
@@ -9,8 +9,7 @@ use muster_state::test_state::{TestJob, TestState};
 
 fn measured(leader: &mut Leader, computing: &[&str]) {
     let computing = computing.iter().map(|uuid| (*uuid).to_owned()).collect();
-    leader
-        .step(20, Input::Measured { worker: WorkerId(1), computing, empty: Vec::new(), entered: Vec::new() });
+    leader.step(20, Input::Measured { worker: WorkerId(1), gpus: GpuUse { computing, ..GpuUse::default() } });
 }
 
 /// A leader with a session of the only worker, which has three GPUs.

@@ -1,163 +1,305 @@
-//! GPUs that a running attempt holds without using them. Time counts as idle if two consecutive measurements
-//! show the GPU as idle. It is proposed once a minute and booked in the ledger. Simulated devices have no
-//! measurements and are never idle.
-//!
-//! An attempt whose GPUs are all idle for long falls under the cluster's idle policy, if there is one.
+//! GPUs that a running attempt holds without load. Workers measure for how long (`gpu_use` in `agent`), so a new
+//! leader loses none of that time. The leader joins the seats of gangs and groups, and derives three things: the
+//! verdict in the log, the time for the ledger, and the attempts that may yield now.
 
 use muster_model::command::{Command, EmptyClaim};
 use muster_model::cost::accounting::meter::class_of;
 use muster_model::cost::accounting::{Class, EmptyPart};
 use muster_model::ids::{Token, WorkerId};
+use muster_model::jobs::attempt::Attempt;
+use muster_model::jobs::placement::Share;
 use muster_model::time::Tick;
-use muster_model::workers::idle::{IdleAction, IdlePolicy};
+use muster_model::training::group::GroupId;
+use muster_model::workers::idle::{IdleGpu, IdleLimit, IdleVerdict, Idleness, SeatId};
 use muster_scheduler::View;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Time between two proposals, ms. A lost proposal is not repeated, because it is a minute of accounting and
-/// not a decision.
+/// Time between two judgements, ms. Workers measure as often.
+const JUDGE_EVERY_MS: u64 = 5_000;
+/// Time between two bookings, ms. A lost one is repeated only if the GPU is still idle, because it is a minute of
+/// accounting and not a decision.
 const CLAIM_EVERY_MS: u64 = 60_000;
-/// Maximum interval between two measurements, ms. After a longer one, the use in between is unknown. Workers
-/// send a measurement every five seconds.
-const GAP_MAX_MS: u64 = 30_000;
+/// Maximum age of a measurement, ms. A worker with an idle GPU sends each one, so this allows for one that is lost.
+const FRESH_MS: u64 = 12_000;
+/// For this long a new leader keeps the verdicts of the last one, while it waits for measurements, ms. Otherwise
+/// each failover would warn all owners again.
+const TRUSTED_MS: u64 = 30_000;
+/// The beginning of an idle time is computed from each measurement, and varies by its delay, ms.
+const JITTER_MS: u64 = 10_000;
 
-/// What was measured of one seat of an attempt.
+/// A share of a GPU that is idle.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct IdleShare {
+    share: Share,
+    since: Tick,
+    unattended_since: Tick,
+}
+
+/// The last measurement of a seat with at least one idle GPU.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct IdleSeat {
-    /// Time of the last measurement.
     at: Tick,
-    /// Thousandths of devices that were idle then.
-    units: u64,
-    /// Since when all devices of the seat are idle. `None` if one of them is in use.
-    all_since: Option<Tick>,
-    /// Idle time that is not proposed yet.
-    parts: Vec<EmptyPart>,
+    /// The longest idle first.
+    shares: Vec<IdleShare>,
+    /// Whether these are all its shares.
+    is_whole: bool,
+}
+
+/// A time in which all GPUs of a unit are idle.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+struct IdleSpan {
+    since: Tick,
+    unattended_since: Tick,
+}
+
+impl IdleSpan {
+    /// The part that both have in common.
+    fn shared_with(self, other: Self) -> Self {
+        Self {
+            since: self.since.max(other.since),
+            unattended_since: self.unattended_since.max(other.unattended_since),
+        }
+    }
 }
 
 /// The idle GPUs of running attempts.
 #[derive(Debug, Default)]
 pub(crate) struct IdleGpus {
-    /// The policy for attempts whose GPUs are idle for long. `None` to ignore them.
-    policy: Option<IdlePolicy>,
-    seats: BTreeMap<(Token, WorkerId), IdleSeat>,
-    /// Attempts already reported as idle; avoids repeating the warning.
-    reported: BTreeSet<Token>,
+    seats: BTreeMap<SeatId, IdleSeat>,
+    /// Idle time that is not proposed yet.
+    unbooked: BTreeMap<SeatId, Vec<EmptyPart>>,
+    /// Attempts whose next log entry can close their time in the ledger.
+    reporting: BTreeSet<Token>,
+    trusted_until: u64,
+    next_judgement: u64,
     next_claim: u64,
 }
 
 impl IdleGpus {
-    pub fn new(policy: Option<IdlePolicy>) -> Self {
-        Self { policy, ..Self::default() }
-    }
-
-    /// The initial value for the next term. Keeps the policy.
-    pub fn next_term(&self) -> Self {
-        Self::new(self.policy)
+    /// Until a measurement confirms it, no attempt yields.
+    pub fn on_elected(&mut self, view: &mut View, now: u64) {
+        self.trusted_until = now + TRUSTED_MS;
+        view.confirm_idle(BTreeSet::new());
     }
 
     /// A worker measured its devices; these are idle.
-    pub fn on_measured(&mut self, view: &View, tick: Tick, worker: WorkerId, idle: &[String]) {
-        let Some(row) = view.workers.get(&worker) else { return };
-        let devices = &row.worker.spec.devices;
-        let is_idle = |number: u16| {
-            devices.get(usize::from(number)).is_some_and(|d| !d.simulated && idle.contains(&d.uuid))
-        };
-        for token in view.tokens_of(worker) {
-            let Some(attempt) = view.live.get(&token).map(|live| &live.attempt) else { continue };
-            let Some((rank, seat)) = attempt.seat_on(worker) else { continue };
-            let all: u64 = seat.devices.iter().map(|share| u64::from(share.milli)).sum();
-            let units = seat.devices.iter().filter(|share| is_idle(share.device));
-            let units: u64 = units.map(|share| u64::from(share.milli)).sum();
-            let counts = class_of(attempt, rank) == Class::Useful && !attempt.is_storing();
-            // A replica without requests is idle, and its service decides whether it is needed.
-            let serves = view.job(attempt.at.job).is_some_and(|job| job.spec.replica.is_some());
-            let is_all = counts && units == all && all > 0 && !serves;
-            self.on_seat_measured((token, worker), tick, if counts { units } else { 0 }, is_all);
-        }
-    }
-
-    fn on_seat_measured(&mut self, seat: (Token, WorkerId), tick: Tick, units: u64, is_all: bool) {
-        if units == 0 && !self.seats.contains_key(&seat) {
+    pub fn on_measured(&mut self, view: &View, tick: Tick, worker: WorkerId, idle: &[IdleGpu]) {
+        if idle.is_empty() && self.seats.is_empty() {
             return;
         }
-        let known = self.seats.entry(seat).or_insert(IdleSeat {
-            at: tick,
-            units: 0,
-            all_since: None,
-            parts: Vec::new(),
-        });
-        let both = known.units.min(units);
-        if both > 0 && tick.since(known.at) <= GAP_MAX_MS {
-            let (from, to) = (known.at, tick);
-            match known.parts.last_mut().filter(|last| last.units == both && last.to == from) {
-                Some(last) => last.to = to,
-                None => known.parts.push(EmptyPart { units: both, from, to }),
+        for token in view.tokens_of(worker) {
+            let id = SeatId { token, worker };
+            let new = idle_seat(view, id, tick, idle);
+            // The next plan must not preempt an attempt that works again, or in which a user has typed.
+            let is_woken = new.as_ref().and_then(IdleSeat::span).is_none_or(|span| {
+                limit_of(view, token).is_none_or(|limit| !limit.is_reached(span.unattended_since, tick))
+            });
+            if is_woken && view.is_confirmed_idle(token) {
+                self.next_judgement = 0;
+            }
+            match new {
+                Some(new) => self.seats.insert(id, new),
+                None => self.seats.remove(&id),
+            };
+        }
+    }
+
+    /// The attempt has sent a report. A save or an end books its open time for good, so its idle time goes first.
+    pub fn on_report(&mut self, token: Token) {
+        if self.unbooked.range(seats_of(token)).next().is_some() {
+            self.reporting.insert(token);
+        }
+    }
+
+    /// Adds the new verdicts and the idle time to `commands`. Returns whether an attempt can yield that could not.
+    pub fn due(&mut self, view: &mut View, now: u64, tick: Tick, commands: &mut Vec<Command>) -> bool {
+        let mut has_new = false;
+        if now >= self.next_judgement {
+            self.next_judgement = now + JUDGE_EVERY_MS;
+            let Judgement { verdicts, yielding } = self.judge(view, now, tick);
+            has_new = view.confirm_idle(yielding);
+            if !verdicts.is_empty() && view.version.rules().has_additions_of_0_6() {
+                commands.push(Command::JudgeIdle { verdicts });
             }
         }
-        // Nothing is known of a time without measurements.
-        let is_unbroken = tick.since(known.at) <= GAP_MAX_MS;
-        known.all_since = if is_all { known.all_since.filter(|_| is_unbroken).or(Some(tick)) } else { None };
-        (known.at, known.units) = (tick, units);
-        if units == 0 && known.parts.is_empty() {
-            self.seats.remove(&seat);
-        }
-    }
-
-    /// Users work in these attempts, so the time of the policy starts again. The ledger still books idle time.
-    pub fn on_entered(&mut self, worker: WorkerId, tokens: &[Token]) {
-        for token in tokens {
-            self.seats.entry((*token, worker)).and_modify(|seat| seat.all_since = None);
-        }
-    }
-
-    /// The attempt ended.
-    pub fn on_ended(&mut self, token: Token) {
-        let of = (token, WorkerId(0))..=(token, WorkerId(u64::MAX));
-        let seats: Vec<(Token, WorkerId)> = self.seats.range(of).map(|(seat, _)| *seat).collect();
-        seats.iter().for_each(|seat| {
-            self.seats.remove(seat);
-        });
-    }
-
-    /// Once a minute: attempts that fall under the idle policy, and the idle time that is not proposed yet.
-    pub fn due(&mut self, view: &View, now: u64, tick: Tick) -> Vec<Command> {
-        if now < self.next_claim {
-            return Vec::new();
-        }
-        self.next_claim = now + CLAIM_EVERY_MS;
-        let mut claims = Vec::new();
-        for ((token, worker), known) in &mut self.seats {
-            let parts = std::mem::take(&mut known.parts);
-            if !parts.is_empty() {
-                claims.push(EmptyClaim { token: *token, worker: *worker, parts });
-            }
-        }
-        self.seats.retain(|_, known| known.units > 0);
-        let mut commands: Vec<Command> = self.idle_attempts(view, tick).into_iter().collect();
+        let claims = self.take_claims(now);
         if !claims.is_empty() {
             commands.push(Command::HeldEmpty { claims });
         }
-        commands
+        has_new
     }
 
-    /// Attempts whose GPUs have all been idle for as long as the policy allows.
-    fn idle_attempts(&mut self, view: &View, tick: Tick) -> Option<Command> {
-        let IdlePolicy { after_ms, action } = self.policy?;
-        let idle = |seat: &(Token, WorkerId)| {
-            let known = self.seats.get(seat).filter(|known| tick.since(known.at) <= GAP_MAX_MS);
-            known.and_then(|known| known.all_since).is_some_and(|since| tick.since(since) >= after_ms)
+    fn take_claims(&mut self, now: u64) -> Vec<EmptyClaim> {
+        let reporting = std::mem::take(&mut self.reporting);
+        let seats: Vec<SeatId> = if now >= self.next_claim {
+            self.next_claim = now + CLAIM_EVERY_MS;
+            self.unbooked.keys().copied().collect()
+        } else {
+            reporting
+                .iter()
+                .flat_map(|token| self.unbooked.range(seats_of(*token)))
+                .map(|(id, _)| *id)
+                .collect()
         };
-        let mut found: BTreeSet<Token> = self.seats.keys().map(|(token, _)| *token).collect();
-        found.retain(|token| {
-            let attempt = view.live.get(token).map(|live| &live.attempt).filter(|a| a.stop.is_none());
-            attempt.is_some_and(|attempt| {
-                let seats = attempt.seats.iter().filter(|seat| !seat.devices.is_empty());
-                seats.map(|seat| (*token, seat.worker)).all(|seat| idle(&seat))
-            })
-        });
-        self.reported.retain(|token| found.contains(token));
-        // An attempt that has to stop is reported until it does; a warning is given once.
-        let tokens = found.into_iter().filter(|t| self.reported.insert(*t) || action != IdleAction::Warn);
-        let tokens: Vec<Token> = tokens.collect();
-        (!tokens.is_empty()).then_some(Command::IdleAttempts { tokens, action, after_ms })
+        let claim = |id: SeatId| {
+            Some(EmptyClaim { token: id.token, worker: id.worker, parts: self.unbooked.remove(&id)? })
+        };
+        seats.into_iter().filter_map(claim).collect()
+    }
+
+    fn judge(&mut self, view: &View, now: u64, tick: Tick) -> Judgement {
+        self.seats.retain(|id, seat| tick.since(seat.at) <= FRESH_MS && view.live.contains_key(&id.token));
+        let tokens: BTreeSet<Token> =
+            self.seats.keys().map(|id| id.token).chain(view.idle_attempts()).collect();
+        let mut groups: BTreeMap<GroupId, Option<IdleSpan>> = BTreeMap::new();
+        let mut judgement = Judgement::default();
+        for attempt in tokens.iter().filter_map(|token| view.live.get(token)).map(|live| &live.attempt) {
+            let token = attempt.token;
+            let stored = attempt.verdicts.idle.as_deref();
+            // 1. Whether its whole unit is idle, or else some GPUs of a task that runs alone.
+            let group = view.group_id(attempt.at.job, attempt.at.task);
+            let span = match group {
+                Some(id) => *groups.entry(id).or_insert_with(|| self.span_of_group(view, id)),
+                None => self.span_of(attempt),
+            };
+            let is_alone = group.is_none() && attempt.seats.len() == 1;
+            let limit = limit_of(view, token);
+            let idleness = match span {
+                Some(span) => Some(of_whole(span, limit, stored, tick)),
+                None if is_alone => self.of_some_gpus(attempt, stored),
+                None => None,
+            };
+            // 2. The ledger.
+            if let Some(from) = if is_alone { Some(Tick(0)) } else { span.map(|span| span.since) } {
+                self.note_time(token, from);
+            }
+            // 3. The scheduler, which also needs the warning in the log.
+            let is_over =
+                span.zip(limit).is_some_and(|(span, limit)| limit.is_reached(span.unattended_since, tick));
+            if is_over && stored.is_some_and(|it| it.is_due(tick)) {
+                judgement.yielding.insert(token);
+            }
+            // 4. The log.
+            let may_lack_measurements = idleness.is_none() && now < self.trusted_until;
+            if idleness.as_ref() != stored && !may_lack_measurements && !attempt.verdicts.has_yielded() {
+                judgement.verdicts.push(IdleVerdict { token, idleness });
+            }
+        }
+        judgement
+    }
+
+    /// `None` unless all seats of the attempt are idle. One without GPUs or without a measurement may be working.
+    fn span_of(&self, attempt: &Attempt) -> Option<IdleSpan> {
+        attempt.seats.iter().try_fold(IdleSpan::default(), |all, seat| {
+            Some(
+                all.shared_with(
+                    self.seats.get(&SeatId { token: attempt.token, worker: seat.worker })?.span()?,
+                ),
+            )
+        })
+    }
+
+    fn span_of_group(&self, view: &View, id: GroupId) -> Option<IdleSpan> {
+        view.attempts_of_group(id)
+            .try_fold(IdleSpan::default(), |all, attempt| Some(all.shared_with(self.span_of(attempt)?)))
+    }
+
+    fn of_some_gpus(&self, attempt: &Attempt, stored: Option<&Idleness>) -> Option<Idleness> {
+        let (_, seat) = self.seats.range(seats_of(attempt.token)).next()?;
+        let mut only: Vec<u16> = seat.shares.iter().map(|idle| idle.share.device).collect();
+        only.sort_unstable();
+        Some(Idleness { since: steady(seat.shares.last()?.since, stored), only, ..Idleness::default() })
+    }
+
+    /// Remembers the idle time of the attempt's seats that lies after `from`. `apply` books no time twice, so it
+    /// does not matter that a part can begin before the last claim.
+    fn note_time(&mut self, token: Token, from: Tick) {
+        for (id, seat) in self.seats.range(seats_of(token)) {
+            let parts = self.unbooked.entry(*id).or_default();
+            let ends = seat.shares.iter().skip(1).map(|next| next.since).chain([seat.at]);
+            let mut units = 0;
+            for (idle, to) in seat.shares.iter().zip(ends) {
+                units += u64::from(idle.share.milli);
+                add_part(parts, EmptyPart { units, from: idle.since.max(from), to });
+            }
+        }
+    }
+}
+
+/// What a look at all idle attempts has found.
+#[derive(Debug, Default)]
+struct Judgement {
+    /// Those that differ from the log.
+    verdicts: Vec<IdleVerdict>,
+    yielding: BTreeSet<Token>,
+}
+
+impl IdleSeat {
+    /// `None` if the seat uses one of its GPUs.
+    fn span(&self) -> Option<IdleSpan> {
+        let spans =
+            self.shares.iter().map(|it| IdleSpan { since: it.since, unattended_since: it.unattended_since });
+        spans.reduce(IdleSpan::shared_with).filter(|_| self.is_whole)
+    }
+}
+
+fn seats_of(token: Token) -> std::ops::RangeInclusive<SeatId> {
+    SeatId { token, worker: WorkerId(0) }..=SeatId { token, worker: WorkerId(u64::MAX) }
+}
+
+fn limit_of(view: &View, token: Token) -> Option<IdleLimit> {
+    view.idle_limit_of(view.live.get(&token)?.attempt.at.job)
+}
+
+/// The seat by this measurement. `None` if it has no idle GPU, or if its program does not run.
+fn idle_seat(view: &View, id: SeatId, tick: Tick, idle: &[IdleGpu]) -> Option<IdleSeat> {
+    if idle.is_empty() {
+        return None;
+    }
+    let devices = &view.workers.get(&id.worker)?.worker.spec.devices;
+    let attempt = &view.live.get(&id.token)?.attempt;
+    let (rank, seat) = attempt.seat_on(id.worker)?;
+    if class_of(attempt, rank) != Class::Useful || attempt.is_storing() {
+        return None;
+    }
+    let before = |ms: u64| Tick(tick.0.saturating_sub(ms)).max(attempt.placed.tick);
+    let of_share = |share: &Share| {
+        let uuid = &devices.get(usize::from(share.device))?.uuid;
+        let gpu = idle.iter().find(|gpu| gpu.uuid == *uuid)?;
+        Some(IdleShare {
+            share: *share,
+            since: before(gpu.idle_ms),
+            unattended_since: before(gpu.unattended_ms),
+        })
+    };
+    let mut shares: Vec<IdleShare> = seat.devices.iter().filter_map(of_share).collect();
+    shares.sort_by_key(|idle| idle.since);
+    let is_whole = shares.len() == seat.devices.len();
+    (!shares.is_empty()).then_some(IdleSeat { at: tick, shares, is_whole })
+}
+
+/// The verdict on an attempt whose whole unit is idle. A time that its owner was told stays, unless input or a
+/// longer limit has postponed it.
+fn of_whole(span: IdleSpan, limit: Option<IdleLimit>, stored: Option<&Idleness>, tick: Tick) -> Idleness {
+    let yields_from = limit.and_then(|limit| {
+        let new = limit.announced_at(span.unattended_since, tick)?;
+        let end = span.unattended_since.plus(limit.ms);
+        Some(stored.and_then(|it| it.yields_from).filter(|told| told.plus(JITTER_MS) >= end).unwrap_or(new))
+    });
+    Idleness { since: steady(span.since, stored), yields_from, ..Idleness::default() }
+}
+
+/// The stored beginning if the measured one is about the same, so that the verdict is not written again.
+fn steady(since: Tick, stored: Option<&Idleness>) -> Tick {
+    stored.map(|it| it.since).filter(|known| known.0.abs_diff(since.0) <= JITTER_MS).unwrap_or(since)
+}
+
+/// Adds what lies after the last of the `parts`.
+fn add_part(parts: &mut Vec<EmptyPart>, new: EmptyPart) {
+    let from = parts.last().map_or(new.from, |last| last.to.max(new.from));
+    match parts.last_mut() {
+        _ if from >= new.to => {}
+        Some(last) if last.to == from && last.units == new.units => last.to = new.to,
+        _ => parts.push(EmptyPart { from, ..new }),
     }
 }

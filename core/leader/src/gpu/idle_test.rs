@@ -1,170 +1,280 @@
-//! Tests of idle GPUs, from the measurements to the accounting.
+//! Tests of idle GPUs, from the measurements to the ledger and to the preemption of their holders.
 
-use crate::{Input, Leader, Output, SessionId};
-use muster_model::command::{Command, Report, ReportKind};
-use muster_model::cost::accounting::Class;
-use muster_model::ids::{Token, WorkerId};
+use super::test_cluster::TestCluster;
+use muster_model::command::Command;
+use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::attempt::Outcome;
-use muster_model::time::{Stamp, Tick, Wall};
-use muster_model::workers::idle::{IdleAction, IdlePolicy};
-use muster_model::workers::worker::Incarnation;
-use muster_state::test_state::{TestJob, TestState, at, worker_spec};
+use muster_model::queues::queue::{Counted, QueueSetting};
+use muster_model::time::Tick;
+use muster_scheduler::explain::explain;
+use muster_state::test_state::TestJob;
 
-/// A leader with a session of the only worker. A running attempt uses both of its GPUs, which are
-/// real or simulated.
-fn leading(simulated: bool) -> (TestState, Leader, u64) {
-    leading_by(simulated, None)
+const LIMIT_S: u64 = 600;
+
+fn task(gpus: u32) -> TestJob {
+    TestJob::new().task(&[]).gpus(gpus)
 }
 
-fn leading_by(simulated: bool, idle: Option<IdlePolicy>) -> (TestState, Leader, u64) {
-    let mut test = TestState::new();
-    let mut spec = worker_spec("w1", 8, 2);
-    spec.devices.iter_mut().for_each(|device| device.simulated = simulated);
-    let incarnation = Incarnation("a".to_owned());
-    test.apply(Command::Register {
-        spec: Box::new(spec),
-        incarnation: incarnation.clone(),
-        held: Vec::new(),
-    });
-    test.submit(&TestJob::new().task(&[]).gpus(2));
-    let token = test.place(at(1, 0, 0), &[0, 1]).expect("placed");
-    test.report(1, Report { token: Token(token), rank: 0, at: at(1, 0, 0), kind: ReportKind::Running });
-    let mut leader = Leader::new().with_idle(idle);
-    leader.step(0, Input::Elected { term: 1, state: Box::new(test.state.full_delta()) });
-    let session = SessionId(1);
-    leader.step(0, Input::SessionOpened { session, worker: WorkerId(1), incarnation, held: Vec::new() });
-    leader.step(0, Input::Tick);
-    (test, leader, token)
+fn gang() -> TestJob {
+    task(1).workers(2, 2)
 }
 
-/// The worker sends a measurement. The tick of the log has the same time.
-fn measured(leader: &mut Leader, now: u64, empty: &[&str]) {
-    let empty = empty.iter().map(|uuid| (*uuid).to_owned()).collect();
-    leader.step(
-        now,
-        Input::Measured { worker: WorkerId(1), computing: Vec::new(), empty, entered: Vec::new() },
-    );
+fn group() -> TestJob {
+    task(1).task(&[]).gpus(1).group(&[0, 1], None, &[])
 }
 
-/// Applies the leader's proposals about idle GPUs. Returns whether there were any.
-fn claimed(test: &mut TestState, leader: &mut Leader, now: u64) -> bool {
-    let session = SessionId(1);
-    leader.step(now, Input::Heartbeat { session, seq: now, held: Vec::new() });
-    let outputs = leader.step(now, Input::Tick);
-    let commands = outputs.into_iter().filter_map(|output| match output {
-        Output::Propose { commands, .. } => Some(commands),
-        _ => None,
-    });
-    let claim = commands.flatten().find(|command| matches!(command, Command::HeldEmpty { .. }));
-    test.tick = now;
-    claim.is_some_and(|claim| {
-        test.apply(claim);
-        true
-    })
+/// A cluster in which job 1 runs within the quota of the queue `lab`, with a high priority. The queue has a limit.
+fn with_holder(workers: &[&[u64]], holder: TestJob) -> TestCluster {
+    let mut cluster = TestCluster::new(workers);
+    let quota = QueueSetting::Nominal(Counted::Gpus, Some(8_000));
+    cluster.set("lab", vec![quota, QueueSetting::Idle(Some(LIMIT_S * 1_000))]);
+    cluster.submit(&holder.queue("lab").priority(90));
+    cluster
 }
 
-fn held_empty(test: &TestState) -> u128 {
-    let now = Stamp { wall: Wall(0), tick: Tick(test.tick) };
-    test.state.classes_at(now).of(Class::HeldEmpty).time / 1_000
+fn has_first_attempt(cluster: &TestCluster, job: u64) -> bool {
+    let attempts = cluster.attempts(job);
+    !attempts.is_empty() && attempts.iter().all(|it| it.number == 1 && it.stop.is_none())
+}
+
+fn notes(cluster: &TestCluster, job: u64) -> Vec<String> {
+    let state = &cluster.test.state;
+    explain(state, state.job(JobId(job)).expect("a job"), TaskNo(0), None, Tick(cluster.test.tick)).notes
+}
+
+fn verdicts(cluster: &TestCluster) -> usize {
+    cluster.proposed.iter().filter(|it| matches!(it, Command::JudgeIdle { .. })).count()
 }
 
 #[test]
-fn idle_time_needs_two_matching_measurements() {
-    let (mut test, mut leader, _) = leading(false);
-    measured(&mut leader, 5_000, &["w1-0", "w1-1"]);
-    measured(&mut leader, 10_000, &["w1-0", "w1-1"]);
-    measured(&mut leader, 15_000, &["w1-1"]);
-    measured(&mut leader, 20_000, &[]);
-    measured(&mut leader, 25_000, &["w1-1"]);
-    // Both are idle for 5 s, and one for 5 s more. A single measurement does not count.
-    assert!(claimed(&mut test, &mut leader, 61_000));
-    assert_eq!(held_empty(&test), 2 * 5_000 + 5_000);
-    // A minute without measurements does not count, because the gap is too long.
-    measured(&mut leader, 70_000, &["w1-1"]);
-    assert!(!claimed(&mut test, &mut leader, 122_000));
-    measured(&mut leader, 150_000, &["w1-1"]);
-    measured(&mut leader, 155_000, &["w1-1"]);
-    assert!(claimed(&mut test, &mut leader, 183_000));
-    assert_eq!(held_empty(&test), 20_000);
+fn idle_time_is_booked_for_each_gpu_from_its_beginning_but_not_for_a_pause() {
+    let mut cluster = TestCluster::new(&[&[80, 80]]);
+    cluster.submit(&task(2));
+    cluster.pass(2);
+    cluster.rest(&["w1-0", "w1-1"]);
+    cluster.pass(25);
+    cluster.load("w1-0");
+    cluster.pass(75);
+    assert_eq!(cluster.attempts(1)[0].verdicts.idle.as_ref().map(|it| it.only.clone()), Some(vec![1]));
+    cluster.load("w1-1");
+    cluster.pass(120);
+    assert!((95..=100).contains(&cluster.held_empty()), "{}", cluster.held_empty());
+    assert_eq!((cluster.attempts(1)[0].verdicts.idle.as_ref(), verdicts(&cluster)), (None, 2));
 }
 
 #[test]
-fn idle_time_excludes_simulated_gpus() {
-    let (mut test, mut leader, _) = leading(true);
-    measured(&mut leader, 5_000, &["w1-0", "w1-1"]);
-    measured(&mut leader, 10_000, &["w1-0", "w1-1"]);
-    assert!(!claimed(&mut test, &mut leader, 61_000));
+fn idle_time_is_booked_before_the_end_of_its_attempt() {
+    let mut cluster = TestCluster::new(&[&[80]]);
+    cluster.submit(&task(1));
+    cluster.pass(2);
+    cluster.rest(&["w1-0"]);
+    cluster.pass(45);
+    cluster.end(cluster.attempts(1)[0].token, &Outcome::Exit(0));
+    cluster.pass(2);
+    assert!((40..=45).contains(&cluster.held_empty()), "{}", cluster.held_empty());
 }
 
 #[test]
-fn idle_time_of_an_ended_attempt_is_ignored() {
-    let (mut test, mut leader, token) = leading(false);
-    measured(&mut leader, 5_000, &["w1-0"]);
-    measured(&mut leader, 10_000, &["w1-0"]);
-    test.tick = 20_000;
-    test.end(token, at(1, 0, 0), Outcome::Exit(0));
-    claimed(&mut test, &mut leader, 61_000);
-    assert_eq!(held_empty(&test), 0);
+fn idle_holder_yields_at_its_limit_even_within_its_quota_and_does_not_evict_in_return() {
+    let mut cluster = with_holder(&[&[80]], task(1));
+    cluster.rest(&["w1-0"]);
+    let waiting = cluster.submit(&task(1).queue("other").priority(10));
+    cluster.pass(LIMIT_S - 200);
+    assert!(notes(&cluster, 1)[0].contains("after another 3 min without load or input, it is preempted"));
+    assert!(notes(&cluster, waiting).iter().any(|it| it.starts_with("the task can preempt job 1 in ")));
+
+    let waited = cluster.wait_for_start(waiting, 300).expect("a start");
+    assert!((195..215).contains(&waited), "{waited}");
+    cluster.pass(120);
+    cluster.elect();
+    cluster.pass(120);
+    assert!(has_first_attempt(&cluster, waiting) && cluster.attempts(1).is_empty());
+    assert!(notes(&cluster, 1)[0].starts_with("preempted by job 2, because its GPUs were idle"));
+
+    // Once it has run again, it has its rights back.
+    cluster.end(cluster.attempts(waiting)[0].token, &Outcome::Exit(0));
+    assert!(cluster.wait_for_start(1, 5).is_some());
+    let job = cluster.test.state.job(JobId(1)).expect("a job");
+    assert!(!cluster.test.state.has_yielded(job, TaskNo(0), None));
 }
 
-/// Both GPUs are idle in this period. Returns the leader's command about idle attempts.
-fn idle_until(leader: &mut Leader, from: u64, to: u64) -> Option<Command> {
-    let mut found = None;
-    for now in (from..=to).step_by(5_000) {
-        let session = SessionId(1);
-        leader.step(now, Input::Heartbeat { session, seq: now, held: Vec::new() });
-        measured(leader, now, &["w1-0", "w1-1"]);
-        let commands = leader.step(now, Input::Tick).into_iter().filter_map(|output| match output {
-            Output::Propose { commands, .. } => Some(commands),
-            _ => None,
-        });
-        found = commands.flatten().find(|c| matches!(c, Command::IdleAttempts { .. })).or(found);
+/// Job 1 has yielded to job 2, which borrows the only GPU and uses it.
+fn with_yielded_holder() -> TestCluster {
+    let mut cluster = with_holder(&[&[80]], task(1));
+    cluster.rest(&["w1-0"]);
+    let borrower = cluster.submit(&task(1).queue("other").priority(10));
+    assert!(cluster.wait_for_start(borrower, LIMIT_S + 15).is_some());
+    cluster.load("w1-0");
+    cluster.pass(120);
+    cluster
+}
+
+#[test]
+fn idle_holder_that_has_yielded_keeps_no_other_task_from_the_quota() {
+    let mut cluster = with_yielded_holder();
+    let colleague = cluster.submit(&task(1).queue("lab").priority(90));
+    assert!(cluster.wait_for_start(colleague, 10).is_some());
+}
+
+#[test]
+fn idle_holder_that_has_yielded_preempts_again_after_a_release() {
+    let mut cluster = with_yielded_holder();
+    let job = cluster.test.state.job(JobId(1)).expect("a job");
+    assert!(job.notes[0].text.ends_with("yields to job 2, because its GPUs were idle"));
+    cluster.release(1);
+    assert!(cluster.wait_for_start(1, 10).is_some());
+}
+
+#[test]
+fn idle_holder_stays_while_no_task_waits_for_its_place() {
+    let mut cluster = with_holder(&[&[80]], task(1));
+    cluster.rest(&["w1-0"]);
+    cluster.submit(&task(2).queue("other"));
+    cluster.pass(2 * LIMIT_S);
+    assert!(has_first_attempt(&cluster, 1));
+    assert_eq!(verdicts(&cluster), 2, "the idle time, and the warning");
+}
+
+#[test]
+fn idle_holder_is_the_first_victim() {
+    let mut cluster = with_holder(&[&[80], &[80]], task(1));
+    let working = cluster.submit(&task(1).queue("other").priority(10));
+    cluster.rest(&["w1-0"]);
+    cluster.pass(LIMIT_S + 15);
+    let urgent = cluster.submit(&task(1).queue("other").priority(50));
+    assert!(cluster.wait_for_start(urgent, 5).is_some());
+    assert!(has_first_attempt(&cluster, working));
+}
+
+#[test]
+fn idle_holder_yields_to_a_gang_and_to_a_group() {
+    for waiting in [gang(), group()] {
+        let mut cluster = with_holder(&[&[80], &[80]], task(1));
+        cluster.rest(&["w1-0"]);
+        let waiting = cluster.submit(&waiting.queue("other"));
+        assert!(cluster.wait_for_start(waiting, LIMIT_S + 15).is_some_and(|waited| waited > LIMIT_S - 10));
     }
-    found
 }
 
 #[test]
-fn idle_policy_applies_after_its_time_limit() {
-    for (action, cause) in [
-        (IdleAction::Requeue, Some("evicted(idle)")),
-        (IdleAction::Kill, Some("timeout(idle)")),
-        (IdleAction::Warn, None),
-    ] {
-        let (mut test, mut leader, token) = leading_by(false, Some(IdlePolicy { after_ms: 600_000, action }));
-        assert_eq!(idle_until(&mut leader, 5_000, 590_000), None);
-        let found = idle_until(&mut leader, 595_000, 700_000).expect("idle for ten minutes");
-        assert_eq!(found, Command::IdleAttempts { tokens: vec![Token(token)], action, after_ms: 600_000 });
-        test.tick = 700_000;
-        test.apply(found);
-        assert!(test.state.ledger().idle(Token(token)).is_some());
-        let stopped = test.state.attempt(Token(token)).is_some_and(|attempt| attempt.stop.is_some());
-        assert_eq!(stopped, cause.is_some());
-        if let Some(cause) = cause {
-            let ended = test.end(token, at(1, 0, 0), Outcome::Signal(15));
-            assert_eq!(ended.map(|ended| ended.to_string()).as_deref(), Some(cause));
-        } else {
-            assert_eq!(idle_until(&mut leader, 705_000, 900_000), None, "the warning is logged once");
-        }
+fn idle_gang_or_group_counts_only_as_a_whole() {
+    for holder in [gang(), group()] {
+        let mut cluster = with_holder(&[&[80], &[80]], holder);
+        let waiting = cluster.submit(&task(1).queue("other"));
+        cluster.rest(&["w1-0"]);
+        assert_eq!(cluster.wait_for_start(waiting, LIMIT_S + 60), None);
+        assert_eq!((cluster.held_empty(), verdicts(&cluster)), (0, 0));
+
+        cluster.rest(&["w2-0"]);
+        assert!(cluster.wait_for_start(waiting, LIMIT_S + 15).is_some_and(|waited| waited >= LIMIT_S));
+        assert!(cluster.held_empty() > u128::from(2 * LIMIT_S - 30), "{}", cluster.held_empty());
+        cluster.pass(120);
+        assert!(has_first_attempt(&cluster, waiting));
     }
 }
 
 #[test]
-fn idle_policy_restarts_its_time_after_any_load() {
-    let rule = IdlePolicy { after_ms: 600_000, action: IdleAction::Requeue };
-    let (_, mut leader, _) = leading_by(false, Some(rule));
-    idle_until(&mut leader, 5_000, 500_000);
-    measured(&mut leader, 505_000, &["w1-0"]);
-    assert_eq!(idle_until(&mut leader, 510_000, 1_105_000), None);
-    assert!(idle_until(&mut leader, 1_110_000, 1_200_000).is_some());
+fn idle_group_with_a_task_without_gpus_may_be_working() {
+    let mut cluster = with_holder(&[&[80]], task(1).task(&[]).group(&[0, 1], None, &[]));
+    let waiting = cluster.submit(&task(1).queue("other"));
+    cluster.rest(&["w1-0"]);
+    assert_eq!(cluster.wait_for_start(waiting, LIMIT_S + 60), None);
 }
 
 #[test]
-fn idle_policy_starts_again_with_input_through_a_tunnel() {
-    let policy = IdlePolicy { after_ms: 120_000, action: IdleAction::Kill };
-    let (_, mut leader, token) = leading_by(false, Some(policy));
-    assert_eq!(idle_until(&mut leader, 5_000, 100_000), None);
-    let (empty, entered) = (vec!["w1-0".to_owned(), "w1-1".to_owned()], vec![Token(token)]);
-    leader.step(101_000, Input::Measured { worker: WorkerId(1), computing: Vec::new(), empty, entered });
-    assert_eq!(idle_until(&mut leader, 105_000, 220_000), None);
-    assert!(idle_until(&mut leader, 225_000, 300_000).is_some());
+fn idle_holder_is_protected_by_the_settings_of_its_queue() {
+    for setting in
+        [QueueSetting::Idle(None), QueueSetting::Preemption(Some(false)), QueueSetting::PreemptionIfSaved]
+    {
+        let mut cluster = with_holder(&[&[80]], task(1));
+        cluster.rest(&["w1-0"]);
+        cluster.pass(LIMIT_S + 15);
+        cluster.set("lab", vec![setting.clone()]);
+        let waiting = cluster.submit(&task(1).queue("other"));
+        assert_eq!(cluster.wait_for_start(waiting, 60), None, "{setting:?}");
+    }
+}
+
+#[test]
+fn idle_holder_is_not_stopped_after_load_or_input_or_without_measurements() {
+    let changes: [fn(&mut TestCluster); 4] = [
+        |it| it.load("w1-0"),
+        |it| it.type_in("w1-0"),
+        |it| {
+            it.unmeasured.insert(1);
+            it.pass(20);
+        },
+        |it| {
+            it.unmeasured.insert(1);
+            it.elect();
+        },
+    ];
+    for (number, change) in changes.into_iter().enumerate() {
+        let mut cluster = with_holder(&[&[80]], task(1));
+        cluster.rest(&["w1-0"]);
+        cluster.pass(LIMIT_S + 15);
+        change(&mut cluster);
+        cluster.measure();
+        let waiting = cluster.submit(&task(1).queue("other"));
+        assert_eq!(cluster.wait_for_start(waiting, 120), None, "change {number}");
+    }
+}
+
+#[test]
+fn idle_time_and_its_warning_outlast_a_failover() {
+    let mut cluster = with_holder(&[&[80]], task(1));
+    cluster.rest(&["w1-0"]);
+    let waiting = cluster.submit(&task(1).queue("other"));
+    cluster.pass(LIMIT_S - 60);
+    cluster.elect();
+    assert!(cluster.wait_for_start(waiting, 75).is_some());
+    assert_eq!(verdicts(&cluster), 2);
+    assert!((u128::from(LIMIT_S) - 15..u128::from(LIMIT_S) + 15).contains(&cluster.held_empty()));
+}
+
+#[test]
+fn idle_holder_is_warned_before_it_yields_to_a_new_limit() {
+    let mut cluster = TestCluster::new(&[&[80]]);
+    cluster.submit(&task(1));
+    cluster.rest(&["w1-0"]);
+    let waiting = cluster.submit(&task(1));
+    cluster.pass(2 * LIMIT_S);
+    cluster.set("default", vec![QueueSetting::Idle(Some(LIMIT_S * 1_000))]);
+    assert!(cluster.wait_for_start(waiting, 45).is_some_and(|waited| waited >= 30));
+}
+
+#[test]
+fn idle_holder_yields_also_behind_a_task_that_has_yielded() {
+    let mut cluster = with_holder(&[&[80]], task(1));
+    cluster.rest(&["w1-0"]);
+    let second = cluster.submit(&task(1).queue("lab").priority(90));
+    assert!(cluster.wait_for_start(second, LIMIT_S + 15).is_some());
+    cluster.pass(2);
+    cluster.rest(&["w1-0"]);
+    cluster.pass(LIMIT_S + 30);
+    assert!(has_first_attempt(&cluster, second), "two idle tasks would take turns for ever");
+    let third = cluster.submit(&task(1).queue("lab").priority(90));
+    assert!(cluster.wait_for_start(third, 10).is_some());
+}
+
+#[test]
+fn idle_holder_yields_at_the_limit_of_its_queue_behind_an_index_of_its_own_job() {
+    let mut cluster = with_holder(&[&[80]], task(1).array(2, None));
+    let limit =
+        [QueueSetting::Nominal(Counted::Gpus, Some(1_000)), QueueSetting::Borrow(Counted::Gpus, Some(0))];
+    cluster.set("lab", limit.to_vec());
+    cluster.rest(&["w1-0"]);
+    cluster.pass(LIMIT_S + 30);
+    let other = cluster.submit(&task(1).queue("lab").priority(90));
+    assert!(cluster.wait_for_start(other, 10).is_some());
+}
+
+#[test]
+fn idle_index_does_not_yield_to_its_own_job() {
+    let mut cluster = with_holder(&[&[80]], task(1).array(2, None));
+    cluster.rest(&["w1-0"]);
+    cluster.pass(LIMIT_S + 30);
+    assert!(!cluster.proposed.iter().any(|it| matches!(it, Command::Preempt { .. })));
+    let other = cluster.submit(&task(1).queue("lab").priority(90));
+    assert!(cluster.wait_for_start(other, 10).is_some());
 }

@@ -1,6 +1,12 @@
-//! GPUs on the leader: their health, processes of other users, and GPUs that an attempt holds without using
-//! them.
+//! GPUs on the leader: their health, the processes and the memory of other programs, and GPUs that an attempt
+//! holds without using them.
 
+mod empty;
+#[cfg(test)]
+mod empty_test;
+mod foreign_memory;
+#[cfg(test)]
+mod foreign_memory_test;
 mod foreign_processes;
 #[cfg(test)]
 mod foreign_processes_test;
@@ -10,7 +16,11 @@ mod health_test;
 mod idle;
 #[cfg(test)]
 mod idle_test;
+#[cfg(test)]
+mod test_cluster;
 
+pub(crate) use empty::EmptyGpus;
+pub(crate) use foreign_memory::ForeignMemories;
 pub(crate) use foreign_processes::ForeignProcesses;
 pub(crate) use health::GpuHealth;
 pub(crate) use idle::IdleGpus;

@@ -79,6 +79,9 @@ pub enum JobEventKind {
     /// an hour those of `NeedsRepair`.
     #[serde(skip)]
     RepairWaits,
+    /// An idle task will soon yield its GPUs. The subscribers of `Failed` or `Evicted` get this.
+    #[serde(skip)]
+    Idle,
 }
 
 impl JobEventKind {

@@ -84,7 +84,13 @@ pub fn needs_version_5(task: &TaskCommon) -> bool {
         || task.gang.as_deref().is_some_and(|gang| gang.segment > 0 || !gang.sizes.is_empty())
 }
 
-/// The same without the settings that only the leader reads.
+/// Whether the task has a setting that a member of 0.5.0 would ignore. Its workers read none of these.
+#[must_use]
+pub fn needs_version_6(task: &TaskCommon) -> bool {
+    task.resources.gpus.as_ref().is_some_and(|gpus| gpus.part_bytes > 0)
+}
+
+/// The same as [`needs_version_5`], without the settings that only the leader reads.
 fn needs_worker_of_0_5(task: &TaskCommon) -> bool {
     task.checkpoint.as_deref().is_some_and(|spec| spec.done.is_some() || spec.resume.is_some())
         || task.gang.as_deref().is_some_and(|gang| gang.grow)

@@ -166,6 +166,7 @@ pub fn requests_text(common: &TaskCommon) -> Option<String> {
 fn gpus_text(request: &GpuRequest) -> String {
     let amount = match &request.amount {
         GpuAmount::Whole(count) => count.to_string(),
+        GpuAmount::Fraction(_) if request.part_bytes > 0 => format!("{} of one", Size(request.part_bytes)),
         GpuAmount::Fraction(milli) => format!("0.{milli:03}"),
         GpuAmount::Mig(profile, count) => format!("{count} of {profile}"),
     };

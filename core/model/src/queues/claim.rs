@@ -3,6 +3,7 @@
 
 use super::in_use::InUse;
 use super::tree::QueueTree;
+use crate::ids::JobId;
 use std::collections::BTreeMap;
 
 /// A running attempt, as a claim sees it.
@@ -28,6 +29,8 @@ pub struct Claim {
     pub taker: Option<usize>,
     /// By queue, the priority above which its tasks are the last choice. Only the scheduler sets it.
     pub first_priorities: BTreeMap<usize, u8>,
+    /// The job of a waiting task, to which the idle attempts of all other jobs yield. Only the scheduler sets it.
+    pub waiting_job: Option<JobId>,
     /// Whether it fits in all quotas from its queue to the top.
     is_guaranteed: bool,
     /// See [`QueueTree::owed_levels`].
@@ -45,6 +48,7 @@ impl Claim {
             asked,
             taker: None,
             first_priorities: BTreeMap::new(),
+            waiting_job: None,
             is_guaranteed,
             owed_levels,
         }

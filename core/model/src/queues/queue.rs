@@ -223,6 +223,9 @@ pub enum QueueSetting {
     /// Whether its gangs with `elastic.grow` take further workers while they run.
     #[serde(skip)]
     Growth(Option<bool>),
+    /// How long an attempt may be idle before it yields to a waiting task, ms.
+    #[serde(skip)]
+    Idle(Option<u64>),
 }
 
 /// The settings of a queue.
@@ -254,6 +257,7 @@ pub struct QueueSpec {
     pub require_message: Option<String>,
     pub moves: Option<bool>,
     pub growth: Option<bool>,
+    pub idle_ms: Option<u64>,
 }
 
 impl Default for QueueSpec {
@@ -285,6 +289,7 @@ impl Default for QueueSpec {
             require_message: None,
             moves: None,
             growth: None,
+            idle_ms: None,
         }
     }
 }
@@ -331,6 +336,7 @@ impl QueueSpec {
             QueueSetting::Strict(strict) => self.strict = strict,
             QueueSetting::Moves(moves) => self.moves = moves,
             QueueSetting::Growth(growth) => self.growth = growth,
+            QueueSetting::Idle(ms) => self.idle_ms = ms,
             QueueSetting::Order(order) => self.order = order,
             QueueSetting::Slice(slice_ms) => self.slice_ms = slice_ms,
             QueueSetting::Time(ms) => self.time_ms = ms,
@@ -382,6 +388,7 @@ impl QueueSpec {
         all.extend(self.require_message.clone().map(|text| QueueSetting::RequireMessage(Some(text))));
         all.extend(self.moves.map(|on| QueueSetting::Moves(Some(on))));
         all.extend(self.growth.map(|on| QueueSetting::Growth(Some(on))));
+        all.extend(self.idle_ms.map(|ms| QueueSetting::Idle(Some(ms))));
         all
     }
 
@@ -426,6 +433,9 @@ impl QueueSpec {
         }
         if let Some(ms) = self.slice_ms.filter(|ms| !SLICES_MS.contains(ms)) {
             return Some(format!("the time slice is {}; allowed are 1s to 7d", Millis(ms)));
+        }
+        if self.idle_ms == Some(0) {
+            return Some("the idle time is 0s; write a time such as 30m, or `none` to remove it".to_owned());
         }
         if let Some(fault) = self.site_fault() {
             return Some(fault);

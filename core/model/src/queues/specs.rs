@@ -8,6 +8,7 @@ use crate::cost::budget::Scope;
 use crate::jobs::job_spec::JobSpec;
 use crate::queues::queue::{ALL_QUEUES, Counted, DEPTH_MAX, HALF_LIFE_MS, MIN_RUN_MS, QueueFault, QueueSpec};
 use crate::queues::queue_order::{QueueOrder, SLICE_MS};
+use crate::workers::idle::IdleLimit;
 use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -72,6 +73,21 @@ impl Specs {
     #[must_use]
     pub fn allows_growth(&self, queue: &str) -> bool {
         self.inherited(queue, |spec| spec.growth).unwrap_or(true)
+    }
+
+    /// How long an attempt of the queue may be idle before it yields. `None` if it never does.
+    #[must_use]
+    pub fn idle_limit(&self, queue: &str) -> Option<IdleLimit> {
+        self.inherited(queue, |spec| spec.idle_ms).map(|ms| IdleLimit { ms })
+    }
+
+    /// The same for the attempts of a job. A service decides itself which replicas it needs.
+    #[must_use]
+    pub fn idle_limit_of(&self, job: &JobSpec) -> Option<IdleLimit> {
+        if job.replica.is_some() || !self.is_preemptible(&job.queue) {
+            return None;
+        }
+        self.idle_limit(&job.queue)
     }
 
     /// The monthly budgets that a job of this queue counts for. `has_children` says whether a budget includes the

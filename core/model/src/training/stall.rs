@@ -122,6 +122,8 @@ pub struct Verdicts {
     pub moves: Option<Box<super::moves::MoveFacts>>,
     /// Where it was placed in the fabric. Empty without a tree or segments.
     pub domains: Vec<crate::fabric::UsedDomains>,
+    /// Set while it holds idle GPUs. `None` before cluster version 6.
+    pub idle: Option<Box<crate::workers::idle::Idleness>>,
 }
 
 impl Verdicts {
@@ -153,6 +155,18 @@ impl Verdicts {
     #[must_use]
     pub fn ran_until(&self, now: Tick) -> Tick {
         self.program_ended().map_or(now, |ended| ended.tick.min(now))
+    }
+
+    /// Whether this device of the attempt is idle.
+    #[must_use]
+    pub fn is_idle_on(&self, device: u16) -> bool {
+        self.idle.as_ref().is_some_and(|idle| idle.covers(device))
+    }
+
+    /// Whether it was stopped for a waiting task because it was idle.
+    #[must_use]
+    pub fn has_yielded(&self) -> bool {
+        self.idle.as_ref().is_some_and(|idle| idle.has_yielded)
     }
 
     /// Whether its program or its start is reported as stalled.

@@ -7,6 +7,7 @@ pub mod device_record;
 pub mod earlier_incarnations;
 pub mod fault_record;
 pub mod fleet;
+pub mod foreign_memory;
 pub mod gpu_count;
 pub mod gpu_model;
 pub mod gpu_spec;

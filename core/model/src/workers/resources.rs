@@ -4,7 +4,7 @@
 use std::fmt;
 
 pub use super::gpu_model::model_matches;
-use crate::jobs::placement::WHOLE;
+use crate::jobs::placement::{Share, WHOLE};
 use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
@@ -41,7 +41,7 @@ impl Resources {
 pub enum GpuAmount {
     /// Number of whole GPUs, at least 1.
     Whole(u32),
-    /// Part of one GPU in thousandths: 1..=999.
+    /// Part of one GPU in thousandths: 1..=999. For a part in bytes, see [`GpuRequest::part_bytes`].
     Fraction(u16),
     /// Number of MIG instances of this profile, such as `1g.10gb`; at least 1.
     Mig(String, u32),
@@ -96,6 +96,40 @@ pub struct GpuRequest {
     pub compute_capability: Option<CapabilityRule>,
     /// How the devices must be connected.
     pub link: GpuLink,
+    /// The size of a part of a GPU that is written in bytes, else 0. Its share depends on the GPU that it gets.
+    /// Until then, `amount` has its share of the smallest GPU that could hold it at the submission.
+    #[serde(skip)]
+    pub part_bytes: u64,
+}
+
+impl GpuRequest {
+    /// The least memory of a device that the request accepts, in bytes.
+    #[must_use]
+    pub fn least_memory(&self) -> u64 {
+        self.memory.max(self.part_bytes)
+    }
+
+    /// What the request takes of the device with this number, which has `total` bytes.
+    #[must_use]
+    pub fn share_of(&self, device: u16, total: u64) -> Share {
+        if self.part_bytes == 0 || !matches!(self.amount, GpuAmount::Fraction(_)) {
+            return Share { device, milli: self.amount.milli(), memory: 0 }.of(total);
+        }
+        // Rounded down, so that three thirds fit on one GPU. The bytes keep the sum within its memory.
+        let milli = u128::from(self.part_bytes) * u128::from(WHOLE) / u128::from(total.max(1));
+        Share {
+            device,
+            milli: u16::try_from(milli).unwrap_or(WHOLE).clamp(1, WHOLE),
+            memory: self.part_bytes,
+        }
+    }
+
+    /// Makes `amount` the share that a part in bytes has of a GPU with `total` bytes.
+    pub fn expect_part_on(&mut self, total: u64) {
+        if self.part_bytes > 0 {
+            self.amount = GpuAmount::Fraction(self.share_of(0, total).milli.min(WHOLE - 1));
+        }
+    }
 }
 
 /// Required connection between the GPUs of one task.

@@ -3,6 +3,7 @@
 //! `None`, never zero.
 
 use super::device_event::Condition;
+use super::idle::IdleGpu;
 use super::network::{Fabric, PortSample};
 use crate::ids::Token;
 use muster_format::Stored;
@@ -96,9 +97,37 @@ pub struct DeviceSample {
     /// The same for its tensor cores.
     #[serde(skip)]
     pub tensor_permille: Option<u32>,
+    /// The listed processes that are known not to belong to a task. The worker derives `foreign_memory` from
+    /// this field and the next one, and sends neither.
+    #[serde(skip)]
+    pub outside_pids: Vec<u32>,
+    /// Used bytes of processes that the driver does not list, as those of another container. 0 if a screen or
+    /// the kernel may hold them.
+    #[serde(skip)]
+    pub unlisted_memory: u64,
+    /// Bytes that programs outside of Muster hold. 0 if that is unknown, or if the worker ignores them.
+    #[serde(skip)]
+    pub foreign_memory: u64,
+    /// As [`IdleGpu::idle_ms`]. 0 unless an attempt runs on the device, and the device is idle.
+    #[serde(skip)]
+    pub idle_ms: u64,
+    /// As [`IdleGpu::unattended_ms`].
+    #[serde(skip)]
+    pub unattended_ms: u64,
 }
 
 impl DeviceSample {
+    /// `None` unless the device is idle.
+    #[must_use]
+    pub fn idle(&self) -> Option<IdleGpu> {
+        let Self { uuid, idle_ms, unattended_ms, .. } = self;
+        (*idle_ms > 0).then(|| IdleGpu {
+            uuid: uuid.clone(),
+            idle_ms: *idle_ms,
+            unattended_ms: *unattended_ms,
+        })
+    }
+
     /// What is wrong with a GPU that still works, each with a description.
     #[must_use]
     pub fn conditions(&self) -> Vec<(Condition, String)> {

@@ -1,6 +1,7 @@
 //! Resources in use on a worker.
 
-use super::resources::Resources;
+use super::foreign_memory::{is_taken, leaves_room};
+use super::resources::{GpuRequest, Resources};
 use crate::jobs::attempt::Attempt;
 use crate::jobs::placement::{DeviceUse, Seat, Share, WHOLE};
 use muster_format::Stored;
@@ -24,6 +25,10 @@ pub struct Used {
     pub suspect: bool,
     /// Whether the worker has missed heartbeats. Only the leader's view has it.
     pub late: bool,
+    /// Bytes that programs outside of Muster hold, by device number. The state's own sums lack them, because
+    /// they do not come from attempts.
+    #[serde(skip)]
+    pub foreign_memory: BTreeMap<u16, u64>,
 }
 
 impl Used {
@@ -102,6 +107,27 @@ impl Used {
     #[must_use]
     pub fn device(&self, number: u16) -> DeviceUse {
         self.devices.get(&number).copied().unwrap_or_default()
+    }
+
+    /// The share that the request gets of a device with `total` bytes. `None` if attempts or other programs leave
+    /// too little of it.
+    #[must_use]
+    pub fn free_share(&self, request: &GpuRequest, device: u16, total: u64) -> Option<Share> {
+        let share = request.share_of(device, total);
+        (self.has_room(&share, total) && !self.is_crowded(request, device, total)).then_some(share)
+    }
+
+    /// Whether the memory of programs outside of Muster keeps the request from a device with `total` bytes.
+    #[must_use]
+    pub fn is_crowded(&self, request: &GpuRequest, device: u16, total: u64) -> bool {
+        let Some(foreign) = self.foreign_memory.get(&device) else { return false };
+        !leaves_room(request, *foreign, self.device(device).memory, total)
+    }
+
+    /// Whether programs outside of Muster hold so much of a device that most requests avoid it.
+    #[must_use]
+    pub fn is_taken(&self, device: u16, total: u64) -> bool {
+        self.foreign_memory.get(&device).is_some_and(|foreign| is_taken(*foreign, total))
     }
 
     /// Whether the share fits on a device with `total` bytes in addition to the existing use.

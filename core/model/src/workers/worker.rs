@@ -1,6 +1,7 @@
 //! Workers: a machine and its agent, as the coordinator stores them.
 
 use super::earlier_incarnations::{EarlierIncarnations, Replaced};
+use super::foreign_memory::{ForeignMemory, by_number};
 use super::notice::{NoticeKind, NoticeSource, Noticed};
 use crate::ids::{JobId, Token, WorkerId};
 use crate::time::{Stamp, Tick};
@@ -283,9 +284,18 @@ pub struct Worker {
     /// `None` if it has never allowed repairs.
     #[serde(skip)]
     pub repairs: Option<Box<super::repair::RepairRecord>>,
+    /// Empty before cluster version 6.
+    #[serde(skip)]
+    pub foreign_memory: ForeignMemory,
 }
 
 impl Worker {
+    /// Bytes that programs outside of Muster hold, by device number.
+    #[must_use]
+    pub fn foreign_by_number(&self) -> BTreeMap<u16, u64> {
+        by_number(&self.foreign_memory, &self.spec.devices)
+    }
+
     /// The state of a worker that is not lost. `empty`: it has no live attempts, and awaits no upload.
     #[must_use]
     pub fn standing(&self, empty: bool) -> WorkerState {

@@ -67,7 +67,7 @@ pub struct Machine<'a> {
     /// Workers with the same number are equal, see [`super::kind`].
     pub kind: u64,
     pub spec: &'a WorkerSpec,
-    /// Numbers of its quarantined GPUs. No task can use them.
+    /// Numbers of its GPUs that are quarantined, or taken by other programs. No task can use them.
     pub gpus_out: Vec<u16>,
     /// The reservations of operators that include the worker.
     pub reservations: ReservationSet,

@@ -202,7 +202,7 @@ fn allowed_models<'a>(
     let opened = Opened { common: step.common, ..Opened::of_live(view, step.at)? };
     let in_use = view.use_of_seats(step.common, &step.seats);
     tree.give_back(step.queue, &step.job.user, &in_use);
-    let allowed = within_quotas(tree, step.queue, &opened, &view.capacity.models);
+    let allowed = within_quotas(tree, step.queue, &opened, view);
     tree.take(step.queue, &step.job.user, &in_use);
     allowed
 }

@@ -43,6 +43,8 @@ pub(crate) enum Obstacle {
     Quarantined,
     /// The worker has enough devices, but the state of some is unknown.
     Unknown,
+    /// The worker has enough devices in service, but programs outside of Muster hold their memory.
+    ForeignMemory,
     /// The disk of the worker has no space for new tasks.
     DiskFull,
     /// The shim of the worker does not answer.
@@ -94,6 +96,9 @@ impl Obstacle {
                 "too few GPUs of the worker are in service; the others are quarantined".to_owned()
             }
             Self::Unknown => "the GPU driver of the worker does not answer".to_owned(),
+            Self::ForeignMemory => {
+                "programs outside of Muster hold the memory of the worker's GPUs".to_owned()
+            }
             Self::DiskFull => "the disk of the worker is full".to_owned(),
             Self::ShimHangs => "the shim of the worker does not answer".to_owned(),
             Self::Ports => "the worker has too few good network ports for a gang".to_owned(),
@@ -131,13 +136,18 @@ pub(crate) fn masked(state: &State, spec: &WorkerSpec, mut used: Used) -> Used {
     used
 }
 
+/// Adds what no task can use of the worker's devices: quarantined ones, and the memory of other programs.
+pub(super) fn with_unusable(state: &State, worker: &Worker, used: Used) -> Used {
+    Used { foreign_memory: worker.foreign_by_number(), ..masked(state, &worker.spec, used) }
+}
+
 /// Whether the request fits in what is free and not quarantined on the worker.
 pub(super) fn fits_now(state: &State, worker: &Worker, resources: &Resources) -> bool {
     let spec = &worker.spec;
     let has_quarantined = spec.devices.iter().any(|device| state.is_quarantined(&device.uuid));
     match state.used_ref(worker.id) {
-        Some(used) if !has_quarantined => can_take(resources, spec, used),
-        _ => can_take(resources, spec, &masked(state, spec, state.used(worker.id))),
+        Some(used) if !has_quarantined && worker.foreign_memory.is_empty() => can_take(resources, spec, used),
+        _ => can_take(resources, spec, &with_unusable(state, worker, state.used(worker.id))),
     }
 }
 
@@ -173,6 +183,11 @@ pub(crate) fn obstacle(
         let is_unknown = |device: &Device| device.absent && !state.is_quarantined(&device.uuid);
         let unknown = spec.devices.iter().any(is_unknown);
         return Some(if unknown { Obstacle::Unknown } else { Obstacle::Quarantined });
+    }
+    if !worker.foreign_memory.is_empty()
+        && !can_take(resources, spec, &with_unusable(state, worker, Used::default()))
+    {
+        return Some(Obstacle::ForeignMemory);
     }
     if worker.disk_full {
         return Some(Obstacle::DiskFull);
@@ -254,8 +269,8 @@ fn gpu_shortage(request: &GpuRequest, devices: &[Device]) -> String {
     if of_model.is_empty() {
         return format!("the worker has no GPU of model {}", request.model.join(" or "));
     }
-    if of_model.iter().all(|d| d.memory < request.memory) {
-        return format!("the worker's GPUs have less than {} of memory", gpu_memory(request.memory));
+    if of_model.iter().all(|d| d.memory < request.least_memory()) {
+        return format!("the worker's GPUs have less than {} of memory", gpu_memory(request.least_memory()));
     }
     if let GpuAmount::Mig(profile, count) = &request.amount {
         return match count {

@@ -1,6 +1,6 @@
 //! Why an index waits for its group, and what the group lacks as a whole.
 
-use super::blocker::{Obstacle, masked, paused};
+use super::blocker::{Obstacle, masked, paused, with_unusable};
 use super::gang::of_domains;
 use super::group_size::exceeds_cluster;
 use super::protected::protecting_quota;
@@ -225,7 +225,7 @@ pub(super) fn workers_view(state: &State, now: Tick) -> View {
     for worker in state.workers().filter(|worker| worker.takes_work()) {
         let known = WorkerView {
             worker: worker.clone().into(),
-            used: masked(state, &worker.spec, state.used(worker.id)),
+            used: with_unusable(state, worker, state.used(worker.id)),
             connected: true,
             silent: false,
             tripped: paused(state, worker, now).is_some(),

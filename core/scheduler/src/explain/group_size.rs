@@ -169,6 +169,7 @@ impl<'a> EqualMachines<'a> {
             burn_in: None,
             gpu_tallies: Vec::new(),
             repairs: None,
+            foreign_memory: Default::default(),
         };
         WorkerView {
             worker: worker.into(),

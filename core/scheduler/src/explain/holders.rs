@@ -1,7 +1,7 @@
 //! What happens to the attempts that hold the resources of a waiting task: the task preempts them later, or
 //! they never end.
 
-use super::blocker::{Obstacle, masked, obstacle};
+use super::blocker::{Obstacle, obstacle, with_unusable};
 use super::{NAMED_MAX, needed};
 use crate::unit::domains::first_sufficient;
 use crate::unit::stake::{self, GroupStake};
@@ -81,7 +81,7 @@ fn ends_needed(
     for (number, (attempt, job)) in all.iter().enumerate() {
         let (_, seat) = attempt.seat_on(worker.id)?;
         used.give_back_seat(attempt, &job.common(attempt.at.task).resources, seat);
-        if fit(&common.resources, &worker.spec, &masked(state, &worker.spec, used.clone())).is_some() {
+        if fit(&common.resources, &worker.spec, &with_unusable(state, worker, used.clone())).is_some() {
             return Some(number + 1);
         }
     }
@@ -182,6 +182,9 @@ fn possible_preemption(
     if !is_possible || (scales_first && lifted == Lifted::Nothing) || common.deadline.is_some() {
         return None;
     }
+    if state.has_yielded(job, no, None) {
+        return None;
+    }
     let mut tree = state.queue_tree();
     let queue = tree.number(&job.spec.queue);
     let claim = Claim::new(&tree, queue, job.spec.priority, InUse::asked(&common.resources, needed(common)));
@@ -232,6 +235,47 @@ fn possible_preemption(
     Some((wait_s, named(state, &jobs, sees)))
 }
 
+/// The note for a task that fits once idle attempts have yielded, or that `--preemption saved` keeps from them.
+pub(super) fn idle_holders(
+    state: &State,
+    job: &Job,
+    no: TaskNo,
+    now: Tick,
+    sees: &dyn Fn(&Job) -> bool,
+) -> Option<String> {
+    let common = job.common(no);
+    let specs = state.queue_settings().specs();
+    if specs.values().all(|spec| spec.idle_ms.is_none())
+        || common.deadline.is_some()
+        || state.has_yielded(job, no, None)
+    {
+        return None;
+    }
+    let (free, busy) = free_and_busy(state, common, now);
+    let mut found = Vec::new();
+    for worker in busy {
+        let mut idle = attempts_on(state, worker);
+        idle.retain(|(it, other)| other.id != job.id && it.stop.is_none() && state.yields_from(it).is_some());
+        idle.order_by_key(|(attempt, _)| state.yields_from(attempt));
+        if let Some(count) = ends_needed(state, worker, common, &idle) {
+            idle.truncate(count);
+            found.push((worker, idle));
+        }
+    }
+    found.order_by_key(|(_, idle)| idle.last().and_then(|(attempt, _)| state.yields_from(attempt)));
+    let chosen: Vec<(&Attempt, &Job)> = needed_beside(state, common, &free, found)?.concat();
+    let due = chosen.iter().filter_map(|(attempt, _)| state.yields_from(attempt)).max()?;
+    let jobs = named(state, &chosen.iter().map(|(_, other)| other.id).collect(), sees);
+    let is_protected = chosen.iter().any(|(attempt, other)| {
+        specs.protects_unsaved(&other.spec.queue) && newest_complete(state.checkpoints(attempt.at)).is_none()
+    });
+    Some(match due.since(now).div_ceil(1_000) {
+        _ if is_protected => format!("the GPUs of {jobs} are idle, but `--preemption saved` protects them"),
+        0 => format!("the task can preempt {jobs}, whose GPUs are idle"),
+        wait_s => format!("the task can preempt {jobs} in {wait_s} s, if the GPUs stay idle"),
+    })
+}
+
 /// The advice for a task that cannot start while tasks without an end run.
 pub(super) fn endless(
     state: &State,
@@ -275,6 +319,9 @@ pub(super) fn own_preemption(state: &State, job: &Job, no: TaskNo, index: Option
     let mut live =
         state.live_of_task(job.id, no).filter(|attempt| index.is_none_or(|index| attempt.at.index == index));
     live.find_map(|attempt| match attempt.stop {
+        Some(StopReason::Preemption(by)) if attempt.verdicts.has_yielded() => Some(format!(
+            "preempted by job {by}, because its GPUs were idle: the task stops, and then waits for free ones"
+        )),
         Some(StopReason::Preemption(by)) => {
             Some(format!("preempted by job {by}: the task stops, and then waits in its queue again"))
         }
@@ -288,6 +335,11 @@ pub(super) fn past_preemption(job: &Job, no: TaskNo, index: Option<u32>) -> Opti
     let waits =
         |i: u32| index.is_none_or(|index| index == i) && indices.state(i) == Some(IndexState::Pending);
     indices.memories().find_map(|(i, memory)| match memory.cause {
+        Some(Cause::Evicted(StopReason::Preemption(by))) if waits(i) && memory.has_yielded => Some(format!(
+            "preempted by job {by}, because its GPUs were idle: the task waits for free ones; after `muster release \
+             {}` it may preempt others again",
+            job.id
+        )),
         Some(Cause::Evicted(StopReason::Preemption(by))) if waits(i) => {
             Some(format!("preempted by job {by}: the task waits in its queue again"))
         }

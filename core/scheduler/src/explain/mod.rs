@@ -15,6 +15,7 @@ mod excluded;
 #[cfg(test)]
 mod explain_test;
 pub(crate) mod findings;
+mod foreign;
 mod gang;
 mod group;
 pub(crate) mod group_size;
@@ -160,6 +161,7 @@ fn of_task(
         let fitting = if blockers.is_empty() { found.fitting } else { 0 };
         if !blockers.is_empty() {
             notes.extend(reserved.quota_note(job, group, sees));
+            notes.extend(foreign::note(state, job.common(no)));
             match moves::awaited(state, job, no, sees) {
                 Some(blocker) => blockers.insert(0, blocker),
                 None => notes.extend(moves::note(reserved, job, no, &job.spec.asked_by(group))),
@@ -212,6 +214,7 @@ fn of_task(
         found.shorter
     } else if found.may_end && only_lacks_room {
         let part = UnitPart::of_index(IndexRef::new(job.id, no, index.unwrap_or(0)), common);
+        notes.extend(holders::idle_holders(state, job, no, now, sees));
         let quota = protected::protecting_quota(reserved, job, "the task", vec![part], sees);
         let preemption = if quota.is_some() { None } else { later_preemption(state, job, no, now, sees) };
         if preemption.is_none() {
@@ -235,6 +238,7 @@ fn of_task(
     };
     if is_short && found.may_end {
         notes.extend(lacks_model(state, job, no));
+        notes.extend(foreign::note(state, common));
         if !exceeds_quota {
             let asked = InUse::asked(&common.resources, needed(common));
             notes.extend(above_quota(state, job, "the task", &asked));

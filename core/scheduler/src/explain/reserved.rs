@@ -2,7 +2,7 @@
 //! come from the leader.
 
 use super::NAMED_MAX;
-use super::blocker::{Obstacle, masked};
+use super::blocker::{Obstacle, with_unusable};
 use super::judged_groups::JudgedGroups;
 use super::suggestion::End;
 use crate::forecast::{RunTimes, Snapshot};
@@ -234,7 +234,7 @@ impl<'a> Reserved<'a> {
     pub fn of_task(&self, job: &Job, no: TaskNo, worker: &Worker) -> Option<Obstacle> {
         let mut keeping = self.before(job, no).filter(|held| held.keeps(worker.id));
         let (resources, spec) = (&job.common(no).resources, &worker.spec);
-        let devices = fit(resources, spec, &masked(self.state, spec, self.state.used(worker.id)))?;
+        let devices = fit(resources, spec, &with_unusable(self.state, worker, self.state.used(worker.id)))?;
         let held = keeping.find(|held| !held.leaves((worker.id, spec), (resources, devices.as_slice())))?;
         let text = format!("the free resources are reserved for job {}", held.at().job);
         Some(Obstacle::Reserved(text))

@@ -1,6 +1,8 @@
 //! Suggests the smallest change that would start a task now, or make its request possible.
 
-use super::blocker::{Obstacle, broken_constraints, fits_now, gib, is_accepted, masked, obstacle, paused};
+use super::blocker::{
+    Obstacle, broken_constraints, fits_now, gib, is_accepted, obstacle, paused, with_unusable,
+};
 use super::{away, pool_order};
 use crate::workers::feasible::{fit, fits_empty, gpus};
 use crate::workers::spot::{ON_DEMAND, SPOT};
@@ -218,7 +220,13 @@ pub(super) fn smallest<'a>(
             )));
         }
     }
-    // 8. A disk that needs space.
+    // 8. Memory or a disk that needs space.
+    if let Some((worker, _)) = found.iter().find(|(_, o)| *o == Some(Obstacle::ForeignMemory)) {
+        let name = &worker.spec.name;
+        return Some(change(format!(
+            "end the other programs on the GPUs of {name}; `muster gpus` shows them"
+        )));
+    }
     if let Some((worker, _)) = found.iter().find(|(_, o)| *o == Some(Obstacle::DiskFull)) {
         return Some(change(format!("free space on the disk of worker {}", worker.spec.name)));
     }
@@ -322,7 +330,7 @@ fn single_end<'a>(state: &'a State, worker: &Worker, resources: &Resources) -> O
         let taken = &state.job(attempt.at.job)?.common(attempt.at.task).resources;
         let mut used: Used = state.used(worker.id);
         used.give_back_seat(attempt, taken, seat);
-        fit(resources, &worker.spec, &masked(state, &worker.spec, used)).map(|_| attempt)
+        fit(resources, &worker.spec, &with_unusable(state, worker, used)).map(|_| attempt)
     };
     state.tokens_of(worker.id).iter().find_map(ends)
 }

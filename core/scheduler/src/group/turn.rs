@@ -83,7 +83,8 @@ impl Cycle {
     ) -> bool {
         let job = turn.opened.job;
         let at = UnitPart::first(&parts);
-        let claim = Claim::new(tree, turn.queue, job.spec.priority, UnitPart::asked(&parts));
+        let mut claim = Claim::new(tree, turn.queue, job.spec.priority, UnitPart::asked(&parts));
+        claim.waiting_job = Some(at.job);
         let has_quota = tree.room(turn.queue, &job.user, &claim.asked, 1) > 0;
         let may_fit = has_quota && self.groups.looks <= LOOKS_MAX && self.groups.may_fit(view, &claim.asked);
         // Searches in vain leave time for later groups that fit.
@@ -101,7 +102,9 @@ impl Cycle {
                 return true;
             }
         }
-        if has_quota && !self.first_turns.is_current {
+        if self.preemptions.has_fewer_victims(view, at) {
+            self.release(view, board, job.class(at.job, at.task));
+        } else if has_quota && !self.first_turns.is_current {
             let asker = Asker::new(job.class(at.job, at.task), job, &claim.asked, tree, turn.queue);
             let need = Need { at, ask: Ask::of(asker.common()), asker };
             self.reserve_ahead(view, board, (&need, turn.opened.request), placements);
@@ -150,8 +153,9 @@ impl Cycle {
         if has_quota && self.awaits_machine(view, opened) {
             return false;
         }
-        let claim = Claim::new(tree, request.queue, request.asker.spec.priority, request.asked.clone());
-        if !self.preemptions.begin_search(view, &claim) {
+        let mut claim = Claim::new(tree, request.queue, request.asker.spec.priority, request.asked.clone());
+        claim.waiting_job = Some(request.at.job);
+        if view.has_yielded(request.at) || !self.preemptions.begin_search(view, &claim) {
             return false;
         }
         let choice = self.choose_victims(view, tree, &claim, request.user, &|cycle, tree, claim| {

@@ -244,7 +244,10 @@ fn seat_like(view: &View, at: IndexRef, common: &TaskCommon, seat: &Seat, used: 
     let spec = &view.workers.get(&seat.worker).filter(|it| view.may_keep(at, it))?.worker.spec;
     let has_devices = seat.devices.iter().all(|share| {
         let device = spec.devices.get(usize::from(share.device));
-        device.is_some_and(|device| !device.absent && used.has_room(share, device.memory))
+        let Some((request, device)) = common.resources.gpus.as_ref().zip(device) else { return false };
+        !device.absent
+            && used.has_room(share, device.memory)
+            && !used.is_crowded(request, share.device, device.memory)
     });
     if has_devices && has_room(&common.resources, spec, used) {
         return Some(seat.clone());

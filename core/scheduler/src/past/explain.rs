@@ -31,9 +31,10 @@ const NAMED_MAX: usize = 20;
 
 const IN_USE: &str = "other tasks used the resources";
 /// What is unknown for each task that waited for a worker.
-const NOT_KEPT: [&str; 3] = [
+const NOT_KEPT: [&str; 4] = [
     "holds, the order of the queue, quotas, reservations and budgets of that time are not recorded",
     "short disconnections of workers, and when an attempt only stored its results, are not recorded",
+    "the memory that other programs held on GPUs is not recorded",
     "earlier sizes of workers and requests of tasks are not recorded; this answer uses the present ones",
 ];
 

@@ -108,7 +108,10 @@ impl Cycle {
         victim: &Victim,
         choice: &Choice,
     ) -> Option<u8> {
-        if victim.has_deadline || victim.shrinks || view.levels.range(..victim.priority).next().is_none() {
+        if !victim.may_preempt_later()
+            || victim.shrinks
+            || view.levels.range(..victim.priority).next().is_none()
+        {
             return None;
         }
         let mover = view.mover(victim.token)?;

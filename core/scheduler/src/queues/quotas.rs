@@ -4,8 +4,9 @@
 use crate::opened::Opened;
 use crate::view::View;
 use muster_model::jobs::job_spec::TaskCommon;
+use muster_model::jobs::placement::WHOLE;
 use muster_model::queues::{InUse, QueueTree};
-use muster_model::workers::resources::{GpuRequest, Resources, model_matches};
+use muster_model::workers::resources::{GpuAmount, GpuRequest, Resources, model_matches};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
@@ -21,16 +22,18 @@ impl View {
 }
 
 /// The request of the next index as far as the quotas allow it: with fewer GPU models, or with fewer
-/// workers for an elastic gang. `None` if they allow nothing now. `models` are those of the cluster.
+/// workers for an elastic gang. `None` if they allow nothing now.
 pub(crate) fn within_quotas<'a>(
     tree: &QueueTree,
     queue: usize,
     opened: &Opened<'a>,
-    models: &BTreeMap<String, u64>,
+    view: &View,
 ) -> Option<Cow<'a, TaskCommon>> {
     let (common, user) = (opened.common, opened.job.user.as_str());
+    let models = &view.capacity.models;
+    let largest_gpu = view.largest_gpu;
     if tree.room(queue, user, &opened.asked, 1) == 0 {
-        return None;
+        return on_larger_gpus(tree, queue, opened, largest_gpu).map(Cow::Owned);
     }
     let mut allowed = Cow::Borrowed(common);
     if let Some(gang) = common.gang.as_deref().filter(|gang| gang.max > gang.min) {
@@ -59,6 +62,30 @@ pub(crate) fn within_quotas<'a>(
         allowed.to_mut().resources = Resources { gpus, ..common.resources.clone() };
     }
     Some(allowed)
+}
+
+/// A part in bytes is a smaller share of a larger GPU. Returns its request for those GPUs on which it fits in the
+/// quotas. `None` for other requests, and if even `largest_gpu` bytes are too few.
+fn on_larger_gpus(
+    tree: &QueueTree,
+    queue: usize,
+    opened: &Opened<'_>,
+    largest_gpu: u64,
+) -> Option<TaskCommon> {
+    let common = opened.common;
+    let request = common.resources.gpus.as_ref().filter(|it| it.part_bytes > 0 && common.group.is_none())?;
+    let with_share = |milli: u16| {
+        let gpus = Some(GpuRequest { amount: GpuAmount::Fraction(milli), ..request.clone() });
+        InUse::asked(&Resources { gpus, ..common.resources.clone() }, common.ranks().into())
+    };
+    let shares: Vec<u16> = (request.share_of(0, largest_gpu).milli..request.amount.milli()).collect();
+    let fitting =
+        shares.partition_point(|milli| tree.room(queue, &opened.job.user, &with_share(*milli), 1) > 0);
+    let most = *shares[..fitting].last()?;
+    // The share is rounded down, so a GPU only has to be larger than one on which it would be `most + 1`.
+    let least_gpu = request.part_bytes.saturating_mul(WHOLE.into()) / (u64::from(most) + 1) + 1;
+    let gpus = Some(GpuRequest { memory: request.memory.max(least_gpu), ..request.clone() });
+    Some(TaskCommon { resources: Resources { gpus, ..common.resources.clone() }, ..common.clone() })
 }
 
 /// The models that a request accepts, in the order of its preference.

@@ -24,7 +24,7 @@ pub struct Shortfall {
 /// by requests for their profile. `wanted` is one of the request's models.
 pub(crate) fn accepts(request: &GpuRequest, wanted: Option<&str>, device: &Device) -> bool {
     !device.absent
-        && device.memory >= request.memory
+        && device.memory >= request.least_memory()
         && device.mig.as_deref() == request.amount.profile()
         && request.compute_capability.is_none_or(|rule| {
             rule.accepts((device.compute_capability / 10) as u16, (device.compute_capability % 10) as u16)
@@ -70,13 +70,10 @@ pub(crate) fn visit_options(
     used: &Used,
     visit: &mut dyn FnMut(&[Share]),
 ) {
-    let milli = request.amount.milli();
     let is_foreign = |share: &Share| used.foreign.contains(&share.device);
     let take = |numbers: &Vec<u16>| -> Option<()> {
         let mut free = numbers.iter().filter_map(|device| {
-            let memory = devices.get(usize::from(*device))?.memory;
-            let share = Share { device: *device, milli, memory: 0 }.of(memory);
-            used.has_room(&share, memory).then_some(share)
+            used.free_share(request, *device, devices.get(usize::from(*device))?.memory)
         });
         match request.amount {
             GpuAmount::Fraction(_) => {
@@ -139,14 +136,13 @@ pub(crate) fn can_take(resources: &Resources, worker: &WorkerSpec, used: &Used) 
         return false;
     }
     let Some(request) = &resources.gpus else { return true };
-    let (count, milli) = (request.amount.devices() as usize, request.amount.milli());
+    let count = request.amount.devices() as usize;
     if count > 1 && (request.link != GpuLink::Any || is_mixed(&worker.devices)) {
         return fit(resources, worker, used).is_some();
     }
     let has_enough = |wanted: Option<&str>| {
         let free = (0_u16..).zip(&worker.devices).filter(|(number, device)| {
-            used.has_room(&Share { device: *number, milli, memory: 0 }, device.memory)
-                && accepts(request, wanted, device)
+            used.free_share(request, *number, device.memory).is_some() && accepts(request, wanted, device)
         });
         free.take(count).count() == count
     };
@@ -321,6 +317,14 @@ fn without_gpus<'a>(
     }
     // 2. Memory.
     let largest = of_kind.iter().map(|d| d.memory).max().unwrap_or_default();
+    if largest < request.part_bytes {
+        let message = format!(
+            "a part of {} of one GPU, but the largest GPU has {}",
+            gpu_memory(request.part_bytes),
+            gpu_memory(largest)
+        );
+        return Shortfall { message, hint: "ask for a smaller `fraction`, or for whole GPUs".to_owned() };
+    }
     if largest < request.memory {
         let (memory, largest) = (gpu_memory(request.memory), gpu_memory(largest));
         return Shortfall {

@@ -29,6 +29,18 @@ impl WorkerView {
         self.masked.iter().map(|share| share.device).collect()
     }
 
+    /// The same, and those of which programs outside of Muster hold the most.
+    pub fn unusable_gpus(&self) -> Vec<u16> {
+        let mut all = self.quarantined();
+        let devices = (0_u16..).zip(&self.worker.spec.devices);
+        all.extend(
+            devices.filter(|(number, it)| self.used.is_taken(*number, it.memory)).map(|(number, _)| number),
+        );
+        all.sort_unstable();
+        all.dedup();
+        all
+    }
+
     /// Thousandths of the devices in service that attempts hold.
     pub fn granted_milli(&self) -> u64 {
         let is_out = |number: &u16| self.masked.iter().any(|share| share.device == *number);

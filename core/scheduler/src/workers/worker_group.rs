@@ -43,13 +43,22 @@ fn kind_attributes<'a>(spec: &'a WorkerSpec) -> impl PartialEq + Debug + 'a {
     (&spec.pool, labels, amounts, devices, &spec.version)
 }
 
-/// The key of a group: kind, used CPUs, memory and disk, used devices, devices with foreign processes,
+/// The key of a group: kind, used CPUs, memory and disk, used devices, what other programs use of the devices,
 /// and whether the workers are suspect or late.
-pub(crate) type RoomKey = (u32, u64, u64, u64, Vec<(u16, u16, u64)>, Vec<u16>, (bool, bool));
+pub(crate) type RoomKey = (u32, u64, u64, u64, Vec<(u16, u16, u64)>, Vec<ForeignUse>, (bool, bool));
+
+/// What programs outside of Muster use of a device.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ForeignUse {
+    Process { device: u16 },
+    Memory { device: u16, bytes: u64 },
+}
 
 pub(crate) fn room_key(kind: u32, used: &Used) -> RoomKey {
     let devices = used.devices.iter().map(|(number, taken)| (*number, taken.milli, taken.memory)).collect();
-    let foreign = used.foreign.iter().copied().collect();
+    let processes = used.foreign.iter().map(|device| ForeignUse::Process { device: *device });
+    let memory = used.foreign_memory.iter().map(|(&device, &bytes)| ForeignUse::Memory { device, bytes });
+    let foreign = processes.chain(memory).collect();
     (kind, used.cpu_milli, used.memory, used.disk, devices, foreign, (used.suspect, used.late))
 }
 
@@ -71,7 +80,7 @@ pub(crate) struct Room {
 /// devices that it no longer has.
 pub(crate) fn free_of(spec: &WorkerSpec, used: &Used) -> Free {
     let left = |(number, device): (u16, &Device)| match device.mig {
-        _ if device.absent => 0,
+        _ if device.absent || used.is_taken(number, device.memory) => 0,
         Some(_) => 0,
         None => WHOLE.saturating_sub(used.device(number).milli),
     };

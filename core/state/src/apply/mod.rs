@@ -267,6 +267,8 @@ impl Apply<'_> {
             Command::Move(step) => Ok(self.step_moves(step)),
             Command::NoteResume { token, news } => Ok(self.note_resume(*token, news)),
             Command::NoteRisk { token, warning } => Ok(self.note_risk(*token, warning)),
+            Command::JudgeIdle { verdicts } => Ok(self.judge_idle(verdicts)),
+            Command::SetForeignMemory { worker, held } => self.set_foreign_memory(*worker, held),
             Command::NoteUnsaved { token, why } => Ok(self.note_unsaved(*token, why)),
             Command::Prune { token, curve } => Ok(self.prune(*token, curve)),
             Command::JudgeAttempt { token, finding } => Ok(self.judge_attempt(*token, finding)),

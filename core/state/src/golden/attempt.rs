@@ -73,6 +73,16 @@ pub fn outcomes() -> Vec<(String, Outcome)> {
 }
 
 /// A gang of two that is stopping.
+pub fn idleness() -> muster_model::workers::idle::Idleness {
+    let yields_from = Some(stamp(2).tick);
+    muster_model::workers::idle::Idleness {
+        since: stamp(1).tick,
+        only: vec![3],
+        yields_from,
+        has_yielded: true,
+    }
+}
+
 pub fn attempt() -> Attempt {
     Attempt {
         has_new_limit: false,
@@ -173,6 +183,8 @@ fn golden_stalls() {
         muster_model::fabric::UsedDomains { level: "fabric_1".into(), names: vec!["a".into()], outside: 8 };
     let in_fabric = Verdicts { domains: vec![used], ..Verdicts::default() };
     golden.value("in_fabric", &Attempt { verdicts: in_fabric, ..attempt() });
+    let idle = Verdicts { idle: Some(Box::new(idleness())), ..Verdicts::default() };
+    golden.value("idle", &Attempt { verdicts: idle, ..attempt() });
     golden.value("named_history", &History { worker_names: vec!["w".to_owned()], ..history() });
     let stalled = Finding::Stalled { since: stamp(4).tick, suspects: vec![suspect.clone()], stops: true };
     for (name, finding) in [("stalled", stalled), ("straggler", Finding::Straggler(Some(suspect)))] {

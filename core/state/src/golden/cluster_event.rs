@@ -71,6 +71,7 @@ fn kinds() -> Vec<(String, Kind)> {
         Kind::JobDeadlocked,
         Kind::RepairWaits,
         Kind::JobAtRisk,
+        Kind::JobIdle,
     ])
 }
 

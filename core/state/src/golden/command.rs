@@ -16,7 +16,7 @@ use muster_model::jobs::spec_bytes::SpecBytes;
 use muster_model::time::Tick;
 use muster_model::training::copies::News;
 use muster_model::workers::burn_in::{self, BurnInStep, Grade};
-use muster_model::workers::idle::IdleAction;
+use muster_model::workers::idle::{IdleAction, IdleVerdict};
 use muster_model::workers::resources::GpuRequest;
 use muster_model::workers::worker::Incarnation;
 
@@ -98,6 +98,10 @@ fn of_jobs() -> Vec<Command> {
         })),
         Command::NoteResume { token: Token(1_099), news: Box::new(super::flaw::resume_news()) },
         Command::NoteRisk { token: Token(1_089), warning: Box::new(checkpoint::risk_warning()) },
+        Command::JudgeIdle {
+            verdicts: vec![IdleVerdict { token: Token(1_086), idleness: Some(super::attempt::idleness()) }],
+        },
+        Command::SetForeignMemory { worker: WorkerId(1_087), held: [("GPU-1".to_owned(), 1_088)].into() },
         Command::NoteUnsaved { token: Token(1_090), why: "rank 1 has saved nothing".into() },
         Command::JudgeAttempt {
             token: Token(1_092),

@@ -55,6 +55,7 @@ fn memory(cause: Cause) -> Memory {
         replaced_crashes: Vec::new(),
         question: None,
         moves: None,
+        has_yielded: false,
         saved: Vec::new(),
         last_metrics: Default::default(),
     }
@@ -202,6 +203,7 @@ fn golden_server_outage() {
     let why = Unstarted { is_final: true, ..CauseKind::Outage.because("503").during_outage("hub:80", wait) };
     let mut golden = super::open("server_outage");
     golden.value("memory", &Memory { cause: Some(Cause::Launch(why)), ..Memory::default() });
+    golden.value("yielded", &Memory { has_yielded: true, ..Memory::default() });
     golden.value("awaited", &Memory { awaited_ms: 35_000, ..Memory::default() });
     let question = ServerQuestion {
         stage: QuestionStage::Asked {

@@ -48,6 +48,7 @@ pub fn settings() -> Vec<(String, QueueSetting)> {
         QueueSetting::MaxGrace(Some(1_395)),
         QueueSetting::Moves(Some(true)),
         QueueSetting::Growth(Some(false)),
+        QueueSetting::Idle(Some(1_396)),
     ])
 }
 

@@ -15,6 +15,7 @@ fn resources() -> Resources {
         memory: 501,
         compute_capability: Some(CapabilityRule { compare: Compare::AtLeast, major: 9, minor: 1 }),
         link: GpuLink::Nvlink,
+        part_bytes: 0,
     };
     Resources { cpu_milli: 502, memory: 503, disk: 504, gpus: Some(gpus) }
 }
@@ -71,6 +72,8 @@ fn task_common_encoding_is_stable() {
     let mut golden = super::open("task_common");
     let amounts = [GpuAmount::Whole(2), GpuAmount::Fraction(250), GpuAmount::Mig("1g.10gb".to_owned(), 3)];
     golden.variants("gpu_amount", &every_variant(amounts));
+    let part = GpuRequest { amount: GpuAmount::Fraction(150), part_bytes: 505, ..GpuRequest::default() };
+    golden.value("part_in_bytes", &part);
     let links = [GpuLink::Any, GpuLink::SameNuma, GpuLink::Nvlink];
     golden.variants("gpu_link", &every_variant(links));
     let compares = [Compare::Equal, Compare::AtLeast, Compare::Above, Compare::AtMost, Compare::Below];

@@ -71,5 +71,8 @@ fn telemetry_encoding_is_stable() {
     };
     let ports = vec![PortSample { named_by: "^mlx5_1".into(), ..PortSample::default() }];
     golden.value("activity", &Telemetry { devices: vec![device], ports, ..Telemetry::default() });
+    let device =
+        DeviceSample { foreign_memory: 130, idle_ms: 131, unattended_ms: 132, ..DeviceSample::default() };
+    golden.value("use", &Telemetry { devices: vec![device], ..Telemetry::default() });
     golden.finish();
 }

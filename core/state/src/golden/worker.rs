@@ -82,6 +82,7 @@ pub fn worker() -> Worker {
         burn_in: Default::default(),
         gpu_tallies: Vec::new(),
         repairs: None,
+        foreign_memory: Default::default(),
     }
 }
 

@@ -27,4 +27,4 @@ mod storing_test;
 mod task_paths;
 pub(crate) mod unfinished;
 pub(crate) mod unit;
-mod verdicts;
+pub(crate) mod verdicts;

@@ -14,7 +14,7 @@ use muster_model::values::shell::quoted;
 /// Maximum number of suspects in a text, and of attempts in the notes of a task.
 const NAMED_MAX: usize = 3;
 
-fn length_text(ms: u64) -> String {
+pub(crate) fn length_text(ms: u64) -> String {
     let seconds = ms / 1_000;
     if seconds < 120 { format!("{seconds} s") } else { format!("{} min", seconds / 60) }
 }
@@ -69,7 +69,9 @@ impl State {
             })
         };
         let live = self.live_of_task(job.id, no).filter(|it| index.is_none_or(|index| it.at.index == index));
-        live.flat_map(|attempt| [note(attempt), self.risk_note(attempt)]).flatten().take(NAMED_MAX).collect()
+        let notes =
+            |attempt: &Attempt| [note(attempt), self.risk_note(attempt), self.idle_note(attempt, now)];
+        live.flat_map(notes).flatten().take(NAMED_MAX).collect()
     }
 
     fn slow_start_text(&self, slow: &SlowStart, seats: &[Seat], now: Tick) -> String {

@@ -10,6 +10,7 @@ pub(crate) mod groups;
 #[cfg(test)]
 mod groups_test;
 mod heirs;
+mod idle;
 mod moves;
 #[cfg(test)]
 mod moves_test;

@@ -11,6 +11,7 @@ mod filter;
 pub mod gpu_driver;
 pub mod gpu_health;
 mod gpu_inventory;
+mod gpu_use;
 pub mod gpus;
 pub mod isolation;
 pub mod keda;

@@ -199,6 +199,8 @@ impl Reader {
             let mut reading = reading::of_device(&self.search.root, device, amd, gpu.clone());
             let origins = self.origins.entry(device.uuid.clone()).or_default();
             reading.traces.pids = origins.of_tasks(std::mem::take(&mut reading.traces.pids));
+            reading.sample.outside_pids = origins.outside();
+            reading.sample.unlisted_memory = reading.traces.memory.unwrap_or(0);
             *self.board.current.lock() = None;
             if is_periodic {
                 let _ = self.board.record.look(&mut reading);

@@ -50,6 +50,7 @@ pub fn read(library: &Library, found: &Found<'_>) -> Reading {
         Ok(memory) => Some(memory.used),
     };
     let (processes, memory_used, traces) = occupancy(&library.root, found, memory, &mut look);
+    let outside_pids = found.origins.lock().outside();
     let throttle = look.take(board.current_throttle_reasons()).unwrap_or(ThrottleReasons::NONE);
     let (links, nvlink_errors) = nvlinks(library, board, found.device.compute_capability, &mut look);
     let (mut fabric, mut recovery) = (super::fabric::read(library, board), driver_action::read(board));
@@ -86,6 +87,9 @@ pub fn read(library: &Library, found: &Found<'_>) -> Reading {
         sm_permille: activity.sm,
         tensor_permille: activity.tensor,
         processes,
+        outside_pids,
+        unlisted_memory: traces.memory.unwrap_or(0),
+        ..Sample::default()
     };
     if look.needs_reset && !matches!(recovery, Some(Recovery::Now(_))) {
         recovery = Some(Recovery::Now(DriverAction::Reset));

@@ -1,10 +1,14 @@
 //! Takes the samples of running attempts, and stores the measurements of ended ones.
 
 use super::ActionRunner;
-use crate::run::attempt::Phase;
+use crate::run::attempt::{Local, Phase};
+use crate::run::gpu_cleanup::HeldDevice;
 use crate::shim::client::Exit;
 use crate::usage::{self, Fraction, Gpu, Recorder, Running};
+use muster_agent::GpuHolders;
 use muster_host::clock::boot_ms;
+use muster_model::ids::Token;
+use muster_model::jobs::placement::WHOLE;
 use muster_model::jobs::usage::{MEASURED_FROM_MS, usage_key};
 use muster_model::workers::telemetry::Telemetry;
 use std::collections::BTreeMap;
@@ -30,6 +34,19 @@ impl Default for Measuring {
     }
 }
 
+/// The devices of an attempt. The record of an agent of 0.5.0 has only the real ones.
+fn devices_of(local: &Local) -> Vec<HeldDevice> {
+    if local.more.devices.is_empty() {
+        return local.kept.devices.clone();
+    }
+    local
+        .more
+        .devices
+        .iter()
+        .map(|it| HeldDevice { uuid: it.uuid.clone(), shared: it.milli < WHOLE })
+        .collect()
+}
+
 impl ActionRunner {
     /// Records the first process of an attempt.
     pub fn runs_as(&mut self, token: u64, pid: u32) {
@@ -42,6 +59,19 @@ impl ActionRunner {
     /// Keeps new attempts from the CPUs of those that an earlier agent has started.
     pub fn adopt_cpus(&self, running: &[crate::shim::protocol::Running]) {
         crate::machine::cpus::adopt(running.iter().map(|it| (self.preparer.dirs.root(it.token), it.pid)));
+    }
+
+    /// The attempts on each GPU that has some, by UUID.
+    pub fn gpu_holders(&self) -> BTreeMap<String, GpuHolders> {
+        let mut all: BTreeMap<String, GpuHolders> = BTreeMap::new();
+        for (token, local) in &self.attempts {
+            for device in devices_of(local) {
+                let holders = all.entry(device.uuid).or_default();
+                holders.is_held = true;
+                holders.running.extend(matches!(local.phase, Phase::Launched).then_some(Token(*token)));
+            }
+        }
+        all
     }
 
     /// Takes a sample of each running attempt, one round at a time.
@@ -107,11 +137,13 @@ impl ActionRunner {
     }
 
     fn recorder(&self, token: u64, started: u64) -> Option<Arc<Recorder>> {
-        let kept = &self.attempts.get(&token)?.kept;
+        let local = self.attempts.get(&token)?;
+        let kept = &local.kept;
         let inventory = self.preparer.inventory.borrow().clone();
-        let gpus = kept.devices.iter().map(|held| {
+        let gpus = devices_of(local).into_iter().map(|held| {
             let device = inventory.devices.iter().find(|device| device.uuid == held.uuid);
             Gpu {
+                is_simulated: device.is_some_and(|device| device.simulated),
                 uuid: held.uuid.clone(),
                 is_shared: held.shared,
                 memory: device.map_or(0, |d| d.memory_bytes),

@@ -91,12 +91,15 @@ pub fn model(device: &DeviceDoc) -> String {
     format!("{}{}", device.model, if device.simulated { " (simulated)" } else { "" })
 }
 
-/// `42.train#1`, `42.train#1 50%, 43.eval#1 25%`.
+/// `42.train#1`, `42.train#1 50%, 43.eval#1 25% (idle)`, `other programs (78GiB)`.
 pub fn holders(device: &DeviceDoc) -> String {
     let part = |milli: u32| if milli >= 1_000 { String::new() } else { format!(" {}%", (milli + 5) / 10) };
     let kept = |is_spare: bool| if is_spare { " (kept as a spare)" } else { "" };
     let holders = device.holders.iter().map(|h| format!("{}{}{}", h.attempt, part(h.milli), kept(h.spare)));
-    holders.collect::<Vec<_>>().join(", ")
+    let attempts = holders.collect::<Vec<_>>().join(", ") + if device.idle { " (idle)" } else { "" };
+    let foreign = device.foreign_memory.map(|bytes| format!("other programs ({})", time::size(bytes)));
+    let all: Vec<String> = Some(attempts).filter(|it| !it.is_empty()).into_iter().chain(foreign).collect();
+    all.join(", ")
 }
 
 #[cfg(test)]

@@ -127,6 +127,9 @@ impl Service {
             Some(id) if !self.has_workdir(id).await? => return Err(ApiError::NoWorkdir),
             _ => {}
         }
+        if file.needs_version_6() {
+            muster_node::compat::versions::check_version_6(&self.forward).await?;
+        }
         if file.needs_version_5() {
             muster_node::compat::versions::check_version_5(&self.forward).await?;
         }

@@ -60,7 +60,7 @@ impl Service {
         let (measured, heard, signals) = tokio::join!(self.telemetry(), self.last_heard.all(), signals);
         let is_large = measured.workers.len() > LARGE_ABOVE;
         // Log entries are applied between the passes over all workers.
-        let gpus = self.forward.read(|state| gpus_by_class(state, &measured.workers));
+        let gpus = self.forward.read(gpus_by_class);
         let (seen, waits, failed_scale_outs) = self.forward.read_now(|state, now| {
             let seen = cluster::seen(state);
             let failed: BTreeMap<String, u32> =

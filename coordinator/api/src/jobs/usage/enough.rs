@@ -1,13 +1,10 @@
 //! The request that would have been enough for what attempts have used.
 
 use muster_documents::{GpuUsageDoc, UsageSummaryDoc};
+use muster_model::workers::idle::IDLE_BELOW_PERMILLE;
 
-/// A GPU is used if its utilization in thousandths, or its memory in bytes, has ever reached this value. A
-/// CUDA context alone needs less memory.
-const USED_PERMILLE: u64 = 50;
-const USED_MEMORY: u64 = 1 << 30;
 /// Used GPUs with a lower mean utilization could be fewer, in thousandths.
-const LITTLE_PERMILLE: u64 = 300;
+pub(crate) const LITTLE_PERMILLE: u64 = 300;
 /// A part of a GPU is advised in these steps, in thousandths.
 const QUARTER: u64 = 250;
 
@@ -23,7 +20,7 @@ fn needed_milli(summary: &UsageSummaryDoc) -> Option<u64> {
     if used.is_empty() {
         return None;
     }
-    used.retain(|(permille, memory, _)| permille.peak >= USED_PERMILLE || *memory >= USED_MEMORY);
+    used.retain(|(permille, ..)| permille.peak >= IDLE_BELOW_PERMILLE.into());
     let whole = used.len() as u64 * 1_000;
     if used.iter().any(|(permille, ..)| permille.mean >= LITTLE_PERMILLE) {
         return Some(whole);
@@ -38,6 +35,27 @@ fn needed_milli(summary: &UsageSummaryDoc) -> Option<u64> {
 pub(super) fn gpu_milli(requested: u32, all: &[&UsageSummaryDoc]) -> Option<u64> {
     let needed = all.iter().filter_map(|summary| needed_milli(summary)).max()?;
     (needed < u64::from(requested) * 1_000).then_some(needed)
+}
+
+/// Whether a GPU has never had a load, but holds more memory than a CUDA context.
+pub(super) fn holds_data_at_rest(summary: &UsageSummaryDoc) -> bool {
+    summary.gpus.iter().any(|gpu| {
+        gpu.permille.is_some_and(|load| load.peak < IDLE_BELOW_PERMILLE.into())
+            && gpu.memory.is_some_and(|memory| memory.peak >= 1 << 30)
+    })
+}
+
+/// The part of a GPU in bytes that would have been enough for all attempts. It also keeps a share of the GPU for
+/// the load, so that tasks of this size do not slow each other down. `None` if one of them needs a whole GPU.
+pub(super) fn gpu_bytes(all: &[&UsageSummaryDoc]) -> Option<u64> {
+    let needed = |summary: &&UsageSummaryDoc| {
+        let total = summary.gpus.iter().map(|gpu| gpu.memory_total).min()?;
+        let load: u64 = summary.gpus.iter().map(|gpu| gpu.permille.map_or(0, |it| it.mean)).sum();
+        let bytes = with_reserve(summary.gpu_memory?.peak.max(total / 1_000 * load));
+        Some(bytes.max(1).next_multiple_of(1 << 30)).filter(|bytes| *bytes < total)
+    };
+    let measured = all.iter().filter(|summary| needed_milli(summary).is_some());
+    measured.map(needed).collect::<Option<Vec<u64>>>()?.into_iter().max()
 }
 
 /// Thousandths of GPUs that only looked busy: the utilization beyond the activity of the SMs, on GPUs with a
@@ -83,6 +101,7 @@ mod tests {
         let enough = |gpus: &[(u64, u64)]| gpu_milli(gpus.len() as u32, &[&used(gpus)]);
         assert_eq!(enough(&[(900, 40), (0, 0), (0, 0), (0, 0)]), Some(1_000));
         assert_eq!(enough(&[(0, 0), (0, 0)]), Some(0));
+        assert_eq!(enough(&[(49, 78)]), Some(0), "memory without load is no use");
         assert_eq!(enough(&[(100, 4)]), Some(250));
         assert_eq!(enough(&[(100, 30)]), Some(500));
         assert_eq!(enough(&[(200, 8); 8]), Some(2_000));
@@ -96,6 +115,15 @@ mod tests {
         assert_eq!(gpu_milli(1, &[&used(&[])]), None);
         let unmeasured = UsageSummaryDoc { gpus: vec![GpuUsageDoc::default()], ..UsageSummaryDoc::default() };
         assert_eq!(gpu_milli(1, &[&unmeasured]), None);
+    }
+
+    #[test]
+    fn enough_gpu_memory_covers_the_peak_and_the_load() {
+        let enough = |permille: u64, gib: u64| {
+            let gpu_memory = Some(MeanPeakDoc { mean: 0, peak: gib << 30 });
+            gpu_bytes(&[&UsageSummaryDoc { gpu_memory, ..used(&[(permille, gib)]) }]).map(|bytes| bytes >> 30)
+        };
+        assert_eq!([enough(60, 9), enough(200, 4), enough(60, 70)], [Some(12), Some(20), None]);
     }
 
     #[test]

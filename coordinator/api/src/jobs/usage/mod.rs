@@ -3,7 +3,7 @@
 
 mod compare;
 mod continued;
-mod enough;
+pub(crate) mod enough;
 mod unused;
 
 use crate::service::Service;

@@ -95,7 +95,17 @@ impl Service {
             let ranks = ranks_of(&ran);
             count += ranks.len();
             let read = self.measured_of(ranks, false).await?;
-            found.extend(compared(&resources, &read).map(|figures| UnusedTaskDoc {
+            let common = spec.common(task);
+            // The ranks of a gang or a group are only idle together, which their samples do not show.
+            let is_alone = common.group.is_none() && read.iter().all(|((ran, _), _)| ran.ranks == 1);
+            let idle_ms = read.iter().filter_map(|(_, measured)| measured.summary.idle_gpu_ms);
+            let idle_ms = if is_alone { idle_ms.reduce(u64::saturating_add) } else { None };
+            // A model that is loaded and waits for its peers or for requests needs its GPU.
+            let may_wait = !is_alone || spec.replica.is_some();
+            if may_wait && read.iter().any(|(_, measured)| enough::holds_data_at_rest(&measured.summary)) {
+                continue;
+            }
+            found.extend(compared(&resources, &read, idle_ms).map(|figures| UnusedTaskDoc {
                 job: id.0,
                 name: spec.name.clone(),
                 user: user.clone(),
@@ -121,8 +131,12 @@ fn whole_gpus(resources: &Resources) -> u32 {
     }
 }
 
-/// The figures of a task. `None` if its request fits, and its GPUs do not wait.
-fn compared(resources: &Resources, read: &[((Ran, u32), MeasuredDoc)]) -> Option<UnusedTaskDoc> {
+/// The figures of a task. `None` if its request fits, and its GPUs neither wait nor are idle.
+fn compared(
+    resources: &Resources,
+    read: &[((Ran, u32), MeasuredDoc)],
+    idle_ms: Option<u64>,
+) -> Option<UnusedTaskDoc> {
     let all: Vec<&UsageSummaryDoc> = read.iter().map(|(_, measured)| &measured.summary).collect();
     let gpus = whole_gpus(resources);
     let memory_peak = all.iter().filter_map(|summary| summary.memory).map(|memory| memory.peak).max();
@@ -132,15 +146,19 @@ fn compared(resources: &Resources, read: &[((Ran, u32), MeasuredDoc)]) -> Option
         Some(enough::waiting_milli(&measured.summary)?.saturating_mul(ran.ms) as f64 / 1e6)
     });
     let waiting_gpu_seconds = waiting.reduce(|sum, seconds| sum + seconds);
-    if enough_gpus.is_none() && enough_memory.is_none() && waiting_gpu_seconds.is_none_or(|it| it <= 0.0) {
+    let seconds = read.iter().map(|((ran, _), _)| ran.ms).sum::<u64>() as f64 / 1_000.0;
+    let idle_gpu_seconds = idle_ms.map(|ms| ms as f64 / 1_000.0);
+    let fits = enough_gpus.is_none() && enough_memory.is_none();
+    if fits && idle_gpu_seconds.is_none() && waiting_gpu_seconds.is_none_or(|it| it <= 0.0) {
         return None;
     }
+    let is_part = enough_gpus.is_some_and(|enough| enough > 0.0 && enough < 1.0);
+    let beyond_enough = enough_gpus.map_or(0.0, |enough| (f64::from(gpus) - enough) * seconds);
     let mean = |of: fn(&UsageSummaryDoc) -> Option<MeanPeakDoc>| {
         let weighted = all.iter().filter_map(|summary| Some((of(summary)?.mean, summary.samples)));
         let (sum, samples) = weighted.fold((0u64, 0u64), |(sum, all), (mean, n)| (sum + mean * n, all + n));
         sum.checked_div(samples)
     };
-    let seconds = read.iter().map(|((ran, _), _)| ran.ms).sum::<u64>() as f64 / 1_000.0;
     Some(UnusedTaskDoc {
         running: read.iter().any(|((ran, _), _)| ran.cause.is_none()),
         attempts: read.len() as u64,
@@ -151,7 +169,9 @@ fn compared(resources: &Resources, read: &[((Ran, u32), MeasuredDoc)]) -> Option
         waiting_gpu_seconds,
         gpu_memory_peak: all.iter().filter_map(|summary| summary.gpu_memory).map(|memory| memory.peak).max(),
         enough_gpus,
-        unused_gpu_seconds: enough_gpus.map_or(0.0, |enough| (f64::from(gpus) - enough) * seconds),
+        enough_gpu_memory: if is_part { enough::gpu_bytes(&all) } else { None },
+        idle_gpu_seconds,
+        unused_gpu_seconds: beyond_enough.max(idle_gpu_seconds.unwrap_or(0.0)),
         memory: resources.memory,
         memory_peak,
         enough_memory,

@@ -167,6 +167,11 @@ impl Apply<'_> {
             if is_exact && hold_ends {
                 indices += u64::from(job.task(no).indices.count(IndexState::Pending));
             }
+            let yielded = job.yielded_indices(no, target.index);
+            indices += if is_exact && hold_ends { 0 } else { yielded.len() as u64 };
+            for i in yielded {
+                job.remember(no, i).has_yielded = false;
+            }
             let ranges = job.task(no).indices.ranges(IndexState::Held);
             for i in
                 ranges.into_iter().flat_map(|(a, b)| a..=b).filter(|i| target.index.is_none_or(|t| t == *i))
@@ -176,6 +181,7 @@ impl Apply<'_> {
                 memory.lost = 0;
                 memory.launch = 0;
                 memory.device = 0;
+                memory.has_yielded = false;
                 indices += 1;
             }
             let run = job.task_mut(no);

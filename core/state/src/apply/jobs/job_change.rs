@@ -290,7 +290,7 @@ impl Apply<'_> {
     pub(crate) fn has_wanted_gpus(&self, placement: &Placement, resources: &Resources) -> bool {
         let Some(request) = &resources.gpus else { return true };
         let is_wanted = |device: &Device| {
-            device.memory >= request.memory
+            device.memory >= request.least_memory()
                 && device.mig.as_deref() == request.amount.profile()
                 && (request.model.is_empty()
                     || request.model.iter().any(|m| model_matches(m, device.full_name())))

@@ -119,6 +119,7 @@ pub(super) fn count_and_decide(job: &mut Job, ending: &Ending<'_>) -> Next {
 fn count(job: &mut Job, ending: &Ending<'_>) -> FailureCounts {
     let Ending { attempt, cause, rules, by_cluster, .. } = *ending;
     let at = attempt.at;
+    job.remember(at.task, at.index).has_yielded = attempt.verdicts.has_yielded();
     let has_served = attempt.started.is_some_and(|started| ending.now.since(started.tick) >= SERVED_MS);
     if has_served && job.common(at.task).group.is_some() {
         let memory = job.remember(at.task, at.index);

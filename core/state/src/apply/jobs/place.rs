@@ -118,12 +118,13 @@ impl Apply<'_> {
 
     pub(crate) fn has_room_beside(&self, seat: &Seat, resources: &Resources, used: &Used) -> bool {
         let Some(worker) = self.state.workers.get(&seat.worker) else { return false };
-        let milli = resources.gpus.as_ref().map_or(0, |g| g.amount.milli());
         let shares_free = seat.devices.iter().enumerate().all(|(i, share)| {
             let device = worker.spec.devices.get(usize::from(share.device));
-            share.milli == milli
+            let Some((request, device)) = resources.gpus.as_ref().zip(device) else { return false };
+            share.milli == request.share_of(share.device, device.memory).milli
                 && seat.devices[..i].iter().all(|other| other.device != share.device)
-                && device.is_some_and(|d| !d.absent && used.has_room(share, d.memory))
+                && !device.absent
+                && used.has_room(share, device.memory)
         });
         used.cpu_milli + resources.cpu_milli <= worker.spec.cpu_milli
             && used.memory + resources.memory <= worker.spec.memory

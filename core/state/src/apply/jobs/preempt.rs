@@ -58,13 +58,20 @@ impl Apply<'_> {
         let holder = Holder { queue, priority: job.spec.priority, asked: &asked, in_use: &in_use };
         let is_running = attempt.stop.is_none() && !attempt.is_storing() && attempt.at.job != at.job;
         let has_borrowed = self.state.seating(at).is_some_and(|seating| seating.has_lent_to(attempt));
+        let yields = self.state.yields_from(attempt).is_some_and(|from| from <= self.stamp.tick)
+            && self.waits_for_seats(at);
         let may_stop = is_running
             && self.state.queues.specs().is_preemptible(&job.spec.queue)
-            && (claim.is_accepted(tree, holder) || (has_borrowed && claim.may_recall(tree, holder)));
+            && (yields
+                || claim.is_accepted(tree, holder)
+                || (has_borrowed && claim.may_recall(tree, holder)));
         if !may_stop {
             return None;
         }
         tree.give_back(queue, &job.user, &in_use);
+        if yields {
+            self.record_yield(token, at.job);
+        }
         Some(self.stop_attempt(token, StopReason::Preemption(at.job)))
     }
 

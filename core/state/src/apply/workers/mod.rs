@@ -9,6 +9,7 @@ mod fabric;
 mod failed_machines;
 pub(super) mod failure_evidence;
 mod fleet;
+mod foreign_memory;
 mod idle;
 mod incidents;
 mod inventory;

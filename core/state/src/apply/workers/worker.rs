@@ -71,6 +71,8 @@ impl Apply<'_> {
             gpu_tallies: Vec::new(),
             repairs: old.as_ref().and_then(|w| w.repairs.clone()).or(spec.repair.map(|_| Box::default())),
             kept: old.as_ref().map(|w| w.kept.clone()).unwrap_or_default(),
+            // Only the leader changes it, because it remembers what it has proposed.
+            foreign_memory: old.as_ref().map(|w| w.foreign_memory.clone()).unwrap_or_default(),
         };
         worker.state = worker.standing(empty);
         if worker.state == WorkerState::Drained && self.state.awaits_upload(worker.id) {

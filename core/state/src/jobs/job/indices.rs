@@ -69,6 +69,9 @@ pub struct Memory {
     /// What its last attempt has left for moves.
     #[serde(skip)]
     pub moves: Option<Box<muster_model::training::moves::MoveFacts>>,
+    /// Its last attempt was idle, and has stopped for a waiting task.
+    #[serde(skip)]
+    pub has_yielded: bool,
 }
 
 /// States of up to 4,096 consecutive indices.
