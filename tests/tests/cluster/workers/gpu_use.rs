@@ -104,11 +104,7 @@ fn idle_notebook_yields_to_a_waiting_task_and_all_views_call_it_idle() {
     let _ = cluster.cli.run(&["queue", "set", "default", "--idle", "10s"]).ok();
     let notebook = submit(&cluster, "1", "");
 
-    until_printed(
-        &cluster,
-        &["show", &notebook.to_string()],
-        "after 10s without load or input, it is preempted",
-    );
+    until_printed(&cluster, &["show", &notebook.to_string()], ", it is preempted for any task that waits");
     until_printed(&cluster, &["gpus"], "1.t#1 (idle)");
     until_printed(&cluster, &["events"], "job 1 holds idle GPUs");
     until_printed(&cluster, &["cost", "report", "--unused"], "gpus: 0");
