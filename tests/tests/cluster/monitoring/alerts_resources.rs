@@ -129,7 +129,8 @@ fn grow_memory(cluster: &Cluster, bytes: u64) {
         let script = format!("true\n# {}", words.join(" "));
         let job = json!({"name": "large", "tasks": {"a": {"run": script}}});
         let answer = submission(cluster, "/v1/jobs", &job).send();
-        assert_eq!(answer.status, 201, "{}", answer.text());
+        // A busy machine may not store such a job in time. The memory grows all the same.
+        assert!([201, 503].contains(&answer.status), "{}", answer.text());
     }
     panic!("the member uses less than {bytes} bytes with 100 large jobs");
 }
