@@ -15,7 +15,7 @@ use muster_proto::api::ListRequest;
 /// Admins see all tokens of their namespaces, other users their own. LAST USED is `-` if no member
 /// remembers a use. Join tokens are shown to admins of the whole cluster, and stay in the list for a week
 /// after they have expired. Those that `--bootstrap`, `muster cluster add` and `muster worker token` write
-/// are valid for an hour and are not listed.
+/// are valid for an hour.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:\n  muster token list")]
 pub struct Args {
