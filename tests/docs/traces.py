@@ -39,6 +39,9 @@ def main(top: Path) -> None:
             for zone in names(file, r'"(us-[\w-]+)"'):
                 write(spot / folder / f"{zone}.json.gz", [counts])
     write(spot / "cant-be-late-windows.csv", ["header", "us-west-2a_v100_1,0,0,480,1"])
+    zones = sorted(names("spot/trace.rs", r"\b((?:east|west)-\d[a-z])\b"))
+    windows = [f"{number},us-{zone},0,{'1' * 1108}" for number in range(10) for zone in zones]
+    write(top / "spot-aws-zones/windows.csv.gz", ["header", *windows])
 
 
 if __name__ == "__main__":
