@@ -38,7 +38,8 @@ pub struct RiskTracker {
     /// `None` if nothing but logs has changed since the last advance.
     unsaved: Option<UnsavedChanges>,
     has_advanced: bool,
-    unreadable_since_ms: Option<i64>,
+    /// Since when the worker cannot store what it finds.
+    failing_since_ms: Option<i64>,
 }
 
 /// The changes since the last advance.
@@ -87,7 +88,7 @@ impl RiskTracker {
             history: WriteHistory::default(),
             unsaved: None,
             has_advanced: false,
-            unreadable_since_ms: None,
+            failing_since_ms: None,
         }
     }
 
@@ -118,7 +119,8 @@ impl RiskTracker {
     /// The warning, if it is due. `cause`: what the caller knows about the lack of a checkpoint.
     ///
     /// It is due after a minute of changes with three rewrites. The minute begins with the first change after the
-    /// last advance, because a program can compute for hours between two saves.
+    /// last advance, because a program can compute for hours between two saves. It is also due after a minute in which
+    /// the worker has failed to store a change.
     pub fn warning(&mut self, now_ms: i64, cause: RiskCause) -> Option<RiskWarning> {
         if !self.is_due(now_ms, &cause) {
             return None;
@@ -149,16 +151,15 @@ impl RiskTracker {
 
     fn is_due(&mut self, now_ms: i64, cause: &RiskCause) -> bool {
         let after_ms = if self.settings.rank == 0 { AFTER_MS } else { AFTER_MS + OTHER_RANKS_MS };
+        self.failing_since_ms = cause.is_failure().then(|| self.failing_since_ms.unwrap_or(now_ms));
+        let has_long_failed = self.failing_since_ms.is_some_and(|since_ms| now_ms - since_ms >= after_ms);
         // No scan shows whether such a folder changes.
-        if matches!(cause, RiskCause::Unreadable(_)) {
-            if now_ms - *self.unreadable_since_ms.get_or_insert(now_ms) >= after_ms {
-                return true;
-            }
-        } else {
-            self.unreadable_since_ms = None;
+        if has_long_failed && matches!(cause, RiskCause::Unreadable(_)) {
+            return true;
         }
         let Some(unsaved) = &self.unsaved else { return false };
-        if unsaved.is_warned {
+        // One save that cannot be stored is enough, because the next one may come an hour later.
+        if unsaved.is_warned || has_long_failed {
             return true;
         }
         let lacks_done = self.settings.done.is_some() && !self.has_advanced && !unsaved.has_matched_done;

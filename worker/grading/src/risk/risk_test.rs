@@ -166,6 +166,23 @@ fn risk_warning_for_an_unreadable_folder_needs_no_scan() {
 }
 
 #[test]
+fn risk_warning_comes_when_a_single_save_has_waited_a_minute_for_the_store() {
+    let mut folder = Folder::new();
+    let cause = RiskCause::StoreUnreachable("connection refused".to_owned());
+    let mut without_a_save = folder.tracker.clone();
+    for now_ms in [1_000, 61_000] {
+        assert_eq!(without_a_save.warning(now_ms, cause.clone()), None);
+    }
+    folder.save(1, &["model.pt"], 0);
+    let tracker = &mut folder.tracker;
+    assert_eq!(tracker.warning(1_000, cause.clone()), None);
+    assert_eq!(tracker.warning(30_000, RiskCause::SlowUpload), None, "the store is back");
+    assert_eq!(tracker.warning(31_000, cause.clone()), None);
+    assert_eq!(tracker.warning(90_999, cause.clone()), None);
+    assert_eq!(tracker.warning(91_000, cause.clone()), Some(RiskWarning { rank: 0, cause, done: None }));
+}
+
+#[test]
 fn risk_warning_proposes_the_file_before_the_longest_rests() {
     for (files, expected) in [
         (&["model.pt", "state.json"][..], "state.json"),
