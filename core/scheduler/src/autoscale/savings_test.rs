@@ -67,6 +67,15 @@ fn machine_is_replaced_when_cheaper_ones_for_all_its_tasks_have_joined() {
     assert_eq!(scene.wanted(), pairs(&[("large", 1), ("small", 2)]), "it stays until its tasks have moved");
 }
 
+#[test]
+fn machines_that_are_ordered_for_the_min_also_take_the_tasks_that_move() {
+    for (min, machines) in [(1, 2), (2, 2), (3, 3)] {
+        let mut scene = busy(2);
+        spec(&mut scene, "small").min = min;
+        assert_eq!(scene.wanted(), pairs(&[("large", 1), ("small", machines)]), "min {min}");
+    }
+}
+
 /// A task that only moves with `--moves on`, and restarts within 2 minutes.
 fn judged(gain_ms: u64, save_in_ms: u64) -> Scene {
     let mut scene = busy(1);

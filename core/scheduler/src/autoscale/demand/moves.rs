@@ -76,7 +76,7 @@ struct Candidate<'s, 'a> {
 struct Target {
     pool: usize,
     machines: u32,
-    /// Those of them that are neither idle nor booting.
+    /// Those of them that are not idle, booting, or ordered for the pool's `min`.
     missing: u32,
 }
 
@@ -130,8 +130,9 @@ impl<'a> Packer<'a> {
     ) -> Option<&'static str> {
         let idle = self.hold(to, Source::Idle, machines, pools);
         let booting = self.hold(to, Source::Booting, machines - idle, pools);
-        pools[to].for_moves += idle + booting;
-        let missing = machines - idle - booting;
+        let for_min = self.hold(to, Source::New, machines - idle - booting, pools);
+        pools[to].for_moves += idle + booting + for_min;
+        let missing = machines - idle - booting - for_min;
         pools[to].order_ahead(missing, "to replace machines that cost more", left);
         if candidate.tasks.iter().any(|task| task.seats > 1) {
             pools[to].gang_bought += missing;
@@ -196,9 +197,8 @@ impl<'a> Packer<'a> {
         }
         let machines =
             machines_for(candidate.tasks, like, limit / pool.price()).ok_or(NoTarget::TooManyMachines)?;
-        let is_there = |bin: &&Bin<'_>| bin.is_empty(n, Source::Idle) || bin.is_empty(n, Source::Booting);
-        let there: u32 = self.bins.iter().filter(is_there).map(|bin| bin.count).sum();
-        let missing = machines.saturating_sub(there);
+        let there = self.empty_machines(n, Source::Idle) + self.empty_machines(n, Source::Booting);
+        let missing = machines.saturating_sub(there + self.empty_machines(n, Source::New));
         let change = PriceChange {
             old_price: candidate.price,
             new_price: pool.price() * u64::from(machines),
@@ -238,6 +238,10 @@ impl<'a> Packer<'a> {
             }
         }
         held
+    }
+
+    fn empty_machines(&self, pool: usize, source: Source) -> u32 {
+        self.bins.iter().filter(|bin| bin.is_empty(pool, source)).map(|bin| bin.count).sum()
     }
 }
 
