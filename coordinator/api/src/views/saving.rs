@@ -3,7 +3,7 @@
 use super::convert::attempt_name;
 use muster_documents::figures::span;
 use muster_model::ids::{IndexRef, TaskNo};
-use muster_model::jobs::attempt::{Attempt, Cause, StopReason};
+use muster_model::jobs::attempt::{Attempt, Cause, StopReason, TERM_TO_KILL_MS};
 use muster_model::jobs::checkpoint::{Checkpoint, other_ranks_note};
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_spec::{StopSpec, TaskCommon};
@@ -19,6 +19,8 @@ const LONG_MS: u64 = 1_800_000;
 const SILENT_MS: u64 = 300_000;
 /// The next attempt repeats a shorter one quickly, ms.
 const SHORT_MS: u64 = 10_000;
+/// A worker reports the end of a killed program within this time, unless it still uploads, ms.
+const REPORT_MS: u64 = 3_000;
 
 /// The notes about a task and its `ended` attempts: at most one of each kind, about the last one.
 pub(super) fn notes<'a>(
@@ -214,6 +216,12 @@ fn short_grace(
             "; a checkpoint needs the same save from all ranks that save; see `muster logs {} --stderr`",
             name()
         )
+    } else if was_cut_by_deadline(attempt, common.stop, passed_ms) {
+        format!(
+            "; its worker had no more time; the end of `muster logs {} --stderr` names the reason; if the upload \
+             was too slow, save less data, or use a faster store",
+            name()
+        )
     } else {
         // The store may have been away, which only the worker knows.
         format!(
@@ -230,6 +238,13 @@ fn short_grace(
             passed_ms.div_ceil(1_000)
         )
     })
+}
+
+/// Whether a notice or a drain has ended the attempt well after its program was over. A longer grace period would
+/// only leave less time for the upload.
+fn was_cut_by_deadline(attempt: &History, stop: StopSpec, passed_ms: u64) -> bool {
+    let has_deadline = matches!(attempt.cause, Cause::Evicted(StopReason::Notice | StopReason::Drain));
+    has_deadline && passed_ms > stop.grace_ms + TERM_TO_KILL_MS + REPORT_MS
 }
 
 #[cfg(test)]
@@ -368,6 +383,15 @@ mod tests {
         // The second one had committed, but its checkpoint is not kept any more.
         for attempt in [asked(2_900, None), asked(3_100, Some(5))] {
             assert_eq!(notes_of(checkpoint, &[attempt]), "");
+        }
+        for (reason, ms, blames_grace) in [
+            (StopReason::Notice, 8_000, true),
+            (StopReason::Notice, 8_001, false),
+            (StopReason::Hold, 9_000, true),
+        ] {
+            let note = notes_of(checkpoint, &[History { cause: Cause::Evicted(reason), ..asked(ms, None) }]);
+            assert_eq!(note.contains("checkpoint.grace"), blames_grace, "{note}");
+            assert_eq!(note.contains("faster store"), !blames_grace, "{note}");
         }
         let note = notes_of("grace: 3s", &[asked(3_100, None)]);
         assert!(!note.contains("checkpoint.grace"), "it does not save on request: {note}");
