@@ -32,7 +32,11 @@ const KINDS: [&str; 5] = ["unreachable", "denied", "full", "damaged", "other"];
 fn kind(error: &StoreError) -> Option<usize> {
     Some(match error {
         StoreError::Missing { .. } => return None,
-        StoreError::Unreachable { .. } | StoreError::Unmounted { .. } => 0,
+        // Alerts know this kind as the one that passes.
+        StoreError::Unreachable { .. }
+        | StoreError::Overloaded { .. }
+        | StoreError::NoRanges { .. }
+        | StoreError::Unmounted { .. } => 0,
         StoreError::Denied { .. } | StoreError::Foreign { .. } => 1,
         StoreError::Full { .. } => 2,
         StoreError::Damaged { .. } => 3,

@@ -35,6 +35,12 @@ pub enum StoreError {
     /// The state of the object is unknown. A later retry may succeed.
     #[error("the store cannot be reached for {key}: {reason}")]
     Unreachable { key: String, reason: String },
+    /// The store answers, but asks its clients to slow down. A later retry may succeed.
+    #[error("the store is overloaded, and has refused {key}: {reason}")]
+    Overloaded { key: String, reason: String },
+    /// The server has sent a whole object, although a part of it was requested.
+    #[error("the store does not send ranges of {key}: it has answered without the status 206")]
+    NoRanges { key: String },
     /// The directory is missing or lacks the marker, as while its file system is not mounted.
     #[error("the store cannot be reached for {key}: {marker} does not exist")]
     Unmounted { key: String, marker: PathBuf },
@@ -100,6 +106,12 @@ impl StoreError {
             Self::Unreachable { .. } => {
                 "check store.url and store.endpoint, and that this machine reaches the store"
             }
+            Self::Overloaded { .. } => {
+                "Muster already sends fewer requests; if this lasts, raise the store's limit on requests, or give the cluster a bucket of its own"
+            }
+            Self::NoRanges { .. } => {
+                "use a server, and proxies before it, that support the HTTP header Range"
+            }
             Self::Unmounted { .. } => {
                 "mount the file system of store.url; if it is mounted and the store is meant to be new, create this file, empty"
             }
@@ -126,7 +138,10 @@ impl StoreError {
     #[must_use]
     pub fn is_passing(&self) -> bool {
         match self {
-            Self::Unreachable { .. } | Self::Unmounted { .. } => true,
+            Self::Unreachable { .. }
+            | Self::Overloaded { .. }
+            | Self::NoRanges { .. }
+            | Self::Unmounted { .. } => true,
             Self::Probe { source, .. } => source.is_passing(),
             _ => false,
         }
@@ -217,6 +232,8 @@ impl StoreError {
                 }
                 _ if names(&reason, NO_ROOM) => Self::Full { key, reason },
                 _ if names(&reason, NO_RIGHTS) => Self::Denied { key, reason },
+                _ if names(&reason, SLOW_DOWN) => Self::Overloaded { key, reason },
+                _ if reason.contains(NO_RANGE) => Self::NoRanges { key },
                 _ => Self::Unreachable { key, reason },
             },
         }
@@ -227,6 +244,10 @@ impl StoreError {
 const NO_BUCKET: &[&str] = &["NoSuchBucket", "The specified bucket does not exist", "ContainerNotFound"];
 const NO_ROOM: &[&str] =
     &["507 Insufficient Storage", "QuotaExceeded", "StorageFull", "insufficient storage"];
+/// The status 503 alone does not tell an overload from an outage.
+const SLOW_DOWN: &[&str] = &["SlowDown", "429 Too Many Requests", "ServerBusy"];
+/// The library's error has no public type.
+const NO_RANGE: &str = "non-partial response";
 /// Denials with a status other than 401 or 403. A redirect without an address indicates a wrong
 /// region.
 const NO_RIGHTS: &[&str] = &[
@@ -308,6 +329,22 @@ mod tests {
         let busy = of(generic("Server returned non-2xx status code: 503 Service Unavailable: "));
         assert_eq!(busy.to_string(), "the store cannot be reached for k: 503 Service Unavailable");
         assert!(busy.is_passing() && !busy.is_lost());
+    }
+
+    #[test]
+    fn store_that_answers_is_not_called_unreachable() {
+        for (answer, expected) in [
+            (
+                "503 Service Unavailable: <Code>SlowDown</Code>",
+                "the store is overloaded, and has refused k: 503",
+            ),
+            ("429 Too Many Requests: ", "the store is overloaded, and has refused k: 429"),
+            ("Received non-partial response when range requested", "the store does not send ranges of k"),
+        ] {
+            let error = StoreError::of("k", &generic(answer));
+            assert!(error.to_string().starts_with(expected), "{error}");
+            assert!(error.is_passing() && !error.hint().contains("reaches"), "{error}");
+        }
     }
 
     #[test]

@@ -87,9 +87,9 @@ fn filter(level: Option<&str>, default: &str) -> EnvFilter {
 }
 
 /// The filter for daemons without a configured level. The Raft library logs its internal steps at
-/// the level `info`, which operators do not need.
+/// the level `info`, which operators do not need. So does the store's library with each repeated request.
 fn default_filter(level: &str) -> String {
-    format!("{level},{LOG_TARGET}=warn")
+    format!("{level},{LOG_TARGET}=warn,object_store=warn")
 }
 
 #[cfg(test)]
@@ -99,7 +99,7 @@ mod tests {
     #[test]
     fn default_log_filter_hides_the_info_lines_of_the_raft_library() {
         let filter = default_filter("info");
-        assert_eq!(filter, format!("info,{LOG_TARGET}=warn"));
+        assert_eq!(filter, format!("info,{LOG_TARGET}=warn,object_store=warn"));
         assert!(EnvFilter::try_new(filter).is_ok());
     }
 
@@ -129,7 +129,7 @@ mod tests {
     #[test]
     fn log_level_info_hides_the_info_lines_of_the_raft_library_too() {
         let text = |level: &str| filter(Some(level), "warn").to_string();
-        assert_eq!(text("info"), text(&format!("info,{LOG_TARGET}=warn")));
+        assert_eq!(text("info"), text(&format!("info,{LOG_TARGET}=warn,object_store=warn")));
         assert_eq!(text("debug"), EnvFilter::new("debug").to_string());
         assert_eq!(text("muster_worker=loud"), filter(None, "warn").to_string());
     }

@@ -88,9 +88,11 @@ impl BlobError {
                     Trouble::Denied
                 }
                 StoreError::Full { .. } => Trouble::Full,
-                StoreError::Unreachable { .. } | StoreError::Unmounted { .. } | StoreError::Probe { .. } => {
-                    Trouble::Unreachable
-                }
+                StoreError::Unreachable { .. }
+                | StoreError::Overloaded { .. }
+                | StoreError::NoRanges { .. }
+                | StoreError::Unmounted { .. }
+                | StoreError::Probe { .. } => Trouble::Unreachable,
                 StoreError::Changed { .. }
                 | StoreError::Local { .. }
                 | StoreError::BadUrl { .. }
