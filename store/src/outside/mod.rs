@@ -18,7 +18,7 @@ pub use shared::{SharedFile, remove_unused_copies};
 pub use web::Reach;
 
 use crate::Store;
-use crate::pace::{Flow, Lane, Precedence, RequestSize};
+use crate::pace::{Direction, Flow, Lane, Precedence, RequestSize};
 use bucket::Bucket;
 use bytes::Bytes;
 use files::Selection;
@@ -83,7 +83,7 @@ impl Source {
         };
         // A bucket limits each request. Other servers limit their users, and refuse one that asks too much.
         let flow = match server {
-            Server::Bucket(_) => Flow::new(RequestSize::Large),
+            Server::Bucket(_) => Flow::new(Direction::Down, RequestSize::Large),
             Server::Hub(_) | Server::Web(..) => Flow::at_most(REQUESTS_MAX as u64),
         };
         Ok(Self {

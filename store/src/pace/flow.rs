@@ -3,7 +3,7 @@
 use super::right_of_way::{Activity, Claim, RightOfWay};
 use super::room::{Room, Space};
 use super::turns::{Precedence, Turn, Turns};
-use super::window::{Window, WindowBounds};
+use super::window::{REQUESTS_MIN, Window, WindowBounds};
 use crate::StoreError;
 use crate::limits::{PART_BYTES, REQUEST_WITHIN, REQUESTS_MAX, SMALL_REQUEST_BYTES};
 use rustix::process::{Resource, getrlimit};
@@ -14,6 +14,9 @@ use std::time::{Duration, Instant};
 /// A new connection first fills the buffers of its socket, which is no rate. So a sample begins after this time.
 const SETTLE: Duration = Duration::from_millis(100);
 const SAMPLE: Duration = Duration::from_millis(250);
+/// The first samples of large downloads. Their bytes count when they arrive, so they need less time to be true, and
+/// an idle GPU waits for them.
+const FIRST_SAMPLE_DOWN: Duration = Duration::from_millis(100);
 /// After so long without a request, a flow begins again with its first number.
 const FORGET_AFTER: Duration = Duration::from_secs(10);
 /// What a request counts beside its bytes, so that tiny objects have a rate too.
@@ -41,12 +44,15 @@ impl RequestSize {
     }
 
     fn bounds(self) -> WindowBounds {
-        let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        self.bounds_with(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX))
+    }
+
+    fn bounds_with(self, descriptors: u64) -> WindowBounds {
         let (first, bytes) = match self {
             Self::Small => (32, SMALL_REQUEST_BYTES),
             Self::Large => (16, PART_BYTES),
         };
-        let max = (descriptors / DESCRIPTORS_OF_A_REQUEST).clamp(first, REQUESTS_MAX as u64);
+        let max = (descriptors / DESCRIPTORS_OF_A_REQUEST).clamp(REQUESTS_MIN, REQUESTS_MAX as u64);
         WindowBounds { first, max, rate_of_each_min: 2 * bytes / REQUEST_WITHIN.as_secs() }
     }
 }
@@ -62,7 +68,8 @@ pub(crate) struct Pace {
 
 impl Pace {
     pub(crate) fn new() -> Self {
-        let of_direction = |_| [RequestSize::Small, RequestSize::Large].map(Flow::new);
+        let of_direction =
+            |direction| [RequestSize::Small, RequestSize::Large].map(|size| Flow::new(direction, size));
         Self {
             flows: [Direction::Up, Direction::Down].map(of_direction),
             room: Room::new(),
@@ -91,6 +98,7 @@ impl Pace {
 
 #[derive(Debug)]
 pub(crate) struct Flow {
+    direction: Direction,
     size: RequestSize,
     /// One for each request on the wire.
     sending: Arc<Turns>,
@@ -114,19 +122,20 @@ struct RateMeter {
 }
 
 impl Flow {
-    pub(crate) fn new(size: RequestSize) -> Arc<Self> {
-        Self::within(size, size.bounds())
+    pub(crate) fn new(direction: Direction, size: RequestSize) -> Arc<Self> {
+        Self::within(direction, size, size.bounds())
     }
 
     /// For a server that limits its users by their number of requests.
     pub(crate) fn at_most(requests: u64) -> Arc<Self> {
         Self::within(
+            Direction::Down,
             RequestSize::Large,
             WindowBounds { first: requests, max: requests, ..RequestSize::Large.bounds() },
         )
     }
 
-    fn within(size: RequestSize, bounds: WindowBounds) -> Arc<Self> {
+    fn within(direction: Direction, size: RequestSize, bounds: WindowBounds) -> Arc<Self> {
         let window = Window::new(bounds);
         let requests = window.requests();
         let created = Instant::now();
@@ -134,6 +143,7 @@ impl Flow {
             Mutex::new(RateMeter { window, full_since: None, bytes: 0, finished: 0, last_progress: created });
         let served = AtomicU64::new(0);
         Arc::new(Self {
+            direction,
             size,
             sending: Turns::new(requests),
             begun: Turns::new(2 * requests),
@@ -167,7 +177,7 @@ impl Flow {
                 return;
             };
             meter.bytes += bytes;
-            if measured < SAMPLE || self.lacks_a_round(meter) {
+            if measured < self.sample_time(&meter.window) || self.lacks_a_round(meter) {
                 return;
             }
             let before = meter.window.requests();
@@ -178,6 +188,13 @@ impl Flow {
             meter.bytes = 0;
             meter.finished = 0;
         });
+    }
+
+    fn sample_time(&self, window: &Window) -> Duration {
+        match (self.direction, self.size) {
+            (Direction::Down, RequestSize::Large) if window.is_starting() => FIRST_SAMPLE_DOWN,
+            _ => SAMPLE,
+        }
     }
 
     /// A small request counts only at its end, and those that have begun together end together. So their rate is
@@ -428,6 +445,24 @@ mod tests {
         };
         assert_eq!(after(31), 32);
         assert!(after(32) > 32);
+    }
+
+    #[test]
+    fn download_grows_sooner_than_an_upload() {
+        for (direction, requests) in [(Direction::Down, 64), (Direction::Up, 16)] {
+            let lane = Pace::new().lane(direction, RequestSize::Large, &Precedence::default());
+            let _held: Vec<Turn> = (0..17).filter_map(|_| lane.turn().now_or_never()).collect();
+            let full_since = lane.flow.meter().full_since.unwrap();
+            lane.flow.on_progress(100 << 20, full_since + SETTLE + FIRST_SAMPLE_DOWN);
+            assert_eq!(lane.flow.meter().window.requests(), requests, "{direction:?}");
+        }
+    }
+
+    #[test]
+    fn process_with_few_descriptors_begins_with_few_requests() {
+        for (descriptors, requests) in [(16, 2), (64, 4), (1_024, 32)] {
+            assert_eq!(Window::new(RequestSize::Small.bounds_with(descriptors)).requests(), requests);
+        }
     }
 
     #[test]

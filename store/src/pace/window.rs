@@ -14,7 +14,7 @@ const LATER_GROWTH: u64 = 2;
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(16);
 /// Even a store that refuses much gets so many requests.
-const REQUESTS_MIN: u64 = 2;
+pub(super) const REQUESTS_MIN: u64 = 2;
 
 /// The bounds of a window.
 #[derive(Debug, Clone, Copy)]
@@ -64,6 +64,11 @@ impl Window {
 
     pub fn requests(&self) -> u64 {
         self.requests
+    }
+
+    /// Whether each try so far has had a full gain.
+    pub fn is_starting(&self) -> bool {
+        self.growth == FIRST_GROWTH
     }
 
     /// Forgets what it has learned, as the link may have changed.
