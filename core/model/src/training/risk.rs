@@ -67,7 +67,9 @@ impl RiskCause {
                 "let all ranks save at the same step, and put it in the names, as in `step-500`"
             }
             Self::SlowUpload => "save less data, or use a faster store or `checkpoint.local`",
-            Self::StoreUnreachable(_) => "the worker keeps trying; check the store",
+            Self::StoreUnreachable(_) => {
+                "the worker keeps trying; check the store, and the worker's link to it"
+            }
             Self::Unreadable(_) => "the worker keeps trying; check the folder and its disk",
             Self::Unwatched(_) | Self::CommitFailed(_) => return None,
         })
@@ -268,7 +270,7 @@ mod tests {
         );
         assert_eq!(
             text(2, RiskCause::StoreUnreachable("time\u{1b}out".to_owned()), None),
-            "on rank 2, the store cannot be used (timeout); the worker keeps trying; check the store"
+            "on rank 2, the store cannot be used (timeout); the worker keeps trying; check the store, and the worker's link to it"
         );
         assert!(text(0, RiskCause::Unknown, Some("a\nb")).ends_with("name that in `checkpoint.done`"));
     }

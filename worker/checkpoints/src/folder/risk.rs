@@ -33,11 +33,18 @@ pub(super) struct RiskStatus {
     committing_since_ms: Option<i64>,
     checked_ms: i64,
     warning: Option<RiskWarning>,
+    /// An advance has ended a warning, and the task's stderr does not say that yet.
+    has_recovered: bool,
 }
 
 impl RiskStatus {
     pub fn on_advance(&mut self) {
-        *self = Self { has_advanced: true, resumes_from_saves: self.resumes_from_saves, ..Self::default() };
+        *self = Self {
+            has_advanced: true,
+            has_recovered: self.has_recovered || self.warning.is_some(),
+            resumes_from_saves: self.resumes_from_saves,
+            ..Self::default()
+        };
     }
 }
 
@@ -139,6 +146,10 @@ impl Saver {
     /// Brings the warning up to date after a scan, also after one that has failed. Blocks.
     pub(super) fn check_risk(&self, watcher: &mut Watcher) {
         let now_ms = now_ms();
+        let has_recovered = std::mem::take(&mut self.folder.status.lock().risk.has_recovered);
+        if has_recovered {
+            self.hint("a complete checkpoint is committed now".to_owned());
+        }
         {
             let mut status = self.folder.status.lock();
             let is_committing = status.is_committing;
