@@ -54,6 +54,9 @@ pub enum StoreError {
         .ago.as_secs()
     )]
     InUse { marker: PathBuf, theirs: String, ours: String, ago: Duration },
+    /// Other transfers or connections have all descriptors of this process. A later retry may succeed.
+    #[error("this process has too many open files to transfer {key}")]
+    OpenFiles { key: String },
     /// An error of this machine's own disk.
     #[error("cannot {what} {path}: {source}")]
     Local { what: &'static str, path: PathBuf, source: io::Error },
@@ -112,6 +115,7 @@ impl StoreError {
             Self::NoRanges { .. } => {
                 "use a server, and proxies before it, that support the HTTP header Range"
             }
+            Self::OpenFiles { .. } => "raise its hard limit of open files, with LimitNOFILE or `ulimit -n`",
             Self::Unmounted { .. } => {
                 "mount the file system of store.url; if it is mounted and the store is meant to be new, create this file, empty"
             }
@@ -141,6 +145,7 @@ impl StoreError {
             Self::Unreachable { .. }
             | Self::Overloaded { .. }
             | Self::NoRanges { .. }
+            | Self::OpenFiles { .. }
             | Self::Unmounted { .. } => true,
             Self::Probe { source, .. } => source.is_passing(),
             _ => false,
@@ -166,13 +171,19 @@ impl StoreError {
     /// Converts an error while the bytes to write were read. They can come from the store
     /// themselves.
     pub(crate) fn of_source(key: &str, error: io::Error) -> Self {
-        let local = |source| Self::Local { what: "read the file for", path: PathBuf::from(key), source };
-        error.downcast::<Self>().unwrap_or_else(local)
+        error.downcast::<Self>().unwrap_or_else(Self::local("read the file for", Path::new(key)))
     }
 
     pub(crate) fn local(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_owned();
-        move |source| Self::Local { what, path, source }
+        move |source| Self::of_open_files(&path, &source).unwrap_or(Self::Local { what, path, source })
+    }
+
+    /// The error for a file that could not be opened because all descriptors are in use. `None` for other causes.
+    #[must_use]
+    pub fn of_open_files(path: &Path, error: &io::Error) -> Option<Self> {
+        matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
+            .then(|| Self::OpenFiles { key: path.display().to_string() })
     }
 
     /// Whether the store has no room.
@@ -195,6 +206,9 @@ impl StoreError {
 
     /// Converts a disk error of a `file://` store.
     pub(crate) fn of_disk(key: &str, error: &io::Error) -> Self {
+        if let Some(open_files) = Self::of_open_files(Path::new(key), error) {
+            return open_files;
+        }
         let (key, reason) = (key.to_owned(), error.to_string());
         match error.kind() {
             io::ErrorKind::NotFound => Self::Missing { key },
@@ -344,6 +358,19 @@ mod tests {
             let error = StoreError::of("k", &generic(answer));
             assert!(error.to_string().starts_with(expected), "{error}");
             assert!(error.is_passing() && !error.hint().contains("reaches"), "{error}");
+        }
+    }
+
+    #[test]
+    fn lack_of_descriptors_passes_and_names_the_limit() {
+        let lack = || io::Error::from_raw_os_error(libc::EMFILE);
+        for error in [
+            StoreError::of_disk("k", &lack()),
+            StoreError::of_source("k", lack()),
+            StoreError::of("k", &Said::Generic { store: "S3", source: Box::new(lack()) }),
+        ] {
+            assert_eq!(error.to_string(), "this process has too many open files to transfer k");
+            assert!(error.is_passing() && error.hint().contains("LimitNOFILE"));
         }
     }
 

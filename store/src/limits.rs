@@ -1,5 +1,6 @@
 //! All constants of the store.
 
+use rustix::process::{Resource, getrlimit};
 use std::time::Duration;
 
 /// Size of a part. Larger files are transferred to and from a cloud in parts, several in parallel. No transfer
@@ -20,7 +21,7 @@ pub const REQUESTS_MAX: usize = 256;
 pub const SMALL_REQUEST_BYTES: u64 = 1 << 20;
 /// Timeout for a connection to a cloud.
 pub const CONNECT_WITHIN: Duration = Duration::from_secs(5);
-/// Timeout for one request with its body: a part of 8 MiB at 140 KB/s.
+/// Timeout for a request that makes no progress.
 pub const REQUEST_WITHIN: Duration = Duration::from_secs(60);
 /// Timeout for the request that completes an upload in parts. S3 needs several minutes for some files.
 pub const COMPLETE_WITHIN: Duration = Duration::from_secs(600);
@@ -82,9 +83,8 @@ pub const TOGETHER_MIN: usize = 128;
 /// Such a sync also waits for the data of other programs. So much of it takes about as long as the sync of
 /// one file: 0.1 ms at 1 GB/s.
 pub const UNWRITTEN_KIB_PER_FILE: usize = 128;
-/// Maximum number of files that are open while a batch is written to a directory. Systems allow a
-/// process 4,096 or more.
-pub const STAGED_MAX: usize = 1_024;
+/// Maximum number of files that are open while a batch is written to a directory.
+const STAGED_MAX: usize = 1_024;
 /// Threads that wait for the disk at the same time. The file system combines their requests. With 16
 /// threads, 2,000 files took 0.4 s instead of 7 s.
 pub const SYNC_THREADS: usize = 16;
@@ -93,6 +93,16 @@ pub const SYNC_THREADS: usize = 16;
 #[must_use]
 pub fn transfer_memory(machine_bytes: u64) -> u64 {
     (machine_bytes / 8).clamp(TRANSFER_MEMORY, TRANSFER_MEMORY_MAX)
+}
+
+/// The descriptors that this process may have.
+pub(crate) fn descriptors() -> u64 {
+    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
+}
+
+/// The files that one batch holds open. Other batches and the rest of the process need descriptors too.
+pub(crate) fn staged_files(descriptors: u64) -> usize {
+    (descriptors / 16).clamp(1, STAGED_MAX as u64) as usize
 }
 
 /// The timeout for the upload or download of a file of `bytes`.
@@ -117,6 +127,11 @@ pub fn part_bytes(file_bytes: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn batch_leaves_most_descriptors_to_others() {
+        assert_eq!([8, 64, 1_024, u64::MAX].map(staged_files), [1, 4, 64, STAGED_MAX]);
+    }
 
     #[test]
     fn part_size_grows_to_keep_the_part_limit() {

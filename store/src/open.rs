@@ -196,7 +196,12 @@ fn azure(
 /// Allows clear text only if the endpoint explicitly begins with http://.
 fn client(options: &StoreOptions, time: Duration) -> ClientOptions {
     let clear = options.endpoint.as_ref().is_some_and(|endpoint| endpoint.starts_with("http://"));
-    ClientOptions::new().with_allow_http(clear).with_connect_timeout(CONNECT_WITHIN).with_timeout(time)
+    ClientOptions::new()
+        .with_allow_http(clear)
+        .with_connect_timeout(CONNECT_WITHIN)
+        // A body that still arrives is not given up. The timeout of the whole call bounds it.
+        .with_timeout_disabled()
+        .with_read_timeout(time)
 }
 
 fn retries() -> RetryConfig {

@@ -7,7 +7,7 @@
 
 use crate::copy::joined;
 use crate::disk::{Disk, is_quiet};
-use crate::limits::{STAGED_MAX, SYNC_THREADS};
+use crate::limits::{SYNC_THREADS, descriptors, staged_files};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -72,7 +72,7 @@ impl Drop for Name {
 pub(crate) fn write_all(files: &[(PathBuf, Bytes)], stop: &AtomicBool) -> io::Result<usize> {
     match Disk::for_batch(&folders(files), files.len()) {
         Some(disk) => write_together(files, &|| disk.sync(), is_quiet, stop),
-        None => files.chunks(STAGED_MAX).map(|group| write_group(group, stop)).sum(),
+        None => files.chunks(staged_files(descriptors())).map(|group| write_group(group, stop)).sum(),
     }
 }
 

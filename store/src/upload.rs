@@ -285,7 +285,7 @@ pub(crate) async fn tried<T, F: Future<Output = Result<T, StoreError>>>(
     let mut pause = RETRY_PAUSE;
     for _ in 1..PART_TRIES {
         match attempt().await {
-            Err(error) if error.is_passing() => tracing::info!(%error, "tried again"),
+            Err(error) if error.is_passing() => tracing::debug!(%error, "tried again"),
             done => return done,
         }
         tokio::time::sleep(pause).await;

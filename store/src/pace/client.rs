@@ -15,8 +15,10 @@ use object_store::{ClientConfigKey, ClientOptions};
 use rand::seq::SliceRandom;
 use reqwest::StatusCode;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use reqwest::header::{CONTENT_RANGE, RANGE};
+use std::io;
 use std::sync::Arc;
-use tokio::sync::OnceCell;
+use tokio::sync::{Notify, OnceCell};
 
 /// The connection takes a body in pieces of this size, and each is counted.
 const PIECE_BYTES: usize = 256 << 10;
@@ -48,12 +50,12 @@ impl HttpService for MeteredClient {
         'a: 'b,
     {
         Box::pin(async move {
-            let Some(metered) = MeteredRequest::current() else { return self.usual.execute(request).await };
+            let Some(metered) = MeteredRequest::current() else { return self.send(request).await };
             let bytes = request.body().content_length() as u64;
             let answer = if bytes > SMALL_REQUEST_BYTES {
-                self.send_in_pieces(request, metered.clone()).await
+                self.send_unless_stalled(request, metered.clone()).await
             } else {
-                self.usual.execute(request).await.inspect(|_| metered.moved(bytes))
+                self.send(request).await.inspect(|_| metered.moved(bytes))
             };
             match &answer {
                 Ok(answer) if is_busy(answer.status()) => metered.refused(),
@@ -71,18 +73,52 @@ fn is_busy(status: StatusCode) -> bool {
     matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE)
 }
 
+/// Ends when `progress` has been silent for the time of a request.
+async fn stall(progress: &Notify) {
+    while tokio::time::timeout(REQUEST_WITHIN, progress.notified()).await.is_ok() {}
+}
+
 impl MeteredClient {
+    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let wants_range = request.headers().contains_key(RANGE);
+        let mut answer = self.usual.execute(request).await?;
+        // `rclone serve s3` sends the range with the status of a whole object. The library checks which range it is.
+        if wants_range && answer.status() == StatusCode::OK && answer.headers().contains_key(CONTENT_RANGE) {
+            *answer.status_mut() = StatusCode::PARTIAL_CONTENT;
+        }
+        Ok(answer)
+    }
+
+    /// A part that still moves has no timeout of its own, because a new try would begin with its first byte.
+    async fn send_unless_stalled(
+        &self,
+        request: HttpRequest,
+        metered: Arc<MeteredRequest>,
+    ) -> Result<HttpResponse, HttpError> {
+        let progress = Arc::new(Notify::new());
+        tokio::select! {
+            answer = self.send_in_pieces(request, metered, progress.clone()) => answer,
+            () = stall(&progress) => {
+                Err(HttpError::new(HttpErrorKind::Timeout, io::Error::from(io::ErrorKind::TimedOut)))
+            }
+        }
+    }
+
     async fn send_in_pieces(
         &self,
         request: HttpRequest,
         metered: Arc<MeteredRequest>,
+        progress: Arc<Notify>,
     ) -> Result<HttpResponse, HttpError> {
         let client =
             self.of_large_bodies.get_or_try_init(|| async { self.build() }).await.map_err(classified)?;
         let (head, body) = request.into_parts();
         let pieces =
             body.into_data_stream().map_ok(|bytes| stream::iter(pieces(bytes)).map(Ok::<_, HttpError>));
-        let counted = pieces.try_flatten().inspect_ok(move |piece| metered.moved(piece.len() as u64));
+        let counted = pieces.try_flatten().inspect_ok(move |piece| {
+            metered.moved(piece.len() as u64);
+            progress.notify_one();
+        });
         let request = client.request(head.method, head.uri.to_string()).headers(head.headers);
         let answer = request.body(reqwest::Body::wrap_stream(counted)).send().await.map_err(classified)?;
         let status = answer.status();
@@ -98,7 +134,6 @@ impl MeteredClient {
             .user_agent(concat!("muster/", env!("CARGO_PKG_VERSION")))
             .https_only(!self.allows_http)
             .connect_timeout(CONNECT_WITHIN)
-            .timeout(REQUEST_WITHIN)
             // HTTP/2 would put all requests on one connection, whose rate is limited.
             .http1_only()
             .dns_resolver(Arc::new(ShuffledAddresses))
@@ -134,5 +169,28 @@ impl Resolve for ShuffledAddresses {
             addresses.shuffle(&mut rand::rng());
             Ok(Box::new(addresses.into_iter()) as Addrs)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::time::{Instant, sleep};
+
+    #[tokio::test(start_paused = true)]
+    async fn upload_stalls_only_after_its_last_progress() {
+        let progress = Notify::new();
+        let began = Instant::now();
+        let moves = async {
+            for _ in 0..4 {
+                sleep(REQUEST_WITHIN / 2).await;
+                progress.notify_one();
+            }
+        };
+        let stalled = async {
+            stall(&progress).await;
+            began.elapsed()
+        };
+        assert_eq!(tokio::join!(moves, stalled).1, 3 * REQUEST_WITHIN);
     }
 }

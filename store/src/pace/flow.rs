@@ -5,8 +5,7 @@ use super::room::{Room, Space};
 use super::turns::{Precedence, Turn, Turns};
 use super::window::{REQUESTS_MIN, Window, WindowBounds};
 use crate::StoreError;
-use crate::limits::{PART_BYTES, REQUEST_WITHIN, REQUESTS_MAX, SMALL_REQUEST_BYTES};
-use rustix::process::{Resource, getrlimit};
+use crate::limits::{PART_BYTES, REQUEST_WITHIN, REQUESTS_MAX, SMALL_REQUEST_BYTES, descriptors};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -44,7 +43,7 @@ impl RequestSize {
     }
 
     fn bounds(self) -> WindowBounds {
-        self.bounds_with(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX))
+        self.bounds_with(descriptors())
     }
 
     fn bounds_with(self, descriptors: u64) -> WindowBounds {

@@ -21,7 +21,7 @@ pub(super) const REQUESTS_MIN: u64 = 2;
 pub(super) struct WindowBounds {
     pub first: u64,
     pub max: u64,
-    /// Each request keeps this rate in bytes per second, so that it ends before its timeout on a slow link.
+    /// Each request keeps this rate in bytes per second, so that a slow link does not get many parts that all crawl.
     pub rate_of_each_min: u64,
 }
 

@@ -124,6 +124,16 @@ async fn download_survives_cut_slow_and_busy_responses() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn download_takes_ranges_that_have_the_status_of_a_whole_object() {
+    let Some(rig) = Rig::new().await else { return };
+    let (file, sha256) = rig.file(LARGE);
+    rig.store.put_file("f", file, LARGE as u64, Hashes::Both).await.unwrap();
+    rig.server.plan(get, usize::MAX, Fault::RangeAsWhole);
+    rig.store.get_file("f", &rig.place("got"), LARGE as u64, sha256).await.unwrap();
+    assert_eq!(digest(&rig.place("got")), sha256);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn download_rejects_a_wrong_byte() {
     let Some(rig) = Rig::new().await else { return };
     let (file, sha256) = rig.file(LARGE);

@@ -33,6 +33,8 @@ pub enum Fault {
     Slow,
     /// Repeats the response to the first matching request.
     Stale,
+    /// Sends a range with the status 200, as rclone does.
+    RangeAsWhole,
     /// Never responds.
     Hang,
     /// Responds after 300 ms, and with `SlowDown` while it holds more than so many requests.
@@ -224,6 +226,7 @@ impl Server {
                 let pieces = [Ok(Frame::data(half)), Err(io::Error::other("cut"))];
                 answer(status, &headers, Box::pin(StreamBody::new(stream::iter(pieces))))
             }
+            Some(Fault::RangeAsWhole) => answer(200, &headers, whole(body)),
             Some(Fault::FlipAnswer) => {
                 let mut bytes = BytesMut::from(&body[..]);
                 flip(&mut bytes);

@@ -65,7 +65,10 @@ impl BlobError {
         let path = path.into();
         move |source| match source.kind() {
             io::ErrorKind::NotFound => Self::Absent { path },
-            _ => Self::File { what, path, source },
+            _ => match StoreError::of_open_files(&path, &source) {
+                Some(error) => Self::Store(error),
+                None => Self::File { what, path, source },
+            },
         }
     }
 
@@ -91,6 +94,7 @@ impl BlobError {
                 StoreError::Unreachable { .. }
                 | StoreError::Overloaded { .. }
                 | StoreError::NoRanges { .. }
+                | StoreError::OpenFiles { .. }
                 | StoreError::Unmounted { .. }
                 | StoreError::Probe { .. } => Trouble::Unreachable,
                 StoreError::Changed { .. }
