@@ -16,6 +16,9 @@ const SAMPLE: Duration = Duration::from_millis(250);
 /// The first samples of large downloads. Their bytes count when they arrive, so they need less time to be true, and
 /// an idle GPU waits for them.
 const FIRST_SAMPLE_DOWN: Duration = Duration::from_millis(100);
+/// A try of large downloads is only given up after a sample of this length. Its new connections may need that long
+/// to reach their rate, and they hold little memory meanwhile.
+const DOUBTFUL_SAMPLE_DOWN: Duration = Duration::from_secs(1);
 /// After so long without a request, a flow begins again with its first number.
 const FORGET_AFTER: Duration = Duration::from_secs(10);
 /// What a request counts beside its bytes, so that tiny objects have a rate too.
@@ -176,11 +179,12 @@ impl Flow {
                 return;
             };
             meter.bytes += bytes;
-            if measured < self.sample_time(&meter.window) || self.lacks_a_round(meter) {
+            let rate = meter.bytes as f64 / measured.as_secs_f64();
+            if measured < self.sample_time(&meter.window, rate) || self.lacks_a_round(meter) {
                 return;
             }
             let before = meter.window.requests();
-            meter.window.on_sample(meter.bytes as f64 / measured.as_secs_f64(), now - self.created);
+            meter.window.on_sample(rate, now - self.created);
             // Large parts ask for no turn for seconds, so the next sample does not wait for that.
             let stays_full = meter.window.requests() <= before && self.sending.is_full();
             meter.full_since = stays_full.then_some(now);
@@ -189,8 +193,9 @@ impl Flow {
         });
     }
 
-    fn sample_time(&self, window: &Window) -> Duration {
+    fn sample_time(&self, window: &Window, rate: f64) -> Duration {
         match (self.direction, self.size) {
+            (Direction::Down, RequestSize::Large) if window.lacks_full_gain(rate) => DOUBTFUL_SAMPLE_DOWN,
             (Direction::Down, RequestSize::Large) if window.is_starting() => FIRST_SAMPLE_DOWN,
             _ => SAMPLE,
         }
@@ -455,6 +460,21 @@ mod tests {
             lane.flow.on_progress(100 << 20, full_since + SETTLE + FIRST_SAMPLE_DOWN);
             assert_eq!(lane.flow.meter().window.requests(), requests, "{direction:?}");
         }
+    }
+
+    #[test]
+    fn download_keeps_a_try_while_its_new_connections_warm_up() {
+        let lane = Pace::new().lane(Direction::Down, RequestSize::Large, &Precedence::default());
+        let mut held = Vec::new();
+        let mut after = |bytes: u64, measured: Duration| {
+            held.extend((0..100).filter_map(|_| lane.turn().now_or_never()));
+            let full_since = lane.flow.meter().full_since.unwrap();
+            lane.flow.on_progress(bytes, full_since + SETTLE + measured);
+            lane.flow.meter().window.requests()
+        };
+        assert_eq!(after(10 << 20, FIRST_SAMPLE_DOWN), 64);
+        assert_eq!(after(1 << 20, SAMPLE), 64);
+        assert_eq!(after(1 << 20, DOUBTFUL_SAMPLE_DOWN), 16);
     }
 
     #[test]

@@ -71,6 +71,13 @@ impl Window {
         self.growth == FIRST_GROWTH
     }
 
+    /// Whether a try is under way, and this rate would end the growth.
+    pub fn lacks_full_gain(&self, rate: f64) -> bool {
+        let Phase::Trying { from, rate: before } = self.phase else { return false };
+        let full_gain = self.requests as f64 / from as f64;
+        rate < before * (full_gain * SHARE_OF_FULL_GAIN).max(GAIN_MIN)
+    }
+
     /// Forgets what it has learned, as the link may have changed.
     pub fn restart(&mut self) {
         *self = Self::new(self.bounds);
@@ -85,10 +92,9 @@ impl Window {
                 self.rest(now);
                 self.pause = (self.pause * 2).min(PAUSE_MAX);
             }
-            Phase::Trying { from, rate: before } => {
+            Phase::Trying { .. } => {
                 self.pause = PAUSE_MIN;
-                let full_gain = self.requests as f64 / from as f64;
-                if rate < before * full_gain * SHARE_OF_FULL_GAIN {
+                if self.lacks_full_gain(rate) {
                     self.rest(now);
                 } else {
                     self.try_more(rate, now);
