@@ -74,6 +74,14 @@ fn machines_that_are_ordered_for_the_min_also_take_the_tasks_that_move() {
         spec(&mut scene, "small").min = min;
         assert_eq!(scene.wanted(), pairs(&[("large", 1), ("small", machines)]), "min {min}");
     }
+    // One machine is idle, one boots, and three are ordered.
+    let mut scene = join(busy(3), "small", Some(Tick(0)));
+    let small = scene.groups.get_mut("small").expect("a pool");
+    small.instances.push(instance("i-booting", None, NOW));
+    small.desired = 2;
+    scene.scales.insert("small".into(), PoolScale { desired: 2, generation: 1, ..PoolScale::default() });
+    spec(&mut scene, "small").min = 5;
+    assert_eq!(scene.decide().pools[1].reason, "below the min of 5; machines for tasks that move here: 3");
 }
 
 /// A task that only moves with `--moves on`, and restarts within 2 minutes.
