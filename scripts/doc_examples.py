@@ -471,7 +471,8 @@ def run_pages(muster: Path, paths: list[Path], long: bool = False) -> int:
     # The path is short because it contains the workers' sockets, whose paths are limited to 108 bytes.
     with tempfile.TemporaryDirectory(prefix="mu", ignore_cleanup_errors=True) as name:
         home = Path(name).resolve()
-        pages = [Page(path, home / f"{n:02}", f"127.{network}.{n}.1", muster, long) for n, path in enumerate(paths, 1)]
+        # No name may begin with another, because `stop` finds the processes of a page by its directory.
+        pages = [Page(path, home / f"{n:03}", f"127.{network}.{n}.1", muster, long) for n, path in enumerate(paths, 1)]
         for page in pages:
             if page.missing:
                 print(f"{relative(page.path)}: examples are skipped, they need {page.missing}")
