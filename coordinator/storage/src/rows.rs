@@ -1,13 +1,9 @@
 //! The values of the state's rows. A row of a newer format stops the member.
 
-use muster_format::{Decode, Encode, Format, Kind};
-use serde::{Serialize, de::DeserializeOwned};
+use muster_format::{Decode, Kind};
+use serde::de::DeserializeOwned;
 
-/// The bytes of a value.
-#[must_use]
-pub fn encode<T: Encode + Serialize>(format: Format, value: &T) -> Vec<u8> {
-    format.encode(Kind::Row, value)
-}
+pub use muster_format::encode;
 
 /// The value in `bytes`.
 ///

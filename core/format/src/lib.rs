@@ -1,5 +1,5 @@
 //! How values are stored and sent: a version byte, then CBOR with a tag for each field (format 3), or
-//! the positional layout of earlier releases ([`compat`]).
+//! the positional layout of earlier releases ([`stored`]).
 //!
 //! `#[derive(Stored)]` numbers fields and variants in their order, so a new one is the last. After a
 //! removed one, `#[stored(tag = N)]` continues with N. `#[stored(skip)]` keeps a field in memory only.
@@ -12,28 +12,21 @@
 #[cfg(test)]
 extern crate self as muster_format;
 
-pub mod compat;
 #[cfg(test)]
 mod format_test;
 mod reader;
 mod standard;
+pub mod stored;
 mod writer;
 
 pub use muster_format_derive::Stored;
 pub use reader::{Decode, Read, Reader, Unreadable};
 pub use writer::{Encode, Writer};
 
-use serde::{Serialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
 
 /// The version byte of the tagged format.
 pub const TAGGED: u8 = 3;
-
-/// The format that a program writes. The cluster version decides on it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Format {
-    Positional,
-    Tagged,
-}
 
 /// What a value is. Each kind has its own version byte in the positional format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,25 +35,14 @@ pub enum Kind {
     Row = 2,
 }
 
-impl Format {
-    /// The format of a value that could be read.
-    #[must_use]
-    pub fn of(bytes: &[u8]) -> Self {
-        if bytes.first() == Some(&TAGGED) { Self::Tagged } else { Self::Positional }
-    }
-
-    /// The version byte and the value.
-    pub fn encode<T: Encode + Serialize + ?Sized>(self, kind: Kind, value: &T) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(256);
-        bytes.push(if self == Self::Tagged { TAGGED } else { kind as u8 });
-        match self {
-            Self::Tagged => Writer::append(bytes, &value),
-            Self::Positional => compat::append(bytes, value),
-        }
-    }
+/// The version byte and the value.
+pub fn encode<T: Encode + ?Sized>(value: &T) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(256);
+    bytes.push(TAGGED);
+    Writer::append(bytes, &value)
 }
 
-/// Reads what [`Format::encode`] has written in any format.
+/// Reads what [`encode`] or an earlier release has written.
 ///
 /// # Errors
 /// The format is unknown, or the bytes are no such value.

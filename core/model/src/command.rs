@@ -451,7 +451,7 @@ pub enum Command {
         request: Option<Request>,
         change: Box<RoutingChange>,
     },
-    /// Writes these rows again, in the format of the cluster version.
+    /// Changes nothing. Only the stored logs of earlier releases have it.
     #[serde(skip)]
     RewriteRows {
         keys: Vec<Key>,
@@ -600,4 +600,13 @@ pub enum Command {
         expired: Vec<IndexRef>,
         swept: Vec<IndexRef>,
     },
+    /// The first command of a new cluster: records its version, and sets its defaults. It has no effect later.
+    #[serde(skip)]
+    Bootstrap {
+        version: ClusterVersion,
+    },
+    /// Changes nothing. Each member notes the digest of its rows after this entry, and compares it with those
+    /// of the others.
+    #[serde(skip)]
+    CompareStates,
 }

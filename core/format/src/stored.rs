@@ -13,6 +13,12 @@ pub fn append<T: Serialize + ?Sized>(bytes: Vec<u8>, value: &T) -> Vec<u8> {
     postcard::to_extend(value, bytes).expect("a released variant")
 }
 
+/// Whether a stored value has this layout.
+#[must_use]
+pub fn is_positional(bytes: &[u8]) -> bool {
+    bytes.first() != Some(&crate::TAGGED)
+}
+
 /// Whether the positional layout has all of this value.
 pub fn fits(value: &dyn Encode) -> bool {
     !Writer::of(Vec::new(), value).has_added
