@@ -428,7 +428,7 @@ mod tests {
     #[test]
     fn effect_of_a_failed_request_is_only_excluded_if_a_member_says_so() {
         let mut status = Status::unavailable("no leader");
-        assert!(!is_without_effect(&status), "version 0.1.0 does not say it");
+        assert!(!is_without_effect(&status));
         status.metadata_mut().insert(EFFECT, MetadataValue::from_static(UNCHANGED));
         assert!(is_without_effect(&status));
         let refused = io::Error::from(io::ErrorKind::ConnectionRefused);

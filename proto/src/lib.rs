@@ -10,7 +10,6 @@
 pub mod caller;
 pub mod channel;
 pub mod codec;
-pub mod compat;
 pub mod connections;
 pub mod convert;
 mod hanging;

@@ -23,7 +23,7 @@ const SEARCHED: usize = 1024;
 /// What a connection carries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
-    /// Calls of clients and members. Also the session of a worker of 0.4.0, which sets no mark.
+    /// Calls of clients and members.
     Calls,
     /// The session of a worker.
     Session,

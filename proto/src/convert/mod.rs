@@ -2,7 +2,7 @@
 //! indices.
 
 mod packed;
-
+mod session;
 mod target;
 
 pub use packed::{BadBytes, pack, pack_tagged, unpack, unpack_tagged};

@@ -1,20 +1,20 @@
 //! Core types in the `bytes` fields of messages.
 
-use muster_format::{Decode, Encode, Format, Kind, Reader, Unreadable, Writer};
-use serde::{Serialize, de::DeserializeOwned};
+use muster_format::{Decode, Encode, Kind, Reader, Unreadable, Writer};
+use serde::de::DeserializeOwned;
 
 /// The bytes have an unknown format or contain another type.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("unreadable message: {0}")]
 pub struct BadBytes(pub Unreadable);
 
-/// Encodes a value in a format that its receiver reads.
+/// Encodes a value, after the version byte of the format.
 #[must_use]
-pub fn pack<T: Encode + Serialize>(format: Format, value: &T) -> bytes::Bytes {
-    format.encode(Kind::Message, value).into()
+pub fn pack<T: Encode>(value: &T) -> bytes::Bytes {
+    muster_format::encode(value).into()
 }
 
-/// Encodes a value that has no positional layout, and so needs no version byte.
+/// Encodes a value without a version byte.
 #[must_use]
 pub fn pack_tagged(value: &dyn Encode) -> bytes::Bytes {
     Writer::append(Vec::new(), value).into()
@@ -28,7 +28,7 @@ pub fn unpack_tagged<T: Decode>(bytes: &[u8]) -> Result<T, BadBytes> {
     Reader::whole(bytes).map_err(BadBytes)
 }
 
-/// Decodes a value of any format.
+/// Decodes what [`pack`] has written.
 ///
 /// # Errors
 /// [`BadBytes`].

@@ -160,7 +160,7 @@ impl Acceptor {
     }
 
     async fn purpose(&self, stream: &TcpStream, from: SocketAddr) -> io::Result<Purpose> {
-        // Clear text gets its alert at once. `muster context create` of 0.4.0 waits for that, and sends no settings.
+        // Clear text gets its alert at once. A client may wait for that, and send no settings.
         let needs_tls = self.files.as_ref().is_some_and(|files| !allows_clear_text(files, from));
         if needs_tls && is_clear_text(stream).await? {
             return Ok(Purpose::Calls);
