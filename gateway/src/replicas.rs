@@ -3,6 +3,7 @@
 use crate::endpoint::Endpoint;
 use crate::recent::{Ending, Recent};
 use muster_documents::services::gateway::{EndpointDoc, GatewayServiceDoc, ReplicaCallsDoc};
+use muster_model::values::backoff::Backoff;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -64,8 +65,9 @@ impl Slot {
 
     /// For 1 s, and twice as long after each further error, up to 16 s.
     fn open(&mut self, now: Instant) {
-        let doublings = self.errors_in_a_row.saturating_sub(ERRORS_TO_OPEN).min(4);
-        self.open_until = Some(now + Duration::from_secs(1 << doublings));
+        let backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(16));
+        let doublings = self.errors_in_a_row.saturating_sub(ERRORS_TO_OPEN);
+        self.open_until = Some(now + backoff.pause_after(doublings));
     }
 }
 

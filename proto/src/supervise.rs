@@ -14,6 +14,7 @@
 //! Out of scope: loops that hang, and the tasks of one request or connection, whose peer sees their end.
 
 use muster_metrics::{Exposition, Kind};
+use muster_model::values::backoff::Backoff;
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -72,9 +73,9 @@ where
 /// The body of a thread that runs `work`, and again after each panic.
 pub fn restarting_thread(name: &'static str, mut work: impl FnMut()) -> impl FnOnce() {
     move || {
-        let mut backoff = Backoff::new(name);
+        let mut restarts = Restarts::new(name);
         while let Err(panic) = catch(name, &mut work) {
-            std::thread::sleep(backoff.on_panic(&panic, Instant::now()));
+            std::thread::sleep(restarts.on_panic(&panic, Instant::now()));
         }
     }
 }
@@ -136,14 +137,14 @@ pub fn write_panics(all: &mut Exposition) {
 
 fn restart(name: &'static str, mut start: Box<dyn FnMut() -> Task + Send>) -> Task {
     Box::pin(async move {
-        let mut backoff = Backoff::new(name);
+        let mut restarts = Restarts::new(name);
         loop {
             let ended = match catch(name, &mut start) {
                 Ok(task) => finish(name, task).await,
                 Err(panic) => Err(panic),
             };
             let Err(panic) = ended else { return };
-            tokio::time::sleep(backoff.on_panic(&panic, Instant::now())).await;
+            tokio::time::sleep(restarts.on_panic(&panic, Instant::now())).await;
         }
     })
 }
@@ -206,23 +207,24 @@ fn end_process(panic: &Panic) -> ! {
 }
 
 /// The pauses between the runs of one loop.
-struct Backoff {
-    next_pause: Duration,
+struct Restarts {
+    backoff: Backoff,
     run_began: Instant,
 }
 
-impl Backoff {
+impl Restarts {
     fn new(name: &'static str) -> Self {
         // Prometheus sees no increase in a series that begins with 1.
         panics().entry(name).or_default();
-        Self { next_pause: PAUSE_FIRST, run_began: Instant::now() }
+        Self { backoff: Backoff::new(PAUSE_FIRST, PAUSE_MAX), run_began: Instant::now() }
     }
 
     /// Logs the panic, and returns the pause before the next run.
     fn on_panic(&mut self, panic: &Panic, now: Instant) -> Duration {
-        let was_stable = now.saturating_duration_since(self.run_began) >= STABLE_AFTER;
-        let pause = if was_stable { PAUSE_FIRST } else { self.next_pause };
-        self.next_pause = (pause * 2).min(PAUSE_MAX);
+        if now.saturating_duration_since(self.run_began) >= STABLE_AFTER {
+            self.backoff.reset();
+        }
+        let pause = self.backoff.next_pause();
         self.run_began = now + pause;
         let name = panic.name;
         tracing::error!(

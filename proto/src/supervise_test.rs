@@ -52,13 +52,13 @@ fn panic_restarts_a_thread_and_is_counted() {
 #[test]
 fn panic_pause_grows_to_its_limit_and_shrinks_after_a_stable_run() {
     let panic = Panic { name: "paused", message: String::new() };
-    let mut backoff = Backoff::new(panic.name);
+    let mut restarts = Restarts::new(panic.name);
     let now = Instant::now();
 
-    let pauses: Vec<u128> = (0..11).map(|_| backoff.on_panic(&panic, now).as_millis()).collect();
+    let pauses: Vec<u128> = (0..11).map(|_| restarts.on_panic(&panic, now).as_millis()).collect();
 
     assert_eq!(pauses, [100, 200, 400, 800, 1_600, 3_200, 6_400, 12_800, 25_600, 30_000, 30_000]);
-    assert_eq!(backoff.on_panic(&panic, now + PAUSE_MAX + STABLE_AFTER), PAUSE_FIRST);
+    assert_eq!(restarts.on_panic(&panic, now + PAUSE_MAX + STABLE_AFTER), PAUSE_FIRST);
 }
 
 #[tokio::test]

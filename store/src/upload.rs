@@ -12,6 +12,7 @@ use crate::segments::{self, SegmentHash};
 use crate::store::not_put;
 use bytes::Bytes;
 use muster_model::jobs::checkpoint::Sha256;
+use muster_model::values::backoff::Backoff;
 use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path as Key;
 use object_store::{ObjectStoreExt, PutPayload};
@@ -282,14 +283,13 @@ impl Drop for Upload {
 pub(crate) async fn tried<T, F: Future<Output = Result<T, StoreError>>>(
     mut attempt: impl FnMut() -> F,
 ) -> Result<T, StoreError> {
-    let mut pause = RETRY_PAUSE;
+    let mut backoff = Backoff::unlimited(RETRY_PAUSE);
     for _ in 1..PART_TRIES {
         match attempt().await {
             Err(error) if error.is_passing() => tracing::debug!(%error, "tried again"),
             done => return done,
         }
-        tokio::time::sleep(pause).await;
-        pause *= 2;
+        tokio::time::sleep(backoff.next_pause()).await;
     }
     attempt().await
 }

@@ -6,6 +6,7 @@ use crate::config::WorkerConfig;
 use crate::machine::host_name;
 use crate::outage::Outage;
 use muster_failpoint::{Point, hit};
+use muster_model::values::backoff::Backoff;
 use muster_proto::caller::retry_after;
 use muster_proto::channel::{Bearer, ChannelError, Tls, dial};
 use muster_proto::tls::{AuthorityHash, Fault, MachineKey, refresh};
@@ -113,7 +114,7 @@ pub async fn identity(config: &WorkerConfig) -> Result<Identity, JoinError> {
     if !token.trim().starts_with("mj.") {
         return Err(JoinError::NotAJoinToken { path: file.clone() });
     }
-    let mut pause = RETRY_FIRST;
+    let mut backoff = Backoff::new(RETRY_FIRST, RETRY_LAST);
     let mut outage = Outage::default();
     loop {
         for member in &config.join {
@@ -128,7 +129,7 @@ pub async fn identity(config: &WorkerConfig) -> Result<Identity, JoinError> {
                     | JoinError::NotNow { .. }),
                 ) => {
                     if let JoinError::NotNow { after: Some(after), .. } = &error {
-                        pause = pause.max(*after).min(RETRY_LAST);
+                        backoff.raise_to(*after);
                     }
                     if outage.is_news(member, &error) {
                         let hint = Some(error.hint()).filter(|hint| !hint.is_empty());
@@ -139,8 +140,7 @@ pub async fn identity(config: &WorkerConfig) -> Result<Identity, JoinError> {
             }
         }
         let spread = rand::rng().random_range(0.5..1.5);
-        tokio::time::sleep(pause.mul_f64(spread)).await;
-        pause = (pause * 2).min(RETRY_LAST);
+        tokio::time::sleep(backoff.next_pause().mul_f64(spread)).await;
     }
 }
 

@@ -13,6 +13,7 @@ use muster_model::artifacts::blob::log_key;
 use muster_model::ids::IndexRef;
 use muster_model::jobs::log_parts::{open_key, part_key};
 use muster_model::jobs::usage::usage_key;
+use muster_model::values::backoff::Backoff;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -225,7 +226,8 @@ impl AttemptLogs {
         store: &Store,
         send: impl Fn() -> F,
     ) {
-        let (began, mut pause, job) = (Instant::now(), PAUSE_FIRST, self.whose.0.job);
+        let (began, job) = (Instant::now(), self.whose.0.job);
+        let mut backoff = Backoff::new(PAUSE_FIRST, PAUSE_LAST);
         // The attempt is `DIR/attempts/TOKEN`.
         let dir = self.root.ancestors().nth(2).unwrap_or(&self.root);
         while let Err(error) = send().await {
@@ -234,8 +236,7 @@ impl AttemptLogs {
                 store.given_up().add(format!("{what} of job {job}"));
                 return;
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_LAST);
+            tokio::time::sleep(backoff.next_pause()).await;
         }
     }
 }

@@ -10,6 +10,7 @@ use muster_agent::{Instruction, Thinning};
 use muster_host::clock::boot_ms;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::training::vitals::Vitals;
+use muster_model::values::backoff::Backoff;
 use muster_model::workers::lease::{
     FAILOVER_P99_MS, RECONNECT_P99_MS, RENEW_MS, TERM_BEFORE_MS, WORKER_LEASE_MS,
 };
@@ -304,7 +305,7 @@ pub struct Members {
     round: Vec<String>,
     /// The member to which the open session is to move.
     destination: Option<String>,
-    pause: Duration,
+    backoff: Backoff,
     idle_patience: Duration,
     /// Renews the certificate for connections to the members.
     renewal: Option<Renewal>,
@@ -316,7 +317,7 @@ impl Members {
             all: all.into_iter().filter(|m| !m.is_empty()).collect(),
             round: Vec::new(),
             destination: None,
-            pause: RETRY_FIRST,
+            backoff: Backoff::new(RETRY_FIRST, RETRY_LAST),
             idle_patience: REGISTER_TIMEOUT,
             renewal: None,
         }
@@ -386,7 +387,7 @@ impl Members {
     /// Records an open session with `member`. After its loss, the other members are tried first.
     pub fn opened(&mut self, member: &str) {
         self.destination = None;
-        self.pause = RETRY_FIRST;
+        self.backoff.reset();
         self.idle_patience = REGISTER_TIMEOUT;
         self.round = self.all.iter().filter(|m| *m != member).cloned().collect();
         self.round.shuffle(&mut rand::rng());
@@ -422,10 +423,10 @@ impl Members {
                 _ => Duration::ZERO,
             };
         }
-        let pause = if error.needs_a_hand() { RETRY_REFUSED } else { self.pause };
+        let pause = if error.needs_a_hand() { RETRY_REFUSED } else { self.backoff.pause() };
         // A member that is too busy states when to come back. The delay is limited, because leases run out.
         let pause = pause.max(error.retry_after().unwrap_or_default().min(RETRY_LAST));
-        self.pause = (self.pause * 2).min(RETRY_LAST);
+        self.backoff.double();
         pause.mul_f64(rand::rng().random_range(0.5..1.5))
     }
 }

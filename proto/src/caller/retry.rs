@@ -5,6 +5,7 @@ use super::{Api, CallError, Caller, MEMBERS, is_transient, is_without_effect, la
 use crate::channel::ChannelError;
 use crate::hanging::{self, Check};
 use crate::tls::Fault;
+use muster_model::values::backoff::Backoff;
 use rand::Rng;
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -41,7 +42,7 @@ pub(super) enum Failed {
 pub(super) struct Tries {
     begun: Instant,
     until: Instant,
-    pause: Duration,
+    backoff: Backoff,
     last_answer: Instant,
     tell: Option<fn(&Status)>,
     round: Round,
@@ -64,7 +65,8 @@ impl Caller {
         self.may_have_effect = false;
         let begun = Instant::now();
         let (until, round) = (begun + RETRY_FOR, Round::default());
-        Box::new(Tries { begun, until, pause: RETRY_FIRST, last_answer: begun, tell: self.tell, round })
+        let backoff = Backoff::new(RETRY_FIRST, RETRY_LAST);
+        Box::new(Tries { begun, until, backoff, last_answer: begun, tell: self.tell, round })
     }
 
     /// The connection for the next try.
@@ -204,9 +206,7 @@ impl Caller {
             _ => {}
         }
         let spread = rand::rng().random_range(0.5..1.0);
-        let pause = tries.pause.mul_f64(spread);
-        tries.pause = (tries.pause * 2).min(RETRY_LAST);
-        Ok(pause)
+        Ok(tries.backoff.next_pause().mul_f64(spread))
     }
 
     /// The error if members accept connections but answer nothing.

@@ -18,6 +18,7 @@ use futures::channel::mpsc;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, future, stream};
 use muster_model::artifacts::blob::BlobId;
+use muster_model::values::backoff::Backoff;
 use std::collections::HashSet;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -141,7 +142,7 @@ impl SharedFile<'_> {
 
     async fn together(&self, partial: &Partial<'_>) -> Step<()> {
         let mut turns = Turns::open(self.store, format!("{}/turns", self.folder)).await?;
-        let mut pause = LOOK_FIRST;
+        let mut backoff = Backoff::new(LOOK_FIRST, LOOK_EVERY);
         let (mut is_admitted, mut has_waited) = (false, false);
         loop {
             // In this order, all parts of a turn that has ended are seen.
@@ -187,8 +188,7 @@ impl SharedFile<'_> {
                 return Ok(());
             }
             has_waited = true;
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LOOK_EVERY);
+            tokio::time::sleep(backoff.next_pause()).await;
         }
     }
 
@@ -253,7 +253,7 @@ impl SharedFile<'_> {
         let folder = format!("{}/readers/{}/turns", self.folder, self.reader);
         let mut turns = Turns::open(self.store, folder).await?;
         let mut download = Turns::open(self.store, format!("{}/turns", self.folder)).await?;
-        let mut pause = LOOK_FIRST;
+        let mut backoff = Backoff::new(LOOK_FIRST, LOOK_EVERY);
         loop {
             turns.look().await?;
             download.look().await?;
@@ -269,7 +269,7 @@ impl SharedFile<'_> {
                 self.source.check(self.listing, self.file).await?;
                 return Ok(self.store.put_soon(&self.allowed_key(), Bytes::new()).await?);
             }
-            if (!is_ending || pause == LOOK_EVERY) && turns.take(&self.reader).await? {
+            if (!is_ending || backoff.pause() == LOOK_EVERY) && turns.take(&self.reader).await? {
                 let guard = turns.guard();
                 let checked = self.source.check(self.listing, self.file).await;
                 let noted = match &checked {
@@ -284,8 +284,7 @@ impl SharedFile<'_> {
                 checked?;
                 return Ok(noted?);
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LOOK_EVERY);
+            tokio::time::sleep(backoff.next_pause()).await;
         }
     }
 

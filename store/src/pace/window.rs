@@ -1,5 +1,6 @@
 //! The number of parallel requests, from samples of the rate. It has no clock and makes no request.
 
+use muster_model::values::backoff::Backoff;
 use std::time::Duration;
 
 /// A larger number stays if the rate has risen by this factor. Samples of an even rate differ by less.
@@ -48,7 +49,7 @@ pub(super) struct Window {
     requests: u64,
     phase: Phase,
     growth: u64,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 impl Window {
@@ -58,7 +59,7 @@ impl Window {
             requests: bounds.first.min(bounds.max),
             phase: Phase::Resting { until: Duration::ZERO },
             growth: FIRST_GROWTH,
-            pause: PAUSE_MIN,
+            backoff: Backoff::new(PAUSE_MIN, PAUSE_MAX),
         }
     }
 
@@ -90,10 +91,10 @@ impl Window {
             Phase::Trying { from, rate: before } if rate < before * GAIN_MIN => {
                 self.requests = from.min(self.requests);
                 self.rest(now);
-                self.pause = (self.pause * 2).min(PAUSE_MAX);
+                self.backoff.double();
             }
             Phase::Trying { .. } => {
-                self.pause = PAUSE_MIN;
+                self.backoff.reset();
                 if self.lacks_full_gain(rate) {
                     self.rest(now);
                 } else {
@@ -109,7 +110,7 @@ impl Window {
     pub fn on_push_back(&mut self, now: Duration) {
         self.requests = self.requests.saturating_sub(1).max(REQUESTS_MIN);
         if matches!(self.phase, Phase::Trying { .. }) {
-            self.pause = (self.pause * 2).min(PAUSE_MAX);
+            self.backoff.double();
         }
         self.rest(now);
     }
@@ -125,7 +126,7 @@ impl Window {
     }
 
     fn rest(&mut self, now: Duration) {
-        self.phase = Phase::Resting { until: now + self.pause };
+        self.phase = Phase::Resting { until: now + self.backoff.pause() };
         self.growth = LATER_GROWTH;
     }
 }

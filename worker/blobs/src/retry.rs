@@ -7,6 +7,7 @@
 use crate::{BlobError, Trouble};
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::cause_kind::Unstarted;
+use muster_model::values::backoff::Backoff;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -27,7 +28,7 @@ pub async fn patiently<T, F: Future<Output = Result<T, BlobError>>>(
     ask: impl Fn() -> F,
 ) -> Result<T, BlobError> {
     let mut failed: Option<Instant> = None;
-    let mut pause = PAUSE_FIRST;
+    let mut backoff = Backoff::new(PAUSE_FIRST, PAUSE_LAST);
     loop {
         let error = match ask().await {
             Err(error) if outage_reason(&error).is_some() => error,
@@ -41,8 +42,7 @@ pub async fn patiently<T, F: Future<Output = Result<T, BlobError>>>(
         if left.is_zero() {
             return Err(error);
         }
-        tokio::time::sleep(pause.min(left)).await;
-        pause = (pause * 2).min(PAUSE_LAST);
+        tokio::time::sleep(backoff.next_pause().min(left)).await;
     }
 }
 

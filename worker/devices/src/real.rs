@@ -15,6 +15,7 @@ use crate::known::{Known, gpu_of, merge, open_addresses, whole_gpus, without};
 use crate::nodes::create_cuda_files;
 use crate::nvml::{Nvml, NvmlError, Opening, Options, Record, Source};
 use crate::{Device, Devices, Driver, Event, EventKind, Inventory, Residue, Sample, bus, seen};
+use muster_model::values::backoff::Backoff;
 use muster_model::workers::gpu_count::{GpuCount, GpuMaker};
 use muster_model::workers::health::RECOVERY_CHANGED;
 use muster_model::workers::repair::Remedy;
@@ -189,7 +190,8 @@ enum Next {
 impl Shared {
     /// Keeps the driver open until the worker ends.
     fn keep(&self, mut last: Known) {
-        let (started, mut pause, mut logged) = (Instant::now(), RETRY_FIRST, String::new());
+        let (started, mut logged) = (Instant::now(), String::new());
+        let mut backoff = Backoff::new(RETRY_FIRST, RETRY_LAST);
         self.offer_during_pause(&last);
         loop {
             let closed = {
@@ -211,13 +213,12 @@ impl Shared {
                 }
             };
             match next {
-                Next::Open => pause = RETRY_FIRST,
+                Next::Open => backoff.reset(),
                 Next::Retry => {
                     let mut state = self.state.lock();
                     if !state.is_over {
-                        self.changed.wait_for(&mut state, pause);
+                        self.changed.wait_for(&mut state, backoff.next_pause());
                     }
-                    pause = (pause * 2).min(RETRY_LAST);
                 }
                 Next::End => return,
             }

@@ -23,6 +23,7 @@ use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::BadOutput;
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::flaw::Remnant;
+use muster_model::values::backoff::Backoff;
 use places::Places;
 use remarks::Remarks;
 use std::path::Path;
@@ -172,7 +173,7 @@ async fn upload_until_stored(
     store: &Store,
     uploads: &Semaphore,
 ) -> Result<(), BlobError> {
-    let mut pause = PAUSE_FIRST;
+    let mut backoff = Backoff::new(PAUSE_FIRST, PAUSE_LAST);
     let wait = store.waiting().output(attempt, name);
     loop {
         let permit = uploads.acquire().await;
@@ -183,8 +184,7 @@ async fn upload_until_stored(
         };
         drop(permit);
         wait.failed(&error);
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(PAUSE_LAST);
+        tokio::time::sleep(backoff.next_pause()).await;
     }
 }
 

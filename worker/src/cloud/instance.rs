@@ -10,6 +10,7 @@
 
 use crate::config::WorkerConfig;
 use muster_host::replace::replace;
+use muster_model::values::backoff::Backoff;
 use muster_model::workers::notice::NoticeSource;
 use muster_model::workers::worker::{IMAGE_LABEL, INSTANCE_LABEL};
 use muster_notices::config::endpoint;
@@ -127,16 +128,15 @@ impl Which {
         if self.clouds.is_empty() {
             return BTreeMap::new();
         }
-        let mut pause = PAUSE_FIRST;
+        let mut backoff = Backoff::new(PAUSE_FIRST, PAUSE_MAX);
         loop {
-            sleep(pause).await;
+            sleep(backoff.next_pause()).await;
             for cloud in &self.clouds {
                 match self.asked(*cloud, LATE_LIMIT).await {
                     Ok(labels) => return labels,
                     Err(error) => tracing::debug!(cloud = cloud.as_str(), %error, "still no instance ID"),
                 }
             }
-            pause = (pause * 2).min(PAUSE_MAX);
         }
     }
 

@@ -29,6 +29,7 @@ use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::cause_kind::Unstarted;
 use muster_model::jobs::container::{Container, Pull, Runtime};
 use muster_model::jobs::image_version::pin_key;
+use muster_model::values::backoff::Backoff;
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::process::Command;
@@ -520,7 +521,7 @@ async fn pull_patiently(
     login: Option<&Login>,
     pid: &AtomicU32,
 ) -> Result<(), (Refusal, Unstarted)> {
-    let mut pause = PAUSE;
+    let mut backoff = Backoff::unlimited(PAUSE);
     for attempt in 1.. {
         let mut call = pull_call(engine, wanted, file);
         if let Some(login) = login {
@@ -535,8 +536,7 @@ async fn pull_patiently(
             return Err((refusal, refusal.cause(image, &text)));
         }
         tracing::warn!(image = wanted, reason = text, "cannot pull an image; retrying");
-        tokio::time::sleep(pause).await;
-        pause *= 2;
+        tokio::time::sleep(backoff.next_pause()).await;
     }
     Ok(())
 }

@@ -4,6 +4,7 @@ use super::Values;
 use muster_model::access::secret::SecretValue;
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::cause_kind::Unstarted;
+use muster_model::values::backoff::Backoff;
 use muster_proto::caller::is_transient;
 use muster_proto::channel::{Bearer, MESSAGE_BYTES_MAX};
 use muster_proto::worker::SecretsRequest;
@@ -46,7 +47,7 @@ impl Source {
     /// Why the attempt gets no secrets.
     pub async fn of_attempt(&self, token: u64) -> Result<Values, Unstarted> {
         let mut connection = self.connection.clone();
-        let mut pause = PAUSE_FIRST;
+        let mut backoff = Backoff::new(PAUSE_FIRST, PAUSE_LAST);
         loop {
             let open = connection.wait_for(Option::is_some).await.map(|open| open.clone());
             let Ok(Some(channel)) = open else { return Err(CauseKind::Launch.because(STOPPING)) };
@@ -68,15 +69,14 @@ impl Source {
                 Err(status) if is_transient(&status) => status,
                 Err(status) => return Err(CauseKind::Launch.because(status.message())),
             };
-            if pause == PAUSE_FIRST {
+            if backoff.pause() == PAUSE_FIRST {
                 tracing::warn!(
                     token,
                     reason = status.message(),
                     "cannot get the secrets of a task; retrying"
                 );
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_LAST);
+            tokio::time::sleep(backoff.next_pause()).await;
         }
     }
 }

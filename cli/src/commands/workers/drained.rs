@@ -10,13 +10,14 @@ use muster_client::output::visible::visible;
 use muster_client::services::stuck::without_room;
 use muster_client::{Client, output};
 use muster_documents::{WorkerDoc, WorkerStateWord};
+use muster_model::values::backoff::Backoff;
 use muster_model::values::duration::Millis;
 use std::time::{Duration, Instant};
 
 /// Time between two looks at the workers.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Time between two looks at the services. It doubles from the first to the second value.
-const SERVICES_EVERY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(30));
+const SERVICES_EVERY: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(30));
 
 /// Waits until the workers are drained. `within`: the time limit.
 ///
@@ -26,7 +27,7 @@ const SERVICES_EVERY: (Duration, Duration) = (Duration::from_secs(2), Duration::
 pub async fn wait(client: &mut Client, ids: &[String], within: Option<Millis>) -> Result<(), Failure> {
     let (line, begun) = (StatusLine, Instant::now());
     let mut silent_since = None;
-    let (mut looked, mut pause, mut said) = (begun, SERVICES_EVERY.0, Vec::<String>::new());
+    let (mut looked, mut backoff, mut said) = (begun, SERVICES_EVERY, Vec::<String>::new());
     loop {
         match current(client).await {
             Ok(workers) => {
@@ -35,7 +36,7 @@ pub async fn wait(client: &mut Client, ids: &[String], within: Option<Millis>) -
                 if busy.is_empty() {
                     return check_copies(ids, &workers);
                 }
-                if looked.elapsed() >= pause {
+                if looked.elapsed() >= backoff.pause() {
                     let names: Vec<String> = busy.iter().map(|worker| worker.name.clone()).collect();
                     for (what, why) in without_room(client, &names).await.unwrap_or_default() {
                         if !said.contains(&what) {
@@ -50,7 +51,8 @@ pub async fn wait(client: &mut Client, ids: &[String], within: Option<Millis>) -
                             said.push(what);
                         }
                     }
-                    (looked, pause) = (Instant::now(), (pause * 2).min(SERVICES_EVERY.1));
+                    looked = Instant::now();
+                    backoff.double();
                 }
                 if let Some(limit) = within.filter(|limit| begun.elapsed() >= Duration::from_millis(limit.0))
                 {

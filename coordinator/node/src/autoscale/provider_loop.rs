@@ -11,6 +11,7 @@ use crate::peers::Leadership;
 use futures::future::BoxFuture;
 use muster_drivers::{Driver, DriverError, Group, silence_hint};
 use muster_leader::Input;
+use muster_model::values::backoff::Backoff;
 use muster_proto::supervise;
 use muster_scheduler::autoscale::{FailedRequest, GroupReport, Order};
 use std::collections::BTreeMap;
@@ -399,7 +400,7 @@ impl Line {
     /// Reports a failure to the leader and returns the delay before the next call. Logs the first
     /// failure and then each time the number of failures has doubled.
     fn failed(&mut self, error: &DriverError) -> Duration {
-        let wait = (BACK_OFF_FIRST * 2_u32.saturating_pow(self.failures.min(10))).min(BACK_OFF_LAST);
+        let wait = Backoff::new(BACK_OFF_FIRST, BACK_OFF_LAST).pause_after(self.failures);
         let wait = match error {
             DriverError::Throttled { after: Some(after), .. } => wait.max((*after).min(ASKED_LAST)),
             _ => wait,

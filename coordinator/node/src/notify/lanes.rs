@@ -9,6 +9,7 @@ use futures::stream::FuturesUnordered;
 use muster_model::automation::notify::{Delivery, FailedTry, NotifyChange, Receiver};
 use muster_model::command::Command;
 use muster_model::time::{Stamp, Wall};
+use muster_model::values::backoff::Backoff;
 use muster_raft::Role;
 use muster_state::State;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,7 +31,7 @@ const SLACK_PACE: Duration = Duration::from_secs(1);
 
 /// The time after this number of failed tries until the next one: 1 s, then doubled.
 fn backoff(tries: u32) -> Duration {
-    Duration::from_secs(1 << tries.saturating_sub(1).min(16)).min(BACKOFF_MAX)
+    Backoff::new(Duration::from_secs(1), BACKOFF_MAX).pause_after(tries.saturating_sub(1))
 }
 
 fn leads(forward: &Forward) -> bool {

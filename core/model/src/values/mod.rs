@@ -1,5 +1,6 @@
 //! Values that all subjects use, and their notations.
 
+pub mod backoff;
 pub mod duration;
 pub mod figures;
 pub mod json_text;

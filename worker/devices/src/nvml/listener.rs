@@ -9,6 +9,7 @@ use super::library::Library;
 use super::{NvmlError, Options};
 use crate::EventKind;
 use crate::closing::deny_to_thread;
+use muster_model::values::backoff::Backoff;
 use muster_model::workers::health::RECOVERY_CHANGED;
 use muster_proto::supervise;
 use nvml_wrapper::Device;
@@ -41,7 +42,7 @@ pub fn start(options: &Options, board: &Arc<Board>, devices: &[crate::Device]) -
     };
     let run = move || {
         deny_to_thread(&library.denied);
-        let mut pause = PAUSE;
+        let mut backoff = Backoff::new(PAUSE, PAUSE_MAX);
         while !listener.board.is_over() {
             let start = Instant::now();
             let listened = Library::open(&library).map_err(|error| error.to_string());
@@ -52,13 +53,12 @@ pub fn start(options: &Options, board: &Arc<Board>, devices: &[crate::Device]) -
             listener.refused.clear();
             let _ = listener.ready.try_send(());
             if start.elapsed() > PAUSE_MAX {
-                pause = PAUSE;
+                backoff.reset();
             }
-            if pause == PAUSE {
+            if backoff.pause() == PAUSE {
                 tracing::error!(error, "cannot receive XID errors; trying again until it works");
             }
-            listener.pause(pause);
-            pause = (pause * 2).min(PAUSE_MAX);
+            listener.pause(backoff.next_pause());
         }
     };
     std::thread::Builder::new()

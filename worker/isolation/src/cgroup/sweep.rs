@@ -5,6 +5,7 @@
 //! change when the worker is restarted from another terminal. A shim therefore records its
 //! directories in `DIR/cgroups` before it uses them.
 
+use muster_model::values::backoff::Backoff;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -114,7 +115,7 @@ fn sweep_bases(kind: Kind, bases: &[PathBuf], until: Instant) -> Result<u32, Cgr
 /// Kills until no process is left. Returns whether there was one.
 fn empty(members: &Members, path: &Path, until: Instant) -> Result<bool, CgroupError> {
     let mut killed = false;
-    let mut pause = Duration::from_millis(1);
+    let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
     loop {
         if members.is_empty().map_err(|e| CgroupError::file("cannot read", path, e))? {
             return Ok(killed);
@@ -126,8 +127,7 @@ fn empty(members: &Members, path: &Path, until: Instant) -> Result<bool, CgroupE
             let first = left.first().copied().unwrap_or(0);
             return Err(CgroupError::Unkillable { path: path.to_owned(), count: left.len(), first });
         }
-        std::thread::sleep(pause);
-        pause = (pause * 2).min(Duration::from_millis(50));
+        std::thread::sleep(backoff.next_pause());
     }
 }
 

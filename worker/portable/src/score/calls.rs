@@ -7,6 +7,7 @@ use super::saves::Saves;
 use super::{BYTES_MAX, Settings, say};
 use bytes::Bytes;
 use futures::stream::{FuturesOrdered, StreamExt};
+use muster_model::values::backoff::Backoff;
 use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
 use reqwest::{Certificate, Client};
 use std::cell::{Cell, OnceCell};
@@ -164,7 +165,8 @@ impl Caller {
         };
         // It is kept during pauses, so an overloaded service gets fewer calls.
         let _permit = self.open.acquire().await;
-        let (mut retries, mut pause) = (0, PAUSE);
+        let mut retries = 0;
+        let mut backoff = Backoff::new(PAUSE, PAUSE_MAX);
         loop {
             if let Some(why) = self.gone.get() {
                 return (Outcome::failed(row, None, why), Vec::new());
@@ -198,8 +200,8 @@ impl Caller {
             if !is_transient || retries >= self.settings.retries {
                 return (Outcome::failed(row, status, &error), Vec::new());
             }
-            sleep(wait.unwrap_or_default().clamp(pause, PAUSE_MAX)).await;
-            (retries, pause) = (retries + 1, PAUSE_MAX.min(pause * 2));
+            sleep(wait.unwrap_or_default().clamp(backoff.next_pause(), PAUSE_MAX)).await;
+            retries += 1;
         }
     }
 

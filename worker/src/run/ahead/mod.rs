@@ -11,9 +11,9 @@ use muster_agent::StartOrder;
 use muster_blobs::CacheEntry;
 use muster_host::spare_disk::{DiskClaim, DownloadPurpose};
 use muster_model::artifacts::blob::BlobId;
-use muster_model::compat::version::CURRENT;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::training::restoring::RestoreOrder;
+use muster_model::values::backoff::Backoff;
 use stand_in::is_ahead;
 use std::io;
 use std::time::Duration;
@@ -114,8 +114,7 @@ impl Preparer {
             containers.images.assign(image, &dirs.root);
         }
         let _claim = Box::pin(self.claim_for_build(order)).await?;
-        // No member gets the cause of a failure, so the version of the cluster does not matter.
-        self.add_packages(&mut order.clone(), image.as_ref(), CURRENT.rules(), cancel).await
+        self.add_packages(&mut order.clone(), image.as_ref(), cancel).await
     }
 }
 
@@ -126,11 +125,10 @@ fn retried<'a>(
     step: impl Fn() -> BoxFuture<'a, Result<(), Outcome>> + Send + Sync + 'a,
 ) -> BoxFuture<'a, ()> {
     Box::pin(async move {
-        let mut pause = PAUSE_FIRST;
+        let mut backoff = Backoff::new(PAUSE_FIRST, PAUSE_MAX);
         while let Err(why) = step().await {
             tracing::warn!(job, part, ?why, "a step of the preparation for an attempt has failed; retrying");
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            tokio::time::sleep(backoff.next_pause()).await;
         }
     })
 }

@@ -26,6 +26,7 @@ use super::scope;
 use crate::shim::protocol::{Event, Frames, NEWEST, OLDEST, Request, Token, WITH_PATHS, write_frame};
 use crate::shim::{READY, socket};
 use muster_isolation::cgroup::Probed;
+use muster_model::values::backoff::Backoff;
 use muster_proto::supervise;
 
 /// First and last delay between attempts to get a shim back. The delay is short because the shim is
@@ -224,7 +225,7 @@ async fn reconnect(
     requests: &mut UnboundedReceiver<Request>,
     known: &mut Known,
 ) -> Option<Wire> {
-    let mut pause = RETRY_FIRST;
+    let mut backoff = Backoff::new(RETRY_FIRST, RETRY_LAST);
     let mut missing = None;
     let (mut wire, held) = loop {
         match connect_or_report(config, events, known).await {
@@ -238,14 +239,13 @@ async fn reconnect(
                 if events.is_closed() || requests.is_closed() && requests.is_empty() {
                     return None;
                 }
-                if pause > REFUSE_AFTER {
+                if backoff.pause() > REFUSE_AFTER {
                     refuse_launches(&error, events, requests, known);
                     if config.single.is_some() && known.alive.is_empty() {
                         return None;
                     }
                 }
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(RETRY_LAST);
+                tokio::time::sleep(backoff.next_pause()).await;
             }
         }
     };

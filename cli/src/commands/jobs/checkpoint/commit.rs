@@ -5,6 +5,7 @@ use muster_checkpoints::protocol::{Answer, Commit, Request, Trouble};
 use muster_client::context::env;
 use muster_client::failure::{DONE, Done, Failure, UNREACHABLE};
 use muster_client::output;
+use muster_model::values::backoff::Backoff;
 use muster_model::values::duration::Millis;
 use nix::sys::signal::{SigHandler, Signal, signal};
 use std::io::{BufRead, BufReader, IsTerminal, Write};
@@ -97,7 +98,8 @@ fn outlive_signals() {
 /// finds the files that were already sent.
 fn ask(socket: &Path, token: u64, commit: &Commit, within: Duration) -> Result<Answer, Failure> {
     let by = Instant::now() + within;
-    let (mut connected, mut pause) = (Instant::now(), PAUSE_FIRST);
+    let mut connected = Instant::now();
+    let mut backoff = Backoff::new(PAUSE_FIRST, PAUSE_LAST);
     loop {
         let left = by.saturating_duration_since(Instant::now());
         let commit =
@@ -110,7 +112,8 @@ fn ask(socket: &Path, token: u64, commit: &Commit, within: Duration) -> Result<A
                     Err(error) => {
                         // The worker answered a moment ago, so the time limit for a restart begins
                         // again.
-                        (connected, pause) = (Instant::now(), PAUSE_FIRST);
+                        connected = Instant::now();
+                        backoff.reset();
                         error
                     }
                 }
@@ -132,8 +135,7 @@ fn ask(socket: &Path, token: u64, commit: &Commit, within: Duration) -> Result<A
             )
             .hint("the task can continue and commit again later; --timeout sets a longer limit"));
         }
-        std::thread::sleep(pause);
-        pause = (pause * 2).min(PAUSE_LAST);
+        std::thread::sleep(backoff.next_pause());
     }
 }
 

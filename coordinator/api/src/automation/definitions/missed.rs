@@ -10,6 +10,7 @@ use muster_model::automation::definition::{
 };
 use muster_model::command::Command;
 use muster_model::time::Wall;
+use muster_model::values::backoff::Backoff;
 use muster_node::limits::on_thread;
 use muster_security::access::call;
 use muster_state::State;
@@ -18,8 +19,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The pause before the first retry of a refused run. It doubles, because a try may add a log entry.
-const RETRY_FIRST: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(300);
+const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
 /// Maximum number of skipped events that a resume names.
 const NAMED_MAX: usize = 5;
 
@@ -61,7 +61,7 @@ async fn announcement(service: &Service, id: DefinitionId, head: &Definition) ->
 
 /// Submits the refused runs of strict jobs again, until the member stops.
 pub(super) async fn retry_refused(service: &Service) {
-    let mut tried: BTreeMap<(DefinitionId, u64), (Instant, Duration)> = BTreeMap::new();
+    let mut tried: BTreeMap<(DefinitionId, u64), (Instant, Backoff)> = BTreeMap::new();
     while next_look(service).await {
         let refused: Vec<(DefinitionId, u64)> = service.forward.read(|state| {
             let all = state.definitions();
@@ -70,12 +70,13 @@ pub(super) async fn retry_refused(service: &Service) {
         });
         tried.retain(|run, _| refused.binary_search(run).is_ok());
         for (id, number) in refused {
-            let (last, pause) =
-                tried.entry((id.clone(), number)).or_insert_with(|| (Instant::now(), RETRY_FIRST));
-            if last.elapsed() < *pause {
+            let (last, backoff) =
+                tried.entry((id.clone(), number)).or_insert_with(|| (Instant::now(), RETRY));
+            if last.elapsed() < backoff.pause() {
                 continue;
             }
-            (*last, *pause) = (Instant::now(), (*pause * 2).min(RETRY_MAX));
+            *last = Instant::now();
+            backoff.double();
             let Some(ready) = service.forward.read(|state| Ready::of(state, &id, number)) else { continue };
             let is_strict =
                 parsed(ready.version.file.clone()).await.is_some_and(|file| file.strict == Some(true));

@@ -6,6 +6,7 @@ use super::cursor::{Cursor, Key, OPEN_MAX, Progress};
 use super::silent::UNSENT_MS;
 use super::{LOOKS, LogItem, LogQuery, Piece};
 use crate::service::Service;
+use muster_model::values::backoff::Backoff;
 use muster_node::error::ApiError;
 use muster_node::limits::on_thread;
 use muster_state::State;
@@ -105,7 +106,8 @@ impl PagedLog {
     /// The requested attempt or rank does not exist, or the history or the store cannot be read. The
     /// position then stays the same.
     pub async fn next(&mut self, wait: Duration) -> Result<LogPage, ApiError> {
-        let (end, mut pause) = (Instant::now() + wait, PAUSE);
+        let end = Instant::now() + wait;
+        let mut backoff = Backoff::new(PAUSE, PAUSE_MAX);
         loop {
             let begun = Instant::now();
             let page = self.read().await?;
@@ -114,8 +116,7 @@ impl PagedLog {
                 return Ok(page);
             }
             // The attempts of a large job take longer to read, and are read less often.
-            tokio::time::sleep(pause.max(begun.elapsed() * 4).min(left)).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            tokio::time::sleep(backoff.next_pause().max(begun.elapsed() * 4).min(left)).await;
         }
     }
 

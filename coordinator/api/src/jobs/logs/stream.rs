@@ -10,6 +10,7 @@ use super::{LogQuery, Sink};
 use crate::service::Service;
 use bytes::Bytes;
 use muster_model::jobs::log_times::{LogTime, decode};
+use muster_model::values::backoff::Backoff;
 use muster_node::error::ApiError;
 use muster_node::peers::Lane;
 use muster_node::sessions::registry::{LogPart, LogReader};
@@ -54,7 +55,7 @@ impl Service {
             waits: query.waits.clone(),
             is_in_line: query.tells_waits.then_some(false),
         };
-        let mut pause = Duration::from_millis(50);
+        let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
         let mut was_connected = false;
         let mut missing_since: Option<Instant> = None;
         loop {
@@ -105,8 +106,7 @@ impl Service {
                 return Ok(if reach == Reach::All { Reach::Cut } else { reach });
             }
             // The worker is disconnected, or it cannot read the log now.
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(Duration::from_secs(1));
+            tokio::time::sleep(backoff.next_pause()).await;
         }
     }
 
