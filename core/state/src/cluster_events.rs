@@ -362,8 +362,7 @@ fn user_of(command: &Command) -> &str {
 
 impl State {
     /// Adds the events of a command to the list, after its changes were collected. `recorded` has
-    /// those that do not follow from changed rows. Nothing is stored before all members can read
-    /// it.
+    /// those that do not follow from changed rows.
     pub(crate) fn record_events(
         &mut self,
         command: &Command,
@@ -382,7 +381,7 @@ impl State {
         if matches!(command, Command::Restored) {
             found.insert(0, Happened::new(Kind::ClusterRestored, "", ""));
         }
-        if found.is_empty() || !self.rules().cluster_events() {
+        if found.is_empty() {
             return;
         }
         for what in found {

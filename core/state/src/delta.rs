@@ -60,8 +60,6 @@ pub struct Delta {
     pub signals: Vec<SignalOrder>,
     /// Only for indices with a deadline or with time slices.
     pub worked: Vec<(IndexRef, SavedWork)>,
-    /// Whether an index keeps a checkpoint that a worker of 0.4.0 cannot read.
-    pub needs_new_reader: Vec<(IndexRef, bool)>,
     /// Devices by UUID that were quarantined or returned to service.
     pub devices: Vec<(String, Option<Quarantine>)>,
     /// `None` if the breaker was removed.
@@ -190,10 +188,7 @@ impl State {
                     delta.jobs.push(self.job_delta(*id));
                 }
                 Key::Trial(id, no, i) => self.add_trial(IndexRef::new(*id, *no, *i), &mut delta),
-                Key::Checkpoints(at) => {
-                    delta.worked.extend(self.worked(*at));
-                    delta.needs_new_reader.push((*at, self.needs_new_reader(*at..=*at)));
-                }
+                Key::Checkpoints(at) => delta.worked.extend(self.worked(*at)),
                 Key::Worker(id) => delta.workers.push((*id, self.worker(*id).cloned())),
                 Key::Live(token) => {
                     delta.live.push((*token, self.attempt(*token).map(|a| self.live_delta(a))))
@@ -282,8 +277,6 @@ impl State {
             }
         }
         delta.worked = self.checkpoints.keys().filter_map(|at| self.worked(*at)).collect();
-        delta.needs_new_reader =
-            self.checkpoints.keys().map(|at| (*at, self.needs_new_reader(*at..=*at))).collect();
         delta.live = self.live().map(|a| (a.token, Some(self.live_delta(a)))).collect();
         self.add_seatings(&mut delta);
         delta.workers = self.workers().map(|w| (w.id, Some(w.clone()))).collect();
@@ -354,13 +347,6 @@ impl State {
             self.queues.specs().slicing(&job.spec.queue)?;
         }
         Some((at, SavedWork::of(newest_save(self.checkpoints(at)))))
-    }
-
-    /// Whether one of these indices keeps a checkpoint that a worker of 0.4.0 cannot read.
-    #[must_use]
-    pub fn needs_new_reader(&self, indices: std::ops::RangeInclusive<IndexRef>) -> bool {
-        let kept = self.checkpoints.range(indices).flat_map(|(_, kept)| kept.iter());
-        kept.flat_map(|checkpoint| &checkpoint.parts).any(muster_model::compat::order::needs_reader_of_0_5)
     }
 
     fn task_delta(&self, id: JobId, no: TaskNo, delta: &mut Delta) {

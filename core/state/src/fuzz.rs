@@ -1,6 +1,6 @@
 //! Fuzz targets of the parsers and decoders of the core, see `muster_fuzz`.
 
-use crate::{compat, rows::Row};
+use crate::{rows::Row, stored};
 use muster_format::{Decode, Encode, Reader, Unreadable, Writer};
 use muster_fuzz::{Fuzz, result};
 use muster_model::artifacts::tree::Tree;
@@ -31,7 +31,7 @@ fn fuzz_command() {
 
 #[test]
 fn fuzz_migration_of_a_row() {
-    Fuzz::new("row").golden("row").run(|bytes| in_both_formats::<Row>(bytes, compat::lift));
+    Fuzz::new("row").golden("row").run(|bytes| in_both_formats::<Row>(bytes, stored::lift));
 }
 
 #[test]

@@ -8,7 +8,6 @@ mod automation;
 mod cluster_events;
 #[cfg(test)]
 mod cluster_events_test;
-pub mod compat;
 pub mod cost;
 mod delta;
 #[cfg(test)]
@@ -29,6 +28,7 @@ mod services;
 #[cfg(test)]
 mod state_test;
 pub mod store;
+pub mod stored;
 mod training;
 mod workers;
 // The tests of the crates above use it too. A feature would make Cargo compile them twice.

@@ -12,11 +12,11 @@ use muster_model::artifacts::catalog::{
 use muster_model::artifacts::late;
 use muster_model::artifacts::task_artifacts::PinnedInput;
 use muster_model::automation::definition::{Reason, Trigger};
-use muster_model::compat::settings::container_text;
 use muster_model::event::Event;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_spec::{JobSpec, JsonText};
+use muster_model::stored::settings::container_text;
 use muster_model::time::Stamp;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -270,8 +270,7 @@ impl State {
         self.raise_date(id, number, date);
         // The collection keeps its owner when its first version is deleted.
         let object = ObjectKind::Collection.of(&id.namespace, &id.name);
-        if self.rules().owners()
-            && !self.sharing.owners.contains_key(&object)
+        if !self.sharing.owners.contains_key(&object)
             && let Some(held) = self.ownership(&object)
         {
             self.sharing.owners.insert(object, held);
@@ -368,7 +367,7 @@ impl Job {
         // With `code`, other files do not count: a rerun keeps the result although they have changed.
         let reuse = &self.common(no).reuse;
         let files = reuse.code.as_ref().and(reuse.files).or(self.spec.workdir);
-        let code = muster_format::compat::hashed(&(&task.run, image, files));
+        let code = muster_format::stored::hashed(&(&task.run, image, files));
         let of_matrix = task.array().map(|array| array.value(position)).unwrap_or_default();
         let of_matrix =
             of_matrix.into_iter().map(|(name, value)| (format!("matrix.{name}"), recorded(value)));

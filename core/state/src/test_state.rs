@@ -423,6 +423,7 @@ pub fn worker_spec(name: &str, cpus: u64, gpus: usize) -> WorkerSpec {
         memory: 64 << 30,
         disk: 1 << 40,
         devices: (0..gpus).map(device).collect(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
         ..WorkerSpec::default()
     }
 }

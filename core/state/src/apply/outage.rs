@@ -19,8 +19,7 @@ impl State {
     /// Whether `Command::CountOutage` could move a time.
     #[must_use]
     pub fn has_promised_times(&self) -> bool {
-        self.rules().promised_times_are_kept()
-            && (!self.reservations.is_empty() || self.workers().any(|w| promised(w, self.tick()).is_some()))
+        !self.reservations.is_empty() || self.workers().any(|w| promised(w, self.tick()).is_some())
     }
 }
 

@@ -12,7 +12,7 @@ use muster_model::jobs::job_spec::CheckpointSpec;
 use muster_model::reply::Reply;
 use muster_model::time::Wall;
 use muster_model::training::lineage;
-use muster_model::workers::worker::{Incarnation, WorkerState};
+use muster_model::workers::worker::WorkerState;
 use std::collections::BTreeSet;
 
 /// Number of tokens to skip: more than any cluster grants between two backups. At 10,000 grants per
@@ -24,29 +24,22 @@ impl Apply<'_> {
     /// admissions.
     ///
     /// The processes of the old cluster run until their leases are over. So their attempts keep
-    /// their indices and resources until the new leader ends them, as on any lost worker. In the
-    /// first cluster version they end here.
+    /// their indices and resources until the new leader ends them, as on any lost worker.
     pub(super) fn restored(&mut self) -> Answer {
         // This comes before the leases end, because comparisons with the last token need the new
         // range.
         let last = self.state.meta.last_token.max(self.index);
         self.state.meta.edit().last_token = last.saturating_add(TOKENS_SKIPPED);
-        let workers: Vec<(WorkerId, Incarnation)> =
-            self.state.workers.values().map(|worker| (worker.id, worker.incarnation.clone())).collect();
-        let keeps_leases = self.state.rules().lease_lengths();
-        for (id, incarnation) in &workers {
-            if keeps_leases {
-                self.leave_behind(*id);
-            } else {
-                self.lose_worker(*id, incarnation)?;
-            }
+        let workers: Vec<WorkerId> = self.state.workers.keys().copied().collect();
+        for id in workers {
+            self.leave_behind(id);
         }
-        // Also end attempts on workers whose row is not in the backup: no lease of theirs is counted.
+        // End attempts on workers whose row is not in the backup: no lease of theirs is counted.
         let seats =
             |a: &Attempt| -> Vec<(Token, WorkerId)> { a.seats.iter().map(|s| (a.token, s.worker)).collect() };
         let orphans: Vec<(Token, WorkerId)> = self.state.live.values().flat_map(seats).collect();
         for (token, worker) in orphans {
-            if !keeps_leases || !self.state.workers.contains_key(&worker) {
+            if !self.state.workers.contains_key(&worker) {
                 self.lose(token, worker);
             }
         }
@@ -56,10 +49,8 @@ impl Apply<'_> {
         self.forget_identities();
         // The old cluster may have deleted their files since the backup.
         self.forget_cached(Wall(i64::MAX));
-        if self.state.rules().jobs_leave_records() {
-            // The store may be a new one, or have the results of later reruns.
-            self.await_all_records();
-        }
+        // The store may be a new one, or have the results of later reruns.
+        self.await_all_records();
         Ok(Reply::Done)
     }
 
@@ -67,7 +58,6 @@ impl Apply<'_> {
     pub(super) fn adopt_stored(&mut self, last_job: JobId, checkpoints: &[(IndexRef, Checkpoint)]) -> Reply {
         let state = &mut *self.state;
         state.meta.edit().last_job = state.meta.last_job.max(last_job.0);
-        let is_graded = state.rules().saves_are_graded();
         let mut adopted = BTreeSet::new();
         let mut doubtful = BTreeSet::new();
         for (at, new) in checkpoints.iter().filter(|(_, new)| !new.parts.is_empty()) {
@@ -81,7 +71,7 @@ impl Apply<'_> {
                 .as_deref()
                 .map_or(CheckpointSpec::default().keep, |it| it.keep);
             let kept = state.checkpoints.entry(*at).or_default();
-            if new.grade.doubt.is_some() && is_graded {
+            if new.grade.doubt.is_some() {
                 lineage::add(kept, new.clone());
                 doubtful.insert(*at);
             } else {
@@ -143,6 +133,6 @@ impl State {
     /// skips that many tokens.
     #[must_use]
     pub fn is_from_backup(&self, token: Token) -> bool {
-        self.rules().lease_lengths() && self.last_token().0.saturating_sub(token.0) >= TOKENS_SKIPPED
+        self.last_token().0.saturating_sub(token.0) >= TOKENS_SKIPPED
     }
 }

@@ -9,11 +9,11 @@ use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::cache::{CHUNK, CacheKey, CacheRow, CachedResult, Found, LastKey, RESULTS_MAX};
 use muster_model::artifacts::cache_key::{Digest, Shared};
 use muster_model::change_tracking::Table;
-use muster_model::compat::gpus::lower_request;
-use muster_model::compat::settings::contracts_text;
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::job::IndexState;
 use muster_model::row_key::Key;
+use muster_model::stored::gpus::lower_request;
+use muster_model::stored::settings::contracts_text;
 use muster_model::time::Wall;
 use std::collections::BTreeSet;
 

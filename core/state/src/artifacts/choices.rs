@@ -13,9 +13,7 @@ impl State {
     /// Records that a user sets the alias to this version now.
     pub(crate) fn note_choice(&mut self, id: &CollectionId, alias: &str, number: u64) {
         let newest = self.last_job();
-        if self.rules().is_tagged()
-            && let Some(version) = self.catalog.versions.get_mut(&(id.clone(), number))
-        {
+        if let Some(version) = self.catalog.versions.get_mut(&(id.clone(), number)) {
             let chosen = &mut Arc::make_mut(version).chosen;
             chosen.retain(|(known, _)| known != alias);
             chosen.insert(0, (alias.to_owned(), newest));

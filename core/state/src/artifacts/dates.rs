@@ -41,7 +41,7 @@ impl State {
 
     /// The version that limits spare for readers of `latest-date`.
     pub(crate) fn spared_by_date(&self, id: &CollectionId) -> Option<u64> {
-        let selector = self.rules().is_tagged().then(|| Selector::Alias(LATEST_DATE.into()))?;
+        let selector = Selector::Alias(LATEST_DATE.into());
         self.select_version(id, &selector).ok().map(|(number, _)| number)
     }
 
@@ -70,7 +70,7 @@ impl State {
     /// The date to store for a publication: that of its alias, or else of its job.
     pub(crate) fn date_to_store(&self, alias: Option<&str>, version: &Version) -> Option<String> {
         let named = alias.filter(|alias| is_date(alias)).map(str::to_owned);
-        named.or_else(|| self.date_of_producer(version)).filter(|_| self.rules().is_tagged())
+        named.or_else(|| self.date_of_producer(version))
     }
 
     /// Equal content of several dates is one version, which has the latest of them.

@@ -29,13 +29,15 @@ impl State {
         if worker.state == WorkerState::Lost {
             return None;
         }
-        let known = price_of(&worker.spec, &self.fleet, self.rules());
-        let (price, is_complete) = (known.unwrap_or(0), self.rules().complete_books());
+        let known = price_of(&worker.spec, &self.fleet);
+        let price = known.unwrap_or(0);
         let devices = &worker.spec.devices;
         let gpus = !devices.is_empty();
         let units = if gpus { devices.len() as u64 * u64::from(WHOLE) } else { worker.spec.cpu_milli };
-        let counts = units > 0 && (gpus || price > 0 || is_complete);
-        counts.then(|| Meter {
+        if units == 0 {
+            return None;
+        }
+        Some(Meter {
             at: self.meta.tick,
             pool: worker.spec.pool.clone(),
             gpus,
@@ -45,8 +47,8 @@ impl State {
             ill: self.out_of_service(worker),
             rate: rate(price, units),
             spent: 0,
-            unpriced: if is_complete && known.is_none() { PER_WORKER_MS / u128::from(units) } else { 0 },
-            cpus: is_complete.then_some(CpuMeter { milli: worker.spec.cpu_milli, since: self.meta.tick }),
+            unpriced: if known.is_none() { PER_WORKER_MS / u128::from(units) } else { 0 },
+            cpus: Some(CpuMeter { milli: worker.spec.cpu_milli, since: self.meta.tick }),
             spare: None,
         })
     }

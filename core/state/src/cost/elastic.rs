@@ -18,7 +18,7 @@ pub(crate) struct ElasticCost {
 impl State {
     pub(crate) fn elastic_cost(&self, job: &Job, now: Tick) -> ElasticCost {
         let mut cost = ElasticCost::default();
-        if !self.rules().growth_is_a_loan() || job.spec.commons.iter().all(|it| it.gang.is_none()) {
+        if job.spec.commons.iter().all(|it| it.gang.is_none()) {
             return cost;
         }
         for attempt in self.live_of_job(job.id).filter(|it| self.is_above_least_size(it)) {

@@ -100,9 +100,6 @@ impl State {
 
     /// Marks the finished jobs whose result or cost is among the changed `keys`, and adds the marks to them.
     pub(crate) fn await_changed_records(&mut self, index: u64, keys: &mut Vec<Key>) {
-        if !self.rules().jobs_leave_records() {
-            return;
-        }
         for key in keys.iter() {
             if let Key::Job(id) | Key::Spent(id) = key
                 && self.job(*id).is_some_and(|job| job.ended.is_some())
@@ -132,9 +129,6 @@ impl State {
 
     /// Checks that the months of each job sum to its cost, and that each waiting record can be written.
     pub(crate) fn check_records(&self) -> Result<(), String> {
-        if !self.rules().jobs_leave_records() {
-            return Ok(());
-        }
         for (id, books) in &self.ledger.jobs {
             let mut amounts = Amounts::default();
             let mut cpus = Amount::default();

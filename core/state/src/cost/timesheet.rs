@@ -25,13 +25,13 @@ impl State {
             || verdicts.stall.is_some()
             || verdicts.stalled_ms > 0
             || (task.gang.is_some() && task.resources.gpus.is_some());
-        if !is_training || job.spec.replica.is_some() || !self.rules().is_tagged() {
+        if !is_training || job.spec.replica.is_some() {
             return None;
         }
         let next_ms = self.next_resume(at).map_or(0, |next| next.worked_ms);
         let sheet = match progress.timesheet.as_deref() {
             Some(sheet) => *sheet,
-            // Its commits are from before the upgrade.
+            // Its commits are from a release without timesheets.
             None if progress.committed.is_some() => return None,
             None => {
                 let from = saves(self.checkpoints(at)).rfind(|kept| Some(kept.step) <= progress.resumed);
@@ -52,7 +52,7 @@ impl State {
     pub fn price_of_seats(&self, seats: &[Seat], cpu_milli: u64) -> Option<u64> {
         seats.iter().try_fold(0, |sum: u64, seat| {
             let spec = &self.workers.get(&seat.worker)?.spec;
-            let price = price_of(spec, &self.fleet, self.rules())?;
+            let price = price_of(spec, &self.fleet)?;
             Some(sum.saturating_add(price_of_seat(seat, cpu_milli, spec, price)))
         })
     }
@@ -60,7 +60,6 @@ impl State {
     /// Enters the checkpoint that the attempt has just committed.
     pub(crate) fn enter_save(&mut self, token: Token, now: Tick, lag_ms: u64) {
         let newest = self.live.get(&token).and_then(|attempt| self.checkpoints(attempt.at).last());
-        let newest = newest.filter(|_| self.rules().is_tagged());
         let Some((worked_ms, took_ms)) = newest.map(|it| (it.worked_ms, it.took_ms)) else { return };
         let saved = self.live.get(&token).and_then(|attempt| self.saved_step(attempt));
         let Some(attempt) = self.live.get_mut(&token) else { return };
@@ -90,7 +89,7 @@ impl State {
     /// count steps.
     fn saved_step(&self, attempt: &Attempt) -> Option<(u64, u64)> {
         let kept = self.checkpoints(attempt.at);
-        let newest = kept.last().filter(|_| self.rules().steps_are_timed())?;
+        let newest = kept.last()?;
         let bearing = newest.protection.mark.bearing;
         let name = bearing.first.and(bearing.newest)?;
         let counts = name.is_step || (name.number == newest.step && name.number > SLOT_MAX);

@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 pub const IN_MEMORY_MAX: usize = 10_000;
 /// How much longer failed jobs are kept, in memory and in the archive.
 pub const FAILED_FACTOR: u64 = 4;
-/// Maximum number of jobs that one command archives. After an upgrade there may be many more.
+/// Maximum number of jobs that one command archives. After a migration there may be many more.
 const ARCHIVED_AT_ONCE: usize = 1_000;
 
 impl State {
@@ -38,7 +38,7 @@ impl State {
             }
         }
         let surplus = self.finished.len().saturating_sub(IN_MEMORY_MAX).min(ARCHIVED_AT_ONCE);
-        if surplus == 0 || !self.rules().finished_jobs_archived() {
+        if surplus == 0 {
             return;
         }
         for _ in 0..surplus {
@@ -77,16 +77,12 @@ impl State {
     }
 
     fn archive(&mut self, id: JobId, changes: &mut Changes) {
-        let Some((job, row)) =
-            self.jobs.get(&id).and_then(|job| Some((job, ArchivedJob::of(job, self.rules())?)))
-        else {
+        let Some((job, row)) = self.jobs.get(&id).and_then(|job| Some((job, ArchivedJob::of(job)?))) else {
             return;
         };
         let mut keys: Vec<Key> = job.keys().collect();
-        if self.rules().is_tagged() {
-            keys.extend(self.checkpoints_of(id, None).map(|(at, _)| Key::Checkpoints(at)));
-            keys.dedup();
-        }
+        keys.extend(self.checkpoints_of(id, None).map(|(at, _)| Key::Checkpoints(at)));
+        keys.dedup();
         let rows = keys.into_iter().filter_map(|key| self.row(&key).map(|row| (key, row))).collect();
         changes.archives.insert(id, Some(rows));
         self.remove_job(id);

@@ -3,7 +3,6 @@
 use crate::jobs::job::Job;
 use crate::rows::Row;
 use muster_format::Stored;
-use muster_model::compat::version::Rules;
 use muster_model::ids::JobId;
 use muster_model::jobs::attempt::Cause;
 use muster_model::jobs::job::JobState;
@@ -45,7 +44,7 @@ pub struct ArchivedJob {
 
 impl ArchivedJob {
     /// `None` if the job has not ended.
-    pub(crate) fn of(job: &Job, rules: Rules) -> Option<Self> {
+    pub(crate) fn of(job: &Job) -> Option<Self> {
         let counts = job.counts();
         let number = |count: u64| u32::try_from(count).unwrap_or(u32::MAX);
         Some(Self {
@@ -64,8 +63,8 @@ impl ArchivedJob {
             failed: number(counts.failed),
             skipped: number(counts.skipped),
             cancelled: number(counts.cancelled),
-            pruned: (counts.pruned > 0 && rules.pruned_work_is_useful()).then(|| number(counts.pruned)),
-            command: job.spec.listed_command().filter(|_| rules.pruned_work_is_useful()),
+            pruned: (counts.pruned > 0).then(|| number(counts.pruned)),
+            command: job.spec.listed_command(),
         })
     }
 

@@ -28,9 +28,15 @@ impl TextUse {
     pub(crate) fn length(self, ms: u64) -> String {
         match self {
             Self::View => span_of_seconds((ms / 1_000) as f64),
-            Self::Stored => crate::compat::stored_length(ms),
+            Self::Stored => stored_length(ms),
         }
     }
+}
+
+/// A duration in the texts that `apply` stores. Other words need a new cluster version.
+fn stored_length(ms: u64) -> String {
+    let seconds = ms / 1_000;
+    if seconds < 120 { format!("{seconds} s") } else { format!("{} min", seconds / 60) }
 }
 
 /// The length of a stall for a view, with the time in which the cluster had no leader.

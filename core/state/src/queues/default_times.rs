@@ -13,12 +13,11 @@ const HEAD_START_MS: u64 = 3_600_000;
 
 /// Gives the tasks without a limit that of their group, or else the default, and marks them.
 pub fn fill_times(limits: TimeLimits, spec: &mut JobSpec) {
-    if limits.default_ms.is_none() {
-        return;
-    }
+    let Some(default_ms) = limits.default_ms else { return };
     let limit = |common: &TaskCommon| (common.timeout_ms, common.process.has_no_end);
     let before: Vec<_> = spec.tasks.iter().map(|task| limit(spec.common(task))).collect();
-    fill_unmarked(limits, spec);
+    fill_peers(limits, default_ms, spec);
+    limits.fill(spec);
     let tasks = spec.tasks.iter().zip(before);
     let is_filled: Vec<bool> = tasks.map(|(task, old)| limit(spec.common(task)) != old).collect();
     if is_filled.contains(&true) {
@@ -37,9 +36,8 @@ pub fn refill_times(limits: TimeLimits, spec: &mut JobSpec) {
     fill_times(limits, spec);
 }
 
-/// [`fill_times`] without the marks, as a cluster with members of 0.4.0 stores it.
-pub(crate) fn fill_unmarked(limits: TimeLimits, spec: &mut JobSpec) {
-    let Some(default_ms) = limits.default_ms else { return };
+/// Gives the tasks of groups the limits that their peers need.
+fn fill_peers(limits: TimeLimits, default_ms: u64, spec: &mut JobSpec) {
     let common = |no: TaskNo| spec.task(no).map(|task| spec.common(task));
     // `None` stands for `forever`.
     let mut of_peers: BTreeMap<TaskNo, Option<u64>> = BTreeMap::new();
@@ -65,7 +63,6 @@ pub(crate) fn fill_unmarked(limits: TimeLimits, spec: &mut JobSpec) {
             },
         );
     }
-    limits.fill(spec);
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@ pub(crate) mod routing;
 
 use crate::rows::Row;
 use crate::store::State;
-use muster_format::Format;
 use muster_model::access::secret::SecretId;
 use muster_model::change_tracking::Table;
 use muster_model::ids::{IndexRef, JobId, TaskNo};
@@ -161,14 +160,14 @@ impl State {
 }
 
 impl Services {
-    pub(crate) fn row(&self, key: &ServiceKey, format: Format) -> Option<Row> {
+    pub(crate) fn row(&self, key: &ServiceKey) -> Option<Row> {
         let row = match key.clone() {
             ServiceKey::Head(id) => ServiceRow::Head(self.heads.get(&id)?.clone()),
             ServiceKey::Revision(id, n) => {
                 ServiceRow::Revision(Box::new(self.revisions.get(&(id, n))?.clone()))
             }
             ServiceKey::Template(id, n) => {
-                return Some(Row::Spec(SpecBytes::encode_as(self.templates.get(&(id, n))?, format)));
+                return Some(Row::Spec(SpecBytes::encode(self.templates.get(&(id, n))?)));
             }
             ServiceKey::Replica(id, job) => ServiceRow::Replica(self.replicas.get(&(id, job))?.clone()),
         };

@@ -10,7 +10,7 @@ use muster_model::workers::worker::Worker;
 /// Adds the verdict to the row of an attempt that has just ended.
 pub(crate) fn with_verdict(mut ended: History, state: &State) -> History {
     let is_peer = || state.job(ended.at.job).is_some_and(|job| job.spec.role_of(ended.at.task).is_some());
-    if !state.rules().verdicts_are_stored() || (ended.cause == Cause::Exit(0) && !is_peer()) {
+    if ended.cause == Cause::Exit(0) && !is_peer() {
         ended.verdicts.end = None;
         return ended;
     }
@@ -46,6 +46,6 @@ impl State {
         };
         let mut ranks = (0..).zip(&attempt.seats);
         let (rank, _) = ranks.find(|(_, seat)| self.worker(seat.worker).is_some_and(leaves))?;
-        self.rules().verdicts_are_stored().then(|| Culprit::of_rank(rank))
+        Some(Culprit::of_rank(rank))
     }
 }

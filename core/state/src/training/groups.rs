@@ -257,8 +257,7 @@ impl State {
             let cause = indices.memory(at.index).and_then(|memory| memory.cause.as_ref());
             indices.state(at.index) == Some(IndexState::Pending) && cause.is_some_and(Cause::is_outage)
         };
-        self.rules().verdicts_are_stored()
-            && !self.live_of_group(job, group).any(has_started)
+        !self.live_of_group(job, group).any(has_started)
             && job.count_in(group, IndexState::Succeeded) == 0
             && job.peer_memories(group).any(|(at, peer)| peer.end.is_some() && has_met_outage(at))
     }

@@ -18,7 +18,6 @@ impl State {
             is_held: job.held,
             kept: self.checkpoints(attempt.at),
             queues: self.queues.specs(),
-            rules: self.rules(),
         })
     }
 

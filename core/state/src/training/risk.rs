@@ -21,8 +21,7 @@ impl State {
     #[must_use]
     pub fn takes_risk_warning(&self, token: Token, warning: &RiskWarning, now: Tick) -> bool {
         let Some(attempt) = self.attempt(token) else { return false };
-        self.rules().has_additions_of_0_6()
-            && attempt.takes_risk_warning(warning, self.checkpoints(attempt.at), now)
+        attempt.takes_risk_warning(warning, self.checkpoints(attempt.at), now)
     }
 
     /// The warning of a live attempt with its reason and next step.

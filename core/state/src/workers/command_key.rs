@@ -9,7 +9,7 @@ use muster_model::workers::breaker::BreakerKey;
 #[must_use]
 pub fn command_key(spec: &JobSpec, no: TaskNo) -> BreakerKey {
     let run = spec.task(no).map(|task| &task.run);
-    let mut bytes = muster_format::compat::hashed(&(&spec.queue, &spec.name, run, &spec.workdir));
+    let mut bytes = muster_format::stored::hashed(&(&spec.queue, &spec.name, run, &spec.workdir));
     bytes.extend(spec.replica.as_deref().into_iter().flat_map(|of| of.revision.to_be_bytes()));
     let digest = blake3::hash(&bytes);
     let mut first = [0; 8];

@@ -2,10 +2,10 @@
 //! facts, and `apply` checks them again.
 
 use crate::{Job, State};
-use muster_model::compat::version::Rules;
 use muster_model::ids::TaskNo;
 use muster_model::jobs::attempt::{Attempt, StopReason};
 use muster_model::time::Tick;
+use muster_model::workers::repair::Repair;
 use muster_model::workers::worker::{Worker, WorkerState};
 use std::collections::BTreeMap;
 
@@ -32,13 +32,12 @@ impl PoolCount {
 #[derive(Debug)]
 pub struct RepairSlots<'a> {
     pools: BTreeMap<&'a str, PoolCount>,
-    rules: Rules,
 }
 
 impl RepairSlots<'_> {
     /// Counts the worker as in repair. False if its pool is at the limit.
     pub fn take(&mut self, worker: &Worker) -> bool {
-        if worker.repair().is_some_and(|repair| repair.takes_slot(self.rules)) {
+        if worker.repair().is_some_and(Repair::takes_slot) {
             return true;
         }
         let Some(pool) = self.pools.get_mut(worker.spec.pool.as_str()) else { return false };
@@ -48,10 +47,8 @@ impl RepairSlots<'_> {
     }
 
     /// Whether the worker may reset GPUs. They are out of service already, so only a limit of 0 forbids that.
-    pub fn admit_reset(&mut self, worker: &Worker) -> bool {
-        if !self.rules.repairs_drain_late() {
-            return self.take(worker);
-        }
+    #[must_use]
+    pub fn admit_reset(worker: &Worker) -> bool {
         worker.spec.repair.as_ref().is_some_and(|offer| offer.limit > 0)
     }
 
@@ -65,9 +62,9 @@ impl RepairSlots<'_> {
 impl State {
     #[must_use]
     pub fn repair_slots(&self) -> RepairSlots<'_> {
-        let mut slots = RepairSlots { pools: BTreeMap::new(), rules: self.rules() };
+        let mut slots = RepairSlots { pools: BTreeMap::new() };
         for worker in self.workers() {
-            let is_in_repair = worker.repair().is_some_and(|repair| repair.takes_slot(slots.rules));
+            let is_in_repair = worker.repair().is_some_and(Repair::takes_slot);
             let pool = slots.pools.entry(&worker.spec.pool).or_default();
             pool.workers += usize::from(is_in_repair || worker.state != WorkerState::Lost);
             pool.in_repair += usize::from(is_in_repair);

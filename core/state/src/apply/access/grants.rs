@@ -70,11 +70,9 @@ impl Apply<'_> {
             self.state.access = before;
             return Err(Rejection::LastAdmin { user: user.unwrap_or_default() });
         }
-        if let AccessChange::RemoveUser { user } = change {
-            self.disown(user);
-        }
         match change {
-            AccessChange::RemoveUser { user } if self.state.rules().owners() => {
+            AccessChange::RemoveUser { user } => {
+                self.disown(user);
                 self.state.sharing.removed.insert(user.clone(), self.stamp.wall);
             }
             AccessChange::AddToken { user, .. }

@@ -48,7 +48,7 @@ impl Apply<'_> {
             }
             IdentityChange::RevokeToken { id } => {
                 let token = self.state.identities.tokens.remove(id).ok_or(JoinTokenFault::Unknown)?;
-                if self.is_unlimited(&token) {
+                if token.is_unlimited() {
                     self.state.identities.tokens.insert(id.clone(), JoinToken { is_revoked: true, ..token });
                 }
             }
@@ -108,10 +108,6 @@ impl Apply<'_> {
         Ok(Reply::Done)
     }
 
-    fn is_unlimited(&self, token: &JoinToken) -> bool {
-        self.state.rules().is_tagged() && token.is_unlimited()
-    }
-
     /// A new token without limits.
     fn join_token(&self, role: JoinRole, valid_ms: u64, by: &str) -> JoinToken {
         JoinToken {
@@ -129,10 +125,9 @@ impl Apply<'_> {
 
     fn add_join_token(&mut self, id: &str, token: JoinToken) -> Result<(), Rejection> {
         self.remove_old_tokens();
-        let is_unlimited = self.is_unlimited(&token);
+        let is_unlimited = token.is_unlimited();
         let limit = if is_unlimited { UNLIMITED_MAX } else { TOKENS_MAX };
-        let alike =
-            self.state.join_tokens().values().filter(|known| self.is_unlimited(known) == is_unlimited);
+        let alike = self.state.join_tokens().values().filter(|known| known.is_unlimited() == is_unlimited);
         if alike.count() >= limit {
             return Err(JoinTokenFault::TooMany { limit }.into());
         }
@@ -190,7 +185,7 @@ impl Apply<'_> {
         let now = self.stamp.tick;
         // The clock of a member may be behind, so a revoked token keeps its row beyond its end.
         let kept =
-            |token: &JoinToken| if self.is_unlimited(token) { CLOCKS_MS.unsigned_abs() } else { LISTED_MS };
+            |token: &JoinToken| if token.is_unlimited() { CLOCKS_MS.unsigned_abs() } else { LISTED_MS };
         let old =
             self.state.join_tokens().iter().filter(|(_, token)| now.since(token.expires.tick) > kept(token));
         let old: Vec<String> = old.map(|(id, _)| id.clone()).collect();
@@ -236,7 +231,7 @@ impl Apply<'_> {
         if now > token.expires.tick {
             return Err(JoinTokenFault::Expired.into());
         }
-        let admits_all = token.role == JoinRole::Member && self.is_unlimited(token);
+        let admits_all = token.role == JoinRole::Member && token.is_unlimited();
         if role != token.role && !admits_all {
             return Err(JoinTokenFault::OtherRole { of: token.role, asked: role }.into());
         }

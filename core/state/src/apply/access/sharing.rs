@@ -59,7 +59,7 @@ impl Apply<'_> {
     /// Applies a command. An unprotected object belongs to the user who replaces it, and its previous owner
     /// gets an event.
     pub(crate) fn command_with_owners(&mut self, command: &Command) -> Answer {
-        let replaced = replaced_by(command).filter(|_| self.state.rules().owners());
+        let replaced = replaced_by(command);
         let before = replaced.as_ref().and_then(|(object, _)| self.state.ownership(object));
         let reply = self.command(command)?;
         let Some(((object, user), before)) = replaced.zip(before).filter(|_| !self.is_repeated) else {

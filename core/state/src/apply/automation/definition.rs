@@ -139,7 +139,6 @@ impl Apply<'_> {
     }
 
     fn pause_definition(&mut self, id: &DefinitionId, paused: bool) -> u64 {
-        let notes_leaps = self.state.rules().is_tagged();
         let Some(head) = self.state.definitions.heads.get_mut(id) else { return 0 };
         if std::mem::replace(&mut head.paused, paused) == paused {
             return 0;
@@ -147,9 +146,7 @@ impl Apply<'_> {
         head.is_held = false;
         let keeps_dates = head.automation.schedule.as_ref().is_some_and(|it| it.catch_up == CatchUp::All);
         if !paused && !keeps_dates {
-            if notes_leaps {
-                head.note_leap(self.stamp.wall);
-            }
+            head.note_leap(self.stamp.wall);
             head.cursor = restarted(head.cursor, self.stamp.wall);
         }
         1

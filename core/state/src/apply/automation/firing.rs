@@ -62,7 +62,7 @@ impl Apply<'_> {
         let last = last.filter(|last| *last > head.cursor).ok_or(STALE)?;
         let first = missed.map(|(first, _)| first).or(times.first().copied()).unwrap_or(last);
         let now = self.stamp.wall.max(last);
-        let leaps = self.state.rules().is_tagged() && now.0.saturating_sub(first.0) > LEAP_MS;
+        let leaps = now.0.saturating_sub(first.0) > LEAP_MS;
         if let Some(head) = self.state.definitions.heads.get_mut(id) {
             if leaps {
                 head.note_leap(now);
@@ -94,7 +94,7 @@ impl Apply<'_> {
         forecast: Option<u64>,
     ) -> Answer {
         let all = &self.state.definitions;
-        let retried = all.retryable(id).filter(|_| self.state.rules().is_tagged());
+        let retried = all.retryable(id);
         all.ready(id).chain(retried).find(|ready| *ready == number).ok_or(STALE)?;
         let schedule = all.heads.get(id).and_then(|head| head.automation.schedule.as_ref());
         let replaces = schedule.is_some_and(|schedule| schedule.overlap == Overlap::Replace)

@@ -24,7 +24,7 @@ impl Apply<'_> {
     /// Counts a run that gets no job. Its event follows in another entry, because only the leader reads
     /// the receivers in the job file.
     pub(super) fn count_missed(&mut self, id: &DefinitionId, number: u64, state: &FiringState) {
-        if !self.state.rules().is_tagged() || state.is_open() || state.job().is_some() {
+        if state.is_open() || state.job().is_some() {
             return;
         }
         let Some(head) = self.state.definitions.heads.get_mut(id) else { return };
@@ -85,7 +85,7 @@ impl Apply<'_> {
 
     /// Adds the warnings about artifacts to the timeline of a job that the cluster has submitted.
     pub(super) fn note_date_warnings(&mut self, id: JobId) {
-        let Some(job) = self.state.job(id).filter(|_| self.state.rules().is_tagged()) else { return };
+        let Some(job) = self.state.job(id) else { return };
         let (warnings, at) = (self.state.artifact_warnings(&job.spec), self.stamp);
         for text in warnings {
             let notes = &mut self.job_mut(id).facts_mut().notes;

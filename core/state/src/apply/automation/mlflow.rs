@@ -102,11 +102,9 @@ impl Apply<'_> {
 
     pub(super) fn on_run_sent(&mut self, sent: &RunSent) {
         let Some((phase, mut run)) = self.take_run(sent.at) else { return };
-        if self.state.rules().mlflow_faults_are_kept() {
-            let started = self.state.attempt_of(sent.at).filter(|attempt| attempt.started.is_some());
-            run.was_late |= phase == RunPhase::Awaited && sent.ids.is_some() && started.is_some();
-            run.refusal.clone_from(&sent.refusal);
-        }
+        let started = self.state.attempt_of(sent.at).filter(|attempt| attempt.started.is_some());
+        run.was_late |= phase == RunPhase::Awaited && sent.ids.is_some() && started.is_some();
+        run.refusal.clone_from(&sent.refusal);
         if run.is_denied() {
             self.state.notify.mlflow.insert((settled(&run), sent.at), run);
             return;

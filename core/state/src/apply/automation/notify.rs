@@ -115,9 +115,6 @@ impl Apply<'_> {
     /// Turns what the command has caused into events of jobs. Only whole jobs and evictions have events, so
     /// other tasks cost nothing.
     pub(crate) fn announce_events(&mut self) {
-        if !self.state.rules().notifications() {
-            return;
-        }
         for id in std::mem::take(&mut self.started_jobs) {
             self.state.notify.due.remove(&id);
             self.announce(id, Kind::Started, None, "started");
@@ -167,7 +164,7 @@ impl Apply<'_> {
         self.state.notify.due.remove(&id);
         let Some(job) = self.state.jobs.get(&id) else { return };
         let (kind, text) = match job.state() {
-            JobState::Succeeded => (Kind::Succeeded, job.success_text(self.state.rules())),
+            JobState::Succeeded => (Kind::Succeeded, job.success_text()),
             JobState::Cancelled => (Kind::Cancelled, "was cancelled".to_owned()),
             JobState::Failed => {
                 let failed = |(_, run): &(_, &crate::TaskRun)| run.outcome() == Some(TaskOutcome::Failed);

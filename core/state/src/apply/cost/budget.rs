@@ -171,9 +171,6 @@ impl Apply<'_> {
     /// The month of the budgets of queues.
     fn this_month(&self) -> Month {
         let now = Month::of(self.stamp.wall);
-        if !self.state.rules().budget_months_only_advance() {
-            return now;
-        }
         let months = self.state.ledger.monthly_budgets().filter_map(|row| row.month);
         months.filter(|month| month.before() == now).max().unwrap_or(now)
     }
@@ -197,9 +194,7 @@ impl Apply<'_> {
 
     /// Releases the replicas that only this budget holds, before it ends. No user looks after their jobs.
     fn release_replicas(&mut self, scope: &Scope) {
-        if !self.state.rules().is_tagged()
-            || !self.state.ledger.budgets.get(scope).is_some_and(BudgetRow::holds)
-        {
+        if !self.state.ledger.budgets.get(scope).is_some_and(BudgetRow::holds) {
             return;
         }
         let replicas = self.state.held_under(scope).filter(|job| job.spec.replica.is_some());
@@ -238,10 +233,8 @@ impl Apply<'_> {
         }
         // 1. Spent amounts: of jobs in memory, and of queues and namespaces in this month.
         let all = self.state.spent_by_scope(self.this_month(), self.stamp);
-        if self.state.rules().complete_books() {
-            let totals = self.state.ledger.totals.edit();
-            totals.checked = totals.capacity_at(self.stamp.tick).money;
-        }
+        let totals = self.state.ledger.totals.edit();
+        totals.checked = totals.capacity_at(self.stamp.tick).money;
         // 2. Forecast cost of admitted jobs that is not spent yet.
         let reserved = self.state.reserved_by_scope(&all, self.stamp.tick);
         // 3. Each budget.

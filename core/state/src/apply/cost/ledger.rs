@@ -171,7 +171,6 @@ impl Apply<'_> {
     /// Books the attempt's open useful time as `class`.
     fn decide(&mut self, token: Token, tab: &mut Tab, class: Class) {
         let Self { state, stamp, .. } = self;
-        let may_be_lost = class == Class::Useful && state.rules().repeated_work_is_lost();
         let Some(attempt) = state.live.get(&token) else { return };
         for (spell, seat) in tab.spells.iter_mut().zip(&attempt.seats) {
             let meter = state.ledger.meters.get(&seat.worker);
@@ -183,7 +182,7 @@ impl Apply<'_> {
             let mut parts = std::mem::take(&mut spell.open);
             split(ms, amount, stamp.wall, |month, part| parts.push((month, part)));
             for (month, part) in parts {
-                if may_be_lost {
+                if class == Class::Useful {
                     state.ledger.post_saved(&owner, month, part, &mut tab.saved);
                 } else {
                     state.ledger.post(&owner, class, month, part);
@@ -228,12 +227,11 @@ impl Apply<'_> {
         self.keep_energy(token);
         self.release_spares(token);
         // A pruned trial has given the search its answer.
-        let is_pruned = self.state.rules().pruned_work_is_useful()
-            && self.state.live.get(&token).is_some_and(|attempt| {
-                self.state
-                    .job(attempt.at.job)
-                    .is_some_and(|job| job.has_pruned(attempt.at, attempt.number, cause))
-            });
+        let is_pruned = self.state.live.get(&token).is_some_and(|attempt| {
+            self.state
+                .job(attempt.at.job)
+                .is_some_and(|job| job.has_pruned(attempt.at, attempt.number, cause))
+        });
         let is_done = self.state.live.get(&token).is_some_and(|attempt| self.state.is_group_done(attempt));
         let class = if matches!(cause, Cause::Exit(0) | Cause::GroupEnded) || is_pruned || is_done {
             Class::Useful
@@ -374,7 +372,7 @@ impl Apply<'_> {
         self.turn(token, tab, rank as usize, is.as_slice());
     }
 
-    /// Updates the prices of all workers after a change of the pools or of the cluster version.
+    /// Updates the prices of all workers after a change of the pools, or a migration.
     pub(crate) fn count_prices(&mut self) {
         let ids: Vec<WorkerId> = self.state.workers.keys().copied().collect();
         for id in ids {

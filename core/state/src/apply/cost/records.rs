@@ -1,8 +1,7 @@
-//! The changes of waiting records that are not the end of a job: their arrival in the store, the upgrade
+//! The changes of waiting records that are not the end of a job: their arrival in the store, the migration
 //! that begins them, a move to another queue, and a restore.
 
 use crate::apply::Apply;
-use muster_model::compat::version::Rules;
 use muster_model::cost::accounting::month::split;
 use muster_model::cost::accounting::{Class, JobBooks, Owner};
 use muster_model::cost::record::{MonthBooks, QueueBooks, RecordNews, RecordedCost, WrittenRecord};
@@ -43,7 +42,6 @@ impl Apply<'_> {
         // The job may have moved after the backup.
         let account = &cost.account;
         if let Some(id) = job
-            && self.state.rules().books_keep_former_queues()
             && self.state.jobs[&id].spec.queue != account.queue
             && let Some(books) = self.state.ledger.jobs.get_mut(&id)
         {
@@ -58,18 +56,13 @@ impl Apply<'_> {
     /// Leaves the cost that a job has had so far with the queue that it moves from. All of that cost is booked,
     /// because a job only moves while it has no live attempt.
     pub(crate) fn close_books_of_queue(&mut self, id: JobId, queue: &str) {
-        if self.state.rules().books_keep_former_queues()
-            && let Some(books) = self.state.ledger.jobs.get_mut(&id)
-        {
+        if let Some(books) = self.state.ledger.jobs.get_mut(&id) {
             books.months.iter_mut().for_each(|month| month.leave(queue));
         }
     }
 
-    /// Gives records to the jobs from before an upgrade to the `next` rules.
-    pub(crate) fn begin_records(&mut self, next: Rules) {
-        if self.state.rules().jobs_leave_records() || !next.jobs_leave_records() {
-            return;
-        }
+    /// Gives months and records to the jobs of data that has neither. A second call would count their cost twice.
+    pub(crate) fn begin_records(&mut self) {
         let state = &mut *self.state;
         for job in state.jobs.values() {
             if let Some(books) = state.ledger.jobs.get_mut(&job.id) {

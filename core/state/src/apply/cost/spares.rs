@@ -10,7 +10,7 @@ impl Apply<'_> {
     fn spare_use(&self, attempt: &Attempt) -> Option<SpareUse> {
         let seat = attempt.seats.first().filter(|_| !attempt.ranks.is_empty())?;
         let common = self.state.job(attempt.at.job)?.common(attempt.at.task);
-        (common.spares() > 0 && self.state.rules().spares_are_charged()).then(|| SpareUse {
+        (common.spares() > 0).then(|| SpareUse {
             token: attempt.token,
             job: attempt.at.job,
             gpu_milli: seat.devices.iter().map(|share| u64::from(share.milli)).sum(),

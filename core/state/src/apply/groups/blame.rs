@@ -11,9 +11,7 @@ use muster_model::ids::{IndexRef, JobId, Token};
 use muster_model::jobs::attempt::{Attempt, Cause, StopReason};
 use muster_model::jobs::job::IndexState;
 use muster_model::time::{Stamp, Tick};
-use muster_model::training::first_failure::{
-    CrashedAttempt, RankFailure, charged_among, first_among, first_failure_of,
-};
+use muster_model::training::first_failure::{CrashedAttempt, RankFailure, charged_among, first_failure_of};
 use muster_model::training::group::{PeerEnd, PeerEndKind, RELATED_MS, TaskGroup};
 use muster_model::training::verdict::{GroupBlame, GroupCause};
 use muster_model::workers::lease::LEADER_LEASE_MS;
@@ -45,7 +43,6 @@ impl Apply<'_> {
         if !self.mark_group(at) {
             return;
         }
-        let has_verdicts = self.state.rules().verdicts_are_stored();
         let kind = match cause {
             Cause::Exit(0) | Cause::GroupEnded | Cause::Cancelled => PeerEndKind::Finished,
             Cause::Evicted(StopReason::Group) => PeerEndKind::Stopped,
@@ -66,9 +63,9 @@ impl Apply<'_> {
             kind,
             is_charged,
             failure: first_failure_of(&attempt.remnants),
-            token: has_verdicts.then_some(attempt.token),
+            token: Some(attempt.token),
             exited: attempt.verdicts.exited.filter(|_| *cause == Cause::Exit(0)),
-            fault_noticed: fault_noticed(attempt, cause, self.stamp.tick).filter(|_| has_verdicts),
+            fault_noticed: fault_noticed(attempt, cause, self.stamp.tick),
         };
         let memory = self.job_mut(at.job).remember(at.task, at.index);
         memory.attempts = attempt.number;
@@ -124,7 +121,7 @@ impl Apply<'_> {
     }
 
     fn store_silence(&mut self, token: Token, cause: GroupCause, excused: Vec<Token>) {
-        if excused.is_empty() || !self.state.rules().verdicts_are_stored() {
+        if excused.is_empty() {
             return;
         }
         let Some(attempt) = self.state.live.get_mut(&token) else { return };
@@ -138,13 +135,12 @@ impl Apply<'_> {
     /// Judges a group without live attempts. `ends` are those of its last ones. The culprit keeps its charge, so
     /// crashes alone never restart a group for free.
     pub(super) fn judge_group(&mut self, id: JobId, group: &TaskGroup, ends: &[(IndexRef, PeerEnd)]) {
-        let has_verdicts = self.state.rules().verdicts_are_stored();
         let job = self.job_mut(id);
         // 1. Find the causes, before an excuse changes the states of indices.
         let success = success_verdict(job, group, ends);
         let mut related = related_ends(job, ends);
-        let culprit = culprit_among(job, &related, has_verdicts).map(|place| related.remove(place));
-        let needed = culprit.filter(|(at, _)| has_verdicts && job.common(at.task).restarts_group());
+        let culprit = culprit_among(job, &related).map(|place| related.remove(place));
+        let needed = culprit.filter(|(at, _)| job.common(at.task).restarts_group());
         let error = needed.and_then(|(_, end)| end.failure);
         related.extend(early_victims(job, ends, error));
         let culprit = culprit.map(|(_, end)| end).or_else(|| stall_of_replaced(job, group, ends));
@@ -226,14 +222,10 @@ fn related_ends(job: &Job, ends: &[(IndexRef, PeerEnd)]) -> Vec<(IndexRef, PeerE
 
 /// The position of the cause among related ends. As in a gang, a fault explains all crashes, and otherwise the
 /// first own error does. Without evidence, the first report decides. `None` only without any end.
-fn culprit_among(job: &Job, related: &[(IndexRef, PeerEnd)], has_verdicts: bool) -> Option<usize> {
+fn culprit_among(job: &Job, related: &[(IndexRef, PeerEnd)]) -> Option<usize> {
     let fault = related.iter().position(|(_, end)| end.kind != PeerEndKind::Crashed);
     if fault.is_some() {
         return fault;
-    }
-    if !has_verdicts {
-        let first = first_among(related.iter().map(|(_, end)| end.failure));
-        return first.or((!related.is_empty()).then_some(0));
     }
     let crashes: Vec<CrashedAttempt> =
         related.iter().map(|(at, end)| crashed_attempt(job, *at, end)).collect();

@@ -27,8 +27,7 @@ impl Apply<'_> {
     /// Keeps the time at which a rank of `ends_with` has exited with 0. Returns the other remnants.
     pub(crate) fn note_exit<'r>(&mut self, token: Token, remnants: &'r [Remnant]) -> Cow<'r, [Remnant]> {
         let exit_of = |remnant: &Remnant| remnant.failure().filter(|it| it.kind == FailureKind::Left);
-        let exit = remnants.iter().find_map(exit_of).filter(|_| self.state.rules().verdicts_are_stored());
-        let Some(exit) = exit else { return Cow::Borrowed(remnants) };
+        let Some(exit) = remnants.iter().find_map(exit_of) else { return Cow::Borrowed(remnants) };
         let exited = RankFailure { reported: self.stamp.tick, ..exit }.at();
         let ends_group = self.state.attempt(token).is_some_and(|attempt| {
             let group = self.state.job(attempt.at.job).and_then(|job| job.spec.group_of(attempt.at.task));
@@ -55,8 +54,7 @@ impl Apply<'_> {
 
     /// The cause of a rank that its group has stopped. It has crashed if its own error came first.
     pub(crate) fn cause_of_stopped(&mut self, report: &Report, outcome: &Outcome, cause: Cause) -> Cause {
-        let is_stopped = matches!(cause, Cause::Evicted(StopReason::Group) | Cause::GroupEnded);
-        if !is_stopped || !self.state.rules().verdicts_are_stored() {
+        if !matches!(cause, Cause::Evicted(StopReason::Group) | Cause::GroupEnded) {
             return cause;
         }
         let at = report.at;
@@ -139,7 +137,7 @@ struct GroupSuccess {
     exited: Tick,
 }
 
-/// `None` also if no worker has reported the time, as before cluster version 5.
+/// `None` also if no worker has reported the time.
 fn success_of(job: &Job, group: &TaskGroup) -> Option<GroupSuccess> {
     let task = job.succeeded_last(group)?;
     let exited = job.peer_memories(group).filter_map(|(_, peer)| peer.end?.exited).max()?;

@@ -8,7 +8,6 @@
 use crate::apply::Apply;
 use crate::apply::training::grades::Amendment;
 use muster_model::command::Report;
-use muster_model::compat::version::understood_by;
 use muster_model::event::Event;
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::{Attempt, Cause, INTERRUPTED, Outcome, StopReason};
@@ -18,14 +17,12 @@ use muster_model::jobs::saving::{known, revised, whole};
 use muster_model::reply::Reply;
 use muster_model::sort::Order;
 use muster_model::time::Tick;
-use muster_model::training::bearing::Bearing;
 use muster_model::training::copies::pinned;
 use muster_model::training::grade::Grade;
 use muster_model::training::lineage::{self, DOUBTFUL_MAX, Quality};
 use muster_model::training::milestones::{may_become_milestone, thin_out};
 use muster_model::training::protection::{Mark, Protection, hold, protect};
 use muster_model::training::risk::RiskFacts;
-use muster_model::training::setback::drop_skipped;
 use std::borrow::Cow;
 
 /// The part of a reported lag that was unsaved work. A stall is lost already. No save is older than the one
@@ -74,16 +71,16 @@ fn note_for_deadline(new: &mut Checkpoint, kept: &[Checkpoint], attempt: &Attemp
 }
 
 /// For each of these checkpoints, whether it stays: the last `keep` do, with some exceptions.
-fn survivors(kept: &[Checkpoint], keep: usize, is_tagged: bool) -> Vec<bool> {
+fn survivors(kept: &[Checkpoint], keep: usize) -> Vec<bool> {
     let old = kept.len().saturating_sub(keep);
     let mut extra: Vec<Option<usize>> = pinned(kept).to_vec();
     // A doubtful file may be torn in each of the newer ones.
     extra.push(kept.iter().rposition(Checkpoint::is_exact));
     // Empty checkpoints do not displace the last one with files.
     let full = kept.iter().rposition(|checkpoint| checkpoint.parts.iter().any(|part| part.files > 0));
-    extra.push(full.filter(|_| is_tagged));
+    extra.push(full);
     // The same for the bytes of each rank. Ranks may write in turn, so only two of these stay.
-    let ranks = kept.last().filter(|_| is_tagged).map_or(0, |newest| newest.parts.len());
+    let ranks = kept.last().map_or(0, |newest| newest.parts.len());
     let written =
         |rank: usize| kept.iter().rposition(|it| it.parts.get(rank).is_some_and(|part| part.size > 0));
     let last = (0..ranks).filter_map(written).filter(|position| *position < old);
@@ -99,7 +96,6 @@ impl Apply<'_> {
     /// the checkpoint, or amends one.
     pub(crate) fn saved(&mut self, report: &Report, saved: &Saved) {
         let Report { token, rank, .. } = *report;
-        let saved = &self.as_all_members_read(saved);
         // 1. Collect the parts.
         let Some(attempt) = self.state.live.get_mut(&token) else { return };
         let kept = self.state.checkpoints.get(&attempt.at).map_or(&[][..], Vec::as_slice);
@@ -148,9 +144,7 @@ impl Apply<'_> {
                 ..Checkpoint::default()
             });
         }
-        if self.state.rules().saves_are_graded()
-            && let Some(attempt) = self.state.live.get_mut(&token)
-        {
+        if let Some(attempt) = self.state.live.get_mut(&token) {
             attempt.progress.taken = Some(saved.id());
         }
     }
@@ -163,28 +157,9 @@ impl Apply<'_> {
             .is_some_and(|kept| lineage::release_for_revision(kept, stored_by, step))
     }
 
-    /// A report without the fields that a member of the cluster's version may lack.
-    fn as_all_members_read(&self, saved: &Saved) -> Saved {
-        let mut saved = saved.clone();
-        if !self.state.rules().resumes_are_judged() {
-            saved.mark.bearing = Bearing::default();
-            saved.mark.begun_outputs = 0;
-            saved.mark.lag_ms = 0;
-        }
-        if !self.state.rules().saves_are_graded() {
-            saved.forget_grade();
-        }
-        saved.grade.amends_work &= self.state.rules().has_additions_of_0_6();
-        if !self.state.rules().checkpoints_can_be_named() {
-            saved.grade.save_name.clear();
-        }
-        saved
-    }
-
     /// Adds a checkpoint. It is saved work only if the next attempt would resume from it.
     fn commit_checkpoint(&mut self, mut new: Checkpoint) {
         let Checkpoint { token, step, attempt: number, .. } = new;
-        let is_graded = self.state.rules().saves_are_graded();
         self.judge_bearing(token, &new.protection.mark.bearing, new.quality() > Quality::OnlyLogs);
         let Some(attempt) = self.state.live.get(&token) else { return };
         let at = attempt.at;
@@ -192,34 +167,26 @@ impl Apply<'_> {
         let has_unheard_ranks = new.parts.len() < attempt.seats.len();
         continue_from_last_save(&mut new, self.state.checkpoints(at), attempt, self.stamp.tick);
         let has_deadline = self.state.job(at.job).is_some_and(|job| job.common(at.task).deadline.is_some());
-        if has_deadline && self.state.rules().consolidation_is_a_move() {
+        if has_deadline {
             note_for_deadline(&mut new, self.state.checkpoints(at), attempt, self.stamp.tick);
         }
-        if is_graded {
-            new.paths = self.state.task_paths(attempt);
-        }
+        new.paths = self.state.task_paths(attempt);
         let mark = new.protection.mark;
         let source = new.grade.step_source;
         let is_complete = new.quality() == Quality::Complete;
         let allows_move = is_complete && !new.grade.has_only_side_files;
         let mut risk = None;
-        if new.grade.has_only_side_files && self.state.rules().has_additions_of_0_6() {
+        if new.grade.has_only_side_files {
             let amended_work = attempt.safe_until(self.state.checkpoints(at));
             risk = Some(Box::new(RiskFacts { amended_work, ..RiskFacts::default() }));
         }
         let kept = self.state.checkpoints.entry(at).or_default();
         let is_saved_work =
             new.quality() > Quality::OnlyLogs && Some(new.quality()) >= lineage::best_quality(kept);
-        if is_graded {
-            if is_saved_work {
-                lineage::set_skipped_aside(kept, token, resumed);
-            }
-            lineage::add(kept, new);
-        } else {
-            // The attempt may have skipped newer ones, because another attempt had failed with them.
-            drop_skipped(kept, step, |old| old.token != token && Some(old.step) > resumed);
-            kept.push(new);
+        if is_saved_work {
+            lineage::set_skipped_aside(kept, token, resumed);
         }
+        lineage::add(kept, new);
         if is_saved_work {
             if let Some(attempt) = self.state.live.get_mut(&token) {
                 attempt.progress.committed = Some(step);
@@ -278,7 +245,6 @@ impl Apply<'_> {
         // Of two doubtful checkpoints, the older one may be the whole one.
         let is_doubtful = lineage::best_quality(self.state.checkpoints(at)) == Some(Quality::Doubtful);
         let keep = self.keep_of(at).max(if is_doubtful { DOUBTFUL_MAX } else { 1 });
-        let is_tagged = self.state.rules().is_tagged();
         let has_milestones = self.has_milestones(at);
         self.release_unread(at);
         let Some(kept) = self.state.checkpoints.get_mut(&at) else { return };
@@ -288,7 +254,7 @@ impl Apply<'_> {
         } else {
             kept.iter().zip(&besides).filter(|(_, stays)| stays.is_none()).map(|(it, _)| it.clone()).collect()
         };
-        let mut survivors = survivors(&rotating, keep, is_tagged).into_iter();
+        let mut survivors = survivors(&rotating, keep).into_iter();
         let mut stays = besides.into_iter().map(|stays| stays.or_else(|| survivors.next()) == Some(true));
         kept.retain_mut(|it| {
             if stays.next() == Some(true) {
@@ -311,8 +277,7 @@ impl Apply<'_> {
     fn has_milestones(&self, at: IndexRef) -> bool {
         let Some(job) = self.state.job(at.job) else { return false };
         let common = job.common(at.task);
-        self.state.rules().checkpoints_can_be_named()
-            && job.ended.is_none()
+        job.ended.is_none()
             && !common.checkpoint.as_deref().is_some_and(CheckpointSpec::limits_kept)
             && !job.spec.saves_in_shared_folder(common)
     }
@@ -334,8 +299,7 @@ impl Apply<'_> {
     /// Records why the saves of an attempt are not committed, and announces it once.
     pub(crate) fn note_unsaved(&mut self, token: Token, why: &str) -> Reply {
         let is_new = |attempt: &Attempt| attempt.progress.is_untold();
-        if self.state.rules().is_tagged()
-            && self.state.live.get(&token).is_some_and(is_new)
+        if self.state.live.get(&token).is_some_and(is_new)
             && let Some(attempt) = self.state.live.get_mut(&token)
         {
             attempt.progress.obstacle = Some(why.into());
@@ -352,15 +316,7 @@ impl Apply<'_> {
         };
         let task = job.common(attempt.at.task);
         let is_trial = task.process.wanted.as_ref().is_some_and(|it| it.search.is_some());
-        ((task.process.is_strict || is_trial) && task.checkpoint.is_some())
-            || (attempt.may_save(task) && self.can_limit_storing(attempt))
-    }
-
-    /// Whether all workers of the attempt end its wait for a store that is down.
-    fn can_limit_storing(&self, attempt: &Attempt) -> bool {
-        let mut workers = attempt.seats.iter().filter_map(|seat| self.state.worker(seat.worker));
-        self.state.rules().cancels_keep_saves()
-            && workers.all(|worker| understood_by(&worker.spec.version).rules().cancels_keep_saves())
+        ((task.process.is_strict || is_trial) && task.checkpoint.is_some()) || attempt.may_save(task)
     }
 
     /// Lets an attempt whose processes have ended store its last save, and end as cancelled then.

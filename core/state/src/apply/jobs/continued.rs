@@ -4,7 +4,7 @@
 use crate::State;
 use crate::apply::Apply;
 use muster_model::artifacts::task_artifacts::PinnedInput;
-use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
+use muster_model::ids::{IndexRef, JobId, TaskNo};
 use muster_model::jobs::checkpoint::{Checkpoint, stored_at};
 use muster_model::jobs::job::JobState;
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
@@ -142,9 +142,6 @@ impl Apply<'_> {
 
     /// Protects a checkpoint in the index that lists it, and in the one that has its files.
     fn keep_for(&mut self, reader: JobId, lister: IndexRef, step: u64, files: &CheckpointFiles) {
-        if !self.state.rules().checkpoints_can_be_named() {
-            return self.lend_for_ever(lister, files.token, step);
-        }
         let is_meant = |it: &&mut Checkpoint| {
             (it.token, it.step, it.id().revision) == (files.token, step, files.revision)
         };
@@ -153,15 +150,6 @@ impl Apply<'_> {
             if let Some(named) = kept.iter_mut().find(is_meant).filter(|it| !it.readers.contains(&reader)) {
                 named.readers.push(reader);
             }
-        }
-    }
-
-    /// Before cluster version 6, a checkpoint does not know its readers.
-    fn lend_for_ever(&mut self, at: IndexRef, token: Token, step: u64) {
-        if let Some(kept) = self.state.checkpoints.get_mut(&at)
-            && let Some(lent) = kept.iter_mut().find(|it| (it.token, it.step) == (token, step))
-        {
-            lent.protection.is_lent = true;
         }
     }
 }

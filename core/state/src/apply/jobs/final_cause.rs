@@ -3,7 +3,6 @@
 
 use crate::apply::Apply;
 use muster_model::artifacts::artifact::Artifact;
-use muster_model::compat::version::Rules;
 use muster_model::ids::Token;
 use muster_model::jobs::attempt::{Attempt, Cause, EXIT_SAVED, INTERRUPTED, Outcome, StopReason};
 use muster_model::jobs::cause_kind::CauseKind;
@@ -52,7 +51,7 @@ impl Apply<'_> {
 /// The cause of an end, from the reported outcome and the requested stop. A cancel that was
 /// acknowledged while a process ran overrides any result (I10). A success overrides every other
 /// requested stop, except that of a stall.
-pub(crate) fn cause_of(outcome: &Outcome, remnants: &[Remnant], attempt: &Attempt, rules: Rules) -> Cause {
+pub(crate) fn cause_of(outcome: &Outcome, remnants: &[Remnant], attempt: &Attempt) -> Cause {
     // The report of a victim can overtake that of the culprit, which has then failed before its stop.
     let is_own =
         |it: RankFailure| matches!(it.kind, FailureKind::Error | FailureKind::Killed | FailureKind::Exited);
@@ -102,8 +101,8 @@ pub(crate) fn cause_of(outcome: &Outcome, remnants: &[Remnant], attempt: &Attemp
         (None, Outcome::Fenced) => Cause::Lost,
         (None, Outcome::ShimEnded) => Cause::ShimEnded,
         (None, Outcome::Evicted) => Cause::Evicted(StopReason::Notice),
-        (None, Outcome::BadCheckpoint { step, reason }) => Cause::Launch(
-            rules.kept(CauseKind::Launch.because(format!("checkpoint of step {step}: {reason}"))),
-        ),
+        (None, Outcome::BadCheckpoint { step, reason }) => {
+            Cause::Launch(CauseKind::Launch.because(format!("checkpoint of step {step}: {reason}")))
+        }
     }
 }

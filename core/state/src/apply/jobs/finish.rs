@@ -72,7 +72,7 @@ impl Apply<'_> {
         }
         let workers: Vec<WorkerId> = attempt.seats.iter().map(|s| s.worker).collect();
         self.count_end(&attempt, &cause);
-        self.blame_end(&attempt, &cause, ran_ms);
+        self.weigh_end(&attempt, &cause, ran_ms);
         self.note_refusal(&attempt, &cause);
         let ended = self.history(attempt, cause, retried);
         self.remember_seats();
@@ -116,7 +116,6 @@ impl Apply<'_> {
         out_of_time: Option<&str>,
     ) -> Option<Decision> {
         let at = attempt.at;
-        let rules = self.state.rules();
         let is_clean = self.discard_spoiled(attempt);
         let earlier_size = self.judge_growth(attempt, cause);
         // A new size is a likelier cause than the checkpoint.
@@ -139,7 +138,6 @@ impl Apply<'_> {
         let ending = Ending {
             attempt,
             cause,
-            rules,
             now,
             resumes,
             failed_step,
@@ -170,7 +168,6 @@ impl Apply<'_> {
         artifacts: &[Artifact],
     ) {
         let at = attempt.at;
-        let rules = self.state.rules();
         let Some(job) = self.state.jobs.get_mut(at.job) else { return };
         if cause.is_lost() || retried {
             let facts = job.facts_mut();
@@ -194,7 +191,7 @@ impl Apply<'_> {
         match next.state {
             IndexState::Succeeded => {
                 job.forget(at.task, at.index);
-                if rules.reruns_include_dependents() && attempt.number > 1 {
+                if attempt.number > 1 {
                     // A rerun of a parent may run the index again, with the next number.
                     job.remember(at.task, at.index).attempts = attempt.number;
                 }
@@ -204,13 +201,11 @@ impl Apply<'_> {
             }
             IndexState::Pending => {
                 job.remember(at.task, at.index).not_before = self.stamp.tick.plus(next.wait_ms);
-                if rules.servers_are_asked() {
-                    job.question_after(attempt, cause, self.stamp.tick);
-                }
+                job.question_after(attempt, cause, self.stamp.tick);
                 self.changes.returned.push(at);
             }
             // Logs and kept files have the number in their names, so a rerun must not use it again.
-            IndexState::Cancelled | IndexState::Pruned if rules.cancelled_attempts_count() => {
+            IndexState::Cancelled | IndexState::Pruned => {
                 job.remember(at.task, at.index).attempts = attempt.number;
             }
             _ => {}
@@ -239,10 +234,9 @@ impl Apply<'_> {
         let saved_at = self.saved_at(&attempt, &cause);
         let timesheet = self.state.timesheet(&attempt).map(Box::new);
         let is_only = attempt.number == 1 && cause.kind() == CauseKind::Success;
-        let has_paths = !is_only && self.state.rules().has_additions_of_0_4();
-        let paths = if has_paths { self.state.task_paths(&attempt) } else { Vec::new() };
-        let named = attempt.seats.iter().filter(|_| self.state.rules().attempts_keep_names());
-        let worker_names = named.map(|seat| self.state.worker(seat.worker).map(|it| it.spec.name.clone()));
+        let paths = if is_only { Vec::new() } else { self.state.task_paths(&attempt) };
+        let worker_names =
+            attempt.seats.iter().map(|seat| self.state.worker(seat.worker).map(|it| it.spec.name.clone()));
         let worker_names: Vec<String> = worker_names.map(Option::unwrap_or_default).collect();
         let row = History {
             worker_names,

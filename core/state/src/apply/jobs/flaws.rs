@@ -6,7 +6,6 @@ use muster_model::artifacts::artifact::Artifact;
 use muster_model::artifacts::artifact_name::publication;
 use muster_model::artifacts::catalog::CollectionId;
 use muster_model::command::Report;
-use muster_model::compat::version::Rules;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::attempt::Cause;
 use muster_model::jobs::cause_kind::BadOutput;
@@ -34,7 +33,7 @@ impl Apply<'_> {
         remnants: &[Remnant],
     ) -> Cow<'r, [Artifact]> {
         let mut artifacts = Cow::Borrowed(artifacts);
-        if !self.state.rules().is_tagged() || (artifacts.is_empty() && remnants.is_empty()) {
+        if artifacts.is_empty() && remnants.is_empty() {
             return artifacts;
         }
         let task = self.state.jobs.get(&report.at.job).and_then(|job| job.spec.task(report.at.task));
@@ -45,14 +44,9 @@ impl Apply<'_> {
                 parts.extend((report.rank > 0).then(|| part.clone()));
             }
         }
-        let is_graded = self.state.rules().saves_are_graded();
         if let Some(attempt) = self.state.live.get_mut(&report.token) {
             attempt.remnants.extend_from_slice(remnants);
             for remnant in attempt.remnants.iter_mut().rev().take(remnants.len()) {
-                if let Remnant::Resume(news) = remnant {
-                    // Members of 0.4.0 store the same row.
-                    news.bearing.is_opened &= is_graded;
-                }
                 if let Remnant::Failure(failure) = remnant {
                     (failure.rank, failure.reported) = (report.rank, self.stamp.tick);
                     failure.gave_cause = attempt.failed.is_none() && attempt.stop.is_none();
@@ -109,7 +103,7 @@ impl Apply<'_> {
             };
             self.job_mut(at.job).facts_mut().flaws.retain(|one| !is_void(one));
         }
-        let attempt = self.state.live.get(&token).filter(|_| self.state.rules().is_tagged());
+        let attempt = self.state.live.get(&token);
         let Some(attempt) = attempt.filter(|it| !(it.remnants.is_empty() && artifacts.is_empty())) else {
             return (cause, Cow::Borrowed(artifacts));
         };
@@ -142,7 +136,7 @@ impl Apply<'_> {
         }
         let failure = self.judge_flaws(at, &flaws);
         // A group needs to know whether its memory ran out before the success of `ends_with`.
-        let is_timed = cause == Cause::Oom && self.state.rules().verdicts_are_stored();
+        let is_timed = cause == Cause::Oom;
         if let Some(attempt) = self.state.live.get_mut(&token) {
             let has_failed = super::gang::may_be_of_victim(&cause) || (is_timed && attempt.seats.len() == 1);
             attempt.remnants.retain(|remnant| {
@@ -205,9 +199,6 @@ impl Apply<'_> {
         mut flaws: Vec<Flaw>,
         is_kept: bool,
     ) -> bool {
-        if !self.state.rules().is_tagged() {
-            return false;
-        }
         let unpublished = if is_kept { Vec::new() } else { self.unpublished(at, artifacts) };
         flaws.extend(incomplete(artifacts).chain(unpublished));
         let Some(cause) = self.judge_flaws(at, &flaws) else { return false };
@@ -225,8 +216,7 @@ impl Apply<'_> {
     /// Judges the inputs of a task that may run now. Returns whether its waiting indices have failed; the
     /// caller then closes the task.
     pub(crate) fn fails_without_input(&mut self, id: JobId, no: TaskNo) -> bool {
-        let job = self.state.jobs.get(&id).filter(|_| self.state.rules().is_tagged());
-        let lost = job.map(|job| job.lost_inputs(no)).unwrap_or_default();
+        let lost = self.state.jobs.get(&id).map(|job| job.lost_inputs(no)).unwrap_or_default();
         if lost.is_empty() {
             return false;
         }
@@ -252,7 +242,6 @@ impl Apply<'_> {
         if flaws.is_empty() {
             return None;
         }
-        let rules = self.state.rules();
         let job = self.state.jobs.get_mut(at.job)?;
         if job.common(at.task).process.is_strict
             && let Some(first) = flaws.iter().find(|flaw| !flaw.only_warns())
@@ -260,7 +249,7 @@ impl Apply<'_> {
             return Some(Cause::Contract(BadOutput::Flawed(Box::new(first.clone()))));
         }
         for flaw in flaws {
-            job.record_by_course(rules, at, flaw.clone());
+            job.record_by_course(at, flaw.clone());
         }
         None
     }
@@ -355,8 +344,8 @@ impl Job {
     }
 
     /// As `record_flaw`, but metrics that have recovered do not crowd out one that has not.
-    pub(crate) fn record_by_course(&mut self, rules: Rules, at: IndexRef, flaw: Flaw) {
-        if course(&flaw).is_none() || !rules.has_additions_of_0_6() {
+    pub(crate) fn record_by_course(&mut self, at: IndexRef, flaw: Flaw) {
+        if course(&flaw).is_none() {
             return self.record_flaw(at.task, Some(at.index), flaw);
         }
         let of_task = || self.flaws.iter().filter(|known| known.task == at.task);
@@ -377,28 +366,23 @@ impl Job {
 
     /// The recorded flaws, each once for its task, with whether other indices have it too.
     pub fn distinct_flaws(&self) -> impl Iterator<Item = (&JobFlaw, bool)> {
-        self.flaws_merged_by(is_equally_grave)
-    }
-
-    fn flaws_merged_by(&self, covers: fn(&Flaw, &Flaw) -> bool) -> impl Iterator<Item = (&JobFlaw, bool)> {
         let counts = move |one: &JobFlaw| {
             !matches!(one.flaw, Flaw::Abandoned { .. } | Flaw::Partial { .. })
                 || one.index.and_then(|i| self.tasks().get(one.task.0 as usize)?.indices.state(i))
                     == Some(IndexState::Succeeded)
         };
         self.flaws.iter().enumerate().filter(move |(_, one)| counts(one)).filter_map(move |(n, one)| {
-            let is_like =
-                |other: &JobFlaw| other.task == one.task && covers(&other.flaw, &one.flaw) && counts(other);
+            let is_like = |other: &JobFlaw| {
+                other.task == one.task && is_equally_grave(&other.flaw, &one.flaw) && counts(other)
+            };
             let (earlier, later) = (&self.flaws[..n], &self.flaws[n + 1..]);
             (!earlier.iter().any(is_like)).then_some((one, later.iter().any(is_like)))
         })
     }
 
-    /// The text of the event `succeeded`. It is stored, so members of 0.5.0 have to write the same.
-    pub(crate) fn success_text(&self, rules: Rules) -> String {
-        let covers: fn(&Flaw, &Flaw) -> bool =
-            if rules.has_additions_of_0_6() { is_equally_grave } else { Flaw::is_like };
-        self.flaws_merged_by(covers).fold("succeeded".to_owned(), |text, (one, _)| {
+    /// The text of the event `succeeded`. It is stored, so all members have to write the same.
+    pub(crate) fn success_text(&self) -> String {
+        self.distinct_flaws().fold("succeeded".to_owned(), |text, (one, _)| {
             format!("{text}; warning: task {}: {}", self.spec.tasks[one.task.0 as usize].name, one.flaw)
         })
     }

@@ -41,10 +41,6 @@ impl Apply<'_> {
         artifacts: &[Artifact],
         ran_ms: Option<u64>,
     ) {
-        let is_tagged = self.state.rules().is_tagged();
-        let records_rank = self.state.rules().failed_ranks_are_recorded();
-        let shares_launches = self.state.rules().culprits_are_processes();
-        let has_verdicts = self.state.rules().verdicts_are_stored();
         let job = self.state.live.get(&token).and_then(|attempt| self.state.jobs.get(&attempt.at.job));
         let is_batch = job.is_some_and(|job| job.spec.is_batch());
         let Some(attempt) = self.state.live.get_mut(&token) else { return };
@@ -53,14 +49,14 @@ impl Apply<'_> {
         };
         let before = std::mem::replace(state, RankState::Ended);
         let was_running = before == RankState::Running;
-        if shares_launches && may_share_launch_error(attempt.failed.as_ref(), &cause, before) {
+        if may_share_launch_error(attempt.failed.as_ref(), &cause, before) {
             for state in attempt.ranks.iter_mut().filter(|state| **state == RankState::Failed) {
                 *state = RankState::Ended;
             }
         }
         if cause == Cause::Exit(0) {
             // Two are enough to know that it was not the only one.
-            if is_tagged && !is_batch && attempt.remnants.iter().filter(|it| has_left(it)).count() < 2 {
+            if !is_batch && attempt.remnants.iter().filter(|it| has_left(it)).count() < 2 {
                 attempt.remnants.push(Remnant::Failure(RankFailure::new(rank, FailureKind::Left, 0)));
             }
             if rank == 0 {
@@ -85,12 +81,12 @@ impl Apply<'_> {
             let replaces = |first: &Cause| {
                 (excuses && first.is_charged())
                     || *first == Cause::Evicted(StopReason::Group)
-                    || (*first == Cause::GroupEnded && has_verdicts && cause.is_charged())
+                    || (*first == Cause::GroupEnded && cause.is_charged())
             };
             if attempt.failed.as_ref().is_none_or(replaces) {
                 attempt.failed = Some(cause);
                 // After a request to stop, the order in which the ranks end has no meaning.
-                if records_rank && attempt.stop.is_none() {
+                if attempt.stop.is_none() {
                     attempt.set_failed_rank(rank);
                 }
             }
@@ -117,7 +113,7 @@ impl Apply<'_> {
         if !may_be_of_victim(&cause) || left_early(&attempt.remnants).is_none() {
             attempt.remnants.retain(|it| !has_left(it));
         }
-        let is_shared = shares_launches && is_not_executed(&cause) && attempt.failed_rank().is_none();
+        let is_shared = is_not_executed(&cause) && attempt.failed_rank().is_none();
         if may_be_of_victim(&cause) && !is_shared {
             name_culprit(attempt);
         }
@@ -133,7 +129,7 @@ impl Apply<'_> {
             && let Some(worker) = ended.seats.get(rank as usize).and_then(|it| self.state.worker(it.worker))
         {
             // The other ranks may have been stopped just before the same exit. The event then follows with the proof.
-            if !(self.state.rules().verdicts_are_stored() && has_only_exit(&ended.remnants)) {
+            if !has_only_exit(&ended.remnants) {
                 let detail = format!("rank {rank} of job {} failed first", ended.at.job);
                 self.recorded.push(Happened::new(
                     ClusterEventKind::WorkerSuspected,
@@ -181,7 +177,7 @@ pub(crate) fn may_be_of_victim(cause: &Cause) -> bool {
 /// codes and retries depend on it.
 fn name_culprit(attempt: &mut Attempt) {
     let failures: Vec<RankFailure> = attempt.remnants.iter().filter_map(Remnant::failure).collect();
-    // Older workers report none.
+    // The rank that gave the cause may have reported no failure.
     if !failures.iter().any(|it| it.gave_cause) {
         return;
     }

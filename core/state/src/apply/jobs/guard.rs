@@ -21,13 +21,13 @@ const LAG_MAX_MS: u64 = 150_000;
 impl Apply<'_> {
     /// Whether the step of a checkpoint may be that of metrics that lag behind its files.
     pub(super) fn metrics_may_lag(&self, at: IndexRef) -> bool {
-        self.state.rules().has_additions_of_0_4() && self.state.has_dir(at)
+        self.state.has_dir(at)
     }
 
     /// Records what a rank has found, as a warning of the job.
     pub(crate) fn note_divergence(&mut self, token: Token, found: &Divergence) -> Reply {
         let is_new = |attempt: &Attempt| found.replaces(attempt.progress.divergence.as_deref());
-        if !self.state.rules().is_tagged() || !self.state.live.get(&token).is_some_and(is_new) {
+        if !self.state.live.get(&token).is_some_and(is_new) {
             return Reply::Done;
         }
         let Some(attempt) = self.state.live.get_mut(&token) else { return Reply::Done };
@@ -49,10 +49,9 @@ impl Apply<'_> {
                 && matches!(&one.flaw, Flaw::NotFinite(old)
                     if found.course != Course::NeverFinite || old.metric != found.metric)
         };
-        let rules = self.state.rules();
         let job = self.job_mut(at.job);
         job.facts_mut().flaws.retain(|one| !is_outdated(one));
-        job.record_by_course(rules, at, Flaw::NotFinite(found.clone()));
+        job.record_by_course(at, Flaw::NotFinite(found.clone()));
         Reply::Done
     }
 
@@ -76,7 +75,7 @@ impl Apply<'_> {
     /// an attempt that ends, and returns the guard's cause. A user's cancel stays.
     pub(crate) fn revoke_pruning(&mut self, token: Token) -> Option<Cause> {
         let attempt = self.state.live.get(&token).filter(|it| !it.is_outdated())?;
-        let found = tripped(attempt).filter(|_| self.state.rules().has_additions_of_0_4())?.clone();
+        let found = tripped(attempt)?.clone();
         let at = attempt.at;
         let job = self.state.jobs.get(&at.job)?;
         let trial = job.trial(at.task, at.index)?;

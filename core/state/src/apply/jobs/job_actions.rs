@@ -124,7 +124,6 @@ impl Apply<'_> {
     pub(crate) fn hold(&mut self, target: &Target) -> Answer {
         let tasks = self.tasks_of(target)?;
         self.refuse_finished(target, "held")?;
-        let is_exact = self.state.rules().exact_hold_counts();
         let mut indices = 0;
         if target.task.is_none() {
             self.job_mut(target.job).facts_mut().held = true;
@@ -132,7 +131,7 @@ impl Apply<'_> {
         for no in tasks {
             let job = self.job_mut(target.job);
             let run = job.task(no);
-            indices += match target.index.filter(|_| is_exact) {
+            indices += match target.index {
                 Some(i) => u64::from(run.indices.state(i) == Some(IndexState::Pending)),
                 None => u64::from(run.indices.count(IndexState::Pending)),
             };
@@ -151,7 +150,6 @@ impl Apply<'_> {
     pub(crate) fn release(&mut self, target: &Target) -> Answer {
         let tasks = self.tasks_of(target)?;
         self.refuse_finished(target, "released")?;
-        let is_exact = self.state.rules().exact_hold_counts();
         let job_was_held = self.state.jobs[&target.job].held;
         let mut indices = 0;
         if target.task.is_none() {
@@ -164,11 +162,11 @@ impl Apply<'_> {
                 None => job_was_held || job.task(no).held,
                 Some(_) => !job_was_held && job.task(no).held && target.index.is_none(),
             };
-            if is_exact && hold_ends {
+            if hold_ends {
                 indices += u64::from(job.task(no).indices.count(IndexState::Pending));
             }
             let yielded = job.yielded_indices(no, target.index);
-            indices += if is_exact && hold_ends { 0 } else { yielded.len() as u64 };
+            indices += if hold_ends { 0 } else { yielded.len() as u64 };
             for i in yielded {
                 job.remember(no, i).has_yielded = false;
             }

@@ -5,7 +5,6 @@ use crate::apply::{Answer, Apply};
 use crate::jobs::job::Job;
 use crate::rows::SignalOrder;
 use muster_model::command::{Placement, Target};
-use muster_model::compat::version::understood_by;
 use muster_model::ids::{JobId, TaskNo, Token};
 use muster_model::jobs::attempt::{Attempt, AttemptState, StopReason};
 use muster_model::jobs::batch_change::{BatchUpdate, Reach};
@@ -35,9 +34,7 @@ impl Apply<'_> {
                 let before = Arc::clone(&job.spec);
                 let indices = self.update(target, tasks, update, user)?;
                 let mut text = format!("{user} updated {name}: {}", update.text());
-                if update.timeout_ms.is_none()
-                    && self.state.rules().default_times_follow_queues()
-                    && has_other_times(&before, &self.state.jobs[&target.job].spec)
+                if update.timeout_ms.is_none() && has_other_times(&before, &self.state.jobs[&target.job].spec)
                 {
                     // `UpdatedLimits` finds the word `time`.
                     text.push_str(", time by its default");
@@ -107,9 +104,6 @@ impl Apply<'_> {
 
     /// Lets the indices of the target that wait for a server try it now. Returns their number.
     fn end_server_pauses(&mut self, target: &Target, tasks: &[TaskNo]) -> u64 {
-        if !self.state.rules().servers_are_awaited() {
-            return 0;
-        }
         let now = self.stamp.tick;
         let mut woken = 0;
         for &no in tasks {
@@ -122,17 +116,10 @@ impl Apply<'_> {
         woken
     }
 
-    /// Whether all workers of an attempt know new time limits and signals for a part of it.
-    fn knows_changes(&self, attempt: &Attempt) -> bool {
-        let mut workers = attempt.seats.iter().filter_map(|seat| self.state.worker(seat.worker));
-        self.state.rules().slurm_changes()
-            && workers.all(|worker| understood_by(&worker.spec.version).rules().slurm_changes())
-    }
-
     /// The part of an attempt that gets a signal. `None` if it has no parts.
     fn reach(&self, token: Token, change: &JobChange) -> Option<Reach> {
         let JobChange::SignalPart { signal, reach } = *change else { return None };
-        let attempt = self.state.attempt(token).filter(|attempt| self.knows_changes(attempt))?;
+        let attempt = self.state.attempt(token)?;
         let batch = self.state.job(attempt.at.job)?.spec.batch.as_deref()?;
         // The script may have the signal from its stop or its time limit.
         let is_passed_on = attempt.stop.is_some() || (batch.signals_script && batch.signal == Some(signal));
@@ -240,17 +227,12 @@ impl Apply<'_> {
             return refuse(why, format!("`muster show {id}` lists the tasks"));
         }
         let only_time = update.memory.is_none() && update.gpus.is_none();
-        let is_affected = |attempt: &&Attempt| {
-            let is_fixed = update.changes_tasks() && !(only_time && self.knows_changes(attempt));
-            moves || (is_fixed && tasks.binary_search(&attempt.at.task).is_ok())
-        };
+        let is_fixed = update.changes_tasks() && !only_time;
+        let is_affected =
+            |attempt: &&Attempt| moves || (is_fixed && tasks.binary_search(&attempt.at.task).is_ok());
         let Some(attempt) = self.state.live_of_job(id).find(is_affected) else { return Ok(()) };
         let task = name_of(job, &Target { job: id, task: Some(attempt.at.task), index: None });
-        let kept = match (moves, self.knows_changes(attempt)) {
-            (true, _) => "queue",
-            (false, true) => "resources",
-            (false, false) => "time limit and resources",
-        };
+        let kept = if moves { "queue" } else { "resources" };
         refuse(
             format!("{task} is running, and a running attempt keeps its {kept}"),
             format!(

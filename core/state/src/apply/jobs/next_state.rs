@@ -5,7 +5,6 @@ use crate::apply::training::stall;
 use crate::jobs::job::Job;
 use crate::jobs::job::indices::Memory;
 use crate::jobs::server_waits::AWAITED_HOURS;
-use muster_model::compat::version::Rules;
 use muster_model::ids::IndexRef;
 use muster_model::jobs::attempt::{Attempt, Cause, StopReason};
 use muster_model::jobs::cause_kind::{CauseKind, Retry, Unstarted};
@@ -43,7 +42,6 @@ const LAUNCH_DOUBLINGS: u8 = 7;
 pub(super) struct Ending<'a> {
     pub attempt: &'a Attempt,
     pub cause: &'a Cause,
-    pub rules: Rules,
     pub now: Tick,
     /// The step from which the next attempt resumes.
     pub resumes: Option<u64>,
@@ -70,7 +68,7 @@ impl Ending<'_> {
     }
 
     fn is_untried(&self) -> bool {
-        self.rules.retry(self.cause.kind()) == Retry::Untried
+        self.cause.kind().meaning().retry == Retry::Untried
             || (*self.cause == Cause::Evicted(StopReason::Group) && self.attempt.started.is_none())
     }
 }
@@ -117,7 +115,7 @@ pub(super) fn count_and_decide(job: &mut Job, ending: &Ending<'_>) -> Next {
 
 /// Updates the counters of the index.
 fn count(job: &mut Job, ending: &Ending<'_>) -> FailureCounts {
-    let Ending { attempt, cause, rules, by_cluster, .. } = *ending;
+    let Ending { attempt, cause, by_cluster, .. } = *ending;
     let at = attempt.at;
     job.remember(at.task, at.index).has_yielded = attempt.verdicts.has_yielded();
     let has_served = attempt.started.is_some_and(|started| ending.now.since(started.tick) >= SERVED_MS);
@@ -143,7 +141,7 @@ fn count(job: &mut Job, ending: &Ending<'_>) -> FailureCounts {
     }
     let memory = job.remember(at.task, at.index);
     memory.attempts = attempt.number;
-    let kind = rules.retry(cause.kind());
+    let kind = cause.kind().meaning().retry;
     let is_bystander = *cause == Cause::Evicted(StopReason::Group);
     if ending.is_untried() {
         // Nothing was tried, so this neither adds to earlier failures nor ends their series.
@@ -161,7 +159,8 @@ fn count(job: &mut Job, ending: &Ending<'_>) -> FailureCounts {
     // fails the index.
     let apart =
         |kind: Retry| matches!(kind, Retry::AfterStore | Retry::AfterServer | Retry::Endless).then_some(kind);
-    let is_same_kind = memory.cause.as_ref().and_then(|last| apart(rules.retry(last.kind()))) == apart(kind);
+    let is_same_kind =
+        memory.cause.as_ref().and_then(|last| apart(last.kind().meaning().retry)) == apart(kind);
     memory.launch = match cause {
         Cause::Launch(_) if is_same_kind => memory.launch.saturating_add(1),
         Cause::Launch(_) => 1,
@@ -176,7 +175,7 @@ fn count(job: &mut Job, ending: &Ending<'_>) -> FailureCounts {
 fn spend_allowance(job: &mut Job, ending: &Ending<'_>, counts: FailureCounts, next: Next) -> Next {
     let Ending { attempt, cause, .. } = *ending;
     if let Cause::Launch(why) = cause
-        && ending.rules.retry(why.kind) == Retry::AfterServer
+        && why.kind.meaning().retry == Retry::AfterServer
         && ending.failed_step.is_none()
         && next.state == IndexState::Pending
         && !job.awaits_server(attempt.at, attempt.placed.tick, counts.launch == 1, next.wait_ms)
@@ -208,8 +207,7 @@ fn with_limits(job: &Job, ending: &Ending<'_>, next: Next) -> Next {
     let is_outdated = attempt.number > 1 && job.task(at.task).reason.is_some();
     let needs_reason = matches!(next.state, IndexState::Failed | IndexState::Cancelled)
         && next.reason.is_none()
-        && (is_outdated || have_all_failed)
-        && ending.rules.has_additions_of_0_4();
+        && (is_outdated || have_all_failed);
     if !needs_reason {
         return next;
     }
@@ -223,12 +221,12 @@ fn with_limits(job: &Job, ending: &Ending<'_>, next: Next) -> Next {
 /// The next state of an index that has failed with the checkpoint of step `failed`, and resumes
 /// from another one. The failure is not charged, and the retry policy does not matter.
 fn try_other(job: &Job, ending: &Ending<'_>, failed: u64) -> Next {
-    let Ending { attempt, resumes, rules, .. } = *ending;
+    let Ending { attempt, resumes, .. } = *ending;
     let then = resumes
         .map_or_else(|| "starts from the beginning".to_owned(), |older| format!("resumes from step {older}"));
     let after = if attempt.progress.resumed.is_none() {
         "the logs of an earlier one were restored".to_owned()
-    } else if attempt.verdicts.has_opened_save() || !rules.saves_are_graded() {
+    } else if attempt.verdicts.has_opened_save() {
         format!("it had resumed from step {failed}")
     } else {
         format!("step {failed} was restored")
@@ -286,7 +284,7 @@ fn next_of(job: &Job, ending: &Ending<'_>, counts: FailureCounts) -> Next {
     let Ending { attempt, cause, resumes, .. } = *ending;
     let FailureCounts { charged, lost, launch, device } = counts;
     let at = attempt.at;
-    let kind = ending.rules.retry(cause.kind());
+    let kind = cause.kind().meaning().retry;
     match cause {
         Cause::Exit(0) => return Next::plain(IndexState::Succeeded),
         // The group decides, when its last attempt has ended.

@@ -15,7 +15,6 @@ use muster_model::jobs::placement::{Seat, Share};
 use muster_model::reply::Reply;
 use muster_model::row_key::Key;
 use muster_model::training::stall::AttemptFacts;
-use muster_model::workers::lease::LEASE_MS;
 use muster_model::workers::resources::Resources;
 use muster_model::workers::used_resources::Used;
 
@@ -64,7 +63,7 @@ impl Apply<'_> {
 
     /// The next submission must see what these attempts reserve beyond the forecasts of their jobs.
     fn reserve_further_workers(&mut self, placed: &[Token]) -> Answer {
-        if !self.state.rules().growth_is_a_loan() || self.state.ledger.budgets.is_empty() {
+        if self.state.ledger.budgets.is_empty() {
             return Ok(Reply::Done);
         }
         let mut attempts = placed.iter().filter_map(|token| self.state.attempt(*token));
@@ -209,9 +208,6 @@ impl Apply<'_> {
     /// The lease of a new attempt, ms: that of its task, or else of its queue or its pools. All ranks of a
     /// gang have the same one.
     fn lease_of(&self, placement: &Placement) -> u64 {
-        if !self.state.rules().lease_lengths() {
-            return LEASE_MS;
-        }
         let job = self.state.jobs.get(&placement.at.job);
         let queue = job.map_or("", |job| job.spec.queue.as_str());
         let wish_ms = job.and_then(|job| job.common(placement.at.task).lease_ms);

@@ -22,7 +22,7 @@ impl Apply<'_> {
                 indices += u64::from(stopped == Some(true));
                 stopped.is_none()
             });
-            if refused.is_empty() || !self.state.rules().growth_is_a_loan() {
+            if refused.is_empty() {
                 break;
             }
             // A stop in the claim's own queue, or in one beside it, can bring it within a quota above.

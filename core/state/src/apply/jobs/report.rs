@@ -33,9 +33,7 @@ impl Apply<'_> {
                     // The end is settled, whether it was accepted or fenced: the worker may delete
                     // it.
                     settled.push(report.token);
-                    if let Some(cause) =
-                        attempt.map(|attempt| cause_of(outcome, remnants, attempt, self.state.rules()))
-                    {
+                    if let Some(cause) = attempt.map(|attempt| cause_of(outcome, remnants, attempt)) {
                         let cause = self.unusable(report.token, outcome).unwrap_or(cause);
                         let cause = self.judge_end_for_moves(report.token, outcome).unwrap_or(cause);
                         self.ran_ms = *ran_ms;

@@ -24,7 +24,6 @@ impl Apply<'_> {
         // Such a task would repeat its whole finished group, so it has to be named.
         tasks.retain(|no| target.task.is_some() || !self.state.jobs[&target.job].is_skipped_by_success(*no));
         crate::apply::services::replica::refuse_replica(&self.state.jobs[&target.job].spec)?;
-        let includes_dependents = self.state.rules().reruns_include_dependents();
         let stopping = self.requeue_stopping(target);
         let mut repeated: Vec<TaskNo> = stopping.iter().map(|at| at.task).collect();
         let mut indices = stopping.len() as u64;
@@ -65,7 +64,7 @@ impl Apply<'_> {
                     None => indices.count(IndexState::Pending) > 0,
                 }
             };
-            if includes_dependents && target.task.is_some_and(waits) {
+            if target.task.is_some_and(waits) {
                 return Ok(Reply::Changed { indices: 0 });
             }
             let state = job.state();
@@ -79,12 +78,9 @@ impl Apply<'_> {
         }
         // Before any attempt ends here: in a cancelled job, its index would not be queued again.
         self.job_mut(target.job).facts_mut().cancelled = false;
-        if includes_dependents {
-            indices += self.rerun_dependents(target.job, &repeated, &stopping);
-        }
+        indices += self.rerun_dependents(target.job, &repeated, &stopping);
         self.retry_kept(target);
         self.fix_images(target.job);
-        let keeps_failures = self.state.rules().reruns_keep_failures();
         let job = self.job_mut(target.job);
         for no in (0..job.tasks().len() as u32).map(TaskNo) {
             // Trials without values need their sampler again.
@@ -94,7 +90,7 @@ impl Apply<'_> {
                 run_again(job, sampler, None, is_bad);
             }
         }
-        let failure = if keeps_failures { remaining_failure(job) } else { failure_of_ended_task(job) };
+        let failure = remaining_failure(job);
         job.facts_mut().first_failure = failure;
         reopen(job);
         let all: Vec<TaskNo> = (0..job.tasks().len() as u32).map(TaskNo).collect();
@@ -111,14 +107,8 @@ impl Apply<'_> {
     /// Replaces the cancel of attempts that still stop, so that their indices are queued again at the
     /// end. Returns these indices, in order.
     fn requeue_stopping(&mut self, target: &Target) -> Vec<IndexRef> {
-        if !self.state.rules().reruns_include_stopping() {
-            return Vec::new();
-        }
-        let includes_storing = self.state.rules().cancels_keep_saves();
-        let is_cancelled = |a: &&Attempt| {
-            a.stop == Some(StopReason::Cancel)
-                && (!a.is_kept() || (includes_storing && a.stores_after_cancel()))
-        };
+        let is_cancelled =
+            |a: &&Attempt| a.stop == Some(StopReason::Cancel) && (!a.is_kept() || a.stores_after_cancel());
         let live = self.state.live_of_job(target.job).filter(|a| covers(target, a.at)).filter(is_cancelled);
         let stopping: Vec<(Token, IndexRef)> = live.map(|a| (a.token, a.at)).collect();
         for (token, at) in &stopping {
@@ -182,7 +172,6 @@ impl Apply<'_> {
     pub(super) fn keep_eviction(&mut self, token: Token) {
         let stop = self.state.attempt(token).and_then(|attempt| attempt.stop);
         if stop.is_some_and(is_eviction)
-            && self.state.rules().verdicts_are_stored()
             && let Some(attempt) = self.state.live.get_mut(&token)
         {
             attempt.verdicts.end.get_or_insert_default().before_cancel = stop;
@@ -202,7 +191,6 @@ impl Apply<'_> {
         // A script that requeues itself can exit with 0 before its worker hears of the stop.
         if let Some(attempt) = self.state.live.get(&token).filter(|a| a.stop == Some(StopReason::Hold))
             && cause == Cause::Exit(0)
-            && self.state.rules().slurm_changes()
             && let Some(job) = self.state.jobs.get(&attempt.at.job).filter(|job| job.spec.is_batch())
             && !job.common(attempt.at.task).process.exit_zero_is_done()
         {
@@ -325,12 +313,6 @@ fn remaining_failure(job: &Job) -> Option<Cause> {
     failed.peek()?;
     // An index that failed without an attempt may remember no cause.
     failed.find_map(first_cause).or_else(|| job.first_failure.clone())
-}
-
-/// As [`remaining_failure`] in version 0.1.0, which overlooks the tasks that have indices to run.
-fn failure_of_ended_task(job: &Job) -> Option<Cause> {
-    let has_failed = |task: &&TaskRun| task.indices.is_over() && task.outcome() == Some(TaskOutcome::Failed);
-    job.tasks().iter().filter(has_failed).find_map(first_cause)
 }
 
 pub(crate) fn first_cause(task: &TaskRun) -> Option<Cause> {

@@ -3,7 +3,7 @@
 //! compares the jobs in the object store with those in the state.
 
 use crate::apply::{Answer, Apply};
-use crate::jobs::archive::{FAILED_FACTOR, IN_MEMORY_MAX};
+use crate::jobs::archive::FAILED_FACTOR;
 use muster_model::ids::JobId;
 use muster_model::reply::Reply;
 use muster_model::time::Tick;
@@ -22,11 +22,7 @@ pub const FINISHED_CAP: usize = 500_000;
 impl Apply<'_> {
     /// Removes jobs that ended before `before`, and the oldest ones if there are too many.
     pub(crate) fn retire(&mut self, before: Tick) -> Answer {
-        let gone = if !self.state.rules().finished_jobs_archived() {
-            self.old_in_memory(before)
-        } else {
-            self.old_finished(before)
-        };
+        let gone = self.old_finished(before);
         for id in &gone {
             self.state.remove_job(*id);
             self.state.forget_archived(*id, &mut self.changes);
@@ -61,15 +57,6 @@ impl Apply<'_> {
         self.forget_past_use();
         self.forget_reservations();
         Ok(Reply::Changed { indices: gone.len() as u64 })
-    }
-
-    /// The jobs to remove in the first cluster version, which has no archived jobs.
-    fn old_in_memory(&self, before: Tick) -> Vec<JobId> {
-        let finished: Vec<(JobId, Tick)> =
-            self.state.jobs.values().filter_map(|j| j.ended.map(|e| (j.id, e.tick))).collect();
-        let surplus = finished.len().saturating_sub(IN_MEMORY_MAX);
-        let old = finished.iter().enumerate().filter(|(n, (_, t))| *n < surplus || *t < before);
-        old.map(|(_, (id, _))| *id).collect()
     }
 
     /// The jobs to remove. Those that failed are kept longer, and are the last to be removed for the

@@ -31,7 +31,7 @@ impl Apply<'_> {
 
     /// When an interrupted attempt committed its last checkpoint.
     pub(super) fn saved_at(&self, attempt: &Attempt, cause: &Cause) -> Option<Stamp> {
-        if !cause.is_interruption() || !self.state.rules().is_tagged() {
+        if !cause.is_interruption() {
             return None;
         }
         let own = saves(self.state.checkpoints(attempt.at)).rfind(|kept| kept.saver() == attempt.token);

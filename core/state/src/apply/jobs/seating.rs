@@ -20,7 +20,7 @@ impl Apply<'_> {
                 && job.spec.replica.is_none()
                 && !job.cancels(at.task)
         });
-        if !is_gang || !self.state.rules().gangs_keep_workers() {
+        if !is_gang {
             return;
         }
         let Some(job) = self.state.jobs.get_mut(at.job) else { return };
@@ -94,14 +94,11 @@ impl Apply<'_> {
         if wanted < workers.len().max(1) || workers.iter().any(|worker| attempt.seat_on(*worker).is_some()) {
             return unchanged;
         }
-        let lends = self.state.rules().spares_are_charged();
         let Some(job) = self.state.jobs.get_mut(at.job) else { return unchanged };
         let seating = job.remember(at.task, at.index).seating.get_or_insert_default();
-        if lends {
-            let since = |id: &WorkerId| (*id, seating.spare_since(*id).unwrap_or(self.stamp.tick));
-            let all: Vec<(WorkerId, Tick)> = workers.iter().map(since).collect();
-            seating.spares_since = all;
-        }
+        let since = |id: &WorkerId| (*id, seating.spare_since(*id).unwrap_or(self.stamp.tick));
+        let all: Vec<(WorkerId, Tick)> = workers.iter().map(since).collect();
+        seating.spares_since = all;
         seating.spares = workers.to_vec();
         self.count_spares(token);
         self.show_again(Key::Live(token));

@@ -32,7 +32,6 @@ impl Apply<'_> {
         let now = self.stamp.tick;
         let Some(open) = job.open_question(at.task, at.index) else {
             if let QuestionStep::Ask { worker } = step
-                && self.state.rules().servers_are_asked()
                 && job.may_suspect_server(at, now)
             {
                 self.job_mut(at.job).suspect_server(at, *worker, now);

@@ -83,7 +83,7 @@ impl Apply<'_> {
 
     /// Fails all indices of the task that have not started.
     pub(crate) fn fail(&mut self, id: JobId, no: TaskNo, kind: CauseKind, reason: &str) {
-        let cause = Cause::Launch(self.state.rules().kept(kind.because(reason)));
+        let cause = Cause::Launch(kind.because(reason));
         let Some(job) = self.state.jobs.get_mut(id) else { return };
         let first = job.task(no).indices.runs().into_iter().find(|run| waits(run.2));
         if let Some((first, ..)) = first {
@@ -116,7 +116,6 @@ impl Apply<'_> {
 
     /// The same for one of many tasks, which share what is known about their groups.
     pub(crate) fn close_with(&mut self, id: JobId, no: TaskNo, blockers: &mut GroupBlockers) {
-        let notes_causes = self.state.rules().is_tagged();
         let mut work = vec![no];
         while let Some(no) = work.pop() {
             self.mark_group(IndexRef::new(id, no, 0));
@@ -134,7 +133,7 @@ impl Apply<'_> {
             let outcome = outcome_of(run);
             let outcome = super::trials::outcome(job, no, outcome);
             job.task_mut(no).phase = Phase::Done(outcome);
-            if notes_causes && outcome == TaskOutcome::Skipped {
+            if outcome == TaskOutcome::Skipped {
                 let cause = job.cause_of_skip(no);
                 job.task_mut(no).parents.skipped_by = cause;
             }

@@ -42,19 +42,14 @@ impl Apply<'_> {
             UserAct::Release => self.release(target),
             UserAct::Rerun => self.rerun(target),
         }?;
-        if self.state.rules().acts_have_actors() {
-            let text =
-                format!("{user} {} {}", act.past_tense(), name_of(&self.state.jobs[&target.job], target));
-            self.announce_act(target.job, &text);
-            self.add_job_note(target.job, act.verb(), text);
-        }
+        let text = format!("{user} {} {}", act.past_tense(), name_of(&self.state.jobs[&target.job], target));
+        self.announce_act(target.job, &text);
+        self.add_job_note(target.job, act.verb(), text);
         Ok(reply)
     }
 
     /// Adds the event of an act. `text` names its user.
     pub(super) fn announce_act(&mut self, job: JobId, text: &str) {
-        if self.state.rules().acts_have_actors() {
-            self.recorded.push(Happened::new(ClusterEventKind::JobChanged, job.to_string(), text));
-        }
+        self.recorded.push(Happened::new(ClusterEventKind::JobChanged, job.to_string(), text));
     }
 }

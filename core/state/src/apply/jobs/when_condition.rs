@@ -12,11 +12,10 @@ impl Apply<'_> {
         let job = self.state.jobs.get(&id).ok_or(Rejection::NoJob(id))?;
         let task = job.tasks().get(no.0 as usize).ok_or(Rejection::NoTask { job: id, task: no.0 })?;
         if task.phase == Phase::Asking {
-            let fails = reason.kind == CauseKind::Condition && self.state.rules().undecided_conditions_fail();
             if run {
                 self.accept_late(id, no, &reason.detail)?;
                 self.open(id, no);
-            } else if fails || (reason.kind == CauseKind::InputMissing && self.state.rules().is_tagged()) {
+            } else if matches!(reason.kind, CauseKind::Condition | CauseKind::InputMissing) {
                 self.fail(id, no, reason.kind, &reason.detail);
             } else {
                 self.skip(id, no, Some(&reason.detail));

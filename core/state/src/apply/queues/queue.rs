@@ -23,7 +23,6 @@ impl State {
                 || self.jobs().any(|job| job.spec.queue == queue)
         };
         if let Some(parent) = new_parent(change)
-            && self.rules().is_tagged()
             && !specs.contains_key(parent)
             && specs.len() < QUEUES_MAX
             && exists(parent)
@@ -130,7 +129,7 @@ impl Apply<'_> {
     /// Books what the queue of a job has used until now. Called before its use changes.
     pub(crate) fn book_queue(&mut self, job: JobId) {
         let now = self.stamp.tick;
-        let Some(job) = self.state.jobs.get(&job).filter(|_| self.state.rules().queues()) else { return };
+        let Some(job) = self.state.jobs.get(&job) else { return };
         let queues = &self.state.queues;
         let past = queues.past.get(&job.spec.queue);
         if past.is_some_and(|past| past.at == now) {

@@ -4,7 +4,7 @@
 
 use crate::apply::Apply;
 use crate::jobs::job::Job;
-use crate::queues::default_times::{fill_times, fill_unmarked, refill_times};
+use crate::queues::default_times::{fill_times, refill_times};
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::job_change::JobUpdate;
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
@@ -16,11 +16,7 @@ impl Apply<'_> {
     pub(crate) fn limited_job(&self, mut spec: JobSpec) -> Result<JobSpec, Rejection> {
         let specs = self.state.queues.specs();
         let limits = specs.time_limits(&spec.queue);
-        if self.state.rules().default_times_follow_queues() {
-            fill_times(limits, &mut spec);
-        } else {
-            fill_unmarked(limits, &mut spec);
-        }
+        fill_times(limits, &mut spec);
         limits.cut_graces(&mut spec);
         specs.fix_images(&mut spec);
         limits.fault(&spec, |_, _| true).map_or(Ok(spec), |fault| Err(Rejection::Queue(fault)))
@@ -41,10 +37,7 @@ impl Apply<'_> {
             specs.fix_images(&mut spec);
         }
         match update.timeout_ms {
-            None if moves && self.state.rules().default_times_follow_queues() => {
-                refill_times(limits, &mut spec);
-            }
-            None if moves => fill_unmarked(limits, &mut spec),
+            None if moves => refill_times(limits, &mut spec),
             None => return Ok(spec),
             Some(_) => {}
         }

@@ -137,7 +137,7 @@ impl Apply<'_> {
         let of = ReplicaOf { service: id.clone(), revision: number, listening: spec.listening.clone() };
         let template = replica_job(job, no, of).map_err(failed)?;
         let (user, is_first_start) = (job.user.clone(), job.started.is_none());
-        if let Some(held) = self.state.ownership(&object).filter(|_| self.state.rules().owners()) {
+        if let Some(held) = self.state.ownership(&object) {
             for surprise in self.state.surprises_of_deployment(&id, &spec, &user) {
                 self.tell_owner(&object, &held.owner, &format!("job {job_id} of {user} {surprise}"));
             }
@@ -181,7 +181,7 @@ impl Apply<'_> {
 
     /// The revision that is stable or being rolled out, and its job, if that was submitted after `job`.
     fn deployed_by_newer(&self, id: &ServiceId, job: JobId) -> Option<(u32, JobId)> {
-        let service = self.state.service(id).filter(|_| self.state.rules().is_tagged())?;
+        let service = self.state.service(id)?;
         let mut numbers = service.stable.into_iter().chain(service.rollout.as_ref().map(|it| it.to));
         numbers.find_map(|number| {
             let revision = self.state.revision(id, number)?;

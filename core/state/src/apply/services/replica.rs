@@ -74,8 +74,7 @@ impl Apply<'_> {
     /// and a revision that was rolled back has to end soon.
     pub(crate) fn mark_surplus(&mut self, id: &ServiceId, job: JobId) {
         let Some((key, number)) = self.replica_key(job) else { return };
-        let is_surplus = self.state.rules().requests_are_kept()
-            && key.0 == *id
+        let is_surplus = key.0 == *id
             && !self.state.jobs[&job].cancelled
             && self.state.service(id).is_some_and(|it| it.rollout.is_none() && it.stable == Some(number))
             && self.state.revision(id, number).is_some_and(|it| it.spec.finish_ms().is_some());
@@ -101,7 +100,7 @@ impl Apply<'_> {
     }
 
     fn count_replica_failure(&mut self, id: &ServiceId, revision: u32, replica: Option<JobId>, cause: &str) {
-        let (now, replica) = (self.stamp, replica.filter(|_| self.state.rules().is_tagged()));
+        let now = self.stamp;
         if let Some(revision) = self.revision_mut(id, revision) {
             revision.failures = revision.failures.saturating_add(1);
             revision.last_failure = Some((now, short(cause)));
@@ -183,9 +182,9 @@ impl Apply<'_> {
     fn replica_is_interrupted(&mut self, job: JobId) {
         let Some((key, _)) = self.replica_key(job) else { return };
         self.touch(&key.0);
-        let now = self.state.rules().is_tagged().then_some(self.stamp.tick);
         if let Some(replica) = self.state.services.replicas.get_mut(&key) {
-            (replica.health, replica.since) = (None, now.unwrap_or(replica.since));
+            replica.health = None;
+            replica.since = self.stamp.tick;
         }
         // Other tasks now wait for a user.
         if self.state.jobs[&job].task(TaskNo(0)).indices.count(IndexState::Held) > 0 {

@@ -149,9 +149,6 @@ impl Apply<'_> {
 
     /// The replicas of a worker that has registered may serve again. Steps that count them as lost are stale.
     pub(crate) fn touch_services_on(&mut self, worker: WorkerId) {
-        if !self.state.rules().is_tagged() {
-            return;
-        }
         for token in self.state.tokens_of(worker) {
             let job = self.state.attempt(token).and_then(|attempt| self.state.job(attempt.at.job));
             if let Some(id) = job.and_then(|job| job.spec.replica.as_ref()).map(|of| of.service.clone()) {
@@ -175,9 +172,9 @@ impl Apply<'_> {
     pub(crate) fn start_rollout(&mut self, id: &ServiceId, to: u32, waiting: Option<(JobId, TaskNo)>) {
         let by = waiting.map_or_else(String::new, |(job, _)| format!(" of job {job}"));
         self.roll_back(id, &format!("revision {to}{by} has replaced it"));
-        let (since, is_tagged) = (self.stamp.tick, self.state.rules().is_tagged());
+        let since = self.stamp.tick;
         let Some(revision) = self.revision_mut(id, to) else { return };
-        let stays_good = is_tagged && revision.verdict.is_good();
+        let stays_good = revision.verdict.is_good();
         revision.verdict = if stays_good { RevisionOutcome::Promoted } else { RevisionOutcome::RollingOut };
         revision.failures = 0;
         let mut plan = revision.spec.rollout.clone();
@@ -259,9 +256,9 @@ impl Apply<'_> {
             );
         }
         let is_sick = |it: &Replica| it.revision == to && matches!(it.health, Some(Health::Unhealthy { .. }));
-        let stays_good = self.state.rules().is_tagged()
-            && self.state.revision(id, to).is_some_and(|it| it.verdict.is_good() && it.failures == 0)
-            && !self.state.replicas(id).any(|(_, it)| is_sick(it));
+        let stays_good =
+            self.state.revision(id, to).is_some_and(|it| it.verdict.is_good() && it.failures == 0)
+                && !self.state.replicas(id).any(|(_, it)| is_sick(it));
         let verdict = if stays_good {
             RevisionOutcome::NotReached { reason }
         } else {

@@ -51,9 +51,6 @@ impl Apply<'_> {
 
     /// Leaves the facts of an ended attempt to the next one, with the move for which it has stopped.
     pub(crate) fn leave_move_facts(&mut self, attempt: &Attempt, cause: &Cause) {
-        if !self.state.rules().tasks_move() {
-            return;
-        }
         let at = attempt.at;
         let now = self.stamp.tick;
         let old = attempt.verdicts.moves.as_deref().cloned().unwrap_or_default();
@@ -75,10 +72,10 @@ impl Apply<'_> {
         });
         let current = old.current.filter(|_| arrival.is_some());
         let earlier_run_ms = match arrival {
-            Some(arrival) if self.state.rules().growth_is_a_loan() => {
+            Some(arrival) => {
                 run_ms_until(attempt, Tick(attempt.verdicts.ran_until(now).0.saturating_sub(arrival.stop_ms)))
             }
-            _ => 0,
+            None => 0,
         };
         let left = MoveFacts {
             earlier_run_ms,

@@ -22,7 +22,7 @@ impl Apply<'_> {
             Cause::Evicted(_) if attempt.started.is_some() => before.saturating_add(1),
             _ => before,
         };
-        if count == before || !self.state.rules().resumes_are_judged() {
+        if count == before {
             return;
         }
         let flaw = Flaw::Evictions { total_timeout_ms: job.common(at.task).total_timeout_ms };

@@ -69,9 +69,7 @@ impl Apply<'_> {
     }
 
     pub(crate) fn change_save_facts(&mut self, token: Token, change: impl FnOnce(&mut SaveFacts)) {
-        if self.state.rules().saves_are_graded()
-            && let Some(attempt) = self.state.live.get_mut(&token)
-        {
+        if let Some(attempt) = self.state.live.get_mut(&token) {
             let mut facts = attempt.verdicts.saves.take().unwrap_or_default();
             change(&mut facts);
             attempt.verdicts.saves = Some(facts).filter(|facts| **facts != SaveFacts::default());

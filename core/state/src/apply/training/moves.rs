@@ -82,8 +82,7 @@ impl Apply<'_> {
 
     fn may_begin_moves(&self, moves: &[PlannedMove], goal: Goal<'_>) -> bool {
         let tokens: BTreeSet<Token> = moves.iter().map(|planned| planned.token).collect();
-        if !self.state.rules().tasks_move() || tokens.len() < moves.len() || !self.is_room_wanted(goal.room())
-        {
+        if tokens.len() < moves.len() || !self.is_room_wanted(goal.room()) {
             return false;
         }
         let mut promised = Promised::new();
@@ -114,9 +113,7 @@ impl Apply<'_> {
     }
 
     fn is_affordable(&self, mover: &Mover<'_>, target: &[Seat]) -> bool {
-        !self.state.rules().growth_is_a_loan()
-            || target.len() <= mover.attempt.seats.len()
-            || self.state.affords_growth(mover, target, self.stamp.tick)
+        target.len() <= mover.attempt.seats.len() || self.state.affords_growth(mover, target, self.stamp.tick)
     }
 
     /// What a worker uses if the guests of the move have ended.
@@ -171,8 +168,7 @@ impl Apply<'_> {
 
     fn leads_to_interruption(&self, attempt: &Attempt, target: &[Seat]) -> bool {
         let new = target.iter().filter(|seat| attempt.seat_on(seat.worker).is_none());
-        self.state.rules().growth_is_a_loan()
-            && new.filter_map(|seat| self.state.worker(seat.worker)).any(|it| it.awaits_interruption())
+        new.filter_map(|seat| self.state.worker(seat.worker)).any(|it| it.awaits_interruption())
     }
 
     /// Whether the unit still waits, and may still use the workers. Growth and consolidation have no room.
@@ -180,9 +176,6 @@ impl Apply<'_> {
         let Some(room) = room else { return true };
         if !room.workers.iter().all(|id| self.state.worker(*id).is_some_and(|worker| worker.takes_work())) {
             return false;
-        }
-        if !self.state.rules().growth_is_a_loan() {
-            return self.waits_for_seats(room.at);
         }
         if !self.waits_for_seats(room.at) && self.growing_gang(room.at).is_none() {
             return false;
@@ -198,9 +191,7 @@ impl Apply<'_> {
     /// The running gang of this index, if others may have to give it workers.
     pub(crate) fn growing_gang(&self, at: IndexRef) -> Option<Mover<'_>> {
         let mover = self.state.mover(self.state.attempt_of(at)?.token)?;
-        let may_grow = self.state.rules().growth_is_a_loan()
-            && mover.attempt.is_undisturbed()
-            && mover.veto(MovePurpose::Grow).is_none();
+        let may_grow = mover.attempt.is_undisturbed() && mover.veto(MovePurpose::Grow).is_none();
         may_grow.then_some(mover)
     }
 
@@ -226,7 +217,7 @@ impl Apply<'_> {
         let room = goal.room().cloned();
         let shrinks = purpose == MovePurpose::Shrink;
         let consolidates = purpose == MovePurpose::Consolidate;
-        let sent_wall = self.state.rules().growth_is_a_loan().then_some(self.stamp.wall);
+        let sent_wall = Some(self.stamp.wall);
         let way = mover.way();
         let until = mover.save_deadline(begun);
         let last_save = mover.attempt.progress.last_save();
@@ -294,8 +285,7 @@ impl Apply<'_> {
 
     /// Whether a save has come before the end of a guest on the target. The move then follows a later one.
     fn awaits_guests(&self, mover: &Mover<'_>, current: &Move) -> bool {
-        self.state.rules().growth_is_a_loan()
-            && self.is_target_free(mover.attempt, &current.target, &Promised::new(), Guests::Leave(current))
+        self.is_target_free(mover.attempt, &current.target, &Promised::new(), Guests::Leave(current))
     }
 
     fn note_save_for_moves(&mut self, token: Token) {
@@ -356,9 +346,7 @@ impl Apply<'_> {
     }
 
     pub(super) fn change_move_facts(&mut self, token: Token, change: impl FnOnce(&mut MoveFacts)) {
-        if self.state.rules().tasks_move()
-            && let Some(attempt) = self.state.live.get_mut(&token)
-        {
+        if let Some(attempt) = self.state.live.get_mut(&token) {
             let mut facts = attempt.verdicts.moves.take().unwrap_or_default();
             change(&mut facts);
             attempt.verdicts.moves = Some(facts).filter(|facts| **facts != MoveFacts::default());

@@ -10,9 +10,6 @@ use muster_model::workers::lease::LEADER_LEASE_MS;
 impl Apply<'_> {
     /// Of the ranks of a gang, the one with the newest step counts.
     pub(crate) fn note_pace(&mut self, token: Token, pace: Pace) {
-        if !self.state.rules().steps_are_timed() {
-            return;
-        }
         let Some(attempt) = self.state.live.get_mut(&token) else { return };
         // A rank may have started long before its gang.
         let until = attempt.verdicts.ran_until(self.stamp.tick);
@@ -27,9 +24,6 @@ impl Apply<'_> {
 
     /// The worker has just been found lost, one lease after its last heartbeat.
     pub(crate) fn note_silence(&mut self, id: WorkerId) {
-        if !self.state.rules().steps_are_timed() {
-            return;
-        }
         let now = self.stamp;
         for token in self.state.tokens_of(id) {
             let Some(attempt) = self.state.live.get_mut(&token).filter(|it| it.lives_on(id)) else {

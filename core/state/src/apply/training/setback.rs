@@ -25,17 +25,15 @@ impl State {
     fn new_symptom(&self, attempt: &Attempt, bearing: &Bearing, has_saved: bool) -> Option<Symptom> {
         let mut bearing = *bearing;
         let mut has_saved = has_saved;
-        if self.rules().saves_are_graded() {
-            let is_opened = bearing.is_opened || attempt.verdicts.has_opened_save();
-            bearing.is_unopened &= !is_opened;
-            if self.has_dir(attempt.at) {
-                // Some programs load their save, and count from 0 in a new folder.
-                if is_opened {
-                    return None;
-                }
-                // In a folder, only the replacement of a save sets this.
-                has_saved |= bearing.is_unopened;
+        let is_opened = bearing.is_opened || attempt.verdicts.has_opened_save();
+        bearing.is_unopened &= !is_opened;
+        if self.has_dir(attempt.at) {
+            // Some programs load their save, and count from 0 in a new folder.
+            if is_opened {
+                return None;
             }
+            // In a folder, only the replacement of a save sets this.
+            has_saved |= bearing.is_unopened;
         }
         let symptom = bearing.symptom(self.resumed_line(attempt), has_saved)?;
         // A replacement may get its state from its peers, so only its steps show a setback.
@@ -55,13 +53,11 @@ impl State {
             self.job(at.job).is_some_and(|job| job.takes_flaw(at.task, Some(at.index), &flaw))
         };
         let lacks_open = news.bearing.is_opened
-            && self.rules().saves_are_graded()
             && attempt.progress.restored().is_some()
             && !attempt.verdicts.has_opened_save();
-        self.rules().resumes_are_judged()
-            && (lacks_open
-                || self.new_symptom(attempt, &of_one_rank(attempt, news.bearing), false).is_some()
-                || news.missing_best.as_ref().is_some_and(lacks_warning))
+        lacks_open
+            || self.new_symptom(attempt, &of_one_rank(attempt, news.bearing), false).is_some()
+            || news.missing_best.as_ref().is_some_and(lacks_warning)
     }
 }
 
@@ -73,8 +69,7 @@ fn of_one_rank(attempt: &Attempt, bearing: Bearing) -> Bearing {
 impl Apply<'_> {
     /// Judges what a worker tells about a rank that has resumed.
     pub(crate) fn note_resume(&mut self, token: Token, news: &ResumeNews) -> Reply {
-        let attempt = self.state.live.get(&token).filter(|_| self.state.rules().resumes_are_judged());
-        let Some(attempt) = attempt else { return Reply::Done };
+        let Some(attempt) = self.state.live.get(&token) else { return Reply::Done };
         let at = attempt.at;
         let bearing = of_one_rank(attempt, news.bearing);
         if let Some(name) = news.missing_best.clone() {
@@ -106,7 +101,7 @@ impl Apply<'_> {
 
     /// Judges a new attempt that gets no checkpoint.
     pub(crate) fn judge_start(&mut self, token: Token) {
-        let attempt = self.state.live.get(&token).filter(|_| self.state.rules().resumes_are_judged());
+        let attempt = self.state.live.get(&token);
         let Some(attempt) =
             attempt.filter(|it| it.progress.resumed.is_none() && !self.state.has_joined_peers(it))
         else {
@@ -126,14 +121,14 @@ impl Apply<'_> {
     }
 
     fn set_back(&mut self, token: Token, step: u64, symptom: Symptom) {
-        let is_graded = self.state.rules().saves_are_graded();
         let Some(attempt) = self.state.live.get_mut(&token) else { return };
         let at = attempt.at;
         let spec = self.state.jobs.get(&at.job).and_then(|job| job.common(at.task).checkpoint.as_deref());
         let has_dir = spec.is_some_and(|spec| spec.dir.is_some());
         let best = self.state.checkpoints.get(&at).and_then(|kept| best_quality(kept));
         let lacks_done = spec.is_some_and(|spec| spec.done.is_some()) && best == Some(Quality::Doubtful);
-        let setback = Setback { attempt: attempt.number, step, symptom, has_dir, is_graded, lacks_done };
+        let setback =
+            Setback { attempt: attempt.number, step, symptom, has_dir, is_graded: true, lacks_done };
         attempt.verdicts.setback = Some(Box::new(setback));
         let has_saved = attempt.progress.committed.is_some();
         // Its own checkpoints, if it has any already, have counted the earlier work.

@@ -18,22 +18,18 @@ use muster_model::workers::fault_record::Proof;
 impl Apply<'_> {
     /// A finding about an attempt that no longer runs changes nothing, and neither does a repeated one.
     pub(crate) fn judge_attempt(&mut self, token: Token, finding: &Finding) -> Reply {
-        let is_of_start =
-            matches!(finding, Finding::SlowStart(_)) && self.state.rules().has_additions_of_0_4();
-        let is_of_barrier =
-            matches!(finding, Finding::Ready(_)) && self.state.rules().barriers_are_recorded();
-        let judged =
-            if is_of_start || is_of_barrier { AttemptState::Starting } else { AttemptState::Running };
+        let is_of_start = matches!(finding, Finding::SlowStart(_) | Finding::Ready(_));
+        let judged = if is_of_start { AttemptState::Starting } else { AttemptState::Running };
         let applies = self.state.live.get(&token).is_some_and(|attempt| attempt.state == judged);
-        if !applies || !self.state.rules().is_tagged() {
+        if !applies {
             return Reply::Changed { indices: 0 };
         }
         match finding {
             Finding::Stalled { since, suspects, stops } => self.on_stalled(token, *since, suspects, *stops),
             Finding::Paced(pace) => self.note_pace(token, *pace),
             Finding::Resumed => self.on_resumed(token),
-            Finding::SlowStart(slow) => self.on_slow_start(token, slow.as_ref().filter(|_| is_of_start)),
-            Finding::Ready(readiness) => self.on_ready(token, is_of_barrier.then_some(readiness)),
+            Finding::SlowStart(slow) => self.on_slow_start(token, slow.as_ref()),
+            Finding::Ready(readiness) => self.on_ready(token, readiness),
             Finding::Straggler(suspect) => self.on_straggler(token, suspect.as_ref()),
         }
         self.count_attempt(token);
@@ -42,7 +38,7 @@ impl Apply<'_> {
 
     fn on_stalled(&mut self, token: Token, since: Tick, suspects: &[Suspect], stops: bool) {
         let is_certain = has_suspended(suspects)
-            || (stops && self.state.rules().culprits_are_processes())
+            || stops
             || self.state.live.get(&token).is_some_and(|it| self.has_stall_setting(it));
         let now = self.stamp;
         let Some(attempt) = self.state.live.get_mut(&token) else { return };
@@ -83,9 +79,9 @@ impl Apply<'_> {
         }
     }
 
-    fn on_ready(&mut self, token: Token, readiness: Option<&Readiness>) {
+    fn on_ready(&mut self, token: Token, readiness: &Readiness) {
         let Some(attempt) = self.state.live.get_mut(&token) else { return };
-        attempt.verdicts.readiness = readiness.cloned().map(Box::new);
+        attempt.verdicts.readiness = Some(Box::new(readiness.clone()));
     }
 
     fn on_resumed(&mut self, token: Token) {

@@ -6,9 +6,9 @@ use crate::workers::command_key::command_key;
 use muster_model::command::Placement;
 use muster_model::event::Event;
 use muster_model::ids::{IndexRef, Token, WorkerId};
-use muster_model::jobs::attempt::{Attempt, Cause};
+use muster_model::jobs::attempt::Attempt;
 use muster_model::jobs::placement::Seat;
-use muster_model::workers::breaker::{Breaker, BreakerKey, FAST_MS, Failure, Gate};
+use muster_model::workers::breaker::{Breaker, BreakerKey, Failure, Gate};
 use muster_model::workers::fault_record::Source;
 
 pub(crate) fn workers_of(seats: &[Seat]) -> Vec<WorkerId> {
@@ -52,49 +52,6 @@ impl Apply<'_> {
         workers.into_iter().map(BreakerKey::Worker).chain(command).collect()
     }
 
-    /// Counts the end of an attempt. Its own failures count if they were fast. A requested stop is
-    /// evidence against neither the worker nor the command. `ran_ms` is the time that the program
-    /// ran, if the worker has measured it.
-    pub(crate) fn blame_end(&mut self, attempt: &Attempt, cause: &Cause, ran_ms: Option<u64>) {
-        if self.needs_proof() {
-            return self.weigh_end(attempt, cause, ran_ms);
-        }
-        // The first cluster version only uses the times in the log.
-        let ran = attempt.started.map(|at| self.stamp.tick.since(at.tick));
-        let is_fast = ran.is_none_or(|ms| ms < FAST_MS);
-        let failed = match cause {
-            Cause::Exit(0) => return self.clear_breakers(attempt),
-            Cause::Exit(_) | Cause::Signal(_) | Cause::Launch(_) => is_fast,
-            _ => false,
-        };
-        // An attempt that ran for long has started its work, even if it failed.
-        let proved = !is_fast && cause.is_charged();
-        if failed {
-            self.blame(attempt);
-        } else if !self.state.breakers.is_empty() {
-            self.end_probe(attempt, proved);
-        }
-    }
-
-    fn blame(&mut self, attempt: &Attempt) {
-        let Some(job) = self.state.jobs.get(&attempt.at.job) else { return };
-        let command = command_key(&job.spec, attempt.at.task);
-        let BreakerKey::Command(digest) = command else { return };
-        let workers = workers_of(&attempt.seats);
-        let tick = self.stamp.tick;
-        // With a gang, it is unknown which worker caused the failure.
-        if let [worker] = workers[..] {
-            let (key, failure) = (BreakerKey::Worker(worker), Failure::Fast { tick, other: digest });
-            self.count_failure(key, attempt.token, failure, self.may_open(key));
-        }
-        if let Some(worker) = workers.first() {
-            self.count_failure(command, attempt.token, Failure::Fast { tick, other: worker.0 }, true);
-        }
-        if workers.len() > 1 {
-            self.end_probe(attempt, false);
-        }
-    }
-
     /// Counts the loss of a worker.
     pub(crate) fn blame_loss(&mut self, worker: WorkerId) {
         let (key, failure) = (BreakerKey::Worker(worker), Failure::Lost { tick: self.stamp.tick });
@@ -130,24 +87,6 @@ impl Apply<'_> {
                 && other.takes_work()
                 && breaker.is_none_or(|b| b.gate(self.stamp.tick) == Gate::Closed)
         })
-    }
-
-    /// Clears the breakers of the worker and the command after a success. Losses of the worker stay
-    /// recorded.
-    pub(crate) fn clear_breakers(&mut self, attempt: &Attempt) {
-        if self.state.breakers.is_empty() {
-            return;
-        }
-        for key in self.breaker_keys(attempt.at, workers_of(&attempt.seats)) {
-            let Some(breaker) = self.state.breakers.get_mut(&key) else { continue };
-            breaker.failures.retain(|f| matches!(f, Failure::Lost { .. }));
-            if breaker.failures.is_empty() {
-                self.state.breakers.remove(&key);
-            } else if breaker.probe == Some(attempt.token) {
-                let failures = std::mem::take(&mut breaker.failures);
-                *breaker = Breaker { failures, ..Breaker::default() };
-            }
-        }
     }
 
     /// Ends a probe without a result, so that the next placement is a new probe. With `proved` the

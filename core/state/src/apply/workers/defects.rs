@@ -75,7 +75,7 @@ impl Apply<'_> {
 
     /// The drain of an operator has an event even if it replaces another one.
     pub(crate) fn drain_by_hand(&mut self, id: WorkerId, deadline_ms: Option<u64>, reason: &str) -> Answer {
-        if let Some(worker) = self.state.worker(id).filter(|_| self.state.rules().fault_records())
+        if let Some(worker) = self.state.worker(id)
             && worker.drain.as_ref().is_some_and(|drain| drain.reason != reason)
         {
             let event = Happened::new(ClusterEventKind::DrainStarted, &worker.spec.name, reason.to_owned());

@@ -71,8 +71,7 @@ impl Apply<'_> {
         let uuid = &judged.event.uuid;
         // The worker may list the device later, because a restarted driver only lists devices that
         // respond. The quarantine must apply then.
-        let keeps = self.state.rules().unlisted_gpu_events()
-            && matches!(judged.verdict, DeviceResponse::Quarantine { .. });
+        let keeps = matches!(judged.verdict, DeviceResponse::Quarantine { .. });
         let named = self.state.workers[&id].spec.devices.iter().any(|d| d.uuid == *uuid);
         if !keeps && !named && self.state.devices.get(uuid).is_none_or(|d| d.worker != id) {
             return;
@@ -114,9 +113,7 @@ impl Apply<'_> {
     /// Adds the step that the driver names to the quarantine of the GPU, whichever event has begun that.
     fn keep_required_step(&mut self, id: WorkerId, judged: &Judged) {
         let event = &judged.event;
-        if self.state.rules().driver_steps_are_kept()
-            && let DeviceHealth::Quarantined(quarantine) = &mut self.device_mut(id, &event.uuid).health
-        {
+        if let DeviceHealth::Quarantined(quarantine) = &mut self.device_mut(id, &event.uuid).health {
             quarantine.required = quarantine.required.max(event.required);
         }
     }
@@ -126,7 +123,7 @@ impl Apply<'_> {
         // Leftovers of a task, and a fabric that is still starting, say nothing about the GPU.
         let is_own =
             !matches!(judged.event.kind, DeviceEventKind::NotClean(_) | DeviceEventKind::Condition(_));
-        if !self.state.rules().is_tagged() || !(is_own || was_out) {
+        if !is_own && !was_out {
             return;
         }
         let now = self.stamp.tick;
@@ -230,8 +227,7 @@ impl Apply<'_> {
 
     /// Names the GPU in the verdict of an attempt, unless that stops for an earlier reason.
     fn note_faulty_gpu(&mut self, token: Token, id: WorkerId, uuid: &str) {
-        if self.state.rules().verdicts_are_stored()
-            && let Some(attempt) = self.state.live.get_mut(&token)
+        if let Some(attempt) = self.state.live.get_mut(&token)
             && (attempt.stop.is_none() || attempt.failed.as_ref().is_some_and(Cause::is_charged))
         {
             let culprit = attempt.seat_on(id).map(|(rank, _)| Culprit { rank, gpu: Some(uuid.to_owned()) });

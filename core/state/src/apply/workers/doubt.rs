@@ -39,7 +39,7 @@ impl Apply<'_> {
     pub(crate) fn doubt(&self, attempt: &Attempt, cause: &Cause) -> Option<Doubt> {
         let at = attempt.at;
         let resumed = attempt.progress.restored();
-        if attempt.progress.committed.is_some() || !self.state.rules().older_checkpoints_are_tried() {
+        if attempt.progress.committed.is_some() {
             return None;
         }
         let (job, kept) = (self.state.jobs.get(&at.job)?, self.state.checkpoints(at));
@@ -118,10 +118,7 @@ impl Apply<'_> {
                 && attempt.verdicts.stall.is_none()
                 && !attempt.remnants.iter().any(has_steps)
         });
-        if is_failed_load
-            && self.state.rules().resumes_are_judged()
-            && let Some(attempt) = self.state.live.get_mut(&token)
-        {
+        if is_failed_load && let Some(attempt) = self.state.live.get_mut(&token) {
             attempt.verdicts.is_failed_load = true;
         }
     }
@@ -132,10 +129,7 @@ impl Apply<'_> {
         let job = self.state.jobs.get(&at.job);
         let memory = job.and_then(|job| job.task(at.task).indices.memory(at.index));
         let is_doubtful = memory.and_then(|memory| memory.cause.as_ref()).and_then(doubted).is_some();
-        if is_doubtful
-            && self.state.rules().older_checkpoints_are_tried()
-            && let Some(job) = self.state.jobs.get_mut(at.job)
-        {
+        if is_doubtful && let Some(job) = self.state.jobs.get_mut(at.job) {
             job.remember(at.task, at.index).cause = None;
         }
     }

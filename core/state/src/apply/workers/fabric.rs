@@ -18,7 +18,7 @@ impl Apply<'_> {
         Reply::Changed { indices: u64::from(is_new) }
     }
 
-    /// Empty without a tree or segments, and so before cluster version 5.
+    /// Empty without a tree or segments.
     pub(crate) fn used_domains(&self, placement: &Placement) -> Vec<UsedDomains> {
         let at = placement.at;
         let gang = self.state.job(at.job).and_then(|job| job.common(at.task).gang.as_deref());

@@ -23,7 +23,7 @@ impl Apply<'_> {
     /// The worker is about to be terminated or forgotten.
     pub(super) fn remember_failed_machine(&mut self, id: WorkerId) -> Option<()> {
         let worker = self.state.worker(id).filter(|it| it.needs_repair() && !it.leaves())?;
-        let repair = worker.repair().filter(|it| it.stays_out && self.state.rules().repairs_drain_late())?;
+        let repair = worker.repair().filter(|it| it.stays_out)?;
         let instance = self.state.driven_instance(worker)?.clone();
         let machine = FailedMachine { instance, repair: repair.clone() };
         let pool = worker.spec.pool.clone();

@@ -1,4 +1,4 @@
-//! Which failures are evidence against a worker, from cluster version 2 on.
+//! Which failures are evidence against a worker.
 //!
 //! A program that fails within seconds is normal while a user debugs it, so its failure is only a
 //! suspicion. It counts when the command works on another worker: it succeeds there, or runs for
@@ -92,11 +92,6 @@ fn runs_for(attempt: &Attempt, now: Tick) -> Option<u64> {
 }
 
 impl Apply<'_> {
-    /// Whether the rules of this file apply.
-    pub(crate) fn needs_proof(&self) -> bool {
-        self.state.rules().worker_failures_need_proof()
-    }
-
     /// Counts the end of an attempt. A requested stop is evidence against neither the worker nor
     /// the command. The time in the log also includes the storage of the results, which may take
     /// minutes, so the measured time `ran_ms` counts first.
@@ -174,8 +169,7 @@ impl Apply<'_> {
     pub(crate) fn is_startable_elsewhere(&self, attempt: &Attempt, cause: &Cause) -> bool {
         let runs =
             |other: &Attempt| other.started.is_some() && other.seat_on(attempt.first_worker()).is_none();
-        self.needs_proof()
-            && is_by_container(cause)
+        is_by_container(cause)
             && self.state.live_of_task(attempt.at.job, attempt.at.task).take(COMPARED_MAX).any(runs)
     }
 
@@ -268,7 +262,7 @@ impl Apply<'_> {
         let failure = if by_machine && !self.state.breakers.get(&key).is_some_and(is_known) {
             Failure::Explained { tick, other: command, cause }
         } else {
-            let cause = self.state.rules().kept(kind.because(cause));
+            let cause = kind.because(cause);
             Failure::Suspected { tick, command, at: attempt.at, works_elsewhere: false, cause }
         };
         self.count_failure(key, attempt.token, failure, may_open);
@@ -355,7 +349,7 @@ impl Apply<'_> {
     /// Closes the breaker of a worker if no worker takes work otherwise, because the last one was
     /// lost, drained or reclaimed. Of several paused workers, it is the one with the earliest probe.
     pub(crate) fn keep_last_worker_open(&mut self) {
-        if self.state.breakers.is_empty() || !self.needs_proof() {
+        if self.state.breakers.is_empty() {
             return;
         }
         let ready = || self.state.workers.values().filter(|worker| worker.takes_work());

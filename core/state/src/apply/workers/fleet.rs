@@ -22,10 +22,7 @@ impl Apply<'_> {
             let (old, new) = (old.pools.get(pool), fleet.pools.get(pool));
             old.zip(new).is_some_and(|(old, new)| new.template.is_some() && old.template == new.template)
         });
-        let mut fleet = Fleet { leases, offers, ..fleet.clone() };
-        if !self.state.rules().has_additions_of_0_4() {
-            fleet.pools.values_mut().for_each(|pool| pool.lifetime_ms = None);
-        }
+        let fleet = Fleet { leases, offers, ..fleet.clone() };
         if *self.state.fleet != fleet {
             *self.state.fleet.edit() = fleet.clone();
             self.count_prices();
@@ -44,7 +41,7 @@ impl Apply<'_> {
     pub(crate) fn note_offer(&mut self, worker: &WorkerSpec, is_new: bool) {
         let fleet: &Fleet = &self.state.fleet;
         let template = fleet.pools.get(&worker.pool).and_then(|pool| pool.template.as_deref());
-        let Some(template) = template.filter(|_| self.state.rules().pool_offers()) else { return };
+        let Some(template) = template else { return };
         let now = self.stamp.tick;
         let known = fleet.offers.get(&worker.pool);
         let mut offer = match known {
@@ -57,9 +54,7 @@ impl Apply<'_> {
             }
             None => return,
         };
-        if self.state.rules().pools_try_again() {
-            offer.count_try(template, self.stamp);
-        }
+        offer.count_try(template, self.stamp);
         if known != Some(&offer) {
             self.state.fleet.edit().offers.insert(worker.pool.clone(), offer);
         }
@@ -68,7 +63,6 @@ impl Apply<'_> {
     /// Books the cost of a machine without a worker, at the current price of its pool.
     pub(crate) fn charge_machine(&mut self, pool: &str, class: Class, ms: u64) -> Answer {
         let price = self.state.fleet.pools.get(pool).and_then(|spec| spec.micro_usd_per_hour);
-        let price = price.or((!self.state.rules().complete_books()).then_some(0));
         self.state.ledger.charge(pool, price, (class, ms), self.stamp);
         Ok(Reply::Done)
     }

@@ -21,7 +21,7 @@ impl Apply<'_> {
 
     /// A worker registers again if a port fails.
     pub(super) fn note_lost_ports(&mut self, old: Option<&Worker>, new: &WorkerSpec) {
-        let Some(old) = old.filter(|_| self.state.rules().fault_records()) else { return };
+        let Some(old) = old else { return };
         let [before, now] = [&old.spec, new].map(|spec| {
             spec.labels.get(FAILED_PORT_LABEL).into_iter().flat_map(|it| it.split(',')).collect::<Vec<_>>()
         });
@@ -37,9 +37,7 @@ impl Apply<'_> {
     }
 
     fn keep_incident(&mut self, worker: WorkerId, incident: Incident) {
-        if self.state.rules().fault_records()
-            && let Some(worker) = self.state.workers.get_mut(&worker)
-        {
+        if let Some(worker) = self.state.workers.get_mut(&worker) {
             worker.faults.add(incident);
         }
     }

@@ -12,9 +12,6 @@ use muster_model::workers::worker::Worker;
 impl Apply<'_> {
     /// Gives a worker that registers its tallies. One without a new count stays, as while a driver starts.
     pub(super) fn tally_gpus(&mut self, old: Option<&Worker>, new: &mut Worker) {
-        if !self.state.rules().gpus_are_counted() {
-            return;
-        }
         // Another machine can have the name of an earlier one.
         let old = old.filter(|old| !old.spec.has_moved(&old.incarnation, &new.incarnation));
         let mut tallies = old.map(|old| old.gpu_tallies.clone()).unwrap_or_default();

@@ -12,9 +12,6 @@ use muster_model::workers::worker::Worker;
 impl Apply<'_> {
     /// A worker has got a preemption notice, or is lost without one.
     pub(super) fn count_reclaim(&mut self, id: WorkerId) {
-        if !self.state.rules().pools_try_again() {
-            return;
-        }
         let Some(worker) = self.state.workers.get(&id) else { return };
         let pool = worker.spec.pool.clone();
         let Some(spec) = self.state.fleet.pools.get(&pool) else { return };

@@ -32,9 +32,6 @@ impl Apply<'_> {
     }
 
     fn remember_removal(&mut self, worker: &Worker, user: &str) {
-        if !self.state.rules().removed_workers_stay_removed() {
-            return;
-        }
         let removed = &mut self.state.removed_workers;
         if removed.len() >= REMOVED_MAX {
             let oldest = removed.iter().min_by_key(|(_, row)| row.at.tick).map(|(key, _)| key.clone());

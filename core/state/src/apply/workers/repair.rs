@@ -1,6 +1,7 @@
 //! The steps of a repair, each with its event. Out of scope: what operators, registrations and device events
 //! change about it (`repair_news`).
 
+use crate::RepairSlots;
 use crate::apply::{Answer, Apply};
 use muster_model::automation::notify::{JobEvent, JobEventKind, Subscription};
 use muster_model::cluster_event::{ClusterEventKind as Kind, Happened};
@@ -64,7 +65,7 @@ impl Apply<'_> {
             _ if record.current.is_none() => false,
             RepairStep::Cancel(_) => true,
             _ if worker.has_foreign_drain() => false,
-            RepairStep::Reset(_) => self.state.repair_slots().admit_reset(worker),
+            RepairStep::Reset(_) => RepairSlots::admit_reset(worker),
             RepairStep::Drain(_) | RepairStep::Test | RepairStep::KeepOut => {
                 self.state.repair_slots().take(worker)
             }
@@ -281,9 +282,6 @@ impl Apply<'_> {
         let name = spec.name.clone();
         if self.state.driven_instance(worker).is_some() && worker.is_drained_for_repair() {
             self.record_repair(id, Kind::RepairStep, &format!("its pool replaces it: {evidence}"))?;
-            if !self.state.rules().repairs_drain_late() {
-                return Some(());
-            }
         }
         self.announce_of_machine(name, JobEventKind::NeedsRepair, &format!("needs repair: {evidence}"));
         self.record_repair(id, Kind::NeedsRepair, &evidence)

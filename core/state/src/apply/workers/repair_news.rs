@@ -34,7 +34,7 @@ impl Apply<'_> {
     fn cover_earlier_faults(&mut self, old: &Worker) -> Option<()> {
         let worker =
             self.state.worker(old.id).filter(|it| it.incarnation.boot() != old.incarnation.boot())?;
-        let record = worker.repairs.as_deref().filter(|_| self.state.rules().repairs_drain_late())?;
+        let record = worker.repairs.as_deref()?;
         let repair = record.current.as_ref().filter(|repair| repair.is_under_way())?;
         if matches!(repair.phase, RepairPhase::Checking | RepairPhase::Testing) {
             return None;
@@ -96,9 +96,7 @@ impl Apply<'_> {
     /// An operator has quarantined or returned this GPU.
     pub(super) fn take_gpu_from_repair(&mut self, id: WorkerId, uuid: &str) -> Option<()> {
         // The worker may allow repairs later.
-        if self.state.rules().has_additions_of_0_4() {
-            self.leave_gpu_to_operator(id, uuid);
-        }
+        self.leave_gpu_to_operator(id, uuid);
         let is_returned = !self.state.is_quarantined(uuid);
         let lacks_gpus = self.state.worker(id)?.lacks_gpus();
         let record = self.repairs_mut(id)?;

@@ -19,7 +19,7 @@ impl Apply<'_> {
     /// GPUs without a task, and those of workers that did not return, had no capacity in that time.
     pub(crate) fn count_without_leader(&mut self, token: Token, rank: u32) {
         let (ran_ms, stamp) = (self.ran_ms, self.stamp);
-        if ran_ms < NOTICED_MS || !self.state.rules().work_without_a_leader() {
+        if ran_ms < NOTICED_MS {
             return;
         }
         // 1. Compare the run time with the ticks from the start to the end of the processes.
@@ -54,7 +54,7 @@ impl Apply<'_> {
     /// task. Its worker reports how long the program ran, before a leader has recorded the loss. Either there
     /// was no leader, or it heard the worker while the sessions kept breaking. Wall clocks must not decide this.
     pub(crate) fn lacked_a_leader(&self, cause: &Cause) -> bool {
-        *cause == Cause::Lost && self.ran_ms > 0 && self.state.rules().outages_hold_no_task()
+        *cause == Cause::Lost && self.ran_ms > 0
     }
 
     /// For how long the ticks of the log have stood still since the attempt was placed, ms. Less
@@ -75,7 +75,7 @@ impl Apply<'_> {
         // The run time is that of the last rank of a gang, which may not have ended last.
         let is_known = ran > 0 && attempt.ranks.is_empty();
         let is_long = u64::try_from(away).is_ok_and(|away| away >= NOTICED_MS);
-        if !is_known || !is_long || !self.state.rules().work_without_a_leader() {
+        if !is_known || !is_long {
             return (begun, now);
         }
         let began = first.wall.0.min(now.wall.0.saturating_sub(ran));

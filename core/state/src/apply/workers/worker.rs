@@ -130,9 +130,6 @@ impl Apply<'_> {
         ended: &[Incarnation],
     ) -> EarlierIncarnations {
         let mut earlier = old.map_or_else(EarlierIncarnations::default, |old| old.earlier.clone());
-        if !self.state.rules().reboots_are_remembered() {
-            return earlier;
-        }
         earlier.end(ended.iter().filter(|ended| *ended != incarnation));
         if let Some(old) = old.filter(|old| old.incarnation != *incarnation) {
             let replaced = Replaced {
@@ -210,9 +207,6 @@ impl Apply<'_> {
         self.events.push(Event::WorkerChanged { worker: id });
         self.undrain_defective(id);
         self.skip_test(id);
-        if !self.needs_proof() {
-            return Ok(Reply::Done);
-        }
         let breaker = self.state.breakers.remove(&BreakerKey::Worker(id));
         let was_paused = breaker.is_some_and(|breaker| breaker.open_until.is_some());
         Ok(Reply::Changed { indices: u64::from(was_drained || was_paused) })

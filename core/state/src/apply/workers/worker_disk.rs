@@ -22,10 +22,9 @@ impl Apply<'_> {
     /// A worker refused to start the attempt because its disk is full. Its next heartbeat reports the
     /// same, but other tasks would be placed there until then.
     pub(crate) fn note_refusal(&mut self, attempt: &Attempt, cause: &Cause) {
-        if let ([seat], true) = (
-            &attempt.seats[..],
-            (cause.kind() == CauseKind::DiskFull && self.state.rules().worker_disks_are_known()),
-        ) {
+        if cause.kind() == CauseKind::DiskFull
+            && let [seat] = &attempt.seats[..]
+        {
             self.mark_disk(seat.worker, true);
         }
     }

@@ -79,8 +79,8 @@ impl Apply<'_> {
     /// `ended` incarnations. `incarnation` is the one that registers.
     ///
     /// The incarnation to which an attempt was granted decides, and not the registered one, because a
-    /// delayed registration may have replaced that. It is unknown only for attempts of the first
-    /// cluster version, whose leases last 10 s.
+    /// delayed registration may have replaced that. It is unknown only for attempts that 0.1.0 has
+    /// stored, whose leases last 10 s.
     pub(crate) fn end_boots(&mut self, name: &str, incarnation: &Incarnation, ended: &[Incarnation]) {
         let Some(id) = self.state.names.get(name).copied() else { return };
         let Some(worker) = self.state.workers.get(&id) else { return };
