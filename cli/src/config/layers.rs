@@ -6,6 +6,7 @@ use super::faults;
 use super::flags::{Flags, Settings};
 use super::setting::{Kind, Setting};
 use muster_client::failure::Failure;
+use muster_model::values::text_file::{self, InvalidText};
 use std::path::Path;
 use toml::{Table, Value};
 
@@ -113,15 +114,11 @@ pub fn merge_valid<T: Settings>(
 /// the errors in the others.
 fn read<T: Settings>(path: &Path) -> Result<(Table, Vec<Failure>), Failure> {
     let bytes = std::fs::read(path).map_err(|error| Failure::io("read", path, &error))?;
-    let mut text = String::from_utf8(bytes).map_err(|error| {
-        let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-        let line = 1 + valid.iter().filter(|byte| **byte == b'\n').count();
-        Failure::new("BAD_CONFIG", format!("{}:{line}: this line is not UTF-8", path.display()))
+    let decoded = text_file::decode(&bytes).map_err(|InvalidText { line, encoding }| {
+        Failure::new("BAD_CONFIG", format!("{}:{line}: this line is not {encoding}", path.display()))
             .hint("save the file as UTF-8")
     })?;
-    if text.starts_with('\u{feff}') {
-        text.remove(0);
-    }
+    let mut text = decoded.into_owned();
     other_daemon::<T>(path, &text)?;
     let mut faults = Vec::new();
     // The removed keys, each with the line of its table.

@@ -2,6 +2,7 @@
 //! nothing: the caller supplies the files of the workdir, and every other `$ref` is an error.
 
 use boon::{CompileError, Compiler, ErrorKind, InstanceToken, SchemaIndex, Schemas, Type, ValidationError};
+use muster_model::values::text_file;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -108,8 +109,7 @@ impl Files {
         if bytes.len() as u64 > FILE_BYTES {
             return Err(format!("{path} is larger than 4 MiB, the maximum size of a schema"));
         }
-        let text = std::str::from_utf8(bytes).map_err(|_| format!("{path} is not UTF-8 text"))?;
-        let text = text.trim_start_matches('\u{feff}');
+        let text = &*text_file::decode(bytes).map_err(|error| format!("{path} is not text: {error}"))?;
         let value = if path.ends_with(".yaml") || path.ends_with(".yml") {
             // The parser is recursive.
             let options = serde_saphyr::options! {

@@ -260,20 +260,6 @@ pub fn texts(value: Option<&Value>) -> Vec<&str> {
     list(value).chain(value).filter_map(Value::as_str).collect()
 }
 
-/// The text of a file in UTF-8, or in UTF-16 with a byte order mark, as PowerShell writes it.
-#[must_use]
-pub fn decoded(bytes: &[u8]) -> String {
-    let wide = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        let units: Vec<u16> = rest.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
-        String::from_utf16_lossy(&units)
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => wide(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => wide(rest, u16::from_be_bytes),
-        _ => String::from_utf8_lossy(bytes).trim_start_matches('\u{feff}').to_owned(),
-    }
-}
-
 /// Whether PDM installs a group that a task may need. Those for tests, linters and manuals make no difference to it.
 fn has_pdm_group_for_tasks(project: &Value) -> bool {
     const OF_DEVELOPERS: [&str; 7] = ["dev", "test", "lint", "doc", "typ", "format", "tox"];

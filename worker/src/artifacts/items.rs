@@ -8,6 +8,7 @@ use muster_model::artifacts::cache_key::Digest;
 use muster_model::artifacts::tree::{Entry, EntryKind, Tree};
 use muster_model::search::table::{Items, ROWS_MAX};
 use muster_model::values::json_text::{JsonText, Parts};
+use muster_model::values::text_file;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -66,13 +67,13 @@ pub(crate) fn may_link_to_other(entry: &Entry) -> bool {
 }
 
 fn elements(bytes: &[u8]) -> Result<Vec<JsonText>, String> {
-    let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
     if bytes.len() > LIST_BYTES {
         return Err(too_large("has more than 1 MiB"));
     }
+    let text = text_file::decode(bytes).map_err(|error| format!("is not a JSON list: {error}"))?;
     // This also limits the depth.
-    serde_json::from_slice::<Value>(bytes).map_err(|error| format!("is not a JSON list: {error}"))?;
-    match JsonText(String::from_utf8_lossy(bytes).trim().into()).parts() {
+    serde_json::from_str::<Value>(&text).map_err(|error| format!("is not a JSON list: {error}"))?;
+    match JsonText(text.trim().into()).parts() {
         Parts::List(values) => limited(values.iter().map(JsonText::compact).collect()),
         _ => Err("is JSON, but not a list".to_owned()),
     }

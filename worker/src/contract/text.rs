@@ -4,10 +4,11 @@
 use super::rules::{Rules, shown, value_fault};
 use crate::tables::layouts::{frame_index, wrapped};
 use crate::tables::marks::{Marks, Reading, ambiguous, grouped};
-use crate::tables::records::{Record, Records, UNCLOSED, is_missing, text_of};
+use crate::tables::records::{Record, Records, UNCLOSED, is_missing};
 use crate::tables::unpack;
 use muster_contract::Mismatch;
 use muster_model::artifacts::contract::{ColumnRules, ColumnType};
+use muster_model::values::text_file::csv_field;
 use serde::Deserializer as _;
 use serde::de::{self, IgnoredAny, SeqAccess, Visitor};
 use serde_json::{Map, Number, Value};
@@ -51,7 +52,7 @@ pub(super) fn json_lines(path: &Path, rules: &mut Rules<'_>) -> Result<(), Strin
             Ok(row) => rules.row(&row, false)?,
             Err(error) => {
                 rules.rows += 1;
-                let text = shown(&text_of(line.trim_ascii()).into());
+                let text = shown(&csv_field(line.trim_ascii()).into());
                 let reason = error.to_string().replace(" at line 1 column ", " at character ");
                 return Err(rules.of_row(None, format!("{text} is not JSON: {reason}")));
             }

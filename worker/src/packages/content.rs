@@ -5,8 +5,9 @@
 
 use super::lock::{UnlockedPart, removed, unlocked, unlocked_of_script, unlocked_parts, with_sources_of};
 use muster_model::jobs::packages::Kind;
+use muster_model::values::text_file;
 use muster_portable::indexes::in_uv_settings;
-use muster_portable::project::{Project, at, decoded, texts};
+use muster_portable::project::{Project, at, texts};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::Read;
@@ -240,7 +241,7 @@ impl Scan {
     fn peek(&self, path: &Path) -> Option<String> {
         let mut bytes = Vec::new();
         File::open(self.inside(path)?).ok()?.take(TEXT_MAX).read_to_end(&mut bytes).ok()?;
-        Some(decoded(&bytes))
+        Some(text_file::searchable(&bytes).into_owned())
     }
 
     fn table(&mut self, path: &Path) -> Option<Value> {

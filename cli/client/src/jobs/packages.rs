@@ -4,8 +4,9 @@ use crate::failure::Failure;
 use crate::output;
 use muster_job_file::JobFile;
 use muster_model::jobs::packages::Kind;
+use muster_model::values::text_file;
 use muster_portable::indexes::{self, EXTRA_INDEX, MAIN_INDEX, address, is_pypi};
-use muster_portable::project::{Project, Refusal, decoded};
+use muster_portable::project::{Project, Refusal};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -30,7 +31,7 @@ pub fn check(job: &JobFile, dir: Option<&Path>) -> Result<BTreeSet<String>, Fail
         }
         let read = |name: &str| {
             let file = Some(path.with_file_name(name)).filter(|file| file.is_file())?;
-            std::fs::read(file).ok().map(|bytes| decoded(&bytes))
+            std::fs::read(file).ok().map(|bytes| text_file::searchable(&bytes).into_owned())
         };
         if kind == Kind::Lock && !projects.contains_key(&packages.file) {
             let own = own_indexes().into_iter().map(|it| it.url);
@@ -111,7 +112,7 @@ fn unnamed_channels(settings: &str, file: &str) -> Vec<String> {
 /// Refuses a script that lists no packages. The build reports a file that cannot be read.
 fn check_script(path: &Path) -> Result<(), Failure> {
     let Ok(bytes) = std::fs::read(path) else { return Ok(()) };
-    if decoded(&bytes).lines().any(|line| line.trim_end() == "# /// script") {
+    if text_file::searchable(&bytes).lines().any(|line| line.trim_end() == "# /// script") {
         return Ok(());
     }
     let hint = if path.ends_with("setup.py") {

@@ -124,7 +124,6 @@ pub async fn read_json<S: Send + Sync>(request: Request, state: &S) -> Result<Op
         Some("application/json") => {}
         other => return Err(unsupported(other, "application/json")),
     }
-    // Names UTF-16, which some programs write.
     let text = read_text(&bytes, "").map_err(|errors| {
         let reason = errors.first().message.replace("the file", "the body");
         Problem::bad_request(reason).hint("send the body as UTF-8")

@@ -2,6 +2,7 @@
 //! contents of a file.
 
 use super::pool_config::{PoolConfig, USD_MAX, is_price, micro};
+use muster_model::values::text_file;
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -90,8 +91,9 @@ fn price_in(path: &Path, pool: &str) -> Result<f64, String> {
     if size > FILE_MAX {
         return Err(format!("the file has {size} bytes; the maximum is {FILE_MAX}"));
     }
-    let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
-    let text = text.trim_start_matches('\u{feff}').trim();
+    let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
+    let text = text_file::decode(&bytes).map_err(|error| error.to_string())?;
+    let text = text.trim();
     let usd = match serde_json::from_str::<Value>(text) {
         Ok(Value::Object(prices)) => number(prices.get(pool).ok_or("the file has no price for this pool")?),
         Ok(value) => number(&value),

@@ -1,5 +1,7 @@
 //! The formats of a job file, and the limits for reading YAML.
 
+use muster_model::values::text_file;
+
 /// Format of a job file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Format {
@@ -28,11 +30,7 @@ impl Format {
     /// The format of a text without a file name (stdin): JSON if it begins with `{`, else YAML.
     #[must_use]
     pub fn guess(bytes: &[u8]) -> Self {
-        let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
-        match bytes.iter().find(|b| !b.is_ascii_whitespace()) {
-            Some(b'{') => Self::Json,
-            _ => Self::Yaml,
-        }
+        if text_file::searchable(bytes).trim_ascii_start().starts_with('{') { Self::Json } else { Self::Yaml }
     }
 
     pub(crate) const fn name(self) -> &'static str {

@@ -1,6 +1,7 @@
 //! The text of a job file or script as people save it: with Windows line ends and byte-order marks.
 //! Characters that editors and web pages insert are named in errors.
 
+use muster_model::values::text_file;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ const END_OF_FILE: char = '\u{1a}';
 /// line. Other CR characters are kept.
 ///
 /// # Errors
-/// The file is over 64 MiB, or not UTF-8.
+/// The file is over 64 MiB, or is neither UTF-8 nor UTF-16 with a byte-order mark.
 pub fn read_text<'a>(bytes: &'a [u8], file: &str) -> Result<Cow<'a, str>, SpecErrors> {
     if bytes.len() > limits::FILE_BYTES {
         let message =
@@ -25,32 +26,20 @@ pub fn read_text<'a>(bytes: &'a [u8], file: &str) -> Result<Cow<'a, str>, SpecEr
             .hint("write similar tasks as one task with an `array`");
         return Err(SpecErrors::from(error).in_file(file));
     }
-    let text = match std::str::from_utf8(bytes) {
-        Ok(text) if !text.starts_with('\0') && text.get(1..2) != Some("\0") => text,
-        Ok(_) => return Err(SpecErrors::from(other_encoding(bytes, 0)).in_file(file)),
-        Err(error) => {
-            return Err(SpecErrors::from(other_encoding(bytes, error.valid_up_to())).in_file(file));
-        }
+    let not_text = |line: usize, message: String| {
+        let error = SpecError::new(SpecCode::NotUtf8, message).hint("save the file as UTF-8");
+        SpecErrors::from(SpecError { line: u32::try_from(line).ok(), ..error }).in_file(file)
     };
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text).trim_end_matches(END_OF_FILE);
-    Ok(if text.contains("\r\n") { Cow::Owned(text.replace("\r\n", "\n")) } else { Cow::Borrowed(text) })
-}
-
-/// The error for a file whose byte `at` is not UTF-8.
-fn other_encoding(bytes: &[u8], at: usize) -> SpecError {
-    // UTF-16 begins with a mark, or with an ASCII character and a NUL byte.
-    if bytes.starts_with(b"\xff\xfe")
-        || bytes.starts_with(b"\xfe\xff")
-        || bytes.iter().take(2).any(|b| *b == 0)
-    {
-        let error = SpecError::new(SpecCode::NotUtf8, "the file is UTF-16, not UTF-8");
-        return SpecError { line: Some(1), ..error.hint("save the file as UTF-8") };
+    let text = text_file::decode(bytes)
+        .map_err(|error| not_text(error.line, format!("the file is not {}", error.encoding)))?;
+    // NUL is valid UTF-8, and the errors of the parsers would not name the cause.
+    if text.chars().take(2).any(|c| c == '\0') {
+        return Err(not_text(1, "the file has NUL bytes, like UTF-16 without a byte-order mark".to_owned()));
     }
-    let line = 1 + bytes[..at].iter().filter(|b| **b == b'\n').count();
-    let message =
-        format!("the file is not UTF-8: byte {at} is 0x{:02x}", bytes.get(at).copied().unwrap_or(0));
-    let error = SpecError::new(SpecCode::NotUtf8, message).hint("save the file as UTF-8");
-    SpecError { line: u32::try_from(line).ok(), ..error }
+    if text.contains("\r\n") || text.ends_with(END_OF_FILE) {
+        return Ok(Cow::Owned(text.trim_end_matches(END_OF_FILE).replace("\r\n", "\n")));
+    }
+    Ok(text)
 }
 
 /// Replaces Windows line ends in the commands and in the text files of a job. In JSON they are escape
@@ -219,10 +208,28 @@ mod tests {
     }
 
     #[test]
-    fn text_in_utf_16_is_named() {
-        for bytes in [&b"\xff\xfen\0a\0"[..], b"\xfe\xff\0n\0a", b"n\0a\0m\0e\0"] {
-            let errors = read_text(bytes, "x.yaml").expect_err("UTF-16");
-            assert_eq!(errors.0[0].to_string(), "x.yaml:1: the file is UTF-16, not UTF-8");
+    fn text_in_utf_16_with_a_mark_is_read() {
+        for (text, format) in
+            [("tasks: {a: {run: echo ä}}\r\n", Format::Yaml), (" {\"run\": \"echo ä\"}", Format::Json)]
+        {
+            let wide: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+            assert_eq!(Format::guess(&wide), format);
+            let read = |bytes: &[u8]| parse(bytes, format, "x").expect("a job");
+            assert_eq!(read(&wide), read(text.as_bytes()));
+        }
+        assert!(crate::is_script(b"\xfe\xff\0#\0!"));
+    }
+
+    #[test]
+    fn text_in_another_encoding_gets_the_cause() {
+        let unmarked = "x.yaml:1: the file has NUL bytes, like UTF-16 without a byte-order mark";
+        for (bytes, expected) in [
+            (&b"n\0a\0"[..], unmarked),
+            (b"\0n\0a", unmarked),
+            (b"a: 1\nb: \xe4\n", "x.yaml:2: the file is not UTF-8"),
+            (b"\xff\xfen\0a", "x.yaml:1: the file is not UTF-16LE"),
+        ] {
+            assert_eq!(read_text(bytes, "x.yaml").expect_err(expected).0[0].to_string(), expected);
         }
     }
 

@@ -14,3 +14,4 @@ mod schema;
 pub mod shell;
 pub mod size;
 pub mod string_list;
+pub mod text_file;

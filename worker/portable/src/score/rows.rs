@@ -4,6 +4,7 @@ use super::BYTES_MAX;
 use crate::tables::marks::{Marks, Reading, grouped};
 use crate::tables::records::{Record, Records, UNCLOSED, is_missing, usual_delimiter};
 use crate::tables::unpack::{extension, open};
+use muster_model::values::text_file;
 use serde::de::IgnoredAny;
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, Read};
@@ -115,7 +116,11 @@ pub fn line(mut reader: &mut dyn BufRead) -> io::Result<Option<Row>> {
             reader.skip_until(b'\n')?;
             return Ok(Some(Err("the row is longer than 16 MiB".to_owned())));
         }
-        let text = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&line).trim_ascii();
+        // Each line may have a byte-order mark, because files get joined.
+        let Ok(text) = text_file::decode(&line) else {
+            return Ok(Some(Err("the row is not UTF-8".to_owned())));
+        };
+        let text = text.as_bytes().trim_ascii();
         if !text.is_empty() {
             let checked = serde_json::from_slice::<IgnoredAny>(text);
             return Ok(Some(

@@ -1,7 +1,7 @@
 //! Splits CSV into rows and fields, as spreadsheets, programs and people write it.
 
 use super::unpack::{extension, open};
-use std::borrow::Cow;
+use muster_model::values::text_file::csv_field;
 use std::collections::VecDeque;
 use std::io::{self, BufRead, Cursor, Read, Take};
 use std::ops::Range;
@@ -16,21 +16,6 @@ const MISSING: [&str; 8] = ["", "na", "n/a", "#n/a", "nan", "null", "none", "\\n
 
 pub fn is_missing(cell: &str) -> bool {
     MISSING.iter().any(|missing| cell.trim().eq_ignore_ascii_case(missing))
-}
-
-/// The bytes 0x80 to 0x9f of Windows-1252. All others are as in Latin-1.
-const WINDOWS: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ";
-
-/// The text of a field. What is not UTF-8 is taken as Windows-1252, as older spreadsheets write it.
-pub fn text_of(bytes: &[u8]) -> Cow<'_, str> {
-    let decoded = |byte: u8| match byte {
-        0x80..=0x9f => WINDOWS.chars().nth(usize::from(byte - 0x80)).unwrap_or_default(),
-        _ => char::from(byte),
-    };
-    match std::str::from_utf8(bytes) {
-        Ok(text) => Cow::Borrowed(text),
-        Err(_) => Cow::Owned(bytes.iter().copied().map(decoded).collect()),
-    }
 }
 
 /// The delimiter that the name of a file suggests.
@@ -49,7 +34,7 @@ fn delimiter_of(start: &[u8], among: &[u8], usual: u8, is_wanted: &dyn Fn(&str) 
         |one: u8| plain().flat_map(|part| part.windows(2)).filter(|two| **two == [one, b' ']).count();
     let rank = |&one: &u8| {
         let names = header.split(|byte| *byte == one);
-        let wanted = names.filter(|name| is_wanted(text_of(name).trim().trim_matches('"'))).count();
+        let wanted = names.filter(|name| is_wanted(csv_field(name).trim().trim_matches('"'))).count();
         let mut reader = csv::ReaderBuilder::new().delimiter(one).from_reader(start);
         let fits = reader.read_byte_record(&mut csv::ByteRecord::new()).is_ok();
         (wanted, fits, one == b'\t' && one == usual, count(one) - if one == b',' { spaced(one) } else { 0 })
@@ -128,7 +113,7 @@ impl Records {
         };
         let mut reader = csv::ReaderBuilder::new().delimiter(delimiter).flexible(true).from_reader(lines);
         let names: Vec<String> =
-            reader.byte_headers()?.iter().map(|name| text_of(name).trim().to_owned()).collect();
+            reader.byte_headers()?.iter().map(|name| csv_field(name).trim().to_owned()).collect();
         let has_empty_texts = !is_quoted && names.len() > 1;
         let (ahead, empty) = (None, 0..0);
         Ok(Self {
@@ -210,7 +195,7 @@ impl Records {
             if count == 1 {
                 self.empty = begin..line;
             }
-            let mut fields: Vec<String> = record.iter().map(|field| text_of(field).into_owned()).collect();
+            let mut fields: Vec<String> = record.iter().map(|field| csv_field(field).into_owned()).collect();
             if fields.iter().skip(count).all(|field| field.trim().is_empty()) {
                 fields.truncate(count);
             }

@@ -2,6 +2,7 @@
 
 use bzip2::bufread::MultiBzDecoder;
 use flate2::read::{DeflateDecoder, MultiGzDecoder};
+use muster_model::values::text_file;
 use rawzip::{CompressionMethod, ZipArchive};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
@@ -48,13 +49,10 @@ pub fn open(path: &Path) -> io::Result<Box<dyn BufRead>> {
     let mut text = BufReader::new(Checked(text.take(limit), |text: &io::Take<Box<dyn Read>>| {
         (text.limit() == 0).then(|| format!("it unpacks to over {RATIO_MAX} times its size; use gzip"))
     }));
-    match text.fill_buf()? {
-        [0xef, 0xbb, 0xbf, ..] => text.consume(3),
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
-            return Err(io::Error::other("the text is UTF-16; save it as UTF-8"));
-        }
-        _ => {}
-    }
+    let Some(mark) = text_file::utf8_mark_len(text.fill_buf()?) else {
+        return Err(io::Error::other("the text is UTF-16; save it as UTF-8"));
+    };
+    text.consume(mark);
     Ok(Box::new(text))
 }
 

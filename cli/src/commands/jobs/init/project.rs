@@ -1,6 +1,7 @@
 //! Guesses the command and the file of packages of a project from its files. It executes none of them.
 
 use muster_model::jobs::packages::Kind;
+use muster_model::values::text_file;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
@@ -198,5 +199,5 @@ fn text_of(path: &Path) -> String {
     if path.is_file() {
         let _ = File::open(path).and_then(|file| file.take(READ_MAX).read_to_end(&mut bytes));
     }
-    String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').to_owned()
+    text_file::searchable(&bytes).into_owned()
 }

@@ -4,6 +4,7 @@
 use crate::rest::problem::Problem;
 use axum::http::StatusCode;
 use muster_job_file::{Format, SpecCode, SpecErrors, is_script};
+use muster_model::values::text_file;
 use serde::de::IgnoredAny;
 
 const SCRIPT: &str = "put its text into a job file: {\"tasks\": {\"main\": {\"run\": \"…\"}}}; only \
@@ -59,16 +60,17 @@ pub(crate) fn explain_type(problem: Problem, media: Option<&str>) -> Problem {
 /// Whether the body does not even begin like a JSON object, as YAML does. The parser of job files
 /// explains any other error.
 fn is_other_text(body: &[u8]) -> bool {
-    let first = body.trim_ascii_start().first();
-    // The others begin a byte-order mark or are a part of UTF-16, which the parser names.
-    first.is_some_and(|first| !matches!(first, b'{' | b'[' | 0xEF | 0xFE | 0xFF | 0))
-        && serde_json::from_slice::<IgnoredAny>(body).is_err()
+    // The parser also names a wrong encoding, and the NUL bytes of UTF-16 without a mark.
+    let Ok(text) = text_file::decode(body) else { return false };
+    let first = text.trim_ascii_start().chars().next();
+    first.is_some_and(|first| !matches!(first, '{' | '[' | '\0'))
+        && serde_json::from_str::<IgnoredAny>(&text).is_err()
 }
 
 /// Whether a YAML file was probably sent without its line ends: it has several keys, or a comment,
 /// on its only line. In braces, that is valid.
 fn has_lost_lines(body: &[u8]) -> bool {
-    let text = String::from_utf8_lossy(body);
+    let text = text_file::searchable(body);
     let before_braces = text.split('{').next().unwrap_or_default();
     !text.trim_end().contains('\n') && (text.starts_with('#') || before_braces.matches(':').count() > 1)
 }
