@@ -2,8 +2,8 @@
 
 use super::Variables;
 use super::config::CheckConfig;
+use anstream::adapter::strip_str;
 use muster_host::processes::with_variable;
-use muster_model::values::plain_text::without_colours;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 use parking_lot::Mutex;
@@ -99,8 +99,9 @@ impl Program {
         if timeout(END_WITHIN, child.wait()).await.is_err() {
             *self.stuck.lock() = Some(child);
         }
-        let text = without_colours(&String::from_utf8_lossy(&tail));
-        let lines = text.rsplit(['\n', '\r']).map(str::trim).filter(|line| !line.is_empty());
+        let text = String::from_utf8_lossy(&tail);
+        let lines: Vec<String> = text.rsplit(['\n', '\r']).map(|line| strip_str(line).to_string()).collect();
+        let lines = lines.iter().map(|line| line.trim()).filter(|line| !line.is_empty());
         let line = lines.min_by_key(|line| self.advice.is_some_and(|advice| line.contains(advice)));
         Err(match (ended, line) {
             (Err(_), Some(line)) => format!("timeout after {}: {line}", self.config.timeout),

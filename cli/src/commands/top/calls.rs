@@ -3,6 +3,7 @@
 use super::rows::Cluster;
 use super::view::News;
 use crate::commands::cluster::status;
+use anstream::adapter::strip_str;
 use muster_client::failure::Failure;
 use muster_client::jobs::mutate::target_or_attempt;
 use muster_client::output::capture;
@@ -10,7 +11,6 @@ use muster_client::output::visible::visible;
 use muster_client::pages::{self, List, Trust};
 use muster_client::{Client, faults, request_id, user};
 use muster_documents::{JobsDoc, WorkersDoc};
-use muster_model::values::plain_text::without_colours;
 use muster_proto::api::{ListJobsRequest, LogChunk, LogsRequest, Mutation};
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
@@ -151,7 +151,7 @@ impl Lines {
             let text = String::from_utf8_lossy(&std::mem::take(&mut self.open)).replace('\t', "    ");
             // Of a progress bar, only the last state is shown.
             let last = text.trim_end_matches(['\r', '\n']).rsplit('\r').next().unwrap_or_default();
-            self.done.push(visible(&without_colours(last)));
+            self.done.push(visible(&strip_str(last).to_string()));
         }
     }
 }
@@ -163,11 +163,12 @@ mod tests {
     #[test]
     fn top_logs_have_whole_lines_without_control_characters() {
         let mut lines = Lines::default();
-        for text in ["on", "e\n10%\r\x1b[32m99%\x1b[0m\r\n", "\x1b]0;title\x07"] {
+        for text in
+            ["on", "e\n10%\r\x1b[32m99%\x1b[0m\r\n", "\x1b]8;;file:///a\x1b\\link\x1b]8;;\x1b\\\u{9b}"]
+        {
             lines.add(&LogChunk { task: "t".into(), attempt: 1, bytes: text.into(), ..LogChunk::default() });
         }
         lines.end_line();
-        assert_eq!(lines.done[..3], ["── t#1", "one", "99%"]);
-        assert!(lines.done[3].contains("title") && !lines.done[3].contains(char::is_control));
+        assert_eq!(lines.done, ["── t#1", "one", "99%", "link\\u{9b}"]);
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::visit::Visit;
 use crate::words::shortened;
+use anstream::adapter::strip_str;
 use maud::{Markup, html};
 use muster_api::jobs::logs::{LogItem, LogQuery, Piece};
 use muster_http::rest::Problem;
@@ -43,16 +44,8 @@ pub struct Log {
 /// What a terminal would show of a line: without colours, and only the last state of a progress bar.
 fn visible(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
-    let mut letters = text.trim_end_matches(['\n', '\r']).rsplit('\r').next().unwrap_or_default().chars();
-    let mut shown = String::new();
-    while let Some(letter) = letters.next() {
-        if letter == '\u{1b}' {
-            letters.find(char::is_ascii_alphabetic);
-        } else if letter == '\t' || !letter.is_control() {
-            shown.push(letter);
-        }
-    }
-    shown
+    let last = text.trim_end_matches(['\n', '\r']).rsplit('\r').next().unwrap_or_default();
+    strip_str(last).flat_map(str::chars).filter(|letter| *letter == '\t' || !letter.is_control()).collect()
 }
 
 impl Log {

@@ -25,16 +25,6 @@ pub fn is_template(text: &str) -> bool {
     text.contains("{{") && (!text.contains(BRACES) || text.replace(BRACES, " ").contains("{{"))
 }
 
-/// A line of a program without its colour codes.
-#[must_use]
-pub fn without_colours(line: &str) -> String {
-    let mut parts = line.split("\x1b[");
-    let first = parts.next().unwrap_or_default();
-    let rest =
-        parts.map(|part| part.split_once(|c: char| c.is_ascii_alphabetic()).map_or("", |(_, text)| text));
-    std::iter::once(first).chain(rest).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

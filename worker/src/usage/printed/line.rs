@@ -1,5 +1,6 @@
 //! Finds the values of `metrics.pattern` in one line of output, in time that is linear in its length. No I/O.
 
+use anstream::adapter::strip_bytes;
 use regex::bytes::Regex;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -9,9 +10,6 @@ use std::sync::LazyLock;
 const MATCHES_MAX: usize = 16;
 const VALUE_MAX: usize = 64;
 
-/// Colours and other sequences of a terminal.
-static ESCAPES: LazyLock<Regex> =
-    LazyLock::new(|| Regex::new(r"(?-u)\x1b(?:\[[0-?]*[ -/]*[@-~]|\([AB0])").expect("a valid pattern"));
 /// The parts of numbers that a group such as `[\d.]+` does not take: `nan`, `inf`, an exponent, a minus.
 static UNUSUAL: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"(?i-u)-?\b(?:nan|inf|infinity)\b|\de[-+]?\d|\B-\d").expect("a valid pattern")
@@ -29,10 +27,10 @@ static DECIMAL_COMMA: LazyLock<Regex> = LazyLock::new(|| {
 
 /// The text of each group that has matched. The first match of a group counts, if it starts before `until`.
 pub fn values<'p>(pattern: &'p Regex, line: &[u8], until: usize) -> BTreeMap<&'p str, String> {
-    let line = ESCAPES.replace_all(line, b"".as_slice());
+    let line = strip_bytes(line).into_vec();
     let mut found = groups(pattern, &line, until);
     // Otherwise a diverged or a very small loss would be missed or cut, and an older value would stand in for it.
-    let mut digits = line.to_vec();
+    let mut digits = line.clone();
     for part in UNUSUAL.find_iter(&line) {
         digits[part.range()].fill(b'0');
         if part.as_bytes().last().is_some_and(u8::is_ascii_alphabetic) {
@@ -106,7 +104,9 @@ mod tests {
     fn pattern_takes_the_whole_number_whatever_its_form() {
         let pattern = Regex::new(r"iter (?P<step>\d+): loss (?P<loss>[\d.]+)").unwrap();
         for loss in ["0.25", "nan", "-inf", "1.5e-05", "-3.5"] {
-            let line = format!("\x1b[1miter 7: loss \x1b[32m{loss}\x1b[0m, time 3ms");
+            let line = format!(
+                "\x1b[1miter \x1b]8;;file:///3\x077\x1b]8;;\x07: loss \x1b[32m{loss}\x1b[0m, time 3ms"
+            );
             let found = values(&pattern, line.as_bytes(), usize::MAX);
             assert_eq!((found["step"].as_str(), found["loss"].as_str()), ("7", loss));
         }
