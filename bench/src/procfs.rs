@@ -2,6 +2,8 @@
 //! memory, bytes written.
 
 use anyhow::{Context, Result, anyhow};
+use procfs_core::FromRead;
+use procfs_core::process::Stat;
 use std::fs;
 use std::io;
 
@@ -11,8 +13,8 @@ use std::io;
 /// # Errors
 /// The file does not have the format of proc(5).
 pub fn cpu_ms(pid: u32) -> Result<Option<f64>> {
-    let text = match fs::read_to_string(format!("/proc/{pid}/stat")) {
-        Ok(text) => text,
+    let bytes = match fs::read(format!("/proc/{pid}/stat")) {
+        Ok(bytes) => bytes,
         Err(error)
             if matches!(error.kind(), io::ErrorKind::NotFound)
                 || error.raw_os_error() == Some(libc::ESRCH) =>
@@ -21,18 +23,12 @@ pub fn cpu_ms(pid: u32) -> Result<Option<f64>> {
         }
         Err(error) => return Err(error.into()),
     };
-    let ticks = ticks(&text).ok_or_else(|| anyhow!("/proc/{pid}/stat is not readable"))?;
+    let stat =
+        Stat::from_read(bytes.as_slice()).with_context(|| format!("/proc/{pid}/stat is not readable"))?;
+    let ticks = (stat.utime + stat.stime).saturating_add_signed(stat.cutime + stat.cstime);
     // SAFETY: sysconf only reads.
     let per_second = unsafe { libc::sysconf(libc::_SC_CLK_TCK) };
     Ok(Some(ticks as f64 * 1000.0 / per_second as f64))
-}
-
-/// utime + stime + cutime + cstime, which are fields 14 to 17. The name in field 2 may contain
-/// spaces and brackets.
-fn ticks(stat: &str) -> Option<u64> {
-    let (_, rest) = stat.rsplit_once(") ")?;
-    let mut fields = rest.split(' ').skip(11);
-    (0..4).try_fold(0, |sum, _| Some(sum + fields.next()?.parse::<u64>().ok()?))
 }
 
 /// Resident memory of a process, bytes.
@@ -76,13 +72,6 @@ pub fn marked(mark: &str) -> Vec<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn process_name_with_brackets_does_not_shift_the_fields() {
-        let stat = "12 (a) (b c) S 1 12 12 0 -1 4194560 100 200 0 0 7 8 9 10 20 0 1 0 100 1000 50";
-        assert_eq!(ticks(stat), Some(34));
-        assert_eq!(ticks("12"), None);
-    }
 
     #[test]
     fn own_process_has_memory_and_cpu_time() {

@@ -1,5 +1,8 @@
 //! Reads single processes in `/proc`. Out of scope: the processes of an attempt ([`crate::attempt_processes`]).
 
+use procfs_core::FromRead;
+use procfs_core::process::Stat;
+
 /// The names of the first process in a container, and in a sandbox.
 pub const CONTAINER_INIT: &str = "muster-init";
 pub(crate) const SANDBOX_INIT: &str = "muster-sandbox";
@@ -36,6 +39,12 @@ pub fn with_variable(variable: &str) -> Vec<i32> {
 #[must_use]
 pub fn parent(pid: i32) -> i32 {
     field(&status(pid), "PPid:").and_then(|text| text.parse().ok()).unwrap_or(0)
+}
+
+/// The fields of `/proc/PID/stat`. `None` if the process does not exist, or is hidden.
+#[must_use]
+pub fn stat(pid: u32) -> Option<Stat> {
+    Stat::from_read(std::fs::read(format!("/proc/{pid}/stat")).ok()?.as_slice()).ok()
 }
 
 fn has_variable(pid: i32, variable: &str) -> bool {

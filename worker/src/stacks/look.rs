@@ -1,7 +1,7 @@
 //! What `/proc` says about the main thread of a process. It does not disturb the process.
 
 use super::plain;
-use muster_host::processes::{field, status};
+use muster_host::processes::{field, stat, status};
 
 /// Maximum number of processes of a rank that are examined, and of threads of each.
 pub const PROCESSES_MAX: usize = 32;
@@ -105,11 +105,7 @@ pub fn is_python(pid: u32) -> bool {
 
 /// The CPU time of all its threads, in ticks of 10 ms. 0 if it has ended.
 pub fn cpu_ticks(pid: u32) -> u64 {
-    let stat = std::fs::read(format!("/proc/{pid}/stat")).unwrap_or_default();
-    let stat = String::from_utf8_lossy(&stat);
-    // They are the fields 14 and 15, and the one after the name is field 3.
-    let fields = stat.rsplit_once(')').unwrap_or_default().1.split_ascii_whitespace();
-    fields.skip(14 - 3).take(2).filter_map(|ticks| ticks.parse::<u64>().ok()).sum()
+    stat(pid).map_or(0, |stat| stat.utime + stat.stime)
 }
 
 pub fn backend(pid: u32) -> Backend {

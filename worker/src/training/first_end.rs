@@ -4,6 +4,7 @@
 use crate::stacks::roster::Member;
 use muster_format::{Reader, Stored, Writer};
 use muster_host::clock::wall_ms;
+use muster_host::processes::stat;
 use muster_model::training::evidence::ProcessName;
 use muster_proto::supervise;
 use std::fs::File;
@@ -115,14 +116,11 @@ enum Life {
 }
 
 fn life(pid: u32) -> Life {
-    let stat = std::fs::read(format!("/proc/{pid}/stat")).unwrap_or_default();
-    let stat = String::from_utf8_lossy(&stat);
-    // The state is field 3, after the name, and the status of a zombie is field 52.
-    let fields: Vec<&str> = stat.rsplit_once(')').unwrap_or_default().1.split_ascii_whitespace().collect();
-    let signal = fields.get(52 - 3).and_then(|status| status.parse::<i32>().ok()).map(|status| status & 0x7f);
-    match (fields.first().copied(), signal) {
-        (Some("Z"), Some(libc::SIGKILL | libc::SIGSEGV | libc::SIGBUS)) => Life::Killed,
-        (Some("Z" | "X") | None, _) => Life::Ended,
+    let Some(stat) = stat(pid) else { return Life::Ended };
+    let signal = stat.exit_code.map(|status| status & 0x7f);
+    match (stat.state, signal) {
+        ('Z', Some(libc::SIGKILL | libc::SIGSEGV | libc::SIGBUS)) => Life::Killed,
+        ('Z' | 'X', _) => Life::Ended,
         _ => Life::Lives,
     }
 }

@@ -5,6 +5,7 @@
 //! limited for each process (`RLIMIT_DATA`), which is weaker than a cgroup limit, and an OOM kill
 //! cannot be distinguished from another SIGKILL.
 
+use muster_host::processes::stat;
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -66,10 +67,8 @@ impl Backend for NoCgroup {
 pub fn descendants() -> Vec<i32> {
     let mut below: HashMap<i32, Vec<i32>> = HashMap::new();
     for pid in processes() {
-        if let Some(parent) =
-            std::fs::read_to_string(format!("/proc/{pid}/stat")).ok().as_deref().and_then(parent_of)
-        {
-            below.entry(parent).or_default().push(pid);
+        if let Some(stat) = stat(pid.cast_unsigned()) {
+            below.entry(stat.ppid).or_default().push(pid);
         }
     }
     let mut found = Vec::new();
@@ -127,22 +126,5 @@ fn processes() -> impl Iterator<Item = i32> {
 fn send(pids: &[i32], signal: Signal) {
     for pid in pids.iter().copied().filter_map(Pid::from_raw) {
         let _ = kill_process(pid, signal);
-    }
-}
-
-/// The parent in a line of `/proc/PID/stat`. The name in parentheses may itself contain parentheses
-/// and spaces.
-fn parent_of(stat: &str) -> Option<i32> {
-    stat.rsplit_once(')')?.1.split_whitespace().nth(1)?.parse().ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn proc_stat_parent_is_parsed_after_a_name_with_parentheses() {
-        assert_eq!(parent_of("17 (a) b (c) S 4 17 17 0"), Some(4));
-        assert_eq!(parent_of("garbage"), None);
     }
 }

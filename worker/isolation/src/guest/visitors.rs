@@ -4,6 +4,7 @@
 //! asks the task to save, and must not delay a stop. Visitors are recognised by the name of the guest, so that
 //! the shim and the first process of a container need no list of them.
 
+use muster_host::processes::stat;
 use std::collections::HashMap;
 use std::ffi::CStr;
 
@@ -39,10 +40,8 @@ pub fn be_step() {
 
 /// The parent of a process, and whether the process is the guest of a visitor. `None` if it has ended.
 fn read(pid: i32) -> Option<(i32, bool)> {
-    let stat = std::fs::read(format!("/proc/{pid}/stat")).ok()?;
-    let stat = String::from_utf8_lossy(&stat);
-    let (name, rest) = stat.split_once('(')?.1.rsplit_once(')')?;
-    Some((rest.split_whitespace().nth(1)?.parse().ok()?, name.as_bytes() == VISITOR.to_bytes()))
+    let stat = stat(pid.cast_unsigned())?;
+    Some((stat.ppid, stat.comm.as_bytes() == VISITOR.to_bytes()))
 }
 
 /// The processes among `pids` that are not visitors.
