@@ -10,7 +10,6 @@ use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::cache::{CHUNK, CacheCommand, Found};
 use muster_model::artifacts::cache_key::{Own, PARTS};
 use muster_model::command::{Command, Report, ReportKind};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::attempt::{Outcome, StopReason};
 use muster_model::jobs::job::IndexState;
@@ -24,12 +23,6 @@ use muster_state::{Phase, State};
 const ONE: &str = "tasks: {a: {run: x, cache: true, outputs: {o: {path: o}}}}";
 const CHAIN: &str =
     "tasks: {a: {run: x, outputs: {o: {path: o}}}, b: {run: y, cache: true, inputs: {i: a.o}}}";
-
-fn cluster() -> TestState {
-    let mut test = TestState::with_worker(0);
-    test.apply(Command::SetVersion { version: CURRENT });
-    test
-}
 
 fn spec(text: &str) -> JobSpec {
     load(text.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]).expect("a job").1.spec
@@ -97,7 +90,7 @@ fn output(test: &TestState, at: IndexRef) -> BlobId {
 
 /// A cluster in which job 1 has run the only task of `text`.
 fn after(text: &str) -> TestState {
-    let mut test = cluster();
+    let mut test = TestState::with_worker(0);
     submit(&mut test, text);
     succeed(&mut test, at(1, 0, 0), "first");
     test
@@ -152,7 +145,7 @@ fn cache_counts_the_workdir_and_the_versions_of_secrets() {
             Secret { version, sealed: Sealed::default(), changed: Stamp::default(), by: String::new() };
         test.state.secrets.all.insert(SecretId { namespace, name: "KEY".to_owned() }, secret);
     };
-    let mut test = cluster();
+    let mut test = TestState::with_worker(0);
     set(&mut test, 1);
     submit(&mut test, &text);
     succeed(&mut test, at(1, 0, 0), "first");
@@ -200,7 +193,7 @@ fn cache_reuses_each_index_of_an_array_on_its_own() {
 
 #[test]
 fn cache_stores_nothing_of_an_attempt_that_is_outdated_or_was_asked_to_stop() {
-    let mut test = cluster();
+    let mut test = TestState::with_worker(0);
     submit(&mut test, ONE);
     let token = test.place(at(1, 0, 0), &[]).expect("placed");
     end(&mut test, token + 1, at(1, 0, 0), "wrong token");
@@ -282,7 +275,7 @@ fn rerun_publishes_a_kept_output_only_under_a_new_name() {
         spec.set_artifacts(&all);
         spec
     };
-    let mut test = cluster();
+    let mut test = TestState::with_worker(0);
     for content in ["old", "new"] {
         let job = submit_spec(&mut test, &named(spec(text)));
         succeed(&mut test, at(job, 0, 0), content);
@@ -308,7 +301,7 @@ fn rerun_never_keeps_a_result_of_other_code() {
     for common in first.commons.iter_mut().filter(|common| common.reuse.code.is_some()) {
         common.reuse.files = Some(BlobId::of(b"no files"));
     }
-    let mut test = cluster();
+    let mut test = TestState::with_worker(0);
     submit_spec(&mut test, &first);
     for task in 0..3 {
         test.run(at(1, task, 0), Outcome::Exit(0));
@@ -328,7 +321,7 @@ fn rerun_keeps_or_repeats_a_group_as_a_whole() {
     use muster_model::{command::Placement, ids::WorkerId, jobs::placement::Seat};
     let text = "groups: {g: {tasks: [a, b], ends_with: a}}\n\
                 tasks: {a: {run: x}, b: {run: y, outputs: {o: {path: o}}}, c: {run: z, needs: [b]}}";
-    let mut test = cluster();
+    let mut test = TestState::with_worker(0);
     submit(&mut test, text);
     let placements = [0, 1].map(|no| Placement::single(at(1, no, 0), Seat::whole(WorkerId(1), &[]))).to_vec();
     test.apply(Command::ApplyPlan { placements });

@@ -105,42 +105,8 @@ fn checkpoint_report_with_an_ended_token_is_rejected() {
 }
 
 #[test]
-fn checkpoint_without_sha256_waits_for_a_worker_that_can_read_it() {
-    use muster_model::workers::worker::WorkerSpec;
-    for (program, is_placed) in [("0.4.0", false), (env!("CARGO_PKG_VERSION"), true)] {
-        let (mut rig, token) = one();
-        rig.apply(Command::SetVersion { version: muster_model::compat::version::CURRENT });
-        let mut saved = stored(10, 1);
-        saved.part.lacks_sha256 = true;
-        save(&mut rig, 1, token, 0, saved);
-        let known = rig.test.state.workers().next().expect("a worker").spec.clone();
-        let spec = Box::new(WorkerSpec { version: program.to_owned(), ..known });
-        rig.apply(Command::Register {
-            spec,
-            incarnation: Incarnation("a".to_owned()),
-            held: vec![Token(token)],
-        });
-
-        let kind = ReportKind::Ended {
-            outcome: Outcome::Fenced,
-            artifacts: Vec::new(),
-            ran_ms: 1,
-            remnants: Vec::new(),
-        };
-        rig.step(Input::Reports { session: SessionId(1), reports: vec![report(token, 0, kind)] });
-        rig.beat(1, &[]);
-
-        assert_eq!(rig.test.state.attempt_of(at(1, 0, 0)).is_some(), is_placed, "{program}");
-        let job = rig.test.state.job(at(1, 0, 0).job).expect("there");
-        let cause = job.task(at(1, 0, 0).task).indices.memory(0).and_then(|memory| memory.cause.clone());
-        assert!(cause.is_none_or(|it| !it.to_string().contains("cannot read")), "no start was refused");
-    }
-}
-
-#[test]
-fn checkpoint_revision_is_answered_with_its_number_and_kept_from_older_workers() {
+fn checkpoint_revision_is_answered_with_its_number() {
     let (mut rig, token) = one();
-    rig.apply(Command::SetVersion { version: muster_model::compat::version::CURRENT });
     save(&mut rig, 1, token, 0, stored(10, 1));
     rig.told.clear();
     let mut amendment = stored(10, 2);
@@ -150,23 +116,6 @@ fn checkpoint_revision_is_answered_with_its_number_and_kept_from_older_workers()
     let verdict = SaveAnswer::Committed { kept: rig.test.state.checkpoints(at(1, 0, 0)).to_vec() };
     let answer = Instruction::Checkpoint { token: Token(token), step: 10, verdict, revision: 3 };
     assert_eq!(std::mem::take(&mut rig.told), [(1, answer)]);
-
-    // The worker of the rig names no version of its program.
-    let kind = ReportKind::Ended {
-        outcome: Outcome::Fenced,
-        artifacts: Vec::new(),
-        ran_ms: 1,
-        remnants: Vec::new(),
-    };
-    rig.step(Input::Reports { session: SessionId(1), reports: vec![report(token, 0, kind)] });
-    rig.beat(1, &[]);
-    assert!(told(&mut rig).iter().all(|(_, text)| text != "Start"));
-    let job = rig.test.state.job(at(1, 0, 0).job).expect("there");
-    let cause = job.task(at(1, 0, 0).task).indices.memory(0).and_then(|memory| memory.cause.clone());
-    assert!(
-        cause.as_ref().is_some_and(|it| it.to_string().contains("cannot read checkpoint 10")),
-        "{cause:?}"
-    );
 }
 
 #[test]
@@ -210,14 +159,6 @@ fn resume_command_is_ordered_only_with_a_restored_save() {
     use muster_model::training::grade::{Doubt, DoubtKind};
     for (kind, expected) in [(None, true), (Some(DoubtKind::Open), true), (Some(DoubtKind::NoSave), false)] {
         let mut rig = Rig::new();
-        rig.test.apply(Command::SetVersion { version: muster_model::compat::version::CURRENT });
-        let mut spec = Box::new(worker_spec("w1", 8, 0));
-        spec.version = env!("CARGO_PKG_VERSION").to_owned();
-        rig.test.apply(Command::Register {
-            spec,
-            incarnation: Incarnation("a".to_owned()),
-            held: Vec::new(),
-        });
         rig.test.submit(&TestJob::new().task(&[]).dir().resume_command());
         rig.leader.step(0, Input::Elected { term: 1, state: Box::new(rig.test.state.full_delta()) });
         rig.open_of(1, 1, "a");

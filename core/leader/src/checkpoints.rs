@@ -22,12 +22,9 @@ const LISTED_MAX: usize = 16;
 
 impl Leader {
     /// A worker reports that a rank has stored a checkpoint.
-    pub(crate) fn on_checkpoint_stored(&mut self, session: SessionId, worker: WorkerId, mut report: Report) {
+    pub(crate) fn on_checkpoint_stored(&mut self, session: SessionId, worker: WorkerId, report: Report) {
         let token = report.token;
-        let ReportKind::Saved(saved) = &mut report.kind else { return };
-        if !self.view.version.rules().saves_are_graded() {
-            saved.forget_grade();
-        }
+        let ReportKind::Saved(saved) = &report.kind else { return };
         let live = self.view.live.get(&token).filter(|live| live.attempt.lives_on(worker));
         let Some(live) = live else {
             let why = format!(
@@ -193,7 +190,7 @@ pub(crate) fn highest_kept(kept: &[Checkpoint]) -> Option<u64> {
 pub(crate) fn resume(
     live: &LiveDelta,
     rank: u32,
-    totals: Option<&OnceCell<PartTotals>>,
+    totals: &OnceCell<PartTotals>,
 ) -> Result<Option<ResumeOrder>, String> {
     let Some(step) = live.attempt.progress.restored() else { return Ok(None) };
     let order =
@@ -203,14 +200,13 @@ pub(crate) fn resume(
         .ok_or_else(|| format!("the checkpoint of step {step}, from which the attempt resumes, was deleted"))
 }
 
-/// What a rank is told about a checkpoint. `None` if that has no parts. `totals` is shared by all ranks; without
-/// it, the order lists all parts, as a worker of 0.4.0 needs it.
+/// What a rank is told about a checkpoint. `None` if that has no parts. `totals` is shared by all ranks.
 pub(crate) fn resume_order(
     checkpoint: &Checkpoint,
     rank: u32,
-    totals: Option<&OnceCell<PartTotals>>,
+    totals: &OnceCell<PartTotals>,
 ) -> Option<ResumeOrder> {
-    let totals = totals.filter(|_| checkpoint.parts.len() > LISTED_MAX);
+    let totals = (checkpoint.parts.len() > LISTED_MAX).then_some(totals);
     let (rank, part) = checkpoint.part_of(rank)?;
     Some(ResumeOrder {
         step: checkpoint.step,
@@ -230,11 +226,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn resume_order_lists_many_parts_only_for_older_workers() {
-        let checkpoint = Checkpoint { parts: vec![Part::default(); 4_096], ..Checkpoint::default() };
-        let short = resume_order(&checkpoint, 7, Some(&OnceCell::new())).unwrap();
-        let long = resume_order(&checkpoint, 7, None).unwrap();
-        assert_eq!([short.parts.len(), long.parts.len()], [0, 4_096]);
-        assert_eq!(short.part_totals(), long.part_totals());
+    fn resume_order_has_only_the_totals_of_many_parts() {
+        for (count, listed) in [(LISTED_MAX, LISTED_MAX), (LISTED_MAX + 1, 0)] {
+            let checkpoint = Checkpoint { parts: vec![Part::default(); count], ..Checkpoint::default() };
+            let order = resume_order(&checkpoint, 7, &OnceCell::new()).unwrap();
+            assert_eq!((order.parts.len(), order.part_totals()), (listed, PartTotals::of(&checkpoint.parts)));
+        }
     }
 }

@@ -7,7 +7,7 @@ use muster_model::ids::Token;
 use muster_model::jobs::attempt::{Cause, Outcome, StopReason};
 use muster_model::workers::instruction::Instruction;
 use muster_model::workers::lease::LEADER_LEASE_MS;
-use muster_model::workers::worker::{Incarnation, WorkerSpec};
+use muster_model::workers::worker::Incarnation;
 use muster_state::test_state::{TestJob, at, stored, worker_spec};
 
 /// Workers 1 and 2 with sessions 1 and 2, and the token of a gang that is placed on both.
@@ -75,7 +75,6 @@ fn told(rig: &mut Rig) -> Vec<(u64, String)> {
             | Instruction::EventsSettled { .. }
             | Instruction::Probe { .. }
             | Instruction::Signal { .. }
-            | Instruction::Prepare(_)
             | Instruction::PrepareAll { .. }
             | Instruction::Repair(_)
             | Instruction::Peers { .. }
@@ -153,8 +152,7 @@ fn stop_of_a_gang_waits_for_saves_only_while_all_ranks_can_have_a_part() {
     for has_part in [true, false] {
         let mut rig = Rig::new();
         for name in ["w1", "w2"] {
-            // Older workers never wait.
-            let spec = WorkerSpec { version: "0.2.0".to_owned(), ..worker_spec(name, 8, 0) };
+            let spec = worker_spec(name, 8, 0);
             let incarnation = Incarnation("a".to_owned());
             rig.apply(Command::Register { spec: Box::new(spec), incarnation, held: Vec::new() });
         }

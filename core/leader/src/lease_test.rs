@@ -3,7 +3,6 @@
 use crate::leader_test::Rig;
 use crate::{Input, SessionId};
 use muster_model::command::{Command, Report, ReportKind};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::jobs::attempt::{Outcome, StopReason};
 use muster_model::jobs::job::IndexState;
@@ -28,7 +27,6 @@ fn index() -> IndexRef {
 /// An attempt that runs on worker 1, which was last heard at 0 ms.
 fn running(job: &TestJob) -> (Rig, u64) {
     let mut rig = Rig::new();
-    rig.apply(Command::SetVersion { version: CURRENT });
     rig.open_of(1, 1, "a");
     rig.beat(1, &[]);
     let request = rig.test.request();
@@ -201,7 +199,6 @@ fn timeout_without_a_leader_is_the_cause_of_the_end() {
 #[test]
 fn missing_attempt_that_was_cancelled_ends_before_its_long_lease() {
     let mut rig = Rig::new();
-    rig.apply(Command::SetVersion { version: CURRENT });
     rig.open_of(1, 1, "a");
     rig.beat(1, &[]);
     let (request, job) = (rig.test.request(), TestJob::new().task(&[]).lease(24 * 3_600_000));

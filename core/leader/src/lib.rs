@@ -12,7 +12,6 @@ mod cache_test;
 #[cfg(test)]
 mod checkpoint_test;
 mod checkpoints;
-mod compat;
 mod conditions;
 mod delta;
 mod drains;

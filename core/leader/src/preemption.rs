@@ -5,7 +5,6 @@ use crate::io::SessionId;
 use crate::proposals::{Pending, Proposals};
 use crate::sessions::{Sessions, is_current};
 use muster_model::command::Command;
-use muster_model::compat::version::understood_by;
 use muster_model::ids::WorkerId;
 use muster_model::jobs::attempt::{Attempt, StopReason};
 use muster_model::time::Tick;
@@ -102,7 +101,6 @@ impl Preemption {
         self.withdrawn.remove(&worker);
         if new.notice.is_none()
             && self.is_settled(worker)
-            && understood_by(&new.spec.version).rules().withdrawals_name_notices()
             && let Some(row) = old.notice.clone().filter(|row| row.notice.source != NoticeSource::Operator)
             && let Some(session) = sessions.of_worker(worker)
         {
@@ -181,11 +179,9 @@ pub(crate) enum LastSave {
 pub(crate) fn last_save_after_cancel(view: &View, attempt: &Attempt) -> LastSave {
     let Some(job) = view.job(attempt.at.job) else { return LastSave::Dropped };
     let task = job.spec.common(&job.spec.tasks[attempt.at.task.0 as usize]);
-    let workers = attempt.seats.iter().filter_map(|seat| view.workers.get(&seat.worker));
-    let oldest = workers.map(|it| understood_by(&it.worker.spec.version)).fold(view.version, Ord::min);
     if task.process.is_strict && task.checkpoint.is_some() {
         LastSave::Awaited
-    } else if attempt.may_save(task) && oldest.rules().cancels_keep_saves() {
+    } else if attempt.may_save(task) {
         LastSave::Tried
     } else {
         LastSave::Dropped

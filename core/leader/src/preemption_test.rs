@@ -7,7 +7,7 @@ use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::jobs::attempt::StopReason;
 use muster_model::workers::instruction::Instruction;
 use muster_model::workers::notice::{Notice, NoticeKind, NoticeSource};
-use muster_model::workers::worker::{Incarnation, WorkerSpec, WorkerState};
+use muster_model::workers::worker::{Incarnation, WorkerState};
 use muster_state::test_state::{TestJob, at, whole, worker_spec};
 
 fn notice(source: NoticeSource, kind: NoticeKind, in_ms: Option<u64>) -> Notice {
@@ -100,7 +100,7 @@ fn preemption_notice_of_an_operator_is_sent_before_stops_and_again_to_a_new_sess
 #[test]
 fn withdrawal_is_undone_by_a_new_notice_but_not_by_a_repetition() {
     let mut rig = Rig::new();
-    let spec = WorkerSpec { version: "0.5.0".to_owned(), ..worker_spec("new", 4, 0) };
+    let spec = worker_spec("new", 4, 0);
     let incarnation = Incarnation("n".to_owned());
     rig.apply(Command::Register { spec: Box::new(spec), incarnation, held: Vec::new() });
     let worker = WorkerId(2);
@@ -190,17 +190,11 @@ fn preemption_notice_of_one_worker_stops_all_ranks_of_a_gang() {
 
 #[test]
 fn stop_forbids_to_wait_for_a_save_from_which_no_attempt_resumes() {
-    for version in ["0.2.0", "0.3.0"] {
-        let mut rig = Rig::new();
-        let spec = WorkerSpec { version: version.to_owned(), ..worker_spec("w1", 8, 0) };
-        let incarnation = Incarnation("a".to_owned());
-        rig.apply(Command::Register { spec: Box::new(spec), incarnation, held: Vec::new() });
-        let (mut rig, token, _) = running_job(rig, &TestJob::new().task(&[]).watch());
-        rig.apply(Command::Stop { tokens: vec![Token(token)], reason: StopReason::Hold });
-        assert_eq!(told(&mut rig), [stop(token, None)]);
-        let request = rig.test.request();
-        rig.apply(Command::Cancel { request, target: whole(1) });
-        let now = Instruction::StopNow { token: Token(token), signal: 15, grace_ms: 10_000, within_ms: None };
-        assert_eq!(told(&mut rig), [now], "{version}");
-    }
+    let (mut rig, token, _) = running_job(Rig::new(), &TestJob::new().task(&[]).watch());
+    rig.apply(Command::Stop { tokens: vec![Token(token)], reason: StopReason::Hold });
+    assert_eq!(told(&mut rig), [stop(token, None)]);
+    let request = rig.test.request();
+    rig.apply(Command::Cancel { request, target: whole(1) });
+    let now = Instruction::StopNow { token: Token(token), signal: 15, grace_ms: 10_000, within_ms: None };
+    assert_eq!(told(&mut rig), [now]);
 }

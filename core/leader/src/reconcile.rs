@@ -8,18 +8,14 @@ use crate::step::Leader;
 use crate::training::group_peers::{Recipient, group_of};
 use crate::training::large_gangs::{Shared, is_large};
 use crate::training::moves::has_saved_for_move;
-use muster_format::Format;
 use muster_model::automation::mlflow::{AWAITED_MS, Tracking};
 use muster_model::command::{Report, ReportKind};
-use muster_model::compat::order::knows_version_4;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::{
     Attempt, AttemptState, PEER_GRACE_MS, QUICK_GRACE_MS, RankState, StopReason, TERM_TO_KILL_MS,
 };
 use muster_model::jobs::cause_kind::CauseKind;
-use muster_model::services::service::Health;
 use muster_model::time::Tick;
-use muster_model::training::protection::Mark;
 use muster_model::workers::instruction::Instruction;
 use muster_model::workers::lease::RENEW_MS;
 
@@ -47,9 +43,7 @@ impl Leader {
                 self.rounds.on_held(*token, worker);
                 self.request_save(*token, worker);
                 self.group_peers.on_held(&self.view, Recipient { token: *token, worker }, session, now);
-                if let Some(live) = self.view.live.get(token).filter(|live| live.attempt.has_new_limit)
-                    && self.format_of(session) == Format::Tagged
-                {
+                if let Some(live) = self.view.live.get(token).filter(|live| live.attempt.has_new_limit) {
                     let timeout_ms = crate::timeouts::timeout_ms(&self.view, &live.attempt);
                     self.sessions.send(session, Instruction::TimeLimit { token: *token, timeout_ms });
                 }
@@ -198,9 +192,7 @@ impl Leader {
                 }
             }
         };
-        if self.view.live.get(&token).is_some_and(|live| live.attempt.saves_stacks())
-            && self.format_of(session) == Format::Tagged
-        {
+        if self.view.live.get(&token).is_some_and(|live| live.attempt.saves_stacks()) {
             self.sessions.send(session, Instruction::SaveStacks { token });
         }
         if let Some(attempt) = self.view.live.get(&token).map(|live| &live.attempt).filter(|it| it.is_kept())
@@ -210,9 +202,7 @@ impl Leader {
             let keeps_outputs = !attempt.stores_after_cancel();
             self.sessions.send(session, Instruction::LimitStoring { token, keeps_outputs });
         }
-        if let Some(drain_ms) = self.view.live.get(&token).and_then(|live| live.finish_ms)
-            && self.view.workers.get(&worker).is_some_and(|it| knows_version_4(&it.worker.spec.version))
-        {
+        if let Some(drain_ms) = self.view.live.get(&token).and_then(|live| live.finish_ms) {
             self.sessions.send(session, Instruction::ExtendDrain { token, drain_ms });
         }
         self.sessions.send(session, instruction);
@@ -230,7 +220,7 @@ impl Leader {
             return;
         }
         let (mut settled, mut heard) = (Vec::new(), Vec::new());
-        for mut report in reports {
+        for report in reports {
             if self.on_question_report(worker, &report) {
                 continue;
             }
@@ -240,14 +230,6 @@ impl Leader {
                 self.gpu_energy.on_program_ended(seat, tick);
             }
             self.idle_gpus.on_report(report.token);
-            // The log of 0.2.0 has no such fields.
-            match &mut report.kind {
-                _ if self.view.version.rules().is_tagged() => {}
-                ReportKind::Saved(saved) => saved.mark = Mark::default(),
-                ReportKind::Health(Health::Ready { doubt, .. }) => *doubt = None,
-                ReportKind::Health(Health::Unhealthy { is_refusing, .. }) => *is_refusing = false,
-                _ => {}
-            }
             let live = lives_on(&self.view, report.token, worker);
             if !live && !is_confirmed {
                 // Another member may lead already and have granted this attempt, and the worker would

@@ -208,7 +208,7 @@ impl Services {
         let counts = tracked.reports.counts(service);
         let judge = Judge { stop_if: tracked.stop_if.as_ref(), counts: &counts, has_heard_all };
         let mut steps = decide(&situation, wanted, judge);
-        if steps.contains(&Step::Promote) && service.stable.is_some() && view.version.rules().is_tagged() {
+        if steps.contains(&Step::Promote) && service.stable.is_some() {
             steps.push(Step::Judged { requests: counts[0].requests });
         }
         if wanted != service.wanted {

@@ -3,10 +3,10 @@
 use crate::checkpoints::{highest_kept, resume};
 use crate::step::Leader;
 use crate::training::barriers::needs_barrier;
-use crate::training::large_gangs::Shared;
+use crate::training::large_gangs::{Shared, is_large};
 use muster_model::artifacts::reuse::WITHOUT_TIMES;
 use muster_model::automation::mlflow::{EXPERIMENT_NAME, Tracking};
-use muster_model::ids::{TaskNo, Token, WorkerId};
+use muster_model::ids::{TaskNo, Token};
 use muster_model::jobs::attempt::Attempt;
 use muster_model::jobs::directory::{IN_PARTITION, Traits};
 use muster_model::jobs::job_spec::{CheckpointSpec, JobSpec, OutputSpec, Run, TaskCommon};
@@ -19,7 +19,6 @@ use muster_model::training::lineage::newest_save;
 use muster_model::workers::instruction::{DeviceOrder, GangHost, GangOrder, LaunchOrder, StartOrder};
 use muster_model::workers::instruction::{ResumeOrder, Terms};
 use muster_model::workers::lease::LEASE_MS;
-use muster_model::workers::packed_hosts::HostPacking;
 use muster_model::workers::spot::effective_every;
 use muster_model::workers::worker::WorkerSpec;
 use muster_state::LiveDelta;
@@ -105,7 +104,7 @@ impl Leader {
         }
         // The time of a gang counts from the start of its last rank, which its workers do not know.
         let timeout_ms = crate::timeouts::timeout_ms(&self.view, attempt).filter(|_| common.gang.is_none());
-        let resume = resume(live, rank, self.knows_part_totals(seat.worker).then_some(&shared.part_totals))?;
+        let resume = resume(live, rank, &shared.part_totals)?;
         launch.checkpoint.resume =
             launch.checkpoint.resume.take().filter(|_| resume.as_ref().is_some_and(restores_save));
         launch.checkpoint.every_ms = self.save_interval_ms(live, launch.checkpoint.every_ms, shared);
@@ -114,7 +113,6 @@ impl Leader {
             launch.batch_seconds =
                 self.view.mover(attempt.token).and_then(|it| it.limit_ms()).map(|ms| ms / 1_000);
         }
-        let waits_for_unit = needs_barrier(&self.view, spec, attempt);
         let launch = LaunchOrder {
             inputs: live.inputs.clone(),
             compared: task
@@ -131,15 +129,14 @@ impl Leader {
                 .collect(),
             restart_count: attempt.number - 1,
             resume,
-            highest_kept: highest_kept(&live.kept).filter(|_| self.view.version.rules().saves_are_graded()),
-            gang: common.gang.is_some().then(|| self.gang_order(attempt, common, seat.worker, shared)),
-            group: crate::training::group_starts::order(&self.view, attempt, rank, waits_for_unit),
-            has_barrier: waits_for_unit && *shared.knows_barrier.get_or_init(|| self.knows_barrier(attempt)),
+            highest_kept: highest_kept(&live.kept),
+            gang: common.gang.is_some().then(|| self.gang_order(attempt, common, shared)),
+            group: crate::training::group_starts::order(&self.view, attempt, rank),
+            has_barrier: needs_barrier(&self.view, spec, attempt),
             terms: (attempt.lease_ms > LEASE_MS).then_some(Terms { lease_ms: attempt.lease_ms, timeout_ms }),
             ignores_checks: self.view.workers.get(&seat.worker).is_some_and(|it| it.worker.ignores_defects()),
             ..launch
         };
-        self.check_understood(seat.worker, &launch)?;
         Ok(StartOrder {
             at,
             number: attempt.number,
@@ -263,21 +260,13 @@ impl Leader {
         all
     }
 
-    /// The hosts of a gang, in the form for this worker.
-    fn gang_order(
-        &self,
-        attempt: &Attempt,
-        common: &TaskCommon,
-        worker: WorkerId,
-        shared: &Shared,
-    ) -> Arc<GangOrder> {
-        let plain = shared.gang.get_or_init(|| Arc::new(self.plain_gang_order(attempt, common)));
-        let Some(packing) = self.host_packing(attempt, worker) else { return plain.clone() };
-        let packed = match packing {
-            HostPacking::List => &shared.gang_as_list,
-            HostPacking::Columns => &shared.gang_as_columns,
-        };
-        packed.get_or_init(|| Arc::new(plain.packed(packing))).clone()
+    /// The hosts of a gang. Those of a large one are packed.
+    fn gang_order(&self, attempt: &Attempt, common: &TaskCommon, shared: &Shared) -> Arc<GangOrder> {
+        let order = shared.gang.get_or_init(|| {
+            let plain = self.plain_gang_order(attempt, common);
+            Arc::new(if is_large(attempt) { plain.packed() } else { plain })
+        });
+        order.clone()
     }
 
     /// A host has one slot for each GPU, or for each whole CPU if it has no GPUs.

@@ -3,14 +3,12 @@
 
 use crate::{Input, Leader, Output, SessionId};
 use muster_model::command::{Command, Report, ReportKind};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::StopReason;
 use muster_model::jobs::attempt::{Cause, Outcome};
 use muster_model::jobs::job_change::{JobChange, JobUpdate};
 use muster_model::workers::instruction::Instruction;
 use muster_model::workers::worker::Incarnation;
-use muster_model::workers::worker::WorkerSpec;
 use muster_state::test_state::{TestJob, TestState, at, whole, worker_spec};
 
 /// Runs a tick. Returns the proposal that stops attempts, and their tokens.
@@ -82,7 +80,6 @@ fn running_report_is_acknowledged_after_its_commit() {
 #[test]
 fn total_timeout_counts_evicted_attempts_and_allows_no_retry() {
     let mut test = TestState::with_worker(0);
-    test.apply(Command::SetVersion { version: CURRENT });
     let job = test.submit(&TestJob::new().task(&[]).retry(5, 0).total_timeout(3_000));
     let index = at(job, 0, 0);
     let first = test.place(index, &[]).expect("placed");
@@ -106,8 +103,7 @@ fn total_timeout_counts_evicted_attempts_and_allows_no_retry() {
 fn timeout_of_a_running_attempt_follows_an_update() {
     for limit in [500, 2_000] {
         let (mut test, incarnation) = (TestState::new(), Incarnation("a".to_owned()));
-        test.apply(Command::SetVersion { version: CURRENT });
-        let spec = Box::new(WorkerSpec { version: "0.3.0".to_owned(), ..worker_spec("w1", 8, 0) });
+        let spec = Box::new(worker_spec("w1", 8, 0));
         test.apply(Command::Register { spec, incarnation: incarnation.clone(), held: Vec::new() });
         let job = test.submit(&TestJob::new().task(&[]).timeout(1_000));
         let token = Token(test.place(at(job, 0, 0), &[]).expect("placed"));

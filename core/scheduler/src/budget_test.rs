@@ -3,7 +3,6 @@
 use crate::Reasons;
 use muster_model::cluster_event::ClusterEvent;
 use muster_model::command::{Command, Report, ReportKind};
-use muster_model::compat::version::CURRENT;
 use muster_model::cost::budget::{Budget, BudgetRow, OnExceed, Scope};
 use muster_model::cost::month::Month;
 use muster_model::event::Event;
@@ -169,7 +168,6 @@ fn budget_of_queue_holds_all_its_jobs_and_no_others() {
 #[test]
 fn budget_that_holds_jobs_is_an_event_and_their_reason() {
     let mut test = cluster();
-    test.apply(Command::SetVersion { version: CURRENT });
     set(&mut test, &Scope::Queue("a".to_owned()), 500, OnExceed::Hold);
     submit(&mut test, &gpu().queue("a"), None);
     submit(&mut test, &gpu().queue("a"), None);

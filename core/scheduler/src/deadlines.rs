@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 impl View {
     /// The events of the jobs that have become late. Each job gets one.
     pub fn missed_deadlines(&mut self, now: Tick) -> Vec<Command> {
-        if self.in_time.is_empty() || !self.version.rules().is_tagged() {
+        if self.in_time.is_empty() {
             return Vec::new();
         }
         let live = self.live.values().filter(|live| {
@@ -58,13 +58,11 @@ impl View {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_model::compat::version::CURRENT;
     use muster_state::test_state::{TestJob, TestState, at};
 
     #[test]
     fn deadline_that_cannot_be_met_is_one_event() {
         let mut test = TestState::with_worker(0);
-        test.apply(Command::SetVersion { version: CURRENT });
         let job = TestJob::new().task(&[]).deadline(10_000, 6_000);
         let running = at(test.submit(&job), 0, 0);
         let token = test.place(running, &[]).expect("placed");

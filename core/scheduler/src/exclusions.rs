@@ -6,7 +6,6 @@
 //! gang keeps or a waiting task has reserved are such resources: the rest of their worker stays open.
 
 mod known_view;
-pub(crate) mod outdated;
 
 pub(crate) use known_view::KnownView;
 
@@ -27,8 +26,6 @@ pub(crate) trait KnownCluster {
     fn with_port(&self) -> Vec<WorkerId>;
     /// The workers whose reboot the task would delay.
     fn refusing_for_reboot(&self, spec: &JobSpec, common: &TaskCommon) -> Vec<WorkerId>;
-    /// The workers whose program cannot read a checkpoint of the task.
-    fn unable_to_resume(&self, common: &TaskCommon) -> Vec<WorkerId>;
     /// The machines that leave such a task to a cheaper pool.
     fn spared(&self, facts: &mut Facts, common: &TaskCommon) -> Vec<WorkerId>;
     fn failed_at_once(&self, at: IndexRef) -> Vec<WorkerId>;
@@ -46,8 +43,6 @@ pub(crate) fn may_wait_for_another_worker(common: &TaskCommon) -> bool {
 pub(crate) enum Exclusion {
     /// Another replica has the fixed port of this one there.
     PortTaken,
-    /// Its program cannot read a checkpoint of the task.
-    Outdated,
     /// The task would delay the reboot of a repair.
     AwaitsReboot,
     /// The reservation of an operator does not admit the task now.
@@ -74,7 +69,7 @@ pub(crate) enum Effect {
 impl Exclusion {
     pub fn effect(self) -> Effect {
         match self {
-            Self::PortTaken | Self::Outdated | Self::AwaitsReboot | Self::Reserved => Effect::Forbidden,
+            Self::PortTaken | Self::AwaitsReboot | Self::Reserved => Effect::Forbidden,
             Self::Spared | Self::FailedAtOnce => Effect::Avoided,
             Self::FailedLate => Effect::LastChoice,
         }
@@ -99,7 +94,6 @@ impl Exclusions {
     ) -> Self {
         let mut excluded = Self::default();
         excluded.add(Exclusion::PortTaken, &cluster.with_port());
-        excluded.add(Exclusion::Outdated, &cluster.unable_to_resume(common));
         excluded.add(Exclusion::AwaitsReboot, &cluster.refusing_for_reboot(spec, common));
         let mut closed = cluster.reservations();
         closed.retain(|reservation| !reservation.admits_task(&spec.queue, common, now));

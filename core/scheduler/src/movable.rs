@@ -96,9 +96,6 @@ impl View {
         now: Tick,
     ) -> Result<MovableTask<'a>, &'static str> {
         let Mover { attempt, common, .. } = *mover;
-        if !mover.rules.consolidation_is_a_move() {
-            return Err("tasks move to cheaper machines once all members and workers have 0.6.0");
-        }
         if attempt.current_move().is_some_and(|current| current.consolidates) {
             return Err("a task is moving to a cheaper machine");
         }

@@ -4,7 +4,6 @@
 use crate::workers::avoided::AVOID_MS;
 use crate::{Policy, View, plan};
 use muster_model::command::{Command, Placement, Target};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{TaskNo, WorkerId};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::placement::{Seat, Share};
@@ -51,7 +50,6 @@ fn plan_prefers_the_fullest_worker_and_keeps_gpus_free() {
 #[test]
 fn plan_prefers_other_workers_after_two_failures() {
     let mut test = TestState::with_worker(0);
-    test.apply(Command::SetVersion { version: CURRENT });
     test.register("w2", 0, "a", &[]);
     let job = test.submit(&TestJob::new().task(&[]).cpus(8_000).retry(5, 0));
     for expected in [1, 1, 2] {
@@ -152,6 +150,22 @@ fn constraints_can_use_driver_and_cuda_version() {
     let task = TestJob::new().task(&[]).constraint("worker.cuda >= '12.3'");
     test.submit(&task.constraint("worker.driver >= '550.9'"));
     assert_eq!(planned(&test), [(1, 0, 2, vec![])]);
+}
+
+#[test]
+fn stored_version_constraints_hold_for_every_worker() {
+    for text in [
+        "!has(worker.labels.muster_without_secrets)",
+        "worker of version 0.3.0",
+        "worker of version 0.4.0",
+        "worker of version 0.5.0",
+        "worker of version 0.6.0",
+    ] {
+        let mut test = TestState::with_worker(0);
+        test.submit(&TestJob::new().task(&[]).constraint(text));
+        test.submit(&TestJob::new().task(&[]).workers(1, 1).constraint(text));
+        assert_eq!(planned(&test), [(1, 0, 1, vec![]), (2, 0, 1, vec![])], "{text}");
+    }
 }
 
 #[test]

@@ -4,7 +4,6 @@ use crate::unit::stake::UnsavedWork;
 use crate::workers::feasible::fit;
 use crate::{Policy, View, plan};
 use muster_model::command::{Command, Report, ReportKind, Request};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, Token, WorkerId};
 use muster_model::jobs::attempt::StopReason;
 use muster_model::jobs::job_change::{JobChange, JobUpdate};
@@ -19,7 +18,6 @@ use muster_state::test_state::{TestJob, TestState, at, stored, whole, worker_spe
 /// A cluster with preemption, and this number of GPUs on worker 1.
 fn cluster(gpus: usize) -> TestState {
     let mut test = TestState::with_worker(gpus);
-    test.apply(Command::SetVersion { version: CURRENT });
     set_queue(&mut test, ALL_QUEUES, vec![QueueSetting::Preemption(Some(true))]);
     test
 }
@@ -154,7 +152,6 @@ fn preemption_keeps_the_resources_for_the_waiting_task() {
 #[test]
 fn preemption_is_off_until_it_is_allowed() {
     let mut test = TestState::with_worker(1);
-    test.apply(Command::SetVersion { version: CURRENT });
     let token = run(&mut test, &gpu(10), 1, &[0]);
     test.tick = 60_000;
     let waiting = test.submit(&gpu(50));

@@ -7,6 +7,7 @@ use crate::workers::facts::Facts;
 use crate::workers::feasible::{can_take, could_ever_fit};
 use crate::workers::ranking::Ask;
 use muster_model::ids::{JobId, TaskNo};
+use muster_model::stored::constraints::always_holds;
 use std::collections::BTreeMap;
 
 impl View {
@@ -29,7 +30,9 @@ impl View {
         }
         workers.retain(|it| facts.hold_of_kind(&ask, &it.worker.spec));
         if workers.is_empty() {
-            return format!("no worker that takes work satisfies {}", ask.constraints.join(" && "));
+            let stated: Vec<&str> =
+                ask.constraints.iter().map(String::as_str).filter(|text| !always_holds(text)).collect();
+            return format!("no worker that takes work satisfies {}", stated.join(" && "));
         }
         if let Err(shortfall) = could_ever_fit(&ask.resources, workers.iter().map(|it| &it.worker.spec)) {
             return format!("it {}", shortfall.message);

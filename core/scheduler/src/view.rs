@@ -18,7 +18,6 @@ use crate::workers::avoided::Avoided;
 use crate::workers::capacity_index::CapacityIndex;
 use crate::workers::spot_pools::SpotPools;
 use muster_model::access::grants::DEFAULT_NAMESPACE;
-use muster_model::compat::version::ClusterVersion;
 use muster_model::cost::budget::{BudgetRow, Scope};
 use muster_model::fabric::{FabricPlace, FabricTree};
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
@@ -114,7 +113,6 @@ pub struct View {
     pub(crate) touched: BTreeSet<WorkerId>,
     /// Workers that take only tasks that yield to their reboot.
     pub(crate) awaiting_reboot: BTreeMap<WorkerId, RebootAdmission>,
-    pub(crate) outdated_readers: crate::exclusions::outdated::OutdatedReaders,
     /// Quarantined devices by UUID.
     pub(crate) sick: BTreeMap<String, Quarantine>,
     pub(crate) breakers: BTreeMap<BreakerKey, Breaker>,
@@ -123,7 +121,6 @@ pub struct View {
     /// Configuration of the pools, and the progress of their scaling.
     pub fleet: Fleet,
     pub scales: BTreeMap<String, PoolScale>,
-    pub version: ClusterVersion,
     /// Machines that take no more tasks without GPUs.
     pub(crate) spared: Spared,
     /// Observed availability of pools with spot workers.
@@ -189,7 +186,6 @@ impl View {
         self.tick = delta.tick;
         self.learn_answers(&delta);
         self.questions.learn(&delta);
-        self.outdated_readers.learn(&delta);
         if let Some(fabric) = delta.fabric {
             self.learn_fabric(fabric);
         }
@@ -280,7 +276,6 @@ impl View {
             self.fleet = fleet;
         }
         self.scales.extend(delta.scales);
-        self.version = delta.version.unwrap_or(self.version);
     }
 
     fn learn_fabric(&mut self, fabric: Arc<FabricTree>) {

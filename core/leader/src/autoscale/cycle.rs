@@ -91,20 +91,8 @@ impl Scaling {
         if !removed.is_empty() {
             pools.to_mut().extend(removed);
         }
-        let mut again_ms = FLEET_AGAIN_MS;
-        if !view.version.rules().is_tagged() && pools.values().any(|pool| pool.burn_in) {
-            // The setting follows as soon as the cluster version is raised.
-            again_ms = 50;
-            pools.to_mut().values_mut().for_each(|pool| pool.burn_in = false);
-        }
-        if !view.version.rules().has_additions_of_0_4()
-            && pools.values().any(|pool| pool.lifetime_ms.is_some())
-        {
-            again_ms = 50;
-            pools.to_mut().values_mut().for_each(|pool| pool.lifetime_ms = None);
-        }
         if (&*pools, &configured.limits) != (&view.fleet.pools, &view.fleet.limits) {
-            self.fleet_due = now + again_ms;
+            self.fleet_due = now + FLEET_AGAIN_MS;
             let (pools, limits) = (pools.into_owned(), configured.limits.clone());
             commands.push(Command::SetFleet { fleet: Box::new(Fleet { pools, limits, ..Fleet::default() }) });
         }

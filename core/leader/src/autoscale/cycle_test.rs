@@ -5,7 +5,6 @@ use crate::leader_test::Rig;
 use crate::{Input, SessionId};
 use muster_model::cluster_event::ClusterEventKind;
 use muster_model::command::{Command, Report, ReportKind};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::workers::device_event::{DeviceEvent, DeviceEventKind};
@@ -337,7 +336,6 @@ fn quarantined_gpu_of_an_idle_worker_causes_a_scale_out() {
 fn repair_that_fails_makes_a_full_pool_replace_the_machine_once() {
     use muster_model::workers::repair::{RepairChange, RepairFault, RepairOffer, RepairStep};
     let mut cloud = Cloud::new(1, 1);
-    cloud.rig.apply(Command::SetVersion { version: muster_model::compat::version::CURRENT });
     cloud.until("a worker", |cloud| cloud.machines.values().any(|machine| machine.worker.is_some()));
     let row = |cloud: &Cloud| cloud.rig.test.state.worker_named("i-1").cloned().expect("it joined");
     let old = row(&cloud);
@@ -510,7 +508,6 @@ fn machine_that_never_joins_is_replaced_at_the_minimum_of_the_providers_group() 
 #[test]
 fn refusal_of_the_provider_is_an_event_and_is_tried_again() {
     let mut cloud = Cloud::new(0, 8);
-    cloud.rig.apply(Command::SetVersion { version: CURRENT });
     cloud.refused = Some("InsufficientInstanceCapacity".to_owned());
     let job = cloud.rig.test.submit(&TestJob::new().task(&[]).amount(GpuAmount::Whole(8)));
     let state = Box::new(cloud.rig.test.state.full_delta());
@@ -571,7 +568,6 @@ fn machine_that_is_not_terminated_delays_no_other_one_and_counts_for_the_maximum
 #[test]
 fn provider_that_fails_for_long_is_an_event_and_that_it_answers_again() {
     let mut cloud = Cloud::new(0, 8);
-    cloud.rig.apply(Command::SetVersion { version: CURRENT });
     cloud.silent = true;
     (0..30).for_each(|_| cloud.second());
     // The first request has not been answered for 20 s. A minute counts from its begin.
@@ -630,7 +626,6 @@ fn desired_capacity_is_sent_once_to_a_provider_that_lists_no_machines() {
 #[test]
 fn autoscaling_keeps_an_idle_machine_while_it_prepares() {
     let mut cloud = Cloud::new(0, 2);
-    cloud.rig.apply(Command::SetVersion { version: CURRENT });
     let spec = TestJob::new().task(&[]).gpus(8).array(2, None).lease(3_600_000).bytes();
     let request = cloud.rig.test.request();
     cloud.rig.apply(Command::Submit { request, spec, parts: 0, forecast_micro_usd: None });

@@ -113,9 +113,6 @@ impl Scaling {
 
     /// Adds changes of the stopped machines to the decision, which brings them into the log.
     pub(super) fn store_stopped(&self, view: &View, decision: &mut Decision) {
-        if !view.version.rules().has_additions_of_0_5() {
-            return;
-        }
         for pool in &mut decision.pools {
             let Some(halted) = self.halted.get(&pool.pool) else { continue };
             let Some(group) = self.groups.get(&pool.pool) else { continue };

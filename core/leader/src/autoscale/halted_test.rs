@@ -2,8 +2,6 @@
 
 use super::cycle_test::{Cloud, POOL};
 use crate::Input;
-use muster_model::command::Command;
-use muster_model::compat::version::CURRENT;
 use muster_model::workers::fleet::PoolSavings;
 use muster_model::workers::resources::GpuAmount;
 use muster_scheduler::autoscale::{InstancePhase, Order};
@@ -31,7 +29,6 @@ fn halt(cloud: &mut Cloud, phase: InstancePhase, delete_stopped: bool) {
 #[test]
 fn suspended_machine_is_deleted_only_after_its_leases() {
     let mut cloud = Cloud::new(1, 1);
-    cloud.rig.apply(Command::SetVersion { version: CURRENT });
     let job = cloud.rig.test.submit(&TestJob::new().task(&[]).amount(GpuAmount::Whole(8)).lease(1_800_000));
     let state = Box::new(cloud.rig.test.state.full_delta());
     cloud.rig.step(Input::Delta(state));
@@ -147,7 +144,6 @@ fn desired_capacity_that_the_provider_ignores_has_a_warning() {
 fn stopped_machine_that_is_started_again_is_kept_by_the_next_leader() {
     for phase in [InstancePhase::Booting, InstancePhase::InService] {
         let mut cloud = Cloud::new(1, 2);
-        cloud.rig.apply(Command::SetVersion { version: CURRENT });
         cloud.until("a worker", |cloud| cloud.machines.values().any(|machine| machine.worker.is_some()));
         halt(&mut cloud, InstancePhase::Stopped, false);
         cloud.duds = true;

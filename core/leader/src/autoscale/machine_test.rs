@@ -4,7 +4,6 @@
 use super::cycle_test::{Cloud, POOL};
 use crate::Input;
 use muster_model::command::Command;
-use muster_model::compat::version::CURRENT;
 use muster_model::cost::accounting::Class;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::queues::queue::{Counted, QueueChange, QueueSetting};
@@ -112,7 +111,6 @@ fn worker_of_a_machine_that_has_ended_is_forgotten_at_once() {
 #[test]
 fn boot_of_a_machine_has_a_cost() {
     let mut cloud = Cloud::new(0, 8);
-    cloud.rig.apply(Command::SetVersion { version: CURRENT });
     submit(&mut cloud);
     cloud.until("its cost", |cloud| {
         let mut accounts = cloud.rig.test.state.ledger().accounts();
@@ -123,7 +121,6 @@ fn boot_of_a_machine_has_a_cost() {
 #[test]
 fn machine_that_never_joins_has_an_event_and_a_cost() {
     let mut cloud = Cloud::new(0, 8);
-    cloud.rig.apply(Command::SetVersion { version: CURRENT });
     cloud.duds = true;
     submit(&mut cloud);
     cloud.until("its termination", |cloud| cloud.record.contains(&Order::Terminate("i-1".to_owned())));
@@ -157,7 +154,6 @@ fn failure_of_a_provider_ends_when_nothing_is_wanted_of_it() {
 #[test]
 fn pool_that_is_no_longer_configured_keeps_its_price_while_it_has_workers() {
     let mut cloud = Cloud::new(1, 1);
-    cloud.rig.apply(Command::SetVersion { version: CURRENT });
     cloud.until("a worker", |cloud| cloud.machines.values().any(|machine| machine.worker.is_some()));
     cloud.rig.step(Input::Fleet(Box::default()));
     (0..10).for_each(|_| cloud.second());
@@ -191,7 +187,6 @@ fn quota_that_is_not_lent_gets_a_machine_beside_that_of_the_waiting_task() {
 /// A pool with at most `max` machines, and a queue that lends nothing of its quota of one machine.
 fn with_reserve(max: u32) -> Cloud {
     let mut cloud = Cloud::new(0, max);
-    cloud.rig.apply(Command::SetVersion { version: CURRENT });
     let settings =
         vec![QueueSetting::Nominal(Counted::Gpus, Some(8_000)), QueueSetting::Lend(Counted::Gpus, Some(0))];
     let request = cloud.rig.test.request();
@@ -203,7 +198,6 @@ fn with_reserve(max: u32) -> Cloud {
 #[test]
 fn late_target_of_a_removed_pool_stays_known_to_the_leader() {
     let mut cloud = Cloud::new(1, 1);
-    cloud.rig.apply(Command::SetVersion { version: CURRENT });
     cloud.until("a worker", |cloud| cloud.machines.values().any(|machine| machine.worker.is_some()));
     cloud.rig.step(Input::Fleet(Box::default()));
     (0..10).for_each(|_| cloud.second());
@@ -232,7 +226,6 @@ fn group_grows_only_after_a_check_of_the_leadership_even_a_slow_one() {
 #[test]
 fn notice_in_a_full_pool_replaces_the_machine_before_its_deadline_and_keeps_the_rest_of_the_gang() {
     let mut cloud = Cloud::new(0, 2);
-    cloud.rig.apply(Command::SetVersion { version: CURRENT });
     // The provider is slower to terminate the machine than the other one is to count as idle.
     cloud.ignored = Some("i-1");
     let job = cloud.rig.test.submit(&TestJob::new().task(&[]).amount(GpuAmount::Whole(8)).workers(2, 2));

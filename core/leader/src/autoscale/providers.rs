@@ -141,9 +141,7 @@ impl Scaling {
                 if let Some(started) = started {
                     let ms = joined.since(started);
                     self.boots.insert(pool.clone(), ms);
-                    if view.version.rules().complete_books() {
-                        commands.push(Command::ChargeBoot { pool: pool.clone(), ms });
-                    }
+                    commands.push(Command::ChargeBoot { pool: pool.clone(), ms });
                 }
             }
         }

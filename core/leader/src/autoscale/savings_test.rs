@@ -3,7 +3,6 @@
 use crate::leader_test::Rig;
 use crate::{Input, SessionId};
 use muster_model::command::{Command, Report, ReportKind};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::WorkerId;
 use muster_model::jobs::attempt::{Attempt, Outcome, StopReason};
 use muster_model::queues::queue::{ALL_QUEUES, QueueChange, QueueSetting};
@@ -50,7 +49,6 @@ fn seconds(rig: &mut Rig, count: u64) {
 fn running(savings: PoolSavings) -> Rig {
     let mut rig = Rig::new();
     rig.open_of(1, 1, "a");
-    rig.apply(Command::SetVersion { version: CURRENT });
     let (request, settings) = (rig.test.request(), vec![QueueSetting::Preemption(Some(true))]);
     let change = Box::new(QueueChange::Set { queue: ALL_QUEUES.to_owned(), settings });
     rig.apply(Command::ChangeQueue { request, change });

@@ -121,7 +121,6 @@ mod tests {
     use super::*;
 
     use muster_model::command::{Report, ReportKind};
-    use muster_model::compat::version::CURRENT;
     use muster_model::ids::{Token, WorkerId};
     use muster_model::jobs::attempt::Outcome;
     use muster_model::jobs::flaw::{KeptFiles, Remnant};
@@ -132,7 +131,6 @@ mod tests {
     fn scale_in_names_the_jobs_whose_kept_files_it_destroys() {
         let mut test = TestState::with_worker(0);
         let worker = |test: &TestState| test.state.worker(WorkerId(1)).expect("a worker").clone();
-        test.apply(Command::SetVersion { version: CURRENT });
         let pools = [(worker(&test).spec.pool, PoolSpec::default())].into();
         test.apply(Command::SetFleet { fleet: Box::new(Fleet { pools, ..Fleet::default() }) });
         let at = at(test.submit(&TestJob::new().task(&[])), 0, 0);

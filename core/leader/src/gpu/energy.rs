@@ -72,7 +72,7 @@ impl GpuEnergy {
 
     /// A worker measured its devices. Each value stands for the time since the previous one.
     pub fn on_measured(&mut self, view: &View, tick: Tick, worker: WorkerId, power: &[GpuPower]) {
-        if power.is_empty() || !view.version.rules().has_additions_of_0_6() {
+        if power.is_empty() {
             return;
         }
         let Some(known) = view.workers.get(&worker) else { return };

@@ -75,7 +75,7 @@ impl ForeignMemories {
             let stored = view.workers.get(worker).map(|known| &known.worker.foreign_memory);
             let is_stored = stored.is_none_or(|stored| *stored == verdict.held);
             let may_propose = verdict.proposed_at.is_none_or(|at| now >= at + PROPOSE_EVERY_MS);
-            if !is_stored && may_propose && view.version.rules().has_additions_of_0_6() {
+            if !is_stored && may_propose {
                 verdict.proposed_at = Some(now);
                 commands.push(Command::SetForeignMemory { worker: *worker, held: verdict.held.clone() });
             }

@@ -133,7 +133,7 @@ impl IdleGpus {
             self.next_judgement = now + JUDGE_EVERY_MS;
             let Judgement { verdicts, yielding } = self.judge(view, now, tick);
             has_new = view.confirm_idle(yielding);
-            if !verdicts.is_empty() && view.version.rules().has_additions_of_0_6() {
+            if !verdicts.is_empty() {
                 commands.push(Command::JudgeIdle { verdicts });
             }
         }

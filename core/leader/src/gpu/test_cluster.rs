@@ -2,7 +2,6 @@
 
 use crate::{GpuUse, Input, Leader, Output, SessionId};
 use muster_model::command::{Command, Report, ReportKind};
-use muster_model::compat::version::CURRENT;
 use muster_model::cost::accounting::Class;
 use muster_model::cost::accounting::energy::GpuPower;
 use muster_model::ids::{JobId, Token, WorkerId};
@@ -44,10 +43,8 @@ impl TestCluster {
     /// One worker for each list, with GPUs of these sizes in GiB. Preemption is on.
     pub fn new(workers: &[&[u64]]) -> Self {
         let mut test = TestState::new();
-        test.apply(Command::SetVersion { version: CURRENT });
         for (number, sizes) in (1..).zip(workers) {
             let mut spec = worker_spec(&format!("w{number}"), 64, sizes.len());
-            spec.version = env!("CARGO_PKG_VERSION").to_owned();
             spec.devices.iter_mut().zip(*sizes).for_each(|(device, gib)| device.memory = gib * GIB);
             test.apply(Command::Register {
                 spec: Box::new(spec),

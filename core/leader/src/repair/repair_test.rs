@@ -4,7 +4,6 @@ mod reboots;
 
 use super::{Surroundings, Voters, due};
 use muster_model::command::Command;
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::{Outcome, StopReason};
 use muster_model::time::Tick;
@@ -49,7 +48,6 @@ impl TestSite {
             is_store_away: false,
             history: String::new(),
         };
-        site.apply(Command::SetVersion { version: CURRENT });
         site.register(1, "a", 4);
         site
     }

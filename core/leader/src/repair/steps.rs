@@ -226,7 +226,7 @@ impl RepairCase<'_> {
         match step {
             RepairStep::GiveUp { .. } => Some(step),
             RepairStep::Drain(_) => self.drain_when_useful(step, slots),
-            _ if slots.admit_reset(self.worker) => Some(step),
+            _ if RepairSlots::admit_reset(self.worker) => Some(step),
             _ => self.wait_at_limit(),
         }
     }
@@ -235,13 +235,13 @@ impl RepairCase<'_> {
     fn drain_when_useful(&self, drain: RepairStep, slots: &mut RepairSlots<'_>) -> Option<RepairStep> {
         if !slots.has_prospect(self.worker) {
             if self.repair.wait.is_some() { Some(RepairStep::EndWait) } else { self.wait_at_limit() }
-        } else if let Some(obstacle) = self.obstacle() {
+        } else if let Some(obstacle) = self.tenants().obstacle() {
             self.wait_for_tasks(obstacle)
         } else if self.majority == OtherMajority::Absent {
             self.wait(NO_MAJORITY)
         } else if slots.take(self.worker) {
             Some(drain)
-        } else if self.repair.wait.is_none() && self.drains_late() {
+        } else if self.repair.wait.is_none() {
             // Its turn comes without an operator, and a long task that started now would make it miss that.
             Some(RepairStep::AwaitTasks(Vec::new()))
         } else {
@@ -254,21 +254,13 @@ impl RepairCase<'_> {
         self.wait(if is_zero { LIMIT_IS_ZERO } else { AT_LIMIT })
     }
 
-    fn drains_late(&self) -> bool {
-        self.state.rules().repairs_drain_late()
-    }
-
-    fn obstacle(&self) -> Option<Departure> {
-        self.tenants().obstacle().filter(|_| self.drains_late())
-    }
-
     fn reboot_reason(&self) -> &str {
         self.repair.reboot_reason.as_deref().unwrap_or(NEEDS_REBOOT)
     }
 
     /// Tells the owners of the tasks that cannot leave now, and later the operators.
     fn wait_for_tasks(&self, last: Departure) -> Option<RepairStep> {
-        if last <= Departure::Now || !self.drains_late() {
+        if last <= Departure::Now {
             return self.wait(last.text());
         }
         let tenants = self.tenants();
@@ -306,7 +298,7 @@ impl RepairCase<'_> {
                  {AFTER_MANUAL_REBOOT}"
             );
             RepairStep::GiveUp { why, stays_out: false }
-        } else if self.repair.phase != RepairPhase::Waiting && self.drains_late() {
+        } else if self.repair.phase != RepairPhase::Waiting {
             // Its reset has not counted for the limit of the pool.
             RepairStep::Defer(why.to_owned())
         } else {
@@ -326,7 +318,7 @@ impl RepairCase<'_> {
         let last = self.tenants().last_departure();
         if self.majority == OtherMajority::Impossible || self.is_reboot_off() {
             Some(self.reboot_because(NEEDS_REBOOT))
-        } else if self.obstacle().is_some() && self.worker.faults.defects.all.is_empty() {
+        } else if self.tenants().obstacle().is_some() && self.worker.faults.defects.all.is_empty() {
             // A machine whose checks fail stays drained.
             Some(RepairStep::Defer(self.reboot_reason().to_owned()))
         } else if last.is_some() && self.around.is_store_away {
@@ -347,9 +339,7 @@ impl RepairCase<'_> {
         let Surroundings { now, term, .. } = self.around;
         let waited_ms = now.since(self.record.last_reboot.as_ref()?.at);
         match &self.repair.result {
-            Some(WorkResult::Failed(why))
-                if self.repair.reboot_retries < REBOOT_RETRIES && self.drains_late() =>
-            {
+            Some(WorkResult::Failed(why)) if self.repair.reboot_retries < REBOOT_RETRIES => {
                 (waited_ms >= SHUTDOWN_MS).then(|| RepairStep::RetryReboot(why.clone()))
             }
             Some(WorkResult::Failed(why)) => {

@@ -2,8 +2,7 @@
 
 use crate::leader_test::Rig;
 use crate::{Input, SessionId};
-use muster_model::command::{Command, Report, ReportKind};
-use muster_model::compat::version::CURRENT;
+use muster_model::command::{Report, ReportKind};
 use muster_model::ids::WorkerId;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
@@ -14,13 +13,12 @@ use muster_model::workers::server_question::{ANSWERED, QuestionStage};
 use muster_state::test_state::{TestJob, at};
 
 fn outage() -> Outcome {
-    Outcome::Launch(CauseKind::Input.because("503").during_outage("hub:80", None).under(CURRENT.rules()))
+    Outcome::Launch(CauseKind::Input.because("503").during_outage("hub:80", None).reported())
 }
 
 /// A new leader of a cluster in which the only task has met an outage.
 fn after_outage() -> Rig {
     let mut rig = Rig::new();
-    rig.test.apply(Command::SetVersion { version: CURRENT });
     let job = rig.test.submit(&TestJob::new().task(&[]));
     rig.test.run(at(job, 0, 0), outage());
     elect(&mut rig, 2);

@@ -8,7 +8,6 @@ use muster_model::artifacts::artifact::Artifact;
 use muster_model::artifacts::blob::BlobId;
 use muster_model::automation::notify::NotifyChange;
 use muster_model::command::{Command, Report, ReportKind};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, TaskNo, Token};
 use muster_model::jobs::attempt::{Outcome, StopReason};
 use muster_model::jobs::job_spec::JobSpec;
@@ -37,9 +36,7 @@ struct Test(TestState);
 
 impl Test {
     fn new() -> Self {
-        let mut test = TestState::with_worker(0);
-        test.apply(Command::SetVersion { version: CURRENT });
-        Self(test)
+        Self(TestState::with_worker(0))
     }
 
     fn try_submit(&mut self, spec: &JobSpec) -> Reply {

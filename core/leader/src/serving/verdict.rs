@@ -162,7 +162,7 @@ pub fn why_missing(name: &str) -> String {
     let why = if plain(name).starts_with(METRICS) {
         "the replicas have not written it to $MUSTER_METRICS_FILE, or its last value is NaN or infinite"
     } else {
-        "no answer has come that far at a gateway of version 0.3.0 or later"
+        "no answer has come that far at a gateway"
     };
     format!("`stop_if` has no value for {name}: {why}")
 }

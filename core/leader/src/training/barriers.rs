@@ -121,7 +121,7 @@ impl Barriers {
             for attempt in attempts {
                 if state == BarrierState::Open && self.is_ready(attempt) {
                     self.release(sessions, attempt.token);
-                } else if view.version.rules().barriers_are_recorded() {
+                } else {
                     commands.extend(self.new_readiness(attempt, tick));
                 }
             }

@@ -4,16 +4,13 @@ use super::groups_test::{elect, placed};
 use crate::Input;
 use crate::leader_test::Rig;
 use muster_model::command::Command;
-use muster_model::compat::version::{CURRENT, ClusterVersion};
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::{Outcome, StopReason};
 use muster_model::training::slow_start::{Readiness, StartVitals};
 use muster_model::training::vitals::Vitals;
 use muster_model::workers::instruction::{Instruction, LaunchOrder};
-use muster_model::workers::worker::{Incarnation, WorkerSpec};
+use muster_model::workers::worker::Incarnation;
 use muster_state::test_state::{TestJob, at, worker_spec};
-
-const PROGRAM: &str = env!("CARGO_PKG_VERSION");
 
 /// A second later, the worker reports that these attempts have been ready for `quiet_ms`.
 fn report_ready(rig: &mut Rig, worker: u64, tokens: &[u64], quiet_ms: u64) {
@@ -39,12 +36,11 @@ fn orders(rig: &Rig) -> Vec<&LaunchOrder> {
     started.collect()
 }
 
-/// A gang with packages on two connected workers, and its token. The second worker runs `program`.
-fn gang(version: ClusterVersion, program: &str) -> (Rig, u64) {
+/// A gang with packages on two connected workers, and its token.
+fn gang() -> (Rig, u64) {
     let mut rig = Rig::new();
-    rig.apply(Command::SetVersion { version });
-    for (name, program) in [("w1", PROGRAM), ("w2", program)] {
-        let spec = Box::new(WorkerSpec { version: program.to_owned(), ..worker_spec(name, 8, 0) });
+    for name in ["w1", "w2"] {
+        let spec = Box::new(worker_spec(name, 8, 0));
         rig.apply(Command::Register { spec, incarnation: Incarnation("a".to_owned()), held: Vec::new() });
     }
     let job = rig.test.submit(&TestJob::new().task(&[]).packages().workers(2, 2));
@@ -67,31 +63,19 @@ fn barrier_of_a_group_opens_when_all_are_ready() {
         report_ready(&mut rig, 1, &[token], 0);
         assert_eq!(proceeding(&rig), expected);
     }
-    let order = orders(&rig)[0];
-    assert!(order.has_barrier && order.group.as_ref().is_some_and(|group| group.has_barrier));
+    assert!(orders(&rig)[0].has_barrier);
 }
 
 #[test]
 fn barrier_of_a_gang_records_the_late_rank_and_opens_with_it() {
-    let (mut rig, token) = gang(CURRENT, PROGRAM);
+    let (mut rig, token) = gang();
+    assert_eq!(Vec::from_iter(orders(&rig).iter().map(|order| order.has_barrier)), [true, true]);
     report_ready(&mut rig, 1, &[token], 1_000);
     let known = rig.test.state.attempt(Token(token)).expect("live").verdicts.readiness.clone();
     assert_eq!(known, Some(Box::new(Readiness { ready_ranks: 1, late_ranks: vec![1] })));
     assert_eq!(proceeding(&rig), 0);
     report_ready(&mut rig, 2, &[token], 0);
     assert_eq!(proceeding(&rig), 2);
-}
-
-#[test]
-fn barrier_of_a_gang_is_in_the_store_during_an_upgrade() {
-    for (version, program, expected) in
-        [(CURRENT, PROGRAM, true), (CURRENT, "0.4.0", false), (ClusterVersion(4), PROGRAM, false)]
-    {
-        let (rig, _) = gang(version, program);
-        let mut found: Vec<bool> = orders(&rig).iter().map(|order| order.has_barrier).collect();
-        found.dedup();
-        assert_eq!(found, [expected], "{version} {program}");
-    }
 }
 
 #[test]

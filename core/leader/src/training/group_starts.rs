@@ -24,12 +24,7 @@ pub(super) fn joins_running(view: &View, attempt: &Attempt) -> bool {
 }
 
 /// `None` for an attempt outside of groups.
-pub(crate) fn order(
-    view: &View,
-    attempt: &Attempt,
-    rank: u32,
-    needs_barrier: bool,
-) -> Option<Box<GroupOrder>> {
+pub(crate) fn order(view: &View, attempt: &Attempt, rank: u32) -> Option<Box<GroupOrder>> {
     let at = attempt.at;
     let group = view.groups.get(&view.group_id(at.job, at.task)?)?;
     let spec = &view.job(at.job)?.spec;
@@ -40,6 +35,5 @@ pub(crate) fn order(
     let master = common.gang.is_none().then(|| Endpoint { port: attempt.port, ..own.clone() });
     // A replacement would get the same port again.
     let free_ports = master.iter().chain(common.restarts_group().then_some(own)).map(|it| it.port).collect();
-    let has_barrier = needs_barrier && !joins_running(view, attempt);
-    Some(Box::new(GroupOrder { master, free_ports, has_barrier }))
+    Some(Box::new(GroupOrder { master, free_ports, ..GroupOrder::default() }))
 }

@@ -3,7 +3,6 @@
 use crate::Input;
 use crate::leader_test::Rig;
 use muster_model::command::{Command, Placement, Report, ReportKind};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::{Outcome, StopReason};
 use muster_model::jobs::flaw::Remnant;
@@ -13,8 +12,7 @@ use muster_model::training::group::PeerState;
 use muster_model::training::stall::StallAction;
 use muster_model::training::vitals::{Rhythm, Vitals};
 use muster_model::workers::instruction::Instruction;
-use muster_model::workers::worker::{Incarnation, WorkerSpec};
-use muster_state::test_state::{TestJob, at, worker_spec};
+use muster_state::test_state::{TestJob, at};
 
 const STALLED: Option<StopReason> = Some(StopReason::Stalled);
 
@@ -25,10 +23,6 @@ pub(super) fn placed() -> Rig {
 
 fn placed_with(replaced: &[u32]) -> Rig {
     let mut rig = Rig::new();
-    rig.apply(Command::SetVersion { version: CURRENT });
-    let spec =
-        Box::new(WorkerSpec { version: env!("CARGO_PKG_VERSION").to_owned(), ..worker_spec("w1", 8, 0) });
-    rig.apply(Command::Register { spec, incarnation: Incarnation("a".to_owned()), held: Vec::new() });
     let job = TestJob::new().task(&[]).packages().array(3, None).retry(9, 0).stall(StallAction::Restart);
     rig.test.submit(&job.group(&[0], None, replaced));
     let placements = (0..3).map(|i| Placement::single(at(1, 0, i), Seat::whole(WorkerId(1), &[]))).collect();

@@ -22,8 +22,6 @@ const ROUND_HOSTS: usize = 600_000;
 const WINDOW_HOSTS: usize = 2 * ROUND_HOSTS;
 /// After this time, an unconfirmed start instruction counts as lost, ms.
 pub(crate) const UNCONFIRMED_MS: u64 = 5_000;
-/// A part of a checkpoint has the size of this many hosts.
-const HOSTS_PER_PART: usize = 3;
 /// This many packed hosts have the size of one that is not packed.
 const PACKED_PER_HOST: usize = 3;
 
@@ -35,8 +33,6 @@ pub(crate) fn is_large(attempt: &Attempt) -> bool {
 #[derive(Default)]
 pub(crate) struct Shared {
     pub gang: OnceCell<Arc<GangOrder>>,
-    pub gang_as_list: OnceCell<Arc<GangOrder>>,
-    pub gang_as_columns: OnceCell<Arc<GangOrder>>,
     /// The names of the workers, and their list in the notation of Slurm.
     pub nodes: OnceCell<(Vec<String>, String)>,
     /// The variables of the components of a heterogeneous job.
@@ -46,7 +42,6 @@ pub(crate) struct Shared {
     pub last_save: OnceCell<crate::preemption::LastSave>,
     pub lacks_part: OnceCell<bool>,
     pub part_totals: OnceCell<muster_model::jobs::checkpoint::PartTotals>,
-    pub knows_barrier: OnceCell<bool>,
 }
 
 /// The work for the next round. Heartbeats and repeated reports restore it after an election.
@@ -122,11 +117,7 @@ impl Leader {
     fn start_size(&self, token: Token, worker: WorkerId) -> Option<usize> {
         let live = self.view.live.get(&token)?;
         let (rank, _) = live.attempt.seat_on(worker)?;
-        let resumed =
-            live.attempt.progress.restored_in(&live.kept).filter(|_| !self.knows_part_totals(worker));
-        let per_host = if self.host_packing(&live.attempt, worker).is_some() { PACKED_PER_HOST } else { 1 };
-        let size =
-            live.attempt.seats.len() / per_host + resumed.map_or(0, |kept| kept.parts.len() * HOSTS_PER_PART);
+        let size = live.attempt.seats.len() / PACKED_PER_HOST;
         (state_of(&live.attempt, rank) == AttemptState::Starting).then_some(size)
     }
 }

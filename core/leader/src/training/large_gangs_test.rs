@@ -4,14 +4,13 @@ use crate::leader_test::Rig;
 use crate::training::large_gangs::{ROUND_MS, UNCONFIRMED_MS};
 use crate::{Input, SessionId};
 use muster_model::command::{Command, Report, ReportKind};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::Token;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::checkpoint::{Part, SaveAnswer, Saved};
 use muster_model::jobs::gang::SMALL_MAX;
 use muster_model::training::protection::Mark;
 use muster_model::workers::instruction::Instruction;
-use muster_model::workers::worker::{Incarnation, WorkerSpec};
+use muster_model::workers::worker::Incarnation;
 use muster_state::test_state::{TestJob, at, worker_spec};
 use std::ops::{Range, RangeInclusive};
 
@@ -43,14 +42,9 @@ fn saved(step: u64) -> ReportKind {
 
 /// A gang after its first round. Each session has the number of its worker.
 fn placed(ranks: u32) -> (Rig, Token) {
-    placed_on(Rig::new(), ranks, |_| "")
-}
-
-/// `program` gives the version of each worker but the first.
-fn placed_on(mut rig: Rig, ranks: u32, program: fn(u32) -> &'static str) -> (Rig, Token) {
+    let mut rig = Rig::new();
     for worker in 2..=ranks {
-        let version = program(worker).to_owned();
-        let spec = Box::new(WorkerSpec { version, ..worker_spec(&format!("w{worker}"), 8, 0) });
+        let spec = Box::new(worker_spec(&format!("w{worker}"), 8, 0));
         rig.apply(Command::Register { spec, incarnation: Incarnation("a".to_owned()), held: Vec::new() });
     }
     let job = rig.test.submit(&TestJob::new().task(&[]).workers(ranks, ranks));
@@ -81,41 +75,28 @@ fn started(rig: &mut Rig) -> Vec<u64> {
 
 #[test]
 fn further_ranks_start_when_earlier_ones_are_confirmed() {
-    let (mut rig, token) = placed(1_200);
-    assert_eq!(started(&mut rig), Vec::from_iter(1..=1_000));
+    let (mut rig, token) = placed(2_400);
+    assert_eq!(started(&mut rig), Vec::from_iter(1..=1_500));
     beat(&mut rig, 1..=50, &[token]);
-    assert_eq!(started(&mut rig), Vec::from_iter(1_001..=1_050));
+    assert_eq!(started(&mut rig), Vec::from_iter(1_501..=1_550));
     rig.now += UNCONFIRMED_MS;
-    assert_eq!(started(&mut rig), Vec::from_iter(1_051..=1_200), "silent workers block no rank");
+    assert_eq!(started(&mut rig), Vec::from_iter(1_551..=2_400), "silent workers block no rank");
 }
 
 #[test]
-fn packed_hosts_reach_only_workers_that_can_unpack_them() {
-    let mut rig = Rig::new();
-    rig.apply(Command::SetVersion { version: CURRENT });
-    let (mut rig, _) = placed_on(rig, RANKS, |worker| match worker {
-        2 => "0.3.0",
-        3 => "0.4.0",
-        _ => "0.5.0",
-    });
+fn hosts_of_a_large_gang_are_packed() {
+    let (mut rig, _) = placed(RANKS);
     rig.now += ROUND_MS;
     rig.settle();
-    let start_of = |session| {
-        let starts = rig.told.iter().filter(|(_, it)| matches!(it, Instruction::Start(_)));
-        starts.clone().find(|(to, _)| *to == session).expect("a start").1.clone()
-    };
+    let (_, mut start) =
+        rig.told.drain(..).find(|(_, it)| matches!(it, Instruction::Start(_))).expect("a start");
     let gang = |instruction: &Instruction| match instruction {
         Instruction::Start(order) => order.launch.gang.clone().expect("a gang"),
         other => panic!("{other:?}"),
     };
-    let old = gang(&start_of(2));
-    assert_eq!((old.hosts.len(), old.packed_hosts.len()), (SMALL_MAX + 1, 0));
-    for (session, is_in_columns) in [(3, false), (4, true)] {
-        let mut new = start_of(session);
-        assert_eq!((gang(&new).hosts.len(), gang(&new).is_in_columns), (0, is_in_columns));
-        new.unpack_hosts().expect("unpacked");
-        assert_eq!(gang(&new), old);
-    }
+    assert!(gang(&start).hosts.is_empty());
+    start.unpack_hosts().expect("unpacked");
+    assert_eq!(gang(&start).hosts.len(), SMALL_MAX + 1);
 }
 
 #[test]

@@ -2,7 +2,6 @@
 //! and apply take.
 
 use crate::step::Leader;
-use muster_model::compat::version::understood_by;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::Attempt;
 use muster_model::jobs::batch_change::Reach;
@@ -17,13 +16,10 @@ pub(crate) fn has_saved_for_move(attempt: &Attempt) -> bool {
 
 impl Leader {
     /// Each leader repeats the request after each heartbeat. The worker knows it by its number, and signals once.
-    /// An older worker does not get it, so the move can only follow a regular save there.
     pub(crate) fn request_save(&mut self, token: Token, worker: WorkerId) {
         if !self.view.moves.is_empty()
             && let Some(mover) = self.view.mover(token)
             && let Some(request) = mover.attempt.open_save_request()
-            && let Some(known) = self.view.workers.get(&worker)
-            && understood_by(&known.worker.spec.version).rules().tasks_move()
         {
             let signal = mover.common.stop.signal;
             self.sessions.send_to(
@@ -46,21 +42,19 @@ mod tests {
     use crate::Input;
     use crate::leader_test::Rig;
     use muster_model::command::Command;
-    use muster_model::compat::version::CURRENT;
     use muster_model::jobs::placement::Seat;
     use muster_model::queues::queue::{QueueChange, QueueSetting};
     use muster_model::training::moves::{MoveStep, PlannedMove, Room};
-    use muster_model::workers::worker::{Incarnation, WorkerSpec};
+    use muster_model::workers::worker::Incarnation;
     use muster_state::test_state::{TestJob, at, stored, whole, worker_spec};
 
     /// A new leader that has asked job 1 to save for job 2, and the token of that attempt.
     fn asking_leader() -> (Rig, u64) {
         let mut rig = Rig::new();
         let test = &mut rig.test;
-        let spec = WorkerSpec { version: env!("CARGO_PKG_VERSION").to_owned(), ..worker_spec("w2", 8, 1) };
+        let spec = worker_spec("w2", 8, 1);
         let incarnation = Incarnation("a".to_owned());
         test.apply(Command::Register { spec: Box::new(spec), incarnation, held: Vec::new() });
-        test.apply(Command::SetVersion { version: CURRENT });
         let small = at(test.submit(&TestJob::new().task(&[]).cpus(4_000).saves_on_signal()), 0, 0);
         let large = at(test.submit(&TestJob::new().task(&[]).cpus(8_000).gpus(1)), 0, 0);
         let settings = vec![QueueSetting::Moves(Some(true)), QueueSetting::MinRun(Some(0))];

@@ -2,7 +2,6 @@
 
 use crate::io::SessionId;
 use crate::step::Leader;
-use muster_format::Format;
 use muster_model::ids::Token;
 use muster_model::workers::instruction::Instruction;
 
@@ -23,7 +22,7 @@ impl Leader {
     }
 
     pub(crate) fn open_peer_port(&mut self, session: SessionId) {
-        if self.has_local_checkpoints && self.format_of(session) == Format::Tagged {
+        if self.has_local_checkpoints {
             self.sessions.send(session, Instruction::AcceptCopies);
         }
     }

@@ -54,14 +54,7 @@ impl Leader {
         let all = self.view.successors.on_worker(worker).take(ORDERS_MAX);
         let orders: Vec<PrepareOrder> = all.filter_map(|it| self.prepare_order(it, &mut totals)).collect();
         self.prepared_totals = totals;
-        let instruction = if self.knows_next_attempts(worker) {
-            Some(Instruction::PrepareAll { orders })
-        } else {
-            self.older_preparation(session, orders)
-        };
-        if let Some(instruction) = instruction {
-            self.sessions.send(session, instruction);
-        }
+        self.sessions.send(session, Instruction::PrepareAll { orders });
     }
 
     /// `None` if the job is gone or its templates fail. The start of the attempt reports that.
@@ -75,7 +68,7 @@ impl Leader {
         launch.question = Some(QuestionOrder { is_for_gpus });
         launch.restart_count = last.attempt.number;
         launch.resume = next_resume(&last.kept, None, launch.checkpoint.dir.is_some())
-            .and_then(|checkpoint| resume_order(checkpoint, rank.unwrap_or(0), Some(totals)));
+            .and_then(|checkpoint| resume_order(checkpoint, rank.unwrap_or(0), totals));
         let inputs = last.inputs.iter().flat_map(|input| &input.manifests).map(|(_, manifest)| *manifest);
         Some(PrepareOrder {
             job: at.job,

@@ -3,23 +3,20 @@
 use crate::Input;
 use crate::leader_test::Rig;
 use muster_model::command::{Command, Report, ReportKind};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, WorkerId};
 use muster_model::jobs::attempt::{Attempt, Outcome};
 use muster_model::workers::instruction::{Instruction, NextAttempt};
 use muster_model::workers::notice::{Notice, NoticeKind, NoticeSource};
-use muster_model::workers::worker::{Incarnation, WorkerSpec};
+use muster_model::workers::worker::Incarnation;
 use muster_state::test_state::{TestJob, at, stored, worker_spec};
-
-const OWN: &str = env!("CARGO_PKG_VERSION");
 
 /// A task that fills a worker with 8 CPUs.
 fn training() -> TestJob {
     TestJob::new().task(&[]).cpus(8_000).packages().lease(60_000)
 }
 
-fn join(rig: &mut Rig, worker: u64, cpus: u64, version: &str) {
-    let spec = WorkerSpec { version: version.to_owned(), ..worker_spec(&format!("w{worker}"), cpus, 0) };
+fn join(rig: &mut Rig, worker: u64, cpus: u64) {
+    let spec = worker_spec(&format!("w{worker}"), cpus, 0);
     let incarnation = Incarnation("a".to_owned());
     rig.apply(Command::Register { spec: Box::new(spec), incarnation, held: Vec::new() });
     rig.open_of(worker, worker, "a");
@@ -46,8 +43,7 @@ fn report(rig: &mut Rig, kind: &ReportKind) {
 
 fn running(workers: u64, job: &TestJob) -> Rig {
     let mut rig = Rig::new();
-    rig.apply(Command::SetVersion { version: CURRENT });
-    (1..=workers).for_each(|worker| join(&mut rig, worker, 8, OWN));
+    (1..=workers).for_each(|worker| join(&mut rig, worker, 8));
     submit(&mut rig, job);
     report(&mut rig, &ReportKind::Running);
     rig
@@ -93,13 +89,13 @@ fn ranks(rig: &Rig, worker: u64) -> Vec<Option<u32>> {
 #[test]
 fn preparation_fills_the_lease_of_a_lost_worker_and_decides_the_placement() {
     let mut rig = running(1, &training());
-    join(&mut rig, 2, 64, OWN);
+    join(&mut rig, 2, 64);
     pass(&mut rig, 12, &[2]);
     assert!(expected(&rig, 2)[0].launch.process.packages.is_some());
     assert_eq!(rig.leader.preparing_workers(JobId(1))[0].workers, [WorkerId(2)]);
 
     // This worker fits more tightly.
-    join(&mut rig, 3, 8, OWN);
+    join(&mut rig, 3, 8);
     pass(&mut rig, 49, &[2, 3]);
     assert_eq!(attempt(&rig).number, 1, "the lease is not over");
     pass(&mut rig, 3, &[2, 3]);
@@ -125,7 +121,7 @@ fn preparation_holds_no_room_and_goes_to_a_worker_that_joins() {
     let mut rig = running(2, &training());
     pass(&mut rig, 12, &[2]);
     submit(&mut rig, &training());
-    join(&mut rig, 3, 8, OWN);
+    join(&mut rig, 3, 8);
     pass(&mut rig, 1, &[2, 3]);
     assert_eq!([ranks(&rig, 2), ranks(&rig, 3)], [vec![], vec![Some(0)]]);
 }
@@ -133,7 +129,7 @@ fn preparation_holds_no_room_and_goes_to_a_worker_that_joins() {
 #[test]
 fn preparation_spreads_tasks_and_obeys_their_constraints() {
     let mut rig = running(1, &training().cpus(4_000).array(2, None).constraint("worker.name != 'w2'"));
-    (2..=4).for_each(|worker| join(&mut rig, worker, 4, OWN));
+    (2..=4).for_each(|worker| join(&mut rig, worker, 4));
     pass(&mut rig, 12, &[2, 3, 4]);
     assert_eq!([2, 3, 4].map(|worker| expected(&rig, worker).len()), [0, 1, 1]);
 }
@@ -207,16 +203,6 @@ fn preparation_continues_with_the_next_leader() {
 }
 
 #[test]
-fn preparation_reaches_an_older_worker_in_its_form() {
-    let mut rig = running(1, &TestJob::new().task(&[]).lease(60_000));
-    report(&mut rig, &ReportKind::Saved(stored(5, 1)));
-    join(&mut rig, 2, 8, "0.4.0");
-    pass(&mut rig, 12, &[2]);
-    assert!(expected(&rig, 2).is_empty());
-    assert!(rig.told.iter().any(|(_, it)| matches!(it, Instruction::Prepare(order) if order.next.is_none())));
-}
-
-#[test]
 fn preparation_of_a_gang_lets_survivors_run_for_the_lease_and_no_longer() {
     let mut rig = running(3, &training().workers(2, 2));
     report(&mut rig, &ReportKind::Saved(stored(5, 1)));
@@ -263,7 +249,7 @@ fn preparation_that_ended_between_two_sessions_is_ended_in_the_new_one() {
     let mut rig = running(2, &training());
     pass(&mut rig, 12, &[2]);
     assert_eq!(ranks(&rig, 2), [Some(0)]);
-    join(&mut rig, 3, 8, OWN);
+    join(&mut rig, 3, 8);
     rig.step(Input::SessionClosed { session: crate::SessionId(2) });
     pass(&mut rig, 2, &[3]);
     assert_eq!(ranks(&rig, 3), [Some(0)]);

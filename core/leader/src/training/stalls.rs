@@ -72,16 +72,11 @@ struct Watched {
 
 impl Stalls {
     pub fn on_vitals(&mut self, view: &View, now: u64, worker: WorkerId, all: Vec<Vitals>) {
-        if !view.version.rules().is_tagged() {
-            return;
-        }
         for vitals in all {
             let Some(attempt) = view.live.get(&vitals.token).map(|live| &live.attempt) else { continue };
             let Some((rank, _)) = attempt.seat_on(worker) else { continue };
             if let Some(start) = &vitals.start {
-                if view.version.rules().has_additions_of_0_4() {
-                    self.starts.on_vitals(attempt.token, rank, now, (**start).clone());
-                }
+                self.starts.on_vitals(attempt.token, rank, now, (**start).clone());
                 continue;
             }
             let is_new = !self.watched.contains_key(&attempt.token);
@@ -124,13 +119,7 @@ impl Stalls {
             if attempt.state != AttemptState::Running || watched.has_proposed(now, PROPOSE_AGAIN_MS) {
                 return None;
             }
-            let mut finding =
-                watched.judge(attempt, process_of(view, attempt)?.stall.as_deref(), now, tick)?;
-            if let Finding::Stalled { suspects, .. } = &mut finding
-                && !view.version.rules().culprits_are_processes()
-            {
-                *suspects = std::mem::take(suspects).into_iter().map(Suspect::for_older_members).collect();
-            }
+            let finding = watched.judge(attempt, process_of(view, attempt)?.stall.as_deref(), now, tick)?;
             watched.proposed = Some(now);
             Some((token, finding))
         };
@@ -244,7 +233,6 @@ impl Watched {
             || attempt.verdicts.stall.is_some();
         let known = attempt.verdicts.pace.as_deref();
         let is_due = is_training
-            && view.version.rules().steps_are_timed()
             && attempt.state == AttemptState::Running
             && self.paced.is_none_or(|at| now >= at + PROPOSE_AGAIN_MS.max(pace.ran_ms / 20))
             && pace.replaces(known);

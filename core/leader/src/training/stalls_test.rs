@@ -2,7 +2,6 @@
 
 use crate::{Input, Leader, Output};
 use muster_model::command::{Command, Report, ReportKind};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, Cause, Outcome, StopReason};
 use muster_model::jobs::job::IndexState;
@@ -18,7 +17,6 @@ fn gang() -> TestJob {
 
 fn submitted(job: &TestJob) -> TestState {
     let mut test = TestState::with_worker(0);
-    test.apply(Command::SetVersion { version: CURRENT });
     test.register("w2", 0, "b", &[]);
     test.submit(job);
     test

@@ -281,7 +281,7 @@ fn machines_that_are_smaller_than_the_template_are_not_ordered_for_tasks_that_ne
     assert_eq!(decision.pools[0].warnings, [format!("{warning}; {next}")]);
     assert_eq!(small().decide().pools[0].warnings, [warning]);
     assert_eq!(small().waits(needs(31), 3, None).wanted(), pairs(&[("a", 3)]));
-    // Before cluster version 6, the pause is a day. Then one machine shows whether the template is right again.
+    // A stored offer without a pause waits for a day. Then one machine shows whether the template is right again.
     let mut later = small().waits(needs(32), 3, None);
     later.now = Some(NOW.plus(24 * 60 * MIN));
     later.groups.get_mut("a").expect("a group").at = NOW.plus(24 * 60 * MIN);

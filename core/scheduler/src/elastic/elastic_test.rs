@@ -3,7 +3,6 @@
 use crate::workers::silence::Silence;
 use crate::{Plan, Policy, View, explain, plan};
 use muster_model::command::{Command, Report, ReportKind};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, TaskNo, WorkerId};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::queues::queue::{ALL_QUEUES, Counted, QueueChange, QueueSetting};
@@ -29,7 +28,6 @@ fn set_queue(test: &mut TestState, queue: &str, settings: Vec<QueueSetting>) {
 /// Job 1 has run for a minute on the workers `own`, and has saved.
 fn cluster(workers: u32, job: &TestJob, own: &[u64]) -> TestState {
     let mut test = TestState::new();
-    test.apply(Command::SetVersion { version: CURRENT });
     for number in 1..=workers {
         test.register(&format!("w{number}"), 0, "a", &[]);
     }

@@ -56,7 +56,7 @@ impl Cycle {
         turn: &GrowthTurn<'_, '_>,
         can_grow: bool,
     ) -> Option<GrowthVerdict> {
-        if turn.right == Right::Loan || !view.version.rules().growth_is_a_loan() {
+        if turn.right == Right::Loan {
             return None;
         }
         let size = step.seats.len();

@@ -2,7 +2,6 @@
 
 use crate::{Plan, Policy, View, explain, plan};
 use muster_model::command::{Command, Report, ReportKind};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::attempt::{Attempt, Outcome, StopReason};
 use muster_model::queues::queue::{ALL_QUEUES, Counted, QueueChange, QueueSetting};
@@ -52,7 +51,6 @@ impl Site {
             ignores_saves: false,
             step: 0,
         };
-        site.apply(Command::SetVersion { version: CURRENT });
         site.set(ALL_QUEUES, [QueueSetting::Preemption(Some(true))]);
         (0..workers).for_each(|_| site.add_worker(gpus, |_| ()));
         site

@@ -51,10 +51,6 @@ impl KnownCluster for KnownView<'_> {
         awaiting.filter(|(_, admission)| !admission.admits(spec, common)).map(|(id, _)| *id).collect()
     }
 
-    fn unable_to_resume(&self, common: &TaskCommon) -> Vec<WorkerId> {
-        self.view.outdated_readers.unable_to_resume(self.view, common)
-    }
-
     fn spared(&self, facts: &mut Facts, common: &TaskCommon) -> Vec<WorkerId> {
         self.view.spared_for(facts, common)
     }

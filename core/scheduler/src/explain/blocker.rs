@@ -6,7 +6,6 @@ use crate::workers::feasible::{accepts, can_take, fits_empty, gpu_memory};
 use crate::workers::spot::{ON_DEMAND, SPOT};
 use muster_expr::expr::Expressions;
 use muster_expr::expr_facts::WorkerValue;
-use muster_model::compat::order::{KNOWS_FIELDS, KNOWS_VERSION_4, KNOWS_VERSION_5, KNOWS_VERSION_6};
 use muster_model::jobs::container::{ANY_RUNTIME, Runtime};
 use muster_model::jobs::directory::SHARES;
 use muster_model::jobs::job_spec::TaskCommon;
@@ -116,9 +115,6 @@ fn unsatisfied(constraint: &str) -> String {
     match constraint {
         SPOT => "the task has `spot: require`, and the worker is no spot machine".to_owned(),
         ON_DEMAND => "the task has `spot: avoid`, and the worker is a spot machine".to_owned(),
-        KNOWS_FIELDS | KNOWS_VERSION_4 | KNOWS_VERSION_5 | KNOWS_VERSION_6 => {
-            "the worker is too old for a field of the job".to_owned()
-        }
         ANY_RUNTIME => "the task has a container, and the worker cannot run any".to_owned(),
         text if text.starts_with(SHARES) => {
             format!("the worker does not share the directory {}", &text[SHARES.len()..])

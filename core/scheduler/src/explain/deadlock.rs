@@ -35,10 +35,6 @@ pub fn deadlock_note(state: &State, job: &Job, no: TaskNo, now: Tick) -> Option<
 /// When the deadlock of a group began, or can begin at the earliest. `None` if the group is not starved.
 fn earliest_begin(state: &State, job: &Job, group: &TaskGroup, now: Tick) -> Option<Tick> {
     let since = state.starved_since(job, group)?;
-    // A cluster of an older version records no event, so its leader may already count.
-    if !state.rules().has_additions_of_0_5() {
-        return Some(since);
-    }
     let id = GroupId { job: job.id, number: job.spec.role_of(*group.tasks.first()?)?.number };
     Some(state.deadlock_announced(id, since).unwrap_or(since.max(now)))
 }

@@ -4,7 +4,6 @@
 use super::avoided_worker::{has_failed, is_avoided};
 use super::blocker::{Obstacle, taken_port};
 use super::reserved::Reserved;
-use crate::exclusions::outdated::is_outdated;
 use crate::exclusions::{Exclusion, Exclusions, KnownCluster, may_wait_for_another_worker};
 use crate::workers::facts::Facts;
 use muster_model::ids::{IndexRef, TaskNo, WorkerId};
@@ -18,7 +17,6 @@ use muster_state::{Job, State};
 struct KnownState<'a> {
     state: &'a State,
     job: &'a Job,
-    task: TaskNo,
     /// `None` for any index of the task.
     index: Option<u32>,
     now: Tick,
@@ -45,23 +43,6 @@ impl KnownCluster for KnownState<'_> {
 
     fn refusing_for_reboot(&self, spec: &JobSpec, common: &TaskCommon) -> Vec<WorkerId> {
         self.matching(|worker| worker.reboot_refuses(spec, common))
-    }
-
-    fn unable_to_resume(&self, _: &TaskCommon) -> Vec<WorkerId> {
-        let job = self.job;
-        let needs_reader = |first: u32, last: u32| {
-            let indices =
-                IndexRef::new(job.id, TaskNo(first), 0)..=IndexRef::new(job.id, TaskNo(last), u32::MAX);
-            self.state.needs_new_reader(indices)
-        };
-        // The scheduler decides once for all tasks of a job that have the same settings.
-        let settings = job.spec.task(self.task).map(|task| task.common);
-        let mut alike = (0..).zip(job.spec.tasks.iter()).filter(|(_, task)| Some(task.common) == settings);
-        if needs_reader(0, u32::MAX) && alike.any(|(no, _)| needs_reader(no, no)) {
-            self.matching(is_outdated)
-        } else {
-            Vec::new()
-        }
     }
 
     /// The state has the order of the cheaper pool instead, which `of_cluster` names.
@@ -96,7 +77,7 @@ fn awaited_reboot(worker: &Worker) -> Obstacle {
 
 impl Reserved<'_> {
     pub fn exclusions(&self, job: &Job, no: TaskNo, index: Option<u32>) -> Exclusions {
-        let known = KnownState { state: self.state, job, task: no, index, now: self.now };
+        let known = KnownState { state: self.state, job, index, now: self.now };
         let common = job.common(no);
         let mut excluded = Exclusions::of_task(&known, &mut Facts::default(), &job.spec, common, self.now);
         let at = IndexRef::new(job.id, no, index.unwrap_or(0));
@@ -118,12 +99,6 @@ impl Reserved<'_> {
             Exclusion::PortTaken => {
                 taken_port(self.state, worker, job).filter(|_| own.as_ref().is_none_or(Obstacle::may_end))
             }
-            Exclusion::Outdated => matches!(own, None | Some(Obstacle::Busy)).then(|| {
-                Obstacle::Reserved(format!(
-                    "the worker runs version {}, which cannot read the checkpoints of the task; upgrade it",
-                    worker.spec.version
-                ))
-            }),
             Exclusion::AwaitsReboot => {
                 matches!(own, None | Some(Obstacle::Busy)).then(|| awaited_reboot(worker))
             }

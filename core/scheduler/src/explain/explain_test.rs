@@ -1,10 +1,7 @@
 //! Tests of explanations: blockers with their counts, and suggested changes.
 
-use crate::workers::worker_group::kind_key;
 use crate::{Reasons, could_ever_fit, explain, explain_to, nearest};
 use muster_model::command::{Command, Report, ReportKind};
-use muster_model::compat::order::KNOWS_FIELDS;
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
@@ -86,7 +83,6 @@ fn explain_names_no_task_that_its_reader_may_not_see() {
 #[test]
 fn explain_advises_no_wait_for_a_stalled_holder() {
     let mut test = TestState::with_worker(1);
-    test.apply(Command::SetVersion { version: CURRENT });
     let job = TestJob::new().task(&[]).gpus(1);
     let holder = at(test.submit(&job), 0, 0);
     let token = test.place(holder, &[0]).expect("placed");
@@ -113,21 +109,14 @@ fn explain_names_the_missing_program_for_containers() {
 }
 
 #[test]
-fn new_field_keeps_a_task_away_from_an_old_worker() {
-    let register = |test: &mut TestState, name: &str, version: &str| {
-        let spec = Box::new(WorkerSpec { version: version.to_owned(), ..worker_spec(name, 8, 0) });
-        test.apply(Command::Register { spec, incarnation: Incarnation("a".to_owned()), held: Vec::new() });
-    };
-    let mut test = TestState::new();
-    register(&mut test, "w1", "0.2.0");
-    let job = test.submit(&TestJob::new().task(&[]).constraint(KNOWS_FIELDS));
-    let expected = vec![blocker("the worker is too old for a field of the job", 1, &[])];
-    assert_eq!(why(&test, job), (expected, Some("upgrade worker w1".to_owned())));
-    register(&mut test, "w2", "0.3.0");
-    assert_eq!(why(&test, job), (Vec::new(), None));
-    // The scheduler evaluates a constraint once for each kind.
-    let kinds: Vec<String> = test.state.workers().map(|worker| kind_key(&worker.spec)).collect();
-    assert_ne!(kinds[0], kinds[1]);
+fn stored_version_constraint_is_never_named_as_a_reason() {
+    let mut test = TestState::with_worker(0);
+    let task = || TestJob::new().task(&[]).constraint("worker of version 0.4.0");
+    let fitting = test.submit(&task());
+    let waiting = test.submit(&task().constraint("worker.gpus > 0"));
+
+    assert_eq!(why(&test, fitting), (Vec::new(), None));
+    assert_eq!(why(&test, waiting).0, [blocker("the constraint `worker.gpus > 0` is not satisfied", 1, &[])]);
 }
 
 #[test]
@@ -148,7 +137,6 @@ fn constraints_see_the_system_and_architecture_of_a_worker() {
 fn explain_names_a_paused_worker_with_room() {
     let mut test = TestState::with_worker(0);
     test.register("w2", 0, "a", &[]);
-    test.apply(Command::SetVersion { version: CURRENT });
     for name in ["a", "b", "c"] {
         let job = test.submit(&TestJob::new().named(name).task(&[]));
         test.run(
@@ -171,7 +159,6 @@ fn explain_names_a_paused_worker_with_room() {
 #[test]
 fn explain_names_the_worker_where_the_task_failed() {
     let mut test = TestState::with_worker(0);
-    test.apply(Command::SetVersion { version: CURRENT });
     let job = test.submit(&TestJob::new().task(&[]).retry(3, 0));
     test.run(at(job, 0, 0), Outcome::Exit(3));
     assert_eq!(why(&test, job), (vec![], None), "there is no other worker");
@@ -188,7 +175,6 @@ fn explain_names_the_worker_where_the_task_failed() {
 #[test]
 fn explain_names_the_store_outage_that_a_task_waits_for() {
     let mut test = TestState::with_worker(0);
-    test.apply(Command::SetVersion { version: CURRENT });
     let job = test.submit(&TestJob::new().task(&[]));
     test.run(at(job, 0, 0), Outcome::Launch(CauseKind::StoreDenied.because("ExpiredToken")));
     let reason = "its files cannot be read: the store denies access; the next attempt starts in 30 s";
@@ -199,7 +185,6 @@ fn explain_names_the_store_outage_that_a_task_waits_for() {
 #[test]
 fn explain_names_the_full_disk_of_a_worker() {
     let mut test = TestState::with_worker(0);
-    test.apply(Command::SetVersion { version: CURRENT });
     let job = test.submit(&TestJob::new().task(&[]));
     let incarnation = Incarnation("a".to_owned());
     test.apply(Command::SetWorkerDisk { worker: WorkerId(1), incarnation, full: true });
@@ -517,9 +502,8 @@ fn explain_says_that_tasks_of_a_job_on_hold_continue() {
 #[test]
 fn explain_names_the_server_that_an_array_waits_for() {
     let mut test = TestState::with_worker(0);
-    test.apply(Command::SetVersion { version: CURRENT });
     let job = test.submit(&TestJob::new().task(&[]).array(5, None));
-    let outage = CauseKind::Input.because("503").during_outage("hub:80", None).under(CURRENT.rules());
+    let outage = CauseKind::Input.because("503").during_outage("hub:80", None).reported();
     test.run(at(job, 0, 0), Outcome::Launch(outage));
     let reason = "the task waits for hub:80 (503); a worker asks it again in 2 s, without GPUs";
     assert_eq!(why(&test, job), (vec![blocker(reason, 5, &[])], None));

@@ -90,8 +90,6 @@ mod tests {
     use super::*;
     use crate::Reasons;
     use crate::explain::of_task;
-    use muster_model::command::Command;
-    use muster_model::compat::version::CURRENT;
     use muster_model::ids::JobId;
     use muster_model::time::Tick;
     use muster_state::test_state::{TestJob, TestState, at};
@@ -103,7 +101,6 @@ mod tests {
     /// with at least this part of a CPU.
     fn cluster(cpu_milli: u64) -> TestState {
         let mut test = TestState::with_worker(0);
-        test.apply(Command::SetVersion { version: CURRENT });
         test.register("w2", 0, "a", &[]);
         test.submit(&TestJob::new().task(&[]).cpus(8_000));
         test.place(at(1, 0, 0), &[]).expect("placed");

@@ -214,7 +214,6 @@ mod tests {
     use super::*;
     use crate::Reasons;
     use muster_model::command::Command;
-    use muster_model::compat::version::CURRENT;
     use muster_model::ids::JobId;
     use muster_model::workers::fleet::{Limits, PoolScale};
     use muster_state::test_state::{TestJob, TestState, at, worker_spec};
@@ -306,7 +305,6 @@ mod tests {
     #[test]
     fn reason_names_what_machines_have_less_than_their_template() {
         let mut test = TestState::new();
-        test.apply(Command::SetVersion { version: CURRENT });
         let template = Some(Box::new(worker_spec("template", 8, 2)));
         let pools =
             BTreeMap::from([("default".to_owned(), PoolSpec { max: 4, template, ..PoolSpec::default() })]);

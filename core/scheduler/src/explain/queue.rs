@@ -125,7 +125,6 @@ mod tests {
     use crate::Reasons;
     use crate::explain::explain;
     use muster_model::command::Command;
-    use muster_model::compat::version::CURRENT;
     use muster_model::ids::{JobId, TaskNo};
     use muster_model::queues::queue::{Counted, QueueChange, QueueSetting};
     use muster_model::time::Tick;
@@ -134,7 +133,6 @@ mod tests {
     #[test]
     fn explain_says_that_preemption_is_off_for_a_borrower() {
         let mut test = TestState::with_worker(1);
-        test.apply(Command::SetVersion { version: CURRENT });
         let settings = vec![QueueSetting::Nominal(Counted::Gpus, Some(1_000))];
         let change = Box::new(QueueChange::Set { queue: "lab".to_owned(), settings });
         let request = test.request();
@@ -153,7 +151,6 @@ mod tests {
     #[test]
     fn explain_says_that_a_task_without_a_model_borrows() {
         let mut test = TestState::with_worker(1);
-        test.apply(Command::SetVersion { version: CURRENT });
         let settings = vec![QueueSetting::Nominal(Counted::Model("H100".to_owned()), Some(1_000))];
         let change = Box::new(QueueChange::Set { queue: "lab".to_owned(), settings });
         let request = test.request();
@@ -174,7 +171,6 @@ mod tests {
     #[test]
     fn explain_names_the_quota_that_a_task_waits_for() {
         let mut test = TestState::with_worker(2);
-        test.apply(Command::SetVersion { version: CURRENT });
         let settings = vec![
             QueueSetting::Nominal(Counted::Gpus, Some(1_000)),
             QueueSetting::Borrow(Counted::Gpus, Some(0)),

@@ -351,7 +351,6 @@ fn failure(job: &Job) -> Option<String> {
 mod tests {
     use super::*;
     use muster_model::command::{Command, Report, ReportKind};
-    use muster_model::compat::version::CURRENT;
     use muster_model::ids::{JobId, Token};
     use muster_state::test_state::{TestJob, TestState, at, whole};
 
@@ -402,7 +401,6 @@ mod tests {
     #[test]
     fn reason_of_a_running_job_is_that_no_worker_responds() {
         let mut test = TestState::with_worker(0);
-        test.apply(Command::SetVersion { version: CURRENT });
         let job = test.submit(&TestJob::new().task(&[]).lease(600_000));
         let index = at(job, 0, 0);
         let token = test.place(index, &[]).expect("placed");
@@ -424,7 +422,6 @@ mod tests {
     #[test]
     fn reason_of_an_attempt_on_a_replaced_machine_names_the_end_of_its_lease() {
         let mut test = TestState::with_worker(0);
-        test.apply(Command::SetVersion { version: CURRENT });
         let job = test.submit(&TestJob::new().task(&[]).lease(600_000));
         let token = test.place(at(job, 0, 0), &[]).expect("placed");
         test.start(1, token, at(job, 0, 0));
@@ -437,7 +434,6 @@ mod tests {
     #[test]
     fn reason_of_a_job_whose_programs_have_ended_is_that_results_are_stored() {
         let mut test = TestState::with_worker(0);
-        test.apply(Command::SetVersion { version: CURRENT });
         let job = test.submit(&TestJob::new().task(&[]));
         let index = at(job, 0, 0);
         let token = test.place(index, &[]).expect("placed");

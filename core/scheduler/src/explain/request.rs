@@ -10,13 +10,13 @@ use crate::unit::domains::{demands_domains, domain_in_pool};
 use crate::workers::feasible::fits_empty;
 use crate::workers::spot::{ON_DEMAND, SPOT};
 use muster_expr::expr::Expressions;
-use muster_model::compat::GIVES_SECRETS;
 use muster_model::cost::accounting::account::{LABELS_MAX, bounded};
 use muster_model::cost::accounting::price::{PRICE_LABEL, micro_usd_per_hour, price_of};
 use muster_model::jobs::container::{ANY_RUNTIME, Runtime};
 use muster_model::jobs::directory::SHARES;
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
 use muster_model::jobs::warning::{MissingWorker, SpecWarning};
+use muster_model::stored::constraints::always_holds;
 use muster_model::values::figures::size;
 use muster_model::values::nearest::nearest;
 use muster_model::workers::resources::model_matches;
@@ -82,7 +82,7 @@ fn review(state: &State, spec: &JobSpec, sees: impl Fn(&str) -> bool) -> Request
     } else {
         found.extend(uncovered(state, spec).into_iter().map(|message| warning("budget", message)));
     }
-    found.extend(long_labels(state, spec).map(|message| warning("labels", message)));
+    found.extend(long_labels(spec).map(|message| warning("labels", message)));
     for (number, common) in spec.commons.iter().enumerate().take(COMMONS_MAX) {
         let name = || spec.tasks.iter().find(|t| t.common as usize == number).map_or("", |t| &t.name);
         if let Some(reason) = partitions(&workers, common) {
@@ -182,7 +182,7 @@ fn uncovered(state: &State, spec: &JobSpec) -> Vec<String> {
                 fits_empty(&common.resources, worker)
                     && broken_constraints(worker, common, &mut expressions).is_empty()
             };
-            match price_of(worker, state.fleet(), state.rules()) {
+            match price_of(worker, state.fleet()) {
                 None => unpriced = unpriced.or_else(|| may_run().then_some(worker.name.as_str())),
                 Some(1..) if !pays && !worker.devices.is_empty() => is_free = is_free || may_run(),
                 Some(_) => {}
@@ -195,8 +195,8 @@ fn uncovered(state: &State, spec: &JobSpec) -> Vec<String> {
 }
 
 /// Labels that cost reports will not have.
-fn long_labels(state: &State, spec: &JobSpec) -> Option<String> {
-    let kept = bounded(&spec.labels, state.rules().complete_books());
+fn long_labels(spec: &JobSpec) -> Option<String> {
+    let kept = bounded(&spec.labels);
     let lost: Vec<&str> =
         spec.labels.keys().map(String::as_str).filter(|it| !kept.contains_key(*it)).collect();
     (!lost.is_empty())
@@ -261,10 +261,9 @@ fn constraint(workers: &[&WorkerSpec], common: &TaskCommon) -> Option<UnmetReque
 
 /// Constraints for display. Those of the field `spot` are shown as the user has written them.
 fn listed(constraints: &[&str]) -> String {
-    let shown = constraints.iter().map(|text| match *text {
+    let shown = constraints.iter().filter(|text| !always_holds(text)).map(|text| match *text {
         SPOT => "`spot: require`".to_owned(),
         ON_DEMAND => "`spot: avoid`".to_owned(),
-        GIVES_SECRETS => "`secrets`".to_owned(),
         ANY_RUNTIME => "`container`".to_owned(),
         text if Runtime::of_constraint(text).is_some() => "`container`".to_owned(),
         text => format!("`{text}`"),

@@ -46,7 +46,6 @@ fn loses_domains(state: &State, next: &FabricTree, common: &TaskCommon, gang: &G
 mod tests {
     use super::*;
     use muster_model::command::Command;
-    use muster_model::compat::version::CURRENT;
     use muster_model::fabric::HostPath;
     use muster_state::test_state::{TestJob, TestState};
     use std::sync::Arc;
@@ -60,7 +59,6 @@ mod tests {
     #[test]
     fn stranded_jobs_are_those_that_lose_their_domains() {
         let mut test = TestState::new();
-        test.apply(Command::SetVersion { version: CURRENT });
         for name in ["w1", "w2"] {
             test.register(name, 8, name, &[]);
         }

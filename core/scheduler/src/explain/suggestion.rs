@@ -5,7 +5,6 @@ use super::{away, pool_order};
 use crate::workers::feasible::{fit, fits_empty, gpus};
 use crate::workers::spot::{ON_DEMAND, SPOT};
 use muster_expr::expr::Expressions;
-use muster_model::compat::order::{KNOWS_FIELDS, KNOWS_VERSION_4, KNOWS_VERSION_5, KNOWS_VERSION_6};
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::Attempt;
 use muster_model::jobs::container::{ANY_RUNTIME, Runtime};
@@ -192,9 +191,6 @@ pub(super) fn smallest<'a>(
             return Some(change(match text.as_str() {
                 SPOT => "start a worker with `--spot`, or write `spot: allow`".to_owned(),
                 ON_DEMAND => "start a worker without `--spot`, or write `spot: allow`".to_owned(),
-                KNOWS_FIELDS | KNOWS_VERSION_4 | KNOWS_VERSION_5 | KNOWS_VERSION_6 => {
-                    format!("upgrade worker {}", worker.spec.name)
-                }
                 ANY_RUNTIME => install("podman", worker),
                 text if text.starts_with(SHARES) => format!(
                     "mount the directory on worker {}, or list it in its `worker.shared`",

@@ -3,7 +3,6 @@
 use super::{Accuracy, Estimate, Forecast, NoEstimate, RunTimes, Snapshot};
 use crate::{Policy, View, explain, plan};
 use muster_model::command::{Command, Placement, Report, ReportKind};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
@@ -28,7 +27,6 @@ fn gpus(count: u32) -> TestJob {
 /// A cluster whose only GPU this job uses since tick 0.
 fn held_by(job: &TestJob) -> TestState {
     let mut test = TestState::with_worker(1);
-    test.apply(Command::SetVersion { version: CURRENT });
     let index = at(test.submit(job), 0, 0);
     let token = test.place(index, &[0]).expect("placed");
     test.start(1, token, index);
@@ -73,7 +71,7 @@ fn estimate_depends_on_the_server_of_the_task_or_of_a_parent() {
     let job = test.submit(&TestJob::new().task(&[]).task(&[0]).task(&[1]).task(&[]));
     let asking = at(job, 0, 0);
     let outage = CauseKind::Input.because("503").during_outage("hub:80", None);
-    test.run(asking, Outcome::Launch(outage.under(CURRENT.rules())));
+    test.run(asking, Outcome::Launch(outage.reported()));
     let forecast = Forecast::of(&mut snapshot(&test));
     for task in 0..3 {
         assert_eq!(estimate(&test, &forecast, job, task), Err(NoEstimate::Server(asking)), "{task}");
@@ -93,7 +91,7 @@ fn estimate_of_a_group_depends_on_the_server_of_a_peer() {
     let placements = peers.map(|at| Placement::single(at, Seat::whole(WorkerId(1), &[]))).to_vec();
     test.apply(Command::ApplyPlan { placements });
     let outage = CauseKind::Input.because("503").during_outage("hub:80", None);
-    let outcomes = [Outcome::Launch(outage.under(CURRENT.rules())), Outcome::Signal(15)];
+    let outcomes = [Outcome::Launch(outage.reported()), Outcome::Signal(15)];
     for (at, outcome) in peers.into_iter().zip(outcomes) {
         let token = test.state.attempt_of(at).expect("live").token;
         test.end(token.0, at, outcome);
@@ -287,7 +285,6 @@ struct Cluster {
 impl Cluster {
     fn new(workers: usize, seed: u64) -> Self {
         let mut test = TestState::new();
-        test.apply(Command::SetVersion { version: CURRENT });
         for number in 1..=workers {
             test.register(&format!("w{number}"), 8, "a", &[]);
         }

@@ -57,7 +57,6 @@ mod tests {
     use super::*;
     use crate::forecast::RunTimes;
     use muster_model::command::Command;
-    use muster_model::compat::version::CURRENT;
     use muster_model::queues::after_change;
     use muster_model::queues::queue::{Counted, QueueChange, QueueSetting};
     use muster_model::time::Tick;
@@ -73,7 +72,6 @@ mod tests {
     /// Job 1 of queue `c` has the only GPU, and job 2 of queue `b` waits.
     fn cluster(changes: Vec<QueueChange>) -> TestState {
         let mut test = TestState::with_worker(1);
-        test.apply(Command::SetVersion { version: CURRENT });
         for change in changes {
             let request = test.request();
             test.apply(Command::ChangeQueue { request, change: Box::new(change) });

@@ -2,7 +2,6 @@
 
 use crate::{Policy, View, advice, plan};
 use muster_model::command::Command;
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::queues::queue::{ALL_QUEUES, QueueChange, QueueSetting};
@@ -16,7 +15,6 @@ fn whole_worker() -> TestJob {
 /// Job 1 is a gang on the workers 1 and 2, with a backoff of 1 s.
 fn cluster(workers: u32, spares: u32) -> TestState {
     let mut test = TestState::new();
-    test.apply(Command::SetVersion { version: CURRENT });
     for number in 1..=workers {
         test.register(&format!("w{number}"), 0, "a", &[]);
     }

@@ -4,7 +4,6 @@ use super::group_test::{GroupRig, single};
 use crate::forecast::NoEstimate;
 use crate::{explain_to, request_warnings};
 use muster_model::command::Command;
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, TaskNo, WorkerId};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
@@ -77,7 +76,7 @@ fn estimate_names_the_server_of_a_task_that_asks_before_its_first_attempt() {
 fn ask_again(rig: &mut GroupRig) -> WorkerId {
     let stage = rig.test.state.full_delta().questions[0].question.stage;
     let QuestionStage::Asked { token, .. } = stage else { panic!("{stage:?}") };
-    let why = CauseKind::Input.because("no route").during_outage("hub:80", None).under(CURRENT.rules());
+    let why = CauseKind::Input.because("no route").during_outage("hub:80", None).reported();
     apply_step(rig, 1, QuestionStep::End { token, outcome: Outcome::Launch(why) });
     rig.test.tick += 360_000;
     let (_, step) = rig.view.question_steps(Tick(rig.test.tick)).remove(0);

@@ -2,7 +2,6 @@
 
 use crate::{Policy, Preemption, Silence, View, plan};
 use muster_model::command::{Command, Report, ReportKind};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{IndexRef, JobId, WorkerId};
 use muster_model::jobs::attempt::{Attempt, Outcome};
 use muster_model::queues::queue::{ALL_QUEUES, Counted, QueueChange, QueueSetting};
@@ -22,7 +21,6 @@ impl GroupRig {
     /// Workers with these numbers of GPUs.
     pub fn new(gpus: &[usize]) -> Self {
         let mut test = TestState::new();
-        test.apply(Command::SetVersion { version: CURRENT });
         for (number, gpus) in (1..).zip(gpus) {
             test.register(&format!("w{number}"), *gpus, "a", &[]);
         }

@@ -2,7 +2,6 @@
 
 use crate::{Plan, Policy, Replacement, View, plan};
 use muster_model::command::{Command, Report, ReportKind};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::jobs::attempt::{Outcome, StopReason};
 use muster_model::queues::queue::{ALL_QUEUES, QueueChange, QueueSetting};
@@ -27,11 +26,9 @@ fn running(job: &TestJob, workers: &[u64]) -> TestState {
         let spot = number > 2;
         let pool = if spot { "spot" } else { "demand" }.to_owned();
         let spec = WorkerSpec { spot, pool, ..worker_spec(&format!("w{number}"), 8, 0) };
-        let spec = WorkerSpec { version: env!("CARGO_PKG_VERSION").to_owned(), ..spec };
         let incarnation = Incarnation("a".to_owned());
         test.apply(Command::Register { spec: Box::new(spec), incarnation, held: Vec::new() });
     }
-    test.apply(Command::SetVersion { version: CURRENT });
     set_moves(&mut test, true);
     test.submit(job);
     let token = match workers {

@@ -29,10 +29,7 @@ pub(crate) struct GuestRequest<'a> {
 impl Cycle {
     /// Notes the guests that a move has, and until when it can have more.
     pub(super) fn note_idle_ends(&mut self, view: &View, current: &Move) {
-        let Some(mover) = view.mover(current.token).filter(|_| view.version.rules().growth_is_a_loan())
-        else {
-            return;
-        };
+        let Some(mover) = view.mover(current.token) else { return };
         let of_room = current.room.iter().flat_map(|room| room.workers.iter().copied());
         let new =
             current.target.iter().map(|seat| seat.worker).filter(|id| mover.attempt.seat_on(*id).is_none());

@@ -3,7 +3,6 @@
 use crate::forecast::{Forecast, NoEstimate, RunTimes, Snapshot};
 use crate::{Plan, Policy, View, explain_to, plan};
 use muster_model::command::{Command, Placement, Report, ReportKind};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::placement::Seat;
@@ -31,7 +30,6 @@ fn cluster(workers: &[&[u16]], change: fn(TestJob) -> TestJob) -> TestState {
     for number in 1..=workers.len() {
         test.register(&format!("w{number}"), 4, "a", &[]);
     }
-    test.apply(Command::SetVersion { version: CURRENT });
     set(&mut test, QueueSetting::Moves(Some(true)));
     for (worker, sizes) in (1..).zip(workers) {
         let mut free = 0..4_u16;

@@ -46,8 +46,7 @@ impl Cycle {
     /// Takes the targets of all moves, before any index is placed.
     pub(crate) fn keep_targets(&mut self, view: &View, board: &mut CapacityIndex, tree: &mut QueueTree) {
         self.rooms.is_on = !view.rooms.is_off && view.specs.has_moves();
-        self.rooms.has_loans =
-            !view.rooms.is_off && !view.elastic.large.is_empty() && view.version.rules().growth_is_a_loan();
+        self.rooms.has_loans = !view.rooms.is_off && !view.elastic.large.is_empty();
         for (at, current) in &view.moves {
             if !self.gives_up(current.token) {
                 self.note_idle_ends(view, current);

@@ -16,6 +16,7 @@ use muster_model::command::Target;
 use muster_model::ids::{JobId, TaskNo, WorkerId};
 use muster_model::jobs::job_spec::{JobSpec, TaskSpec};
 use muster_model::jobs::placement::Seat;
+use muster_model::stored::constraints::always_holds;
 use muster_model::time::Wall;
 use muster_model::training::group::TaskGroup;
 use muster_model::values::rfc3339::rfc3339;
@@ -431,7 +432,8 @@ impl<'a> Rebuilt<'a> {
             ));
         }
         let has_topology = common.gang.as_deref().is_some_and(names_domains);
-        if doc.fitting_workers > 0 && (has_topology || !common.constraints.is_empty()) {
+        let has_constraints = common.constraints.iter().any(|text| !always_holds(text));
+        if doc.fitting_workers > 0 && (has_topology || has_constraints) {
             self.not_known(format!("whether the workers with room met the constraints of task {name}"));
         }
         if gone > 0 {

@@ -4,7 +4,6 @@ use super::{End, KnownWorker, Moment, Owner, Span, Subject, explain_at};
 use muster_documents::ExplainDoc;
 use muster_model::cluster_event::{ClusterEvent, ClusterEventKind as Kind, Happened};
 use muster_model::command::{Command, Placement, Report, ReportKind, Request};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{IndexRef, JobId, WorkerId};
 use muster_model::jobs::attempt::{Cause, Outcome};
 use muster_model::jobs::placement::Seat;
@@ -30,7 +29,6 @@ impl Recorded {
     /// Worker `w1` with 8 CPUs and 2 GPUs.
     pub fn new() -> Self {
         let mut test = Self { state: State::new(), ended: Vec::new(), events: Vec::new(), index: 0 };
-        test.apply(0, &Command::SetVersion { version: CURRENT });
         test.join(0, "w1");
         test
     }

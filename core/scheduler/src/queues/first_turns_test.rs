@@ -2,7 +2,6 @@
 
 use crate::{Policy, Preemption, View, plan};
 use muster_model::command::{Command, Report, ReportKind, Request};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::JobId;
 use muster_model::jobs::attempt::{Attempt, Outcome};
 use muster_model::queues::queue::{ALL_QUEUES, Counted, QueueChange, QueueSetting};
@@ -30,7 +29,6 @@ impl Cluster {
             let incarnation = Incarnation("a".to_owned());
             test.apply(Command::Register { spec, incarnation, held: Vec::new() });
         }
-        test.apply(Command::SetVersion { version: CURRENT });
         let mut cluster = Self { test, view: View::default(), setup: Vec::new(), history: Vec::new() };
         cluster.change_leader();
         cluster.set_queue(ALL_QUEUES, vec![QueueSetting::Preemption(Some(true))]);

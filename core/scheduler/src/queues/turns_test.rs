@@ -2,7 +2,6 @@
 
 use crate::{Policy, View, plan};
 use muster_model::command::{Command, Report, ReportKind, Request};
-use muster_model::compat::version::CURRENT;
 use muster_model::event::Event;
 use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::jobs::attempt::Outcome;
@@ -28,7 +27,6 @@ impl Busy {
     /// Queues with these weights and past uses. `workers` have 8 CPUs each.
     fn new(workers: u64, queues: &[(u32, u128)]) -> Self {
         let mut test = TestState::new();
-        test.apply(Command::SetVersion { version: CURRENT });
         for number in 0..workers {
             test.register(&format!("w{number}"), 0, "a", &[]);
         }

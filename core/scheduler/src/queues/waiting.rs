@@ -356,7 +356,6 @@ impl Waiting<'_> {
 mod tests {
     use super::*;
     use muster_model::command::Command;
-    use muster_model::compat::version::CURRENT;
     use muster_model::ids::WorkerId;
     use muster_model::queues::queue::{QueueChange, QueueSetting};
     use muster_state::test_state::{TestJob, TestState};
@@ -364,7 +363,6 @@ mod tests {
     #[test]
     fn demand_includes_tasks_that_wait_for_what_others_do_not_lend() {
         let mut test = TestState::with_worker(1);
-        test.apply(Command::SetVersion { version: CURRENT });
         let nominal = |gpus: u64| QueueSetting::Nominal(Counted::Gpus, Some(gpus * 1_000));
         for (queue, settings) in [
             ("reserve", vec![nominal(3), QueueSetting::Lend(Counted::Gpus, Some(0))]),

@@ -3,7 +3,6 @@
 use super::backfill::PATIENCE_MS;
 use crate::{Explanation, Plan, Policy, View, explain, plan};
 use muster_model::command::{Command, Placement, Report, ReportKind};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::retry::mix;
@@ -30,7 +29,6 @@ impl Rig {
         for number in 1..=workers {
             test.register(&format!("w{number}"), 4, "a", &[]);
         }
-        test.apply(Command::SetVersion { version: CURRENT });
         Self { test, view: View::default() }
     }
 

@@ -2,7 +2,6 @@
 
 use crate::{Plan, Policy, Preemption, View, plan};
 use muster_model::command::Command;
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::Token;
 use muster_model::jobs::attempt::{EXIT_SAVED, Outcome, StopReason};
 use muster_model::jobs::job_change::{JobChange, JobUpdate};
@@ -39,7 +38,6 @@ fn set_queue(test: &mut TestState, settings: &[QueueSetting]) -> Applied {
 /// A cluster with this number of H100 on worker 1.
 fn cluster(gpus: usize, settings: &[QueueSetting]) -> TestState {
     let mut test = TestState::with_worker(gpus);
-    test.apply(Command::SetVersion { version: CURRENT });
     set_queue(&mut test, settings);
     test
 }

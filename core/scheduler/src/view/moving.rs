@@ -28,7 +28,6 @@ impl View {
             is_held: job.held,
             kept: &live.kept,
             queues: &self.specs,
-            rules: self.version.rules(),
         })
     }
 

@@ -3,12 +3,9 @@
 use crate::workers::ranking::Ask;
 use muster_expr::expr::Expressions;
 use muster_expr::expr_facts::{WorkerFacts, WorkerValue};
-use muster_model::compat::order::{
-    KNOWS_FIELDS, KNOWS_VERSION_4, KNOWS_VERSION_5, KNOWS_VERSION_6, knows_fields, knows_version_4,
-    knows_version_5, knows_version_6,
-};
 use muster_model::ids::WorkerId;
 use muster_model::jobs::directory::Traits;
+use muster_model::stored::constraints::always_holds;
 use muster_model::workers::worker::{ARCH_LABEL, WorkerSpec};
 use std::collections::BTreeMap;
 
@@ -50,17 +47,8 @@ pub(crate) fn satisfies(
     spec: &WorkerSpec,
     value: &WorkerValue,
 ) -> bool {
-    if text == KNOWS_FIELDS {
-        return knows_fields(&spec.version);
-    }
-    if text == KNOWS_VERSION_4 {
-        return knows_version_4(&spec.version);
-    }
-    if text == KNOWS_VERSION_5 {
-        return knows_version_5(&spec.version);
-    }
-    if text == KNOWS_VERSION_6 {
-        return knows_version_6(&spec.version);
+    if always_holds(text) {
+        return true;
     }
     let gpu_model = spec.devices.first().map_or("", |device| device.full_name());
     let traits = Traits { pool: &spec.pool, labels: &spec.labels, gpu_model };

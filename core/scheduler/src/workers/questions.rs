@@ -6,7 +6,6 @@ use crate::view::{View, WorkerView};
 use crate::workers::facts::Facts;
 use crate::workers::feasible::fits_empty;
 use crate::workers::ranking::Ask;
-use muster_model::compat::order::knows_version_5;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
@@ -94,24 +93,14 @@ impl Questions {
 pub(super) enum Askers {
     /// In the order of their IDs.
     Workers(Vec<WorkerId>),
-    /// Those that could run it are of 0.4.0.
-    TooOld,
     Missing,
 }
 
 impl Askers {
     /// Those of the workers that suit.
     pub(super) fn among(workers: &[&WorkerView], suits: impl Fn(&WorkerView) -> bool) -> Self {
-        let suitable: Vec<&WorkerView> = workers.iter().copied().filter(|it| suits(it)).collect();
-        let able = suitable.iter().filter(|it| knows_version_5(&it.worker.spec.version));
-        let able: Vec<WorkerId> = able.map(|it| it.worker.id).collect();
-        if !able.is_empty() {
-            Self::Workers(able)
-        } else if suitable.is_empty() {
-            Self::Missing
-        } else {
-            Self::TooOld
-        }
+        let suitable: Vec<WorkerId> = workers.iter().filter(|it| suits(it)).map(|it| it.worker.id).collect();
+        if suitable.is_empty() { Self::Missing } else { Self::Workers(suitable) }
     }
 }
 
@@ -162,15 +151,11 @@ impl View {
             }
             let workers = match &askers.fitting {
                 Askers::Workers(workers) => workers,
-                Askers::TooOld if askers.substitutes.is_empty() || overdue.contains(at) => {
-                    steps.push((*at, QuestionStep::Waive));
-                    continue;
-                }
                 Askers::Missing if askers.substitutes.is_empty() => {
                     without_worker.extend((question.order_after <= now).then_some(*at));
                     continue;
                 }
-                Askers::TooOld | Askers::Missing => &askers.substitutes,
+                Askers::Missing => &askers.substitutes,
             };
             if let Some(worker) = self.next_asker(workers, question.last_worker, &added) {
                 *added.entry(worker).or_default() += 1;

@@ -21,7 +21,6 @@ use crate::view::View;
 use crate::workers::spot_pools::Outlook;
 use crate::workers::spot_pools::Pool;
 use muster_model::command::Placement;
-use muster_model::compat::version::CURRENT;
 use muster_model::cost::accounting::price::price_of;
 use muster_model::ids::{IndexRef, WorkerId};
 use muster_model::jobs::checkpoint::{Checkpoint, SavedWork};
@@ -104,7 +103,7 @@ impl View {
             ask
         };
         let mut could = |spec: &WorkerSpec| fits_empty(&ask.resources, spec) && facts.hold_of_kind(ask, spec);
-        let price = |spec: &WorkerSpec| price_of(spec, &self.fleet, CURRENT.rules());
+        let price = |spec: &WorkerSpec| price_of(spec, &self.fleet);
         let pools: Vec<&Pool> = self.spot.spot.values().filter(|pool| could(&pool.like)).collect();
         let others: Vec<&WorkerSpec> = self.spot.on_demand.values().filter(|spec| could(spec)).collect();
         let on_demand = others.iter().copied().filter_map(price).min();

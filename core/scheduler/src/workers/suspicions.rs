@@ -90,7 +90,6 @@ struct QuestionRound {
 enum Opening {
     /// A worker asks now, or when it has room for another question.
     Awaited,
-    WorkersTooOld,
     NoWorker,
 }
 
@@ -172,7 +171,7 @@ impl View {
         preemptions: &mut Vec<Preemption>,
         now: Tick,
     ) -> Vec<(IndexRef, QuestionStep)> {
-        if preemptions.is_empty() || !self.version.rules().servers_are_asked() {
+        if preemptions.is_empty() {
             return Vec::new();
         }
         let units: Vec<Vec<IndexRef>> = preemptions.iter().map(|it| self.waiting_tasks_with(it.at)).collect();
@@ -206,7 +205,7 @@ impl View {
     pub fn ask_before_growing(&mut self) -> Vec<(IndexRef, QuestionStep)> {
         let earlier = std::mem::take(&mut self.suspicions.waiting);
         self.suspicions.without_worker.clear();
-        if self.fleet.pools.is_empty() || !self.version.rules().servers_are_asked() {
+        if self.fleet.pools.is_empty() {
             return Vec::new();
         }
         let down = self.servers_in_outage();
@@ -233,7 +232,7 @@ impl View {
                     self.suspicions.without_worker.insert(at);
                 }
                 // One machine ahead of the others would double the wait of each job with a private address.
-                (Opening::NoWorker, Suspicion::Unpinned) | (Opening::WorkersTooOld, _) => {
+                (Opening::NoWorker, Suspicion::Unpinned) => {
                     self.suspicions.jobs.entry(job).or_default().waived.insert(number, suspicion);
                 }
             }
@@ -243,9 +242,6 @@ impl View {
 
     /// Removes the demand of units with a suspected server.
     pub(crate) fn drop_suspected(&self, all: &mut Vec<Waiting<'_>>) {
-        if !self.version.rules().servers_are_asked() {
-            return;
-        }
         let down = self.servers_in_outage();
         // The demand of a group leaves out its tasks that need no machine, so the queue is read.
         let mut classes = BTreeSet::new();
@@ -325,7 +321,6 @@ impl View {
         });
         let workers = match askers {
             Askers::Workers(workers) => workers,
-            Askers::TooOld => return Opening::WorkersTooOld,
             Askers::Missing => return Opening::NoWorker,
         };
         if let Some(worker) = self.next_asker(workers, WorkerId(0), &round.added) {

@@ -3,7 +3,6 @@
 use crate::{Policy, View, plan};
 use muster_model::artifacts::outside::{LISTED, UNLISTED};
 use muster_model::command::Command;
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{IndexRef, WorkerId};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
@@ -22,7 +21,7 @@ struct Rig {
 }
 
 fn outage() -> Outcome {
-    Outcome::Launch(CauseKind::Input.because("503").during_outage("hub:80", None).under(CURRENT.rules()))
+    Outcome::Launch(CauseKind::Input.because("503").during_outage("hub:80", None).reported())
 }
 
 fn urgent(url: &str, digest: &str) -> TestJob {
@@ -32,7 +31,6 @@ fn urgent(url: &str, digest: &str) -> TestJob {
 impl Rig {
     fn new() -> Self {
         let mut test = TestState::with_worker(2);
-        test.apply(Command::SetVersion { version: CURRENT });
         let request = test.request();
         let settings = vec![QueueSetting::Preemption(Some(true))];
         let change = Box::new(QueueChange::Set { queue: ALL_QUEUES.to_owned(), settings });

@@ -40,7 +40,7 @@ fn kind_attributes<'a>(spec: &'a WorkerSpec) -> impl PartialEq + Debug + 'a {
     let is_common = |name: &str| name != INSTANCE_LABEL && name != PATHS_LABEL;
     let labels: BTreeMap<_, _> = spec.labels.iter().filter(|(name, _)| is_common(name)).collect();
     let amounts = (spec.cpu_milli, spec.memory, spec.disk, spec.spot, &spec.cuda, &spec.driver);
-    (&spec.pool, labels, amounts, devices, &spec.version)
+    (&spec.pool, labels, amounts, devices)
 }
 
 /// The key of a group: kind, used CPUs, memory and disk, used devices, what other programs use of the devices,

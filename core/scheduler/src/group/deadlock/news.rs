@@ -41,8 +41,8 @@ impl DeadlockNews {
 }
 
 impl View {
-    /// When the deadlock of a starved group began: with its event. Forecasts and clusters of an older version
-    /// record none, so until then the cycle that found it counts. `None` if no earlier cycle has.
+    /// When the deadlock of a starved group began: with its event. Forecasts record none, so until then the
+    /// cycle that found it counts. `None` if no earlier cycle has.
     pub(super) fn deadlock_began(&self, id: GroupId) -> Option<Tick> {
         let group = self.groups.get(&id)?;
         let current = group.deadlock.filter(|news| Some(news.since) == group.state.starved_since);
@@ -62,9 +62,6 @@ impl View {
 
     /// The events of the deadlocks that have begun. Each group gets one.
     pub fn new_deadlocks(&mut self) -> Vec<Command> {
-        if !self.version.rules().has_additions_of_0_5() {
-            return Vec::new();
-        }
         let mut commands = Vec::new();
         for (id, group) in &mut self.groups {
             if let Some(news) = group.deadlock.as_mut().filter(|news| !news.is_told) {

@@ -122,8 +122,6 @@ mod tests {
     use super::*;
     use crate::view::View;
     use crate::workers::facts::Facts;
-    use muster_model::command::Command;
-    use muster_model::compat::version::CURRENT;
     use muster_model::ids::JobId;
     use muster_model::jobs::placement::Seat;
     use muster_model::time::Tick;
@@ -135,7 +133,6 @@ mod tests {
     /// A waiting group, and a worker with two GPUs for each of its tasks.
     fn view_with(task: impl Fn(TestJob, u32) -> TestJob) -> View {
         let mut test = TestState::new();
-        test.apply(Command::SetVersion { version: CURRENT });
         let all: Vec<u32> = (0..TASKS).collect();
         for no in &all {
             test.register(&format!("w{no}"), 2, "a", &[]);
