@@ -14,6 +14,8 @@
 //! Out of scope: the content of attempts and results (only bytes here), and all decisions.
 
 mod records;
+mod stored;
+pub(crate) mod values;
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};

@@ -7,7 +7,6 @@ use crate::config::WorkerConfig;
 use muster_devices::{Device, Inventory, Link, LinkClass};
 pub use muster_host::capacity::host_name;
 use muster_host::capacity::{free_disk, memory};
-use muster_model::compat::version::CURRENT;
 use muster_model::cost::accounting::price::label_warning;
 use muster_model::values::duration::Millis;
 use muster_model::workers::gpu_count::{GpuCount, GpuMaker};
@@ -45,7 +44,7 @@ pub fn describe(config: &WorkerConfig, name: &str, inventory: &Inventory, isolat
         notices,
     };
     set_inventory(&mut spec, inventory);
-    if let Some(warning) = label_warning(&spec, CURRENT.rules()) {
+    if let Some(warning) = label_warning(&spec) {
         tracing::warn!("{warning}");
     }
     spec

@@ -42,7 +42,6 @@ fn signals_in(message: &MemberMessage) -> Vec<Instruction> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_format::Format;
     use muster_model::ids::Token;
     use muster_proto::convert::pack;
     use muster_proto::worker::Instructions;
@@ -52,7 +51,7 @@ mod tests {
         let token = Token(1);
         let sent =
             Vec::from([Instruction::Kill { token }, Instruction::Signal { token, signal: 10, number: 1 }]);
-        let message = Instructions { instructions: pack(Format::Tagged, &sent), thinning: 0 };
+        let message = Instructions { instructions: pack(&sent), thinning: 0 };
         assert_eq!(signals_in(&MemberMessage { kind: Some(Down::Instructions(message)) }), sent[1..]);
     }
 }

@@ -8,6 +8,7 @@ use crate::session_silence::SessionSilence;
 pub use crate::session_silence::UNHEARD;
 use muster_agent::{Instruction, Thinning};
 use muster_host::clock::boot_ms;
+use muster_model::compat::version::{BASELINE, ClusterVersion, LAST_RELEASE};
 use muster_model::ids::{Token, WorkerId};
 use muster_model::training::vitals::Vitals;
 use muster_model::values::backoff::Backoff;
@@ -59,6 +60,8 @@ const _: () = assert!(
 );
 /// Delay after a refusal that only an operator can resolve.
 const RETRY_REFUSED: Duration = Duration::from_secs(5);
+/// What released members answer if they find no description of the worker.
+const NO_SPEC: [&str; 2] = ["empty message", "unreadable message: the value is empty"];
 
 /// Reasons why there is no session.
 #[derive(Debug, thiserror::Error)]
@@ -72,6 +75,14 @@ pub enum SessionError {
     /// An operator removed or revoked the worker, so a retry is useless.
     #[error("{0}")]
     Removed(String),
+    /// A member is older than the last release, or an older program keeps the cluster version down.
+    #[error("the member has cluster version {0}, but this worker needs version {BASELINE} or later")]
+    ClusterTooOld(ClusterVersion),
+    /// Members whose cluster version has no tagged format look for another field.
+    #[error(
+        "the member cannot read the registration, so it is older than {LAST_RELEASE} or its cluster is: {0}"
+    )]
+    Unread(String),
     #[error("the member did not answer the registration in time")]
     Silent,
     #[error("no renewal of the lease has come through the member in time")]
@@ -81,13 +92,17 @@ pub enum SessionError {
 }
 
 impl SessionError {
-    /// The next step if the certificates or the token are the reason. `cluster` is that of the worker.
+    /// The next step if the certificates, the token or the version are the reason. `cluster` is that of the worker.
     #[must_use]
     pub fn hint(&self, cluster: &str) -> Option<String> {
         match self {
             Self::Channel(error @ (ChannelError::Tls { .. } | ChannelError::Certificates(_))) => {
                 Some(error.hint().to_owned())
             }
+            Self::ClusterTooOld(_) | Self::Unread(_) => Some(format!(
+                "first upgrade all members and workers to {LAST_RELEASE}, until `muster cluster status` shows \
+                 cluster version {BASELINE}; run {LAST_RELEASE} on this worker until then"
+            )),
             // Without this code, the connection has no certificate.
             Self::Status(status)
                 if status.metadata().get("muster-code").is_some_and(|code| code == "UNAUTHENTICATED") =>
@@ -129,7 +144,7 @@ impl SessionError {
 
     fn needs_a_hand(&self) -> bool {
         match self {
-            Self::Refused(_) | Self::Removed(_) => true,
+            Self::Refused(_) | Self::Removed(_) | Self::ClusterTooOld(_) | Self::Unread(_) => true,
             Self::Status(status) => {
                 matches!(
                     status.code(),
@@ -270,7 +285,7 @@ pub async fn open_over(
     let registration = async {
         let mut incoming = client.session(outgoing).await.map_err(of_status)?.into_inner();
         match incoming.message().await.map_err(of_status)?.and_then(|m| m.kind) {
-            Some(Down::Registered(registered)) => Ok((registered, incoming)),
+            Some(Down::Registered(registered)) => check_version(&registered).map(|()| (registered, incoming)),
             Some(Down::Refused(refused)) => Err(refusal(refused)),
             _ => Err(SessionError::Ended),
         }
@@ -284,10 +299,22 @@ pub async fn open_over(
     Ok(Session { member, connection, registered, outbox, incoming, silence })
 }
 
-/// A revoked worker is like a removed one: no member accepts it again.
+/// The worker takes no task before its first heartbeat, so a session that ends here has done no harm.
+fn check_version(registered: &Registered) -> Result<(), SessionError> {
+    let version = ClusterVersion(registered.cluster_version);
+    if version < BASELINE { Err(SessionError::ClusterTooOld(version)) } else { Ok(()) }
+}
+
 fn of_status(status: tonic::Status) -> SessionError {
-    let is_revoked = status.metadata().get("muster-code").is_some_and(|code| code == WORKER_REVOKED);
-    if is_revoked { SessionError::Removed(status.message().to_owned()) } else { Box::new(status).into() }
+    let message = status.message();
+    // A revoked worker is like a removed one: no member accepts it again.
+    if status.metadata().get("muster-code").is_some_and(|code| code == WORKER_REVOKED) {
+        return SessionError::Removed(message.to_owned());
+    }
+    if status.code() == tonic::Code::InvalidArgument && NO_SPEC.contains(&message) {
+        return SessionError::Unread(message.to_owned());
+    }
+    Box::new(status).into()
 }
 
 fn refusal(Refused { reason, hint, removed }: Refused) -> SessionError {
@@ -484,6 +511,20 @@ mod tests {
         assert!(matches!(of_status(revoked.clone()), SessionError::Status(_)));
         revoked.metadata_mut().insert("muster-code", WORKER_REVOKED.parse().unwrap());
         assert!(matches!(of_status(revoked), SessionError::Removed(reason) if reason.contains("revoked")));
+    }
+
+    #[test]
+    fn session_with_an_old_cluster_is_refused_with_a_next_step_and_retried() {
+        let check = |cluster_version| check_version(&Registered { cluster_version, ..Registered::default() });
+        assert!(check(BASELINE.0).is_ok() && check(BASELINE.0 + 1).is_ok());
+        let unread = NO_SPEC.map(|message| of_status(tonic::Status::invalid_argument(message)));
+        for refused in [check(BASELINE.0 - 1).unwrap_err()].into_iter().chain(unread) {
+            let hint = refused.hint("625e").unwrap();
+            assert!(hint.starts_with("first upgrade all members and workers to "), "{hint}");
+            let mut members = Members::new(["a:1".to_owned()]);
+            members.pick();
+            assert!((RETRY_REFUSED / 2..RETRY_REFUSED * 2).contains(&members.failed(&refused)));
+        }
     }
 
     #[test]

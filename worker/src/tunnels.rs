@@ -236,25 +236,6 @@ fn of_shim(error: &io::Error) -> TunnelHead {
     match error.kind() {
         // Without cgroups, the shim starts with its attempt.
         io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => early(),
-        // A shim closes a connection with a request that it does not know.
-        io::ErrorKind::UnexpectedEof => refusal(
-            "the task runs under the shim of an earlier version of Muster, which cannot start further processes",
-            "the worker replaces that shim as soon as it has no tasks; `muster worker drain NAME` empties it",
-        ),
         _ => refusal(format!("the shim of the task does not answer: {error}"), "see `muster workers`"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn shim_of_the_released_version_gives_a_clear_error() {
-        let (agent, mut shim) = UnixStream::pair().expect("sockets");
-        tokio::spawn(async move { shim.read(&mut [0; 64]).await });
-        let error = exchange(agent, &Request::Enter { token: 7 }).await.expect_err("no answer");
-        let answer = of_shim(&error);
-        assert!(answer.refusal.contains("shim of an earlier version") && !answer.is_early, "{answer:?}");
     }
 }

@@ -223,7 +223,6 @@ impl Agent {
             Instruction::TimeLimit { .. }
             | Instruction::SaveStacks { .. }
             | Instruction::LimitStoring { .. }
-            | Instruction::Prepare(_)
             | Instruction::PrepareAll { .. }
             | Instruction::Peers { .. }
             | Instruction::Proceed { .. }

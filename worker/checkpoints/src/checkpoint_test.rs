@@ -7,7 +7,6 @@ use crate::protocol::{Answer, Commit, Request};
 use crate::saver::Whose;
 use crate::{Manner, Saver, Savers, socket};
 use muster_blobs::{STORE_PATIENCE, Store};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
@@ -134,7 +133,6 @@ impl Rig {
             }
         };
         let savers = Arc::new(Savers::new(store.clone(), top.path().join("tasks.sock"), Box::new(tell)));
-        savers.set_rules(CURRENT.rules());
         all.set(Arc::downgrade(&savers)).unwrap();
         let (root, dir) = (top.path().to_owned(), top.path().join("ckpt"));
         let saver = savers.add(Whose {
@@ -308,21 +306,15 @@ async fn checkpoint_of_many_small_files_and_a_large_one_is_verified() {
 }
 
 #[tokio::test]
-async fn large_file_has_only_blake3_from_cluster_version_5() {
+async fn large_file_has_only_blake3() {
     let rig = Rig::new();
     rig.write("s/small", "1");
-    // The file of version 4 is not uploaded again, and keeps both hashes.
-    for (version, expected) in [(4, [2, 1]), (5, [2, 2])] {
-        rig.savers.set_rules(muster_model::compat::version::ClusterVersion(version).rules());
-        let step = u64::from(version);
-        rig.write(&format!("s/large-{step}"), &step.to_string().repeat(300_000));
-        rig.saver.commit(commit("s", step)).await.unwrap();
-        let name = format!("{step}/rank-0.json");
-        let manifest = rig.objects().into_iter().find(|object| object.ends_with(&name)).unwrap();
-        let text = fs::read_to_string(manifest).unwrap();
-        assert_eq!(["sha256", "blake3"].map(|hash| text.matches(hash).count()), expected, "{text}");
-        assert!(rig.resume().await.unwrap() == (step, read(&rig.top.path().join("ckpt/s"))));
-    }
+    rig.write("s/large", &"2".repeat(300_000));
+    rig.saver.commit(commit("s", 5)).await.unwrap();
+    let manifest = rig.objects().into_iter().find(|object| object.ends_with("5/rank-0.json")).unwrap();
+    let text = fs::read_to_string(manifest).unwrap();
+    assert_eq!(["sha256", "blake3"].map(|hash| text.matches(hash).count()), [1, 1], "{text}");
+    assert!(rig.resume().await.unwrap() == (5, read(&rig.top.path().join("ckpt/s"))));
 }
 
 #[tokio::test]

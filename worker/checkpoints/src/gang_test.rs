@@ -159,7 +159,7 @@ async fn gang_resumes_from_the_newest_step_that_all_ranks_have_saved() {
         (&[&[30, 60], &[30, 60]], Some(60)),
         (&[&[73, 80], &[60, 73]], Some(73)),
         (&[&[10, 20, 30, 50], &[20, 30, 40], &[10, 30, 40, 50]], Some(30)),
-        // A worker of an older version offers only its newest step.
+        // A rank that keeps only its newest step.
         (&[&[30, 60, 80], &[80]], Some(80)),
         (&[&[30, 60, 80], &[73]], None),
         (&[&[30], &[60]], None),
@@ -201,7 +201,6 @@ async fn gang_keeps_the_save_of_a_failed_rank_and_doubts_it_if_another_rank_lack
         let (gang, workers) = start(top.path(), "epoch-*", &[&[10], &[10]], 100);
         crate::checkpoint_test::until("step 10", || !gang.lock().kept.is_empty()).await;
         for rank in [1, 0] {
-            workers[rank].set_rules(muster_model::compat::version::CURRENT.rules());
             if rank == 1 || !is_lacking {
                 save(top.path(), rank, "epoch-*", 20);
             }

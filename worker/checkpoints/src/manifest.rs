@@ -79,7 +79,7 @@ pub struct FileRow {
     pub path: String,
     pub size: u64,
     pub mode: u32,
-    /// From cluster version 5, only small files have it. Each file has at least one hash.
+    /// Only small files have it, and the large ones of releases before 0.5.0. Each file has at least one hash.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "optional_sha256")]
     pub sha256: Option<Sha256>,
     /// Of a large file, because a download verifies it faster.

@@ -22,14 +22,12 @@ use muster_blobs::Store;
 use muster_grading::{Habits, Manner};
 use muster_host::attempt_processes::AttemptProcesses;
 use muster_host::clock::boot_ms;
-use muster_model::compat::version::Rules;
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::checkpoint::{Checkpoint, SaveAnswer, Saved};
 use muster_model::jobs::job_spec::CheckpointSpec;
 use muster_model::training::grade::{Grade, StepSource};
 use muster_model::training::protection::Mark;
 use muster_model::workers::instruction::ResumeOrder;
-use muster_store::Hashes;
 use muster_store::Precedence;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -96,7 +94,6 @@ pub struct Saver {
     pub whose: Whose,
     pub(crate) store: Store,
     tell: Arc<Tell>,
-    rules: Arc<Mutex<Rules>>,
     pub(crate) copy_metrics: Option<fn(&std::path::Path)>,
     state: tokio::sync::Mutex<Option<State>>,
     /// The checkpoint from which the attempt resumed, until the first commit takes it.
@@ -176,13 +173,12 @@ impl std::fmt::Debug for Saver {
 }
 
 impl Saver {
-    pub(crate) fn new(whose: Whose, store: &Store, tell: Arc<Tell>, rules: Arc<Mutex<Rules>>) -> Self {
+    pub(crate) fn new(whose: Whose, store: &Store, tell: Arc<Tell>) -> Self {
         let precedence = Precedence::default();
         Self {
             whose,
             store: store.with_precedence(precedence.clone()),
             tell,
-            rules,
             copy_metrics: None,
             state: tokio::sync::Mutex::default(),
             resumed: Mutex::default(),
@@ -234,13 +230,9 @@ impl Saver {
         *self.resumed.lock() = Some(base);
     }
 
-    pub(crate) fn rules(&self) -> Rules {
-        *self.rules.lock()
-    }
-
     /// Whether a checkpoint can be replaced by another one of the same step.
     pub(crate) fn has_revisions(&self) -> bool {
-        self.rules().saves_are_graded() && !self.whose.spec.is_local
+        !self.whose.spec.is_local
     }
 
     /// Handles the log's verdict on a step.
@@ -527,8 +519,7 @@ impl Saver {
             revision: found.map_or(0, |it| it.revision),
         };
         let held = found.map(|found| &found.listing);
-        let hashes = if self.rules().large_files_lack_sha256() { Hashes::Blake3 } else { Hashes::Both };
-        let what = What { of, attempt: *attempt, dir, path: Path::new(&ask.path), held, hashes };
+        let what = What { of, attempt: *attempt, dir, path: Path::new(&ask.path), held };
         let _storing = self.storing.read().await;
         state.sent.lock().begin(ask.step);
         let mut pause = PAUSE_FIRST;

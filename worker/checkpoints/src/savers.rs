@@ -11,7 +11,6 @@ use futures::future::BoxFuture;
 use muster_blobs::{STORE_PATIENCE, Store};
 use muster_failpoint::{Point, pass};
 use muster_host::own_job::Member;
-use muster_model::compat::version::{ClusterVersion, Rules};
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::checkpoint::SaveAnswer;
@@ -28,7 +27,6 @@ pub struct Savers {
     socket: PathBuf,
     tell: Arc<Tell>,
     all: Mutex<HashMap<Token, Arc<Saver>>>,
-    rules: Arc<Mutex<Rules>>,
     /// Answers the other requests on the socket.
     pub member: OnceLock<Member>,
     /// The directories that this worker has in common with other machines.
@@ -57,7 +55,6 @@ impl Savers {
             socket,
             tell: Arc::new(tell),
             all: Mutex::default(),
-            rules: Arc::new(Mutex::new(ClusterVersion::default().rules())),
             member: OnceLock::new(),
             shared: OnceLock::new(),
             copy_metrics: None,
@@ -76,7 +73,7 @@ impl Savers {
     /// Adds an attempt, which may then commit checkpoints.
     pub fn add(&self, whose: Whose) -> Arc<Saver> {
         let token = whose.token;
-        let mut saver = Saver::new(whose, &self.store, self.tell.clone(), self.rules.clone());
+        let mut saver = Saver::new(whose, &self.store, self.tell.clone());
         saver.shelf = self.shelf.get().filter(|_| saver.whose.spec.is_local).cloned();
         saver.copy_metrics = self.copy_metrics;
         let saver = Arc::new(saver);
@@ -90,11 +87,6 @@ impl Savers {
             saver.end();
             saver.stashed.cancel();
         }
-    }
-
-    /// Sets the rules of the cluster.
-    pub fn set_rules(&self, rules: Rules) {
-        *self.rules.lock() = rules;
     }
 
     /// Passes the verdict on a checkpoint to its attempt.
@@ -137,13 +129,9 @@ impl Savers {
             .collect()
     }
 
-    /// The attempts whose folders change without a complete checkpoint. `None` if there are none, or if a member
-    /// could not read them.
+    /// The attempts whose folders change without a complete checkpoint. `None` if there are none.
     #[must_use]
     pub fn risk_warnings(&self) -> Option<Vec<(Token, RiskWarning)>> {
-        if !self.rules().has_additions_of_0_6() {
-            return None;
-        }
         let all = self.all.lock();
         let found: Vec<_> =
             all.iter().filter_map(|(token, saver)| Some((*token, saver.risk_warning()?))).collect();
@@ -171,10 +159,6 @@ impl Savers {
 
     pub(crate) fn fetcher(&self, of: Of, stash: Option<Arc<IndexStash>>) -> Fetcher {
         Fetcher { stash, restored: self.restored.clone(), ..Fetcher::plain(STORE_PATIENCE, &self.store, of) }
-    }
-
-    pub(crate) fn rules(&self) -> Rules {
-        *self.rules.lock()
     }
 
     pub(crate) fn of_index(&self, at: IndexRef) -> Vec<Arc<Saver>> {

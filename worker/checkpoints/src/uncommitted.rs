@@ -86,7 +86,7 @@ impl Saver {
             looks.files = files;
             has_next || now.saturating_sub(first) >= COMMITS_WITHIN_MS
         };
-        // An earlier agent may have committed some. That of 0.1.0 has recorded only the step.
+        // An earlier agent may have committed some.
         let commits = || {
             self.has_asked.load(Ordering::Relaxed)
                 || !committed::read(&self.whose.root).is_empty()
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn uncommitted_saves_are_not_named_after_commits_of_an_old_agent() {
+    async fn uncommitted_saves_are_not_named_after_commits_of_an_earlier_agent() {
         let top = Arc::new(tempfile::tempdir().unwrap());
         std::fs::create_dir(top.path().join("ckpt")).unwrap();
         Sent::load(top.path()).commit(7);

@@ -56,8 +56,6 @@ pub struct What<'a> {
     pub path: &'a Path,
     /// The files of a folder, in place of those at the path.
     pub held: Option<&'a Arc<Listing>>,
-    /// The hashes of new large files. Small ones always have SHA-256 alone.
-    pub hashes: Hashes,
 }
 
 /// Files that the store may already have.
@@ -138,7 +136,7 @@ pub async fn store_checkpoint(store: &Store, what: What<'_>, have: Have<'_>) -> 
                 candidates.extend(former.filter(|file| file.size == stamp.size && named(file)).cloned());
             }
         }
-        let hashes = if stamp.size > SMALL_MAX { what.hashes } else { Hashes::Both };
+        let hashes = if stamp.size > SMALL_MAX { Hashes::Blake3 } else { Hashes::Both };
         Wanted { row, stamp: *stamp, candidates, hashes }
     };
     let taken = known.is_some().then_some(what.of.step);

@@ -5,7 +5,6 @@ use crate::checkpoint_test::{Rig, TOKEN, until};
 use crate::writing::Writing;
 use crate::{Manner, committed};
 use muster_host::clock::wall_ms;
-use muster_model::compat::version::ClusterVersion;
 use muster_model::ids::Token;
 use muster_model::jobs::checkpoint::SaveAnswer;
 use muster_model::jobs::job_spec::CheckpointSpec;
@@ -144,17 +143,6 @@ async fn interrupted_save_is_kept_as_doubtful_and_the_one_before_is_resumed() {
         assert_eq!(rig.grades(), [(10, None), (20, Some(kind))]);
         assert_eq!(rig.resume().await.unwrap(), (10, files(&[("D_10.pth", "d"), ("G_10.pth", "g")])));
     }
-}
-
-#[tokio::test]
-async fn members_of_the_last_release_get_no_doubtful_checkpoint_after_a_complete_one() {
-    let rig = running("*.pth");
-    rig.savers.set_rules(ClusterVersion(4).rules());
-    rig.save(&[("G_10.pth", "g"), ("D_10.pth", "d")]).await;
-    rig.write("G_20.pth", "gg");
-    let log = rig.end(Manner::Killed).await.unwrap();
-    assert!(log.starts_with("G_20.pth was not committed: it is incomplete, because "), "{log}");
-    assert_eq!(rig.grades(), [(10, None)]);
 }
 
 #[tokio::test]

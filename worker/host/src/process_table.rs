@@ -170,6 +170,12 @@ impl ProcessTable {
         self.rows.get(&pid).map(|row| &row.process)
     }
 
+    /// Whether the process is the parent of one that has not ended.
+    #[must_use]
+    pub fn has_children(&self, pid: u32) -> bool {
+        self.rows.values().any(|row| row.process.parent == pid && row.process.is_alive())
+    }
+
     /// The processes of the attempt with this first process. `None` if that has ended.
     #[must_use]
     pub fn members(&self, first: u32) -> Option<BTreeSet<u32>> {

@@ -36,8 +36,6 @@ pub struct Wish<'a> {
     /// The socket for tasks.
     pub socket: &'a Path,
     pub cgroup: Kind,
-    /// Whether the running shim is from a version that cannot isolate attempts.
-    pub is_old_shim: bool,
 }
 
 impl Choice {
@@ -103,7 +101,7 @@ fn against_users(wish: &Wish<'_>) -> Option<String> {
     if !wish.socket.starts_with(&dir) {
         return Some("the path of the data directory is too long".to_owned());
     }
-    wish.is_old_shim.then(|| "a shim of an earlier version had tasks at the start".to_owned())
+    None
 }
 
 fn has_rights(status: &str) -> bool {
@@ -140,14 +138,8 @@ mod tests {
     fn isolation_is_off_unless_it_is_wanted() {
         let top = tempfile::tempdir().unwrap();
         let config = IsolationConfig::default();
-        let wish = |level| Wish {
-            level,
-            config: &config,
-            dir: top.path(),
-            socket: top.path(),
-            cgroup: Kind::V1,
-            is_old_shim: false,
-        };
+        let wish =
+            |level| Wish { level, config: &config, dir: top.path(), socket: top.path(), cgroup: Kind::V1 };
         for (level, why) in [(None, "not configured"), (Some(Level::None), "as configured")] {
             let chosen = choose(&wish(level));
             assert_eq!((chosen.level, chosen.open.as_str()), (Level::None, ""));

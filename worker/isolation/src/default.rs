@@ -9,8 +9,7 @@ use std::path::Path;
 
 use crate::config::Level;
 
-/// The file in the data directory of a worker that isolates by default. It is no part of the identity,
-/// because version 0.1.0 rejects unknown keys there.
+/// The file in the data directory of a worker that isolates by default.
 const MARKER: &str = "isolates";
 
 /// Stores the default of the cluster that the worker in `dir` joins.

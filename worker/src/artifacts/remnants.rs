@@ -50,24 +50,10 @@ pub(super) fn content(output: &str, rank: u32, packed: &Packed, is_in_workdir: b
     (!entries.is_empty()).then(|| Remnant::Content {
         output: output.to_owned(),
         rank,
-        digest: BlobId::of(&muster_format::compat::append(Vec::new(), &entries)),
+        digest: BlobId::of(&muster_format::stored::append(Vec::new(), &entries)),
         files: listed(entries.iter().map(|entry| entry.0.clone())),
         is_in_workdir,
     })
-}
-
-/// The contents as members of 0.3.0 can compare them, which know no outputs in the working directory.
-pub(crate) fn for_older_members(contents: Vec<Remnant>) -> Vec<Remnant> {
-    let older = |mut content: Remnant| {
-        if let Remnant::Content { rank, is_in_workdir, .. } = &mut content
-            && std::mem::take(is_in_workdir)
-            && *rank > 0
-        {
-            return None;
-        }
-        Some(content)
-    };
-    contents.into_iter().filter_map(older).collect()
 }
 
 /// The entries below `out` that an output lacks. `None` if it is complete.

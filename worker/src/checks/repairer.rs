@@ -184,7 +184,7 @@ impl Repairer {
     }
 }
 
-/// A leader of 0.4.0 also orders a step that is off.
+/// The order can be older than the registration that has turned its step off.
 fn check_is_on(name: &str, command: &[String]) -> Result<(), String> {
     if command.is_empty() { Err(format!("`repair.{name}` is off")) } else { Ok(()) }
 }

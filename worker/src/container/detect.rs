@@ -24,8 +24,6 @@ const V2: &str = "/sys/fs/cgroup/cgroup.controllers";
 #[derive(Clone, Copy, Debug)]
 pub struct Wish<'a> {
     pub cgroup: Kind,
-    /// Whether the running shim is from a version that knows no containers.
-    pub is_old_shim: bool,
     /// The label of the operator, which selects engines. `None` for all.
     pub label: Option<&'a str>,
     /// Timeout for the answer of an engine.
@@ -72,10 +70,6 @@ pub fn label(engines: &[Engine]) -> Option<String> {
 }
 
 async fn check(engine: Engine, wish: &Wish<'_>, isolator: &Isolator) -> Result<Engine, String> {
-    if wish.is_old_shim {
-        let reason = "a shim of an earlier version had tasks at the start; restart the worker after them";
-        return Err(reason.into());
-    }
     match engine.runtime {
         Runtime::Podman | Runtime::Docker if wish.cgroup == Kind::None => {
             return Err("this machine has no cgroups that the worker can use".into());
@@ -210,19 +204,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn engine_is_not_used_without_cgroups_or_with_an_old_shim() {
+    async fn engine_is_not_used_without_cgroups() {
         let engine = |runtime| Engine::new(runtime, "/bin/true".into());
         let isolator = Isolator::new(Level::None, IsolationConfig::default(), Path::new("/w"), None, false);
-        let wish =
-            Wish { cgroup: Kind::None, is_old_shim: false, label: None, within: Duration::from_secs(10) };
+        let wish = Wish { cgroup: Kind::None, label: None, within: Duration::from_secs(10) };
         for runtime in [Runtime::Podman, Runtime::Docker] {
             assert!(check(engine(runtime), &wish, &isolator).await.unwrap_err().contains("no cgroups"));
         }
         let apptainer = engine(Runtime::Apptainer);
         assert_eq!(check(apptainer.clone(), &wish, &isolator).await, Ok(apptainer.clone()));
-        assert_eq!(label(&[apptainer.clone(), engine(Runtime::Docker)]).as_deref(), Some("apptainer,docker"));
-        let old = Wish { is_old_shim: true, ..wish };
-        assert!(check(apptainer, &old, &isolator).await.unwrap_err().contains("earlier version"));
+        assert_eq!(label(&[apptainer, engine(Runtime::Docker)]).as_deref(), Some("apptainer,docker"));
         assert!(find(&Wish { label: Some(""), ..wish }, &isolator).await.is_empty() && label(&[]).is_none());
     }
 }

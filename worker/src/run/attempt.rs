@@ -193,7 +193,7 @@ const SHARED_MS: u64 = 10_000;
 /// # Errors
 /// The bytes are no such record.
 pub fn read_kept(bytes: &[u8]) -> Result<(Kept, KeptMore), Unreadable> {
-    crate::compat::read_pair(bytes)
+    crate::journal::values::decode_pair(bytes)
 }
 
 /// The state of an attempt in memory.

@@ -84,7 +84,6 @@ impl Preparer {
         let key = progress_key(job, order.token.0);
         // One report is enough for the indices of an array, and for the ranks of a gang.
         let reports = order.at.index == 0 && order.rank == 0 && !is_ahead(order.token);
-        // A leader of 0.2.0 names only the queue, which is in one namespace.
         let namespace =
             order.launch.namespace.clone().unwrap_or_else(|| format!("queue {}", order.launch.queue));
         let asker = Asker { namespace: &namespace, login: login.as_ref() };

@@ -92,7 +92,8 @@ impl WorkerError {
                  token: muster worker token --token-file FILE; `muster dev` needs no new token"
             }
             Self::OwnProgram(_) => "mount /proc",
-            Self::BootId(_) | Self::Journal(_) | Self::Shim(_) => "",
+            Self::Shim(error) => error.hint(),
+            Self::BootId(_) | Self::Journal(_) => "",
         }
     }
 }

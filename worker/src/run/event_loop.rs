@@ -140,7 +140,6 @@ impl Worker {
                     if measure_at <= Instant::now() {
                         self.measure();
                         if self.on_disk(&mut inputs)
-                            || self.on_shim(&mut inputs)
                             || self.on_mounts(&mut inputs)
                             || self.on_network(&mut inputs)
                             || self.on_late_labels(&mut inputs)

@@ -8,7 +8,6 @@ use futures::future::{BoxFuture, join, try_join};
 use muster_agent::StartOrder;
 use muster_host::spare_disk::DownloadPurpose;
 use muster_model::artifacts::blob::BlobId;
-use muster_model::compat::version::Rules;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::training::restoring::RestoreOrder;
 use std::convert::Infallible;
@@ -25,13 +24,12 @@ impl Preparer {
         &self,
         asked: &StartOrder,
         order: &mut StartOrder,
-        rules: Rules,
         cancel: &CancellationToken,
     ) -> Result<Option<Image>, Outcome> {
         // The boxes hide the types of these futures, which are nested too deeply for the compiler.
         let software: BoxFuture<'_, Result<Option<Image>, Outcome>> = Box::pin(async {
             let image = self.image(asked).await?;
-            self.add_packages(order, image.as_ref(), rules, cancel).await?;
+            self.add_packages(order, image.as_ref(), cancel).await?;
             Ok(image)
         });
         let inputs: BoxFuture<'_, Result<(), Outcome>> = Box::pin(async {

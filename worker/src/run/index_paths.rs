@@ -11,7 +11,6 @@ use muster_isolation::Level;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// How long an attempt waits for the processes of the previous one, after its grace period.
@@ -27,8 +26,6 @@ pub struct IndexPaths {
     is_shared: bool,
     /// Whether the machine has the directory on which sandboxes mount.
     has_mount_point: bool,
-    /// A shim of 0.3.0 mounts nothing there, and would not recognize the files that a task is writing.
-    has_old_shim: AtomicBool,
 }
 
 /// What surrounds the processes of a task.
@@ -56,7 +53,6 @@ impl IndexPaths {
             moved_to: config.shared_attempts.clone().unwrap_or_else(|| worker_dir.join("attempts")),
             is_shared: config.shared_attempts.is_some(),
             has_mount_point: level == Level::Sandbox && Path::new(MOUNTS).is_dir(),
-            has_old_shim: AtomicBool::new(false),
         }
     }
 
@@ -70,15 +66,10 @@ impl IndexPaths {
         }
     }
 
-    pub fn set_old_shim(&self, is_old: bool) {
-        self.has_old_shim.store(is_old, Ordering::Relaxed);
-    }
-
     /// The directory above those of the tasks. `None` if each attempt has its own paths.
     fn top(&self, surroundings: Surroundings) -> Option<&Path> {
         match surroundings {
             Surroundings::Machine => Some(self.moved_to.as_path()).filter(|dir| dir.is_absolute()),
-            _ if self.has_old_shim.load(Ordering::Relaxed) => None,
             Surroundings::Sandbox => self.has_mount_point.then_some(Path::new(MOUNTS)),
             Surroundings::Container => Some(Path::new(MOUNTS)),
         }

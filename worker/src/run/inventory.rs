@@ -8,7 +8,6 @@ use futures::FutureExt;
 use muster_agent::Input;
 use muster_host::capacity;
 use muster_model::jobs::directory::SHARED_LABEL;
-use muster_model::workers::worker::OLD_SHIM_LABEL;
 
 /// Number of measurements in a row with less space after which the worker offers less: a minute.
 /// The files of a task are deleted a while after its end.
@@ -77,17 +76,6 @@ impl Worker {
         self.spec.disk = free;
         self.register_again(inputs);
         true
-    }
-
-    /// Removes the label of an old shim that was replaced. Returns whether the worker has to register again.
-    pub fn on_shim(&mut self, inputs: &mut Vec<Input>) -> bool {
-        let is_replaced = self.removed.is_none()
-            && !self.runner.has_old_shim()
-            && self.spec.labels.remove(OLD_SHIM_LABEL).is_some();
-        if is_replaced {
-            self.register_again(inputs);
-        }
-        is_replaced
     }
 
     /// Adds the labels of a metadata service that has answered late. Returns whether the worker has

@@ -9,7 +9,6 @@
 mod actions;
 mod ahead;
 mod attempt;
-mod compat;
 mod compiled_kernels;
 mod containing;
 pub mod devices;
@@ -23,7 +22,6 @@ mod gpu_cleanup;
 mod index_paths;
 mod inventory;
 mod isolating;
-mod last_version;
 mod objects;
 mod outside;
 mod own_element;
@@ -78,7 +76,6 @@ use muster_model::jobs::container::RUNTIMES_LABEL;
 use muster_model::jobs::directory::{ACCOUNTS_LABEL, SHARED_LABEL};
 use muster_model::workers::notice::Notice;
 use muster_model::workers::task_paths::PATHS_LABEL;
-use muster_model::workers::worker::OLD_SHIM_LABEL;
 use muster_model::workers::worker::{ARCH_LABEL, INSTANCE_LABEL, UNMET_ISOLATION_LABEL, WorkerSpec};
 use muster_notices::{Notices, Pace, until_in_service};
 use muster_proto::channel::Bearer;
@@ -232,26 +229,14 @@ async fn run_worker(
     let label = config.labels.get(RUNTIMES_LABEL).cloned();
     let wish = Wish {
         cgroup: client.backend().kind,
-        is_old_shim: held.is_old,
         label: label.as_deref(),
         within: if is_idle { DRIVER_PATIENCE } else { DRIVER_BRIEFLY },
     };
     let patience = if is_idle && !is_known { DRIVER_PATIENCE } else { DRIVER_BRIEFLY };
     let place = socket::place(&config.data_dir).map_err(WorkerError::TaskSocket)?;
-    let (isolator, isolation) = isolator(&config, &place, &client, held.is_old)?;
+    let (isolator, isolation) = isolator(&config, &place, &client)?;
     let (inventory, engines) = tokio::join!(opened.settled(patience), detect::find(&wish, &isolator));
     devices::announce_selection(&mut config, &inventory, is_idle)?;
-    // Members conclude from the label that the paths of tasks change between attempts.
-    if held.lacks_paths {
-        config.labels.insert(OLD_SHIM_LABEL.to_owned(), "true".to_owned());
-    }
-    if held.is_outdated {
-        tracing::warn!(
-            hint = "drain a worker that is never empty; after a shim of 0.1.0, also restart it",
-            "the shim of an earlier version is replaced as soon as it has no tasks; until then, new tasks \
-             lack the fixes of this version"
-        );
-    }
     let unmet = config.isolation.filter(|wanted| *wanted > isolator.level());
     config.labels.extend(unmet.map(|wanted| (UNMET_ISOLATION_LABEL.to_owned(), wanted.to_string())));
     start::make_shared_attempts(&config)?;
@@ -362,9 +347,8 @@ async fn run_worker(
     let ports =
         Ports::new(if spec.address.is_empty() { &spec.host } else { &spec.address }, &identity.cluster_id);
     let preparer = Arc::new(preparer);
-    let mut runner =
+    let runner =
         ActionRunner::new(preparer.clone(), opened.devices.clone(), client, journal, store, ports, internal);
-    runner.follow(last_version::read(&config.data_dir));
     let members = Members::certified(&config, &identity, bearer.clone());
     let mut worker = Worker {
         gpu_use: GpuUse::new(config.devices.foreign_memory == ForeignMemoryRule::Ignore),
@@ -550,14 +534,14 @@ impl Worker {
         if let Some(session) = &self.session {
             let given_up = self.given_up.recent();
             let message = Telemetry {
-                telemetry: pack(self.runner.format, &measured),
+                telemetry: pack(&measured),
                 given_up,
                 certificate_ends: ends_first(),
                 certificate_ending: is_ending(),
                 resumes: self.runner.resume_news().map(|all| muster_proto::convert::pack_tagged(&all)),
                 risks: self.runner.risks(),
                 unsaved: self.runner.unsaved().into_iter().collect(),
-                divergences: self.runner.divergences().map(|all| pack(self.runner.format, &all)),
+                divergences: self.runner.divergences().map(|all| pack(&all)),
             };
             // A member may drop a fault and wait for its repetition. Services scale by the load of their GPUs.
             let is_needed = !message.given_up.is_empty()

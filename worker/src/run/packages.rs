@@ -15,7 +15,6 @@ use futures::future::BoxFuture;
 use muster_agent::StartOrder;
 use muster_blobs::{CacheEntry, STORE_PATIENCE, patiently};
 use muster_model::artifacts::blob::BlobId;
-use muster_model::compat::version::Rules;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::packages::Kind;
@@ -76,18 +75,10 @@ impl Preparer {
         &self,
         order: &mut StartOrder,
         image: Option<&Image>,
-        rules: Rules,
         cancel: &CancellationToken,
     ) -> Result<(), Outcome> {
         let Some(file) = order.launch.process.packages.clone() else { return Ok(()) };
-        let mut added = Box::pin(self.add_environment(order, &file, image, cancel)).await;
-        if let Err(Outcome::Launch(why)) = &mut added
-            && why.kind == CauseKind::Requirements
-            && !rules.has_additions_of_0_4()
-        {
-            why.kind = CauseKind::Packages;
-        }
-        added
+        Box::pin(self.add_environment(order, &file, image, cancel)).await
     }
 
     async fn add_environment(
@@ -412,7 +403,6 @@ fn pin_name(recipe: &Recipe<'_>) -> String {
     let image = what.process.container.as_ref().map(|container| &container.image);
     let name =
         format!("{:?}", (recipe.file, &recipe.content.digest, &what.env, image, std::env::consts::ARCH));
-    // Workers of 0.3.0 have the name without these parts.
     let cuda = recipe.cuda.iter().map(|_| "cuda");
     // Two secrets that tasks get under the same name can name different indexes.
     let sources =

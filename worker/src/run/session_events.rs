@@ -6,8 +6,6 @@ use super::own_thread::within;
 use crate::session::{Session, SessionError};
 use crate::{last_boot, removal};
 use muster_agent::Input;
-use muster_format::Format;
-use muster_model::compat::version::ClusterVersion;
 use muster_model::jobs::usage::SAMPLES_TOKEN;
 use muster_model::workers::foreign_memory::ALLOWANCE;
 use muster_model::workers::telemetry::DeviceSample;
@@ -48,11 +46,6 @@ impl Worker {
         }
         self.outage.end();
         self.register.started = 0;
-        let version = ClusterVersion(session.registered.cluster_version);
-        if version.rules() != self.runner.rules {
-            super::last_version::write(&self.config.data_dir, version);
-        }
-        self.runner.follow(version);
         let named = &session.registered.members;
         if !named.is_empty() && *named != self.identity.members {
             self.identity.members.clone_from(named);
@@ -154,7 +147,6 @@ impl Worker {
                 let Some(session) = &self.session else { return };
                 match session.read(&message) {
                     Ok(instructions) => {
-                        self.runner.format = Format::of(&message.instructions);
                         self.agent.on_thinning(message.thinning);
                         if instructions.iter().any(|i| matches!(i, muster_agent::Instruction::Renewed { .. }))
                         {

@@ -112,7 +112,6 @@ pub fn isolator(
     config: &WorkerConfig,
     place: &Path,
     client: &ShimClient,
-    is_old_shim: bool,
 ) -> Result<(Isolator, String), WorkerError> {
     let cgroup = client.backend().kind;
     let wanted = default::wanted(config.isolation, &config.data_dir);
@@ -122,7 +121,6 @@ pub fn isolator(
         dir: &config.data_dir,
         socket: place,
         cgroup,
-        is_old_shim,
     });
     let (level, why) = (choice.level, choice.reason.as_str());
     if let Some(wanted) = wanted.filter(|wanted| config.isolation_settings.strict && *wanted > level) {

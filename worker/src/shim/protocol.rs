@@ -2,7 +2,7 @@
 //!
 //! The protocol has a version because a shim outlives the agent that started it, even across an
 //! upgrade of the binary. Each side sends the newest and the oldest version that it supports, and
-//! both use the newest common one. Each side supports at least the last two versions. A version never
+//! both use the newest common one. Each side supports the version of the last release. A version never
 //! changes: new variants and new fields require a new version.
 
 use std::fmt;
@@ -18,16 +18,13 @@ use muster_isolation::cgroup::{Limits, Probed};
 /// The fencing token of an attempt, which identifies the attempt in all messages.
 pub type Token = u64;
 
-/// The newest version that this code supports. Version 2 adds [`Request::LaunchIsolated`],
-/// [`Request::Deliver`], guests and attempts in containers. Version 3 has the same messages, and keeps
-/// tasks from the devices and ports of others. Version 4 has them too, and knows the paths of
-/// `muster_host::task_paths`. Version 5 has them too, reads `open_files::VARIABLE`, and makes the guests of a
-/// sandbox peers of its task.
+/// The newest version that this code supports.
 pub const NEWEST: u16 = 5;
-/// The first version that knows the paths of `muster_host::task_paths`.
-pub const WITH_PATHS: u16 = 4;
-/// The oldest version that this code supports.
-pub const OLDEST: u16 = 1;
+/// The oldest version that this code supports: that of the last release.
+pub const OLDEST: u16 = 5;
+/// What an agent names as its oldest version. `Hello`, `List`, `Release` and their answers are the same in all
+/// versions, so it can ask a shim that is too old whether it has tasks.
+pub const ANY: u16 = 1;
 
 /// Maximum frame size in bytes: many times a launch with 256 KiB of environment and 256 KiB of
 /// arguments.
@@ -144,15 +141,6 @@ pub struct Launch {
 }
 
 impl Request {
-    /// The nearest request to a user's signal that a shim of version 1 can read. Other requests stay.
-    #[must_use]
-    pub fn for_old_shim(self) -> Self {
-        match self {
-            Self::Deliver { token, signal } => Self::Signal { token, signal },
-            other => other,
-        }
-    }
-
     /// The request to start an attempt.
     #[must_use]
     pub fn launch(mut launch: Launch) -> Self {
@@ -246,7 +234,7 @@ pub struct Exit {
     /// with a shell, how those ended.
     pub status: ExitStatus,
     /// The kernel killed a process of the group because of its memory limit. The exit code of the
-    /// first process can still be 0. Shims of version 0.1.0 report false in this case.
+    /// first process can still be 0.
     pub oom: bool,
     /// The lease deadline ended the attempt, not the program itself or an order.
     pub fenced: bool,
@@ -478,6 +466,12 @@ mod tests {
         let mut frames = Frames::default();
         frames.push(&[2, 0, 0, 0, 250, 250]);
         assert!(matches!(frames.take::<Request>(), Err(FrameError::Malformed(_))));
+    }
+
+    /// `check_shims` judges a shim by its release, and the agent by its protocol.
+    #[test]
+    fn shim_protocol_is_supported_from_the_last_release_on() {
+        assert_eq!((muster_model::compat::version::LAST_RELEASE, OLDEST), ("0.6.0", 5));
     }
 
     #[test]

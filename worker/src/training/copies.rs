@@ -5,7 +5,6 @@ use futures::FutureExt;
 use muster_blobs::Store;
 use muster_checkpoints::Savers;
 use muster_checkpoints::local::{Ask, PeerKey, Shelf};
-use muster_format::Format;
 use muster_model::training::copies::{Answer, PeerPort};
 use muster_model::workers::worker::WorkerSpec;
 use muster_proto::channel::{Bearer, MESSAGE_BYTES_MAX};
@@ -52,7 +51,7 @@ impl Port {
         bearer: Bearer,
     ) -> Vec<AbortOnDropHandle<()>> {
         let member: Ask = Box::new(move |question| {
-            let request = CopiesRequest { question: pack(Format::Tagged, question) };
+            let request = CopiesRequest { question: pack(question) };
             let channel = connection.borrow().clone();
             ask(channel, bearer.clone(), request).boxed()
         });

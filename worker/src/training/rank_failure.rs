@@ -9,7 +9,6 @@ use crate::shim::client::{Exit, ExitStatus};
 use crate::usage::metrics_written_ms;
 use libc::{SIGABRT, SIGKILL, SIGPIPE, SIGSEGV};
 use muster_host::clock::wall_ms;
-use muster_model::compat::version::Rules;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::flaw::Remnant;
 use muster_model::training::evidence::{LastTraceback, ProcessName};
@@ -53,15 +52,12 @@ pub(crate) fn of_rank(
     asked: Option<SystemTime>,
     logs: &AttemptLogs,
     root: &Path,
-    rules: Rules,
 ) -> Option<Remnant> {
     let until = asked.filter(|_| exit.stopped).map_or(exit.ended_wall_ms, unix_ms);
     let failed = match outcome {
         Outcome::Oom => Failed { kind: FailureKind::Killed, at: until, process: None },
         // A group compares this time with the failures of the other tasks.
-        Outcome::Exit(0) if rules.verdicts_are_stored() => {
-            Failed { kind: FailureKind::Left, at: exit.ended_wall_ms, process: None }
-        }
+        Outcome::Exit(0) => Failed { kind: FailureKind::Left, at: exit.ended_wall_ms, process: None },
         Outcome::Exit(1..) | Outcome::Signal(_) | Outcome::Evicted => {
             // What a rank writes after the order to stop is an effect of that order.
             let last = if exit.stopped { until } else { u64::MAX };
@@ -79,14 +75,11 @@ pub(crate) fn of_rank(
         }
         _ => return None,
     };
-    let process = failed.process.filter(|_| rules.culprits_are_processes());
     let age_ms = wall_ms().saturating_sub(failed.at);
-    let kind = match failed.kind {
-        // Members of 0.4.0 cannot read it.
-        FailureKind::UncaughtThenStopped if !rules.verdicts_are_stored() => FailureKind::ErrorThenStopped,
-        kind => kind,
-    };
-    Some(Remnant::Failure(RankFailure { process, ..RankFailure::new(rank, kind, age_ms) }))
+    Some(Remnant::Failure(RankFailure {
+        process: failed.process,
+        ..RankFailure::new(rank, failed.kind, age_ms)
+    }))
 }
 
 /// The lines with the error for which the rank in `root` has exited with `code`.

@@ -77,9 +77,8 @@ pub fn run(mut arguments: impl Iterator<Item = OsString>) -> i32 {
     if program == BROADCAST {
         return crate::broadcast(arguments);
     }
-    // The `srun` of an attempt that an earlier release has started names its directory.
     let program = Path::new(&program);
-    let dir = program.parent().filter(|_| program.ends_with("srun")).unwrap_or(program);
+    let dir = program.parent().unwrap_or(program);
     // The shim recognises launchers by their names.
     let name = if std::env::var_os(FOR_SERVER).is_some() { c"muster-pmix" } else { c"srun" };
     // SAFETY: the call only has numbers and a text as arguments.

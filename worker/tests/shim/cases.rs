@@ -12,6 +12,7 @@ use crate::stops::*;
 use crate::support::{
     LONG_MS, Shims, alive, exe, kinds, launch, lock_is_free, pid_in, serving_pid, signal, until,
 };
+use crate::too_old::*;
 use libtest_mimic::{Failed, Trial};
 use muster_host::clock::boot_ms;
 use muster_isolation::cgroup::devices::Node;
@@ -65,6 +66,9 @@ pub fn all() -> Vec<Trial> {
         the_shim_of_a_deleted_directory_ends_and_leaves_the_next_one_alone,
         a_shim_restores_its_deleted_socket,
         a_new_shim_waits_for_one_that_ends,
+        an_old_shim_with_a_task_is_refused_and_keeps_it,
+        an_old_shim_without_tasks_is_replaced,
+        the_check_finds_an_old_shim_with_a_task_and_leaves_its_agent_connected,
         a_shim_gets_a_systemd_scope_of_its_own,
         a_shim_without_a_systemd_scope_runs_tasks,
         a_hostile_task_reads_no_files_or_secrets_of_others,

@@ -17,6 +17,7 @@ mod roles;
 mod scope;
 mod stops;
 mod support;
+mod too_old;
 
 use std::process::ExitCode;
 
@@ -29,6 +30,8 @@ fn main() -> ExitCode {
         Some("hold") => return roles::hold(args),
         Some("hog") => return roles::hog(),
         Some("escape") => return roles::escape(args),
+        Some("old-shim") => return too_old::old_shim(args),
+        Some("--version") => return too_old::print_version(),
         _ => {}
     }
     let args = libtest_mimic::Arguments::from_args();

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use muster_host::clock::boot_ms;
+use muster_host::task_paths::ROOT_VARIABLE;
 use muster_isolation::cgroup::{Kind, Limits, probe};
 use muster_worker::shim::client::{Exit, ShimClient, ShimConfig, ShimEvent};
 use muster_worker::shim::protocol::{Launch, Token};
@@ -21,11 +22,12 @@ pub fn exe() -> PathBuf {
 /// An attempt that runs `argv` in `dir`, with a long lease.
 pub fn launch(dir: &Path, token: Token, argv: &[&str]) -> Launch {
     let log = |name: &str| dir.join(format!("{token}.{name}")).to_str().unwrap().to_owned();
-    let scratch = dir.join("attempts").join(token.to_string()).join("scratch");
+    let root = dir.join("attempts").join(token.to_string());
     let env = [
         ("PATH", "/usr/local/bin:/usr/bin:/bin".to_owned()),
         ("MUSTER_FENCING_TOKEN", token.to_string()),
-        ("MUSTER_SCRATCH_DIR", scratch.to_str().unwrap().to_owned()),
+        ("MUSTER_SCRATCH_DIR", root.join("scratch").to_str().unwrap().to_owned()),
+        (ROOT_VARIABLE, root.to_str().unwrap().to_owned()),
     ];
     Launch {
         token,

@@ -286,14 +286,6 @@ impl Saver {
         self.commit_as(&ask, snapshot, content, placement).await
     }
 
-    /// What `muster checkpoint list` calls the save.
-    fn name_of_save(&self, snapshot: &Snapshot) -> String {
-        if !self.rules().checkpoints_can_be_named() {
-            return String::new();
-        }
-        listed(std::iter::once(snapshot.save.name.clone()))
-    }
-
     async fn commit_as(
         self: &Arc<Self>,
         ask: &Commit,
@@ -309,9 +301,9 @@ impl Saver {
             step_source: source,
             is_amendment,
             delay_ms: u64::try_from(delay.as_millis()).unwrap_or(u64::MAX),
-            save_name: self.name_of_save(snapshot),
+            save_name: listed(std::iter::once(snapshot.save.name.clone())),
             has_only_side_files: self.adds_only_side_files(snapshot),
-            amends_work: is_amendment && snapshot.weight > Weight::Log && self.rules().has_additions_of_0_6(),
+            amends_work: is_amendment && snapshot.weight > Weight::Log,
         };
         let shown = Path::new(self.whose.spec.dir.as_deref().unwrap_or_default());
         let listing = Listing::held(&self.whose.root, shown, content);

@@ -2,7 +2,7 @@
 //! save. This is the side of rank 0; [`super::follower`] has that of the others.
 //!
 //! Rank 0 proposes each of its snapshots with a step, in a small object of the store. The log commits the step when
-//! all ranks have stored it. Workers of 0.4.0 use the same objects, and ignore the fields that they do not know.
+//! all ranks have stored it.
 
 use super::capture::Snapshot;
 use super::notes::Rotation;
@@ -45,7 +45,7 @@ pub(super) struct ProposalNote {
     pub rotation: Rotation,
 }
 
-/// The content of [`DECLINED`]. Workers of 0.4.0 know only steps.
+/// The content of [`DECLINED`]. A first revision is only its step.
 pub(super) fn refusal_of(address: Address) -> serde_json::Value {
     if address.revision == 0 {
         address.step.into()

@@ -14,7 +14,6 @@
 mod capture;
 pub(crate) mod change_order;
 mod committing;
-mod compat;
 mod copied;
 mod filling;
 mod follower;

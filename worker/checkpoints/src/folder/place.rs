@@ -128,7 +128,7 @@ impl GangRecord {
         std::fs::write(root.join(GANG), serde_json::to_vec(&self)?)
     }
 
-    /// `None` for a single rank. An attempt that an agent of 0.5.0 has started goes on like a rank of that version.
+    /// `None` for a single rank.
     pub(super) fn read(root: &Path) -> Option<Self> {
         serde_json::from_slice(&std::fs::read(root.join(GANG)).ok()?).ok()
     }

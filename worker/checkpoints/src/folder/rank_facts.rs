@@ -46,9 +46,7 @@ impl Status {
 
 impl Saver {
     pub(super) fn log_rules(&self) -> LogRules {
-        if !self.rules().saves_are_graded() {
-            LogRules::WithoutDoubts
-        } else if self.whose.spec.is_local || self.has_asked.load(Relaxed) {
+        if self.whose.spec.is_local || self.has_asked.load(Relaxed) {
             LogRules::NeedsAttempt
         } else {
             LogRules::KeepsParts

@@ -1,7 +1,6 @@
 //! One scan of the folder: grades it, takes the snapshots that are due, and says when to scan again.
 
 use super::capture::Snapshot;
-use super::compat;
 use super::copied::{FilePair, are_copies};
 use super::holding::{CommitFacts, StoredFile, StoredFiles};
 use super::place::SavesRecord;
@@ -196,8 +195,6 @@ impl Saver {
     fn is_wanted(&self, watcher: &Watcher, candidate: &Candidate) -> bool {
         let is_save = candidate.kind == CandidateKind::Save;
         let doubt = candidate.doubt.as_ref().map(|doubt| doubt.kind);
-        let is_graded = self.rules().saves_are_graded();
-        let has_checkpoint = self.whose.resumed.is_some() || self.saved_at().is_some();
         match watcher.settings.scope {
             // Nothing is copied there, so only complete saves are of interest.
             _ if watcher.place.is_shared => is_save && doubt.is_none(),
@@ -208,12 +205,8 @@ impl Saver {
             }
             Scope::MatchesOfGang => {
                 is_save
-                    && (doubt.is_none() || (is_graded && watcher.has_ended))
+                    && (doubt.is_none() || watcher.has_ended)
                     && !self.is_copy_of_resumed(watcher, candidate)
-            }
-            // Members of 0.4.0 would take a doubtful checkpoint for complete.
-            _ if doubt.is_some() && !is_graded => {
-                !has_checkpoint && doubt == Some(DoubtKind::Unsettled) && watcher.has_ended
             }
             // Logs are not worth the time that the other ranks of a failed gang would wait for them.
             _ if candidate.weight == Weight::Log && watcher.place.ranks > 1 => {
@@ -277,7 +270,6 @@ impl Saver {
         self.folder.status.lock().risk.failed_copy =
             snapshot.as_ref().is_err_and(is_changed).then(|| candidate.save.name.clone());
         let mut snapshot = snapshot?;
-        snapshot.iter_mut().for_each(|snapshot| compat::keep_doubt_readable(snapshot, self.rules()));
         watcher.grader.taken(candidate, watcher.scanned_ms);
         if candidate.kind == CandidateKind::Save && candidate.doubt.is_none() {
             let mut status = self.folder.status.lock();

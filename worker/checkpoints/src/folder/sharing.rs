@@ -31,8 +31,8 @@ pub(super) struct SharedFolder {
 
 impl SharedFolder {
     pub fn of(whose: &Whose, settle_ms: i64) -> Option<Self> {
-        let gang = GangRecord::read(&whose.root).filter(|gang| gang.is_shared && whose.rank == 0)?;
-        Some(Self { peers: PeerWrites::new(settle_ms, gang.size as usize - 1), is_informed: false })
+        GangRecord::read(&whose.root).filter(|gang| gang.is_shared && whose.rank == 0)?;
+        Some(Self { peers: PeerWrites::new(settle_ms), is_informed: false })
     }
 }
 

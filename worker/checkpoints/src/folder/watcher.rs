@@ -278,7 +278,7 @@ impl Watcher {
             known.retain(|_, stamp| stamp.is_none());
         }
         known.extend(adopted.iter().map(|(path, stamp)| (path.clone(), Some(*stamp))));
-        // The record of the commit command also has older saves, and those of an agent of 0.4.0.
+        // The record of the commit command also has older saves.
         let recorded: BTreeSet<String> =
             committed::unchanged(&self.root, &self.place.path).into_iter().collect();
         let is_recorded =

@@ -15,8 +15,6 @@ use tokio::time::{sleep, timeout};
 const EVERY: Duration = Duration::from_secs(2);
 /// After this wait in the queue, a download adds little.
 const KEEP_MAX: Duration = Duration::from_secs(1_800);
-/// The same while members cannot say where an index runs: two default leases.
-const KEEP_UNASKED: Duration = Duration::from_secs(120);
 
 impl Savers {
     /// Runs until the future is dropped.
@@ -28,8 +26,7 @@ impl Savers {
             }
             sleep(EVERY).await;
             let undecided = self.free_useless();
-            let has_question = !undecided.is_empty() && self.rules().resumes_are_linear();
-            let Some(shelf) = self.shelf.get().filter(|_| has_question) else { continue };
+            let Some(shelf) = self.shelf.get().filter(|_| !undecided.is_empty()) else { continue };
             let Ok(answer) = timeout(EVERY, shelf.ask(Question::Stashes(undecided.clone()))).await else {
                 continue;
             };
@@ -67,12 +64,11 @@ impl Savers {
     /// Frees what this worker knows to be useless. Returns the indices about which only a member knows.
     pub(super) fn free_useless(&self) -> Vec<IndexRef> {
         let all = self.stash.indices.lock().clone();
-        let keep = if self.rules().resumes_are_linear() { KEEP_MAX } else { KEEP_UNASKED };
         let mut staying = 0;
         let mut undecided = Vec::new();
         for (at, stash) in all {
             let is_expected = self.is_expected(at);
-            let is_useless = stash.left.lock().is_empty() || stash.wanted_at.lock().elapsed() >= keep;
+            let is_useless = stash.left.lock().is_empty() || stash.wanted_at.lock().elapsed() >= KEEP_MAX;
             if (is_useless && !is_expected) || !has_room(&stash, staying) {
                 self.stash.close(at);
                 continue;

@@ -177,7 +177,7 @@ pub fn is_first_part(path: &str) -> bool {
     })
 }
 
-/// The path with `#` for each number and hash, which is the same in each save. Workers of 0.4.0 compare it too.
+/// The path with `#` for each number and hash, which is the same in each save. The workers of a gang compare it.
 pub fn role_of(path: &str) -> String {
     let mut role = String::with_capacity(path.len());
     for piece in path.split_inclusive(['/', '.', '_']) {

@@ -36,8 +36,6 @@ pub struct RankFacts {
 /// What the log can do with the parts of a rank.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum LogRules {
-    /// Members of 0.4.0 would take a doubtful checkpoint for complete.
-    WithoutDoubts,
     /// A part needs its attempt until it is committed: it is local, or the program commits by itself.
     NeedsAttempt,
     /// The log keeps the part of an ended rank.

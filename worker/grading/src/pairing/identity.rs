@@ -16,7 +16,7 @@ pub(super) const SKEW_MS: i64 = 250;
 const COINCIDING_RESTS: u64 = 3;
 const NEAR_RESTS: u64 = 2;
 
-/// One save of one rank. Workers of 0.4.0 exchange the same fields, except those with a default.
+/// One save of one rank.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SaveId {
     /// The step in the names, and a number in them that may be one.
@@ -36,7 +36,7 @@ pub struct SaveId {
     /// 1 for the first save that the rank's agent has seen. 0 if that is unknown.
     #[serde(default)]
     pub serial: u64,
-    /// When it began, ms since 1970. `None` if that is not certain, and from a worker of 0.5.0.
+    /// When it began, ms since 1970. `None` if that is not certain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub began_ms: Option<i64>,
 }

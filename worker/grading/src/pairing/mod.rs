@@ -7,7 +7,6 @@
 //! OwnWrites of each rank ──► PeerWrites ──► the open files of rank 0's scan     a folder that all ranks share
 //! ```
 
-mod compat;
 mod ending;
 mod facts;
 mod identity;

@@ -1,4 +1,4 @@
-//! What the ranks tell each other about their saves. Older workers use the same fields, and ignore unknown ones.
+//! What the ranks tell each other about their saves. A reader ignores unknown fields.
 
 use super::identity::SaveId;
 use serde::{Deserialize, Serialize};

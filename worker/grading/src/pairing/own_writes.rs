@@ -182,7 +182,7 @@ mod tests {
             RankReport { lasting_roles: ["frames-#.xyz".to_owned()].into(), ..RankReport::default() };
         assert!(own.holds_stop(&reports_with(RankReport::default()), 20_000));
         assert!(!own.holds_stop(&reports_with(lasting), 0));
-        // Rank 0 is of 0.5.0.
+        // Rank 0 has not reported.
         assert!(own.holds_stop(&GangReports::default(), 9_000));
         assert!(!own.holds_stop(&GangReports::default(), 10_000));
     }

@@ -103,7 +103,7 @@ pub struct StopTimes {
     pub now_ms: i64,
 }
 
-/// The last reports that a rank has read. A rank of 0.5.0 has none, and so has one that neither saves nor watches.
+/// The last reports that a rank has read. A rank that neither saves nor watches has none.
 #[derive(Debug, Clone, Default)]
 pub struct GangReports(BTreeMap<u32, ReadReport>);
 
@@ -119,12 +119,6 @@ impl GangReports {
         if self.0.get(&rank).is_none_or(|known| known.report != report) {
             self.0.insert(rank, ReadReport { report, read_ms: now_ms });
         }
-    }
-
-    /// The number of ranks that have ever reported.
-    #[must_use]
-    pub fn count(&self) -> usize {
-        self.0.len()
     }
 
     /// The reports that still hold.

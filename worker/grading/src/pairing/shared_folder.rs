@@ -2,7 +2,6 @@
 //! writes of other machines many seconds late. So each other rank reports the files that it writes, and the grader of
 //! rank 0 judges them like its own: a log or a file that stays open holds nothing back.
 
-use super::compat::ShrunkFiles;
 use super::own_writes::{FileVersion, WriteState, WrittenFile};
 use super::reports::GangReports;
 use crate::names::{is_temporary, role_of};
@@ -16,11 +15,7 @@ const REPORT_MS: i64 = 200;
 #[derive(Debug, Clone)]
 pub struct PeerWrites {
     settle_ms: i64,
-    /// The number of ranks above 0.
-    peers: usize,
     files: Vec<WrittenFile>,
-    has_silent_rank: bool,
-    shrunk: ShrunkFiles,
     /// The files that have changed too recently for a report, with the times of the changes.
     unreported: BTreeMap<String, i64>,
     /// The open files of all ranks that are temporary or that earlier saves have had, with the time until which they count as parts of the
@@ -31,13 +26,10 @@ pub struct PeerWrites {
 
 impl PeerWrites {
     #[must_use]
-    pub fn new(settle_ms: i64, peers: usize) -> Self {
+    pub fn new(settle_ms: i64) -> Self {
         Self {
             settle_ms,
-            peers,
             files: Vec::new(),
-            has_silent_rank: true,
-            shrunk: ShrunkFiles::default(),
             unreported: BTreeMap::new(),
             begun_parts: BTreeMap::new(),
             scanned_ms: 0,
@@ -46,7 +38,6 @@ impl PeerWrites {
 
     pub fn on_reports(&mut self, reports: &GangReports, now_ms: i64) {
         self.files = reports.valid(now_ms).flat_map(|report| report.files.iter().cloned()).collect();
-        self.has_silent_rank = reports.count() < self.peers;
     }
 
     #[must_use]
@@ -88,14 +79,7 @@ impl PeerWrites {
         let written = scan.changes.iter().filter(|change| !change.is_renamed && !change.is_link);
         self.unreported.extend(written.map(|change| (change.path.clone(), change.at_ms.min(scan.now_ms))));
         self.unreported.retain(|_, changed_ms| scan.now_ms - *changed_ms < REPORT_MS);
-        let mut paths: Vec<String> = self.unreported.keys().cloned().collect();
-        let patience_ms = self.patience_ms();
-        self.shrunk.observe(&scan.changes, &scan.removals, scan.now_ms);
-        let suspects = self.shrunk.suspects(scan.now_ms, patience_ms);
-        if self.has_silent_rank {
-            paths.extend(suspects.cloned());
-        }
-        paths
+        self.unreported.keys().cloned().collect()
     }
 
     fn is_begun_part(&self, path: &str) -> bool {
@@ -137,7 +121,7 @@ fn is_of_save(path: &str, grader: &Grader) -> bool {
 mod tests {
     use super::*;
     use crate::pairing::RankReport;
-    use crate::{Change, Habits, Scope, Settings, Writing};
+    use crate::{Habits, Scope, Settings};
 
     const VERSION: FileVersion = FileVersion { size: 10, written_ms: 0 };
 
@@ -154,7 +138,7 @@ mod tests {
 
     fn peers_with(path: &str, state: WriteState) -> PeerWrites {
         let files = vec![WrittenFile { path: path.to_owned(), state }];
-        let mut peers = PeerWrites::new(1_000, 1);
+        let mut peers = PeerWrites::new(1_000);
         peers.on_reports(&reports_with(RankReport { files, ..RankReport::default() }), 0);
         peers
     }
@@ -172,32 +156,5 @@ mod tests {
             let is_saving = peers_with(path, state).has_save_in_progress(&grader(), &|_| listed);
             assert_eq!(is_saving, expected, "{path} {state:?} {listed:?}");
         }
-    }
-
-    #[test]
-    fn shrunk_file_counts_as_open_for_a_while_if_a_rank_reports_nothing() {
-        let open_after = |peers: &mut PeerWrites, size: Option<u64>, now_ms: i64| {
-            let change = |size| Change {
-                path: "b.pt".to_owned(),
-                at_ms: now_ms - REPORT_MS,
-                written_ms: now_ms,
-                size,
-                writing: Writing::Replaced,
-                is_renamed: false,
-                is_link: false,
-            };
-            let mut scan = FolderScan {
-                now_ms,
-                changes: size.map(change).into_iter().collect(),
-                ..FolderScan::default()
-            };
-            peers.complete(&mut scan, &grader());
-            scan.open.len()
-        };
-        let writes = [(Some(1_000), 0), (Some(500), 5_000), (None, 14_000), (None, 15_000)];
-        let mut silent = PeerWrites::new(1_000, 1);
-        let mut reporting = peers_with("a.tmp", WriteState::Closed(None));
-        assert_eq!(writes.map(|(size, now_ms)| open_after(&mut silent, size, now_ms)), [0, 1, 1, 0]);
-        assert_eq!(writes.map(|(size, now_ms)| open_after(&mut reporting, size, now_ms)), [0; 4]);
     }
 }

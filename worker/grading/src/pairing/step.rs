@@ -1,9 +1,9 @@
 //! The one decision that pairs the saves of a gang: what a rank stores under a step. The log commits a step when all
 //! ranks have stored it, and the checkpoint is doubtful if one part is.
 
-use super::facts::{HeldSave, LogRules, RankFacts};
+use super::facts::{HeldSave, RankFacts};
 use super::notes::{Proposal, UnpairedSave};
-use super::{compat, ending, named_steps, proposals};
+use super::{ending, named_steps, proposals};
 
 /// Where a step for the gang comes from.
 #[derive(Debug, Clone, Copy)]
@@ -95,13 +95,12 @@ pub enum Refusal {
 /// What a rank does about a request.
 #[must_use]
 pub fn pair(rank: &RankFacts, request: Request<'_>) -> Decision {
-    let decision = match request {
+    match request {
         Request::Proposed { proposal, waited_ms } => proposals::answer(rank, proposal, waited_ms),
         Request::Named { save, number_before } => named_steps::answer(rank, save, number_before),
         Request::Unanswered { proposal, others } => ending::without_others(rank, proposal, others),
         Request::Announced { save, is_whole_folder } => ending::last_part(rank, save, is_whole_folder),
-    };
-    if rank.rules == LogRules::WithoutDoubts { compat::without_doubts(rank, decision) } else { decision }
+    }
 }
 
 impl Decision {

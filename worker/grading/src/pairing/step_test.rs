@@ -342,13 +342,6 @@ fn ended_rank_lingers_only_with_a_save_or_in_order() {
 }
 
 #[test]
-fn members_of_0_4_get_no_doubtful_part() {
-    let rank = RankFacts { rules: LogRules::WithoutDoubts, ..rank_with(&[save(2)]) };
-    assert_eq!(answer(&rank, &proposal(save(3)), 10 * SETTLE_MS), Decision::Wait);
-    assert_eq!(answer(&ended(Manner::Killed, rank), &proposal(save(3)), 0), OTHER_SAVE);
-}
-
-#[test]
 fn rank_with_work_never_lets_rank_0_commit_alone() {
     let resumed =
         RankFacts { steps: StepFacts { resumed: Some(3), ..StepFacts::default() }, ..rank_with(&[]) };

@@ -100,7 +100,7 @@ fn path_in(variable: &str) -> io::Result<PathBuf> {
         .ok_or_else(|| io::Error::other(format!("{variable} is not set")))
 }
 
-/// The key of `--key-env`. A job for workers of 0.2.0 has it unencrypted.
+/// The key of `--key-env`. A stored job of an earlier release can have it unencrypted.
 fn key_of_submitter() -> io::Result<Option<String>> {
     let Ok(seal) = std::env::var(SEAL_VARIABLE) else { return Ok(std::env::var(KEY_VARIABLE).ok()) };
     let mut variables = crate::environment::open(&path_in("MUSTER_WORKDIR")?.join(SEALED_FILE), &seal)

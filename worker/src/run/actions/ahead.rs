@@ -2,7 +2,7 @@
 //! because the leader repeats its orders. Out of scope: their steps (`run::ahead`).
 
 use super::ActionRunner;
-use crate::run::ahead::stand_in;
+use crate::run::ahead::stand_in::{self, Expectation};
 use crate::run::attempt::Phase;
 use crate::run::prepare::Preparer;
 use muster_agent::{Instruction, StartOrder};
@@ -25,19 +25,19 @@ const CROWDED_MS: u64 = 5 * 60_000;
 /// The orders of the leader, and the work for them. Times are boot times in ms.
 #[derive(Default)]
 pub(super) struct Preparations {
-    orders: BTreeMap<IndexRef, PrepareOrder>,
+    orders: BTreeMap<IndexRef, Expectation>,
     ordered_at: u64,
     /// The number of renewals since then.
     renewals: u32,
     paused_until: u64,
     running: BTreeMap<IndexRef, Preparation>,
     /// The orders whose attempts have come. The leader repeats them until it hears of the start.
-    fulfilled: BTreeMap<IndexRef, PrepareOrder>,
+    fulfilled: BTreeMap<IndexRef, Expectation>,
 }
 
 /// The work for one order. Dropping it cancels the work, and frees what no attempt has needed.
 struct Preparation {
-    order: PrepareOrder,
+    order: Expectation,
     /// The token of its stand-in.
     token: u64,
     /// The token of the attempt, once that has come.
@@ -48,8 +48,8 @@ struct Preparation {
 }
 
 impl Preparation {
-    fn begin(preparer: &Arc<Preparer>, order: &PrepareOrder) -> Self {
-        tracing::info!(job = order.job.0, "preparing for an expected attempt");
+    fn begin(preparer: &Arc<Preparer>, order: &Expectation) -> Self {
+        tracing::info!(job = order.next.at.job.0, "preparing for an expected attempt");
         let start = stand_in::of(order);
         let cancel = CancellationToken::new();
         let begun = Self {
@@ -68,7 +68,7 @@ impl Preparation {
     }
 
     /// A newer checkpoint or another rank does not interrupt a build.
-    fn follow(&mut self, preparer: &Arc<Preparer>, order: &PrepareOrder) {
+    fn follow(&mut self, preparer: &Arc<Preparer>, order: &Expectation) {
         if self.attempt.is_some() || self.order == *order {
             return;
         }
@@ -84,15 +84,15 @@ impl Preparation {
     }
 }
 
-fn fetch_checkpoint(preparer: &Arc<Preparer>, order: &PrepareOrder) -> Option<AbortOnDropHandle<()>> {
+fn fetch_checkpoint(preparer: &Arc<Preparer>, order: &Expectation) -> Option<AbortOnDropHandle<()>> {
     let restore = stand_in::restore_of(order)?;
     let preparer = preparer.clone();
     Some(AbortOnDropHandle::new(tasks::spawn(async move { preparer.checkpoint_ahead(&restore).await })))
 }
 
-fn has_same_files(old: &PrepareOrder, new: &PrepareOrder) -> bool {
-    let before = stand_in::of(old).launch;
-    let after = stand_in::of(new).launch;
+fn has_same_files(old: &Expectation, new: &Expectation) -> bool {
+    let before = &old.next.launch;
+    let after = &new.next.launch;
     old.trees == new.trees
         && before.objects == after.objects
         && before.namespace == after.namespace
@@ -102,7 +102,7 @@ fn has_same_files(old: &PrepareOrder, new: &PrepareOrder) -> bool {
 
 impl Preparations {
     fn on_orders(&mut self, orders: &[PrepareOrder]) {
-        self.orders = orders.iter().map(|order| (stand_in::index_of(order), order.clone())).collect();
+        self.orders = orders.iter().filter_map(Expectation::of).map(|it| (it.next.at, it)).collect();
         self.ordered_at = boot_ms();
         self.renewals = 0;
     }
@@ -113,12 +113,9 @@ impl Preparations {
             return;
         }
         self.fulfilled.extend(self.orders.get(&order.at).map(|it| (order.at, it.clone())));
-        for (at, preparation) in &mut self.running {
-            let is_expected = *at == order.at || (preparation.order.next.is_none() && at.job == order.at.job);
-            if is_expected {
-                preparation.attempt = Some(order.token.0);
-                preparer.cache.confirm_all(preparation.token);
-            }
+        if let Some(preparation) = self.running.get_mut(&order.at) {
+            preparation.attempt = Some(order.token.0);
+            preparer.cache.confirm_all(preparation.token);
         }
     }
 
@@ -164,7 +161,6 @@ impl ActionRunner {
         for instruction in instructions {
             match instruction {
                 Instruction::PrepareAll { orders } => self.ahead.on_orders(orders),
-                Instruction::Prepare(order) => self.ahead.on_orders(std::slice::from_ref(&**order)),
                 Instruction::Renewed { .. } => self.ahead.renewals = self.ahead.renewals.saturating_add(1),
                 Instruction::AcceptCopies => {
                     if let Some(shelf) = self.preparer.savers.shelf.get() {

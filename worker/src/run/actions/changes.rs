@@ -2,12 +2,10 @@
 
 use super::ActionRunner;
 use crate::batch::signalling;
-use crate::compat::write_record;
-use crate::journal::Record;
+use crate::journal::{Record, values};
 use crate::run::attempt::Phase;
 use crate::session::Outbox;
 use muster_agent::Instruction;
-use muster_format::Format;
 use muster_model::jobs::batch_change::Reach;
 use muster_proto::worker::Signalled;
 use muster_proto::worker::worker_message::Kind as Up;
@@ -25,7 +23,7 @@ impl ActionRunner {
             tokio::task::spawn_blocking(move || signalling::send(&processes, signal, reach));
         }
         let hangs = self.hanging.contains(&None) || self.hanging.contains(&Some(token));
-        if let Some(outbox) = outbox.filter(|_| self.format == Format::Tagged && !hangs) {
+        if let Some(outbox) = outbox.filter(|_| !hangs) {
             outbox.send(Up::Signalled(Signalled { token, signal }));
         }
     }
@@ -40,7 +38,7 @@ impl ActionRunner {
             // The shim cannot shorten a deadline, so only the leader enforces a shorter limit.
             let own = local.more.timeout_ms.zip(timeout_ms).map(|(old, new)| old.max(new));
             if std::mem::replace(&mut local.more.timeout_ms, own) != own {
-                let attempt = write_record(self.format, &(local.kept.clone(), local.more.clone()));
+                let attempt = values::encode(&(local.kept.clone(), local.more.clone()));
                 if let Err(error) = self.journal.append(&[Record::Started { token: token.0, attempt }]) {
                     tracing::error!(%error, "cannot write a new time limit to the journal");
                 }

@@ -4,7 +4,6 @@ use super::ActionRunner;
 use crate::checks::{Variables, config::When, variables};
 use futures::future::BoxFuture;
 use muster_agent::StartOrder;
-use muster_format::Format;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_proto::convert::pack_tagged;
@@ -40,8 +39,7 @@ impl ActionRunner {
             return Box::pin(std::future::ready(Ok(())));
         }
         let (checks, task) = (self.preparer.checks.clone(), self.variables_of(order.token.0));
-        // An older cluster drains no worker, and would count the refusal.
-        let ignores = order.launch.ignores_checks || self.format == Format::Positional;
+        let ignores = order.launch.ignores_checks;
         Box::pin(async move { checks.before_task(&task, ignores).await })
     }
 

@@ -2,10 +2,7 @@
 
 use super::disk_use::DiskSuspicion;
 use super::storing::Results;
-use super::{
-    ActionRunner, checkpoint, contained, contract, guarding, isolated, leases, other_ranks, storing,
-    unstarted,
-};
+use super::{ActionRunner, checkpoint, contained, contract, guarding, isolated, leases, storing, unstarted};
 use crate::artifacts::remnants::in_background;
 use crate::machine::cpus;
 use crate::run::attempt::{Phase, outcome};
@@ -13,7 +10,6 @@ use crate::shim::client::{Exit, LaunchFailure};
 use crate::training::rank_failure;
 use muster_agent::Input;
 use muster_failpoint::{Point, pass};
-use muster_format::Format;
 use muster_host::clock::boot_ms;
 use muster_model::ids::Token;
 use muster_model::jobs::attempt::Outcome;
@@ -69,9 +65,6 @@ impl ActionRunner {
                 .or_else(|| super::mlflow_hints::remark(&error))
                 .or_else(|| crate::packages::failure::remark(&dirs, &error));
         }
-        if local.remark.is_none() && ended == Outcome::Exit(0) && self.format == Format::Positional {
-            local.remark = other_ranks::remark(local.kept.rank, &dirs.out);
-        }
         // A remark creates a log.
         let is_untouched = is_untouched && local.remark.is_none();
         self.finish(&exit, ended, is_untouched)
@@ -101,7 +94,7 @@ impl ActionRunner {
         let left_running =
             (may_have_flaws && !exit.stopped).then(|| in_background(&self.preparer.dirs.root(token)));
         let mut remnants: Vec<Remnant> = left_running.flatten().into_iter().collect();
-        if local.more.has_peers && self.format != Format::Positional {
+        if local.more.has_peers {
             let (asked, root) = (local.grace.map(|grace| grace.since), self.preparer.dirs.root(token));
             remnants.extend(rank_failure::of_rank(
                 local.kept.rank,
@@ -109,12 +102,10 @@ impl ActionRunner {
                 asked,
                 &local.logs,
                 &root,
-                self.rules,
             ));
         }
         let has_failed = !exit.stopped && matches!(ended, Outcome::Exit(1..) | Outcome::Signal(_));
         let disk = match local.disk_shortage {
-            _ if !self.rules.has_additions_of_0_6() => DiskSuspicion::None,
             Some(shortage) => DiskSuspicion::Known(shortage),
             None if has_failed => DiskSuspicion::Possible { reserved: local.more.disk },
             None => DiskSuspicion::None,
@@ -123,8 +114,8 @@ impl ActionRunner {
         // Starts the watch also if an earlier agent started the attempt.
         local.saver.watch();
         let has_results = may_leave || !outputs.is_empty() || !(is_untouched || local.logs.is_empty());
-        let is_judged = self.rules.resumes_are_judged() && local.saver.whose.resumed.is_some();
-        let nan_watch = guarding::last_watch(local, measured.is_some() || is_judged);
+        let has_resumed = local.saver.whose.resumed.is_some();
+        let nan_watch = guarding::last_watch(local, measured.is_some() || has_resumed);
         if !has_results
             && nan_watch.is_none()
             && measured.is_none()
@@ -157,13 +148,11 @@ impl ActionRunner {
             ran_ms,
             dirs: self.preparer.dirs.of(token),
             shared: local.more.shared.clone(),
-            rules: self.rules,
             outputs,
             compared: if may_have_flaws { local.more.compared.clone() } else { Vec::new() },
             remnants,
             disk,
-            has_resumed: local.saver.whose.resumed.is_some(),
-            resumer: is_judged.then(|| local.saver.clone()),
+            resumer: has_resumed.then(|| local.saver.clone()),
             was_stopped: exit.stopped,
             nan_watch,
             left: may_leave.then(|| (self.preparer.clone(), local.more.name.clone())),

@@ -8,10 +8,9 @@ use crate::shim::client::logs;
 use crate::usage::nan_watch::NanWatch;
 use futures::future::OptionFuture;
 use muster_agent::Input;
-use muster_model::compat::version::Rules;
 use muster_model::ids::Token;
 use muster_model::jobs::checkpoint::Saved;
-use muster_model::jobs::flaw::{Flaw, Remnant};
+use muster_model::jobs::flaw::Remnant;
 use muster_model::training::guard::{Course, Divergence};
 use muster_model::training::protection::Mark;
 use std::sync::Arc;
@@ -47,7 +46,7 @@ pub(super) fn last_watch(local: &mut Local, is_measured: bool) -> Option<Arc<Nan
 }
 
 /// Reads the last metrics of an ended attempt, and completes its stderr.
-pub(super) async fn remnants(watch: Option<Arc<NanWatch>>, all: &AttemptLogs, rules: Rules) -> Vec<Remnant> {
+pub(super) async fn remnants(watch: Option<Arc<NanWatch>>, all: &AttemptLogs) -> Vec<Remnant> {
     let Some(watch) = watch else { return Vec::new() };
     let log = all.file(true).clone();
     let read = spawn_blocking(move || {
@@ -57,12 +56,8 @@ pub(super) async fn remnants(watch: Option<Arc<NanWatch>>, all: &AttemptLogs, ru
         {
             tracing::warn!(%error, "cannot write to the log of a task");
         }
-        let is_new = |flaw: &Flaw| {
-            matches!(flaw, Flaw::Unread { .. } | Flaw::BlindGuard { .. } | Flaw::Unscored { .. })
-        };
         flaws
             .into_iter()
-            .filter(|flaw| rules.has_additions_of_0_4() || !is_new(flaw))
             .map(Remnant::Flaw)
             .chain(watch.last_metrics().map(Remnant::LastMetrics))
             .collect::<Vec<_>>()

@@ -1,17 +1,14 @@
 //! Journal actions of the shell: reads the journal at startup, and writes the records of a turn.
 
 use super::ActionRunner;
-use crate::compat::{read_record, write_record};
-use crate::journal::Record;
+use crate::journal::{Record, values};
 use crate::replica::was_ready;
 use crate::run::attempt::{Kept, KeptMore, Local, Phase, Result3, read_kept};
 use muster_agent::{Action, Adopted, Agent, Journaled, StartOrder};
 use muster_failpoint::{Point, pass};
-use muster_format::Format;
 use muster_host::clock::boot_ms;
 use muster_model::ids::Token;
 use muster_model::jobs::flaw::Remnant;
-use muster_model::jobs::job_spec::StopSpec;
 
 /// The record of a result that has remnants.
 #[derive(serde::Serialize, serde::Deserialize, muster_format::Stored)]
@@ -33,8 +30,8 @@ impl ActionRunner {
             };
             let finished = entry.result.as_ref().and_then(|bytes| {
                 let plain =
-                    read_record::<Result3>(bytes).map(|result| Finished { result, remnants: Vec::new() });
-                plain.or_else(|_| read_record::<Finished>(bytes)).ok()
+                    values::decode::<Result3>(bytes).map(|result| Finished { result, remnants: Vec::new() });
+                plain.or_else(|_| values::decode::<Finished>(bytes)).ok()
             });
             let (result, remnants) = finished.map(|it| (Some(it.result), it.remnants)).unwrap_or_default();
             let phase = if result.is_some() { Phase::Over } else { Phase::Launched };
@@ -58,12 +55,10 @@ impl ActionRunner {
         let now = boot_ms();
         let running = self.attempts.iter().filter(|(_, local)| matches!(local.phase, Phase::Launched));
         for (token, Local { kept, more, .. }) in running {
-            // Records of older workers have neither a lease nor a grace period.
-            let grace_ms = if more.lease_ms == 0 { StopSpec::default().grace_ms } else { more.grace_ms };
             let adopted = Adopted {
                 token: Token(*token),
                 signal: kept.signal,
-                grace_ms,
+                grace_ms: more.grace_ms,
                 gpus: kept.devices.len() as u64,
                 settle_ms: kept.checkpoint.is_watched().then_some(kept.checkpoint.settle_ms),
             };
@@ -133,20 +128,17 @@ impl ActionRunner {
                 Kept::new(journaled, order, held),
                 KeptMore { replica, checked: self.check_variables(order), ..KeptMore::new(order) },
             );
-            records.push(Record::Started { token, attempt: write_record(self.format, &kept) });
+            records.push(Record::Started { token, attempt: values::encode(&kept) });
             let phase = if order.is_some() { Phase::Launched } else { Phase::Over };
             let preparer = &self.preparer;
             let local = Local::new(kept, token, phase, &preparer.dirs, preparer.log_cap, &preparer.savers);
             self.attempts.insert(token, local);
         }
         if let Some(result) = &journaled.result {
-            let result = if journaled.remnants.is_empty() || self.format == Format::Positional {
-                write_record(self.format, result)
+            let result = if journaled.remnants.is_empty() {
+                values::encode(result)
             } else {
-                write_record(
-                    self.format,
-                    &Finished { result: result.clone(), remnants: journaled.remnants.clone() },
-                )
+                values::encode(&Finished { result: result.clone(), remnants: journaled.remnants.clone() })
             };
             records.push(Record::Finished { token, result });
         }

@@ -16,7 +16,6 @@ mod journaling;
 mod leases;
 mod measuring;
 mod mlflow_hints;
-mod other_ranks;
 mod peers;
 mod reading;
 mod reporting;
@@ -48,7 +47,6 @@ use muster_agent::{Action, Input, StartOrder};
 use muster_blobs::Store;
 use muster_devices::Devices;
 use muster_failpoint::{Point, pass};
-use muster_format::Format;
 use muster_host::clock::boot_ms;
 use muster_isolation::disk;
 use muster_model::command::Report;
@@ -177,10 +175,6 @@ pub struct ActionRunner {
     early_permits: Arc<Semaphore>,
     server_outages: server_outages::ServerOutages,
     term: u64,
-    /// The format of the cluster. A worker that goes back to its version can read the journal.
-    pub format: Format,
-    /// What all members understand, as far as the worker has heard.
-    pub rules: muster_model::compat::version::Rules,
     uploading: bool,
     stopping: bool,
     /// When to measure the disk space of attempts again. `None` while it is being measured.
@@ -235,18 +229,9 @@ impl ActionRunner {
             server_outages: server_outages::ServerOutages::new(),
             term,
             uploading: false,
-            format: Format::Positional,
-            rules: muster_model::compat::version::OLDEST.rules(),
             stopping: false,
             measure_disk_at: Some(Instant::now()),
         }
-    }
-
-    /// Uses the rules and the format of this version from now on.
-    pub fn follow(&mut self, version: muster_model::compat::version::ClusterVersion) {
-        self.rules = version.rules();
-        self.format = self.rules.format();
-        self.preparer.savers.set_rules(self.rules);
     }
 
     /// Removes the directories of attempts that the worker does not hold. After a restart of the
@@ -317,8 +302,7 @@ impl ActionRunner {
                 }
                 Action::DeviceEvents(events) => {
                     if let Some(outbox) = outbox {
-                        let events = muster_model::workers::device_event::carried_by(self.format, events);
-                        outbox.send(Up::DeviceEvents(DeviceEvents { events: pack(self.format, &events) }));
+                        outbox.send(Up::DeviceEvents(DeviceEvents { events: pack(&events) }));
                     }
                 }
                 Action::Probe { uuids } => turn.inputs.extend(self.look_again(&uuids)),
@@ -329,7 +313,7 @@ impl ActionRunner {
                 }
                 Action::Notice(notice) => {
                     if let Some(outbox) = outbox {
-                        outbox.send(Up::Notice(NoticeMessage { notice: pack(self.format, &notice) }));
+                        outbox.send(Up::Notice(NoticeMessage { notice: pack(&notice) }));
                     }
                 }
                 Action::Verdict { token, step, revision, verdict } => {
@@ -350,7 +334,6 @@ impl ActionRunner {
 
     fn launch(&mut self, mut order: Box<StartOrder>, deadline: u64, turn: &mut Turn) {
         let token = order.token.0;
-        self.preparer.paths.set_old_shim(self.has_old_shim());
         self.ahead.on_launch(&self.preparer, &order);
         let disk_wait = self.free_disk_for(&order);
         if self.stopping {
@@ -378,7 +361,6 @@ impl ActionRunner {
             let (preparer, permits, internal) =
                 (self.preparer.clone(), self.prepare_permits.clone(), self.internal.clone());
             let early_permits = self.early_permits.clone();
-            let rules = self.rules;
             let timeout_ms = order.launch.process.start_timeout_ms;
             let server_outages = self.server_outages.clone();
             let mut joint = self.peers.start(&order);
@@ -396,8 +378,8 @@ impl ActionRunner {
                     // A large image must not delay the files of others. The boxes hide the types of these futures,
                     // which are nested too deeply for the compiler.
                     let with_servers: BoxFuture<'_, _> =
-                        Box::pin(preparer.ask_servers(&asked, &mut order, rules, &cancel));
-                    let image = server_outages.watching(at, rules, with_servers).await?;
+                        Box::pin(preparer.ask_servers(&asked, &mut order, &cancel));
+                    let image = server_outages.watching(at, with_servers).await?;
                     if order.launch.question.is_some() {
                         return Err(ANSWERED);
                     }
@@ -412,7 +394,7 @@ impl ActionRunner {
                     let placed = preparer.starts.during(step, || Gauge::Worker, files).await;
                     // An object with a digest comes from its bucket in this step.
                     let launch = placed.map_err(|outcome| match outcome {
-                        Outcome::Launch(why) => Outcome::Launch(why.under(rules)),
+                        Outcome::Launch(why) => Outcome::Launch(why.reported()),
                         other => other,
                     })?;
                     drop(permit);

@@ -3,7 +3,6 @@
 
 use super::{ActionRunner, Internal};
 use crate::run::attempt::Phase;
-use crate::run::compat::{has_group_barrier, uses_marks};
 use crate::run::prepare::{Preparer, refused, without_directories};
 use crate::run::start_watch::{Gauge, StartStep};
 use crate::shim::client::launch::{begin_preparing, end_preparing};
@@ -77,23 +76,13 @@ impl JointStart {
         internal: &UnboundedSender<Internal>,
     ) -> Result<(), Outcome> {
         let token = order.token.0;
-        let awaits_leader = order.launch.has_barrier || has_group_barrier(&order.launch);
-        let awaits_marks = uses_marks(&order.launch);
-        let Some(news) = self.0.as_mut().filter(|_| awaits_leader || awaits_marks) else { return Ok(()) };
+        let Some(news) = self.0.as_mut().filter(|_| order.launch.has_barrier) else { return Ok(()) };
         // After a restart, the agent must know that the program has not run.
         let dirs = preparer.dirs.of(token);
         begin_preparing(&dirs).map_err(without_directories)?;
         let wait = async {
             let _ = internal.send(Internal::Ready { token });
-            if awaits_marks {
-                let heard = news.clone();
-                let is_open = move || heard.borrow().may_proceed;
-                preparer.exchange_marks(order, &is_open).await?;
-            }
-            if awaits_leader {
-                until(news, |it| it.may_proceed.then_some(())).await?;
-            }
-            Ok::<_, Outcome>(())
+            until(news, |it| it.may_proceed.then_some(())).await
         };
         let step = StartStep::new(token, "waiting for its peers");
         preparer.starts.during(step, || Gauge::Ready, wait).await?;

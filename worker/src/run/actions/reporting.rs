@@ -72,7 +72,7 @@ impl ActionRunner {
         if reports.iter().any(|report| matches!(report.kind, ReportKind::Ended { .. })) {
             pass(Point::ResultJournaled);
         }
-        outbox.send(Up::Reports(muster_proto::worker::Reports::new(self.format, &reports)));
+        outbox.send(Up::Reports(muster_proto::worker::Reports::new(&reports)));
         pass(Point::ResultSent);
     }
 }

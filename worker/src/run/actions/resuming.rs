@@ -29,6 +29,6 @@ impl ActionRunner {
             }
         }
         all.retain(|(_, news)| *news != ResumeNews::default());
-        (self.rules.resumes_are_judged() && !all.is_empty()).then_some(all)
+        (!all.is_empty()).then_some(all)
     }
 }

@@ -1,7 +1,6 @@
 //! Shares a passing fault of a server among the indices of an array on this worker. Those that need the server
 //! at the same time end with the first one, free their GPUs, and send no requests of their own.
 
-use muster_model::compat::version::Rules;
 use muster_model::ids::{IndexRef, JobId, TaskNo};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::Unstarted;
@@ -48,11 +47,10 @@ impl ServerOutages {
         Self(Arc::new(watch::Sender::new(BTreeMap::new())))
     }
 
-    /// Runs the steps of a start that need servers, and gives their failure the form for these rules.
+    /// Runs the steps of a start that need servers, and gives their failure the form in which it is reported.
     pub(super) async fn watching<T>(
         &self,
         at: IndexRef,
-        rules: Rules,
         steps: impl Future<Output = Result<T, Outcome>>,
     ) -> Result<T, Outcome> {
         let task = (at.job, at.task);
@@ -62,7 +60,7 @@ impl ServerOutages {
             done = steps => done,
         };
         let why = match done {
-            Err(Outcome::Launch(why)) => why.under(rules),
+            Err(Outcome::Launch(why)) => why.reported(),
             Ok(value) => {
                 self.0.send_if_modified(|all| all.remove(&task).is_some());
                 return Ok(value);
@@ -98,7 +96,6 @@ impl ServerOutages {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_model::compat::version::CURRENT;
     use muster_model::jobs::cause_kind::CauseKind;
     use std::future::ready;
 
@@ -106,7 +103,7 @@ mod tests {
     async fn server_outage_of_one_index_ends_the_others_until_it_has_passed() {
         let all = ServerOutages::new();
         let start = |job, index, result: Result<(), Outcome>| {
-            all.watching(IndexRef::new(JobId(job), TaskNo(0), index), CURRENT.rules(), ready(result))
+            all.watching(IndexRef::new(JobId(job), TaskNo(0), index), ready(result))
         };
         let why = CauseKind::Input.because("429").during_outage("hub", Some(Duration::from_secs(600)));
         assert!(start(1, 0, Err(why.into())).await.is_err());

@@ -5,7 +5,7 @@
 
 use super::{Internal, internal_error};
 use crate::artifacts::places::{Places, SharedDirectory};
-use crate::artifacts::remnants::{for_older_members, unstored};
+use crate::artifacts::remnants::unstored;
 use crate::artifacts::{Collected, collect, task_links};
 use crate::checks::{Checks, Variables};
 use crate::contract::changed_output;
@@ -21,7 +21,6 @@ use futures::future::OptionFuture;
 use muster_blobs::Store;
 use muster_devices::Devices;
 use muster_model::artifacts::artifact::Artifact;
-use muster_model::compat::version::Rules;
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::flaw::Remnant;
@@ -54,7 +53,6 @@ pub(super) struct Results {
     pub ran_ms: u64,
     pub dirs: AttemptDirs,
     pub shared: Option<SharedDirectory>,
-    pub rules: Rules,
     pub disk: super::disk_use::DiskSuspicion,
     /// (name, path below the output directory)
     pub outputs: Vec<(String, String)>,
@@ -72,8 +70,7 @@ pub(super) struct Results {
     /// The outputs of a gang that only rank 0 stores.
     pub compared: Vec<(String, String)>,
     pub remnants: Vec<Remnant>,
-    pub has_resumed: bool,
-    /// Set if the members want to hear what the attempt has done with its checkpoint.
+    /// Set if the attempt has resumed from a checkpoint.
     pub resumer: Option<Arc<muster_checkpoints::Saver>>,
     pub was_stopped: bool,
     pub wanted: Option<Box<muster_model::search::table::Wanted>>,
@@ -99,7 +96,6 @@ pub(super) async fn store(
         ran_ms,
         dirs,
         shared,
-        rules,
         outputs,
         compared,
         mut remnants,
@@ -110,7 +106,6 @@ pub(super) async fn store(
         compiled,
         held,
         disk,
-        has_resumed,
         resumer,
         was_stopped,
         wanted,
@@ -183,11 +178,7 @@ pub(super) async fn store(
                 if !compared.is_empty() {
                     let contents =
                         if whose.2 == 0 { contents } else { unstored(whose.2, &places, &compared).await };
-                    remnants.extend(if rules.has_additions_of_0_4() {
-                        contents
-                    } else {
-                        for_older_members(contents)
-                    });
+                    remnants.extend(contents);
                 }
                 ((outcome.clone(), artifacts), whole)
             }
@@ -197,7 +188,7 @@ pub(super) async fn store(
             let declared = (collected.0 == Outcome::Exit(0)).then(|| [&outputs[..], &compared[..]].concat());
             let most = match (whose.2, &declared) {
                 (0, None) => ABANDONED_MAX,
-                (0, _) if has_resumed || was_stopped => WRITTEN_MAX,
+                (0, _) if resumer.is_some() || was_stopped => WRITTEN_MAX,
                 _ => 0,
             };
             let told = tokio::task::spawn_blocking(move || {
@@ -210,8 +201,8 @@ pub(super) async fn store(
             remnants.extend(told.await.unwrap_or_default());
         }
         let trial = nan_watch.clone().filter(|_| wanted.is_some());
-        remnants.extend(super::guarding::remnants(nan_watch.clone(), &logs, rules).await);
-        if let Some(watch) = nan_watch.clone().filter(|_| rules.steps_are_timed()) {
+        remnants.extend(super::guarding::remnants(nan_watch.clone(), &logs).await);
+        if let Some(watch) = nan_watch.clone() {
             let pace = tokio::task::spawn_blocking(move || watch.last_pace(ran_ms)).await;
             remnants.extend(pace.ok().flatten().map(|pace| Remnant::Pace(Box::new(pace))));
         }

@@ -1,6 +1,5 @@
 //! Why an attempt could not be started, in the words for its user.
 
-use crate::compat::shim_errno;
 use crate::shim::client::{AttemptDirs, LaunchFailure};
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::cause_kind::Unstarted;
@@ -29,6 +28,11 @@ pub fn cause(failure: &LaunchFailure, detail: String) -> Unstarted {
         _ => (CauseKind::Launch, None, None),
     };
     Unstarted { errno, program, ..kind.because(detail) }
+}
+
+/// The number of a kernel's error, which a shim sends as text. Only its end counts, which is never a user's.
+fn shim_errno(error: &str) -> Option<i32> {
+    error.strip_suffix(')')?.rsplit_once("(os error ")?.1.parse().ok()
 }
 
 /// The text for this failure. The kernel takes a carriage return as a part of the interpreter's name,

@@ -26,11 +26,6 @@ impl ActionRunner {
         }
     }
 
-    /// Whether a shim from before the fixed paths of tasks starts new attempts.
-    pub fn has_old_shim(&self) -> bool {
-        self.shim.lacks_paths()
-    }
-
     /// The shim has ended, maybe without any attempt.
     pub fn shim_ended(&mut self) {
         self.shim_ends.add(boot_ms(), wall_ms(), None);

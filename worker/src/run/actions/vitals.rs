@@ -6,7 +6,6 @@ use crate::run::start_watch::StartWatch;
 use crate::session::Outbox;
 use crate::training::vitals::{Monitor, Subject};
 use crate::usage::Processes;
-use muster_format::Format;
 use muster_host::clock::boot_ms;
 use muster_model::ids::Token;
 use muster_model::training::vitals::{VITALS_MS, Vitals};
@@ -73,13 +72,12 @@ impl ActionRunner {
 
     /// Reports the ranks among `results` that have reached their barrier, so that it opens before the next round.
     pub fn report_ready(&self, results: &[Internal], outbox: Option<&Outbox>) {
-        let is_understood = self.format == Format::Tagged && self.rules.has_additions_of_0_4();
         let ready = results.iter().filter_map(|result| match result {
             Internal::Ready { token } => of_start(&self.preparer.starts, *token, boot_ms()),
             _ => None,
         });
         let vitals: Vec<Vitals> = ready.collect();
-        if let Some(outbox) = outbox.filter(|_| is_understood && !vitals.is_empty()) {
+        if let Some(outbox) = outbox.filter(|_| !vitals.is_empty()) {
             outbox.send_vitals(&vitals);
         }
     }
@@ -92,9 +90,7 @@ impl ActionRunner {
         }
         let running: Vec<_> =
             self.attempts.iter().filter_map(|(token, local)| Some((*token, subject(local, now)?))).collect();
-        let is_starting = |local: &Local| {
-            matches!(local.phase, Phase::Preparing { .. }) && self.rules.has_additions_of_0_4()
-        };
+        let is_starting = |local: &Local| matches!(local.phase, Phase::Preparing { .. });
         let starting: Vec<u64> =
             self.attempts.iter().filter(|(_, local)| is_starting(local)).map(|(token, _)| *token).collect();
         if running.is_empty() && starting.is_empty() {
@@ -102,8 +98,7 @@ impl ActionRunner {
             return;
         }
         monitors.sample_at = now + VITALS_MS;
-        // A member of 0.2.0 ends the session at a message that it does not know.
-        let outbox = outbox.filter(|_| self.format == Format::Tagged).cloned();
+        let outbox = outbox.cloned();
         let preparer = self.preparer.clone();
         tokio::task::spawn_blocking(move || {
             let mut vitals = monitors.round(running, now);

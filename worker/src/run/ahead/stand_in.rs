@@ -5,10 +5,11 @@ use crate::packages::content::Content;
 use crate::packages::settings::is_for_build;
 use muster_agent::StartOrder;
 use muster_model::access::secret::SecretUse;
-use muster_model::ids::{IndexRef, TaskNo, Token};
+use muster_model::artifacts::blob::BlobId;
+use muster_model::ids::Token;
 use muster_model::jobs::process::ProcessSpec;
 use muster_model::training::restoring::RestoreOrder;
-use muster_model::workers::instruction::{LaunchOrder, PrepareOrder};
+use muster_model::workers::instruction::{LaunchOrder, NextAttempt, PrepareOrder};
 use muster_store::outside::is_credential;
 
 /// The tokens of stand-ins begin here, beyond those of any cluster. They name directories and containers.
@@ -19,40 +20,38 @@ pub fn is_ahead(token: Token) -> bool {
     token.0 >= FIRST_TOKEN
 }
 
-/// The index of an order. A leader of 0.4.0 names only the job.
-pub fn index_of(order: &PrepareOrder) -> IndexRef {
-    order.next.as_ref().map_or(IndexRef::new(order.job, TaskNo(0), 0), |next| next.at)
+/// What a worker prepares for an expected attempt.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Expectation {
+    pub next: NextAttempt,
+    /// The manifests of the working directory and the inputs.
+    pub trees: Vec<BlobId>,
+}
+
+impl Expectation {
+    /// `None` for an order that names no attempt.
+    pub fn of(order: &PrepareOrder) -> Option<Self> {
+        Some(Self { next: order.next.as_deref()?.clone(), trees: order.trees.clone() })
+    }
 }
 
 /// A stand-in with a new token. Like a question, it has no devices and starts no program.
-pub fn of(order: &PrepareOrder) -> StartOrder {
-    let launch = match &order.next {
-        Some(next) => next.launch.clone(),
-        None => LaunchOrder {
-            process: ProcessSpec {
-                container: order.container.clone().map(Box::new),
-                ..ProcessSpec::default()
-            },
-            namespace: Some(order.namespace.clone()),
-            ..LaunchOrder::default()
-        },
-    };
+pub fn of(order: &Expectation) -> StartOrder {
     StartOrder {
-        at: index_of(order),
+        at: order.next.at,
         number: 0,
         token: Token(FIRST_TOKEN | rand::random::<u64>()),
         term: 0,
         heartbeat: 0,
-        rank: order.next.as_ref().and_then(|next| next.rank).unwrap_or(0),
+        rank: order.next.rank.unwrap_or(0),
         devices: Vec::new(),
-        launch,
+        launch: order.next.launch.clone(),
     }
 }
 
 /// The checkpoint of an order. A spare fetches that of rank 0, which has the files that all ranks need.
-pub fn restore_of(order: &PrepareOrder) -> Option<RestoreOrder> {
-    let next = order.next.as_ref()?;
-    Some(RestoreOrder { ranks: next.ranks, ..RestoreOrder::of(&of(order))? })
+pub fn restore_of(order: &Expectation) -> Option<RestoreOrder> {
+    Some(RestoreOrder { ranks: order.next.ranks, ..RestoreOrder::of(&of(order))? })
 }
 
 /// Whether the image needs a secret. The packages then wait too, because they are built in it.

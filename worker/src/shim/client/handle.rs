@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use std::sync::atomic::Ordering;
 use thiserror::Error;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
@@ -18,6 +17,7 @@ use crate::shim::protocol::{Exit, FrameError, Launch, LaunchFailure, Request, Ru
 use crate::shim::{boot_id, exits, open_files};
 use muster_host::task_paths::ROOT_VARIABLE;
 use muster_isolation::cgroup::{self, Kind, Probed};
+use muster_model::compat::version::LAST_RELEASE;
 
 /// Directory of the single-attempt shims, below the worker's directory.
 const SINGLES: &str = "shims";
@@ -89,12 +89,35 @@ pub enum ShimError {
         /// The oldest version that the shim supports.
         oldest: u16,
     },
+    /// The shim is older than the last release, and cannot be replaced because of its tasks.
+    #[error(
+        "the shim of {dir} is older than {LAST_RELEASE} and still has tasks, which this program cannot take over"
+    )]
+    TooOld {
+        /// The directory that the shim serves.
+        dir: PathBuf,
+    },
     /// A frame of the shim cannot be decoded.
     #[error("the shim sent an unexpected message")]
     Frame(#[from] FrameError),
     /// The shim sent a frame that was not expected at this point.
     #[error("the shim answered in the wrong order")]
     Order,
+}
+
+impl ShimError {
+    /// The next step for the user. Empty if there is none.
+    #[must_use]
+    pub fn hint(&self) -> &'static str {
+        match self {
+            Self::TooOld { .. } => {
+                "keep the previous program running, or start it again at once, because tasks without an agent \
+                 end with their leases; then run `muster worker drain NAME`, and upgrade the worker when it \
+                 has no tasks"
+            }
+            _ => "",
+        }
+    }
 }
 
 /// The attempts that the shim holds when the agent connects.
@@ -110,12 +133,6 @@ pub struct Held {
     pub lost: Vec<Token>,
     /// Attempts in `exited` whose shim has ended too, after it had recorded their ends.
     pub without_shim: Vec<Token>,
-    /// The shim is from a version that cannot isolate attempts.
-    pub is_old: bool,
-    /// Whether a newer shim replaces it as soon as it has no attempts.
-    pub is_outdated: bool,
-    /// The shim is from a version that gives each attempt of an index other paths.
-    pub lacks_paths: bool,
 }
 
 impl Held {
@@ -196,7 +213,8 @@ impl ShimClient {
     /// here on.
     ///
     /// # Errors
-    /// There is no shim and none can be started, or it uses another protocol version.
+    /// There is no shim and none can be started, or it uses another protocol version. A refused shim and
+    /// its tasks are left as they are.
     pub async fn start(config: ShimConfig) -> Result<(Self, Held, UnboundedReceiver<ShimEvent>), ShimError> {
         let probed = match config.cgroup {
             Some(kind) => Probed::new(kind, "set by configuration".into()),
@@ -279,12 +297,6 @@ impl ShimClient {
     /// Sends a user's signal to the processes that handle it, or to all if there is none.
     pub fn deliver(&self, token: Token, signal: i32) {
         self.to(token, Request::Deliver { token, signal });
-    }
-
-    /// [`Held::lacks_paths`] of the shim that starts new attempts.
-    #[must_use]
-    pub fn lacks_paths(&self) -> bool {
-        matches!(&*self.links(), Links::Resident(link) if link.lacks_paths.load(Ordering::Relaxed))
     }
 
     /// Drops exit records. Call it after the coordinator has acknowledged them.
@@ -375,9 +387,7 @@ async fn adopt_singles(
     let boot = boot_id().unwrap_or_default();
     for token in tokens_in(&config.dir.join(SINGLES)) {
         let link = LinkConfig::single(config, token);
-        if crate::shim::socket::connect(&link.dir).is_ok()
-            && let Ok((link, one, _)) = Link::open(link.clone(), events.clone()).await
-        {
+        if let Some((link, one)) = open_single(&link, events).await? {
             // A shim that holds nothing was released while it ended, or this connection has started
             // it.
             if !one.running.is_empty() || !one.exited.is_empty() {
@@ -405,19 +415,37 @@ async fn adopt_singles(
     Ok((links, held))
 }
 
+/// Connects to the shim of one attempt. `None` if it is dead.
+async fn open_single(
+    link: &LinkConfig,
+    events: &UnboundedSender<ShimEvent>,
+) -> Result<Option<(Link, Held)>, ShimError> {
+    if crate::shim::socket::connect(&link.dir).is_err() {
+        return Ok(None);
+    }
+    match Link::open(link.clone(), events.clone()).await {
+        Ok((link, held, _)) => Ok(Some((link, held))),
+        Err(error @ ShimError::TooOld { .. }) => Err(error),
+        Err(_) => Ok(None),
+    }
+}
+
 /// Kills the processes that a dead shim without cgroups left running. They have the attempt's token
 /// and directory in their environment.
 pub(super) fn kill_leftovers(worker_dir: &Path, token: Token) {
-    let dirs = super::launch::Dirs::at(worker_dir).of(token);
-    let kill = |name: &str, dir: &Path| {
-        let needles = [format!("MUSTER_FENCING_TOKEN={token}"), format!("{name}={}", dir.display())];
-        cgroup::none::kill_by_environment(&needles)
-    };
-    // Attempts of 0.3.0 have only the second variable.
-    let killed = kill(ROOT_VARIABLE, &dirs.root) + kill("MUSTER_SCRATCH_DIR", &dirs.scratch);
+    let root = super::launch::Dirs::at(worker_dir).of(token).root;
+    let needles = [format!("MUSTER_FENCING_TOKEN={token}"), format!("{ROOT_VARIABLE}={}", root.display())];
+    let killed = cgroup::none::kill_by_environment(&needles);
     if killed > 0 {
         tracing::warn!(token, killed, "killed processes that a crashed shim left behind");
     }
+}
+
+/// The directories that the shims of a worker may serve.
+pub(super) fn shim_dirs(worker_dir: &Path) -> impl Iterator<Item = PathBuf> {
+    let singles = worker_dir.join(SINGLES);
+    let of_attempts = tokens_in(&singles).into_iter().map(move |token| singles.join(token.to_string()));
+    std::iter::once(worker_dir.to_owned()).chain(of_attempts)
 }
 
 fn tokens_in(dir: &Path) -> Vec<Token> {

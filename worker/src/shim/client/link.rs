@@ -12,8 +12,6 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::process::Command;
@@ -23,7 +21,7 @@ use super::handle::{Held, ShimError, ShimEvent, kill_leftovers};
 use super::health::Health;
 use super::pulse::{Beat, Pulse, TICK};
 use super::scope;
-use crate::shim::protocol::{Event, Frames, NEWEST, OLDEST, Request, Token, WITH_PATHS, write_frame};
+use crate::shim::protocol::{ANY, Event, Frames, NEWEST, OLDEST, Request, Token, write_frame};
 use crate::shim::{READY, socket};
 use muster_isolation::cgroup::Probed;
 use muster_model::values::backoff::Backoff;
@@ -59,8 +57,6 @@ pub(super) struct LinkConfig {
 #[derive(Debug)]
 pub(super) struct Link {
     requests: UnboundedSender<Request>,
-    /// See [`Held::lacks_paths`].
-    pub lacks_paths: Arc<AtomicBool>,
 }
 
 impl Link {
@@ -72,21 +68,18 @@ impl Link {
         let (requests, receiver) = unbounded_channel();
         let (wire, held, backend) = connect_patiently(&config).await?;
         let mut known = Known { single: config.single, ..Known::default() };
-        let lacks_paths = known.lacks_paths.clone();
-        known.connected(&held);
         known.alive.extend(held.running.iter().map(|r| r.token));
         known.alive.extend(held.exited.iter().map(|e| e.token));
         supervise::spawn_vital("shim_link", follow(config, events, receiver, known, Some(wire)));
-        Ok((Self { requests, lacks_paths }, held, backend))
+        Ok((Self { requests }, held, backend))
     }
 
     /// Spawns a task that connects. Requests wait until it is connected.
     pub fn open_later(config: LinkConfig, events: UnboundedSender<ShimEvent>) -> Self {
         let (requests, receiver) = unbounded_channel();
         let known = Known { single: config.single, ..Known::default() };
-        let lacks_paths = known.lacks_paths.clone();
         supervise::spawn_vital("shim_link", follow(config, events, receiver, known, None));
-        Self { requests, lacks_paths }
+        Self { requests }
     }
 
     pub fn send(&self, requests: impl IntoIterator<Item = Request>) {
@@ -111,27 +104,9 @@ struct Known {
     /// The only attempt of the shim, and whether the shim does not answer.
     single: Option<Token>,
     hangs: bool,
-    /// The resident shim is of an earlier version, and was kept because it had attempts.
-    is_outdated: bool,
-    /// The shim, resident or not, has version 1 of the protocol.
-    is_old: bool,
-    /// See [`Held::lacks_paths`].
-    lacks_paths: Arc<AtomicBool>,
 }
 
 impl Known {
-    /// An old shim without attempts does not count: [`connect`] has already tried to replace it.
-    fn connected(&mut self, held: &Held) {
-        let has_attempts = !held.running.is_empty() || !held.exited.is_empty();
-        self.is_old = held.is_old;
-        self.lacks_paths.store(held.lacks_paths, Ordering::Relaxed);
-        self.is_outdated = held.is_outdated && has_attempts && self.single.is_none();
-    }
-
-    fn is_replaceable(&self) -> bool {
-        self.is_outdated && self.alive.is_empty()
-    }
-
     fn asked(&mut self, request: &Request) {
         match request {
             Request::Launch(launch) | Request::LaunchIsolated(launch, _) => {
@@ -170,8 +145,6 @@ enum Ended {
     Lost,
     /// All senders are closed, so there are no more requests.
     Done,
-    /// The shim is of an earlier version and has no attempts any more. A new connection replaces it.
-    Outdated,
 }
 
 async fn follow(
@@ -197,14 +170,6 @@ async fn follow(
                 tracing::warn!(dir = %config.dir.display(), "the connection to the shim was lost");
             }
             Ended::Done => break,
-            Ended::Outdated => {
-                tracing::info!("the shim of an earlier version has no tasks any more; replacing it");
-                // The old connection stays open meanwhile, so that the shim reads the last release.
-                wire = reconnect(&config, &events, &mut requests, &mut known).await;
-                if wire.is_none() {
-                    return;
-                }
-            }
         }
         // A shim for a single attempt exits when the attempt is released.
         if config.single.is_some() && known.alive.is_empty() && requests.is_empty() {
@@ -249,7 +214,6 @@ async fn reconnect(
             }
         }
     };
-    known.connected(&held);
     let running: HashSet<Token> = held.running.iter().map(|r| r.token).collect();
     let exited: HashSet<Token> = held.exited.iter().map(|e| e.token).collect();
     for token in known
@@ -369,14 +333,9 @@ async fn exchange(
         if !deliver(&mut wire.frames, events, known) {
             return Ended::Lost;
         }
-        if known.is_replaceable() && wire.out.is_empty() {
-            return Ended::Outdated;
-        }
-        // A launch behind the last release of an outdated shim stays in the queue for the new shim.
-        let limit = if known.is_outdated { 1 } else { 1024 };
-        let takes_requests = open && !known.is_replaceable() && wire.out.len() < (1 << 20);
+        let takes_requests = open && wire.out.len() < (1 << 20);
         tokio::select! {
-            count = requests.recv_many(&mut batch, limit), if takes_requests => {
+            count = requests.recv_many(&mut batch, 1024), if takes_requests => {
                 if count == 0 {
                     open = false;
                     if wire.out.is_empty() {
@@ -384,7 +343,6 @@ async fn exchange(
                     }
                 }
                 for request in batch.drain(..) {
-                    let request = if known.is_old { request.for_old_shim() } else { request };
                     known.asked(&request);
                     if let Err(error) = write_frame(&mut wire.out, &request) {
                         refuse_oversized(&request, &error, events, known);
@@ -410,7 +368,7 @@ async fn exchange(
             },
             _ = ticks.tick() => match pulse.tick() {
                 Beat::Quiet => {}
-                // The answer is ignored. Every version of the shim knows this request.
+                // The answer is ignored.
                 Beat::Ask => {
                     let _ = write_frame(&mut wire.out, &Request::List);
                 }
@@ -487,7 +445,7 @@ async fn connect(config: &LinkConfig) -> Result<(Wire, Held, Probed), ShimError>
 struct Before {
     /// It has started a shim.
     has_started: bool,
-    /// It has replaced a shim that had no attempts, so none of them is lost.
+    /// It has replaced a shim that ran no attempts, so none of them is lost.
     was_idle: bool,
 }
 
@@ -508,7 +466,7 @@ async fn connect_once(config: &LinkConfig, before: &mut Before) -> Result<(Wire,
         frames: Frames::default(),
         out: Vec::new(),
     };
-    write_frame(&mut wire.out, &Request::Hello { newest: NEWEST, oldest: OLDEST })?;
+    write_frame(&mut wire.out, &Request::Hello { newest: NEWEST, oldest: ANY })?;
     write_frame(&mut wire.out, &Request::List)?;
     wire.stream.write_all(&wire.out).await.map_err(socket_error)?;
     wire.out.clear();
@@ -525,25 +483,19 @@ async fn connect_once(config: &LinkConfig, before: &mut Before) -> Result<(Wire,
                 before.was_idle = true;
                 return Err(ShimError::Ended("it was in the unit of the worker".to_owned()));
             }
-            let (is_old, is_outdated) = (version == 1, version < NEWEST);
-            if is_replaceable && is_outdated && scope::ends(&wire.stream) {
-                before.was_idle = true;
-                return Err(ShimError::Ended("it was of an earlier version".to_owned()));
+            // The shim of one attempt only gets its release after the end, which each version reads.
+            if version < OLDEST && (!running.is_empty() || config.single.is_none()) {
+                // The next shim reads the exit records of this one.
+                if running.is_empty() && !before.has_started && scope::ends(&wire.stream) {
+                    before.was_idle = true;
+                    return Err(ShimError::Ended("it was of an earlier version".to_owned()));
+                }
+                return Err(ShimError::TooOld { dir: config.dir.clone() });
             }
             let is_new = before.has_started && !before.was_idle;
             // A new shim has read the records of the one before.
-            let recorded = exited.iter().filter(|_| before.has_started);
-            let without_shim = recorded.map(|exit| exit.token).collect();
-            let held = Held {
-                running,
-                exited,
-                is_new,
-                lost: Vec::new(),
-                without_shim,
-                is_old,
-                is_outdated,
-                lacks_paths: version < WITH_PATHS,
-            };
+            let without_shim = exited.iter().filter(|_| is_new).map(|exit| exit.token).collect();
+            let held = Held { running, exited, is_new, lost: Vec::new(), without_shim };
             Ok((wire, held, backend))
         }
         _ => Err(ShimError::Order),

@@ -12,10 +12,12 @@ mod link;
 pub mod logs;
 mod pulse;
 pub mod scope;
+mod too_old;
 
 pub use environment::{GangEnv, HostEnv, TaskEnv};
 pub use handle::{Held, ShimClient, ShimConfig, ShimError, ShimEvent};
 pub use health::Health;
 pub use launch::{AttemptDirs, Dirs, Run};
+pub use too_old::check_shims;
 
 pub use super::protocol::{Exit, ExitStatus, Launch, LaunchFailure, Running, Token};

@@ -62,8 +62,8 @@ impl Server {
         }
     }
 
-    /// Restores a socket that another process has deleted: shims of version 0.1 delete the one of
-    /// their successor, and programs clean up directories for temporary files.
+    /// Restores a socket that another process has deleted: programs clean up directories for
+    /// temporary files.
     pub(super) fn check_socket(&mut self, now: u64) {
         self.socket_check = now + SOCKET_CHECK_MS;
         let found = self.socket.found();
