@@ -2,6 +2,7 @@
 //! exact times. [`super::tar`] reads archives. The caller sends the contents.
 
 use muster_model::artifacts::tree::names::on_disk;
+use tar::{Builder, EntryType, Header};
 
 /// Size of a header, and of the blocks to which contents are padded, in bytes.
 const BLOCK: usize = 512;
@@ -37,38 +38,34 @@ impl Head<'_> {
     /// The bytes before the content.
     #[must_use]
     pub fn bytes(&self) -> Vec<u8> {
-        let (flag, link) = match self.kind {
-            HeadKind::File => (b'0', ""),
-            HeadKind::Dir => (b'5', ""),
-            HeadKind::Symlink { to } => (b'2', to),
+        let (kind, link) = match self.kind {
+            HeadKind::File => (EntryType::Regular, ""),
+            HeadKind::Dir => (EntryType::Directory, ""),
+            HeadKind::Symlink { to } => (EntryType::Symlink, to),
         };
         let slash = if self.kind == HeadKind::Dir { "/" } else { "" };
         let (path, link) = (on_disk(&format!("{}{slash}", self.path)), on_disk(link));
         let (path, link) = (path.as_os_str().as_encoded_bytes(), link.as_os_str().as_encoded_bytes());
         // 1. Values that do not fit are in an extension before the header.
-        let mut extension: Vec<u8> = Vec::new();
-        let fits = |text: &[u8]| text.len() <= NAME_MAX && text.is_ascii();
-        if !fits(path) {
-            extension.extend(record("path", path));
-        }
-        if !fits(link) {
-            extension.extend(record("linkpath", link));
-        }
-        if self.size > OCTAL_MAX {
-            extension.extend(record("size", self.size.to_string().as_bytes()));
-        }
         let (seconds, nanoseconds) = self.modified;
-        if nanoseconds > 0 || u64::try_from(seconds).ok().is_none_or(|seconds| seconds > OCTAL_MAX) {
-            extension.extend(record("mtime", time(seconds, nanoseconds).as_bytes()));
-        }
-        let mut bytes = Vec::with_capacity(BLOCK);
-        if !extension.is_empty() {
-            bytes.extend(header(b'x', b"pax", b"", 0o644, extension.len() as u64, 0));
-            bytes.extend(extension);
-            bytes.resize(bytes.len().next_multiple_of(BLOCK), 0);
-        }
+        let whole_seconds = seconds.clamp(0, OCTAL_MAX.cast_signed());
+        let size = (self.size > OCTAL_MAX).then(|| self.size.to_string());
+        let exact_time = (nanoseconds > 0 || whole_seconds != seconds).then(|| time(seconds, nanoseconds));
+        let is_extended = |name: &&[u8]| name.len() > NAME_MAX || !name.is_ascii();
+        let extensions = [
+            ("path", Some(path).filter(is_extended)),
+            ("linkpath", Some(link).filter(is_extended)),
+            ("size", size.as_deref().map(str::as_bytes)),
+            ("mtime", exact_time.as_deref().map(str::as_bytes)),
+        ];
+        let mut bytes = extension(extensions.into_iter().filter_map(|(key, value)| Some((key, value?))));
         // 2. The header itself.
-        bytes.extend(header(flag, path, link, self.mode, self.size, u64::try_from(seconds).unwrap_or(0)));
+        let mut header = Header::new_ustar();
+        header.as_old_mut().linkname = name_field(link);
+        header.set_entry_type(kind);
+        header.set_size(self.size.min(OCTAL_MAX));
+        header.set_mtime(whole_seconds.cast_unsigned());
+        bytes.extend(completed(header, path, self.mode).as_bytes());
         bytes
     }
 
@@ -80,13 +77,32 @@ impl Head<'_> {
     }
 }
 
-/// A pax record: `LENGTH KEY=VALUE\n`. The length includes its own digits.
-fn record(key: &str, value: &[u8]) -> Vec<u8> {
-    let rest = key.len() + value.len() + 3;
-    let mut length = rest + rest.to_string().len();
-    // One more digit makes the length longer.
-    length += length.to_string().len() - rest.to_string().len();
-    [format!("{length} {key}=").as_bytes(), value, b"\n"].concat()
+/// The blocks of a pax extension. Empty without records.
+fn extension<'a>(records: impl Iterator<Item = (&'a str, &'a [u8])>) -> Vec<u8> {
+    let mut archive = Builder::new(Vec::new());
+    archive.append_pax_extensions(records).expect("writing to memory succeeds");
+    let mut blocks = std::mem::take(archive.get_mut());
+    // The library gives it no name, which `busybox tar` takes for the end of the archive.
+    if let Some(first) = blocks.first_chunk_mut::<BLOCK>() {
+        *first = *completed(Header::from_byte_slice(first).clone(), b"pax", 0o644).as_bytes();
+    }
+    blocks
+}
+
+fn completed(mut header: Header, path: &[u8], mode: u32) -> Header {
+    // `set_path` would refuse a long name.
+    header.as_old_mut().name = name_field(path);
+    header.set_mode(mode);
+    // A user who extracts the files owns them.
+    header.set_uid(0);
+    header.set_gid(0);
+    header.set_cksum();
+    header
+}
+
+/// As much of a name as a header holds.
+fn name_field(name: &[u8]) -> [u8; NAME_MAX] {
+    std::array::from_fn(|at| name.get(at).copied().unwrap_or(0))
 }
 
 /// Seconds with decimals. Those of a time before 1970 count backwards.
@@ -96,25 +112,6 @@ fn time(seconds: i64, nanoseconds: u32) -> String {
         return format!("-{seconds}.{rest:09}");
     }
     format!("{seconds}.{nanoseconds:09}")
-}
-
-fn header(flag: u8, path: &[u8], link: &[u8], mode: u32, size: u64, seconds: u64) -> [u8; BLOCK] {
-    let mut header = [0; BLOCK];
-    let mut put = |at: usize, bytes: &[u8]| header[at..at + bytes.len()].copy_from_slice(bytes);
-    let short = |text: &[u8]| text[..text.len().min(NAME_MAX)].to_vec();
-    put(0, &short(path));
-    put(100, format!("{mode:07o}").as_bytes());
-    // User and group 0. A user who extracts the files owns them.
-    put(108, b"0000000\x000000000");
-    put(124, format!("{:011o}", size.min(OCTAL_MAX)).as_bytes());
-    put(136, format!("{:011o}", seconds.min(OCTAL_MAX)).as_bytes());
-    put(148, b"        ");
-    put(156, &[flag]);
-    put(157, &short(link));
-    put(257, b"ustar\x0000");
-    let sum: u32 = header.iter().map(|byte| u32::from(*byte)).sum();
-    header[148..155].copy_from_slice(format!("{sum:06o}\0").as_bytes());
-    header
 }
 
 #[cfg(test)]
@@ -157,19 +154,11 @@ mod tests {
     }
 
     #[test]
-    fn tar_record_length_includes_its_digits() {
-        assert_eq!(record("path", b"a"), b"9 path=a\n");
-        for length in 1..1_100 {
-            let record = record("path", &b"x".repeat(length));
-            assert!(record.starts_with(format!("{} path=", record.len()).as_bytes()), "{length}");
-        }
-    }
-
-    #[test]
     fn tar_head_has_the_size_of_a_large_file() {
         let head = Head { path: "a", mode: 0o644, size: 9 << 30, modified: (0, 0), kind: HeadKind::File };
         let bytes = head.bytes();
         assert_eq!((bytes.len(), head.padding()), (3 * BLOCK, 0));
+        assert!(bytes.starts_with(b"pax\0"), "an extension has a name");
         assert!(bytes[BLOCK..].starts_with(b"19 size=9663676416\n"));
     }
 
