@@ -167,9 +167,7 @@ impl World {
             self.oracle.cancelled.extend(concerned);
             let state = &self.members[m].state;
             for attempt in state.live_of_job(target.job).filter(|it| it.stores_after_cancel()) {
-                if state.rules().cancels_keep_saves() {
-                    self.oracle.reference.cancelled_while_storing(attempt.at);
-                }
+                self.oracle.reference.cancelled_while_storing(attempt.at);
             }
         }
         if let Some(job) = crate::harm::changed_job(command) {

@@ -73,7 +73,9 @@ pub struct Options {
     pub full_disks: bool,
     /// The machines allow repairs, and their GPUs fail more often.
     pub repairs: bool,
-    /// Clients also submit groups. Only with an even seed: odd ones begin with an older cluster version.
+    /// The log begins as that of a new cluster, which has preemption on. In other runs it is off at first.
+    pub bootstrap: bool,
+    /// Clients also submit groups.
     pub groups: bool,
     /// The options were created by [`Options::mixed`]. Such a run has groups with each seed.
     pub mixed: bool,
@@ -202,6 +204,7 @@ impl Options {
     fn calm_and_mixed(seed: u64) -> Self {
         Self {
             mixed: true,
+            bootstrap: false,
             groups: true,
             safety_ms: 75_000,
             workers: 4,
@@ -258,6 +261,7 @@ impl Options {
             serving: Rng::new(seed, "serving").chance(150),
             room: None,
             repairs: false,
+            bootstrap: !seed.is_multiple_of(2),
             groups: false,
             mixed: false,
             contest: false,
@@ -347,7 +351,7 @@ impl Options {
             return Self { fault_every_ms: 9_000, cloud, ..plain }.with_repairs(true);
         }
         if ["I39", "I40", "I41"].contains(&plant.invariant()) {
-            return Self { groups: seed.is_multiple_of(2), fault_every_ms: 9_000, cloud, ..plain };
+            return Self { groups: true, fault_every_ms: 9_000, cloud, ..plain };
         }
         if plant == Plant::ChecksEachMinute {
             return Self { fault_every_ms: 0, cloud, ..plain };

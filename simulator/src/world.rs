@@ -33,8 +33,6 @@ use std::collections::{BTreeMap, BinaryHeap};
 pub struct Stats {
     /// Virtual time at the end, ms.
     pub virtual_ms: u64,
-    /// Rows that the migration to the tagged format has written again.
-    pub rewritten_rows: u64,
     pub events: u64,
     pub entries: u64,
     pub commands: u64,

@@ -129,7 +129,6 @@ fn seed_reproduces_the_same_trace() {
         let (first, second) = (run(seed), run(seed));
         assert_eq!(first, second, "seed {seed}");
         assert!(first.stats.attempts > 0, "seed {seed} ran nothing");
-        assert_eq!(first.stats.rewritten_rows > 0, seed % 2 == 1, "odd seeds migrate: {seed}");
     }
     assert_ne!(run(1).trace_hash, run(2).trace_hash);
 }
@@ -140,10 +139,7 @@ fn wall_clocks_change_no_decision() {
     for seed in (0..).take(scaled(20)) {
         // Limits spare `@latest-date`, and a version without a logical date has that of its creation.
         let run = |wall_jumps| run_with(Options { wall_jumps, publishing: false, ..Options::hostile(seed) });
-        let (right, mut wrong) = (run(false), run(true));
-        // The accounts have a row for each month.
-        wrong.stats.rewritten_rows = right.stats.rewritten_rows;
-        assert_eq!(right, wrong, "seed {seed}");
+        assert_eq!(run(false), run(true), "seed {seed}");
     }
 }
 

@@ -18,10 +18,9 @@ const WHOLE: u64 = 1_000;
 pub(super) fn there(spec: &WorkerSpec, state: &State) -> There {
     let devices = spec.devices.len() as u64;
     let parts = if devices > 0 { devices * WHOLE } else { spec.cpu_milli };
-    let price = price::price_of(spec, state.fleet(), state.rules());
+    let price = price::price_of(spec, state.fleet());
     let (rate, parts) = (price::rate(price.unwrap_or(0), parts), u128::from(parts));
-    let is_marked = price.is_none() && state.rules().complete_books();
-    let unpriced = if is_marked { PER_WORKER_MS / parts.max(1) * parts } else { 0 };
+    let unpriced = if price.is_none() { PER_WORKER_MS / parts.max(1) * parts } else { 0 };
     There { gpu_milli: devices * WHOLE, rate: rate * parts, unpriced }
 }
 
@@ -81,7 +80,7 @@ pub(crate) fn on_applied(world: &mut World, m: usize, command: &Command) {
     };
     // Another price of a pool affects all workers that are present.
     let priced: Vec<WorkerId> = match command {
-        Command::SetFleet { .. } | Command::SetVersion { .. } => books.there.keys().copied().collect(),
+        Command::SetFleet { .. } => books.there.keys().copied().collect(),
         _ => Vec::new(),
     };
     for id in concerned.into_iter().chain(priced) {

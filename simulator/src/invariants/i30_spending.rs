@@ -52,7 +52,7 @@ fn count_cpus(world: &mut World, m: usize) {
     }
     own.at = state.tick().0;
     let there = &world.oracle.capacity.there;
-    for attempt in state.live().filter(|it| state.rules().complete_books() && !it.is_storing()) {
+    for attempt in state.live().filter(|it| !it.is_storing()) {
         let Some(job) = state.job(attempt.at.job) else { continue };
         let seats = attempt.seats.iter().filter(|it| it.devices.is_empty() && there.contains_key(&it.worker));
         own.cpus.extend(seats.map(|_| (job.id.0, job.common(attempt.at.task).resources.cpu_milli)));

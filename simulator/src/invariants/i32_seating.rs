@@ -52,7 +52,7 @@ pub(crate) fn take_preparations(world: &mut World, instructions: &mut Vec<Instru
             }
         }
     }
-    instructions.retain(|it| !matches!(it, Instruction::Prepare(_) | Instruction::PrepareAll { .. }));
+    instructions.retain(|it| !matches!(it, Instruction::PrepareAll { .. }));
 }
 
 fn is_possible(world: &World, next: &NextAttempt) -> bool {
@@ -76,7 +76,7 @@ fn check_spares(world: &mut World, m: usize, token: Token) {
         if spares.contains(id) { payer.is_none() } else { payer == Some(token) }
     };
     let wrong = state.workers().map(|worker| worker.id).find(is_wrong);
-    if let Some(id) = wrong.filter(|_| state.rules().spares_are_charged()) {
+    if let Some(id) = wrong {
         let what =
             format!("I32: token {token} has the spares {spares:?}, but the meter of worker {id} differs");
         world.violate(what);

@@ -32,15 +32,10 @@ pub struct Disks {
 }
 
 impl World {
-    /// Odd seeds begin with a cluster version without local checkpoints.
+    /// Whether the tasks of this run have local checkpoints.
     pub(crate) fn saves_locally(&self) -> bool {
-        let seed = self.options.seed;
-        let is_chosen = seed % 8 == 6 && self.options.room.is_none();
-        !self.options.mixed
-            && self
-                .options
-                .plant
-                .map_or(is_chosen, |plant| plant.invariant() == "I33" && seed.is_multiple_of(2))
+        let is_chosen = self.options.seed % 8 == 6 && self.options.room.is_none();
+        !self.options.mixed && self.options.plant.map_or(is_chosen, |plant| plant.invariant() == "I33")
     }
 
     pub(crate) fn open_peer_ports(&mut self) {

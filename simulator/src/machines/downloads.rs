@@ -46,8 +46,7 @@ impl World {
             _ => true,
         };
         let asked = rng.chance(300).then(|| Duration::from_millis(PERIOD_MS - self.now % PERIOD_MS));
-        let rules = self.members[self.most_applied()].state.rules();
-        let why = CauseKind::Input.because("503").during_outage(server, asked).under(rules);
+        let why = CauseKind::Input.because("503").during_outage(server, asked).reported();
         (is_away && why.outage.is_some()).then_some(Outcome::Launch(why))
     }
 

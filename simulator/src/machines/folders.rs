@@ -44,8 +44,7 @@ pub(crate) fn revision_of(token: Token, mut saved: Saved) -> Option<Saved> {
 impl World {
     /// The grade of a save.
     pub(crate) fn grade_of(&self, upload: &Upload) -> Grade {
-        let is_graded = self.members[self.most_applied()].state.rules().saves_are_graded();
-        if !is_graded || !has_dir(self, upload.at) {
+        if !has_dir(self, upload.at) {
             return Grade::default();
         }
         let (token, step, rank) = upload.place;

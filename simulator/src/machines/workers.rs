@@ -384,10 +384,7 @@ impl World {
             Notice::Ended => {
                 let Some((outcome, ran_ms)) = machine.exits.get(&token).cloned() else { return };
                 let artifacts = if outcome == Outcome::Exit(0) {
-                    vec![Artifact {
-                        items: crate::users::lists::items(self.options.seed, token),
-                        ..artifact(token)
-                    }]
+                    vec![Artifact { items: Some(crate::users::lists::items(token)), ..artifact(token) }]
                 } else {
                     Vec::new()
                 };

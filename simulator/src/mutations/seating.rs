@@ -8,9 +8,7 @@ use muster_model::jobs::spec_bytes::SpecBytes;
 impl World {
     /// Changes a command before it enters the log.
     pub(super) fn plant_spares(&self, mut command: Command) -> Command {
-        // Odd seeds begin with a cluster version without spares.
         if self.planted.is(Plant::HoardsSpares)
-            && self.options.seed.is_multiple_of(2)
             && let Command::Submit { spec, parts: 0, .. } = &mut command
             && let Ok(mut job) = spec.decode()
         {

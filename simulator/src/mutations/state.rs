@@ -526,10 +526,7 @@ fn job_of(key: &Key) -> Option<JobId> {
 /// The state restored from changed rows.
 pub(super) fn rebuilt(state: &State, more: Option<(Key, Row)>, change: impl Fn(&mut Row)) -> State {
     let mut rows = rows_of(state);
-    for row in rows.values_mut() {
-        *row = muster_state::compat::lift(row.clone());
-        change(row);
-    }
+    rows.values_mut().for_each(change);
     rows.extend(more);
     State::restore(rows.into_iter()).expect("its own rows")
 }

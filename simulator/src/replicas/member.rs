@@ -5,6 +5,7 @@ use crate::options::Options;
 use crate::rng::Rng;
 use muster_leader::Leader;
 use muster_model::command::{Batch, Command};
+use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::row_key::Key;
@@ -85,25 +86,21 @@ pub struct Cluster {
     pub(crate) remains: VecDeque<Proposal>,
     pub(crate) election_due: bool,
     pub digests: BTreeMap<u64, [u8; 32]>,
-    /// Rows that were last written in the positional format.
-    pub(crate) old_rows: BTreeSet<Key>,
 }
 
 impl Cluster {
     pub(crate) fn new(options: &Options) -> Self {
+        // An empty state has the current version, so the other clusters begin with a command that changes nothing.
+        let first =
+            if options.bootstrap { Command::Bootstrap { version: CURRENT } } else { Command::CompareStates };
         Self {
             rng: Rng::new(options.seed, "log"),
-
-            log: vec![Arc::new(Batch {
-                stamp: Stamp::default(),
-                commands: vec![Command::SetVersion { version: super::migration::first_version(options) }],
-            })],
+            log: vec![Arc::new(Batch { stamp: Stamp::default(), commands: vec![first] })],
             term: 0,
             leader: None,
             remains: VecDeque::new(),
             election_due: true,
             digests: BTreeMap::new(),
-            old_rows: BTreeSet::new(),
         }
     }
 }
@@ -178,7 +175,7 @@ impl Member {
     pub(crate) fn flush(&mut self, but: impl Fn(&Key) -> bool) {
         for key in std::mem::take(&mut self.dirty).into_iter().filter(|k| !but(k)) {
             match self.state.row(&key) {
-                Some(row) => self.disk.insert(key, super::migration::sent(self.state.rules().format(), &row)),
+                Some(row) => self.disk.insert(key, super::sent(&row)),
                 None => self.disk.remove(&key),
             };
         }

@@ -1,11 +1,10 @@
 //! The modelled log and its three members. A commit needs a majority and takes some time. An
 //! election keeps a prefix of the entries that the old leader had begun to send, so a proposal may
 //! be lost, or committed after its caller gave up. Real code: `State`, its rows and their
-//! restoration, `Leader`.
+//! restoration, `Leader`. Entries, rows and instructions pass through their bytes.
 
 mod elections;
 pub(crate) mod member;
-mod migration;
 mod thread;
 
 use crate::event::Event;
@@ -14,12 +13,14 @@ use crate::options::MEMBERS;
 use crate::replicas::member::{Origin, Proposal};
 use crate::rng::mix;
 use crate::world::World;
+use muster_format::{Decode, Encode, Kind};
 use muster_leader::{Input, Leader};
 use muster_model::command::{Batch, Command};
 use muster_model::reply::{Replies, Reply};
 use muster_model::row_key::Key;
 use muster_model::time::{Stamp, Wall};
 use muster_state::{Changes, Entry, State};
+use serde::{Serialize, de::DeserializeOwned};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -33,6 +34,11 @@ const WALL_HOLDS_MS: u64 = 7_000;
 /// The smaller error of a wall clock, ms.
 const HOUR_MS: i64 = 3_600_000;
 const YEAR_MS: i64 = 365 * 24 * HOUR_MS;
+
+/// The value as its receiver reads it.
+fn sent<T: Encode + Decode + Serialize + DeserializeOwned>(value: &T) -> T {
+    muster_format::decode(Kind::Message, &muster_format::encode(value)).expect("what was just written")
+}
 
 impl World {
     /// The member's process dies. Rows that were not flushed are lost.
@@ -89,23 +95,19 @@ impl World {
 
     /// A member that believes that it leads accepts a proposal.
     pub(crate) fn propose(&mut self, m: usize, commands: Vec<Command>, origin: Origin) {
-        let sent = (0..MEMBERS)
+        let is_sent = (0..MEMBERS)
             .any(|o| o != m && self.members[o].up && !self.members[o].paused && !self.network.is_cut(m, o));
         let ready = self.now + self.cluster.rng.range(1, 12);
         let now = self.now;
         let mut commands = self.plant_in_log(commands);
         self.plant_in_steps(m, &mut commands);
-        let format = self.members[m].state.rules().format();
-        if !commands.is_empty() {
-            commands.extend(self.migration_step(format));
-        }
         let wall = self.wall(m);
         let Some(led) = self.members[m].led.as_ref() else { return };
         let tick = led.clock.0.plus(now - led.clock.1);
         let stamp = self.plant_in_stamp(Stamp { wall: Wall(wall), tick });
         let Some(led) = self.members[m].led.as_mut() else { return };
-        let batch = Arc::new(migration::sent(format, &Batch { stamp, commands }));
-        led.queue.push_back(Proposal { batch, origin, ready, sent });
+        let batch = Arc::new(sent(&Batch { stamp, commands }));
+        led.queue.push_back(Proposal { batch, origin, ready, sent: is_sent });
         let term = led.term;
         self.at_time(ready, Event::CommitDue { member: m, term });
     }
@@ -146,10 +148,7 @@ impl World {
 
     /// The leader has applied an entry of its own or of an earlier term. The leader's logic
     /// receives the delta before the callers receive their answers.
-    fn committed(&mut self, m: usize, proposal: Proposal, mut replies: Replies, changes: &Changes) {
-        if proposal.batch.commands.last().is_some_and(migration::is_step) {
-            replies.pop();
-        }
+    fn committed(&mut self, m: usize, proposal: Proposal, replies: Replies, changes: &Changes) {
         let first_own = proposal.batch.commands.is_empty();
         let member = &mut self.members[m];
         let Some(led) = member.led.as_mut() else { return };
@@ -236,12 +235,9 @@ impl World {
         self.plant_in_changes(m, &mut changes);
         let is_first = index > self.oracle.applied;
         self.oracle.applied = self.oracle.applied.max(index);
-        if is_first {
-            self.note_written(self.members[m].state.rules().format(), &changes);
-        }
         let member = &mut self.members[m];
         member.applied = index;
-        member.dirty.extend(changes.keys.iter().chain(&changes.rewritten).cloned());
+        member.dirty.extend(changes.keys.iter().cloned());
         let unsaid = if is_first { member.unsaid_phase(&changes.keys) } else { None };
         if let Some(key) = unsaid {
             self.violate_unsaid(m, index, &key);

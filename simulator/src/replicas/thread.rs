@@ -70,8 +70,7 @@ impl World {
                 Output::Drive { pool, generation, order } => self.drive(m, term, pool, generation, order),
                 Output::Close { session: SessionId(session) } => self.break_session(session, false),
                 Output::Instruct { session: SessionId(session), instructions } => {
-                    let format = self.members[m].leader.format_of(SessionId(session));
-                    let mut sent = super::migration::sent(format, &instructions);
+                    let mut sent = super::sent(&instructions);
                     invariants::i32_seating::take_preparations(self, &mut sent);
                     // A planted bug may have left an empty message.
                     if !sent.is_empty() || instructions.is_empty() {

@@ -68,8 +68,7 @@ impl Accounts {
         let rng = &mut self.rng;
         let user = rng.pick(&["ann", "bob", FIRST_USER]).to_owned();
         let namespace = rng.pick(&[DEFAULT_NAMESPACE, "vision"]).to_owned();
-        // The cluster may still have the version of 0.2.0.
-        let role = rng.pick(&Vec::from_iter(Role::ALL.into_iter().filter(|role| *role != Role::Contributor)));
+        let role = rng.pick(&Role::ALL);
         let grant = Grant { role, namespace: rng.chance(500).then(|| namespace.clone()) };
         match rng.below(8) {
             0..3 => {

@@ -66,9 +66,7 @@ impl Curators {
             of_tasks.insert(no, artifacts);
         }
         job.set_artifacts(&of_tasks);
-        if state.rules().is_tagged() {
-            super::waiting_inputs::add(&mut self.waits, &mut job);
-        }
+        super::waiting_inputs::add(&mut self.waits, &mut job);
         *spec = SpecBytes::encode(&job);
     }
 

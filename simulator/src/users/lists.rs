@@ -9,10 +9,10 @@ pub(crate) fn length(token: Token) -> usize {
     (token.0 % 5) as usize
 }
 
-/// The list in the output of an attempt. Odd seeds begin with a cluster version without lists.
-pub(crate) fn items(seed: u64, token: Token) -> Option<Box<Items>> {
+/// The list in the output of an attempt.
+pub(crate) fn items(token: Token) -> Box<Items> {
     let values = (0..length(token)).map(|n| JsonText(n.to_string().into())).collect();
-    seed.is_multiple_of(2).then(|| Box::new(Items { values, ..Items::default() }))
+    Box::new(Items { values, ..Items::default() })
 }
 
 /// Lets some tasks that need the success of a single index fan out by its list.

@@ -53,7 +53,7 @@ impl Payers {
         {
             self.budgets += 1;
             let request = Request { id: format!("budget-{}", self.budgets), user: FIRST_USER.to_owned() };
-            let has_cpu_tasks = self.rng.chance(500) && state.rules().complete_books();
+            let has_cpu_tasks = self.rng.chance(500);
             // A GPU costs about 1,400 millionths of a USD per second.
             let budget =
                 Some(Budget { has_cpu_tasks, ..Budget::new(self.rng.range(500, 20_000), OnExceed::Hold) });

@@ -61,7 +61,6 @@ impl World {
         let mut found = Vec::new();
         // Long enough that the failure does not hide a wait for its room.
         let start_ms = if self.options.room.is_some() { 10 * START_MS } else { START_MS };
-        let is_tagged = self.members.iter().all(|member| member.state.rules().is_tagged());
         let doubt = (!self.planted.is(Plant::IgnoresMissed)).then_some(Doubt::Missed);
         for (token, process) in self.machines[w].processes.iter().filter(|(_, it)| it.rank == 0) {
             let Some(server) = process.server.filter(|_| !process.is_over()) else { continue };
@@ -69,11 +68,9 @@ impl World {
             let stalls = !self.healed && mix(token.0 ^ mix(self.now / 2_000)).is_multiple_of(50);
             let health = match server {
                 Server::Deaf | Server::Fades if ran_ms >= start_ms => Health::Failed { detail },
-                Server::Fades if is_tagged && ran_ms < 4_000 => {
-                    Health::Ready { address: address(*token), doubt }
-                }
-                Server::Fades if is_tagged => Health::Unhealthy { detail, is_refusing: true },
-                Server::Deaf | Server::Crashes | Server::Fades => Health::Starting { detail },
+                Server::Fades if ran_ms < 4_000 => Health::Ready { address: address(*token), doubt },
+                Server::Fades => Health::Unhealthy { detail, is_refusing: true },
+                Server::Deaf | Server::Crashes => Health::Starting { detail },
                 _ if ran_ms < mix(token.0) % 2_000 => Health::Starting { detail },
                 _ if stalls => Health::Unhealthy { detail, is_refusing: false },
                 _ => Health::Ready { address: address(*token), doubt: None },

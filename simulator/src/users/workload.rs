@@ -38,8 +38,8 @@ impl World {
         let mut leases = Rng::new(self.options.seed, "lengths");
         let mut queues = Rng::new(self.options.seed, "queues");
         let mut stricts = Rng::new(self.options.seed, "stricts");
-        // Odd seeds begin with a cluster version without strict jobs, and repeated jobs must stay equal.
-        // The reference does not know that an unpublished output fails them.
+        // Half of the runs have strict jobs. Repeated jobs must stay equal, and the reference does not know that an
+        // unpublished output fails a strict job.
         let has_strict =
             self.options.seed.is_multiple_of(2) && !self.options.cached && !self.options.publishing;
         let mut repeaters = Repeaters::new(&self.options);

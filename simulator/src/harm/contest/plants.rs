@@ -1,4 +1,4 @@
-//! The behaviour of 0.5.0 as planted bugs. They change what the leader sees or decides, so they need nothing of the
+//! The planted bugs of a contest. They change what the leader sees or decides, so they need nothing of the
 //! scheduler.
 
 use super::teams::ContestTeams;

@@ -67,7 +67,7 @@ pub fn check(run: &GangRun, plant: Option<GangPlant>, rng: &mut Rng) -> Result<(
         plant,
         now_ms: 0,
         ranks: run.timelines.iter().enumerate().map(reporter).collect(),
-        peers: is_shared.then(|| PeerWrites::new(SETTLE_MS, run.program.ranks - 1)),
+        peers: is_shared.then(|| PeerWrites::new(SETTLE_MS)),
         refreshed: BTreeSet::new(),
     };
     let mut notices_ms: Vec<i64> = (0..NOTICES).map(|_| between(rng, 0, run.end_ms())).collect();
