@@ -82,7 +82,7 @@ fn extension<'a>(records: impl Iterator<Item = (&'a str, &'a [u8])>) -> Vec<u8> 
     let mut archive = Builder::new(Vec::new());
     archive.append_pax_extensions(records).expect("writing to memory succeeds");
     let mut blocks = std::mem::take(archive.get_mut());
-    // The library gives it no name, which `busybox tar` takes for the end of the archive.
+    // The library gives it no name, and `busybox tar` cannot read such an archive.
     if let Some(first) = blocks.first_chunk_mut::<BLOCK>() {
         *first = *completed(Header::from_byte_slice(first).clone(), b"pax", 0o644).as_bytes();
     }
