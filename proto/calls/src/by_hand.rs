@@ -118,6 +118,7 @@ pub(crate) static RULES: &[Rule] = &[
     read(&[], Needs::Login, &["GET /openapi.json"]),
     read(&[], Needs::Nothing, &["GET /healthz", "GET /readyz"]),
     // Calls of daemons. Their services verify the credentials.
+    read(&[], Needs::JoinToken, &["muster.member.v1.MemberApi/CheckJoin"]),
     change(
         &[],
         Needs::JoinToken,
@@ -168,6 +169,8 @@ pub(crate) static RULES: &[Rule] = &[
             "muster.raft.v1.Raft/Snapshot",
             "muster.raft.v1.Raft/ReadIndex",
             "muster.raft.v1.Raft/Confirm",
+            "muster.raft.v1.Raft/Fingerprint",
+            "muster.raft.v1.Raft/CopyState",
         ],
     ),
 ];

@@ -10,12 +10,12 @@ use crate::workers::signals::{self, WAIT_MAX};
 use crate::workers::telemetry::ListCache;
 use crate::workers::{heartbeats, pass, worker_credentials};
 use futures::stream::{self, BoxStream, StreamExt};
-use muster_format::Format;
 use muster_model::access::identity::{Authority, JoinRole, JoinTokenFault};
 use muster_model::command::Command;
 use muster_model::compat::version::understood_by;
 use muster_model::ids::{Token, WorkerId};
 use muster_node::audit::{AuditFilter, record_join};
+use muster_node::compat::versions::{check_admission, check_program};
 use muster_node::error::ApiError;
 use muster_node::forward::Forward;
 use muster_node::leader::thread::LeaderHandle;
@@ -41,7 +41,7 @@ use muster_proto::member::{
     TaskReservationsReply, TaskReservationsRequest, TelemetryReply, TelemetryRequest, TokenUse,
     TokenUsesReply, TokenUsesRequest, WorkerLogChunk, WorkerLogRequest,
 };
-use muster_proto::member::{DeliveredReply, DeliveredRequest};
+use muster_proto::member::{CheckJoinReply, CheckJoinRequest, DeliveredReply, DeliveredRequest};
 use muster_raft::{ProposeError, Role};
 use muster_security::authority::CurrentAuthority;
 use muster_security::{ClusterSecret, Gate, OtherSecret};
@@ -93,6 +93,16 @@ impl Members {
         Arc::new(pass::run(&self.forward, measured, outlines).await)
     }
 
+    /// Checks that the program of a joining member can run in this cluster, and that members may join now.
+    async fn check_versions(&self, asked: &JoinMemberRequest) -> Result<(), ApiError> {
+        check_program(&format!("the member at {}", asked.address), &asked.version)?;
+        let needed = self.forward.read(State::version);
+        if understood_by(&asked.version) < needed {
+            return Err(ApiError::MemberTooOld { program: asked.version.clone(), needed });
+        }
+        check_admission(&self.forward).await
+    }
+
     /// Creates the service in a form that can be added to a server. It verifies tokens itself,
     /// because its calls need different ones.
     #[must_use]
@@ -107,11 +117,23 @@ fn encoded(authority: &Authority) -> Vec<u8> {
 }
 
 impl MemberApi for Members {
+    async fn check_join(&self, call: Request<CheckJoinRequest>) -> Result<Response<CheckJoinReply>, Status> {
+        self.gate.join(&call)?;
+        check_admission(&self.forward).await?;
+        Ok(Response::new(CheckJoinReply {}))
+    }
+
     async fn join_member(
         &self,
         call: Request<JoinMemberRequest>,
     ) -> Result<Response<JoinMemberReply>, Status> {
         let claims = identities::counted(&self.forward, self.gate.join(&call)?);
+        // Each member checks this itself, because the leader may run the last release.
+        if let Err(error) = self.check_versions(call.get_ref()).await {
+            let address = call.get_ref().address.as_str();
+            tracing::warn!(address, %error, hint = error.hint(), "joining member refused");
+            return Err(error.into());
+        }
         let status = self.forward.node().status().borrow().clone();
         if status.role != Role::Leader {
             let Some((_, address)) = status.leader else {
@@ -127,17 +149,11 @@ impl MemberApi for Members {
         }
         let (from, token_id) = (worker_credentials::address(&call), claims.id.clone());
         let asked = call.into_inner();
-        let needed = self.forward.read(State::version);
-        let program = asked.version.as_str();
-        muster_node::compat::versions::check_program(program)?;
-        if understood_by(program) < needed {
-            return Err(ApiError::MemberTooOld { program: program.to_owned(), needed }.into());
-        }
         let replace = (asked.replace != 0).then_some(asked.replace);
-        // A caller without a request ID cannot repeat its request. Its next attempt is another
-        // member.
-        let id =
-            if asked.request.is_empty() { format!("{:032x}", rand::random::<u128>()) } else { asked.request };
+        let id = asked.request;
+        if id.is_empty() {
+            return Err(Status::invalid_argument("the request of a joining member must have an ID"));
+        }
         if claims.only_workers {
             let fault = JoinTokenFault::OtherRole { of: JoinRole::Worker, asked: JoinRole::Member };
             return Err(ApiError::Rejected(fault.into()).into());
@@ -185,10 +201,7 @@ impl MemberApi for Members {
         match self.forward.propose_here(commands).await {
             Ok(replies) => {
                 let applied = *self.forward.node().applied().borrow();
-                Ok(Response::new(CommandReplies {
-                    replies: pack(Format::of(&call.get_ref().commands), &replies),
-                    applied,
-                }))
+                Ok(Response::new(CommandReplies { replies: pack(&replies), applied }))
             }
             Err(error @ ProposeError::Unknown { .. }) => Err(Status::unavailable(error.to_string())),
             Err(error @ ProposeError::NotLeader { .. }) => {
@@ -288,11 +301,10 @@ impl MemberApi for Members {
             return Ok(Response::new(parts.boxed()));
         }
         let fresh = self.leader.telemetries().fresh(Instant::now());
-        let format = self.forward.format();
         // Each part is encoded when the connection has room for it.
         let parts = stream::iter(fresh).chunks(MEASURED_MAX).map(move |part| {
             let part: Vec<_> = part.iter().map(|(id, it)| (*id, &**it)).collect();
-            Ok(TelemetryReply { telemetry: pack(format, &part) })
+            Ok(TelemetryReply { telemetry: pack(&part) })
         });
         Ok(Response::new(parts.boxed()))
     }
@@ -318,7 +330,7 @@ impl MemberApi for Members {
             }));
         }
         let kept = self.leader.task_reservations().await;
-        let reservations = pack(self.forward.format(), &kept);
+        let reservations = pack(&kept);
         Ok(Response::new(TaskReservationsReply { reservations, preparing: Vec::new() }))
     }
 

@@ -12,18 +12,16 @@ use crate::access::secrets::Secrets;
 use crate::jobs::name_conflict::Names;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use muster_format::Format;
 use muster_model::cluster_event::{ClusterEventKind as Kind, Happened};
 use muster_model::command::Command;
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::reply::{Rejection, Reply};
 use muster_model::training::copies::Question;
 use muster_model::values::name::{NAME_MAX, is_name};
-use muster_model::workers::device_event::carried_by;
 use muster_model::workers::lease::RENEW_MS;
 use muster_model::workers::worker::{Device, Incarnation, WorkerSpec, WorkerState};
 use muster_node::audit::{Reads, record_join};
+use muster_node::compat::versions::check_program;
 use muster_node::drills::Silences;
 use muster_node::error::ApiError;
 use muster_node::forward::Forward;
@@ -64,6 +62,8 @@ const REVOKED_WITHIN: Duration = Duration::from_millis(RENEW_MS + 500);
 /// If the ledger has all devices of a worker in service, only one of this many heartbeats searches their UUIDs
 /// among those of the cluster. That finds a GPU whose quarantine was booked on its former worker.
 const SEARCH_EVERY: u64 = 15;
+/// The version of a worker whose registration has no description that this program reads.
+const WITHOUT_SPEC: &str = "0.2.0 or older";
 /// Results that were given up are recorded one after another. All workers give up at about the same time, and
 /// each record reads the list of events.
 static GIVEN_UP: Semaphore = Semaphore::const_new(1);
@@ -110,7 +110,6 @@ impl Workers {
         send: &mpsc::UnboundedSender<Result<MemberMessage, Status>>,
     ) -> Result<(), Status> {
         let name = subject.name.as_str();
-        let version = self.forward.read(State::version);
         // 1. Register the worker.
         let admitted = tokio::select! {
             biased;
@@ -143,10 +142,6 @@ impl Workers {
             send.closed().map(Ok).boxed(),
         ]);
         let mut check_session = || {
-            // An older version lacks fields of the registration and of reports.
-            if version < CURRENT && self.forward.read(State::version) != version {
-                return Err(Status::unavailable("the cluster version was raised; register again"));
-            }
             if self.is_revoked(subject) {
                 return Err(revoked(subject));
             }
@@ -178,9 +173,8 @@ impl Workers {
                         linked.up(Up::Reports(reports.read().map_err(ApiError::from)?));
                     }
                     Some(worker_message::Kind::DeviceEvents(message)) => {
-                        // The worker may have heard of a raised version before this member.
                         let events = unpack(&message.events).map_err(ApiError::from)?;
-                        linked.up(Up::DeviceEvents(carried_by(self.forward.format(), events)));
+                        linked.up(Up::DeviceEvents(events));
                     }
                     Some(worker_message::Kind::Notice(message)) => {
                         linked.up(Up::Notice(unpack(&message.notice).map_err(ApiError::from)?));
@@ -217,8 +211,6 @@ impl Workers {
                             });
                         }
                     }
-                    // The worker can learn of a new cluster version before this member, which cannot relay them yet.
-                    Some(worker_message::Kind::Vitals(_)) if self.forward.format() != Format::Tagged => {}
                     Some(worker_message::Kind::Vitals(message)) => {
                         linked.up(Up::Vitals(worker, unpack_tagged(&message.vitals).map_err(ApiError::from)?));
                     }
@@ -278,16 +270,18 @@ impl Workers {
         let Some(WorkerMessage { kind: Some(worker_message::Kind::Register(register)) }) = first else {
             return Err(Status::invalid_argument("the first message of a session must be Register"));
         };
-        let is_urgent = self.forward.read(|state| has_lease_at_risk(state, &subject.name, &register));
-        let turn = if is_urgent { None } else { Some(self.registrar.turn().await) };
-        let mut spec: WorkerSpec = register.read_spec(self.forward.format()).map_err(ApiError::from)?;
-        if !self.forward.read(|state| state.rules().gpus_are_counted()) {
-            muster_model::compat::gpus::lower_worker(&mut spec);
-        }
-        if !self.forward.read(|state| state.rules().driver_steps_are_kept()) {
-            muster_model::compat::gpus::lower_repair_steps(&mut spec);
-        }
         let name = subject.name.as_str();
+        let refuse = |refused: Refused| {
+            let _ = send.send(Ok(MemberMessage { kind: Some(member_message::Kind::Refused(refused)) }));
+            Ok(None)
+        };
+        let is_urgent = self.forward.read(|state| has_lease_at_risk(state, name, &register));
+        let turn = if is_urgent { None } else { Some(self.registrar.turn().await) };
+        let mut spec = spec_of(&register)?;
+        if let Some(refused) = refusal_of_program(name, &spec.version) {
+            tracing::warn!(worker = name, reason = refused.reason, "worker refused");
+            return refuse(refused);
+        }
         if spec.name != name {
             return Err(Status::permission_denied(format!(
                 "the token belongs to worker {name:?}, not to {:?}",
@@ -299,17 +293,6 @@ impl Workers {
                 "worker {name:?} joined as one of pool {pool:?}, not of pool {:?}",
                 spec.pool
             )));
-        }
-        let refuse = |error: ApiError| {
-            let removed = matches!(error, ApiError::Rejected(Rejection::WorkerRemoved { .. }));
-            let refused =
-                Refused { reason: error.to_string(), hint: error.hint().unwrap_or_default(), removed };
-            let _ = send.send(Ok(MemberMessage { kind: Some(member_message::Kind::Refused(refused)) }));
-            Ok(None)
-        };
-        if let Err(error) = muster_node::compat::versions::check_program(&spec.version) {
-            tracing::warn!(worker = name, %error, "worker refused");
-            return refuse(error);
         }
         let incarnation = Incarnation(register.incarnation);
         let ended: Vec<Incarnation> = register.ended.into_iter().map(Incarnation).collect();
@@ -334,7 +317,11 @@ impl Workers {
             Ok(worker) => Ok(Some(Admitted { worker, incarnation, held, turn })),
             Err(
                 error @ (ApiError::Rejected(_) | ApiError::NameTaken { .. } | ApiError::NameHasTasks { .. }),
-            ) => refuse(error),
+            ) => refuse(Refused {
+                reason: error.to_string(),
+                hint: error.hint().unwrap_or_default(),
+                removed: matches!(error, ApiError::Rejected(Rejection::WorkerRemoved { .. })),
+            }),
             Err(error) => Err(error.into()),
         }
     }
@@ -370,6 +357,22 @@ impl Workers {
             _ => Err(ApiError::Stopped("unexpected reply to a registration".to_owned())),
         }
     }
+}
+
+/// The description of a worker. One in a form that is no longer read has only a version.
+fn spec_of(register: &Register) -> Result<WorkerSpec, ApiError> {
+    if register.has_spec() {
+        return Ok(register.read_spec()?);
+    }
+    Ok(WorkerSpec { version: WITHOUT_SPEC.to_owned(), ..WorkerSpec::default() })
+}
+
+/// The answer to a worker whose program is too old for this member. `None` if it may register.
+fn refusal_of_program(name: &str, program: &str) -> Option<Refused> {
+    let error = check_program(&format!("worker {name}"), program).err()?;
+    // The oldest workers print only the reason.
+    let reason = error.hint().map_or_else(|| error.to_string(), |hint| format!("{error}; {hint}"));
+    Some(Refused { reason, hint: String::new(), removed: false })
 }
 
 /// Whether a delay can cost the worker its attempts, or make it count as lost.
@@ -475,6 +478,29 @@ impl WorkerApi for Workers {
         let question: Question = unpack(&call.into_inner().question).map_err(ApiError::from)?;
         let answer = crate::training::copies::answer(&self.forward, &worker.name, &question).await?;
         let answer = answer.ok_or_else(|| Status::unavailable("the worker is not registered"))?;
-        Ok(Response::new(CopiesReply { answer: muster_proto::convert::pack(self.forward.format(), &answer) }))
+        Ok(Response::new(CopiesReply { answer: muster_proto::convert::pack(&answer) }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_model::compat::version::LAST_RELEASE;
+
+    #[test]
+    fn worker_that_is_too_old_is_refused_with_its_name_and_the_next_step() {
+        let running = |version: &str| {
+            let spec = WorkerSpec { version: version.to_owned(), ..WorkerSpec::default() };
+            Register::default().with_spec(&spec)
+        };
+        let refusal =
+            |register: &Register| refusal_of_program("w7", &spec_of(register).expect("readable").version);
+        assert_eq!(refusal(&running(LAST_RELEASE)), None);
+        assert_eq!(refusal(&running(env!("CARGO_PKG_VERSION"))), None);
+        for (register, version) in [(running("0.5.0"), "0.5.0"), (Register::default(), WITHOUT_SPEC)] {
+            let Refused { reason, removed, .. } = refusal(&register).expect("too old");
+            assert!(["worker w7", version, "install"].iter().all(|part| reason.contains(part)), "{reason}");
+            assert!(!removed);
+        }
     }
 }

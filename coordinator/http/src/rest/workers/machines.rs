@@ -180,6 +180,7 @@ mod tests {
         for (path, role) in [
             ("/muster.raft.v1.Raft/Append", Some(MachineRole::Member)),
             ("/muster.member.v1.MemberApi/Propose", Some(MachineRole::Member)),
+            ("/muster.member.v1.MemberApi/CheckJoin", None),
             ("/muster.member.v1.MemberApi/JoinMember", None),
             ("/muster.worker.v1.WorkerApi/Session", Some(MachineRole::Worker)),
             ("/muster.worker.v1.WorkerApi/Join", None),
