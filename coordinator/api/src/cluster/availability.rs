@@ -12,7 +12,7 @@ impl Service {
     /// everything that was acknowledged before.
     ///
     /// # Errors
-    /// There is no leader, or no majority answers within a second.
+    /// There is no leader, no majority answers within a second, or this member's state is in doubt.
     pub async fn ready(&self) -> Result<(), ApiError> {
         if self.forward.leadership().borrow().leader.is_none() {
             return Err(ApiError::NoLeader("this member knows no leader".to_owned()));

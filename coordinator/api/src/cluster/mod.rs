@@ -15,13 +15,13 @@ pub(crate) mod unreachable;
 
 use crate::access::visible::id_of;
 use crate::service::Service;
-use muster_documents::{ClusterDoc, MemberDoc, MemberFaultKind, NoMajority, StoreFaultKind};
+use muster_documents::{ClusterDoc, MemberDoc, MemberFaultKind, NoMajority, StateVerdict, StoreFaultKind};
 use muster_model::values::rfc3339::rfc3339;
 use muster_model::workers::worker::{OLD_SHIM_LABEL, WorkerState};
 use muster_node::compat::versions::outdated;
 use muster_node::core_machine::CoreMachine;
 use muster_node::membership::standing;
-use muster_proto::member::StandingReply;
+use muster_proto::member::{self as wire, StandingReply};
 use muster_proto::tls::Fault;
 use muster_raft::{Member, Node, Status};
 use muster_storage::util::clock::wall_ms;
@@ -213,6 +213,8 @@ fn members_doc(status: &Status, asked: &[Asked], is_heard: bool, now: i64) -> Cl
             certificate_ends: reply.and_then(|reply| reply.certificate_ends).map(at_second),
             certificate_ends_soon: reply.is_some_and(|reply| reply.certificate_ending),
             started: reply.and_then(|reply| reply.started_ms?.try_into().ok()).map(rfc3339),
+            state_verdict: reply.and_then(state_verdict),
+            replaced_state: reply.map(|reply| reply.replaced_state.clone()).filter(|path| !path.is_empty()),
         }
     };
     ClusterDoc {
@@ -226,9 +228,19 @@ fn members_doc(status: &Status, asked: &[Asked], is_heard: bool, now: i64) -> Cl
     }
 }
 
-/// `None` without a fault, and for a member of 0.5.0.
+/// `None` without a fault.
 fn store_fault_kind(reply: &StandingReply) -> Option<StoreFaultKind> {
     Some(if reply.store_is_foreign? { StoreFaultKind::Foreign } else { StoreFaultKind::Unusable })
+}
+
+/// `None` if no difference is known.
+fn state_verdict(reply: &StandingReply) -> Option<StateVerdict> {
+    match reply.state_verdict() {
+        wire::StateVerdict::Agrees => None,
+        wire::StateVerdict::Migrated => Some(StateVerdict::Migrated),
+        wire::StateVerdict::Differs => Some(StateVerdict::Differs),
+        wire::StateVerdict::NoMajority => Some(StateVerdict::NoMajority),
+    }
 }
 
 /// A time in seconds since 1970 as RFC 3339.
@@ -307,6 +319,18 @@ mod tests {
         let elected = Status { term: 11, ..status(&members, 5) };
         set_new_leader(&mut doc, &elected);
         assert_eq!((doc.leader, doc.term, doc.members[2].role.as_str()), (Some(5), 11, "leader"));
+    }
+
+    #[test]
+    fn cluster_names_a_state_that_differs_or_was_replaced() {
+        let differs =
+            StandingReply { state_verdict: wire::StateVerdict::Differs.into(), ..StandingReply::default() };
+        let repaired = StandingReply { replaced_state: "/data/old".to_owned(), ..StandingReply::default() };
+        let members = [asked(1, Some(differs)), asked(3, Some(repaired)), asked(5, None)];
+        let doc = members_doc(&status(&members, 3), &members, true, 10_000);
+        let states: Vec<_> =
+            doc.members.iter().map(|it| (it.state_verdict.clone(), it.replaced_state.as_deref())).collect();
+        assert_eq!(states, [(Some(StateVerdict::Differs), None), (None, Some("/data/old")), (None, None)]);
     }
 
     #[test]

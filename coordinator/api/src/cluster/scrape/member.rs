@@ -1,7 +1,9 @@
-//! What a member reports about itself: Raft, certificate, disk, databases, store and calls.
+//! What a member reports about itself: Raft, state, certificate, disk, databases, store and calls.
 
+use muster_documents::StateVerdict;
 use muster_metrics::{Exposition, Kind};
 use muster_node::limits::Limits;
+use muster_proto::member::StandingReply;
 use muster_raft::{Role, Status};
 use muster_storage::WriteStall;
 use muster_storage::disk_space::Space;
@@ -21,6 +23,20 @@ pub fn write_raft(all: &mut Exposition, status: &Status, leader: u64, applied: u
     for (name, help, value) in gauges {
         all.family(Kind::Gauge, name, help).count(&[], value);
     }
+}
+
+/// Writes what the comparison of this member's state with those of the others has shown.
+pub fn write_comparison(all: &mut Exposition, own: &StandingReply) {
+    let verdict = crate::cluster::state_verdict(own);
+    let help = "1 while comparing this member's state with the others has this result, else 0.";
+    let mut family = all.family(Kind::Gauge, "muster_state_verdict", help);
+    for word in StateVerdict::WORDS {
+        let holds = verdict.as_ref().is_some_and(|verdict| verdict.as_str() == *word);
+        family.count(&[("verdict", word)], u64::from(holds));
+    }
+    let help = "1 while this member keeps a state that differed and was replaced, else 0.";
+    all.family(Kind::Gauge, "muster_state_replaced", help)
+        .count(&[], u64::from(!own.replaced_state.is_empty()));
 }
 
 /// Writes the end of this member's certificate. There is none without TLS, and while the cluster renews it.
@@ -92,6 +108,22 @@ pub fn write_limits(all: &mut Exposition, limits: &Limits) {
 mod tests {
     use super::*;
     use muster_metrics::Format;
+
+    #[test]
+    fn comparison_metrics_name_the_verdict() {
+        let mut all = Exposition::new(Format::Prometheus);
+        let state_verdict = muster_proto::member::StateVerdict::Differs.into();
+        write_comparison(&mut all, &StandingReply { state_verdict, ..StandingReply::default() });
+        let text = all.finish();
+        let samples: Vec<&str> = text.lines().filter(|line| !line.starts_with('#')).collect();
+        let expected = [
+            "muster_state_verdict{verdict=\"migrated\"} 0",
+            "muster_state_verdict{verdict=\"differs\"} 1",
+            "muster_state_verdict{verdict=\"no_majority\"} 0",
+            "muster_state_replaced 0",
+        ];
+        assert_eq!(samples, expected);
+    }
 
     #[test]
     fn database_metrics_leave_out_a_database_that_is_being_replaced() {

@@ -18,6 +18,7 @@ use crate::workers::gpu_use::gpus_by_class;
 use muster_metrics::{Exposition, Format, Kind, write_process};
 use muster_node::error::ApiError;
 use muster_node::limits::on_thread;
+use muster_node::membership::standing;
 use muster_proto::supervise::write_panics;
 use muster_raft::Role;
 use std::collections::BTreeMap;
@@ -78,6 +79,7 @@ impl Service {
         all.family(Kind::Gauge, "muster_build_info", "Version of this program, as a label. Always 1.")
             .count(&[("version", env!("CARGO_PKG_VERSION"))], 1);
         member::write_raft(&mut all, &status, leader.unwrap_or(0), applied);
+        member::write_comparison(&mut all, &standing::own(&self.forward, &self.store));
         member::write_certificate(&mut all);
         member::write_disk(&mut all, self.forward.room().space());
         member::write_databases(&mut all, node.disks().map(|disk| disk.write_stall()));
