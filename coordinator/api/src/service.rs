@@ -275,8 +275,7 @@ impl Service {
     /// end. Returns their number, or 0 if the worker was removed.
     ///
     /// # Errors
-    /// Those of [`ApiError`], among them a worker that is in use. In the first cluster version also a
-    /// drained one whose agent still runs: it would join again at once, without the drain.
+    /// Those of [`ApiError`], among them a worker that is in use.
     pub async fn remove_worker(&self, request: Request, name: &str, is_off: bool) -> Result<u64, ApiError> {
         let worker = match self.worker(name).await {
             // The first attempt succeeded, but its reply was lost. The worker's name no longer

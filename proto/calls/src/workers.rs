@@ -102,8 +102,7 @@ inputs! {
         pub leaves: Vec<TopologyLeaf>,
         /// Whether they are Slurm's blocks, which changes `SLURM_TOPOLOGY_ADDR`.
         pub blocks: Option<bool>,
-        /// Whether the widest switches have no link to each other, so that no gang may span two of them. It needs
-        /// cluster version 6.
+        /// Whether the widest switches have no link to each other, so that no gang may span two of them.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub separate_trees: Option<bool>,
     }

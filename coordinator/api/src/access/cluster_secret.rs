@@ -29,8 +29,7 @@ impl Service {
     /// the previous secret stay valid. After a failure, the same call continues.
     ///
     /// # Errors
-    /// The previous secret is still valid, a member does not answer or runs an older version, or there is no
-    /// leader.
+    /// The previous secret is still valid, a member does not answer, or there is no leader.
     pub(crate) async fn replace_cluster_secret(
         &self,
         request: Request,

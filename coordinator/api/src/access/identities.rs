@@ -152,9 +152,7 @@ pub async fn list_written(forward: Forward, gate: Gate, token: String) {
             return;
         }
         let (seconds, by) = (end.saturating_sub(now), format!("member {}", forward.member()));
-        if forward.read(|state| state.rules().is_tagged())
-            && list(&forward, &claims, seconds, by).await.is_ok()
-        {
+        if list(&forward, &claims, seconds, by).await.is_ok() {
             return;
         }
         tokio::time::sleep(Duration::from_millis(200)).await;

@@ -5,7 +5,6 @@ use super::secure::Step;
 use crate::service::Service;
 use muster_model::access::identity::{Authority as Record, IdentityChange, OtherAuthority};
 use muster_model::command::Command;
-use muster_model::compat::version::understood_by;
 use muster_model::workers::worker::WorkerState;
 use muster_node::error::ApiError;
 use muster_security::Gate;
@@ -86,11 +85,7 @@ impl Service {
                 let machine = format!("worker {}", worker.spec.name);
                 let list =
                     if worker.state == WorkerState::Lost { &mut behind.lost } else { &mut behind.running };
-                if understood_by(&worker.spec.version).rules().is_tagged() {
-                    list.extend(unseen(machine));
-                } else {
-                    list.push(format!("{machine}, which needs an upgrade"));
-                }
+                list.extend(unseen(machine));
             }
         });
         behind

@@ -311,7 +311,6 @@ impl Service {
         // A mistake must show before the removal, and the user can create objects until then.
         self.forward.catch_up().await?;
         let (_, commands) = self.forward.read(plan)?;
-        muster_node::compat::versions::check(&self.forward, &commands).await?;
         match self.remove_user(by.clone(), user).await {
             Err(ApiError::Rejected(Rejection::NoUser(_))) if !commands.is_empty() => {}
             removed => _ = removed?,

@@ -174,8 +174,7 @@ pub(crate) fn admit(state: &State, spec: &mut JobSpec, user: &str) -> Result<(),
             spec.passes_priority |= is_contributor(namespace);
         }
     }
-    spec.role = Some(role_in(namespace))
-        .filter(|role| has_objects && *role != Role::Submitter && state.rules().owners());
+    spec.role = Some(role_in(namespace)).filter(|role| has_objects && *role != Role::Submitter);
     Ok(())
 }
 

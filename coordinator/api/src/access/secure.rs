@@ -171,8 +171,7 @@ impl Service {
     /// Takes a step. A repeated call changes nothing.
     ///
     /// # Errors
-    /// An earlier step is missing, the recovery key is invalid, a member or worker runs an older
-    /// version, or there is no leader.
+    /// An earlier step is missing, the recovery key is invalid, or there is no leader.
     pub async fn secure(&self, request: Request, step: Step, recovery: &str) -> Result<(), ApiError> {
         let known = self.authority_record().await?;
         let change = match (step, known) {

@@ -8,10 +8,10 @@ use muster_model::artifacts::artifact_name::{ArtifactName, Selector};
 use muster_model::artifacts::catalog::CollectionId;
 use muster_model::artifacts::task_artifacts::PinnedInput;
 use muster_model::command::Request;
-use muster_model::compat::order::{KNOWS_FIELDS, require_version_6};
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
 use muster_model::reply::{Rejection, Reply};
+use muster_model::stored::constraints::{KNOWS_FIELDS, KNOWS_VERSION_6, add_to_key};
 use muster_model::training::checkpoint_name::CheckpointInput;
 use muster_node::error::ApiError;
 use muster_node::store::retention::renew;
@@ -108,13 +108,12 @@ impl Service {
         }
         spec.set_artifacts(&all);
         for common in &mut spec.commons {
-            let is_new = common.pinned_inputs().iter().any(|input| input.outside().is_some());
-            if is_new && !common.constraints.iter().any(|it| it == KNOWS_FIELDS) {
-                common.constraints.push(KNOWS_FIELDS.to_owned());
+            if common.pinned_inputs().iter().any(|input| input.outside().is_some()) {
+                add_to_key(common, KNOWS_FIELDS);
             }
             if common.pinned_inputs().iter().any(|input| input.checkpoint.is_some()) {
                 refuse_for_service(common)?;
-                require_version_6(common);
+                add_to_key(common, KNOWS_VERSION_6);
             }
         }
         Ok(true)

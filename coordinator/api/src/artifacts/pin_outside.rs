@@ -32,9 +32,6 @@ impl Service {
         name: &OutsideName,
         deadline: Instant,
     ) -> Result<(String, String), ApiError> {
-        if self.forward.format() != muster_format::Format::Tagged {
-            return Err(muster_node::compat::versions::too_old(&self.forward).await);
-        }
         let url = &name.url;
         self.check_outside(url)?;
         if let Some(digits) = &name.sha256 {

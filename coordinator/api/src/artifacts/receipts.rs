@@ -85,10 +85,9 @@ impl Service {
         self.store.put_blobs(vec![receipt(&keys[0], Proof::Tree, id)]).await
     }
 
-    /// Whether the caller may name a manifest. A member of 0.2.0 writes no receipts, so they count after an upgrade.
+    /// Whether the caller may name a manifest.
     pub(crate) async fn may_name(&self, id: BlobId) -> Result<bool, StoreError> {
-        let keys = self.receipt_keys().filter(|_| self.forward.read(|state| state.rules().owners()));
-        let Some(Keys(keys)) = keys else { return Ok(true) };
+        let Some(Keys(keys)) = self.receipt_keys() else { return Ok(true) };
         for key in &keys {
             if self.store.exists(receipt(key, Proof::Tree, id).0).await? {
                 return Ok(true);

@@ -174,12 +174,11 @@ impl Service {
         let mut new = new.map(|file| file.resolve("")).transpose().map_err(|error| invalid(&error))?;
         if let Some(new) = &mut new {
             self.admit_subscription(new)?;
-            if new.events.contains(&muster_model::automation::notify::JobEventKind::NeedsRepair) {
-                muster_node::compat::versions::check_version_4(&self.forward).await?;
-                if !new.grants.iter().any(|grant| grant.covers(Role::Viewer, None)) {
-                    let why = "the event `needs_repair` needs a role in the whole cluster".to_owned();
-                    return Err(rights::denied(why, "leave it out, or ask an operator to subscribe"));
-                }
+            if new.events.contains(&muster_model::automation::notify::JobEventKind::NeedsRepair)
+                && !new.grants.iter().any(|grant| grant.covers(Role::Viewer, None))
+            {
+                let why = "the event `needs_repair` needs a role in the whole cluster".to_owned();
+                return Err(rights::denied(why, "leave it out, or ask an operator to subscribe"));
             }
             call::changes(format!("subscription {name} of {of}, {}", new.receiver));
         }

@@ -219,10 +219,7 @@ impl Service {
                     required: None,
                     line: None,
                 };
-                let fault = Some(Order::Sickness(SicknessOrder {
-                    worker,
-                    event: pack(self.forward.format(), &event),
-                }));
+                let fault = Some(Order::Sickness(SicknessOrder { worker, event: pack(&event) }));
                 self.drills.ask_leader(&DrillOrder { user, fault }).await?;
             }
         }

@@ -138,7 +138,6 @@ mod tests {
     use muster_documents::WorkerDoc;
     use muster_model::access::grants::Grant;
     use muster_model::command::Command;
-    use muster_model::compat::version::CURRENT;
     use muster_model::ids::{JobId, Token};
     use muster_model::time::Tick;
     use muster_model::training::risk::{RiskCause, RiskWarning, WARNING_AFTER_MS};
@@ -157,7 +156,6 @@ mod tests {
     #[tokio::test]
     async fn faults_show_no_stall_or_work_at_risk_of_another_namespace() {
         let mut test = TestState::with_worker(1);
-        test.apply(Command::SetVersion { version: CURRENT });
         let job = test.submit(&TestJob::new().task(&[]).gpus(1));
         let token = test.place(at(job, 0, 0), &[0]).expect("placed");
         test.start(1, token, at(job, 0, 0));

@@ -37,7 +37,7 @@ impl Service {
             authority: self.authority_hash().await,
             only_workers: address.is_empty() && replace.is_none(),
             id: None,
-            listed: self.forward.read(|state| state.rules().is_tagged()).then(JoinClaims::new_id),
+            listed: Some(JoinClaims::new_id()),
         };
         let by =
             muster_security::access::call::current().map(|call| call.caller.user.clone()).unwrap_or_default();

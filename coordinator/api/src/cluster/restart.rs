@@ -40,7 +40,7 @@ impl Service {
         match tokio::time::timeout(ANSWER_WITHIN, peer.restart(order)).await {
             Ok(Ok(_)) => Ok(()),
             // An answer of the member itself.
-            Ok(Err(status)) if matches!(status.code(), Code::FailedPrecondition | Code::Unimplemented) => {
+            Ok(Err(status)) if status.code() == Code::FailedPrecondition => {
                 Err(ApiError::Peer(Box::new(status)))
             }
             Ok(Err(status)) => Err(failed(status.message().to_owned())),

@@ -100,7 +100,6 @@ mod tests {
     use super::*;
     use muster_job_file::{Format, load};
     use muster_model::command::{Command, Placement, Request};
-    use muster_model::compat::version::CURRENT;
     use muster_model::ids::{IndexRef, TaskNo, WorkerId};
     use muster_model::jobs::placement::Seat;
     use muster_model::jobs::spec_bytes::SpecBytes;
@@ -126,7 +125,6 @@ mod tests {
         let incarnation = Incarnation("a".to_owned());
         let (at, seat) = (IndexRef::new(JobId(1), TaskNo(0), 0), Seat::whole(WorkerId(1), &[]));
         let commands = [
-            Command::SetVersion { version: CURRENT },
             Command::Register { spec: worker(), incarnation: incarnation.clone(), held: Vec::new() },
             Command::Submit {
                 request: Request { id: "r".to_owned(), user: "ann".to_owned() },

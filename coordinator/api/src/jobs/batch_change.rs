@@ -44,9 +44,6 @@ impl Service {
         self.forward.catch_up().await?;
         let id = self.forward.read(|state| find(state, name))?.job;
         let refused = |why: &str| ApiError::BadRequest(format!("cannot update job {id}: {why}"));
-        if !self.forward.read(|state| state.rules().slurm_changes()) {
-            return Err(refused("this setting needs the upgrade of all members"));
-        }
         let job = self.forward.read(|state| state.job(id).map(|job| (job.spec.clone(), job.user.clone())));
         let (old, user) = job.ok_or_else(|| refused("it has ended"))?;
         let parts = setting.split_once('=').filter(|_| setting.len() <= SETTING_BYTES);

@@ -130,8 +130,9 @@ pub(crate) fn on_unsaved(
 ) {
     let is_new = |token: Token| {
         forward.read(|state| {
-            let attempt = state.attempt(token).filter(|_| state.rules().is_tagged());
-            attempt.is_some_and(|attempt| attempt.lives_on(worker) && attempt.progress.is_untold())
+            state
+                .attempt(token)
+                .is_some_and(|attempt| attempt.lives_on(worker) && attempt.progress.is_untold())
         })
     };
     let command = |(token, why): (u64, String)| Command::NoteUnsaved {

@@ -15,7 +15,7 @@ static PROPOSING: Semaphore = Semaphore::const_new(4);
 pub(crate) fn on_divergences(forward: &Forward, worker: WorkerId, all: Vec<(Token, Divergence)>) {
     let is_new = |(token, found): &(Token, Divergence)| {
         forward.read(|state| {
-            state.attempt(*token).filter(|_| state.rules().is_tagged()).is_some_and(|attempt| {
+            state.attempt(*token).is_some_and(|attempt| {
                 attempt.lives_on(worker)
                     && found.metric.len() <= METRIC_NAME_MAX
                     && found.replaces(attempt.progress.divergence.as_deref())

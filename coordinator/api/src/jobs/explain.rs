@@ -552,7 +552,6 @@ mod tests {
     use muster_documents::{AttemptDoc, CountsDoc, IndexDoc};
     use muster_job_file::{Format, load};
     use muster_model::command::{Command, Placement, Request};
-    use muster_model::compat::version::CURRENT;
     use muster_model::ids::{IndexRef, JobId, WorkerId};
     use muster_model::jobs::placement::GANG_PORTS;
     use muster_model::jobs::spec_bytes::SpecBytes;
@@ -587,7 +586,6 @@ mod tests {
             port: GANG_PORTS.start,
         };
         let commands = [
-            Command::SetVersion { version: CURRENT },
             register("h1"),
             register("h2"),
             submit,

@@ -296,7 +296,7 @@ fn check_events(time: Wall, first: Option<&ClusterEvent>) -> Result<(), ApiError
     let hint = match first {
         Some(first) if first.at.wall <= time => return Ok(()),
         Some(first) => format!("choose {} or a later time", rfc3339(first.at.wall.0)),
-        None => "the cluster records events when all members and workers are upgraded".to_owned(),
+        None => "leave out the time, to explain the present".to_owned(),
     };
     Err(bad_time(format!("{} is too old: the cluster has no events of that time", rfc3339(time.0)), hint))
 }

@@ -1,11 +1,11 @@
 //! `muster rerun --from-step`: which tasks of the new job continue from a checkpoint of the old one.
 
 use super::rerun::refused;
-use muster_model::compat::order::KNOWS_FIELDS;
 use muster_model::ids::TaskNo;
 use muster_model::jobs::checkpoint::Checkpoint;
 use muster_model::jobs::job::TaskOutcome;
 use muster_model::jobs::job_spec::JobSpec;
+use muster_model::stored::constraints::{KNOWS_FIELDS, add_to_key};
 use muster_model::training::guard::Continued;
 use muster_model::training::lineage::at_step;
 use muster_node::error::ApiError;
@@ -30,10 +30,6 @@ pub(super) fn continue_from(
         spec.commons.iter_mut().for_each(|common| common.process.continues = None);
     }
     let Some(step) = step else { return Ok(Vec::new()) };
-    if !state.rules().is_tagged() {
-        let why = "--from-step is not available until the upgrade of the cluster has ended";
-        return Err(refused(why.to_owned(), "upgrade all members first".to_owned()));
-    }
     let (tasks, mut warnings) = (select(state, old, step, from)?, Vec::new());
     for no in &tasks {
         let (was, is) = (&old.spec.tasks[no.0 as usize], &spec.tasks[no.0 as usize]);
@@ -77,9 +73,7 @@ pub(super) fn continue_from(
         |no| tasks.contains(&no).then_some(()),
         |(), common| {
             common.process.continues = Some(Continued { job: old.id, step, task: None, position: None });
-            if !common.constraints.iter().any(|it| it == KNOWS_FIELDS) {
-                common.constraints.push(KNOWS_FIELDS.to_owned());
-            }
+            add_to_key(common, KNOWS_FIELDS);
         },
     );
     from.extend(tasks);

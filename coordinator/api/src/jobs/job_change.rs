@@ -104,14 +104,6 @@ impl Service {
     ) -> Result<u64, ApiError> {
         let name: TargetName = name.parse()?;
         self.forward.catch_up().await?;
-        if let JobChange::Update(JobUpdate { gpus: Some(Some(gpus)), .. }) = &mut change
-            && !self.forward.read(|state| state.rules().gpus_are_counted())
-        {
-            *gpus = muster_model::compat::gpus::lower_request(gpus);
-        }
-        if matches!(change, JobChange::Pin(_) | JobChange::Unpin(_)) {
-            Box::pin(muster_node::compat::versions::check_version_6(&self.forward)).await?;
-        }
         let target = self.forward.read(|state| unfinished(state, name, &change))?;
         if let JobChange::Update(update) = &mut change {
             update.may_extend = self.forward.read(|state| admission::is_extension(state, &target, update));

@@ -70,8 +70,7 @@ impl Service {
     ) -> Result<Option<Tunnel>, Status> {
         let all = self.attempts_with_files(&found.target, number, was_stopped).await?;
         let [ended] = &all[..] else { return Ok(None) };
-        let is_tagged = self.forward.read(|state| state.rules().is_tagged());
-        let Some(seat) = ended.seats.get(rank as usize).filter(|_| is_tagged) else { return Ok(None) };
+        let Some(seat) = ended.seats.get(rank as usize) else { return Ok(None) };
         call::changes(format!("kept files of job {} token {} rank {rank}", ended.at.job, ended.token));
         match tunnels::open(&self.forward, &self.sessions, seat.worker, ended.token, Some(String::new()))
             .await

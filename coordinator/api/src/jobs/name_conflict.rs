@@ -24,8 +24,8 @@ pub struct Names {
 
 impl Names {
     /// Checks that no other machine is connected as the worker `name`. `boot` is the boot ID of the
-    /// calling machine, which version 0.1.0 does not send when it joins. `incarnation` is `None`
-    /// when it joins. `ended` are incarnations that ended with earlier boots of the calling machine.
+    /// calling machine, or empty if it has none. `incarnation` is `None` when it joins. `ended` are
+    /// incarnations that ended with earlier boots of the calling machine.
     ///
     /// # Errors
     /// [`ApiError::NameTaken`] or [`ApiError::NameHasTasks`].

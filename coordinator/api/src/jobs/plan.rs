@@ -52,7 +52,7 @@ impl Service {
             common.artifacts = None;
         }
         self.refuse_impossible(&spec)?;
-        let (mut spec, _) = self.encode_job(spec).await?;
+        self.forward.read(|state| super::gpu_parts::expect_shares(state, &mut spec));
         let of_times = self.time_warnings(&spec);
         let forecast_micro_usd = self.forecast(&spec).await;
         let limits = self.forward.read(|state| state.queue_settings().specs().time_limits(&spec.queue));

@@ -32,9 +32,8 @@ impl Service {
         spec: &mut JobSpec,
         commit: Option<GitCommit>,
     ) -> Result<(), ApiError> {
-        let is_recorded = self.forward.read(|state| state.rules().has_additions_of_0_6());
         // The workdir of a job with a directory has only the environment of its submitter.
-        let (true, Some(workdir), None) = (is_recorded, spec.workdir, &spec.directory) else {
+        let (Some(workdir), None) = (spec.workdir, &spec.directory) else {
             spec.code = None;
             return Ok(());
         };

@@ -3,7 +3,6 @@
 
 use crate::service::Service;
 use muster_model::command::{Command, Request, Target};
-use muster_model::compat::version::understood_by;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::job_change::JobChange;
 use muster_model::reply::Reply;
@@ -30,8 +29,7 @@ impl Service {
         signal: i32,
         change: JobChange,
     ) -> Result<Reply, ApiError> {
-        let has_parts = self.forward.read(|state| state.rules().slurm_changes());
-        let (began, change) = (Instant::now(), if has_parts { change } else { JobChange::Signal(signal) });
+        let began = Instant::now();
         let (mut awaited, age) = self.forward.read(|state| {
             // A repeated request sends nothing, so the confirmations of the first one count.
             let job = state.job(target.job).filter(|_| state.answer_to(&request).is_some());
@@ -79,19 +77,14 @@ impl Service {
     }
 }
 
-/// The running ranks of the target. Programs of 0.2.0 know no confirmations.
+/// The running ranks of the target.
 fn receivers(state: &State, target: &Target) -> BTreeSet<(WorkerId, Token)> {
-    let confirms = |id: WorkerId| {
-        state.rules().is_tagged()
-            && state.worker(id).is_some_and(|worker| understood_by(&worker.spec.version).rules().is_tagged())
-    };
     state
         .live_of_job(target.job)
         .filter(|attempt| attempt.started.is_some() && !attempt.is_storing())
         .filter(|attempt| target.task.is_none_or(|task| task == attempt.at.task))
         .filter(|attempt| target.index.is_none_or(|index| index == attempt.at.index))
         .flat_map(|attempt| attempt.seats.iter().map(move |seat| (seat.worker, attempt.token)))
-        .filter(|(worker, _)| confirms(*worker))
         .collect()
 }
 

@@ -154,7 +154,6 @@ fn hanging_shim(state: &State, job: &Job, no: TaskNo) -> Option<String> {
 pub(crate) mod tests {
     use super::*;
     use muster_model::command::{Command, Placement, Report, ReportKind};
-    use muster_model::compat::version::CURRENT;
     use muster_model::jobs::attempt::Outcome;
     use muster_model::jobs::placement::Seat;
     use muster_model::workers::worker::Incarnation;
@@ -170,7 +169,6 @@ pub(crate) mod tests {
     impl CrashedGroup {
         pub fn new(attempts: u32) -> Self {
             let mut test = TestState::with_worker(0);
-            test.apply(Command::SetVersion { version: CURRENT });
             test.register("w2", 0, "a", &[]);
             let job = TestJob::new().task(&[]).lease(60_000).task(&[]).retry(attempts, 0);
             test.submit(&job.group(&[0, 1], Some(1), &[1]));

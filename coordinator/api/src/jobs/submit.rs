@@ -16,7 +16,6 @@ use muster_model::artifacts::shipped_code::GitCommit;
 use muster_model::automation::definition::{DefinitionFault, DefinitionId, FiringStep};
 use muster_model::automation::run_facts::RunFacts;
 use muster_model::command::{Command, Request};
-use muster_model::compat::gpus::lower_request;
 use muster_model::ids::{JobId, WorkerId};
 use muster_model::jobs::job_spec::DEFAULT_PRIORITY;
 use muster_model::jobs::job_spec::JobSpec;
@@ -102,9 +101,6 @@ fn kept_warnings(
     of_client: Vec<String>,
     own: &[SpecWarning],
 ) -> Vec<String> {
-    if !state.rules().has_additions_of_0_6() {
-        return Vec::new();
-    }
     // A repeated request is the same job, also if the cluster has changed.
     if let Some(Reply::Submitted { job, .. }) = state.answer_to(request)
         && let Some(earlier) = state.job(*job)
@@ -265,11 +261,6 @@ impl Service {
         let (forward, user) = (self.forward.clone(), request.user.clone());
         let resolve = move || {
             let mut checked = check()?;
-            if !forward.read(|state| state.rules().gpus_are_counted()) {
-                for common in &mut checked.spec.commons {
-                    common.resources.gpus = common.resources.gpus.as_ref().map(lower_request);
-                }
-            }
             let named = checked.spec.queue.clone();
             let warnings =
                 forward.read(|state| resolve_batch(state, &mut checked.spec, &user)).map_err(impossible)?;
@@ -318,41 +309,15 @@ impl Service {
         Ok(warnings)
     }
 
-    /// Encodes a job for the log, and rejects a setting that an older member would ignore.
+    /// Sets the expected shares of a job's parts of GPUs, and encodes the job for the log.
     pub(crate) async fn encode_job(&self, mut spec: JobSpec) -> Result<(JobSpec, SpecBytes), ApiError> {
-        if !self.forward.read(|state| state.rules().has_additions_of_0_4()) {
-            // Such a job was valid in 0.3.0, whose members would drop this field.
-            let stalls = spec.commons.iter_mut().filter_map(|common| common.process.stall.as_mut());
-            stalls.for_each(|stall| stall.has_stated_start = false);
-            let deploys = spec.commons.iter_mut().filter_map(|common| common.deploy.as_mut());
-            deploys.for_each(|deploy| deploy.service.has_stated_drain = false);
-            spec.commons.iter_mut().for_each(|common| common.stop.has_stated_sigterm = false);
-        }
-        if !self.forward.read(|state| state.rules().checkpoints_can_be_named()) {
-            let checkpoints = spec.commons.iter_mut().filter_map(|common| common.checkpoint.as_mut());
-            checkpoints.for_each(|checkpoint| checkpoint.has_stated_keep = false);
-        }
-        if spec.commons.iter().any(muster_model::compat::order::needs_version_6) {
-            Box::pin(muster_node::compat::versions::check_version_6(&self.forward)).await?;
-            self.forward.read(|state| super::gpu_parts::expect_shares(state, &mut spec));
-        }
-        if spec.commons.iter().any(muster_model::compat::order::needs_version_5) {
-            Box::pin(muster_node::compat::versions::check_version_5(&self.forward)).await?;
-        }
-        // `--keep` shows only in this constraint.
-        let knows = muster_model::compat::order::KNOWS_VERSION_4;
-        if spec.commons.iter().any(|common| {
-            muster_model::compat::order::needs_version_4(common)
-                || common.constraints.iter().any(|it| it == knows)
-        }) {
-            Box::pin(muster_node::compat::versions::check_version_4(&self.forward)).await?;
-        }
-        let (format, is_large) = (self.forward.format(), spec.tasks.len() > 100);
-        let encode = move || SpecBytes::whole(&spec, format).map(|bytes| (spec, bytes));
-        match if is_large { on_thread(encode).await? } else { encode() } {
-            Some(encoded) => Ok(encoded),
-            None => Err(Box::pin(muster_node::compat::versions::too_old(&self.forward)).await),
-        }
+        self.forward.read(|state| super::gpu_parts::expect_shares(state, &mut spec));
+        let is_large = spec.tasks.len() > 100;
+        let encode = move || {
+            let bytes = SpecBytes::encode(&spec);
+            (spec, bytes)
+        };
+        Ok(if is_large { on_thread(encode).await? } else { encode() })
     }
 
     /// The logical time of a submission. A repeated request keeps that of its job.
@@ -397,10 +362,10 @@ impl Service {
             let mut checked = muster_job_file::check(&file, workdir).map_err(ApiError::Spec)?;
             let ignore = file.ignore_globs();
             let bytes: usize = ignore.iter().map(|pattern| pattern.len() + 1).sum();
-            if bytes <= IGNORE_BYTES_MAX && forward.format() == muster_format::Format::Tagged {
+            if bytes <= IGNORE_BYTES_MAX {
                 checked.spec.ignore = ignore;
             }
-            if file.gitignore() && forward.read(|state| state.rules().has_additions_of_0_6()) {
+            if file.gitignore() {
                 checked.spec.code.get_or_insert_default().uses_gitignore = true;
             }
             if !has_priority {
@@ -516,7 +481,6 @@ fn could_ever_run(state: &State, resources: &Resources, ranks: u32) -> Result<()
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_model::compat::version::CURRENT;
     use muster_model::queues::queue::{QueueChange, QueueSetting};
     use muster_model::time::Stamp;
     use muster_model::workers::fleet::{Fleet, PoolSpec};
@@ -553,11 +517,9 @@ mod tests {
         let settings = vec![QueueSetting::Priorities(Some((10, 40)))];
         let change = Box::new(QueueChange::Set { queue: "night".to_owned(), settings });
         let request = Request { id: "r1".to_owned(), user: "ann".to_owned() };
-        let commands = [Command::SetVersion { version: CURRENT }, Command::ChangeQueue { request, change }];
+        let command = Command::ChangeQueue { request, change };
         let mut state = State::new();
-        for (index, command) in (1..).zip(&commands) {
-            state.apply(Entry { index, stamp: Stamp::default(), command });
-        }
+        state.apply(Entry { index: 1, stamp: Stamp::default(), command: &command });
         let priority_in = |queue: &str| {
             let file = format!("queue: {queue}\ntasks: {{a: {{run: x}}}}");
             let loaded = muster_job_file::load(file.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]);

@@ -132,7 +132,6 @@ pub(crate) fn removal_fault(state: &State, change: &QueueChange) -> Option<Queue
 mod tests {
     use super::*;
     use muster_model::command::{Command, Request};
-    use muster_model::compat::version::CURRENT;
     use muster_model::queues::reservation::{NewReservation, ReservedTime};
     use muster_model::time::Stamp;
     use muster_model::workers::gpu_spec;
@@ -164,7 +163,6 @@ mod tests {
         };
         let commands = [
             Command::Register { spec, incarnation: Incarnation::default(), held: Vec::new() },
-            Command::SetVersion { version: CURRENT },
             Command::ChangeQueue {
                 request: request("1"),
                 change: Box::new(quota(Counted::Gpus, Some(1_000))),

@@ -18,7 +18,7 @@ use std::sync::Arc;
 /// Maximum number of unfinished jobs for which a change evaluates rules, so that it answers within seconds.
 const CHECKED_MAX: usize = 10_000;
 
-/// Whether the setting is a time limit or a rule. Members of 0.3.0 cannot read these.
+/// Whether the setting is a time limit or a rule.
 pub(super) fn is_site_limit(setting: &QueueSetting) -> bool {
     use QueueSetting::{MaxGrace, MaxTime, Require, RequireMessage, Time};
     matches!(setting, Time(_) | MaxTime(_) | MaxGrace(_) | Require(_) | RequireMessage(_))

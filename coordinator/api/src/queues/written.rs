@@ -5,7 +5,6 @@ use super::namespaces::foreign_parent;
 use crate::service::Service;
 use muster_calls::queues::{QueueUpdate, ReservationRequest};
 use muster_documents::QueueChangeDoc;
-use muster_expr::rule::JobRule;
 use muster_model::command::Request;
 use muster_model::queues::queue::{ALL_QUEUES, Counted, QueueChange, QueueSetting};
 use muster_model::queues::queue_order::QueueOrder;
@@ -37,13 +36,6 @@ impl Service {
     ) -> Result<QueueChangeDoc, ApiError> {
         let settings = settings(asked)?;
         let has_site_limit = settings.iter().any(super::limit_warnings::is_site_limit);
-        if settings.iter().any(|setting| matches!(setting, QueueSetting::Growth(_) | QueueSetting::Idle(_))) {
-            muster_node::compat::versions::check_version_6(&self.forward).await?;
-        } else if settings.iter().any(needs_version_5) {
-            muster_node::compat::versions::check_version_5(&self.forward).await?;
-        } else if has_site_limit {
-            muster_node::compat::versions::check_version_4(&self.forward).await?;
-        }
         let change = QueueChange::Set { queue, settings };
         let mut doc = self.change_queue(by, change.clone(), dry_run).await?;
         if has_site_limit {
@@ -64,17 +56,6 @@ impl Service {
             doc.warnings.extend(self.forward.read(|state| foreign_parent(state, &doc.queue, parent)));
         }
         Ok(doc)
-    }
-}
-
-/// Whether a member of 0.4.0 could not read the setting, or would refuse every job because of it.
-fn needs_version_5(setting: &QueueSetting) -> bool {
-    match setting {
-        QueueSetting::MaxGrace(_) | QueueSetting::Moves(_) => true,
-        QueueSetting::Require(Some(rule)) => {
-            JobRule::compile(&rule.expression).is_ok_and(|it| it.reads_sizes())
-        }
-        _ => false,
     }
 }
 

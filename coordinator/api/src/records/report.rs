@@ -44,11 +44,6 @@ fn unwritten(state: &State, before: JobId, now: Stamp) -> BTreeMap<JobId, Record
 impl Service {
     /// The page with the jobs below `before`, or for 0 the first one.
     pub(crate) async fn recorded_cost(&self, query: &Query, before: u64) -> Result<CostDoc, ApiError> {
-        if !self.forward.read(|state| state.rules().jobs_leave_records()) {
-            let why =
-                "costs by job have no months until all members and workers run 0.4.0: remove the months";
-            return Err(ApiError::BadRequest(why.to_owned()));
-        }
         let before = if before == 0 { u64::MAX } else { before };
         // 1. Read the state before the store, so that a record that is written meanwhile is not missed.
         let wall = Wall(wall_ms());

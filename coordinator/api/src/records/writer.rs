@@ -45,8 +45,7 @@ pub async fn run(service: Service) {
     let mut last_failure = Tick(0);
     let mut is_failing = false;
     while next_look(&service).await {
-        let is_enabled = service.forward.read(|state| state.rules().jobs_leave_records());
-        let Some(term) = service.forward.led_term().filter(|_| is_enabled) else { continue };
+        let Some(term) = service.forward.led_term() else { continue };
         let month = Month::of(Wall(wall_ms()));
         let mut round = Round { service: &service, term, month, last_failure, bytes: 0 };
         match round.write_all(continued_in != Some(month)).await {
@@ -211,13 +210,11 @@ impl Round<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_model::compat::version::CURRENT;
     use muster_state::test_state::{TestJob, TestState, whole};
 
     #[test]
     fn job_record_is_late_after_five_minutes() {
         let mut test = TestState::new();
-        test.apply(Command::SetVersion { version: CURRENT });
         let target = whole(test.submit(&TestJob::new().task(&[])));
         let request = test.request();
         test.apply(Command::Cancel { request, target });

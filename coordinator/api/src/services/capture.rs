@@ -44,7 +44,7 @@ impl Service {
     pub(super) async fn record_lost_captures(&self, losses: Vec<CaptureLossDoc>) -> Result<(), ApiError> {
         for CaptureLossDoc { id: loss, namespace, name, count, why } in losses {
             let id = ServiceId { namespace, name };
-            if self.forward.read(|state| state.rules().requests_are_kept() && state.service(&id).is_some()) {
+            if self.forward.read(|state| state.service(&id).is_some()) {
                 let why = why.chars().take(WHY_MAX).collect();
                 let change = Box::new(ServiceChange::LoseCaptures(CaptureLoss { id: loss, count, why }));
                 self.forward.one(Command::ChangeService { request: None, id, change }).await?;

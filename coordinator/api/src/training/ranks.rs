@@ -5,7 +5,6 @@ use crate::jobs::usage::UsageQuery;
 use crate::service::Service;
 use crate::views::{attempt_name, attempt_state, ended_ranks, rank_docs};
 use muster_documents::{RankDoc, RankProcessDoc, RankProgressDoc, RanksDoc};
-use muster_format::Format;
 use muster_model::command::Target;
 use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, AttemptState, Cause, RankState};
@@ -181,8 +180,7 @@ impl Service {
 
     pub(crate) async fn vitals(&self, token: Token) -> Option<BTreeMap<WorkerId, Heard>> {
         let (leader, address) = self.forward.leadership().borrow().leader.clone()?;
-        // During an upgrade there are no vitals, and the leader may not know the request.
-        if leader == self.forward.member() || self.forward.format() != Format::Tagged {
+        if leader == self.forward.member() {
             return Some(self.telemetries.vitals().of(token));
         }
         let mut peer = self.forward.peers().on(Lane::Bulk, &address).ok()?;

@@ -410,7 +410,6 @@ fn lost_gpu_ms(ended: &History) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_model::compat::version::CURRENT;
     use muster_model::ids::{JobId, Token};
     use muster_model::jobs::attempt::{Cause, StopReason};
     use muster_model::jobs::cause_kind::Unstarted;
@@ -532,7 +531,7 @@ mod tests {
     #[test]
     fn last_attempt_has_the_failure_that_a_question_has_found() {
         let outage = CauseKind::Input.because("503").during_outage("hub:80", None);
-        let outage = Cause::Launch(outage.under(CURRENT.rules()));
+        let outage = Cause::Launch(outage.reported());
         let refusal = Cause::Launch(Unstarted { is_final: true, ..CauseKind::Input.because("404") });
         let completed = |cause: &Cause, last_attempt: u32, retried: bool| {
             let attempt = History { retried, ..ended(0, outage.clone()) };

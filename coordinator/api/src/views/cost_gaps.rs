@@ -20,15 +20,15 @@ fn listed<'a>(mut names: impl Iterator<Item = &'a str>) -> Option<String> {
 
 /// Warns of price labels that cannot be read.
 pub(super) fn warn_of_prices(state: &State) {
-    let warnings = state.workers().filter_map(|worker| label_warning(&worker.spec, state.rules()));
+    let warnings = state.workers().filter_map(|worker| label_warning(&worker.spec));
     warnings.take(SHOWN).for_each(call::warn);
 }
 
 /// The machines whose work no budget counts.
 pub(super) fn unpriced(state: &State) -> Vec<String> {
-    let (fleet, rules) = (state.fleet(), state.rules());
+    let fleet = state.fleet();
     let workers = state.workers().filter(|worker| worker.state != WorkerState::Lost).map(|it| &it.spec);
-    let workers = workers.filter(|spec| price_of(spec, fleet, rules).is_none());
+    let workers = workers.filter(|spec| price_of(spec, fleet).is_none());
     let workers = listed(workers.map(|spec| spec.name.as_str()));
     // Workers can have prices of their own.
     let is_empty = |pool: &str| state.workers().all(|worker| worker.spec.pool != pool);

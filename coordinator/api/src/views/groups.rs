@@ -1,7 +1,7 @@
 //! The groups in the document of a job, each with the effective time of its indices together.
 
-mod compat;
 mod interruptions;
+mod stored;
 
 use self::interruptions::{Interruption, has_crashed};
 use super::convert::user_index;
@@ -236,7 +236,7 @@ impl<'a> GroupAttempts<'a> {
         let trained = mean(&weighted).effective_seconds;
         weighted.extend(serving.into_iter().map(|(weight, doc)| (weight, capped(doc, trained))));
         let (unjudged, judged): (Vec<_>, Vec<_>) =
-            all.into_iter().partition(|it| it.ended.is_some_and(compat::is_unjudged));
+            all.into_iter().partition(|it| it.ended.is_some_and(stored::is_unjudged));
         let mut interruptions = self.by_guessed_cause(unjudged);
         interruptions.extend(self.by_verdict(judged));
         interruptions.sort_by(|a, b| a.time.cmp(&b.time));

@@ -8,7 +8,6 @@ use muster_model::time::Tick;
 use muster_model::values::size::Size;
 use muster_model::workers::fleet::{PoolSpec, REMOVED};
 use muster_model::workers::worker::{Device, WorkerSpec, WorkerState};
-use muster_node::compat::versions::check_version_6;
 use muster_node::error::ApiError;
 use muster_scheduler::{add_pool_state, awaited_pool};
 use muster_state::State;
@@ -53,7 +52,6 @@ impl Service {
     /// `muster pool retry`. Returns 0 if the pool had no failed order.
     pub(crate) async fn retry_pool(&self, request: Request, name: String) -> Result<u64, ApiError> {
         let pool = self.get_pool(&name).await?.name;
-        check_version_6(&self.forward).await?;
         Ok(changed(&self.forward.one(Command::RetryPool { request, pool }).await?))
     }
 

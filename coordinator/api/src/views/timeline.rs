@@ -95,7 +95,7 @@ impl Timeline {
         if extra > 0 && self.has_failures {
             return TimelineDoc::most_important(&all, LISTED_MAX).into_iter().cloned().collect();
         }
-        // Without failures, the newest events are listed, as in version 0.1.0.
+        // Without failures, the newest events are listed.
         all.drain(..extra);
         all
     }

@@ -362,7 +362,7 @@ impl Service {
                 state.worker(id).map(|worker| worker_doc(state, now, worker, Detail::Full))
             })
             .ok_or_else(|| ApiError::NoWorker(text.to_owned()))?;
-        if let Some(text) = self.forward.read(|state| label_warning(&state.worker(id)?.spec, state.rules())) {
+        if let Some(text) = self.forward.read(|state| label_warning(&state.worker(id)?.spec)) {
             muster_security::access::call::warn(text);
         }
         self.measured(std::slice::from_mut(&mut worker), Detail::Full).await;
@@ -376,7 +376,6 @@ mod tests {
     use crate::jobs::silent_peer::tests::CrashedGroup;
     use muster_model::access::grants::{Grant, Role};
     use muster_model::command::{Command, Request};
-    use muster_model::compat::version::CURRENT;
     use muster_model::workers::worker::{Incarnation, WorkerSpec};
     use muster_security::access::call::{Call, Identity, within};
     use muster_security::access::rule_of;
@@ -403,7 +402,6 @@ mod tests {
         let request = Request { id: "r".to_owned(), user: "ann".to_owned() };
         let spec = Box::new(WorkerSpec { name: "w1".to_owned(), ..WorkerSpec::default() });
         let commands = [
-            Command::SetVersion { version: CURRENT },
             Command::Register { spec, incarnation: incarnation.clone(), held: Vec::new() },
             Command::LoseWorker { worker: WorkerId(1), incarnation },
             Command::Drain { request, worker: WorkerId(1), deadline_ms: None, reason: String::new() },
@@ -433,9 +431,7 @@ mod tests {
         let spec = Box::new(WorkerSpec { name: "w1".to_owned(), labels, ..WorkerSpec::default() });
         let mut state = State::new();
         let register = Command::Register { spec, incarnation: Incarnation("a".to_owned()), held: Vec::new() };
-        for (index, command) in (1..).zip([&Command::SetVersion { version: CURRENT }, &register]) {
-            state.apply(Entry { index, stamp: Stamp { wall: Wall(1), tick: Tick(1) }, command });
-        }
+        state.apply(Entry { index: 1, stamp: Stamp { wall: Wall(1), tick: Tick(1) }, command: &register });
         let doc = worker_doc(&state, state.tick(), state.worker(WorkerId(1)).unwrap(), Detail::Full);
         assert_eq!(doc.containers, ["podman", "apptainer"]);
         assert_eq!(doc.labels.into_keys().collect::<Vec<_>>(), ["zone"]);

@@ -3,7 +3,6 @@
 
 use super::pass::{EachWorker, Measurements};
 use muster_leader::burn_in::warnings::{lacking_links, median};
-use muster_model::compat::order::knows_fields;
 use muster_model::ids::WorkerId;
 use muster_model::time::Tick;
 use muster_model::workers::network::{PortSample, UNMET_PORTS_LABEL, rate_text};
@@ -36,9 +35,7 @@ pub(crate) fn warnings(
         own.extend(of_gpus(state, now, spec, &telemetry.devices));
         // A pool can have several kinds of machines.
         let kind = (spec.pool.clone(), spec.devices.len(), spec.devices.first().map(|it| it.model.clone()));
-        if knows_fields(&spec.version) {
-            alike.entry(kind).or_default().push((worker.id, &telemetry.ports[..]));
-        }
+        alike.entry(kind).or_default().push((worker.id, &telemetry.ports[..]));
     });
     for (id, warning) in alike.values().flat_map(|workers| behind(workers)) {
         all.entry(id).or_default().push(warning);

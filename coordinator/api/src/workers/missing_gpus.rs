@@ -3,7 +3,6 @@
 use crate::service::{Service, changed};
 use muster_model::command::{Command, Request};
 use muster_model::workers::worker::Worker;
-use muster_node::compat::versions::check_version_4;
 use muster_node::error::ApiError;
 use muster_state::State;
 
@@ -27,7 +26,6 @@ impl Service {
     /// `muster worker accept`. Returns the number of GPUs that were missing.
     pub(crate) async fn accept_gpus(&self, request: Request, name: &str) -> Result<u64, ApiError> {
         let worker = self.worker(name).await?;
-        check_version_4(&self.forward).await?;
         Ok(changed(&self.forward.one(Command::AcceptGpus { request, worker }).await?))
     }
 }

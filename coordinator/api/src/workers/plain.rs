@@ -67,7 +67,6 @@ mod tests {
     use super::*;
     use muster_job_file::{Format, load};
     use muster_model::command::{Command, Placement, Request};
-    use muster_model::compat::version::CURRENT;
     use muster_model::ids::{IndexRef, JobId, TaskNo, WorkerId};
     use muster_model::jobs::placement::Seat;
     use muster_model::jobs::spec_bytes::SpecBytes;
@@ -104,12 +103,7 @@ mod tests {
         };
         let seats = vec![Seat::whole(WorkerId(1), &[0, 1])];
         let placements = vec![Placement { at: IndexRef::new(JobId(1), TaskNo(0), 0), seats, port: 0 }];
-        let commands = [
-            Command::SetVersion { version: CURRENT },
-            registration("a"),
-            submit,
-            Command::ApplyPlan { placements },
-        ];
+        let commands = [registration("a"), submit, Command::ApplyPlan { placements }];
         let mut state = State::new();
         for (index, command) in (1..).zip(&commands) {
             state.apply(Entry { index, stamp: Stamp::default(), command });

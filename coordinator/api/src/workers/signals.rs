@@ -104,11 +104,8 @@ impl Service {
         let code = status.metadata().get("muster-code").and_then(|code| code.to_str().ok());
         match (code, status.code()) {
             (Some(NO_SIGNALS), _) => Err(ApiError::NoSignals),
-            // Another leader would return the same error: the call is invalid, or the version does
-            // not support it.
-            (_, Code::InvalidArgument | Code::Unauthenticated | Code::Unimplemented) => {
-                Err(ApiError::Peer(Box::new(status)))
-            }
+            // Another leader would return the same error: the call is invalid.
+            (_, Code::InvalidArgument | Code::Unauthenticated) => Err(ApiError::Peer(Box::new(status))),
             _ => Err(ApiError::NoLeader(format!("{address}: {}", status.message()))),
         }
     }

@@ -140,9 +140,7 @@ impl Service {
     }
 
     async fn fetch_outlines(&self) -> Outlines {
-        let leader =
-            self.other_leader().filter(|_| self.forward.read(|state| state.rules().has_additions_of_0_4()));
-        let measured = match leader {
+        let measured = match self.other_leader() {
             Some(address) => {
                 let request = TelemetryRequest { vitals_of: None, outlines: true };
                 match self.ask_leader(&address, request, unpack_tagged).await {

@@ -12,7 +12,6 @@ use muster_model::fabric::{
 use muster_model::jobs::slurm::host_order;
 use muster_model::sort::Order;
 use muster_model::workers::worker::Worker;
-use muster_node::compat::versions::{check_version_5, check_version_6};
 use muster_node::error::ApiError;
 use muster_node::limits::on_thread;
 use muster_node::proposer::BATCH_BYTES_MAX;
@@ -43,10 +42,6 @@ impl Service {
         dry_run: bool,
     ) -> Result<TopologyImportDoc, ApiError> {
         let tree = Arc::new(on_thread(move || checked_tree(&import)).await??);
-        check_version_5(&self.forward).await?;
-        if tree.has_separate_trees() {
-            check_version_6(&self.forward).await?;
-        }
         self.forward.catch_up().await?;
         let stranded = self.forward.read(|state| stranded_warning(state, &tree));
         let divided = self.forward.read(|state| divided_pool_warning(state, &tree));
@@ -62,7 +57,6 @@ impl Service {
 
     /// `muster topology remove`. Returns 0 if there was no tree.
     pub(crate) async fn remove_topology(&self, request: Request) -> Result<u64, ApiError> {
-        check_version_5(&self.forward).await?;
         self.forward.catch_up().await?;
         let stranded = self.forward.read(|state| stranded_warning(state, &FabricTree::none()));
         let reply = self.forward.one(Command::SetFabric { request, tree: Arc::default() }).await?;

@@ -106,7 +106,7 @@ impl WorkerFaults {
         let (worker, defects) = (self.worker, Defects { all: all.collect(), limit });
         let differs = forward.read(|state| {
             let known = &state.worker(worker)?.faults.defects;
-            (state.rules().fault_records() && *known != defects).then(|| known.is_like(&defects))
+            (*known != defects).then(|| known.is_like(&defects))
         });
         let Some(only_details) = differs else { return };
         // A line that changes with each run enters the log ever more rarely.

@@ -265,7 +265,6 @@ impl Authority {
         // All CAs have the same name, so OpenSSL needs this to choose between two.
         params.use_authority_key_identifier_extension = true;
         let certificate = params.signed_by(&Point(public), &self.issuer)?;
-        // Workers of 0.2.0 trust only the last one.
         let other = self.record.trusted().nth(1).map(|der| pem(der)).unwrap_or_default();
         Ok(format!("{}{other}{}", certificate.pem(), pem(&self.record.certificate)))
     }

@@ -10,8 +10,7 @@ const WITH_SECRET: &str = "muster-pkce.";
 pub struct DeviceRequest {
     /// Whether the form has `client_id` also beside HTTP Basic. Some providers read the client only there.
     names_client: bool,
-    /// The source of a challenge (PKCE, RFC 7636). `None` unless the provider demands one, because a member of
-    /// 0.5.0 cannot finish such a login.
+    /// The source of a challenge (PKCE, RFC 7636). `None` unless the provider demands one.
     attempt: Option<Attempt>,
 }
 

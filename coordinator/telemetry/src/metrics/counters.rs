@@ -146,8 +146,6 @@ mod tests {
     use super::*;
     use crate::metrics::peer_crashes::DOUBT_MS;
     use muster_model::cluster_event::Happened;
-    use muster_model::command::Command;
-    use muster_model::compat::version::CURRENT;
     use muster_model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
     use muster_model::jobs::attempt::Cause;
     use muster_model::time::Stamp;
@@ -156,7 +154,6 @@ mod tests {
     #[test]
     fn group_crash_counts_for_its_worker_unless_it_is_excused() {
         let mut test = TestState::with_worker(0);
-        test.apply(Command::SetVersion { version: CURRENT });
         test.submit(&TestJob::new().task(&[]).array(2, None).group(&[0], None, &[0]));
         let state = &test.state;
         let now = state.tick();

@@ -89,7 +89,6 @@ impl Service {
             return Err(ApiError::BadRequest(message));
         }
         self.await_authority().await;
-        // During an upgrade, the version is the reason for a missing CA. A new cluster has both now.
         let digest = digest(&self.gate.secret(), &request, &value);
         let mut tries = 1;
         loop {
@@ -250,7 +249,7 @@ fired.try_for_each(|(of, _)| rights::check(state, Act::Change, &ObjectKind::Stor
     /// only read when a task starts.
     ///
     /// # Errors
-    /// [`ApiError::NoSecret`], a member or worker of an earlier version, or there is no leader.
+    /// [`ApiError::NoSecret`], or there is no leader.
     pub(crate) async fn check_secrets(&self, spec: &JobSpec) -> Result<(), ApiError> {
         if spec.commons.iter().all(|common| common.process.secrets.is_empty()) {
             return Ok(());

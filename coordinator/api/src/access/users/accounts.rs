@@ -27,9 +27,6 @@ impl Service {
         subject: String,
         proof: &Proof,
     ) -> Result<(), ApiError> {
-        if !self.forward.read(|state| state.rules().is_tagged()) {
-            return Ok(());
-        }
         let is_job = matches!(proof, Proof::Token(_)) && config.user_claim != "email";
         let account =
             Box::new(ProviderAccount { issuer: config.issuer.clone(), subject: Some(subject.clone()) });

@@ -66,17 +66,15 @@ impl Service {
         if let Some(by) = taken(&self.store, &key, single.is_some()).await.map_err(lost)? {
             return Err(ApiError::PublishedNameTaken { by });
         }
-        if let Some(claim) = claim {
-            self.forward.one(claim).await?;
-        }
+        self.forward.one(claim).await?;
         let files = files(entries, single.is_some(), &key);
         let (count, size) = (files.len() as u64, files.iter().map(|(_, size, _)| *size).sum::<u64>());
         copy(&self.store, files).await.map_err(lost)?;
         Ok(Published { url: self.store.address_of(&key), files: count, size })
     }
 
-    /// The command that reserves a name for a namespace. `None` until all members know it.
-    fn claim(&self, namespace: &str, name: &str) -> Result<Option<Command>, ApiError> {
+    /// The command that reserves a name for a namespace.
+    fn claim(&self, namespace: &str, name: &str) -> Result<Command, ApiError> {
         self.forward.read(|state| {
             for other in state.published_around(name) {
                 if other.namespace != namespace {
@@ -86,7 +84,7 @@ impl Service {
             }
             let change = Box::new(SharingChange::Claim(ObjectKind::Published.of(namespace, name)));
             let request = request(String::new(), call::caller().user)?;
-            Ok(state.rules().owners().then_some(Command::ChangeSharing { request, change }))
+            Ok(Command::ChangeSharing { request, change })
         })
     }
 }

@@ -127,44 +127,6 @@ impl Service {
             Some(id) if !self.has_workdir(id).await? => return Err(ApiError::NoWorkdir),
             _ => {}
         }
-        if file.needs_version_6() {
-            muster_node::compat::versions::check_version_6(&self.forward).await?;
-        }
-        if file.needs_version_5() {
-            muster_node::compat::versions::check_version_5(&self.forward).await?;
-        }
-        if file.needs_version_4() {
-            muster_node::compat::versions::check_version_4(&self.forward).await?;
-        }
-        match &spec {
-            _ if self.forward.format() == muster_format::Format::Tagged => {}
-            _ if file.has_opt_ins() => {
-                return Err(muster_node::compat::versions::too_old(&self.forward).await);
-            }
-            Some(spec) => drop(self.encode_job(spec.clone()).await?),
-            None if file.tasks.0.iter().any(|(_, task)| task.total_timeout.is_some())
-                || file
-                    .tasks
-                    .0
-                    .iter()
-                    .filter_map(|(_, task)| task.checkpoint.as_deref())
-                    .chain(file.defaults.iter().filter_map(|defaults| defaults.checkpoint.as_ref()))
-                    .any(|it| it.single.is_some() || it.resume_all.is_some() || it.local.is_some())
-                || file.tasks.0.iter().any(|(_, task)| {
-                    task.service.as_ref().is_some_and(|it| it.paths.is_some())
-                        || task.deploy.as_ref().is_some_and(|it| it.watch.is_some())
-                })
-                || file
-                    .tasks
-                    .0
-                    .iter()
-                    .filter_map(|(_, task)| task.approve.as_ref())
-                    .any(|it| it.is_limited()) =>
-            {
-                return Err(muster_node::compat::versions::too_old(&self.forward).await);
-            }
-            None => {}
-        }
         // Secrets and workers may come before the first run.
         let mut warnings = Vec::new();
         if let Some(spec) = &spec {

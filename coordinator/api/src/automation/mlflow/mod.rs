@@ -46,9 +46,6 @@ fn command(change: NotifyChange) -> Command {
 async fn watch(service: &Service, url: &str, client: Option<&Mlflow>) {
     let mut last_probe = Instant::now();
     while next_look(service).await {
-        if !service.forward.read(|state| state.version().rules().is_tagged()) {
-            continue;
-        }
         let (known, is_paused, has_work) = service.forward.read(|state| {
             let notify = state.notifications();
             let has_work = PHASES.iter().any(|phase| notify.mlflow_runs(*phase, FIRST).next().is_some());

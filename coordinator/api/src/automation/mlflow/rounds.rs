@@ -145,7 +145,6 @@ async fn send_round(service: &Service, client: &Mlflow, round: &Round, term: u64
     let has_denial = results.iter().any(|it| matches!(it, Err(Unsent::Server(DriverError::Denied { .. }))));
     // A server that denies everything has rejected the login. That is an outage, after which the runs are sent.
     let is_denial = has_denial && matches!(timeout(PROBE_WITHIN, client.probe()).await, Ok(Ok(())));
-    let keeps_faults = service.forward.read(|state| state.rules().mlflow_faults_are_kept());
     let job = round.lane.job.0;
     let mut sent = Vec::new();
     let mut failure = None;
@@ -168,9 +167,6 @@ async fn send_round(service: &Service, client: &Mlflow, round: &Round, term: u64
     }
     if let Some(refusal) = sent.iter().find_map(|one| one.refusal.as_ref()) {
         tracing::warn!(error = %refusal.why, job, "MLflow has refused runs of a job");
-    }
-    for one in sent.iter_mut().filter(|_| !keeps_faults) {
-        one.refusal = None;
     }
     if !sent.is_empty() {
         let is_logged = service.forward.one_in(term, command(NotifyChange::RunsSent(sent))).await.is_ok();

@@ -78,12 +78,11 @@ pub(super) async fn send(
     }
     let found = client.open(&data, run.ids.as_ref().map(|ids| (&*ids.experiment, &*ids.run))).await?;
     let known = run.ids.as_ref().filter(|ids| ids.run == found.id);
-    let keeps_names = service.forward.read(|state| state.rules().mlflow_faults_are_kept());
     let name = found.experiment_name.clone().or_else(|| known?.experiment_name.clone());
     let mut ids = RunIds {
         experiment: found.experiment.clone(),
         run: found.id.clone(),
-        experiment_name: name.filter(|_| keeps_names),
+        experiment_name: name,
         child: known.and_then(|ids| ids.child.clone()),
     };
     if end_ms.is_none() {

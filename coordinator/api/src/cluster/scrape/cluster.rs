@@ -232,7 +232,6 @@ mod tests {
     use super::*;
     use muster_metrics::Format;
     use muster_model::command::{Command, Request};
-    use muster_model::compat::version::CURRENT;
     use muster_model::time::Stamp;
     use muster_model::workers::worker::{Incarnation, WorkerSpec};
     use muster_state::Entry;
@@ -263,7 +262,6 @@ mod tests {
         let lose = |id| Command::LoseWorker { worker: WorkerId(id), incarnation: incarnation.clone() };
         let request = Request { id: "r".to_owned(), user: "ann".to_owned() };
         let commands = [
-            Command::SetVersion { version: CURRENT },
             register("w1"),
             register("w2"),
             register("w3"),

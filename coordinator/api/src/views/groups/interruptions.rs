@@ -1,5 +1,5 @@
 //! The interruptions of a group, by the verdicts that the state has stored. Out of scope: the time and the cost
-//! of one attempt (`views::effective`), and rows without verdicts (`compat`).
+//! of one attempt (`views::effective`), and rows without verdicts (`stored`).
 
 use super::{FINISHED, GroupAttempts};
 use crate::views::convert::time;
