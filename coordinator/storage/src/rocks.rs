@@ -17,9 +17,9 @@ use crate::disk::{Change, Disk, Pair, Table};
 use crate::error::StorageError;
 use crate::install;
 use crate::lock::DirLock;
+use crate::open_databases::OpenDatabase;
 use crate::wal::{self, Cut};
 use muster_failpoint::{Point, hit};
-use parking_lot::RwLock;
 use rocksdb::checkpoint::Checkpoint as RocksCheckpoint;
 use rocksdb::{DB, Direction, IteratorMode, WriteBatch};
 use tokio::sync::watch;
@@ -31,8 +31,7 @@ const CURRENT: &str = "CURRENT";
 /// A database that can be replaced as a whole.
 #[derive(Debug)]
 pub struct RocksDisk {
-    /// `None` only while a snapshot replaces the database, under the write lock.
-    db: RwLock<Option<DB>>,
+    db: OpenDatabase,
     path: PathBuf,
     kind: Kind,
     /// The first failure. It is set once and never cleared.
@@ -94,7 +93,7 @@ impl RocksDisk {
         let holes = if lock.is_some() { Holes::Cut } else { Holes::Refuse };
         let (db, cut) = database::open(dir, kind, holes)?;
         Ok(Self {
-            db: RwLock::new(Some(db)),
+            db: OpenDatabase::new(db),
             path: dir.to_owned(),
             kind,
             failure: watch::Sender::new(None),
