@@ -6,6 +6,7 @@ use std::io;
 
 use openraft::BasicNode;
 
+use crate::comparison::{Verdict, marks};
 use crate::state_machine::{APPLIED, CLUSTER, MEMBERSHIP, put, read};
 use crate::types::{LogId, Membership};
 use muster_storage::{Change, Disk, Table};
@@ -23,6 +24,7 @@ pub fn adopt(disk: &impl Disk, cluster: &str, member: u64, address: &str) -> io:
     disk.write(vec![
         Change::Put(Table::Meta, CLUSTER.to_vec(), cluster.as_bytes().to_vec()),
         put(MEMBERSHIP, &Membership::new(Some(applied), alone))?,
+        marks::verdict(Verdict::Agrees),
     ])?;
     disk.sync()
 }

@@ -5,8 +5,8 @@ use crate::layout::{self, Encoded};
 use crate::log_format::{self, NO_HASH};
 use crate::machine;
 use crate::types::{Blob, Entry, LogId, Membership, SnapshotMeta, Tokio, Types, Vote};
-use muster_format::Format;
 use muster_format::Kind;
+use muster_format::stored::append;
 use muster_golden::{Codec, Golden, variants};
 use muster_model::command::{Batch, Command};
 use muster_model::time::{Stamp, Tick, Wall};
@@ -68,14 +68,14 @@ fn batch() -> Batch {
 }
 
 pub(crate) fn blob() -> Blob {
-    Blob(Format::Positional.encode(Kind::Message, &batch()).into())
+    Blob(append(vec![Kind::Message as u8], &batch()).into())
 }
 
 #[test]
 fn golden_encoding_of_the_raft_log() {
     let mut golden = open("raft_log");
     let stored_batch = Codec::<Batch> {
-        encode: |batch| Format::Positional.encode(Kind::Message, batch),
+        encode: |batch| append(vec![Kind::Message as u8], batch),
         decode: |bytes| machine::decode(bytes).map_err(|error| error.to_string()),
     };
     golden.coded("batch", &batch(), &stored_batch);

@@ -5,7 +5,8 @@
 //!   configuration, generic over the runtime.
 //! - [`log_store`], [`log_format`] and [`sync`]: the log, its hash chain, and one sync for all
 //!   waiting writes.
-//! - [`state_machine`]: rows and the last applied log ID in one write. Snapshots are copies of
+//! - [`comparison`]: finds and repairs a member whose state differs.
+//! - [`state_machine`], `applier`: rows and the last applied log ID in one write. Snapshots are copies of
 //!   `state/`.
 //! - [`elections`], [`heartbeats`]: the election timeout, and the interval of heartbeats.
 //! - [`long_work`]: neither of them waits for the state.
@@ -22,9 +23,11 @@
 pub const LOG_TARGET: &str = "openraft";
 
 pub mod adopt;
+mod applier;
 pub mod bench;
 mod closable;
 mod commits;
+pub mod comparison;
 pub mod elections;
 #[cfg(test)]
 mod golden;
@@ -49,10 +52,11 @@ mod tests;
 pub mod types;
 
 pub use adopt::adopt;
-pub use machine::{Applied, Machine, RestoreError, Rows};
+pub use comparison::Verdict;
+pub use machine::{Applied, ChangedRows, Machine, RestoreError, Rows};
 pub use node::{
     Config, Copy, Member, MembershipError, Node, Peer, ProposeError, ReadError, Role, StartError, Status,
-    Transfer,
+    Transfer, Unstarted,
 };
 pub use secret::PeerSecret;
 pub use state_machine::check_copy;

@@ -17,8 +17,11 @@ pub struct Applied<R> {
     pub replies: R,
     /// The changed rows with their new values. `None` deletes the row. They are written atomically
     /// with the log position.
-    pub rows: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    pub rows: ChangedRows,
 }
+
+/// Keys with their new values. `None` deletes the row.
+pub type ChangedRows = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 /// Read access to the stored rows.
 pub trait Rows: Send + Sync {
@@ -72,6 +75,19 @@ pub trait Machine: Send + Sync + 'static {
     /// Whether this batch reads rows that are not in memory.
     fn needs_rows(&self, _batch: &Self::Batch) -> bool {
         false
+    }
+
+    /// Whether the members compare their states after this batch.
+    fn is_comparison(_batch: &Self::Batch) -> bool {
+        false
+    }
+
+    /// Checks that the batch was written for a state like this one.
+    ///
+    /// # Errors
+    /// It would give another state than on the other members. The member stops.
+    fn check(&self, _batch: &Self::Batch) -> io::Result<()> {
+        Ok(())
     }
 
     /// Called when the rows of all entries up to `index` are stored, before the callers receive

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use crate::closable::closable;
 use crate::commits::{Joined, Urgency};
+use crate::comparison::{Comparisons, Verdict};
 use crate::layout::{self, Encoded};
 use crate::machine::Answer;
 use crate::purge::CatchingUp;
@@ -21,8 +22,11 @@ use crate::types::{SnapshotMeta, Tokio, Types, Vote};
 use futures::{Stream, StreamExt, stream};
 use muster_proto::channel::{Bearer, MESSAGE_BYTES_MAX, Tls, dial_lazy};
 use muster_proto::raft::raft_client::RaftClient;
-use muster_proto::raft::{ConfirmRequest, RaftMessage, ReadIndexRequest};
-use muster_storage::{Checkpoint, Disk, RocksDisk};
+use muster_proto::raft::{
+    ConfirmRequest, CopyStateRequest, FingerprintReply, FingerprintRequest, RaftMessage, ReadIndexRequest,
+    SnapshotPart,
+};
+use muster_storage::{Checkpoint, Disk, NEWEST, RocksDisk};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RPCTypes};
@@ -33,10 +37,11 @@ use openraft::raft::{
 use openraft::{BasicNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
+use tonic::{Code, Status, Streaming};
 
 /// Timeout of an append stream that has unanswered requests and receives no reply. It is far longer
 /// than a slow fsync, because heartbeats detect failures, not this timeout.
@@ -70,6 +75,7 @@ pub struct Caller {
     pub(crate) catching_up: Arc<CatchingUp>,
     /// Whether followers learn of commits at once.
     pub(crate) urgency: Arc<Urgency>,
+    comparisons: watch::Receiver<Comparisons>,
     /// Runs the connections, also those that a thread for sessions needs first.
     runtime: Option<Handle>,
 }
@@ -77,7 +83,13 @@ pub struct Caller {
 impl Caller {
     /// Creates a caller without connections.
     #[must_use]
-    pub fn new(cluster: String, member: u64, bearer: Bearer, tls: Option<Tls>) -> Self {
+    pub fn new(
+        cluster: String,
+        member: u64,
+        bearer: Bearer,
+        tls: Option<Tls>,
+        comparisons: watch::Receiver<Comparisons>,
+    ) -> Self {
         Self {
             cluster,
             member,
@@ -86,6 +98,7 @@ impl Caller {
             reads: Arc::default(),
             catching_up: Arc::default(),
             urgency: Arc::default(),
+            comparisons,
             runtime: Handle::try_current().ok(),
         }
     }
@@ -100,7 +113,7 @@ impl Caller {
 
     fn message<T: Encoded>(&self, to: u64, value: &T) -> Result<RaftMessage, postcard::Error> {
         let payload = layout::encode(value)?.into();
-        Ok(RaftMessage { cluster_id: self.cluster.clone(), member: self.member, payload, to })
+        Ok(RaftMessage { cluster_id: self.cluster.clone(), member: self.member, payload, to, format: NEWEST })
     }
 
     /// The cached connection to `address`. It reconnects by itself.
@@ -138,6 +151,28 @@ impl Caller {
             Ok(reply) => Ok(reply?.into_inner().term),
             Err(_) => Err(Status::deadline_exceeded("the member did not answer in time")),
         }
+    }
+
+    /// The fingerprint of member `to` after the entry at `index`.
+    pub(crate) async fn fingerprint(
+        &self,
+        to: u64,
+        address: &str,
+        index: u64,
+    ) -> Result<FingerprintReply, Status> {
+        let mut client = self.reader(address)?;
+        let call = client.fingerprint(FingerprintRequest { cluster_id: self.cluster.clone(), to, index });
+        match tokio::time::timeout(READ_TIMEOUT, call).await {
+            Ok(reply) => Ok(reply?.into_inner()),
+            Err(_) => Err(Status::deadline_exceeded("the member did not answer in time")),
+        }
+    }
+
+    /// The parts of a new copy of the state of member `to`, on a connection of their own.
+    pub(crate) async fn copy_state(&self, to: u64, address: &str) -> Result<Streaming<SnapshotPart>, Status> {
+        let mut client = self.client(address).map_err(Status::unavailable)?;
+        let request = CopyStateRequest { cluster_id: self.cluster.clone(), to, from: self.member };
+        Ok(client.copy_state(request).await?.into_inner())
     }
 }
 
@@ -384,6 +419,10 @@ impl<A: Answer> RaftNetworkV2<C<A>> for Peer {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<C<A>>, StreamingError<C<A>>> {
+        if self.caller.comparisons.borrow().verdict == Verdict::Differs {
+            let reason = "the state of this member differs from that of the majority";
+            return Err(StreamingError::Unreachable(Unreachable::from_string(reason)));
+        }
         let client = self.client::<A>().map_err(StreamingError::from)?;
         let end = snapshot.meta.last_log_id.map_or(0, |last| last.index);
         let head: (Vote, SnapshotMeta) = (vote, snapshot.meta);
@@ -444,7 +483,13 @@ mod tests {
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = socket.local_addr().unwrap().to_string();
-        let caller = Arc::new(Caller::new("cluster".to_owned(), 1, Bearer::new("token"), None));
+        let caller = Arc::new(Caller::new(
+            "cluster".to_owned(),
+            1,
+            Bearer::new("token"),
+            None,
+            watch::Sender::default().subscribe(),
+        ));
         let mut peer = Peer { target: 2, address, caller, client: None, reopens: None };
         let began = Instant::now();
         for _ in 0..3 {

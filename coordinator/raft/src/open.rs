@@ -23,6 +23,8 @@ pub struct Opened<M: Machine, R: AsyncRuntime> {
     pub state_machine: StateMachine<M, R, RocksDisk>,
     /// Watches the index of the last applied entry.
     pub applied: watch::Receiver<u64>,
+    /// The format in `member.toml`.
+    pub format: u32,
 }
 
 /// Opens the data directory `dir` of a member, or creates it.
@@ -59,6 +61,7 @@ pub fn open<M: Machine, R: AsyncRuntime>(
             FileMark::create(&mark_path)?
         }
     });
+    let format = identity.format;
     if !identity.started {
         identity.start(dir)?;
     }
@@ -97,7 +100,7 @@ pub fn open<M: Machine, R: AsyncRuntime>(
     let (disk, state_machine) = open_state(&state_path, &log_path, &log, &lock, cluster, machine)?;
     let _ = state.set(disk.clone());
     let applied = state_machine.progress();
-    Ok(Opened { state: disk, log, state_machine, applied })
+    Ok(Opened { state: disk, log, state_machine, applied, format })
 }
 
 /// Checks that a log that ends at `last` still contains everything that was promised.

@@ -117,6 +117,13 @@ impl Outgoing {
         }
     }
 
+    /// The parts, as the answer to a member that has asked for them.
+    pub fn into_parts(self) -> ReceiverStream<SnapshotPart> {
+        let (sender, receiver) = mpsc::channel(4);
+        tokio::task::spawn_blocking(move || self.read(&sender, &AtomicU64::new(0)));
+        ReceiverStream::new(receiver)
+    }
+
     /// Reads the files and queues their parts, until the receiver of `sender` is dropped.
     fn read(self, sender: &mpsc::Sender<SnapshotPart>, counted: &AtomicU64) {
         let Self { cluster, to, head, files } = self;

@@ -5,10 +5,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::comparison::Verdict;
 use crate::layout::{self, Encoded};
 use crate::machine::Machine;
 use crate::node::{Node, ReadError};
 use crate::secret::PeerSecret;
+use crate::send_snapshot::Outgoing;
 use crate::snapshot::{ReceiveError, Receiver};
 use crate::state_machine::{StateMachine, check_copy};
 use crate::types::{SnapshotMeta, Tokio, Types, Vote};
@@ -17,9 +19,10 @@ use muster_proto::channel::{MESSAGE_BYTES_MAX, bearer_of};
 use muster_proto::raft::raft_server::{Raft as RaftApi, RaftServer};
 use muster_proto::raft::snapshot_part::Part as WirePart;
 use muster_proto::raft::{
-    ConfirmReply, ConfirmRequest, RaftMessage, ReadIndexReply, ReadIndexRequest, SnapshotPart,
+    ConfirmReply, ConfirmRequest, CopyStateRequest, FingerprintReply, FingerprintRequest, RaftMessage,
+    ReadIndexReply, ReadIndexRequest, SnapshotPart,
 };
-use muster_storage::{Checkpoint, RocksDisk};
+use muster_storage::{Checkpoint, NEWEST, RocksDisk};
 use openraft::raft::AppendEntriesRequest;
 use openraft::{Raft, Snapshot};
 use parking_lot::Mutex;
@@ -93,6 +96,7 @@ impl<M: Machine> Service<M> {
     fn decode<T: Encoded>(&self, message: &RaftMessage) -> Result<T, Status> {
         same_cluster(&self.cluster, &message.cluster_id)?;
         meant_for(self.member, message.to)?;
+        new_enough(&self.node, message)?;
         layout::decode(&message.payload)
             .map_err(|error| Status::invalid_argument(format!("cannot decode a message: {error}")))
     }
@@ -120,9 +124,21 @@ fn meant_for(mine: u64, to: u64) -> Result<(), Status> {
     Err(Status::failed_precondition(format!("this is member {mine}; the message is for member {to}")))
 }
 
+/// Checks that the sender can read the data of this member. A leader of an earlier release would decide on a
+/// state that its followers do not have.
+fn new_enough<M: Machine>(node: &Node<M>, message: &RaftMessage) -> Result<(), Status> {
+    if node.admits_format(message.format) {
+        return Ok(());
+    }
+    let (member, own) = (message.member, env!("CARGO_PKG_VERSION"));
+    Err(Status::failed_precondition(format!(
+        "member {member} is too old for this cluster; upgrade it to {own}"
+    )))
+}
+
 fn message<T: Encoded>(cluster: &str, member: u64, value: &T) -> Result<RaftMessage, Status> {
     let payload = layout::encode(value).map_err(|error| Status::internal(error.to_string()))?.into();
-    Ok(RaftMessage { cluster_id: cluster.to_owned(), member, payload, to: 0 })
+    Ok(RaftMessage { cluster_id: cluster.to_owned(), member, payload, to: 0, format: NEWEST })
 }
 
 fn stopped(error: impl std::fmt::Display) -> Status {
@@ -132,16 +148,20 @@ fn stopped(error: impl std::fmt::Display) -> Status {
 impl<M: Machine> RaftApi for Service<M> {
     type AppendStream = Pin<Box<dyn Stream<Item = Result<RaftMessage, Status>> + Send>>;
 
+    type CopyStateStream = Pin<Box<dyn Stream<Item = Result<SnapshotPart, Status>> + Send>>;
+
     async fn append(
         &self,
         request: Request<Streaming<RaftMessage>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
         self.admit(&request)?;
         let (cluster, member, heard) = (self.cluster.clone(), self.member, self.heard.clone());
+        let node = self.node.clone();
         let requests = request.into_inner().map(move |message| {
             let message = message?;
             same_cluster(&cluster, &message.cluster_id)?;
             meant_for(member, message.to)?;
+            new_enough(&node, &message)?;
             heard.now();
             layout::decode::<AppendEntriesRequest<C<M>>>(&message.payload)
                 .map_err(|error| Status::invalid_argument(format!("cannot decode log entries: {error}")))
@@ -185,7 +205,8 @@ impl<M: Machine> RaftApi for Service<M> {
     ) -> Result<Response<RaftMessage>, Status> {
         self.admit(&request)?;
         let (head, snapshot) =
-            receive(&self.disk, &self.cluster, self.member, &self.heard, request.into_inner()).await?;
+            receive(&self.disk, &self.cluster, self.member, || self.heard.now(), request.into_inner())
+                .await?;
         let (vote, meta): (Vote, SnapshotMeta) = layout::decode(&head).map_err(|error| {
             Status::invalid_argument(format!("cannot decode the metadata of a snapshot: {error}"))
         })?;
@@ -227,13 +248,43 @@ impl<M: Machine> RaftApi for Service<M> {
         meant_for(self.member, asked.to)?;
         Ok(Response::new(ConfirmReply { term: self.node.promised_term() }))
     }
+
+    async fn fingerprint(
+        &self,
+        request: Request<FingerprintRequest>,
+    ) -> Result<Response<FingerprintReply>, Status> {
+        self.admit(&request)?;
+        let asked = request.get_ref();
+        same_cluster(&self.cluster, &asked.cluster_id)?;
+        meant_for(self.member, asked.to)?;
+        let found = self.node.fingerprint_at(asked.index).await;
+        found.map(Response::new).ok_or_else(|| Status::not_found("this member has no digest of that entry"))
+    }
+
+    async fn copy_state(
+        &self,
+        request: Request<CopyStateRequest>,
+    ) -> Result<Response<Self::CopyStateStream>, Status> {
+        self.admit(&request)?;
+        let asked = request.get_ref();
+        same_cluster(&self.cluster, &asked.cluster_id)?;
+        meant_for(self.member, asked.to)?;
+        if self.node.verdict() == Verdict::Differs {
+            return Err(Status::failed_precondition("the state of this member differs too"));
+        }
+        let files = self.node.copy_state().await?.files;
+        let outgoing =
+            Outgoing { cluster: self.cluster.clone(), to: asked.from, head: bytes::Bytes::new(), files };
+        Ok(Response::new(Box::pin(outgoing.into_parts().map(Ok))))
+    }
 }
 
-async fn receive(
+/// Writes the parts of a copy beside `disk`. Returns its head and its files.
+pub(crate) async fn receive(
     disk: &RocksDisk,
     cluster: &str,
     member: u64,
-    heard: &Heard,
+    on_part: impl Fn(),
     mut parts: Streaming<SnapshotPart>,
 ) -> Result<(bytes::Bytes, Checkpoint), Status> {
     let refused = |error: ReceiveError| Status::data_loss(error.to_string());
@@ -245,7 +296,7 @@ async fn receive(
         match part.part {
             Some(WirePart::Head(bytes)) => head = Some(bytes),
             Some(WirePart::File(file)) => {
-                heard.now();
+                on_part();
                 receiver = tokio::task::spawn_blocking(move || receiver.take(file).map(|()| receiver))
                     .await
                     .map_err(|error| Status::internal(error.to_string()))?

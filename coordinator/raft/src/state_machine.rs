@@ -1,26 +1,24 @@
-//! openraft's state machine, based on a [`Machine`] and a [`Disk`]. One write without a sync
-//! contains the rows of many entries, the last applied log ID and the membership. After a crash,
-//! the end of the log is applied again.
+//! openraft's state machine, based on a [`Machine`] and a [`Disk`]. `applier` applies the entries.
 //!
 //! A snapshot is a copy of the store. Its metadata is read from the copy, never from memory. The
-//! digest of the rows is part of the same write as the rows. It is compared at every start and
-//! before a snapshot is installed.
+//! digest of the rows is compared at every start and before a snapshot is installed.
 
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Instant;
 
+use crate::applier::{Applier, Committed};
 use crate::layout::{self, Encoded};
-use crate::long_work::{LONG, MachineLock, aside};
-use crate::machine::{Machine, Rows, decode};
-use crate::types::{LogId, Membership, SnapshotMeta, Types};
+use crate::long_work::{LONG, aside};
+use crate::machine::{ChangedRows, Machine, Rows};
+use crate::types::{Entry, LogId, Membership, SnapshotMeta, Tokio, Types};
 use futures::{Stream, StreamExt};
 use muster_failpoint::{Point, hit};
 use muster_storage::{Change, Digest, Disk, FORMAT, StorageError, Table};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{AsyncRuntime, EntryPayload, OptionalSend, RaftSnapshotBuilder};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::watch;
 
 const FORMAT_KEY: &[u8] = b"format";
@@ -36,10 +34,8 @@ const ENTRIES_A_WRITE: usize = 512;
 /// Entries of this size, bytes, take long to apply. They may be the registrations of a hundred workers.
 const LONG_BYTES: usize = 128 << 10;
 
-type Committed<M, R> = io::Result<EntryResponder<Types<<M as Machine>::Replies, R>>>;
-
 type Snapshot<D> = openraft::Snapshot<
-    <<Types<(), crate::types::Tokio> as openraft::RaftTypeConfig>::LeaderId as openraft::vote::RaftLeaderId>::Committed,
+    <<Types<(), Tokio> as openraft::RaftTypeConfig>::LeaderId as openraft::vote::RaftLeaderId>::Committed,
     u64,
     openraft::BasicNode,
     <D as Disk>::Snapshot,
@@ -68,17 +64,14 @@ struct Shared<D: Disk> {
     cluster: String,
     /// The newest snapshot, created here or received.
     snapshot: Mutex<Option<(SnapshotMeta, D::Snapshot)>>,
+    /// Held while a snapshot is built or the state is replaced, so that no snapshot has the old state.
+    copying: Mutex<()>,
 }
 
 /// The state machine.
 pub struct StateMachine<M, R, D: Disk> {
     shared: Arc<Shared<D>>,
-    machine: Arc<RwLock<M>>,
-    rows: DiskRows<D>,
-    applied: Option<LogId>,
-    membership: Membership,
-    digest: Digest,
-    progress: watch::Sender<u64>,
+    applier: Arc<Mutex<Applier<M, D>>>,
     /// Whether the last entries took long. Small ones can too, such as the reports of a large gang.
     was_slow: bool,
     runtime: std::marker::PhantomData<fn() -> R>,
@@ -111,53 +104,70 @@ impl<M: Machine, R: AsyncRuntime, D: Disk> StateMachine<M, R, D> {
             ])
             .map_err(io)?;
         }
-        let mut this = Self {
-            rows: DiskRows(disk.clone()),
-            shared: Arc::new(Shared { disk, cluster: cluster.to_owned(), snapshot: Mutex::new(None) }),
-            machine,
-            applied: None,
-            membership: Membership::default(),
-            digest: Digest::default(),
-            progress: watch::Sender::new(0),
-            was_slow: false,
-            runtime: std::marker::PhantomData,
-        };
-        let machine = this.machine.clone();
-        this.restore(&mut machine.write()).map_err(|error| StorageError::DamagedState {
+        let applier = Applier::open(disk.clone(), machine).map_err(|error| StorageError::DamagedState {
             path: path.to_owned(),
             reason: error.to_string(),
         })?;
-        Ok(this)
+        let shared =
+            Shared { disk, cluster: cluster.to_owned(), snapshot: Mutex::new(None), copying: Mutex::new(()) };
+        Ok(Self {
+            shared: Arc::new(shared),
+            applier: Arc::new(Mutex::new(applier)),
+            was_slow: false,
+            runtime: std::marker::PhantomData,
+        })
+    }
+
+    /// A handle of the same state, which Raft owns.
+    pub(crate) fn downgrade(&self) -> WeakStateMachine<M, D> {
+        WeakStateMachine { shared: Arc::downgrade(&self.shared), applier: Arc::downgrade(&self.applier) }
+    }
+
+    /// Another handle holds the lock only while it replaces the state or stores a verdict.
+    pub(crate) fn applier(&self) -> MutexGuard<'_, Applier<M, D>> {
+        self.applier.try_lock().unwrap_or_else(|| aside(|| self.applier.lock()))
     }
 
     /// Watches the index of the last applied entry.
     #[must_use]
     pub fn progress(&self) -> watch::Receiver<u64> {
-        self.progress.subscribe()
+        self.applier().progress.subscribe()
     }
 
     /// The last applied entry.
     #[must_use]
     pub fn applied(&self) -> Option<LogId> {
-        self.applied
+        self.applier().applied
     }
 
-    fn restore(&mut self, machine: &mut M) -> io::Result<()> {
-        let disk = &self.shared.disk;
-        self.applied = read(disk.get(Table::Meta, APPLIED)?)?;
-        self.membership = read(disk.get(Table::Meta, MEMBERSHIP)?)?.unwrap_or_default();
-        let index = self.applied.map_or(0, |applied| applied.index);
-        self.digest = Digest::default();
-        let digest = &mut self.digest;
-        disk.scan(Table::Data, &[], Some(M::DIGEST_BELOW), &mut |key, value| {
-            digest.set(key, Some(value));
-            true
-        })?;
-        compare(disk.get(Table::Meta, DIGEST)?, digest)?;
-        tracing::info!(index, %digest, "state read");
-        machine.restore(&self.rows, index).map_err(|error| io::Error::other(error.to_string()))?;
-        self.progress.send_replace(index);
-        Ok(())
+    /// Changes the rows of a copy that no other member has. `change` gets the index of its last entry.
+    ///
+    /// # Errors
+    /// Disk errors.
+    pub fn migrate_copy(&self, change: impl FnOnce(&mut M, u64) -> ChangedRows) -> io::Result<()> {
+        self.applier().migrate(None, change)
+    }
+
+    /// Replaces the state by an older copy of another member, and applies the entries since then again, so
+    /// that Raft sees no change. `entries` reads them, from and to an index.
+    pub(crate) fn replace(
+        &self,
+        copy: D::Snapshot,
+        entries: impl FnOnce(u64, u64) -> io::Result<Vec<Entry>>,
+    ) -> Result<(), NotReplaced> {
+        let meta = read_meta::<D>(&copy, &self.shared.cluster).map_err(NotReplaced::Unchanged)?;
+        let end = meta.last_log_id.map_or(0, |last| last.index);
+        let _copying = self.shared.copying.lock();
+        let mut applier = self.applier.lock();
+        let since = entries(end + 1, applier.index()).map_err(NotReplaced::Unchanged)?;
+        if end + since.len() as u64 != applier.index() {
+            let reason = format!("the log does not continue the copy, which ends at entry {end}");
+            return Err(NotReplaced::Unchanged(io::Error::other(reason)));
+        }
+        applier.install(&copy).map_err(NotReplaced::Broken)?;
+        *self.shared.snapshot.lock() = Some((meta, copy));
+        let since = since.into_iter().map(|entry| Ok((entry, None))).collect();
+        applier.apply::<R>(since).map_err(NotReplaced::Broken)
     }
 
     fn bytes_of(chunk: &[Committed<M, R>]) -> usize {
@@ -167,80 +177,31 @@ impl<M: Machine, R: AsyncRuntime, D: Disk> StateMachine<M, R, D> {
         });
         sizes.sum()
     }
+}
 
-    /// Applies entries, writes their rows together, and answers their proposers.
-    fn apply_chunk(&mut self, chunk: Vec<Committed<M, R>>) -> io::Result<()> {
-        hit(Point::ApplyBefore)?;
-        let mut changes = Vec::new();
-        let mut answers = Vec::with_capacity(chunk.len());
-        let mut membership_changed = false;
-        for item in chunk {
-            let (entry, responder) = item?;
-            let id = entry.log_id;
-            let reply = match entry.payload {
-                EntryPayload::Blank => None,
-                EntryPayload::Membership(membership) => {
-                    self.membership = Membership::new(Some(id), membership);
-                    membership_changed = true;
-                    None
-                }
-                EntryPayload::Normal(blob) => {
-                    let batch: M::Batch = decode(&blob.0)?;
-                    let reads_rows = MachineLock(&*self.machine).read().needs_rows(&batch);
-                    if reads_rows && !changes.is_empty() {
-                        self.store(std::mem::take(&mut changes), membership_changed)?;
-                    }
-                    let applied = MachineLock(&*self.machine).write().apply(id.index, &batch, &self.rows);
-                    // `store` adds up to three changes.
-                    changes.reserve(applied.rows.len() + 3);
-                    changes.extend(applied.rows.into_iter().map(|(key, value)| match value {
-                        Some(value) => Change::Put(Table::Data, key, value),
-                        None => Change::Delete(Table::Data, key),
-                    }));
-                    Some(applied.replies)
-                }
-            };
-            self.applied = Some(id);
-            if let Some(responder) = responder {
-                answers.push((responder, reply));
-            }
-        }
-        self.store(changes, membership_changed)?;
-        if let Some(applied) = &self.applied {
-            MachineLock(&*self.machine).write().stored(applied.index);
-            self.progress.send_replace(applied.index);
-        }
-        hit(Point::ApplyReplyBefore)?;
-        for (responder, reply) in answers {
-            responder.send(reply);
-        }
-        Ok(())
-    }
+/// Does not keep the state machine, so that those who watch it learn of its end.
+pub(crate) struct WeakStateMachine<M, D: Disk> {
+    shared: Weak<Shared<D>>,
+    applier: Weak<Mutex<Applier<M, D>>>,
+}
 
-    /// Writes the rows of the entries that were applied, together with the resulting log position.
-    fn store(&mut self, mut changes: Vec<Change>, membership_changed: bool) -> io::Result<()> {
-        hit(Point::ApplyAfter)?;
-        for change in &changes {
-            match change {
-                Change::Put(Table::Data, key, value) if key.as_slice() < M::DIGEST_BELOW => {
-                    self.digest.set(key, Some(value));
-                }
-                Change::Delete(Table::Data, key) if key.as_slice() < M::DIGEST_BELOW => {
-                    self.digest.set(key, None)
-                }
-                _ => {}
-            }
-        }
-        let disk = &self.shared.disk;
-        changes.push(Change::Put(Table::Meta, DIGEST.to_vec(), self.digest.bytes()));
-        if let Some(applied) = &self.applied {
-            changes.push(put(APPLIED, applied)?);
-        }
-        if membership_changed {
-            changes.push(put(MEMBERSHIP, &self.membership)?);
-        }
-        disk.write(changes)
+impl<M, D: Disk> WeakStateMachine<M, D> {
+    /// `None` after Raft has stopped.
+    pub fn upgrade(&self) -> Option<StateMachine<M, Tokio, D>> {
+        let (shared, applier) = (self.shared.upgrade()?, self.applier.upgrade()?);
+        Some(StateMachine { shared, applier, was_slow: false, runtime: std::marker::PhantomData })
     }
+}
+
+/// Why a state was not replaced.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NotReplaced {
+    /// Another copy may work.
+    #[error(transparent)]
+    Unchanged(io::Error),
+    /// The state is not at the position that Raft knows, so the member has to stop.
+    #[error(transparent)]
+    Broken(io::Error),
 }
 
 pub(crate) fn put<T: Encoded>(key: &[u8], value: &T) -> io::Result<Change> {
@@ -252,7 +213,7 @@ pub(crate) fn read<T: Encoded>(bytes: Option<Vec<u8>>) -> io::Result<Option<T>> 
 }
 
 /// Checks that the rows are those that were written. A store without a digest is accepted.
-fn compare(stored: Option<Vec<u8>>, found: &Digest) -> io::Result<()> {
+pub(crate) fn compare(stored: Option<Vec<u8>>, found: &Digest) -> io::Result<()> {
     match stored {
         Some(stored) if stored != found.bytes() => {
             Err(io::Error::new(io::ErrorKind::InvalidData, "rows are missing or changed: the digest differs"))
@@ -309,7 +270,8 @@ impl<M: Machine, R: AsyncRuntime, D: Disk> RaftStateMachine<Types<M::Replies, R>
     type SnapshotBuilder = Builder<R, D>;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, Membership), io::Error> {
-        Ok((self.applied, self.membership.clone()))
+        let applier = self.applier();
+        Ok((applier.applied, applier.membership.clone()))
     }
 
     async fn apply<S>(&mut self, entries: S) -> Result<(), io::Error>
@@ -320,7 +282,8 @@ impl<M: Machine, R: AsyncRuntime, D: Disk> RaftStateMachine<Types<M::Replies, R>
         while let Some(chunk) = chunks.next().await {
             let is_long = self.was_slow || Self::bytes_of(&chunk) > LONG_BYTES;
             let began = Instant::now();
-            let applied = if is_long { aside(|| self.apply_chunk(chunk)) } else { self.apply_chunk(chunk) };
+            let apply = || self.applier().apply::<R>(chunk);
+            let applied = if is_long { aside(apply) } else { apply() };
             applied?;
             self.was_slow = began.elapsed() > LONG;
         }
@@ -343,14 +306,8 @@ impl<M: Machine, R: AsyncRuntime, D: Disk> RaftStateMachine<Types<M::Replies, R>
                 "the metadata of a snapshot is {found}, but its sender announced {meta}"
             )));
         }
-        aside(|| -> io::Result<()> {
-            // Under the lock, so that readers see either the old state with the old rows or the new
-            // state with the new rows.
-            let machine = self.machine.clone();
-            let mut machine = machine.write();
-            shared.disk.install(&snapshot)?;
-            self.restore(&mut machine)
-        })?;
+        let mut applier = self.applier();
+        aside(|| applier.install(&snapshot))?;
         *shared.snapshot.lock() = Some((found, snapshot));
         Ok(())
     }
@@ -371,13 +328,14 @@ impl<A: crate::machine::Answer, R: AsyncRuntime, D: Disk> RaftSnapshotBuilder<Ty
 
     async fn build_snapshot(&mut self) -> Result<Snapshot<D>, io::Error> {
         let shared = self.shared.clone();
-        let (meta, snapshot) = blocking::<R, D, _>(move || {
+        blocking::<R, D, _>(move || {
+            let _copying = shared.copying.lock();
             let snapshot = shared.disk.checkpoint()?;
-            Ok((read_meta::<D>(&snapshot, &shared.cluster)?, snapshot))
+            let meta = read_meta::<D>(&snapshot, &shared.cluster)?;
+            *shared.snapshot.lock() = Some((meta.clone(), snapshot.clone()));
+            Ok(openraft::Snapshot { meta, snapshot })
         })
-        .await?;
-        *self.shared.snapshot.lock() = Some((meta.clone(), snapshot.clone()));
-        Ok(openraft::Snapshot { meta, snapshot })
+        .await
     }
 }
 

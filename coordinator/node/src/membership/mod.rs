@@ -3,6 +3,7 @@
 pub mod absences;
 pub mod certificate_ends;
 pub mod changes;
+pub mod comparisons;
 pub mod leaderless;
 pub mod machine_certificate;
 pub mod majority;

@@ -5,9 +5,9 @@ use crate::forward::Forward;
 use crate::peers::Peers;
 use crate::store::Store;
 use crate::store::outage::Outage;
-use muster_proto::member::{Silence, StandingReply, StandingRequest};
+use muster_proto::member::{Silence, StandingReply, StandingRequest, StateVerdict};
 use muster_proto::tls::{Fault, ends_first, is_ending};
-use muster_raft::{Member, Role};
+use muster_raft::{Member, Role, Verdict};
 use muster_storage::util::clock::wall_ms;
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -65,6 +65,17 @@ pub fn own(forward: &Forward, store: &Store) -> StandingReply {
         settings: std::collections::HashMap::new(),
         boot: BOOT.clone(),
         served_sessions: None,
+        state_verdict: state_verdict(node.verdict()).into(),
+        replaced_state: node.replaced_state().map(|path| path.display().to_string()).unwrap_or_default(),
+    }
+}
+
+fn state_verdict(verdict: Verdict) -> StateVerdict {
+    match verdict {
+        Verdict::Agrees => StateVerdict::Agrees,
+        Verdict::Migrated => StateVerdict::Migrated,
+        Verdict::Differs => StateVerdict::Differs,
+        Verdict::NoMajority => StateVerdict::NoMajority,
     }
 }
 

@@ -153,7 +153,7 @@ impl<A: Answer, R: AsyncRuntime, D: Disk> LogStore<A, R, D> {
 
     /// Entries from `start` (inclusive) to `end` (exclusive), up to about `bytes` bytes. Returns at
     /// least one entry if there is any.
-    fn read(&self, start: u64, end: u64, bytes: usize) -> io::Result<Vec<Entry>> {
+    pub(crate) fn read(&self, start: u64, end: u64, bytes: usize) -> io::Result<Vec<Entry>> {
         if start >= end {
             return Ok(Vec::new());
         }

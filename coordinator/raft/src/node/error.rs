@@ -2,6 +2,7 @@
 
 use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
 
+use crate::comparison::Verdict;
 use crate::machine::Answer;
 use crate::types::{Tokio, Types};
 use muster_storage::StorageError;
@@ -50,6 +51,8 @@ pub enum ReadError {
     LeaderUnreachable { reason: String },
     #[error("no majority answers")]
     NoQuorum,
+    #[error("the state of this member is in doubt")]
+    InDoubt(Verdict),
     #[error("this member stopped: {reason}")]
     Fatal { reason: String },
 }

@@ -9,20 +9,26 @@
 //! - `transfer`: leadership transfer
 //! - `status`: status of all members
 //! - `snapshot`: copies of the state
+//! - `compare`, `replace`: comparisons of the members' states, and the repair of this one
+//! - `unstarted`: the phase before Raft runs
 //! - `error`: errors
 
+mod compare;
 mod config;
 mod confirm;
 mod distance;
 mod error;
 mod membership;
 mod propose;
+mod replace;
 mod snapshot;
 mod status;
 mod transfer;
+mod unstarted;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -33,18 +39,19 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use crate::comparison::Comparisons;
 use crate::log_store::LogStore;
 use crate::long_work::MachineLock;
 use crate::machine::{Machine, Rows};
 use crate::network::{Caller, Network};
-use crate::open::{Opened, open};
+use crate::open::Opened;
 use crate::service::{Heard, Server, Service};
-use crate::state_machine::{DiskRows, StateMachine};
+use crate::state_machine::{DiskRows, StateMachine, WeakStateMachine};
 use crate::types::{Tokio, Types};
 use crate::{elections, heartbeats, purge};
 use confirm::Confirmer;
 use muster_proto::supervise;
-use muster_storage::RocksDisk;
+use muster_storage::{NEWEST, RocksDisk};
 
 pub use config::Config;
 pub use error::{Leader, MembershipError, ProposeError, ReadError, StartError};
@@ -52,6 +59,7 @@ pub use propose::ENTRY_BYTES_MAX;
 pub use snapshot::Copy;
 pub use status::{Member, Peer, Role, Status};
 pub use transfer::Transfer;
+pub use unstarted::Unstarted;
 
 type C<M> = Types<<M as Machine>::Replies, Tokio>;
 type Sm<M> = StateMachine<M, Tokio, RocksDisk>;
@@ -63,7 +71,11 @@ struct Inner<M: Machine> {
     config: Config,
     state: Arc<RocksDisk>,
     log: LogStore<M::Replies, Tokio, RocksDisk>,
+    state_machine: WeakStateMachine<M, RocksDisk>,
     applied: watch::Receiver<u64>,
+    comparisons: watch::Receiver<Comparisons>,
+    /// Whether members of earlier releases are refused.
+    is_newest: AtomicBool,
     status: watch::Receiver<Status>,
     sync_thread: Mutex<Option<JoinHandle<()>>>,
     /// Allows one membership change at a time. A change is two entries, and no other change may be
@@ -93,20 +105,26 @@ impl<M: Machine> Node<M> {
     /// # Errors
     /// The directory must not be used, see `StorageError`, or Raft does not start.
     pub async fn start(config: Config, machine: Arc<RwLock<M>>) -> Result<Self, StartError> {
+        Self::run(Unstarted::open(config, machine).await?).await
+    }
+
+    /// Starts Raft on an open data directory.
+    ///
+    /// # Errors
+    /// Raft does not start.
+    pub async fn run(unstarted: Unstarted<M>) -> Result<Self, StartError> {
+        let Unstarted { config, machine, opened } = unstarted;
+        let Opened { state, log, state_machine, applied, format } = opened;
         let raft_config = Arc::new(config.raft().validate()?);
-        let Opened { state, log, state_machine, applied } = {
-            let (config, machine) = (config.clone(), machine.clone());
-            let opened = tokio::task::spawn_blocking(move || {
-                open(&config.dir, &config.cluster, config.member, machine)
-            });
-            opened.await.map_err(|error| StartError::Raft { reason: error.to_string() })??
-        };
+        let comparisons = state_machine.applier().comparisons.subscribe();
+        let weak_state_machine = state_machine.downgrade();
         let thread = crate::sync::spawn(log.syncer()).map_err(StartError::Thread)?;
         let caller = Arc::new(Caller::new(
             config.cluster.clone(),
             config.member,
             config.secret.bearer(),
             config.tls.clone(),
+            comparisons.clone(),
         ));
         let raft = Raft::new(
             config.member,
@@ -134,14 +152,17 @@ impl<M: Machine> Node<M> {
             Confirmer::spawn(&mut callers, raft.clone(), caller.clone(), config.member, config.election.1);
         let sync_thread = Mutex::new(Some(thread));
         let changing = tokio::sync::Mutex::default();
-        Ok(Self(Arc::new(Inner {
+        let node = Self(Arc::new(Inner {
             raft,
             machine,
             caller,
             config,
             state,
             log,
+            state_machine: weak_state_machine,
             applied,
+            comparisons,
+            is_newest: AtomicBool::new(format >= NEWEST),
             status,
             sync_thread,
             changing,
@@ -149,7 +170,23 @@ impl<M: Machine> Node<M> {
             confirmer,
             callers: callers.into(),
             stopping: CancellationToken::new(),
-        })))
+        }));
+        node.0
+            .callers
+            .lock()
+            .await
+            .spawn(supervise::vital("raft_comparisons", node.clone().compare_states()));
+        Ok(node)
+    }
+
+    /// From now on, this member neither follows nor elects one of an earlier release.
+    pub fn refuse_older_members(&self) {
+        self.0.is_newest.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a member whose program knows this format may call.
+    pub(crate) fn admits_format(&self, format: u32) -> bool {
+        format >= NEWEST || !self.0.is_newest.load(Ordering::Relaxed)
     }
 
     /// The gRPC service for other members, to be added to the member's server.

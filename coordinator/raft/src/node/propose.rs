@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use muster_format::Format;
-use muster_format::Kind;
 use openraft::errors::{ClientWriteError, Fatal, ForwardReason, RaftError};
 use openraft::impls::OneshotResponder;
 use openraft::raft::ClientWriteResponse;
@@ -28,7 +26,7 @@ impl<M: Machine> Node<M> {
     /// # Errors
     /// Those of [`ProposeError`].
     pub async fn propose(&self, batch: &M::Batch) -> Result<M::Replies, ProposeError> {
-        self.propose_in(None, batch, Format::Tagged).await
+        self.propose_in(None, batch).await
     }
 
     /// Like [`Node::propose`], but only while this member leads `term`: a leader's decision from
@@ -38,13 +36,8 @@ impl<M: Machine> Node<M> {
     /// # Errors
     /// Those of [`ProposeError`]. [`ProposeError::NotLeader`] also if this member leads again in
     /// another term.
-    pub async fn propose_in(
-        &self,
-        term: Option<u64>,
-        batch: &M::Batch,
-        format: Format,
-    ) -> Result<M::Replies, ProposeError> {
-        let bytes = bytes::Bytes::from(format.encode(Kind::Message, batch));
+    pub async fn propose_in(&self, term: Option<u64>, batch: &M::Batch) -> Result<M::Replies, ProposeError> {
+        let bytes = bytes::Bytes::from(muster_format::encode(batch));
         if bytes.len() > ENTRY_BYTES_MAX {
             return Err(ProposeError::TooLarge { bytes: bytes.len(), limit: ENTRY_BYTES_MAX });
         }
@@ -117,7 +110,10 @@ impl<M: Machine> Node<M> {
     pub async fn linearizable_read_index(&self) -> Result<u64, ReadError> {
         let index = self.leader_read_index().await?;
         self.wait_applied(index).await?;
-        Ok(index)
+        match self.verdict() {
+            verdict if verdict.is_in_doubt() => Err(ReadError::InDoubt(verdict)),
+            _ => Ok(index),
+        }
     }
 
     /// The index of [`Node::confirm_leadership`] on the leader. It proves that this member reaches a leader

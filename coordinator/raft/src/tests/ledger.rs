@@ -17,6 +17,13 @@ pub type Write = (u64, u64);
 #[derive(Debug, Clone, Serialize, Deserialize, Stored)]
 pub struct Writes(pub Vec<Write>);
 
+impl Writes {
+    /// The members compare their states after it.
+    pub fn comparison() -> Self {
+        Self(vec![(u64::MAX, 0)])
+    }
+}
+
 /// The writes that any member ever applied, by log index.
 pub type History = Arc<Mutex<BTreeMap<u64, Vec<Write>>>>;
 
@@ -59,6 +66,10 @@ impl Machine for Ledger {
         self.applied = index;
         rows.push((DIGEST.to_vec(), Some(self.digest.to_vec())));
         Applied { replies, rows }
+    }
+
+    fn is_comparison(batch: &Writes) -> bool {
+        batch.0 == Writes::comparison().0
     }
 
     fn stored(&mut self, index: u64) {

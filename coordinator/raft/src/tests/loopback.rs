@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_format::Format;
 use parking_lot::RwLock;
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
@@ -356,7 +355,7 @@ async fn proposal_of_an_earlier_term_of_the_same_leader_is_rejected() {
     let leader = cluster.leader(0).await;
     let node = cluster.node(leader).clone();
     let term = node.status().borrow().term;
-    node.propose_in(Some(term), &Writes(vec![(1, 1)]), Format::Tagged).await.expect("its own term");
+    node.propose_in(Some(term), &Writes(vec![(1, 1)])).await.expect("its own term");
 
     let other = leader % 3 + 1;
     node.transfer_leader(Some(other)).await.expect("it takes over");
@@ -366,11 +365,9 @@ async fn proposal_of_an_earlier_term_of_the_same_leader_is_rejected() {
     let again = node.status().wait_for(|status| status.role == Role::Leader).await.expect("status").term;
     assert!(again > term);
 
-    let late = node.propose_in(Some(term), &Writes(vec![(1, 2)]), Format::Tagged).await;
+    let late = node.propose_in(Some(term), &Writes(vec![(1, 2)])).await;
     assert!(matches!(late, Err(ProposeError::NotLeader { .. })), "{late:?}");
-    node.propose_in(Some(again), &Writes(vec![(1, 3)]), Format::Tagged)
-        .await
-        .expect("the term that it leads");
+    node.propose_in(Some(again), &Writes(vec![(1, 3)])).await.expect("the term that it leads");
     let written: Vec<_> = node.machine().read().writes.keys().copied().collect();
     assert_eq!(written, [(1, 1), (1, 3)]);
     for member in 1..=3 {

@@ -2,6 +2,7 @@
 //! members over loopback.
 
 mod committed;
+mod compared;
 mod crash;
 mod crash_child;
 mod damage;

@@ -195,12 +195,12 @@ async fn newer_format_is_rejected_in_every_file() {
     // In `member.toml`.
     let file = dir.path().join("member.toml");
     let right = fs::read_to_string(&file).expect("read");
-    let newer = right.replace(&format!("format = {known}"), "format = 7");
+    let newer = right.replace(&format!("format = {}", muster_storage::NEWEST), "format = 99");
     assert_ne!(right, newer);
     fs::write(&file, newer).expect("write");
     let error = restart(&config).await.expect_err("refused");
     assert!(
-        matches!(&error, StorageError::NewerFormat { path, found, .. } if *path == file && *found == 7),
+        matches!(&error, StorageError::NewerFormat { path, found, .. } if *path == file && *found == 99),
         "{error}"
     );
     assert!(error.hint().contains("binary at least as new"));

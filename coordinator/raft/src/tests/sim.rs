@@ -9,8 +9,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use muster_format::Format;
-use muster_format::Kind;
 use openraft::AsyncRuntime;
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::TypeConfigExt;
@@ -41,7 +39,7 @@ pub(super) type Acknowledged = Arc<Mutex<BTreeSet<Write>>>;
 /// acknowledged.
 pub(super) async fn client(world: Arc<World>, id: u64, acknowledged: Acknowledged, stop: Arc<AtomicBool>) {
     for number in 0.. {
-        let bytes = Blob(Format::Tagged.encode(Kind::Message, &Writes(vec![(id, number)])).into());
+        let bytes = Blob(muster_format::encode(&Writes(vec![(id, number)])).into());
         let mut at = world.any().unwrap_or(1);
         loop {
             if stop.load(Ordering::Relaxed) {

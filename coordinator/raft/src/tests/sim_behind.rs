@@ -4,8 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use muster_format::Format;
-use muster_format::Kind;
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::TypeConfigExt;
 use openraft::{AsyncRuntime, BasicNode};
@@ -57,7 +55,7 @@ fn leader_takes_writes_with_a_round_trip_of_250_ms() {
             a_leader(&world).await;
             for number in 0..20 {
                 C::sleep(Duration::from_secs(2)).await;
-                let bytes = Blob(Format::Tagged.encode(Kind::Message, &Writes(vec![(1, number)])).into());
+                let bytes = Blob(muster_format::encode(&Writes(vec![(1, number)])).into());
                 let written = a_leader(&world).await.raft.client_write(bytes).await;
                 assert!(written.is_ok(), "seed {seed}, write {number}: {:?}", written.err());
             }

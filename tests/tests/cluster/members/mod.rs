@@ -1,6 +1,7 @@
 //! Members under faults and in operation.
 
 pub mod backups;
+pub mod compared_states;
 pub mod crash;
 pub mod dev;
 pub mod disk;
