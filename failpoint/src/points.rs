@@ -126,8 +126,8 @@ points! {
     Migration: {
         VersionRaiseBefore = "version.raise.before",
         VersionRaiseAfter = "version.raise.after",
-        RowsRewriteBefore = "rows.rewrite.before",
-        RowsRewriteAfter = "rows.rewrite.after",
+        MigrationBefore = "migration.before",
+        MigrationAfter = "migration.after",
     }
     Member: {
         ProposeBefore = "propose.before",

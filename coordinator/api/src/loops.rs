@@ -85,14 +85,15 @@ impl Loops {
     }
 
     /// `known`: the addresses of other members in the configuration.
-    pub fn start_membership(&self, standing: &Standing, known: Vec<String>, is_upgraded: bool) {
+    pub fn start_membership(&self, standing: &Standing, known: Vec<String>) {
         self.start_with("member_removal", standing.clone(), move |forward, standing| {
             standing.watch(forward.node().clone(), forward.peers().clone(), known.clone())
         });
         self.start("unreachable_members", |forward| unreachable::run(forward.node().clone()));
         self.start("absences", absences::run);
         self.start_with("leaderless", self.dir.clone(), leaderless::run);
-        self.start_with("cluster_version", is_upgraded, versions::run);
+        self.start("comparisons", muster_node::membership::comparisons::run);
+        self.start("cluster_version", versions::run);
         self.start_with("directory_format", self.dir.clone(), versions::mark_directory);
     }
 

@@ -13,12 +13,15 @@ use muster_model::command::{Batch, Command};
 use muster_model::cost::budget::usd;
 use muster_model::event::Event;
 use muster_model::reply::Replies;
-use muster_model::time::Tick;
-use muster_raft::{Applied, Machine, RestoreError, Rows};
-use muster_state::{Changes, Delta, Entry, State};
-use muster_storage::util::clock::boot_ms;
+use muster_model::row_key::Key;
+use muster_model::time::{Tick, Wall};
+use muster_raft::{Applied, ChangedRows, Machine, RestoreError, Rows};
+use muster_state::stored::FIRST_VERSION;
+use muster_state::{Changes, Delta, Entry, Row, State};
+use muster_storage::util::clock::{boot_ms, wall_ms};
 use muster_storage::{keys, rows};
 use muster_telemetry::traces::Tracker;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -69,6 +72,11 @@ impl CoreMachine {
             traces: Tracker::default(),
             learnt: Learnt::default(),
         }
+    }
+
+    /// An empty state that publishes to no leader and no watcher.
+    pub(crate) fn unwatched() -> Self {
+        Self::new(Arc::default(), LeaderHandle::channel().0)
     }
 
     /// Also passes ended attempts and jobs to `traces`.
@@ -133,6 +141,12 @@ impl CoreMachine {
         }
     }
 
+    /// Migrates a state from before the baseline that ends with the entry `index`. Returns its rows.
+    pub(crate) fn migrate(&mut self, index: u64) -> ChangedRows {
+        let mut changes = self.state.migrate(index, Wall(wall_ms())).changes;
+        changed_rows(&self.state, &mut changes)
+    }
+
     /// Logs spent budgets and attempts with idle GPUs as warnings, on the leader only.
     fn warn(&self, events: &[Event]) {
         for event in events.iter().filter(|_| self.leading) {
@@ -160,12 +174,45 @@ fn points(command: &Command) -> (Option<Point>, Option<Point>) {
         Command::ApplyPlan { .. } => (Some(Point::LeaseGrantBefore), Some(Point::LeaseGrantAfter)),
         Command::Reports { .. } => (Some(Point::ResultAcceptBefore), Some(Point::ResultAcceptAfter)),
         Command::Register { .. } => (Some(Point::SessionRegister), None),
-        Command::SetVersion { version } if version.rules().is_tagged() => {
-            (Some(Point::VersionRaiseBefore), Some(Point::VersionRaiseAfter))
-        }
-        Command::RewriteRows { .. } => (Some(Point::RowsRewriteBefore), Some(Point::RowsRewriteAfter)),
+        Command::SetVersion { .. } => (Some(Point::VersionRaiseBefore), Some(Point::VersionRaiseAfter)),
         _ => (None, None),
     }
+}
+
+/// The rows to write for these changes, with those of the history.
+fn changed_rows(state: &State, changes: &mut Changes) -> ChangedRows {
+    let count = changes.keys.len() + changes.history.len() + changes.audit.len();
+    let mut touched: ChangedRows = Vec::with_capacity(count);
+    for key in changes.keys.iter().chain(&std::mem::take(&mut changes.rewritten)) {
+        touched.push((keys::encode(key), state.row(key).map(|row| rows::encode(&row))));
+    }
+    touched.extend(
+        changes
+            .history
+            .iter()
+            .map(|ended| (keys::history(ended.at, ended.number), Some(rows::encode(ended)))),
+    );
+    for event in std::mem::take(&mut changes.job_events) {
+        touched.push((keys::job_event(event.number), Some(rows::encode(&event))));
+        let old = event.number.checked_sub(JOB_EVENTS_MAX).filter(|old| *old > 0);
+        touched.extend(old.map(|old| (keys::job_event(old), None)));
+    }
+    for event in &changes.cluster_events {
+        touched.push((keys::event(event.number), Some(rows::encode(event))));
+        let old = event.number.checked_sub(EVENTS_MAX).filter(|old| *old > 0);
+        touched.extend(old.map(|old| (keys::event(old), None)));
+    }
+    touched.extend(
+        std::mem::take(&mut changes.audit)
+            .into_iter()
+            .map(|(number, row)| (keys::audit(number), row.map(|row| rows::encode(&row)))),
+    );
+    touched.extend(
+        std::mem::take(&mut changes.archives)
+            .into_iter()
+            .map(|(job, rows)| (keys::archive(job), rows.map(|rows| rows::encode(&rows)))),
+    );
+    touched
 }
 
 impl Machine for CoreMachine {
@@ -204,43 +251,26 @@ impl Machine for CoreMachine {
         if gateway_table::is_changed(&self.state, &changes, index) {
             self.table_version = index.max(1);
         }
-        let count = changes.keys.len() + changes.history.len() + changes.audit.len();
-        let mut touched: Vec<(Vec<u8>, Option<Vec<u8>>)> = Vec::with_capacity(count);
-        let format = self.state.rules().format();
-        for key in changes.keys.iter().chain(&std::mem::take(&mut changes.rewritten)) {
-            touched.push((keys::encode(key), self.state.row(key).map(|row| rows::encode(format, &row))));
-        }
-        touched.extend(
-            changes
-                .history
-                .iter()
-                .map(|ended| (keys::history(ended.at, ended.number), Some(rows::encode(format, ended)))),
-        );
-        for event in std::mem::take(&mut changes.job_events) {
-            touched.push((keys::job_event(event.number), Some(rows::encode(format, &event))));
-            let old = event.number.checked_sub(JOB_EVENTS_MAX).filter(|old| *old > 0);
-            touched.extend(old.map(|old| (keys::job_event(old), None)));
-        }
-        for event in &changes.cluster_events {
-            touched.push((keys::event(event.number), Some(rows::encode(format, event))));
-            let old = event.number.checked_sub(EVENTS_MAX).filter(|old| *old > 0);
-            touched.extend(old.map(|old| (keys::event(old), None)));
-        }
-        touched.extend(
-            std::mem::take(&mut changes.audit)
-                .into_iter()
-                .map(|(number, row)| (keys::audit(number), row.map(|row| rows::encode(format, &row)))),
-        );
-        touched.extend(
-            std::mem::take(&mut changes.archives)
-                .into_iter()
-                .map(|(job, rows)| (keys::archive(job), rows.map(|rows| rows::encode(format, &rows)))),
-        );
+        let rows = changed_rows(&self.state, &mut changes);
         // From here on, only the keys and the leader's hints are needed.
         changes.history.clear();
         changes.cluster_events.clear();
         self.changes.append(changes);
-        Applied { replies, rows: touched }
+        Applied { replies, rows }
+    }
+
+    fn is_comparison(batch: &Batch) -> bool {
+        batch.commands.iter().any(|command| matches!(command, Command::CompareStates))
+    }
+
+    fn check(&self, batch: &Batch) -> io::Result<()> {
+        if !self.state.is_blank() || matches!(batch.commands.first(), Some(Command::Bootstrap { .. })) {
+            return Ok(());
+        }
+        Err(io::Error::other(
+            "the log begins with entries of an earlier release, which this program would apply differently; \
+             finish the upgrade of the other members, then replace this one",
+        ))
     }
 
     fn stored(&mut self, _index: u64) {
@@ -267,6 +297,9 @@ impl Machine for CoreMachine {
         })?;
         if let Some(bad) = bad {
             return Err(bad);
+        }
+        if !all.is_empty() && !all.iter().any(|(key, _)| *key == Key::Version) {
+            all.push((Key::Version, Row::Version(FIRST_VERSION)));
         }
         self.state = State::restore(all.into_iter())
             .map_err(|error| RestoreError::BadRow { key: Vec::new(), reason: error.to_string() })?;

@@ -6,15 +6,14 @@ use muster_documents::NoMajority;
 use muster_job_file::SpecErrors;
 use muster_model::access::secret::SecretFault;
 use muster_model::automation::definition::DefinitionFault;
-use muster_model::compat::version::ClusterVersion;
-use muster_model::compat::version::UPGRADE_FIRST;
+use muster_model::compat::version::{ClusterVersion, LAST_RELEASE};
 use muster_model::queues::queue::QueueFault;
 use muster_model::queues::reservation::ReservationFault;
 use muster_model::reply::Rejection;
 use muster_model::services::route::RoutingFault;
 use muster_model::services::service_rows::ServiceFault;
 use muster_proto::convert::{BadBytes, BadTarget};
-use muster_raft::{MembershipError, ProposeError, ReadError};
+use muster_raft::{MembershipError, ProposeError, ReadError, Verdict};
 use muster_security::TokenError;
 use muster_security::access::Forbidden;
 use muster_security::oidc::LoginError;
@@ -126,6 +125,8 @@ pub enum ApiError {
     /// No leader can be elected before members return.
     #[error("{0}")]
     NoMajority(NoMajority),
+    #[error("this member answers no reads: {}", doubt(*.0))]
+    StateInDoubt(Verdict),
     /// A change that failed after a leader may have written it to its log.
     #[error("{0}")]
     Unconfirmed(Box<ApiError>),
@@ -140,12 +141,15 @@ pub enum ApiError {
     /// A new member at a loopback address, in a cluster of other machines.
     #[error("the other members are on other machines, which cannot reach {0}")]
     LocalAddress(String),
-    #[error("this needs cluster version {needed}, but the cluster has version {version}: {reason}")]
-    ClusterTooOld { needed: ClusterVersion, version: ClusterVersion, reason: String },
+    #[error("no member can join during this upgrade: {0}")]
+    UpgradeUnderWay(String),
     #[error("a member with program version {program} cannot join: the cluster has version {needed}")]
     MemberTooOld { program: String, needed: ClusterVersion },
-    #[error("version {0} cannot run beside {own}; {UPGRADE_FIRST}", own = env!("CARGO_PKG_VERSION"))]
-    ProgramTooOld(String),
+    #[error(
+        "{name} runs version {program}, but members of {own} need {LAST_RELEASE} or later",
+        own = env!("CARGO_PKG_VERSION")
+    )]
+    ProgramTooOld { name: String, program: String },
     #[error("the cluster has {members} members; the maximum is {limit}")]
     GroupFull { members: usize, limit: usize },
     #[error("this cluster is not marked as staging, and a drill causes a real fault in it")]
@@ -228,6 +232,7 @@ impl ApiError {
             Self::SecretInUse { .. } => "SECRET_IN_USE",
             Self::DiskFull(_) => "DISK_FULL",
             Self::NoLeader(_) | Self::NoMajority(_) => "NO_LEADER",
+            Self::StateInDoubt(_) => "STATE_IN_DOUBT",
             Self::Unconfirmed(error) => error.code(),
             Self::Stopped(_) => "UNAVAILABLE",
             Self::Store(_) => "STORE_FAILED",
@@ -236,8 +241,8 @@ impl ApiError {
             Self::AddressTaken { .. } => "ADDRESS_TAKEN",
             Self::LocalAddress(_) => "BAD_ADDRESS",
             Self::GroupFull { .. } => "TOO_MANY_MEMBERS",
-            Self::ClusterTooOld { .. } => "CLUSTER_TOO_OLD",
-            Self::MemberTooOld { .. } | Self::ProgramTooOld(_) => "MEMBER_TOO_OLD",
+            Self::UpgradeUnderWay(_) => "CLUSTER_TOO_OLD",
+            Self::MemberTooOld { .. } | Self::ProgramTooOld { .. } => "MEMBER_TOO_OLD",
             Self::NotStaging => "NOT_STAGING",
             Self::Drill(_) => "DRILL_REFUSED",
             Self::NotRestarted { .. } => "NOT_RESTARTED",
@@ -392,8 +397,12 @@ impl ApiError {
             Self::NotRestarted { .. } => {
                 "correct the cause, then repeat the command; a member that rejects it continues to run"
             }
-            Self::ClusterTooOld { .. } => "upgrade all members and workers, then try again in a few seconds",
-            Self::MemberTooOld { .. } | Self::ProgramTooOld(_) => {
+            Self::UpgradeUnderWay(_) => "upgrade all running members first, then try again",
+            Self::StateInDoubt(_) => "ask another member; `muster cluster status` shows the state of each",
+            Self::ProgramTooOld { .. } => {
+                "install the same version of `muster` there as on the members, and start it again"
+            }
+            Self::MemberTooOld { .. } => {
                 "install the same version of `muster` as on the other members; `muster --version` shows it"
             }
             Self::Rejected(Rejection::OldIncarnation { .. }) => {
@@ -501,6 +510,7 @@ impl ApiError {
             | Self::WrongBlob(_) => Code::InvalidArgument,
             Self::NoLeader(_)
             | Self::NoMajority(_)
+            | Self::StateInDoubt(_)
             | Self::NoSignals
             | Self::Stopped(_)
             | Self::Member(MembershipError::NotLeader { .. } | MembershipError::Fatal { .. }) => {
@@ -510,9 +520,9 @@ impl ApiError {
             | Self::AddressTaken { .. }
             | Self::LocalAddress(_)
             | Self::GroupFull { .. }
-            | Self::ClusterTooOld { .. }
+            | Self::UpgradeUnderWay(_)
             | Self::MemberTooOld { .. }
-            | Self::ProgramTooOld(_)
+            | Self::ProgramTooOld { .. }
             | Self::NotStaging
             | Self::NotRestarted { .. }
             | Self::Drill(_) => Code::FailedPrecondition,
@@ -526,6 +536,14 @@ impl ApiError {
             Self::Limited(Limited::SlowRequest) => Code::Unavailable,
             Self::DiskFull(_) | Self::Limited(_) => Code::ResourceExhausted,
         }
+    }
+}
+
+fn doubt(verdict: Verdict) -> &'static str {
+    if verdict == Verdict::Migrated {
+        "its data was migrated, and it waits for a comparison with a majority"
+    } else {
+        "its state differs from that of the majority, and is being repaired"
     }
 }
 
@@ -552,6 +570,7 @@ impl From<ReadError> for ApiError {
     fn from(error: ReadError) -> Self {
         match error {
             ReadError::Fatal { reason } => Self::Stopped(reason),
+            ReadError::InDoubt(verdict) => Self::StateInDoubt(verdict),
             error => Self::NoLeader(error.to_string()),
         }
     }

@@ -23,8 +23,13 @@ impl From<ApiError> for Status {
         if matches!(cause, ApiError::NoMajority(_)) {
             metadata.insert(MAJORITY, MetadataValue::from_static(MISSING));
         }
-        let has_no_effect =
-            matches!(cause, ApiError::NoLeader(_) | ApiError::NoMajority(_) | ApiError::Limited(_));
+        let has_no_effect = matches!(
+            cause,
+            ApiError::NoLeader(_)
+                | ApiError::NoMajority(_)
+                | ApiError::StateInDoubt(_)
+                | ApiError::Limited(_)
+        );
         if !is_unconfirmed && has_no_effect {
             metadata.insert(EFFECT, MetadataValue::from_static(UNCHANGED));
         }

@@ -3,7 +3,6 @@
 //! the leader. This is safe, because every command sent this way is idempotent: it has a request ID
 //! or, like a registration, the same effect when repeated.
 
-use crate::compat::versions;
 use crate::core_machine::CoreMachine;
 use crate::error::ApiError;
 use crate::holds::{MeasuredHold, Slice};
@@ -12,7 +11,6 @@ use crate::peers::{Leadership, Peers};
 use crate::proposer::Proposer;
 use crate::{audit, disk_handover, stale};
 use futures::future::BoxFuture;
-use muster_format::Format;
 use muster_model::command::Command;
 use muster_model::reply::{Replies, Reply};
 use muster_model::time::Tick;
@@ -243,7 +241,6 @@ impl Forward {
     }
 
     async fn propose_on_leader(&self, commands: Vec<Command>) -> Result<Replies, ApiError> {
-        versions::check(self, &commands).await?;
         let deadline = self.deadline(PATIENCE);
         let mut leadership = self.0.leadership.clone();
         let mut last = String::from("no leader is known");
@@ -315,14 +312,8 @@ impl Forward {
 
     async fn ask(&self, address: &str, commands: &Vec<Command>) -> Result<Replies, tonic::Status> {
         let mut peer = self.0.peers.at(address).map_err(|error| ApiError::NoLeader(error.to_string()))?;
-        let answer = peer.propose(Commands { commands: pack(self.format(), commands) }).await?.into_inner();
+        let answer = peer.propose(Commands { commands: pack(commands) }).await?.into_inner();
         unpack(&answer.replies).map_err(|error| tonic::Status::internal(error.to_string()))
-    }
-
-    /// The format that all members read.
-    #[must_use]
-    pub fn format(&self) -> Format {
-        self.read(|state| state.rules().format())
     }
 
     /// Proposes one command. A rejection is an error.
@@ -355,7 +346,6 @@ impl Forward {
         let call = self.read(|state| audit::announced(state, std::slice::from_ref(&command)));
         let is_audited = call.is_some();
         let commands: Vec<Command> = call.into_iter().chain([command]).collect();
-        versions::check(self, &commands).await?;
         self.check_room(&commands)?;
         let proposed = self.0.proposer.propose_in(Some(term), commands);
         let mut replies = match timeout_at(self.deadline(PATIENCE), proposed).await {
@@ -380,6 +370,11 @@ impl Forward {
     /// There is no leader within 5 s, or within 1 s if no majority answers.
     pub fn catch_up(&self) -> BoxFuture<'_, Result<(), ApiError>> {
         Box::pin(async move {
+            let verdict = self.0.node.verdict();
+            if verdict.is_in_doubt() {
+                // A repair or the first comparison may end while the call waits.
+                return self.catch_up_with_leader().await.map_err(|_| ApiError::StateInDoubt(verdict));
+            }
             // The caller has been told that there is no leader, and asks again for whatever is known.
             if self.0.majority.missing().is_some() && stale::accept(|| self.known_until()) {
                 return Ok(());

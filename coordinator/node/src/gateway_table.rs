@@ -51,7 +51,7 @@ impl Tables {
             let (services, routes, keys) =
                 (table::services(state), routes::entries(state), routes::keys(state));
             let doc = GatewayTableDoc { version, services, routes, keys, restricted: Vec::new() }
-                .closed_to_old_gateways();
+                .with_restricted_apart();
             *built = (version, serde_json::to_string(&doc).unwrap_or_default());
         }
         built.1.clone()

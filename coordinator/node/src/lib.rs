@@ -4,7 +4,8 @@
 //! - [`proposer`], [`forward`]: proposals, on this member and on the leader
 //! - [`holds`]: the slices in which a long answer reads the state
 //! - [`leader`]: the leader's term, thread and measurements
-//! - [`membership`]: new, removed and unreachable members, and the cluster version
+//! - [`membership`]: new, removed and unreachable members, and the comparison of their states
+//! - [`compat`], [`stored`]: the upgrade from the last release, and the data of earlier ones
 //! - [`sessions`]: connections of workers and their route to the leader
 //! - [`autoscale`], [`notify`]: the loops that call providers and deliver notifications
 //! - [`watch`], [`history`], [`audit`], [`store`]: events, ended attempts, the audit log and the object store
@@ -45,5 +46,6 @@ pub mod secret_source;
 pub mod sessions;
 pub mod stale;
 pub mod store;
+pub mod stored;
 mod unrenewed;
 pub mod watch;

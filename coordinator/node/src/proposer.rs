@@ -1,13 +1,13 @@
 //! Proposals on this member. Commands that wait while other proposals are in flight share the next
 //! log entry.
 
-use crate::compat::entries as compat;
 use crate::core_machine::CoreMachine;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use muster_failpoint::{Point, pass};
 use muster_format::Writer;
 use muster_model::command::{Batch, Command};
+use muster_model::compat::version::CURRENT;
 use muster_model::reply::Replies;
 use muster_model::time::Stamp;
 use muster_proto::supervise;
@@ -135,7 +135,8 @@ async fn serve(
     let mut in_flight = FuturesUnordered::new();
     // Commands that did not fit into the last entry.
     let mut left: Option<Waiting> = None;
-    let mut version = compat::Version::default();
+    // Once this is false, proposals no longer wait for the lock of the state.
+    let mut is_blank = true;
     loop {
         let room = in_flight.len() < if left.is_some() { IN_FLIGHT_FULL } else { IN_FLIGHT };
         let first = match left.take() {
@@ -166,9 +167,25 @@ async fn serve(
             group.push(next);
         }
         let stamp = clock.stamp();
-        in_flight.push(propose(node.clone(), counters.clone(), stamp, version.refresh(&node), group));
+        if node.verdict().is_in_doubt() {
+            group = only_comparisons(group);
+        }
+        is_blank = is_blank && node.machine().read().state().is_blank();
+        if !group.is_empty() {
+            in_flight.push(propose(node.clone(), counters.clone(), stamp, is_blank, group));
+        }
     }
     while in_flight.next().await.is_some() {}
+}
+
+/// Refuses all other proposals, because their replies would come from a state that may be replaced.
+fn only_comparisons(group: Vec<Waiting>) -> Vec<Waiting> {
+    let (kept, refused): (Vec<_>, Vec<_>) =
+        group.into_iter().partition(|waiting| waiting.commands == [Command::CompareStates]);
+    for waiting in refused {
+        (waiting.done)(Err(ProposeError::NotLeader { leader: None }));
+    }
+    kept
 }
 
 /// Proposes the group as one entry, and everything that `settle` returns as further entries.
@@ -176,7 +193,7 @@ async fn propose(
     node: Node<CoreMachine>,
     counters: Counters,
     stamp: Stamp,
-    version: compat::Version,
+    is_blank: bool,
     group: Vec<Waiting>,
 ) {
     let mut groups = VecDeque::from([group]);
@@ -184,7 +201,7 @@ async fn propose(
         let term = group.iter().find_map(|waiting| waiting.term);
         let counts: Vec<usize> = group.iter().map(|waiting| waiting.commands.len()).collect();
         let mut commands = Vec::with_capacity(counts.iter().sum());
-        commands.extend(version.first_command());
+        commands.extend(is_blank.then_some(Command::Bootstrap { version: CURRENT }));
         let own = commands.len();
         for waiting in &mut group {
             commands.append(&mut waiting.commands);
@@ -195,7 +212,7 @@ async fn propose(
         pass(Point::ProposeBefore);
         let from = Instant::now();
         let batch = Batch { stamp, commands };
-        let mut outcome = node.propose_in(term, &batch, version.format()).await;
+        let mut outcome = node.propose_in(term, &batch).await;
         if let Ok(replies) = &mut outcome {
             replies.drain(..own);
             counters.committed(from.elapsed());

@@ -118,19 +118,8 @@ async fn create(admin: &mut Access, role: Role) -> (String, String) {
         role: role.as_str().to_owned(),
         ..CreateUserTokenRequest::default()
     };
-    loop {
-        match admin.create_token(request.clone()).await {
-            Ok(created) => {
-                let created = created.into_inner();
-                return (created.id, created.token);
-            }
-            // The cluster gets its version right after the first election.
-            Err(status) if status.code() == Code::FailedPrecondition => {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-            Err(status) => panic!("{status}"),
-        }
-    }
+    let created = admin.create_token(request).await.expect("a token").into_inner();
+    (created.id, created.token)
 }
 
 /// Creates a token with a role in one namespace. Returns its ID and the token.

@@ -1,9 +1,8 @@
 //! Errors that prevent the start of a member, each with the next step.
 
 use crate::config::ConfigError;
-use muster_model::compat::version::UPGRADE_FIRST;
-use muster_node::compat::versions::Outdated;
 use muster_node::store::StoreError;
+use muster_node::stored::OldDataError;
 use muster_proto::channel::ChannelError;
 use muster_raft::MembershipError;
 use muster_security::SecretError;
@@ -14,8 +13,8 @@ use std::path::PathBuf;
 /// Why a member does not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    #[error("{0}, which cannot run beside {own}; {UPGRADE_FIRST}", own = env!("CARGO_PKG_VERSION"))]
-    OldMember(Outdated),
+    #[error(transparent)]
+    OldData(#[from] OldDataError),
     #[error(transparent)]
     Config(#[from] ConfigError),
     #[error("cannot listen on {address}: {error}")]
@@ -60,9 +59,7 @@ impl StartError {
     #[must_use]
     pub fn hint(&self) -> &str {
         match self {
-            Self::OldMember(_) => {
-                "start 0.2.0 on this data directory, or stop all members and then upgrade them together"
-            }
+            Self::OldData(error) => error.hint(),
             Self::Config(error) => error.hint(),
             Self::Channel(error) => error.hint(),
             Self::Storage(error) | Self::Raft(muster_raft::StartError::Storage(error)) => error.hint(),

@@ -7,8 +7,8 @@ use muster_model::access::identity::Authority as Record;
 use muster_node::membership::removal::was_removed;
 use muster_node::store::{Store, StoreError};
 use muster_proto::channel::{Bearer, ChannelError, Tls, dial};
-use muster_proto::member::JoinMemberRequest;
 use muster_proto::member::member_api_client::MemberApiClient;
+use muster_proto::member::{CheckJoinRequest, JoinMemberRequest};
 use muster_proto::tls::Fault;
 use muster_security::authority::{Authority, Files};
 use muster_security::{
@@ -201,8 +201,20 @@ async fn join(
                 request: request.clone(),
                 version: env!("CARGO_PKG_VERSION").to_owned(),
             };
-            match member.join_member(asked).await {
+            let joined = async {
+                member.check_join(CheckJoinRequest {}).await?;
+                member.join_member(asked).await
+            };
+            match joined.await {
                 Ok(reply) => return Ok(reply.into_inner()),
+                Err(status) if status.code() == tonic::Code::Unimplemented => {
+                    return Err(StartError::JoinRefused {
+                        reason: format!("the member at {address} runs an earlier version"),
+                        hint: Some(
+                            "upgrade all running members first, or join with their version".to_owned(),
+                        ),
+                    });
+                }
                 Err(status)
                     if matches!(status.code(), tonic::Code::FailedPrecondition | tonic::Code::NotFound) =>
                 {

@@ -43,7 +43,6 @@ use muster_http::rest;
 use muster_model::jobs::attempt::TERM_TO_KILL_MS;
 use muster_node::audit::{Denials, Heads, Reads};
 use muster_node::autoscale::provider_loop::Driving;
-use muster_node::compat::versions;
 use muster_node::core_machine::CoreMachine;
 use muster_node::drills::{Death, Silences};
 use muster_node::forward::Forward;
@@ -64,13 +63,14 @@ use muster_node::sessions::certificates::Certificates;
 use muster_node::sessions::forwarder::Uplink;
 use muster_node::sessions::registration::Registrar;
 use muster_node::sessions::registry::Sessions;
+use muster_node::stored;
 use muster_node::watch::Hub;
 use muster_proto::channel::{ChannelError, Tls, listen};
 use muster_proto::connections::Connections;
 use muster_proto::supervise;
 use muster_proto::tls::accept::accept_on;
 use muster_proto::tls::{self, refresh};
-use muster_raft::{MembershipError, Node};
+use muster_raft::{MembershipError, Node, Unstarted};
 use muster_security::authority::{CurrentAuthority, Files, RECOVERY_KEY};
 use muster_security::oidc::Providers;
 use muster_storage::disk_space::Room;
@@ -222,7 +222,7 @@ impl Running {
                 Ok(Err(error)) => StartError::Serve(error.to_string()),
                 Err(error) => StartError::Serve(error.to_string()),
             },
-            old = versions::until_unsupported(&self.node, self.forward.peers()) => StartError::OldMember(old),
+            error = stored::until_earlier_member(&self.forward) => error.into(),
             reason = storage_failed(self.node.disks()) => StartError::StorageFailed(reason),
             _ = status.wait_for(|status| status.role == muster_raft::Role::Stopped) => {
                 StartError::StorageFailed("Raft stopped; the previous log lines have the reason".to_owned())
@@ -331,12 +331,10 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
     let mut raft_config =
         muster_raft::Config::new(&dir, &secrets.cluster_id, member, shared_secret.peer().clone());
     raft_config.tls = Some(tls.clone());
-    let node = start_node(raft_config, machine).await?;
+    let mut unstarted = open_member(raft_config, machine).await?;
     let peers = Peers::new(shared_secret.peer().bearer(), Some(tls.clone()));
-    if let Some(old) = versions::unsupported(&node, &peers).await {
-        node.shutdown().await;
-        return Err(StartError::OldMember(old));
-    }
+    stored::take_over(&mut unstarted, &peers).await?;
+    let node = Node::run(unstarted).await?;
     let room = Room::new(&dir, member, config.ballast.bytes(), config.disk_full_at)
         .map_err(|error| StartError::Room { dir: dir.clone(), error })?;
     if config.bootstrap && member == 1 {
@@ -378,13 +376,11 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
     let former_address = moved::record(&node, &advertised).await;
     // 6. Start the services.
     let forward = Forward::new(node.clone(), proposer, peers, leadership, member, room);
-    // Only a CA that was created together with its cluster has this setting.
-    let is_upgraded = authority.get().is_none_or(|authority| !authority.record().isolates);
     let loops = Loops { forward: forward.clone(), dir: dir.clone() };
     loops.start_disk();
     loops.start_store(&store, config.store.keep, config.health.clone());
     loops.start_clock(clock, &leader);
-    loops.start_membership(&standing, config.join.clone(), is_upgraded);
+    loops.start_membership(&standing, config.join.clone());
     let last_end = last_end::replace(&dir);
     tracing::info!(
         member,
@@ -578,13 +574,13 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
     })
 }
 
-async fn start_node(
+async fn open_member(
     config: muster_raft::Config,
     machine: Arc<RwLock<CoreMachine>>,
-) -> Result<Node<CoreMachine>, StartError> {
+) -> Result<Unstarted<CoreMachine>, StartError> {
     let deadline = Instant::now() + TAKE_OVER;
     loop {
-        match Node::start(config.clone(), machine.clone()).await {
+        match Unstarted::open(config.clone(), machine.clone()).await {
             Err(muster_raft::StartError::Storage(StorageError::Locked { .. }))
                 if Instant::now() < deadline =>
             {

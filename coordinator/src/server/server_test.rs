@@ -3,7 +3,6 @@
 use crate::{CoordinatorConfig, Running, start};
 use bytes::Bytes;
 use muster_documents::{ClusterDoc, JobDoc, JobsDoc, WorkersDoc};
-use muster_format::Format;
 use muster_model::command::{Command, Report, ReportKind, Request, Target};
 use muster_model::ids::JobId;
 use muster_model::jobs::attempt::Outcome;
@@ -86,7 +85,7 @@ async fn play_worker(member: &Running, join_token: &str, code: i32) -> tokio::ta
         ..WorkerSpec::default()
     };
     send_message(worker_message::Kind::Register(Register {
-        spec: pack(Format::Tagged, &spec),
+        tagged_spec: pack(&spec),
         incarnation: "i1".into(),
         ..Register::default()
     }));
@@ -123,7 +122,7 @@ async fn play_worker(member: &Running, join_token: &str, code: i32) -> tokio::ta
                                 let reports =
                                     vec![Report { token: order.token, rank: order.rank, at: order.at, kind }];
                                 send_message(worker_message::Kind::Reports(Reports {
-                                    reports: pack(Format::Tagged, &reports),
+                                    reports: pack(&reports),
                                     ..Reports::default()
                                 }));
                             }

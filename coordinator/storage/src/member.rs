@@ -9,10 +9,11 @@ use crate::error::StorageError;
 use muster_failpoint::{Point, hit};
 use serde::{Deserialize, Serialize};
 
-/// The format of a new directory, which all released programs open.
+/// The layout of `state/` apart from its rows. No release has changed it.
 pub const FORMAT: u32 = 1;
-/// The newest format that this program reads. From 3 on, the format is the version of the cluster.
-const NEWEST: u32 = muster_model::compat::version::CURRENT.0;
+/// The format of a new directory, and the newest one that this program reads. From 3 on, the format is the
+/// version of the cluster.
+pub const NEWEST: u32 = muster_model::compat::version::CURRENT.0;
 
 /// The identity of a data directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,7 +89,7 @@ impl MemberFile {
                 let file = Self {
                     cluster: cluster.to_owned(),
                     member,
-                    format: FORMAT,
+                    format: NEWEST,
                     started: false,
                     checksum: String::new(),
                 };
@@ -163,9 +164,9 @@ mod tests {
     #[test]
     fn member_file_of_a_newer_format_is_refused() {
         let dir = tempfile::tempdir().expect("dir");
-        fs::write(dir.path().join("member.toml"), "format = 7\nsomething = \"new\"\n").expect("write");
+        fs::write(dir.path().join("member.toml"), "format = 99\nsomething = \"new\"\n").expect("write");
         let error = MemberFile::claim(dir.path(), "c1", 1).expect_err("newer");
-        assert!(matches!(error, StorageError::NewerFormat { found: 7, known: 6, .. }), "{error}");
+        assert!(matches!(error, StorageError::NewerFormat { found: 99, known: NEWEST, .. }), "{error}");
     }
 
     #[test]

@@ -451,7 +451,7 @@ pub enum Command {
         request: Option<Request>,
         change: Box<RoutingChange>,
     },
-    /// Changes nothing. Only the stored logs of earlier releases have it.
+    /// Writes these rows again, in the tagged format. Only leaders of earlier releases have proposed it.
     #[serde(skip)]
     RewriteRows {
         keys: Vec<Key>,

@@ -1,13 +1,12 @@
 //! Converts the state to rows, and rows to the state.
 
 use crate::cluster_events::Seen;
-use crate::compat;
 use crate::jobs::job::indices::Indices;
 use crate::jobs::job::{Job, JobFacts, Phase, TaskFacts, TaskRun, first_phase};
 use crate::request_key::RequestKey;
 use crate::rows::{EventsRow, JobRow, Row, TaskRow};
 use crate::store::State;
-use muster_format::Format;
+use crate::stored;
 use muster_model::access::audit::AuditHead;
 use muster_model::compat::version::{CURRENT, ClusterVersion};
 use muster_model::cost::accounting::Totals;
@@ -47,14 +46,9 @@ impl State {
     /// The value of a row after the last apply. `None` if the row does not exist.
     #[must_use]
     pub fn row(&self, key: &Key) -> Option<Row> {
-        let row = self.row_in(key, self.rules().format());
-        if self.rules().is_tagged() { row } else { row.map(compat::lower) }
-    }
-
-    fn row_in(&self, key: &Key, format: Format) -> Option<Row> {
         match key {
             Key::Meta => Some(Row::Meta(*self.meta)),
-            Key::Spec(id) => self.jobs.get(id).map(|job| Row::Spec(SpecBytes::encode_as(&job.spec, format))),
+            Key::Spec(id) => self.jobs.get(id).map(|job| Row::Spec(SpecBytes::encode(&job.spec))),
             Key::Job(id) => self.jobs.get(id).map(|job| Row::Job(Box::new(job_row(job)))),
             Key::Task(id, no) => {
                 let job = self.jobs.get(id).filter(|job| (no.0 as usize) < job.tasks().len())?;
@@ -98,7 +92,7 @@ impl State {
             Key::Budget(scope) => {
                 self.ledger.budgets.get(scope).map(|row| Row::Budget(Box::new(row.clone())))
             }
-            Key::Version => (*self.version != ClusterVersion::default()).then(|| Row::Version(*self.version)),
+            Key::Version => self.version.map(Row::Version),
             Key::RemovedWorker(key) => self.removed_workers.get(key).cloned().map(Row::RemovedWorker),
             Key::Events => (*self.events != EventsRow::default()).then(|| Row::Events(*self.events)),
             Key::Archived(id) => self.archived.get(id).map(|job| Row::Archived(Box::new(job.clone()))),
@@ -118,7 +112,7 @@ impl State {
             Key::Sharing(key) => self.sharing.row(key).map(|row| Row::Sharing(Box::new(row))),
             Key::Login(id) => self.access.logins.get(id).cloned().map(Row::Login),
             Key::Definition(key) => self.definitions.row(key).map(|row| Row::Definition(Box::new(row))),
-            Key::Service(key) => self.services.row(key, format),
+            Key::Service(key) => self.services.row(key),
             Key::Queue(name) => self.queues.row(name).map(Row::Queue),
             Key::PastUse(name) => self.queues.past.get(name).copied().map(Row::PastUse),
             Key::Reservation(name) => {
@@ -135,7 +129,7 @@ impl State {
         let mut state = Self::new();
         let mut specs = BTreeMap::new();
         for (key, row) in rows {
-            match (key, compat::lift(row)) {
+            match (key, stored::lift(row)) {
                 (Key::Spec(id), Row::Spec(bytes)) => {
                     let spec = bytes
                         .decode()
@@ -162,7 +156,6 @@ impl State {
                 state.waiters.wake(id);
             }
         }
-        state.ledger.set_version(state.version());
         // The restored rows are already stored.
         state.collect_changed(&mut Vec::new());
         state.seen = Seen::of(&state);
@@ -241,7 +234,7 @@ impl State {
             (Key::Version, Row::Version(version)) if version > CURRENT => {
                 return Err(RestoreError::NewerVersion { version });
             }
-            (Key::Version, Row::Version(version)) => *self.version.edit() = version,
+            (Key::Version, Row::Version(version)) => *self.version.edit() = Some(version),
             (Key::RemovedWorker(key), Row::RemovedWorker(row)) => {
                 self.removed_workers.insert(key, row);
             }

@@ -75,7 +75,7 @@ pub enum Row {
     Spent(Box<JobBooks>),
     Budget(Box<BudgetRow>),
     Version(ClusterVersion),
-    /// Only in the positional format, see [`crate::compat`].
+    /// Only in the positional format, see [`crate::stored`].
     Leased(Box<Attempt>, u64),
     /// Only in the positional format.
     FleetLeases(Box<Fleet>, BTreeMap<String, PoolLease>),
@@ -221,7 +221,7 @@ pub struct History {
     /// When the attempt was asked to stop.
     pub asked: Option<Stamp>,
     /// The rank of a gang that determined the cause.
-    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "crate::compat::or_end")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "crate::stored::or_end")]
     pub failed_rank: Option<u32>,
     /// Its flaws and its kept files.
     #[serde(skip)]

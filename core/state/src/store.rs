@@ -21,8 +21,7 @@ use crate::services::routing::Routing;
 use muster_format::Writer;
 use muster_model::access::audit::AuditHead;
 use muster_model::change_tracking::{Single, Table};
-use muster_model::compat::version::ClusterVersion;
-use muster_model::compat::version::Rules;
+use muster_model::compat::version::{CURRENT, ClusterVersion, Rules};
 use muster_model::cost::accounting::{Ledger, Totals};
 use muster_model::fabric::FabricTree;
 use muster_model::ids::{IndexRef, JobId, MemberId, TaskNo, Token, WorkerId};
@@ -64,7 +63,8 @@ pub struct State {
     pub(crate) scales: Table<String, PoolScale>,
     /// The ledger of time and cost.
     pub(crate) ledger: Ledger,
-    pub(crate) version: Single<ClusterVersion>,
+    /// `None` until the first command of a cluster has recorded it.
+    pub(crate) version: Single<Option<ClusterVersion>>,
     /// Workers that an operator removed, by name and data directory.
     pub(crate) removed_workers: Table<String, RemovedWorker>,
     /// Numbers of the cluster's events.
@@ -112,13 +112,19 @@ impl State {
     /// The version that all members and workers support.
     #[must_use]
     pub fn version(&self) -> ClusterVersion {
-        *self.version
+        self.version.unwrap_or(CURRENT)
+    }
+
+    /// Whether the cluster still waits for [`muster_model::command::Command::Bootstrap`].
+    #[must_use]
+    pub fn is_blank(&self) -> bool {
+        self.version.is_none()
     }
 
     /// What holds in this version.
     #[must_use]
     pub fn rules(&self) -> Rules {
-        self.version.rules()
+        self.version().rules()
     }
 
     /// The kept checkpoints of an index, oldest first.
@@ -133,8 +139,6 @@ impl State {
         let task = self.jobs.get(&at.job).and_then(|job| job.tasks().get(at.task.0 as usize));
         let memory = task.and_then(|task| task.indices.memory(at.index));
         let cause = memory.and_then(|memory| memory.cause.as_ref());
-
-        let cause = cause.filter(|_| self.rules().older_checkpoints_are_tried());
         next_resume(self.checkpoints(at), cause, self.has_dir(at))
     }
 
@@ -415,7 +419,7 @@ impl State {
         keys.extend(self.ledger.jobs.keys().map(|id| Key::Spent(*id)));
         keys.extend(self.ledger.waiting_records.keys().map(|id| Key::WaitingRecord(*id)));
         keys.extend(self.ledger.budgets.keys().map(|scope| Key::Budget(scope.clone())));
-        keys.extend((*self.version != ClusterVersion::default()).then_some(Key::Version));
+        keys.extend(self.version.map(|_| Key::Version));
         keys.extend(self.removed_workers.keys().cloned().map(Key::RemovedWorker));
         keys.extend((*self.events != EventsRow::default()).then_some(Key::Events));
         keys.extend(self.archived.keys().map(|id| Key::Archived(*id)));

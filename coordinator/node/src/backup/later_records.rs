@@ -4,7 +4,6 @@
 use crate::core_machine::CoreMachine;
 use crate::store::records;
 use muster_model::command::Command;
-use muster_model::compat::version::CURRENT;
 use muster_model::cost::accounting::account::bounded;
 use muster_model::cost::accounting::{AccountKey, Amounts, Class};
 use muster_model::cost::month::Month;
@@ -34,13 +33,6 @@ pub struct LaterRecords {
 }
 
 impl LaterRecords {
-    /// The command that has to precede [`Self::find`]: a backup from before the upgrade lacks the months
-    /// of its jobs.
-    pub(super) async fn upgrade(store: &Store) -> Result<Option<Command>, StoreError> {
-        let months = store.folders(muster_records::files::FOLDER).await?;
-        Ok((!months.is_empty()).then_some(Command::SetVersion { version: CURRENT }))
-    }
-
     pub(super) async fn find(store: &Store, machine: &RwLock<CoreMachine>) -> Result<Self, StoreError> {
         let mut later = Self::default();
         for file in records::list(store, |_| true).await? {
@@ -88,7 +80,7 @@ impl LaterRecords {
                 pool: books.pool.clone(),
                 queue: part.queue,
                 user: record.user.clone(),
-                labels: bounded(&labels, true),
+                labels: bounded(&labels),
             };
             let cost = self.costs.entry((job, account.clone())).or_insert(RecordedCost {
                 job,

@@ -45,7 +45,6 @@ fn authority(disk: &RocksDisk, file: &Path) -> Result<Option<Authority>, BackupE
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_format::Format;
     use muster_security::{ClusterSecret, authority};
     use muster_storage::{Change, Kind};
 
@@ -62,7 +61,7 @@ mod tests {
         let created = authority::Authority::create("c0ffee", &secret, &old, true).expect("created");
         let row = Row::Identity(Box::new(IdentityRow::Authority(created.record().clone())));
         let key = keys::encode(&row_key::Key::Identity(IdentityKey::Authority));
-        disk.write(vec![Change::Put(Table::Data, key, rows::encode(Format::Tagged, &row))]).expect("written");
+        disk.write(vec![Change::Put(Table::Data, key, rows::encode(&row))]).expect("written");
         for key in [Some(&old), None] {
             assert!(matches!(check(key), Ok(true)));
         }

@@ -11,12 +11,10 @@ use super::later::Later;
 use super::read::{Verified, unpack};
 use super::recovery;
 use crate::core_machine::CoreMachine;
-use crate::leader::thread::LeaderHandle;
 use crate::store::{Store, StoreError};
-use crate::watch::Hub;
+use crate::stored;
 use muster_model::access::identity::Authority as Record;
 use muster_model::command::{Batch, Command};
-use muster_model::compat::version::CURRENT;
 use muster_model::time::{Stamp, Wall};
 use muster_model::workers::lease::{LEASE_MS, leader_lease_ms};
 use muster_model::workers::worker::Worker;
@@ -231,6 +229,7 @@ async fn fill(
         read_all(&disk, &file)?;
         recovery::check(&disk, &file, &verified.head.created, key.as_ref())?;
         adopt(&disk, &cluster, MEMBER, &address).map_err(BackupError::io(files.path()))?;
+        stored::migrate_backup(disk, &cluster, files.path())?;
         Ok::<_, BackupError>((verified, files))
     });
     let (backup, files) = unpacked.await.map_err(|error| BackupError::Io {
@@ -243,8 +242,7 @@ async fn fill(
     // 2. Start a member with this state. No other member can reach it yet.
     let token = secrets.cluster.member_token();
     let config = muster_raft::Config::new(staging, &secrets.cluster_id, MEMBER, token.as_str());
-    let (leader, _inputs) = LeaderHandle::channel();
-    let machine = Arc::new(RwLock::new(CoreMachine::new(Arc::new(Hub::default()), leader)));
+    let machine = Arc::new(RwLock::new(CoreMachine::unwatched()));
     let node = Node::start(config, machine.clone()).await?;
     node.install(files).await?;
     let mut status = node.status();
@@ -260,12 +258,11 @@ async fn fill(
     // 3. Propose a first entry that marks the workers of the old cluster as lost and invalidates its
     //    fencing tokens. The attempts end when their leases are over, unless their end is confirmed.
     let stamp = Stamp { wall: Wall(wall_ms()), tick: machine.read().state().tick() };
-    let format = machine.read().state().rules().format();
-    node.propose_in(None, &Batch { stamp, commands: vec![Command::Restored] }, format).await?;
+    node.propose(&Batch { stamp, commands: vec![Command::Restored] }).await?;
     if wanted.workers_are_off {
         let commands = end_all(machine.read().state());
         if !commands.is_empty() {
-            node.propose_in(None, &Batch { stamp, commands }, format).await?;
+            node.propose(&Batch { stamp, commands }).await?;
         }
     }
     let services: Vec<String> =
@@ -273,19 +270,17 @@ async fn fill(
     let credentials = Credentials::of(machine.read().state(), stamp.wall);
     if wanted.revoke_tokens && !credentials.is_empty() {
         let commands = credentials.revocations(&secrets.cluster_id);
-        node.propose_in(None, &Batch { stamp, commands }, format).await?;
+        node.propose(&Batch { stamp, commands }).await?;
     }
     let later = match marked_store(&store_url, &backup.head, staging).await {
-        Some(store) => {
-            let upgrade = super::later_records::LaterRecords::upgrade(&store).await?;
-            propose_current(&node, stamp, Vec::from_iter(upgrade)).await?;
-            Some(Later::find(&store, &machine, &backup.head.created).await?)
-        }
+        Some(store) => Some(Later::find(&store, &machine, &backup.head.created).await?),
         None => None,
     };
     let mut commands = later.as_ref().map(Later::commands).unwrap_or_default();
     commands.extend(wanted.hold.then_some(Command::HoldRestored));
-    propose_current(&node, stamp, commands).await?;
+    for command in commands {
+        node.propose(&Batch { stamp, commands: vec![command] }).await?;
+    }
     let old_tasks_run_for_s =
         if wanted.workers_are_off { 0 } else { longest_lease_s(machine.read().state()) };
     node.shutdown().await;
@@ -324,22 +319,6 @@ async fn fill(
     })
 }
 
-/// Proposes commands that need the current cluster version. The only member would soon raise it anyway.
-async fn propose_current(
-    node: &Node<CoreMachine>,
-    stamp: Stamp,
-    mut commands: Vec<Command>,
-) -> Result<(), BackupError> {
-    if !commands.is_empty() && !node.machine().read().state().rules().is_tagged() {
-        commands.insert(0, Command::SetVersion { version: CURRENT });
-    }
-    for command in commands {
-        let format = node.machine().read().state().rules().format();
-        node.propose_in(None, &Batch { stamp, commands: vec![command] }, format).await?;
-    }
-    Ok(())
-}
-
 /// The store at `url` if a cluster has used it. After an earlier restore, that is not the backup's cluster.
 async fn marked_store(url: &str, head: &Head, dir: &Path) -> Option<muster_store::Store> {
     let store = as_old_cluster(url, head, dir).ok()?.unguarded().ok()?;
@@ -371,9 +350,6 @@ fn longest_lease_s(state: &State) -> u64 {
         .flat_map(|job| job.spec.commons.iter().map(|common| (job.spec.queue.as_str(), common.lease_ms)))
         .collect();
     let longest = |(queue, wish_ms)| {
-        if !state.rules().lease_lengths() {
-            return LEASE_MS;
-        }
         // The empty name stands for pools without settings.
         let pools = state.fleet().leases.keys().map(String::as_str).chain([""]);
         pools.map(|pool| state.lease_ms(queue, wish_ms, std::iter::once(pool))).max().unwrap_or(LEASE_MS)

@@ -1,6 +1,3 @@
-//! Rolling upgrades: the cluster version, and the migration to its format.
+//! The rolling upgrade from the last release.
 
-pub(crate) mod entries;
-mod new_cluster;
-mod rewrite;
 pub mod versions;

@@ -1,5 +1,5 @@
 //! Golden bytes of core types in the `bytes` fields of protobuf messages: a format byte, then
-//! postcard.
+//! the tagged format.
 //!
 //! The core has golden bytes of the types themselves. These tests cover the container of each
 //! field.
@@ -8,7 +8,6 @@ use crate::leader::telemetry::Looked;
 use crate::leader::thread::Up;
 use muster_format::Decode;
 use muster_format::Encode;
-use muster_format::Format;
 use muster_golden::{Codec, Golden, variants};
 use muster_model::command::{Command, Report, ReportKind};
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
@@ -27,13 +26,13 @@ use serde::de::DeserializeOwned;
 
 fn packed<T: Encode + Decode + Serialize + DeserializeOwned>() -> Codec<T> {
     Codec {
-        encode: |value| pack(Format::Positional, value).to_vec(),
+        encode: |value| pack(value).to_vec(),
         decode: |bytes| unpack(bytes).map_err(|error| error.to_string()),
     }
 }
 
 fn check<T: Encode + Decode + Serialize + DeserializeOwned>(golden: &mut Golden, field: &str, sample: &T) {
-    golden.coded(field, sample, &packed());
+    golden.coded(&format!("{field}@3"), sample, &packed());
 }
 
 fn report() -> Report {
@@ -150,7 +149,11 @@ fn golden_encoding_of_packed_fields() {
     check(&mut golden, "CommandReplies.replies", &vec![Reply::Done, Reply::Changed { indices: 317 }]);
     check(&mut golden, "TelemetryReply.telemetry", &vec![(WorkerId(318), measured())]);
     check(&mut golden, "SicknessOrder.event", &event());
-    check(&mut golden, "Register.spec", &WorkerSpec { name: "w1".to_owned(), ..WorkerSpec::default() });
+    check(
+        &mut golden,
+        "Register.tagged_spec",
+        &WorkerSpec { name: "w1".to_owned(), ..WorkerSpec::default() },
+    );
     check(&mut golden, "Reports.reports", &vec![report()]);
     check(&mut golden, "DeviceEvents.events", &vec![event()]);
     check(&mut golden, "NoticeMessage.notice", &notice());
@@ -160,13 +163,13 @@ fn golden_encoding_of_packed_fields() {
         "Instructions.instructions",
         &vec![Instruction::NoticeHeard, Instruction::Kill { token: Token(319) }],
     );
-    golden.coded_variants("SessionUp.message", &ups(), &packed());
+    golden.coded_variants("SessionUp.message@3", &ups(), &packed());
     golden.variants("up", &ups());
     let entered = Telemetry { entered: vec![Token(349)], ..measured() };
-    golden.bytes("Telemetry.entered@3", &pack(Format::Tagged, &entered));
-    golden.bytes("up.Vitals@3", &pack(Format::Tagged, &Up::Vitals(WorkerId(330), vec![vitals()])));
+    golden.bytes("Telemetry.entered@3", &pack(&entered));
+    golden.bytes("up.Vitals@3", &pack(&Up::Vitals(WorkerId(330), vec![vitals()])));
     let probed = Vitals { probe: Some(probe_of_processes()), ..vitals() };
-    golden.bytes("up.Vitals.processes@3", &pack(Format::Tagged, &Up::Vitals(WorkerId(330), vec![probed])));
+    golden.bytes("up.Vitals.processes@3", &pack(&Up::Vitals(WorkerId(330), vec![probed])));
     golden.finish();
 }
 

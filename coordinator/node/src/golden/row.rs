@@ -1,7 +1,7 @@
 //! Golden bytes of row values in the database (a version, then the core's encoding), and of the
 //! digest that members compare.
 
-use muster_format::Format;
+use muster_format::{Kind, stored};
 use muster_golden::Codec;
 use muster_model::ids::MemberId;
 use muster_state::Row;
@@ -12,10 +12,11 @@ use std::collections::BTreeMap;
 #[test]
 fn golden_encoding_of_rows() {
     let mut golden = super::open("row");
-    let stored = Codec::<Row> { encode: |row| rows::encode(Format::Positional, row), decode: rows::decode };
+    let positional =
+        Codec::<Row> { encode: |row| stored::append(vec![Kind::Row as u8], row), decode: rows::decode };
     let row = Row::Members(MembersRow { last: MemberId(301), admissions: BTreeMap::new() });
-    golden.coded("row", &row, &stored);
-    golden.coded("row@3", &row, &Codec { encode: |row| rows::encode(Format::Tagged, row), ..stored });
+    golden.coded("row", &row, &positional);
+    golden.coded("row@3", &row, &Codec { encode: rows::encode, ..positional });
 
     let mut digest = Digest::default();
     digest.set(b"key", Some(b"value"));

@@ -42,6 +42,7 @@ async fn run(
     sender: watch::Sender<Leadership>,
 ) {
     let mut status = node.status();
+    let mut comparisons = node.comparisons();
     let mut led_term = None;
     // The last leader, if it was another member.
     let mut previous: Option<u64> = None;
@@ -50,7 +51,9 @@ async fn run(
         if let Some((id, _)) = now.leader.as_ref().filter(|(id, _)| *id != now.member) {
             previous = Some(*id);
         }
-        let leads = now.role == Role::Leader;
+        // No decision rests on a state that may be replaced.
+        let is_in_doubt = comparisons.borrow_and_update().verdict.is_in_doubt();
+        let leads = now.role == Role::Leader && !is_in_doubt;
         // 1. End a term that is over before anything else.
         if led_term.is_some_and(|term| !leads || term != now.term) {
             led_term = None;
@@ -91,7 +94,11 @@ async fn run(
         if led_term.is_some() {
             steward.look(&now.members, now.joint);
         }
-        if status.changed().await.is_err() || now.role == Role::Stopped {
+        let changed = tokio::select! {
+            changed = status.changed() => changed,
+            Ok(_) = comparisons.wait_for(|known| known.verdict.is_in_doubt() != is_in_doubt) => Ok(()),
+        };
+        if changed.is_err() || now.role == Role::Stopped {
             node.machine().write().stop_leading();
             return;
         }

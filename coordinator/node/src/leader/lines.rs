@@ -2,7 +2,6 @@
 
 use super::telemetry::Looked;
 use super::thread::{Down, ToSession, Up};
-use muster_format::Format;
 use muster_leader::{GpuUse, Input, SessionId};
 use muster_model::workers::instruction::Instruction;
 use muster_proto::convert::pack;
@@ -80,16 +79,16 @@ impl Lines {
     }
 
     /// Sends the instructions in order, in as many messages as their size needs.
-    pub fn instruct(&self, session: SessionId, format: Format, instructions: &[Instruction]) {
-        let packed = pack(format, &instructions);
+    pub fn instruct(&self, session: SessionId, instructions: &[Instruction]) {
+        let packed = pack(&instructions);
         if packed.len() <= INSTRUCTIONS_BYTES_MAX || instructions.len() == 1 {
             self.tell(session, packed);
             return;
         }
         drop(packed);
         let (first, second) = instructions.split_at(instructions.len() / 2);
-        self.instruct(session, format, first);
-        self.instruct(session, format, second);
+        self.instruct(session, first);
+        self.instruct(session, second);
     }
 
     pub fn tell(&self, session: SessionId, down: Down) {
@@ -144,7 +143,7 @@ mod tests {
         let session = session_of(lines.input(1, 7, opened(1))).expect("opened");
         let probe = |bytes: usize| Instruction::Probe { uuids: vec!["x".repeat(bytes)] };
         let all = [1, 2, 600_000, 600_001, 2 * INSTRUCTIONS_BYTES_MAX, 3].map(probe);
-        lines.instruct(session, Format::Tagged, &all);
+        lines.instruct(session, &all);
         let mut received = Vec::new();
         while let Ok(ToSession { down: Some(packed), .. }) = line.try_recv() {
             let part: Vec<Instruction> = unpack(&packed).expect("instructions");

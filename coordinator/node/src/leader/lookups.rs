@@ -82,14 +82,12 @@ impl LookupProposer {
         Ok(())
     }
 
-    /// The manifests to check. None during an upgrade, because an older member cannot apply a loss.
+    /// The manifests to check.
     fn reusable(&self, lookup: &Command) -> BTreeSet<BlobId> {
         let machine = self.node.machine().read();
         let state = machine.state();
         match lookup {
-            Command::Cache(CacheCommand::LookUp { job, task, chunk, own })
-                if state.rules().lost_results_are_misses() =>
-            {
+            Command::Cache(CacheCommand::LookUp { job, task, chunk, own }) => {
                 state.reusable_manifests(*job, *task, *chunk, own)
             }
             _ => BTreeSet::new(),

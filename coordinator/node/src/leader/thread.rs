@@ -69,7 +69,6 @@ pub enum Up {
     /// [`Up::Telemetry`].
     Computing(WorkerId, Looked),
     Closed,
-    /// Since cluster version 3.
     #[serde(skip)]
     Vitals(WorkerId, Vec<Vitals>),
 }
@@ -477,9 +476,7 @@ impl<H: SideEffects> Thread<H> {
                 Output::Drive { pool, generation, order } => {
                     self.sides.drives.order(&pool, order, generation)
                 }
-                Output::Instruct { session, instructions } => {
-                    self.lines.instruct(session, self.leader.format_of(session), &instructions)
-                }
+                Output::Instruct { session, instructions } => self.lines.instruct(session, &instructions),
             }
         }
     }

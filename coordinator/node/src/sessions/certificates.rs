@@ -38,7 +38,7 @@ impl Certificates {
         }
     }
 
-    /// The certificate of a worker. `None` if it has none, and for workers of 0.1.0.
+    /// The certificate of a worker. `None` if it has none.
     #[must_use]
     pub fn of(&self, worker: WorkerId) -> Option<CertificateEnd> {
         self.0.lock().get(&worker).map(|(end, _)| *end)

@@ -27,7 +27,6 @@ const TAKEN_WITHIN: Duration = Duration::from_secs(6);
 pub struct Relay {
     ups: mpsc::UnboundedSender<RelayUp>,
     downs: Streaming<RelayDown>,
-    forward: Forward,
 }
 
 impl Relay {
@@ -49,15 +48,14 @@ impl Relay {
             }
         };
         match tokio::time::timeout(TAKEN_WITHIN, taken).await {
-            Ok(downs) => Ok(Self { ups, downs: downs?, forward: forward.clone() }),
+            Ok(downs) => Ok(Self { ups, downs: downs? }),
             Err(_) => Err(Status::deadline_exceeded("the leader does not answer")),
         }
     }
 
     /// Sends messages of sessions. They are lost if the line has just ended.
     pub fn up(&self, ups: Vec<(u64, Up)>) {
-        let format = self.forward.format();
-        let messages = ups.into_iter().map(|(session, up)| SessionUp { session, message: pack(format, &up) });
+        let messages = ups.into_iter().map(|(session, up)| SessionUp { session, message: pack(&up) });
         for sessions in parts(messages, |up| up.message.len()) {
             let _ = self.ups.send(RelayUp { sessions });
         }

@@ -275,7 +275,6 @@ mod tests {
     use super::*;
     use bytes::Bytes;
     use member_message::Kind;
-    use muster_format::Format;
     use muster_proto::convert::pack;
     use tokio::sync::{Semaphore, mpsc};
 
@@ -287,7 +286,7 @@ mod tests {
     fn renew(table: &mut Table, session: u64, seq: u64) {
         table.take(session, Message::Up(beat(seq, &[])));
         let renewal = Vec::from([Instruction::Renewed { seq, term: 1 }]);
-        table.deliver(std::iter::once(ToSession { session, down: Some(pack(Format::Tagged, &renewal)) }));
+        table.deliver(std::iter::once(ToSession { session, down: Some(pack(&renewal)) }));
     }
 
     fn opened(held: &[u64]) -> Up {

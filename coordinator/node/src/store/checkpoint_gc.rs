@@ -28,7 +28,7 @@ pub async fn run(node: Node<CoreMachine>, store: Store) {
     let mut copies_due = due;
     while node.status().borrow().role != Role::Stopped {
         tokio::time::sleep(LOOK).await;
-        if Instant::now() < due || node.status().borrow().role != Role::Leader {
+        if Instant::now() < due || !node.leads_undisputed() {
             continue;
         }
         due = Instant::now() + EVERY;
@@ -41,7 +41,7 @@ pub async fn run(node: Node<CoreMachine>, store: Store) {
         let is_gone = |job: JobId| {
             let machine = node.machine().read();
             let state = machine.state();
-            let is_archived = state.rules().is_tagged() && state.archived().contains_key(&job);
+            let is_archived = state.archived().contains_key(&job);
             job <= state.last_job()
                 && state.job(job).is_none()
                 && !is_archived

@@ -33,7 +33,7 @@ pub async fn run(forward: Forward, store: Store) {
     let role = || forward.node().status().borrow().role;
     while role() != Role::Stopped {
         tokio::time::sleep(EVERY).await;
-        if role() == Role::Leader
+        if forward.node().leads_undisputed()
             && let Err(error) = tidy(&forward, &store).await
         {
             tracing::warn!(%error, "cannot remove older checkpoints; retrying");

@@ -46,7 +46,7 @@ pub async fn run(node: Node<CoreMachine>, store: Store, keep: Option<Duration>) 
     let mut due = Instant::now() + FIRST;
     while node.status().borrow().role != Role::Stopped {
         tokio::time::sleep(LOOK).await;
-        if Instant::now() < due || node.status().borrow().role != Role::Leader {
+        if Instant::now() < due || !node.leads_undisputed() {
             continue;
         }
         due = Instant::now() + EVERY;

@@ -3,12 +3,10 @@
 use super::requests::HttpRequest;
 use crate::{CoordinatorConfig, Running, start};
 use muster_model::command::{Command, Placement, Report, ReportKind};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{IndexRef, JobId, TaskNo, WorkerId};
 use muster_model::jobs::placement::{GANG_PORTS, Seat};
 use muster_model::reply::Reply;
 use muster_model::workers::worker::{Device, Incarnation, WorkerSpec};
-use muster_node::forward::PAUSE;
 use muster_node::leader::thread::ToLeader;
 use std::path::Path;
 
@@ -25,9 +23,6 @@ pub async fn member(dir: &Path, workers: u32) -> Running {
     let member = start(config).await.expect("a member");
     let mut leadership = member.forward.leadership();
     let term = leadership.wait_for(|known| known.is_ready).await.expect("a leader").term;
-    while member.forward.read(|state| state.version() != CURRENT) {
-        tokio::time::sleep(PAUSE).await;
-    }
     // The leader still answers, but learns no changes. It would lose all workers, which send no heartbeats.
     member.node.machine().write().stop_leading();
     let state = member.forward.read(|state| Box::new(state.full_delta()));

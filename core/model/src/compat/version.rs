@@ -28,7 +28,7 @@ impl Rules {
     /// Members compare the digests of their states at entries of the log.
     #[must_use]
     pub fn states_are_compared(self) -> bool {
-        self.0 >= CURRENT
+        self.0 >= ClusterVersion(7)
     }
 }
 

@@ -13,6 +13,7 @@ mod queues;
 mod restored;
 mod services;
 mod training;
+mod version;
 mod workers;
 
 use crate::cluster_events::spent_budget;
@@ -256,15 +257,9 @@ impl Apply<'_> {
                 Ok(Reply::Done)
             }
             Command::Settle => self.look_at_budgets(),
-            Command::SetVersion { version } => {
-                if *version > self.state.version() {
-                    self.begin_records(version.rules());
-                    *self.state.version.edit() = *version;
-                    self.state.ledger.set_version(*version);
-                    self.count_prices();
-                }
-                Ok(Reply::Done)
-            }
+            Command::Bootstrap { version } => self.bootstrap(*version),
+            Command::SetVersion { version } => Ok(self.raise_version(*version)),
+            Command::CompareStates => Ok(Reply::Done),
             Command::RecordEvent { request, event } => self.once(request, command, |a| {
                 a.recorded.push(event.clone());
                 a.announce_deadlock(event);
@@ -361,7 +356,7 @@ impl Apply<'_> {
         let key = RequestKey::of(request);
         let digest = digest(command);
         if let Some(row) = self.state.requests.get(&key) {
-            return if row.digest == digest || crate::compat::is_repeated(self.state, command, &row.digest) {
+            return if row.digest == digest || crate::stored::is_repeated(self.state, command, &row.digest) {
                 self.is_repeated = true;
                 Ok(row.reply.clone())
             } else {
@@ -390,5 +385,5 @@ impl State {
 
 /// The digest by which a repeated command is recognized.
 fn digest(command: &Command) -> [u8; 32] {
-    *blake3::hash(&muster_format::compat::hashed(command)).as_bytes()
+    *blake3::hash(&muster_format::stored::hashed(command)).as_bytes()
 }

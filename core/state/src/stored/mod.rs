@@ -1,33 +1,24 @@
-//! Rows and request IDs of the positional format. They stay for ever, as stored data and logs have them.
+//! Reads what earlier releases have stored: rows and request IDs of the positional format, and history without
+//! verdicts. `migration` brings their state to today's version. All this stays for ever.
+
+mod migration;
+
+pub use migration::FIRST_VERSION;
 
 use crate::State;
 use crate::rows::{History, JobRow, Row};
 use crate::training::culprits::culprit_of;
-use muster_format::{Format, compat::hashed};
+use muster_format::stored::hashed;
 use muster_model::command::{Command, Request};
 use muster_model::jobs::attempt::Attempt;
 use muster_model::jobs::spec_bytes::SpecBytes;
+use muster_model::stored::job::positional_bytes;
 use muster_model::training::verdict::Culprit;
 use muster_model::workers::fleet::Fleet;
-use muster_model::workers::lease::LEASE_MS;
 use muster_model::workers::worker::Worker;
 use serde::{Deserialize, Deserializer};
 
-/// The row for the positional format, which has own variants for the fields that 0.2.0 has added.
-pub(crate) fn lower(row: Row) -> Row {
-    match row {
-        Row::Live(it) if it.lease_ms > LEASE_MS => Row::Leased(it.clone(), it.lease_ms),
-        Row::Job(it) if !it.notes.is_empty() => Row::ChangedJob(it.clone(), it.notes),
-        Row::Worker(it) if it.earlier != Default::default() || it.disk_full || it.shim_hangs => {
-            Row::ExtendedWorker(it.clone(), it.earlier, it.disk_full, it.shim_hangs)
-        }
-        Row::Fleet(it) if !it.offers.is_empty() => Row::FleetOffers(it.clone(), it.leases, it.offers),
-        Row::Fleet(it) if !it.leases.is_empty() => Row::FleetLeases(it.clone(), it.leases),
-        row => row,
-    }
-}
-
-/// The row without these variants.
+/// The row without the variants in which the positional format has the fields that 0.2.0 has added.
 #[must_use]
 pub fn lift(row: Row) -> Row {
     match row {
@@ -73,46 +64,32 @@ pub(crate) fn is_repeated(state: &State, command: &Command, digest: &[u8; 32]) -
         let has = |command: Command| blake3::hash(&hashed(&command)) == *digest;
         if is_held { has(held) || (has(plain) && state.answer_to(&hold).is_some()) } else { has(plain) }
     };
-    let other = if Format::of(&spec.0) == Format::Tagged { Format::Positional } else { Format::Tagged };
-    let mut job = spec.decode().ok().filter(|_| state.rules().is_tagged());
-    let mut formats = vec![other];
-    // Cluster version 3 has dropped this field.
-    if let Some(job) = job.as_mut().filter(|job| job.commons.iter().any(|it| it.stop.has_stated_sigterm)) {
-        job.commons.iter_mut().for_each(|common| common.stop.has_stated_sigterm = false);
-        formats.push(Format::Tagged);
+    if is_same(spec.clone()) {
+        return true;
     }
-    is_same(spec.clone())
-        || formats.into_iter().filter_map(|format| SpecBytes::whole(job.as_ref()?, format)).any(is_same)
-}
-
-/// A duration in the events that `apply` stores, as members up to 0.5.0 write it.
-pub(crate) fn stored_length(ms: u64) -> String {
-    let seconds = ms / 1_000;
-    if seconds < 120 { format!("{seconds} s") } else { format!("{} min", seconds / 60) }
+    let Ok(mut job) = spec.decode() else { return false };
+    // Cluster version 3 has dropped this field.
+    let has_stated_sigterm = job.commons.iter().any(|it| it.stop.has_stated_sigterm);
+    job.commons.iter_mut().for_each(|common| common.stop.has_stated_sigterm = false);
+    positional_bytes(&job).is_some_and(is_same) || (has_stated_sigterm && is_same(SpecBytes::encode(&job)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
     use crate::test_state::{TestJob, TestState};
-    use muster_model::compat::version::{CURRENT, OLDEST};
     use muster_model::reply::Reply;
 
     #[test]
     fn submission_that_is_repeated_after_the_migration_creates_no_second_job() {
         let mut test = TestState::new();
-        test.apply(Command::SetVersion { version: OLDEST });
         let request = test.request();
-        let submit = |name: &str, format| {
-            let spec =
-                SpecBytes::encode_as(&TestJob::new().named(name).task(&[]).bytes().decode().unwrap(), format);
-            Command::Submit { request: request.clone(), spec, parts: 0, forecast_micro_usd: None }
-        };
-        let first = test.apply(submit("a", Format::Positional)).reply;
+        let job = |name: &str| TestJob::new().named(name).task(&[]).bytes().decode().unwrap();
+        let submit =
+            |spec| Command::Submit { request: request.clone(), spec, parts: 0, forecast_micro_usd: None };
+        let first = test.apply(submit(positional_bytes(&job("a")).unwrap())).reply;
         assert!(matches!(first, Reply::Submitted { .. }));
-        test.apply(Command::SetVersion { version: CURRENT });
-        assert_eq!(test.apply(submit("a", Format::Tagged)).reply, first);
-        assert!(matches!(test.apply(submit("b", Format::Tagged)).reply, Reply::Rejected(_)));
+        assert_eq!(test.apply(submit(SpecBytes::encode(&job("a")))).reply, first);
+        assert!(matches!(test.apply(submit(SpecBytes::encode(&job("b")))).reply, Reply::Rejected(_)));
     }
 }
