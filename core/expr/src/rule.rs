@@ -42,12 +42,6 @@ impl JobRule {
         self.fields.contains(field)
     }
 
-    /// Whether it names the groups, a number of indices or a sum, which 0.4.0 does not have.
-    #[must_use]
-    pub fn reads_sizes(&self) -> bool {
-        self.reads_sizes
-    }
-
     /// Tries the rule on a plain job, so that its author sees a wrong type before the users do.
     ///
     /// # Errors

@@ -1,6 +1,6 @@
 //! How types can grow, and which bytes are refused.
 
-use crate::{Format, Kind, Reader, Stored, Writer, compat, decode};
+use crate::{Kind, Reader, Stored, Writer, decode, encode, stored};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, PartialEq, Serialize, Deserialize, Stored)]
@@ -40,22 +40,21 @@ fn both() -> (Old, New) {
 fn unset_added_field_changes_neither_bytes_nor_hashes() {
     let (old, new) = both();
     assert_eq!(Writer::append(Vec::new(), &old), [0xa3, 0, 0x61, b'a', 1, 0, 2, 0x82, 5, 0xa1, 0, 9]);
-    for format in [Format::Positional, Format::Tagged] {
-        let bytes = format.encode(Kind::Row, &old);
-        assert_eq!(bytes, format.encode(Kind::Row, &new));
+    assert_eq!(encode(&old), encode(&new));
+    for bytes in [encode(&old), stored::append(vec![Kind::Row as u8], &old)] {
         assert_eq!(decode(Kind::Row, &bytes).as_ref(), Ok(&new));
     }
-    assert!(compat::fits(&new));
-    assert_eq!(compat::hashed(&new), postcard::to_extend(&old, Vec::new()).unwrap());
+    assert!(stored::fits(&new));
+    assert_eq!(stored::hashed(&new), postcard::to_extend(&old, Vec::new()).unwrap());
 }
 
 #[test]
 fn set_added_field_counts_for_hashes_and_an_older_reader_skips_it() {
     let (old, mut new) = both();
     new.added.push((1, "x".into()));
-    assert!(!compat::fits(&new));
-    assert_ne!(compat::hashed(&new), compat::hashed(&old));
-    let bytes = Format::Tagged.encode(Kind::Row, &new);
+    assert!(!stored::fits(&new));
+    assert_ne!(stored::hashed(&new), stored::hashed(&old));
+    let bytes = encode(&new);
     assert_eq!((decode(Kind::Row, &bytes), decode(Kind::Row, &bytes)), (Ok(old), Ok(new)));
 }
 

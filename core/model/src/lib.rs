@@ -1,5 +1,5 @@
 //! The data types of Muster by subject, and the input and output of the state: [`command`], [`reply`] and
-//! [`event`]. [`compat`] has the cluster versions, and the formats of earlier releases.
+//! [`event`]. [`compat`] has the cluster versions, and [`stored`] reads the data of earlier releases.
 //!
 //! Like all crates in `core/`, this one is synchronous and deterministic. Time, IDs and log positions are
 //! inputs. Stored numbers are integers, and ties are broken by ID.
@@ -22,6 +22,7 @@ pub mod row_key;
 pub mod search;
 pub mod services;
 pub mod sort;
+pub mod stored;
 pub mod time;
 pub mod training;
 pub mod values;

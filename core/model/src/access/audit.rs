@@ -35,7 +35,7 @@ impl AuditEntry {
     pub fn hash(&self, number: u64, previous: &[u8; 32]) -> [u8; 32] {
         let mut hasher = blake3::Hasher::new();
         hasher.update(previous).update(&number.to_be_bytes());
-        hasher.update(&muster_format::compat::hashed(self));
+        hasher.update(&muster_format::stored::hashed(self));
         *hasher.finalize().as_bytes()
     }
 }

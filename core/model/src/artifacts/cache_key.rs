@@ -1,12 +1,12 @@
 //! The key of a result in the cache. It has a digest for each part, so that an explanation can name the
 //! part that differs. The leader computes the parts that need templates, and `apply` the others.
 
-use crate::compat::settings::container_text;
 use crate::jobs::container::Container;
 use crate::jobs::job_spec::{JobSpec, Run, TaskCommon};
 use crate::jobs::process::{EXIT_ZERO_VARIABLE, ProcessSpec};
+use crate::stored::settings::container_text;
 use muster_format::Stored;
-use muster_format::{Encode, Writer, compat::hashed};
+use muster_format::{Encode, Writer, stored::hashed};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

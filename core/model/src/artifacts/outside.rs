@@ -60,20 +60,9 @@ impl<'a> HubPlace<'a> {
     }
 }
 
-/// Whether a program of 0.3.0 would refuse or misread this source of an input.
-#[must_use]
-pub fn is_new_hub_form(source: &str) -> bool {
-    let name = source.strip_prefix("hf://").and_then(|text| OutsideName::parse("hf", text).ok());
-    // A path after a revision can be the rest of a branch's name, which 0.3.0 reads.
-    name.is_some_and(|name| {
-        let is_path = !source.contains('@') || name.selector == "main" || name.selector.len() == 40;
-        !source.starts_with(&name.url) || (!name.path.is_empty() && is_path)
-    })
-}
-
 impl OutsideName {
     /// The URL may contain a password, so errors do not repeat it.
-    pub(super) fn parse(scheme: &str, text: &str) -> Result<Self, ArtifactFault> {
+    pub(crate) fn parse(scheme: &str, text: &str) -> Result<Self, ArtifactFault> {
         let (origin, form) = match scheme {
             "s3" | "gs" | "az" => (Origin::Bucket, "BUCKET/PREFIX/ or BUCKET/KEY"),
             "hf" => (

@@ -2,7 +2,6 @@
 //! users, so no decision reads them. Blame and retry are replicated, so a change needs a cluster version.
 
 use super::flaw::Flaw;
-use crate::compat::version::Rules;
 use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::error::Error;
@@ -268,7 +267,7 @@ pub struct ServerOutage {
 }
 
 impl Unstarted {
-    /// Marks the failure as a passing fault of this server. [`Self::under`] then sets its kind.
+    /// Marks the failure as a passing fault of this server. [`Self::reported`] then sets its kind.
     #[must_use]
     pub fn during_outage(self, server: &str, wait: Option<Duration>) -> Self {
         let server = server.chars().filter(|c| !c.is_control()).take(SERVER_CHARS_MAX).collect();
@@ -276,12 +275,9 @@ impl Unstarted {
         Self { outage: Some(Box::new(ServerOutage { server, wait_ms })), ..self }
     }
 
-    /// The form in which a worker reports it to a cluster with these rules.
+    /// The form in which a worker reports it.
     #[must_use]
-    pub fn under(self, rules: Rules) -> Self {
-        if !rules.servers_are_awaited() {
-            return Self { outage: None, is_final: false, ..self };
-        }
+    pub fn reported(self) -> Self {
         match &self.outage {
             Some(outage) if !matches!(self.kind, CauseKind::RateLimit | CauseKind::Outage) => {
                 let detail = format!("{} is unavailable: {}", outage.server, self.detail);

@@ -131,14 +131,6 @@ impl Saved {
     pub fn id(&self) -> SaveId {
         SaveId { step: self.step, revision: self.part.revision }
     }
-
-    /// Removes what members before cluster version 5 do not read.
-    pub fn forget_grade(&mut self) {
-        self.grade = Grade::default();
-        self.part.revision = 0;
-        self.part.lacks_sha256 = false;
-        self.mark.bearing.is_opened = false;
-    }
 }
 
 /// A committed checkpoint of an index.

@@ -2,9 +2,9 @@
 //! a version byte and the job, compressed with lz4. An array of a million indices
 //! takes a few hundred bytes, and 100,000 explicit tasks about a megabyte.
 
-use crate::compat;
+use crate::stored;
 use muster_format::Stored;
-use muster_format::{Format, Kind, Reader, TAGGED, Unreadable, Writer};
+use muster_format::{Kind, Reader, TAGGED, Unreadable, Writer};
 use serde::{Deserialize, Serialize};
 
 use crate::jobs::job_spec::JobSpec;
@@ -42,29 +42,16 @@ pub enum SpecBytesError {
 }
 
 impl SpecBytes {
-    /// Encodes a job in the newest format.
+    /// Encodes a job.
     #[must_use]
     pub fn encode(spec: &JobSpec) -> Self {
-        Self::encode_as(spec, Format::Tagged)
+        Self::compressed(TAGGED, &Writer::append(Vec::with_capacity(256), spec))
     }
 
-    /// Encodes what this format has of a job.
-    #[must_use]
-    pub fn encode_as(spec: &JobSpec, format: Format) -> Self {
-        let (version, plain) = match format {
-            Format::Tagged => (TAGGED, Writer::append(Vec::with_capacity(256), spec)),
-            Format::Positional => (Kind::Message as u8, compat::job::write(spec)),
-        };
+    pub(crate) fn compressed(version: u8, plain: &[u8]) -> Self {
         let mut bytes = vec![version];
-        bytes.extend(lz4_flex::block::compress_prepend_size(&plain));
+        bytes.extend(lz4_flex::block::compress_prepend_size(plain));
         Self(bytes)
-    }
-
-    /// Encodes a job. `None` if the format lacks one of its settings.
-    #[must_use]
-    pub fn whole(spec: &JobSpec, format: Format) -> Option<Self> {
-        let bytes = Self::encode_as(spec, format);
-        (format == Format::Tagged || bytes.decode().is_ok_and(|read| read == *spec)).then_some(bytes)
     }
 
     /// Decodes the job and checks that it is sound.
@@ -85,7 +72,7 @@ impl SpecBytes {
         }
         let plain = lz4_flex::block::decompress(data, size).map_err(|_| SpecBytesError::Compression)?;
         let mut spec: JobSpec =
-            if version == TAGGED { Reader::whole(&plain)? } else { compat::job::read(&plain)? };
+            if version == TAGGED { Reader::whole(&plain)? } else { stored::job::read(&plain)? };
         // The job stays in memory, so release the unused capacity that decoding left for up to
         // twice as many tasks.
         spec.tasks.shrink_to_fit();

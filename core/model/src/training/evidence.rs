@@ -198,13 +198,4 @@ impl Suspect {
     pub fn text(&self) -> String {
         ProcessName::after(self.process, &self.evidence.to_string())
     }
-
-    /// Without what members of 0.3.0 cannot read.
-    #[must_use]
-    pub fn for_older_members(self) -> Self {
-        Self::new(
-            self.rank,
-            if self.evidence == Evidence::Raised { Evidence::FailedFirst } else { self.evidence },
-        )
-    }
 }

@@ -3,7 +3,6 @@
 
 use super::lineage::newest_complete;
 use super::moves::{MoveFacts, MovePurpose, SaveRequest, SaveRhythm, SaveWay};
-use crate::compat::version::Rules;
 use crate::jobs::attempt::{Attempt, Cause, EXIT_SAVED, Outcome, StopReason};
 use crate::jobs::checkpoint::Checkpoint;
 use crate::jobs::job_spec::{JobSpec, StopSpec, TaskCommon};
@@ -120,7 +119,6 @@ pub struct Mover<'a> {
     /// The checkpoints of its index.
     pub kept: &'a [Checkpoint],
     pub queues: &'a Specs,
-    pub rules: Rules,
 }
 
 impl Mover<'_> {
@@ -167,11 +165,9 @@ impl Mover<'_> {
     pub fn veto(&self, purpose: MovePurpose) -> Option<MoveObstacle> {
         let is_allowed = match purpose {
             MovePurpose::MakeRoom => self.queues.allows_moves(&self.job.queue),
-            MovePurpose::Grow => self.common.grows(),
-            MovePurpose::Shrink => self.common.grows() && self.rules.growth_is_a_loan(),
+            MovePurpose::Grow | MovePurpose::Shrink => self.common.grows(),
             MovePurpose::Consolidate => {
-                self.rules.consolidation_is_a_move()
-                    && (self.queues.allows_moves(&self.job.queue) || self.is_moved_by_pools_alone())
+                self.queues.allows_moves(&self.job.queue) || self.is_moved_by_pools_alone()
             }
         };
         let is_forbidden = purpose == MovePurpose::Grow && !self.queues.allows_growth(&self.job.queue);

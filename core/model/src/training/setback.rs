@@ -3,7 +3,6 @@
 
 use super::lineage::best_quality;
 use crate::jobs::checkpoint::Checkpoint;
-use crate::sort::Order;
 use muster_format::Stored;
 use std::fmt;
 
@@ -110,20 +109,6 @@ pub fn keep_furthest(kept: &mut [Checkpoint]) {
     for (place, checkpoint) in kept.iter_mut().enumerate() {
         checkpoint.protection.is_furthest = furthest.contains(&Some(place));
     }
-}
-
-/// Makes room for the first checkpoint of an attempt, which has `step`. Those that the attempt has skipped are
-/// removed. The furthest ones are set aside instead, until the new run reaches their step. Since cluster version 5,
-/// [`super::lineage::set_skipped_aside`] replaces this.
-pub fn drop_skipped(kept: &mut Vec<Checkpoint>, step: u64, is_skipped: impl Fn(&Checkpoint) -> bool) {
-    kept.retain_mut(|checkpoint| {
-        if !checkpoint.protection.is_set_aside && !is_skipped(checkpoint) {
-            return true;
-        }
-        checkpoint.protection.is_set_aside = true;
-        checkpoint.protection.is_furthest && checkpoint.step > step
-    });
-    kept.order_by_key(|checkpoint| !checkpoint.protection.is_set_aside);
 }
 
 /// The checkpoints from which an attempt can resume: all but those that are set aside.

@@ -3,7 +3,7 @@
 
 use super::health::{LineSeverity, RECOVERY_CHANGED};
 use super::repair::Remedy;
-use muster_format::{Format, Stored};
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -64,21 +64,6 @@ pub enum Condition {
     PowerBrake,
 }
 
-/// The events as this format can carry them. For 0.2.0, a warning is an XID that no policy lists.
-#[must_use]
-pub fn carried_by(format: Format, mut events: Vec<DeviceEvent>) -> Vec<DeviceEvent> {
-    for event in events.iter_mut().filter(|_| format == Format::Positional) {
-        event.required = None;
-        event.line = None;
-        event.kind = match event.kind {
-            DeviceEventKind::Condition(Condition::FabricNotReady) => DeviceEventKind::NotClean(String::new()),
-            DeviceEventKind::Condition(_) => DeviceEventKind::Xid(0),
-            _ => continue,
-        };
-    }
-    events
-}
-
 impl DeviceEventKind {
     /// The fault that the event indicates. `None` for a recovery.
     #[must_use]
@@ -89,7 +74,7 @@ impl DeviceEventKind {
             Self::LostFromBus => Fault::LostFromBus,
             Self::Thermal => Fault::Thermal,
             Self::DriverHung => Fault::DriverHung,
-            // Ranks on workers of 0.2.0 are told the fault, so conditions use the nearest released ones.
+            // Conditions have no faults of their own, and use the nearest ones.
             Self::Condition(Condition::FabricNotReady) => Fault::Xid(RECOVERY_CHANGED),
             Self::NotClean(_) | Self::Condition(_) => Fault::NotClean,
             Self::Recovered => return None,
@@ -176,23 +161,5 @@ mod tests {
         assert_eq!(cut("short"), "short");
         let odd = format!("x{}", "é".repeat(DETAIL_MAX));
         assert_eq!(cut(&odd).len(), DETAIL_MAX - 1);
-    }
-
-    #[test]
-    fn gpu_conditions_reach_members_of_the_last_release() {
-        for condition in [Condition::FabricNotReady, Condition::PowerBrake] {
-            let kind = DeviceEventKind::Condition(condition);
-            let events = vec![DeviceEvent {
-                seq: 1,
-                uuid: "a".into(),
-                kind,
-                at: 0,
-                detail: String::new(),
-                required: None,
-                line: None,
-            }];
-            assert_eq!(carried_by(Format::Tagged, events.clone()), events);
-            assert!(muster_format::compat::fits(&carried_by(Format::Positional, events)));
-        }
     }
 }

@@ -64,14 +64,12 @@ pub enum Instruction {
     /// Send a user's signal to the processes of the attempt. The leader never repeats it, and the worker
     /// ignores a `number` that is not higher than the last one.
     Signal { token: Token, signal: i32, number: u64 },
-    /// Save the stacks of the attempt before the stop that follows. Older workers do not get it.
+    /// Save the stacks of the attempt before the stop that follows.
     #[serde(skip)]
     SaveStacks { token: Token },
-    /// `PrepareAll` with one order that lacks `next`, if the leader or the worker knows only cluster version 4.
-    #[serde(skip)]
-    Prepare(Box<PrepareOrder>),
     /// A task has `checkpoint.local`: listen for other workers.
     #[serde(skip)]
+    #[stored(tag = 16)]
     AcceptCopies,
     /// Like `Signal`, for some processes of a batch job.
     #[serde(skip)]
@@ -79,7 +77,7 @@ pub enum Instruction {
     /// The updated time limit of the attempt. The leader repeats it after each heartbeat.
     #[serde(skip)]
     TimeLimit { token: Token, timeout_ms: Option<u64> },
-    /// The replica is surplus, so the stop that follows may drain it for this long. Older workers do not get it.
+    /// The replica is surplus, so the stop that follows may drain it for this long.
     #[serde(skip)]
     ExtendDrain { token: Token, drain_ms: u64 },
     /// A step of a repair. Only workers that allow repairs get it.
@@ -92,7 +90,7 @@ pub enum Instruction {
     #[serde(skip)]
     Proceed { token: Token },
     /// The attempt is cancelled, so its last save does not wait for the end of an outage of the store. Its outputs
-    /// do so only with `keeps_outputs`. Older workers do not get it.
+    /// do so only with `keeps_outputs`.
     #[serde(skip)]
     LimitStoring { token: Token, keeps_outputs: bool },
     /// All that the worker prepares while it waits, with one order per index. An earlier order that the list lacks
@@ -146,7 +144,7 @@ pub struct StartOrder {
     pub rank: u32,
     /// The devices by UUID, because their numbers can change when the agent restarts.
     pub devices: Vec<DeviceOrder>,
-    #[serde(with = "crate::compat::order")]
+    #[serde(with = "crate::stored::order")]
     pub launch: LaunchOrder,
 }
 
@@ -316,7 +314,7 @@ pub struct GangOrder {
     /// The hosts of a large gang on their way to a worker, see [`super::packed_hosts`].
     #[serde(skip)]
     pub packed_hosts: Vec<u8>,
-    /// The form of `packed_hosts`. An enum would change the bytes of all orders.
+    /// Set with `packed_hosts`. Without it, a worker of 0.6.0 expects an older form.
     #[serde(skip)]
     pub is_in_columns: bool,
 }

@@ -13,52 +13,18 @@ const UNPACKED_BYTES_MAX: usize = RANKS_MAX as usize * 1_024;
 /// The default of zlib.
 const DEFLATE_LEVEL: u8 = 6;
 
-/// How the hosts are packed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum HostPacking {
-    /// The list with LZ4. This ends with the release that no longer runs beside 0.4.0.
-    List,
-    /// Columns with DEFLATE, from cluster version 5.
-    Columns,
-}
-
 impl GangOrder {
-    /// The same order for a worker that knows this packing.
+    /// The same order with packed hosts: columns with DEFLATE.
     #[must_use]
-    pub fn packed(&self, packing: HostPacking) -> Self {
-        let packed_hosts = match packing {
-            HostPacking::List => {
-                lz4_flex::block::compress_prepend_size(&Writer::append(Vec::new(), &self.hosts))
-            }
-            HostPacking::Columns => {
-                let encoded = Writer::append(Vec::new(), &HostColumns::of(&self.hosts));
-                miniz_oxide::deflate::compress_to_vec(&encoded, DEFLATE_LEVEL)
-            }
-        };
-        Self {
-            hosts: Vec::new(),
-            port: self.port,
-            packed_hosts,
-            is_in_columns: packing == HostPacking::Columns,
-        }
+    pub fn packed(&self) -> Self {
+        let encoded = Writer::append(Vec::new(), &HostColumns::of(&self.hosts));
+        let packed_hosts = miniz_oxide::deflate::compress_to_vec(&encoded, DEFLATE_LEVEL);
+        Self { hosts: Vec::new(), port: self.port, packed_hosts, is_in_columns: true }
     }
 
     fn unpacked(&self) -> Read<Self> {
-        let hosts = if self.is_in_columns {
-            hosts_of_columns(&self.packed_hosts)?
-        } else {
-            hosts_of_list(&self.packed_hosts)?
-        };
-        Ok(Self { hosts, port: self.port, ..Self::default() })
+        Ok(Self { hosts: hosts_of_columns(&self.packed_hosts)?, port: self.port, ..Self::default() })
     }
-}
-
-fn hosts_of_list(packed: &[u8]) -> Read<Vec<GangHost>> {
-    let (size, data) = lz4_flex::block::uncompressed_size(packed).map_err(Unreadable::new)?;
-    if size > UNPACKED_BYTES_MAX {
-        return Err(Unreadable::new(format_args!("the hosts of a gang would have {size} bytes")));
-    }
-    Reader::whole(&lz4_flex::block::decompress(data, size).map_err(Unreadable::new)?)
 }
 
 fn hosts_of_columns(packed: &[u8]) -> Read<Vec<GangHost>> {
@@ -96,20 +62,16 @@ mod tests {
     #[test]
     fn packed_hosts_are_small_and_arrive_whole() {
         let size = |order: &GangOrder| Writer::append(Vec::new(), order).len();
-        for (packing, limit) in [(HostPacking::List, size(&gang()) / 2), (HostPacking::Columns, 500)] {
-            let packed = gang().packed(packing);
-            assert!(size(&packed) < limit, "{packing:?}: {}", size(&packed));
-            assert!(packed.unpacked() == Ok(gang()));
-        }
+        let packed = gang().packed();
+        assert!(size(&packed) < 500, "{}", size(&packed));
+        assert!(packed.unpacked() == Ok(gang()));
     }
 
     #[test]
     fn packed_hosts_that_are_damaged_are_an_error() {
-        for packing in [HostPacking::List, HostPacking::Columns] {
-            let mut cut = gang().packed(packing);
-            cut.packed_hosts.truncate(100);
-            assert!(cut.unpacked().is_err());
-        }
+        let mut cut = gang().packed();
+        cut.packed_hosts.truncate(100);
+        assert!(cut.unpacked().is_err());
         let huge = GangOrder { packed_hosts: vec![255; 8], ..GangOrder::default() };
         assert!(huge.unpacked().is_err());
     }

@@ -4,7 +4,6 @@
 use super::gpu_count::GpuTally;
 use super::reboot_wait::RebootWait;
 use super::worker::Worker;
-use crate::compat::version::Rules;
 use crate::ids::Token;
 use crate::time::{Stamp, Tick};
 use muster_format::Stored;
@@ -124,8 +123,8 @@ impl Repair {
     /// Whether it counts for the limit of its pool. A machine that stays out does, because a common fault
     /// would otherwise take one machine after the other.
     #[must_use]
-    pub fn takes_slot(&self, rules: Rules) -> bool {
-        self.owns_drain || (self.is_under_way() && !rules.repairs_drain_late())
+    pub fn takes_slot(&self) -> bool {
+        self.owns_drain
     }
 }
 

@@ -50,7 +50,8 @@ impl Golden {
         Self { path, released, names: BTreeSet::new(), missing: Vec::new(), faults: Vec::new() }
     }
 
-    /// Checks a value in both formats. The line of the tagged one ends with `@3`.
+    /// Checks a value in both formats. The line of the tagged one ends with `@3`. The positional bytes are only
+    /// read and hashed today.
     pub fn value<T: Serialize + DeserializeOwned + Encode + Decode>(&mut self, name: &str, sample: &T) {
         let tagged = Codec::<T> {
             encode: |value| Writer::append(Vec::new(), value),

@@ -40,7 +40,7 @@ impl Tree {
             let is_program = matches!(entry.kind, EntryKind::File { .. }) && entry.mode & 0o100 != 0;
             let target = entry.target();
             let value = (&entry.path, is_program, &entry.kind, target.as_deref());
-            hasher.update(&muster_format::compat::hashed(&value));
+            hasher.update(&muster_format::stored::hashed(&value));
         }
         BlobId(*hasher.finalize().as_bytes())
     }

@@ -50,13 +50,11 @@ pub struct Account {
     pub gpu_joules: u64,
 }
 
-/// The labels of a job that fit into an account key: the shortest ones, or else the first ones.
+/// The labels of a job that fit into an account key: the shortest ones.
 #[must_use]
-pub fn bounded(labels: &BTreeMap<String, String>, prefers_short: bool) -> BTreeMap<String, String> {
+pub fn bounded(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let mut labels: Vec<(&String, &String)> = labels.iter().collect();
-    if prefers_short {
-        labels.order_by_key(|(key, value)| (key.len() + value.len(), *key));
-    }
+    labels.order_by_key(|(key, value)| (key.len() + value.len(), *key));
     let mut room = LABELS_MAX;
     let fits = labels.into_iter().filter(|(key, value)| {
         let size = key.len() + value.len();
@@ -78,6 +76,6 @@ mod tests {
             ("b".to_owned(), "y".repeat(200)),
             ("team".to_owned(), "vision".to_owned()),
         ]);
-        assert_eq!(bounded(&labels, false).keys().collect::<Vec<_>>(), ["a", "team"]);
+        assert_eq!(bounded(&labels).keys().collect::<Vec<_>>(), ["a", "team"]);
     }
 }

@@ -8,7 +8,6 @@ use super::month::split;
 use super::price::rate;
 use super::saved::SavedWork;
 use crate::change_tracking::{Single, Table};
-use crate::compat::version::ClusterVersion;
 use crate::cost::budget::{BudgetRow, Scope};
 use crate::cost::month::Month;
 use crate::cost::record::{MonthBooks, WaitingRecord};
@@ -106,13 +105,13 @@ impl<'a> Owner<'a> {
 
     /// The key of the owner's account in a month.
     #[must_use]
-    pub fn key(&self, month: Month, prefers_short: bool) -> AccountKey {
+    pub fn key(&self, month: Month) -> AccountKey {
         AccountKey {
             month,
             pool: self.pool.to_owned(),
             queue: self.queue.to_owned(),
             user: self.user.to_owned(),
-            labels: self.labels.map(|labels| bounded(labels, prefers_short)).unwrap_or_default(),
+            labels: self.labels.map(|labels| bounded(labels)).unwrap_or_default(),
         }
     }
 }
@@ -148,10 +147,6 @@ pub struct Ledger {
     numbers: BTreeMap<AccountKey, u64>,
     /// Number of accounts of each month.
     counts: BTreeMap<Month, usize>,
-    /// From cluster version 2 on, an account beyond the limit loses its labels before its owner.
-    keeps_owners: bool,
-    prefers_short_labels: bool,
-    has_job_months: bool,
 }
 
 impl Ledger {
@@ -197,13 +192,6 @@ impl Ledger {
     #[must_use]
     pub fn job(&self, id: JobId) -> Amounts {
         self.jobs.get(&id).map(|books| books.amounts).unwrap_or_default()
-    }
-
-    /// The cluster has this version from now on.
-    pub fn set_version(&mut self, version: ClusterVersion) {
-        self.keeps_owners = version.rules().accounts_keep_owners();
-        self.prefers_short_labels = version.rules().complete_books();
-        self.has_job_months = version.rules().jobs_leave_records();
     }
 
     /// Books an amount that accumulated over the last `ms`.
@@ -275,9 +263,7 @@ impl Ledger {
         if let Some(job) = owner.job {
             let books = self.jobs.entry(job).or_default();
             *books.cpus.get_or_insert_default() += amount;
-            if self.has_job_months {
-                MonthBooks::entry(&mut books.months, month, owner.pool).cpus += amount;
-            }
+            MonthBooks::entry(&mut books.months, month, owner.pool).cpus += amount;
         }
         if let Some(account) = self.account(owner, month) {
             *account.cpus.get_or_insert_default() += amount;
@@ -285,7 +271,7 @@ impl Ledger {
     }
 
     fn account(&mut self, owner: &Owner<'_>, month: Month) -> Option<&mut Account> {
-        let number = self.number(owner.key(month, self.prefers_short_labels));
+        let number = self.number(owner.key(month));
         self.accounts.get_mut(&number)
     }
 
@@ -298,9 +284,7 @@ impl Ledger {
         if let Some(job) = owner.job {
             let books = self.jobs.entry(job).or_default();
             books.amounts.add(class, amount);
-            if self.has_job_months {
-                MonthBooks::entry(&mut books.months, month, owner.pool).amounts.add(class, amount);
-            }
+            MonthBooks::entry(&mut books.months, month, owner.pool).amounts.add(class, amount);
         }
         if let Some(account) = self.account(owner, month) {
             account.amounts.add(class, amount);
@@ -317,7 +301,7 @@ impl Ledger {
     ) {
         if !amount.is_none() {
             self.post(owner, Class::Useful, month, amount);
-            let account = self.number(owner.key(month, self.prefers_short_labels));
+            let account = self.number(owner.key(month));
             SavedWork { account, amount }.add_to(saved);
         }
     }
@@ -355,11 +339,10 @@ impl Ledger {
             labels: BTreeMap::new(),
         };
         // Users write what they like into labels. Budgets of queues depend on the owner.
-        if self.keeps_owners && of_month >= ACCOUNTS_MAX && !key.labels.is_empty() {
+        if of_month >= ACCOUNTS_MAX && !key.labels.is_empty() {
             return self.number(AccountKey { labels: BTreeMap::new(), ..key });
         }
-        let limit = if self.keeps_owners { 2 * ACCOUNTS_MAX } else { ACCOUNTS_MAX };
-        if of_month >= limit && key != other() {
+        if of_month >= 2 * ACCOUNTS_MAX && key != other() {
             return self.number(other());
         }
         let totals = self.totals.edit();
@@ -429,7 +412,6 @@ impl Ledger {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compat::version::CURRENT;
     use crate::time::Wall;
 
     fn amount(time: u128) -> Amount {
@@ -440,12 +422,12 @@ mod tests {
     fn ledger_books_surplus_accounts_as_other() {
         let mut ledger = Ledger::default();
         let month = Month(202_611);
-        for n in 0..ACCOUNTS_MAX + 3 {
+        for n in 0..2 * ACCOUNTS_MAX + 3 {
             let user = format!("u{n}");
             let owner = Owner { user: &user, ..Owner::unassigned("p") };
             ledger.post(&owner, Class::Useful, month, amount(2));
         }
-        assert_eq!(ledger.accounts.len(), ACCOUNTS_MAX + 1);
+        assert_eq!(ledger.accounts.len(), 2 * ACCOUNTS_MAX + 1);
         let other = ledger.accounts().find(|a| a.key.user == OTHER).expect("there");
         assert_eq!(other.amounts.of(Class::Useful), Amount { time: 6, money: 3, unpriced: 0 });
         ledger.post(&Owner::unassigned("p"), Class::Idle, Month(202_612), amount(1));
@@ -455,7 +437,6 @@ mod tests {
     #[test]
     fn accounts_beyond_the_limit_lose_labels_before_their_owner() {
         let mut ledger = Ledger::default();
-        ledger.set_version(CURRENT);
         let month = Month(202_611);
         let mut post = |user: &str, run: &str| {
             let labels = BTreeMap::from([("run".to_owned(), run.to_owned())]);

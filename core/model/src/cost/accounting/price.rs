@@ -1,7 +1,6 @@
 //! The price of a worker: its own label, else the configured price of its pool.
 
 use super::amount::PER_MICRO_USD;
-use crate::compat::version::{CURRENT, Rules};
 use crate::jobs::placement::{Seat, WHOLE};
 use crate::workers::fleet::Fleet;
 use crate::workers::worker::WorkerSpec;
@@ -17,15 +16,15 @@ const HOUR_MS: u128 = 3_600_000;
 
 /// The worker's price in millionths of a USD per hour. `None` if it has none.
 #[must_use]
-pub fn price_of(spec: &WorkerSpec, fleet: &Fleet, rules: Rules) -> Option<u64> {
-    let own = spec.labels.get(PRICE_LABEL).and_then(|text| read(text, rules));
+pub fn price_of(spec: &WorkerSpec, fleet: &Fleet) -> Option<u64> {
+    let own = spec.labels.get(PRICE_LABEL).and_then(|text| read(text));
     own.or_else(|| fleet.pools.get(&spec.pool)?.micro_usd_per_hour)
 }
 
 /// The price for estimates, in which a worker without one is free.
 #[must_use]
 pub fn micro_usd_per_hour(spec: &WorkerSpec, fleet: &Fleet) -> u64 {
-    price_of(spec, fleet, CURRENT.rules()).unwrap_or(0)
+    price_of(spec, fleet).unwrap_or(0)
 }
 
 /// The price of a seat on a worker with this price: its share of the GPUs, or else of the CPUs.
@@ -46,22 +45,22 @@ pub fn cost_of_time(micro_usd_per_hour: u64, ms: u64) -> u64 {
 
 /// A warning if the worker's label is no price.
 #[must_use]
-pub fn label_warning(spec: &WorkerSpec, rules: Rules) -> Option<String> {
-    labels_warning(&spec.labels, rules).map(|warning| format!("worker {}: {warning}", spec.name))
+pub fn label_warning(spec: &WorkerSpec) -> Option<String> {
+    labels_warning(&spec.labels).map(|warning| format!("worker {}: {warning}", spec.name))
 }
 
 /// The same for the labels in a configuration.
 #[must_use]
-pub fn labels_warning(labels: &BTreeMap<String, String>, rules: Rules) -> Option<String> {
-    let text = labels.get(PRICE_LABEL).filter(|text| read(text, rules).is_none())?;
+pub fn labels_warning(labels: &BTreeMap<String, String>) -> Option<String> {
+    let text = labels.get(PRICE_LABEL).filter(|text| read(text).is_none())?;
     Some(format!(
         "the price {PRICE_LABEL}={text:?} is ignored; write USD per hour of the whole machine up to \
          {USD_PER_HOUR_MAX}, as in 19.8"
     ))
 }
 
-fn read(text: &str, rules: Rules) -> Option<u64> {
-    parse_micro(text).or_else(|| parse_typed(text).filter(|_| rules.complete_books()))
+fn read(text: &str) -> Option<u64> {
+    parse_micro(text).or_else(|| parse_typed(text))
 }
 
 /// Parses `$3.50/h`, `3,50 USD per hour` or `1,200.50`. `1,200` has two meanings, and is no price.
@@ -151,18 +150,17 @@ mod tests {
 
     #[test]
     fn price_with_a_unit_is_read_and_any_other_text_is_named() {
-        let of = |text: &str, rules: Rules| {
+        let of = |text: &str| {
             let mut spec = WorkerSpec::default();
             spec.labels.insert(PRICE_LABEL.to_owned(), text.to_owned());
-            let is_named = label_warning(&spec, rules).is_some_and(|warning| warning.contains(text));
-            (price_of(&spec, &Fleet::default(), rules), is_named)
+            let is_named = label_warning(&spec).is_some_and(|warning| warning.contains(text));
+            (price_of(&spec, &Fleet::default()), is_named)
         };
         for text in ["1200.5 USD", "1200.5/h", "$1,200.50 / hr", "USD 1200,5 per hour", "1200.5$"] {
-            assert_eq!(of(text, CURRENT.rules()), (Some(1_200_500_000), false), "{text}");
-            assert_eq!(of(text, crate::compat::version::OLDEST.rules()), (None, true), "{text}");
+            assert_eq!(of(text), (Some(1_200_500_000), false), "{text}");
         }
         for text in ["1,200", "3 EUR", "3/day", "-3", "1.200,5", "$", "free"] {
-            assert_eq!(of(text, CURRENT.rules()), (None, true), "{text}");
+            assert_eq!(of(text), (None, true), "{text}");
         }
     }
 }

@@ -1,7 +1,6 @@
 //! Causes in the positional format: only their message, from which the kind follows as in 0.2.0. These
 //! lists replay old logs, so they never change.
 
-use crate::jobs::attempt::Cause;
 use crate::jobs::cause_kind::{BadOutput, CauseKind, MACHINE_ERRORS, Unstarted};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -79,17 +78,3 @@ macro_rules! as_message {
 }
 
 as_message!(Unstarted, BadOutput);
-
-/// The kind and the subject of a failure in a document of a 0.2.0 member.
-#[must_use]
-pub fn kind_of_cause(cause: &str) -> (CauseKind, Option<String>) {
-    let cause = match cause.strip_suffix(')').and_then(|text| text.split_once('(')).unwrap_or((cause, "")) {
-        ("launch", text) => Cause::Launch(Unstarted::of_message(text)),
-        ("contract", text) => {
-            Cause::Contract(BadOutput::of_message(text.strip_prefix("output: ").unwrap_or(text)))
-        }
-        ("timeout", "idle") => Cause::Idle,
-        (word, _) => return (serde_json::from_value(word.into()).unwrap_or_default(), None),
-    };
-    (cause.kind(), cause.subject())
-}

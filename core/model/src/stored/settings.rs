@@ -33,23 +33,19 @@ impl Variables<'_> {
         self.text(name).map(|text| read(&text).ok_or_else(invalid)).transpose()
     }
 
-    /// `is_template`: the leader has yet to render the values.
-    pub fn lower_process(&mut self, process: &ProcessSpec, is_template: bool) {
+    pub fn lower_process(&mut self, process: &ProcessSpec) {
         let shown = process.variables().into_iter();
         self.0.extend(shown.filter_map(|(name, value)| Some((name.to_owned(), value?))));
         self.set("CPUS", process.has_stated_cpus.then_some(1));
         self.set("CONTAINER", process.container.as_deref().map(container_text));
-        let contracts = process.contracts.as_ref();
-        self.set(
-            "CONTRACTS",
-            contracts.map(|it| if is_template { contracts_text(it) } else { it.json().to_owned() }),
-        );
+        self.set("CONTRACTS", process.contracts.as_ref().map(contracts_text));
         let prefix = |how: SecretUse| USES.iter().find(|known| known.0 == how).map_or("", |known| known.1);
         let names = process.secrets.iter().map(|(name, how)| format!("{}{name}", prefix(*how)));
         let all = names.chain(process.secrets_namespace.iter().map(|namespace| format!("in:{namespace}")));
         self.set("SECRETS", all.reduce(|all, next| format!("{all},{next}")));
     }
 
+    /// `is_template`: the leader has yet to render the values.
     pub fn lift_process(&mut self, process: &mut ProcessSpec, is_template: bool) -> Read<()> {
         let speed = |entry: &str| {
             entry.split_once('=').and_then(|(model, speed)| Some((model.to_owned(), parsed(speed)?)))

@@ -4,13 +4,18 @@ use super::settings::{Variables, from_json, json, parsed};
 use crate::artifacts::reuse::ParamAxis;
 use crate::ids::JobId;
 use crate::jobs::job_spec::{JobSpec, TaskCommon};
+use crate::jobs::spec_bytes::SpecBytes;
 use crate::services::service_rows::Deploy;
 use crate::values::plain_text::{escape, typed};
-use muster_format::{Read, Unreadable, compat::append};
+use muster_format::{Kind, Read, Unreadable, stored::append};
 
-pub(crate) fn write(spec: &JobSpec) -> Vec<u8> {
-    let bytes = append(Vec::new(), &lower(spec.clone()));
-    spec.replica.iter().fold(bytes, append)
+/// The bytes in which 0.1.0 and 0.2.0 have logged this job, for the digest of a repeated request. `None` if
+/// their format lacks one of its settings.
+#[must_use]
+pub fn positional_bytes(spec: &JobSpec) -> Option<SpecBytes> {
+    let plain = spec.replica.iter().fold(append(Vec::new(), &lower(spec.clone())), append);
+    let bytes = SpecBytes::compressed(Kind::Message as u8, &plain);
+    bytes.decode().is_ok_and(|read| read == *spec).then_some(bytes)
 }
 
 pub(crate) fn read(bytes: &[u8]) -> Read<JobSpec> {
@@ -42,7 +47,7 @@ pub fn lower(mut job: JobSpec) -> JobSpec {
 fn lower_task(task: &mut TaskCommon) {
     let (mut env, reuse) = (Variables(&mut task.env), &task.reuse);
     let no_template = |json: String| json.replace("{{", "\\u007b\\u007b");
-    env.lower_process(&task.process, true);
+    env.lower_process(&task.process);
     // It may have a role that this format lacks.
     env.set("APPROVE", task.approval.as_ref().and_then(|it| serde_json::to_string(it).ok()));
     env.set("ARTIFACTS", task.artifacts.as_ref().map(json).map(no_template));
@@ -100,4 +105,18 @@ fn lift_task(task: &mut TaskCommon) -> Read<()> {
     reuse.read = env.text("REUSE_READ").iter().flat_map(|text| text.split(',')).map(str::to_owned).collect();
     reuse.tree = env.take("REUSE_TREE", parsed)?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_setting_that_cannot_be_read_is_an_error() {
+        let mut common = TaskCommon::default();
+        common.env.insert("MUSTER_LEASE".into(), "soon".into());
+        let bytes = append(Vec::new(), &JobSpec { commons: vec![common], ..JobSpec::default() });
+        let error = read(&bytes).unwrap_err();
+        assert!(error.to_string().contains("MUSTER_LEASE has an invalid value"), "{error}");
+    }
 }
