@@ -5,7 +5,7 @@
 use crate::fields::guard::GuardFile;
 use crate::fields::metrics::MetricsFile;
 use crate::fields::stall::StallFile;
-use muster_model::jobs::packages::{Kind, LOCAL_ENVIRONMENT};
+use muster_model::jobs::packages::LOCAL_ENVIRONMENT;
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
@@ -392,106 +392,6 @@ impl JobFile {
     #[must_use]
     pub fn to_json(&self) -> String {
         serde_json::to_string(self).expect("a job file is JSON")
-    }
-
-    /// Whether the file has a value that members of 0.5.0 cannot parse.
-    #[must_use]
-    pub fn needs_version_6(&self) -> bool {
-        let usual = self.defaults.iter().filter_map(|defaults| defaults.resources.as_ref());
-        let own = self.tasks.0.iter().filter_map(|(_, task)| task.resources.as_deref());
-        let mut fractions = usual.chain(own).filter_map(|resources| resources.gpus.as_ref()?.0.fraction);
-        let usual_workers = self.defaults.as_ref().and_then(|defaults| defaults.workers);
-        let is_gang = |task: &TaskFile| task.workers.or(usual_workers).is_some() || task.elastic.is_some();
-        let mut constraints =
-            self.tasks.0.iter().filter_map(|(_, task)| task.constraints.as_ref()).flat_map(|it| &it.0);
-        fractions.any(|fraction| matches!(fraction, crate::fields::request::Fraction::Memory(_)))
-            || constraints.any(|text| text == muster_model::compat::order::KNOWS_VERSION_6)
-            || self.tasks.0.iter().any(|(_, task)| task.deadline.is_some() && is_gang(task))
-            || self.from_checkpoint.is_some()
-            || self.slurm.as_ref().is_some_and(|batch| !batch.components.is_empty())
-            || self.tasks.0.iter().any(|(_, task)| crate::fields::catalog::reads_checkpoint(task))
-            || self.tasks.0.iter().any(|(_, task)| task.outputs.values().any(|output| output.changed))
-    }
-
-    /// Whether the file has a field that members of 0.4.0 cannot parse.
-    #[must_use]
-    pub fn needs_version_5(&self) -> bool {
-        let usual = self.defaults.iter().filter_map(|defaults| defaults.checkpoint.as_ref());
-        let own = self.tasks.0.iter().filter_map(|(_, task)| task.checkpoint.as_deref());
-        usual.chain(own).any(|checkpoint| checkpoint.done.is_some() || checkpoint.resume.is_some())
-            || crate::fields::gang::needs_version_5(self)
-    }
-
-    /// Whether the file has a field that members of 0.3.0 cannot parse.
-    #[must_use]
-    pub fn needs_version_4(&self) -> bool {
-        let usual = self.defaults.iter().filter_map(|defaults| defaults.checkpoint.as_ref());
-        let own = self.tasks.0.iter().filter_map(|(_, task)| task.checkpoint.as_deref());
-        let mut constraints =
-            self.tasks.0.iter().filter_map(|(_, task)| task.constraints.as_ref()).flat_map(|it| &it.0);
-        usual.chain(own).any(|checkpoint| checkpoint.dir.is_some())
-            || !self.groups.is_empty()
-            || self
-                .defaults
-                .iter()
-                .any(|it| it.start_timeout.is_some() || it.secrets.iter().any(SecretsFile::has_table))
-            || self.tasks.0.iter().any(|(_, it)| {
-                it.start_timeout.is_some() || it.secrets.iter().any(SecretsFile::has_table) || it.names_own()
-            })
-            || self
-                .tasks
-                .0
-                .iter()
-                .any(|(_, task)| task.metrics.as_ref().is_some_and(|it| it.pattern.is_some()))
-            || self.tasks.0.iter().any(|(_, task)| task.mlflow.is_some())
-            || constraints.any(|text| text == muster_model::compat::order::KNOWS_VERSION_4)
-            || self.tasks.0.iter().any(|(_, task)| crate::fields::catalog::has_new_hub_form(task))
-            || self.defaults.iter().filter_map(|it| it.stall.as_ref()).any(|stall| stall.early.is_some())
-            || self
-                .tasks
-                .0
-                .iter()
-                .filter_map(|(_, it)| it.stall.as_deref())
-                .any(|stall| stall.early.is_some())
-            || self
-                .packages()
-                .any(|(_, it)| it.selection().is_some() || Kind::of(&it.file) == Some(Kind::Poetry))
-    }
-
-    /// Whether the file has `strict` or a related field, which members of 0.2.0 cannot parse.
-    #[must_use]
-    pub fn has_opt_ins(&self) -> bool {
-        let has_only = |retry: Option<&RetryFile>| {
-            retry.is_some_and(|retry| retry.only.is_some() || retry.reset_on_progress.is_some())
-        };
-        let has =
-            |it: &TaskFile| it.after_cancel.or(it.cache_needs).is_some() || has_only(it.retry.as_deref());
-        self.strict.is_some()
-            || crate::late::is_used(self)
-            || self.tasks.0.iter().any(|(_, task)| task.has_table())
-            || self.slurm.as_ref().is_some_and(|batch| !batch.container.is_empty())
-            || self.tasks.0.iter().any(|(_, task)| crate::fields::catalog::has_outside_input(task))
-            || self.packages().next().is_some()
-            || self.tasks.0.iter().any(|(_, task)| task.metrics.is_some())
-            || self
-                .tasks
-                .0
-                .iter()
-                .flat_map(|(_, task)| &task.deploy)
-                .any(|it| !it.answer_figures().is_empty())
-            || self.tasks.0.iter().any(|(_, task)| task.guard.is_some())
-            || self.tasks.0.iter().any(|(_, task)| task.spares.is_some())
-            || self.defaults.as_ref().is_some_and(|defaults| defaults.stall.is_some())
-            || self.tasks.0.iter().any(|(_, task)| task.stall.is_some())
-            || self.defaults.as_ref().is_some_and(|defaults| defaults.total_timeout.is_some())
-            || has_only(self.defaults.as_ref().and_then(|defaults| defaults.retry.as_ref()))
-            || self.tasks.0.iter().any(|(_, task)| has(task))
-            || self
-                .tasks
-                .0
-                .iter()
-                .filter_map(|(_, task)| task.service.as_deref())
-                .any(|it| it.preflight.is_some() || it.capture.is_some() || it.stalled().is_some())
     }
 
     /// The path of the working directory as written. `None` if no directory is uploaded.

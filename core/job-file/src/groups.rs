@@ -47,7 +47,7 @@ pub(crate) fn resolve(file: &JobFile, spec: &mut JobSpec) -> Result<(), SpecErro
         faults.extend(tasks.filter_map(|((_, written), task)| setting_fault(spec, written, task)));
         faults.extend(size_faults(spec).chain(cycle_fault(spec)));
     }
-    spec.commons.iter_mut().for_each(muster_model::compat::order::require_version_4);
+    spec.commons.iter_mut().for_each(muster_model::stored::constraints::add_for_inputs_and_group);
     faults.truncate(limits::ERRORS);
     if faults.is_empty() { Ok(()) } else { Err(SpecErrors(faults)) }
 }
@@ -271,7 +271,7 @@ fn unknown_variable<'a>(command: &'a str, suffixes: &BTreeSet<String>) -> Option
 mod tests {
     use super::*;
     use crate::{Checked, Format, load, with_params};
-    use muster_model::compat::order::KNOWS_VERSION_4;
+    use muster_model::stored::constraints::KNOWS_VERSION_4;
 
     const BOTH: &str = "g: {tasks: [a, b]}";
 
@@ -286,9 +286,9 @@ mod tests {
 
     #[test]
     fn group_gives_roles_needs_new_workers_and_warns() {
-        let (file, Checked { spec, warnings }) =
+        let (_, Checked { spec, warnings }) =
             job("g: {tasks: [b, a], ends_with: b, replace: b}", "").unwrap();
-        assert!(file.needs_version_4() && spec.is_sound());
+        assert!(spec.is_sound());
         let commons = [0, 1, 2].map(|no| spec.common(&spec.tasks[no]));
         assert_eq!(commons.map(|it| it.group.map(|role| role.is_replaced)), [Some(false), Some(true), None]);
         assert_eq!(commons.map(|it| it.constraints == [KNOWS_VERSION_4]), [true, true, false]);

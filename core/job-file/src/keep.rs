@@ -63,9 +63,8 @@ mod tests {
     fn keep_waits_for_a_worker_that_knows_it() {
         let options = crate::RunOptions { keep: vec!["a".to_owned()], ..crate::RunOptions::default() };
         let job = options.job(crate::value::RunFile::Shell("x".to_owned())).unwrap();
-        assert!(job.needs_version_4());
         let spec = crate::check(&job, None).unwrap().spec;
-        assert_eq!(spec.commons[0].constraints, [muster_model::compat::order::KNOWS_VERSION_4]);
+        assert_eq!(spec.commons[0].constraints, [muster_model::stored::constraints::KNOWS_VERSION_4]);
     }
 
     #[test]

@@ -7,9 +7,9 @@ use muster_model::artifacts::artifact_fault::ArtifactFault;
 use muster_model::artifacts::artifact_name::ArtifactName;
 use muster_model::artifacts::late::{Late, Uncertain};
 use muster_model::artifacts::task_artifacts::TaskArtifacts;
-use muster_model::compat::order::KNOWS_FIELDS;
 use muster_model::ids::TaskNo;
 use muster_model::jobs::job_spec::{JobSpec, Run, TaskCommon, TaskSpec};
+use muster_model::stored::constraints::{KNOWS_FIELDS, add_to_key};
 use muster_model::values::duration::Millis;
 use muster_model::values::plain_text::is_template;
 use serde::de::value::MapAccessDeserializer;
@@ -111,16 +111,6 @@ pub(crate) fn question<'a>(file: &JobFile, task: &'a TaskFile) -> Option<&'a str
     (is_template(text) && (file.strict == Some(true) || !in_template(text).is_empty())).then_some(text)
 }
 
-/// Whether the file has any of this, also if it cannot be resolved without its parameters.
-pub(crate) fn is_used(file: &JobFile) -> bool {
-    let uses = |task: &TaskFile| {
-        task.inputs.values().any(|input| input.uncertain().is_some())
-            || task.when.as_deref().is_some_and(|when| !in_expression(when).is_empty())
-    };
-    file.tasks.0.iter().any(|(_, task)| uses(task))
-        || serde_json::to_string(file).is_ok_and(|json| !in_template(&json.replace("\\\"", "'")).is_empty())
-}
-
 fn check_version(source: &str) -> Result<(), ArtifactFault> {
     if ArtifactName::is_external(source)
         && matches!(ArtifactName::parse(source)?, ArtifactName::Version { .. })
@@ -182,8 +172,8 @@ pub(crate) fn resolve(file: &JobFile, spec: &mut JobSpec) -> Result<(), SpecErro
             |no| Some((all.get(&no), reporters.contains(&no))),
             |(late, reports), common| {
                 common.late = late.cloned().map(Box::new);
-                if *reports && !common.constraints.iter().any(|it| it == KNOWS_FIELDS) {
-                    common.constraints.push(KNOWS_FIELDS.to_owned());
+                if *reports {
+                    add_to_key(common, KNOWS_FIELDS);
                 }
             },
         );

@@ -248,9 +248,8 @@ impl RunOptions {
             ..CheckpointFile::default()
         };
         let mut constraints = self.constraint.clone();
-        // An older worker takes no output from the working directory.
         if !self.keep.is_empty() {
-            constraints.push(muster_model::compat::order::KNOWS_VERSION_4.to_owned());
+            constraints.push(muster_model::stored::constraints::KNOWS_VERSION_4.to_owned());
         }
         let task = TaskFile {
             run: Some(run),

@@ -36,6 +36,7 @@ use muster_model::jobs::job_spec::{
 use muster_model::jobs::limits;
 use muster_model::jobs::warning::SpecWarning;
 use muster_model::sort::Order;
+use muster_model::stored::constraints;
 use muster_model::values::nearest::nearest;
 use muster_model::values::plain_text::is_template;
 
@@ -208,16 +209,17 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
     };
     crate::search::complete(file, &mut spec)?;
     spec.commons.iter_mut().for_each(|common| common.process.is_strict = file.strict == Some(true));
-    spec.commons.iter_mut().for_each(muster_model::compat::order::keep_from_old_workers);
-    crate::fields::artifacts::keep_changed_files_from_old_workers(&mut spec);
+    spec.commons.iter_mut().for_each(constraints::add_for_settings);
+    crate::fields::artifacts::mark_changed_files(&mut spec);
     crate::search::own_share::complete(file, &mut spec)?;
     if file.slurm.as_ref().is_some_and(|batch| !batch.container.is_empty()) {
-        let knows = muster_model::compat::order::KNOWS_FIELDS;
-        spec.commons.iter_mut().for_each(|common| common.constraints.push(knows.to_owned()));
+        spec.commons
+            .iter_mut()
+            .for_each(|common| common.constraints.push(constraints::KNOWS_FIELDS.to_owned()));
     }
     spec.set_artifacts(&artifacts);
     // Only now do the tasks have their inputs.
-    spec.commons.iter_mut().for_each(muster_model::compat::order::require_version_4);
+    spec.commons.iter_mut().for_each(constraints::add_for_inputs_and_group);
     crate::fields::placing::resolve(file, &mut spec)?;
     crate::fields::service::complete(file, &mut spec).map_err(|error| SpecErrors(vec![*error]))?;
     new_params::note_axes(file, &mut spec);

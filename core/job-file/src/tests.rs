@@ -10,6 +10,7 @@ use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::gang::Gang;
 use muster_model::jobs::job_spec::{JobSpec, NeedWhen, Run, TriggerRule};
 use muster_model::jobs::spec_bytes::SpecBytes;
+use muster_model::stored::job::positional_bytes;
 use muster_model::workers::resources::GpuAmount;
 
 /// An example job with all fields that this version supports.
@@ -57,9 +58,8 @@ tasks:
 pub(crate) fn yaml(text: &str) -> Result<JobSpec, SpecErrors> {
     let (file, checked) = load(text.as_bytes(), Format::Yaml, "job.yaml", &[] as &[&str])?;
     // Each job of any test must also survive both stored formats, unless it has a later field.
-    let read = |format| SpecBytes::encode_as(&checked.spec, format).decode().expect("readable");
-    assert_eq!(read(muster_format::Format::Tagged), checked.spec);
-    assert_eq!(read(muster_format::Format::Positional) == checked.spec, file.strict != Some(true), "{text}");
+    assert_eq!(SpecBytes::encode(&checked.spec).decode().as_ref(), Ok(&checked.spec));
+    assert_eq!(positional_bytes(&checked.spec).is_some(), file.strict != Some(true), "{text}");
     Ok(checked.spec)
 }
 
@@ -515,12 +515,4 @@ tasks:
         let spec = yaml(&format!("strict: {strict}\n{job}")).unwrap();
         assert_eq!(spec.env.keys().chain(spec.commons[0].env.keys()).collect::<Vec<_>>(), ["A", "B"]);
     }
-}
-
-#[test]
-fn stored_setting_that_cannot_be_read_is_an_error() {
-    let mut spec = yaml(&task("")).unwrap();
-    spec.commons[0].env.insert("MUSTER_LEASE".into(), "soon".into());
-    let error = SpecBytes::encode_as(&spec, muster_format::Format::Positional).decode().unwrap_err();
-    assert!(error.to_string().contains("MUSTER_LEASE has an invalid value"), "{error}");
 }

@@ -323,8 +323,7 @@ pub(crate) struct WorkdirTable {
     gitignore: bool,
 }
 
-/// `gitignore` is not written: only the client that packs the directory needs it, and members of
-/// earlier releases reject unknown fields.
+/// `gitignore` is not written: only the client that packs the directory needs it.
 impl Serialize for WorkdirFile {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if self.ignore.is_empty() {

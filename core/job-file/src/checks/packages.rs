@@ -107,7 +107,6 @@ mod tests {
     #[test]
     fn packages_have_extras_and_groups_of_a_project() {
         let chosen = job(json!({"file": "uv.lock", "extras": ["b", "A_a"], "groups": "c"}));
-        assert!(chosen.needs_version_4());
         let spec = crate::check(&chosen, None).unwrap().spec;
         let selection = spec.commons[0].process.selection.as_deref().unwrap();
         assert_eq!(selection.extras, ["a-a", "b"]);

@@ -142,9 +142,9 @@ pub(crate) fn misplaced(file: &JobFile) -> Vec<SpecError> {
 mod tests {
     use crate::{Checked, Format, JobFile, load};
     use muster_expr::template::Renderer;
-    use muster_model::compat::order::KNOWS_VERSION_5;
     use muster_model::ids::{JobId, TaskNo};
     use muster_model::jobs::job_spec::Run;
+    use muster_model::stored::constraints::KNOWS_VERSION_5;
 
     fn job(text: &str) -> Result<(JobFile, Checked), String> {
         load(text.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]).map_err(|errors| errors.to_string())
@@ -158,9 +158,9 @@ mod tests {
     fn done_and_resume_need_version_5() {
         for (fields, expected) in [("dir: out", false), ("watch: 's-*', done: D", true), ("resume: y", true)]
         {
-            let (file, checked) = task(fields).unwrap();
+            let (_, checked) = task(fields).unwrap();
             let waits = checked.spec.commons[0].constraints.iter().any(|it| it == KNOWS_VERSION_5);
-            assert_eq!((file.needs_version_5(), waits), (expected, expected), "{fields}");
+            assert_eq!(waits, expected, "{fields}");
         }
     }
 

@@ -11,9 +11,9 @@ use crate::resolve::Resolver;
 use muster_model::artifacts::artifact::OF_RANK;
 use muster_model::artifacts::shipped_code::CHANGED_FILES;
 use muster_model::artifacts::task_artifacts;
-use muster_model::compat::order::require_version_6;
 use muster_model::ids::TaskNo;
 use muster_model::jobs::job_spec::{InputSpec, JobSpec, Need, NeedWhen, OutputSpec, TaskSpec};
+use muster_model::stored::constraints::{KNOWS_VERSION_6, add_to_key};
 
 impl Resolver<'_> {
     /// Resolves the inputs. A task that produces one of them is added to `needs`.
@@ -154,11 +154,11 @@ fn changed_fault(output: &OutputFile, job: &JobFile) -> Option<&'static str> {
     }
 }
 
-/// A worker of 0.5.0 would store its empty output directory in place of the changed files.
-pub(crate) fn keep_changed_files_from_old_workers(spec: &mut JobSpec) {
+/// Gives a task that stores its changed files the constraint that stored hashes have for it.
+pub(crate) fn mark_changed_files(spec: &mut JobSpec) {
     let has_them = |task: &&TaskSpec| task.outputs().iter().any(|output| &*output.path == CHANGED_FILES);
     for task in spec.tasks.iter().filter(has_them) {
-        require_version_6(&mut spec.commons[task.common as usize]);
+        add_to_key(&mut spec.commons[task.common as usize], KNOWS_VERSION_6);
     }
 }
 
@@ -180,13 +180,12 @@ fn per_rank_fault(output: &str, task: &TaskFile) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use crate::{Format, load};
-    use muster_model::compat::order::KNOWS_VERSION_6;
+    use muster_model::stored::constraints::KNOWS_VERSION_6;
 
     #[test]
     fn changed_files_are_the_whole_own_directory_on_a_new_worker() {
         let load = |text: &str| load(format!("run: x\n{text}").as_bytes(), Format::Yaml, "x", &[] as &[&str]);
-        let (file, checked) = load("outputs: {all: {path: ., changed: true}}").expect("a job");
-        assert!(file.needs_version_6());
+        let (_, checked) = load("outputs: {all: {path: ., changed: true}}").expect("a job");
         assert_eq!(checked.spec.commons[0].constraints, [KNOWS_VERSION_6]);
         for text in [
             "outputs: {all: {path: .}}",

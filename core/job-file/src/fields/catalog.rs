@@ -10,7 +10,7 @@ use muster_model::artifacts::outside::UNLISTED;
 use muster_model::artifacts::task_artifacts::{PinnedInput, Publication, TaskArtifacts};
 use muster_model::ids::TaskNo;
 use muster_model::jobs::job_spec::{ArraySpec, JobSpec, TaskSpec};
-use muster_model::training::checkpoint_name::{CheckpointName, is_checkpoint_url};
+use muster_model::training::checkpoint_name::CheckpointName;
 use muster_model::values::plain_text::is_template;
 use std::collections::BTreeMap;
 
@@ -22,27 +22,10 @@ pub(crate) fn is_external(source: &str) -> bool {
     is_template(source) || ArtifactName::is_external(source)
 }
 
-/// Whether a task has an input with a URL that 0.2.0 refuses.
-pub(crate) fn has_outside_input(task: &TaskFile) -> bool {
-    task.inputs
-        .values()
-        .any(|it| !is_template(it) && matches!(ArtifactName::parse(it), Ok(ArtifactName::Outside(_))))
-}
-
-/// Whether a task has a checkpoint as an input.
-pub(crate) fn reads_checkpoint(task: &TaskFile) -> bool {
-    task.inputs.values().any(|it| is_checkpoint_url(it))
-}
-
 /// The error of an invalid `from_checkpoint`.
 pub(crate) fn start_fault(file: &JobFile) -> Option<SpecError> {
     let fault = CheckpointName::parse(file.from_checkpoint.as_deref()?).err()?;
     Some(SpecError::at(SpecCode::InvalidValue, "from_checkpoint", fault.message).hint(fault.hint))
-}
-
-/// Whether a task has an input with a URL that 0.3.0 refuses or misreads.
-pub(crate) fn has_new_hub_form(task: &TaskFile) -> bool {
-    task.inputs.values().any(|it| muster_model::artifacts::outside::is_new_hub_form(it))
 }
 
 /// The external inputs and the publications of the tasks that have any, as written. `tasks` are those of

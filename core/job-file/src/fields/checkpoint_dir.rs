@@ -121,8 +121,8 @@ fn is_pattern(dir: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use crate::{Format, load};
-    use muster_model::compat::order::KNOWS_VERSION_4;
     use muster_model::jobs::job_spec::TaskCommon;
+    use muster_model::stored::constraints::KNOWS_VERSION_4;
 
     fn task(dir: &str) -> Result<TaskCommon, String> {
         let text = format!("tasks: {{a: {{run: x, checkpoint: {{dir: {dir:?}}}}}}}");

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use super::faults::Faults;
 use crate::error::SpecCode;
-use crate::file::{DefaultsFile, JobFile, TaskFile};
+use crate::file::{DefaultsFile, TaskFile};
 use crate::value::Texts;
 use muster_model::jobs::gang::{Gang, RANKS_MAX};
 use muster_model::training::seating::SPARES_MAX;
@@ -134,15 +134,6 @@ fn narrowed(gang: Gang, faults: &mut Faults) -> Gang {
     gang
 }
 
-/// Whether a gang of the file has a field that members of 0.4.0 cannot parse.
-pub(crate) fn needs_version_5(file: &JobFile) -> bool {
-    let usual = file.defaults.iter().filter_map(|defaults| defaults.topology.as_ref());
-    let own = file.tasks.0.iter().filter_map(|(_, task)| task.topology.as_deref());
-    let mut elastic = file.tasks.0.iter().filter_map(|(_, task)| task.elastic.as_deref());
-    usual.chain(own).any(|it| it.segment.is_some())
-        || elastic.any(|it| it.grow.is_some() || it.sizes.is_some())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -150,10 +141,9 @@ mod tests {
 
     fn gang(fields: &str) -> Result<Gang, String> {
         let text = format!("tasks: {{a: {{run: x, {fields}}}}}");
-        let (file, checked) = load(text.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str])
+        let (_, checked) = load(text.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str])
             .map_err(|errors| errors.to_string())?;
         let common = &checked.spec.commons[0];
-        assert!(file.needs_version_5() && muster_model::compat::order::needs_version_5(common), "{fields}");
         Ok(common.gang.as_deref().unwrap().clone())
     }
 

@@ -130,14 +130,6 @@ pub struct ApproveFile {
     pub login: Option<bool>,
 }
 
-impl ApproveFile {
-    /// Whether it has a setting that 0.2.0 lacks.
-    #[must_use]
-    pub fn is_limited(&self) -> bool {
-        self.users.is_some() || self.second_person.is_some() || self.login.is_some()
-    }
-}
-
 /// The approval of a task. `None` if it needs none.
 pub(crate) fn approval(task: &TaskFile, faults: &mut Faults) -> Option<Approval> {
     const ROLES: [Role; 4] = [Role::Contributor, Role::Submitter, Role::Operator, Role::Admin];

@@ -37,7 +37,7 @@ impl PackagesFile {
     }
 }
 
-/// A file alone is a text, which is the only form that members of 0.3.0 read.
+/// A file alone is written as a text.
 impl Serialize for PackagesFile {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if self.selection().is_none() {

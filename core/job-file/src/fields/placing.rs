@@ -11,6 +11,7 @@ use muster_model::jobs::after::{AfterWhen, CONDITIONS_MAX, Condition};
 use muster_model::jobs::batch::Batch;
 use muster_model::jobs::directory::{HAS_FEATURES, SHARES, has_features};
 use muster_model::jobs::job_spec::{JobSpec, TaskSpec};
+use muster_model::stored::constraints::{KNOWS_VERSION_6, add_to_key};
 use muster_model::training::components::{COMPONENTS_MAX, task_name};
 use muster_model::values::duration::Millis;
 use muster_model::values::rfc3339::parse_rfc3339;
@@ -119,7 +120,7 @@ fn add_features(batch: &Batch, spec: &mut JobSpec) {
         |features, common| common.constraints.push(format!("{HAS_FEATURES}{features}")),
     );
     if spec.is_heterogeneous() {
-        spec.commons.iter_mut().for_each(muster_model::compat::order::require_version_6);
+        spec.commons.iter_mut().for_each(|common| add_to_key(common, KNOWS_VERSION_6));
     }
 }
 

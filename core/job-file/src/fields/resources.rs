@@ -251,7 +251,6 @@ mod tests {
         {
             let file = format!("name: x\ntasks: {{a: {{run: x, resources: {{gpus: {text}}}}}}}");
             let (file, _) = load(file.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]).expect(text);
-            assert!(file.needs_version_6(), "{text}");
             let (_, job) =
                 load(file.to_json().as_bytes(), Format::Json, "x.json", &[] as &[&str]).expect(text);
             let gpus = job.spec.commons[0].resources.gpus.clone().expect("GPUs");

@@ -80,11 +80,6 @@ impl<'de> Deserialize<'de> for SecretForm {
 }
 
 impl SecretsFile {
-    /// Whether a secret has the form that 0.3.0 cannot parse.
-    pub(crate) fn has_table(&self) -> bool {
-        self.0.values().any(|form| matches!(form, SecretForm::Table(_)))
-    }
-
     fn files(names: impl IntoIterator<Item = String>) -> Self {
         Self(names.into_iter().map(|name| (name, SecretForm::Word(FILE.to_owned()))).collect())
     }
@@ -194,7 +189,7 @@ mod tests {
     use super::*;
     use crate::parse;
     use crate::{Format, JobFile, SpecErrors, load};
-    use muster_model::compat::GIVES_SECRETS;
+    use muster_model::stored::constraints::GIVES_SECRETS;
 
     fn uses(text: &str) -> Result<Vec<(String, SecretUse)>, SpecErrors> {
         let (_, checked) = load(text.as_bytes(), Format::Yaml, "job.yaml", &[] as &[&str])?;
@@ -224,13 +219,12 @@ mod tests {
     #[test]
     fn secret_can_have_another_name() {
         let text = b"tasks: {a: {run: x, secrets: {A: {from: my.key, as: env}, b: {from: c}, d: {from: d}}}}";
-        let (file, checked) = load(text, Format::Yaml, "job.yaml", &[] as &[&str]).expect("a job");
+        let (_, checked) = load(text, Format::Yaml, "job.yaml", &[] as &[&str]).expect("a job");
         let process = &checked.spec.common(&checked.spec.tasks[0]).process;
         let uses: Vec<SecretUse> = process.secrets.values().copied().collect();
         assert_eq!(uses, [SecretUse::Variable, SecretUse::File, SecretUse::File]);
         let sources = [("A", "my.key"), ("b", "c")].map(|(name, from)| (name.to_owned(), from.to_owned()));
         assert_eq!(process.secret_sources, BTreeMap::from(sources));
-        assert!(file.needs_version_4());
     }
 
     #[test]

@@ -116,8 +116,7 @@ mod tests {
 
     fn stall(own: &str) -> Result<Option<Box<StallSpec>>, SpecErrors> {
         let text = format!("defaults: {{stall: {{after: 5s}}}}\ntasks: {{a: {{run: x, stall: {{{own}}}}}}}");
-        let (file, checked) = load(text.as_bytes(), Format::Yaml, "job.yaml", &[] as &[&str])?;
-        assert!(file.has_opt_ins());
+        let (_, checked) = load(text.as_bytes(), Format::Yaml, "job.yaml", &[] as &[&str])?;
         Ok(checked.spec.commons[0].process.stall.clone())
     }
 
@@ -140,9 +139,9 @@ mod tests {
         let merged = stall("early: true").expect("a job").expect("a setting");
         assert!(merged.is_early && merged.after_ms == 5_000);
         let text = b"tasks: {a: {run: x, stall: {early: true}}}";
-        let (file, checked) = load(text, Format::Yaml, "job.yaml", &[] as &[&str]).expect("a job");
+        let (_, checked) = load(text, Format::Yaml, "job.yaml", &[] as &[&str]).expect("a job");
         let alone = checked.spec.commons[0].process.stall.clone().expect("a setting");
-        assert!(alone.is_early && !alone.has_limit() && file.needs_version_4());
+        assert!(alone.is_early && !alone.has_limit());
     }
 
     #[test]

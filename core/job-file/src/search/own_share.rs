@@ -7,9 +7,9 @@ use crate::fields::array;
 use crate::fields::array_file::{ArrayFile, MatrixFile};
 use crate::file::{JobFile, TaskFile};
 use crate::resolve::Resolver;
-use muster_model::compat::order::KNOWS_VERSION_4;
 use muster_model::ids::TaskNo;
 use muster_model::jobs::job_spec::{ArraySpec, InputSpec, JobSpec, Need, NeedWhen, TaskSpec};
+use muster_model::stored::constraints::{KNOWS_VERSION_4, add_to_key};
 
 impl TaskFile {
     /// Whether the task has `own: true` anywhere.
@@ -111,11 +111,7 @@ pub(crate) fn complete(file: &JobFile, spec: &mut JobSpec) -> Result<(), SpecErr
     }
     spec.edit_tasks(
         |no| owning.get(no.0 as usize).copied().filter(|is_owning| *is_owning),
-        |_, common| {
-            if !common.constraints.iter().any(|it| it == KNOWS_VERSION_4) {
-                common.constraints.push(KNOWS_VERSION_4.to_owned());
-            }
-        },
+        |_, common| add_to_key(common, KNOWS_VERSION_4),
     );
     Ok(())
 }
@@ -158,7 +154,7 @@ mod tests {
         let text = format!("tasks: {{{PRODUCERS}, b: {{run: x, {fields}}}}}");
         let loaded = load(text.as_bytes(), Format::Yaml, "job.yaml", &[] as &[&str]);
         let (file, checked) = loaded.map_err(|errors| errors.to_string())?;
-        assert!(file.needs_version_4() && file.to_json().contains(r#""own":true"#));
+        assert!(file.to_json().contains(r#""own":true"#));
         Ok(checked.spec)
     }
 

@@ -1,8 +1,8 @@
 use crate::fields::batch::{Submitter, with_defaults};
 use crate::script::{Script, parse_submitted};
 use crate::{Checked, RunOptions, SpecErrors, check};
-use muster_model::compat::order::{KNOWS_VERSION_6, needs_version_6};
 use muster_model::ids::TaskNo;
+use muster_model::stored::constraints::KNOWS_VERSION_6;
 
 fn words(text: &str) -> Vec<String> {
     text.split_whitespace().map(str::to_owned).collect()
@@ -37,7 +37,10 @@ fn sbatch_components_are_one_group_that_ends_with_the_script() {
     let uses = "echo $SLURM_HET_SIZE $SLURM_JOB_NODELIST_HET_GROUP_2 $SLURM_NTASKS_HET_GROUP_3";
     let submitted = script("-C a;hetjob;-N2;PackJob -C b", "", uses).expect("a script");
     let Checked { spec, warnings } = check(&submitted.job, None).expect("a job");
-    assert!(submitted.job.needs_version_6() && spec.commons.iter().all(needs_version_6) && spec.is_sound());
+    assert!(
+        spec.commons.iter().all(|it| it.constraints.iter().any(|text| text == KNOWS_VERSION_6))
+            && spec.is_sound()
+    );
     assert_eq!((spec.groups[0].tasks.len(), spec.groups[0].ends_with), (3, Some(TaskNo(0))));
     let features = |at: usize| spec.common(&spec.tasks[at]).constraints.len();
     assert_eq!([features(0), features(2)], [features(1) + 1; 2]);

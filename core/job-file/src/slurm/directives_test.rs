@@ -276,5 +276,4 @@ fn sbatch_segment_is_left_to_the_member() {
     let (script, spec) = submitted("-N4 --segment=3 --spread-segments --consolidate-segments").unwrap();
     assert_eq!(spec.commons[0].env[SEGMENT_SIZE], "3");
     assert_eq!(script.ignored.len(), 2);
-    assert!(!script.job.needs_version_5());
 }

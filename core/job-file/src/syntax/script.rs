@@ -15,6 +15,7 @@ use crate::value::RunFile;
 use muster_model::jobs::batch::Batch;
 use muster_model::jobs::warning::SpecWarning;
 use muster_model::sort::Order;
+use muster_model::values::text_file;
 
 /// A script with its parsed directives.
 #[derive(Clone, Debug, PartialEq)]
@@ -40,12 +41,8 @@ pub struct Script {
 /// or `#SBATCH` line before the first line that is not a comment.
 #[must_use]
 pub fn is_script(bytes: &[u8]) -> bool {
-    let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
-    let head = &bytes[..bytes.len().min(1 << 16)];
-    if head.starts_with(b"#!") {
-        return true;
-    }
-    String::from_utf8_lossy(head).lines().take_while(|line| is_comment(line)).any(|l| directive(l).is_some())
+    let head = text_file::searchable(&bytes[..bytes.len().min(1 << 16)]);
+    head.starts_with("#!") || head.lines().take_while(|line| is_comment(line)).any(|l| directive(l).is_some())
 }
 
 fn is_comment(line: &str) -> bool {
@@ -192,7 +189,7 @@ pub fn parse_submitted(
         }
     }
     if steps.has_parts && further.is_empty() {
-        converted.options.constraint.push(muster_model::compat::order::KNOWS_VERSION_6.to_owned());
+        converted.options.constraint.push(muster_model::stored::constraints::KNOWS_VERSION_6.to_owned());
     }
     // Each component passes these on to the next one.
     let call_flags = written.last().map(|last| last.options.call_flags()).unwrap_or_default();
@@ -446,7 +443,7 @@ mod tests {
         let job = script(text, false).expect("script").job;
         assert_eq!((job.workdir_path(), job.gitignore()), (Some("."), true));
         assert_eq!(job.ignore_globs(), ["data", "!data/x"]);
-        // Members of earlier releases accept the text that is sent.
+        // Only the client needs `gitignore`, so it is not sent.
         assert_eq!(serde_json::to_string(&job.workdir).expect("JSON"), "\".\"");
     }
 
