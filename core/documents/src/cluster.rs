@@ -110,11 +110,11 @@ pub struct MemberDoc {
     pub role: String,
     /// Last applied log index. `null` if the answering member does not know it.
     pub last_applied: Option<u64>,
-    /// Program version. Empty if the member does not answer, and for 0.1.0.
+    /// Program version. Empty if the member does not answer.
     #[serde(default)]
     pub version: String,
     /// Size of the disk with the member's data directory in bytes, and how much of it is available.
-    /// `null` if the member does not answer, and for 0.1.0.
+    /// `null` if the member does not answer.
     #[serde(default)]
     pub disk_total: Option<u64>,
     #[serde(default)]
@@ -123,12 +123,12 @@ pub struct MemberDoc {
     #[serde(default)]
     pub disk_full: bool,
     /// Why the member cannot use the store, and for how many seconds. `null` if it can, if it does not
-    /// answer, and for 0.1.0.
+    /// answer.
     #[serde(default)]
     pub store_fault: Option<String>,
     #[serde(default)]
     pub store_fault_seconds: Option<u64>,
-    /// The kind of `store_fault`: `foreign` or `unusable`. Members up to 0.5.0 have none.
+    /// The kind of `store_fault`: `foreign` or `unusable`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub store_fault_kind: Option<StoreFaultKind>,
@@ -141,12 +141,12 @@ pub struct MemberDoc {
     /// nothing is known to be wrong.
     #[serde(default)]
     pub fault: Option<String>,
-    /// The kind of `fault`: `certificate_expired` or `handshake`. Members up to 0.5.0 have none.
+    /// The kind of `fault`: `certificate_expired` or `handshake`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub fault_kind: Option<MemberFaultKind>,
     /// When the certificate of the member expires. RFC 3339, UTC. `null` without TLS, while the
-    /// cluster renews the certificate, if the member does not answer, and for 0.1.0.
+    /// cluster renews the certificate, and if the member does not answer.
     #[serde(default)]
     #[schemars(extend("format" = "date-time"))]
     pub certificate_ends: Option<String>,
@@ -155,10 +155,29 @@ pub struct MemberDoc {
     #[serde(default)]
     pub certificate_ends_soon: bool,
     /// When the process of the member has started. RFC 3339, UTC. `null` if the member does not
-    /// answer, and for 0.1.0.
+    /// answer.
     #[serde(default)]
     #[schemars(extend("format" = "date-time"))]
     pub started: Option<String>,
+    /// The result of comparing the member's state: `migrated` (not compared since its migration), `differs`
+    /// (from that of the majority) or `no_majority` (no majority has one state). Absent if none applies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub state_verdict: Option<StateVerdict>,
+    /// The folder in which the member keeps a state that differed and was replaced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced_state: Option<String>,
+}
+
+state_words! {
+    /// What the comparison of a member's state has shown, unless it agrees.
+    StateVerdict {
+        /// It was migrated from an older format, and not compared yet.
+        Migrated = "migrated",
+        Differs = "differs",
+        /// States differ, and no majority has the same one.
+        NoMajority = "no_majority",
+    }
 }
 
 state_words! {

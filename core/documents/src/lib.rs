@@ -10,7 +10,6 @@ mod access;
 mod artifacts;
 mod automation;
 mod cluster;
-mod compat;
 mod cost;
 pub mod csv;
 mod event;
@@ -46,7 +45,9 @@ pub use automation::notify::{
     SubscriptionsDoc, WebhookSecretDoc,
 };
 pub use automation::slo::{SloDoc, SlosDoc};
-pub use cluster::{ClusterDoc, MemberDoc, MemberFaultKind, MlflowServerDoc, NoMajority, StoreFaultKind};
+pub use cluster::{
+    ClusterDoc, MemberDoc, MemberFaultKind, MlflowServerDoc, NoMajority, StateVerdict, StoreFaultKind,
+};
 pub use cost::{BudgetDoc, BudgetsDoc, ClassesDoc, CostDoc, CostRowDoc};
 pub use event::{EventDoc, EventsDoc};
 pub use jobs::action::{ActionDoc, ActionKind, ActionTarget};

@@ -3,7 +3,7 @@
 use super::{ClusterFaultDoc, FaultKind};
 use crate::certificate::{EXPIRING, date};
 use crate::figures::span_of_seconds;
-use crate::{ClusterDoc, MemberDoc, MemberFaultKind, StoreFaultKind, compat};
+use crate::{ClusterDoc, MemberDoc, MemberFaultKind, StoreFaultKind};
 use muster_model::values::rfc3339::parse_rfc3339;
 use std::collections::BTreeMap;
 
@@ -57,6 +57,7 @@ fn of_member(member: &MemberDoc, leader: Option<u64>) -> Vec<ClusterFaultDoc> {
         let then = if leader == Some(*id) { "; new jobs are rejected" } else { "" };
         all.push(ClusterFaultDoc::new(FaultKind::Member, format!("the disk of member {id} is full{then}")));
     }
+    all.extend(member.state_faults());
     all.extend(member.expiring().map(|text| named(FaultKind::CertificateExpires, text)));
     all
 }
@@ -70,7 +71,7 @@ fn silence(member: &MemberDoc) -> Option<ClusterFaultDoc> {
     let why = member.fault.as_ref().map_or_else(String::new, |fault| format!(": {fault}"));
     let fault =
         ClusterFaultDoc::new(FaultKind::Member, format!("member {id} ({address}) does not answer{why}"));
-    Some(match compat::fault_kind(member) {
+    Some(match member.fault_kind {
         None => fault.with_hint(format!(
             "{START_MEMBERS}; if its machine is lost, replace it: `muster cluster add ADDRESS --replace {id}`"
         )),
@@ -98,8 +99,7 @@ fn store_outage(why: &str, members: &[&MemberDoc]) -> ClusterFaultDoc {
     let ids: Vec<String> = members.iter().map(|member| member.id.to_string()).collect();
     let noun = if ids.len() == 1 { "member" } else { "members" };
     let text = format!("the store has been unusable for {longest} on {noun} {}: {why}", ids.join(", "));
-    let is_foreign =
-        members.iter().any(|member| compat::store_fault_kind(member) == Some(StoreFaultKind::Foreign));
+    let is_foreign = members.iter().any(|member| member.store_fault_kind == Some(StoreFaultKind::Foreign));
     let hint = if is_foreign {
         "if the other cluster was restored from a backup of this cluster, stop this cluster; otherwise set \
          another `store.url` here"

@@ -1,8 +1,8 @@
 //! The list of current faults, and the rules that find faults in other documents.
 //!
-//! A member builds the list. The rules are here because a client applies them to the documents of a member of
-//! 0.4.0, which has no list. Out of scope: faults that only the state shows (`cluster::faults` in `api`).
+//! A member builds the list. Out of scope: faults that only the state shows (`cluster::faults` in `api`).
 
+mod compared;
 #[cfg(test)]
 mod faults_test;
 mod members;
@@ -63,6 +63,10 @@ state_words! {
         BudgetSpent = "budget_spent",
         MlflowOutage = "mlflow_outage",
         LateRecords = "late_records",
+        /// A member waits for the first comparison of its migrated state.
+        StateMigrated = "state_migrated",
+        /// A member keeps a state that differed from that of the majority.
+        StateReplaced = "state_replaced",
         Hardware = "hardware",
         CertificateExpires = "certificate_expires",
         Isolation = "isolation",
@@ -103,6 +107,7 @@ impl FaultKind {
     fn needs_operator(&self) -> bool {
         self.level() == FaultLevel::Degraded
             || matches!(self, Self::GpuOutOfService | Self::WorkerGone | Self::PoolFails | Self::Settings)
+            || matches!(self, Self::StateMigrated | Self::StateReplaced)
     }
 
     fn position(&self) -> Option<usize> {

@@ -24,8 +24,7 @@ pub struct ExplainDoc {
     // The schema lists no words, because the state at a past time can be `unknown`.
     #[schemars(with = "String")]
     pub state: JobStateWord,
-    /// The state of the job that the CLI and the dashboard show. Absent for a past time, and from
-    /// members up to 0.3.0.
+    /// The state of the job that the CLI and the dashboard show. Absent for a past time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shown_state: Option<ShownJobState>,
     /// State of the requested task or index. Absent for a job.

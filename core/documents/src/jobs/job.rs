@@ -30,7 +30,7 @@ pub struct JobSummary {
     pub id: u64,
     pub name: String,
     pub state: JobStateWord,
-    /// The state that the CLI and the dashboard show. Absent from members up to 0.3.0.
+    /// The state that the CLI and the dashboard show.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shown_state: Option<ShownJobState>,
     pub queue: String,
@@ -61,7 +61,7 @@ pub struct JobSummary {
     /// The start of its first command. Absent if the job has a name of its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
-    /// The GPUs that its attempts hold now, in thousandths. Absent from members up to 0.4.0.
+    /// The GPUs that its attempts hold now, in thousandths.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gpu_milli: Option<u64>,
 }
@@ -87,7 +87,7 @@ pub struct JobDoc {
     pub id: u64,
     pub name: String,
     pub state: JobStateWord,
-    /// The state that the CLI and the dashboard show. Absent from members up to 0.3.0.
+    /// The state that the CLI and the dashboard show.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shown_state: Option<ShownJobState>,
     pub queue: String,
@@ -152,7 +152,7 @@ pub struct JobDoc {
     /// Its settings that this cluster ignores.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
-    /// What happened, and what to do next. Only with `with_summary`, and not from members up to 0.4.0.
+    /// What happened, and what to do next. Only with `with_summary`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub summary: Option<crate::SummaryDoc>,
 }
@@ -477,8 +477,7 @@ impl AttemptDoc {
     /// The kind of the cause, and its subject.
     #[must_use]
     pub fn kind(&self) -> (CauseKind, Option<String>) {
-        let own = self.cause_kind.map(|kind| (kind, self.cause_subject.clone()));
-        own.or_else(|| self.cause.as_deref().map(muster_model::compat::kind_of_cause)).unwrap_or_default()
+        (self.cause_kind.unwrap_or_default(), self.cause_subject.clone())
     }
 
     /// The state for display.

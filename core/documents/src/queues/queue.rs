@@ -106,7 +106,7 @@ pub struct BorrowedDoc {
     /// As in `12 GPUs`.
     pub in_use: String,
     pub quota: String,
-    /// Whether the quota is above zero, and the use above the quota. Members up to 0.5.0 leave it out.
+    /// Whether the quota is above zero, and the use above the quota.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exceeds_quota: Option<bool>,
     /// Jobs whose running tasks can be preempted, newest first, at most 20. Empty without preemption.
@@ -117,6 +117,6 @@ impl BorrowedDoc {
     /// Whether there is a quota, and the use is above it.
     #[must_use]
     pub fn is_above_a_quota(&self) -> bool {
-        self.exceeds_quota.unwrap_or_else(|| crate::compat::exceeds_a_quota(&self.in_use, &self.quota))
+        self.exceeds_quota == Some(true)
     }
 }

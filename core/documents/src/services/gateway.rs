@@ -18,24 +18,20 @@ pub struct GatewayTableDoc {
     pub routes: Vec<RouteEntry>,
     #[serde(default)]
     pub keys: Vec<ClientKeyEntry>,
-    /// The services with `paths`. Gateways of 0.2.0 ignore both fields, so `services` has them without replicas.
+    /// The services with `paths`. `services` has all others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub restricted: Vec<GatewayServiceDoc>,
 }
 
 impl GatewayTableDoc {
-    /// The table with which gateways of 0.2.0 refuse the requests of services with `paths`.
+    /// Moves the services with `paths` to `restricted`, where gateways read them.
     #[must_use]
-    pub fn closed_to_old_gateways(mut self) -> Self {
-        for service in self.services.iter_mut().filter(|service| !service.paths.is_empty()) {
-            self.restricted.push(service.clone());
-            (service.endpoints, service.canary) = (Vec::new(), None);
-            service.unavailable = Some("it has `paths`, which need a gateway of version 0.3.0".to_owned());
-        }
+    pub fn with_restricted_apart(mut self) -> Self {
+        self.restricted.extend(self.services.extract_if(.., |service| !service.paths.is_empty()));
         self
     }
 
-    /// All services of such a table, with their replicas.
+    /// All services. A member of 0.6.0 also lists those with `paths` in `services`, without their replicas.
     pub fn served(&self) -> impl Iterator<Item = &GatewayServiceDoc> {
         self.services.iter().filter(|service| service.paths.is_empty()).chain(&self.restricted)
     }
@@ -215,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_leave_old_gateways_without_replicas() {
+    fn service_with_paths_is_listed_apart_and_served() {
         let open = GatewayServiceDoc {
             endpoints: vec![EndpointDoc::default()],
             canary: Some(GatewayCanaryDoc::default()),
@@ -223,9 +219,8 @@ mod tests {
         };
         let services = vec![open.clone(), GatewayServiceDoc { paths: vec!["/a".to_owned()], ..open }];
         let table = GatewayTableDoc { services: services.clone(), ..GatewayTableDoc::default() }
-            .closed_to_old_gateways();
-        let old = &table.services[1];
-        assert!(old.endpoints.is_empty() && old.canary.is_none() && old.unavailable.is_some());
+            .with_restricted_apart();
+        assert_eq!((&table.services[..], &table.restricted[..]), services.split_at(1));
         assert!(table.served().eq(&services));
     }
 }

@@ -108,7 +108,7 @@ pub struct WorkerDoc {
     #[schemars(extend("format" = "date-time"))]
     pub lost_since: Option<String>,
     /// When the certificate of the worker expires; one of the cluster: when it can no longer be renewed.
-    /// RFC 3339, UTC. `null` without TLS, if the worker was not heard yet, and for 0.1.0.
+    /// RFC 3339, UTC. `null` without TLS, and if the worker was not heard yet.
     #[serde(default)]
     #[schemars(extend("format" = "date-time"))]
     pub certificate_ends: Option<String>,
