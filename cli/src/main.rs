@@ -20,8 +20,6 @@ mod args;
 mod client_only;
 mod commands;
 #[cfg(feature = "server")]
-mod compat;
-#[cfg(feature = "server")]
 mod config;
 #[cfg(feature = "server")]
 mod daemon_failure;
@@ -30,6 +28,8 @@ mod data_dir;
 mod help;
 #[cfg(all(test, feature = "server"))]
 mod hints_test;
+#[cfg(all(test, feature = "server"))]
+mod released_test;
 mod usage_errors;
 mod watch;
 

@@ -35,7 +35,7 @@ pub struct Failure {
     /// The next step.
     pub hint: Option<String>,
     pub exit: u8,
-    /// With `WRONG_STATE`, the state of the object. Members up to 0.5.0 send none.
+    /// With `WRONG_STATE`, the state of the object.
     pub state: Option<Box<str>>,
     /// Further errors in the same input.
     pub also: Vec<Failure>,

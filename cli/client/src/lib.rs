@@ -6,12 +6,10 @@
 
 mod answered;
 pub mod change;
-pub mod compat;
 pub mod context;
 pub mod enter;
 pub mod fabric_file;
 pub mod failure;
-pub mod faults;
 pub mod first_admin;
 pub mod global;
 pub mod interrupt;

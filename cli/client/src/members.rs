@@ -46,6 +46,6 @@ mod tests {
         assert_eq!(after(&[1, 2, 3], &[1, 3, 4], &[]), Some(of(&[1, 2, 3, 4])), "2 was not called");
         assert_eq!(after(&[1, 2], &[2, 1], &[2]), None, "2 only restarts");
         assert_eq!(after(&[9], &[1, 2], &[]), None, "a load balancer");
-        assert_eq!(after(&[1], &[], &[]), None, "version 0.1.0");
+        assert_eq!(after(&[1], &[], &[]), None, "no answer has named the members");
     }
 }

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 /// Maximum number of entries in a page. Members send fewer if they are large.
 const PAGE: u32 = 1_000;
-/// Maximum number of rows in a page. A member of 0.3.0 sends at most [`PAGE`] workers instead.
+/// Maximum number of rows in a page.
 const ROWS: u32 = 2_500;
 
 /// A list that members send in pages.
@@ -65,7 +65,7 @@ pub struct Listed {
     pub twins: Vec<TwinDoc>,
 }
 
-/// A page of workers. A member of 0.3.0 sends no rows.
+/// A page of workers, as documents or as rows.
 #[derive(Deserialize)]
 struct WorkerPage {
     #[serde(default)]
@@ -150,8 +150,7 @@ pub async fn json(client: &mut Client, list: List, trust: Trust) -> Result<Strin
     }
 }
 
-/// A list of workers with only those that `states` selects. The client filters, because a member of an
-/// earlier release would ignore a filter in the request.
+/// A list of workers with only those that `states` selects.
 ///
 /// # Errors
 /// The text is no list of workers.

@@ -225,7 +225,6 @@ async fn add_removed(
     if !request.jobs.is_empty() && request.jobs.iter().all(|job| known.contains(job)) {
         return Ok(());
     }
-    // A member of 0.3.0 answers with the same jobs again.
     jobs.extend(cluster.jobs(request).await?.into_iter().filter(|job| !known.contains(&job.id)));
     jobs.order_by_key(|job| job.id);
     Ok(())

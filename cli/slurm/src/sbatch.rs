@@ -4,7 +4,6 @@ use crate::cluster::Cluster;
 use muster_client::failure::{DONE, Done};
 use muster_client::global::Global;
 use muster_client::jobs::batch::Batch;
-use muster_client::jobs::ship::cluster_version;
 use muster_client::jobs::watch;
 use muster_client::{Client, output};
 use muster_model::jobs::short_id;
@@ -24,7 +23,8 @@ pub async fn run(words: &[String]) -> Done {
     }
     let mut client = Client::new(&Global::default())?;
     let job = batch.submit(&mut client).await?;
-    end_withholding(&mut client).await;
+    // The job has the warnings now.
+    output::withheld::discard();
     let spec = &batch.job.spec;
     let last = spec.tasks.iter().find_map(|task| task.array()?.index(task.array()?.count.checked_sub(1)?));
     if last.is_some() && short_id::is_wanted(spec) && short_id::id_of(job, last).is_none() {
@@ -45,15 +45,4 @@ pub async fn run(words: &[String]) -> Done {
     // An array has the highest code of its indices.
     let rows = Cluster::default().job(job).await.map(|job| job.rows).unwrap_or_default();
     Ok(rows.iter().filter_map(|row| u8::try_from(row.exit_code).ok()).fold(code, u8::max))
-}
-
-/// The job has the warnings now, unless its cluster is too old to keep them.
-async fn end_withholding(client: &mut Client) {
-    let has_warnings = output::withheld::warnings().is_some_and(|all| !all.is_empty());
-    if has_warnings
-        && !cluster_version(client).await.is_ok_and(|version| version.rules().has_additions_of_0_6())
-    {
-        output::withheld::release();
-    }
-    output::withheld::discard();
 }

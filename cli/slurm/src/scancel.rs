@@ -68,10 +68,7 @@ async fn send(cluster: &mut Cluster, id: Id, change: Change<'_>, options: &Optio
             Some(own) if own.job == id.job => "own",
             _ => "steps",
         };
-        match cluster.change(id, Change::Signal(&format!("{part}:{name}"))).await {
-            Err(failure) if muster_client::compat::refuses_signal_for_part(&failure) => {}
-            sent => return sent,
-        }
+        return cluster.change(id, Change::Signal(&format!("{part}:{name}"))).await;
     }
     cluster.change(id, change).await
 }

@@ -117,8 +117,7 @@ const GATEWAY: Section = Section {
             .help("Private key of that certificate, PEM"),
         text("gateway.tls_certificate", "--tls-certificate FILE")
             .example("/etc/muster/tls/gateway.pem")
-            .help("Certificate chain for clients, who then need TLS, PEM; read again when it changes")
-            .arg(|arg| arg.alias("tls-cert")),
+            .help("Certificate chain for clients, who then need TLS, PEM; read again when it changes"),
         text("gateway.tls_key", "--tls-key FILE")
             .example("/etc/muster/tls/gateway-key.pem")
             .help("Private key of that certificate, PEM"),

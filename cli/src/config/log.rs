@@ -1,7 +1,6 @@
 //! `[log]`: the log of a daemon on stderr.
 
 use super::log_throttle::Throttle;
-use crate::compat::log_targets::with_present_names;
 use muster_client::output;
 use muster_raft::LOG_TARGET;
 use serde::Deserialize;
@@ -81,7 +80,7 @@ fn filter(level: Option<&str>, default: &str) -> EnvFilter {
     // also in the Raft library.
     let level = level.map(|level| match level.trim() {
         plain if plain.eq_ignore_ascii_case("info") => default_filter("info"),
-        other => with_present_names(other),
+        other => other.to_owned(),
     });
     EnvFilter::try_new(level.as_ref().unwrap_or(&default)).unwrap_or_else(|_| EnvFilter::new(&default))
 }
@@ -101,29 +100,6 @@ mod tests {
         let filter = default_filter("info");
         assert_eq!(filter, format!("info,{LOG_TARGET}=warn,object_store=warn"));
         assert!(EnvFilter::try_new(filter).is_ok());
-    }
-
-    #[test]
-    fn log_directives_of_a_release_select_the_code_that_has_moved() {
-        let shown = |level: &str| {
-            let log = tracing_subscriber::fmt().with_env_filter(filter(Some(level), "warn")).finish();
-            tracing::subscriber::with_default(log, || {
-                [
-                    tracing::enabled!(target: "muster_checkpoints::saver", tracing::Level::DEBUG),
-                    tracing::enabled!(target: "muster_raft::network", tracing::Level::DEBUG),
-                    tracing::enabled!(target: "muster_node::leader::thread", tracing::Level::DEBUG),
-                ]
-            })
-        };
-        for (level, expected) in [
-            ("info,muster_worker=debug", [true, false, false]),
-            ("muster_coordinator", [false, true, true]),
-            ("muster_coordinator::raft=warn,muster_coordinator=debug", [false, false, true]),
-            ("muster_coordinator::raft::network=debug", [false, true, false]),
-            ("muster=info,muster_node=debug", [false, false, true]),
-        ] {
-            assert_eq!(shown(level), expected, "{level}");
-        }
     }
 
     #[test]

@@ -30,8 +30,7 @@ const fn settings(sources: &'static str) -> [Setting; 10] {
         list("notice.sources", "--notice-sources LIST")
             .example("aws,systemd")
             .default_is(sources)
-            .help("List of `aws`, `gcp`, `azure`, `systemd`, `file` and `sigterm`; empty for none")
-            .arg(|arg| arg.alias("notice-source")),
+            .help("List of `aws`, `gcp`, `azure`, `systemd`, `file` and `sigterm`; empty for none"),
         text("notice.aws_endpoint", "--notice-aws-endpoint URL")
             .default("http://169.254.169.254")
             .help("Metadata service of AWS; `{worker}` is replaced by the worker's name"),

@@ -35,7 +35,7 @@ pub struct Setting {
     pub example: &'static str,
     /// Description for `--help` and the reference page, without a final full stop.
     pub help: &'static str,
-    /// Adds properties to the flag that the other fields cannot describe, such as an alias.
+    /// Adds properties to the flag that the other fields cannot describe, such as its possible values.
     pub arg: fn(Arg) -> Arg,
 }
 

@@ -492,7 +492,7 @@ mod tests {
     #[test]
     fn cause_of_a_gang_names_the_failed_rank_and_its_logs() {
         let rank = |rank, worker: &str| RankDoc { rank, worker: worker.into(), ..RankDoc::default() };
-        let mut attempt = AttemptDoc {
+        let attempt = AttemptDoc {
             cause: Some("exit(7)".into()),
             cause_text: Some("rank 1 on w2 exited with code 7".into()),
             worker: "w1".into(),
@@ -508,9 +508,6 @@ mod tests {
             "hint: `muster logs 4.train --rank 1` prints its output",
         ];
         assert_eq!(lines(4, &task, &attempt, &written), expected);
-        // Members of an older version do not know the rank.
-        (attempt.failed_rank, attempt.cause_text) = (None, None);
-        assert_eq!(lines(4, &task, &attempt, &written)[0], "task \"train\" failed: exit(7)");
     }
 
     #[test]

@@ -190,16 +190,7 @@ async fn many(
         targets: ids.to_vec(),
         selection: selection.cloned(),
     };
-    let reply = client.change(async |api| api.change(request.clone()).await).await;
-    let selects_waiting = selection.is_some_and(|it| it.states.iter().any(|state| state == "waiting"));
-    let reply = reply.map_err(|failure| match &*failure.code {
-        // Members up to 0.3.0 reject the word, and offer `running`, which would also stop working jobs.
-        "BAD_REQUEST" if selects_waiting => failure.hint(
-            "`--state waiting` needs members of 0.4.0; name the jobs that `muster ps --state waiting` lists, \
-             because `running` also selects those that work",
-        ),
-        _ => failure,
-    })?;
+    let reply = client.change(async |api| api.change(request.clone()).await).await?;
     let outcome = |result: muster_proto::api::ChangeResult| {
         let failure = (!result.code.is_empty()).then(|| {
             let failure = Failure::new(result.code, result.message);

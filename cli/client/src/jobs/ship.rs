@@ -10,12 +10,10 @@ use crate::output::{self, progress};
 use crate::{Client, job_input};
 use indicatif::ProgressBar;
 use muster_blobs::{BlobError, Packed, Source, Warning, pack};
-use muster_documents::ClusterDoc;
 use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::tree::EntryKind;
-use muster_model::compat::version::ClusterVersion;
 use muster_model::jobs::batch::ENVIRONMENT_FILE;
-use muster_proto::api::{Blob, BlobIds, GitCommit, ListRequest};
+use muster_proto::api::{Blob, BlobIds, GitCommit};
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::Path;
@@ -285,30 +283,14 @@ pub async fn ship_job(
     let Some(dir) = &job.workdir else { return Ok((job.json.clone(), None)) };
     let files = Workdir { dir, ignore: &job.ignore, gitignore: job.gitignore, times };
     let shipped = workdir(client, &files).await?;
-    Ok((stating_gitignore(client, job.json.clone(), &files).await?, Some(shipped)))
+    Ok((stating_gitignore(job.json.clone(), &files), Some(shipped)))
 }
 
-/// The version of the cluster.
-///
-/// # Errors
-/// No coordinator is reachable.
-pub async fn cluster_version(client: &mut Client) -> Result<ClusterVersion, Failure> {
-    let (_, cluster) =
-        client.document::<ClusterDoc>(async |api| api.cluster_status(ListRequest {}).await).await?;
-    Ok(ClusterVersion(cluster.cluster_version))
-}
-
-/// Adds `gitignore` to the text of a job, so that a rerun ships the same files. Older members reject that field.
-///
-/// # Errors
-/// No coordinator is reachable.
-pub async fn stating_gitignore(
-    client: &mut Client,
-    json: String,
-    files: &Workdir<'_>,
-) -> Result<String, Failure> {
-    if !files.gitignore || !cluster_version(client).await?.rules().has_additions_of_0_6() {
-        return Ok(json);
+/// Adds `gitignore` to the text of a job, so that a rerun ships the same files.
+#[must_use]
+pub fn stating_gitignore(json: String, files: &Workdir<'_>) -> String {
+    if !files.gitignore {
+        return json;
     }
     let mut job: BTreeMap<String, Box<RawValue>> =
         serde_json::from_str(&json).expect("a job is a JSON object");
@@ -320,7 +302,7 @@ pub async fn stating_gitignore(
     table["gitignore"] = true.into();
     // The other fields stay as they are written, because the order of the tasks counts.
     job.insert("workdir".to_owned(), serde_json::value::to_raw_value(&table).expect("it is JSON"));
-    Ok(serde_json::to_string(&job).expect("it is JSON"))
+    serde_json::to_string(&job).expect("it is JSON")
 }
 
 #[cfg(test)]

@@ -3,11 +3,9 @@
 use super::store_wait::not_submitted;
 use crate::change::unconfirmed_job;
 use crate::failure::Failure;
-use crate::{Client, compat, user};
-use muster_documents::ClusterDoc;
+use crate::{Client, user};
 use muster_model::artifacts::blob::BlobId;
-use muster_model::jobs::batch::SEGMENT_SIZE;
-use muster_proto::api::{GitCommit, JobWarning, ListRequest, SubmitPart, SubmitReply, UnreadWarnings};
+use muster_proto::api::{GitCommit, JobWarning, SubmitPart, SubmitReply, UnreadWarnings};
 use std::collections::HashMap;
 
 /// Maximum size of the JSON text in one message, bytes.
@@ -47,32 +45,12 @@ pub async fn submit(
             crate::output::talk(&format!("hint: {hint}"));
         }
     }
-    if drops_segment_silently(client, job, &reply).await {
-        crate::output::talk(
-            "warning: --segment is ignored: it needs members of 0.5.0, and an imported topology",
-        );
-    }
     Ok(reply)
-}
-
-/// Whether a member of 0.4.0 has taken a script with `--segment`, which is only a variable for it. The job exists
-/// already, so a failed call is no error.
-async fn drops_segment_silently(client: &mut Client, job: &str, reply: &SubmitReply) -> bool {
-    let is_warned = reply.warnings.iter().any(|warning| warning.field == "slurm.segment");
-    if is_warned || !job.contains(&format!("\"{SEGMENT_SIZE}\":")) {
-        return false;
-    }
-    let status = client.document::<ClusterDoc>(async |api| api.cluster_status(ListRequest {}).await).await;
-    status.is_ok_and(|(_, cluster)| cluster.cluster_version < 5)
 }
 
 /// The next step if no worker satisfies a constraint. `None` for other warnings.
 fn constraint_hint(warning: &JobWarning, job: u64, follows: bool) -> Option<String> {
-    let remedy = match &warning.remedy {
-        Some(remedy) if remedy.is_empty() => return None,
-        Some(remedy) => remedy.clone(),
-        None => compat::missing_worker(&warning.message)?.remedy(),
-    };
+    let remedy = warning.remedy.as_ref().filter(|remedy| !remedy.is_empty())?;
     let other = if follows {
         "cancel the job with Ctrl-C".to_owned()
     } else if warning.field.rsplit('.').next() == Some("spot") {
@@ -161,52 +139,20 @@ async fn call(
 mod tests {
     use super::*;
 
-    /// A warning of 0.5.0, which has no remedy.
-    fn of_release(message: &str) -> JobWarning {
-        JobWarning { message: message.to_owned(), ..JobWarning::default() }
+    fn hint(field: &str, remedy: &str, follows: bool) -> Option<String> {
+        let remedy = Some(remedy.to_owned());
+        constraint_hint(&JobWarning { field: field.to_owned(), remedy, ..JobWarning::default() }, 4, follows)
     }
 
     #[test]
-    fn constraint_hint_follows_the_remedy_and_not_the_words() {
-        let hint = |remedy: &str| {
-            let words = of_release("no worker satisfies the constraint `a`");
-            constraint_hint(&JobWarning { remedy: Some(remedy.to_owned()), ..words }, 4, true)
-        };
-        assert_eq!(hint("start w9").as_deref(), Some("start w9, or cancel the job with Ctrl-C"));
-        assert_eq!(hint(""), None);
-    }
-
-    #[test]
-    fn constraint_without_a_worker_gets_the_missing_label() {
-        let hint = |constraint: &str| {
-            let text = format!("task \"main\" waits: no worker satisfies the constraint `{constraint}`");
-            constraint_hint(&of_release(&text), 4, false).expect("a hint")
-        };
-        assert_eq!(
-            hint("worker.labels.zone == 'eu1'"),
-            "start a worker with --label zone=eu1, or cancel the job with `muster cancel 4`"
-        );
-        for other in ["worker.cuda >= '99'", "worker.labels.zone == 'eu1' || worker.name == 'a'"] {
-            assert!(hint(other).starts_with("start a worker that satisfies it, or"), "{other}");
-        }
-        assert_eq!(constraint_hint(&of_release("task \"main\" needs 8 GPUs"), 4, false), None);
-        for (warning, expected) in [
-            ("task \"main\" waits: no worker satisfies the constraints `a` and `b`", "start a worker that"),
-            (
-                "task \"main\" needs 2 workers …; only 1 of 3 workers may run it: `a`",
-                "start more workers that",
-            ),
+    fn constraint_hint_adds_a_second_way_to_the_remedy() {
+        for (field, follows, other) in [
+            ("tasks.main.constraints", false, "cancel the job with `muster cancel 4`"),
+            ("tasks.main.spot", false, "write `spot: allow`"),
+            ("tasks.main.spot", true, "cancel the job with Ctrl-C"),
         ] {
-            assert!(
-                constraint_hint(&of_release(warning), 4, true).is_some_and(|hint| hint.starts_with(expected)),
-                "{warning}"
-            );
+            assert_eq!(hint(field, "start w9", follows), Some(format!("start w9, or {other}")));
         }
-        let spot = "task \"main\" has `spot: require`, and no worker is a spot machine";
-        let spot = JobWarning { field: "tasks.main.spot".to_owned(), ..of_release(spot) };
-        for (follows, other) in [(false, "write `spot: allow`"), (true, "cancel the job with Ctrl-C")] {
-            let expected = format!("start a worker with `--spot`, or {other}");
-            assert_eq!(constraint_hint(&spot, 4, follows), Some(expected));
-        }
+        assert_eq!(hint("tasks.main.resources", "", false), None);
     }
 }

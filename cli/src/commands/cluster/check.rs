@@ -1,12 +1,14 @@
 //! `muster cluster check`: whether the cluster can work now, in one word and an exit code.
 
-use super::status;
+use super::{releases, status};
+use muster_calls::cluster::ListFaults;
+use muster_client::Client;
 use muster_client::failure::{DEGRADED, DONE, Done, Failure, UNREACHABLE};
 use muster_client::global::Global;
 use muster_client::output::visible::visible;
 use muster_client::output::{self, OutputArgs};
 use muster_client::pages::Trust;
-use muster_client::{Client, faults};
+use muster_documents::MemberDoc;
 use muster_documents::faults::{ClusterFaultsDoc, FaultLevel};
 use serde_json::json;
 use std::time::Duration;
@@ -93,11 +95,12 @@ fn unanswered(failure: Failure) -> (State, Vec<String>) {
 
 async fn check(client: &mut Client) -> Result<(State, Vec<String>), Failure> {
     let (_, cluster) = status::ask(client).await?;
-    if cluster.no_majority().is_some() {
+    releases::warn_of_distance(&cluster.version);
+    if cluster.no_majority().is_some() || !cluster.members.iter().any(MemberDoc::answers_reads) {
         return Ok((State::Down, reasons(&ClusterFaultsDoc::of(cluster.faults()))));
     }
     // A current list proves that the leader has a majority.
-    let found = faults::fetch(client, &cluster, Trust::Current).await?;
+    let (_, found) = client.ask_trusting(ListFaults {}, Trust::Current).await?;
     Ok((if found.is_degraded() { State::Degraded } else { State::Ok }, reasons(&found)))
 }
 
@@ -126,8 +129,8 @@ fn reasons(doc: &ClusterFaultsDoc) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use muster_documents::ClusterDoc;
     use muster_documents::faults::{ClusterFaultDoc, FaultKind};
-    use muster_documents::{ClusterDoc, MemberDoc};
 
     #[test]
     fn cluster_check_does_not_know_the_state_without_a_valid_certificate() {

@@ -9,6 +9,7 @@ mod complete;
 pub mod init;
 #[cfg(feature = "server")]
 mod partial;
+mod releases;
 pub mod remove;
 pub mod restart;
 pub mod restart_order;

@@ -33,6 +33,7 @@ impl Args {
     /// No coordinator is reachable.
     pub async fn run(self, global: &Global) -> Done {
         let (json, cluster) = ask(&mut Client::new(global)?).await?;
+        super::releases::warn_of_distance(&cluster.version);
         self.output.show(&json, || text(&cluster, time::now_ms()))?;
         Ok(if cluster.no_majority().is_some() { UNREACHABLE } else { DONE })
     }
@@ -94,10 +95,11 @@ fn text(cluster: &ClusterDoc, now_ms: i64) -> String {
     for (at, (member, fault)) in faults.enumerate() {
         let _ = writeln!(text, "{}member {member}: {fault}", if at == 0 { "\n" } else { "" });
     }
-    if cluster.cluster_version == 0 {
-        text.push_str("\nthe member that answered runs an old version and cannot report the upgrade\n");
-        text.push_str("hint: ask an upgraded member: muster cluster status --address ADDRESS\n");
-    } else if cluster.outdated.is_empty() && cluster.old_shims.is_empty() {
+    for fault in cluster.members.iter().flat_map(MemberDoc::state_faults) {
+        let _ = writeln!(text, "\n{}", fault.text);
+        text.extend(fault.hint.map(|hint| format!("hint: {hint}\n")));
+    }
+    if cluster.outdated.is_empty() && cluster.old_shims.is_empty() {
         let rises = cluster.cluster_version < understood_by(&cluster.version).0;
         let upgrade = if rises { "it rises within seconds" } else { "no upgrade in progress" };
         let _ = writeln!(text, "\ncluster version {}: {upgrade}", cluster.cluster_version);
@@ -155,7 +157,7 @@ mod tests {
             address: "a:7070".into(),
             role: "leader".into(),
             last_applied: Some(42),
-            version: "0.2.0".into(),
+            version: "0.6.0".into(),
             disk_total: Some(700 << 20),
             disk_available: Some(14 << 20),
             disk_full: true,
@@ -167,17 +169,17 @@ mod tests {
             members: vec![member],
             leader: Some(1),
             term: 3,
-            cluster_version: 2,
+            cluster_version: 6,
             ..ClusterDoc::default()
         };
         let expected = "leader 1, term 3
 
 MEMBER  ADDRESS  ROLE    APPLIED  VERSION  DISK                 LAST HEARD
-     1  a:7070   leader       42  0.2.0    98% of 700MiB: full         now
+     1  a:7070   leader       42  0.6.0    98% of 700MiB: full         now
 
 member 1: its certificate expired
 
-cluster version 2: no upgrade in progress
+cluster version 6: no upgrade in progress
 ";
         assert_eq!(text(&cluster, 10_500), expected);
         let backup = |last_backup: Option<&str>| {
@@ -231,11 +233,11 @@ cluster version 2: no upgrade in progress
 
     #[test]
     fn cluster_status_names_what_keeps_an_upgrade_from_finishing() {
-        let outdated = vec!["worker w7 runs version 0.1.0".to_owned()];
-        let cluster = ClusterDoc { cluster_version: 1, outdated, ..ClusterDoc::default() };
+        let outdated = vec!["worker w7 runs version 0.6.0".to_owned()];
+        let cluster = ClusterDoc { cluster_version: 6, outdated, ..ClusterDoc::default() };
         assert!(
             text(&cluster, 0)
-                .ends_with("\nupgrade not finished (cluster version 1):\n  worker w7 runs version 0.1.0\n")
+                .ends_with("\nupgrade not finished (cluster version 6):\n  worker w7 runs version 0.6.0\n")
         );
     }
 }

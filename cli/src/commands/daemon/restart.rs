@@ -22,11 +22,10 @@ const ANSWER_MAX: usize = 1_000;
 pub async fn asked(
     mut requests: Receiver<RestartRequest>,
     started: PathBuf,
-    dir: PathBuf,
     compare: impl Fn() -> Result<(), String>,
 ) {
     while let Some(request) = requests.recv().await {
-        let checked = check(&started, &dir).await.and_then(|()| compare());
+        let checked = check(&started).await.and_then(|()| compare());
         let restarts = checked.is_ok();
         if let Err(reason) = &checked {
             tracing::warn!(reason, "an operator asked for a restart, but this process would not start again");
@@ -40,7 +39,7 @@ pub async fn asked(
 }
 
 /// Checks the configuration with the installed program.
-async fn check(started: &Path, dir: &Path) -> Result<(), String> {
+async fn check(started: &Path) -> Result<(), String> {
     let program = installed(started);
     let place = program.display().to_string();
     let mut command = tokio::process::Command::new(&program);
@@ -57,7 +56,7 @@ async fn check(started: &Path, dir: &Path) -> Result<(), String> {
         }
     };
     if ran.status.success() {
-        return crate::compat::installed::check_reads(&program, dir).await;
+        return Ok(());
     }
     let messages = String::from_utf8_lossy(&ran.stderr);
     let messages: String = messages.trim().chars().take(ANSWER_MAX).collect();

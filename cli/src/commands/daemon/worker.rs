@@ -10,12 +10,12 @@ use crate::config::{example, faults, log, ready};
 use crate::daemon_failure::worker_failure;
 use muster_client::failure::{DONE, Done, Failure};
 use muster_client::{context, output};
-use muster_model::compat::version::CURRENT;
 use muster_model::cost::accounting::price::labels_warning;
 use muster_model::workers::notice::NoticeSource;
 use muster_worker::Shutdown;
 use muster_worker::certificate::all_tls;
 use muster_worker::shim::AGENT_EVICTS;
+use muster_worker::shim::client::check_shims;
 
 /// Options of the daemon.
 #[derive(Debug, clap::Args)]
@@ -53,7 +53,9 @@ impl Args {
                 warn(&config.isolation_settings.warnings());
                 warn(&config.repair.warnings());
                 warn(config.kernel_log_warning().as_slice());
-                warn(labels_warning(&config.labels, CURRENT.rules()).as_slice());
+                warn(labels_warning(&config.labels).as_slice());
+                let old_shim = check_shims(&config.data_dir).map_err(|error| worker_failure(error.into()))?;
+                warn(old_shim.as_slice());
             }
             ready::report(&checked.as_ref().map(ready::of_worker).unwrap_or_default());
             return Ok(DONE);

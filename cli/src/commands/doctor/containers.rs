@@ -17,7 +17,7 @@ pub async fn check(config: &WorkerConfig) -> Vec<Finding> {
     let isolator = Isolator::new(level, config.isolation_settings.clone(), &config.data_dir, None, false);
     let label = config.labels.get(RUNTIMES_LABEL).map(String::as_str);
     // Another check tells whether there are cgroups.
-    let wish = Wish { cgroup: Kind::V2, is_old_shim: false, label, within: Duration::from_secs(10) };
+    let wish = Wish { cgroup: Kind::V2, label, within: Duration::from_secs(10) };
     let examined = examine(&wish, &isolator).await.into_iter();
     let findings =
         examined.map(|(name, engine)| match engine.map_err(|why| format!("{name} is not offered: {why}")) {

@@ -27,7 +27,6 @@ pub fn choice(config: &WorkerConfig) -> Choice {
         socket: existing,
         // Another check tells whether there are cgroups.
         cgroup: Kind::V2,
-        is_old_shim: false,
     })
 }
 

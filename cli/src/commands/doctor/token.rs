@@ -39,7 +39,6 @@ fn judge(answer: Result<CanIDoc, Failure>, explain: impl FnOnce(Failure) -> Fail
             let Failure { message, hint, .. } = explain(failure);
             Finding::warning(CHECK, message, hint.unwrap_or_default())
         }
-        // Members of version 0.1.0 do not know the call.
         Err(_) => Finding::skipped(CHECK, "the cluster does not answer"),
     }
 }

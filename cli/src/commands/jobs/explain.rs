@@ -12,7 +12,7 @@ use muster_client::output::visible::visible;
 use muster_client::output::zone::{localized, stamp};
 use muster_client::output::{OutputArgs, names};
 use muster_documents::{
-    AlikeTasks, EXPLAINED_MAX, EndDoc, ExplainDoc, JobStateWord, RunningDoc, TaskExplainDoc, TaskStateWord,
+    AlikeTasks, EXPLAINED_MAX, EndDoc, ExplainDoc, RunningDoc, TaskExplainDoc, TaskStateWord,
 };
 use muster_proto::api::{ExplainAtRequest, GetRequest};
 use std::fmt::Write;
@@ -68,7 +68,6 @@ fn text(doc: &ExplainDoc) -> String {
     let (what, state) = match (&doc.part_state, &doc.shown_state) {
         (Some(state), _) => (doc.id.clone(), state.as_str()),
         (None, Some(shown)) => (format!("job {job}"), shown.as_str()),
-        (None, None) if is_between_attempts(doc) => (format!("job {job}"), "waiting"),
         (None, None) => (format!("job {job}"), doc.state.as_str()),
     };
     let mut out = match state {
@@ -145,15 +144,6 @@ fn text(doc: &ExplainDoc) -> String {
 /// Whether the attempts have their workers, but no program runs yet.
 fn is_starting(doc: &ExplainDoc) -> bool {
     doc.tasks.iter().any(|task| task.is_starting) && doc.running.iter().all(|it| it.state == "starting")
-}
-
-/// Whether the job has started, but none of its tasks runs. For members up to 0.3.0, whose
-/// explanation has neither the shown state nor the counts for it.
-fn is_between_attempts(doc: &ExplainDoc) -> bool {
-    doc.state == JobStateWord::Running
-        && doc.running.is_empty()
-        && !doc.tasks.is_empty()
-        && doc.tasks.iter().all(|task| task.state != TaskStateWord::Running)
 }
 
 /// What ended: an attempt, or all indices of an array with the same cause.
@@ -271,7 +261,7 @@ pub(super) fn of_tasks(out: &mut String, tasks: &AlikeTasks<'_>, verb: &str) {
 mod tests {
     use super::*;
     use muster_documents::BlockerDoc;
-    use muster_model::compat::kind_of_cause;
+    use muster_model::jobs::cause_kind::CauseKind;
 
     #[test]
     fn explain_shows_blockers_and_hint_of_a_waiting_task() {
@@ -375,7 +365,7 @@ note: ready
     fn explain_gives_the_cause_of_a_failed_job_and_the_next_step() {
         let end = |attempt: &str, cause: &str, text: &str| EndDoc {
             attempt: attempt.into(),
-            cause_kind: Some(kind_of_cause(cause).0),
+            cause_kind: Some(CauseKind::Exit),
             hint: Some(format!("for {cause}")),
             text: text.into(),
             ..EndDoc::default()
@@ -413,7 +403,7 @@ hint: for exit(1)
     fn explain_has_a_line_for_each_cause_with_its_indices() {
         let end = |attempt: &str, cause: &str, text: &str, indices: &[u32]| EndDoc {
             attempt: attempt.into(),
-            cause_kind: Some(kind_of_cause(cause).0),
+            cause_kind: Some(if cause == "oom" { CauseKind::Oom } else { CauseKind::Exit }),
             hint: Some(format!("for {cause}")),
             text: text.into(),
             indices: indices.to_vec(),

@@ -22,7 +22,6 @@ const INDENTS_MAX: usize = 100;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum GraphFormat {
     /// One line for each task, in the order in which they run.
-    #[value(alias = "table")]
     Text,
     /// Input for Graphviz: `muster graph 42 -o dot | dot -Tsvg`.
     Dot,

@@ -70,8 +70,7 @@ impl Args {
             queue: self.queue.unwrap_or_default(),
             user: if self.mine { user() } else { self.user.unwrap_or_default() },
             labels: self.label,
-            // Also set for a duration, because older members only know this field.
-            since_ms: since.map(|since| since.at(time::now_ms())),
+            since_ms: since.filter(|since| since.ago().is_none()).map(|since| since.at(time::now_ms())),
             since_ago_ms: since.and_then(Since::ago),
             name: self.name.unwrap_or_default(),
             limit: 0,
@@ -79,8 +78,9 @@ impl Args {
             count: true,
         };
         let mut client = Client::new(global)?;
+        StateCriterion::parse_all(&request.states).map_err(|error| Failure::usage(error.to_string()))?;
         if self.output.is_json() {
-            let list = list(&mut client, request, self.limit.unwrap_or(JOBS_MAX), false).await?;
+            let list = fetch(&mut client, request, self.limit.unwrap_or(JOBS_MAX), false).await?;
             output::document(&list.json())?;
             list.report_rest();
             return Ok(DONE);
@@ -91,7 +91,7 @@ impl Args {
             .limit
             .unwrap_or_else(|| lines.map_or(JOBS_MAX, |lines| lines.saturating_sub(LINES_AROUND).max(5)));
         let is_plain = request.states.is_empty() && request.labels.is_empty() && request.name.is_empty();
-        let list = list(&mut client, request, limit, is_plain).await?;
+        let list = fetch(&mut client, request, limit, is_plain).await?;
         output::data(&table(&list.jobs, time::now_ms()).render())?;
         list.report_rest();
         Ok(DONE)
@@ -147,43 +147,6 @@ impl List {
 
 fn is_ended_replica(job: &JobSummary) -> bool {
     job.ended.is_some() && service_of(&job.name, &job.labels).is_some()
-}
-
-async fn list(
-    client: &mut Client,
-    request: ListJobsRequest,
-    limit: usize,
-    is_plain: bool,
-) -> Result<List, Failure> {
-    let wanted =
-        StateCriterion::parse_all(&request.states).map_err(|error| Failure::usage(error.to_string()))?;
-    match fetch(client, request.clone(), limit, is_plain).await {
-        // Members up to 0.3.0 reject the word `waiting`. A request with another fault is rejected again.
-        Err(failure) if failure.code == "BAD_REQUEST" && wanted.contains(&StateCriterion::WAITING) => {
-            select_from_running(client, request, &wanted, limit).await
-        }
-        result => result,
-    }
-}
-
-/// Asks a member that cannot select waiting jobs for all running ones, and selects here.
-async fn select_from_running(
-    client: &mut Client,
-    mut request: ListJobsRequest,
-    wanted: &[StateCriterion],
-    limit: usize,
-) -> Result<List, Failure> {
-    for state in request.states.iter_mut().filter(|state| *state == "waiting") {
-        "running".clone_into(state);
-    }
-    if wanted.contains(&StateCriterion::RUNNING) {
-        return fetch(client, request, limit, false).await;
-    }
-    let mut list = fetch(client, request, usize::MAX, false).await?;
-    list.jobs.jobs.retain(|job| wanted.iter().any(|state| state.selects(&job.state, || job.tasks)));
-    list.jobs.omitted = Some(list.jobs.jobs.len().saturating_sub(limit) as u64);
-    list.jobs.jobs.truncate(limit);
-    Ok(List { is_filtered: true, ..list })
 }
 
 /// With `is_plain`, replicas that have ended are left out.

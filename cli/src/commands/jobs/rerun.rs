@@ -130,10 +130,7 @@ fn only_checks_scores(job: &JobDoc) -> Option<Failure> {
 
 /// Whether the target of the refused rerun has succeeded.
 fn is_about_success(failure: &Failure) -> bool {
-    match failure.state.as_deref() {
-        Some(state) => TaskStateWord::from(state) == TaskStateWord::Succeeded,
-        None => muster_client::compat::refuses_rerun_of_success(failure),
-    }
+    failure.state.as_deref().map(TaskStateWord::from) == Some(TaskStateWord::Succeeded)
 }
 
 /// The failure, with the tasks of the job that can run again, or the command that runs a succeeded job again.

@@ -271,13 +271,10 @@ impl Args {
         }
         let mut how = submit::How { commit: files.as_ref().and_then(ship::commit), ..submit::How::default() };
         if let Some(name) = &like {
-            check_version_6(&mut client, "--like").await?;
             how.like = Some(resolve(&mut client, name).await?);
-        } else if here.is_some() {
-            check_version_6(&mut client, "--here").await?;
         }
         let json = match &files {
-            Some(files) => ship::stating_gitignore(&mut client, file.to_json(), files).await?,
+            Some(files) => ship::stating_gitignore(file.to_json(), files),
             None => file.to_json(),
         };
         let (workdir, mut interrupts) = if passes_stdin {
@@ -420,17 +417,6 @@ impl Args {
         }
         Ok((job, here))
     }
-}
-
-/// Refuses an option that a member of 0.5.0 would ignore, or refuse in the words of a job file.
-async fn check_version_6(client: &mut Client, option: &str) -> Result<(), Failure> {
-    let version = ship::cluster_version(client).await?;
-    if version.rules().has_additions_of_0_6() {
-        return Ok(());
-    }
-    let message = format!("{option} needs cluster version 6, and this cluster has {version}");
-    Err(Failure::new("CLUSTER_TOO_OLD", message)
-        .hint("finish the upgrade to 0.6.0, or use --workdir and --packages"))
 }
 
 /// Adds how to end a job that may start later, although its client has ended.

@@ -7,15 +7,13 @@ use muster_client::global::Global;
 use muster_client::jobs::{ship, stdin, submit};
 use muster_client::output::plural::plural;
 use muster_client::output::{self, OutputArgs};
-use muster_client::pages::{Trust, brief_workers};
 use muster_client::{Client, parse, request_id, user};
 use muster_documents::services::service::{ServiceDetailsDoc, ServiceDoc};
-use muster_documents::{ArtifactChangeDoc, WorkerStateWord};
+use muster_documents::ArtifactChangeDoc;
 use muster_job_file::Format;
 use muster_model::access::grants::DEFAULT_NAMESPACE;
 use muster_model::artifacts::artifact_name::{ArtifactName, publication};
 use muster_model::artifacts::blob::BlobId;
-use muster_model::compat::order::knows_fields;
 use muster_model::services::route::KEY_PREFIX;
 use muster_model::services::service::Protocol;
 use muster_model::sort::Order;
@@ -339,18 +337,8 @@ struct ShippedKey {
     workdir: Option<BlobId>,
 }
 
-/// Uploads the key encrypted, unless a worker of 0.2.0 could get the task.
+/// Uploads the key encrypted.
 async fn ship_key(client: &mut Client, key: String) -> Result<ShippedKey, Failure> {
-    let workers = brief_workers(client, Trust::MayBeStale).await.unwrap_or_default().workers;
-    if let Some(old) =
-        workers.iter().find(|it| it.state != WorkerStateWord::Lost && !knows_fields(&it.version))
-    {
-        warn(&[format!(
-            "the key is not encrypted, because worker {} is too old; use --key-secret",
-            old.name
-        )]);
-        return Ok(ShippedKey { env: json!({KEY_VARIABLE: escape(&key)}), workdir: None });
-    }
     let (bytes, seal) = environment::seal(&[(KEY_VARIABLE.to_owned(), key)], &request_id(None))
         .map_err(|why| Failure::new("TOO_LARGE", why))?;
     let workdir = Some(stdin::ship_file(client, SEALED_FILE, &bytes).await?);

@@ -122,7 +122,7 @@ fn request(task: &TaskSpec, common: &TaskCommon) -> Value {
     let gpus = resources.gpus.as_ref().map(|gpus| {
         let mut doc = json!({
             "count": f64::from(gpus.amount.devices()) * f64::from(gpus.amount.milli()) / 1_000.0,
-            "model": muster_model::compat::gpus::lower_request(gpus).model,
+            "model": muster_model::stored::gpus::lower_request(gpus).model,
             "memory": size(gpus.memory),
             "mig": gpus.amount.profile(),
         });

@@ -64,7 +64,7 @@ mod tests {
                 queue,
                 in_use,
                 quota: quota.into(),
-                exceeds_quota: None,
+                exceeds_quota: Some(false),
                 jobs: vec![9, 8],
             }];
             let change = QueueChangeDoc { borrowed, ..QueueChangeDoc::default() };

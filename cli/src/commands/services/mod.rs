@@ -30,12 +30,9 @@ pub struct Args {
 #[derive(Debug, clap::Subcommand)]
 enum Verb {
     List(list::Args),
-    #[command(alias = "status")]
     Show(show::Args),
     Scale(change::Scale),
     Rollout(rollout::RollOut),
-    #[command(hide = true)]
-    Promote(rollout::RollOut),
     Rollback(rollout::RollBack),
     Logs(logs::Args),
     Delete(change::Delete),
@@ -45,15 +42,12 @@ enum Verb {
 impl Args {
     /// # Errors
     /// The verb fails.
-    pub async fn run(mut self, global: &Global) -> Done {
-        if let Verb::Promote(args) = &mut self.verb {
-            args.promote = true;
-        }
+    pub async fn run(self, global: &Global) -> Done {
         match self.verb {
             Verb::List(args) => args.run(global).await,
             Verb::Show(args) => args.run(global).await,
             Verb::Scale(args) => args.run(global).await,
-            Verb::Rollout(args) | Verb::Promote(args) => args.run(global).await,
+            Verb::Rollout(args) => args.run(global).await,
             Verb::Rollback(args) => args.run(global).await,
             Verb::Logs(args) => args.run(global).await,
             Verb::Delete(args) => args.run(global).await,

@@ -31,7 +31,7 @@ pub(super) struct RollOut {
     revision: Option<u32>,
     /// End the canary of the current rollout as passed.
     #[arg(long, conflicts_with = "revision")]
-    pub(super) promote: bool,
+    promote: bool,
     /// Wait until the rollout ends. The exit code is 1 if it is rolled back.
     #[arg(long)]
     wait: bool,

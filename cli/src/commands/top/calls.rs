@@ -2,14 +2,14 @@
 
 use super::rows::Cluster;
 use super::view::News;
-use crate::commands::cluster::status;
 use anstream::adapter::strip_str;
+use muster_calls::cluster::ListFaults;
 use muster_client::failure::Failure;
 use muster_client::jobs::mutate::target_or_attempt;
 use muster_client::output::capture;
 use muster_client::output::visible::visible;
 use muster_client::pages::{self, List, Trust};
-use muster_client::{Client, faults, request_id, user};
+use muster_client::{Client, request_id, user};
 use muster_documents::{JobsDoc, WorkersDoc};
 use muster_proto::api::{ListJobsRequest, LogChunk, LogsRequest, Mutation};
 use std::time::Duration;
@@ -44,8 +44,7 @@ pub async fn cluster(client: &mut Client) -> Result<Cluster, Failure> {
         }
     }
     cluster.workers = pages::fetch::<WorkersDoc>(client, List::Workers, Trust::MayBeStale).await?.1.workers;
-    let (_, members) = status::ask(client).await?;
-    cluster.faults = faults::fetch(client, &members, Trust::MayBeStale).await?;
+    cluster.faults = client.ask(ListFaults {}).await?.1;
     Ok(cluster)
 }
 

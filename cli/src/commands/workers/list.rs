@@ -187,22 +187,19 @@ fn cells(worker: &WorkerDoc, is_storing: bool, now_ms: i64) -> Vec<String> {
     cells
 }
 
-/// How tasks are separated, and the reason if it could be better. Members of earlier versions only know
-/// how their processes are grouped.
+/// How tasks are separated, and the reason if it could be better.
 #[must_use]
 pub fn isolation(worker: &WorkerDoc) -> String {
     match (worker.task_isolation.as_str(), worker.task_isolation_reason.as_str()) {
-        ("", _) => worker.isolation.clone(),
         (level, "") => level.to_owned(),
         (level, reason) => format!("{level}: {reason}"),
     }
 }
 
-/// The used and the offered CPUs. Members of version 0.1.0 report only whole ones.
+/// The used and the offered CPUs.
 #[must_use]
 pub fn cpus(worker: &WorkerDoc) -> String {
-    let offered = worker.cpu_milli.max(worker.cpus.saturating_mul(1_000));
-    format!("{}/{}", time::cpus(worker.used_cpu_milli), time::cpus(offered))
+    format!("{}/{}", time::cpus(worker.used_cpu_milli), time::cpus(worker.cpu_milli))
 }
 
 /// [`WorkerDoc::state_word`], or `silent 5 s` if the worker has missed heartbeats: new work is placed elsewhere.

@@ -43,7 +43,7 @@ impl Args {
         } else {
             let request =
                 RemoveUserRequest { request_id: request_id(self.request_id.as_deref()), user: name.clone() };
-            // Before the removal, which may end the caller's token. A member of 0.2.0 has no such list.
+            // Before the removal, which may end the caller's token.
             let query = OwnedFilter { user: Some(name.clone()), namespace: None };
             let before = client.ask(ListOwned { query: query.clone() }).await;
             let reply = client.change(async |api| api.access.remove_user(request.clone()).await).await?;

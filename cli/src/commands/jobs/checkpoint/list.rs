@@ -70,12 +70,11 @@ fn table(rows: &[CheckpointDoc], now_ms: i64) -> String {
     table.render()
 }
 
-/// The attempts that resumed from a checkpoint. Older coordinators list only the last one.
+/// The attempts that resumed from a checkpoint.
 fn resumed_by(row: &CheckpointDoc) -> String {
-    let all = if row.resumed_by_all.is_empty() { row.resumed_by.as_slice() } else { &row.resumed_by_all };
     let name =
         |number| format!("#{number}{}", if row.restored_for.contains(number) { " (restored)" } else { "" });
-    all.iter().map(name).collect::<Vec<_>>().join(", ")
+    row.resumed_by_all.iter().map(name).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

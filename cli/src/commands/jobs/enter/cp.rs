@@ -33,7 +33,7 @@ pub struct Args {
     #[arg(value_name = "TO")]
     to: String,
     /// Has no effect: a directory is always copied with its content.
-    #[arg(short = 'r', long = "recursive", short_alias = 'R')]
+    #[arg(short = 'r', long = "recursive")]
     _recursive: bool,
     #[command(flatten)]
     rank: RankArgs,

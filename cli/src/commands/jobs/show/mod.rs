@@ -149,7 +149,6 @@ impl Args {
         {
             output::data(&short_text(&job, summary, time::now_ms()))?;
         } else {
-            // A member of 0.4.0 sends no summary.
             output::data(&full_text(&job, time::now_ms()))?;
             output::data(&errors::of_tasks(client, job.id, &job.tasks).await)?;
             usage::print_brief(client, &job.id.to_string()).await?;

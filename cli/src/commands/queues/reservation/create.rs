@@ -85,9 +85,6 @@ impl Args {
         if let Some(warning) = warning {
             output::talk(&warning);
         }
-        if self.evict && !doc.evicts && doc.start.is_some() {
-            output::talk("warning: the member runs an older version, and has ignored --evict");
-        }
         if doc.overlapping_attempts > 0 {
             let attempts = plural(doc.overlapping_attempts, "attempt");
             output::talk(&format!(

@@ -57,7 +57,6 @@ pub fn warnings<'a>(signals: impl Iterator<Item = &'a PoolSignalDoc>) {
 #[must_use]
 pub fn provider_failure(signal: &PoolSignalDoc) -> Option<String> {
     let error = signal.provider_error.as_ref()?;
-    // Older members know neither the time nor the next step.
     let since = signal.provider_fails_since.as_deref().map(|since| format!(" (since {})", stamp(since)));
     let hint = signal.provider_hint.as_deref().map(|hint| format!("\nhint: {hint}"));
     Some(format!("the provider {error}{}{}", since.unwrap_or_default(), hint.unwrap_or_default()))

@@ -5,7 +5,6 @@ use muster_calls::queues::DryRun;
 use muster_calls::workers::{GetTopology, ImportTopology, RemoveTopology, TopologyImport, TopologyLeaf};
 use muster_client::failure::{DONE, Done};
 use muster_client::global::Global;
-use muster_client::jobs::ship::cluster_version;
 use muster_client::output::{self, OutputArgs};
 use muster_client::{Client, fabric_file};
 use muster_documents::TopologyImportDoc;
@@ -42,15 +41,9 @@ impl Args {
             output::talk(&format!("warning: {warning}"));
         }
         let mut client = Client::new(global)?;
-        let mut tree = file.tree;
+        let tree = file.tree;
         if tree.is_empty() {
             return self.import_flat(&mut client).await;
-        }
-        if tree.has_separate_trees() && !cluster_version(&mut client).await?.rules().has_additions_of_0_6() {
-            output::talk(
-                "warning: gangs can span these trees until the cluster runs 0.6.0; import the file again then",
-            );
-            tree = tree.with_separate_trees(false);
         }
         let call = ImportTopology { query: DryRun { dry_run: Some(self.dry_run) }, body: body(&tree) };
         let (json, doc) = client.ask(call).await?;
@@ -91,7 +84,6 @@ fn body(tree: &FabricTree) -> TopologyImport {
     for (host, place) in tree.hosts() {
         leaves[place.leaf.0 as usize].hosts.push(host.to_owned());
     }
-    // Members of 0.5.0 refuse a field that they do not know.
     let separate_trees = tree.has_separate_trees().then_some(true);
     TopologyImport { leaves, blocks: Some(tree.has_blocks()), separate_trees }
 }

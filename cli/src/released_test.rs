@@ -1,8 +1,8 @@
-//! The command line: every released verb, option, value and alias is still accepted.
+//! The command line: every verb, option and value of the last release is still accepted.
 //!
 //! Each row of `tests/released/COMMIT/interface/cli.txt` is a command line that the released version
-//! accepts. With `--help` at its end the parser reads all of it and requires nothing. So hidden aliases
-//! count, and a value of another kind is noticed. `tests/tests/released/cli.rs` checks that each verb
+//! accepts. With `--help` at its end the parser reads all of it and requires nothing. So a value of
+//! another kind is noticed. `tests/tests/released/cli.rs` checks that each verb
 //! reaches this parser in the real program.
 
 use crate::{args, usage_errors};
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
 
-const LINE_HINT: &str = "accept it again; a renamed verb or option keeps its old name as an alias";
+const LINE_HINT: &str = "accept it again: programs that follow the manual of the last release use it";
 const USAGE_HINT: &str = "make it optional: released command lines do not have it";
 
 /// The requirements of a usage line.
@@ -146,7 +146,7 @@ fn released_rows() -> BTreeMap<(String, String), Vec<String>> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/released");
     let entries = std::fs::read_dir(&root).unwrap().map(|entry| entry.unwrap().path());
     let mut rows: BTreeMap<(String, String), Vec<String>> = BTreeMap::new();
-    for folder in entries.filter(|path| path.is_dir()) {
+    for folder in entries.filter(|path| path.join("interface").is_dir()) {
         let commit = folder.file_name().unwrap().to_string_lossy().into_owned();
         let text = std::fs::read_to_string(folder.join("interface/cli.txt"))
             .unwrap_or_else(|error| panic!("cannot read cli.txt of {commit}: {error}"));
