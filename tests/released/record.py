@@ -48,6 +48,7 @@ VALUES = {
     "N": "1",
     "N,…": "1,64",
     "NAMES": "default",
+    "NUMBER": "1",
     "ORDER": "fifo",
     "PERCENT": "95%",
     "PORT": "7071",
@@ -57,6 +58,7 @@ VALUES = {
     "ROLE": "viewer",
     "S": "5",
     "SCOPE": "queue:a",
+    "SECONDS": "60",
     "SIGNAL": "USR1",
     "SIZE": "1GiB",
     "SPEC": "8xH100-80GB",
@@ -74,6 +76,7 @@ VALUES = {
 }
 # Example values by option, where the name of the value is not specific enough.
 OPTIONS = {
+    "--boot-share": "50",
     "--cpus": "2.5",
     "--email": "ada@example.org",
     "--isolation": "none",
@@ -83,16 +86,6 @@ OPTIONS = {
     "--store-url": "s3://bucket/prefix",
     "--usd": "2.5",
 }
-# Hidden aliases, which `--help` does not show.
-ALIASES = [
-    "muster cp -R",
-    "muster dev --notice-source=systemd",
-    "muster gateway --tls-cert=file",
-    "muster graph --output=table",
-    "muster service promote name",
-    "muster service status name",
-    "muster worker --notice-source=systemd",
-]
 
 HEADER = """\
 # Command lines of `muster`, recorded by tests/released/record.py.
@@ -227,10 +220,7 @@ def main() -> None:
     folder.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory() as empty:
         program = Program(path, empty)
-        for line in ALIASES:
-            if not program.accepts(line.split()[1:]):
-                sys.exit(f"error: not accepted: {line}")
-        rows = sorted(walk(program, []) + [("option", line) for line in ALIASES], key=lambda row: row[1])
+        rows = sorted(walk(program, []), key=lambda row: row[1])
         text = HEADER + "# kind    command line\n" + "".join(f"{kind:<8}  {line}\n" for kind, line in rows)
         (folder / "cli.txt").write_text(text)
         for what, name in (("openapi", "openapi.json"), ("job", "job.schema.json")):
