@@ -107,6 +107,7 @@ echo "Suggests: openssh-server" >>"$work/deb/DEBIAN/control"
 echo "Recommends: ca-certificates, libnss-wrapper" >>"$work/deb/DEBIAN/control"
 control "$work/deb-dbgsym" muster-dbgsym "muster (= $version)" debug "debug symbols of muster
  Symbols and line numbers for backtraces and profilers."
+install -m 0755 packaging/scripts/before-install.sh "$work/deb/DEBIAN/preinst"
 install -m 0755 packaging/scripts/after-install.sh "$work/deb/DEBIAN/postinst"
 install -m 0755 packaging/scripts/before-remove.sh "$work/deb/DEBIAN/prerm"
 install -m 0755 packaging/scripts/after-remove.sh "$work/deb/DEBIAN/postrm"

@@ -20,7 +20,7 @@ new_root() { # new_root DIR PROGRAM
     for file in bin lib lib64; do
         mkdir -p "$1/usr/$file" && ln -s "usr/$file" "$1/$file"
     done
-    for tool in sh cat chgrp chmod cp mkdir rm rmdir systemd-sysusers systemd-tmpfiles "$2"; do
+    for tool in sh cat chgrp chmod cp mkdir rm rmdir sed systemd-sysusers systemd-tmpfiles "$2"; do
         tool=$(command -v "$tool")
         [ "$tool" = "$2" ] || cp -L "$tool" "$1/usr/bin/"
         ldd "$tool" | grep -o '/[^ ]*' | while read -r file; do

@@ -35,6 +35,8 @@ Symbols and line numbers for backtraces and profilers.
 cp -a %{tree}/. %{buildroot}/
 cp -a %{symbols}/. %{buildroot}/
 
+# rpm expands macros in these scripts, so they contain no percent sign.
+%pre -f %{scripts}/before-install.sh
 %post -f %{scripts}/after-install.sh
 %preun -f %{scripts}/before-remove.sh
 %postun -f %{scripts}/after-remove.sh

@@ -23,8 +23,8 @@ build() { # build DIR VERSION PROGRAM
     quietly env MUSTER_PACKAGE_VERSION="$2" packaging/build.sh --fast --out "$1" --program "$3" --texts "$texts"
 }
 # Any program will do for the old version, and a small one is packaged faster.
-build "$work/old" 0.5.0 /usr/bin/true
-build "$work/new" 0.6.0 "$program"
+build "$work/old" 0.6.0 /usr/bin/true
+build "$work/new" 0.7.0 "$program"
 (cd "$work/new" && quietly sha256sum --check ./*.sha256)
 
 if command -v systemd-analyze >/dev/null; then
@@ -35,12 +35,41 @@ if command -v systemd-analyze >/dev/null; then
     ! grep -F muster- <<<"$verified" || fail "systemd rejects a unit"
 fi
 
+# Puts a program into the root that runs these commands.
+stand_in() { printf '#!/bin/sh\n%s\n' "$2" >"$root/usr/bin/$1" && chmod 0755 "$root/usr/bin/$1"; }
+
+# Upgrades with this command on a machine whose worker runs. A stand-in for systemctl notes each restart.
+upgrade_running_worker() {
+    mkdir -p "$root/run/systemd/system" "$root/etc/default"
+    # shellcheck disable=SC2016  # the stand-in expands the variables
+    stand_in systemctl 'case "$*" in
+        *is-active*) [ "$3" = muster-worker.service ] ;;
+        try-restart*) echo "$2" >>/tmp/restarted ;;
+        esac'
+
+    stand_in muster 'echo muster 0.5.0'
+    ! ("$@") 2>"$work/refusal" || fail "the package replaces a running worker of 0.5.0"
+    grep -q 'a rolling upgrade needs 0.6.0' "$work/refusal" || fail "no next step: $(cat "$work/refusal")"
+
+    stand_in muster 'echo muster 0.6.0'
+    echo 'MUSTER_WORKER_CPUS=many' >"$root/etc/default/muster-worker"
+    "$@"
+    grep -q 'still runs the previous version' "$work/log" || fail "no warning: $(cat "$work/log")"
+    [ ! -e "$root/tmp/restarted" ] || fail "the worker is restarted although the new program refuses to run"
+
+    printf '%s\n' '# by the operator' 'MUSTER_WORKER_JOIN="127.0.0.1:7070"' >"$root/etc/default/muster-worker"
+    "$@"
+    grep -qsx muster-worker.service "$root/tmp/restarted" || fail "the worker is not restarted: $(cat "$work/log")"
+    rm -r "${root:?}"/{run/systemd,usr/bin/systemctl,etc/default/muster-worker}
+}
+
 root="$work/deb"
 new_root "$root" "$program"
 deb --install "$work"/old/muster_*.deb
 installed "$root"
 operate "$root"
-deb --install "$work"/new/muster_*.deb "$work"/new/muster-dbgsym_*.deb
+upgrade_running_worker deb --install "$work"/new/muster_*.deb
+deb --install "$work"/new/muster-dbgsym_*.deb
 installed "$root"
 kept "$root"
 deb --remove muster-dbgsym muster
@@ -62,7 +91,8 @@ new_root "$root" "$program"
 red --install "$work"/old/muster-0*.rpm
 installed "$root"
 operate "$root"
-red --upgrade "$work"/new/muster-0*.rpm "$work"/new/muster-debuginfo-*.rpm
+upgrade_running_worker red --upgrade --replacepkgs "$work"/new/muster-0*.rpm
+red --install "$work"/new/muster-debuginfo-*.rpm
 installed "$root"
 kept "$root"
 red --erase muster-debuginfo muster

@@ -7,6 +7,10 @@
   gather_facts: false
   max_fail_percentage: 0
   tasks:
+    - name: Require the last release on all members and workers
+      ansible.builtin.include_role:
+        name: muster.cluster.coordinator
+        tasks_from: releases
     - name: Require that all members work
       muster.cluster.command:
         cmd: muster cluster wait --healthy --timeout 1m

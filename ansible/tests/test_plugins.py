@@ -18,6 +18,7 @@ from test_modules import PLUGINS, call, load
 COLLECTION = PLUGINS.parent
 summary = load("filter/summary.py")
 inventory = load("filter/inventory.py")
+members = load("filter/members.py")
 
 
 def answer(**document) -> dict:
@@ -32,6 +33,17 @@ def worker(name: str, state: str = "ready", health: str = "healthy") -> dict:
 def token(user: str, role: str = "contributor", **fields) -> dict:
     known = {"id": f"id-{user}", "user": user, "role": role, "state": "valid"}
     return known | {"created_by": "admin", "expires": None} | fields
+
+
+class Releases(unittest.TestCase):
+    def test_programs_from_before_the_last_release_are_named(self) -> None:
+        versions = {1: "0.5.0", 2: "0.6.0", 3: None, 4: "0.10.0", 5: "1.0.0"}
+        listed = [{"id": number, "address": f"c{number}:7070", "version": it} for number, it in versions.items()]
+        workers = [worker("w1") | {"version": "0.4.1-rc1"}, worker("w2", "lost") | {"version": "0.2.0"}]
+        self.assertEqual(
+            members.older_than(listed, workers, "0.6.0"),
+            ["member 1 (c1:7070) runs version 0.5.0", "worker w1 runs version 0.4.1-rc1"],
+        )
 
 
 class Summary(unittest.TestCase):
@@ -148,7 +160,7 @@ class Commands(unittest.TestCase):
         files = [*COLLECTION.glob("roles/*/tasks/*.yml"), *COLLECTION.glob("playbooks/*.yml")]
         tasks = [task for file in files for task in tasks_in(yaml.load(file.read_text(), yaml.CSafeLoader))]
         commands = [str(task.get(f"ansible.builtin.{module}")) for task in tasks for module in ("command", "shell")]
-        hiding = [it for it in commands if re.search(r"(^|exec |&& |-- |'cmd': .)muster (?!doctor --help)", it)]
+        hiding = [it for it in commands if re.search(r"(^|exec |&& |-- |'cmd': .)muster (?!--version)", it)]
         self.assertEqual(hiding, [])
 
     def test_tools_of_workers_have_fixed_versions(self) -> None:

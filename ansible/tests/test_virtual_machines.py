@@ -49,8 +49,8 @@ class VirtualMachines(unittest.TestCase):
         cls.addClassCleanup(cls.hosts.stop)
         cls.hosts.start("v1")
         cls.operator = Operator(cls.hosts, Path(os.environ["MUSTER_BIN"]))
-        cls.old = os.environ.get("MUSTER_OLD_PACKAGE") or cls.package("0.6.0~a")
-        cls.new = cls.package("0.6.0+z")
+        cls.old = os.environ.get("MUSTER_OLD_PACKAGE") or cls.package("0.7.0~a")
+        cls.new = cls.package("0.7.0+z")
 
     @classmethod
     def package(cls, version):
@@ -163,7 +163,7 @@ class VirtualMachines(unittest.TestCase):
         agent = "systemctl show --value --property MainPID muster-worker"
         before = self.shell(agent)
         self.play("upgrade", self.new, ["v1"])
-        self.assertEqual(self.shell("dpkg-query --show --showformat '${Version}' muster"), "0.6.0+z")
+        self.assertEqual(self.shell("dpkg-query --show --showformat '${Version}' muster"), "0.7.0+z")
         self.assertNotIn(self.shell(agent), (before, "0"))
         self.assertEqual(self.sleepers(), tasks)
         self.shell(f"kill {' '.join(tasks)}; muster wait {job} --timeout 2m")

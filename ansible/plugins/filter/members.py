@@ -24,6 +24,17 @@ def member_id(members: list[dict], name: str) -> str:
     return found[0] if found else ""
 
 
+def older_than(members: list[dict], workers: list[dict], release: str) -> list[str]:
+    """The members and workers with a program from before this release, as text. Lost workers do not count."""
+
+    def number(version: str) -> list[int]:
+        return [int(part) for part in version.split(".")[:2]]
+
+    named = [(f"member {member['id']} ({member['address']})", member.get("version")) for member in members]
+    named += [(f"worker {worker['name']}", worker.get("version")) for worker in workers if worker["state"] != "lost"]
+    return [f"{name} runs version {version}" for name, version in named if version and number(version) < number(release)]
+
+
 def context_of(contexts: list[dict], addresses: list[str]) -> dict:
     """The context with one of these addresses. Empty if there is none."""
     return next((context for context in contexts if set(context["addresses"]) & set(addresses)), {})
@@ -43,6 +54,7 @@ class FilterModule:
         return {
             "member_addresses": member_addresses,
             "member_id": member_id,
+            "older_than": older_than,
             "context_of": context_of,
             "local_file": local_file,
         }

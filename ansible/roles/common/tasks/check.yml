@@ -43,16 +43,17 @@
       The clock of this host differs by {{ common_clock.stdout }} s from that of the control machine. Synchronize it,
       for example with chrony.
     quiet: true
-- name: Look for certificates of an earlier version of this collection
-  ansible.builtin.stat:
-    path: /etc/muster/tls/ca.pem
-    get_checksum: false
-  register: common_old_ca
-- name: Require the CA of the cluster
+- name: Read the version of the program if a member or worker runs
+  muster.cluster.command:
+    cmd: systemctl --quiet is-active muster-coordinator muster-worker && muster --version
+    shell: true
+    optional: true
+  register: common_running
+  changed_when: false
+  check_mode: false
+- name: Require a version from which a rolling upgrade is possible
   ansible.builtin.assert:
-    that: not common_old_ca.stat.exists
+    that: common_running.rc != 0 or common_running.stdout.split()[1] is version(settings_last_release, '>=')
     fail_msg: >-
-      This host has a CA in /etc/muster/tls/ca.pem, as earlier versions of this collection installed it. Now the cluster
-      issues its certificates. Run `muster cluster secure` on a member until it lists no open step. Then delete this file
-      on all hosts, and run the playbook site.
+      This host runs {{ common_running.stdout }}. {{ settings_upgrade_steps }}
     quiet: true

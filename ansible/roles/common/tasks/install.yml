@@ -35,12 +35,12 @@
     src: "{{ muster_binary | muster.cluster.local_file(settings_inventory) }}"
     dest: /usr/bin/muster
     mode: "0755"
-    # Keeps the previous program if the new one is too old, or cannot run on this machine.
-    validate: "%s doctor --help"
+    # Keeps the previous program if the new one cannot run on this machine.
+    validate: "%s --version"
   register: common_binary
   when: muster_binary != ''
 - name: Look for the program
-  ansible.builtin.command: muster doctor --help
+  ansible.builtin.command: muster --version
   register: common_program
   changed_when: false
   failed_when: false
@@ -50,6 +50,5 @@
   ansible.builtin.assert:
     that: common_program is skipped or common_program.rc == 0
     fail_msg: >-
-      This host has no /usr/bin/muster, or only version 0.1. Set muster_package or muster_binary to a path on the
-      control machine.
+      This host has no /usr/bin/muster. Set muster_package or muster_binary to a path on the control machine.
     quiet: true

@@ -3,6 +3,11 @@
 - name: Join or create the cluster
   ansible.builtin.include_tasks: join.yml
   when: coordinator_action == 'join'
+- name: Require that the new program accepts the configuration
+  muster.cluster.command:
+    cmd: muster coordinator --config /etc/muster/coordinator.toml --check-config
+  changed_when: false
+  when: coordinator_action == 'restart'
 - name: Wait until no other member is missing
   muster.cluster.command:
     cmd: muster cluster wait --healthy --timeout 1m

@@ -14,6 +14,12 @@ settings_credentials: >-
   while IFS== read -r name value || [ -n "$name" ]; do case $name in '' | [0-9]* | *[!A-Za-z0-9_]*) continue;; esac;
   export "$name=$(grep "^$name=" $file | tail -n 1 | cut -d = -f 2- | sed -E 's/^["\x27](.*)["\x27]$/\1/')";
   done <$file; fi; done; set +a;
+# The oldest release whose daemons can run beside those of this collection's version.
+settings_last_release: 0.6.0
+settings_upgrade_steps: >-
+  A rolling upgrade needs {{ settings_last_release }} on all members and workers. Upgrade to that release first, with
+  its version of this collection. Or make a backup, drain and stop all workers, stop all members, run the playbook site,
+  and undrain the workers.
 # A relative path that is not in the current directory starts here.
 settings_inventory: "{{ inventory_dir | default(none) }}"
 # The members have this file after a restore with `hold`.
