@@ -70,10 +70,10 @@ report "lines over 100 columns" "$(
     ' | LC_ALL=C.UTF-8 grep -E '^[^:]+:[0-9]+:.{101}' | cut -c 1-100
 )"
 
-# 6. Only `compat` compares cluster versions. Other code asks `Rules`.
-report "add a rule to core/model/src/compat/version.rs instead" "$(
-    git grep --untracked -nE '\.version(\(\))? (<|<=|>=|>) (version::)?(FIRST|OLDEST|CURRENT|ClusterVersion)' -- \
-        '*.rs' ':!*/compat/*' ':!*/compat.rs'
+# 6. No code serves programs from before the last release. Only `compat` and `stored` compare cluster versions.
+report "a gate of an older version" "$(
+    git ls-files -co --exclude-standard -- '*.rs' packaging/scripts ansible/roles/settings \
+        | xargs -r -d '\n' scripts/old_gates.py 2>&1
 )"
 
 # 7. Daemons supervise their background loops. A spawn counts as a loop if it contains `loop` or `while`, or
