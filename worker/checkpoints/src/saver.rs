@@ -27,6 +27,7 @@ use muster_model::jobs::checkpoint::{Checkpoint, SaveAnswer, Saved};
 use muster_model::jobs::job_spec::CheckpointSpec;
 use muster_model::training::grade::{Grade, StepSource};
 use muster_model::training::protection::Mark;
+use muster_model::values::backoff::Backoff;
 use muster_model::workers::instruction::ResumeOrder;
 use muster_store::Precedence;
 use parking_lot::Mutex;
@@ -522,7 +523,7 @@ impl Saver {
         let what = What { of, attempt: *attempt, dir, path: Path::new(&ask.path), held };
         let _storing = self.storing.read().await;
         state.sent.lock().begin(ask.step);
-        let mut pause = PAUSE_FIRST;
+        let mut backoff = Backoff::new(PAUSE_FIRST, PAUSE_LAST);
         let mut is_retry = false;
         self.wait_for("the upload has not finished");
         loop {
@@ -540,8 +541,7 @@ impl Saver {
                     self.wait_for(&error.to_string());
                     self.lacks_store.store(true, Ordering::Relaxed);
                     self.patience.set_lacks_store(true);
-                    self.patience.pause(pause, end).await;
-                    pause = (pause * 2).min(PAUSE_LAST);
+                    self.patience.pause(backoff.next_pause(), end).await;
                     is_retry = true;
                 }
                 Err(error) => {

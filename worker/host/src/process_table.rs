@@ -4,13 +4,15 @@
 //! Out of scope: following an attempt beyond its first process, which [`crate::attempt_processes`] does.
 
 use crate::clock::boot_ms;
+use crate::processes::stat;
+use procfs_core::process::Stat;
 use std::collections::{BTreeSet, HashMap};
 use std::os::unix::fs::DirEntryExt;
 
 /// The length of a tick in `/proc`, ms.
 const TICK_MS: u64 = 10;
 /// `PF_EXITING` in the flags of a process.
-const EXITING: u64 = 4;
+const EXITING: u32 = 4;
 /// A process joins its cgroup and gets its name after its start. Until this age, each refresh reads it, ms.
 const YOUNG_MS: u64 = 2_000;
 /// A refresh reads the other processes this often, ms.
@@ -37,24 +39,19 @@ impl Process {
     /// `None` if the process does not exist, or is hidden.
     #[must_use]
     pub fn read(pid: u32) -> Option<Self> {
-        Self::parse(pid, &text(pid, "stat"))
+        Self::of(pid, stat(pid)?)
     }
 
-    fn parse(pid: u32, text: &str) -> Option<Self> {
-        // The name can contain anything. The state after it is field 3.
-        let (name, rest) = text.split_once('(')?.1.rsplit_once(')')?;
-        let fields: Vec<&str> = rest.split_ascii_whitespace().collect();
-        let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
-        let id = |number: usize| u32::try_from(field(number)?).ok();
+    fn of(pid: u32, stat: Stat) -> Option<Self> {
         Some(Self {
             pid,
-            name: name.to_owned(),
-            parent: id(4)?,
-            session: id(6)?,
-            started_ms: field(22)? * TICK_MS,
-            ticks: (14..=17).map(field).sum::<Option<u64>>()?,
-            pages: field(24)?,
-            is_ending: matches!(*fields.first()?, "Z" | "X") || field(9)? & EXITING != 0,
+            name: stat.comm,
+            parent: u32::try_from(stat.ppid).ok()?,
+            session: u32::try_from(stat.session).ok()?,
+            started_ms: stat.starttime * TICK_MS,
+            ticks: (stat.utime + stat.stime).saturating_add_signed(stat.cutime + stat.cstime),
+            pages: stat.rss,
+            is_ending: matches!(stat.state, 'Z' | 'X') || stat.flags & EXITING != 0,
         })
     }
 
@@ -286,7 +283,9 @@ pub(crate) mod tests {
 
     #[test]
     fn processes_are_read_whatever_their_name_is() {
-        let text = "7 (a) 1 (b) S 3 7 5 0 -1 0 0 0 0 0 10 20 30 40 20 0 1 0 99 4096 25 0";
+        let text =
+            "7 (a) 1 (b) S 3 7 5 0 -1 0 0 0 0 0 10 20 30 40 20 0 1 0 99 4096 25 0 0 0 0 0 0 0 0 0 0 0 0 0";
+        let stat = procfs_core::FromRead::from_read(text.as_bytes()).unwrap();
         let name = "a) 1 (b".to_owned();
         let expected = Process {
             pid: 7,
@@ -298,6 +297,6 @@ pub(crate) mod tests {
             pages: 25,
             is_ending: false,
         };
-        assert_eq!(Process::parse(7, text), Some(expected));
+        assert_eq!(Process::of(7, stat), Some(expected));
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::apptainer;
 use super::engine::{Engine, EngineError, Release, release};
+use anstream::adapter::strip_str;
 use muster_isolation::Isolator;
 use muster_isolation::cgroup::Kind;
 use muster_model::jobs::container::{RUNTIMES_LABEL, Runtime};
@@ -162,11 +163,8 @@ fn locate(name: &str) -> Option<PathBuf> {
 /// The last line of an error, which has the cause, without the codes for terminals.
 #[must_use]
 pub fn one_line(text: &str) -> String {
-    let mut parts = text.split("\x1b[");
-    let mut plain = parts.next().unwrap_or_default().to_owned();
-    plain.extend(parts.filter_map(|part| Some(part.split_once(|c: char| c.is_ascii_alphabetic())?.1)));
-    let last = plain.lines().map(str::trim).rfind(|line| !line.is_empty());
-    last.unwrap_or_default().replace(char::is_control, " ")
+    let last = text.lines().map(|line| strip_str(line).to_string()).rfind(|line| !line.trim().is_empty());
+    last.unwrap_or_default().trim().replace(char::is_control, " ")
 }
 
 #[cfg(test)]
