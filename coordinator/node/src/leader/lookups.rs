@@ -9,6 +9,7 @@ use futures::{StreamExt, TryStreamExt};
 use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::cache::CacheCommand;
 use muster_model::command::Command;
+use muster_model::values::backoff::Backoff;
 use muster_raft::{Node, ProposeError, Role};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -53,12 +54,11 @@ impl LookupProposer {
     /// Returns when the lookups are applied, or `term` is over. The next leader repeats them. Without an answer
     /// of the store they wait, because a hit could be wrong, and a miss could repeat days of work.
     pub(super) async fn propose(self, term: u64, lookups: Vec<Command>) {
-        let mut pause = PAUSE_FIRST;
+        let mut backoff = Backoff::new(PAUSE_FIRST, PAUSE_MAX);
         while self.leads_in(term) {
             let Err(error) = self.propose_once(term, &lookups).await else { return };
             tracing::warn!(%error, "cannot look up cached results; their tasks wait; retrying");
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            tokio::time::sleep(backoff.next_pause()).await;
         }
     }
 
