@@ -91,6 +91,8 @@ fn restored_cluster_fences_all_grants_of_the_old_one() {
     assert_eq!(test.apply(Command::Restored).reply, Reply::Done);
 
     assert_eq!(test.state.worker(WorkerId(1)).map(|w| w.state), Some(WorkerState::Lost));
+    assert!(test.state.attempt(Token(old)).is_some(), "its processes may run until its lease is over");
+    test.end_all_leases(1);
     assert_eq!(test.state.attempt(Token(old)), None);
     assert!(test.state.admissions().is_empty());
     assert_eq!(test.state.last_member(), MemberId(4), "ids count on");

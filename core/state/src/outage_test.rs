@@ -3,7 +3,6 @@
 use crate::Entry;
 use crate::test_state::{TestJob, TestState, at};
 use muster_model::command::Command;
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, TaskNo, WorkerId};
 use muster_model::jobs::attempt::{STOP_SLACK_MS, TERM_TO_KILL_MS};
 use muster_model::queues::reservation::{NewReservation, ReservedTime};
@@ -28,8 +27,6 @@ fn outage_keeps_the_deadline_of_a_drain_and_the_grace_period() {
     test.place(at(job, 0, 0), &[]).expect("placed");
     let (request, worker) = (test.request(), WorkerId(1));
     test.apply(Command::Drain { request, worker, deadline_ms: Some(HOUR_MS), reason: String::new() });
-    assert_eq!(outage(&mut test, 25_000), Some(HOUR_MS), "the first cluster version");
-    test.apply(Command::SetVersion { version: CURRENT });
     assert_eq!(outage(&mut test, 25_000), Some(HOUR_MS - 25_000));
     assert_eq!(outage(&mut test, 25_000), Some(HOUR_MS - 25_000), "it counts once");
     assert_eq!(outage(&mut test, -25_000), Some(HOUR_MS - 25_000), "it never moves later");
@@ -40,7 +37,6 @@ fn outage_keeps_the_deadline_of_a_drain_and_the_grace_period() {
 #[test]
 fn outage_keeps_the_times_of_a_reservation() {
     let mut test = TestState::with_worker(0);
-    test.apply(Command::SetVersion { version: CURRENT });
     let new = NewReservation {
         workers: BTreeSet::from(["w1".to_owned()]),
         labels: BTreeMap::new(),

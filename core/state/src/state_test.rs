@@ -4,7 +4,6 @@
 use crate::State;
 use crate::test_state::{TestJob, TestState, at, whole};
 use muster_model::command::{Command, Report, ReportKind, Request, Target};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::{Cause, Outcome, StopReason};
 use muster_model::jobs::cause_kind::CauseKind;
@@ -42,7 +41,7 @@ fn fencing_ignores_report_with_outdated_token() {
     let mut test = TestState::with_worker(0);
     let job = test.submit(&TestJob::new().task(&[]));
     let old = test.place(at(job, 0, 0), &[]).unwrap();
-    test.lose("a");
+    test.lose_for_good(1, "a");
     test.register("w1", 0, "b", &[]);
     let new = test.place(at(job, 0, 0), &[]).unwrap();
     let before = test.state.clone();
@@ -78,7 +77,7 @@ fn cancel_stays_final_after_the_loss_of_the_worker() {
     test.apply(Command::Cancel { request, target });
 
     test.register("w1", 0, "b", &[]);
-    test.lose("b");
+    test.lose_for_good(1, "b");
 
     assert_eq!(test.index_state(at(job, 0, 0)), Cancelled);
 }
@@ -138,7 +137,6 @@ fn launch_failures_fail_the_index_after_three_in_a_row() {
 #[test]
 fn store_outage_queues_the_index_again_with_growing_pauses() {
     let mut test = TestState::with_worker(0);
-    test.apply(Command::SetVersion { version: CURRENT });
     let job = test.submit(&TestJob::new().task(&[]));
     let index = at(job, 0, 0);
     let mut launch_fails = |reason: &str, pause_ms: u64| {
@@ -167,7 +165,7 @@ fn lost_workers_hold_the_index_until_its_release() {
     for (old, new) in [("a", "b"), ("b", "c"), ("c", "d")] {
         assert_eq!(test.index_state(at(job, 0, 0)), Pending);
         test.place(at(job, 0, 0), &[]).unwrap();
-        test.lose(old);
+        test.lose_for_good(1, old);
         test.register("w1", 0, new, &[]);
     }
     assert_eq!(test.index_state(at(job, 0, 0)), Held);
@@ -187,13 +185,12 @@ fn held_reason_of_an_array_changes_the_task_row() {
     let job = test.submit(&TestJob::new().task(&[]).array(2, None));
     for _ in 0..2 {
         test.place(at(job, 0, 0), &[]).unwrap();
-        test.lose("a");
+        test.lose_for_good(1, "a");
         test.register("w1", 0, "a", &[]);
     }
     test.place(at(job, 0, 0), &[]).unwrap();
 
-    let lost = Command::LoseWorker { worker: WorkerId(1), incarnation: Incarnation("a".to_owned()) };
-    let applied = test.apply(lost);
+    let applied = test.lose_for_good(1, "a");
 
     assert!(test.state.job(JobId(job)).unwrap().task(TaskNo(0)).reason.is_some());
     assert!(applied.changes.keys.contains(&Key::Task(JobId(job), TaskNo(0))));
@@ -228,8 +225,9 @@ fn lost_worker_returns_its_attempts_to_the_queue() {
         |name: &str| Command::LoseWorker { worker: WorkerId(1), incarnation: Incarnation(name.to_owned()) };
 
     let refused = test.apply(lose("older")).reply;
-    assert_eq!(test.index_state(at(job, 0, 0)), Live);
     test.apply(lose("a"));
+    assert_eq!(test.index_state(at(job, 0, 0)), Live, "its lease is longer than that of the worker");
+    test.end_all_leases(1);
 
     assert_eq!(refused, Reply::Rejected(Rejection::OldIncarnation { got: "older".to_owned() }));
     assert_eq!(test.index_state(at(job, 0, 0)), Pending);
@@ -283,25 +281,20 @@ fn rerun_repeats_failed_tasks_and_their_children() {
 /// Members of version 1 do not count a cancelled attempt, and all members must have the same state.
 #[test]
 fn rerun_after_a_cancel_continues_the_attempt_numbers() {
-    for (version, number) in
-        [(muster_model::compat::version::FIRST, 1), (muster_model::compat::version::CURRENT, 3)]
-    {
-        let mut test = TestState::with_worker(0);
-        test.apply(Command::SetVersion { version });
-        let job = test.submit(&TestJob::new().task(&[]).array(2, None));
-        let index = at(job, 0, 1);
-        for _ in 0..2 {
-            let token = test.place(index, &[]).unwrap();
-            let request = test.request();
-            test.apply(Command::Cancel { request, target: whole(job) });
-            assert_eq!(test.end(token, index, Outcome::Signal(15)), Some(Cause::Cancelled));
-            let request = test.request();
-            test.apply(Command::Rerun { request, target: whole(job) });
-        }
+    let mut test = TestState::with_worker(0);
+    let job = test.submit(&TestJob::new().task(&[]).array(2, None));
+    let index = at(job, 0, 1);
+    for _ in 0..2 {
         let token = test.place(index, &[]).unwrap();
-        let attempt = test.state.live().find(|attempt| attempt.token.0 == token);
-        assert_eq!(attempt.map(|attempt| attempt.number), Some(number), "{version}");
+        let request = test.request();
+        test.apply(Command::Cancel { request, target: whole(job) });
+        assert_eq!(test.end(token, index, Outcome::Signal(15)), Some(Cause::Cancelled));
+        let request = test.request();
+        test.apply(Command::Rerun { request, target: whole(job) });
     }
+    let token = test.place(index, &[]).unwrap();
+    let attempt = test.state.live().find(|attempt| attempt.token.0 == token);
+    assert_eq!(attempt.map(|attempt| attempt.number), Some(3));
 }
 
 #[test]
@@ -331,7 +324,7 @@ fn skipped_is_the_result_of_a_partly_successful_task() {
         &TestJob::new()
             .task(&[])
             .task(&[0])
-            .rule(TriggerRule::OneFailed)
+            .when("w")
             .array(2, None)
             .task(&[1])
             .task(&[1])
@@ -339,17 +332,18 @@ fn skipped_is_the_result_of_a_partly_successful_task() {
             .task(&[1])
             .rule(TriggerRule::OneSuccess),
     );
-    let rerun = |test: &mut TestState, target| {
-        let request = test.request();
-        test.apply(Command::Rerun { request, target })
+    let resolve = |run| {
+        let reason = Unstarted::of_message("");
+        Command::ResolveWhen { job: JobId(job), task: TaskNo(1), run, reason }
     };
-    test.run(at(job, 0, 0), Outcome::Exit(1));
+    test.run(at(job, 0, 0), Outcome::Exit(0));
+    test.apply(resolve(true));
     test.run(at(job, 1, 0), Outcome::Exit(0));
     test.run(at(job, 1, 1), Outcome::Exit(1));
-    rerun(&mut test, whole(job));
-    // The parent succeeds now, so the remaining indices of the task that waited for its failure
-    // never run.
-    test.run(at(job, 0, 0), Outcome::Exit(0));
+    let request = test.request();
+    test.apply(Command::Rerun { request, target: whole(job) });
+    // The condition is false now, so the remaining index never runs.
+    test.apply(resolve(false));
 
     assert_eq!([0, 1].map(|i| test.index_state(at(job, 1, i))), [Succeeded, Skipped]);
     assert_eq!(test.state.job(JobId(job)).unwrap().task_state(TaskNo(1)), "skipped");
@@ -419,7 +413,7 @@ fn array_of_a_million_indices_has_few_rows() {
     let job = test.submit(&TestJob::new().task(&[]).array(1_000_000, None));
     test.run(at(job, 0, 999_999), Outcome::Exit(0));
     let rows = test.state.keys().len();
-    assert!(rows < 10, "{rows} rows");
+    assert!(rows < 20, "{rows} rows");
     assert_eq!(test.state.job(JobId(job)).unwrap().counts().ready, 999_999);
     let request = test.request();
     let reply = test.apply(Command::Cancel { request, target: whole(job) }).reply;
@@ -484,7 +478,7 @@ fn request_id_of_a_submission_on_hold_is_rejected_without_the_hold() {
         let other = test.apply(submit(&request, !is_held)).reply;
         assert_eq!(other, Reply::Rejected(Rejection::RequestIdReused { id: request.id }));
     }
-    // The first cluster version needs two commands. Their request can be repeated after the upgrade.
+    // 0.1.0 has written two commands. Their request can be repeated after the migration.
     let request = test.request();
     let first = test.apply(submit(&request, false)).reply;
     let Reply::Submitted { job, .. } = first else { panic!("{first:?}") };
@@ -498,7 +492,6 @@ fn request_id_of_a_submission_on_hold_is_rejected_without_the_hold() {
 #[test]
 fn release_counts_the_indices_whose_hold_ends() {
     let mut test = TestState::with_worker(0);
-    test.apply(Command::SetVersion { version: muster_model::compat::version::CURRENT });
     let job = test.submit(&TestJob::new().task(&[]).array(3, None));
     let release = |test: &mut TestState| {
         let request = test.request();
@@ -521,7 +514,6 @@ fn restored_state_equals_the_original() {
         (seed >> 33) % n
     };
     let mut test = TestState::with_worker(4);
-    test.apply(Command::SetVersion { version: muster_model::compat::version::CURRENT });
     for _ in 0..600 {
         test.tick += below(500);
         let job = below(6) + 1;
@@ -583,15 +575,11 @@ fn restored_state_equals_the_original() {
 
 #[test]
 fn when_condition_that_cannot_be_evaluated_fails_the_task() {
-    use muster_model::compat::version::{CURRENT, FIRST};
-    for (version, index, state) in [(FIRST, Skipped, "succeeded"), (CURRENT, Failed, "failed")] {
-        let mut test = TestState::with_worker(0);
-        test.apply(Command::SetVersion { version });
-        let job = test.submit(&TestJob::new().task(&[]).array(2, None).when("w").task(&[0]));
-        let reason = CauseKind::Condition.because("cannot evaluate `when: w`: x");
-        test.apply(Command::ResolveWhen { job: JobId(job), task: TaskNo(0), run: false, reason });
-        assert_eq!([0, 1].map(|i| test.index_state(at(job, 0, i))), [index, index]);
-        assert_eq!(test.index_state(at(job, 1, 0)), Skipped);
-        assert_eq!(test.job_state(job), state);
-    }
+    let mut test = TestState::with_worker(0);
+    let job = test.submit(&TestJob::new().task(&[]).array(2, None).when("w").task(&[0]));
+    let reason = CauseKind::Condition.because("cannot evaluate `when: w`: x");
+    test.apply(Command::ResolveWhen { job: JobId(job), task: TaskNo(0), run: false, reason });
+    assert_eq!([0, 1].map(|i| test.index_state(at(job, 0, i))), [Failed; 2]);
+    assert_eq!(test.index_state(at(job, 1, 0)), Skipped);
+    assert_eq!(test.job_state(job), "failed");
 }

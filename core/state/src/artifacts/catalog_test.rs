@@ -9,7 +9,6 @@ use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::catalog::{CatalogChange, CollectionId, REPEATS_MAX, Retention};
 use muster_model::artifacts::late::Stage;
 use muster_model::command::{Command, Placement, Report, ReportKind};
-use muster_model::compat::version::CURRENT;
 use muster_model::event::Event;
 use muster_model::ids::TaskNo;
 use muster_model::ids::{IndexRef, JobId, Token, WorkerId};
@@ -279,7 +278,6 @@ fn lineage_links_an_output_to_the_version_that_it_repeats() {
 #[test]
 fn unpublished_output_warns_or_fails_a_strict_task_without_a_retry() {
     let mut test = TestState::with_worker(0);
-    test.apply(Command::SetVersion { version: CURRENT });
     let [plain, strict, newest] =
         [false, true, true].map(|strict| submit(&mut test, &format!("strict: {strict}\n{INGEST}"), &[]));
     for (job, content) in [(newest, 1), (plain, 2), (strict, 3)] {
@@ -287,7 +285,7 @@ fn unpublished_output_warns_or_fails_a_strict_task_without_a_retry() {
     }
     assert_eq!([plain, strict, newest].map(|job| test.job_state(job)), ["succeeded", "failed", "succeeded"]);
     assert_eq!(
-        test.state.job(JobId(plain)).expect("a job").success_text(test.state.rules()),
+        test.state.job(JobId(plain)).expect("a job").success_text(),
         "succeeded; warning: task a: output \"out\" is not published: raw@d1 has the result of the newer job 3"
     );
 }
@@ -296,7 +294,6 @@ fn unpublished_output_warns_or_fails_a_strict_task_without_a_retry() {
 fn slow_job_takes_no_alias_of_a_user_unnoticed() {
     for is_upload in [true, false] {
         let mut test = TestState::with_worker(0);
-        test.apply(Command::SetVersion { version: CURRENT });
         put(&mut test, 1, None);
         let [strict, plain] =
             [true, false].map(|it| submit(&mut test, &format!("strict: {it}\n{INGEST}"), &[]));
@@ -309,11 +306,7 @@ fn slow_job_takes_no_alias_of_a_user_unnoticed() {
         assert_eq!(test.job_state(strict), "failed");
         assert_eq!(run(&mut test, at(plain, 0, 0), 3), [2]);
         assert!(
-            test.state
-                .job(JobId(plain))
-                .expect("a job")
-                .success_text(test.state.rules())
-                .contains("took raw@d1 from raw@1")
+            test.state.job(JobId(plain)).expect("a job").success_text().contains("took raw@d1 from raw@1")
         );
         put(&mut test, 4, Some("d1"));
         let later = submit(&mut test, &format!("strict: true\n{INGEST}"), &[]);
@@ -389,7 +382,6 @@ tasks: {data: {run: x}, fit: {run: x, outputs: {out: {path: o, publish: model}}}
     // The server has raised an exception 1 s before the exit of the trainer, or has handled one long ago.
     for (error_age_ms, is_published) in [(1_000, false), (50_000, true)] {
         let mut test = TestState::with_worker(0);
-        test.apply(Command::SetVersion { version: CURRENT });
         let job = submit(&mut test, file, &[]);
         let placements = [0, 1].map(|no| Placement::single(at(job, no, 0), Seat::whole(WorkerId(1), &[])));
         test.apply(Command::ApplyPlan { placements: placements.to_vec() });

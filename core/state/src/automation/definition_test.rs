@@ -10,7 +10,6 @@ use muster_model::automation::definition::{
 };
 use muster_model::automation::run_facts::RunFacts;
 use muster_model::command::Command;
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::JobId;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::spec_bytes::SpecBytes;
@@ -42,7 +41,6 @@ struct Test(TestState);
 impl Test {
     fn with(name: &str, automation: Automation) -> Self {
         let mut test = Self(TestState::with_worker(0));
-        test.0.apply(Command::SetVersion { version: CURRENT });
         test.put(name, "{}", automation);
         test
     }

@@ -12,19 +12,12 @@ use muster_model::automation::notify::{
 };
 use muster_model::automation::open_lineage::LineageSinks;
 use muster_model::command::Command;
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::job::TaskOutcome;
 use muster_model::jobs::spec_bytes::SpecBytes;
 use muster_model::reply::Reply;
 use muster_model::time::{Stamp, Tick, Wall};
-
-fn cluster() -> TestState {
-    let mut test = TestState::with_worker(0);
-    test.apply(Command::SetVersion { version: CURRENT });
-    test
-}
 
 fn submit(test: &mut TestState, text: &str) {
     let (_, checked) = load(text.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]).expect("a job");
@@ -84,7 +77,7 @@ fn subscribe(test: &mut TestState, of: Subscriber, program: &str, role: Role, na
 
 #[test]
 fn notify_queues_each_event_once_for_each_receiver_that_may_see_it() {
-    let mut test = cluster();
+    let mut test = TestState::with_worker(0);
     subscribe(&mut test, Subscriber::User("ann".to_owned()), "p", Role::Submitter, "default");
     subscribe(&mut test, Subscriber::User("bob".to_owned()), "other", Role::Submitter, "default");
     subscribe(&mut test, Subscriber::Queue("default".to_owned()), "foreign", Role::Admin, "vision");
@@ -99,7 +92,7 @@ fn notify_queues_each_event_once_for_each_receiver_that_may_see_it() {
 
 #[test]
 fn notify_gives_up_after_three_days_and_retries_on_request() {
-    let mut test = cluster();
+    let mut test = TestState::with_worker(0);
     submit(&mut test, "notify: [{program: p}]\ntasks: {a: {run: x}}");
     test.run(at(1, 0, 0), Outcome::Exit(0));
     for (ms, failed) in [(RETRY_FOR_MS, 0), (1, 2)] {
@@ -114,7 +107,7 @@ fn notify_gives_up_after_three_days_and_retries_on_request() {
 
 #[test]
 fn approval_is_not_bypassed_by_release_or_rerun() {
-    let mut test = cluster();
+    let mut test = TestState::with_worker(0);
     submit(&mut test, "tasks: {gate: {approve: {}}, deploy: {run: x, needs: [gate], approve: {}}}");
     let request = test.request();
     test.apply(Command::Release { request, target: whole(1) });
@@ -141,7 +134,7 @@ fn approval_is_not_bypassed_by_release_or_rerun() {
 fn approval_ends_only_when_a_rerun_changes_its_inputs() {
     let phase = |test: &TestState| test.state.job(JobId(1)).expect("the job").task(TaskNo(1)).phase;
     for (needs, expected) in [("[]", Phase::Open), ("[a]", Phase::Gated)] {
-        let mut test = cluster();
+        let mut test = TestState::with_worker(0);
         submit(
             &mut test,
             &format!(
@@ -158,7 +151,7 @@ fn approval_ends_only_when_a_rerun_changes_its_inputs() {
 
 #[test]
 fn approval_link_needs_the_role_of_the_gate() {
-    let mut test = cluster();
+    let mut test = TestState::with_worker(0);
     subscribe(&mut test, Subscriber::Queue("default".to_owned()), "team", Role::Operator, "default");
     submit(&mut test, "notify: [{program: own}]\ntasks: {a: {approve: {by: operator}}}");
     assert_eq!(deliver(&mut test), ["approval", "approval link"]);
@@ -214,7 +207,7 @@ fn ask(test: &mut TestState, own: &[Subscription]) -> Vec<String> {
 
 #[test]
 fn subscription_has_the_rights_of_its_author_at_the_time_of_the_event() {
-    let mut test = cluster();
+    let mut test = TestState::with_worker(0);
     access(&mut test, operator_token("t1"));
     subscribe_eva(&mut test);
     let own = [of_eva(&test, "own")];
@@ -230,7 +223,7 @@ fn subscription_has_the_rights_of_its_author_at_the_time_of_the_event() {
 
 #[test]
 fn subscription_outlasts_an_expired_token() {
-    let mut test = cluster();
+    let mut test = TestState::with_worker(0);
     access(&mut test, operator_token("t1"));
     subscribe_eva(&mut test);
     remove_expired_tokens(&mut test);
@@ -239,7 +232,7 @@ fn subscription_outlasts_an_expired_token() {
 
 #[test]
 fn subscription_of_a_login_ends_when_its_user_is_removed() {
-    let mut test = cluster();
+    let mut test = TestState::with_worker(0);
     let login = Login { grants: [Grant::everywhere(Role::Operator)].into(), ..Login::default() };
     let (id, user) = ("t1".to_owned(), || "eva".to_owned());
     access(&mut test, AccessChange::AddLogin { id, user: user(), hash: [8; 32], ttl_ms: 100, login });
@@ -252,7 +245,7 @@ fn subscription_of_a_login_ends_when_its_user_is_removed() {
 
 #[test]
 fn slo_announces_each_breach_once() {
-    let mut test = cluster();
+    let mut test = TestState::with_worker(0);
     let job = "name: n\nnotify: [{program: p, events: slo}]\nslo: {success_rate: 50%}\ntasks: {a: {run: x}}";
     for (id, (code, events)) in (1..).zip([(1, 1), (1, 0), (0, 0), (0, 0), (1, 1)]) {
         submit(&mut test, job);
@@ -263,7 +256,7 @@ fn slo_announces_each_breach_once() {
 
 #[test]
 fn slo_counts_a_late_run_before_its_end() {
-    let mut test = cluster();
+    let mut test = TestState::with_worker(0);
     let slo = "slo: {queue_wait: 1m, duration: 1h, freshness: {collection: models/m, within: 1d}}";
     submit(&mut test, &format!("notify: [{{program: p, events: slo}}]\n{slo}\ntasks: {{a: {{run: x}}}}"));
     pass(&mut test, 59_000);
@@ -283,7 +276,7 @@ fn slo_counts_a_late_run_before_its_end() {
 
 #[test]
 fn lineage_run_has_one_start_and_one_end() {
-    let mut test = cluster();
+    let mut test = TestState::with_worker(0);
     change(&mut test, NotifyChange::SetLineage(LineageSinks { http: false, file: true }));
     submit(&mut test, "tasks: {a: {run: x, array: 0-1}, b: {run: x, needs: [a]}}");
     test.run(at(1, 0, 0), Outcome::Evicted);
@@ -312,7 +305,7 @@ fn run_sent(test: &mut TestState, revision: u64) -> Option<RunPhase> {
 
 #[test]
 fn mlflow_run_continues_after_an_eviction() {
-    let mut test = cluster();
+    let mut test = TestState::with_worker(0);
     set_mlflow(&mut test, false);
     submit(&mut test, "tasks: {a: {run: x}, b: {run: x, env: {MLFLOW_TRACKING_URI: own}}}");
     test.run(at(1, 1, 0), Outcome::Exit(0));
@@ -326,7 +319,7 @@ fn mlflow_run_continues_after_an_eviction() {
 
 #[test]
 fn mlflow_denial_is_final_for_its_run() {
-    let mut test = cluster();
+    let mut test = TestState::with_worker(0);
     set_mlflow(&mut test, false);
     submit(&mut test, "tasks: {a: {run: x}}");
     test.run(at(1, 0, 0), Outcome::Evicted);
@@ -343,7 +336,7 @@ fn mlflow_denial_is_final_for_its_run() {
 
 #[test]
 fn mlflow_outage_holds_no_attempt_and_loses_no_run() {
-    let mut test = cluster();
+    let mut test = TestState::with_worker(0);
     set_mlflow(&mut test, false);
     submit(&mut test, "tasks: {a: {run: x, array: 0-1}}");
     test.place(at(1, 0, 1), &[]).expect("placed");

@@ -4,7 +4,6 @@ use super::report::Query;
 use crate::test_state::{TestJob, TestState, at, worker_spec};
 use muster_documents::CostDoc;
 use muster_model::command::Command;
-use muster_model::compat::version::CURRENT;
 use muster_model::cost::budget::{Budget, OnExceed, Scope};
 use muster_model::ids::JobId;
 use muster_model::jobs::attempt::Outcome;
@@ -18,7 +17,6 @@ fn cluster() -> TestState {
     spec.labels.insert("usd_per_hour".to_owned(), "28.8 USD".to_owned());
     let incarnation = Incarnation("a".to_owned());
     test.apply(Command::Register { spec: Box::new(spec), incarnation, held: Vec::new() });
-    test.apply(Command::SetVersion { version: CURRENT });
     test
 }
 

@@ -3,7 +3,6 @@
 
 use crate::test_state::{TestJob, TestState, at, stored, worker_spec};
 use muster_model::command::{Command, Placement, Report, ReportKind};
-use muster_model::compat::version::{CURRENT, ClusterVersion};
 use muster_model::cost::accounting::{Amount, Class};
 use muster_model::cost::month::Month;
 use muster_model::ids::{JobId, Token, WorkerId};
@@ -88,8 +87,9 @@ fn cost_counter_grows_while_a_task_runs() {
         let usd: u64 = counters.queues.values().map(Amount::micro_usd).sum();
         (counters.classes.of(Class::Useful).micro_usd(), usd)
     };
+    // Counters have the time of the last entry.
     test.tick = 1_300;
-    test.apply(Command::SetVersion { version: CURRENT });
+    test.apply(Command::Settle);
     assert_eq!(counted(&test), (0, 200 + 1_000), "the work may still be lost");
     test.end(token, at(1, 0, 0), Outcome::Exit(0));
     assert_eq!(counted(&test), (1_000, 200 + 1_000));
@@ -113,7 +113,6 @@ fn ends_after(test: &mut TestState, token: u64, outcome: Outcome, ran_ms: u64, w
 fn ledger_counts_work_that_went_on_without_a_leader() {
     for (outcome, class) in [(Outcome::Exit(0), "useful"), (Outcome::Fenced, "lost")] {
         let (mut test, token) = running();
-        test.apply(Command::SetVersion { version: CURRENT });
         test.tick = 1_300;
         ends_after(&mut test, token, outcome, 51_000, 0);
         let expected = [("idle", 2 * 100 + 1_200), ("starting", 200), (class, 51_000)];
@@ -124,7 +123,6 @@ fn ledger_counts_work_that_went_on_without_a_leader() {
 #[test]
 fn attempt_that_ended_without_a_leader_did_not_run_until_the_next_one() {
     let (mut test, token) = running();
-    test.apply(Command::SetVersion { version: CURRENT });
     test.tick = 1_300;
     let ended = ends_after(&mut test, token, Outcome::Exit(0), 20_000, 600_000);
     let history = &ended.changes.history[0];
@@ -139,7 +137,6 @@ fn attempt_lost_without_a_leader_never_holds_its_task() {
     let index = at(1, 0, 0);
     for stored_ms in [1_000, 300_000] {
         let (mut test, mut token) = running();
-        test.apply(Command::SetVersion { version: CURRENT });
         for _ in 0..4 {
             // The program ran for the first minute of an outage of 70 s.
             test.tick += stored_ms;
@@ -176,16 +173,13 @@ fn ledger_counts_unsaved_work_as_lost() {
 #[test]
 fn ledger_counts_the_work_between_a_save_and_its_commit_as_unsaved() {
     // The attempt runs from 300 to 1,300, and has commits at 800 and 1,000.
-    for (version, lags_ms, outcome, useful_ms) in [
-        (CURRENT, [100, 50], Outcome::Signal(9), 650),
-        (CURRENT, [100, 250], Outcome::Signal(9), 450),
-        (CURRENT, [100, u64::MAX], Outcome::Signal(9), 400),
-        (CURRENT, [100, 50], Outcome::Exit(0), 1_000),
-        // Members of 0.3.0 do not know the lag, and all members must book the same.
-        (ClusterVersion(3), [100, 50], Outcome::Signal(9), 700),
+    for (lags_ms, outcome, useful_ms) in [
+        ([100, 50], Outcome::Signal(9), 650),
+        ([100, 250], Outcome::Signal(9), 450),
+        ([100, u64::MAX], Outcome::Signal(9), 400),
+        ([100, 50], Outcome::Exit(0), 1_000),
     ] {
         let (mut test, token) = running();
-        test.apply(Command::SetVersion { version });
         for (tick, lag_ms) in [800, 1_000].into_iter().zip(lags_ms) {
             let mut saved = stored(tick, 1);
             saved.mark.lag_ms = lag_ms;
@@ -235,7 +229,7 @@ fn ledger_ignores_time_after_the_loss_of_a_worker() {
     runs(&mut test, 1, token, 0, index);
     runs(&mut test, 2, token, 1, index);
     test.tick = 100;
-    test.lose("a");
+    test.lose_for_good(1, "a");
     test.tick = 150;
     test.end_rank(2, token, 1, index, Outcome::Signal(9));
     assert_eq!(
@@ -290,7 +284,7 @@ fn ledger_counts_a_free_quarantined_device_as_unhealthy() {
 fn ledger_counts_no_capacity_for_a_lost_worker() {
     let (mut test, _) = running();
     test.tick = 500;
-    test.lose("a");
+    test.lose_for_good(1, "a");
     let then = counted(&test);
     assert_eq!(then["lost"], (200, 200));
     test.tick = 9_000;
@@ -394,7 +388,6 @@ fn ledger_keeps_the_sum_of_retired_jobs() {
 #[test]
 fn ledger_counts_a_stall_as_lost_from_the_last_progress_on() {
     let (mut test, token) = running();
-    test.apply(Command::SetVersion { version: CURRENT });
     let judge = |finding| Command::JudgeAttempt { token: Token(token), finding };
     for tick in [2_000, 2_300] {
         test.tick = tick;

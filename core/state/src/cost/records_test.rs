@@ -3,7 +3,7 @@
 use crate::test_state::{TestJob, TestState, at, whole};
 use crate::{Changes, Entry};
 use muster_model::command::Command;
-use muster_model::compat::version::{CURRENT, ClusterVersion};
+use muster_model::compat::version::ClusterVersion;
 use muster_model::cost::month::Month;
 use muster_model::cost::record::{RecordFacts, RecordNews, WrittenRecord};
 use muster_model::ids::JobId;
@@ -14,17 +14,16 @@ use muster_model::time::{Stamp, Tick, Wall};
 const JOB: JobId = JobId(1);
 
 /// Job 1 has had one GPU for 5 s. Returns its token too.
-fn running(version: ClusterVersion) -> (TestState, u64) {
+fn running() -> (TestState, u64) {
     let mut test = TestState::with_worker(1);
-    test.apply(Command::SetVersion { version });
     test.submit(&TestJob::new().task(&[]).gpus(1));
     let token = test.place(at(1, 0, 0), &[0]).expect("placed");
     test.tick = 5_000;
     (test, token)
 }
 
-fn failed(version: ClusterVersion) -> TestState {
-    let (mut test, token) = running(version);
+fn failed() -> TestState {
+    let (mut test, token) = running();
     test.end(token, at(1, 0, 0), Outcome::Exit(3));
     test
 }
@@ -49,7 +48,7 @@ fn written(test: &TestState) -> Command {
 
 #[test]
 fn job_record_has_the_same_months_before_and_after_the_booking() {
-    let (mut test, _) = running(CURRENT);
+    let (mut test, _) = running();
     let expected = [(202_612, 3.0), (202_701, 2.0)];
     assert_eq!(gpu_seconds(&test), expected);
     // The loss of all workers books their time.
@@ -62,7 +61,7 @@ fn job_record_has_the_same_months_before_and_after_the_booking() {
 
 #[test]
 fn job_record_outlasts_its_job_while_the_store_is_away() {
-    let mut test = failed(CURRENT);
+    let mut test = failed();
     let at_end = facts(&test);
     test.state.archive_now(JOB, &mut Changes::default());
     test.tick = 86_400_000;
@@ -75,7 +74,7 @@ fn job_record_outlasts_its_job_while_the_store_is_away() {
 
 #[test]
 fn job_record_of_an_earlier_end_does_not_count_after_a_rerun() {
-    let mut test = failed(CURRENT);
+    let mut test = failed();
     let outdated = written(&test);
     let request = test.request();
     test.apply(Command::Rerun { request, target: whole(1) });
@@ -88,14 +87,19 @@ fn job_record_of_an_earlier_end_does_not_count_after_a_rerun() {
 }
 
 #[test]
-fn job_record_is_added_by_the_upgrade() {
+fn job_record_is_added_by_the_migration() {
     for is_archived in [false, true] {
-        let mut test = failed(ClusterVersion(3));
+        let mut test = failed();
         if is_archived {
             test.state.archive_now(JOB, &mut Changes::default());
         }
-        assert!(test.state.waiting_records().is_empty());
-        test.apply(Command::SetVersion { version: CURRENT });
+        // Rows of version 3 have neither records nor months.
+        test.state.ledger.waiting_records.remove(&JOB);
+        if let Some(books) = test.state.ledger.jobs.get_mut(&JOB) {
+            books.months.clear();
+        }
+        *test.state.version.edit() = Some(ClusterVersion(3));
+        test.state.migrate(test.index, test.wall);
         test.tick = 86_400_000;
         test.apply(Command::Retire { before: Tick(test.tick) });
         assert_eq!((facts(&test).exit_code, facts(&test).is_partial), (Some(3), is_archived));
@@ -105,30 +109,21 @@ fn job_record_is_added_by_the_upgrade() {
 
 #[test]
 fn job_record_leaves_earlier_cost_with_the_former_queue() {
-    for (version, expected) in
-        [(CURRENT, vec![("default", 5.0), ("long", 2.0)]), (ClusterVersion(4), vec![("long", 7.0)])]
-    {
-        let mut test = TestState::with_worker(1);
-        test.apply(Command::SetVersion { version });
-        test.submit(&TestJob::new().task(&[]).gpus(1).task(&[]).gpus(1));
-        let run = |test: &mut TestState, task: u32, ms: u64| {
-            let token = test.place(at(1, task, 0), &[0]).expect("placed");
-            test.tick += ms;
-            test.end(token, at(1, task, 0), Outcome::Exit(0));
-        };
-        run(&mut test, 0, 5_000);
-        let update = JobUpdate { queue: Some("long".to_owned()), ..JobUpdate::default() };
-        let request = test.request();
-        test.apply(Command::ChangeJob {
-            request,
-            target: whole(1),
-            change: Box::new(JobChange::Update(update)),
-        });
-        run(&mut test, 1, 2_000);
-        let facts = facts(&test);
-        let mut sums = Vec::new();
-        facts.months.iter().flat_map(|it| it.by_queue(&facts.queue)).for_each(|part| part.add_to(&mut sums));
-        let seconds: Vec<_> = sums.iter().map(|it| (it.queue.as_str(), it.amount.gpu_seconds())).collect();
-        assert_eq!(seconds, expected);
-    }
+    let mut test = TestState::with_worker(1);
+    test.submit(&TestJob::new().task(&[]).gpus(1).task(&[]).gpus(1));
+    let run = |test: &mut TestState, task: u32, ms: u64| {
+        let token = test.place(at(1, task, 0), &[0]).expect("placed");
+        test.tick += ms;
+        test.end(token, at(1, task, 0), Outcome::Exit(0));
+    };
+    run(&mut test, 0, 5_000);
+    let update = JobUpdate { queue: Some("long".to_owned()), ..JobUpdate::default() };
+    let request = test.request();
+    test.apply(Command::ChangeJob { request, target: whole(1), change: Box::new(JobChange::Update(update)) });
+    run(&mut test, 1, 2_000);
+    let facts = facts(&test);
+    let mut sums = Vec::new();
+    facts.months.iter().flat_map(|it| it.by_queue(&facts.queue)).for_each(|part| part.add_to(&mut sums));
+    let seconds: Vec<_> = sums.iter().map(|it| (it.queue.as_str(), it.amount.gpu_seconds())).collect();
+    assert_eq!(seconds, [("default", 5.0), ("long", 2.0)]);
 }

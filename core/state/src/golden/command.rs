@@ -7,6 +7,7 @@ use super::{
 };
 use muster_golden::every_variant;
 use muster_model::command::{Batch, Command, EmptyClaim, Placement, Report, ReportKind, Request, Target};
+use muster_model::compat::version::ClusterVersion;
 use muster_model::ids::{JobId, MemberId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::{Outcome, StopReason};
 use muster_model::jobs::batch_change::{BatchUpdate, Reach};
@@ -151,7 +152,9 @@ fn of_jobs() -> Vec<Command> {
         Command::NoteCopy { worker: WorkerId(36), part: checkpoint::part_id(), news: News::Stored },
         Command::ChargeBoot { pool: "spot".to_owned(), ms: 1_091 },
         Command::RewriteRows { keys: vec![muster_model::row_key::Key::Meta] },
-        Command::SetVersion { version: muster_model::compat::version::ClusterVersion(1_033) },
+        Command::SetVersion { version: ClusterVersion(1_033) },
+        Command::Bootstrap { version: ClusterVersion(1_036) },
+        Command::CompareStates,
         Command::SubmitHeld {
             request: request(),
             spec: SpecBytes(vec![7, 8, 9]),

@@ -2,7 +2,8 @@
 
 use super::basic::{blob, index_ref};
 use super::{checkpoint, device, notice, task_common};
-use muster_golden::every_variant;
+use muster_format::Writer;
+use muster_golden::{Codec, every_variant};
 use muster_model::artifacts::artifact::InputOrder;
 use muster_model::ids::Token;
 use muster_model::jobs::batch_change::Reach;
@@ -82,13 +83,6 @@ fn instructions() -> Vec<(String, Instruction)> {
         Instruction::Drill(device::event()),
         Instruction::StopNow { token: Token(1_142), signal: 15, grace_ms: 1_143, within_ms: Some(1_144) },
         Instruction::Signal { token: Token(1_145), signal: 10, number: 1_146 },
-        Instruction::Prepare(Box::new(muster_model::workers::instruction::PrepareOrder {
-            job: muster_model::ids::JobId(1_903),
-            trees: vec![muster_model::artifacts::blob::BlobId::of(b"tree")],
-            container: None,
-            namespace: "vision".to_owned(),
-            next: None,
-        })),
         Instruction::PrepareAll {
             orders: vec![muster_model::workers::instruction::PrepareOrder {
                 job: muster_model::ids::JobId(1_904),
@@ -127,5 +121,11 @@ fn instructions() -> Vec<(String, Instruction)> {
 fn instruction_encoding_is_stable() {
     let mut golden = super::open("instruction");
     golden.variants("instruction", &instructions());
+    // The positional form of a start is only read.
+    let positional = Codec::<Instruction> {
+        encode: |it| Writer::append(Vec::new(), it),
+        decode: |bytes| postcard::from_bytes(bytes).map_err(|error| error.to_string()),
+    };
+    golden.readable("instruction.Start", &Instruction::Start(Box::new(start_order())), &positional);
     golden.finish();
 }

@@ -23,14 +23,12 @@ impl State {
 mod tests {
     use crate::test_state::{TestJob, TestState};
     use muster_model::command::Command;
-    use muster_model::compat::version::CURRENT;
     use muster_model::queues::queue::{QueueChange, QueueFault, QueueSetting};
     use muster_model::reply::{Rejection, Reply};
 
     #[test]
     fn admission_has_the_rules_of_the_queues() {
         let mut test = TestState::new();
-        test.apply(Command::SetVersion { version: CURRENT });
         let settings = vec![QueueSetting::Priorities(Some((10, 40)))];
         let change = Box::new(QueueChange::Set { queue: "night".to_owned(), settings });
         let request = test.request();

@@ -4,20 +4,12 @@ use super::archive::{IN_MEMORY_MAX, unarchive};
 use crate::rows::Changes;
 use crate::test_state::{TestJob, TestState, whole};
 use muster_model::command::{Command, Target};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{IndexRef, JobId, TaskNo};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::job::{IndexState, JobState};
 use muster_model::time::Tick;
 
 const HOUR: u64 = 3_600_000;
-
-/// A state with a worker, in the current cluster version.
-fn current() -> TestState {
-    let mut test = TestState::with_worker(0);
-    test.apply(Command::SetVersion { version: CURRENT });
-    test
-}
 
 /// Archives a finished job, as if there were too many newer ones.
 fn archive(test: &mut TestState, job: u64) -> Changes {
@@ -29,7 +21,7 @@ fn archive(test: &mut TestState, job: u64) -> Changes {
 
 #[test]
 fn archived_job_keeps_its_result_and_all_rows() {
-    let mut test = current();
+    let mut test = TestState::with_worker(0);
     let job = test.submit(&TestJob::new().named("fit").task(&[]).array(3, None));
     for (index, code) in [(0, 0), (1, 7)] {
         test.run(IndexRef::new(JobId(job), TaskNo(0), index), Outcome::Exit(code));
@@ -56,7 +48,7 @@ fn archived_job_keeps_its_result_and_all_rows() {
 
 #[test]
 fn archived_jobs_that_failed_are_kept_longer() {
-    let mut test = current();
+    let mut test = TestState::with_worker(0);
     let jobs: Vec<u64> = [0, 1, 0]
         .into_iter()
         .map(|code| {
@@ -83,7 +75,7 @@ fn archived_jobs_that_failed_are_kept_longer() {
 
 #[test]
 fn archived_job_is_never_one_that_has_just_ended() {
-    let mut test = current();
+    let mut test = TestState::with_worker(0);
     for (hour, code) in [(0, 1), (1, 0)] {
         test.tick = hour * HOUR;
         let job = test.submit(&TestJob::new().task(&[]));
@@ -97,7 +89,7 @@ fn archived_job_is_never_one_that_has_just_ended() {
 
 #[test]
 fn archived_jobs_are_the_oldest_that_did_not_fail() {
-    let mut test = current();
+    let mut test = TestState::with_worker(0);
     let job = TestJob::new().task(&[]);
     // Without the check after each command, which reads the whole state.
     let count = IN_MEMORY_MAX as u64 + 2;
@@ -123,7 +115,7 @@ fn archived_jobs_are_the_oldest_that_did_not_fail() {
 
 #[test]
 fn archived_job_keeps_its_checkpoints() {
-    let mut test = current();
+    let mut test = TestState::with_worker(0);
     let job = test.submit(&TestJob::new().task(&[]).keep(2));
     let index = IndexRef::new(JobId(job), TaskNo(0), 0);
     let token = test.place(index, &[]).expect("placed");

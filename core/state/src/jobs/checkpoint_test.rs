@@ -3,7 +3,6 @@
 
 use crate::test_state::{TestJob, TestState, at, stored, whole};
 use muster_model::command::Command;
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::attempt::{Cause, Outcome, StopReason};
 use muster_model::jobs::cause_kind::Unstarted;
@@ -104,7 +103,7 @@ fn checkpoint_needs_the_current_token_and_its_own_seat() {
     assert!(!test.save(1, first, 1, AT, stored(10, 1)), "a rank that it has not");
     assert!(!test.save(1, first, 0, at(1, 0, 1), stored(10, 1)), "another index");
     assert!(!test.save(1, first + 7, 0, AT, stored(10, 1)), "a token that was never granted");
-    test.lose("a");
+    test.lose_for_good(1, "a");
     assert!(!test.save(1, first, 0, AT, stored(10, 1)), "it is over");
     let second = test.place_on(2, AT, &[]).expect("placed");
     assert!(!test.save(1, first, 0, AT, stored(10, 1)), "another attempt runs");
@@ -137,7 +136,7 @@ fn checkpoint_in_grace_period_is_resumed_by_the_next_attempt() {
 fn history_has_resumed_and_committed_steps() {
     let (mut test, token) = one();
     test.save(1, token, 0, AT, stored(10, 1));
-    test.lose("a");
+    test.lose_for_good(1, "a");
     test.register("w1", 0, "b", &[]);
     let next = test.place(AT, &[]).expect("placed");
     let kind = muster_model::command::ReportKind::Ended {
@@ -181,7 +180,7 @@ fn lost_attempts_hold_an_index_only_without_progress() {
         if let Some(step) = step {
             assert!(test.save(1, token, 0, AT, stored(step, 1)));
         }
-        test.lose("a");
+        test.lose_for_good(1, "a");
         test.register("w1", 0, "a", &[]);
         // Long enough for the breaker to close.
         test.tick += 3_600_000;
@@ -329,6 +328,7 @@ fn checkpoints_of_a_backup_are_resumed_after_a_restore() {
     let (mut test, token) = one();
     test.save(1, token, 0, AT, stored(10, 1));
     test.apply(Command::Restored);
+    test.end_all_leases(1);
     assert!(!test.save(1, token, 0, AT, stored(20, 2)), "the old cluster's attempt");
     test.register("w1", 0, "b", &[]);
     let next = test.place(AT, &[]).expect("placed");
@@ -339,7 +339,6 @@ fn checkpoints_of_a_backup_are_resumed_after_a_restore() {
 #[test]
 fn empty_parts_of_a_rank_do_not_displace_its_last_bytes() {
     let (mut test, token) = gang();
-    test.apply(Command::SetVersion { version: CURRENT });
     run_gang(&mut test, token);
     for (step, size, kept) in
         [(1, 7, &[1][..]), (2, 0, &[1, 2]), (3, 0, &[1, 2, 3]), (4, 0, &[1, 3, 4]), (5, 7, &[4, 5])]

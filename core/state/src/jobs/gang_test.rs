@@ -3,7 +3,6 @@
 
 use crate::test_state::{TestJob, TestState, at};
 use muster_model::command::{Command, Placement, Report, ReportKind, Target};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{IndexRef, JobId, Token, WorkerId};
 use muster_model::jobs::attempt::{AttemptState, Cause, Outcome, RankState, StopReason};
 use muster_model::jobs::flaw::Remnant;
@@ -14,7 +13,7 @@ use muster_model::training::evidence::{Evidence, Suspect};
 use muster_model::training::first_failure::{FailureKind, RankFailure, left_early};
 use muster_model::training::stall::Finding;
 use muster_model::workers::resources::GpuAmount;
-use muster_model::workers::worker::{Incarnation, WorkerState};
+use muster_model::workers::worker::WorkerState;
 
 /// Three workers with 8 CPUs each, and a job whose only task is a gang of `min` to `max` workers.
 fn gang_of(min: u32, max: u32) -> (TestState, IndexRef) {
@@ -23,11 +22,6 @@ fn gang_of(min: u32, max: u32) -> (TestState, IndexRef) {
     test.register("w3", 0, "a", &[]);
     let job = test.submit(&TestJob::new().task(&[]).workers(min, max).retry(2, 0));
     (test, at(job, 0, 0))
-}
-
-fn lose(test: &mut TestState, worker: u64) {
-    let incarnation = Incarnation("a".to_owned());
-    test.apply(Command::LoseWorker { worker: WorkerId(worker), incarnation });
 }
 
 fn runs(test: &mut TestState, worker: u64, token: u64, rank: u32, at: IndexRef) {
@@ -101,7 +95,7 @@ fn gang_cause_is_that_of_the_first_failed_rank() {
     assert_eq!(test.end_rank(2, token, 1, index, Outcome::Exit(7)), None);
     let attempt = test.state.attempt(Token(token)).expect("lives");
     assert_eq!((attempt.state, attempt.stop), (AttemptState::Stopping, None));
-    assert_eq!(attempt.ranks, [RankState::Starting, RankState::Ended, RankState::Starting]);
+    assert_eq!(attempt.ranks, [RankState::Starting, RankState::Failed, RankState::Starting]);
     assert_eq!(test.gang(index, &[1, 2, 3]), None, "nothing of it is granted again while a rank may live");
     assert_eq!(test.end_rank(1, token, 0, index, Outcome::Signal(15)), None);
     assert_eq!(test.end_rank(3, token, 2, index, Outcome::Exit(0)), Some(Cause::Exit(7)));
@@ -118,7 +112,6 @@ fn gang_records_the_rank_that_failed_first() {
     // Rank 0 is on worker 1, rank 1 on worker 2, and rank 2 on worker 3.
     let recorded = |ends: [(u32, Outcome); 3], stop: bool| {
         let (mut test, index) = gang_of(3, 3);
-        test.apply(Command::SetVersion { version: CURRENT });
         let token = test.gang(index, &[1, 2, 3]).expect("placed");
         if stop {
             test.apply(Command::Stop { tokens: vec![Token(token)], reason: StopReason::Notice });
@@ -145,7 +138,6 @@ fn launch_error_of_several_ranks_has_no_culprit() {
         || Outcome::Launch(muster_model::jobs::cause_kind::Unstarted::of_message("no such program"));
     for (other, expected) in [(refused(), None), (Outcome::Signal(15), Some(0))] {
         let (mut test, index) = gang_of(2, 2);
-        test.apply(Command::SetVersion { version: CURRENT });
         let token = test.gang(index, &[1, 2]).expect("placed");
         if expected.is_some() {
             runs(&mut test, 2, token, 1, index);
@@ -163,7 +155,7 @@ fn launch_error_of_several_ranks_has_no_culprit() {
 fn gang_with_lost_worker_ends_after_its_other_ranks() {
     let (mut test, index) = gang_of(2, 2);
     let token = test.gang(index, &[1, 2]).expect("placed");
-    lose(&mut test, 1);
+    test.lose_for_good(1, "a");
     assert_eq!(test.index_state(index), Live);
     assert_eq!(test.gang(index, &[2, 3]), None);
     let attempt = test.state.attempt(Token(token)).expect("lives");
@@ -178,8 +170,7 @@ fn gang_with_lost_worker_ends_after_its_other_ranks() {
 fn gang_that_loses_a_worker_counts_the_loss() {
     let (mut test, index) = gang_of(2, 2);
     let token = test.gang(index, &[1, 2]).expect("placed");
-    lose(&mut test, 1);
-    test.apply(Command::SetVersion { version: CURRENT });
+    test.lose_for_good(1, "a");
     assert_eq!(test.end_rank(2, token, 1, index, Outcome::Signal(15)), Some(Cause::Lost));
 }
 
@@ -190,7 +181,7 @@ fn gang_is_not_charged_for_errors_after_a_lost_worker() {
     runs(&mut test, 1, token, 0, index);
     runs(&mut test, 2, token, 1, index);
     assert_eq!(test.end_rank(2, token, 1, index, Outcome::Exit(1)), None);
-    lose(&mut test, 1);
+    test.lose_for_good(1, "a");
     assert_eq!(test.state.attempt(Token(token)), None);
     let memory = |test: &TestState| {
         test.state.job(JobId(index.job.0)).and_then(|j| j.task(index.task).indices.memory(0).cloned())
@@ -251,7 +242,6 @@ fn requeued_gang_leaves_the_worker_of_its_verdict() {
         (Finding::Straggler(None), false, None),
     ] {
         let (mut test, index) = gang_of(2, 2);
-        test.apply(Command::SetVersion { version: CURRENT });
         let token = test.gang(index, &[1, 2]).expect("placed");
         runs(&mut test, 1, token, 0, index);
         runs(&mut test, 2, token, 1, index);
@@ -268,7 +258,6 @@ fn requeued_gang_leaves_the_worker_of_its_verdict() {
 fn gang_records_the_rank_that_left_with_code_0() {
     for (kind, expected) in [(FailureKind::LostPeer, Some(1)), (FailureKind::Error, None)] {
         let (mut test, index) = gang_of(2, 2);
-        test.apply(Command::SetVersion { version: CURRENT });
         let token = test.gang(index, &[1, 2]).expect("placed");
         test.end_rank(2, token, 1, index, Outcome::Exit(0));
         let remnants = vec![Remnant::Failure(RankFailure::new(0, kind, 0))];

@@ -4,7 +4,6 @@ use crate::Applied;
 use crate::test_state::{TestJob, TestState, at, whole};
 use muster_model::access::grants::AccessChange;
 use muster_model::command::{Command, Target};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::attempt::{Cause, Outcome, StopReason};
 use muster_model::jobs::job::IndexState;
@@ -12,12 +11,6 @@ use muster_model::jobs::job_change::{JobChange, JobUpdate, requests_text};
 use muster_model::queues::queue::{QueueChange, QueueSetting};
 use muster_model::reply::Reply;
 use muster_model::workers::resources::{GpuAmount, GpuRequest};
-
-fn cluster(gpus: usize) -> TestState {
-    let mut test = TestState::with_worker(gpus);
-    test.apply(Command::SetVersion { version: CURRENT });
-    test
-}
 
 fn change(test: &mut TestState, target: Target, change: JobChange) -> Applied {
     let request = test.request();
@@ -44,12 +37,12 @@ fn gpus(count: u32, model: &[&str]) -> JobUpdate {
 
 #[test]
 fn update_changes_waiting_tasks_and_refuses_running_ones() {
-    let mut test = cluster(4);
+    let mut test = TestState::with_worker(4);
     let job = test.submit(&TestJob::new().task(&[]).gpus(1).task(&[]).gpus(1));
     let second = Target { task: Some(TaskNo(1)), ..whole(job) };
     test.place(at(job, 0, 0), &[0]).expect("placed");
     let keeps = "task 1.t0 is running, and a running attempt keeps its";
-    assert_eq!(update(&mut test, whole(job), gpus(2, &[])), format!("{keeps} time limit and resources"));
+    assert_eq!(update(&mut test, whole(job), gpus(2, &[])), format!("{keeps} resources"));
     assert_eq!(update(&mut test, whole(job), to_queue("lab")), format!("{keeps} queue"));
     assert_eq!(
         update(&mut test, second.clone(), to_queue("lab")),
@@ -70,7 +63,7 @@ fn update_changes_waiting_tasks_and_refuses_running_ones() {
 
 #[test]
 fn update_follows_the_rules_of_the_queue() {
-    let mut test = cluster(0);
+    let mut test = TestState::with_worker(0);
     let settings = vec![QueueSetting::Priorities(Some((10, 40))), QueueSetting::UserJobs(Some(1))];
     let (request, lab) = (test.request(), QueueChange::Set { queue: "lab".to_owned(), settings });
     test.apply(Command::ChangeQueue { request, change: Box::new(lab) });
@@ -95,7 +88,7 @@ fn update_follows_the_rules_of_the_queue() {
 
 #[test]
 fn requeue_evicts_without_a_retry() {
-    let mut test = cluster(0);
+    let mut test = TestState::with_worker(0);
     let index = at(test.submit(&TestJob::new().task(&[]).retry(1, 0)), 0, 0);
     assert!(matches!(change(&mut test, whole(1), JobChange::Requeue).reply, Reply::Rejected(_)), "it waits");
     let token = test.place(index, &[]).expect("placed");
@@ -109,7 +102,7 @@ fn requeue_evicts_without_a_retry() {
 fn requeued_script_runs_again_after_exit_code_0() {
     let plain = || TestJob::new().task(&[]);
     for (job, expected) in [(plain().batch(false), IndexState::Pending), (plain(), IndexState::Succeeded)] {
-        let mut test = cluster(0);
+        let mut test = TestState::with_worker(0);
         let index = at(test.submit(&job), 0, 0);
         let token = test.place(index, &[]).expect("placed");
         test.start(1, token, index);
@@ -124,7 +117,7 @@ fn requeue_replaces_a_timeout_but_not_a_cancel() {
     for (reason, cause) in
         [(StopReason::Timeout, Cause::Evicted(StopReason::Hold)), (StopReason::Cancel, Cause::Cancelled)]
     {
-        let mut test = cluster(0);
+        let mut test = TestState::with_worker(0);
         let index = at(test.submit(&TestJob::new().task(&[])), 0, 0);
         let token = test.place(index, &[]).expect("placed");
         test.start(1, token, index);
@@ -136,7 +129,7 @@ fn requeue_replaces_a_timeout_but_not_a_cancel() {
 
 #[test]
 fn signal_is_ordered_once_and_not_by_a_new_leader() {
-    let mut test = cluster(0);
+    let mut test = TestState::with_worker(0);
     let index = at(test.submit(&TestJob::new().task(&[])), 0, 0);
     let token = test.place(index, &[]).expect("placed");
     let request = test.request();
@@ -164,7 +157,7 @@ fn time(timeout_ms: Option<u64>) -> JobUpdate {
 
 #[test]
 fn update_sets_and_removes_forever() {
-    let mut test = cluster(0);
+    let mut test = TestState::with_worker(0);
     let job = test.submit(&TestJob::new().task(&[]));
     for timeout_ms in [Some(1_000), None, Some(2_000)] {
         assert_eq!(update(&mut test, whole(job), time(timeout_ms)), "");
@@ -174,7 +167,7 @@ fn update_sets_and_removes_forever() {
 
 #[test]
 fn update_changes_a_failed_job_for_its_rerun() {
-    let mut test = cluster(0);
+    let mut test = TestState::with_worker(0);
     let job = test.submit(&TestJob::new().task(&[]).retry(1, 0));
     test.run(at(job, 0, 0), Outcome::Exit(1));
     assert_eq!(update(&mut test, whole(job), to_queue("lab")), "job 1 has already failed; nothing to update");

@@ -2,7 +2,6 @@
 
 use crate::test_state::{TestJob, TestState, at, stored, whole};
 use muster_model::command::{Command, Report, ReportKind, Target};
-use muster_model::compat::version::{CURRENT, ClusterVersion, FIRST};
 use muster_model::ids::{JobId, TaskNo, Token};
 use muster_model::jobs::attempt::{Cause, Outcome, StopReason};
 use muster_model::jobs::job::IndexState::{Cancelled, Failed, Live, Pending, Skipped, Succeeded};
@@ -11,9 +10,8 @@ use muster_model::reply::{Rejection, Reply};
 
 /// A sweep of two indices, a summary of it and a report of the summary. The second index of the sweep
 /// fails, and the summary runs nevertheless.
-fn sweep(version: ClusterVersion) -> (TestState, u64) {
+fn sweep() -> (TestState, u64) {
     let mut test = TestState::with_worker(0);
-    test.apply(Command::SetVersion { version });
     let spec = TestJob::new().task(&[]).array(2, None).task(&[0]).rule(TriggerRule::AllDone).task(&[1]);
     let job = test.submit(&spec);
     test.run(at(job, 0, 0), Outcome::Exit(0));
@@ -32,7 +30,7 @@ fn task(job: u64, no: u32) -> Target {
 
 #[test]
 fn rerun_repeats_tasks_that_succeeded_with_old_inputs() {
-    let (mut test, job) = sweep(CURRENT);
+    let (mut test, job) = sweep();
     test.run(at(job, 1, 0), Outcome::Exit(0));
     test.run(at(job, 2, 0), Outcome::Exit(0));
 
@@ -51,25 +49,21 @@ fn rerun_repeats_tasks_that_succeeded_with_old_inputs() {
 
 #[test]
 fn rerun_of_one_index_leaves_the_job_failed_while_another_one_is() {
-    // Members of the first version have to agree on the wrong state.
-    for (version, between) in [(CURRENT, ("failed", Some(4))), (FIRST, ("succeeded", Some(0)))] {
-        let mut test = TestState::with_worker(0);
-        test.apply(Command::SetVersion { version });
-        let job = test.submit(&TestJob::new().task(&[]).array(2, None));
-        test.run(at(job, 0, 0), Outcome::Exit(3));
-        test.run(at(job, 0, 1), Outcome::Exit(4));
-        for (index, expected) in [(0, between), (1, ("succeeded", Some(0)))] {
-            rerun(&mut test, Target { index: Some(index), ..task(job, 0) });
-            test.run(at(job, 0, index), Outcome::Exit(0));
-            let code = test.state.job(JobId(job)).and_then(|job| job.exit_code());
-            assert_eq!((test.job_state(job), code), expected, "{version:?}, index {index}");
-        }
+    let mut test = TestState::with_worker(0);
+    let job = test.submit(&TestJob::new().task(&[]).array(2, None));
+    test.run(at(job, 0, 0), Outcome::Exit(3));
+    test.run(at(job, 0, 1), Outcome::Exit(4));
+    for (index, expected) in [(0, ("failed", Some(4))), (1, ("succeeded", Some(0)))] {
+        rerun(&mut test, Target { index: Some(index), ..task(job, 0) });
+        test.run(at(job, 0, index), Outcome::Exit(0));
+        let code = test.state.job(JobId(job)).and_then(|job| job.exit_code());
+        assert_eq!((test.job_state(job), code), expected, "index {index}");
     }
 }
 
 #[test]
 fn rerun_of_a_part_repeats_what_depends_on_it() {
-    let (mut test, job) = sweep(CURRENT);
+    let (mut test, job) = sweep();
     test.run(at(job, 1, 0), Outcome::Exit(1));
     assert_eq!(test.index_state(at(job, 2, 0)), Skipped);
 
@@ -79,17 +73,8 @@ fn rerun_of_a_part_repeats_what_depends_on_it() {
 }
 
 #[test]
-fn rerun_keeps_the_results_of_dependents_in_the_first_cluster_version() {
-    let (mut test, job) = sweep(FIRST);
-    test.run(at(job, 1, 0), Outcome::Exit(0));
-    test.run(at(job, 2, 0), Outcome::Exit(0));
-    assert_eq!(rerun(&mut test, whole(job)), Reply::Changed { indices: 1 });
-    assert_eq!([1, 2].map(|no| test.index_state(at(job, no, 0))), [Succeeded, Succeeded]);
-}
-
-#[test]
 fn rerun_stops_a_running_task_whose_inputs_change() {
-    let (mut test, job) = sweep(CURRENT);
+    let (mut test, job) = sweep();
     let summary = at(job, 1, 0);
     let token = test.place(summary, &[]).expect("placed");
     assert!(test.save(1, token, 0, summary, stored(10, 1)));
@@ -110,7 +95,7 @@ fn rerun_stops_a_running_task_whose_inputs_change() {
 
 #[test]
 fn rerun_resumes_from_a_checkpoint_only_with_the_same_inputs() {
-    let (mut test, job) = sweep(CURRENT);
+    let (mut test, job) = sweep();
     let summary = at(job, 1, 0);
     let fail = |test: &mut TestState| {
         let token = test.place(summary, &[]).expect("placed");
@@ -130,24 +115,20 @@ fn rerun_resumes_from_a_checkpoint_only_with_the_same_inputs() {
 
 #[test]
 fn rerun_of_a_cancelled_task_waits_until_its_processes_have_ended() {
-    for (version, outcome, expected) in [
-        (CURRENT, Outcome::Signal(15), Pending),
-        (CURRENT, Outcome::Evicted, Pending),
+    for (outcome, expected) in [
+        (Outcome::Signal(15), Pending),
+        (Outcome::Evicted, Pending),
         // It finished before it was told to stop.
-        (CURRENT, Outcome::Exit(0), Succeeded),
-        (FIRST, Outcome::Exit(0), Cancelled),
+        (Outcome::Exit(0), Succeeded),
     ] {
         let mut test = TestState::with_worker(0);
-        test.apply(Command::SetVersion { version });
         let job = test.submit(&TestJob::new().task(&[]).task(&[0]));
         let index = at(job, 0, 0);
         let token = test.place(index, &[]).expect("placed");
         assert!(test.save(1, token, 0, index, stored(10, 1)));
         let request = test.request();
         test.apply(Command::Cancel { request, target: whole(job) });
-        // Before, only the second task ran again, and was skipped at the end of the first.
-        let indices = if version == FIRST { 1 } else { 2 };
-        assert_eq!(rerun(&mut test, whole(job)), Reply::Changed { indices });
+        assert_eq!(rerun(&mut test, whole(job)), Reply::Changed { indices: 2 });
         assert_eq!(test.index_state(index), Live, "its processes still stop");
         test.end(token, index, outcome);
         assert_eq!(test.index_state(index), expected);
@@ -155,10 +136,8 @@ fn rerun_of_a_cancelled_task_waits_until_its_processes_have_ended() {
             assert_eq!(test.kept(index), [10], "it resumes from its checkpoint");
             test.run(index, Outcome::Exit(0));
         }
-        if version == CURRENT {
-            test.run(at(job, 1, 0), Outcome::Exit(0));
-            assert_eq!(test.job_state(job), "succeeded");
-        }
+        test.run(at(job, 1, 0), Outcome::Exit(0));
+        assert_eq!(test.job_state(job), "succeeded");
     }
 }
 
@@ -166,7 +145,7 @@ fn rerun_of_a_cancelled_task_waits_until_its_processes_have_ended() {
 #[test]
 fn rerun_of_a_cancelled_job_includes_each_task_with_old_inputs_once() {
     for (stores, expected) in [(false, Live), (true, Pending)] {
-        let (mut test, job) = sweep(CURRENT);
+        let (mut test, job) = sweep();
         let summary = at(job, 1, 0);
         let token = test.place(summary, &[]).expect("placed");
         if stores {
@@ -182,7 +161,7 @@ fn rerun_of_a_cancelled_job_includes_each_task_with_old_inputs_once() {
 
 #[test]
 fn rerun_of_a_part_includes_a_cancelled_task_that_still_stops() {
-    let (mut test, job) = sweep(CURRENT);
+    let (mut test, job) = sweep();
     let summary = at(job, 1, 0);
     let token = test.place(summary, &[]).expect("placed");
     let request = test.request();
@@ -194,7 +173,7 @@ fn rerun_of_a_part_includes_a_cancelled_task_that_still_stops() {
 
 #[test]
 fn rerun_after_a_cancel_accepts_no_result_with_old_inputs() {
-    let (mut test, job) = sweep(CURRENT);
+    let (mut test, job) = sweep();
     let summary = at(job, 1, 0);
     let token = test.place(summary, &[]).expect("placed");
     assert!(test.save(1, token, 0, summary, stored(10, 1)));
@@ -211,7 +190,7 @@ fn rerun_after_a_cancel_accepts_no_result_with_old_inputs() {
 
 #[test]
 fn cancel_replaces_the_stop_of_a_rerun() {
-    let (mut test, job) = sweep(CURRENT);
+    let (mut test, job) = sweep();
     let token = test.place(at(job, 1, 0), &[]).expect("placed");
     rerun(&mut test, whole(job));
     let request = test.request();

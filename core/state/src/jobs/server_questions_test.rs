@@ -2,7 +2,6 @@
 
 use crate::test_state::{TestJob, TestState, at, whole};
 use muster_model::command::{Command, Placement};
-use muster_model::compat::version::{CURRENT, ClusterVersion};
 use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::jobs::attempt::{Cause, Outcome};
 use muster_model::jobs::cause_kind::{CauseKind, Unstarted};
@@ -16,13 +15,12 @@ const WORKER: WorkerId = WorkerId(1);
 
 fn outage(wait_s: u64) -> Outcome {
     let why = CauseKind::Input.because("503").during_outage("hub:80", Some(Duration::from_secs(wait_s)));
-    Outcome::Launch(why.under(CURRENT.rules()))
+    Outcome::Launch(why.reported())
 }
 
 /// A cluster with a task whose first start has met an outage.
-fn after_outage(version: ClusterVersion, wait_s: u64) -> (TestState, IndexRef) {
+fn after_outage(wait_s: u64) -> (TestState, IndexRef) {
     let mut test = TestState::with_worker(0);
-    test.apply(Command::SetVersion { version });
     let index = at(test.submit(&TestJob::new().task(&[])), 0, 0);
     test.run(index, outage(wait_s));
     (test, index)
@@ -52,7 +50,7 @@ fn is_offered(test: &TestState) -> bool {
 
 #[test]
 fn server_question_holds_an_index_back_until_it_is_answered() {
-    let (mut test, index) = after_outage(CURRENT, 0);
+    let (mut test, index) = after_outage(0);
     assert_eq!(ask(&mut test, index), None);
     let mut pauses = Vec::new();
     for outcome in [outage(0), outage(35), Outcome::Fenced, outage(0), ANSWERED] {
@@ -65,13 +63,13 @@ fn server_question_holds_an_index_back_until_it_is_answered() {
 
 #[test]
 fn server_question_gives_up_after_six_hours_and_at_a_refusal() {
-    let (mut test, index) = after_outage(CURRENT, 5 * 3_600);
+    let (mut test, index) = after_outage(5 * 3_600);
     ask_when_due(&mut test, index, outage(3_600));
     assert_eq!(test.index_state(index), IndexState::Pending);
     ask_when_due(&mut test, index, outage(0));
     assert_eq!(test.job_state(index.job.0), "failed");
 
-    let (mut test, index) = after_outage(CURRENT, 0);
+    let (mut test, index) = after_outage(0);
     let refusal = Unstarted { is_final: true, ..CauseKind::Input.because("404") };
     ask_when_due(&mut test, index, Outcome::Launch(refusal));
     assert_eq!(test.job_state(index.job.0), "failed");
@@ -79,7 +77,7 @@ fn server_question_gives_up_after_six_hours_and_at_a_refusal() {
 
 #[test]
 fn server_question_pauses_longer_after_each_false_answer() {
-    let (mut test, index) = after_outage(CURRENT, 0);
+    let (mut test, index) = after_outage(0);
     let mut pauses = Vec::new();
     for _ in 0..8 {
         pauses.push(ask_when_due(&mut test, index, ANSWERED));
@@ -90,7 +88,7 @@ fn server_question_pauses_longer_after_each_false_answer() {
 
 #[test]
 fn server_question_is_due_after_a_requeue_and_grants_only_its_worker() {
-    let (mut test, index) = after_outage(CURRENT, 3_600);
+    let (mut test, index) = after_outage(3_600);
     let request = test.request();
     let change = Box::new(JobChange::Requeue);
     test.apply(Command::ChangeJob { request, target: whole(index.job.0), change });
@@ -105,15 +103,8 @@ fn server_question_is_due_after_a_requeue_and_grants_only_its_worker() {
 }
 
 #[test]
-fn server_question_is_not_asked_with_members_of_0_4() {
-    let (test, _) = after_outage(ClusterVersion(4), 0);
-    assert!(is_offered(&test) && test.state.full_delta().questions.is_empty());
-}
-
-#[test]
 fn server_question_of_a_group_is_asked_once_and_its_refusal_fails_the_job() {
     let mut test = TestState::with_worker(0);
-    test.apply(Command::SetVersion { version: CURRENT });
     let job = test.submit(&TestJob::new().task(&[]).task(&[]).group(&[0, 1], None, &[]));
     let peers = [at(job, 0, 0), at(job, 1, 0)];
     let placements = peers.map(|at| Placement::single(at, Seat::whole(WORKER, &[]))).to_vec();
@@ -134,7 +125,6 @@ fn server_question_of_a_group_is_asked_once_and_its_refusal_fails_the_job() {
 #[test]
 fn server_question_of_a_gang_is_asked_once_and_its_answer_frees_the_gang() {
     let mut test = TestState::with_worker(0);
-    test.apply(Command::SetVersion { version: CURRENT });
     test.register("w2", 0, "b", &[]);
     let index = at(test.submit(&TestJob::new().task(&[]).workers(2, 2)), 0, 0);
     let token = test.gang(index, &[1, 2]).expect("placed");
@@ -149,7 +139,7 @@ fn server_question_of_a_gang_is_asked_once_and_its_answer_frees_the_gang() {
 
 #[test]
 fn server_question_that_fails_late_counts_towards_the_six_hours() {
-    let (mut test, index) = after_outage(CURRENT, 0);
+    let (mut test, index) = after_outage(0);
     test.tick += 2_000;
     let token = ask(&mut test, index).expect("asked");
     test.tick += 6 * 3_600_000;

@@ -167,7 +167,6 @@ impl State {
 mod tests {
     use crate::test_state::{TestJob, TestState, at, whole};
     use muster_model::command::Command;
-    use muster_model::compat::version::{CURRENT, OLDEST};
     use muster_model::jobs::attempt::Outcome;
     use muster_model::jobs::cause_kind::{CauseKind, Unstarted};
     use muster_model::jobs::job::IndexState;
@@ -179,18 +178,12 @@ mod tests {
     }
 
     fn reported(wait_s: u64) -> Outcome {
-        Outcome::Launch(outage(wait_s).under(CURRENT.rules()))
-    }
-
-    fn cluster() -> TestState {
-        let mut test = TestState::with_worker(0);
-        test.apply(Command::SetVersion { version: CURRENT });
-        test
+        Outcome::Launch(outage(wait_s).reported())
     }
 
     #[test]
     fn server_outage_waits_with_growing_pauses_or_as_asked_and_a_refusal_is_final() {
-        let mut test = cluster();
+        let mut test = TestState::with_worker(0);
         let index = at(test.submit(&TestJob::new().task(&[])), 0, 0);
         let growing = [(0, 2), (35, 35), (0, 8), (0, 16), (0, 32), (0, 64)];
         for (asked_s, pause_s) in growing.into_iter().chain([(0, 120); 40]) {
@@ -207,7 +200,7 @@ mod tests {
 
     #[test]
     fn server_outage_holds_back_an_array_until_an_index_runs() {
-        let mut test = cluster();
+        let mut test = TestState::with_worker(0);
         let job = test.submit(&TestJob::new().task(&[]).array(1_000, None));
         let index = at(job, 0, 0);
         test.run(index, reported(0));
@@ -223,7 +216,7 @@ mod tests {
 
     #[test]
     fn server_outage_that_lasts_fails_the_array_after_the_asked_wait() {
-        let mut test = cluster();
+        let mut test = TestState::with_worker(0);
         let job = test.submit(&TestJob::new().task(&[]).array(3, None));
         for _ in 0..2 {
             test.run(at(job, 0, 0), reported(5 * 3_600));
@@ -242,7 +235,7 @@ mod tests {
 
     #[test]
     fn requeue_ends_the_pause_that_a_server_has_asked_for() {
-        let mut test = cluster();
+        let mut test = TestState::with_worker(0);
         let job = test.submit(&TestJob::new().task(&[]));
         test.run(at(job, 0, 0), reported(3_600));
         assert_eq!(test.place(at(job, 0, 0), &[]), None);
@@ -251,10 +244,5 @@ mod tests {
         let applied = test.apply(Command::ChangeJob { request, target: whole(job), change });
         assert_eq!(test.state.delta(&applied.changes).questions[0].due, test.state.tick());
         assert!(test.place(at(job, 0, 0), &[]).is_some());
-    }
-
-    #[test]
-    fn server_outage_is_not_reported_to_older_members() {
-        assert_eq!(outage(5).under(OLDEST.rules()), CauseKind::Input.because("503"));
     }
 }

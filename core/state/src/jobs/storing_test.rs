@@ -6,7 +6,7 @@ use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::jobs::attempt::{AttemptState, Cause, Outcome, StopReason};
 use muster_model::jobs::job::IndexState;
 use muster_model::reply::Reply;
-use muster_model::workers::worker::{Incarnation, WorkerState};
+use muster_model::workers::worker::WorkerState;
 
 fn stores(test: &mut TestState, worker: u64, token: u64, rank: u32, at: IndexRef) {
     test.report(worker, Report { token: Token(token), rank, at, kind: ReportKind::Storing });
@@ -94,7 +94,7 @@ fn cancel_prevents_the_next_attempt_of_a_failed_task() {
         stores(&mut test, 1, token, 0, index);
         cancel(&mut test, job);
         if is_lost {
-            test.apply(Command::LoseWorker { worker: WorkerId(1), incarnation: Incarnation("a".to_owned()) });
+            test.lose_for_good(1, "a");
         } else {
             assert_eq!(test.end(token, index, outcome), Some(Cause::Cancelled));
         }
@@ -134,7 +134,7 @@ fn storing_attempt_keeps_its_worker_busy_and_ends_as_lost_with_it() {
     let request = test.request();
     test.apply(Command::Drain { request, worker: WorkerId(1), deadline_ms: None, reason: String::new() });
     assert_eq!(test.state.worker(WorkerId(1)).map(|worker| worker.state), Some(WorkerState::Draining));
-    test.apply(Command::LoseWorker { worker: WorkerId(1), incarnation: Incarnation("a".to_owned()) });
+    test.lose_for_good(1, "a");
     assert_eq!(test.index_state(index), IndexState::Pending);
     assert_eq!(test.end(token, index, Outcome::Exit(0)), None, "a late result has an outdated token");
 }
@@ -174,7 +174,6 @@ fn storing_attempt_that_was_stopped_keeps_its_cause() {
 #[test]
 fn cancel_of_a_strict_task_waits_for_its_last_checkpoint() {
     let mut test = TestState::with_worker(0);
-    test.apply(Command::SetVersion { version: muster_model::compat::version::CURRENT });
     let job = test.submit(&TestJob::new().task(&[]).saves_strictly());
     let index = at(job, 0, 0);
     let token = test.place(index, &[]).expect("placed");
@@ -189,7 +188,6 @@ fn cancel_of_a_strict_task_waits_for_its_last_checkpoint() {
 fn cancel_and_rerun_keep_the_cause_of_an_eviction() {
     for is_storing in [false, true] {
         let mut test = TestState::with_worker(0);
-        test.apply(Command::SetVersion { version: muster_model::compat::version::CURRENT });
         let job = test.submit(&TestJob::new().task(&[]).saves_strictly());
         let index = at(job, 0, 0);
         let token = test.place(index, &[]).expect("placed");

@@ -2,7 +2,6 @@
 
 use crate::test_state::{TestJob, TestState, at, whole};
 use muster_model::command::{Command, Placement, Request};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, WorkerId};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::job_change::{JobChange, JobUpdate};
@@ -10,12 +9,6 @@ use muster_model::jobs::placement::Seat;
 use muster_model::queues::queue::{ALL_QUEUES, Counted, QueueChange, QueueFault, QueueSetting};
 use muster_model::reply::{Rejection, Reply};
 use std::collections::BTreeSet;
-
-fn cluster(gpus: usize) -> TestState {
-    let mut test = TestState::with_worker(gpus);
-    test.apply(Command::SetVersion { version: CURRENT });
-    test
-}
 
 fn change(test: &mut TestState, change: QueueChange) -> Reply {
     let request = test.request();
@@ -39,7 +32,7 @@ fn refused(test: &mut TestState, job: &TestJob) -> Option<QueueFault> {
 
 #[test]
 fn queue_refuses_jobs_that_it_does_not_take() {
-    let mut test = cluster(4);
+    let mut test = TestState::with_worker(4);
     let gpus = QueueSetting::UserLimit(Counted::Gpus, Some(2_000));
     let settings = [QueueSetting::Priorities(Some((10, 40))), QueueSetting::LeaseMax(Some(60_000)), gpus];
     assert_eq!(set(&mut test, "lab", &settings), Reply::Done);
@@ -77,7 +70,7 @@ fn queue_refuses_jobs_that_it_does_not_take() {
 
 #[test]
 fn user_jobs_counts_the_unfinished_jobs_of_a_queue_and_those_below_it() {
-    let mut test = cluster(0);
+    let mut test = TestState::with_worker(0);
     assert_eq!(set(&mut test, "lab", &[QueueSetting::UserJobs(Some(2))]), Reply::Done);
     assert_eq!(set(&mut test, "team", &[QueueSetting::Parent("lab".to_owned())]), Reply::Done);
     let job = |queue: &str| TestJob::new().task(&[]).queue(queue);
@@ -98,7 +91,7 @@ fn user_jobs_counts_the_unfinished_jobs_of_a_queue_and_those_below_it() {
 
 #[test]
 fn quota_is_checked_for_each_placement() {
-    let mut test = cluster(4);
+    let mut test = TestState::with_worker(4);
     let quota =
         [QueueSetting::Nominal(Counted::Gpus, Some(1_000)), QueueSetting::Borrow(Counted::Gpus, Some(1_000))];
     set(&mut test, "lab", &quota);
@@ -121,7 +114,7 @@ fn quota_is_checked_for_each_placement() {
 
 #[test]
 fn job_above_a_new_limit_can_get_another_priority() {
-    let mut test = cluster(4);
+    let mut test = TestState::with_worker(4);
     let job = test.submit(&TestJob::new().task(&[]).gpus(4).queue("lab"));
     assert_eq!(set(&mut test, "lab", &[QueueSetting::Borrow(Counted::Gpus, Some(2_000))]), Reply::Done);
     let change = Box::new(JobChange::Update(JobUpdate { priority: Some(80), ..JobUpdate::default() }));
@@ -132,7 +125,7 @@ fn job_above_a_new_limit_can_get_another_priority() {
 
 #[test]
 fn past_use_is_booked_with_each_change() {
-    let mut test = cluster(2);
+    let mut test = TestState::with_worker(2);
     let job = test.submit(&TestJob::new().task(&[]).cpus(2_000).gpus(1));
     let token = test.place(at(job, 0, 0), &[0]).expect("placed");
     test.tick = 60_000;
@@ -148,7 +141,7 @@ fn past_use_is_booked_with_each_change() {
 
 #[test]
 fn queue_sets_the_lease_of_tasks_without_one() {
-    let mut test = cluster(0);
+    let mut test = TestState::with_worker(0);
     set(&mut test, "lab", &[QueueSetting::Lease(Some(600_000)), QueueSetting::LeaseMax(Some(900_000))]);
     set(&mut test, "short", &[QueueSetting::LeaseMax(Some(30_000))]);
     let task = || TestJob::new().task(&[]);

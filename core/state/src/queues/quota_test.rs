@@ -2,7 +2,6 @@
 
 use crate::test_state::{TestJob, TestState, at, whole};
 use muster_model::command::{Command, Placement};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::WorkerId;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::job_change::{JobChange, JobUpdate};
@@ -46,7 +45,6 @@ fn run(seed: u64) -> usize {
     let mut dice = Dice(seed);
     let mut test = TestState::with_worker(0);
     test.register("w2", 0, "a", &[]);
-    test.apply(Command::SetVersion { version: CURRENT });
     assert!(set(&mut test, "lab", Vec::new()));
     for queue in ["a", "b"] {
         assert!(set(&mut test, queue, vec![QueueSetting::Parent("lab".to_owned())]));

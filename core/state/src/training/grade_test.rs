@@ -2,7 +2,6 @@
 
 use crate::test_state::{TestJob, TestState, stored, whole, worker_spec};
 use muster_model::command::{Command, Report, ReportKind};
-use muster_model::compat::version::{CURRENT, ClusterVersion};
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::attempt::{Attempt, Cause, EXIT_SAVED, Outcome, StopReason};
 use muster_model::jobs::cause_kind::CauseKind;
@@ -17,19 +16,16 @@ use muster_model::workers::worker::Incarnation;
 
 const AT: IndexRef = IndexRef { job: JobId(1), task: TaskNo(0), index: 0 };
 const MINUTE: u64 = 60_000;
-const BEFORE: ClusterVersion = ClusterVersion(4);
 
 fn folder() -> TestJob {
     TestJob::new().task(&[]).keep(2).dir()
 }
 
 /// A cluster whose two workers give their tasks different paths.
-fn submitted(job: &TestJob, version: ClusterVersion) -> TestState {
+fn submitted(job: &TestJob) -> TestState {
     let mut test = TestState::with_worker(0);
-    test.apply(Command::SetVersion { version });
     for name in ["w1", "w2"] {
         let mut spec = worker_spec(name, 8, 0);
-        env!("CARGO_PKG_VERSION").clone_into(&mut spec.version);
         spec.labels.insert(PATHS_LABEL.to_owned(), format!("/{name}"));
         let incarnation = Incarnation("a".to_owned());
         test.apply(Command::Register { spec: Box::new(spec), incarnation, held: Vec::new() });
@@ -66,8 +62,8 @@ fn evict(test: &mut TestState, token: u64) {
 }
 
 /// A task whose first attempt has reported these saves, and was evicted.
-fn evicted(job: &TestJob, version: ClusterVersion, saves: impl IntoIterator<Item = Saved>) -> TestState {
-    let mut test = submitted(job, version);
+fn evicted(job: &TestJob, saves: impl IntoIterator<Item = Saved>) -> TestState {
+    let mut test = submitted(job);
     let token = begin(&mut test);
     for saved in saves {
         save(&mut test, token, saved);
@@ -134,15 +130,12 @@ fn with_bearing(step: u64, bearing: Bearing) -> Saved {
 
 #[test]
 fn revision_replaces_the_checkpoint_of_its_step() {
-    for (version, is_taken) in [(CURRENT, true), (BEFORE, false)] {
-        let mut test = submitted(&folder(), version);
-        let token = begin(&mut test);
-        assert!(save(&mut test, token, complete(10)) && save(&mut test, token, complete(20)));
-        assert_eq!(save(&mut test, token, revision(3, stored(20, 2))), is_taken);
-        let expected = if is_taken { (3, 3 * MINUTE) } else { (0, 2 * MINUTE) };
-        assert_eq!((newest(&test).id().revision, newest(&test).worked_ms), expected);
-        assert_eq!(test.kept(AT), [10, 20]);
-    }
+    let mut test = submitted(&folder());
+    let token = begin(&mut test);
+    assert!(save(&mut test, token, complete(10)) && save(&mut test, token, complete(20)));
+    assert!(save(&mut test, token, revision(3, stored(20, 2))));
+    assert_eq!((newest(&test).id().revision, newest(&test).worked_ms), (3, 3 * MINUTE));
+    assert_eq!(test.kept(AT), [10, 20]);
 }
 
 #[test]
@@ -154,7 +147,7 @@ fn revision_is_refused_if_it_is_late_or_could_spoil_the_checkpoint() {
         ("doubtful", revision(3, torn(20))),
         ("after a NaN", revision(3, Saved { mark: turned, ..complete(20) })),
     ] {
-        let mut test = submitted(&folder(), CURRENT);
+        let mut test = submitted(&folder());
         let token = begin(&mut test);
         assert!(save(&mut test, token, complete(10)) && save(&mut test, token, revision(2, complete(20))));
         let before = test.state.checkpoints(AT).to_vec();
@@ -165,7 +158,7 @@ fn revision_is_refused_if_it_is_late_or_could_spoil_the_checkpoint() {
 
 #[test]
 fn revision_of_a_gang_waits_for_the_same_revision_of_all_ranks() {
-    let mut test = submitted(&folder().workers(2, 2), CURRENT);
+    let mut test = submitted(&folder().workers(2, 2));
     let token = test.gang(AT, &[1, 2]).expect("placed");
     for (worker, rank) in [(1, 0), (2, 1)] {
         test.report(worker, Report { token: Token(token), rank, at: AT, kind: ReportKind::Running });
@@ -180,7 +173,7 @@ fn revision_of_a_gang_waits_for_the_same_revision_of_all_ranks() {
 
 #[test]
 fn amendment_changes_only_the_parts_and_the_delay() {
-    let mut test = submitted(&folder(), CURRENT);
+    let mut test = submitted(&folder());
     let token = begin(&mut test);
     save(&mut test, token, complete(10));
     let before = newest(&test);
@@ -195,7 +188,7 @@ fn amendment_changes_only_the_parts_and_the_delay() {
 fn amendment_of_the_resumed_checkpoint_is_no_progress() {
     let saves = [complete(10), revision(4, complete(20))];
     for (outcome, cause, resumes) in [(1, Cause::Exit(1), 10), (EXIT_SAVED, Cause::Exit(EXIT_SAVED), 20)] {
-        let mut test = evicted(&folder().retry(2, 0), CURRENT, saves.clone());
+        let mut test = evicted(&folder().retry(2, 0), saves.clone());
         let before = newest(&test);
         let token = begin(&mut test);
         assert!(!save(&mut test, token, revision(1, complete(20))), "new work needs a new step");
@@ -213,9 +206,7 @@ fn amendment_of_the_resumed_checkpoint_is_no_progress() {
 #[test]
 fn doubtful_checkpoints_stay_besides_the_complete_ones_and_are_not_resumed() {
     let saves = [complete(10), complete(20), torn(21), torn(22), torn(23)];
-    let test = evicted(&folder(), BEFORE, saves.clone());
-    assert_eq!((test.kept(AT), next(&test)), (vec![22, 23], Some(23)));
-    let mut test = evicted(&folder(), CURRENT, saves);
+    let mut test = evicted(&folder(), saves);
     assert_eq!((test.kept(AT), next(&test)), (vec![10, 20, 22, 23], Some(20)));
     let token = begin(&mut test);
     assert!(save(&mut test, token, complete(21)));
@@ -230,7 +221,7 @@ fn doubtful_checkpoint_is_saved_work_only_without_a_complete_one() {
     for (earlier, cause, saves) in
         [(vec![complete(10)], Cause::Exit(EXIT_SAVED), 0), (vec![], Cause::Saved, 1)]
     {
-        let mut test = evicted(&folder(), CURRENT, earlier);
+        let mut test = evicted(&folder(), earlier);
         let token = begin(&mut test);
         save(&mut test, token, torn(15));
         assert_eq!(test.state.timesheet(attempt(&test, token)).map(|sheet| sheet.saves), Some(saves));
@@ -240,7 +231,7 @@ fn doubtful_checkpoint_is_saved_work_only_without_a_complete_one() {
 
 #[test]
 fn doubtful_checkpoints_that_fail_lead_to_an_empty_folder_without_a_charge() {
-    let mut test = evicted(&folder().retry(1, 0), CURRENT, [torn(1), torn(2)]);
+    let mut test = evicted(&folder().retry(1, 0), [torn(1), torn(2)]);
     // Other paths do not excuse them.
     assert_eq!([fail_on(&mut test, 2, Bearing::default()), fail(&mut test)], [Some(2), Some(1)]);
     assert_eq!((test.index_state(AT), next(&test)), (IndexState::Pending, None));
@@ -251,7 +242,7 @@ fn doubtful_checkpoints_that_fail_lead_to_an_empty_folder_without_a_charge() {
 
 #[test]
 fn logs_alone_are_restored_but_are_no_save() {
-    let mut test = evicted(&folder().retry(2, 0), CURRENT, [logs(7), logs(8)]);
+    let mut test = evicted(&folder().retry(2, 0), [logs(7), logs(8)]);
     let token = begin(&mut test);
     let progress = &attempt(&test, token).progress;
     assert_eq!((test.kept(AT), progress.restored(), progress.resumed), (vec![8], Some(8), None));
@@ -265,7 +256,7 @@ fn logs_alone_are_restored_but_are_no_save() {
 
 #[test]
 fn logs_that_break_the_program_are_left_out_once() {
-    let mut test = evicted(&folder().retry(2, 0), CURRENT, [logs(0)]);
+    let mut test = evicted(&folder().retry(2, 0), [logs(0)]);
     assert_eq!([(); 3].map(|()| fail(&mut test)), [Some(0), None, Some(0)]);
     assert_eq!((test.index_state(AT), warnings(&test)), (IndexState::Failed, vec![]));
 }
@@ -276,33 +267,30 @@ fn fallback_follows_only_a_failure_without_new_steps() {
         steps: Some(MetricSteps { metric: 1, second, seen, reached }),
         ..Bearing::default()
     };
-    for (version, bearing, resumes) in [
-        (CURRENT, steps(62, 80, 80), 60),
-        (BEFORE, steps(62, 80, 80), 40),
+    for (bearing, resumes) in [
+        (steps(62, 80, 80), 60),
         // It has only repeated its history.
-        (CURRENT, Bearing { is_opened: true, ..steps(2, 60, 60) }, 40),
+        (Bearing { is_opened: true, ..steps(2, 60, 60) }, 40),
     ] {
         let saves = [complete(40), with_bearing(60, steps(2, 5, 60))];
-        let mut test = evicted(&folder().retry(3, 0), version, saves);
+        let mut test = evicted(&folder().retry(3, 0), saves);
         fail_on(&mut test, 1, bearing);
-        assert_eq!(next(&test), Some(resumes), "{version} {bearing:?}");
+        assert_eq!(next(&test), Some(resumes), "{bearing:?}");
     }
 }
 
 #[test]
 fn fallback_does_not_follow_a_failure_under_other_paths() {
-    for (version, worker, attempts, resumes) in
-        [(CURRENT, 2, 3, 60), (CURRENT, 2, 1, 30), (CURRENT, 1, 3, 30), (BEFORE, 2, 3, 30)]
-    {
-        let mut test = evicted(&folder().retry(attempts, 0), version, [complete(30), complete(60)]);
+    for (worker, attempts, resumes) in [(2, 3, 60), (2, 1, 30), (1, 3, 30)] {
+        let mut test = evicted(&folder().retry(attempts, 0), [complete(30), complete(60)]);
         fail_on(&mut test, worker, Bearing::default());
-        assert_eq!(next(&test), Some(resumes), "{version} {worker}");
+        assert_eq!(next(&test), Some(resumes), "{worker}");
     }
 }
 
 #[test]
 fn skipped_checkpoint_stays_until_the_run_is_far_past_it() {
-    let mut test = evicted(&folder(), CURRENT, [complete(40), complete(60)]);
+    let mut test = evicted(&folder(), [complete(40), complete(60)]);
     fail(&mut test);
     let token = begin(&mut test);
     for (step, kept) in
@@ -315,7 +303,7 @@ fn skipped_checkpoint_stays_until_the_run_is_far_past_it() {
 
 #[test]
 fn skipped_checkpoint_is_not_replaced_by_a_doubtful_one_of_its_step() {
-    let mut test = evicted(&folder(), CURRENT, [complete(40), complete(60)]);
+    let mut test = evicted(&folder(), [complete(40), complete(60)]);
     fail(&mut test);
     let token = begin(&mut test);
     assert!(save(&mut test, token, complete(50)) && save(&mut test, token, torn(60)));
@@ -335,7 +323,7 @@ fn folder_has_started_over_only_if_no_save_was_read() {
         (Bearing { is_opened: true, ..named(10) }, false),
         (Bearing { is_unopened: true, ..Bearing::default() }, true),
     ] {
-        let mut test = evicted(&folder(), CURRENT, [with_bearing(900, named(900))]);
+        let mut test = evicted(&folder(), [with_bearing(900, named(900))]);
         let token = begin(&mut test);
         for step in 901..=903 {
             save(&mut test, token, with_bearing(step, bearing));
@@ -352,19 +340,17 @@ fn folder_has_started_over_only_if_no_save_was_read() {
 #[test]
 fn open_of_a_restored_save_is_news_once() {
     let news = ResumeNews { bearing: Bearing { is_opened: true, ..Bearing::default() }, missing_best: None };
-    for (version, is_news) in [(CURRENT, true), (BEFORE, false)] {
-        let mut test = evicted(&folder(), version, [complete(10)]);
-        let token = begin(&mut test);
-        assert_eq!(test.state.lacks_resume_news(attempt(&test, token), &news), is_news);
-        test.apply(Command::NoteResume { token: Token(token), news: Box::new(news.clone()) });
-        assert!(!test.state.lacks_resume_news(attempt(&test, token), &news));
-        assert_eq!(attempt(&test, token).verdicts.has_opened_save(), is_news);
-    }
+    let mut test = evicted(&folder(), [complete(10)]);
+    let token = begin(&mut test);
+    assert!(test.state.lacks_resume_news(attempt(&test, token), &news));
+    test.apply(Command::NoteResume { token: Token(token), news: Box::new(news.clone()) });
+    assert!(!test.state.lacks_resume_news(attempt(&test, token), &news));
+    assert!(attempt(&test, token).verdicts.has_opened_save());
 }
 
 /// An attempt whose program has ended after a cancel.
-fn cancelled(version: ClusterVersion) -> (TestState, u64) {
-    let mut test = submitted(&folder(), version);
+fn cancelled() -> (TestState, u64) {
+    let mut test = submitted(&folder());
     let token = begin(&mut test);
     let request = test.request();
     test.apply(Command::Cancel { request, target: whole(1) });
@@ -374,17 +360,15 @@ fn cancelled(version: ClusterVersion) -> (TestState, u64) {
 
 #[test]
 fn cancel_stores_the_last_save_without_strict() {
-    for (version, kept) in [(CURRENT, vec![10]), (BEFORE, vec![])] {
-        let (mut test, token) = cancelled(version);
-        save(&mut test, token, complete(10));
-        test.end(token, AT, Outcome::Exit(0));
-        assert_eq!((test.job_state(1), test.kept(AT)), ("cancelled", kept));
-    }
+    let (mut test, token) = cancelled();
+    save(&mut test, token, complete(10));
+    test.end(token, AT, Outcome::Exit(0));
+    assert_eq!((test.job_state(1), test.kept(AT)), ("cancelled", vec![10]));
 }
 
 #[test]
 fn rerun_during_the_last_upload_of_a_cancelled_attempt_finds_its_save() {
-    let (mut test, token) = cancelled(CURRENT);
+    let (mut test, token) = cancelled();
     let request = test.request();
     test.apply(Command::Rerun { request, target: whole(1) });
     assert!(save(&mut test, token, complete(10)));
@@ -394,22 +378,20 @@ fn rerun_during_the_last_upload_of_a_cancelled_attempt_finds_its_save() {
 
 #[test]
 fn storing_after_the_end_of_the_program_is_no_saved_work() {
-    for (version, minutes) in [(CURRENT, 2), (BEFORE, 3)] {
-        let mut test = submitted(&folder(), version);
-        let token = begin(&mut test);
-        test.tick += 2 * MINUTE;
-        test.report(1, Report { token: Token(token), rank: 0, at: AT, kind: ReportKind::Storing });
-        assert!(save(&mut test, token, complete(10)));
-        let sheet = test.state.timesheet(attempt(&test, token)).expect("a training");
-        assert_eq!((newest(&test).worked_ms, sheet.saved_ms), (minutes * MINUTE, minutes * MINUTE));
-    }
+    let mut test = submitted(&folder());
+    let token = begin(&mut test);
+    test.tick += 2 * MINUTE;
+    test.report(1, Report { token: Token(token), rank: 0, at: AT, kind: ReportKind::Storing });
+    assert!(save(&mut test, token, complete(10)));
+    let sheet = test.state.timesheet(attempt(&test, token)).expect("a training");
+    assert_eq!((newest(&test).worked_ms, sheet.saved_ms), (2 * MINUTE, 2 * MINUTE));
 }
 
 #[test]
 fn doubtful_files_do_not_rotate_the_last_exact_checkpoint_away() {
     let grade = Grade { doubtful_files: vec!["b.h5".to_owned()], ..Grade::default() };
     let busy = |step| Saved { grade: grade.clone(), ..complete(step) };
-    let mut test = evicted(&folder(), CURRENT, [complete(5), complete(10), busy(20), busy(30), busy(40)]);
+    let mut test = evicted(&folder(), [complete(5), complete(10), busy(20), busy(30), busy(40)]);
     assert_eq!((test.kept(AT), next(&test)), (vec![10, 30, 40], Some(40)));
     let token = begin(&mut test);
     save(&mut test, token, complete(50));

@@ -2,7 +2,6 @@
 
 use crate::test_state::{TestJob, TestState, at, whole};
 use muster_model::command::{Command, Placement, Report, ReportKind, Target};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{IndexRef, JobId, TaskNo, WorkerId};
 use muster_model::jobs::attempt::{Cause, Outcome, StopReason};
 use muster_model::jobs::job::IndexState::{self, Cancelled, Failed, Live, Pending, Skipped, Succeeded};
@@ -29,7 +28,6 @@ fn indices() -> [IndexRef; 3] {
 
 fn submitted(job: &TestJob) -> TestState {
     let mut test = TestState::with_worker(0);
-    test.apply(Command::SetVersion { version: CURRENT });
     test.submit(job);
     test
 }

@@ -49,7 +49,6 @@ impl State {
 mod tests {
     use crate::test_state::{TestJob, TestState, at, stored};
     use muster_model::command::{Command, Placement};
-    use muster_model::compat::version::CURRENT;
     use muster_model::cost::accounting::Class;
     use muster_model::ids::{JobId, WorkerId};
     use muster_model::jobs::attempt::Outcome;
@@ -59,7 +58,6 @@ mod tests {
     fn group_loses_the_work_of_a_replica_only_with_the_last_one() {
         for (saves, expected) in [(false, 120), (true, 0)] {
             let mut test = TestState::with_worker(2);
-            test.apply(Command::SetVersion { version: CURRENT });
             test.submit(&TestJob::new().task(&[]).gpus(1).array(2, None).retry(5, 0).group(&[0], None, &[0]));
             let place = |i: u16| Placement::single(at(1, 0, i.into()), Seat::whole(WorkerId(1), &[i]));
             test.apply(Command::ApplyPlan { placements: vec![place(0), place(1)] });

@@ -2,7 +2,6 @@
 
 use crate::test_state::{TestJob, TestState, at, stored, whole};
 use muster_model::command::Command;
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{IndexRef, JobId, Token, WorkerId};
 use muster_model::jobs::attempt::{Cause, Outcome, StopReason};
 use muster_model::jobs::placement::Seat;
@@ -35,7 +34,6 @@ impl Scene {
     fn new(job: &TestJob) -> Self {
         let mut test = TestState::with_worker(4);
         test.register("w2", 2, "a", &[]);
-        test.apply(Command::SetVersion { version: CURRENT });
         test.submit(job);
         test.submit(&TestJob::new().task(&[]).gpus(4));
         let mut scene = Self { test, token: 0 };

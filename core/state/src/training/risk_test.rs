@@ -2,7 +2,6 @@
 
 use crate::test_state::{TestJob, TestState, stored};
 use muster_model::command::Command;
-use muster_model::compat::version::{CURRENT, ClusterVersion};
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::attempt::{Attempt, Outcome, StopReason};
 use muster_model::jobs::checkpoint::Saved;
@@ -20,9 +19,8 @@ struct Scene {
 }
 
 impl Scene {
-    fn new(version: ClusterVersion) -> Self {
+    fn new() -> Self {
         let mut test = TestState::with_worker(1);
-        test.apply(Command::SetVersion { version });
         test.submit(&TestJob::new().task(&[]).keep(2).dir());
         let mut scene = Self { test, token: 0 };
         scene.begin();
@@ -90,7 +88,7 @@ fn amendment(step: u64, revision: u32, amends_work: bool) -> Saved {
 
 #[test]
 fn at_risk_counts_from_the_save_that_a_resume_would_take() {
-    let mut scene = Scene::new(CURRENT);
+    let mut scene = Scene::new();
     for (what, saved, seconds) in [
         ("the only one, although doubtful", doubtful(1), 0),
         ("from the save, not its upload", complete(2, 20_000), 20),
@@ -114,7 +112,7 @@ fn at_risk_counts_from_the_save_that_a_resume_would_take() {
 
 #[test]
 fn at_risk_goes_on_counting_after_commits_of_side_files() {
-    let mut scene = Scene::new(CURRENT);
+    let mut scene = Scene::new();
     scene.save(complete(1, 0));
     for step in 2..=4 {
         let mut side = complete(step, 0);
@@ -129,7 +127,7 @@ fn at_risk_goes_on_counting_after_commits_of_side_files() {
 
 #[test]
 fn risk_warning_has_one_event_and_lasts_until_a_complete_checkpoint_advances() {
-    let mut scene = Scene::new(CURRENT);
+    let mut scene = Scene::new();
     assert_eq!(scene.warn(MINUTE, 0, RiskCause::Unknown), 1);
     assert_eq!(scene.warn(MINUTE, 0, RiskCause::Unknown), 0);
     scene.save(doubtful(1));
@@ -146,7 +144,7 @@ fn risk_warning_has_one_event_and_lasts_until_a_complete_checkpoint_advances() {
 
 #[test]
 fn risk_warning_of_a_gang_is_a_failure_or_else_that_of_the_lowest_rank() {
-    let mut scene = Scene::new(CURRENT);
+    let mut scene = Scene::new();
     let denied = RiskCause::CommitFailed("denied".to_owned());
     for (ms, rank, cause, expected) in [
         (MINUTE, 1, RiskCause::Unknown, RiskCause::Unknown),
@@ -159,14 +157,4 @@ fn risk_warning_of_a_gang_is_a_failure_or_else_that_of_the_lowest_rank() {
         scene.warn(ms, rank, cause);
         assert_eq!(scene.cause(), Some(expected));
     }
-}
-
-#[test]
-fn risk_is_not_recorded_while_a_member_could_not_read_it() {
-    let mut scene = Scene::new(ClusterVersion(5));
-    scene.save(complete(1, 0));
-    scene.save(amendment(1, 1, true));
-    assert_eq!(scene.warn(MINUTE, 0, RiskCause::Unknown), 0);
-    assert_eq!(scene.attempt().progress.risk, None);
-    assert_eq!(scene.at_risk(), Some(120));
 }

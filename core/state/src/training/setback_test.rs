@@ -2,7 +2,6 @@
 
 use crate::test_state::{TestJob, TestState, stored};
 use muster_model::command::{Command, Report, ReportKind};
-use muster_model::compat::version::{CURRENT, ClusterVersion};
 use muster_model::cost::accounting::Class;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::{Outcome, StopReason};
@@ -22,9 +21,8 @@ fn watched() -> TestJob {
     TestJob::new().task(&[]).keep(2).watch()
 }
 
-fn submitted(job: &TestJob, version: ClusterVersion) -> TestState {
+fn submitted(job: &TestJob) -> TestState {
     let mut test = TestState::with_worker(0);
-    test.apply(Command::SetVersion { version });
     test.register("w2", 0, "a", &[]);
     test.submit(job);
     test
@@ -62,8 +60,8 @@ fn save(test: &mut TestState, token: u64, names: &[u64]) {
 }
 
 /// A task that has saved steps 800 and 900, and was evicted.
-fn evicted(job: &TestJob, version: ClusterVersion) -> TestState {
-    let mut test = submitted(job, version);
+fn evicted(job: &TestJob) -> TestState {
+    let mut test = submitted(job);
     let token = begin(&mut test);
     save(&mut test, token, &[800, 900]);
     evict(&mut test, token);
@@ -80,7 +78,7 @@ fn worked_minutes(test: &TestState) -> u64 {
 
 #[test]
 fn steps_that_go_back_lose_the_earlier_work_and_keep_the_furthest_checkpoint() {
-    let mut test = evicted(&watched(), CURRENT);
+    let mut test = evicted(&watched());
     let token = begin(&mut test);
     save(&mut test, token, &[10, 20, 30]);
     assert_eq!((warnings(&test), test.kept(AT)), (vec![CauseKind::StartedOver], vec![900, 902, 903]));
@@ -93,20 +91,16 @@ fn steps_that_go_back_lose_the_earlier_work_and_keep_the_furthest_checkpoint() {
 }
 
 #[test]
-fn steps_that_go_on_and_older_clusters_have_no_setback() {
-    for (version, names, kept) in
-        [(CURRENT, [910, 920], [910, 920]), (ClusterVersion(3), [10, 20], [901, 902])]
-    {
-        let mut test = evicted(&watched(), version);
-        let token = begin(&mut test);
-        save(&mut test, token, &names);
-        assert_eq!((warnings(&test), test.kept(AT), worked_minutes(&test)), (vec![], kept.to_vec(), 4));
-    }
+fn steps_that_go_on_are_no_setback() {
+    let mut test = evicted(&watched());
+    let token = begin(&mut test);
+    save(&mut test, token, &[910, 920]);
+    assert_eq!((warnings(&test), test.kept(AT), worked_minutes(&test)), (vec![], vec![910, 920], 4));
 }
 
 #[test]
 fn metrics_that_go_back_are_a_setback_without_a_save() {
-    let mut test = evicted(&watched(), CURRENT);
+    let mut test = evicted(&watched());
     let token = Token(begin(&mut test));
     let steps = Some(MetricSteps { metric: 1, second: 800, seen: 810, reached: 810 });
     let news =
@@ -130,29 +124,31 @@ fn fail(test: &mut TestState) -> Option<u64> {
 }
 
 #[test]
-fn start_from_the_beginning_sets_the_furthest_checkpoint_aside() {
-    let mut test = evicted(&watched().retry(2, 0), ClusterVersion(4));
+fn start_from_the_beginning_sets_the_skipped_checkpoints_aside() {
+    let mut test = evicted(&watched().retry(2, 0));
     assert_eq!([fail(&mut test), fail(&mut test)], [Some(900), Some(800)]);
     let token = begin(&mut test);
     save(&mut test, token, &[10, 20, 30]);
-    assert_eq!((warnings(&test), test.kept(AT)), (vec![CauseKind::StartedOver], vec![900, 20, 30]));
+    assert_eq!((warnings(&test), test.kept(AT)), (vec![CauseKind::StartedOver], vec![800, 900, 20, 30]));
     evict(&mut test, token);
     assert_eq!([fail(&mut test), fail(&mut test)], [Some(30), Some(20)]);
     let token = begin(&mut test);
     save(&mut test, token, &[899, 900]);
-    assert_eq!(test.kept(AT), [899, 900], "the new run has reached it");
+    let kept = test.kept(AT);
+    let set_aside = kept.strip_suffix(&[899, 900]).expect("the new saves come last");
+    assert!(!set_aside.contains(&900), "the new run has reached it: {kept:?}");
 }
 
 #[test]
 fn start_from_the_beginning_that_fails_too_is_no_setback() {
-    let mut test = evicted(&watched().retry(2, 0), CURRENT);
+    let mut test = evicted(&watched().retry(2, 0));
     assert_eq!([(); 3].map(|()| fail(&mut test)), [Some(900), Some(800), None]);
     assert_eq!((warnings(&test), test.kept(AT)), (vec![], vec![800, 900]));
 }
 
 #[test]
 fn task_with_a_folder_stops_if_all_its_checkpoints_fail() {
-    let mut test = evicted(&TestJob::new().task(&[]).keep(2).dir(), CURRENT);
+    let mut test = evicted(&TestJob::new().task(&[]).keep(2).dir());
     assert_eq!([fail(&mut test), fail(&mut test)], [Some(900), Some(800)]);
     assert_eq!((test.index_state(AT), test.kept(AT)), (IndexState::Failed, vec![800, 900]));
 }
@@ -161,7 +157,7 @@ fn task_with_a_folder_stops_if_all_its_checkpoints_fail() {
 fn failed_load_is_no_evidence_against_a_worker() {
     let trained = Bearing { steps: Some(MetricSteps::default()), ..Bearing::default() };
     for (bearing, points) in [(Bearing::default(), 0), (trained, 10)] {
-        let mut test = evicted(&watched().retry(2, 0), CURRENT);
+        let mut test = evicted(&watched().retry(2, 0));
         let token = Token(begin(&mut test));
         let remnants = vec![Remnant::Resume(Box::new(ResumeNews { bearing, missing_best: None }))];
         let kind =
@@ -176,7 +172,7 @@ fn failed_load_is_no_evidence_against_a_worker() {
 
 #[test]
 fn three_evictions_without_a_new_checkpoint_are_a_warning() {
-    let mut test = submitted(&watched(), CURRENT);
+    let mut test = submitted(&watched());
     for saves in [&[][..], &[], &[10], &[], &[], &[]] {
         assert_eq!(warnings(&test), []);
         let token = begin(&mut test);
@@ -189,7 +185,6 @@ fn three_evictions_without_a_new_checkpoint_are_a_warning() {
 /// A task on one GPU.
 fn on_a_gpu() -> TestState {
     let mut test = TestState::with_worker(1);
-    test.apply(Command::SetVersion { version: CURRENT });
     test.submit(&watched().gpus(1));
     test
 }
@@ -248,7 +243,7 @@ fn ledger_waits_until_an_attempt_that_started_over_saves_or_succeeds() {
 fn output_that_was_begun_at_a_save_is_a_warning_after_a_lost_worker() {
     for (begun_outputs, expected) in [(0b101, vec!["a.csv", "c.csv"]), (0, vec![])] {
         let job = TestJob::new().task(&[]).dir().outputs(&["a.csv", "b.pt", "c.csv"]);
-        let mut test = submitted(&job, CURRENT);
+        let mut test = submitted(&job);
         let token = begin(&mut test);
         let mark = Mark { begun_outputs, ..Mark::default() };
         assert!(test.save(1, token, 0, AT, Saved { mark, ..stored(1, 1) }));

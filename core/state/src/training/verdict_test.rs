@@ -3,7 +3,6 @@
 use crate::History;
 use crate::test_state::{TestJob, TestState, at};
 use muster_model::command::{Command, Placement, Report, ReportKind};
-use muster_model::compat::version::{CURRENT, ClusterVersion};
 use muster_model::ids::{IndexRef, JobId, Token, WorkerId};
 use muster_model::jobs::attempt::{Cause, Outcome, StopReason};
 use muster_model::jobs::cause_kind::CauseKind;
@@ -33,17 +32,16 @@ fn pair(attempts: u32, is_strict: bool) -> TestJob {
     strict(job.task(&[])).group(&[0, 1], Some(1), &[])
 }
 
-fn placed(job: &TestJob, version: ClusterVersion) -> TestState {
+fn placed(job: &TestJob) -> TestState {
     let mut test = TestState::with_worker(0);
-    test.apply(Command::SetVersion { version });
     test.submit(job);
     let placements = [server(), trainer()].map(|at| Placement::single(at, Seat::whole(WorkerId(1), &[])));
     test.apply(Command::ApplyPlan { placements: placements.to_vec() });
     test
 }
 
-fn running(job: &TestJob, version: ClusterVersion) -> TestState {
-    let mut test = placed(job, version);
+fn running(job: &TestJob) -> TestState {
+    let mut test = placed(job);
     for at in [server(), trainer()] {
         let token = token_of(&test, at);
         test.start(1, token.0, at);
@@ -79,7 +77,7 @@ fn warnings(test: &TestState) -> Vec<CauseKind> {
 
 #[test]
 fn group_charges_the_stopped_task_whose_error_came_first() {
-    let mut test = running(&pair(3, false), CURRENT);
+    let mut test = running(&pair(3, false));
     let victim = end(&mut test, trainer(), Outcome::Exit(1), LostPeer, 0);
     let culprit = end(&mut test, server(), STOPPED, ErrorThenStopped, 300);
     assert_eq!(culprit.cause, Cause::Exit(1));
@@ -89,15 +87,13 @@ fn group_charges_the_stopped_task_whose_error_came_first() {
 }
 
 #[test]
-fn group_does_not_charge_a_handled_error_or_in_an_older_cluster() {
-    for (version, age_ms) in [(CURRENT, 50_000), (ClusterVersion(4), 300)] {
-        let mut test = running(&pair(3, false), version);
-        end(&mut test, trainer(), Outcome::Exit(1), LostPeer, 0);
-        let stopped = end(&mut test, server(), STOPPED, ErrorThenStopped, age_ms);
-        assert_eq!(stopped.cause, Cause::Evicted(StopReason::Group));
-        assert_eq!(stopped.verdicts.end.is_some(), version == CURRENT);
-        assert_eq!((states(&test), charged(&test)), ([Cancelled, Failed], [0, 1]));
-    }
+fn group_does_not_charge_a_handled_error() {
+    let mut test = running(&pair(3, false));
+    end(&mut test, trainer(), Outcome::Exit(1), LostPeer, 0);
+    let stopped = end(&mut test, server(), STOPPED, ErrorThenStopped, 50_000);
+    assert_eq!(stopped.cause, Cause::Evicted(StopReason::Group));
+    assert!(stopped.verdicts.end.is_some());
+    assert_eq!((states(&test), charged(&test)), ([Cancelled, Failed], [0, 1]));
 }
 
 #[test]
@@ -121,7 +117,7 @@ fn group_charges_a_doubtful_error_only_if_that_fails_no_job() {
         ("an error kills no peer", [2, 1], ErrorThenStopped, 300, Killed, [Cancelled, Failed], [0, 1]),
     ] {
         let job = TestJob::new().task(&[]).retry(attempts[0], 0).task(&[]).retry(attempts[1], 0);
-        let mut test = running(&job.group(&[0, 1], Some(1), &[]), CURRENT);
+        let mut test = running(&job.group(&[0, 1], Some(1), &[]));
         end(&mut test, trainer(), Outcome::Exit(1), crash, 0);
         end(&mut test, server(), STOPPED, error, age_ms);
         assert_eq!((states(&test), charged(&test)), (expected, charges), "{why}");
@@ -136,7 +132,7 @@ fn group_crash_of_a_server_excuses_its_replaced_client() {
     {
         for is_replaced in [false, true] {
             let job = TestJob::new().task(&[]).retry(3, 0).task(&[]).retry(3, 0);
-            let mut test = running(&job.group(&[0, 1], Some(1), &[1]), CURRENT);
+            let mut test = running(&job.group(&[0, 1], Some(1), &[1]));
             let victim = end(&mut test, trainer(), Outcome::Exit(1), crash, 0);
             test.tick += later_ms;
             if is_replaced {
@@ -161,7 +157,7 @@ fn group_success_after_a_lost_worker_is_that_loss_or_a_warning() {
         (true, 9_000, [Succeeded; 2], true),
         (true, 30_000, [Succeeded; 2], false),
     ] {
-        let mut test = running(&pair(1, is_strict), CURRENT);
+        let mut test = running(&pair(1, is_strict));
         let token = token_of(&test, server());
         test.end(token.0, server(), Outcome::Fenced);
         end(&mut test, trainer(), Outcome::Exit(0), Left, late_ms);
@@ -174,7 +170,7 @@ fn group_success_after_a_lost_worker_is_that_loss_or_a_warning() {
 fn group_restart_after_crashes_alone_uses_one_retry() {
     let kinds = [Error, LostPeer, Exited, Killed];
     for (first, second) in kinds.into_iter().flat_map(|first| kinds.map(|second| (first, second))) {
-        let mut test = running(&pair(3, false), CURRENT);
+        let mut test = running(&pair(3, false));
         end(&mut test, server(), Outcome::Exit(1), first, 0);
         end(&mut test, trainer(), Outcome::Exit(1), second, 500);
         assert_eq!(charged(&test).iter().sum::<u32>(), 1, "{first:?}, {second:?}");
@@ -197,7 +193,7 @@ fn group_success_after_a_crash_is_that_crash_or_a_warning() {
         // The order of the kill and the exit is not known.
         (3, true, Killed, 450, [Succeeded; 2], true),
     ] {
-        let mut test = running(&pair(attempts, is_strict), CURRENT);
+        let mut test = running(&pair(attempts, is_strict));
         end(&mut test, trainer(), Outcome::Exit(0), Left, 500);
         end(&mut test, server(), STOPPED, error, age_ms);
         assert_eq!(states(&test), expected, "{error:?}, {age_ms}");
@@ -208,7 +204,7 @@ fn group_success_after_a_crash_is_that_crash_or_a_warning() {
 #[test]
 fn group_success_is_compared_by_its_exit_and_not_by_its_report() {
     for (exit_age_ms, expected) in [(0, [Pending; 2]), (30_000, [Succeeded; 2])] {
-        let mut test = running(&pair(3, true), CURRENT);
+        let mut test = running(&pair(3, true));
         end(&mut test, server(), Outcome::Exit(1), Error, 1_000);
         end(&mut test, trainer(), Outcome::Exit(0), Left, exit_age_ms);
         assert_eq!(states(&test), expected);
@@ -218,9 +214,9 @@ fn group_success_is_compared_by_its_exit_and_not_by_its_report() {
 #[test]
 fn group_outage_frees_all_only_before_the_start() {
     let job = TestJob::new().task(&[]).task(&[]).group(&[0, 1], Some(1), &[0]);
-    let why = CauseKind::Input.because("503").during_outage("hub:80", None).under(CURRENT.rules());
+    let why = CauseKind::Input.because("503").during_outage("hub:80", None).reported();
     for (has_started, expected) in [(false, Some(StopReason::Group)), (true, None)] {
-        let mut test = placed(&job, CURRENT);
+        let mut test = placed(&job);
         let token = token_of(&test, trainer());
         if has_started {
             test.start(1, token.0, trainer());
@@ -237,7 +233,6 @@ fn group_outage_frees_all_only_before_the_start() {
 fn gang_verdict_names_the_rank_on_the_drained_worker() {
     let mut test = TestState::with_worker(0);
     test.register("w2", 0, "a", &[]);
-    test.apply(Command::SetVersion { version: CURRENT });
     let index = at(test.submit(&TestJob::new().task(&[]).workers(2, 2)), 0, 0);
     let token = test.gang(index, &[1, 2]).expect("placed");
     let request = test.request();

@@ -1,10 +1,9 @@
-//! Tests of the circuit breakers of workers: which failures count, in both cluster versions.
+//! Tests of the circuit breakers of workers: which failures count.
 //!
 //! A defective worker fails everything, while a flaky program also fails elsewhere or works later.
 
 use crate::test_state::{TestJob, TestState, at};
 use muster_model::command::{Command, Report, ReportKind};
-use muster_model::compat::version::{CURRENT, ClusterVersion, FIRST};
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::BadOutput;
@@ -16,10 +15,9 @@ use muster_model::workers::breaker::{BreakerKey, FAST_MS, Gate, OPEN_FIRST_MS, T
 
 const NAMES: [&str; 10] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
 
-/// A cluster of this version with the workers 1 to `workers`.
-fn cluster(version: ClusterVersion, workers: u64) -> TestState {
+/// A cluster with the workers 1 to `workers`.
+fn cluster(workers: u64) -> TestState {
     let mut test = TestState::new();
-    test.apply(Command::SetVersion { version });
     for n in 1..=workers {
         test.register(&format!("w{n}"), 0, "a", &[]);
     }
@@ -84,7 +82,7 @@ fn breaker_stays_closed_for_the_failures_of_a_user() {
         Outcome::ContractOutput(BadOutput::of_message("out")),
         Outcome::Launch(Unstarted::of_message("program \"pyhton\" not found")),
     ];
-    let mut test = cluster(CURRENT, 2);
+    let mut test = cluster(2);
     for (name, outcome) in NAMES.iter().zip(outcomes.iter().cycle()) {
         run(&mut test, 1, name, outcome.clone());
     }
@@ -92,26 +90,15 @@ fn breaker_stays_closed_for_the_failures_of_a_user() {
 }
 
 #[test]
-fn breaker_opens_for_a_users_failures_in_the_first_cluster_version() {
-    let mut test = cluster(FIRST, 2);
-    for name in &NAMES[..3] {
-        run(&mut test, 1, name, Outcome::Exit(1));
-    }
-    assert_eq!(gate(&test, 1), Gate::Open(Tick(test.tick + OPEN_FIRST_MS)));
-    assert_eq!(undrain(&mut test, 1), Reply::Done);
-    assert!(matches!(gate(&test, 1), Gate::Open(_)));
-}
-
-#[test]
 fn breaker_opens_for_a_worker_that_fails_an_array_which_works_elsewhere() {
-    let mut test = cluster(CURRENT, 2);
+    let mut test = cluster(2);
     fail_only_on_first(&mut test);
     assert_eq!([gate(&test, 1), gate(&test, 2)], [Gate::Open(Tick(test.tick + OPEN_FIRST_MS)), Gate::Closed]);
 }
 
 #[test]
 fn breaker_opens_for_fast_failures_whose_results_are_stored_slowly() {
-    let mut test = cluster(CURRENT, 2);
+    let mut test = cluster(2);
     let job = array(&mut test, "array", 8);
     let fail = |test: &mut TestState, index| {
         let at = at(job, 0, index);
@@ -130,7 +117,7 @@ fn breaker_opens_for_fast_failures_whose_results_are_stored_slowly() {
 
 #[test]
 fn breaker_stays_closed_for_programs_that_work_at_the_third_attempt() {
-    let mut test = cluster(CURRENT, 3);
+    let mut test = cluster(3);
     let jobs = ["a", "b", "c"].map(|name| array(&mut test, name, 8));
     for round in 0..3 {
         for job in jobs {
@@ -151,7 +138,7 @@ fn breaker_stays_closed_for_programs_that_work_at_the_third_attempt() {
 
 #[test]
 fn breaker_of_a_command_stays_closed_while_its_tasks_have_attempts_left() {
-    let mut test = cluster(CURRENT, 3);
+    let mut test = cluster(3);
     let job = test.submit(&TestJob::new().named("flaky").task(&[]).array(8, None).retry(3, 0));
     for round in 0..2 {
         for index in 0..8 {
@@ -172,7 +159,7 @@ fn breaker_of_a_command_stays_closed_while_its_tasks_have_attempts_left() {
 
 #[test]
 fn breaker_of_a_command_opens_for_failed_launches_with_attempts_left() {
-    let mut test = cluster(CURRENT, 3);
+    let mut test = cluster(3);
     let job = array(&mut test, "typo", 6);
     for index in 0..6 {
         assert_eq!(command_gate(&test), Gate::Closed, "{index}");
@@ -184,7 +171,7 @@ fn breaker_of_a_command_opens_for_failed_launches_with_attempts_left() {
 
 #[test]
 fn breaker_opens_for_a_worker_that_fails_many_commands_which_work_elsewhere() {
-    let mut test = cluster(CURRENT, 2);
+    let mut test = cluster(2);
     for (name, gate_before) in NAMES.iter().zip([Gate::Closed; TASKS_MAX + 1]) {
         assert_eq!(gate(&test, 1), gate_before, "{name}");
         let job = array(&mut test, name, 1);
@@ -205,7 +192,7 @@ fn breaker_stays_closed_for_the_image_or_mount_of_one_job() {
         "the mount /data does not exist on this worker",
         "no disk space for image \"x\" on the worker (os error 28)",
     ] {
-        let mut test = cluster(CURRENT, 2);
+        let mut test = cluster(2);
         let job = array(&mut test, "array", 10);
         for index in 0..10 {
             if index == 7 {
@@ -221,7 +208,7 @@ fn breaker_stays_closed_for_the_image_or_mount_of_one_job() {
 #[test]
 fn breaker_opens_for_a_broken_engine_but_not_for_many_missing_images() {
     for (reason, opens) in [(NO_IMAGE, false), (NO_ENGINE, true)] {
-        let mut test = cluster(CURRENT, 2);
+        let mut test = cluster(2);
         for name in &NAMES[..=TASKS_MAX] {
             let job = array(&mut test, name, 2);
             try_index(&mut test, 1, job, 0, Outcome::Launch(Unstarted::of_message(reason)));
@@ -233,7 +220,7 @@ fn breaker_opens_for_a_broken_engine_but_not_for_many_missing_images() {
 
 #[test]
 fn missing_image_fails_an_index_only_if_its_task_runs_nowhere() {
-    let mut test = cluster(CURRENT, 2);
+    let mut test = cluster(2);
     let job = array(&mut test, "array", 2);
     let token = test.place_on(2, at(job, 0, 1), &[]).expect("placed");
     test.start(2, token, at(job, 0, 1));
@@ -251,7 +238,7 @@ fn missing_image_fails_an_index_only_if_its_task_runs_nowhere() {
 
 #[test]
 fn breaker_stays_closed_for_a_program_that_its_user_corrects() {
-    let mut test = cluster(CURRENT, 2);
+    let mut test = cluster(2);
     let broken = array(&mut test, "train", 8);
     for index in 0..8 {
         try_index(&mut test, 1, broken, index, Outcome::Exit(1));
@@ -266,7 +253,7 @@ fn breaker_stays_closed_for_a_program_that_its_user_corrects() {
 
 #[test]
 fn breaker_stays_closed_for_a_program_that_fails_at_random() {
-    let mut test = cluster(CURRENT, 2);
+    let mut test = cluster(2);
     let job = array(&mut test, "random", 32);
     for n in 0..16 {
         // Worker 1 always has bad luck, worker 2 every third time.
@@ -278,7 +265,7 @@ fn breaker_stays_closed_for_a_program_that_fails_at_random() {
 
 #[test]
 fn breaker_stays_closed_after_a_success_on_the_worker() {
-    let mut test = cluster(CURRENT, 2);
+    let mut test = cluster(2);
     for name in &NAMES[..3] {
         run(&mut test, 1, name, Outcome::Exit(1));
     }
@@ -291,7 +278,7 @@ fn breaker_stays_closed_after_a_success_on_the_worker() {
 
 #[test]
 fn breaker_opens_at_once_for_faults_of_the_machine() {
-    let mut test = cluster(CURRENT, 2);
+    let mut test = cluster(2);
     for name in &NAMES[..3] {
         let full = "fork: No space left on device (os error 28)";
         run(&mut test, 1, name, Outcome::Launch(Unstarted::of_message(full)));
@@ -301,7 +288,7 @@ fn breaker_opens_at_once_for_faults_of_the_machine() {
 
 #[test]
 fn breaker_closes_when_the_other_worker_drains() {
-    let mut test = cluster(CURRENT, 2);
+    let mut test = cluster(2);
     fail_only_on_first(&mut test);
     assert!(matches!(gate(&test, 1), Gate::Open(_)));
     let request = test.request();
@@ -313,7 +300,7 @@ fn breaker_closes_when_the_other_worker_drains() {
 
 #[test]
 fn undrain_closes_the_breaker_and_reports_a_change() {
-    let mut test = cluster(CURRENT, 2);
+    let mut test = cluster(2);
     fail_only_on_first(&mut test);
     assert_eq!(undrain(&mut test, 1), Reply::Changed { indices: 1 });
     assert_eq!(gate(&test, 1), Gate::Closed);
@@ -328,7 +315,7 @@ fn keep_running(test: &mut TestState, worker: u64, job: u64, index: u32) {
 
 #[test]
 fn breaker_opens_when_others_have_passed_the_point_of_failure() {
-    let mut test = cluster(CURRENT, 2);
+    let mut test = cluster(2);
     let job = array(&mut test, "long", 100);
     keep_running(&mut test, 2, job, 99);
     // Each failure takes 100 ms, and the attempt on worker 2 has passed that after 1 s.
@@ -342,7 +329,7 @@ fn breaker_opens_when_others_have_passed_the_point_of_failure() {
 
 #[test]
 fn breaker_stays_closed_while_the_worker_runs_others_that_started_with_the_failures() {
-    let mut test = cluster(CURRENT, 2);
+    let mut test = cluster(2);
     let job = array(&mut test, "long", 100);
     keep_running(&mut test, 2, job, 99);
     keep_running(&mut test, 1, job, 98);
@@ -361,7 +348,7 @@ fn breaker_stays_closed_while_the_worker_runs_others_that_started_with_the_failu
 
 #[test]
 fn breaker_opens_for_a_full_disk_under_a_single_array() {
-    let mut test = cluster(CURRENT, 2);
+    let mut test = cluster(2);
     let job = array(&mut test, "array", 10);
     let full = || Outcome::Launch(Unstarted::of_message("fork: No space left on device (os error 28)"));
     for index in 0..8 {

@@ -5,6 +5,7 @@ use crate::{Applied, State};
 use muster_model::command::Command;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::{Cause, Outcome, StopReason};
+use muster_model::jobs::cause_kind::Unstarted;
 use muster_model::jobs::job::IndexState;
 use muster_model::reply::{Rejection, Reply};
 use muster_model::time::Tick;
@@ -47,7 +48,6 @@ fn device_fault_is_in_the_verdict_of_a_gang() {
     use muster_model::training::verdict::Culprit;
     let mut test = TestState::with_worker(1);
     test.register("w2", 1, "a", &[]);
-    test.apply(Command::SetVersion { version: muster_model::compat::version::CURRENT });
     let index = at(test.submit(&TestJob::new().task(&[]).gpus(1).workers(2, 2)), 0, 0);
     let seats = [2, 1].map(|worker| Seat::whole(WorkerId(worker), &[0])).to_vec();
     let token = test.grant(Placement { at: index, seats, port: 20_000 }).expect("placed");
@@ -155,7 +155,6 @@ fn device_recovery_ends_only_probe_quarantines() {
 fn repeated_gpu_faults_are_counted_and_a_limit_makes_them_last() {
     for (policy, expected) in [("", [Some(1); 3]), ("faults_per_day = 3", [Some(1), Some(2), None])] {
         let mut test = TestState::with_worker(1);
-        test.apply(Command::SetVersion { version: muster_model::compat::version::CURRENT });
         let (policy, mut seq) = (XidPolicy::overridden(policy).unwrap(), 0);
         let mut tell = |test: &mut TestState, kind| {
             seq += 1;
@@ -216,12 +215,18 @@ fn device_faults_hold_the_index_after_three_in_a_row() {
 }
 
 /// Runs jobs with these names on a worker, one second apart. All of them fail.
+/// Fails a job with each name by a fault of the machine, which counts without a proof.
 fn fail_there(test: &mut TestState, worker: u64, names: &[&str]) {
+    let full = Unstarted::of_message("fork: No space left on device (os error 28)");
+    end_there(test, worker, names, &Outcome::Launch(full));
+}
+
+fn end_there(test: &mut TestState, worker: u64, names: &[&str], outcome: &Outcome) {
     for name in names {
         test.tick += 1_000;
         let job = test.submit(&TestJob::new().named(name).task(&[]));
         let token = test.place_on(worker, at(job, 0, 0), &[]).expect("placed");
-        test.end_rank(worker, token, 0, at(job, 0, 0), Outcome::Exit(1));
+        test.end_rank(worker, token, 0, at(job, 0, 0), outcome.clone());
     }
 }
 
@@ -266,7 +271,7 @@ fn breaker_probe_doubles_the_wait_or_is_repeated() {
     test.tick += 2 * OPEN_FIRST_MS;
     let job = test.submit(&TestJob::new().task(&[]));
     test.place(at(job, 0, 0), &[]).expect("a probe");
-    test.lose("a");
+    test.lose_for_good(1, "a");
     assert_eq!(gate(&test, 1), Some(Gate::HalfOpen));
 }
 
@@ -290,7 +295,7 @@ fn breaker_opens_for_a_command_on_all_workers() {
     test.register("w2", 0, "a", &[]);
     test.register("w3", 0, "a", &[]);
     for worker in [1, 2, 3] {
-        fail_there(&mut test, worker, &["bad", "bad"]);
+        end_there(&mut test, worker, &["bad", "bad"], &Outcome::Exit(1));
     }
     let bad = test.submit(&TestJob::new().named("bad").task(&[]));
     let good = test.submit(&TestJob::new().named("good").task(&[]));

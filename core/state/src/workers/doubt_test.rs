@@ -3,7 +3,6 @@
 
 use crate::test_state::{TestJob, TestState, stored, whole};
 use muster_model::command::Command;
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::attempt::{EXIT_SAVED, Outcome, StopReason};
 use muster_model::jobs::job::IndexState;
@@ -19,7 +18,6 @@ fn job() -> TestJob {
 /// A task that has committed steps 10, 20 and 30 after it had run for `worked_ms`, and was evicted.
 fn evicted(job: &TestJob, worked_ms: u64) -> TestState {
     let mut test = TestState::with_worker(0);
-    test.apply(Command::SetVersion { version: CURRENT });
     test.submit(job);
     let token = test.place(AT, &[]).expect("placed");
     test.start(1, token, AT);

@@ -3,7 +3,6 @@
 use crate::test_state::{TestJob, TestState, at, worker_spec};
 use muster_format::{Reader, Writer};
 use muster_model::command::Command;
-use muster_model::compat::version::CURRENT;
 use muster_model::fabric::{DomainId, FabricFault, FabricTree, HostPath, UsedDomains};
 use muster_model::ids::Token;
 use muster_model::reply::Reply;
@@ -73,7 +72,6 @@ fn fabric_stores_a_long_host_name_in_a_few_bytes() {
 #[test]
 fn fabric_import_leaves_the_domains_of_an_attempt() {
     let mut test = TestState::new();
-    test.apply(Command::SetVersion { version: CURRENT });
     assert_eq!(import(&mut test, "a/w1 b/w2"), Reply::Changed { indices: 1 });
     assert_eq!(import(&mut test, "a/w1 b/w2"), Reply::Changed { indices: 0 });
     for name in ["w1", "w2", "w3"] {

@@ -1,18 +1,33 @@
 //! Tests of attempts on lost workers: when they end, and when they continue.
 
+use crate::Applied;
 use crate::test_state::{TestJob, TestState, at, worker_spec};
 use muster_model::command::Command;
-use muster_model::compat::version::{CURRENT, ClusterVersion, FIRST};
 use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::jobs::attempt::{Cause, Outcome};
 use muster_model::jobs::job::IndexState;
 use muster_model::reply::{Rejection, Reply};
 use muster_model::workers::worker::{Incarnation, WorkerState};
 
+impl TestState {
+    /// The worker is lost, and stays away beyond the leases of its attempts. Returns the effect of their end.
+    pub(crate) fn lose_for_good(&mut self, worker: u64, incarnation: &str) -> Applied {
+        let incarnation = Incarnation(incarnation.to_owned());
+        self.apply(Command::LoseWorker { worker: WorkerId(worker), incarnation });
+        self.end_all_leases(worker)
+    }
+
+    /// The leases of all attempts on this lost worker are over.
+    pub(crate) fn end_all_leases(&mut self, worker: u64) -> Applied {
+        let worker = WorkerId(worker);
+        let incarnation = self.state.worker(worker).expect("a worker").incarnation.clone();
+        self.apply(Command::EndLeases { worker, incarnation, tokens: self.state.tokens_of(worker) })
+    }
+}
+
 /// A running attempt with this lease on worker 1, which is then lost.
-fn lost(version: ClusterVersion, lease_ms: u64) -> (TestState, IndexRef, u64) {
+fn lost(lease_ms: u64) -> (TestState, IndexRef, u64) {
     let mut test = TestState::with_worker(0);
-    test.apply(Command::SetVersion { version });
     let index = at(test.submit(&TestJob::new().task(&[]).lease(lease_ms)), 0, 0);
     let token = test.place(index, &[]).expect("placed");
     test.start(1, token, index);
@@ -40,7 +55,6 @@ fn reboot(test: &mut TestState, incarnation: &str, ended: &[&str]) -> Reply {
 /// Worker 1 on its first boot, and a job with three indices and long leases.
 fn first_boot() -> (TestState, u64) {
     let mut test = TestState::new();
-    test.apply(Command::SetVersion { version: CURRENT });
     test.register("w1", 0, "boot0-a0", &[]);
     let job = test.submit(&TestJob::new().task(&[]).array(3, None).lease(600_000));
     (test, job)
@@ -48,15 +62,13 @@ fn first_boot() -> (TestState, u64) {
 
 #[test]
 fn lease_of_ten_seconds_ends_with_the_worker() {
-    for (version, lease_ms) in [(CURRENT, 10_000), (FIRST, 600_000)] {
-        let (test, index, _) = lost(version, lease_ms);
-        assert_eq!(test.index_state(index), IndexState::Pending, "{version} {lease_ms}");
-    }
+    let (test, index, _) = lost(10_000);
+    assert_eq!(test.index_state(index), IndexState::Pending);
 }
 
 #[test]
 fn lease_longer_than_that_of_the_worker_lets_the_attempt_continue() {
-    let (mut test, index, token) = lost(CURRENT, 600_000);
+    let (mut test, index, token) = lost(600_000);
     let attempt = test.state.attempt(Token(token)).expect("live");
     assert!(attempt.lease_ms == 600_000 && test.state.is_unreachable(attempt));
     assert_eq!(test.state.used(WorkerId(1)).cpu_milli, 1_000, "it keeps its resources");
@@ -71,7 +83,7 @@ fn lease_longer_than_that_of_the_worker_lets_the_attempt_continue() {
 
 #[test]
 fn lease_end_makes_the_index_pending_again() {
-    let (mut test, index, token) = lost(CURRENT, 600_000);
+    let (mut test, index, token) = lost(600_000);
     assert_eq!(end_lease(&mut test, token), Reply::Changed { indices: 1 });
     assert_eq!((test.state.attempt(Token(token)), test.index_state(index)), (None, IndexState::Pending));
     assert_eq!(test.end(token, index, Outcome::Exit(0)), None, "a late result is fenced");
@@ -79,10 +91,10 @@ fn lease_end_makes_the_index_pending_again() {
 
 #[test]
 fn reboot_ends_attempts_before_their_leases() {
-    let (mut test, index, _) = lost(CURRENT, 600_000);
+    let (mut test, index, _) = lost(600_000);
     reboot(&mut test, "b", &["other"]);
     assert_eq!(test.index_state(index), IndexState::Live, "another machine has rebooted");
-    let (mut test, index, _) = lost(CURRENT, 600_000);
+    let (mut test, index, _) = lost(600_000);
     reboot(&mut test, "b", &["older", "a"]);
     assert_eq!(test.index_state(index), IndexState::Pending);
 }
@@ -152,16 +164,8 @@ fn reboot_keeps_attempts_of_the_current_boot() {
 }
 
 #[test]
-fn reboot_is_not_remembered_in_the_first_cluster_version() {
-    let (mut test, _, _) = lost(FIRST, 10_000);
-    test.register("w1", 0, "b", &[]);
-    test.register("w1", 0, "a", &[]);
-    assert_eq!(test.state.worker(WorkerId(1)).map(|w| w.earlier.clone()), Some(Default::default()));
-}
-
-#[test]
 fn lost_worker_with_running_tasks_is_removed_only_if_its_machine_is_off() {
-    let (mut test, index, _) = lost(CURRENT, 600_000);
+    let (mut test, index, _) = lost(600_000);
     let (worker, request) = (WorkerId(1), test.request());
     let refused = test.apply(Command::Forget { request: Some(request), worker, incarnation: None }).reply;
     let state = WorkerState::Lost.as_str().to_owned();
@@ -196,7 +200,6 @@ fn returned_worker_loses_only_its_attempts_from_before_when_its_machine_was_off(
 #[test]
 fn restored_attempts_keep_their_leases_and_their_loss_does_not_count() {
     let mut test = TestState::with_worker(0);
-    test.apply(Command::SetVersion { version: CURRENT });
     let index = at(test.submit(&TestJob::new().task(&[]).lease(600_000)), 0, 0);
     // Three counted losses would hold the job.
     for _ in 0..4 {

@@ -169,8 +169,7 @@ fn preemption_without_reports_ends_attempts_as_lost() {
     let job = test.submit(&TestJob::new().task(&[]));
     test.place(at(job, 0, 0), &[]).expect("placed");
     report(&mut test, Preemption, Some(10));
-    let incarnation = Incarnation("a".to_owned());
-    let applied = test.apply(Command::LoseWorker { worker: WorkerId(1), incarnation });
+    let applied = test.lose_for_good(1, "a");
     let lost = |e: &Event| matches!(e, Event::AttemptEnded { cause: Cause::Lost, .. });
     assert!(applied.events.iter().any(lost), "{:?}", applied.events);
     assert_eq!(test.index_state(at(job, 0, 0)), Pending);

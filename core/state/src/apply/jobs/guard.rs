@@ -248,30 +248,25 @@ mod tests {
 
     #[test]
     fn nan_that_lasts_is_not_hidden_by_indices_that_have_recovered() {
-        use muster_model::compat::version::{CURRENT, ClusterVersion};
-        for (version, expected) in [(CURRENT, vec![0, 5]), (ClusterVersion(5), vec![0])] {
-            let mut test = TestState::with_worker(0);
-            test.apply(Command::SetVersion { version });
-            test.submit(&TestJob::new().task(&[]).array(6, None));
-            for index in 0..6 {
-                let at = IndexRef { index, ..AT };
-                let token = test.place(at, &[]).expect("placed");
-                let course = if index == 5 { Course::Lasting } else { Course::Recovered };
-                let found = Divergence { metric: "loss".into(), step: Some(3), rank: 0, course };
-                test.apply(Command::NoteDivergence { token: Token(token), found });
-                test.end(token, at, Outcome::Exit(0));
-            }
-            let job = test.state.job(AT.job).expect("there");
-            let named: Vec<u32> = job.distinct_flaws().filter_map(|(one, _)| one.index).collect();
-            assert_eq!(named, expected);
-            assert_eq!(job.success_text(version.rules()).matches("warning").count(), expected.len());
+        let mut test = TestState::with_worker(0);
+        test.submit(&TestJob::new().task(&[]).array(6, None));
+        for index in 0..6 {
+            let at = IndexRef { index, ..AT };
+            let token = test.place(at, &[]).expect("placed");
+            let course = if index == 5 { Course::Lasting } else { Course::Recovered };
+            let found = Divergence { metric: "loss".into(), step: Some(3), rank: 0, course };
+            test.apply(Command::NoteDivergence { token: Token(token), found });
+            test.end(token, at, Outcome::Exit(0));
         }
+        let job = test.state.job(AT.job).expect("there");
+        let named: Vec<u32> = job.distinct_flaws().filter_map(|(one, _)| one.index).collect();
+        assert_eq!(named, [0, 5]);
+        assert_eq!(job.success_text().matches("warning").count(), 2);
     }
 
     #[test]
     fn nan_that_arrives_late_finds_the_last_checkpoint_that_is_known_to_be_good() {
         let mut test = TestState::with_worker(0);
-        test.apply(Command::SetVersion { version: muster_model::compat::version::CURRENT });
         test.submit(&TestJob::new().task(&[]).keep(2).dir());
         let token = test.place(AT, &[]).expect("placed");
         test.start(1, token, AT);
@@ -289,7 +284,6 @@ mod tests {
     #[test]
     fn end_of_an_attempt_keeps_the_newest_checkpoints_and_the_last_good_one() {
         let mut test = TestState::with_worker(0);
-        test.apply(Command::SetVersion { version: muster_model::compat::version::CURRENT });
         test.submit(&TestJob::new().task(&[]).keep(2).dir());
         let token = test.place(AT, &[]).expect("placed");
         test.start(1, token, AT);
@@ -304,7 +298,6 @@ mod tests {
     #[test]
     fn nan_of_a_rank_that_saves_nothing_protects_a_checkpoint() {
         let mut test = TestState::with_worker(0);
-        test.apply(Command::SetVersion { version: muster_model::compat::version::CURRENT });
         test.register("w2", 0, "a", &[]);
         test.submit(&TestJob::new().task(&[]).workers(2, 2).keep(2));
         let token = test.gang(AT, &[1, 2]).expect("placed");

@@ -3,7 +3,6 @@
 use crate::test_state::{TestJob, TestState, at, stored, whole};
 use muster_model::artifacts::task_artifacts::{PinnedInput, TaskArtifacts};
 use muster_model::command::Command;
-use muster_model::compat::version::{CURRENT, ClusterVersion};
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::checkpoint::Saved;
@@ -21,9 +20,8 @@ struct Training {
 }
 
 impl Training {
-    fn start(version: ClusterVersion, job: &TestJob) -> Self {
+    fn start(job: &TestJob) -> Self {
         let mut test = TestState::with_worker(0);
-        test.apply(Command::SetVersion { version });
         test.submit(job);
         let token = test.place(at(1, 0, 0), &[]).expect("placed");
         test.start(1, token, at(1, 0, 0));
@@ -31,7 +29,7 @@ impl Training {
     }
 
     fn keeping_one() -> Self {
-        Self::start(CURRENT, &TestJob::new().task(&[]).keep(1))
+        Self::start(&TestJob::new().task(&[]).keep(1))
     }
 
     fn save(&mut self, steps: std::ops::RangeInclusive<u64>) {
@@ -74,10 +72,8 @@ fn milestones_stay_only_without_a_stated_keep_and_are_never_resumed() {
     let shared = TestJob::new()
         .task(&[])
         .with_common(|it| it.checkpoint.get_or_insert_default().dir = Some("/s".into()));
-    for (version, job, count) in
-        [(CURRENT, &plain, 6), (CURRENT, &stated, 3), (CURRENT, &shared, 3), (ClusterVersion(5), &plain, 3)]
-    {
-        let mut training = Training::start(version, job);
+    for (job, count) in [(&plain, 6), (&stated, 3), (&shared, 3)] {
+        let mut training = Training::start(job);
         training.save(1..=40);
         assert_eq!(training.kept().len(), count, "{:?}", training.kept());
         let kept = training.test.state.checkpoints(at(1, 0, 0));
@@ -90,7 +86,7 @@ fn milestones_stay_only_without_a_stated_keep_and_are_never_resumed() {
 #[test]
 fn milestones_are_the_same_beside_an_early_pin() {
     let [plain, pinned] = [false, true].map(|is_pinned| {
-        let mut training = Training::start(CURRENT, &TestJob::new().task(&[]));
+        let mut training = Training::start(&TestJob::new().task(&[]));
         training.save(1..=1);
         if is_pinned {
             training.change(JobChange::Pin(None));
@@ -105,7 +101,7 @@ fn milestones_are_the_same_beside_an_early_pin() {
 #[test]
 fn milestones_end_with_a_success_a_week_after_a_failure_or_with_a_full_store() {
     let index = vec![at(1, 0, 0)];
-    let mut succeeded = Training::start(CURRENT, &TestJob::new().task(&[]));
+    let mut succeeded = Training::start(&TestJob::new().task(&[]));
     succeeded.save(1..=9);
     assert_eq!(succeeded.test.state.expired_milestones(Tick(u64::MAX), false), []);
     assert_eq!(succeeded.test.state.expired_milestones(Tick(0), true), index);
@@ -115,7 +111,7 @@ fn milestones_end_with_a_success_a_week_after_a_failure_or_with_a_full_store() {
     succeeded.test.apply(Command::TidyCheckpoints { expired: Vec::new(), swept: index.clone() });
     assert_eq!(succeeded.test.state.unswept_checkpoints(), []);
 
-    let mut failed = Training::start(CURRENT, &TestJob::new().task(&[]));
+    let mut failed = Training::start(&TestJob::new().task(&[]));
     failed.save(1..=9);
     failed.test.end(failed.token, at(1, 0, 0), Outcome::Exit(1));
     let week = Tick(failed.test.tick + AFTER_END_MS);
@@ -186,17 +182,14 @@ fn each_index_of_another_task_starts_from_one_named_checkpoint() {
 }
 
 #[test]
-fn act_of_a_user_is_in_the_timeline_and_the_events_from_version_6_on() {
-    for (version, expected) in
-        [(CURRENT, &["ann held job 1", "ann cancelled job 1"][..]), (ClusterVersion(5), &[])]
-    {
-        let mut test = Training::start(version, &TestJob::new().task(&[])).test;
-        let hold = Command::Hold { request: test.request(), target: whole(1) };
-        let cancel = Command::Cancel { request: test.request(), target: whole(1) };
-        let events = [hold.clone(), hold, cancel].map(|command| test.apply(command).changes.cluster_events);
-        let told: Vec<String> = events.iter().flatten().map(|event| event.text()).collect();
-        let notes = test.state.job(JobId(1)).expect("a job").notes.iter().map(|note| note.text.as_str());
-        assert_eq!(notes.collect::<Vec<_>>(), expected);
-        assert_eq!(told, expected);
-    }
+fn act_of_a_user_is_in_the_timeline_and_the_events() {
+    let mut test = Training::start(&TestJob::new().task(&[])).test;
+    let hold = Command::Hold { request: test.request(), target: whole(1) };
+    let cancel = Command::Cancel { request: test.request(), target: whole(1) };
+    let events = [hold.clone(), hold, cancel].map(|command| test.apply(command).changes.cluster_events);
+    let told: Vec<String> = events.iter().flatten().map(|event| event.text()).collect();
+    let notes = test.state.job(JobId(1)).expect("a job").notes.iter().map(|note| note.text.as_str());
+    let expected = ["ann held job 1", "ann cancelled job 1"];
+    assert_eq!(notes.collect::<Vec<_>>(), expected);
+    assert_eq!(told, expected);
 }

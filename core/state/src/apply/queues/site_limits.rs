@@ -71,17 +71,11 @@ mod tests {
     use super::*;
     use crate::test_state::{TestJob, TestState, whole};
     use muster_model::command::Command;
-    use muster_model::compat::version::{CURRENT, ClusterVersion};
     use muster_model::jobs::job_change::JobChange;
     use muster_model::jobs::spec_bytes::SpecBytes;
     use muster_model::queues::queue::{QueueChange, QueueSetting};
     use muster_model::queues::site_limits::{OVERTIME_MS, Requirement};
     use muster_model::reply::Reply;
-
-    /// The queue `short` has a default of 2 s, a maximum of 5 s, and a rule for images.
-    fn cluster() -> TestState {
-        cluster_of(CURRENT)
-    }
 
     fn set(test: &mut TestState, queue: &str, settings: Vec<QueueSetting>) {
         let change = Box::new(QueueChange::Set { queue: queue.to_owned(), settings });
@@ -89,9 +83,9 @@ mod tests {
         test.apply(Command::ChangeQueue { request, change });
     }
 
-    fn cluster_of(version: ClusterVersion) -> TestState {
+    /// The queue `short` has a default of 2 s, a maximum of 5 s, and a rule for images.
+    fn cluster() -> TestState {
         let mut test = TestState::new();
-        test.apply(Command::SetVersion { version });
         let rule = Requirement { expression: "true".to_owned(), reads_images: true };
         let settings = vec![
             QueueSetting::Time(Some(2_000)),
@@ -211,12 +205,10 @@ mod tests {
 
     #[test]
     fn site_limits_replace_a_default_time_when_the_job_moves() {
-        for (version, job, expected) in [
-            (CURRENT, task(), [Some(60_000), None, Some(2_000)]),
-            (CURRENT, task().timeout(2_000), [Some(2_000); 3]),
-            (ClusterVersion(4), task(), [Some(2_000); 3]),
-        ] {
-            let mut test = cluster_of(version);
+        for (job, expected) in
+            [(task(), [Some(60_000), None, Some(2_000)]), (task().timeout(2_000), [Some(2_000); 3])]
+        {
+            let mut test = cluster();
             set(&mut test, "long", vec![QueueSetting::Time(Some(60_000))]);
             test.submit(&job.queue("short"));
             let limits = ["long", "default", "short"].map(|queue| {
@@ -225,7 +217,7 @@ mod tests {
                 let command = Command::ChangeJob { request: test.request(), target: whole(1), change };
                 task_after(&mut test, command).expect("a move").timeout_ms
             });
-            assert_eq!(limits, expected, "{version}");
+            assert_eq!(limits, expected);
         }
     }
 }

@@ -195,7 +195,6 @@ mod tests {
     use super::*;
     use crate::test_state::{TestState, worker_spec};
     use muster_model::command::Command;
-    use muster_model::compat::version::CURRENT;
     use muster_model::workers::fleet::{Fleet, PoolSpec};
     use muster_model::workers::worker::Incarnation;
 
@@ -203,7 +202,6 @@ mod tests {
 
     fn joined() -> TestState {
         let mut test = TestState::new();
-        test.apply(Command::SetVersion { version: CURRENT });
         let pools =
             [(worker_spec("w1", 8, 0).pool, PoolSpec { burn_in: true, ..PoolSpec::default() })].into();
         test.apply(Command::SetFleet { fleet: Box::new(Fleet { pools, ..Fleet::default() }) });
@@ -246,7 +244,6 @@ mod tests {
     #[test]
     fn burn_in_that_has_failed_drains_until_a_pass() {
         let mut test = TestState::with_worker(0);
-        test.apply(Command::SetVersion { version: CURRENT });
         let failed = BurnInResult { owed: vec!["dcgmi".to_owned()], ..BurnInResult::new(Grade::Failed, "x") };
         let gap = || BurnInResult::new(Grade::Incomplete, "x");
         let serves = [failed, gap(), gap(), BurnInResult::new(Grade::Passed, "x"), gap()].map(|verdict| {

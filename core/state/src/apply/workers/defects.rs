@@ -101,12 +101,10 @@ mod tests {
     use super::*;
     use crate::test_state::TestState;
     use muster_model::command::Command;
-    use muster_model::compat::version::CURRENT;
     use muster_model::workers::fault_record::Source;
 
     fn pool() -> TestState {
         let mut test = TestState::new();
-        test.apply(Command::SetVersion { version: CURRENT });
         for name in ["w1", "w2", "w3", "w4"] {
             test.register(name, 0, "a", &[]);
         }

@@ -130,8 +130,6 @@ impl Apply<'_> {
 #[cfg(test)]
 mod tests {
     use crate::test_state::{TestJob, TestState, at};
-    use muster_model::command::Command;
-    use muster_model::compat::version::CURRENT;
     use muster_model::jobs::attempt::Outcome;
     use muster_model::time::Tick;
 
@@ -146,7 +144,6 @@ mod tests {
             (vec![(1, 1), (1, 0), (2, 0)], [0, 0]),
         ] {
             let mut test = TestState::with_worker(0);
-            test.apply(Command::SetVersion { version: CURRENT });
             test.register("w2", 0, "a", &[]);
             for (worker, code) in &runs {
                 let index = at(test.submit(&TestJob::new().task(&[])), 0, 0);

@@ -53,7 +53,6 @@ mod tests {
     use super::*;
     use crate::test_state::TestState;
     use muster_model::command::Command;
-    use muster_model::compat::version::CURRENT;
     use muster_model::workers::gpu_count::{GpuCount, GpuMaker};
     use muster_model::workers::worker::{Incarnation, WorkerSpec};
 
@@ -69,7 +68,6 @@ mod tests {
     #[test]
     fn missing_gpus_are_remembered_for_the_machine() {
         let mut test = TestState::new();
-        test.apply(Command::SetVersion { version: CURRENT });
         let listed = |listed| Some(GpuCount { listed, ..GpuCount::default() });
         assert_eq!(register(&mut test, "a-disk", listed(8)), 0);
         assert_eq!(register(&mut test, "b-disk", listed(7)), 1);

@@ -54,7 +54,6 @@ mod tests {
     use super::*;
     use crate::test_state::{TestState, worker_spec};
     use muster_model::command::Command;
-    use muster_model::compat::version::{CURRENT, ClusterVersion};
     use muster_model::workers::fleet::Fleet;
     use muster_model::workers::notice::{Notice, NoticeKind, NoticeSource};
     use muster_model::workers::order_pause::MACHINE_LASTS_MS;
@@ -63,9 +62,8 @@ mod tests {
     const W1: WorkerId = WorkerId(1);
 
     /// A spot pool for machines with two GPUs, whose first worker has joined with these.
-    fn joined(version: ClusterVersion, gpus: usize) -> TestState {
+    fn joined(gpus: usize) -> TestState {
         let mut test = TestState::new();
-        test.apply(Command::SetVersion { version });
         let template = Some(Box::new(worker_spec("template", 8, 2)));
         let spec = PoolSpec { max: 4, spot: true, driven: true, template, ..PoolSpec::default() };
         let fleet = Fleet { pools: [(POOL.to_owned(), spec)].into(), ..Fleet::default() };
@@ -94,7 +92,7 @@ mod tests {
 
     #[test]
     fn early_reclaim_is_one_failed_order_that_an_older_decision_does_not_undo() {
-        let mut test = joined(CURRENT, 2);
+        let mut test = joined(2);
         let before = test.state.scales()[POOL].clone();
         give_notice(&mut test, false);
         test.lose("a");
@@ -107,27 +105,27 @@ mod tests {
 
     #[test]
     fn early_reclaim_needs_no_notice_on_spot() {
-        let mut test = joined(CURRENT, 2);
+        let mut test = joined(2);
         test.lose("a");
         assert_eq!(reclaims(&test), 1);
     }
 
     #[test]
     fn early_reclaim_is_no_drain_scale_in_drill_or_late_end() {
-        let mut drained = joined(CURRENT, 2);
+        let mut drained = joined(2);
         let request = drained.request();
         drained.apply(Command::Drain { request, worker: W1, deadline_ms: None, reason: "mine".to_owned() });
-        let mut scaled_in = joined(CURRENT, 2);
+        let mut scaled_in = joined(2);
         let workers = scaled_in.state.workers().map(|it| (it.id, it.incarnation.clone())).collect();
         scaled_in.apply(Command::ScaleIn { workers, deadline_ms: 1, reason: "idle".to_owned() });
-        let mut lasted = joined(CURRENT, 2);
+        let mut lasted = joined(2);
         lasted.tick += MACHINE_LASTS_MS;
-        for mut test in [drained, scaled_in, lasted, joined(ClusterVersion(5), 2)] {
+        for mut test in [drained, scaled_in, lasted] {
             give_notice(&mut test, false);
             test.lose("a");
             assert_eq!(reclaims(&test), 0);
         }
-        let mut drilled = joined(CURRENT, 2);
+        let mut drilled = joined(2);
         give_notice(&mut drilled, true);
         assert_eq!(reclaims(&drilled), 0);
     }
@@ -135,8 +133,7 @@ mod tests {
     #[test]
     fn small_machines_cause_growing_pauses_until_a_retry_or_a_good_one() {
         let pause_ms = |test: &TestState| test.state.fleet().offers[POOL].pause.map(|pause| pause.for_ms);
-        assert_eq!(pause_ms(&joined(ClusterVersion(5), 1)), None);
-        let mut test = joined(CURRENT, 1);
+        let mut test = joined(1);
         test.register("same-order", 1, "b", &[]);
         for (number, minutes) in [1, 4, 16, 64, 256, 1_024, 1_440].into_iter().enumerate() {
             assert_eq!(pause_ms(&test), Some(minutes * 60_000));

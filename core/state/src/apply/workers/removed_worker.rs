@@ -57,7 +57,6 @@ mod tests {
     use super::*;
     use crate::test_state::TestState;
     use muster_model::command::Command;
-    use muster_model::compat::version::{CURRENT, ClusterVersion, FIRST};
     use muster_model::reply::Reply;
 
     const BEFORE: &str = "boot1-00000001aaaaaaaa";
@@ -66,9 +65,8 @@ mod tests {
     const OTHER_DIRECTORY: &str = "boot2-00000002aaaaaaaa";
 
     /// Removes the lost worker w1.
-    fn removed(version: ClusterVersion, by_user: bool) -> TestState {
+    fn removed(by_user: bool) -> TestState {
         let mut test = TestState::new();
-        test.apply(Command::SetVersion { version });
         test.register("w1", 0, BEFORE, &[]);
         test.lose(BEFORE);
         let request = by_user.then(|| test.request());
@@ -79,7 +77,7 @@ mod tests {
 
     #[test]
     fn removed_worker_is_rejected_until_it_joins_with_a_new_directory() {
-        let mut test = removed(CURRENT, true);
+        let mut test = removed(true);
         let rejected =
             Reply::Rejected(Rejection::WorkerRemoved { worker: "w1".to_owned(), by: "ann".to_owned() });
         for incarnation in [BEFORE, REBOOTED] {
@@ -91,18 +89,15 @@ mod tests {
     }
 
     #[test]
-    fn removed_worker_may_return_if_its_instance_ended_or_in_the_first_cluster_version() {
-        for (version, by_user) in [(CURRENT, false), (FIRST, true)] {
-            let mut test = removed(version, by_user);
-            let joined = Reply::Registered { worker: WorkerId(2) };
-            assert_eq!(test.register("w1", 0, REBOOTED, &[]), joined);
-        }
+    fn removed_worker_may_return_if_its_instance_ended() {
+        let mut test = removed(false);
+        let joined = Reply::Registered { worker: WorkerId(2) };
+        assert_eq!(test.register("w1", 0, REBOOTED, &[]), joined);
     }
 
     #[test]
     fn removed_workers_are_limited() {
         let mut test = TestState::new();
-        test.apply(Command::SetVersion { version: CURRENT });
         let row = RemovedWorker { at: muster_model::time::Stamp::default(), by: String::new() };
         for number in 0..REMOVED_MAX {
             test.state.removed_workers.insert(format!("old{number}/x"), row.clone());

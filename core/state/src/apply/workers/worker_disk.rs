@@ -45,14 +45,12 @@ mod tests {
     use super::*;
     use crate::test_state::{TestJob, TestState, at};
     use muster_model::command::Command;
-    use muster_model::compat::version::CURRENT;
     use muster_model::jobs::attempt::Outcome;
     use muster_model::jobs::job::IndexState;
 
     #[test]
     fn full_worker_disk_keeps_tasks_waiting_and_fails_none() {
         let mut test = TestState::new();
-        test.apply(Command::SetVersion { version: CURRENT });
         test.register("w1", 0, "a", &[]);
         test.register("w2", 0, "a", &[]);
         let index = at(test.submit(&TestJob::new().task(&[])), 0, 0);
@@ -72,7 +70,6 @@ mod tests {
     #[test]
     fn full_worker_disk_is_reported_by_the_registered_incarnation_only() {
         let mut test = TestState::with_worker(0);
-        test.apply(Command::SetVersion { version: CURRENT });
         let of = |incarnation: &str| Incarnation(incarnation.to_owned());
         let set = |incarnation| Command::SetWorkerDisk { worker: WorkerId(1), incarnation, full: true };
         let rejected = Reply::Rejected(Rejection::OldIncarnation { got: "b".to_owned() });

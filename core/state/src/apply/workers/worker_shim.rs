@@ -28,12 +28,10 @@ mod tests {
     use super::*;
     use crate::test_state::{TestJob, TestState, at};
     use muster_model::command::Command;
-    use muster_model::compat::version::CURRENT;
 
     #[test]
     fn hanging_shim_of_a_worker_keeps_new_tasks_away_until_it_answers() {
         let mut test = TestState::with_worker(0);
-        test.apply(Command::SetVersion { version: CURRENT });
         let index = at(test.submit(&TestJob::new().task(&[])), 0, 0);
         let (worker, incarnation) = (WorkerId(1), Incarnation("a".to_owned()));
         let set = |hangs| Command::SetWorkerShim { worker, incarnation: incarnation.clone(), hangs };
