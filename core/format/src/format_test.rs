@@ -44,7 +44,6 @@ fn unset_added_field_changes_neither_bytes_nor_hashes() {
     for bytes in [encode(&old), stored::append(vec![Kind::Row as u8], &old)] {
         assert_eq!(decode(Kind::Row, &bytes).as_ref(), Ok(&new));
     }
-    assert!(stored::fits(&new));
     assert_eq!(stored::hashed(&new), postcard::to_extend(&old, Vec::new()).unwrap());
 }
 
@@ -52,7 +51,6 @@ fn unset_added_field_changes_neither_bytes_nor_hashes() {
 fn set_added_field_counts_for_hashes_and_an_older_reader_skips_it() {
     let (old, mut new) = both();
     new.added.push((1, "x".into()));
-    assert!(!stored::fits(&new));
     assert_ne!(stored::hashed(&new), stored::hashed(&old));
     let bytes = encode(&new);
     assert_eq!((decode(Kind::Row, &bytes), decode(Kind::Row, &bytes)), (Ok(old), Ok(new)));

@@ -13,17 +13,6 @@ pub fn append<T: Serialize + ?Sized>(bytes: Vec<u8>, value: &T) -> Vec<u8> {
     postcard::to_extend(value, bytes).expect("a released variant")
 }
 
-/// Whether a stored value has this layout.
-#[must_use]
-pub fn is_positional(bytes: &[u8]) -> bool {
-    bytes.first() != Some(&crate::TAGGED)
-}
-
-/// Whether the positional layout has all of this value.
-pub fn fits(value: &dyn Encode) -> bool {
-    !Writer::of(Vec::new(), value).has_added
-}
-
 /// The bytes from which a stored hash is computed. They are those of 0.2.0 until an added field is set.
 pub fn hashed<T: Encode + Serialize>(value: &T) -> Vec<u8> {
     let tagged = Writer::of(Vec::with_capacity(256), value);

@@ -271,7 +271,7 @@ fn unknown_variable<'a>(command: &'a str, suffixes: &BTreeSet<String>) -> Option
 mod tests {
     use super::*;
     use crate::{Checked, Format, load, with_params};
-    use muster_model::stored::constraints::KNOWS_VERSION_4;
+    use muster_model::stored::constraints::WORKER_0_4;
 
     const BOTH: &str = "g: {tasks: [a, b]}";
 
@@ -291,7 +291,7 @@ mod tests {
         assert!(spec.is_sound());
         let commons = [0, 1, 2].map(|no| spec.common(&spec.tasks[no]));
         assert_eq!(commons.map(|it| it.group.map(|role| role.is_replaced)), [Some(false), Some(true), None]);
-        assert_eq!(commons.map(|it| it.constraints == [KNOWS_VERSION_4]), [true, true, false]);
+        assert_eq!(commons.map(|it| it.constraints == [WORKER_0_4]), [true, true, false]);
         for part in ["only stored if a exits before b", "MUSTER_HOSTS_b is not set"] {
             assert!(warnings.iter().any(|it| it.message.contains(part)), "{warnings:?}");
         }

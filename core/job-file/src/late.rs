@@ -9,7 +9,7 @@ use muster_model::artifacts::late::{Late, Uncertain};
 use muster_model::artifacts::task_artifacts::TaskArtifacts;
 use muster_model::ids::TaskNo;
 use muster_model::jobs::job_spec::{JobSpec, Run, TaskCommon, TaskSpec};
-use muster_model::stored::constraints::{KNOWS_FIELDS, add_to_key};
+use muster_model::stored::constraints::{WORKER_0_3, add_if_missing};
 use muster_model::values::duration::Millis;
 use muster_model::values::plain_text::is_template;
 use serde::de::value::MapAccessDeserializer;
@@ -173,7 +173,7 @@ pub(crate) fn resolve(file: &JobFile, spec: &mut JobSpec) -> Result<(), SpecErro
             |(late, reports), common| {
                 common.late = late.cloned().map(Box::new);
                 if *reports {
-                    add_to_key(common, KNOWS_FIELDS);
+                    add_if_missing(common, WORKER_0_3);
                 }
             },
         );

@@ -249,7 +249,7 @@ impl RunOptions {
         };
         let mut constraints = self.constraint.clone();
         if !self.keep.is_empty() {
-            constraints.push(muster_model::stored::constraints::KNOWS_VERSION_4.to_owned());
+            constraints.push(muster_model::stored::constraints::WORKER_0_4.to_owned());
         }
         let task = TaskFile {
             run: Some(run),

@@ -215,7 +215,7 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
     if file.slurm.as_ref().is_some_and(|batch| !batch.container.is_empty()) {
         spec.commons
             .iter_mut()
-            .for_each(|common| common.constraints.push(constraints::KNOWS_FIELDS.to_owned()));
+            .for_each(|common| common.constraints.push(constraints::WORKER_0_3.to_owned()));
     }
     spec.set_artifacts(&artifacts);
     // Only now do the tasks have their inputs.

@@ -8,7 +8,7 @@ use muster_model::ids::{IndexRef, JobId, TaskNo};
 use muster_model::jobs::checkpoint::Checkpoint;
 use muster_model::jobs::job_spec::{JobSpec, TaskSpec};
 use muster_model::reply::Reply;
-use muster_model::stored::constraints::{KNOWS_VERSION_6, add_to_key};
+use muster_model::stored::constraints::{WORKER_0_6, add_if_missing};
 use muster_model::training::checkpoint_name::{CheckpointInput, CheckpointName};
 use muster_model::training::guard::Continued;
 use muster_model::training::lineage::{Quality, at_step, saves};
@@ -63,7 +63,7 @@ impl Service {
                 |no| starts.get(&no).copied(),
                 |from, common| {
                     common.process.continues = Some(*from);
-                    add_to_key(common, KNOWS_VERSION_6);
+                    add_if_missing(common, WORKER_0_6);
                 },
             );
             spec.from_checkpoint = Some(CheckpointName { step: Some(named.step), ..name }.to_string());

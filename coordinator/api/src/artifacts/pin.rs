@@ -11,7 +11,7 @@ use muster_model::command::Request;
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
 use muster_model::reply::{Rejection, Reply};
-use muster_model::stored::constraints::{KNOWS_FIELDS, KNOWS_VERSION_6, add_to_key};
+use muster_model::stored::constraints::{WORKER_0_3, WORKER_0_6, add_if_missing};
 use muster_model::training::checkpoint_name::CheckpointInput;
 use muster_node::error::ApiError;
 use muster_node::store::retention::renew;
@@ -109,11 +109,11 @@ impl Service {
         spec.set_artifacts(&all);
         for common in &mut spec.commons {
             if common.pinned_inputs().iter().any(|input| input.outside().is_some()) {
-                add_to_key(common, KNOWS_FIELDS);
+                add_if_missing(common, WORKER_0_3);
             }
             if common.pinned_inputs().iter().any(|input| input.checkpoint.is_some()) {
                 refuse_for_service(common)?;
-                add_to_key(common, KNOWS_VERSION_6);
+                add_if_missing(common, WORKER_0_6);
             }
         }
         Ok(true)

@@ -5,7 +5,7 @@ use muster_model::ids::TaskNo;
 use muster_model::jobs::checkpoint::Checkpoint;
 use muster_model::jobs::job::TaskOutcome;
 use muster_model::jobs::job_spec::JobSpec;
-use muster_model::stored::constraints::{KNOWS_FIELDS, add_to_key};
+use muster_model::stored::constraints::{WORKER_0_3, add_if_missing};
 use muster_model::training::guard::Continued;
 use muster_model::training::lineage::at_step;
 use muster_node::error::ApiError;
@@ -73,7 +73,7 @@ pub(super) fn continue_from(
         |no| tasks.contains(&no).then_some(()),
         |(), common| {
             common.process.continues = Some(Continued { job: old.id, step, task: None, position: None });
-            add_to_key(common, KNOWS_FIELDS);
+            add_if_missing(common, WORKER_0_3);
         },
     );
     from.extend(tasks);

@@ -74,7 +74,7 @@ impl JobSummary {
         held.map(|milli| (milli as f64 / 1e3).to_string()).unwrap_or_default()
     }
 
-    /// The state for display, also if an older member has not sent it.
+    /// The state for display.
     #[must_use]
     pub fn shown_state(&self) -> ShownJobState {
         self.shown_state.clone().unwrap_or_else(|| ShownJobState::of(&self.state, &self.tasks))
@@ -182,7 +182,7 @@ impl JobDoc {
                 .any(|it| it.kind == CauseKind::Unscored && it.task == task.name && it.index == index)
     }
 
-    /// The state for display, also if an older member has not sent it.
+    /// The state for display.
     #[must_use]
     pub fn shown_state(&self) -> ShownJobState {
         self.shown_state.clone().unwrap_or_else(|| ShownJobState::of(&self.state, &self.counts))

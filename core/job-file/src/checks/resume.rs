@@ -144,7 +144,7 @@ mod tests {
     use muster_expr::template::Renderer;
     use muster_model::ids::{JobId, TaskNo};
     use muster_model::jobs::job_spec::Run;
-    use muster_model::stored::constraints::KNOWS_VERSION_5;
+    use muster_model::stored::constraints::WORKER_0_5;
 
     fn job(text: &str) -> Result<(JobFile, Checked), String> {
         load(text.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]).map_err(|errors| errors.to_string())
@@ -155,12 +155,12 @@ mod tests {
     }
 
     #[test]
-    fn done_and_resume_need_version_5() {
+    fn done_and_resume_keep_their_constraint_for_stored_hashes() {
         for (fields, expected) in [("dir: out", false), ("watch: 's-*', done: D", true), ("resume: y", true)]
         {
             let (_, checked) = task(fields).unwrap();
-            let waits = checked.spec.commons[0].constraints.iter().any(|it| it == KNOWS_VERSION_5);
-            assert_eq!(waits, expected, "{fields}");
+            let has_it = checked.spec.commons[0].constraints.iter().any(|it| it == WORKER_0_5);
+            assert_eq!(has_it, expected, "{fields}");
         }
     }
 

@@ -13,7 +13,7 @@ use muster_model::artifacts::shipped_code::CHANGED_FILES;
 use muster_model::artifacts::task_artifacts;
 use muster_model::ids::TaskNo;
 use muster_model::jobs::job_spec::{InputSpec, JobSpec, Need, NeedWhen, OutputSpec, TaskSpec};
-use muster_model::stored::constraints::{KNOWS_VERSION_6, add_to_key};
+use muster_model::stored::constraints::{WORKER_0_6, add_if_missing};
 
 impl Resolver<'_> {
     /// Resolves the inputs. A task that produces one of them is added to `needs`.
@@ -158,7 +158,7 @@ fn changed_fault(output: &OutputFile, job: &JobFile) -> Option<&'static str> {
 pub(crate) fn mark_changed_files(spec: &mut JobSpec) {
     let has_them = |task: &&TaskSpec| task.outputs().iter().any(|output| &*output.path == CHANGED_FILES);
     for task in spec.tasks.iter().filter(has_them) {
-        add_to_key(&mut spec.commons[task.common as usize], KNOWS_VERSION_6);
+        add_if_missing(&mut spec.commons[task.common as usize], WORKER_0_6);
     }
 }
 
@@ -180,13 +180,13 @@ fn per_rank_fault(output: &str, task: &TaskFile) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use crate::{Format, load};
-    use muster_model::stored::constraints::KNOWS_VERSION_6;
+    use muster_model::stored::constraints::WORKER_0_6;
 
     #[test]
     fn changed_files_are_the_whole_own_directory_on_a_new_worker() {
         let load = |text: &str| load(format!("run: x\n{text}").as_bytes(), Format::Yaml, "x", &[] as &[&str]);
         let (_, checked) = load("outputs: {all: {path: ., changed: true}}").expect("a job");
-        assert_eq!(checked.spec.commons[0].constraints, [KNOWS_VERSION_6]);
+        assert_eq!(checked.spec.commons[0].constraints, [WORKER_0_6]);
         for text in [
             "outputs: {all: {path: .}}",
             "outputs: {all: {path: out, changed: true}}",

@@ -122,7 +122,7 @@ fn is_pattern(dir: &str) -> bool {
 mod tests {
     use crate::{Format, load};
     use muster_model::jobs::job_spec::TaskCommon;
-    use muster_model::stored::constraints::KNOWS_VERSION_4;
+    use muster_model::stored::constraints::WORKER_0_4;
 
     fn task(dir: &str) -> Result<TaskCommon, String> {
         let text = format!("tasks: {{a: {{run: x, checkpoint: {{dir: {dir:?}}}}}}}");
@@ -134,7 +134,7 @@ mod tests {
     fn checkpoint_dir_is_normalised_and_needs_a_new_worker() {
         let common = task("./runs//a b/").unwrap();
         assert_eq!(common.checkpoint.unwrap().dir.as_deref(), Some("runs/a b"));
-        assert_eq!(common.constraints, [KNOWS_VERSION_4]);
+        assert_eq!(common.constraints, [WORKER_0_4]);
     }
 
     #[test]
@@ -142,7 +142,7 @@ mod tests {
         for dir in ["/shared/run/", "/shared/run/job-{{ job.id }}/out"] {
             assert!(task(dir).unwrap().constraints.contains(&"directory: /shared/run".to_owned()), "{dir}");
         }
-        assert_eq!(task("runs/{{ job.id }}").unwrap().constraints, [KNOWS_VERSION_4]);
+        assert_eq!(task("runs/{{ job.id }}").unwrap().constraints, [WORKER_0_4]);
     }
 
     #[test]

@@ -17,7 +17,7 @@ use muster_model::jobs::process::EXIT_ZERO_VARIABLE;
 use muster_model::jobs::process::ExitZero;
 use muster_model::jobs::process::ProcessSpec;
 use muster_model::jobs::retry::{Backoff, LogAction, LogRule, RetryOn, RetryPolicy};
-use muster_model::stored::constraints::{GIVES_SECRETS, KNOWS_VERSION_4, KNOWS_VERSION_6};
+use muster_model::stored::constraints::{GIVES_SECRETS, WORKER_0_4, WORKER_0_6};
 use muster_model::values::duration::Millis;
 use muster_model::workers::resources::Resources;
 use std::collections::BTreeMap;
@@ -173,7 +173,7 @@ impl<'a> Commons<'a> {
         };
         for (i, text) in common.constraints.iter().enumerate() {
             // `--keep` and `srun A : B` add these, which are no expressions.
-            if text == KNOWS_VERSION_4 || text == KNOWS_VERSION_6 {
+            if text == WORKER_0_4 || text == WORKER_0_6 {
                 continue;
             }
             let result =

@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn segments_and_sizes_narrow_a_gang_and_need_version_5() {
+    fn segments_and_sizes_narrow_a_gang() {
         let range = |min, max| Gang { min, max, ..Gang::default() };
         for (fields, expected) in [
             ("workers: 32, topology: {segment: 16}", Gang { segment: 16, ..range(32, 32) }),

@@ -11,7 +11,7 @@ use muster_model::jobs::after::{AfterWhen, CONDITIONS_MAX, Condition};
 use muster_model::jobs::batch::Batch;
 use muster_model::jobs::directory::{HAS_FEATURES, SHARES, has_features};
 use muster_model::jobs::job_spec::{JobSpec, TaskSpec};
-use muster_model::stored::constraints::{KNOWS_VERSION_6, add_to_key};
+use muster_model::stored::constraints::{WORKER_0_6, add_if_missing};
 use muster_model::training::components::{COMPONENTS_MAX, task_name};
 use muster_model::values::duration::Millis;
 use muster_model::values::rfc3339::parse_rfc3339;
@@ -120,7 +120,7 @@ fn add_features(batch: &Batch, spec: &mut JobSpec) {
         |features, common| common.constraints.push(format!("{HAS_FEATURES}{features}")),
     );
     if spec.is_heterogeneous() {
-        spec.commons.iter_mut().for_each(|common| add_to_key(common, KNOWS_VERSION_6));
+        spec.commons.iter_mut().for_each(|common| add_if_missing(common, WORKER_0_6));
     }
 }
 

@@ -9,7 +9,7 @@ use crate::file::{JobFile, TaskFile};
 use crate::resolve::Resolver;
 use muster_model::ids::TaskNo;
 use muster_model::jobs::job_spec::{ArraySpec, InputSpec, JobSpec, Need, NeedWhen, TaskSpec};
-use muster_model::stored::constraints::{KNOWS_VERSION_4, add_to_key};
+use muster_model::stored::constraints::{WORKER_0_4, add_if_missing};
 
 impl TaskFile {
     /// Whether the task has `own: true` anywhere.
@@ -111,7 +111,7 @@ pub(crate) fn complete(file: &JobFile, spec: &mut JobSpec) -> Result<(), SpecErr
     }
     spec.edit_tasks(
         |no| owning.get(no.0 as usize).copied().filter(|is_owning| *is_owning),
-        |_, common| add_to_key(common, KNOWS_VERSION_4),
+        |_, common| add_if_missing(common, WORKER_0_4),
     );
     Ok(())
 }
@@ -170,7 +170,7 @@ mod tests {
             let task = &spec.tasks[2];
             assert_eq!(task.count(), count, "{fields}");
             assert!(matches!(task.inputs(), [input] if input.is_own), "{fields}");
-            assert!(spec.common(task).constraints.iter().any(|it| it == KNOWS_VERSION_4), "{fields}");
+            assert!(spec.common(task).constraints.iter().any(|it| it == WORKER_0_4), "{fields}");
         }
     }
 

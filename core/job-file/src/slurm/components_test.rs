@@ -2,7 +2,7 @@ use crate::fields::batch::{Submitter, with_defaults};
 use crate::script::{Script, parse_submitted};
 use crate::{Checked, RunOptions, SpecErrors, check};
 use muster_model::ids::TaskNo;
-use muster_model::stored::constraints::KNOWS_VERSION_6;
+use muster_model::stored::constraints::WORKER_0_6;
 
 fn words(text: &str) -> Vec<String> {
     text.split_whitespace().map(str::to_owned).collect()
@@ -38,8 +38,7 @@ fn sbatch_components_are_one_group_that_ends_with_the_script() {
     let submitted = script("-C a;hetjob;-N2;PackJob -C b", "", uses).expect("a script");
     let Checked { spec, warnings } = check(&submitted.job, None).expect("a job");
     assert!(
-        spec.commons.iter().all(|it| it.constraints.iter().any(|text| text == KNOWS_VERSION_6))
-            && spec.is_sound()
+        spec.commons.iter().all(|it| it.constraints.iter().any(|text| text == WORKER_0_6)) && spec.is_sound()
     );
     assert_eq!((spec.groups[0].tasks.len(), spec.groups[0].ends_with), (3, Some(TaskNo(0))));
     let features = |at: usize| spec.common(&spec.tasks[at]).constraints.len();
@@ -99,8 +98,7 @@ fn sbatch_refuses_with_the_line_what_components_cannot_do() {
 
 #[test]
 fn srun_with_parts_needs_a_worker_that_knows_them() {
-    let waits = |commands| {
-        job("-N2", "", commands).spec.commons[0].constraints.iter().any(|it| it == KNOWS_VERSION_6)
-    };
+    let waits =
+        |commands| job("-N2", "", commands).spec.commons[0].constraints.iter().any(|it| it == WORKER_0_6);
     assert_eq!(["srun -N1 a : -N1 b", "srun a"].map(waits), [true, false]);
 }

@@ -189,7 +189,7 @@ pub fn parse_submitted(
         }
     }
     if steps.has_parts && further.is_empty() {
-        converted.options.constraint.push(muster_model::stored::constraints::KNOWS_VERSION_6.to_owned());
+        converted.options.constraint.push(muster_model::stored::constraints::WORKER_0_6.to_owned());
     }
     // Each component passes these on to the next one.
     let call_flags = written.last().map(|last| last.options.call_flags()).unwrap_or_default();

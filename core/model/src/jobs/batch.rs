@@ -98,7 +98,7 @@ pub struct Batch {
 }
 
 /// Marks a script with `--time=UNLIMITED`, which must not get the default time of its queue. The member removes
-/// it. It is a variable, because members of 0.3.0 refuse an unknown field.
+/// it.
 pub const UNLIMITED_TIME: &str = "SLURM_UNLIMITED_TIME";
 /// The value of `--segment`, as in Slurm. The member gives it to the gang, or removes it if there is no tree.
 pub const SEGMENT_SIZE: &str = "SLURM_JOB_SEGMENT_SIZE";

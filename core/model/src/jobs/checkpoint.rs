@@ -63,7 +63,7 @@ pub struct Part {
     /// Above 0 if the part replaces an earlier one of its step. All ranks report the same number.
     #[serde(skip)]
     pub revision: u32,
-    /// Its manifest has a file without SHA-256, so a worker of 0.4.0 cannot read it.
+    /// Its manifest has a file without SHA-256.
     #[serde(skip)]
     pub lacks_sha256: bool,
 }

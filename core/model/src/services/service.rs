@@ -155,7 +155,7 @@ pub struct RolloutPlan {
     /// How long after its promotion the revision can still be rolled back.
     #[serde(skip)]
     pub watch_ms: u64,
-    /// The metrics and the times of bodies that `stop_if` uses. A leader of 0.2.0 would ignore such a rule.
+    /// The metrics and the times of bodies that `stop_if` uses.
     #[serde(skip)]
     pub answer_figures: Vec<String>,
 }

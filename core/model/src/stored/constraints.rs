@@ -13,22 +13,22 @@ use std::collections::BTreeMap;
 /// For a task with secrets and no container.
 pub const GIVES_SECRETS: &str = "!has(worker.labels.muster_without_secrets)";
 /// For a task with a setting that 0.3.0 has added.
-pub const KNOWS_FIELDS: &str = "worker of version 0.3.0";
+pub const WORKER_0_3: &str = "worker of version 0.3.0";
 /// For a task with a setting that 0.4.0 has added.
-pub const KNOWS_VERSION_4: &str = "worker of version 0.4.0";
+pub const WORKER_0_4: &str = "worker of version 0.4.0";
 /// For a task with a setting that 0.5.0 has added.
-pub const KNOWS_VERSION_5: &str = "worker of version 0.5.0";
+pub const WORKER_0_5: &str = "worker of version 0.5.0";
 /// For a task with a setting that 0.6.0 has added.
-pub const KNOWS_VERSION_6: &str = "worker of version 0.6.0";
+pub const WORKER_0_6: &str = "worker of version 0.6.0";
 
 /// Whether this constraint of a stored job is one of these texts.
 #[must_use]
 pub fn always_holds(text: &str) -> bool {
-    matches!(text, GIVES_SECRETS | KNOWS_FIELDS | KNOWS_VERSION_4 | KNOWS_VERSION_5 | KNOWS_VERSION_6)
+    matches!(text, GIVES_SECRETS | WORKER_0_3 | WORKER_0_4 | WORKER_0_5 | WORKER_0_6)
 }
 
 /// Adds a text that the task lacks.
-pub fn add_to_key(task: &mut TaskCommon, text: &str) {
+pub fn add_if_missing(task: &mut TaskCommon, text: &str) {
     if !task.constraints.iter().any(|it| it == text) {
         task.constraints.push(text.to_owned());
     }
@@ -37,19 +37,19 @@ pub fn add_to_key(task: &mut TaskCommon, text: &str) {
 /// Adds the texts for the settings that a task has before it gets its inputs and its group.
 pub fn add_for_settings(task: &mut TaskCommon) {
     if has_setting_of_0_5(task) {
-        task.constraints.push(KNOWS_VERSION_5.to_owned());
+        task.constraints.push(WORKER_0_5.to_owned());
     }
     if has_setting_of_0_4(task) {
-        task.constraints.push(KNOWS_VERSION_4.to_owned());
+        task.constraints.push(WORKER_0_4.to_owned());
     } else if has_setting_of_0_3(task) {
-        task.constraints.push(KNOWS_FIELDS.to_owned());
+        task.constraints.push(WORKER_0_3.to_owned());
     }
 }
 
 /// Adds the text for the inputs or the group that a task has got since [`add_for_settings`].
 pub fn add_for_inputs_and_group(task: &mut TaskCommon) {
     if has_setting_of_0_4(task) {
-        add_to_key(task, KNOWS_VERSION_4);
+        add_if_missing(task, WORKER_0_4);
     }
 }
 

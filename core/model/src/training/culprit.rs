@@ -80,7 +80,7 @@ fn is_apart_from_ranks(process: &ProcessProbe) -> bool {
     process.place.is_outside() || process.place == Place::Locked
 }
 
-/// A worker of 0.3.0 sends one summary for all its processes.
+/// A probe without a list of processes has one summary for all of them.
 fn processes(probe: &Probe) -> Cow<'_, [ProcessProbe]> {
     if probe.processes.is_empty() {
         Cow::Owned(vec![ProcessProbe {

@@ -100,7 +100,7 @@ pub struct LastTraceback {
 /// A summary of the stacks and flight recorder dumps of a rank that makes no progress.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Stored)]
 pub struct Probe {
-    /// With `frame`, the summary of `processes`. Workers and leaders of 0.3.0 know only these two.
+    /// With `frame`, the summary of `processes`. Probes that 0.3.0 has stored have only these two.
     pub place: Place,
     /// The innermost Python frame. Empty if unknown.
     pub frame: String,

@@ -15,7 +15,7 @@ pub struct GroupOrder {
     pub master: Option<Endpoint>,
     /// The ports that no other program may have. The next attempt would get other ones.
     pub free_ports: Vec<u16>,
-    /// What a worker of 0.4.0 reads in place of `LaunchOrder::has_barrier`.
+    /// Only stored orders have it. Workers read `LaunchOrder::has_barrier`.
     pub has_barrier: bool,
 }
 

@@ -29,8 +29,8 @@ pub struct Setback {
     pub symptom: Symptom,
     /// Whether the task has `checkpoint.dir` already.
     pub has_dir: bool,
-    /// Whether the cluster observes reads in that folder, and has `checkpoint.resume`. The text of the verdict is
-    /// stored in notifications, so members of 0.4.0 must make the same one.
+    /// Whether the cluster observes reads in that folder, and has `checkpoint.resume`. False only in rows from
+    /// before cluster version 5.
     pub is_graded: bool,
     /// The task has `checkpoint.done`, and only doubtful checkpoints.
     pub lacks_done: bool,

@@ -1,7 +1,7 @@
 //! Which GPUs the model in a request selects. `H100` is a family, and selects all of its boards. A name as
 //! the driver prints it selects one board, and is stored with the vendor in front.
 //!
-//! Simulated GPUs, templates of pools and workers of 0.3.0 have only a short name. So a full name is
+//! Simulated GPUs and templates of pools have only a short name. So a full name is
 //! compared for contradictions, and not for equality.
 
 use super::gpu_spec::GpuName;

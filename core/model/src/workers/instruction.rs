@@ -113,7 +113,6 @@ pub struct PrepareOrder {
     /// `None` for an image that needs a login: only a worker with an attempt gets secrets.
     pub container: Option<Container>,
     pub namespace: String,
-    /// `None` before cluster version 5.
     pub next: Option<Box<NextAttempt>>,
 }
 
@@ -231,7 +230,7 @@ pub struct LaunchOrder {
     /// Whether the prepared rank waits for [`Instruction::Proceed`].
     #[serde(skip)]
     pub has_barrier: bool,
-    /// Set if the order only asks the servers of the task. Older workers do not get such an order.
+    /// Set if the order only asks the servers of the task.
     #[serde(skip)]
     pub question: Option<super::server_question::QuestionOrder>,
 }
@@ -280,7 +279,7 @@ pub struct ResumeOrder {
     /// The rank that stored `part`.
     pub rank: u32,
     pub part: Part,
-    /// The parts of all ranks. Empty with `totals`, and before cluster version 3.
+    /// The parts of all ranks. Empty with `totals`.
     #[serde(skip)]
     pub parts: Vec<Part>,
     /// The job that has the files, if that is another one.

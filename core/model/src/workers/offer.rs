@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 /// Disk space of a template that sets none: unknown until a worker has joined.
 pub const UNKNOWN_DISK: u64 = u64::MAX;
 /// The longest pause before another machine is ordered for tasks that only fit the template, ms. The cause
-/// may be gone by then. Before cluster version 6, every pause is so long.
+/// may be gone by then.
 const PAUSE_MAX_MS: u64 = 86_400_000;
 /// Accuracy of [`Offer::joined`], ms. Every change of it is an entry of the log.
 pub const JOINED_WITHIN_MS: u64 = 3_600_000;

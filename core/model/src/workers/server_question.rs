@@ -34,7 +34,7 @@ pub enum QuestionStage {
         worker: WorkerId,
     },
     Answered,
-    /// Only a start can try the server, because the workers are of 0.4.0.
+    /// Only a start can try the server. Only stored rows and logs have it.
     Waived,
 }
 

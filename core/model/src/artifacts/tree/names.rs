@@ -1,8 +1,8 @@
 //! File names that are not UTF-8, in the text of a tree's paths and link targets.
 //!
-//! Such a byte is stored as a Unicode noncharacter and two hexadecimal digits. The format stays the same, so
-//! version 0.2.0 unpacks the file under that name. Only bytes above 127 are escaped, and each path keeps its
-//! slashes and dots, so a tree that is safe as text is safe on the disk.
+//! Such a byte is stored as a Unicode noncharacter and two hexadecimal digits. Only bytes above 127 are
+//! escaped, and each path keeps its slashes and dots, so a tree that is safe as text is safe on the
+//! disk.
 
 use std::ffi::OsString;
 use std::fmt::Write;
