@@ -27,7 +27,7 @@ pub struct Options {
     /// Keep the directory of the temporary cluster with its logs, and print its path.
     #[arg(long, global = true)]
     pub keep: bool,
-    /// Another `muster`, such as an earlier release, for the members, workers and commands of temporary
+    /// Another `muster`, such as the last release, for the members, workers and commands of temporary
     /// clusters. Default: this program.
     #[arg(long, global = true, value_name = "FILE")]
     pub program: Option<PathBuf>,

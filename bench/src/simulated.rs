@@ -4,7 +4,6 @@
 
 use crate::client::Target;
 use anyhow::{Context, Result, bail};
-use muster_format::Format;
 use muster_model::command::{Report, ReportKind};
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::Outcome;
@@ -248,7 +247,6 @@ impl Session {
                 | Instruction::Notice(_)
                 | Instruction::Probe { .. }
                 | Instruction::Signal { .. }
-                | Instruction::Prepare(_)
                 | Instruction::PrepareAll { .. }
                 | Instruction::Peers { .. }
                 | Instruction::Proceed { .. }
@@ -263,7 +261,7 @@ impl Session {
             }
         }
         for reports in reports.chunks(REPORTS_MAX) {
-            self.say(Up::Reports(muster_proto::worker::Reports::new(Format::Positional, reports)));
+            self.say(Up::Reports(muster_proto::worker::Reports::new(reports)));
         }
         if settled > 0 {
             self.count.send_modify(|count| *count += settled);

@@ -1,6 +1,5 @@
 //! The GPUs of a simulated worker, and the measurements that a real one sends during a training.
 
-use muster_format::Format;
 use muster_model::ids::Token;
 use muster_model::training::vitals::{Rhythm, VITALS_MS, Vitals};
 use muster_model::workers::telemetry::{DeviceProcess, DeviceSample, RemappedRows, Telemetry};
@@ -40,30 +39,22 @@ pub struct Meter {
 
 struct Reading {
     is_busy: bool,
-    format: Format,
     measured: Telemetry,
     message: wire::Telemetry,
 }
 
 impl Reading {
-    fn of(devices: &[Device], is_busy: bool, format: Format) -> Self {
+    fn of(devices: &[Device], is_busy: bool) -> Self {
         let devices = devices.iter().map(|device| sample(device, is_busy)).collect();
         let measured = Telemetry { devices, ..Telemetry::default() };
-        let message = wire::Telemetry { telemetry: pack(format, &measured), ..wire::Telemetry::default() };
-        Self { is_busy, format, measured, message }
+        let message = wire::Telemetry { telemetry: pack(&measured), ..wire::Telemetry::default() };
+        Self { is_busy, measured, message }
     }
 }
 
 impl Meter {
     /// Sends the measurements of one round. Each task makes a step in every round.
-    pub fn measure(
-        &mut self,
-        outbox: &Outbox,
-        round: u64,
-        format: Format,
-        devices: &[Device],
-        running: &[Token],
-    ) {
+    pub fn measure(&mut self, outbox: &Outbox, round: u64, devices: &[Device], running: &[Token]) {
         let is_busy = !running.is_empty();
         if is_busy {
             let steps = Some(Rhythm { count: round, age_ms: 0, longest_ms: VITALS_MS });
@@ -72,8 +63,8 @@ impl Meter {
             outbox.send_vitals(&vitals);
         }
         if round.is_multiple_of(TELEMETRY_ROUNDS) {
-            self.last.take_if(|last| last.is_busy != is_busy || last.format != format);
-            let reading = self.last.get_or_insert_with(|| Reading::of(devices, is_busy, format));
+            self.last.take_if(|last| last.is_busy != is_busy);
+            let reading = self.last.get_or_insert_with(|| Reading::of(devices, is_busy));
             if outbox.admits_telemetry(&reading.measured, running, false) {
                 outbox.send(Up::Telemetry(reading.message.clone()));
             }

@@ -39,7 +39,6 @@ use args::Part;
 use fleet::{BIG_SLOTS, Fleet, until};
 use load::Load;
 use members::{Members, leadership, unplanned_end};
-use muster_model::values::duration::Millis;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -77,17 +76,6 @@ pub async fn run(args: HerdArgs, env: &Env<'_>, record: &mut Recorder) -> Result
     result
 }
 
-/// The setting needs the newest cluster version, which the leader sets a moment after its election.
-async fn set_idle(cluster: &Cluster, idle: Millis) -> Result<()> {
-    let began = Instant::now();
-    loop {
-        match cluster.run(&["queue", "set", "default", "--idle", &idle.to_string()]).await {
-            Err(_) if began.elapsed() < REST => tokio::time::sleep(PACE).await,
-            result => return result.map(drop),
-        }
-    }
-}
-
 async fn measure(args: &HerdArgs, members: &mut Members, record: &mut Recorder) -> Result<()> {
     let count = args.workers as usize;
     let samples = args.samples as usize;
@@ -97,7 +85,7 @@ async fn measure(args: &HerdArgs, members: &mut Members, record: &mut Recorder) 
     let first = client::cluster_status(&mut api).await?;
     let mut fleet = Fleet::new(cluster, args, first.version.clone())?;
     if let Some(idle) = args.idle {
-        set_idle(cluster, idle).await?;
+        cluster.run(&["queue", "set", "default", "--idle", &idle.to_string()]).await?;
     }
     let empty = resident(cluster)?;
     // 2. Measure a small fleet, for comparison.

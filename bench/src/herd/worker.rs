@@ -13,9 +13,7 @@ use super::tally::{Launch, Tally, Worker};
 use super::tasks::{Cue, Tasks};
 use futures::future::OptionFuture;
 use muster_agent::{Action, Agent, Input, Instruction};
-use muster_format::Format;
 use muster_host::clock::boot_ms;
-use muster_model::compat::version::{ClusterVersion, understood_by};
 use muster_model::ids::Token;
 use muster_model::jobs::checkpoint::SaveAnswer;
 use muster_model::training::vitals::VITALS_MS;
@@ -33,10 +31,6 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tonic::Status;
-
-/// How long a worker of 0.4.0 with attempts waits for the answer to a registration. Most other differences need
-/// no code: members of that version do not send the messages behind them.
-const PATIENCE_OF_0_4: Duration = Duration::from_secs(3);
 
 /// State of the worker's machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,15 +81,12 @@ pub async fn run(mut config: Config, mut modes: watch::Receiver<Mode>) {
 
 struct Machine<'a> {
     config: &'a Config,
-    /// Whether it stands for a worker of 0.4.0.
-    is_old: bool,
     agent: Agent,
     tasks: Tasks,
     members: Members,
     /// Without the held tokens.
     register: Register,
     session: Option<Session>,
-    format: Format,
     /// When the last registration began, and that of the open session, as in [`Tally::micros`].
     dialed_at: u64,
     session_dialed_at: u64,
@@ -109,13 +100,11 @@ impl<'a> Machine<'a> {
         let incarnation = format!("{:032x}", rand::random::<u128>());
         Self {
             config,
-            is_old: understood_by(&config.spec.version) <= ClusterVersion(4),
             agent: Agent::new(Vec::new(), Token(0), 0),
             tasks: Tasks::default(),
             members: Members::new(config.addresses.iter().cloned()),
             register: Register { incarnation, ..Register::default() }.with_spec(&config.spec),
             session: None,
-            format: Format::Positional,
             dialed_at: 0,
             session_dialed_at: 0,
             meter: Meter::default(),
@@ -195,13 +184,7 @@ impl<'a> Machine<'a> {
         // Real workers do not measure their devices at the same time.
         let round = due / VITALS_MS + self.config.seen.number as u64;
         if let Some(session) = &self.session {
-            self.meter.measure(
-                &session.outbox,
-                round,
-                self.format,
-                &self.config.spec.devices,
-                &self.tasks.tokens(),
-            );
+            self.meter.measure(&session.outbox, round, &self.config.spec.devices, &self.tasks.tokens());
         }
     }
 
@@ -219,11 +202,7 @@ impl<'a> Machine<'a> {
     fn dial(&mut self) -> Opening {
         let held = self.agent.held().into_iter().map(|token| token.0).collect();
         let register = Register { held, ..self.register.clone() };
-        let patience = if self.is_old && !register.held.is_empty() {
-            PATIENCE_OF_0_4
-        } else {
-            self.members.patience(&register)
-        };
+        let patience = self.members.patience(&register);
         self.dialed_at = self.config.tally.micros();
         let member = self.members.pick();
         self.config.connections.open(Registration {
@@ -241,7 +220,6 @@ impl<'a> Machine<'a> {
         self.config.seen.opened(member.unwrap_or(usize::MAX), self.config.tally.micros());
         self.config.tally.opened.fetch_add(1, Relaxed);
         self.session_dialed_at = self.dialed_at;
-        self.format = ClusterVersion(session.registered.cluster_version).rules().format();
         self.session = Some(session);
         inputs.push(Input::SessionOpened);
     }
@@ -281,11 +259,7 @@ impl<'a> Machine<'a> {
     fn on_instructions(&mut self, message: &Instructions, inputs: &mut Vec<Input>) {
         let Some(session) = &self.session else { return };
         let Ok(instructions) = session.read_with(message, unpack_once) else { return };
-        self.format = Format::of(&message.instructions);
-        // A worker of 0.4.0 repeats all reports at once.
-        if !self.is_old {
-            self.agent.on_thinning(message.thinning);
-        }
+        self.agent.on_thinning(message.thinning);
         weigh_start(&self.config.tally, &instructions, message.instructions.len());
         for instruction in &instructions {
             if let Instruction::Renewed { term, .. } = instruction {
@@ -319,7 +293,7 @@ impl<'a> Machine<'a> {
                     self.say(Up::Heartbeat(Heartbeat { seq, held, ..Heartbeat::default() }));
                 }
                 Action::Report(reports) => {
-                    self.say(Up::Reports(muster_proto::worker::Reports::new(self.format, &reports)))
+                    self.say(Up::Reports(muster_proto::worker::Reports::new(&reports)))
                 }
                 Action::Launch { order, deadline } => {
                     if self.tasks.launch(&order, deadline, &mut inputs) {

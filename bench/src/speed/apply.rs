@@ -91,11 +91,11 @@ impl Bench {
         let applied = self.state.apply(Entry { index: self.index, stamp, command });
         if self.rows {
             for key in &applied.changes.keys {
-                let row = self.state.row(key);
-                std::hint::black_box(postcard::to_allocvec(&(key, row)).unwrap_or_default());
+                std::hint::black_box(postcard::to_allocvec(key).expect("a key can be encoded"));
+                std::hint::black_box(self.state.row(key).map(|row| muster_format::encode(&row)));
             }
             for history in &applied.changes.history {
-                std::hint::black_box(postcard::to_allocvec(history).unwrap_or_default());
+                std::hint::black_box(muster_format::encode(history));
             }
         }
         drop(applied.changes);

@@ -45,7 +45,7 @@ pub async fn run(args: ContainerArgs, env: &Env<'_>, record: &mut Recorder) -> R
     cluster.start_worker_with(4, &worker).await?;
     let cgroup = client::isolation(&mut cluster.connect().await?).await?;
     let cgroup = Kind::parse(&cgroup).unwrap_or(Kind::None);
-    let wish = Wish { cgroup, is_old_shim: false, label: Some("podman"), within: ANSWER_WITHIN };
+    let wish = Wish { cgroup, label: Some("podman"), within: ANSWER_WITHIN };
     let isolator = Isolator::new(Level::None, IsolationConfig::default(), &env.dir, None, false);
     let podman = detect::find(&wish, &isolator).await.pop();
     let podman =

@@ -4,7 +4,6 @@ use super::setup::{GPUS, Policy, SPARES, Setup};
 use crate::schedule::workload::{Job, worker};
 use anyhow::{Context, Result, bail};
 use muster_model::command::{Command, Report, ReportKind, Request};
-use muster_model::compat::version::{CURRENT, OLDEST};
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::gang::Gang;
@@ -27,6 +26,7 @@ pub struct Cluster {
     state: State,
     view: View,
     index: u64,
+    policy: Policy,
 }
 
 fn incarnation() -> Incarnation {
@@ -48,11 +48,14 @@ fn job(setup: &Setup) -> Job {
 
 impl Cluster {
     pub fn new(setup: &Setup, workers: usize) -> Result<Self> {
-        let mut cluster =
-            Self { now: 0, ids: Vec::new(), state: State::new(), view: View::default(), index: 0 };
-        // The cluster version of 0.2.0 remembers neither the workers of a gang nor its culprits.
-        let version = if setup.policy == Policy::Requeue { OLDEST } else { CURRENT };
-        cluster.apply(&Command::SetVersion { version })?;
+        let mut cluster = Self {
+            now: 0,
+            ids: Vec::new(),
+            state: State::new(),
+            view: View::default(),
+            index: 0,
+            policy: setup.policy,
+        };
         for number in 0..workers {
             let spec = Box::new(worker(&format!("w{number}"), "H100", GPUS as u64));
             let register = Command::Register { spec, incarnation: incarnation(), held: Vec::new() };
@@ -74,7 +77,12 @@ impl Cluster {
         self.index += 1;
         let stamp = Stamp { wall: Wall(self.now.cast_signed()), tick: Tick(self.now) };
         let applied = self.state.apply(Entry { index: self.index, stamp, command });
-        self.view.learn(self.state.delta(&applied.changes));
+        let mut delta = self.state.delta(&applied.changes);
+        if self.policy == Policy::Requeue {
+            // A plain requeue remembers neither the workers of a gang nor its culprits.
+            delta.seatings.clear();
+        }
+        self.view.learn(delta);
         match applied.reply {
             reply @ (Reply::Rejected(_) | Reply::Placed { refused: 1.., .. }) => {
                 bail!("a command was refused at {} ms: {reply:?}", self.now)

@@ -4,7 +4,6 @@
 use super::workload::{Job, Record, Saves, Setup};
 use anyhow::{Result, bail, ensure};
 use muster_model::command::{Command, Report, ReportKind, Request};
-use muster_model::compat::version::CURRENT;
 use muster_model::ids::{IndexRef, JobId, Token, WorkerId};
 use muster_model::jobs::attempt::{EXIT_SAVED, Outcome, StopReason};
 use muster_model::jobs::checkpoint::{Part, Saved};
@@ -84,7 +83,6 @@ impl Cluster {
             view: View::default(),
             index: 0,
         };
-        cluster.apply(&Command::SetVersion { version: CURRENT });
         for spec in setup.workers {
             let (spec, held) = (Box::new(spec), Vec::new());
             match cluster.apply(&Command::Register { spec, incarnation: incarnation(), held }) {

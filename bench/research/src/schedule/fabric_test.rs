@@ -3,7 +3,6 @@
 use super::table;
 use crate::chance::Chance;
 use muster_model::command::Command;
-use muster_model::compat::version::CURRENT;
 use muster_model::fabric::{FabricTree, HostPath};
 use muster_model::jobs::gang::Gang;
 use muster_model::time::Tick;
@@ -24,7 +23,6 @@ fn domains(paths: &[&Vec<String>]) -> Vec<usize> {
 /// The domains of a gang among free workers with these paths. `clique` is a position in the paths.
 fn placed(paths: &[Vec<String>], gang: Gang, clique: Option<usize>) -> Option<Vec<usize>> {
     let mut test = TestState::new();
-    test.apply(Command::SetVersion { version: CURRENT });
     // A tree needs a host, also if no worker is free.
     let mut hosts = vec![HostPath { host: "busy".into(), path: vec!["busy".into()] }];
     for (number, path) in paths.iter().enumerate() {

@@ -6,7 +6,6 @@ use muster_agent::Input as AgentInput;
 use muster_job_file::{Format, load};
 use muster_leader::{Input, Output, Signals};
 use muster_model::command::{Command, ReportKind, Request};
-use muster_model::compat::version::CURRENT;
 use muster_model::jobs::spec_bytes::SpecBytes;
 use muster_model::queues::queue::{QueueChange, QueueSetting};
 use muster_model::reply::Reply;
@@ -22,7 +21,6 @@ impl Cluster {
     pub(super) fn configure(&mut self) -> Result<()> {
         let request = |id: &str| Request { id: id.to_owned(), user: "bench".to_owned() };
         self.inbox.push_back(Input::Elected { term: 1, state: Box::new(self.state.full_delta()) });
-        self.commit(&[Command::SetVersion { version: CURRENT }]);
 
         let mut fleet = Fleet::default();
         for pool in &self.setup.pools {
