@@ -28,23 +28,28 @@ impl Service {
     /// `wait`. If the cluster has never had that version, as after a restore, the result is its current table.
     ///
     /// # Errors
-    /// This member has nothing newer and may lack changes, so the gateway has to ask another one.
+    /// This member has nothing newer and may lack changes, or its state is in doubt, so the gateway has to
+    /// ask another one.
     pub async fn gateway_table(&self, after: u64, wait: Duration) -> Result<Option<String>, ApiError> {
         let read = |is_current: bool| {
+            let verdict = self.forward.node().verdict();
+            if verdict.is_in_doubt() {
+                return Err(ApiError::StateInDoubt(verdict));
+            }
             let machine = self.forward.node().machine().read();
             let version = machine.table_version();
             let is_due = version > after || (is_current && machine.applied() < after);
-            is_due.then(|| self.hub.tables.json(machine.state(), version))
+            Ok(is_due.then(|| self.hub.tables.json(machine.state(), version)))
         };
         let mut versions = self.hub.tables.watch();
-        if let Some(json) = read(false) {
+        if let Some(json) = read(false)? {
             return Ok(Some(json));
         }
         if timeout(wait.min(WAIT_MAX), versions.wait_for(|version| *version > after)).await.is_ok() {
-            return Ok(read(false));
+            return read(false);
         }
         timeout(WITHIN, self.forward.catch_up()).await.map_err(|_| silent())??;
-        Ok(read(true))
+        read(true)
     }
 
     /// Passes the load to the leader, and the use to the ledger.
