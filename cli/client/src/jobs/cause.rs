@@ -325,6 +325,26 @@ pub fn cause(attempt: &AttemptDoc) -> String {
 mod tests {
     use super::*;
     use muster_documents::RankDoc;
+    use muster_model::jobs::attempt::Cause;
+    use muster_model::jobs::cause_kind::{BadOutput, Unstarted};
+
+    /// An attempt with this cause, and with the kind and the subject that a member sends for it.
+    fn ended(text: &str) -> AttemptDoc {
+        let cause = match text.strip_suffix(')').and_then(|it| it.split_once('(')).unwrap_or((text, "")) {
+            ("launch", why) => Cause::Launch(Unstarted::of_message(why)),
+            ("contract", why) => Cause::Contract(BadOutput::of_message(why.trim_start_matches("output: "))),
+            ("exit", code) => Cause::Exit(code.parse().unwrap()),
+            ("oom", _) => Cause::Oom,
+            ("timeout", _) => Cause::Timeout,
+            _ => panic!("no test has the cause {text}"),
+        };
+        AttemptDoc {
+            cause: Some(text.into()),
+            cause_kind: Some(cause.kind()),
+            cause_subject: cause.subject(),
+            ..AttemptDoc::default()
+        }
+    }
 
     fn lines(job: u64, task: &TaskDoc, attempt: &AttemptDoc, written: &Written) -> Vec<String> {
         let hint = own_hint(job, task, attempt).unwrap_or_else(|| general_hint(job, task, attempt, written));
@@ -334,13 +354,12 @@ mod tests {
     fn explained(cause: &str, text: &str, index: Option<u32>, written: &Written) -> Vec<String> {
         let attempt = AttemptDoc {
             state: "failed".into(),
-            cause: Some(cause.into()),
             cause_text: Some(text.into()),
             worker: "w1".into(),
             index,
             cause_names_worker: text.contains(" on w1"),
             limit_updated: text.contains("the limit is now"),
-            ..AttemptDoc::default()
+            ..ended(cause)
         };
         let image = cause.contains("container").then(|| "python".into());
         let task = TaskDoc { name: "main".into(), state: "failed".into(), image, ..TaskDoc::default() };
@@ -448,12 +467,7 @@ mod tests {
 
     #[test]
     fn cause_of_an_output_that_is_missing_after_a_resume_names_the_earlier_attempt() {
-        let attempt = AttemptDoc {
-            number: 2,
-            cause: Some("contract(output: x)".into()),
-            resumed_step: Some(5),
-            ..AttemptDoc::default()
-        };
+        let attempt = AttemptDoc { number: 2, resumed_step: Some(5), ..ended("contract(output: x)") };
         let task = TaskDoc { name: "main".into(), ..TaskDoc::default() };
         let hint = lines(4, &task, &attempt, &Written::default()).pop().unwrap();
         assert!(hint.contains("`muster cp '4.main#1:' DIR`"), "{hint}");
@@ -478,12 +492,7 @@ mod tests {
             ("timeout", None, None, "hint: raise its time limit"),
             ("exit(1)", Some(35), None, "hint: `muster show 4 --full`"),
         ] {
-            let attempt = AttemptDoc {
-                cause: Some(cause.into()),
-                checkpoint_step: committed,
-                resumed_step: resumed,
-                ..AttemptDoc::default()
-            };
+            let attempt = AttemptDoc { checkpoint_step: committed, resumed_step: resumed, ..ended(cause) };
             let hint = lines(4, &task, &attempt, &Written::default()).pop().unwrap();
             assert!(hint.starts_with(expected), "{cause}: {hint}");
         }
@@ -493,13 +502,12 @@ mod tests {
     fn cause_of_a_gang_names_the_failed_rank_and_its_logs() {
         let rank = |rank, worker: &str| RankDoc { rank, worker: worker.into(), ..RankDoc::default() };
         let attempt = AttemptDoc {
-            cause: Some("exit(7)".into()),
             cause_text: Some("rank 1 on w2 exited with code 7".into()),
             worker: "w1".into(),
             ranks: vec![rank(0, "w1"), rank(1, "w2")],
             failed_rank: Some(1),
             cause_names_worker: true,
-            ..AttemptDoc::default()
+            ..ended("exit(7)")
         };
         let task = TaskDoc { name: "train".into(), ..TaskDoc::default() };
         let written = Written { has_stdout: true, ..Written::default() };
@@ -512,13 +520,9 @@ mod tests {
 
     #[test]
     fn cause_describes_the_failure_that_gave_the_exit_code() {
-        let failed = |name: &str, cause: &str, ended: &str| TaskDoc {
+        let failed = |name: &str, cause: &str, at: &str| TaskDoc {
             name: name.into(),
-            attempts: vec![AttemptDoc {
-                cause: Some(cause.into()),
-                ended: Some(ended.into()),
-                ..AttemptDoc::default()
-            }],
+            attempts: vec![AttemptDoc { ended: Some(at.into()), ..ended(cause) }],
             ..TaskDoc::default()
         };
         let job = JobDoc {
@@ -576,12 +580,8 @@ mod tests {
 
     #[test]
     fn shipped_program_without_a_path_gets_a_hint() {
-        let hint = |program: &str| {
-            shipped_program_hint(&AttemptDoc {
-                cause: Some(format!("launch(program \"{program}\" not found)")),
-                ..AttemptDoc::default()
-            })
-        };
+        let hint =
+            |program: &str| shipped_program_hint(&ended(&format!("launch(program \"{program}\" not found)")));
         assert!(hint("t.sh").unwrap().ends_with("write `./t.sh`"));
         for program in ["./t.sh", "cd", "echo a"] {
             assert_eq!(hint(program), None, "{program}");

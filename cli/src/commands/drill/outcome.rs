@@ -163,6 +163,7 @@ pub fn outcome(doc: &JobDoc, held: &Held, commits: &Commits) -> Option<Outcome> 
 mod tests {
     use super::*;
     use muster_documents::{CheckpointDoc, TaskDoc};
+    use muster_model::jobs::cause_kind::CauseKind;
     use muster_model::values::rfc3339::rfc3339;
 
     fn held() -> Held {
@@ -247,13 +248,14 @@ mod tests {
 
     #[test]
     fn final_attempt_needs_no_later_one() {
-        for (state, cause, is_resolved, charged) in [
-            ("succeeded", "exit(0)", true, false),
-            ("failed", "exit(3)", true, true),
-            ("failed", "launch(no store)", false, false),
+        for (state, cause, kind, is_resolved, charged) in [
+            ("succeeded", "exit(0)", CauseKind::Success, true, false),
+            ("failed", "exit(3)", CauseKind::Exit, true, true),
+            ("failed", "launch(no store)", CauseKind::Launch, false, false),
         ] {
             let ended = attempt(1, 10, state, Some(1_000), Some(9_000));
-            let one = doc(vec![AttemptDoc { cause: Some(cause.to_owned()), ..ended }]);
+            let one =
+                doc(vec![AttemptDoc { cause: Some(cause.to_owned()), cause_kind: Some(kind), ..ended }]);
             let one = outcome(&one, &held(), &Commits::default()).unwrap();
             assert_eq!((one.is_resolved(), one.is_charged()), (is_resolved, charged), "{cause}");
             assert_eq!(one.lost_ms.is_some(), state == "failed");

@@ -474,6 +474,7 @@ hint: for oom
         let doc = |id: &str, part_state: Option<&str>, state: &str| ExplainDoc {
             id: id.into(),
             state: "running".into(),
+            shown_state: Some(muster_documents::ShownJobState::Waiting),
             part_state: part_state.map(str::to_owned),
             tasks: vec![TaskExplainDoc {
                 task: "main".into(),

@@ -329,17 +329,15 @@ mod tests {
 
     #[test]
     fn isolation_has_its_reason_unless_it_is_the_highest() {
-        let of = |cgroup: &str, level: &str, reason: &str| {
+        let of = |level: &str, reason: &str| {
             isolation(&WorkerDoc {
-                isolation: cgroup.into(),
                 task_isolation: level.into(),
                 task_isolation_reason: reason.into(),
                 ..WorkerDoc::default()
             })
         };
-        assert_eq!(of("cgroup2", "sandbox", ""), "sandbox");
-        assert_eq!(of("cgroup2", "none", "not root"), "none: not root");
-        assert_eq!(of("cgroup2", "", ""), "cgroup2");
+        assert_eq!(of("sandbox", ""), "sandbox");
+        assert_eq!(of("none", "not root"), "none: not root");
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use super::{ClusterFaultsDoc, FaultKind, WorkerFaults};
 use crate::{BreakerDoc, ClusterDoc, GpuDoc, LeaseDoc, MemberDoc, RepairDoc, WorkerDoc};
+use crate::{MemberFaultKind, StoreFaultKind};
 
 const DAY_MS: i64 = 86_400_000;
 
@@ -124,8 +125,15 @@ fn faults_of_members_have_their_next_steps() {
         MemberDoc { disk_full: true, ..without_store(1, "gone", 42) },
         member(2, "unreachable"),
         MemberDoc { fault: Some("expired".into()), ..without_store(3, "gone", 40) },
-        MemberDoc { fault: Some("its certificate expired".into()), ..member(4, "unreachable") },
-        without_store(5, "it belongs to cluster a", 1),
+        MemberDoc {
+            fault: Some("its certificate expired".into()),
+            fault_kind: Some(MemberFaultKind::CertificateExpired),
+            ..member(4, "unreachable")
+        },
+        MemberDoc {
+            store_fault_kind: Some(StoreFaultKind::Foreign),
+            ..without_store(5, "it belongs to cluster a", 1)
+        },
     ]);
     let expected = [
         "the disk of member 1 is full; new jobs are rejected",

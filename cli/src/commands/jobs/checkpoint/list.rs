@@ -85,7 +85,7 @@ mod tests {
     fn checkpoint_table_has_one_line_for_each_checkpoint() {
         let json = r#"{"checkpoints": [
             {"job": 42, "task": "train", "index": 7, "step": 500, "attempt": 2, "token": 99, "size": 1572864, "files": 3,
-             "ranks": 1, "committed": "1970-01-01T00:01:00Z", "took_seconds": 1.25, "resumed_by": 3},
+             "ranks": 1, "committed": "1970-01-01T00:01:00Z", "took_seconds": 1.25, "resumed_by": 3, "resumed_by_all": [3]},
             {"job": 42, "task": "train", "index": null, "step": 550, "attempt": 2, "token": 99, "size": 0, "files": 0,
              "ranks": 4, "committed": "1970-01-01T00:02:00Z", "took_seconds": 0.0, "resumed_by": 4, "resumed_by_all": [3, 4]},
             {"job": 42, "task": "train", "index": null, "step": 600, "attempt": 3, "token": 100, "size": 0, "files": 0,
