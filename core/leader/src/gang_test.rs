@@ -6,7 +6,7 @@ use muster_model::command::{Command, Report, ReportKind};
 use muster_model::ids::Token;
 use muster_model::jobs::attempt::{Cause, Outcome, StopReason};
 use muster_model::workers::instruction::Instruction;
-use muster_model::workers::lease::LEADER_LEASE_MS;
+use muster_model::workers::lease::{LEASE_DEFAULT_MS, leader_lease_ms};
 use muster_model::workers::worker::Incarnation;
 use muster_state::test_state::{TestJob, at, stored, worker_spec};
 
@@ -124,7 +124,7 @@ fn gang_with_a_lost_worker_is_granted_again_only_after_all_ranks_ended() {
     report(&mut rig, 2, token, ReportKind::Running);
     told(&mut rig);
     let mut stops = 0;
-    while rig.now < LEADER_LEASE_MS + 5_000 {
+    while rig.now < leader_lease_ms(LEASE_DEFAULT_MS) + 5_000 {
         rig.now += 500;
         rig.beat(2, &[token]);
         let new: Vec<_> = told(&mut rig).into_iter().filter(|(session, _)| *session == 2).collect();

@@ -7,7 +7,7 @@ use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::{AttemptState, Outcome};
 use muster_model::time::Tick;
 use muster_model::workers::instruction::Instruction;
-use muster_model::workers::lease::LEADER_LEASE_MS;
+use muster_model::workers::lease::{LEADER_LEASE_MS, LEASE_DEFAULT_MS, LEASE_MS, leader_lease_ms};
 use muster_model::workers::worker::Incarnation;
 use muster_scheduler::autoscale::Order;
 use muster_state::test_state::{TestJob, TestState, at, worker_spec};
@@ -174,12 +174,12 @@ fn incarnation_change_ends_old_attempts_when_their_lease_expires() {
     rig.now = 2_000;
     rig.register("b");
     rig.open(2, "b");
-    while rig.now < 1_000 + LEADER_LEASE_MS {
+    while rig.now < 1_000 + leader_lease_ms(LEASE_DEFAULT_MS) {
         rig.beat(2, &[]);
         assert_eq!(rig.given_up(), [0_u64; 0], "at {}", rig.now);
         rig.now += 400;
     }
-    rig.now = 1_001 + LEADER_LEASE_MS;
+    rig.now = 1_001 + leader_lease_ms(LEASE_DEFAULT_MS);
     rig.beat(2, &[]);
 
     assert_eq!(rig.closed, [1]);
@@ -281,7 +281,8 @@ fn lease_is_not_renewed_while_the_worker_loss_is_pending() {
     let mut rig = Rig::new();
     rig.open(1, "a");
     rig.beat(1, &[]);
-    rig.test.submit(&TestJob::new().task(&[]));
+    // Only an attempt with the shortest lease ends with the loss of its worker.
+    rig.test.submit(&TestJob::new().task(&[]).lease(LEASE_MS));
     rig.leader.step(0, Input::Elected { term: 1, state: Box::new(rig.test.state.full_delta()) });
     rig.beat(1, &[]);
     let first = rig.test.state.attempt_of(at(1, 0, 0)).expect("placed").token.0;

@@ -45,7 +45,8 @@ fn placed(ranks: u32) -> (Rig, Token) {
     let mut rig = Rig::new();
     for worker in 2..=ranks {
         let spec = Box::new(worker_spec(&format!("w{worker}"), 8, 0));
-        rig.apply(Command::Register { spec, incarnation: Incarnation("a".to_owned()), held: Vec::new() });
+        let incarnation = Incarnation("a".to_owned());
+        rig.test.apply_unchecked(&Command::Register { spec, incarnation, held: Vec::new() });
     }
     let job = rig.test.submit(&TestJob::new().task(&[]).workers(ranks, ranks));
     rig.leader.step(0, Input::Elected { term: 1, state: Box::new(rig.test.state.full_delta()) });
@@ -75,12 +76,13 @@ fn started(rig: &mut Rig) -> Vec<u64> {
 
 #[test]
 fn further_ranks_start_when_earlier_ones_are_confirmed() {
-    let (mut rig, token) = placed(2_400);
-    assert_eq!(started(&mut rig), Vec::from_iter(1..=1_500));
+    // The packed hosts of this gang count as 666, so the window has room for 1,802 start instructions.
+    let (mut rig, token) = placed(2_000);
+    assert_eq!(started(&mut rig), Vec::from_iter(1..=1_802));
     beat(&mut rig, 1..=50, &[token]);
-    assert_eq!(started(&mut rig), Vec::from_iter(1_501..=1_550));
+    assert_eq!(started(&mut rig), Vec::from_iter(1_803..=1_852));
     rig.now += UNCONFIRMED_MS;
-    assert_eq!(started(&mut rig), Vec::from_iter(1_551..=2_400), "silent workers block no rank");
+    assert_eq!(started(&mut rig), Vec::from_iter(1_853..=2_000), "silent workers block no rank");
 }
 
 #[test]
