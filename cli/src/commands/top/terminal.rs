@@ -80,10 +80,11 @@ pub fn keys() -> UnboundedReceiver<Key> {
     receive
 }
 
-/// A slow connection joins Escape and the next letter, which then arrive as that letter with Alt.
+/// A slow connection joins Escape and the next character, which then arrive as that key with Alt.
 fn keys_of(pressed: KeyEvent) -> impl Iterator<Item = Key> {
     let is_control = pressed.modifiers.contains(KeyModifiers::CONTROL);
-    let is_joined = pressed.modifiers.contains(KeyModifiers::ALT) && matches!(pressed.code, KeyCode::Char(_));
+    let is_joined = pressed.modifiers.contains(KeyModifiers::ALT)
+        && matches!(pressed.code, KeyCode::Char(_) | KeyCode::Tab | KeyCode::Enter | KeyCode::Backspace);
     let key = match pressed.code {
         KeyCode::Char('c') if is_control => Some(Key::Interrupt),
         KeyCode::Char('h') if is_control => Some(Key::Backspace),
@@ -117,6 +118,7 @@ mod tests {
             (KeyCode::Char('c'), KeyModifiers::CONTROL, vec![Key::Interrupt]),
             (KeyCode::Char('y'), KeyModifiers::CONTROL, vec![]),
             (KeyCode::Char('q'), KeyModifiers::ALT, vec![Key::Escape, Key::Char('q')]),
+            (KeyCode::Tab, KeyModifiers::ALT, vec![Key::Escape, Key::Char('\t')]),
             (KeyCode::Up, KeyModifiers::ALT, vec![Key::Up]),
             (KeyCode::F(5), KeyModifiers::NONE, vec![]),
         ] {
