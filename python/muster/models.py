@@ -1838,8 +1838,10 @@ class MemberDoc(TypedDict):
     id: int
     last_applied: int | None
     last_heard: str | None
+    replaced_state: NotRequired[str | None]
     role: str
     started: str | None
+    state_verdict: NotRequired[str | None]
     store_fault: str | None
     store_fault_kind: NotRequired[str | None]
     store_fault_seconds: int | None
