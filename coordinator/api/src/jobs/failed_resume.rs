@@ -60,9 +60,9 @@ mod tests {
 
     #[test]
     fn failed_resume_names_the_checkpoint_and_the_older_ones() {
-        let text = |cause: &str, ran_ms, resumed, committed, kept: &[u64]| {
+        let text = |cause: CauseKind, ran_ms, resumed, committed, kept: &[u64]| {
             let attempt = AttemptDoc {
-                cause: Some(cause.to_owned()),
+                cause_kind: Some(cause),
                 started: Some(rfc3339(0)),
                 ended: Some(rfc3339(ran_ms)),
                 resumed_step: resumed,
@@ -75,16 +75,18 @@ mod tests {
         let alone = ", 1 s after it had resumed from step 1";
         let older = "; if that checkpoint is the cause: step 0 is still stored";
         for (kept, stored) in [([1, 2], ""), ([0, 1], older)] {
-            assert_eq!(text("exit(1)", 900, Some(1), None, &kept), format!("{alone}{stored}"));
+            assert_eq!(text(CauseKind::Exit, 900, Some(1), None, &kept), format!("{alone}{stored}"));
         }
-        assert!(text("signal(11)", 900, Some(9), None, &[1, 5, 9]).ends_with("steps 1, 5 are still stored"));
+        assert!(
+            text(CauseKind::Signal, 900, Some(9), None, &[1, 5, 9]).ends_with("steps 1, 5 are still stored")
+        );
         for (cause, ran_ms, resumed, committed) in [
-            ("exit(1)", 900, None, None),
-            ("exit(1)", 900, Some(1), Some(2)),
-            ("exit(1)", 300_000, Some(1), None),
-            ("oom", 900, Some(1), None),
+            (CauseKind::Exit, 900, None, None),
+            (CauseKind::Exit, 900, Some(1), Some(2)),
+            (CauseKind::Exit, 300_000, Some(1), None),
+            (CauseKind::Oom, 900, Some(1), None),
         ] {
-            assert_eq!(text(cause, ran_ms, resumed, committed, &[0, 1]), "", "{cause} {ran_ms}");
+            assert_eq!(text(cause, ran_ms, resumed, committed, &[0, 1]), "", "{cause:?} {ran_ms}");
         }
     }
 }
