@@ -83,7 +83,7 @@ fn cluster_events_tell_a_reboot_from_a_new_data_directory_and_from_another_machi
     let back = test.apply(register("b3-0000000300000001"));
     assert_eq!(
         events(&back),
-        [(5, Kind::WorkerReturned, "", "worker w1 returned: no attempt continues".to_owned())]
+        [(6, Kind::WorkerReturned, "", "worker w1 returned: no attempt continues".to_owned())]
     );
 }
 

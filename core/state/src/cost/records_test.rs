@@ -3,7 +3,6 @@
 use crate::test_state::{TestJob, TestState, at, whole};
 use crate::{Changes, Entry};
 use muster_model::command::Command;
-use muster_model::compat::version::ClusterVersion;
 use muster_model::cost::month::Month;
 use muster_model::cost::record::{RecordFacts, RecordNews, WrittenRecord};
 use muster_model::ids::JobId;
@@ -93,12 +92,12 @@ fn job_record_is_added_by_the_migration() {
         if is_archived {
             test.state.archive_now(JOB, &mut Changes::default());
         }
-        // Rows of version 3 have neither records nor months.
+        // Rows of the first releases have neither records nor months.
         test.state.ledger.waiting_records.remove(&JOB);
         if let Some(books) = test.state.ledger.jobs.get_mut(&JOB) {
             books.months.clear();
         }
-        *test.state.version.edit() = Some(ClusterVersion(3));
+        *test.state.version.edit() = Some(crate::stored::FIRST_VERSION);
         test.state.migrate(test.index, test.wall);
         test.tick = 86_400_000;
         test.apply(Command::Retire { before: Tick(test.tick) });
