@@ -91,7 +91,6 @@ impl Bench {
         let applied = self.state.apply(Entry { index: self.index, stamp, command });
         if self.rows {
             for key in &applied.changes.keys {
-                std::hint::black_box(postcard::to_allocvec(key).expect("a key can be encoded"));
                 std::hint::black_box(self.state.row(key).map(|row| muster_format::encode(&row)));
             }
             for history in &applied.changes.history {
