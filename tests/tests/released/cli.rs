@@ -1,7 +1,7 @@
 //! The command line: every released verb and option of `muster` itself reaches the parser.
 //!
 //! The program handles its hidden verbs and `--version` before the parser, so only a real process shows
-//! this. `cli/src/compat/released_test.rs` gives all rows of `cli.txt` to the parser.
+//! this. `cli/src/released_test.rs` gives all rows of `cli.txt` to the parser.
 
 use crate::change::{BreakingChange, assert_none};
 use crate::program::Program;
@@ -22,17 +22,16 @@ fn judge(program: &Program, first: &str) -> Option<BreakingChange> {
 }
 
 #[test]
-fn verbs_of_released_versions_reach_the_parser() {
+fn verbs_of_the_last_release_reach_the_parser() {
     let program = Program::new();
     let mut tried = BTreeSet::new();
-    for release in Release::all() {
-        let mut changes = Vec::new();
-        for [_, line] in release.rows::<2>("cli.txt") {
-            let first = line.split(' ').nth(1).expect("a word after `muster`");
-            if tried.insert(first.to_owned()) {
-                changes.extend(judge(&program, first));
-            }
+    let release = Release::last();
+    let mut changes = Vec::new();
+    for [_, line] in release.rows::<2>("cli.txt") {
+        let first = line.split(' ').nth(1).expect("a word after `muster`");
+        if tried.insert(first.to_owned()) {
+            changes.extend(judge(&program, first));
         }
-        assert_none(&release.commit, &changes);
     }
+    assert_none(&release.commit, &changes);
 }

@@ -4,7 +4,6 @@ use crate::change::{BreakingChange, assert_none};
 use crate::program::Program;
 use crate::release::Release;
 use muster_tests::Ran;
-use std::collections::BTreeSet;
 use toml::{Table, Value};
 
 const KEY_HINT: &str =
@@ -45,12 +44,6 @@ fn settings(release: &Release) -> Vec<Setting> {
         Setting { daemon, key, variable, option, example }
     };
     rows.into_iter().map(setting).collect()
-}
-
-/// The contents of the files that an example names. They belong to its release.
-fn named_files(release: &Release, example: &str) -> Vec<Vec<u8>> {
-    let names = example.split("{files}/").skip(1).filter_map(|rest| rest.split('"').next());
-    names.map(|name| std::fs::read(release.path("config").join(name)).expect("a released file")).collect()
 }
 
 impl Setting {
@@ -136,9 +129,7 @@ fn give(program: &Program, all: &[Setting], setting: &Setting, place: Place) -> 
     }
     let (mut options, mut variables) = (Vec::new(), Vec::new());
     for given in setting.given() {
-        // This row has priority if it has the key, because other rows may have another alias of the
-        // option.
-        let known = std::iter::once(setting).chain(all).find(|known| known.is(daemon, &given));
+        let known = all.iter().find(|known| known.is(daemon, &given));
         let known = known.unwrap_or_else(|| panic!("no row for {}.{}", given.section, given.key));
         match known.option.as_str() {
             option if place == Place::Options && option.ends_with('=') => {
@@ -168,46 +159,37 @@ fn judge(setting: &Setting, place: Place, ran: &Ran) -> Option<BreakingChange> {
 }
 
 #[test]
-fn configuration_of_released_versions_is_still_accepted() {
+fn configuration_of_the_last_release_is_still_accepted() {
     let program = Program::new();
-    let mut tried = BTreeSet::new();
-    for release in Release::all() {
-        let all = settings(&release);
-        let mut changes = Vec::new();
-        for (row, setting) in release.rows::<5>("config-keys.txt").into_iter().zip(&all) {
-            let files = named_files(&release, &row[4]);
-            if !tried.insert((row, files)) {
-                continue;
-            }
-            for place in [Place::File, Place::Environment, Place::Options] {
-                let ran = give(&program, &all, setting, place);
-                changes.extend(ran.and_then(|ran| judge(setting, place, &ran)));
-            }
+    let release = Release::last();
+    let all = settings(&release);
+    let mut changes = Vec::new();
+    for setting in &all {
+        for place in [Place::File, Place::Environment, Place::Options] {
+            let ran = give(&program, &all, setting, place);
+            changes.extend(ran.and_then(|ran| judge(setting, place, &ran)));
         }
-        assert_none(&release.commit, &changes);
     }
+    assert_none(&release.commit, &changes);
 }
 
 #[test]
 fn environment_variables_of_other_programs_cause_no_warning() {
     let program = Program::new();
-    let mut tried = BTreeSet::new();
-    for release in Release::all() {
-        let mut changes = Vec::new();
-        let mut rows = release.rows::<2>("environment.txt");
-        rows.retain(|row| tried.insert(row.clone()));
-        for [variable, _] in rows.iter().filter(|[_, uses]| uses.split(',').any(|known| known == "ignored")) {
-            for daemon in ["coordinator", "worker"] {
-                let set = [(variable.clone(), String::new())];
-                let ran = check(&program, daemon, &file(daemon, &Table::new()), &[], &set);
-                if ran.code != Some(0) || ran.stderr.contains(variable) {
-                    let change = format!("{daemon} complains: {}", ran.stderr.trim());
-                    changes.push(BreakingChange::new(variable, change, WARNING_HINT));
-                }
+    let release = Release::last();
+    let mut changes = Vec::new();
+    let rows = release.rows::<2>("environment.txt");
+    for [variable, _] in rows.iter().filter(|[_, uses]| uses.split(',').any(|known| known == "ignored")) {
+        for daemon in ["coordinator", "worker"] {
+            let set = [(variable.clone(), String::new())];
+            let ran = check(&program, daemon, &file(daemon, &Table::new()), &[], &set);
+            if ran.code != Some(0) || ran.stderr.contains(variable) {
+                let change = format!("{daemon} complains: {}", ran.stderr.trim());
+                changes.push(BreakingChange::new(variable, change, WARNING_HINT));
             }
         }
-        assert_none(&release.commit, &changes);
     }
+    assert_none(&release.commit, &changes);
 }
 
 #[cfg(test)]

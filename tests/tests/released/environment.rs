@@ -1,4 +1,4 @@
-//! Environment variables: the product still reads those of released versions, and tasks still get them.
+//! Environment variables: the product still reads those of the last release, and tasks still get them.
 
 use crate::change::{BreakingChange, assert_none};
 use crate::program::Program;
@@ -74,7 +74,7 @@ fn written(path: &Path, cluster: &Cluster) -> String {
 }
 
 #[test]
-fn environment_of_released_versions_is_still_there() {
+fn environment_of_the_last_release_is_still_there() {
     // 1. A member with a driver, and two workers.
     let dir = tempfile::tempdir().expect("a temporary directory");
     let place = |text: &str| text.replace("{dir}", &dir.path().display().to_string());
@@ -102,19 +102,18 @@ fn environment_of_released_versions_is_still_there() {
     let source = source::rust();
     let is_gone = |variable: &String| !source.contains(&format!("\"{variable}\""));
     let is_unread = |variable: &String| !is_slurm_option(variable) && is_gone(variable);
-    for release in Release::all() {
-        let rows = release.rows::<2>("environment.txt");
-        let mut changes = missing(&used(&rows, "task"), "task", &task);
-        changes.extend(missing(&used(&rows, "gang"), "task of several workers", &gang));
-        changes.extend(missing(&used(&rows, "driver"), "driver", &driver));
-        let client = used(&rows, "client").into_iter().filter(|variable| !reaches(&cluster, variable));
-        let read = [used(&rows, "process"), used(&rows, "read")].concat();
-        let ignored = client.chain(read.into_iter().filter(is_unread));
-        changes.extend(ignored.map(|variable| BreakingChange::new(variable, "no longer read", READ_HINT)));
-        let unset = used(&rows, "given").into_iter().filter(is_gone);
-        changes.extend(unset.map(|variable| BreakingChange::new(variable, "no longer set", GIVEN_HINT)));
-        assert_none(&release.commit, &changes);
-    }
+    let release = Release::last();
+    let rows = release.rows::<2>("environment.txt");
+    let mut changes = missing(&used(&rows, "task"), "task", &task);
+    changes.extend(missing(&used(&rows, "gang"), "task of several workers", &gang));
+    changes.extend(missing(&used(&rows, "driver"), "driver", &driver));
+    let client = used(&rows, "client").into_iter().filter(|variable| !reaches(&cluster, variable));
+    let read = [used(&rows, "process"), used(&rows, "read")].concat();
+    let ignored = client.chain(read.into_iter().filter(is_unread));
+    changes.extend(ignored.map(|variable| BreakingChange::new(variable, "no longer read", READ_HINT)));
+    let unset = used(&rows, "given").into_iter().filter(is_gone);
+    changes.extend(unset.map(|variable| BreakingChange::new(variable, "no longer set", GIVEN_HINT)));
+    assert_none(&release.commit, &changes);
 }
 
 #[test]

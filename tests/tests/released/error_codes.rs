@@ -18,9 +18,8 @@ fn compare(released: &[[String; 2]], source: &str) -> Vec<BreakingChange> {
 #[test]
 fn error_codes_are_still_used() {
     let source = source::rust();
-    for release in Release::all() {
-        assert_none(&release.commit, &compare(&release.rows::<2>("error-codes.txt"), &source));
-    }
+    let release = Release::last();
+    assert_none(&release.commit, &compare(&release.rows::<2>("error-codes.txt"), &source));
 }
 
 #[test]

@@ -1,9 +1,8 @@
-//! The interface of released commits: every verb, option, environment variable, configuration key,
+//! The interface of the last release: every verb, option, environment variable, configuration key,
 //! route, response field, error code, job-file field, metric and protobuf field still works.
 //! Additions and aliases are allowed.
 //!
-//! `tests/released/COMMIT/interface/` has the interface as data. Each file here checks one part of
-//! it for every commit.
+//! `tests/released/COMMIT/interface/` has the interface as data. Each file here checks one part of it.
 
 mod change;
 mod cli;

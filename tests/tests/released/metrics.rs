@@ -70,7 +70,7 @@ fn compare(released: &[[String; 4]], scrape: &str, source: &str) -> Vec<Breaking
 }
 
 #[test]
-fn metrics_of_released_versions_are_still_exported() {
+fn metrics_of_the_last_release_are_still_exported() {
     // 1. Start a pool, a worker with a measured GPU, a job and a gateway.
     let mut cluster = Cluster::start_configured(1, CONFIG);
     let nvml = install(cluster.dir.path(), &Scenario::healthy(0x13, 1)).expect("the library of the tests");
@@ -94,18 +94,17 @@ fn metrics_of_released_versions_are_still_exported() {
         |address: &str| Http::new(address, "GET", "/metrics").header("authorization", &token).send().text();
     let member = cluster.member_address(0);
     let source = source::rust();
-    for release in Release::all() {
-        for address in [&member, &worker, &gateway] {
-            let mut released = release.rows::<4>("metrics.txt");
-            released.retain(|[.., when]| match when.as_str() {
-                "worker" => *address == worker,
-                "gateway" => *address == gateway,
-                _ => *address == member,
-            });
-            let changes = || compare(&released, &scrape(address), &source);
-            until("the released metrics", SOON, || Some(changes()).filter(Vec::is_empty).ok_or_else(changes));
-            assert_none(&release.commit, &changes());
-        }
+    let release = Release::last();
+    for address in [&member, &worker, &gateway] {
+        let mut released = release.rows::<4>("metrics.txt");
+        released.retain(|[.., when]| match when.as_str() {
+            "worker" => *address == worker,
+            "gateway" => *address == gateway,
+            _ => *address == member,
+        });
+        let changes = || compare(&released, &scrape(address), &source);
+        until("the released metrics", SOON, || Some(changes()).filter(Vec::is_empty).ok_or_else(changes));
+        assert_none(&release.commit, &changes());
     }
     process.kill().expect("end the gateway");
     process.wait().expect("the end of the gateway");

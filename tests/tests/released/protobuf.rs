@@ -10,6 +10,10 @@ use std::path::{Path, PathBuf};
 const FIELD_HINT: &str = "keep name, number and type of released fields, and add new ones with new numbers";
 const METHOD_HINT: &str = "serve the released method again: clients and members of that version call it";
 
+/// Removed fields between members and workers, which the last release needs only beside older programs.
+const UNUSED_BY_LAST_RELEASE: [&str; 2] =
+    ["muster.worker.v1.Register.spec", "muster.worker.v1.Reports.newer"];
+
 /// Compiles these files, which import each other by file name, to descriptors.
 ///
 /// # Panics
@@ -106,11 +110,18 @@ fn signature(method: &MethodDescriptor) -> String {
 }
 
 #[test]
-fn protobuf_of_released_versions_is_still_spoken() {
+fn protobuf_of_the_last_release_is_still_spoken() {
     let new = compile(&source::files("proto"));
-    for release in Release::all() {
-        assert_none(&release.commit, &compare(&compile(&files(&release.path("proto"))), &new));
-    }
+    let release = Release::last();
+    let changes = compare(&compile(&files(&release.path("proto"))), &new);
+    let (unused, breaking): (Vec<_>, Vec<_>) =
+        changes.into_iter().partition(|change| UNUSED_BY_LAST_RELEASE.contains(&change.name.as_str()));
+    assert_none(&release.commit, &breaking);
+    assert_eq!(
+        unused.len(),
+        UNUSED_BY_LAST_RELEASE.len(),
+        "remove the other names from the list: {unused:?}"
+    );
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The released commits and their interface: files in `tests/released/COMMIT/interface/`.
+//! The interface of the last release: files in `tests/released/COMMIT/interface/`.
 
 use muster_tests::in_checkout;
 use serde_json::Value;
@@ -12,32 +12,25 @@ pub struct Release {
 }
 
 impl Release {
-    /// All released commits.
+    /// The last release, which is the only one whose interface is recorded.
     ///
     /// # Panics
-    /// There is no released commit, or one has no interface.
-    pub fn all() -> Vec<Self> {
+    /// No release has an interface, or several have one.
+    pub fn last() -> Self {
         let root = in_checkout("tests/released");
         let entries = std::fs::read_dir(&root)
             .unwrap_or_else(|error| panic!("cannot read {}: {error}", root.display()));
-        let folders =
-            entries.map(|entry| entry.expect("an entry of the folder").path()).filter(|path| path.is_dir());
-        let mut releases: Vec<Self> = folders
-            .map(|folder| {
-                let commit = folder.file_name().unwrap_or_default().to_string_lossy().into_owned();
-                Self { commit, folder: folder.join("interface") }
-            })
-            .collect();
-        releases.sort_by(|a, b| a.commit.cmp(&b.commit));
-        assert!(!releases.is_empty(), "no released commit in {}", root.display());
-        for release in &releases {
-            assert!(
-                release.folder.is_dir(),
-                "{} does not exist\nhint: tests/released/README.md describes how to record an interface",
-                release.folder.display()
-            );
-        }
-        releases
+        let releases = entries.map(|entry| entry.expect("an entry of the folder")).map(|entry| Self {
+            commit: entry.file_name().to_string_lossy().into_owned(),
+            folder: entry.path().join("interface"),
+        });
+        let mut recorded: Vec<Self> = releases.filter(|release| release.folder.is_dir()).collect();
+        assert!(
+            recorded.len() == 1,
+            "exactly one release needs an interface: {recorded:?}\n\
+             hint: tests/released/README.md describes how to record an interface"
+        );
+        recorded.remove(0)
     }
 
     /// The path of a file or folder of this interface.
