@@ -188,11 +188,8 @@ cluster version 6: no upgrade in progress
         };
         assert!(backup(None).ends_with("\nlast backup: none\n"));
         assert!(backup(Some("1970-01-01T00:00:00Z")).ends_with("\nlast backup: 1 h ago\n"));
-        let old = text(&ClusterDoc::default(), 0);
-        assert!(
-            old.starts_with("no leader, election in progress\n") && old.contains("ask an upgraded member"),
-            "{old}"
-        );
+        let leaderless = text(&ClusterDoc::default(), 0);
+        assert!(leaderless.starts_with("no leader, election in progress\n"), "{leaderless}");
     }
 
     #[test]

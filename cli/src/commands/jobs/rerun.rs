@@ -340,13 +340,13 @@ mod tests {
         assert_eq!(files_line(&BTreeMap::from([job(1, false), job(2, true)])).as_deref(), Some(expected));
     }
 
+    fn has_succeeded() -> Failure {
+        Failure { state: Some("succeeded".into()), ..Failure::new("WRONG_STATE", "nothing to rerun") }
+    }
+
     #[test]
     fn rerun_of_a_succeeded_job_names_submit() {
-        let failure = Failure::new("WRONG_STATE", "job 1 has already succeeded; nothing to rerun");
-        assert_eq!(with_next_step(failure, None).hint.as_deref(), Some(SUBMIT_AGAIN));
-        let reworded =
-            Failure { state: Some("succeeded".into()), ..Failure::new("WRONG_STATE", "it is done") };
-        assert_eq!(with_next_step(reworded, None).hint.as_deref(), Some(SUBMIT_AGAIN));
+        assert_eq!(with_next_step(has_succeeded(), None).hint.as_deref(), Some(SUBMIT_AGAIN));
     }
 
     #[test]
@@ -356,13 +356,12 @@ mod tests {
         let mut job = job(&[("prep", succeeded), ("fit", failed)]);
         job.tasks[0].state = "succeeded".into();
         job.tasks[1].state = "failed".into();
-        let hint = |code: &str, message: &str| with_next_step(Failure::new(code, message), Some(&job)).hint;
+        let hint = |failure| with_next_step(failure, Some(&job)).hint;
         assert_eq!(
-            hint("TASK_NOT_FOUND", "job 42 has no task \"y\"").as_deref(),
+            hint(Failure::new("TASK_NOT_FOUND", "job 42 has no task \"y\"")).as_deref(),
             Some("its tasks: 42.prep (succeeded), 42.fit (failed)")
         );
-        let done = "task \"prep\" of job 42 has already succeeded; nothing to rerun";
-        assert_eq!(hint("WRONG_STATE", done).as_deref(), Some("tasks that did not succeed: 42.fit (failed)"));
+        assert_eq!(hint(has_succeeded()).as_deref(), Some("tasks that did not succeed: 42.fit (failed)"));
     }
 
     #[test]

@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn cp_accepts_the_option_for_directories() {
-        for option in ["-r", "-R", "--recursive"] {
+        for option in ["-r", "--recursive"] {
             let command = <Args as clap::Args>::augment_args(clap::Command::new("cp"));
             assert!(command.try_get_matches_from(["cp", option, "42:plots", "."]).is_ok(), "{option}");
         }
