@@ -1,5 +1,6 @@
 //! The end of one stream of a log, as lines with their times. Out of scope: what the lines mean.
 
+use anstream::adapter::strip_str;
 use muster_model::jobs::log_times::LogTime;
 use std::collections::VecDeque;
 
@@ -61,14 +62,13 @@ impl LogTail {
         self.lacks_start
     }
 
-    /// The lines that are not blank, without their ends.
+    /// The lines that are not blank, without their ends and without terminal codes.
     #[must_use]
     pub fn lines(&self) -> Vec<TimedLine> {
         let mut lines = Vec::new();
         for (at, bytes) in &self.lines {
-            let text = String::from_utf8_lossy(bytes);
-            // Nested bars move the cursor up.
-            let text = text.trim_end().trim_end_matches("\x1b[A");
+            let text = strip_str(&String::from_utf8_lossy(bytes)).to_string();
+            let text = text.trim_end();
             let (bar, rest) = text.split_at(bar_length(text).unwrap_or(0));
             let parts = [bar, rest].into_iter().filter(|part| !part.is_empty());
             lines.extend(parts.map(|part| TimedLine { at: *at, text: part.to_owned() }));
@@ -105,6 +105,14 @@ mod tests {
             [(1, "a"), (2, "é"), (2, " 5%| | 1/20 [00:01]"), (3, "10%| | 2/20 [00:02]"), (3, "error: x")];
         assert_eq!(lines, expected);
         assert!(!tail.lacks_start());
+    }
+
+    #[test]
+    fn log_tail_has_no_terminal_codes() {
+        let mut tail = LogTail::default();
+        tail.push(0, b"\x1b[31mValueError\x1b[0m: \x1b]8;;file:///x\x1b\\x.csv\x1b]8;;\x1b\\\n", &[]);
+        tail.push(60, b"\x1b[?25h\x1b[0m\x1b[A\n", &[]);
+        assert_eq!(tail.lines(), [TimedLine { at: 0, text: "ValueError: x.csv".to_owned() }]);
     }
 
     #[test]

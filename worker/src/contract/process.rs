@@ -7,6 +7,7 @@ use super::output::{Stamps, check};
 use super::{ContractResult, Promised, one_line};
 use crate::artifacts::places::is_in_start;
 use crate::shim::protocol::{CONTRACTS_FILE, LaunchFailure, VERDICT_FILE};
+use anstream::adapter::strip_str;
 use muster_contract::Schema;
 use muster_host::file_clock::{FileClock, changed_at};
 use muster_host::supervising::{command, end_as, set_signals};
@@ -157,15 +158,27 @@ fn copy(pipe: impl Read + Send + 'static, mut log: impl Write + Send + 'static) 
     let (sender, receiver) = mpsc::channel();
     // Unsupervised: it copies the output of one check.
     std::thread::spawn(move || {
-        let (mut pipe, mut line, mut last) = (BufReader::new(pipe), Vec::new(), Vec::new());
+        let (mut pipe, mut line, mut last) = (BufReader::new(pipe), Vec::new(), String::new());
         while pipe.by_ref().take(64 << 10).read_until(b'\n', &mut line).is_ok_and(|count| count > 0) {
             let _ = log.write_all(&line).and_then(|()| log.flush());
-            if !line.trim_ascii().is_empty() {
-                std::mem::swap(&mut line, &mut last);
+            let text = strip_str(&String::from_utf8_lossy(&line)).to_string();
+            if !text.trim().is_empty() {
+                last = text;
             }
             line.clear();
         }
-        let _ = sender.send(String::from_utf8_lossy(last.trim_ascii()).into_owned());
+        let _ = sender.send(last.trim().to_owned());
     });
     receiver
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn check_is_quoted_by_its_last_visible_line() {
+        let printed = &b"\x1b[31mFAILED\x1b[0m 3 rows\n\x1b[?25h\x1b[0m\n"[..];
+        assert_eq!(copy(printed, io::sink()).recv().as_deref(), Ok("FAILED 3 rows"));
+    }
 }
