@@ -10,6 +10,7 @@ use crate::{BlobError, Warning};
 use ignore::Match;
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use muster_model::jobs::packages::LOCAL_ENVIRONMENT;
+use muster_model::values::text_file;
 use std::path::{Path, PathBuf};
 use walkdir::{DirEntry, WalkDir};
 
@@ -192,7 +193,13 @@ fn rules(patterns: &[String]) -> Result<Gitignore, BlobError> {
 /// The `.gitignore` file of a directory. Without one, nothing matches. As in git, invalid lines have
 /// no effect.
 fn file_in(dir: &Path) -> Gitignore {
-    Gitignore::new(dir.join(".gitignore")).0
+    let path = dir.join(".gitignore");
+    let Ok(bytes) = std::fs::read(&path) else { return Gitignore::empty() };
+    let mut builder = GitignoreBuilder::new(dir);
+    for line in text_file::searchable(&bytes).lines() {
+        let _ = builder.add_line(Some(path.clone()), line);
+    }
+    builder.build().unwrap_or_else(|_| Gitignore::empty())
 }
 
 /// The `.gitignore` files of the directories above `top` that belong to the same repository, the
@@ -296,6 +303,10 @@ mod tests {
         std::fs::write(project.join("src/.gitignore"), "/build\n").unwrap();
         let names = |files: &[&str]| files.iter().map(|file| (*file).to_owned()).collect::<BTreeSet<_>>();
         let own = [".gitignore", "keep.log", "src/.gitignore", "src/other/build/x"];
+        assert_eq!(shipped(&project, &[], true).0, names(&own));
+        // As PowerShell writes it.
+        let utf_16: Vec<u8> = "\u{feff}/build\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        std::fs::write(project.join("src/.gitignore"), utf_16).unwrap();
         assert_eq!(shipped(&project, &[], true).0, names(&own));
         // The patterns of the job come first.
         let with = [".gitignore", "src/.gitignore", "src/other/build/x", "z.o"];

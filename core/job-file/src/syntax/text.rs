@@ -30,12 +30,12 @@ pub fn read_text<'a>(bytes: &'a [u8], file: &str) -> Result<Cow<'a, str>, SpecEr
         let error = SpecError::new(SpecCode::NotUtf8, message).hint("save the file as UTF-8");
         SpecErrors::from(SpecError { line: u32::try_from(line).ok(), ..error }).in_file(file)
     };
-    let text = text_file::decode(bytes)
-        .map_err(|error| not_text(error.line, format!("the file is not {}", error.encoding)))?;
     // NUL is valid UTF-8, and the errors of the parsers would not name the cause.
-    if text.chars().take(2).any(|c| c == '\0') {
+    if bytes.iter().take(2).any(|byte| *byte == 0) {
         return Err(not_text(1, "the file has NUL bytes, like UTF-16 without a byte-order mark".to_owned()));
     }
+    let text = text_file::decode(bytes)
+        .map_err(|error| not_text(error.line, format!("the file is not {}", error.encoding)))?;
     if text.contains("\r\n") || text.ends_with(END_OF_FILE) {
         return Ok(Cow::Owned(text.trim_end_matches(END_OF_FILE).replace("\r\n", "\n")));
     }
@@ -226,6 +226,7 @@ mod tests {
         for (bytes, expected) in [
             (&b"n\0a\0"[..], unmarked),
             (b"\0n\0a", unmarked),
+            (b"n\0\n\0\xe9\0", unmarked),
             (b"a: 1\nb: \xe4\n", "x.yaml:2: the file is not UTF-8"),
             (b"\xff\xfen\0a", "x.yaml:1: the file is not UTF-16LE"),
         ] {
