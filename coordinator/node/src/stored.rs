@@ -69,17 +69,17 @@ pub async fn take_over(member: &mut Unstarted<CoreMachine>, peers: &Peers) -> Re
         // The whole log is applied to a state without rows.
         (if state.is_blank() { FIRST_VERSION } else { state.version() }, workers_in(state))
     };
+    workers.retain(|worker| worker.program.as_deref().is_some_and(is_too_old));
     if version < BASELINE {
         let others = programs_of(peers, &member.other_members()?).await;
         if let Some(earlier) = others.into_iter().find(Outdated::is_earlier) {
-            workers.retain(|worker| worker.program.as_deref().is_some_and(is_too_old));
             return Err(OldDataError::NotMigrated { member: earlier, version, workers });
         }
         member.migrate(CoreMachine::migrate)?;
         tracing::info!(from = version.0, index = member.machine().read().applied(), "data migrated");
-        for worker in workers.iter().filter(|worker| worker.program.as_deref().is_some_and(is_too_old)) {
-            tracing::warn!("{worker}, and is refused until it is upgraded");
-        }
+    }
+    for worker in workers {
+        tracing::warn!("{worker}, and is refused until it is upgraded");
     }
     // Even a log of the last release begins with the rules of the first one.
     member.purge_applied().await?;
