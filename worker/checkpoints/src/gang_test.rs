@@ -36,10 +36,12 @@ struct Gang {
 impl Gang {
     fn stored(&mut self, rank: usize, saved: Saved) {
         let step = saved.step;
-        let grade = saved.grade.clone();
+        let mut grade = saved.grade.clone();
         self.ranks[rank].offer = Some(saved);
         self.ranks[rank].answer(step, SaveAnswer::Waits);
         if self.ranks.iter().all(|rank| rank.offer.as_ref().is_some_and(|offer| offer.step == step)) {
+            // The doubt of one part is that of the checkpoint.
+            grade.doubt = self.ranks.iter().find_map(|rank| rank.offer.as_ref()?.grade.doubt.clone());
             let parts = self.ranks.iter_mut().filter_map(|rank| rank.offer.take()).map(|offer| offer.part);
             self.kept.push(Checkpoint {
                 step,
@@ -59,6 +61,15 @@ impl Gang {
             }
         }
         self.refuse_hopeless();
+    }
+
+    /// The step of the next attempt. A rank that ends after another one has announced a save adds its last files to
+    /// it, but a resume prefers a complete checkpoint to such a doubtful one.
+    fn newest_complete(&self) -> Option<u64> {
+        self.kept
+            .iter()
+            .rfind(|checkpoint| checkpoint.grade.doubt.is_none())
+            .map(|checkpoint| checkpoint.step)
     }
 
     fn ended(&mut self, rank: usize) {
@@ -148,8 +159,7 @@ async fn resumed_after(name: &str, saved: &[&[u64]]) -> Option<u64> {
     while let Some(end) = ends.join_next().await {
         end.unwrap();
     }
-    let gang = gang.lock();
-    gang.kept.last().map(|newest| newest.step)
+    gang.lock().newest_complete()
 }
 
 #[tokio::test]
@@ -183,15 +193,18 @@ fn save_before(top: &Path, rank: usize, name: &str, seconds: u64) {
 }
 
 #[tokio::test]
-async fn gang_rank_that_has_failed_does_not_wait_for_the_others() {
+async fn gang_rank_that_has_failed_leaves_its_part_and_does_not_wait_for_the_others() {
     let top = tempfile::tempdir().unwrap();
     let (gang, workers) = start(top.path(), "epoch-*.pkl", &[&[], &[]], 2_000);
     save_before(top.path(), 0, "epoch-1.pkl", 10);
     let saver = workers[0].get(TOKEN).unwrap();
     saver.set_ended(wall_ms());
     saver.set_failed();
-    assert!(saver.finish(Manner::Killed, Duration::from_secs(600)).await);
-    assert!(gang.lock().ranks[0].offer.is_none());
+    let finished = saver.finish(Manner::Killed, Duration::from_secs(600));
+    assert_eq!(tokio::time::timeout(Duration::from_secs(60), finished).await, Ok(true));
+    let gang = gang.lock();
+    assert_eq!(gang.ranks[0].offer.as_ref().map(|offer| offer.step), Some(1));
+    assert!(gang.kept.is_empty());
 }
 
 #[tokio::test]
@@ -232,10 +245,12 @@ async fn gang_commits_the_steps_that_it_saved_during_an_outage_of_the_coordinato
         saver.why_not_committed(None)
     };
     let (first, second) = tokio::join!(end(0), end(1));
-    let steps: Vec<u64> = gang.lock().kept.iter().map(|checkpoint| checkpoint.step).collect();
-    assert_eq!(steps.last(), Some(&7), "{first:?} {second:?}");
-    let why = first.unwrap();
-    assert!(why.starts_with("epoch-8.pkl was not committed: step 8 is incomplete"), "{why}");
+    let gang = gang.lock();
+    assert_eq!(gang.newest_complete(), Some(7), "{first:?} {second:?}");
+    if gang.kept.iter().all(|checkpoint| checkpoint.step < 8) {
+        let why = first.unwrap();
+        assert!(why.starts_with("epoch-8.pkl was not committed: step 8 is incomplete"), "{why}");
+    }
     assert_eq!(second, None);
 }
 
