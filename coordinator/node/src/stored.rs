@@ -25,17 +25,21 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Why a member does not run on old data.
 #[derive(Debug, thiserror::Error)]
 pub enum OldDataError {
-    /// `workers` have kept the version down.
+    /// `earlier`: the old workers, which have kept the version down, and the members that still run.
     #[error(
-        "{member}, and the data of this member has cluster version {version}, but an upgrade of one member at \
-         a time needs cluster version {BASELINE}{}",
-        workers.iter().map(|worker| format!("; {worker}")).collect::<String>()
+        "the data of this member has cluster version {version}, but an upgrade of one member at a time needs \
+         cluster version {BASELINE}: {}",
+        list(earlier)
     )]
-    NotMigrated { member: Outdated, version: ClusterVersion, workers: Vec<Outdated> },
-    #[error("{0}, which cannot run beside the migrated data of this member")]
-    Migrated(Outdated),
+    NotMigrated { version: ClusterVersion, earlier: Vec<Outdated> },
+    #[error("the migrated data of this member needs a majority of upgraded members: {}", list(.0))]
+    Migrated(Vec<Outdated>),
     #[error(transparent)]
     Start(#[from] StartError),
+}
+
+fn list(programs: &[Outdated]) -> String {
+    programs.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
 }
 
 impl OldDataError {
@@ -45,10 +49,11 @@ impl OldDataError {
         const _: () = assert!(matches!(LAST_RELEASE.as_bytes(), b"0.6.0"), "the hint names it");
         match self {
             Self::NotMigrated { .. } => {
-                "the data is unchanged; stop all members, then start each with this program, and upgrade the \
-                 workers; or, without a stop, first upgrade all members and workers to 0.6.0"
+                "the data is unchanged, so start the previous program again; then either upgrade all members \
+                 and workers to 0.6.0 first, or make a backup, drain and stop the workers, stop all members, and \
+                 start everything with this program"
             }
-            Self::Migrated(_) => "stop that member, upgrade it, and then start both",
+            Self::Migrated(_) => "stop these members, then start all members with this program",
             Self::Start(StartError::Storage(error)) => error.hint(),
             Self::Start(_) => "see the previous log lines",
         }
@@ -71,9 +76,10 @@ pub async fn take_over(member: &mut Unstarted<CoreMachine>, peers: &Peers) -> Re
     };
     workers.retain(|worker| worker.program.as_deref().is_some_and(is_too_old));
     if version < BASELINE {
-        let others = programs_of(peers, &member.other_members()?).await;
-        if let Some(earlier) = others.into_iter().find(Outdated::is_earlier) {
-            return Err(OldDataError::NotMigrated { member: earlier, version, workers });
+        let mut others = programs_of(peers, &member.other_members()?).await;
+        others.retain(Outdated::is_earlier);
+        if !others.is_empty() {
+            return Err(OldDataError::NotMigrated { version, earlier: [workers, others].concat() });
         }
         member.migrate(CoreMachine::migrate)?;
         tracing::info!(from = version.0, index = member.machine().read().applied(), "data migrated");
@@ -105,10 +111,8 @@ pub async fn until_earlier_member(forward: &Forward) -> OldDataError {
         let others = other_members(forward).await;
         let voters = others.len() + 1;
         let earlier: Vec<Outdated> = others.into_iter().filter(Outdated::is_earlier).collect();
-        if voters - earlier.len() <= voters / 2
-            && let Some(member) = earlier.into_iter().next()
-        {
-            return OldDataError::Migrated(member);
+        if voters - earlier.len() <= voters / 2 {
+            return OldDataError::Migrated(earlier);
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::closable::closable;
@@ -54,6 +54,10 @@ const REOPEN_AFTER: Duration = Duration::from_millis(50);
 /// Timeout of a call for a read (the leader's read index, a follower's term).
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Follows the cluster's ID in the messages of a member that refuses earlier releases. Their members then reject
+/// the messages, and get no entries or snapshots that they would take for damage.
+pub(crate) const UPGRADED: &str = " (upgraded)";
+
 type C<A> = Types<A, Tokio>;
 pub(crate) type Client = RaftClient<InterceptedService<Channel, Bearer>>;
 
@@ -76,6 +80,8 @@ pub struct Caller {
     /// Whether followers learn of commits at once.
     pub(crate) urgency: Arc<Urgency>,
     comparisons: watch::Receiver<Comparisons>,
+    /// Whether members of earlier releases are refused, in both directions.
+    pub(crate) is_newest: Arc<AtomicBool>,
     /// Runs the connections, also those that a thread for sessions needs first.
     runtime: Option<Handle>,
 }
@@ -99,6 +105,7 @@ impl Caller {
             catching_up: Arc::default(),
             urgency: Arc::default(),
             comparisons,
+            is_newest: Arc::default(),
             runtime: Handle::try_current().ok(),
         }
     }
@@ -113,7 +120,14 @@ impl Caller {
 
     fn message<T: Encoded>(&self, to: u64, value: &T) -> Result<RaftMessage, postcard::Error> {
         let payload = layout::encode(value)?.into();
-        Ok(RaftMessage { cluster_id: self.cluster.clone(), member: self.member, payload, to, format: NEWEST })
+        let suffix = if self.is_newest.load(Ordering::Relaxed) { UPGRADED } else { "" };
+        Ok(RaftMessage {
+            cluster_id: [&self.cluster, suffix].concat(),
+            member: self.member,
+            payload,
+            to,
+            format: NEWEST,
+        })
     }
 
     /// The cached connection to `address`. It reconnects by itself.

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use crate::comparison::Verdict;
 use crate::layout::{self, Encoded};
 use crate::machine::Machine;
+use crate::network::UPGRADED;
 use crate::node::{Node, ReadError};
 use crate::secret::PeerSecret;
 use crate::send_snapshot::Outgoing;
@@ -107,7 +108,7 @@ impl<M: Machine> Service<M> {
 }
 
 fn same_cluster(mine: &str, theirs: &str) -> Result<(), Status> {
-    if mine == theirs {
+    if mine == theirs.strip_suffix(UPGRADED).unwrap_or(theirs) {
         return Ok(());
     }
     Err(Status::failed_precondition(format!("this member belongs to cluster {mine}, the caller to {theirs}")))

@@ -45,6 +45,14 @@ impl DirLock {
         Ok(Arc::new(Self { _file: file }))
     }
 
+    /// Whether a process has locked `dir`. It changes no file.
+    #[must_use]
+    pub fn is_held(dir: &Path) -> bool {
+        let tried =
+            File::open(dir.join(NAME)).map(|file| flock(&file, FlockOperation::NonBlockingLockShared));
+        matches!(tried, Ok(Err(Errno::WOULDBLOCK)))
+    }
+
     /// The path of the lock file of `dir`.
     #[must_use]
     pub fn path(dir: &Path) -> PathBuf {

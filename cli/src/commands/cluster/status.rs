@@ -99,7 +99,8 @@ fn text(cluster: &ClusterDoc, now_ms: i64) -> String {
         let _ = writeln!(text, "\n{}", fault.text);
         text.extend(fault.hint.map(|hint| format!("hint: {hint}\n")));
     }
-    if cluster.outdated.is_empty() && cluster.old_shims.is_empty() {
+    let outdated = outdated(cluster);
+    if outdated.is_empty() && cluster.old_shims.is_empty() {
         let rises = cluster.cluster_version < understood_by(&cluster.version).0;
         let upgrade = if rises { "it rises within seconds" } else { "no upgrade in progress" };
         let _ = writeln!(text, "\ncluster version {}: {upgrade}", cluster.cluster_version);
@@ -109,7 +110,7 @@ fn text(cluster: &ClusterDoc, now_ms: i64) -> String {
                 "worker {name} is not upgraded: its old shim stays until it is empty; drain it if it never is"
             )
         });
-        let waits = cluster.outdated.iter().cloned().chain(shims).collect::<Vec<_>>().join("\n  ");
+        let waits = outdated.into_iter().chain(shims).collect::<Vec<_>>().join("\n  ");
         let _ = write!(
             text,
             "\nupgrade not finished (cluster version {}):\n  {waits}\n",
@@ -145,9 +146,34 @@ pub fn heard(at: &str, now_ms: i64) -> String {
     }
 }
 
+/// What an upgrade has yet to reach. A member that is not upgraded itself does not list the others.
+fn outdated(cluster: &ClusterDoc) -> Vec<String> {
+    let answering = || cluster.members.iter().filter(|member| !member.version.is_empty());
+    let newest = answering().map(|member| understood_by(&member.version)).max();
+    let older = answering().filter(|member| Some(understood_by(&member.version)) < newest);
+    let named = older.map(|it| format!("member {} ({}) runs version {}", it.id, it.address, it.version));
+    named.filter(|line| !cluster.outdated.contains(line)).chain(cluster.outdated.iter().cloned()).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn cluster_status_lists_older_members_that_the_answering_one_does_not() {
+        let member = |id: u64, version: &str| MemberDoc {
+            id,
+            address: format!("c{id}:7070"),
+            version: version.to_owned(),
+            ..MemberDoc::default()
+        };
+        let members = vec![member(1, "0.6.0"), member(2, ""), member(3, "0.7.0")];
+        let line = "member 1 (c1:7070) runs version 0.6.0".to_owned();
+        for listed in [Vec::new(), vec![line.clone()]] {
+            let cluster = ClusterDoc { members: members.clone(), outdated: listed, ..ClusterDoc::default() };
+            assert_eq!(outdated(&cluster), std::slice::from_ref(&line));
+        }
+    }
     use muster_documents::certificate::EXPIRING;
 
     #[test]

@@ -61,6 +61,7 @@ impl Args {
                 warn(certificates.ending().as_slice());
             }
             if let Ok(config) = &checked {
+                restart::check_rolling(&config.data_dir)?;
                 warn(ready::advertise_warning(config).as_slice());
                 config.oidc.iter().for_each(|provider| warn(&provider.warnings()));
             }
@@ -146,7 +147,7 @@ async fn serve(config: CoordinatorConfig, name: String, compare: impl Fn() -> Re
     let has_own_context =
         muster_client::context::directory().is_ok_and(|dir| dir.starts_with(&config.data_dir));
     let creates_context = config.bootstrap || has_own_context;
-    let start = systemd::Start::begin();
+    let (start, dir) = (systemd::Start::begin(), config.data_dir.clone());
     let program = muster_host::own_program::start_path().map_err(|error| {
         Failure::new("IO", format!("cannot find the file of this program: {error}")).hint("mount /proc")
     })?;
@@ -162,7 +163,7 @@ async fn serve(config: CoordinatorConfig, name: String, compare: impl Fn() -> Re
     start.without_limit().ends_after(running.caught_up(systemd::PATIENCE));
     follow(running.user_tokens.clone(), running.node_status());
     let death = running.asked_to_die();
-    let restart = restart::asked(running.restart_requests(), program.clone(), compare);
+    let restart = restart::asked(running.restart_requests(), program.clone(), dir, compare);
     let mut restarts = false;
     let failed = tokio::select! {
         how = stop_signal => {

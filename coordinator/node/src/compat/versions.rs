@@ -7,7 +7,7 @@ use crate::membership::standing;
 use crate::peers::Peers;
 use muster_model::command::Command;
 use muster_model::compat::version::{CURRENT, is_too_old, program_name, understood_by};
-use muster_model::workers::worker::WorkerState;
+use muster_model::workers::worker::{Worker, WorkerState};
 use muster_proto::supervise;
 use muster_raft::{Member, Role};
 use muster_storage::MemberFile;
@@ -40,6 +40,10 @@ impl std::fmt::Display for Outdated {
 }
 
 impl Outdated {
+    fn of_worker(worker: &Worker) -> Self {
+        Self { name: format!("worker {}", worker.spec.name), program: Some(worker.spec.version.clone()) }
+    }
+
     /// Whether it has answered, with a program before this release.
     #[must_use]
     pub fn is_earlier(&self) -> bool {
@@ -60,7 +64,7 @@ pub async fn run(forward: Forward) {
         }
         // A joining member has not reported its version yet.
         let joins = forward.read(|state| !state.admissions().is_empty());
-        if role != Role::Leader || joins || !outdated(&forward).await.is_empty() {
+        if role != Role::Leader || joins || !holding_back(&forward).await.is_empty() {
             continue;
         }
         let from = forward.read(|state| state.version());
@@ -97,8 +101,19 @@ pub async fn mark_directory(forward: Forward, dir: PathBuf) {
     }
 }
 
-/// The members and workers that do not support the newest version. Lost workers do not count.
+/// The members and workers that an upgrade has yet to reach. That includes the workers which are lost because
+/// they are refused, unless they are spot machines.
 pub async fn outdated(forward: &Forward) -> Vec<Outdated> {
+    let mut all = holding_back(forward).await;
+    all.extend(forward.read(|state| {
+        let lost = state.workers().filter(|worker| worker.state == WorkerState::Lost && !worker.spec.spot);
+        lost.filter(|worker| is_too_old(&worker.spec.version)).map(Outdated::of_worker).collect::<Vec<_>>()
+    }));
+    all
+}
+
+/// The members and workers that do not support the newest version. Lost workers do not count.
+async fn holding_back(forward: &Forward) -> Vec<Outdated> {
     // Workers can return after the version has risen.
     let is_raised = forward.read(|state| state.version()) >= CURRENT;
     let mut members = if is_raised { Vec::new() } else { other_members(forward).await };
@@ -110,11 +125,7 @@ pub async fn outdated(forward: &Forward) -> Vec<Outdated> {
 /// The programs of the workers that are not lost.
 pub(crate) fn workers_in(state: &muster_state::State) -> Vec<Outdated> {
     let there = state.workers().filter(|worker| worker.state != WorkerState::Lost);
-    let named = there.map(|worker| Outdated {
-        name: format!("worker {}", worker.spec.name),
-        program: Some(worker.spec.version.clone()),
-    });
-    named.collect()
+    there.map(Outdated::of_worker).collect()
 }
 
 /// The programs of the members besides this one.

@@ -28,7 +28,7 @@ mod unstarted;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -74,8 +74,6 @@ struct Inner<M: Machine> {
     state_machine: WeakStateMachine<M, RocksDisk>,
     applied: watch::Receiver<u64>,
     comparisons: watch::Receiver<Comparisons>,
-    /// Whether members of earlier releases are refused.
-    is_newest: AtomicBool,
     status: watch::Receiver<Status>,
     sync_thread: Mutex<Option<JoinHandle<()>>>,
     /// Allows one membership change at a time. A change is two entries, and no other change may be
@@ -126,6 +124,7 @@ impl<M: Machine> Node<M> {
             config.tls.clone(),
             comparisons.clone(),
         ));
+        caller.is_newest.store(format >= NEWEST, Ordering::Relaxed);
         let raft = Raft::new(
             config.member,
             raft_config.clone(),
@@ -162,7 +161,6 @@ impl<M: Machine> Node<M> {
             state_machine: weak_state_machine,
             applied,
             comparisons,
-            is_newest: AtomicBool::new(format >= NEWEST),
             status,
             sync_thread,
             changing,
@@ -179,14 +177,14 @@ impl<M: Machine> Node<M> {
         Ok(node)
     }
 
-    /// From now on, this member neither follows nor elects one of an earlier release.
+    /// From now on, this member neither follows, elects nor leads one of an earlier release.
     pub fn refuse_older_members(&self) {
-        self.0.is_newest.store(true, Ordering::Relaxed);
+        self.0.caller.is_newest.store(true, Ordering::Relaxed);
     }
 
     /// Whether a member whose program knows this format may call.
     pub(crate) fn admits_format(&self, format: u32) -> bool {
-        format >= NEWEST || !self.0.is_newest.load(Ordering::Relaxed)
+        format >= NEWEST || !self.0.caller.is_newest.load(Ordering::Relaxed)
     }
 
     /// The gRPC service for other members, to be added to the member's server.

@@ -150,6 +150,14 @@ fn faults_of_members_have_their_next_steps() {
 }
 
 #[test]
+fn faults_name_the_version_of_a_worker_that_is_lost_because_it_is_refused() {
+    let doc =
+        of_workers(&[WorkerDoc { version: "0.5.0".into(), ..worker("w1", "lost") }, worker("w2", "ready")]);
+    assert_eq!(texts(&doc), ["worker w1 is lost, and its version 0.5.0 is refused"]);
+    assert!(doc.is_degraded());
+}
+
+#[test]
 fn faults_keep_the_quarantine_of_a_lost_worker() {
     let gpu = GpuDoc { health: "quarantined".into(), reason: Some("XID 79".into()), ..GpuDoc::default() };
     let doc = of_workers(&[WorkerDoc { gpus: vec![gpu, GpuDoc::default()], ..worker("w1", "lost") }]);

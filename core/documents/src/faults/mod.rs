@@ -39,6 +39,8 @@ state_words! {
         NoMajority = "no_majority",
         Member = "member",
         StoreOutage = "store_outage",
+        /// A lost worker whose program is too old for the members.
+        WorkerRefused = "worker_refused",
         WorkerLost = "worker_lost",
         NoWorkerReady = "no_worker_ready",
         DiskFull = "disk_full",
@@ -87,6 +89,7 @@ impl FaultKind {
             Self::NoMajority
             | Self::Member
             | Self::StoreOutage
+            | Self::WorkerRefused
             | Self::WorkerLost
             | Self::NoWorkerReady
             | Self::DiskFull

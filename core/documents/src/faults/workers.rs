@@ -3,6 +3,7 @@
 use super::{ClusterFaultDoc, FaultKind};
 use crate::certificate::Warnings;
 use crate::{GpuDoc, WorkerDoc, WorkerRowDoc, WorkerStateWord, name_key};
+use muster_model::compat::version::is_too_old;
 use muster_model::sort::Order;
 use muster_model::workers::worker::UNMET_ISOLATION_LABEL;
 use std::collections::BTreeMap;
@@ -122,6 +123,12 @@ fn is_expected_back(worker: &WorkerDoc) -> bool {
 /// Workers that are not expected back matter only while tasks wait for them.
 fn loss(worker: &WorkerDoc) -> Option<ClusterFaultDoc> {
     let name = &worker.name;
+    let is_refused = !worker.version.is_empty() && is_too_old(&worker.version);
+    if is_refused && !worker.revoked && (is_expected_back(worker) || !worker.leases.is_empty()) {
+        let text = format!("worker {name} is lost, and its version {} is refused", worker.version);
+        let hint = format!("install the version of the members on it; {}", remove_lost(name));
+        return Some(ClusterFaultDoc::new(FaultKind::WorkerRefused, text).with_hint(hint));
+    }
     if is_expected_back(worker) {
         let fault = ClusterFaultDoc::new(FaultKind::WorkerLost, format!("worker {name} is lost"));
         return Some(fault.with_hint(find_lost(name)));

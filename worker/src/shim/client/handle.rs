@@ -113,7 +113,8 @@ impl ShimError {
             Self::TooOld { .. } => {
                 "keep the previous program running, or start it again at once, because tasks without an agent \
                  end with their leases; then run `muster worker drain NAME`, and upgrade the worker when it \
-                 has no tasks"
+                 has no tasks; if the members refuse the previous program already, start this one when the \
+                 leases have ended the tasks"
             }
             _ => "",
         }
