@@ -63,8 +63,8 @@ test-all: setup ## run the gate and each suite in full, before a release; takes 
 OPTIMISED := $(if $(MUSTER_BIN),setup,build)
 test-full test-counts test-wheel test-packages: export MUSTER_BIN := $(or $(MUSTER_BIN),$(CURDIR)/target/release/muster)
 
-LAST_RELEASE := 4c02021
-test-upgrade: setup ## upgrade clusters of the last release, which it builds once, and of older ones that are built
+LAST_RELEASE := 1ec8edf
+test-upgrade: setup ## upgrade clusters of the last release, which it builds once; refuse the one before, if it is built
 	@scripts/released.sh $(LAST_RELEASE)
 	@scripts/suites/test-rust.sh --selected --workspace --test cluster upgrade::
 

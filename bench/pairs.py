@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-RELEASE = "4c02021"
+RELEASE = "1ec8edf"
 Figures = dict[str, float]
 
 # The options of each benchmark for both binaries: in a full run, and in a short one.

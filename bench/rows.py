@@ -21,7 +21,7 @@ from pathlib import Path
 
 from pairs import HERE
 
-# 0.2.0, the last release whose rows need a migration.
+# 0.2.0, the last release whose rows the migration must write in another format.
 RELEASE = "93e3b41"
 TASKS = 100_000
 
@@ -77,10 +77,8 @@ def main() -> None:
                     subprocess.run([released, *words], capture_output=True, check=True)
         shutil.copytree("released", "ours")
         with member(args.ours, "ours", port) as first:
-            began = time.perf_counter()
-            wait("migration", lambda: "newest format" in Path("log").read_text())
-            print(f"first start {first:.2f} s, migration {time.perf_counter() - began:.1f} s")
-            print(*(line for line in Path("log").read_text().splitlines() if "newest format" in line))
+            print(f"first start, with the migration: {first:.2f} s")
+            print(*(line for line in Path("log").read_text().splitlines() if "data migrated" in line))
         times: dict[str, list[float]] = {"released": [], "ours": []}
         for number in range(args.rounds):
             for side in sorted(times, reverse=number % 2 == 0):

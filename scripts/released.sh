@@ -2,8 +2,8 @@
 # Prints the path of the `muster` binary of an earlier commit, and builds it from the history if it
 # is not in the cache:
 #
-#   scripts/released.sh 4c02021               unoptimised, for tests of rolling upgrades
-#   scripts/released.sh --optimised 4c02021   for upgrades of packages and paired benchmarks
+#   scripts/released.sh 1ec8edf               unoptimised, for tests of rolling upgrades
+#   scripts/released.sh --optimised 1ec8edf   for upgrades of packages and paired benchmarks
 #
 # With --cached it never builds: it prints the path, or fails if the binary is not there.
 set -euo pipefail

@@ -75,7 +75,7 @@ case "${1:-}" in
     provide_peers
     run --workspace --tests "${@:2}" -- $(names slow-tests) $(names long-tests --skip)
     run --workspace --test cluster --test chaos "${@:2}" -- $(names quick-clusters --skip) \
-        $(names long-tests --skip) --skip upgrade::earlier::
+        $(names long-tests --skip)
     ;;
 --long)
     provide_peers

@@ -8,6 +8,7 @@
 #[allow(clippy::print_stdout, clippy::print_stderr)] // a program's own output
 pub mod chaos;
 pub mod cluster;
+pub mod digests;
 pub mod documents;
 pub mod http;
 pub mod in_containers;
@@ -29,4 +30,4 @@ pub use scripted_task::ScriptedTask;
 pub use wait::{freeze, until};
 
 /// The cluster version of the current program.
-pub const CLUSTER_VERSION: u64 = 6;
+pub const CLUSTER_VERSION: u64 = muster_model::compat::version::CURRENT.0 as u64;

@@ -1,14 +1,17 @@
 //! Data of a released version can be used by the current version. `tests/released/COMMIT/data` has
 //! the data and the output of the released command line about it.
 
+mod cached;
+mod killed;
+mod members;
 mod migration;
 mod resumed_jobs;
 
+use members::Members;
 use muster_tests::cluster::kill_all_under;
 use muster_tests::documents::keeps;
 use muster_tests::{Cli, free_port, in_checkout, until};
 use serde_json::Value;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -49,6 +52,7 @@ const V0_2: Release = Release {
 const V0_3: Release = Release { commit: "605b647", ..V0_2 };
 const V0_4: Release = Release { commit: "fa83d5f", ..V0_2 };
 const V0_5: Release = Release { commit: "4c02021", ..V0_2 };
+const V0_6: Release = Release { commit: "1ec8edf", ..V0_2 };
 
 impl Release {
     fn file(&self, name: &str) -> PathBuf {
@@ -188,6 +192,11 @@ fn start_dev(release: &Release) -> DataCopy {
 
 #[test]
 fn released_dev_directory_still_works() {
+    check_dev_data(&V0_6, &start_dev(&V0_6));
+}
+
+#[test]
+fn released_dev_directory_of_0_5_still_works() {
     check_dev_data(&V0_5, &start_dev(&V0_5));
 }
 
@@ -213,6 +222,11 @@ fn released_dev_directory_of_0_1_still_works() {
 
 #[test]
 fn released_jobs_on_hold_run_with_their_settings() {
+    check_jobs_on_hold(&V0_6);
+}
+
+#[test]
+fn released_jobs_on_hold_of_0_5_run_with_their_settings() {
     check_jobs_on_hold(&V0_5);
 }
 
@@ -270,7 +284,6 @@ fn released_cluster_is_secured_step_by_step() {
         (open == ["authority", "certificates"]).then_some(()).ok_or_else(|| open.join(","))
     });
     let (key, other) = (copy.path("recovery-key"), copy.path("other-key"));
-    // The cluster version rises when both workers have registered.
     until("a CA", WITHIN, || {
         let open = open(&["cluster", "secure", "authority", "--recovery-key", &key])?;
         (open == ["certificates"]).then_some(()).ok_or_else(|| open.join(","))
@@ -304,6 +317,11 @@ fn released_cluster_is_secured_step_by_step() {
 
 #[test]
 fn released_backup_restores_to_a_cluster() {
+    check_backup(&V0_6);
+}
+
+#[test]
+fn released_backup_of_0_5_restores_to_a_cluster() {
     check_backup(&V0_5);
 }
 
@@ -365,6 +383,11 @@ fn start_new_workers(copy: &mut DataCopy, address: &str) {
 
 #[test]
 fn released_cluster_of_three_still_works() {
+    check_cluster_of_three(&V0_6);
+}
+
+#[test]
+fn released_cluster_of_three_of_0_5_still_works() {
     check_cluster_of_three(&V0_5);
 }
 
@@ -389,30 +412,14 @@ fn released_cluster_of_three_of_0_1_still_works() {
 }
 
 fn check_cluster_of_three(release: &Release) {
-    let released = release.document("cluster.json");
-    let addresses: Vec<&str> =
-        released["members"].as_array().unwrap().iter().map(|address| address.as_str().unwrap()).collect();
-    // The members' addresses are part of the data, and only a running cluster can change them.
-    if let Some(taken) = addresses.iter().find(|address| TcpListener::bind(address).is_err()) {
-        muster_tests::skip(format_args!(
-            "{taken}, where the released members were, is in use or is no address here"
-        ));
-        return;
-    }
-    let mut copy = DataCopy::of(release, "cluster.tar.gz");
-    let store = format!("file://{}", copy.path("store"));
-    for (n, address) in (1..).zip(&addresses) {
-        let data = copy.path(&format!("c{n}"));
-        let args = ["coordinator", "--data-dir", &data, "--listen", address, "--store-url", &store];
-        copy.start(&format!("c{n}"), &args);
-    }
-    for name in ["w1", "w2"] {
-        copy.start_worker(name, &addresses.join(","), &["--cpus", "4", "--gpus", "4xH100-80GB"]);
-    }
+    let Some((mut all, released)) = Members::recorded(release, "cluster") else { return };
+    all.start_all();
+    all.start_workers();
     for call in released["calls"].as_array().unwrap() {
         let command: Vec<&str> =
             call["command"].as_array().unwrap().iter().map(|word| word.as_str().unwrap()).collect();
-        copy.answers(&command, &call["answer"]);
+        all.copy.answers(&command, &call["answer"]);
     }
-    assert_eq!(copy.cli.run(&["logs", "1", "--all-attempts"]).ok(), released["logs"].as_str().unwrap());
+    assert_eq!(all.copy.cli.run(&["logs", "1", "--all-attempts"]).ok(), released["logs"].as_str().unwrap());
+    all.wait_one_digest();
 }

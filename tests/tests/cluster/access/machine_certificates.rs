@@ -209,12 +209,12 @@ fn context_for_members_with_tls_needs_one_command() {
     let ann = Cli { config_dir: cluster.dir.path().join("ann") };
     let without = ann.run(&["context", "create", "--token-file", &file, "--address", &address]);
     assert!(without.code != Some(0) && without.stderr.contains("--tls-ca FILE"), "{without:?}");
-    // The same command of 0.4.0 sends only this, and waits for an alert of TLS.
-    let mut released = std::net::TcpStream::connect(&address).expect("connected");
-    std::io::Write::write_all(&mut released, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").expect("sent");
-    released.set_read_timeout(Some(muster_proto::channel::CONNECT_TIMEOUT)).expect("a timeout");
+    // A client without TLS may send only this, and wait for an alert.
+    let mut plain = std::net::TcpStream::connect(&address).expect("connected");
+    std::io::Write::write_all(&mut plain, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").expect("sent");
+    plain.set_read_timeout(Some(muster_proto::channel::CONNECT_TIMEOUT)).expect("a timeout");
     let mut first = [0];
-    std::io::Read::read_exact(&mut released, &mut first).expect("an answer");
+    std::io::Read::read_exact(&mut plain, &mut first).expect("an answer");
     assert_eq!(first, [21]);
     let (_, command) = printed.lines().find_map(|line| line.split_once(": muster ")).expect("a command");
     let command: Vec<&str> =

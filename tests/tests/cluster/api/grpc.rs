@@ -153,8 +153,8 @@ fn grpc_lists_are_paged_for_clients_with_gzip() {
             let doc: JobsDoc = serde_json::from_str(&answer.into_inner().json).unwrap();
             (doc.jobs.iter().map(|job| job.id).collect::<Vec<_>>(), doc.omitted)
         };
-        // The default limit shows that there are more jobs. With its own limit, as older command
-        // lines send it, the client gets as many as it asks for.
+        // The default limit shows that there are more jobs. With its own limit, the client gets as
+        // many as it asks for.
         let (first, omitted) = jobs(0, 0).await;
         assert_eq!((first.len(), first[0], omitted), (100, 101, Some(1)));
         assert_eq!(jobs(0, first[99]).await, (vec![1], Some(0)));

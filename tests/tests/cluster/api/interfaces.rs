@@ -116,7 +116,7 @@ fn rest_calls_refuse_unknown_parameters_and_fields_by_name() {
             continue;
         }
         let path = path.replace(['{', '}'], "");
-        // Clients of 0.1.0 may send other parameters to the first call, and identity providers to the second.
+        // The manual allows other parameters for the first call, and identity providers send some to the second.
         if !["getJob", "finishLogin"].iter().any(|call| operation["operationId"] == *call) {
             let refused = ask(&cluster, &method, &format!("{path}?no_such_name=1")).send();
             let is_named = refused.text().contains("no_such_name");

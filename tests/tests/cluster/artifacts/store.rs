@@ -41,7 +41,6 @@ fn store_prune_deletes_old_blobs_and_keeps_the_output_of_a_recent_job() {
     age(&store);
     let refused = cluster.cli.run(&["store", "prune", "--older-than", "13d"]);
     assert!(refused.code != Some(0) && refused.stderr.contains("14 days"), "{}", refused.stderr);
-    // Blobs are kept until the cluster version shows that all members renew them.
     let prune = ["store", "prune", "--older-than", "90d"];
     until("the check of the blobs", WITHIN, || {
         let found = cluster.cli.json(&[&prune[..], &["--dry-run"]].concat())?;

@@ -3,8 +3,8 @@
 
 use crate::containers::{add_worker, contained, wait_no_container, wait_output, with_programs};
 use crate::scaled;
+use crate::workers::SOON;
 use crate::workers::shims::signal_shims;
-use crate::workers::{SOON, wait_upgraded};
 use muster_tests::Cluster;
 use muster_tests::cluster::pids_with;
 use nix::sys::signal::{Signal, kill};
@@ -22,7 +22,6 @@ fn holding(on_term: &str, lease: &str) -> Option<(Cluster, u64)> {
         return None;
     }
     let cluster = contained("none")?;
-    wait_upgraded(&cluster);
     let lock = cluster.file("lock", "");
     // The shell holds the lock, and so does each process that it starts.
     let run = json!(format!(

@@ -109,12 +109,8 @@ fn job_names_are_accepted_by_changes_and_wait() {
 fn submission_on_hold_is_released_with_its_number_of_indices() {
     let cluster = Cluster::start(1, 0, &[]);
     let job = cluster.file("job.yaml", "name: job\ntasks: {t: {array: 0-7, run: 'true'}}\n");
-    until("the newest cluster version", SOON, || {
-        let ran = cluster.cli.run(&["submit", "--hold", &job]);
-        let id = ran.stdout.trim().to_owned();
-        let released = cluster.cli.run(&["release", &id]).stderr;
-        (released == format!("released job {id} (8 indices)\n")).then_some(()).ok_or(released)
-    });
+    let _ = cluster.cli.run(&["submit", "--hold", &job]).ok();
+    assert_eq!(cluster.cli.run(&["release", "1"]).stderr, "released job 1 (8 indices)\n");
     let refused = cluster.cli.run(&["cancel", "1.t[9]"]);
     assert_eq!(refused.code, Some(1));
     assert!(refused.stderr.contains("its indices are 0 to 7"), "{}", refused.stderr);

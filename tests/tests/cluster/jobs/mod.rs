@@ -26,7 +26,7 @@ pub mod views;
 mod waiting;
 pub mod workdirs;
 
-use muster_tests::{CLUSTER_VERSION, Cluster, until};
+use muster_tests::{Cluster, until};
 use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(60);
@@ -148,10 +148,6 @@ pub(crate) fn logs_remain_after_the_loss_of_their_worker() {
 #[test]
 fn rerun_repeats_the_summary_of_a_sweep_with_the_new_results() {
     let cluster = Cluster::start(1, 1, &["--cpus", "4", "--notice-sources", ""]);
-    until("the newest cluster version", SOON, || {
-        let status = cluster.status()?;
-        (status["cluster_version"] == CLUSTER_VERSION).then_some(()).ok_or_else(|| status.to_string())
-    });
     let path = |name: &str| cluster.dir.path().join(name).display().to_string();
     let (flag, fits, best) = (path("flag"), path("fits"), path("best"));
     let fit = format!("test $MUSTER_INDEX = 0 -o -e {flag} && echo x >> {fits}");

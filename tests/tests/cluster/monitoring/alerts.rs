@@ -4,8 +4,8 @@
 
 use crate::members::disk::{Mount, fill};
 use crate::monitoring::prometheus::{Prometheus, program};
+use crate::workers::WORKER;
 use crate::workers::shims::{shims_of, signal_shims, wait_running};
-use crate::workers::{WORKER, wait_upgraded};
 use muster_tests::chaos::pki::Pki;
 use muster_tests::{Cluster, Http, ScriptedTask, free_port, in_checkout, until};
 use nix::sys::signal::Signal;
@@ -179,7 +179,6 @@ pub(crate) fn watch_worker(program: &Path, cluster: &mut Cluster) -> Prometheus 
     let metrics = format!("127.0.0.1:{}", free_port());
     cluster.add_worker("w1", &[&WORKER[..], &["--cache", "1MiB", "--metrics-listen", &metrics]].concat());
     cluster.wait_workers(1);
-    wait_upgraded(cluster);
     let config = format!(
         "global: {{scrape_interval: 1s, evaluation_interval: 1s}}\n\
          rule_files: [{}]\n\

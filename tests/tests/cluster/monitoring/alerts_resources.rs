@@ -4,7 +4,6 @@
 use crate::members::disk::Mount;
 use crate::monitoring::alerts::{fires_after, firing, rules, watch_worker};
 use crate::monitoring::prometheus::{Prometheus, program};
-use crate::workers::wait_upgraded;
 use muster_tests::{Cluster, Http, Unread, until};
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::sys::stat::Mode;
@@ -158,7 +157,6 @@ fn limit_open_files(cluster: &Cluster) {
 fn alerts_fire_for_a_slow_store_an_old_backup_much_memory_and_many_open_files() {
     let Some(program) = program() else { return };
     let cluster = Cluster::start(1, 0, &[]);
-    wait_upgraded(&cluster);
     // This submission creates the series. Its duration does not count, because Prometheus starts later.
     let submission = submission_with_workdir(&cluster);
     let first = submission.send();

@@ -6,7 +6,7 @@ pub mod prometheus;
 pub mod traces;
 
 use muster_tests::cluster::pids_with;
-use muster_tests::{CLUSTER_VERSION, Cluster, Http, free_port, in_checkout, until};
+use muster_tests::{Cluster, Http, free_port, in_checkout, until};
 use nix::sys::signal::{Signal, kill};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -121,7 +121,6 @@ pub(crate) fn until_series(cluster: &Cluster, metric: &str, expected: &[&str]) {
 #[test]
 fn metrics_show_a_start_that_holds_gpus_until_its_program_runs() {
     let mut cluster = Cluster::start(1, 0, &[]);
-    crate::workers::wait_upgraded(&cluster);
     let obstacle = cluster.file("obstacle", "");
     let run = format!("['sh', '-c', 'while [ -e {obstacle} ]; do sleep 0.05; done']");
     let check = format!("[[check]]\nname = 'slow'\nrun = {run}\nwhen = ['before_task']\n");
@@ -149,10 +148,6 @@ fn metrics_show_faults_of_tasks_shims_workers_and_the_store() {
     let listen = format!("127.0.0.1:{}", free_port());
     let worker = ["--cpus", "2", "--notice-sources", "", "--metrics-listen", &listen];
     let mut cluster = Cluster::start(1, 1, &worker);
-    until("the current version", SOON, || {
-        let status = cluster.status()?;
-        if status["cluster_version"] == CLUSTER_VERSION { Ok(()) } else { Err(status.to_string()) }
-    });
     let (address, bearer) = (cluster.member_address(0), format!("Bearer {}", cluster.user_token()));
     let member = || Http::new(&address, "GET", "/metrics").header("authorization", &bearer).send().text();
     let own = || Http::new(&listen, "GET", "/metrics").send().text();

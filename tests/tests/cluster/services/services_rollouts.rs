@@ -126,6 +126,8 @@ fn service_whose_server_runs_in_the_background_replaces_nothing() {
     gateway.wait_answer("/web/", "v1");
     let listed = cluster.cli.run(&["ps"]).stdout;
     assert!(listed.contains("web-r1") && !listed.contains("web-r2"), "{listed}");
-    assert!(cluster.cli.run(&["service", "status", "web"]).stdout.contains("foreground"));
-    assert!(cluster.cli.run(&["service", "promote", "web"]).stderr.contains("no canary to promote"));
+    assert!(cluster.cli.run(&["service", "show", "web"]).stdout.contains("foreground"));
+    assert!(
+        cluster.cli.run(&["service", "rollout", "web", "--promote"]).stderr.contains("no canary to promote")
+    );
 }

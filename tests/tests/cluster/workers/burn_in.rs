@@ -1,6 +1,6 @@
 //! Burn-in with stand-ins that print what the real tools print.
 
-use super::{SOON, wait_upgraded};
+use super::SOON;
 use muster_tests::{Cluster, until};
 use serde_json::Value;
 use std::path::Path;
@@ -15,7 +15,6 @@ cards=${0%/*}/cards default_gbits=200 link_percent=100 algbw=400
 
 fn start(config: &str) -> Cluster {
     let cluster = Cluster::start_configured(1, config);
-    wait_upgraded(&cluster);
     let tools = Path::new(env!("CARGO_MANIFEST_DIR")).join("support/gpu-tools/.");
     assert!(Command::new("cp").arg("-R").arg(tools).arg(cluster.dir.path()).status().unwrap().success());
     let _ = cluster.file("machine", MACHINE);

@@ -1,13 +1,12 @@
 //! Checks of the site, their drains, and suspects.
 
-use super::{SOON, WORKER, wait_upgraded};
+use super::{SOON, WORKER};
 use crate::monitoring::until_series;
 use muster_tests::{Cluster, until};
 
 /// Two workers with a check that logs its runs in `seen`, and fails while the file `bad-WORKER` exists.
 fn checked(when: &str) -> Cluster {
     let mut cluster = Cluster::start(1, 0, &WORKER);
-    wait_upgraded(&cluster);
     let script = format!(
         "cd {}; echo $SLURMD_NODENAME $SLURM_SCRIPT_CONTEXT $SLURM_JOB_ID >>seen; \
          echo no space; grep -s . bad-$MUSTER_WORKER; test ! -e bad-$MUSTER_WORKER",

@@ -2,7 +2,7 @@
 //! verifies this.
 
 use crate::scaled;
-use muster_tests::{CLUSTER_VERSION, Cluster, until};
+use muster_tests::{Cluster, until};
 use nix::sys::signal::{Signal, kill};
 use std::time::{Duration, Instant};
 
@@ -31,7 +31,6 @@ fn fencing_kills_the_old_task_before_a_new_one_starts() {
 fn start_elsewhere_after_a_hanging_agent(lease: &str, round: u64) {
     const TASKS: usize = 10;
     let mut cluster = Cluster::start(1, 1, &["--cpus", "10"]);
-    wait_for_the_newest_version(&cluster);
     let dir = cluster.dir.path().to_owned();
     // A first attempt holds its lock until it is killed. A second one must get the lock at once.
     let run = "touch DIR/began.$MUSTER_ATTEMPT; exec flock -n -E 99 DIR/lock.$MUSTER_INDEX sh -c \"\
@@ -65,13 +64,6 @@ fn start_elsewhere_after_a_hanging_agent(lease: &str, round: u64) {
     assert_eq!(holders(), ["1 w1\n2 w2\n"; TASKS], "round {round}");
 }
 
-fn wait_for_the_newest_version(cluster: &Cluster) {
-    until("the newest cluster version", Duration::from_secs(60), || {
-        let status = cluster.status()?;
-        (status["cluster_version"] == CLUSTER_VERSION).then_some(()).ok_or_else(|| status.to_string())
-    });
-}
-
 /// The outage lasts until the task with the short lease has been stopped. In the long version it lasts
 /// 50 s, and the other tasks must still run when their leases from before the outage are over.
 #[test]
@@ -80,7 +72,6 @@ fn lease_lets_a_task_outlive_an_outage_of_all_members() {
     let soon = Duration::from_secs(60);
     let members = scaled(1, 3) as usize;
     let mut cluster = Cluster::start(members, 1, &["--cpus", "21"]);
-    wait_for_the_newest_version(&cluster);
     let dir = cluster.dir.path().to_owned();
     let run = format!(
         "echo $$ > {0}/pid.$MUSTER_TASK.$MUSTER_INDEX.$MUSTER_ATTEMPT; \

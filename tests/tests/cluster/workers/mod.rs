@@ -25,20 +25,13 @@ mod return_to_spot;
 pub mod shims;
 mod topology;
 
-use muster_tests::{CLUSTER_VERSION, Cluster, until};
+use muster_tests::{Cluster, until};
 use nix::sys::signal::{Signal, kill};
 use std::process::Child;
 use std::time::Duration;
 
 pub(crate) const SOON: Duration = Duration::from_secs(60);
 pub(crate) const WORKER: [&str; 4] = ["--cpus", "4", "--notice-sources", ""];
-
-pub(crate) fn wait_upgraded(cluster: &Cluster) {
-    until("the newest cluster version", SOON, || {
-        let status = cluster.status()?;
-        (status["cluster_version"] == CLUSTER_VERSION).then_some(()).ok_or_else(|| status.to_string())
-    });
-}
 
 /// Waits until the list of events contains this text.
 pub(crate) fn wait_event(cluster: &Cluster, text: &str) {
@@ -96,7 +89,6 @@ fn start_second_w1(cluster: &Cluster) -> Child {
 #[test]
 fn worker_name_of_a_connected_machine_is_rejected() {
     let mut cluster = Cluster::start(1, 1, &WORKER);
-    wait_upgraded(&cluster);
     let rejected = cluster.cli.run(&second_w1(&cluster));
     assert_eq!(rejected.code, Some(1), "{}", rejected.stderr);
     for words in ["the name w1 is taken by machine ", "s ago", "--name", "muster worker remove w1"] {
@@ -115,7 +107,6 @@ fn worker_name_of_a_connected_machine_is_rejected() {
 #[test]
 fn returned_worker_loses_its_unreachable_tasks_if_an_operator_confirms_their_end() {
     let mut cluster = Cluster::start(1, 1, &WORKER);
-    wait_upgraded(&cluster);
     let run = "test $MUSTER_ATTEMPT -gt 1 || sleep 600";
     let text = format!("name: stuck\ntasks: {{t: {{lease: 10m, run: '{run}'}}}}\n");
     let job = cluster.submit(&cluster.file("stuck.yaml", &text));
@@ -152,7 +143,6 @@ fn returned_worker_loses_its_unreachable_tasks_if_an_operator_confirms_their_end
 #[test]
 fn removed_worker_ends_and_stays_removed() {
     let mut cluster = Cluster::start(1, 2, &WORKER);
-    wait_upgraded(&cluster);
     assert_eq!(cluster.cli.run(&["run", "--", "echo", "hello"]).ok(), "hello\n");
     for name in ["w1", "w2"] {
         let _ = cluster.cli.run(&["worker", "drain", name]).ok();

@@ -51,7 +51,6 @@ fn worker_removal_requires_a_drain_and_can_be_repeated() {
         (doc["state"] == "drained").then_some(()).ok_or(doc.to_string())
     });
     let id = cluster.cli.json(&["worker", "show", "w1"]).unwrap()["id"].to_string();
-    // In the first cluster version, a worker whose agent runs cannot be removed.
     cluster.kill_agent("w1");
     for _ in 0..2 {
         let removed = cluster.cli.json(&["worker", "remove", "w1", "--request-id", "gone"]).unwrap();

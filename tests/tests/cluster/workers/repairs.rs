@@ -1,12 +1,11 @@
 //! Repairs with stand-ins for the commands. The virtual machines test a real reboot.
 
-use super::{SOON, WORKER, wait_upgraded};
+use super::{SOON, WORKER};
 use muster_tests::{Cluster, until};
 
 #[test]
 fn repair_resets_a_gpu_and_never_reboots_the_only_member() {
     let mut cluster = Cluster::start(1, 0, &WORKER);
-    wait_upgraded(&cluster);
     let seen = cluster.file("seen", "");
     let logged = |word: &str| format!("['sh', '-c', 'echo {word} $1 >>{seen}', 'sh']");
     let [reset, reboot, check] = ["reset", "reboot", "check"].map(logged);

@@ -1,6 +1,6 @@
 //! Shims that are killed or hang, with and without their agents.
 
-use crate::workers::{SOON, WORKER, wait_event, wait_upgraded};
+use crate::workers::{SOON, WORKER, wait_event};
 use muster_tests::cluster::pids_with;
 use muster_tests::{Cluster, until};
 use nix::sys::signal::{Signal, kill};
@@ -42,7 +42,6 @@ fn of_attempts<'a>(doc: &'a Value, field: &str) -> Vec<&'a str> {
 #[test]
 fn shim_that_is_killed_is_the_cause_and_not_its_worker() {
     let mut cluster = Cluster::start(1, 1, &WORKER);
-    wait_upgraded(&cluster);
     let text = "name: j\ntasks: {t: {run: 'test $MUSTER_ATTEMPT -gt 1 || exec sleep 600'}}\n";
     let job = cluster.submit(&cluster.file("j.yaml", text));
     wait_running(&cluster, job, 1);
@@ -59,7 +58,6 @@ fn shim_that_is_killed_is_the_cause_and_not_its_worker() {
 #[test]
 fn shim_that_is_killed_causes_one_event_with_and_without_tasks() {
     let mut cluster = Cluster::start(1, 1, &WORKER);
-    wait_upgraded(&cluster);
     // Without cgroups, an idle worker has no shim.
     let is_idle = !shims_of(&cluster, "w1").is_empty();
     if is_idle {
@@ -83,7 +81,6 @@ fn shim_that_is_killed_causes_one_event_with_and_without_tasks() {
 #[test]
 fn crash_of_agent_and_shim_loses_the_attempt_and_fails_no_task() {
     let mut cluster = Cluster::start(1, 1, &WORKER);
-    wait_upgraded(&cluster);
     let text = "name: j\ntasks: {t: {run: 'exec sleep 600'}}\n";
     let job = cluster.submit(&cluster.file("j.yaml", text));
     for attempt in 1..=3 {
@@ -105,7 +102,6 @@ fn crash_of_agent_and_shim_loses_the_attempt_and_fails_no_task() {
 /// `is_crash`, the shims are killed too. Returns the job after the next agent has started.
 fn killed_without_an_agent(is_crash: bool) -> Value {
     let mut cluster = Cluster::start(1, 1, &WORKER);
-    wait_upgraded(&cluster);
     let file = cluster.dir.path().join("pid");
     let text = format!(
         "name: j\ntasks: {{t: {{run: 'test $MUSTER_ATTEMPT -gt 1 || {{ echo $$ >{0}.part && mv {0}.part {0}; \
@@ -143,7 +139,6 @@ fn task_that_is_killed_without_an_agent_has_failed() {
 #[test]
 fn log_of_an_attempt_whose_shim_was_killed_is_complete() {
     let cluster = Cluster::start(1, 1, &WORKER);
-    wait_upgraded(&cluster);
     let text =
         "name: j\ntasks: {t: {run: 'test $MUSTER_ATTEMPT -gt 1 || { echo last words; exec sleep 600; }'}}\n";
     let job = cluster.submit(&cluster.file("j.yaml", text)).to_string();
@@ -159,7 +154,6 @@ fn log_of_an_attempt_whose_shim_was_killed_is_complete() {
 #[test]
 fn shim_that_hangs_is_reported_and_gets_no_tasks_until_it_answers() {
     let cluster = Cluster::start(1, 1, &WORKER);
-    wait_upgraded(&cluster);
     let first = cluster.submit(&cluster.file("a.yaml", "name: a\ntasks: {t: {run: 'exec sleep 600'}}\n"));
     wait_running(&cluster, first, 1);
     signal_shims(&cluster, "w1", Signal::SIGSTOP);

@@ -1,6 +1,6 @@
 //! The tree of the fabric, from its import to its removal.
 
-use super::{SOON, WORKER, wait_upgraded};
+use super::{SOON, WORKER};
 use muster_tests::Cluster;
 use serde_json::json;
 
@@ -11,7 +11,6 @@ const SCRIPT: &str = "#!/bin/bash\n#SBATCH -N3 -o addresses\n\
 #[test]
 fn topology_survives_a_failover_and_places_a_gang_below_one_switch() {
     let mut cluster = Cluster::start(3, 3, &[&WORKER[..], &["--gpus", "2xH100-80GB"][..]].concat());
-    wait_upgraded(&cluster);
     let dir = cluster.dir.path().join("project");
     std::fs::create_dir(&dir).unwrap();
     for (name, text) in [("tree", TREE), ("circle", "SwitchName=a Switches=a\n"), ("job.sh", SCRIPT)] {
@@ -55,7 +54,6 @@ fn topology_survives_a_failover_and_places_a_gang_below_one_switch() {
 #[test]
 fn topology_settings_without_an_effect_have_warnings() {
     let cluster = Cluster::start(1, 2, &WORKER[..]);
-    wait_upgraded(&cluster);
     let dir = cluster.dir.path().join("project");
     std::fs::create_dir(&dir).unwrap();
     for (name, text) in [
