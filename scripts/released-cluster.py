@@ -32,6 +32,8 @@ import threading
 import time
 
 BINARY = os.environ.get("MUSTER_BIN", "muster")
+# It reads the positions of killed members. Set it to a later release for one that does not log them, such as 0.2.0.
+READER = os.environ.get("MUSTER_READER_BIN", BINARY)
 WORKERS = ["w1", "w2"]
 LIMIT_SECONDS = 60
 # Files that are created at every start, or that only a running process needs.
@@ -138,7 +140,8 @@ CACHED = {
 class Cluster:
     """The processes of the cluster and their directory."""
 
-    def __init__(self, root, addresses):
+    def __init__(self, root, addresses, binary=BINARY):
+        self.binary = binary
         self.root = root
         self.addresses = addresses
         self.members = [f"c{number}" for number in range(1, len(addresses) + 1)]
@@ -151,7 +154,7 @@ class Cluster:
     def start(self, name, *arguments, env=None):
         with open(self.root / f"{name}.log", "wb") as log:
             self.processes[name] = subprocess.Popen(
-                [BINARY, *arguments], cwd=self.root, env=self.env | (env or {}), stdin=subprocess.DEVNULL,
+                [self.binary, *arguments], cwd=self.root, env=self.env | (env or {}), stdin=subprocess.DEVNULL,
                 stdout=log, stderr=subprocess.STDOUT, start_new_session=True)
 
     def start_member(self, number, *more, env=None):
@@ -159,7 +162,7 @@ class Cluster:
                    "--store-url", f"file://{self.root}/store", *more, env=env)
 
     def muster(self, *arguments, codes=(0,)):
-        done = subprocess.run([BINARY, *arguments], cwd=self.root, env=self.env, stdin=subprocess.DEVNULL,
+        done = subprocess.run([self.binary, *arguments], cwd=self.root, env=self.env, stdin=subprocess.DEVNULL,
                               capture_output=True, text=True, timeout=LIMIT_SECONDS)
         if done.returncode not in codes:
             raise RuntimeError(f"{' '.join(arguments)} exited with {done.returncode}: {done.stdout}{done.stderr}")
@@ -313,7 +316,7 @@ def last_promised(folder):
 def last_applied(cluster, number):
     """The index of the last entry that a member has applied, as a copy of it reports at its start."""
     with tempfile.TemporaryDirectory(prefix="mu") as folder:
-        copy = Cluster(pathlib.Path(folder), cluster.addresses)
+        copy = Cluster(pathlib.Path(folder), cluster.addresses, READER)
         name = f"c{number}"
         shutil.copytree(cluster.root / name, copy.root / name, ignore=shutil.ignore_patterns(*LEFT_OUT))
 
@@ -341,7 +344,7 @@ def record_killed(cluster):
     cluster.processes["c2"].send_signal(signal.SIGSTOP)
     load.wait_more(24)
     cluster.processes["c3"].send_signal(signal.SIGSTOP)
-    ahead = last_promised(cluster.root / "c3") + 2
+    ahead = last_promised(cluster.root / "c3") + 1
     cluster.wait_for("entries that only the leader has", lambda: last_promised(cluster.root / "c1") >= ahead)
     cluster.kill()
     for thread in load.threads:
