@@ -27,7 +27,7 @@ fn member_whose_state_differs_is_reported_and_repaired() {
     let mut cluster = Cluster::start(3, 0, &[]);
     for name in ["first", "second"] {
         let file = cluster.file("job.yaml", &format!("name: {name}\ntasks: {{t: {{run: 'true'}}}}\n"));
-        cluster.cli.run(&["submit", "--hold", &file]).ok();
+        let _ = cluster.cli.run(&["submit", "--hold", &file]).ok();
     }
     let follower = (cluster.leader().0 + 1) % 3;
     let address = cluster.member_address(follower);
