@@ -123,7 +123,6 @@ async fn play_worker(member: &Running, join_token: &str, code: i32) -> tokio::ta
                                     vec![Report { token: order.token, rank: order.rank, at: order.at, kind }];
                                 send_message(worker_message::Kind::Reports(Reports {
                                     reports: pack(&reports),
-                                    ..Reports::default()
                                 }));
                             }
                         }

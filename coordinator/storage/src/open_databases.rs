@@ -90,8 +90,12 @@ mod tests {
     fn database_that_is_dropped_during_the_exit_does_not_abort_the_process() {
         if let Some(dir) = std::env::var_os(DIR) {
             *LATE.lock() = Some(RocksDisk::open(dir.as_ref(), Kind::State).expect("open"));
-            return;
+        } else {
+            run_in_child();
         }
+    }
+
+    fn run_in_child() {
         let dir = tempfile::tempdir().expect("dir");
         let name = std::thread::current().name().expect("the name of the test").to_owned();
         let mut child = Command::new(std::env::current_exe().expect("program"));

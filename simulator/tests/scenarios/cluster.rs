@@ -216,7 +216,7 @@ impl Cluster {
             joining.into_iter().for_each(|spec| self.join(spec));
         }
         for worker in self.running_workers() {
-            let held = self.state().tokens_of(worker).iter().copied().collect();
+            let held = self.state().tokens_of(worker).to_vec();
             self.leader
                 .step(self.now, Input::Heartbeat { session: SessionId(worker.0), seq: self.now, held });
         }

@@ -4,6 +4,7 @@ use crate::attempt_errors::LogFinding::{Error, LastException, LastLine, LastOutp
 use crate::attempt_errors::{FailedRank, LogFinding, MetricsTime, RankEnd, RankLogs, failed_ranks};
 use crate::rank_output::ProgramEnd::{self, Code, NotByItself, Signal};
 use muster_documents::{AttemptDoc, RankFailureDoc};
+use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::log_times::LogTime;
 
 const RAISED: &str = "Traceback (most recent call last):\n  File \"train.py\", line 9, in <module>\n    load()\n\
@@ -251,15 +252,20 @@ fn unread_part_of_the_evidence_is_not_the_lack_of_an_error() {
 
 #[test]
 fn log_is_not_searched_if_the_worker_knows_the_cause() {
-    for (cause, is_searched) in [
-        ("exit(1)", true),
-        ("evicted(group)", true),
-        ("oom", false),
-        ("lost(worker)", false),
-        ("timeout", false),
+    for (cause, kind, is_searched) in [
+        ("exit(1)", CauseKind::Exit, true),
+        ("evicted(group)", CauseKind::Evicted, true),
+        ("oom", CauseKind::Oom, false),
+        ("lost(worker)", CauseKind::Lost, false),
+        ("timeout", CauseKind::Timeout, false),
     ] {
         let rank_failures = vec![RankFailureDoc { rank: 0, kind: "lost_peer".to_owned() }];
-        let attempt = AttemptDoc { cause: Some(cause.to_owned()), rank_failures, ..AttemptDoc::default() };
+        let attempt = AttemptDoc {
+            cause: Some(cause.to_owned()),
+            cause_kind: Some(kind),
+            rank_failures,
+            ..AttemptDoc::default()
+        };
         assert_eq!(!failed_ranks(&attempt).is_empty(), is_searched, "{cause}");
     }
 }

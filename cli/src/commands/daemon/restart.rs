@@ -86,7 +86,8 @@ async fn check_format(started: &Path, dir: &Path) -> Result<(), String> {
 pub fn check_rolling(dir: &Path) -> Result<(), Failure> {
     // The start reports a file that cannot be read.
     let Ok(Some(file)) = MemberFile::read(dir) else { return Ok(()) };
-    if file.format >= BASELINE.0 || !DirLock::is_held(dir) {
+    let needs_migration = file.format < BASELINE.0;
+    if !needs_migration || !DirLock::is_held(dir) {
         return Ok(());
     }
     let message = format!(

@@ -23,7 +23,9 @@ fn golden_encoding_of_member_files() {
         },
     };
     let dir = tempfile::tempdir().expect("dir");
-    let sample = MemberFile::claim(dir.path(), "c0ffee", 301).expect("a fresh directory");
+    let mut sample = MemberFile::claim(dir.path(), "c0ffee", 301).expect("a fresh directory");
+    // The number rises with each release, and the layout stays.
+    sample.format = 1;
     golden.coded("member_file", &sample, &file);
     golden.finish();
 }

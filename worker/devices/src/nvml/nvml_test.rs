@@ -115,8 +115,10 @@ fn nvml_sample_has_current_values() {
         gpu.processes = vec![Process { pid: 42, memory: 3 << 30 }];
         gpu.memory_used = 1 << 20;
     });
-    let sample =
-        rig.until("the new numbers", |rig| Some(rig.sample(0)).filter(|s| s.temperature == Some(66)));
+    // The change can come in the middle of a sample, which reads the memory first.
+    let sample = rig.until("the new numbers", |rig| {
+        Some(rig.sample(0)).filter(|s| s.temperature == Some(66) && s.memory_used > Some(0))
+    });
 
     assert_eq!((sample.utilization_permille, sample.memory_used), (Some(730), Some((3 << 30) + (1 << 20))));
     assert_eq!((sample.power_mw, sample.power_limit_mw), (Some(512_000), Some(700_000)));

@@ -111,7 +111,7 @@ impl<'a> Owner<'a> {
             pool: self.pool.to_owned(),
             queue: self.queue.to_owned(),
             user: self.user.to_owned(),
-            labels: self.labels.map(|labels| bounded(labels)).unwrap_or_default(),
+            labels: self.labels.map(bounded).unwrap_or_default(),
         }
     }
 }
