@@ -44,7 +44,7 @@ fn member_whose_state_differs_is_reported_and_repaired() {
     let kept = dir.join("state.differed");
     until("a fault that names the old state", SOON, || {
         let check = cluster.cli.run(&["cluster", "check"]);
-        check.stdout.contains(&kept.display().to_string()).then_some(()).ok_or(check)
+        check.stderr.contains(&kept.display().to_string()).then_some(()).ok_or(check)
     });
     wait_agreement(SOON, || {
         let since_repair =
