@@ -52,10 +52,13 @@ upgrade_running_worker() {
     grep -q 'a rolling upgrade needs 0.6.0' "$work/refusal" || fail "no next step: $(cat "$work/refusal")"
 
     stand_in muster 'echo muster 0.6.0'
-    echo 'MUSTER_WORKER_CPUS=many' >"$root/etc/default/muster-worker"
-    "$@"
-    grep -q 'still runs the previous version' "$work/log" || fail "no warning: $(cat "$work/log")"
-    [ ! -e "$root/tmp/restarted" ] || fail "the worker is restarted although the new program refuses to run"
+    # Only the real program judges its settings.
+    if [ "$program" = "$texts" ]; then
+        echo 'MUSTER_WORKER_CPUS=many' >"$root/etc/default/muster-worker"
+        "$@"
+        grep -q 'still runs the previous version' "$work/log" || fail "no warning: $(cat "$work/log")"
+        [ ! -e "$root/tmp/restarted" ] || fail "the worker is restarted although the new program refuses to run"
+    fi
 
     printf '%s\n' '# by the operator' 'MUSTER_WORKER_JOIN="127.0.0.1:7070"' >"$root/etc/default/muster-worker"
     "$@"

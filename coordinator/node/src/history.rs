@@ -146,6 +146,7 @@ mod tests {
     use crate::watch::Hub;
     use muster_job_file::{Format, load};
     use muster_model::command::{Batch, Command, Request, Target};
+    use muster_model::compat::version::CURRENT;
     use muster_model::jobs::job::JobState;
     use muster_model::jobs::spec_bytes::SpecBytes;
     use muster_model::time::Stamp;
@@ -162,7 +163,7 @@ mod tests {
             load(b"name: fit\ntasks: {a: {run: x}}", Format::Yaml, "x.yaml", &[] as &[&str]).expect("a job");
         let spec = SpecBytes::encode(&checked.spec);
         let request = |id: String| Request { id, user: "ann".to_owned() };
-        let mut commands = Vec::new();
+        let mut commands = vec![Command::Bootstrap { version: CURRENT }];
         for job in 1..=IN_MEMORY_MAX as u64 + 1 {
             let (submitted, cancelled) = (request(format!("s{job}")), request(format!("c{job}")));
             commands.push(Command::Submit {

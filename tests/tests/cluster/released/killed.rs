@@ -47,7 +47,11 @@ fn check_killed(release: &Release, start_members: impl Fn(&mut Members)) {
 
     all.join(&[]);
     all.elect_newest();
-    assert!(all.wait_one_digest().index > before.index);
+    // The new member also repeats the earlier comparisons that it finds in the log.
+    until("a comparison after the join", WITHIN, || {
+        let last = all.wait_one_digest();
+        if last.index > before.index { Ok(()) } else { Err(last) }
+    });
     assert!(!all.log(3).contains("state replaced"), "{}", all.log(3));
 }
 
