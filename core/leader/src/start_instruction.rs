@@ -135,6 +135,7 @@ impl Leader {
             has_barrier: needs_barrier(&self.view, spec, attempt),
             terms: (attempt.lease_ms > LEASE_MS).then_some(Terms { lease_ms: attempt.lease_ms, timeout_ms }),
             ignores_checks: self.view.workers.get(&seat.worker).is_some_and(|it| it.worker.ignores_defects()),
+            version: Some(self.view.version),
             ..launch
         };
         Ok(StartOrder {

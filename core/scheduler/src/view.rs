@@ -18,6 +18,7 @@ use crate::workers::avoided::Avoided;
 use crate::workers::capacity_index::CapacityIndex;
 use crate::workers::spot_pools::SpotPools;
 use muster_model::access::grants::DEFAULT_NAMESPACE;
+use muster_model::compat::version::ClusterVersion;
 use muster_model::cost::budget::{BudgetRow, Scope};
 use muster_model::fabric::{FabricPlace, FabricTree};
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
@@ -121,6 +122,7 @@ pub struct View {
     /// Configuration of the pools, and the progress of their scaling.
     pub fleet: Fleet,
     pub scales: BTreeMap<String, PoolScale>,
+    pub version: ClusterVersion,
     /// Machines that take no more tasks without GPUs.
     pub(crate) spared: Spared,
     /// Observed availability of pools with spot workers.
@@ -276,6 +278,7 @@ impl View {
             self.fleet = fleet;
         }
         self.scales.extend(delta.scales);
+        self.version = delta.version.unwrap_or(self.version);
     }
 
     fn learn_fabric(&mut self, fabric: Arc<FabricTree>) {

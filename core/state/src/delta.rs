@@ -8,6 +8,7 @@ use crate::store::State;
 use muster_model::artifacts::artifact::InputOrder;
 use muster_model::artifacts::task_artifacts::PinnedInput;
 use muster_model::automation::mlflow::Tracking;
+use muster_model::compat::version::ClusterVersion;
 use muster_model::cost::budget::{BudgetRow, Scope};
 use muster_model::fabric::FabricTree;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
@@ -82,6 +83,8 @@ pub struct Delta {
     pub reservations: Vec<(String, Option<Reservation>)>,
     /// `None` if the service was deleted.
     pub services: Vec<(ServiceId, Option<ServiceDelta>)>,
+    /// The cluster version, if it changed.
+    pub version: Option<ClusterVersion>,
     /// For how long at least a new leader has known that leases are not renewed any more, ms, see
     /// [`Worker::unrenewed_since`]. The caller adds it to the delta of the whole state.
     pub unrenewed: BTreeMap<WorkerId, u64>,
@@ -204,6 +207,7 @@ impl State {
                     delta.scales.extend(self.scales().iter().map(|(name, it)| (name.clone(), it.clone())));
                 }
                 Key::Fabric => delta.fabric = Some(self.fabric().clone()),
+                Key::Version => delta.version = Some(self.version()),
                 Key::Queue(name) => {
                     delta.queues.push((name.clone(), self.queues.specs().get(name).cloned()));
                 }
@@ -283,6 +287,7 @@ impl State {
         delta.pools = self.pools().iter().map(|(name, record)| (name.clone(), record.clone())).collect();
         delta.fleet = Some(self.fleet().clone());
         delta.fabric = Some(self.fabric().clone());
+        delta.version = Some(self.version());
         delta.namespaces = Some(self.queues.specs().namespaces.clone());
         let specs = self.queues.specs().iter();
         delta.queues = specs.map(|(name, spec)| (name.clone(), Some(spec.clone()))).collect();

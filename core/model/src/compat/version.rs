@@ -30,6 +30,48 @@ impl Rules {
     pub fn states_are_compared(self) -> bool {
         self.0 >= ClusterVersion(7)
     }
+
+    /// A job without `strict` is strict, and `strict` decides only about the shell and about flaws.
+    #[must_use]
+    pub fn jobs_are_strict(self) -> bool {
+        self.0 >= ClusterVersion(7)
+    }
+
+    /// A failed text names its line.
+    #[must_use]
+    pub fn failures_name_their_line(self) -> bool {
+        self.0 >= ClusterVersion(7)
+    }
+
+    /// Outputs of ranks are merged, and a result that is known to be incomplete or not finite is rejected.
+    #[must_use]
+    pub fn results_are_checked(self) -> bool {
+        self.0 >= ClusterVersion(7)
+    }
+
+    /// A person's alias, the newest date, a pinned checkpoint and a resolved tag keep their meaning.
+    #[must_use]
+    pub fn names_are_stable(self) -> bool {
+        self.0 >= ClusterVersion(7)
+    }
+
+    /// The cache counts `needs` and dates, and a trigger fires only for its owner's jobs.
+    #[must_use]
+    pub fn automation_is_exact(self) -> bool {
+        self.0 >= ClusterVersion(7)
+    }
+
+    /// A failed check of the site keeps tasks from a worker, whatever the limit of drains is.
+    #[must_use]
+    pub fn failed_checks_stop_tasks(self) -> bool {
+        self.0 >= ClusterVersion(7)
+    }
+
+    /// Steps that are saved again count as a setback, and a task that has started over is not moved.
+    #[must_use]
+    pub fn setbacks_are_exact(self) -> bool {
+        self.0 >= ClusterVersion(7)
+    }
 }
 
 impl ClusterVersion {

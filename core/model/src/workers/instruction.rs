@@ -233,6 +233,9 @@ pub struct LaunchOrder {
     /// Set if the order only asks the servers of the task.
     #[serde(skip)]
     pub question: Option<super::server_question::QuestionOrder>,
+    /// The cluster version at the start, see [`LaunchOrder::rules`].
+    #[serde(skip)]
+    pub version: Option<crate::compat::version::ClusterVersion>,
 }
 
 /// What a worker enforces by itself while it has no leader.
