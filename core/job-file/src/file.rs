@@ -31,6 +31,7 @@ use crate::schema::{OutputMap, ParamMap, TextMap};
 use crate::value::{NeedsFile, Ordered, RunFile, Texts, WorkdirFile, null_is_absent};
 use muster_model::artifacts::contract::{DataFormat, SchemaSource};
 use muster_model::automation::run_facts::RunFacts;
+use muster_model::compat::version::ClusterVersion;
 use muster_model::jobs::batch::Batch;
 use muster_model::values::duration::Millis;
 
@@ -85,8 +86,8 @@ pub struct JobFile {
     /// With `slurm`, tasks also get the `SLURM_*` variables.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compat: Option<CompatFile>,
-    /// With `true`, hidden failures and ignored settings are errors, and a text in `run` needs bash.
-    /// Default: that of the queue, else `false`.
+    /// With `false`, a text runs in a plain shell, and a flaw of a result is only a warning. Default: that of the
+    /// queue, else `true`; `false` in a script for Slurm.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub strict: Option<bool>,
     /// Maximum cost of the job.
@@ -99,6 +100,9 @@ pub struct JobFile {
     /// The values of `run` without a `date`. The member that takes the submission sets them.
     #[serde(skip)]
     pub run_facts: RunFacts,
+    /// The cluster version whose rules resolve the job. The member that takes the submission sets it.
+    #[serde(skip)]
+    pub version: ClusterVersion,
     /// The `SLURM_*` variables in the encrypted environment of a batch job. Only its submitter knows them.
     #[serde(skip)]
     pub slurm_exports: Vec<String>,
@@ -392,6 +396,23 @@ impl JobFile {
     #[must_use]
     pub fn to_json(&self) -> String {
         serde_json::to_string(self).expect("a job file is JSON")
+    }
+
+    /// Whether this is a script for Slurm, which runs by Slurm's rules unless it has `strict` itself.
+    #[must_use]
+    pub fn is_for_slurm(&self) -> bool {
+        self.compat.is_some() || self.slurm.is_some()
+    }
+
+    /// Whether a failed program of a text, or a flaw of a result, fails the task.
+    #[must_use]
+    pub fn is_strict(&self) -> bool {
+        self.strict.unwrap_or_else(|| self.version.rules().jobs_are_strict() && !self.is_for_slurm())
+    }
+
+    /// Whether the job has the rules that the last release has for strict jobs alone.
+    pub(crate) fn has_common_rules(&self) -> bool {
+        self.version.rules().has_common_rules(self.is_strict())
     }
 
     /// The path of the working directory as written. `None` if no directory is uploaded.

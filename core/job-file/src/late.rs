@@ -105,10 +105,10 @@ impl<'de> Deserialize<'de> for InputFile {
     }
 }
 
-/// The message of an approval, if it is a template. Braces in a message that 0.2.0 could mean stay text.
+/// The message of an approval, if it is a template.
 pub(crate) fn question<'a>(file: &JobFile, task: &'a TaskFile) -> Option<&'a str> {
     let text = task.approve.as_ref()?.message.as_deref()?.trim();
-    (is_template(text) && (file.strict == Some(true) || !in_template(text).is_empty())).then_some(text)
+    (is_template(text) && (file.has_common_rules() || !in_template(text).is_empty())).then_some(text)
 }
 
 fn check_version(source: &str) -> Result<(), ArtifactFault> {

@@ -198,7 +198,7 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
             .budget
             .as_ref()
             .and_then(BudgetFile::budget)
-            .map(|budget| Budget { has_cpu_tasks: file.strict == Some(true), ..budget }),
+            .map(|budget| Budget { has_cpu_tasks: file.has_common_rules(), ..budget }),
         commons,
         tasks,
         run: has_run.then(|| Box::new(run)),
@@ -208,7 +208,7 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
         ..JobSpec::default()
     };
     crate::search::complete(file, &mut spec)?;
-    spec.commons.iter_mut().for_each(|common| common.process.is_strict = file.strict == Some(true));
+    spec.commons.iter_mut().for_each(|common| common.process.is_strict = file.is_strict());
     spec.commons.iter_mut().for_each(constraints::add_for_settings);
     crate::fields::artifacts::mark_changed_files(&mut spec);
     crate::search::own_share::complete(file, &mut spec)?;

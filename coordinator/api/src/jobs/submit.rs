@@ -342,13 +342,13 @@ impl Service {
         move || -> Result<Checked, ApiError> {
             let mut file = parse(&job, format, "job").map_err(ApiError::Spec)?;
             file.run_facts = run;
+            file.version = forward.read(State::version);
             if file.is_automatic() && !may_be_automatic {
                 let message = "a job with `schedule` or `on` is submitted by the cluster";
                 let hint = "store it with `POST /v1/definitions` or `muster job put FILE`";
                 return Err(DefinitionFault::invalid(message, hint).into());
             }
-            // A script for Slurm runs as it does there.
-            if file.strict.is_none() && file.compat.is_none() && file.slurm.is_none() {
+            if file.strict.is_none() && !file.is_for_slurm() {
                 let queue = file.queue.as_deref().unwrap_or("default");
                 file.strict =
                     forward.read(|state| state.queue_settings().specs().inherited(queue, |it| it.strict));

@@ -167,7 +167,9 @@ impl Test {
             (self.name((a, b)), task)
         };
         let tasks: Map<String, Value> = trials.iter().map(task).collect();
-        let text = json!({"name": format!("burn-in-round-{round}"), "tasks": tasks}).to_string();
+        // The script reports a failed tool itself, and continues with the next one.
+        let name = format!("burn-in-round-{round}");
+        let text = json!({"name": name, "strict": false, "tasks": tasks}).to_string();
         let file = parse(text.as_bytes(), Format::Json, "job").map_err(ApiError::Spec)?;
         Ok(check(&file, None).map_err(ApiError::Spec)?.spec)
     }

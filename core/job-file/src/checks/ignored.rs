@@ -7,7 +7,6 @@ use crate::file::{JobFile, TaskFile};
 use muster_model::jobs::job_spec::{JobSpec, TaskSpec};
 use muster_model::jobs::limits;
 use muster_model::jobs::warning::SpecWarning;
-use muster_model::values::plain_text::is_template;
 
 /// Variables that a worker sets for each rank of a gang, whatever `env` has.
 const OF_RANKS: [&str; 7] =
@@ -51,14 +50,6 @@ pub(crate) fn warnings(file: &JobFile, spec: &JobSpec) -> Vec<SpecWarning> {
         idle("cache_needs", "`cache_needs` has no effect without `cache: true`", &|it, task| {
             it.cache_needs == Some(true) && !spec.common(task).reuse.is_cached
         }),
-        idle(
-            "approve.message",
-            "the message is not a template, so its `{{ … }}` is shown as it is",
-            &|it, _| {
-                it.approve.as_ref().and_then(|approve| approve.message.as_deref()).is_some_and(is_template)
-                    && crate::late::question(file, it).is_none()
-            },
-        ),
     ];
     found.into_iter().flatten().collect()
 }

@@ -37,6 +37,13 @@ impl Rules {
         self.0 >= ClusterVersion(7)
     }
 
+    /// Whether a job has the rules that the last release has for strict jobs alone: about skips, groups, searches,
+    /// budgets, last saves and the messages of approvals.
+    #[must_use]
+    pub fn has_common_rules(self, is_strict: bool) -> bool {
+        is_strict || self.jobs_are_strict()
+    }
+
     /// A failed text names its line.
     #[must_use]
     pub fn failures_name_their_line(self) -> bool {
