@@ -122,7 +122,7 @@ const WORKER: Section = Section {
             .help("Isolation of tasks: `none`, `user` (a Unix user for each job) or `sandbox`"),
         number("worker.drain_limit", NO_FLAG)
             .default("25")
-            .help("Percent of the pool that checks, and repairs, may take; at least one worker, unless 0"),
+            .help("Percent of the pool that periodic and `after_task` checks, and repairs, may take; at least one worker, unless 0"),
         text("worker.cache", "--cache SIZE")
             .default("20GiB")
             .help("Maximum size of the cache for workdirs and inputs"),

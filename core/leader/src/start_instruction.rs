@@ -113,6 +113,7 @@ impl Leader {
             launch.batch_seconds =
                 self.view.mover(attempt.token).and_then(|it| it.limit_ms()).map(|ms| ms / 1_000);
         }
+        let worker = self.view.workers.get(&seat.worker).map(|it| &it.worker);
         let launch = LaunchOrder {
             inputs: live.inputs.clone(),
             compared: task
@@ -134,7 +135,8 @@ impl Leader {
             group: crate::training::group_starts::order(&self.view, attempt, rank),
             has_barrier: needs_barrier(&self.view, spec, attempt),
             terms: (attempt.lease_ms > LEASE_MS).then_some(Terms { lease_ms: attempt.lease_ms, timeout_ms }),
-            ignores_checks: self.view.workers.get(&seat.worker).is_some_and(|it| it.worker.ignores_defects()),
+            ignores_checks: matches!(worker, Some(it) if it.ignores_defects()),
+            overruled_checks: worker.map(|it| it.faults.overruled_checks()).unwrap_or_default(),
             version: Some(self.view.version),
             ..launch
         };

@@ -13,6 +13,7 @@ use config::When;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::workers::fault_record::{Defect, Defects, Source};
+use muster_model::workers::instruction::LaunchOrder;
 use muster_proto::supervise;
 use parking_lot::Mutex;
 use program::Program;
@@ -38,6 +39,46 @@ struct Failure {
     when: When,
     task: Variables,
     line: String,
+}
+
+impl Failure {
+    fn defect(&self, check: &str) -> Defect {
+        let stops_tasks = matches!(self.when, When::Start | When::BeforeTask);
+        Defect { stops_tasks, ..Defect::new(Source::Check, check, &self.line) }
+    }
+}
+
+/// The failed checks in spite of which a task starts.
+#[derive(Debug)]
+pub enum Tolerance {
+    None,
+    /// Those that do not stop tasks, and those with these names.
+    Minor {
+        overruled: Vec<String>,
+    },
+    /// For a leader that drains no worker beyond the limit.
+    All,
+}
+
+impl Tolerance {
+    pub fn of(order: &LaunchOrder) -> Self {
+        if !order.ignores_checks {
+            Self::None
+        } else if order.rules().failed_checks_stop_tasks() {
+            Self::Minor { overruled: order.overruled_checks.clone() }
+        } else {
+            Self::All
+        }
+    }
+
+    /// The first of these defects that keeps the task from starting.
+    fn obstacle(&self, defects: Vec<Defect>) -> Option<Defect> {
+        defects.into_iter().find(|defect| match self {
+            Self::None => true,
+            Self::Minor { overruled } => defect.stops_tasks && !overruled.contains(&defect.name),
+            Self::All => false,
+        })
+    }
 }
 
 /// The checks of one worker.
@@ -103,26 +144,26 @@ impl Checks {
         }
     }
 
-    /// Runs the checks in the order of the configuration. Returns the first failure.
-    async fn run_all(&self, when: When, task: &[(String, String)]) -> Option<Defect> {
-        let mut first = None;
+    /// Runs the checks in the order of the configuration, and returns their failures.
+    async fn run_all(&self, when: When, task: &[(String, String)]) -> Vec<Defect> {
+        let mut found = Vec::new();
         for program in &self.programs {
             if program.config.when.contains(&when) {
-                let found = self.run(program, when, task).await;
-                first = first.or(found);
+                found.extend(self.run(program, when, task).await);
             }
         }
-        first
+        found
     }
 
     async fn run(&self, program: &Program, when: When, task: &[(String, String)]) -> Option<Defect> {
         let all = [&self.variables[..], &variables::of_moment(when)[..], task].concat();
         let _shared = self.gpu_access.read().await;
         let (result, check) = (program.run(all).await, &program.config.name);
-        let defect = result.err().map(|line| Defect::new(Source::Check, check, &line));
+        let mut defect = result.err().map(|line| Defect::new(Source::Check, check, &line));
         let mut failures = self.failures.lock();
-        if let Some(defect) = &defect {
+        if let Some(defect) = &mut defect {
             let failure = Failure { when, task: task.to_vec(), line: defect.detail.clone() };
+            *defect = failure.defect(check);
             if failures.insert(check.clone(), failure).is_none() {
                 tracing::warn!(%check, line = %defect.detail, "a check failed; it is repeated until it passes");
             }
@@ -137,7 +178,7 @@ impl Checks {
     }
 
     fn failed(&self) -> Vec<Defect> {
-        self.failures.lock().iter().map(|(name, it)| Defect::new(Source::Check, name, &it.line)).collect()
+        self.failures.lock().iter().map(|(name, failure)| failure.defect(name)).collect()
     }
 
     /// The defects for a heartbeat. `None` if there are none.
@@ -159,14 +200,14 @@ impl Checks {
     /// Waits for the checks of the start, and runs those before a task.
     ///
     /// # Errors
-    /// A check fails, and the order of the task does not ignore that.
-    pub async fn before_task(&self, task: &[(String, String)], ignores: bool) -> Result<(), Outcome> {
+    /// A check fails, and the order of the task does not tolerate that.
+    pub async fn before_task(&self, task: &[(String, String)], tolerance: &Tolerance) -> Result<(), Outcome> {
         drop(self.starting.read().await);
-        let mut defect = self.failed().pop();
-        if !task.is_empty() && (defect.is_none() || ignores) {
-            defect = self.run_all(When::BeforeTask, task).await;
+        let mut defect = tolerance.obstacle(self.failed());
+        if !task.is_empty() && defect.is_none() {
+            defect = tolerance.obstacle(self.run_all(When::BeforeTask, task).await);
         }
-        let Some(defect) = defect.filter(|_| !ignores) else { return Ok(()) };
+        let Some(defect) = defect else { return Ok(()) };
         self.await_drain().await;
         Err(Outcome::Launch(CauseKind::Check.because(defect.text())))
     }
@@ -177,7 +218,7 @@ impl Checks {
             return;
         }
         let was_healthy = self.failures.lock().is_empty();
-        if Box::pin(self.run_all(When::AfterTask, &task)).await.is_some() && was_healthy {
+        if !Box::pin(self.run_all(When::AfterTask, &task)).await.is_empty() && was_healthy {
             self.await_drain().await;
         }
     }

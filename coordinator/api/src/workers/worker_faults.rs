@@ -102,7 +102,11 @@ impl WorkerFaults {
     fn on_defects(&mut self, forward: &Forward, bytes: &[u8]) {
         let sent = if bytes.is_empty() { Ok(Defects::default()) } else { unpack_tagged(bytes) };
         let Ok(Defects { all, limit }) = sent else { return };
-        let all = all.iter().take(DEFECTS_MAX).map(|it| Defect::new(it.source, &it.name, &it.detail));
+        let may_stop = !all.is_empty() && forward.read(|state| state.rules().failed_checks_stop_tasks());
+        let all = all.iter().take(DEFECTS_MAX).map(|it| Defect {
+            stops_tasks: may_stop && it.stops_tasks,
+            ..Defect::new(it.source, &it.name, &it.detail)
+        });
         let (worker, defects) = (self.worker, Defects { all: all.collect(), limit });
         let differs = forward.read(|state| {
             let known = &state.worker(worker)?.faults.defects;

@@ -51,6 +51,8 @@ pub struct Defect {
     /// The name of the check or the port.
     pub name: String,
     pub detail: String,
+    /// A check has failed at the start or before a task, so the limit of drains does not spare the worker.
+    pub stops_tasks: bool,
 }
 
 impl Defect {
@@ -60,7 +62,7 @@ impl Defect {
         let plain = |text: &str| -> String {
             text.chars().take(TEXT_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
         };
-        Self { source, name: plain(name), detail: plain(detail) }
+        Self { source, name: plain(name), detail: plain(detail), stops_tasks: false }
     }
 
     #[must_use]
@@ -88,7 +90,16 @@ impl Defects {
     #[must_use]
     pub fn is_like(&self, other: &Self) -> bool {
         let has_all = other.all.iter().all(|defect| self.has(defect));
-        has_all && self.all.len() == other.all.len() && self.limit == other.limit
+        has_all
+            && self.all.len() == other.all.len()
+            && self.limit == other.limit
+            && self.stop_tasks() == other.stop_tasks()
+    }
+
+    /// Whether they drain the worker also beyond the limit.
+    #[must_use]
+    pub fn stop_tasks(&self) -> bool {
+        self.all.iter().any(|defect| defect.stops_tasks)
     }
 
     /// How many workers of a pool of this size may be drained: at least one, unless the limit is 0.
@@ -160,6 +171,15 @@ pub struct FaultRecord {
 }
 
 impl FaultRecord {
+    /// The names of the failed checks that an operator has overruled.
+    #[must_use]
+    pub fn overruled_checks(&self) -> Vec<String> {
+        if self.response != Some(Response::Overruled) {
+            return Vec::new();
+        }
+        self.defects.all.iter().map(|defect| defect.name.clone()).collect()
+    }
+
     /// Adds an incident, unless it repeats a recent one. The weakest one of its source makes room.
     pub fn add(&mut self, new: Incident) {
         self.incidents.retain(|it| it.days_left(new.tick) > 0);

@@ -219,7 +219,7 @@ pub struct LaunchOrder {
     /// The outputs of a gang that only rank 0 stores. Each rank reports what it has at their paths.
     #[serde(skip)]
     pub compared: Vec<(String, String)>,
-    /// Whether the task also starts if a check of the site fails.
+    /// Whether the worker stays in service although a check of the site fails.
     #[serde(skip)]
     pub ignores_checks: bool,
     #[serde(skip)]
@@ -236,6 +236,9 @@ pub struct LaunchOrder {
     /// The cluster version at the start, see [`LaunchOrder::rules`].
     #[serde(skip)]
     pub version: Option<crate::compat::version::ClusterVersion>,
+    /// The checks that may also fail at the start or before the task, because an operator has overruled them.
+    #[serde(skip)]
+    pub overruled_checks: Vec<String>,
 }
 
 /// What a worker enforces by itself while it has no leader.

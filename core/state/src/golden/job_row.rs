@@ -275,6 +275,8 @@ fn golden_groups() {
     let group = GroupOrder { master: Some(endpoint), free_ports: vec![9], has_barrier: true };
     golden.value("order", &LaunchOrder { group: Some(Box::new(group)), ..LaunchOrder::default() });
     golden.value("barrier", &LaunchOrder { has_barrier: true, ..LaunchOrder::default() });
+    let overruled_checks = vec!["mount".to_owned()];
+    golden.value("overruled_checks", &LaunchOrder { overruled_checks, ..LaunchOrder::default() });
     let mut history = super::attempt::history();
     history.verdicts.heir = Some(Token(10));
     golden.value("heir", &history);

@@ -192,6 +192,8 @@ fn worker_encoding_is_stable() {
     let faults =
         FaultRecord { defects: defects(), response: Some(Response::Overruled), incidents: vec![incident] };
     golden.value("worker_with_faults", &Worker { faults, ..worker() });
+    let stopping = Defect { stops_tasks: true, ..Defect::new(Source::Check, "mount", "away") };
+    golden.value("defect_that_stops_tasks", &stopping);
     let count = GpuCount {
         maker: GpuMaker::Amd,
         listed: 5,

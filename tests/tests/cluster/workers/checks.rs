@@ -48,8 +48,8 @@ fn check_before_a_task_drains_its_worker_until_it_passes() {
 }
 
 #[test]
-fn check_that_fails_everywhere_leaves_the_pool_working() {
-    let cluster = checked("'start', 'periodic', 'before_task'");
+fn periodic_check_that_fails_everywhere_leaves_the_pool_working() {
+    let cluster = checked("'periodic'");
     let _bad = ["bad-w1", "bad-w2"].map(|name| cluster.file(name, ""));
     until("the warning about the limit", SOON, || {
         let text = cluster.cli.run(&["workers"]).stdout;
@@ -57,6 +57,25 @@ fn check_that_fails_everywhere_leaves_the_pool_working() {
     });
     cluster.wait_workers(1);
     run(&cluster);
+}
+
+#[test]
+fn check_before_a_task_that_fails_everywhere_stops_tasks_until_an_undrain() {
+    let cluster = checked("'periodic', 'before_task'");
+    let _bad = ["bad-w1", "bad-w2"].map(|name| cluster.file(name, ""));
+    cluster.wait_workers(1);
+    let ran = cluster.dir.path().join("ran");
+    let job = cluster.submit(&cluster.file("j.yaml", &format!("run: touch {}\n", ran.display())));
+    for name in ["w1", "w2"] {
+        until("the drain", SOON, || {
+            let worker = cluster.cli.json(&["worker", "show", name])?;
+            if worker["state"] == "drained" { Ok(()) } else { Err(worker.to_string()) }
+        });
+    }
+    assert!(!ran.exists());
+
+    let _ = cluster.cli.run(&["worker", "undrain", "w2"]).ok();
+    assert_eq!(cluster.finished(job, SOON)["state"], "succeeded");
 }
 
 #[test]

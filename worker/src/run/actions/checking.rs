@@ -1,7 +1,7 @@
 //! Connects the checks of the site with attempts and heartbeats.
 
 use super::ActionRunner;
-use crate::checks::{Variables, config::When, variables};
+use crate::checks::{Tolerance, Variables, config::When, variables};
 use futures::future::BoxFuture;
 use muster_agent::StartOrder;
 use muster_model::jobs::attempt::Outcome;
@@ -39,8 +39,8 @@ impl ActionRunner {
             return Box::pin(std::future::ready(Ok(())));
         }
         let (checks, task) = (self.preparer.checks.clone(), self.variables_of(order.token.0));
-        let ignores = order.launch.ignores_checks;
-        Box::pin(async move { checks.before_task(&task, ignores).await })
+        let tolerance = Tolerance::of(&order.launch);
+        Box::pin(async move { checks.before_task(&task, &tolerance).await })
     }
 
     /// An epilog also cleans up after a task that has ended without an exit.

@@ -1,5 +1,6 @@
 //! Drains the workers that report defects, up to a share of their pool. A fault of many machines at once
-//! is more likely one of the check, or of something that they share.
+//! is more likely one of the check, or of something that they share. A worker that is not fit to start
+//! tasks is always drained.
 
 use crate::apply::{Answer, Apply};
 use muster_model::cluster_event::{ClusterEventKind, Happened};
@@ -56,14 +57,17 @@ impl Apply<'_> {
         let mut chosen = Vec::new();
         for worker in all.iter().filter(|it| it.drain.is_none() && it.faults.response.is_none()) {
             let defects = &worker.faults.defects;
-            if !defects.all.is_empty() && drained + chosen.len() < defects.drains_max(all.len()) {
-                chosen.push((worker.id, defects.all[0].source, defects.text()));
+            let Some(first) = defects.all.first() else { continue };
+            let is_within_limit = drained + chosen.len() < defects.drains_max(all.len());
+            if is_within_limit || defects.stop_tasks() {
+                // The others have waited at the limit or are beyond it, so their fault is a common one.
+                let incident = (is_within_limit && worker.id == id).then_some(first.source);
+                chosen.push((worker.id, incident, defects.text()));
             }
         }
-        for (next, source, reason) in &chosen {
+        for (next, incident, reason) in &chosen {
             let _ = self.drain(*next, None, reason);
-            // The others have waited at the limit, so their fault is a common one.
-            if *next == id {
+            if let Some(source) = incident {
                 self.add_incident(id, *source);
             }
             if let Some(worker) = self.state.workers.get_mut(next) {
@@ -103,6 +107,9 @@ mod tests {
     use muster_model::command::Command;
     use muster_model::workers::fault_record::Source;
 
+    /// A check that fails before a task.
+    const PROLOG: &str = "prolog";
+
     fn pool() -> TestState {
         let mut test = TestState::new();
         for name in ["w1", "w2", "w3", "w4"] {
@@ -113,7 +120,9 @@ mod tests {
 
     /// Returns the drained workers.
     fn report(test: &mut TestState, worker: u64, checks: &[&str]) -> Vec<u64> {
-        let all = checks.iter().map(|name| Defect::new(Source::Check, name, "full")).collect();
+        let defect =
+            |name: &&str| Defect { stops_tasks: *name == PROLOG, ..Defect::new(Source::Check, name, "full") };
+        let all = checks.iter().map(defect).collect();
         let (worker, incarnation) = (WorkerId(worker), Incarnation("a".to_owned()));
         test.apply(Command::SetDefects { worker, incarnation, defects: Defects { all, limit: 50 } });
         test.state.workers().filter(|it| !it.takes_work()).map(|it| it.id.0).collect()
@@ -125,6 +134,16 @@ mod tests {
         assert_eq!([1, 2, 3, 4].map(|worker| report(&mut test, worker, &["a"]).len()), [1, 2, 2, 2]);
         assert_eq!(report(&mut test, 1, &[]), [2, 3]);
         assert!(test.state.worker(WorkerId(3)).unwrap().faults.incidents.is_empty());
+    }
+
+    #[test]
+    fn defect_that_stops_tasks_drains_beyond_the_limit() {
+        let mut test = pool();
+        assert_eq!([1, 2, 3].map(|worker| report(&mut test, worker, &[PROLOG]).len()), [1, 2, 3]);
+        assert_eq!(report(&mut test, 4, &["a"]), [1, 2, 3]);
+        assert_eq!(report(&mut test, 4, &["a", PROLOG]), [1, 2, 3, 4]);
+        assert!(test.state.worker(WorkerId(4)).unwrap().faults.incidents.is_empty());
+        assert_eq!(report(&mut test, 3, &[]), [1, 2, 4]);
     }
 
     #[test]
