@@ -377,6 +377,10 @@ impl State {
             let waiting = gangs.filter(|(i, _)| run.indices.state(*i) == Some(IndexState::Pending));
             delta.seatings.extend(waiting.map(|(i, seating)| (IndexRef::new(id, no, i), seating.clone())));
         }
+        if run.phase == Phase::Waiting && job.common(no).has_refused_input() {
+            delta.answered.extend(job.answered_indices(no));
+            delta.questions.extend(job.open_questions(no));
+        }
         if run.phase == Phase::Asking {
             delta.whens.push(WhenDelta { job: id, task: no, facts: self.when_facts(id) });
         }

@@ -9,6 +9,7 @@ use muster_model::artifacts::catalog::CollectionId;
 use muster_model::artifacts::task_artifacts::PinnedInput;
 use muster_model::command::Request;
 use muster_model::ids::{JobId, TaskNo};
+use muster_model::jobs::after::Condition;
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
 use muster_model::reply::{Rejection, Reply};
 use muster_model::stored::constraints::{WORKER_0_3, WORKER_0_6, add_if_missing};
@@ -107,6 +108,10 @@ impl Service {
             }
         }
         spec.set_artifacts(&all);
+        // Only a job with conditions can wait as a whole. This one always holds.
+        if spec.after.is_empty() && spec.commons.iter().any(TaskCommon::has_refused_input) {
+            spec.after.push(vec![Condition::Delay(0)]);
+        }
         for common in &mut spec.commons {
             if common.pinned_inputs().iter().any(|input| input.outside().is_some()) {
                 add_if_missing(common, WORKER_0_3);

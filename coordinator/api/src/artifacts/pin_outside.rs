@@ -1,5 +1,6 @@
 //! Pins inputs from buckets, model hubs and web servers by the list of their files. If this member cannot get
-//! the list, the job's first worker makes it, and no result with that input is reused.
+//! the list, the job's first worker makes it, and no result with that input is reused. Workers can have other
+//! servers, and buckets can admit only their network, so only a worker's refusal ends the job.
 
 use crate::access::rights;
 use crate::service::Service;
@@ -7,7 +8,7 @@ use muster_expr::template::Renderer;
 use muster_model::access::secret::SecretId;
 use muster_model::artifacts::artifact_fault::ArtifactFault;
 use muster_model::artifacts::blob::BlobId;
-use muster_model::artifacts::outside::{LISTED, OutsideName, UNLISTED};
+use muster_model::artifacts::outside::{LISTED, OutsideName, REFUSED, UNLISTED};
 use muster_model::command::Request;
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::job_spec::JobSpec;
@@ -37,7 +38,8 @@ impl Service {
         if let Some(digits) = &name.sha256 {
             return Ok((url.clone(), format!("sha256:{digits}")));
         }
-        let unlisted = (url.clone(), format!("{UNLISTED}{}", BlobId::of(format!("{request:?}").as_bytes())));
+        let unique = BlobId::of(format!("{request:?}").as_bytes());
+        let unlisted = (url.clone(), format!("{UNLISTED}{unique}"));
         let Some(of_task) = self.input_credentials(request, spec, no, name).await? else {
             return Ok(unlisted);
         };
@@ -56,6 +58,13 @@ impl Service {
             }
             Ok(Err(error)) if error.is_barred() => "only workers read private addresses".to_owned(),
             Ok(Err(error)) if error.fault != Fault::Final => error.reason,
+            Ok(Err(error)) if self.forward.read(|state| state.rules().jobs_are_strict()) => {
+                call::warn(format!(
+                    "the coordinator cannot read {url} ({error}); a worker tries it before any task starts, and the \
+                     job fails if that is refused too"
+                ));
+                return Ok((url.clone(), format!("{REFUSED}{unique}")));
+            }
             Ok(Err(error)) if spec.is_strict() => {
                 return Err(ArtifactFault::invalid(
                     format!("cannot read {url}: {}", error.reason),
@@ -63,7 +72,6 @@ impl Service {
                 )
                 .into());
             }
-            // Workers can have other servers, and buckets can admit only their network.
             Ok(Err(error)) => error.to_string(),
             Err(_) => format!("no complete list within {} s", LIST_WITHIN.as_secs()),
         };

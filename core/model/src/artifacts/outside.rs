@@ -8,6 +8,8 @@ use super::blob::BlobId;
 pub const LISTED: &str = "files:";
 /// Or this and a value that no other job has, if the first worker makes the list.
 pub const UNLISTED: &str = "unlisted:";
+/// The form of [`UNLISTED`] if the server has refused the coordinator. A worker asks it before the job starts.
+pub const REFUSED: &str = "unlisted:refused:";
 const URL_BYTES: usize = 4_096;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

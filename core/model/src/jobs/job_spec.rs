@@ -316,6 +316,18 @@ impl TaskCommon {
         self.artifacts.as_ref().map_or(&[], |artifacts| &artifacts.inputs)
     }
 
+    /// The inputs whose servers have refused the coordinator.
+    pub fn refused_inputs(&self) -> impl Iterator<Item = &PinnedInput> {
+        self.pinned_inputs()
+            .iter()
+            .filter(|input| input.digest.starts_with(crate::artifacts::outside::REFUSED))
+    }
+
+    #[must_use]
+    pub fn has_refused_input(&self) -> bool {
+        self.refused_inputs().next().is_some()
+    }
+
     /// Whether an attempt may have this number of seats.
     #[must_use]
     pub fn takes_seats(&self, seats: usize) -> bool {

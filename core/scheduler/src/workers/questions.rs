@@ -215,7 +215,9 @@ impl View {
         let fitting = Askers::among(&allowed, |it| fits_empty(&common.resources, &it.worker.spec));
         // Images and packages depend on the kind of machine, and their first worker pins them for the job.
         let is_portable = common.process.container.is_none() && common.process.packages.is_none();
+        // Another kind of machine may lack the access that the coordinator lacks, and its refusal would be final.
         if is_portable
+            && !common.has_refused_input()
             && !matches!(fitting, Askers::Workers(_))
             && let Askers::Workers(substitutes) = Askers::among(&allowed, |_| true)
         {

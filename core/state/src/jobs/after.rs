@@ -99,6 +99,8 @@ pub(crate) enum Standing {
     Holds,
     /// With the reason for users.
     Waits(String),
+    /// The conditions hold, but a worker has to read an input first.
+    Unread(String),
     Never(String),
 }
 
@@ -122,7 +124,7 @@ impl State {
     #[must_use]
     pub fn awaited(&self, job: &Job) -> Option<String> {
         match self.standing(job, &mut Vec::new()) {
-            Standing::Waits(reason) => Some(reason),
+            Standing::Waits(reason) | Standing::Unread(reason) => Some(reason),
             Standing::Holds | Standing::Never(_) => None,
         }
     }
@@ -141,6 +143,15 @@ impl State {
                 (None, Some(never)) => return never.clone(),
                 _ => {}
             }
+        }
+        if result == Standing::Holds
+            && let Some((at, input)) = job.unread_inputs().first()
+        {
+            wakes.push(Wake::Index(job.id));
+            return Standing::Unread(format!(
+                "waits until a worker that can run {} has read {}, which the coordinator could not",
+                job.spec.tasks[at.task.0 as usize].name, input.reference
+            ));
         }
         result
     }

@@ -3,11 +3,13 @@
 
 use crate::jobs::job::{Job, Phase};
 use crate::store::State;
+use muster_model::artifacts::task_artifacts::PinnedInput;
 use muster_model::ids::{IndexRef, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, Cause};
 use muster_model::jobs::job::IndexState;
 use muster_model::time::Tick;
 use muster_model::workers::server_question::{QuestionStage, ServerQuestion};
+use std::collections::BTreeSet;
 
 /// The shortest and the longest time for which a due question waits before a pool orders a machine for it, ms.
 /// In between it waits as long as the index has waited so far, so the pauses double.
@@ -74,6 +76,25 @@ impl Job {
         let answered =
             memories.filter(|(_, memory)| memory.question.as_ref().is_some_and(|it| !it.is_open()));
         answered.map(move |(index, _)| IndexRef::new(self.id, no, index))
+    }
+
+    /// The indices that must have an answer before the job starts, each with its input. The first task with a
+    /// refused input asks for all others.
+    pub(crate) fn unread_inputs(&self) -> Vec<(IndexRef, &PinnedInput)> {
+        let mut sources = BTreeSet::new();
+        let mut unread = Vec::new();
+        for (no, task) in (0..).map(TaskNo).zip(&self.spec.tasks) {
+            let refused = self.spec.common(task).refused_inputs();
+            let new: Vec<&PinnedInput> =
+                refused.filter(|input| sources.insert(input.source.as_str())).collect();
+            let Some(input) = new.first() else { continue };
+            let indices = &self.task(no).indices;
+            let question = indices.memory(0).and_then(|memory| memory.question.as_deref());
+            if indices.state(0) == Some(IndexState::Pending) && question.is_none_or(ServerQuestion::is_open) {
+                unread.push((IndexRef::new(self.id, no, 0), *input));
+            }
+        }
+        unread
     }
 
     /// Whether a question may open for an index that could start. One such question holds back its whole task.

@@ -33,6 +33,10 @@ impl Apply<'_> {
         }
         match self.state.standing(job, &mut wakes) {
             Standing::Waits(_) => wakes.into_iter().for_each(|wake| self.state.waiters.add(wake, id)),
+            Standing::Unread(_) => {
+                self.ask_for_inputs(id);
+                wakes.into_iter().for_each(|wake| self.state.waiters.add(wake, id));
+            }
             Standing::Never(reason) => {
                 let _ = self.cancel(&Target { job: id, task: None, index: None });
                 for no in tasks {

@@ -2,7 +2,8 @@
 
 use super::next_state::{given_up_reason, of_index, outage_pause_ms};
 use crate::apply::Apply;
-use muster_model::ids::{IndexRef, WorkerId};
+use muster_model::command::Target;
+use muster_model::ids::{IndexRef, JobId, TaskNo, WorkerId};
 use muster_model::jobs::attempt::{Cause, Outcome};
 use muster_model::jobs::cause_kind::{CauseKind, Retry, Unstarted};
 use muster_model::jobs::job::IndexState;
@@ -53,6 +54,19 @@ impl Apply<'_> {
             _ => {}
         }
         Reply::Done
+    }
+
+    /// Opens the questions for the inputs that the coordinator could not read.
+    pub(super) fn ask_for_inputs(&mut self, id: JobId) {
+        let Some(job) = self.state.job(id) else { return };
+        let unread = job.unread_inputs().into_iter().map(|(at, _)| at);
+        let unasked: Vec<IndexRef> =
+            unread.filter(|at| job.open_question(at.task, at.index).is_none()).collect();
+        let now = self.stamp.tick;
+        for at in unasked {
+            self.job_mut(id).suspect_server(at, WorkerId(0), now);
+            self.changes.reread(id, at.task);
+        }
     }
 
     fn begin_question(&mut self, at: IndexRef, worker: WorkerId) {
@@ -114,7 +128,7 @@ impl Apply<'_> {
         job.pause_question(at, now.plus(pause_ms));
     }
 
-    /// Fails a waiting index. Its group follows.
+    /// Fails a waiting index. Its group follows, and so does a job that has waited for this answer to start.
     fn fail_unstarted(&mut self, at: IndexRef, why: Unstarted, reason: &str) {
         let cause = Cause::Launch(why);
         let job = self.job_mut(at.job);
@@ -123,9 +137,18 @@ impl Apply<'_> {
         memory.cause = Some(cause.clone());
         job.set_index(at.task, at.index, IndexState::Failed);
         job.task_mut(at.task).reason = Some(reason.into());
-        if job.common(at.task).group.is_none() && job.search(at.task).is_none() {
+        let rejects_job =
+            job.common(at.task).has_refused_input() && job.started.is_none() && job.waits_for_others();
+        let tasks = job.tasks().len() as u32;
+        if rejects_job || (job.common(at.task).group.is_none() && job.search(at.task).is_none()) {
             self.note_failure(at.job, &cause);
         }
         self.close_if_done(at.job, at.task);
+        if rejects_job {
+            for no in (0..tasks).map(TaskNo) {
+                // It is rejected only for a task that has ended.
+                let _ = self.cancel(&Target { job: at.job, task: Some(no), index: None });
+            }
+        }
     }
 }
