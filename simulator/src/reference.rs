@@ -217,13 +217,14 @@ impl Job {
         job
     }
 
-    /// The result of a task for its children. In a strict job, a task that needed the success of its parent
-    /// passes on the failure or cancellation that has skipped it. The workload gives it only one parent.
+    /// The result of a task for its children. A task that needed the success of its parent
+    /// passes on the failure or cancellation that has skipped it. Where a child can tell that from a skip, the
+    /// workload gives the task only one parent.
     fn counted(&self, no: TaskNo) -> Option<Place> {
         use TriggerRule::{AllDone, AllFailed, Always, OneFailed};
         let (end, spec) = (self.tasks[no.0 as usize].end(), &self.spec.tasks[no.0 as usize]);
         let by_rule = !matches!(self.spec.common(spec).rule, AllDone | AllFailed | Always | OneFailed);
-        let need = spec.needs.first().filter(|_| self.spec.is_strict() && end == Some(Place::Skipped));
+        let need = spec.needs.first().filter(|_| end == Some(Place::Skipped));
         let need = need.filter(|n| n.when == NeedWhen::Succeeded || (n.when == NeedWhen::Unsaid && by_rule));
         let cause = need.and_then(|need| self.counted(need.task));
         cause.filter(|cause| matches!(cause, Place::Failed | Place::Cancelled)).or(end)

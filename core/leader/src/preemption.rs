@@ -170,7 +170,7 @@ pub(crate) fn send_current(
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LastSave {
     Dropped,
-    /// It is stored unless the store is down.
+    /// It is stored unless the store is down. Only the last release has this rule.
     Tried,
     /// It waits for the store.
     Awaited,
@@ -179,12 +179,12 @@ pub(crate) enum LastSave {
 pub(crate) fn last_save_after_cancel(view: &View, attempt: &Attempt) -> LastSave {
     let Some(job) = view.job(attempt.at.job) else { return LastSave::Dropped };
     let task = job.spec.common(&job.spec.tasks[attempt.at.task.0 as usize]);
-    if task.process.is_strict && task.checkpoint.is_some() {
-        LastSave::Awaited
-    } else if attempt.may_save(task) {
-        LastSave::Tried
-    } else {
+    if !attempt.may_save(task) {
         LastSave::Dropped
+    } else if view.version.rules().has_common_rules(task.process.is_strict && task.checkpoint.is_some()) {
+        LastSave::Awaited
+    } else {
+        LastSave::Tried
     }
 }
 

@@ -5,6 +5,7 @@ use crate::access::rights;
 use crate::access::visible::check_job;
 use crate::service::{Verb, find};
 use muster_model::command::{Request, Target};
+use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::dag::{Parents, TriggerDecision, verdict};
 use muster_model::jobs::job::{IndexState, JobState, TaskOutcome};
@@ -26,11 +27,11 @@ pub(crate) fn why_skipped(job: &Job, no: TaskNo) -> Option<String> {
     if run.outcome() != Some(TaskOutcome::Skipped) {
         return None;
     }
-    if let Some(root) = job.failed_upstream(no).filter(|_| job.spec.is_strict()) {
+    if let Some(root) = job.failed_upstream(no) {
         return Some(format!("it depends on {root}, and {root} failed"));
     }
     let by_condition = run.reason.as_deref().map(str::to_owned);
-    by_condition.or_else(|| unmet(&job.spec, no, |parent| job.counted_outcome(parent)))
+    by_condition.or_else(|| unmet(&job.spec, no, |parent| job.counted_outcome(parent, CURRENT.rules())))
 }
 
 /// Finds the target of a change. For a rerun of a single task, also checks that the task would run.
@@ -66,7 +67,7 @@ pub(crate) fn find_to_change(
             && can_rerun(job, no)
             && let Some(why) = unmet(&job.spec, no, |parent| {
                 let runs_again = [None, Some(parent)].iter().any(|task| rerun.contains(&(job.id, *task)));
-                job.counted_outcome(parent).filter(|_| !runs_again)
+                job.counted_outcome(parent, state.rules()).filter(|_| !runs_again)
             })
         {
             let needs = job.spec.task(no).map_or(&[][..], |task| &task.needs[..]);

@@ -161,7 +161,9 @@ impl Service {
                 bad(format!("invalid budget of {usd} USD: it must be above 0 and at most {USD_MAX}"))
             })
         };
-        let (mut has_children, mut has_cpu_tasks) = (false, false);
+        let mut has_children = false;
+        let mut has_cpu_tasks =
+            matches!(scope, Scope::Job(_)) && self.forward.read(|state| state.rules().jobs_are_strict());
         for word in include {
             match word.as_str() {
                 CHILDREN if matches!(scope, Scope::Queue(_)) => has_children = true,

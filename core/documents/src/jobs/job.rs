@@ -134,7 +134,7 @@ pub struct JobDoc {
     /// The settings of a script for Slurm. Absent for other jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slurm: Option<Box<BatchDoc>>,
-    /// Whether the job is strict, by its file or by the default of its queue.
+    /// Whether a failed program of a text, or a flaw of a result, fails its task.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub strict: bool,
     /// The `ignore` patterns of its job file.
@@ -170,11 +170,10 @@ impl JobDoc {
         cause.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(KEPT - 1).chain(['…']).collect()
     }
 
-    /// Whether `strict` has failed a search that has a winner, because the value of this trial is in doubt.
+    /// Whether a search has failed although it has a winner, because the value of this trial is in doubt.
     #[must_use]
     pub fn is_failed_by_doubt(&self, task: &TaskDoc, index: Option<u32>) -> bool {
-        self.strict
-            && task.state.as_str() == "failed"
+        task.state.as_str() == "failed"
             && task.search.as_ref().is_some_and(|search| search.best.is_some())
             && self
                 .flaws

@@ -80,7 +80,7 @@ fn review(state: &State, spec: &JobSpec, sees: impl Fn(&str) -> bool) -> Request
         );
         found.push(warning("budget", message));
     } else {
-        found.extend(uncovered(state, spec).into_iter().map(|message| warning("budget", message)));
+        found.extend(uncovered(state, spec).map(|message| warning("budget", message)));
     }
     found.extend(long_labels(spec).map(|message| warning("labels", message)));
     for (number, common) in spec.commons.iter().enumerate().take(COMMONS_MAX) {
@@ -167,31 +167,27 @@ fn queue(state: &State, name: &str, sees: impl Fn(&str) -> bool) -> Option<Strin
 }
 
 /// The work of a job that its own budget would not count.
-fn uncovered(state: &State, spec: &JobSpec) -> Vec<String> {
-    let Some(budget) = spec.budget else { return Vec::new() };
+fn uncovered(state: &State, spec: &JobSpec) -> Option<String> {
+    spec.budget?;
     let mut expressions = Expressions::new();
-    let (mut unpriced, mut is_free) = (None::<&str>, false);
     let commons = spec.commons.iter().enumerate().take(COMMONS_MAX).filter(|(number, common)| {
         let runs = spec.tasks.iter().any(|task| task.common as usize == *number && !task.is_only_a_gate());
         runs && common.deploy.is_none()
     });
     for (_, common) in commons {
-        let pays = budget.has_cpu_tasks || common.resources.gpus.is_some();
-        for worker in state.workers().filter(|it| it.state != WorkerState::Lost).map(|it| &it.spec) {
-            let mut may_run = || {
-                fits_empty(&common.resources, worker)
-                    && broken_constraints(worker, common, &mut expressions).is_empty()
-            };
-            match price_of(worker, state.fleet()) {
-                None => unpriced = unpriced.or_else(|| may_run().then_some(worker.name.as_str())),
-                Some(1..) if !pays && !worker.devices.is_empty() => is_free = is_free || may_run(),
-                Some(_) => {}
+        let workers = state.workers().filter(|it| it.state != WorkerState::Lost).map(|it| &it.spec);
+        for worker in workers.filter(|worker| price_of(worker, state.fleet()).is_none()) {
+            if fits_empty(&common.resources, worker)
+                && broken_constraints(worker, common, &mut expressions).is_empty()
+            {
+                return Some(format!(
+                    "the budget does not cover workers without a price, such as {}",
+                    worker.name
+                ));
             }
         }
     }
-    let unpriced = unpriced.map(|name| format!("workers without a price, such as {name}"));
-    let free = is_free.then(|| "tasks without GPUs on GPU workers; with `strict: true` it does".to_owned());
-    unpriced.into_iter().chain(free).map(|gap| format!("the budget does not cover {gap}")).collect()
+    None
 }
 
 /// Labels that cost reports will not have.

@@ -80,10 +80,8 @@ impl<'a> Progress<'a> {
                     TriggerDecision::Run
                         if job.common(child).approval.is_some() || job.common(child).deploy.is_some() => {}
                     TriggerDecision::Run => ready.push(opened(job, child)),
-                    // In a strict job, a skip counts as the failure that has caused it.
-                    TriggerDecision::Skip if job.spec.is_strict() && outcome == TaskOutcome::Failed => {
-                        ended.push((child, outcome))
-                    }
+                    // A skip counts as the failure that has caused it.
+                    TriggerDecision::Skip if outcome == TaskOutcome::Failed => ended.push((child, outcome)),
                     TriggerDecision::Skip => ended.push((child, TaskOutcome::Skipped)),
                 }
                 self.waiting.remove(&(id, child));

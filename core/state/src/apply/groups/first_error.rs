@@ -7,6 +7,7 @@ use crate::apply::jobs::gang::may_be_of_victim;
 use crate::apply::jobs::rerun::run_again;
 use crate::{Job, State};
 use muster_model::command::Report;
+use muster_model::compat::version::Rules;
 use muster_model::ids::{IndexRef, TaskNo, Token};
 use muster_model::jobs::attempt::{Attempt, Cause, EXIT_SAVED, Outcome, StopReason};
 use muster_model::jobs::flaw::{Flaw, Remnant};
@@ -41,10 +42,11 @@ impl Apply<'_> {
 
     /// Publishes the outputs that have waited for the verdict on their group, if their success still counts.
     pub(super) fn publish_judged(&mut self, ends: &[(IndexRef, PeerEnd)]) {
+        let rules = self.state.rules();
         for (at, end) in ends {
             let job = self.job_mut(at.job);
             let indices = &job.task(at.task).indices;
-            let has_waited = job.may_lose_success(at.task, end.exited);
+            let has_waited = job.may_lose_success(end.exited, rules);
             if has_waited && indices.state(at.index) == Some(IndexState::Succeeded) {
                 let number = indices.memory(at.index).map(|memory| memory.attempts);
                 self.publish_outputs(*at, number.zip(end.token), None);
@@ -145,9 +147,9 @@ fn success_of(job: &Job, group: &TaskGroup) -> Option<GroupSuccess> {
 }
 
 impl Job {
-    /// Whether the verdict on its group can take back a success of the task. `exited` is only set for `ends_with`.
-    pub(crate) fn may_lose_success(&self, no: TaskNo, exited: Option<Tick>) -> bool {
-        exited.is_some() && self.common(no).process.is_strict
+    /// Whether the verdict on its group can take back a success. `exited` is only set for `ends_with`.
+    pub(crate) fn may_lose_success(&self, exited: Option<Tick>, rules: Rules) -> bool {
+        exited.is_some() && rules.has_common_rules(self.spec.is_strict())
     }
 
     /// Whether the index has a warning that it failed before the success of its group.
@@ -169,24 +171,24 @@ fn precedence_of(end: &PeerEnd, exited: Tick) -> Precedence {
     crash.into_iter().chain(fault).min().unwrap_or(Precedence::Unrelated)
 }
 
-/// Judges a success of `ends_with` that has followed the crash or the fault of a needed task. A strict job takes
-/// the success back if that is certain, so that only the crash is left. Otherwise the job gets a warning. `ends`
+/// Judges a success of `ends_with` that has followed the crash or the fault of a needed task. The success is
+/// taken back if that is certain, so that only the crash is left. Otherwise the job gets a warning. `ends`
 /// are those of the group's last attempts.
-pub(super) fn judge_success(job: &mut Job, group: &TaskGroup, ends: &[(IndexRef, PeerEnd)]) {
+pub(super) fn judge_success(job: &mut Job, group: &TaskGroup, ends: &[(IndexRef, PeerEnd)], rules: Rules) {
     let Some(success) = success_of(job, group) else { return };
     let needed = ends.iter().filter(|(at, _)| job.common(at.task).restarts_group());
     let first = needed.map(|(at, end)| (precedence_of(end, success.exited), *at)).min_by_key(|it| it.0);
     let Some((precedence, at)) = first.filter(|it| it.0 != Precedence::Unrelated) else { return };
     // Nothing runs again after a cancel.
     let may_repeat =
-        job.common(success.task).process.is_strict && !group.tasks.iter().any(|no| job.cancels(*no));
+        job.may_lose_success(Some(success.exited), rules) && !group.tasks.iter().any(|no| job.cancels(*no));
     if precedence == Precedence::Doubtful || !may_repeat {
         warn_of_crash(job, at, success.task);
         return;
     }
     run_again(job, success.task, None, |state| state == IndexState::Succeeded);
     let name = &job.spec.tasks[at.task.0 as usize].name;
-    let reason =
-        format!("a success did not count, because {name} had failed before it and the job is strict");
+    let of_last_release = if rules.jobs_are_strict() { "" } else { " and the job is strict" };
+    let reason = format!("a success did not count, because {name} had failed before it{of_last_release}");
     job.task_mut(success.task).reason = Some(reason.into());
 }

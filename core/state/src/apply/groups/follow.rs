@@ -55,13 +55,14 @@ impl Apply<'_> {
     /// The group has no live attempt.
     fn settle_group(&mut self, id: GroupId, group: &TaskGroup) {
         let now = self.stamp.tick;
+        let rules = self.state.rules();
         let job = self.job_mut(id.job);
         if group.tasks.iter().all(|no| job.task(*no).outcome().is_some()) {
             return;
         }
         let ends: Vec<(IndexRef, PeerEnd)> =
             job.peer_memories(group).filter_map(|(at, peer)| Some((at, peer.end?))).collect();
-        judge_success(job, group, &ends);
+        judge_success(job, group, &ends, rules);
         self.judge_group(id.job, group, &ends);
         let job = self.job_mut(id.job);
         let end = job.group_end(group);

@@ -314,9 +314,7 @@ impl Apply<'_> {
         let Some(job) = self.state.jobs.get(&attempt.at.job).filter(|_| !attempt.is_outdated()) else {
             return false;
         };
-        let task = job.common(attempt.at.task);
-        let is_trial = task.process.wanted.as_ref().is_some_and(|it| it.search.is_some());
-        ((task.process.is_strict || is_trial) && task.checkpoint.is_some()) || attempt.may_save(task)
+        attempt.may_save(job.common(attempt.at.task))
     }
 
     /// Lets an attempt whose processes have ended store its last save, and end as cancelled then.

@@ -46,6 +46,7 @@ impl Apply<'_> {
         let retried = next.state == IndexState::Pending && cause != Cause::GroupEnded;
         // 4. Store that state, and the results.
         self.set_next_state(&attempt, &cause, &next, retried, artifacts);
+        let rules = self.state.rules();
         let job = self.job_mut(at.job);
         job.keep_metrics(at, attempt.number, last_metrics);
         let is_peer = job.common(at.task).group.is_some();
@@ -53,7 +54,7 @@ impl Apply<'_> {
         let has_sampling = job.sampling(at.task).is_some();
         let is_over = job.task(at.task).indices.is_over();
         let waits = job.task(at.task).phase == Phase::Waiting;
-        let awaits_verdict = job.may_lose_success(at.task, attempt.verdicts.exited);
+        let awaits_verdict = job.may_lose_success(attempt.verdicts.exited, rules);
         if next.state == IndexState::Succeeded && !artifacts.is_empty() && !awaits_verdict {
             self.publish_outputs(at, Some((attempt.number, token)), None);
         }

@@ -4,6 +4,7 @@ use super::job_actions::covers;
 use crate::apply::{Answer, Apply};
 use crate::jobs::job::{Job, Phase, TaskRun};
 use muster_model::command::Target;
+use muster_model::compat::version::Rules;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::attempt::{Attempt, Cause, StopReason};
 use muster_model::jobs::dag::Parents;
@@ -27,6 +28,7 @@ impl Apply<'_> {
         let stopping = self.requeue_stopping(target);
         let mut repeated: Vec<TaskNo> = stopping.iter().map(|at| at.task).collect();
         let mut indices = stopping.len() as u64;
+        let rules = self.state.rules();
         let job = self.job_mut(target.job);
         let is_bad = |s| matches!(s, IndexState::Failed | IndexState::Skipped | IndexState::Cancelled);
         for no in tasks {
@@ -92,7 +94,7 @@ impl Apply<'_> {
         }
         let failure = remaining_failure(job);
         job.facts_mut().first_failure = failure;
-        reopen(job);
+        reopen(job, rules);
         let all: Vec<TaskNo> = (0..job.tasks().len() as u32).map(TaskNo).collect();
         for no in &all {
             self.changes.reread(target.job, *no);
@@ -272,7 +274,7 @@ fn renew_retries(job: &mut Job, no: TaskNo, i: u32) {
 }
 
 /// Sets all unfinished tasks back to waiting, and counts the results of their parents again.
-fn reopen(job: &mut Job) {
+fn reopen(job: &mut Job, rules: Rules) {
     let spec = job.spec.clone();
     for no in (0..job.tasks().len() as u32).map(TaskNo) {
         let is_over = job.task(no).indices.is_over();
@@ -284,7 +286,8 @@ fn reopen(job: &mut Job) {
             run.reason = None;
         }
     }
-    let outcomes: Vec<_> = (0..job.tasks().len() as u32).map(|no| job.counted_outcome(TaskNo(no))).collect();
+    let outcomes: Vec<_> =
+        (0..job.tasks().len() as u32).map(|no| job.counted_outcome(TaskNo(no), rules)).collect();
     for (no, task) in spec.tasks.iter().enumerate() {
         for need in &*task.needs {
             if let Some(outcome) = outcomes[need.task.0 as usize] {

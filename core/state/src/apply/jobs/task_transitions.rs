@@ -116,6 +116,7 @@ impl Apply<'_> {
 
     /// The same for one of many tasks, which share what is known about their groups.
     pub(crate) fn close_with(&mut self, id: JobId, no: TaskNo, blockers: &mut GroupBlockers) {
+        let rules = self.state.rules();
         let mut work = vec![no];
         while let Some(no) = work.pop() {
             self.mark_group(IndexRef::new(id, no, 0));
@@ -131,13 +132,13 @@ impl Apply<'_> {
                 continue;
             }
             let outcome = outcome_of(run);
-            let outcome = super::trials::outcome(job, no, outcome);
+            let outcome = super::trials::outcome(job, no, outcome, rules);
             job.task_mut(no).phase = Phase::Done(outcome);
             if outcome == TaskOutcome::Skipped {
                 let cause = job.cause_of_skip(no);
                 job.task_mut(no).parents.skipped_by = cause;
             }
-            let outcome = job.counted_outcome(no).unwrap_or(outcome);
+            let outcome = job.counted_outcome(no, rules).unwrap_or(outcome);
             job.open -= 1;
             let edges = job.edges_to_children(no);
             self.changes.reread(id, no);

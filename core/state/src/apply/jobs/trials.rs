@@ -4,6 +4,7 @@ use super::task_transitions::waits;
 use crate::apply::Apply;
 use crate::jobs::job::Job;
 use muster_model::artifacts::artifact::Artifact;
+use muster_model::compat::version::Rules;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::attempt::{Cause, StopReason};
 use muster_model::jobs::cause_kind::BadOutput;
@@ -130,7 +131,7 @@ fn with_pruned(job: &Job, no: TaskNo, why: String) -> String {
 
 /// The result of a task that has this one as an array. Some values make a program fail, so failed trials only
 /// count if the search has no winner or is incomplete. So do trials that were cancelled one by one.
-pub(super) fn outcome(job: &mut Job, no: TaskNo, usual: TaskOutcome) -> TaskOutcome {
+pub(super) fn outcome(job: &mut Job, no: TaskNo, usual: TaskOutcome, rules: Rules) -> TaskOutcome {
     if !matches!(usual, TaskOutcome::Failed | TaskOutcome::Cancelled) || job.search(no).is_none() {
         return usual;
     }
@@ -139,15 +140,16 @@ pub(super) fn outcome(job: &mut Job, no: TaskNo, usual: TaskOutcome) -> TaskOutc
     let dismissed = job.trials(no).filter(|it| it.1 == IndexState::Cancelled && it.2.is_dismissed).count();
     // A trial whose value is unreadable or ambiguous may have been the best one.
     let doubt = job.flaws.iter().find(|one| one.task == no && matches!(one.flaw, Flaw::Unscored { .. }));
-    let doubt = doubt.filter(|_| job.common(no).process.is_strict).map(|one| one.flaw.clone());
+    let doubt = doubt.filter(|_| rules.has_common_rules(job.spec.is_strict())).map(|one| one.flaw.clone());
     if has_winner && doubt.is_none() && unfinished as usize == dismissed {
         return TaskOutcome::Succeeded;
     }
     if let Some(flaw) = doubt.filter(|_| has_winner && matches!(usual, TaskOutcome::Failed)) {
         // The failures of other trials would not have failed the search.
-        let reason = "`strict` has failed the search, because a trial whose value is unreadable or ambiguous \
-                      may have been the best one";
-        job.task_mut(no).reason = Some(reason.to_owned().into());
+        let what =
+            if rules.jobs_are_strict() { "the search has failed" } else { "`strict` has failed the search" };
+        let why = "a trial whose value is unreadable or ambiguous may have been the best one";
+        job.task_mut(no).reason = Some(format!("{what}, because {why}").into());
         job.facts_mut().first_failure.get_or_insert(Cause::Contract(BadOutput::Flawed(Box::new(flaw))));
         return usual;
     }

@@ -1,6 +1,7 @@
 //! How failures and cancellations reach the later tasks of a job.
 
 use super::Job;
+use muster_model::compat::version::Rules;
 use muster_model::ids::TaskNo;
 use muster_model::jobs::dag::{TriggerDecision, is_stopped_by_failure, verdict};
 use muster_model::jobs::job::TaskOutcome;
@@ -14,10 +15,10 @@ impl Job {
         self.spec.task(root).filter(|_| has_failed).map(|task| &*task.name)
     }
 
-    /// The result of a task for the rules of its children. In a strict job, a skip counts as its cause.
+    /// The result of a task for the rules of its children. A skip counts as its cause.
     #[must_use]
-    pub fn counted_outcome(&self, no: TaskNo) -> Option<TaskOutcome> {
-        let root = self.task(no).parents.skipped_by.filter(|_| self.spec.is_strict());
+    pub fn counted_outcome(&self, no: TaskNo, rules: Rules) -> Option<TaskOutcome> {
+        let root = self.task(no).parents.skipped_by.filter(|_| rules.has_common_rules(self.spec.is_strict()));
         root.and_then(|root| self.task(root).outcome()).or(self.task(no).outcome())
     }
 
