@@ -109,12 +109,10 @@ class Client:
             body = {"params": texts, "date": date, "hold": hold}
             answer = self.call("POST", f"/v1/definitions/{quote(job[1:])}/submit", body, request_id=request_id)
         elif isinstance(job, (str, os.PathLike)):
-            if strict is False:
-                raise MusterError("BAD_REQUEST", "`strict=False` cannot change a job file", "write it into the file")
             if date is not None:
                 options.append(f"--date={date}")
-            if strict:
-                options.append("--strict")
+            if strict is not None:
+                options.append("--strict" if strict else "--strict=false")
             arguments = [_file_argument(job), *options]
             if self._program.is_automatic(arguments):
                 raise _not_submittable()

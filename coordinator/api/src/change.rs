@@ -4,7 +4,7 @@
 use crate::access::rights;
 use crate::access::visible::may_change;
 use crate::jobs::unmet::{Rerun, find_to_change};
-use crate::service::{Service, Verb, changed, explained};
+use crate::service::{Change, Service, Verb, changed, explained};
 use crate::views::{JobFilter, matches};
 use muster_documents::StateCriterion;
 use muster_model::command::{Command, Request, Target};
@@ -48,10 +48,12 @@ impl Service {
     /// the same request continues with the others.
     pub async fn change(
         &self,
-        verb: Verb,
+        change: impl Into<Change>,
         request: &Request,
         wanted: Wanted,
     ) -> Result<Vec<Outcome>, ApiError> {
+        let change: Change = change.into();
+        let verb = change.verb;
         // 1. Find the targets in one state.
         self.forward.catch_up().await?;
         let names = match wanted {
@@ -66,7 +68,7 @@ impl Service {
         }
         let mut found: Vec<Result<Target, ApiError>> = self.forward.read(|state| {
             let mut rerun = Rerun::default();
-            let find = |name: &String| find_to_change(state, verb, &part(request, name), name, &mut rerun);
+            let find = |name: &String| find_to_change(state, change, &part(request, name), name, &mut rerun);
             names.iter().map(find).collect()
         });
         if verb == Verb::Rerun {

@@ -132,6 +132,20 @@ impl Verb {
     }
 }
 
+/// A verb with its options.
+#[derive(Debug, Clone, Copy)]
+pub struct Change {
+    pub verb: Verb,
+    /// Whether a rerun may read inputs whose names have newer versions.
+    pub old_inputs: bool,
+}
+
+impl From<Verb> for Change {
+    fn from(verb: Verb) -> Self {
+        Self { verb, old_inputs: false }
+    }
+}
+
 /// Maximum time until a preemption in a notice from an API call, in ms: a week.
 const NOTICE_MS_MAX: u64 = 7 * 24 * 3_600_000;
 /// Maximum length of the detail in such a notice, in characters.
@@ -170,12 +184,19 @@ impl Service {
     ///
     /// # Errors
     /// Those of [`ApiError`].
-    pub async fn mutate(&self, verb: Verb, request: Request, target: &str) -> Result<u64, ApiError> {
+    pub async fn mutate(
+        &self,
+        change: impl Into<Change>,
+        request: Request,
+        target: &str,
+    ) -> Result<u64, ApiError> {
+        let change: Change = change.into();
+        let verb = change.verb;
         let mut is_open = false;
         // The log confirms a change. An error of the search, or the store, needs a confirmed read.
         if verb != Verb::Rerun
             && let Some(term) = self.forward.led_term()
-            && let Ok(found) = self.find_target(verb, &request, target)
+            && let Ok(found) = self.find_target(change, &request, target)
         {
             match self.forward.one_in(term, verb.command(request.clone(), found.clone())).await? {
                 InTerm::Replied(Reply::Rejected(rejection)) => {
@@ -185,20 +206,26 @@ impl Service {
                 InTerm::Over { may_be_logged } => is_open = may_be_logged,
             }
         }
-        Box::pin(self.mutate_after_read(verb, request, target)).await.map_err(|error| {
+        Box::pin(self.mutate_after_read(change, request, target)).await.map_err(|error| {
             let is_final = matches!(error, ApiError::Rejected(_) | ApiError::NothingToChange { .. });
             if is_open && !is_final { error.unconfirmed() } else { error }
         })
     }
 
-    fn find_target(&self, verb: Verb, request: &Request, target: &str) -> Result<Target, ApiError> {
-        self.forward.read(|state| find_to_change(state, verb, request, target, &mut Rerun::default()))
+    fn find_target(&self, change: Change, request: &Request, target: &str) -> Result<Target, ApiError> {
+        self.forward.read(|state| find_to_change(state, change, request, target, &mut Rerun::default()))
     }
 
     /// [`Service::mutate`] on any member.
-    async fn mutate_after_read(&self, verb: Verb, request: Request, target: &str) -> Result<u64, ApiError> {
+    async fn mutate_after_read(
+        &self,
+        change: Change,
+        request: Request,
+        target: &str,
+    ) -> Result<u64, ApiError> {
+        let verb = change.verb;
         self.forward.catch_up().await?;
-        let target = self.find_target(verb, &request, target)?;
+        let target = self.find_target(change, &request, target)?;
         if verb == Verb::Rerun {
             self.check_rerun(&target, &request).await?;
         }

@@ -83,8 +83,8 @@ pub struct RunOptions {
     pub ignore: Vec<String>,
     /// `--gitignore`, without a value.
     pub gitignore: bool,
-    /// `--strict`, without a value.
-    pub strict: bool,
+    /// `--strict`, or `--strict=false`.
+    pub strict: Option<bool>,
     /// Arguments of a script. They have no option: on the command line, they follow its name.
     pub arguments: Vec<String>,
     /// `--templates`: the command and its environment may have templates. Otherwise they are
@@ -130,7 +130,7 @@ pub(crate) const NAMES: &[&str] = &[
 ];
 
 impl RunOptions {
-    /// Whether the option `name` has no value.
+    /// Whether the option `name` needs no value.
     pub(crate) fn is_flag(name: &str) -> bool {
         matches!(name, "gitignore" | "strict")
     }
@@ -170,7 +170,14 @@ impl RunOptions {
                 return Ok(());
             }
             "strict" => {
-                self.strict = true;
+                let invalid = |_| {
+                    SpecError::new(
+                        SpecCode::InvalidDirective,
+                        format!("invalid value {value:?} for \"--strict\""),
+                    )
+                    .hint("write --strict=false, or --strict")
+                };
+                self.strict = Some(value.is_empty() || value.parse::<bool>().map_err(invalid)?);
                 return Ok(());
             }
             "templates" => {
@@ -294,7 +301,7 @@ impl RunOptions {
                 WorkdirFile { path, ignore: Vec::new(), gitignore }
             }),
             ignore: self.ignore.clone(),
-            strict: self.strict.then_some(true),
+            strict: self.strict,
             compat: read.option("compat", self.compat.as_deref(), compat),
             tasks: Ordered(vec![(TASK.to_owned(), task)]),
             ..JobFile::default()

@@ -63,6 +63,9 @@ pub struct MutateArgs {
     pub request_id: Option<String>,
     #[command(flatten)]
     pub output: OutputArgs,
+    /// `rerun --old-inputs`.
+    #[arg(skip)]
+    pub old_inputs: bool,
 }
 
 /// The parser of `--state` for all verbs that select jobs.
@@ -162,7 +165,9 @@ pub async fn mutate_and_list(
 ) -> Done {
     resolve_for_change(global, &mut args.ids, verb).await?;
     let request = request_id(args.request_id.as_deref());
-    let outcomes = if let [id] = args.ids.as_slice() {
+    let outcomes = if let [id] = args.ids.as_slice()
+        && !args.old_inputs
+    {
         vec![one(&mut Client::new(global)?, verb, id, request).await?]
     } else {
         let selection = if args.ids.is_empty() { Some(args.select.selection()?) } else { None };
@@ -170,7 +175,7 @@ pub async fn mutate_and_list(
             args.select.confirm(verb, global)?;
         }
         let mut client = Client::new(global)?;
-        many(&mut client, verb, &args.ids, selection.as_ref(), &request).await?
+        many(&mut client, verb, &args, selection.as_ref(), &request).await?
     };
     targets.extend(outcomes.iter().map(|outcome| outcome.target.clone()));
     report(verb, outcomes, args.output.is_json())
@@ -179,7 +184,7 @@ pub async fn mutate_and_list(
 async fn many(
     client: &mut Client,
     verb: Verb,
-    ids: &[String],
+    args: &MutateArgs,
     selection: Option<&Selection>,
     request_id: &str,
 ) -> Result<Vec<Outcome>, Failure> {
@@ -187,7 +192,8 @@ async fn many(
         request_id: request_id.to_owned(),
         user: user(),
         verb: verb.name().to_owned(),
-        targets: ids.to_vec(),
+        targets: args.ids.clone(),
+        old_inputs: args.old_inputs,
         selection: selection.cloned(),
     };
     let reply = client.change(async |api| api.change(request.clone()).await).await?;

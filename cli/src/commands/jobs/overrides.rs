@@ -32,9 +32,10 @@ pub struct Overrides {
     /// Start from a checkpoint of another job, e.g. 2.main@120; without @, from its newest one.
     #[arg(long, value_name = "CHECKPOINT")]
     pub from_checkpoint: Option<String>,
-    /// Make hidden failures and ignored settings errors, as `strict: true` does.
-    #[arg(long)]
-    strict: bool,
+    /// With `--strict=false`, a text runs in a plain shell, and flaws only warn [default: true, or that of the
+    /// queue].
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    strict: Option<bool>,
     /// Run the task once for each index: 0-99, or 0-99%10 for at most ten at a time. Only for a job with
     /// one task, like the following options.
     #[arg(long, value_name = "RANGE")]
@@ -111,7 +112,7 @@ impl Overrides {
         job.queue = new.queue.or(job.queue.take());
         job.priority = new.priority.or(job.priority);
         job.labels.extend(new.labels);
-        job.strict = self.strict.then_some(true).or(job.strict);
+        job.strict = self.strict.or(job.strict);
         job.from_checkpoint = self.from_checkpoint.clone().or(job.from_checkpoint.take());
         job.date = self.date.clone().or(job.date.take());
         // 2. Variables of all tasks. A task or the defaults may set the same one, which would win.

@@ -39,6 +39,9 @@ pub struct Args {
     /// Wait until the job ends and return its exit code. Needs IDs instead of a selection.
     #[arg(long, conflicts_with_all = ["all", "mine", "user", "state", "queue", "label", "name"])]
     wait: bool,
+    /// Read the inputs of the submission, although their names have newer versions by now.
+    #[arg(long)]
+    old_inputs: bool,
     #[command(flatten)]
     mutate: MutateArgs,
     #[command(flatten)]
@@ -72,6 +75,7 @@ impl Args {
 
     /// Returns the exit code, and the new job or the named ones.
     async fn rerun(mut self, global: &Global) -> Result<(u8, Vec<u64>), Failure> {
+        self.mutate.old_inputs = self.old_inputs;
         if !self.failed {
             return Ok((DONE, vec![self.changes.run(&self.mutate, global).await?]));
         }

@@ -83,6 +83,7 @@ impl Changes {
             no_cache: self.no_cache,
             from_step: self.from_step,
             commit,
+            old_inputs: args.old_inputs,
         };
         let json = client.change(async |api| api.reruns.rerun_from(request.clone()).await).await?.json;
         let doc: RerunDoc = parse(&json)?;

@@ -174,9 +174,10 @@ struct Settings {
     /// Replace {{ … }} templates in the command and in --env; by default, both are used as they are.
     #[arg(long)]
     templates: bool,
-    /// Make hidden failures and ignored settings errors; `sh -c` then is bash with -e and pipefail.
-    #[arg(long)]
-    strict: bool,
+    /// With `--strict=false`, a text runs in a plain shell, and flaws only warn [default: true, or that of the
+    /// queue].
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    strict: Option<bool>,
     /// Label of the job.
     #[arg(long = "label", value_name = "K=V")]
     labels: Vec<String>,
@@ -406,7 +407,10 @@ impl Args {
         let here = if self.here { Some(HereFolder::current(&mut options, &command)?) } else { None };
         // A typing mistake must not end a shell at a terminal.
         let is_typed_in = self.pty && here.is_some() && command.len() == 1;
-        if options.strict && !is_typed_in && command.first().is_some_and(|program| is_plain_shell(program)) {
+        if options.strict == Some(true)
+            && !is_typed_in
+            && command.first().is_some_and(|program| is_plain_shell(program))
+        {
             command.splice(..1, STRICT_SHELL.map(str::to_owned));
         }
         let command = if self.stdin { stdin::command(command) } else { command };

@@ -64,7 +64,7 @@ impl HereFolder {
         ignore.append(&mut options.ignore);
         options.name.get_or_insert_with(|| name_of(command, &dir));
         options.packages = packages;
-        options.strict = true;
+        options.strict.get_or_insert(true);
         Self { dir, ignore, saves, notes }
     }
 
@@ -207,7 +207,7 @@ mod tests {
             std::fs::write(top.path().join(".gitignore"), rules).unwrap();
             let mut options = RunOptions { checkpoint_dir: Some("./out/".into()), ..RunOptions::default() };
             let here = HereFolder::of(top.path().to_owned(), &mut options, &words("python train.py"));
-            assert_eq!((options.packages.as_deref(), options.strict), (Some("uv.lock"), true));
+            assert_eq!((options.packages.as_deref(), options.strict), (Some("uv.lock"), Some(true)));
             assert_eq!(here.ignore, ["/env", "!/uv.lock", "/out/*"]);
             let said = here.warnings(&here.ignore).unwrap().join("\n");
             assert!(

@@ -26,7 +26,7 @@ use until::Milestone;
 /// Waits until jobs, tasks or indices end.
 ///
 /// The exit code is that of the first one, in the given order, that did not succeed. A skipped task
-/// has the code 0. In a strict job, one that a failure has skipped has the code of that failure.
+/// has the code of the failure that has skipped it, or else 0.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  muster wait 42\n  muster wait last\n  muster wait 42 --until checkpoint\n  muster wait 42.prepare 43 --timeout 10m"
@@ -42,9 +42,6 @@ pub struct Args {
     /// Maximum time to wait; after it, the exit code is 125 and the job continues.
     #[arg(long, value_name = "DURATION")]
     timeout: Option<Millis>,
-    /// Count a task that a failure or a rejection has skipped as failed, as in a strict job.
-    #[arg(long)]
-    strict: bool,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -99,7 +96,7 @@ impl Args {
                     }
                     ended
                 }
-                Some(task) => task_final(&mut client, id, name.index, task, self.strict).await?,
+                Some(task) => task_final(&mut client, id, name.index, task).await?,
             };
             if let Some(milestone) = self.until {
                 ended = milestone.missed(id, ended);
@@ -123,13 +120,7 @@ impl Args {
 
 /// Polls the job until the task or index is final, because only jobs have a stream of events. Four
 /// requests per second are cheap.
-async fn task_final(
-    client: &mut Client,
-    id: &str,
-    index: Option<u32>,
-    task: &str,
-    is_strict: bool,
-) -> Result<Ended, Failure> {
+async fn task_final(client: &mut Client, id: &str, index: Option<u32>, task: &str) -> Result<Ended, Failure> {
     let mut answered = None;
     loop {
         let job = match get_task(client, id).await {
@@ -144,16 +135,9 @@ async fn task_final(
         if let Some(mut ended) = ended(&job, found, index) {
             warnings(&job, Some((found, index))).iter().for_each(|line| output::talk(line));
             if let Some(root) = found.failed_upstream.as_ref().filter(|_| ended.state == "skipped") {
-                output::talk(&format!(
-                    "warning: {id} did not run, because {}.{root} did not succeed",
-                    job.id
-                ));
-                if is_strict || job.strict {
-                    let job = get_task(client, &format!("{}.{root}", job.id)).await?;
-                    ended.code = code_of_failure(&job, find_task(&job, root)?, None);
-                } else {
-                    output::talk("hint: `muster wait --strict` returns the exit code of that failure");
-                }
+                output::talk(&format!("{id} did not run, because {}.{root} did not succeed", job.id));
+                let job = get_task(client, &format!("{}.{root}", job.id)).await?;
+                ended.code = code_of_failure(&job, find_task(&job, root)?, None);
             }
             return Ok(ended);
         }

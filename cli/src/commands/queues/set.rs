@@ -104,7 +104,7 @@ pub struct Args {
     /// How long a task may have no load on its GPUs before any waiting task preempts it. Default: no limit.
     #[arg(long, value_name = "TIME")]
     idle: Option<String>,
-    /// Whether jobs without `strict` are strict, except scripts for Slurm: `on` or `off`. Default: off.
+    /// Whether jobs without `strict` are strict, except scripts for Slurm: `on` or `off`. Default: on.
     #[arg(long, value_name = "ON", num_args = 0..=1, default_missing_value = "on")]
     strict: Option<String>,
     /// With --all: time after which past use counts half. Default: 7d.

@@ -51,6 +51,8 @@ pub struct RerunFrom {
     pub from_step: Option<u64>,
     /// The commit of `workdir`.
     pub commit: Option<GitCommit>,
+    /// Whether the job may read inputs whose names have newer versions.
+    pub old_inputs: bool,
 }
 
 pub(super) fn refused(why: String, hint: String) -> ApiError {
@@ -150,11 +152,13 @@ impl Service {
         doc.warnings.extend(unused_file);
         doc.warnings.extend(dropped);
         doc.warnings.extend(left.into_iter().chain(continued));
-        doc.warnings.extend(
-            self.forward.read(|state| {
-                outdated_inputs(state, &spec, JobId(id), state.answer_to(&request).is_none())
-            })?,
-        );
+        let outdated = self.forward.read(|state| {
+            outdated_inputs(state, &spec, JobId(id), !asked.old_inputs && state.answer_to(&request).is_none())
+        });
+        doc.warnings.extend(outdated?);
+        if let Some(budget) = &mut spec.budget {
+            budget.has_cpu_tasks |= self.forward.read(|state| state.rules().jobs_are_strict());
+        }
         let unsent = self.admit_job(&mut spec).await?;
         self.forward.read(|state| rights::admit(state, &mut spec, &request.user))?;
         doc.warnings.extend(self.forward.read(|state| admission::shorten_copy(state, &mut spec)));
@@ -244,7 +248,7 @@ impl Service {
 }
 
 /// The warnings about pinned inputs of the job `old` whose names mean other content by now. If
-/// `may_refuse`, they are an error in a strict job.
+/// `may_refuse`, they are an error.
 pub(super) fn outdated_inputs(
     state: &State,
     spec: &JobSpec,
@@ -252,11 +256,9 @@ pub(super) fn outdated_inputs(
     may_refuse: bool,
 ) -> Result<BTreeSet<String>, ApiError> {
     let mut moved = state.moved_inputs(spec, old);
-    if may_refuse
-        && spec.commons.iter().any(|common| common.process.is_strict)
-        && let Some(hint) = moved.pop_first()
-    {
-        return Err(refused(format!("job {old} is strict, and its inputs are outdated"), hint));
+    if may_refuse && let Some(first) = moved.pop_first() {
+        let hint = format!("{first}; to keep the old one, add --old-inputs to `muster rerun`");
+        return Err(refused(format!("the inputs of job {old} are outdated"), hint));
     }
     Ok(moved)
 }

@@ -3,7 +3,7 @@
 
 use crate::access::rights;
 use crate::access::visible::check_job;
-use crate::service::{Verb, find};
+use crate::service::{Change, Verb, find};
 use muster_model::command::{Request, Target};
 use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, TaskNo};
@@ -40,7 +40,7 @@ pub(crate) fn why_skipped(job: &Job, no: TaskNo) -> Option<String> {
 /// The name does not exist, or the results of the task's parents would skip the task again.
 pub(crate) fn find_to_change(
     state: &State,
-    verb: Verb,
+    Change { verb, old_inputs }: Change,
     request: &Request,
     name: &str,
     rerun: &mut Rerun,
@@ -81,7 +81,7 @@ pub(crate) fn find_to_change(
         }
         if let Some(job) = state.job(target.job) {
             // A new submission would lose the checkpoints.
-            let may_refuse = state.checkpoints_of(job.id, None).next().is_none();
+            let may_refuse = !old_inputs && state.checkpoints_of(job.id, None).next().is_none();
             let outdated = super::rerun::outdated_inputs(state, &job.spec, job.id, may_refuse)?;
             outdated.into_iter().for_each(muster_security::access::call::warn);
         }

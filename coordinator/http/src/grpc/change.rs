@@ -2,7 +2,7 @@
 
 use super::methods::by;
 use muster_api::change::Wanted;
-use muster_api::service::{Service, Verb};
+use muster_api::service::{Change, Service, Verb};
 use muster_api::views::{JobFilter, parse_states};
 use muster_node::error::ApiError;
 use muster_proto::api::{ChangeReply, ChangeRequest, ChangeResult, Selection};
@@ -17,7 +17,7 @@ pub async fn change(
     service: &Service,
     call: Request<ChangeRequest>,
 ) -> Result<Response<ChangeReply>, Status> {
-    let ChangeRequest { request_id, user, verb, targets, selection } = call.into_inner();
+    let ChangeRequest { request_id, user, verb, targets, selection, old_inputs } = call.into_inner();
     let verb = Verb::named(&verb).ok_or_else(|| {
         ApiError::BadRequest(format!("{verb:?} is not a change; use cancel, hold, release or rerun"))
     })?;
@@ -38,7 +38,7 @@ pub async fn change(
         }
         None => Wanted::Targets(targets),
     };
-    let outcomes = service.change(verb, &request, wanted).await?;
+    let outcomes = service.change(Change { verb, old_inputs }, &request, wanted).await?;
     let results = outcomes.into_iter().map(|outcome| match outcome.indices {
         Ok(indices) => ChangeResult { target: outcome.target, indices, ..ChangeResult::default() },
         Err(error) => ChangeResult {

@@ -307,7 +307,7 @@ fn over(flags: &RunOptions, script: RunOptions) -> RunOptions {
         ignore: join(&flags.ignore, script.ignore),
         gitignore: flags.gitignore || script.gitignore,
         arguments: join(&flags.arguments, script.arguments),
-        strict: flags.strict || script.strict,
+        strict: flags.strict.or(script.strict),
         templates: flags.templates || script.templates,
         input: join(&flags.input, script.input),
         keep: join(&flags.keep, script.keep),
@@ -332,7 +332,7 @@ fn apply(options: &mut RunOptions, text: &str) -> Result<(), SpecError> {
             }));
         };
         if let Some((name, value)) = option.split_once('=') {
-            if name == "templates" || RunOptions::is_flag(name) {
+            if name == "templates" || (RunOptions::is_flag(name) && name != "strict") {
                 let message = format!("option \"--{name}\" takes no value");
                 let hint = format!("write --{name} alone, or leave it out");
                 return Err(SpecError::new(SpecCode::InvalidDirective, message).hint(hint));

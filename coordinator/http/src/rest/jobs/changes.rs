@@ -7,7 +7,7 @@ use crate::rest::problem::Problem;
 use axum::extract::{DefaultBodyLimit, State};
 use axum::routing::post;
 use muster_api::change::Wanted;
-use muster_api::service::{Service, Verb};
+use muster_api::service::{Change, Service, Verb};
 use muster_api::views::JobFilter;
 use muster_calls::operation::Operation;
 use muster_documents::StateCriterion;
@@ -93,11 +93,15 @@ struct TargetsDoc {
     #[serde(default, deserialize_with = "null_is_absent")]
     #[schemars(with = "Option<bool>")]
     all: bool,
+    /// For a rerun: read the inputs of the submission, although their names have newer versions.
+    #[serde(default, deserialize_with = "null_is_absent")]
+    #[schemars(with = "Option<bool>")]
+    old_inputs: bool,
 }
 
 impl TargetsDoc {
     fn wanted(self) -> Result<Wanted, Problem> {
-        let Self { ids, state, queue, user, label, name, all } = self;
+        let Self { ids, state, queue, user, label, name, all, old_inputs: _ } = self;
         // A script whose variable is not set must not change the jobs of everyone.
         // A label without a value would select all values.
         if let Some(key) = label.iter().find(|label| !label.contains('=')) {
@@ -182,7 +186,8 @@ async fn change(
     Mutation(call): Mutation,
     body: TargetsDoc,
 ) -> Result<Doc<ChangesDoc>, Problem> {
-    let outcomes = service.change(verb, &call, body.wanted()?).await?;
+    let change = Change { verb, old_inputs: body.old_inputs };
+    let outcomes = service.change(change, &call, body.wanted()?).await?;
     let results = outcomes.into_iter().map(|outcome| match outcome.indices {
         Ok(changed) => ChangeDoc { id: outcome.target, changed, code: None, detail: None, state: None },
         Err(error) => ChangeDoc {

@@ -23,7 +23,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use muster_api::answer_size::AnswerSize;
 use muster_api::jobs::submit::{Submission, Submitted};
-use muster_api::service::{Service, Verb};
+use muster_api::service::{Change, Service, Verb};
 use muster_api::views::{JobFilter, NameParts, TaskPage};
 use muster_calls::Changed;
 use muster_calls::jobs::target_schema;
@@ -159,6 +159,14 @@ struct Explained {
     /// Explain this past time instead of the present: an RFC 3339 time, or a duration before now such as
     /// `10m`.
     at: Option<String>,
+}
+
+/// The query of a rerun.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+struct Repeated {
+    /// Read the inputs of the submission, although their names have newer versions.
+    #[serde(default)]
+    old_inputs: bool,
 }
 
 /// The created job.
@@ -297,7 +305,8 @@ pub(super) fn routes(api: Api) -> Api {
     .post(
         "/v1/jobs/{id}/rerun",
         rerun,
-        changed("rerun", "Rerun failed and cancelled tasks, and the tasks that depend on them."),
+        changed("rerun", "Rerun failed and cancelled tasks, and the tasks that depend on them.")
+            .query::<Repeated>(),
     )
 }
 
@@ -561,17 +570,22 @@ async fn release(
     mutate(&service, Verb::Release, &id, call).await
 }
 
-async fn rerun(State(service): State<Service>, Id(id): Id, call: Mutation) -> Result<Doc<Changed>, Problem> {
-    mutate(&service, Verb::Rerun, &id, call).await
+async fn rerun(
+    State(service): State<Service>,
+    Id(id): Id,
+    Query(Repeated { old_inputs }): Query<Repeated>,
+    call: Mutation,
+) -> Result<Doc<Changed>, Problem> {
+    mutate(&service, Change { verb: Verb::Rerun, old_inputs }, &id, call).await
 }
 
 async fn mutate(
     service: &Service,
-    verb: Verb,
+    change: impl Into<Change>,
     id: &str,
     Mutation(call): Mutation,
 ) -> Result<Doc<Changed>, Problem> {
-    Ok(Doc(Changed { changed: service.mutate(verb, call, id).await? }))
+    Ok(Doc(Changed { changed: service.mutate(change, call, id).await? }))
 }
 
 #[cfg(test)]

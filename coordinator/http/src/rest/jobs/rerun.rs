@@ -33,6 +33,8 @@ struct Body {
     no_cache: bool,
     /// The task that keeps a checkpoint of this step continues from it.
     from_step: Option<u64>,
+    /// Read the inputs of the submission, although their names have newer versions.
+    old_inputs: bool,
 }
 
 pub(crate) fn routes(api: Api) -> Api {
@@ -53,7 +55,7 @@ async fn rerun_from(
     Mutation(call): Mutation,
     Json(body): Json<Body>,
 ) -> Result<Doc<RerunDoc>, Problem> {
-    let Body { from, params, memory, workdir, no_cache, from_step } = body;
+    let Body { from, params, memory, workdir, no_cache, from_step, old_inputs } = body;
     let workdir = workdir.map(|id| id.parse::<BlobId>()).transpose().map_err(|error| {
         Problem::bad_request(format!("workdir: {error}")).hint("`PUT /v1/workdirs` returns the ID")
     })?;
@@ -62,6 +64,6 @@ async fn rerun_from(
     {
         return Err(ApiError::NoWorkdir.into());
     }
-    let changes = RerunFrom { from, params, memory, workdir, no_cache, from_step, commit: None };
+    let changes = RerunFrom { from, params, memory, workdir, no_cache, from_step, old_inputs, commit: None };
     Ok(Doc(service.rerun_from(call, job_id(&id)?, changes).await?))
 }
