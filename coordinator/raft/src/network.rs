@@ -118,16 +118,15 @@ impl Caller {
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
 
+    /// The cluster's ID, as entries, votes and snapshots have it.
+    fn cluster_id(&self) -> String {
+        let suffix = if self.is_newest.load(Ordering::Relaxed) { UPGRADED } else { "" };
+        [&self.cluster, suffix].concat()
+    }
+
     fn message<T: Encoded>(&self, to: u64, value: &T) -> Result<RaftMessage, postcard::Error> {
         let payload = layout::encode(value)?.into();
-        let suffix = if self.is_newest.load(Ordering::Relaxed) { UPGRADED } else { "" };
-        Ok(RaftMessage {
-            cluster_id: [&self.cluster, suffix].concat(),
-            member: self.member,
-            payload,
-            to,
-            format: NEWEST,
-        })
+        Ok(RaftMessage { cluster_id: self.cluster_id(), member: self.member, payload, to, format: NEWEST })
     }
 
     /// The cached connection to `address`. It reconnects by itself.
@@ -442,7 +441,7 @@ impl<A: Answer> RaftNetworkV2<C<A>> for Peer {
         let head: (Vote, SnapshotMeta) = (vote, snapshot.meta);
         let head =
             layout::encode(&head).map_err(|error| StreamingError::Network(NetworkError::new(&error)))?;
-        let (cluster, to, files) = (self.caller.cluster.clone(), self.target, snapshot.snapshot);
+        let (cluster, to, files) = (self.caller.cluster_id(), self.target, snapshot.snapshot);
         let copy = files.clone();
         let outgoing = Outgoing { cluster, to, head: head.into(), files };
         self.caller.catching_up.begin(to, end);

@@ -70,6 +70,36 @@ fn too_old_members_are_upgraded_only_all_at_once() {
 }
 
 #[test]
+fn too_old_member_that_was_forgotten_gets_no_snapshot_and_is_listed() {
+    let Some(too_old) = TOO_OLD.program() else { return };
+    let mut cluster = Cluster::start_with(&too_old, 3, 0, &[]);
+    let data = cluster.dir.path().join("c1").display().to_string();
+    let address = cluster.member_address(0);
+    let checked =
+        cluster.cli.run(&["coordinator", "--check-config", "--data-dir", &data, "--listen", &address]);
+    assert!(checked.code == Some(1) && checked.stderr.contains("cannot be upgraded alone"), "{checked:?}");
+
+    (0..3).for_each(|at| assert_eq!(cluster.stop_member(at), Some(0)));
+    cluster.program = binary();
+    (0..2).for_each(|at| cluster.restart_member(at));
+    wait_agreement(WITHIN, || (0..2).map(|at| cluster.member_log(at)).collect());
+    cluster.program = too_old;
+    cluster.restart_member(2);
+
+    until("the refusal of the snapshot", WITHIN, || {
+        let logs = cluster.member_log(0) + &cluster.member_log(1);
+        let is_refusal = |line: &str| line.contains("snapshot") && line.contains("belongs to cluster");
+        if logs.lines().any(is_refusal) { Ok(()) } else { Err(cluster.logs()) }
+    });
+    assert!(!cluster.member_log(2).contains("received a snapshot"), "{}", cluster.member_log(2));
+    let status = cluster.cli.run(&["cluster", "status"]).stdout;
+    assert!(
+        status.contains(&format!("({}) runs version {}", cluster.member_address(2), TOO_OLD.version)),
+        "{status}"
+    );
+}
+
+#[test]
 fn too_old_programs_cannot_join() {
     let Some(too_old) = TOO_OLD.program() else { return };
     let mut cluster = Cluster::start(1, 0, &[]);
