@@ -1,13 +1,15 @@
 //! Checks a job file that is stored as a definition, and hides its secret parts.
 
 use crate::error::{SpecCode, SpecError, SpecErrors};
+use crate::fields::param_file::ParamFile;
 use crate::file::JobFile;
-use crate::resolve::check;
+use crate::resolve::{check, resolve, review};
 use crate::syntax::format::Format;
 use crate::syntax::parse::parse;
 use muster_model::automation::definition::{DefinitionFault, Trigger};
 use muster_model::automation::notify::origin;
 use muster_model::jobs::warning::SpecWarning;
+use muster_model::values::json_text::JsonText;
 
 /// Checks that a stored file can run without an event.
 ///
@@ -67,10 +69,25 @@ pub fn check_definition(file: &JobFile) -> Result<Vec<SpecWarning>, SpecErrors> 
             errors.0.retain(|e| {
                 !matches!(e.code, UnknownParam | InvalidTemplate | InvalidArray | InvalidExpression)
             });
-            if errors.0.is_empty() { Ok(Vec::new()) } else { Err(errors) }
+            if errors.0.is_empty() { review_sample(file) } else { Err(errors) }
         }
         Err(errors) => Err(errors),
     }
+}
+
+/// Looks for mistakes in a file whose open parameters are numbers, or else lists. If neither suits it, each
+/// submission finds them.
+fn review_sample(file: &JobFile) -> Result<Vec<SpecWarning>, SpecErrors> {
+    for value in ["1", "[1]"] {
+        let mut sample = file.clone();
+        for param in sample.params.values_mut().filter(|param| param.is_null()) {
+            *param = ParamFile(JsonText(value.into()));
+        }
+        if let Ok(spec) = resolve(&sample, None) {
+            return review(&sample, &spec);
+        }
+    }
+    Ok(Vec::new())
 }
 
 /// A stored job file in JSON for a view. Its URLs have only their hosts, in a form that cannot be stored again

@@ -103,6 +103,9 @@ pub struct JobFile {
     /// The cluster version whose rules resolve the job. The member that takes the submission sets it.
     #[serde(skip)]
     pub version: ClusterVersion,
+    /// Whether the job gets inputs of another task after its check, as with `muster run --like`.
+    #[serde(skip)]
+    pub borrows_inputs: bool,
     /// The `SLURM_*` variables in the encrypted environment of a batch job. Only its submitter knows them.
     #[serde(skip)]
     pub slurm_exports: Vec<String>,

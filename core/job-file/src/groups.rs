@@ -10,7 +10,7 @@ use muster_model::jobs::job_spec::{JobSpec, TaskSpec};
 use muster_model::jobs::limits;
 use muster_model::jobs::warning::SpecWarning;
 use muster_model::training::group::{PEERS_MAX, TaskGroup};
-use muster_model::training::peers::{HOSTS_PREFIX, PORT_PREFIX, variable_suffix};
+use muster_model::training::peers::variable_suffix;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -234,7 +234,6 @@ pub(crate) fn warnings(spec: &JobSpec) -> Vec<SpecWarning> {
     let task = |no: &TaskNo| &spec.tasks[no.0 as usize];
     let mut found = Vec::new();
     for group in &spec.groups {
-        let suffixes = group.tasks.iter().map(|no| variable_suffix(&task(no).name)).collect();
         for no in &group.tasks {
             let name = &task(no).name;
             if let Some(last) = group.ends_with.filter(|last| last != no && !task(no).outputs().is_empty()) {
@@ -245,26 +244,10 @@ pub(crate) fn warnings(spec: &JobSpec) -> Vec<SpecWarning> {
                 );
                 found.push(SpecWarning { field: format!("tasks.{name}.outputs"), message });
             }
-            if let Some(variable) = unknown_variable(&task(no).run.typed(), &suffixes) {
-                let message = format!(
-                    "{variable} is not set: it must end with a task of the group \"{}\", in upper case and with _ for -",
-                    group.name
-                );
-                found.push(SpecWarning { field: format!("tasks.{name}.run"), message });
-            }
         }
     }
     found.truncate(limits::ERRORS);
     found
-}
-
-/// The first variable of a peer in a command that has none of these suffixes.
-fn unknown_variable<'a>(command: &'a str, suffixes: &BTreeSet<String>) -> Option<&'a str> {
-    command.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').find(|word| {
-        let suffix = word.strip_prefix(HOSTS_PREFIX).or_else(|| word.strip_prefix(PORT_PREFIX));
-        // A script may compose the rest of the name.
-        suffix.is_some_and(|suffix| !word.ends_with('_') && !suffixes.contains(suffix))
-    })
 }
 
 #[cfg(test)]
@@ -279,7 +262,7 @@ mod tests {
     fn job(groups: &str, fields: &str) -> Result<(JobFile, Checked), SpecErrors> {
         let text = format!(
             "params: {{n: [1]}}\ngroups: {{{groups}}}\ntasks:\n  a: {{run: x, outputs: {{o: {{path: o}}}}}}\n  \
-             b: {{run: x $MUSTER_PORT_A $MUSTER_HOSTS_b, {fields}}}\n  c-d: {{run: x, needs: [a]}}\n  c_d: {{run: x}}"
+             b: {{run: x $MUSTER_PORT_A $MUSTER_HOSTS_B, {fields}}}\n  c-d: {{run: x, needs: [a]}}\n  c_d: {{run: x}}"
         );
         load(text.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str])
     }
@@ -292,9 +275,8 @@ mod tests {
         let commons = [0, 1, 2].map(|no| spec.common(&spec.tasks[no]));
         assert_eq!(commons.map(|it| it.group.map(|role| role.is_replaced)), [Some(false), Some(true), None]);
         assert_eq!(commons.map(|it| it.constraints == [WORKER_0_4]), [true, true, false]);
-        for part in ["only stored if a exits before b", "MUSTER_HOSTS_b is not set"] {
-            assert!(warnings.iter().any(|it| it.message.contains(part)), "{warnings:?}");
-        }
+        let is_named = warnings.iter().any(|it| it.message.contains("only stored if a exits before b"));
+        assert!(is_named, "{warnings:?}");
     }
 
     #[test]

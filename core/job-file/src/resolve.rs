@@ -5,8 +5,9 @@
 use std::collections::BTreeMap;
 
 use crate::checks::expansion;
+use crate::checks::mistakes::Mistakes;
 use crate::checks::{
-    cache_use, command, graph, hidden, ignored, names, rule_use, run_text, shell_use, unsupported, when_trial,
+    cache_use, command, graph, hidden, ignored, names, rule_use, run_text, shell_use, when_trial,
 };
 use crate::error::{SpecCode, SpecError, SpecErrors};
 use crate::fields::budget::BudgetFile;
@@ -105,9 +106,7 @@ fn load_as_long(
     let mut errors = job.set_params(params).err().map_or_else(Vec::new, |errors| errors.0);
     match check(&job, None) {
         Ok(mut checked) if errors.is_empty() => {
-            if let Ok(text) = read_text(bytes, file) {
-                checked.warnings.extend(run_text::warnings(&job, &text, format));
-            }
+            checked.warnings.extend(run_text::warnings(&job));
             return Ok((job, checked));
         }
         Ok(_) => {}
@@ -154,6 +153,13 @@ fn located(mut errors: Vec<SpecError>, root: &tree::Node) -> Vec<SpecError> {
 /// # Errors
 /// All errors with their fields, up to 50.
 pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErrors> {
+    let spec = resolve(file, workdir)?;
+    let warnings = review(file, &spec)?;
+    Ok(Checked { spec, warnings })
+}
+
+/// The job of a file, which may still have mistakes.
+pub(crate) fn resolve(file: &JobFile, workdir: Option<BlobId>) -> Result<JobSpec, SpecErrors> {
     if let Some(error) = expansion::of_arrays(file) {
         return Err(error.into());
     }
@@ -166,7 +172,6 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
     if let Some(error) = imports::unresolved(file) {
         return Err(error.into());
     }
-    let unsupported = unsupported::scan(file);
     let subscriptions = crate::fields::notify::subscriptions(file, &mut faults);
     let objectives = crate::fields::slo::objectives(file.slo.as_ref(), &mut faults);
 
@@ -229,28 +234,32 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
     crate::late::resolve(file, &mut spec)?;
     crate::groups::resolve(file, &mut spec)?;
     let faults = when_trial::faults(&spec);
-    if !faults.is_empty() {
-        return Err(SpecErrors(faults));
-    }
-    let unused = [unsupported.warnings, rule_use::warnings(file, &spec), ignored::warnings(file, &spec)];
-    let mut warnings = ignored::allow_ignored(&spec, unused.concat())?;
-    warnings.extend(hidden::hidden_failures(&spec, spec.is_strict()));
-    warnings.extend(ignored::budget_warning(&spec));
-    warnings.extend(ignored::growth_warning(&spec));
-    warnings.extend(shell_use::warnings(file));
-    warnings.extend(crate::checks::resume_use::warnings(file));
-    warnings.extend(crate::checks::replaced_env::warning(&spec));
-    warnings.extend(crate::fields::checkpoint_dir::warning(&spec));
-    warnings.extend(crate::groups::warnings(&spec));
+    if faults.is_empty() { Ok(spec) } else { Err(SpecErrors(faults)) }
+}
+
+/// The warnings about a resolved job.
+///
+/// # Errors
+/// Its certain mistakes and ignored settings.
+pub(crate) fn review(file: &JobFile, spec: &JobSpec) -> Result<Vec<SpecWarning>, SpecErrors> {
+    let mut warnings = match (Mistakes::of(spec, Some(file)).into_warnings(), ignored::check(file, spec)) {
+        (Ok(guesses), Ok(ignored)) => [ignored, guesses].concat(),
+        (mistakes, ignored) => {
+            let all = mistakes.err().into_iter().chain(ignored.err()).flat_map(|errors| errors.0);
+            return Err(SpecErrors(all.take(limits::ERRORS).collect()));
+        }
+    };
+    warnings.extend(shell_use::unrendered_values(file));
+    warnings.extend(hidden::hidden_failures(spec, spec.is_strict()));
+    warnings.extend(ignored::growth_warning(spec));
+    warnings.extend(crate::groups::warnings(spec));
     warnings.extend(crate::search::warnings(file));
-    warnings.extend(crate::checks::input_use::warning(file, &spec));
     warnings.extend(crate::checks::credentials::warnings(file));
-    warnings.extend(crate::checks::open_schema::warnings(file));
-    warnings.extend(rule_use::cached_reactions(file, &spec).take(limits::ERRORS));
-    warnings.extend(cache_use::warnings(file, &spec));
-    warnings.extend(usage::warnings(file, &spec));
+    warnings.extend(rule_use::cached_reactions(file, spec).take(limits::ERRORS));
+    warnings.extend(cache_use::warnings(file, spec));
+    warnings.extend(usage::warnings(file, spec));
     warnings.extend(crate::fields::service::warnings(file));
-    Ok(Checked { spec, warnings })
+    Ok(warnings)
 }
 
 /// The values of `run` in the job's templates.

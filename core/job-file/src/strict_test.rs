@@ -99,7 +99,7 @@ fn cache_that_misses_a_date_or_a_need_gets_a_warning() {
 }
 
 #[test]
-fn ignored_setting_is_a_warning_or_in_a_strict_job_an_error() {
+fn ignored_setting_is_an_error_except_in_a_job_for_slurm() {
     for (task, part) in [
         ("workers: 2, env: {MASTER_PORT: '1'}", "MASTER_PORT"),
         ("retry: {attempts: 2, on: {oom: true}}", "write `only`"),
@@ -108,8 +108,10 @@ fn ignored_setting_is_a_warning_or_in_a_strict_job_an_error() {
         ("rule: one_failed", "without `needs`"),
     ] {
         let text = format!("tasks: {{a: {{run: x, {task}}}}}");
-        warns(&text, part);
-        assert!(checked(&format!("strict: true\n{text}")).expect_err(task).first().message.contains(part));
+        warns(&format!("compat: slurm\n{text}"), part);
+        for head in ["", "strict: false", "compat: slurm\nstrict: true"] {
+            assert!(checked(&format!("{head}\n{text}")).expect_err(task).first().message.contains(part));
+        }
     }
     let words = ["--mem=1G", "x"].map(str::to_owned);
     assert_eq!(crate::slurm::srun::StepOptions::read(&words).unwrap().ignored, ["--mem"]);
@@ -151,16 +153,6 @@ fn failure_that_a_strict_shell_loses_gets_a_warning() {
     ] {
         warns(&script("", text), part);
         warns(&script("strict: true", text), part);
-    }
-}
-
-#[test]
-fn variable_of_an_unknown_input_gets_a_warning() {
-    for (word, part) in [
-        ("${MUSTER_INPUT_DAT}/x", "did you mean $MUSTER_INPUT_DATA?"),
-        ("$MUSTER_INPUT_DATA/x ${MUSTER_INPUT_MORE:-none}", ""),
-    ] {
-        warns(&format!("tasks: {{a: {{run: 'x {word}', inputs: {{data: raw@1}}}}}}"), part);
     }
 }
 

@@ -229,6 +229,7 @@ impl Args {
         let start = self.from_checkpoint.take();
         let (mut file, here) = self.job()?;
         super::checkpoint::name::resolve_in(global, start.as_deref(), &mut file).await?;
+        file.borrows_inputs = like.is_some();
         let checked = muster_job_file::check(&file, None).map_err(of_options)?;
         let mut kept = KeptPaths::of(&checked.spec);
         // Only the member knows the inputs and variables that the command gets from the other task.

@@ -1,6 +1,6 @@
-//! Settings of a task that this cluster ignores. `job-file` finds those that every cluster ignores.
+//! Settings of a task that this cluster ignores. They only warn, because the job is right in another cluster.
+//! `job-file` refuses those that every cluster ignores.
 
-use muster_job_file::{SpecErrors, allow_ignored};
 use muster_model::jobs::job_spec::{JobSpec, TaskSpec};
 use muster_model::jobs::warning::SpecWarning;
 use muster_model::values::duration::Millis;
@@ -14,26 +14,22 @@ const TASKS_MAX: usize = 100;
 struct Ignored {
     field: &'static str,
     why: String,
-    /// Whether the setting still has a part of its effect, so that a strict job may have it.
+    /// Whether the setting still has a part of its effect.
     is_partly: bool,
 }
 
 /// One warning for each ignored field.
-///
-/// # Errors
-/// The job is strict.
-pub(crate) fn check(state: &State, spec: &JobSpec) -> Result<Vec<SpecWarning>, SpecErrors> {
+pub(crate) fn warnings(state: &State, spec: &JobSpec) -> Vec<SpecWarning> {
     let (mut commons, mut fields) = (BTreeSet::new(), BTreeSet::new());
-    let (mut wholly, mut partly) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
     for task in spec.tasks.iter().filter(|task| commons.insert(task.common)).take(TASKS_MAX) {
         for Ignored { field, why, is_partly } in of_task(state, spec, task) {
             if fields.insert((field, is_partly)) {
-                let list = if is_partly { &mut partly } else { &mut wholly };
-                list.push(SpecWarning { field: format!("tasks.{}.{field}", task.name), message: why });
+                all.push(SpecWarning { field: format!("tasks.{}.{field}", task.name), message: why });
             }
         }
     }
-    Ok([allow_ignored(spec, wholly)?, partly].concat())
+    all
 }
 
 /// The same for the document of a task.
@@ -93,7 +89,7 @@ mod tests {
         for (attempts, expected) in [(1, vec!["tasks.t1.retry"]), (2, Vec::new())] {
             let test = CrashedGroup::new(attempts).test;
             let job = test.state.job(JobId(1)).expect("a job");
-            let warnings = check(&test.state, &job.spec).expect("accepted");
+            let warnings = warnings(&test.state, &job.spec);
             let found = warnings.iter().filter(|it| it.message.contains("`replace`"));
             assert_eq!(found.map(|it| it.field.as_str()).collect::<Vec<_>>(), expected);
         }

@@ -40,7 +40,7 @@ impl Service {
         self.forward.catch_up().await?;
         let (job, turn) = Turn::of_file(job, format, params.values().map(String::len).sum()).await?;
         let check =
-            self.checker(job, format, params, Some(BlobId([0; 32])), (self.run_facts(&request), true));
+            self.checker(job, format, params, Some(BlobId([0; 32])), (self.run_facts(&request), true), false);
         let (Checked { mut spec, .. }, of_batch) = self.resolve_job(turn.during(check), &request).await?;
         self.check_placing(&spec).await?;
         self.forward.read(|state| check_queue(state, &spec.queue))?;

@@ -159,6 +159,7 @@ impl Service {
         if let Some(budget) = &mut spec.budget {
             budget.has_cpu_tasks |= self.forward.read(|state| state.rules().jobs_are_strict());
         }
+        muster_job_file::refuse_mistakes(&spec).map_err(ApiError::Spec)?;
         let unsent = self.admit_job(&mut spec).await?;
         self.forward.read(|state| rights::admit(state, &mut spec, &request.user))?;
         doc.warnings.extend(self.forward.read(|state| admission::shorten_copy(state, &mut spec)));

@@ -168,7 +168,7 @@ impl Service {
         let now = of.as_ref().is_none_or(|of| of.is_now).then(|| run.clone());
         let (job, turn) = Turn::of_file(job, format, params.values().map(String::len).sum()).await?;
         let like = like.map(|name| (name, job.clone()));
-        let check = self.checker(job, format, params, workdir, (run, of.is_some()));
+        let check = self.checker(job, format, params, workdir, (run, of.is_some()), like.is_some());
         let (Checked { mut spec, warnings: file_warnings }, of_batch) =
             self.resolve_job(turn.during(check), &request).await?;
         if let Some(of) = &of {
@@ -304,8 +304,7 @@ impl Service {
         let mut warnings =
             self.forward.read(|state| request_warnings(state, timed, |queue| sees_queue(state, queue)));
         warnings.extend(self.time_warnings(spec));
-        warnings
-            .extend(self.forward.read(|state| super::ignored::check(state, spec)).map_err(ApiError::Spec)?);
+        warnings.extend(self.forward.read(|state| super::ignored::warnings(state, spec)));
         Ok(warnings)
     }
 
@@ -337,11 +336,13 @@ impl Service {
         params: BTreeMap<String, String>,
         workdir: Option<BlobId>,
         (run, may_be_automatic): (RunFacts, bool),
+        borrows_inputs: bool,
     ) -> impl FnOnce() -> Result<Checked, ApiError> + Send + use<> {
         let forward = self.forward.clone();
         move || -> Result<Checked, ApiError> {
             let mut file = parse(&job, format, "job").map_err(ApiError::Spec)?;
             file.run_facts = run;
+            file.borrows_inputs = borrows_inputs;
             file.version = forward.read(State::version);
             if file.is_automatic() && !may_be_automatic {
                 let message = "a job with `schedule` or `on` is submitted by the cluster";

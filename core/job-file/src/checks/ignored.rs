@@ -1,6 +1,7 @@
-//! Settings that change nothing, and the error for any ignored setting of a strict job.
+//! Settings that change nothing in any cluster. They refuse a job, because its user expects their effect.
 
 use super::hidden::once;
+use super::{replaced_env, rule_use, unsupported};
 use crate::error::{SpecCode, SpecError, SpecErrors};
 use crate::fields::policy::{RetryOnFile, merge_retry};
 use crate::file::{JobFile, TaskFile};
@@ -12,20 +13,24 @@ use muster_model::jobs::warning::SpecWarning;
 const OF_RANKS: [&str; 7] =
     ["MASTER_ADDR", "MASTER_PORT", "RANK", "NODE_RANK", "WORLD_SIZE", "NNODES", "NPROC_PER_NODE"];
 
-/// Returns the warnings about ignored settings.
+/// Returns the ignored settings of a job for Slurm, which also runs with them there.
 ///
 /// # Errors
-/// There is one, and the job is strict.
-pub fn allow_ignored(spec: &JobSpec, ignored: Vec<SpecWarning>) -> Result<Vec<SpecWarning>, SpecErrors> {
-    if !spec.is_strict() || ignored.is_empty() {
+/// Those of any other job.
+pub(crate) fn check(file: &JobFile, spec: &JobSpec) -> Result<Vec<SpecWarning>, SpecErrors> {
+    let mut ignored = unsupported::scan(file).warnings;
+    ignored.extend(rule_use::warnings(file, spec));
+    ignored.extend(idle_settings(file, spec));
+    ignored.extend(replaced_env::warning(spec));
+    if ignored.is_empty() || (file.is_for_slurm() && !file.is_strict()) {
         return Ok(ignored);
     }
-    let hint = "a strict job cannot have an ignored setting: correct or remove it, or write `strict: false`";
+    let hint = "correct the setting, or remove it";
     let error = |it: SpecWarning| SpecError::at(SpecCode::InvalidValue, it.field, it.message).hint(hint);
     Err(SpecErrors(ignored.into_iter().take(limits::ERRORS).map(error).collect()))
 }
 
-pub(crate) fn warnings(file: &JobFile, spec: &JobSpec) -> Vec<SpecWarning> {
+fn idle_settings(file: &JobFile, spec: &JobSpec) -> Vec<SpecWarning> {
     let variables = spec.tasks.iter().filter_map(|task| Some((task, replaced(spec, task)?)));
     let tasks = file.tasks.0.iter().zip(&spec.tasks);
     let retries = tasks.filter_map(|((_, written), task)| Some((task, idle_retry(file, written)?)));
@@ -52,17 +57,6 @@ pub(crate) fn warnings(file: &JobFile, spec: &JobSpec) -> Vec<SpecWarning> {
         }),
     ];
     found.into_iter().flatten().collect()
-}
-
-/// A budget that the replicas of the job's services do not count for.
-pub(crate) fn budget_warning(spec: &JobSpec) -> Option<SpecWarning> {
-    (spec.budget.is_some() && spec.deploys()).then(|| SpecWarning {
-        field: "budget".to_owned(),
-        message: format!(
-            "the replicas of a service ignore the job's budget; limit them with `muster budget set queue:{}`",
-            spec.queue
-        ),
-    })
 }
 
 /// A gang with `grow` that may lack the checkpoint for it. Only its program can tell, so this is never an error.

@@ -9,6 +9,7 @@ pub(crate) mod hidden;
 pub(crate) mod ignored;
 pub(crate) mod input_use;
 mod lost_exits;
+pub(crate) mod mistakes;
 pub(crate) mod names;
 pub(crate) mod open_schema;
 pub(crate) mod packages;

@@ -1,5 +1,4 @@
-//! The warning about variables of `env` that a worker replaces because of the task's GPUs. A strict job can have
-//! them too, unlike the variables of a rank, which `ignored` reports.
+//! Variables of `env` that a worker replaces because of the task's GPUs. `ignored` has the variables of a rank.
 
 use super::hidden::once;
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
@@ -58,10 +57,10 @@ fn fixed(spec: &JobSpec, common: &TaskCommon) -> Vec<FixedVariable> {
 
 #[cfg(test)]
 mod tests {
-    use crate::{Format, load};
+    use crate::checks::mistakes::tests::verdict;
 
     #[test]
-    fn replaced_variable_gets_a_warning_also_in_a_strict_job() {
+    fn replaced_variable_is_refused() {
         for (fields, is_replaced) in [
             ("workers: 2, env: {LOCAL_RANK: '3'}", true),
             ("workers: 2, env: {LOCAL_RANK: '0'}", false),
@@ -72,9 +71,8 @@ mod tests {
             ("env: {CUDA_VISIBLE_DEVICES: ''}", false),
             ("env: {CUDA_VISIBLE_DEVICES: '-1'}", false),
         ] {
-            let text = format!("strict: true\ntasks: {{a: {{run: x, {fields}}}}}");
-            let (_, job) = load(text.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]).expect(fields);
-            let is_named = job.warnings.iter().any(|warning| warning.message.contains("is ignored"));
+            let is_named =
+                verdict(&format!("tasks: {{a: {{run: x, {fields}}}}}")).starts_with("error: tasks.a.env");
             assert_eq!(is_named, is_replaced, "{fields}");
         }
     }

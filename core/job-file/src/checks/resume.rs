@@ -9,7 +9,7 @@ use crate::fields::faults::Faults;
 use crate::fields::policy::CheckpointFile;
 use crate::file::{JobFile, TaskFile};
 use crate::value::RunFile;
-use muster_model::jobs::job_spec::Run;
+use muster_model::jobs::job_spec::{JobSpec, Run, TaskSpec};
 
 /// The field of the command, below its task.
 pub(crate) const RESUME: &str = "checkpoint.resume";
@@ -30,6 +30,15 @@ impl TaskFile {
     fn resume(&self) -> Option<&RunFile> {
         self.checkpoint.as_deref()?.resume.as_ref()
     }
+}
+
+/// The commands of a resolved task, with the names of their fields.
+pub(super) fn commands_of<'a>(
+    spec: &'a JobSpec,
+    task: &'a TaskSpec,
+) -> impl Iterator<Item = (&'static str, &'a Run)> {
+    let resume = spec.common(task).resume_command();
+    std::iter::once(("run", &task.run)).chain(resume.map(|resume| (RESUME, resume)))
 }
 
 /// The pattern of `done` without `.` and repeated slashes. `None` if there is none, or it is invalid.

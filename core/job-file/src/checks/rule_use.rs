@@ -1,5 +1,4 @@
 //! Warnings about a `rule` that does not do what it says, because its task has no dependencies or is cached.
-//! Released versions accept such a job, so this is no error.
 
 use crate::file::JobFile;
 use muster_model::jobs::job_spec::{JobSpec, NeedWhen, TaskSpec, TriggerRule};
@@ -59,6 +58,7 @@ pub(crate) fn cached_reactions(file: &JobFile, spec: &JobSpec) -> impl Iterator<
 
 #[cfg(test)]
 mod tests {
+    use crate::checks::mistakes::tests::assert_verdict;
     use crate::{Format, load};
 
     fn fields(defaults: &str, task: &str) -> Vec<String> {
@@ -84,12 +84,13 @@ mod tests {
     }
 
     #[test]
-    fn rule_without_needs_gets_a_warning() {
+    fn rule_without_needs_is_refused() {
+        let job = |task: &str| format!("tasks:\n  a: {{run: x}}\n  b: {{run: x, {task}}}\n");
         for rule in ["one_failed", "all_failed", "one_success", "none_failed_min_one_success"] {
-            assert_eq!(fields("", &format!("rule: {rule}")), ["tasks.b.rule"]);
-            assert_eq!(fields("", &format!("rule: {rule}, needs: [a]")), [""; 0]);
+            assert_verdict(&job(&format!("rule: {rule}")), "error: tasks.b.rule");
+            assert_verdict(&job(&format!("rule: {rule}, needs: [a]")), "");
         }
-        assert_eq!(fields("", "rule: always"), [""; 0]);
-        assert_eq!(fields("defaults: {rule: one_failed}\n", "needs: [a]"), [""; 0]);
+        assert_verdict(&job("rule: always"), "");
+        assert_verdict(&format!("defaults: {{rule: one_failed}}\n{}", job("needs: [a]")), "");
     }
 }

@@ -1,35 +1,45 @@
-//! Warnings about a `run` of a job file that does not mean what it seems to: YAML cuts it at a `#`, or its
-//! `#!` line is not the first. Scripts have their own warnings, and errors are in `joined_lines`.
+//! A `run` of a job file that does not mean what it seems to: YAML cuts it at a `#`, or its `#!` line is not the
+//! first. Scripts have their own warnings, and `joined_lines` has the errors about lines.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
+use crate::error::{SpecCode, SpecError};
 use crate::file::JobFile;
-use crate::syntax::format::Format;
 use crate::syntax::script::late_interpreter;
 use crate::value::RunFile;
 use muster_model::jobs::limits;
 use muster_model::jobs::warning::SpecWarning;
 
-/// The warnings about the commands of `job`, which was parsed from `text`.
-pub(crate) fn warnings(job: &JobFile, text: &str, format: Format) -> Vec<SpecWarning> {
-    let cut: BTreeSet<&str> =
-        if format == Format::Yaml { text.lines().filter_map(cut_command).collect() } else { BTreeSet::new() };
-    let commands =
-        job.tasks.iter().flat_map(|(name, task)| task.commands().map(move |(field, run)| (name, field, run)));
-    let found = commands.filter_map(|(name, field, run)| {
-        let RunFile::Shell(command) = run else { return None };
-        let message = if cut.contains(command.as_str()) {
-            format!(
-                "YAML reads ` #` as the start of a comment, so the command ends inside quotes: write `{}: |`, \
-                 and the command on the next line",
-                field.trim_start_matches("checkpoint.")
-            )
-        } else {
-            format!("in the command, {}", late_interpreter(command)?)
-        };
+/// The texts of all tasks, each with the names of its task and its field.
+fn texts(job: &JobFile) -> impl Iterator<Item = (&str, &'static str, &str)> {
+    job.tasks.0.iter().flat_map(|(name, task)| {
+        task.commands().filter_map(move |(field, run)| match run {
+            RunFile::Shell(text) => Some((name.as_str(), field, text.as_str())),
+            RunFile::Exec(_) => None,
+        })
+    })
+}
+
+/// The warnings about `#!` lines. Many such scripts also run in `sh`.
+pub(crate) fn warnings(job: &JobFile) -> Vec<SpecWarning> {
+    let found = texts(job).filter_map(|(name, field, text)| {
+        let message = format!("in the command, {}", late_interpreter(text)?);
         Some(SpecWarning { field: format!("tasks.{name}.{field}"), message })
     });
     found.take(limits::ERRORS).collect()
+}
+
+/// The error for the first command of `job` that a comment in `yaml` has cut inside of quotes.
+pub(crate) fn cut_by_comment(job: &JobFile, yaml: &str) -> Option<SpecError> {
+    let cut: BTreeMap<&str, u32> =
+        (1_u32..).zip(yaml.lines()).filter_map(|(number, line)| Some((cut_command(line)?, number))).collect();
+    texts(job).find_map(|(name, field, text)| {
+        let line = Some(*cut.get(text)?);
+        let message = "YAML reads ` #` as the start of a comment, so the command ends inside quotes";
+        let key = field.trim_start_matches("checkpoint.");
+        let error = SpecError::at(SpecCode::InvalidValue, format!("tasks.{name}.{field}"), message);
+        Some(SpecError { line, ..error.hint(format!("write `{key}: |`, and the command on the next line")) })
+    })
 }
 
 /// The text of a line between `run:` and a YAML comment, if the comment closes one of its quotes.
@@ -43,7 +53,7 @@ fn cut_command(line: &str) -> Option<&str> {
 
 /// The quote that is open at the end of a shell command. `None` also if that is uncertain, because
 /// substitutions and templates have their own quotes.
-fn open_quote(command: &str) -> Option<char> {
+pub(super) fn open_quote(command: &str) -> Option<char> {
     let may_nest = ["$(", "`", "{{"].iter().any(|start| command.contains(*start));
     if command.contains("\\'") || (may_nest && command.contains('"') && command.contains('\'')) {
         return None;
@@ -63,20 +73,17 @@ fn open_quote(command: &str) -> Option<char> {
 
 #[cfg(test)]
 mod tests {
-    use crate::{Format, load};
+    use crate::checks::mistakes::tests::verdict;
 
-    fn messages(run: &str) -> Vec<String> {
-        let text = format!("tasks:\n  a:\n    run: {run}\n");
-        let none: [&str; 0] = [];
-        let (_, checked) = load(text.as_bytes(), Format::Yaml, "x.yaml", &none).expect(run);
-        checked.warnings.into_iter().map(|warning| warning.message).collect()
+    fn messages(run: &str) -> String {
+        verdict(&format!("tasks:\n  a:\n    run: {run}\n"))
     }
 
     #[test]
-    fn command_cut_by_a_yaml_comment_gets_a_warning() {
+    fn command_cut_by_a_yaml_comment_is_refused() {
         for run in [r#"echo "a #b""#, "echo 'a  #b' c", r#"echo "$(date) #1""#] {
             let found = messages(run);
-            assert!(found.len() == 1 && found[0].contains("write `run: |`"), "{run}: {found:?}");
+            assert!(found.starts_with("error") && found.contains("write `run: |`"), "{run}: {found}");
         }
         for run in [
             r#"echo "a" # a "comment""#,
@@ -93,7 +100,7 @@ mod tests {
     #[test]
     fn blank_line_before_the_interpreter_gets_a_warning() {
         let found = messages("|\n\n      #!/bin/bash\n      true");
-        assert!(found.len() == 1 && found[0].contains("so `sh` runs the script"), "{found:?}");
+        assert!(found.starts_with("warning") && found.contains("is only a comment"), "{found}");
         assert!(messages("|\n      #!/bin/bash\n      true").is_empty());
     }
 }

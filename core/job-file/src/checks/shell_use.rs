@@ -1,70 +1,136 @@
-//! Warnings about what users expect of a shell and do not get: variables in the values of `env`,
-//! `${{ … }}` as a template, and templates in values.
+//! Finds what users expect of a shell and do not get: variables in the values of `env`, `${{ … }}` as a template,
+//! and templates in values.
 
-use std::collections::BTreeMap;
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
 
+use super::mistakes::{Certainty, Mistakes, distinct_tasks};
+use super::resume::commands_of;
+use crate::fields::checkpoint_dir::without_templates;
 use crate::fields::param_file::{ParamFile, axes};
 use crate::file::JobFile;
-use crate::value::RunFile;
+use muster_model::jobs::job_spec::{JobSpec, Run};
 use muster_model::jobs::limits;
 use muster_model::jobs::warning::SpecWarning;
 use muster_model::values::plain_text::is_template;
+use muster_model::values::string_list::Words;
 
 /// Directories of which one has `sh` on every Linux distribution.
 const SYSTEM: [&str; 2] = ["/bin", "/usr/bin"];
+/// Variables whose readers expand their values: shells and `make`. So do those of names that end with `_COMMAND`.
+const EXPANDED: [&str; 7] = ["PS0", "PS1", "PS2", "PS4", "ENV", "BASH_ENV", "MAKEFLAGS"];
+/// Names that the dynamic linker replaces in its paths.
+const OF_LINKER: [&str; 3] = ["ORIGIN", "LIB", "PLATFORM"];
+const DOLLAR_CORRECTION: &str = "write `{{ … }}` without `$`, or `{{ \"$\" }}` for a dollar sign";
+const VARIABLE_CORRECTION: &str = "write the final text, or set the variable in the command; write `{{ \"$\" }}` \
+                                   for a dollar sign, which needs `--templates` in options and scripts";
 
-/// The warnings about a job, at most as many as there can be errors.
-pub(crate) fn warnings(job: &JobFile) -> Vec<SpecWarning> {
-    let mut found = Vec::new();
-    of_env("env", &job.env, &mut found);
-    if let Some(defaults) = &job.defaults {
-        of_env("defaults.env", &defaults.env, &mut found);
-    }
-    for (name, _) in job.params.iter().filter(|(_, value)| has_template(value)) {
-        found.push(unrendered(format!("params.{name}")));
-    }
-    for (name, task) in job.tasks.iter() {
-        if found.len() >= limits::ERRORS {
-            break;
-        }
-        if !task.env.is_empty() {
-            of_env(&format!("tasks.{name}.env"), &task.env, &mut found);
-        }
-        for (axis, values) in task.array.as_deref().into_iter().flat_map(axes) {
-            if values.iter().any(has_template) {
-                found.push(unrendered(format!("tasks.{name}.array.matrix.{axis}")));
+pub(super) fn find(spec: &JobSpec, found: &mut Mistakes<'_>) {
+    let evaluated = LazyCell::new(|| evaluated_variables(spec));
+    let of_tasks = distinct_tasks(spec).map(|task| (Some(&task.name), &spec.common(task).env));
+    for (task, env) in std::iter::once((None, &spec.env)).chain(of_tasks) {
+        for (name, value) in env {
+            let field =
+                || task.map_or_else(|| format!("env.{name}"), |task| format!("tasks.{task}.env.{name}"));
+            // The value may be a secret, so the messages do not contain it.
+            if has_dollar_template(value) {
+                found.add(
+                    Certainty::Certain,
+                    field(),
+                    "the `$` of `${{ … }}` stays in the value",
+                    DOLLAR_CORRECTION,
+                );
+            } else if let Some(certainty) =
+                unexpanded(name, value).filter(|_| !evaluated.contains(name.as_str()))
+            {
+                // Slurm passes the values of `--export` on as they are.
+                let certainty = if spec.is_batch() { Certainty::Guess } else { certainty };
+                let fault = format!("{name} is used as it is, because no shell expands its variables");
+                found.add(certainty, field(), &fault, VARIABLE_CORRECTION);
+            } else if let Some((fault, correction)) = risk(name, value) {
+                found.add(Certainty::Guess, field(), fault, correction);
             }
         }
-        for (field, _) in task.commands().filter(|(_, command)| has_dollar_template(command)) {
-            let message = "the `$` of `${{ … }}` stays in the command, so a shell reads the value as the name \
-                           of a variable: write `{{ … }}` without `$`";
-            found.push(SpecWarning { field: format!("tasks.{name}.{field}"), message: message.to_owned() });
+    }
+    for task in &spec.tasks {
+        for (field, _) in commands_of(spec, task).filter(|(_, run)| texts(run).any(has_dollar_template)) {
+            let fault = "the `$` of `${{ … }}` stays in the command, so a shell reads the value as the name of a \
+                         variable";
+            found.add(Certainty::Certain, format!("tasks.{}.{field}", task.name), fault, DOLLAR_CORRECTION);
         }
     }
-    found.truncate(limits::ERRORS);
-    found
 }
 
-fn of_env(path: &str, env: &BTreeMap<String, String>, found: &mut Vec<SpecWarning>) {
-    for (name, value) in env {
-        // The value may be a secret, so the messages do not contain it.
-        let message = if name == "PATH" && !is_template(value) && !has_system_directory(value) {
-            "PATH is used as it is, and has neither /usr/bin nor /bin: `sh` and other programs will not \
-             be found; write all directories, as in /opt/x/bin:/usr/local/bin:/usr/bin:/bin"
-                .to_owned()
-        } else if has_variable(value) {
-            format!(
-                "{name} is used as it is, because no shell expands its variables: write the final text, or set it \
-                 in the command"
-            )
-        } else if name == "CUDA_VISIBLE_DEVICES" && value.starts_with(|c: char| c.is_ascii_digit()) {
+/// The warnings about templates in parameters and axes. A program can have templates of its own.
+pub(crate) fn unrendered_values(job: &JobFile) -> Vec<SpecWarning> {
+    let params = job.params.iter().filter(|(_, value)| has_template(value));
+    let mut found: Vec<String> = params.map(|(name, _)| format!("params.{name}")).collect();
+    for (name, task) in job.tasks.iter() {
+        for (axis, values) in task.array.as_deref().into_iter().flat_map(axes) {
+            if values.iter().any(has_template) {
+                found.push(format!("tasks.{name}.array.matrix.{axis}"));
+            }
+        }
+    }
+    found.into_iter().take(limits::ERRORS).map(unrendered).collect()
+}
+
+fn texts(run: &Run) -> impl Iterator<Item = &str> {
+    let (text, words) = match run {
+        Run::Shell(text) => (Some(&**text), None),
+        Run::Exec(words) => (None, Some(words)),
+    };
+    text.into_iter().chain(words.into_iter().flat_map(Words::iter))
+}
+
+/// The names after each `$` or `${` of a text.
+fn variables(text: &str) -> impl Iterator<Item = &str> {
+    text.split('$').skip(1).filter_map(|rest| {
+        let rest = rest.strip_prefix('{').unwrap_or(rest);
+        rest.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next()
+    })
+}
+
+/// Whether the value has a variable that nothing expands. A password can have `$A` or `$Ab` by chance.
+fn unexpanded(name: &str, value: &str) -> Option<Certainty> {
+    if !value.contains('$') || EXPANDED.contains(&name) || name.ends_with("_COMMAND") {
+        return None;
+    }
+    let text = without_templates(&value.replace("{{", " {{"));
+    let is_of_linker = |used: &str| name.starts_with("LD") && OF_LINKER.contains(&used);
+    let mut all = variables(&text).filter(|used| has_capital_start(used) && !is_of_linker(used)).peekable();
+    all.peek()?;
+    let is_name = |used: &str| {
+        text.contains(&format!("${{{used}}}"))
+            || (used.len() > 1 && !used.contains(|c: char| c.is_ascii_lowercase()))
+    };
+    Some(if all.any(is_name) { Certainty::Certain } else { Certainty::Guess })
+}
+
+/// The variables whose values a command of the job gives to a shell, as in `eval "$CMD"`.
+fn evaluated_variables(spec: &JobSpec) -> BTreeSet<&str> {
+    let commands = spec.tasks.iter().flat_map(|task| commands_of(spec, task));
+    let lines = commands.flat_map(|(_, run)| texts(run)).flat_map(str::lines);
+    let evaluated = lines.filter_map(|line| {
+        let after = ["eval ", "sh -c \""].into_iter().find_map(|start| Some(line.split_once(start)?.1));
+        after.or_else(|| line.contains("envsubst").then_some(line))
+    });
+    evaluated.flat_map(variables).collect()
+}
+
+/// The fault and the correction of a value that few jobs mean.
+fn risk(name: &str, value: &str) -> Option<(&'static str, &'static str)> {
+    match name {
+        "PATH" if !is_template(value) && !has_system_directory(value) => Some((
+            "PATH is used as it is, and has neither /usr/bin nor /bin, so `sh` and other programs will not be found",
+            "write all directories, as in /opt/x/bin:/usr/local/bin:/usr/bin:/bin",
+        )),
+        "CUDA_VISIBLE_DEVICES" if value.starts_with(|c: char| c.is_ascii_digit()) => Some((
             "CUDA_VISIBLE_DEVICES replaces the list of the task's GPUs, so its numbers can name GPUs of other \
-             tasks, or none: leave it out, and request the number of GPUs that the task needs"
-                .to_owned()
-        } else {
-            continue;
-        };
-        found.push(SpecWarning { field: format!("{path}.{name}"), message });
+             tasks, or none",
+            "leave it out, and request the number of GPUs that the task needs",
+        )),
+        _ => None,
     }
 }
 
@@ -75,19 +141,24 @@ fn has_system_directory(path: &str) -> bool {
 /// Whether a text has `$NAME` or `${NAME}`. Environment variables have capital letters; other text after a
 /// `$` may belong to a password or a pattern.
 pub(crate) fn has_variable(text: &str) -> bool {
-    text.split('$').skip(1).any(|rest| {
-        let name = rest.strip_prefix('{').unwrap_or(rest);
-        name.starts_with(|c: char| c.is_ascii_uppercase())
+    variables(text).any(has_capital_start)
+}
+
+fn has_capital_start(name: &str) -> bool {
+    name.starts_with(|c: char| c.is_ascii_uppercase())
+}
+
+/// Whether the text has a template in the notation of GitHub Actions and dstack, `${{ params.x }}`.
+fn has_dollar_template(text: &str) -> bool {
+    text.match_indices("${{").any(|(at, start)| {
+        !text[..at].ends_with('\\') && begins_with_template_name(&text[at + start.len()..])
     })
 }
 
-/// Whether the command has a template in the notation of GitHub Actions and dstack, `${{ params.x }}`.
-fn has_dollar_template(run: &RunFile) -> bool {
-    run.texts().iter().any(|text| text.split("${{").skip(1).any(begins_with_template_name))
-}
-
 fn begins_with_template_name(text: &str) -> bool {
-    ["params", "matrix", "index", "job."].iter().any(|name| text.trim_start().starts_with(*name))
+    ["params", "matrix", "index", "job.", "run.", "tasks.", "inputs."]
+        .iter()
+        .any(|name| text.trim_start().starts_with(*name))
 }
 
 /// Whether a value has a template with a name of Muster. Other braces may be meant for the program.
@@ -103,7 +174,10 @@ fn unrendered(field: String) -> SpecWarning {
 
 #[cfg(test)]
 mod tests {
+    use crate::checks::mistakes::tests::assert_verdict;
     use crate::{Format, load};
+    use muster_expr::template::Renderer;
+    use muster_model::ids::{JobId, TaskNo};
 
     fn fields(text: &str) -> Vec<String> {
         let none: [&str; 0] = [];
@@ -112,10 +186,32 @@ mod tests {
     }
 
     #[test]
-    fn env_value_with_a_variable_gets_a_warning() {
-        let text = "env: {DATA: \"$HOME/data\", PATH: \"/opt/x:$PATH\", A: a$b, B: \"5$\"}\n\
-                    tasks: {a: {run: x, env: {C: \"${USER}\", PATH: \"/opt/x:/usr/bin/\"}}}";
-        assert_eq!(fields(text), ["env.DATA", "env.PATH", "tasks.a.env.C"]);
+    fn env_value_with_a_variable_is_refused() {
+        for (env, expected) in [
+            ("A: $HOME/data", "error: env.A"),
+            ("A: '${U}'", "error: env.A"),
+            ("A: '$HOME{{ job.id }}'", "error: env.A"),
+            ("A: '${{ job.id }}'", "error: env.A"),
+            ("PATH: '/opt/x:$PATH'", "error: env.PATH"),
+            ("PATH: /opt/x", "warning: env.PATH"),
+            ("A: pa$Word", "warning: env.A"),
+            ("A: a$b, B: 5$, PATH: '/opt/x:/usr/bin/'", ""),
+            ("LD_LIBRARY_PATH: $ORIGIN/lib, PS4: $LINENO, GIT_SSH_COMMAND: ssh -i $KEY", ""),
+            ("CMD: x $HOME", ""),
+        ] {
+            assert_verdict(&format!("env: {{{env}}}\ntasks: {{a: {{run: 'eval \"$CMD\" && x'}}}}"), expected);
+        }
+        assert_verdict("tasks: {a: {run: x, env: {C: $USER}}}", "error: tasks.a.env.C");
+    }
+
+    #[test]
+    fn env_value_has_a_dollar_sign_from_a_template() {
+        for value in [r#"{{ "$" }}HOME"#, r#"{{ "$HOME" }}"#] {
+            let text = format!("run: x\nenv: {{A: '{value}'}}");
+            let (_, job) = load(text.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]).expect(value);
+            let rendered = Renderer::new().render(&job.spec, JobId(1), TaskNo(0), 0).unwrap();
+            assert_eq!((rendered.env["A"].as_str(), job.warnings.len()), ("$HOME", 0));
+        }
     }
 
     #[test]
@@ -126,10 +222,15 @@ mod tests {
     }
 
     #[test]
-    fn dollar_before_a_template_gets_a_warning() {
-        let text = "params: {x: a}\ntasks:\n  a: {run: \"echo ${{ params.x }}\"}\n  \
-                    b: {run: \"echo ${HOME} {{ params.x }}\"}\n  c: {run: [echo, \"${{job.id}}\"]}\n";
-        assert_eq!(fields(text), ["tasks.a.run", "tasks.c.run"]);
+    fn dollar_before_a_template_is_refused() {
+        for (run, expected) in [
+            ("'echo ${{ params.x }}'", "error: tasks.a.run"),
+            ("[echo, '${{job.id}}']", "error: tasks.a.run"),
+            ("'echo ${HOME} {{ params.x }}'", ""),
+            (r#"'echo \${{ params.x }} {{ "$" }}{{ params.x }}'"#, ""),
+        ] {
+            assert_verdict(&format!("params: {{x: a}}\ntasks: {{a: {{run: {run}}}}}"), expected);
+        }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Warnings about fields that have no effect: in this version, or together with other fields.
+//! Fields that have no effect: in this version, or together with other fields.
 
 use crate::fields::policy::{RetryFile, merge_checkpoint, signal_number};
 use crate::file::{DefaultsFile, JobFile, TaskFile};

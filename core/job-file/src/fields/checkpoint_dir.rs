@@ -1,13 +1,11 @@
 //! The field `checkpoint.dir`. Out of scope: links and shared file systems, which only workers know.
 
 use super::faults::Faults;
-use crate::checks::hidden::once;
+use crate::checks::mistakes::{Certainty, Mistakes, distinct_tasks};
 use crate::error::SpecCode;
 use muster_expr::template::Renderer;
 use muster_model::jobs::job_spec::{JobSpec, TaskSpec};
-use muster_model::jobs::warning::SpecWarning;
 use muster_model::values::plain_text::is_template;
-use std::collections::BTreeSet;
 
 /// `PATH_MAX` of Linux.
 const BYTES_MAX: usize = 4_096;
@@ -65,16 +63,25 @@ pub(crate) fn without_templates(text: &str) -> String {
     plain
 }
 
-/// The warning about a URL or a pattern as the folder. Both are valid names of folders, so a strict job can
-/// have them too.
-pub(crate) fn warning(spec: &JobSpec) -> Option<SpecWarning> {
-    let mut seen = BTreeSet::new();
-    let distinct =
-        spec.tasks.iter().filter(|task| spec.common(task).checkpoint.is_some() && seen.insert(task.common));
-    once(
-        "checkpoint.dir",
-        distinct.filter_map(|task| Some((task, misreading(&first_dir(spec, task)?)?.to_owned()))),
-    )
+/// Finds a URL or a pattern as the folder.
+pub(crate) fn find(spec: &JobSpec, found: &mut Mistakes<'_>) {
+    for task in distinct_tasks(spec) {
+        let Some(dir) = first_dir(spec, task) else { continue };
+        let field = format!("tasks.{}.checkpoint.dir", task.name);
+        if is_url(&dir) {
+            let fault = "a URL is read as the name of a local folder, so Muster finds no save in it";
+            let correction = "let the program save in a folder such as `out`, which Muster uploads, or remove \
+                              `dir` if the program resumes from the URL";
+            found.add(Certainty::Certain, field, fault, correction);
+        } else if is_pattern(&dir) {
+            // Hydra and others write lists of values into the names of folders.
+            let certainty = if dir.contains('*') { Certainty::Certain } else { Certainty::Guess };
+            let fault =
+                "a pattern is read as the name of one folder, so Muster finds no save in those that match";
+            let correction = "name the folder that contains them all, as in `runs` for `runs/*/saves`";
+            found.add(certainty, field, fault, correction);
+        }
+    }
 }
 
 /// The folder of the first index of a task, as far as it is known at the submission.
@@ -86,23 +93,6 @@ pub fn first_dir(spec: &JobSpec, task: &TaskSpec) -> Option<String> {
     }
     // The values of an index can come from another task.
     Some(Renderer::new().at_submission(spec, task, 0, dir).unwrap_or_else(|_| without_templates(dir)))
-}
-
-/// What Muster does with a folder that its user probably means in another way.
-fn misreading(dir: &str) -> Option<&'static str> {
-    if is_url(dir) {
-        Some(
-            "a URL is read as the name of a local folder, so Muster finds no save in it; let the program save in \
-             a folder such as `out`, which Muster uploads, or remove `dir` if the program resumes from the URL",
-        )
-    } else if is_pattern(dir) {
-        Some(
-            "a pattern is read as the name of one folder, so Muster finds no save in those that match; name the \
-             folder that contains them all, as in `runs` for `runs/*/saves`",
-        )
-    } else {
-        None
-    }
 }
 
 /// Whether the path begins with a scheme such as `s3:`. [`resolve`] has merged the slashes after it.
@@ -120,6 +110,7 @@ fn is_pattern(dir: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use crate::checks::mistakes::tests::assert_verdict;
     use crate::{Format, load};
     use muster_model::jobs::job_spec::TaskCommon;
     use muster_model::stored::constraints::WORKER_0_4;
@@ -163,21 +154,17 @@ mod tests {
     }
 
     #[test]
-    fn checkpoint_dir_gets_a_warning_if_it_is_a_url_or_a_pattern() {
+    fn checkpoint_dir_is_refused_if_it_is_a_url_or_a_pattern() {
         for (dir, expected) in [
-            ("s3://bucket/run", Some("a URL")),
-            ("{{ params.to }}/run", Some("a URL")),
-            ("runs/*/saves", Some("a pattern")),
-            ("runs/{a,b}", Some("a pattern")),
-            ("runs/{{ 2 * 3 }}", None),
-            ("runs/12:30/saves", None),
+            ("s3://bucket/run", "error: tasks.a.checkpoint.dir: a URL"),
+            ("{{ params.to }}/run", "error: tasks.a.checkpoint.dir: a URL"),
+            ("runs/*/saves", "error: tasks.a.checkpoint.dir: a pattern"),
+            ("runs/{a,b}", "warning: tasks.a.checkpoint.dir: a pattern"),
+            ("runs/{{ 2 * 3 }}", ""),
+            ("runs/12:30/saves", ""),
         ] {
-            let text = format!(
-                "strict: true\nparams: {{to: 'gs://b'}}\ntasks: {{a: {{run: x, checkpoint: {{dir: {dir:?}}}}}}}"
-            );
-            let (_, job) = load(text.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]).expect(dir);
-            let found = job.warnings.first().and_then(|warning| warning.message.split(" is read").next());
-            assert_eq!(found, expected, "{dir}");
+            let task = format!("{{run: x, checkpoint: {{dir: {dir:?}}}}}");
+            assert_verdict(&format!("params: {{to: 'gs://b'}}\ntasks: {{a: {task}}}"), expected);
         }
     }
 

@@ -104,8 +104,9 @@ pub(crate) fn parse_as_long(bytes: &[u8], format: Format, file: &str) -> Result<
     match either_form(text, format, is_diagnosed) {
         Ok(mut job) => {
             if format == Format::Yaml
-                && let Some(error) =
-                    super::joined_lines::dropped_interpreter(text).or_else(|| empty_service(text))
+                && let Some(error) = super::joined_lines::dropped_interpreter(text)
+                    .or_else(|| empty_service(text))
+                    .or_else(|| crate::checks::run_text::cut_by_comment(&job, text))
             {
                 return Err(SpecErrors::from(error).in_file(file));
             }
