@@ -137,7 +137,7 @@ fn seed_reproduces_the_same_trace() {
 #[test]
 fn wall_clocks_change_no_decision() {
     for seed in (0..).take(scaled(20)) {
-        // Limits spare `@latest-date`, and a version without a logical date has that of its creation.
+        // Limits spare `@latest`, and a version without a logical date has that of its creation.
         let run = |wall_jumps| run_with(Options { wall_jumps, publishing: false, ..Options::hostile(seed) });
         assert_eq!(run(false), run(true), "seed {seed}");
     }

@@ -24,8 +24,7 @@ use std::sync::Arc;
 impl State {
     /// Publishes the outputs with `publish` of an index that has succeeded, after its artifacts are set.
     /// `attempt` has the number and the token of the attempt, and is `None` for outputs that are reused.
-    /// Returns an event for each new version, and a note for each output that a newer job has superseded.
-    /// That one adds no version, because it would become `latest` and trigger runs.
+    /// Returns an event for each new version, and a note for each output that does not get its name.
     ///
     /// A rerun publishes a kept output only under a new name. The old name may mean newer content by now.
     pub(crate) fn publish_outputs(
@@ -61,13 +60,18 @@ impl State {
                 kept.extend(found.map(|(number, _)| (id.clone(), number, origin)));
                 continue;
             }
+            let index = origin.index.map_or_else(String::new, |index| format!("[{index}]"));
+            let subject = format!("{}.{}{index}.{}", job.id, origin.task, origin.output);
             if let Some(why) = self.why_unpublished(job, &id, alias, artifact.manifest) {
-                let index = origin.index.map_or_else(String::new, |index| format!("[{index}]"));
-                notes.push(format!(
-                    "{}.{}{index}.{} is not published: {why}",
-                    job.id, origin.task, origin.output
-                ));
+                notes.push(format!("{subject} is not published: {why}"));
                 continue;
+            }
+            let mut withheld_alias = None;
+            if let Some(alias) = alias.filter(|_| self.rules().names_are_stable())
+                && let Some(why) = self.why_alias_stays(job.id, &id, alias, artifact.manifest)
+            {
+                notes.push(format!("{subject} is published without its alias: {why}"));
+                withheld_alias = Some(alias.to_owned());
             }
             let (manifest, size, user) = (artifact.manifest, artifact.size, job.user.clone());
             let (origin, repeats) = (Some(origin), Vec::new());
@@ -85,6 +89,8 @@ impl State {
                     repeats,
                     date: None,
                     chosen: Vec::new(),
+                    is_undated: false,
+                    withheld_alias,
                 },
             ));
         }
@@ -107,18 +113,44 @@ impl State {
         if let Some(why) = changed.find_map(|object| self.refusal_of_job(job, Act::Change, &object)) {
             return Some(why);
         }
-        let alias = alias?;
-        if let Some(number) = self.later_choice(job.id, id, alias, manifest)
-            && job.spec.is_strict()
-        {
-            return Some(format!(
-                "a user set {0}@{alias} to {0}@{number} after the job's submission",
-                id.name
-            ));
+        if self.rules().names_are_stable() {
+            return None;
         }
-        let (version, newer) = self.of_newer_job(id, alias, job.id)?;
+        if job.spec.is_strict() {
+            self.why_alias_stays(job.id, id, alias?, manifest)
+        } else {
+            self.why_outdated(job.id, id, alias?, manifest)
+        }
+    }
+
+    /// Why a job does not move an alias to this content.
+    fn why_alias_stays(
+        &self,
+        job: JobId,
+        id: &CollectionId,
+        alias: &str,
+        manifest: BlobId,
+    ) -> Option<String> {
+        let Some(number) = self.later_choice(job, id, alias, manifest) else {
+            return self.why_outdated(job, id, alias, manifest);
+        };
+        Some(format!("a user set {0}@{alias} to {0}@{number} after the job's submission", id.name))
+    }
+
+    /// Names the newer job whose other content has the alias.
+    fn why_outdated(&self, job: JobId, id: &CollectionId, alias: &str, manifest: BlobId) -> Option<String> {
+        let (version, newer) = self.of_newer_job(id, alias, job)?;
         (version.manifest != manifest)
             .then(|| format!("{}@{alias} has the result of the newer job {}", id.name, newer.job))
+    }
+
+    /// Why a new version starts no runs: they would spread what its alias was kept from.
+    pub(crate) fn why_withheld(&self, id: &CollectionId, number: u64) -> Option<String> {
+        let alias = self.catalog.versions.get(&(id.clone(), number))?.withheld_alias.as_deref()?;
+        Some(format!(
+            "{0}@{number} has not got the alias {alias}, which a user or a newer job has set",
+            id.name
+        ))
     }
 
     /// The version of an alias and its newest producer, if that was submitted after `job`. A rerun that
@@ -236,10 +268,12 @@ impl State {
         &mut self,
         id: &CollectionId,
         alias: Option<&str>,
-        version: Version,
+        mut version: Version,
     ) -> (u64, Option<Event>) {
         let date = self.date_to_store(alias, &version);
-        let (number, event) = match self.equal_version(id, alias, version.manifest) {
+        version.is_undated = self.is_undated(alias, &version);
+        let alias = alias.filter(|_| version.withheld_alias.is_none());
+        let (number, event) = match self.equal_version(id, alias, &version) {
             Some(number) => {
                 self.add_repeat(id, number, version.origin);
                 if !version.last_metrics.is_empty()
@@ -281,10 +315,16 @@ impl State {
 
     /// The version that has this content and this name already. Another alias gets a version of its own, so
     /// that each date has its own origin and its own event.
-    fn equal_version(&self, id: &CollectionId, alias: Option<&str>, manifest: BlobId) -> Option<u64> {
-        let catalog = &self.catalog;
-        let newest = catalog.versions_of(id).next_back().filter(|(_, version)| version.manifest == manifest);
-        let newest = newest.map(|(number, _)| number);
+    fn equal_version(&self, id: &CollectionId, alias: Option<&str>, new: &Version) -> Option<u64> {
+        let (catalog, manifest) = (&self.catalog, new.manifest);
+        // A version without a date has to become `latest`, which after a backfill is not the last one.
+        let newest = if new.is_undated && alias.is_none() {
+            self.select_version(id, &Selector::Latest).ok()
+        } else {
+            catalog.versions_of(id).next_back()
+        };
+        let is_equal = |old: &Version| old.manifest == manifest && old.withheld_alias == new.withheld_alias;
+        let newest = newest.filter(|(_, old)| is_equal(old)).map(|(number, _)| number);
         let Some(alias) = alias else { return newest };
         if catalog.aliases.contains_key(&(id.clone(), alias.to_owned()))
             && let Ok((number, version)) = catalog.select(id, &Selector::Alias(alias.to_owned()))
@@ -312,7 +352,7 @@ impl State {
             return;
         }
         let mut spared = self.awaited_versions(id);
-        spared.extend(self.spared_by_date(id));
+        spared.extend(self.spared_by_date(id).into_iter().flatten());
         spared.extend(self.catalog.aliases_of(id).map(|(_, number)| number));
         let add = |(count, bytes): (u64, u64), size: u64| (count + 1, bytes.saturating_add(size));
         let (mut count, mut bytes) = self.catalog.versions_of(id).map(|(_, v)| v.size).fold((0, 0), add);

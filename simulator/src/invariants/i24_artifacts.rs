@@ -1,6 +1,6 @@
 //! I24: no live artifact is deleted, and a stale attempt never publishes. A version is live while it has an
 //! alias, or while an unfinished job reads it. Each success of a task that publishes adds one version, with
-//! the output of that attempt, unless its alias has the result of a newer job.
+//! the output of that attempt, and never takes an alias from a newer job.
 
 use crate::invariants::records::VersionId;
 use crate::world::World;
@@ -104,7 +104,7 @@ fn publications(world: &World, m: usize, command: &Command, applied: &Applied) -
         match event {
             Event::AttemptEnded { at, token, cause: Cause::Exit(0), .. } if publishes(at) => {
                 successes.insert(*token);
-                required += usize::from(!is_superseded(state, *at));
+                required += usize::from(state.rules().names_are_stable() || !is_superseded(state, *at));
             }
             Event::ArtifactPublished { namespace, collection, version, alias, job } => {
                 let id = CollectionId::new(namespace, collection);

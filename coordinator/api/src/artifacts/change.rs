@@ -62,11 +62,6 @@ impl Named {
 
 /// The target of an alias as `apply` selects it, which does not know `latest-date`.
 fn alias_target(state: &State, id: &CollectionId, to: Selector) -> Selector {
-    if to == Selector::Latest
-        && let Some(warning) = state.latest_is_behind(id)
-    {
-        call::warn(warning);
-    }
     match state.select_version(id, &to) {
         Ok((number, _)) if state.catalog().select(id, &to).is_err() => Selector::Number(number),
         _ => to,
@@ -122,15 +117,7 @@ impl Service {
             return Err(ArtifactFault::invalid("the store lacks files of the artifact", hint).into());
         }
         let size = self.tree(manifest).await?.size();
-        let doc =
-            self.change_catalog(request, id.clone(), CatalogChange::Put { manifest, size, alias }).await?;
-        if doc.is_new
-            && self.forward.catch_up().await.is_ok()
-            && let Some(warning) = self.forward.read(|state| state.latest_is_behind(&id))
-        {
-            call::warn(warning);
-        }
-        Ok(doc)
+        self.change_catalog(request, id, CatalogChange::Put { manifest, size, alias }).await
     }
 
     /// `muster artifact alias`. Without `alias`, removes the one in the name.

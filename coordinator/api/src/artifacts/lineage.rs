@@ -88,7 +88,7 @@ fn describe(state: &State, namespace: &str, nodes: &mut [LineageNodeDoc]) {
             ArtifactName::parse(&node.id)
         {
             let id = CollectionId { namespace: namespace.to_owned(), name: collection };
-            node.aliases = views::aliases(state.catalog(), &id, number);
+            node.aliases = views::aliases(state, &id, number);
             node.state =
                 (!state.catalog().versions().contains_key(&(id, number))).then(|| "deleted".to_owned());
         }

@@ -88,12 +88,7 @@ impl Service {
                 self.forward.read(|state| {
                     let selector = selector.unwrap_or(Selector::Latest);
                     let (number, version) = state.select_version(&id, &selector)?;
-                    if selector == Selector::Latest
-                        && let Some(warning) = state.latest_is_behind(&id)
-                    {
-                        call::warn(warning);
-                    }
-                    let doc = views::whole_version(state.catalog(), &id, number, version);
+                    let doc = views::whole_version(state, &id, number, version);
                     Ok(Located { doc, manifest: version.manifest, at: None, ended_ms: None })
                 })
             }

@@ -13,7 +13,7 @@ use muster_model::values::rfc3339::rfc3339;
 use muster_node::error::ApiError;
 use muster_node::limits::on_thread;
 use muster_security::access::call;
-use muster_state::{Catalog, Job, State};
+use muster_state::{Job, State};
 use std::collections::BTreeMap;
 
 /// The artifacts that a list has.
@@ -49,11 +49,11 @@ impl Service {
             (Some(name), None) => {
                 check_collection(name)?;
                 let id = CollectionId::new(&namespace(page.namespace.as_deref())?, name);
-                self.forward.read(|state| versions(state.catalog(), &id, page))
+                self.forward.read(|state| versions(state, &id, page))
             }
             (None, None) => {
                 let only = page.namespace.as_deref().map(|given| namespace(Some(given))).transpose()?;
-                Ok(self.forward.read(|state| collections(state.catalog(), only.as_deref(), page)))
+                Ok(self.forward.read(|state| collections(state, only.as_deref(), page)))
             }
         }
     }
@@ -105,7 +105,7 @@ impl Service {
     }
 }
 
-fn collections(catalog: &Catalog, only: Option<&str>, page: &ArtifactPage) -> ArtifactsDoc {
+fn collections(state: &State, only: Option<&str>, page: &ArtifactPage) -> ArtifactsDoc {
     let after = page.after.as_deref().and_then(|after| after.split_once(':'));
     let after = after.map(|(namespace, name)| CollectionId::new(namespace, name));
     let is_listed = |id: &&CollectionId| {
@@ -114,17 +114,18 @@ fn collections(catalog: &Catalog, only: Option<&str>, page: &ArtifactPage) -> Ar
             && call::sees(&id.namespace)
     };
     let newest = |id: &CollectionId| {
-        let (number, version) = catalog.versions_of(id).next_back()?;
-        Some(whole_version(catalog, id, number, version))
+        let (number, version) = state.select_version(id, &Selector::Latest).ok()?;
+        Some(whole_version(state, id, number, version))
     };
-    let listed = catalog.collections().keys().filter(is_listed).filter_map(newest);
+    let listed = state.catalog().collections().keys().filter(is_listed).filter_map(newest);
     paged(listed, page.limit, |last| {
         format!("{}:{}", last.namespace, last.collection.as_deref().unwrap_or(""))
     })
 }
 
-fn versions(catalog: &Catalog, id: &CollectionId, page: &ArtifactPage) -> Result<ArtifactsDoc, ApiError> {
-    let (newest, _) = catalog.select(id, &Selector::Latest)?;
+fn versions(state: &State, id: &CollectionId, page: &ArtifactPage) -> Result<ArtifactsDoc, ApiError> {
+    let catalog = state.catalog();
+    let (newest, _) = state.select_version(id, &Selector::Latest)?;
     let below = page.after.as_deref().map_or(Ok(u64::MAX), str::parse::<u64>);
     let below =
         below.map_err(|_| ApiError::BadRequest("after: give `next` of the previous page".to_owned()))?;
@@ -164,19 +165,15 @@ fn paged(
 }
 
 /// The aliases of a version, with `latest`.
-pub(super) fn aliases(catalog: &Catalog, id: &CollectionId, number: u64) -> Vec<String> {
-    let is_newest = catalog.versions_of(id).next_back().is_some_and(|(newest, _)| newest == number);
-    let own = catalog.aliases_of(id).filter(|(_, of)| *of == number).map(|(alias, _)| alias);
+pub(super) fn aliases(state: &State, id: &CollectionId, number: u64) -> Vec<String> {
+    let is_newest = state.select_version(id, &Selector::Latest).is_ok_and(|(newest, _)| newest == number);
+    let own = state.catalog().aliases_of(id).filter(|(_, of)| *of == number).map(|(alias, _)| alias);
     is_newest.then_some(LATEST).into_iter().chain(own).map(str::to_owned).collect()
 }
 
 /// A version with its aliases and the totals of its collection.
-pub(super) fn whole_version(
-    catalog: &Catalog,
-    id: &CollectionId,
-    number: u64,
-    version: &Version,
-) -> ArtifactDoc {
+pub(super) fn whole_version(state: &State, id: &CollectionId, number: u64, version: &Version) -> ArtifactDoc {
+    let catalog = state.catalog();
     let keep = catalog.collections().get(id).map(|collection| collection.keep).unwrap_or_default();
     let totals = CollectionDoc {
         versions: catalog.versions_of(id).count() as u64,
@@ -186,7 +183,7 @@ pub(super) fn whole_version(
         keep_seconds: keep.age_ms.map(|ms| ms / 1_000),
     };
     ArtifactDoc {
-        aliases: aliases(catalog, id, number),
+        aliases: aliases(state, id, number),
         totals: Some(totals),
         ..of_version(id, number, version)
     }

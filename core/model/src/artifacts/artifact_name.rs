@@ -9,9 +9,9 @@ use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The alias of the version with the highest number. It cannot be set.
+/// The alias of the version with the newest date, or else of the last one. It cannot be set.
 pub const LATEST: &str = "latest";
-/// Selects the version with the latest logical date, unless the collection has an alias with this name.
+/// Means [`LATEST`], unless the collection has an alias with this name.
 pub const LATEST_DATE: &str = "latest-date";
 /// Maximum length of the name of a collection, in bytes.
 pub const COLLECTION_BYTES: usize = 128;
@@ -150,7 +150,7 @@ pub fn check_collection(text: &str) -> Result<(), ArtifactFault> {
 pub fn check_alias(text: &str) -> Result<(), ArtifactFault> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:+".contains(&byte);
     let hint = if text == LATEST {
-        "`latest` is always the version with the highest number; choose another alias".to_owned()
+        "`latest` is always the newest version; choose another alias".to_owned()
     } else if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
         "a number names a version, and Muster assigns it; add a letter or a -, as in v3 or 2026-12-01"
             .to_owned()

@@ -76,6 +76,12 @@ pub struct Version {
     /// The metrics of the tasks that have published it, and of those before them.
     #[serde(skip)]
     pub last_metrics: super::late::LastMetrics,
+    /// Neither its alias nor its job has stated a date, so `date` is at most the time of its publication.
+    #[serde(skip)]
+    pub is_undated: bool,
+    /// The alias that its job has not moved to it, because a user or a newer job had set that alias.
+    #[serde(skip)]
+    pub withheld_alias: Option<String>,
 }
 
 /// What made an artifact.

@@ -9,6 +9,7 @@ use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::catalog::{CatalogChange, CollectionId, REPEATS_MAX, Retention};
 use muster_model::artifacts::late::Stage;
 use muster_model::command::{Command, Placement, Report, ReportKind};
+use muster_model::compat::version::BASELINE;
 use muster_model::event::Event;
 use muster_model::ids::TaskNo;
 use muster_model::ids::{IndexRef, JobId, Token, WorkerId};
@@ -96,6 +97,14 @@ fn numbers(test: &TestState) -> Vec<u64> {
     test.state.catalog().versions_of(&id("raw")).map(|(number, _)| number).collect()
 }
 
+fn latest(test: &TestState) -> u64 {
+    test.state.select_version(&id("raw"), &Selector::Latest).expect("a version").0
+}
+
+fn alias(test: &TestState, name: &str) -> u64 {
+    test.state.select_version(&id("raw"), &Selector::Alias(name.into())).expect("a version").0
+}
+
 fn code(reply: &Reply) -> &'static str {
     if let Reply::Rejected(rejection) = reply { rejection.code() } else { "" }
 }
@@ -121,12 +130,13 @@ fn publication_of_an_older_job_leaves_the_alias_of_a_newer_one() {
     assert_eq!(run(&mut test, at(first, 0, 0), 1), [1]);
     // The newest job adds no version, and still claims the alias.
     for (job, content) in [(newest, 1), (wrong, 2), (equal, 1)] {
-        assert!(run(&mut test, at(job, 0, 0), content).is_empty());
+        run(&mut test, at(job, 0, 0), content);
     }
-    assert_eq!(numbers(&test), [1]);
+    assert_eq!((numbers(&test), latest(&test), alias(&test, "2026-12-01")), (vec![1, 2], 1, 1));
+    assert_eq!(test.job_state(wrong), "succeeded");
     let job = |id: u64| test.state.job(JobId(id)).expect("a job");
     let reason = "raw@2026-12-01 has the result of the newer job 4";
-    assert_eq!(job(wrong).notes[0].text, format!("2.a.out is not published: {reason}"));
+    assert_eq!(job(wrong).notes[0].text, format!("2.a.out is published without its alias: {reason}"));
     assert_eq!(test.state.superseded(job(wrong)).as_deref(), Some(reason));
     for id in [first, equal, newest] {
         assert!(job(id).notes.is_empty() && test.state.superseded(job(id)).is_none());
@@ -276,41 +286,26 @@ fn lineage_links_an_output_to_the_version_that_it_repeats() {
 }
 
 #[test]
-fn unpublished_output_warns_or_fails_a_strict_task_without_a_retry() {
-    let mut test = TestState::with_worker(0);
-    let [plain, strict, newest] =
-        [false, true, true].map(|strict| submit(&mut test, &format!("strict: {strict}\n{INGEST}"), &[]));
-    for (job, content) in [(newest, 1), (plain, 2), (strict, 3)] {
-        run(&mut test, at(job, 0, 0), content);
-    }
-    assert_eq!([plain, strict, newest].map(|job| test.job_state(job)), ["succeeded", "failed", "succeeded"]);
-    assert_eq!(
-        test.state.job(JobId(plain)).expect("a job").success_text(),
-        "succeeded; warning: task a: output \"out\" is not published: raw@d1 has the result of the newer job 3"
-    );
-}
-
-#[test]
-fn slow_job_takes_no_alias_of_a_user_unnoticed() {
+fn alias_of_a_user_stays_and_the_slow_job_adds_its_version() {
     for is_upload in [true, false] {
         let mut test = TestState::with_worker(0);
         put(&mut test, 1, None);
-        let [strict, plain] =
-            [true, false].map(|it| submit(&mut test, &format!("strict: {it}\n{INGEST}"), &[]));
+        let slow = [true, false].map(|it| submit(&mut test, &format!("strict: {it}\n{INGEST}"), &[]));
         if is_upload {
             put(&mut test, 1, Some("d1"));
         } else {
             change(&mut test, CatalogChange::SetAlias { alias: "d1".into(), to: Selector::Latest });
         }
-        assert!(run(&mut test, at(strict, 0, 0), 2).is_empty());
-        assert_eq!(test.job_state(strict), "failed");
-        assert_eq!(run(&mut test, at(plain, 0, 0), 3), [2]);
-        assert!(
-            test.state.job(JobId(plain)).expect("a job").success_text().contains("took raw@d1 from raw@1")
-        );
-        put(&mut test, 4, Some("d1"));
-        let later = submit(&mut test, &format!("strict: true\n{INGEST}"), &[]);
-        assert_eq!(run(&mut test, at(later, 0, 0), 5), [4]);
+        for (job, content) in slow.into_iter().zip([2, 3]) {
+            assert_eq!(run(&mut test, at(job, 0, 0), content), [u64::from(content)]);
+            assert_eq!(test.state.job(JobId(job)).expect("a job").success_text(), "succeeded");
+        }
+        assert_eq!(alias(&test, "d1"), 1);
+        assert!(test.state.why_withheld(&id("raw"), 3).is_some());
+        // The same content gets a version of its own, which starts the runs of its triggers.
+        let later = submit(&mut test, INGEST, &[]);
+        assert_eq!(run(&mut test, at(later, 0, 0), 3), [4]);
+        assert_eq!((alias(&test, "d1"), test.state.why_withheld(&id("raw"), 4)), (4, None));
     }
 }
 
@@ -336,29 +331,62 @@ fn input_that_is_pinned_too_early_and_alias_of_an_array_get_a_warning() {
 }
 
 #[test]
-fn alias_that_freezes_the_latest_date_gets_a_warning() {
-    let aliases = ["latest-date", "2062-12-07", "1970-02-01", "prod"];
-    assert_eq!(
-        aliases.map(|it| crate::State::alias_warning("raw", it, 0).is_some()),
-        [true, true, false, false]
-    );
-    let mut test = TestState::with_worker(0);
-    put(&mut test, 1, Some("2026-12-02"));
-    put(&mut test, 2, Some("2026-12-01"));
-    change(&mut test, CatalogChange::SetAlias { alias: "latest-date".into(), to: Selector::Latest });
-    assert!(test.state.latest_is_behind(&id("raw")).expect("a warning").ends_with("raw@1 selects that"));
+fn alias_far_in_the_future_gets_a_warning() {
+    let warnings = ["2062-12-07", "1970-02-01", "prod"].map(|it| crate::State::alias_warning("raw", it, 0));
+    assert_eq!(warnings.map(|it| it.is_some()), [true, false, false]);
 }
 
 #[test]
-fn task_that_a_rerun_keeps_gets_no_warning_of_a_new_version() {
+fn latest_is_the_newest_date_or_a_later_version_without_one() {
+    let mut test = TestState::new();
+    for (content, date, expected) in [
+        (1, None, 1),
+        (2, Some("2026-12-01"), 2),
+        (3, Some("2026-06-01"), 2),
+        // The content of the last version is not that of `latest`.
+        (3, None, 4),
+        (5, Some("2026-07-01"), 4),
+        (6, Some("2026-12-01"), 6),
+        (7, Some("2026-08-01"), 6),
+    ] {
+        put(&mut test, content, date);
+        assert_eq!((latest(&test), alias(&test, "latest-date")), (expected, expected), "{content} {date:?}");
+    }
+    change(&mut test, CatalogChange::SetAlias { alias: "prod".into(), to: Selector::Latest });
+    assert_eq!(alias(&test, "prod"), 6);
+    change(&mut test, CatalogChange::SetAlias { alias: "2026-12-01".into(), to: Selector::Number(2) });
+    change(&mut test, CatalogChange::DeleteVersion { number: 4 });
+    assert_eq!(latest(&test), 2);
+}
+
+#[test]
+fn latest_follows_the_dates_of_jobs_and_outlasts_the_retention() {
     let mut test = TestState::with_worker(0);
-    let job = submit(&mut test, INGEST, &["day=2026-12-01"]);
-    run(&mut test, at(job, 0, 0), 1);
-    put(&mut test, 2, Some("2026-12-02"));
-    let mut spec = pinned(&test, INGEST, &["day=2026-12-01"]);
-    assert_eq!(test.state.artifact_warnings(&spec).len(), 1);
-    spec.commons.iter_mut().for_each(|common| common.reuse.kept_from = Some(JobId(job)));
-    assert!(test.state.artifact_warnings(&spec).is_empty());
+    for (content, day) in (1..).zip(["2026-12-01", "2026-06-01", "2026-07-01"]) {
+        let file =
+            format!("date: {day}\ntasks: {{a: {{run: x, outputs: {{out: {{path: o, publish: raw}}}}}}}}");
+        assert!(test.state.artifact_warnings(&pinned(&test, &file, &[])).is_empty());
+        let job = submit(&mut test, &file, &[]);
+        run(&mut test, at(job, 0, 0), content);
+    }
+    change(&mut test, CatalogChange::Keep(Retention { versions: Some(1), ..Retention::default() }));
+    assert_eq!((latest(&test), numbers(&test)), (1, vec![1, 3]));
+}
+
+#[test]
+fn latest_and_aliases_keep_their_old_rules_during_an_upgrade() {
+    let mut test = TestState::new();
+    test.apply(Command::Bootstrap { version: BASELINE });
+    test.register("w1", 0, "a", &[]);
+    let job = submit(&mut test, &format!("strict: true\n{INGEST}"), &[]);
+    put(&mut test, 1, Some("d1"));
+    assert!(run(&mut test, at(job, 0, 0), 2).is_empty());
+    assert_eq!(test.job_state(job), "failed");
+    put(&mut test, 2, Some("2026-12-01"));
+    put(&mut test, 3, Some("2026-06-01"));
+    assert_eq!((latest(&test), alias(&test, "latest-date")), (3, 2));
+    let warnings = test.state.artifact_warnings(&pinned(&test, TRAIN, &[]));
+    assert!(warnings[0].starts_with("raw@latest is of 2026-06-01"), "{warnings:?}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The aliases that users have set, which a job that was submitted earlier must not take unnoticed.
+//! The aliases that users have set, which a job that was submitted earlier does not move.
 
 use crate::store::State;
 use muster_model::artifacts::blob::BlobId;

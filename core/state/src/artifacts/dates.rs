@@ -1,28 +1,40 @@
-//! The logical dates of versions: `@latest-date`, and the warnings when `@latest` has an earlier date.
-//! Dates are compared as local texts, so `apply` needs no time zone.
+//! The logical dates of versions, and the version that `@latest` means. Dates are compared as local texts, so
+//! `apply` needs no time zone.
 
 use crate::store::State;
 use muster_model::artifacts::artifact_fault::ArtifactFault;
-use muster_model::artifacts::artifact_name::{ArtifactName, LATEST_DATE, Selector, publication};
+use muster_model::artifacts::artifact_name::{LATEST_DATE, Selector};
 use muster_model::artifacts::catalog::{CollectionId, Version};
 use muster_model::automation::run_facts::date_of;
-use muster_model::jobs::job_spec::JobSpec;
 use muster_model::values::rfc3339::rfc3339;
-use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The date of a version, whether an alias gives it, and its number. The greatest is `@latest-date`.
-type Dated<'a> = (Cow<'a, str>, bool, u64);
-
 /// Whether a valid alias is a day, or a time with one.
-fn is_date(alias: &str) -> bool {
+pub(super) fn is_date(alias: &str) -> bool {
     let day = alias.split_once('T').map_or(alias, |(day, _)| day);
     day.bytes().map(|byte| if byte.is_ascii_digit() { b'0' } else { byte }).eq(*b"0000-00-00")
 }
 
+/// The place of a version among the dates of its collection. Of two versions for one date, the one with the alias
+/// is the greater.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Dated<'a> {
+    date: &'a str,
+    has_alias: bool,
+    number: u64,
+}
+
+/// The versions that decide what `@latest` means.
+#[derive(Default)]
+struct Newest<'a> {
+    dated: Option<Dated<'a>>,
+    /// That version, or one without a date that was published after it.
+    latest: Option<u64>,
+}
+
 impl State {
-    /// The version that a reader gets for `selector`, which may be `latest-date`.
+    /// The version that a reader gets for `selector`.
     ///
     /// # Errors
     /// The collection, the alias or the version does not exist.
@@ -31,38 +43,72 @@ impl State {
         id: &CollectionId,
         selector: &Selector,
     ) -> Result<(u64, &Version), ArtifactFault> {
-        let found = self.catalog.select(id, selector);
-        if found.is_ok() || !matches!(selector, Selector::Alias(alias) if alias == LATEST_DATE) {
-            return found;
+        let is_by_date = matches!(selector, Selector::Alias(alias) if alias == LATEST_DATE)
+            && self.catalog.select(id, selector).is_err();
+        if *selector != Selector::Latest && !is_by_date {
+            return self.catalog.select(id, selector);
         }
-        let newest = self.dated_versions(id).into_iter().max();
-        self.catalog.select(id, &newest.map_or(Selector::Latest, |(.., number)| Selector::Number(number)))
+        let number = if self.rules().names_are_stable() {
+            self.latest_number(id)
+        } else if is_by_date {
+            self.latest_by_date(id)
+        } else {
+            None
+        };
+        self.catalog.select(id, &number.map_or(Selector::Latest, Selector::Number))
     }
 
-    /// The version that limits spare for readers of `latest-date`.
-    pub(crate) fn spared_by_date(&self, id: &CollectionId) -> Option<u64> {
-        let selector = Selector::Alias(LATEST_DATE.into());
-        self.select_version(id, &selector).ok().map(|(number, _)| number)
+    /// The number of `@latest`. `None` if the collection has no version.
+    fn latest_number(&self, id: &CollectionId) -> Option<u64> {
+        let (last, version) = self.catalog.versions_of(id).next_back()?;
+        // Each index of an array asks, and most collections have no dates.
+        if version.is_undated && !self.date_aliases(id).contains_key(&last) {
+            return Some(last);
+        }
+        self.newest(id).latest
     }
 
-    /// The versions that have a date, by number.
-    fn dated_versions(&self, id: &CollectionId) -> Vec<Dated<'_>> {
+    /// The date that an alias gives to each version.
+    fn date_aliases(&self, id: &CollectionId) -> BTreeMap<u64, &str> {
         let aliases = self.catalog.aliases_of(id).filter(|(alias, _)| is_date(alias));
-        let named: BTreeMap<u64, &str> = aliases.map(|(alias, number)| (number, alias)).collect();
-        let dated = self.catalog.versions_of(id).filter_map(|(number, version)| {
-            let alias = named.get(&number).copied();
-            let date = match alias.or(version.date.as_deref()) {
-                Some(date) => Cow::Borrowed(date),
-                // 0.2.0 stored no date. Beside aliases with dates, such a version has been replaced.
-                None if named.is_empty() => Cow::Owned(self.date_of_producer(version)?),
-                None => return None,
-            };
-            Some((date, alias.is_some(), number))
-        });
-        dated.collect()
+        aliases.map(|(alias, number)| (number, alias)).collect()
     }
 
-    fn date_of_producer(&self, version: &Version) -> Option<String> {
+    /// Each version becomes `@latest` in its turn, unless it is for an earlier date than one before it.
+    fn newest(&self, id: &CollectionId) -> Newest<'_> {
+        let aliases = self.date_aliases(id);
+        let mut newest = Newest::default();
+        for (number, version) in self.catalog.versions_of(id) {
+            let alias = aliases.get(&number).copied();
+            let date = match (alias, version.date.as_deref()) {
+                (Some(date), _) => Some(date),
+                // The day of a publication keeps a backfill out, but says nothing against the dates of aliases.
+                (None, date) if version.is_undated => date.filter(|_| aliases.is_empty()).map(date_of),
+                // 0.2.0 stored no date. Beside aliases with dates, such a version of a job has been replaced.
+                (None, None) if version.origin.is_some() && !aliases.is_empty() => continue,
+                (None, date) => date,
+            };
+            let dated = date.map(|date| Dated { date, has_alias: alias.is_some(), number });
+            let is_undated = dated.is_none() || (version.is_undated && alias.is_none());
+            if is_undated || dated > newest.dated {
+                newest.latest = Some(number);
+            }
+            newest.dated = newest.dated.max(dated);
+        }
+        newest
+    }
+
+    /// The versions that limits spare, so that `@latest` keeps its meaning.
+    pub(crate) fn spared_by_date(&self, id: &CollectionId) -> [Option<u64>; 2] {
+        if !self.rules().names_are_stable() {
+            let found = self.select_version(id, &Selector::Alias(LATEST_DATE.into()));
+            return [found.ok().map(|(number, _)| number), None];
+        }
+        let Newest { dated, latest } = self.newest(id);
+        [latest, dated.map(|it| it.number)]
+    }
+
+    pub(super) fn date_of_producer(&self, version: &Version) -> Option<String> {
         let facts = self.job(version.origin.as_ref()?.job).and_then(|job| job.spec.run.as_deref());
         Some(facts.map_or_else(|| rfc3339(version.created.wall.0), |facts| facts.time.clone()))
     }
@@ -71,6 +117,14 @@ impl State {
     pub(crate) fn date_to_store(&self, alias: Option<&str>, version: &Version) -> Option<String> {
         let named = alias.filter(|alias| is_date(alias)).map(str::to_owned);
         named.or_else(|| self.date_of_producer(version))
+    }
+
+    /// Whether neither the alias nor the job of a publication states a date.
+    pub(crate) fn is_undated(&self, alias: Option<&str>, version: &Version) -> bool {
+        let job = version.origin.as_ref().and_then(|origin| self.job(origin.job));
+        self.rules().names_are_stable()
+            && !alias.is_some_and(is_date)
+            && job.is_none_or(|job| job.spec.run.is_none())
     }
 
     /// Equal content of several dates is one version, which has the latest of them.
@@ -83,86 +137,16 @@ impl State {
         }
     }
 
-    /// The warning if `@latest` is of an earlier day than another version.
-    #[must_use]
-    pub fn latest_is_behind(&self, id: &CollectionId) -> Option<String> {
-        let (latest, _) = self.catalog.versions_of(id).next_back()?;
-        let all = self.dated_versions(id);
-        let own = date_of(&all.last().filter(|(.., number)| *number == latest)?.0);
-        let (newest, _, number) = all.iter().max()?;
-        let (newest, name) = (date_of(newest), &id.name);
-        (own < newest).then(|| {
-            let selector = if self.is_date_frozen(id) { number.to_string() } else { LATEST_DATE.to_owned() };
-            format!(
-                "{name}@latest is of {own}, although {newest} is published; {name}@{selector} selects that"
-            )
-        })
-    }
-
-    /// Whether an alias hides the selector `latest-date`.
-    fn is_date_frozen(&self, id: &CollectionId) -> bool {
-        self.catalog.aliases.contains_key(&(id.clone(), LATEST_DATE.to_owned()))
-    }
-
-    /// The warning about an alias that keeps `@latest-date` from following new versions. Forecasts have
-    /// dates in the near future.
+    /// The warning about an alias that keeps `@latest` from following new versions. Forecasts have dates in the
+    /// near future.
     #[must_use]
     pub fn alias_warning(name: &str, alias: &str, now_ms: i64) -> Option<String> {
         const YEAR_MS: i64 = 366 * 86_400_000;
-        let undo = format!("`muster artifact alias --delete {name}@{alias}`");
-        if alias == LATEST_DATE {
-            return Some(format!(
-                "the alias freezes {name}@{alias}; after {undo} it follows the newest date again"
-            ));
-        }
         (is_date(alias) && alias > rfc3339(now_ms + YEAR_MS).as_str()).then(|| {
             format!(
-                "{name}@{alias} is more than a year in the future, so it stays the newest date; if that is a \
-                 mistake, give the version the right date as an alias, and run {undo}"
+                "{name}@{alias} is more than a year in the future, so it stays {name}@latest; if that is a mistake, \
+                 give the version the right date as an alias, and run `muster artifact alias --delete {name}@{alias}`"
             )
         })
-    }
-
-    /// The warning if versions for these times, in this order, leave `@latest` at an earlier day.
-    #[must_use]
-    pub fn latest_would_go_back(&self, id: &CollectionId, times: &[&str]) -> Option<String> {
-        let (last, all, name) = (date_of(times.last()?), self.dated_versions(id), &id.name);
-        let newest = date_of(all.iter().map(|(date, ..)| &**date).chain(times.iter().copied()).max()?);
-        (last < newest).then(|| {
-            if self.is_date_frozen(id) {
-                return format!("a new version for {last} becomes {name}@latest, although {newest} is later");
-            }
-            format!("a new version for {last} becomes {name}@latest; {name}@{LATEST_DATE} stays at {newest}")
-        })
-    }
-
-    /// The warnings of a new job that reads an earlier day as `@latest`, or moves it to one.
-    #[must_use]
-    pub(super) fn date_warnings(&self, spec: &JobSpec) -> Vec<String> {
-        let time = spec.run.as_deref().map(|facts| facts.time.as_str());
-        let (mut read, mut written) =
-            (BTreeSet::<CollectionId>::new(), BTreeMap::<CollectionId, &str>::new());
-        for (_, wanted) in self.catalog_tasks(spec) {
-            for input in &wanted.inputs {
-                if let Ok(ArtifactName::Version { collection, selector: None | Some(Selector::Latest) }) =
-                    ArtifactName::parse(&input.source)
-                {
-                    // A rerun may have pinned an earlier version.
-                    let id = CollectionId::new(&wanted.namespace, &collection);
-                    let latest =
-                        self.catalog.versions_of(&id).next_back().map(|(_, version)| version.manifest);
-                    read.extend((latest == input.manifest()).then_some(id));
-                }
-            }
-            for name in wanted.outputs.iter().flat_map(|output| &output.names) {
-                if let Ok((collection, alias)) = publication(name)
-                    && let Some(date) = alias.filter(|alias| is_date(alias)).or(time)
-                {
-                    written.insert(CollectionId::new(&wanted.namespace, collection), date);
-                }
-            }
-        }
-        let moved = written.iter().filter_map(|(id, date)| self.latest_would_go_back(id, &[*date]));
-        read.iter().filter_map(|id| self.latest_is_behind(id)).chain(moved).collect()
     }
 }

@@ -5,6 +5,7 @@ pub(crate) mod catalog;
 #[cfg(test)]
 mod catalog_test;
 mod choices;
+mod compat;
 mod dates;
 pub(crate) mod late;
 pub mod lineage;

@@ -16,7 +16,7 @@ impl State {
     /// The warnings of a job whose inputs are pinned.
     #[must_use]
     pub fn artifact_warnings(&self, spec: &JobSpec) -> Vec<String> {
-        let mut all = self.date_warnings(spec);
+        let mut all = if self.rules().names_are_stable() { Vec::new() } else { self.date_warnings(spec) };
         all.extend(self.early_read(spec));
         all.extend(self.catalog_tasks(spec).find_map(|(task, wanted)| shared_alias(task, wanted)));
         all

@@ -50,6 +50,8 @@ fn version() -> Version {
         chosen: Vec::new(),
         lacks: None,
         last_metrics: Default::default(),
+        is_undated: false,
+        withheld_alias: None,
     }
 }
 
@@ -85,5 +87,7 @@ fn catalog_encoding_is_stable() {
         ArtifactFaultKind::TooMany,
     ];
     golden.variants("fault", &every_variant(kinds));
+    golden
+        .value("withheld_version", &Version { is_undated: true, withheld_alias: Some(prod()), ..version() });
     golden.finish();
 }

@@ -217,7 +217,7 @@ fn put_strict(cluster: &Cluster, name: &str, text: &str) {
 }
 
 #[test]
-fn latest_date_outlasts_a_backfill_and_a_strict_rerun_refuses_old_inputs() {
+fn latest_outlasts_a_backfill_and_a_strict_rerun_refuses_old_inputs() {
     let cluster = Cluster::start(1, 1, &WORKER);
     let run = |line: &str| cluster.cli.run(&line.split(' ').collect::<Vec<_>>());
     let daily = "tasks: {t: {run: 'echo {{ run.date }} > $MUSTER_OUTPUT_DIR/o', outputs: {o: {path: o, publish: sales}}}}";
@@ -225,19 +225,17 @@ fn latest_date_outlasts_a_backfill_and_a_strict_rerun_refuses_old_inputs() {
     put_strict(&cluster, "reader", "tasks: {t: {inputs: {i: sales@latest}, run: cat $MUSTER_INPUT_I}}");
     for line in ["submit @daily --date 2025-06-20 --wait", "submit @reader --wait"] {
         let ran = run(line);
-        assert!(ran.code == Some(0) && !ran.stderr.contains("latest-date"), "{ran:?}");
+        assert!(ran.code == Some(0), "{ran:?}");
     }
-    assert!(run("backfill daily --from 2025-06-01 --to 2025-06-01").stderr.contains("stays at 2025-06-20"));
+    let _ = run("backfill daily --from 2025-06-01 --to 2025-06-01").ok();
     runs(&cluster, "daily", 2, "succeeded", SOON);
     let _ = run("artifact keep sales --versions 1").ok();
-    assert_eq!(run("artifact get sales@latest-date -").ok().trim(), "2025-06-20");
-    for line in ["artifact get sales -", "submit @reader"] {
-        assert!(run(line).stderr.contains("sales@latest is of 2025-06-01"), "{line}");
-    }
+    assert_eq!(run("artifact get sales -").ok().trim(), "2025-06-20");
+    let listed = cluster.cli.json(&["artifact", "list"]).expect("the collections");
+    assert_eq!(listed["artifacts"][0]["version"], 1);
+    let _ = run("submit @daily --date 2025-06-21 --wait").ok();
     let refused = run("rerun 2 --from t");
     assert!(refused.code != Some(0) && refused.stderr.contains("inputs are outdated"), "{refused:?}");
-    let _ = run("artifact alias sales@2 latest-date").ok();
-    assert_eq!(run("artifact get sales@latest-date -").ok().trim(), "2025-06-01");
 }
 
 #[test]

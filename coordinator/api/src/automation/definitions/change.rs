@@ -14,7 +14,6 @@ use muster_job_file::render_artifacts;
 use muster_job_file::{Format, JobFile};
 use muster_model::access::owner::ObjectKind;
 use muster_model::artifacts::blob::BlobId;
-use muster_model::artifacts::catalog::CollectionId;
 use muster_model::automation::definition::{Automation, Trigger};
 use muster_model::automation::definition::{
     BACKFILL_RUNNING, BackfillDate, CatchUp, DefinitionChange, DefinitionFault, DefinitionId, FILE_BYTES_MAX,
@@ -93,14 +92,6 @@ fn open_names(state: &State, id: &DefinitionId, automation: &Automation, has_slo
         )
     }))
     .collect()
-}
-
-/// Warns of each collection whose `@latest` a backfill leaves at an earlier day.
-fn warn_of_latest(state: &State, id: &DefinitionId, dates: &[BackfillDateDoc]) {
-    let Some(head) = state.definitions().heads().get(id) else { return };
-    let times: Vec<&str> = dates.iter().filter(|date| date.runs).map(|date| date.time.as_str()).collect();
-    let collections = head.automation.publishes.iter().map(|name| CollectionId::new(&id.namespace, name));
-    collections.filter_map(|it| state.latest_would_go_back(&it, &times)).for_each(call::warn);
 }
 
 impl Service {
@@ -353,7 +344,6 @@ impl Service {
             })
             .collect()
         });
-        self.forward.read(|state| warn_of_latest(state, &id, &dates));
         let runs = if asked.dry_run {
             call::record();
             dates.iter().filter(|date| date.runs).count() as u64

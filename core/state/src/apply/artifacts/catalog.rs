@@ -16,8 +16,8 @@ const NAMED_MAX: usize = 5;
 const EMPTY_KEPT_BELOW: usize = CATALOG_MAX / 2;
 
 impl Apply<'_> {
-    /// Publishes the outputs of an index. The timeline of its job names those that a newer job has
-    /// superseded. These entries never displace those of users.
+    /// Publishes the outputs of an index. The timeline of its job names those that do not get their
+    /// names. These entries never displace those of users.
     pub(crate) fn publish_outputs(
         &mut self,
         at: IndexRef,
@@ -64,6 +64,8 @@ impl Apply<'_> {
                     chosen: Vec::new(),
                     lacks: None,
                     last_metrics: LastMetrics::new(),
+                    is_undated: false,
+                    withheld_alias: None,
                 };
                 let (number, event) = self.state.publish(id, alias.as_deref(), version);
                 if let Some(alias) = alias {
@@ -75,7 +77,10 @@ impl Apply<'_> {
             }
             CatalogChange::SetAlias { alias, to } => {
                 check_alias(alias)?;
-                let (number, _) = self.state.catalog.select(id, to)?;
+                let (number, _) = match to {
+                    Selector::Latest => self.state.select_version(id, to)?,
+                    _ => self.state.catalog.select(id, to)?,
+                };
                 let key = (id.clone(), alias.clone());
                 if !self.state.catalog.aliases.contains_key(&key) {
                     self.check_catalog_space()?;

@@ -2,6 +2,7 @@
 //! run gets its job in one command. So each of them fires once, whichever member leads.
 
 use crate::apply::{Answer, Apply};
+use muster_model::artifacts::catalog::CollectionId;
 use muster_model::automation::definition::{
     ALL_OPEN_MAX, CHAIN_MAX, DefinitionFault, DefinitionId, Firing, FiringState, FiringStep, OPEN_MAX,
     Overlap, RUNS_KEPT, Reason, Trigger,
@@ -154,7 +155,9 @@ impl Apply<'_> {
                     let is_named = |it: &Trigger| matches!(it, Trigger::Artifact(name) if name == collection);
                     let (listeners, job) = (self.listeners(namespace, is_named), *job);
                     let (event, alias) = (format!("{collection}@{version}"), alias.clone());
-                    self.trigger(&listeners, Reason::Artifact, &event, job, alias.as_deref(), None);
+                    let skipped =
+                        self.state.why_withheld(&CollectionId::new(namespace, collection), *version);
+                    self.trigger(&listeners, Reason::Artifact, &event, job, alias.as_deref(), skipped);
                 }
                 _ => {}
             }

@@ -4,6 +4,7 @@
 use crate::State;
 use crate::apply::{Answer, Apply};
 use muster_model::access::owner::{Act, ObjectKind};
+use muster_model::artifacts::artifact_name::Selector;
 use muster_model::artifacts::catalog::CollectionId;
 use muster_model::automation::notify::{JobEvent, JobEventKind as Kind};
 use muster_model::automation::slo::{
@@ -31,7 +32,7 @@ impl State {
     pub fn slo_age(&self, id: &SloId, tracked: &Tracked, now: Stamp) -> Option<(u64, u64, String)> {
         let Measure::Freshness { collection, within_ms } = &tracked.objective.measure else { return None };
         let collection = CollectionId::new(self.slo_namespace(id), collection);
-        let newest = self.catalog.versions_of(&collection).next_back();
+        let newest = self.select_version(&collection, &Selector::Latest).ok();
         let age = newest.map_or(now.tick.since(tracked.since), |(_, version)| real_age(version.created, now));
         let rounded = Millis::from_secs(age / 1_000);
         let text = match newest {

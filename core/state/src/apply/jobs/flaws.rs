@@ -254,7 +254,7 @@ impl Apply<'_> {
         None
     }
 
-    /// The outputs with `publish` that these artifacts would not publish now, or only over a user's choice.
+    /// The outputs with `publish` that these artifacts would not publish now.
     fn unpublished(&self, at: IndexRef, artifacts: &[Artifact]) -> Vec<Flaw> {
         let Some(job) = self.state.jobs.get(&at.job) else { return Vec::new() };
         let Some(wanted) = job.common(at.task).artifacts.as_deref() else { return Vec::new() };
@@ -265,6 +265,9 @@ impl Apply<'_> {
             let output = output.output.clone();
             if let Some(why) = self.state.why_unpublished(job, &id, alias, artifact.manifest) {
                 return Some(Flaw::Unpublished { output, why });
+            }
+            if self.state.rules().names_are_stable() {
+                return None;
             }
             let number = self.state.later_choice(job.id, &id, alias?, artifact.manifest)?;
             Some(Flaw::Replaced { output, collection: id.name, alias: alias?.to_owned(), number })
