@@ -264,7 +264,7 @@ pub struct TaskFile {
     /// environment and image, instead of running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache: Option<bool>,
-    /// Whether a cached task runs again whenever a task in `needs`, from which it has no input, has run.
+    /// Only `true`, the default: a cached task runs again whenever a needed task, from which it has no input, has run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache_needs: Option<bool>,
     /// Files and directories of `workdir`. The task gets only these, and only these count for `cache`.

@@ -6,9 +6,7 @@ use std::collections::BTreeMap;
 
 use crate::checks::expansion;
 use crate::checks::mistakes::Mistakes;
-use crate::checks::{
-    cache_use, command, graph, hidden, ignored, names, rule_use, run_text, shell_use, when_trial,
-};
+use crate::checks::{command, graph, hidden, ignored, names, rule_use, run_text, shell_use, when_trial};
 use crate::error::{SpecCode, SpecError, SpecErrors};
 use crate::fields::budget::BudgetFile;
 use crate::fields::common::{Commons, expression_fault};
@@ -255,8 +253,6 @@ pub(crate) fn review(file: &JobFile, spec: &JobSpec) -> Result<Vec<SpecWarning>,
     warnings.extend(crate::groups::warnings(spec));
     warnings.extend(crate::search::warnings(file));
     warnings.extend(crate::checks::credentials::warnings(file));
-    warnings.extend(rule_use::cached_reactions(file, spec).take(limits::ERRORS));
-    warnings.extend(cache_use::warnings(file, spec));
     warnings.extend(usage::warnings(file, spec));
     warnings.extend(crate::fields::service::warnings(file));
     Ok(warnings)

@@ -84,21 +84,6 @@ fn rule_that_misses_a_failure_gets_a_warning() {
 }
 
 #[test]
-fn cache_that_misses_a_date_or_a_need_gets_a_warning() {
-    let daily = "schedule: {cron: '0 3 * * *'}";
-    for (head, task, part) in [
-        ("", "run: x, outputs: {o: {path: o, publish: 'raw@{{ run.date }}'}}", "each new date"),
-        (daily, "run: x", "first date"),
-        (daily, "run: 'x {{ run.date }}'", ""),
-        ("", "run: x, needs: [a]", "no input from a"),
-        ("", "run: x, needs: [a], cache_needs: true", ""),
-        ("", "run: x $MUSTER_JOB_ID", "$MUSTER_JOB_ID"),
-    ] {
-        warns(&format!("{head}\ntasks: {{a: {{run: x}}, b: {{cache: true, {task}}}}}"), part);
-    }
-}
-
-#[test]
 fn ignored_setting_is_an_error_except_in_a_job_for_slurm() {
     for (task, part) in [
         ("workers: 2, env: {MASTER_PORT: '1'}", "MASTER_PORT"),
@@ -160,7 +145,6 @@ fn failure_that_a_strict_shell_loses_gets_a_warning() {
 fn idle_setting_of_a_gate_or_the_cache_gets_a_warning() {
     warns("tasks: {a: {approve: {}, timeout: 1h}}", "without `run`");
     warns("defaults: {timeout: 1h}\ntasks: {a: {approve: {}}}", "");
-    warns("tasks: {a: {run: x, cache_needs: true}}", "without `cache: true`");
     warns("tasks: {a: {approve: {message: 'Ship {{ job.id }}?'}}}", "not a template");
     warns("strict: true\ntasks: {a: {approve: {message: 'Ship {{ job.id }}?'}}}", "");
     let tasks = "tasks: {a: {run: x}, b: {needs: a, approve: {message: '{{ tasks.a.metrics.f1 }}?'}}}";

@@ -1,5 +1,5 @@
 //! Notes about doubtful and skipped checkpoints: why a resume has taken one or leaves it, and how a user can
-//! continue from it.
+//! continue from it. Also the note about saves whose numbers went back after a resume.
 
 use crate::views::attempt_name;
 use muster_documents::TaskDoc;
@@ -7,6 +7,7 @@ use muster_model::ids::{IndexRef, JobId, TaskNo};
 use muster_model::jobs::checkpoint::Checkpoint;
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_spec::Run;
+use muster_model::training::grade::DoubtKind;
 use muster_model::training::lineage::{Quality, at_step, newest_save, saves};
 use muster_state::{Job, State};
 
@@ -35,7 +36,8 @@ pub(crate) fn notes(
     indices.dedup();
     let mut notes: Vec<String> =
         restored_note(job.id, doc, job.common(no).resume_command()).into_iter().collect();
-    // That note has the doubt about this checkpoint already.
+    notes.extend(steps_back_note(job.id, doc));
+    // The note about a restored checkpoint has its doubt already.
     let restored = doc.attempts.last().filter(|it| !doc.array && it.resumed_doubt.is_some());
     let restored_step = restored.filter(|it| it.checkpoint_step.is_none()).and_then(|it| it.resumed_step);
     for at in indices.into_iter().take(INDICES_MAX) {
@@ -65,6 +67,19 @@ fn restored_note(job: JobId, doc: &TaskDoc, resume: Option<&Run>) -> Option<Stri
         let index = attempt.index.map(|index| format!("[{index}]")).unwrap_or_default();
         Some(format!(
             "{job}.{}{index}#{} got checkpoint {step}, as no complete one was kept; it is doubtful, because {doubt}{command}",
+            doc.name, attempt.number
+        ))
+    })
+}
+
+/// The note about the last attempt that has read its checkpoint, and then saved earlier numbers.
+fn steps_back_note(job: JobId, doc: &TaskDoc) -> Option<String> {
+    doc.attempts.iter().rev().find_map(|attempt| {
+        let numbers = attempt.steps_back.as_ref()?;
+        let index = attempt.index.map(|index| format!("[{index}]")).unwrap_or_default();
+        Some(format!(
+            "{job}.{}{index}#{} has read its checkpoint, but the numbers of its saves went back {numbers}, so it \
+             may repeat earlier work; check that the program also restores its step",
             doc.name, attempt.number
         ))
     })
@@ -132,19 +147,27 @@ impl IndexSaves<'_> {
         };
         // `--from-step` names only one checkpoint of a step.
         let is_named = |it: &&Checkpoint| at_step(self.kept, it.step) == Some(*it);
-        let left = self.kept.iter().filter(|it| it.quality() == quality).filter(is_left).filter(is_named);
+        // A complete checkpoint has overtaken the doubtful ones before it.
+        let overtaken = taken
+            .filter(|it| quality == Quality::Doubtful && it.quality() == Quality::Complete)
+            .and_then(|taken| self.kept.iter().position(|it| std::ptr::eq(it, taken)));
+        let later = &self.kept[overtaken.unwrap_or(0)..];
+        let left = later.iter().filter(|it| it.quality() == quality).filter(is_left).filter(is_named);
         let offered = left.max_by_key(|it| it.worked_ms)?;
         let why = match &offered.grade.doubt {
             Some(doubt) => format!("is doubtful, because {doubt}"),
             None => "was skipped after a failure".to_owned(),
         };
         let instead = taken.map(|it| format!("; a resume takes checkpoint {} instead", it.step));
+        let note = format!("{} {why}{}", self.title(offered), instead.unwrap_or_default());
+        let doubt = offered.grade.doubt.as_ref();
+        if doubt.is_some_and(|doubt| matches!(doubt.kind, DoubtKind::Torn | DoubtKind::DiskFull)) {
+            return Some(note);
+        }
+        let step = offered.step;
         Some(format!(
-            "{} {why}{}; to continue from checkpoint {step}, run `muster rerun {} --from-step {step}`",
-            self.title(offered),
-            instead.unwrap_or_default(),
-            self.job,
-            step = offered.step
+            "{note}; to continue from checkpoint {step}, run `muster rerun {} --from-step {step}`",
+            self.job
         ))
     }
 }
@@ -152,7 +175,7 @@ impl IndexSaves<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_model::training::grade::{Doubt, DoubtKind, Grade};
+    use muster_model::training::grade::{Doubt, Grade};
 
     fn checkpoint(step: u64, kind: Option<DoubtKind>) -> Checkpoint {
         let doubt = kind.map(|kind| Doubt { kind, file: "a.pt".to_owned() });
@@ -165,16 +188,17 @@ mod tests {
     }
 
     #[test]
-    fn doubtful_checkpoint_is_offered_with_its_reason() {
+    fn doubtful_checkpoint_is_offered_unless_it_is_damaged_or_overtaken() {
         let torn = checkpoint(15, Some(DoubtKind::Torn));
         let begin = "checkpoint 15 of 7.t#1 is doubtful, because \"a.pt\" lacks its end";
         assert_eq!(
             notes_of(&[checkpoint(10, None), torn.clone()]),
-            [format!(
-                "{begin}; a resume takes checkpoint 10 instead; to continue from checkpoint 15, run `muster rerun 7 \
-                 --from-step 15`"
-            )]
+            [format!("{begin}; a resume takes checkpoint 10 instead")]
         );
+        let unsettled = checkpoint(15, Some(DoubtKind::Unsettled));
+        let offer = "; to continue from checkpoint 15, run `muster rerun 7 --from-step 15`";
+        assert!(notes_of(&[checkpoint(10, None), unsettled.clone()])[0].ends_with(offer));
+        assert_eq!(notes_of(&[checkpoint(10, None), unsettled, checkpoint(12, None)]), [""; 0]);
         assert_eq!(
             notes_of(&[torn]),
             [format!("{begin}; no complete one is kept, so a resume tries it first")]

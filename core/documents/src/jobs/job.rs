@@ -432,6 +432,9 @@ pub struct AttemptDoc {
     /// Why the checkpoint of `resumed_step` may be incomplete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resumed_doubt: Option<String>,
+    /// How the numbers of its saves went back, although it has read that checkpoint: `from 160 to 20`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub steps_back: Option<String>,
     /// The `step_source` of the checkpoint of `resumed_step`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resumed_step_source: Option<String>,

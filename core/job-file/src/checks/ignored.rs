@@ -52,9 +52,6 @@ fn idle_settings(file: &JobFile, spec: &JobSpec) -> Vec<SpecWarning> {
                 it.timeout.is_some() && it.approve.is_some() && it.run.is_none() && task.is_only_a_gate()
             },
         ),
-        idle("cache_needs", "`cache_needs` has no effect without `cache: true`", &|it, task| {
-            it.cache_needs == Some(true) && !spec.common(task).reuse.is_cached
-        }),
     ];
     found.into_iter().flatten().collect()
 }

@@ -1,6 +1,5 @@
 //! Checks and warnings that concern several fields.
 
-pub(crate) mod cache_use;
 pub(crate) mod command;
 pub(crate) mod credentials;
 pub(crate) mod expansion;

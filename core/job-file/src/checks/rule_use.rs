@@ -1,7 +1,7 @@
-//! Warnings about a `rule` that does not do what it says, because its task has no dependencies or is cached.
+//! Warnings about a `rule` that does not do what it says, because its task has no dependencies.
 
 use crate::file::JobFile;
-use muster_model::jobs::job_spec::{JobSpec, NeedWhen, TaskSpec, TriggerRule};
+use muster_model::jobs::job_spec::{JobSpec, TriggerRule};
 use muster_model::jobs::limits;
 use muster_model::jobs::warning::SpecWarning;
 
@@ -29,33 +29,6 @@ pub(crate) fn warnings(file: &JobFile, spec: &JobSpec) -> Vec<SpecWarning> {
     found.take(limits::ERRORS).collect()
 }
 
-/// Whether the task is an alarm or a cleanup.
-pub(super) fn reacts(spec: &JobSpec, task: &TaskSpec) -> bool {
-    use TriggerRule::{AllDone, AllFailed, Always, OneFailed};
-    task.needs.iter().any(|need| {
-        matches!(spec.common(task).rule, AllDone | AllFailed | Always | OneFailed)
-            || matches!(need.when, NeedWhen::Failed | NeedWhen::Finished | NeedWhen::Skipped)
-    })
-}
-
-/// An alarm or a cleanup runs for its effect, and `defaults.cache` would let it run only once.
-pub(crate) fn cached_reactions(file: &JobFile, spec: &JobSpec) -> impl Iterator<Item = SpecWarning> {
-    file.tasks.0.iter().zip(&spec.tasks).filter_map(|((name, written), task)| {
-        let common = spec.common(task);
-        let is_trapped = reacts(spec, task)
-            && written.cache.is_none()
-            && written.outputs.is_empty()
-            && common.reuse.is_cached;
-        is_trapped.then(|| SpecWarning {
-            field: format!("tasks.{name}.cache"),
-            message:
-                "with `defaults.cache`, later jobs reuse this task instead of running it; give an alarm or a \
-                      cleanup `cache: false`"
-                    .to_owned(),
-        })
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use crate::checks::mistakes::tests::assert_verdict;
@@ -66,21 +39,6 @@ mod tests {
         let none: [&str; 0] = [];
         let (_, checked) = load(text.as_bytes(), Format::Yaml, "x.yaml", &none).expect(&text);
         checked.warnings.into_iter().map(|warning| warning.field).collect()
-    }
-
-    #[test]
-    fn alarm_that_is_cached_by_default_gets_a_warning() {
-        let cached = |task: &str| fields("defaults: {cache: true}\n", task);
-        for task in
-            ["needs: [a], rule: one_failed", "needs: [a], rule: all_done", "needs: [{task: a, when: failed}]"]
-        {
-            assert_eq!(cached(task), ["tasks.b.cache"], "{task}");
-            assert_eq!(fields("", task), [""; 0]);
-            for meant in ["cache: false", "cache: true", "outputs: {o: {path: o.txt}}"] {
-                assert_eq!(cached(&format!("{task}, {meant}")), [""; 0], "{meant}");
-            }
-        }
-        assert_eq!(cached("needs: [a], cache_needs: false"), [""; 0]);
     }
 
     #[test]

@@ -9,6 +9,7 @@ use muster_model::artifacts::artifact_name::publication;
 use muster_model::automation::definition::{
     Automation, CatchUp, DefinitionFault, Overlap, Schedule, Trigger,
 };
+use muster_model::automation::run_facts::uses_date;
 use muster_model::jobs::limits::JOB_NAME;
 use muster_model::values::plain_text::is_template;
 use schemars::JsonSchema;
@@ -29,10 +30,12 @@ pub struct ScheduleFile {
     /// IANA time zone. Default: UTC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timezone: Option<String>,
-    /// Action when the previous run has not ended. Default: `skip`, and `queue` with `catch_up: all`.
+    /// Action when the previous run has not ended. Default: `queue` if the job uses `run.date` or has
+    /// `catch_up: all`, else `skip`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overlap: Option<Overlap>,
-    /// Which of the dates run that passed while the cluster had no leader. Default: `last`.
+    /// Which of the dates run that passed while the cluster had no leader. Default: `all` if the job uses
+    /// `run.date` and `overlap` drops no run, else `last`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub catch_up: Option<CatchUp>,
     /// Past runs to submit as well.
@@ -58,16 +61,16 @@ pub struct TriggerFile {
     /// A new version in this collection.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub artifact: Option<String>,
-    /// The end of a job with this name.
+    /// The end of the stored job with this name, or of such a job of this job's owner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<String>,
     /// The result that the job must have. Default: `succeeded`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub when: Option<WhenEnd>,
-    /// Only runs of the stored job with that name. Default: any job with the name.
+    /// Only runs of the stored job with that name, and no other job of the owner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stored: Option<bool>,
-    /// Only jobs of this user.
+    /// The jobs of this user instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// A signed call of `POST /v1/hooks/NAME`. The key is the secret `WEBHOOK_NAME`.
@@ -76,21 +79,22 @@ pub struct TriggerFile {
 }
 
 impl ScheduleFile {
-    fn resolve(&self) -> Schedule {
-        let catch_up = self.catch_up.unwrap_or(CatchUp::Last);
-        let usual = if catch_up == CatchUp::All { Overlap::Queue } else { Overlap::Skip };
+    /// `is_dated`: the job uses its logical date.
+    fn resolve(&self, is_dated: bool) -> Schedule {
         let range = |range: &BackfillFile| format!("{}/{}", range.from, range.to.as_deref().unwrap_or(""));
-        Schedule {
+        let mut schedule = Schedule {
             cron: self.cron.trim().to_owned(),
             timezone: self.timezone.clone().unwrap_or_else(|| "UTC".to_owned()),
-            overlap: self.overlap.unwrap_or(usual),
-            catch_up,
+            overlap: Overlap::Skip,
+            catch_up: CatchUp::Last,
             backfill: self.backfill.as_ref().map(range).unwrap_or_default(),
-        }
+        };
+        schedule.set_policies(self.overlap, self.catch_up, is_dated);
+        schedule
     }
 
     fn faults(&self) -> Vec<SpecError> {
-        let schedule = self.resolve();
+        let schedule = self.resolve(false);
         let mut found = vec![("cron", parse_cron(&schedule.cron).err())];
         found.push(("timezone", parse_zone(&schedule.timezone).err()));
         if let (Some(range), Ok(calendar)) = (&self.backfill, Calendar::of(Some(&schedule))) {
@@ -190,7 +194,7 @@ impl JobFile {
         publishes.sort_unstable();
         publishes.dedup();
         Automation {
-            schedule: self.schedule.as_ref().map(ScheduleFile::resolve),
+            schedule: self.schedule.as_ref().map(|schedule| schedule.resolve(uses_date(&self.to_json()))),
             triggers: self.on.iter().filter_map(|trigger| trigger.resolve().ok()).collect(),
             publishes,
             reads_previous: self.reads_previous(),
@@ -275,6 +279,26 @@ mod tests {
         };
         assert_eq!((triggers, publishes), (vec![job("a", Some(true)), job("b", None)], vec!["m".to_owned()]));
         assert!(checked("params: {n: null}").is_ok());
+    }
+
+    #[test]
+    fn schedule_keeps_all_dates_of_a_job_that_uses_them() {
+        for (stated, run, expected) in [
+            ("", "x {{ run.date }}", (Overlap::Queue, CatchUp::All)),
+            ("", "x {{ 'a' ~ run.previous_time[:13] }}", (Overlap::Queue, CatchUp::All)),
+            ("", "x run.date {{ run.trigger }}", (Overlap::Skip, CatchUp::Last)),
+            ("overlap: allow", "x {{run.time}}", (Overlap::Allow, CatchUp::All)),
+            ("overlap: skip", "x {{ run.date }}", (Overlap::Skip, CatchUp::Last)),
+            ("catch_up: none", "x {{ run.date }}", (Overlap::Queue, CatchUp::None)),
+        ] {
+            let text = format!("schedule: {{cron: '@daily', {stated}}}\ntasks: {{a: {{run: {run:?}}}}}");
+            let file = parse(text.as_bytes(), Format::Yaml, "x.yaml").expect("a job file");
+            assert_eq!(
+                file.automation().schedule.map(|it| (it.overlap, it.catch_up)),
+                Some(expected),
+                "{text}"
+            );
+        }
     }
 
     #[test]

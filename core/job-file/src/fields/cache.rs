@@ -2,8 +2,10 @@
 //! accepts the job.
 
 use super::faults::Faults;
+use super::policy::RuleFile;
 use crate::error::{SpecCode, SpecError};
 use crate::file::{DefaultsFile, TaskFile};
+use crate::value::WhenEnd;
 use muster_model::artifacts::cache::RESULTS_MAX;
 use muster_model::artifacts::cache_key::is_pinned;
 use muster_model::artifacts::contract::SchemaSource;
@@ -17,6 +19,17 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Maximum number of paths in `code`.
 const PATHS_MAX: usize = 1_000;
 
+/// Whether the task is an alarm or a cleanup. It runs for its effect, so it does not inherit `cache`.
+pub(super) fn is_handler(task: &TaskFile, defaults: &DefaultsFile) -> bool {
+    use RuleFile::{AllDone, AllFailed, Always, OneFailed};
+    let needs = task.needs.as_ref().map_or(&[][..], |needs| &needs.0);
+    let has_parents = !needs.is_empty() || !task.inputs.is_empty();
+    task.after_cancel == Some(true)
+        || (has_parents
+            && matches!(task.rule.or(defaults.rule), Some(AllDone | AllFailed | Always | OneFailed)))
+        || needs.iter().any(|need| need.when.is_some_and(|when| when != WhenEnd::Succeeded))
+}
+
 /// The fields `cache` and `code`.
 pub(crate) fn resolve(
     task: &TaskFile,
@@ -24,7 +37,13 @@ pub(crate) fn resolve(
     container: Option<&Container>,
     faults: &mut Faults,
 ) -> Reuse {
-    let is_cached = task.cache.or(defaults.cache) == Some(true);
+    let is_cached = task.cache.unwrap_or_else(|| defaults.cache == Some(true) && !is_handler(task, defaults));
+    if is_cached && task.cache_needs == Some(false) {
+        let message = "`needs` always count for the cache, so `cache_needs` cannot be false".to_owned();
+        let hint =
+            "remove it; to reuse the task whatever its parent does, read an output of the parent in `inputs`";
+        faults.push_with(SpecCode::InvalidValue, "cache_needs", message, hint);
+    }
     let follows_needs = is_cached && task.cache_needs == Some(true);
     let reuse = Reuse { is_cached, follows_needs, ..Reuse::default() };
     if reuse.is_cached {
@@ -112,6 +131,26 @@ mod tests {
         let spec = spec("defaults: {cache: true}\ntasks: {a: {run: x}, b: {run: x, cache: false}}").unwrap();
         let cached: Vec<bool> = spec.tasks.iter().map(|task| spec.common(task).reuse.is_cached).collect();
         assert_eq!(cached, [true, false]);
+    }
+
+    #[test]
+    fn cache_default_leaves_out_alarms_and_cleanups() {
+        for (fields, is_cached) in [
+            ("needs: [a]", true),
+            ("needs: [a], cache_needs: true", true),
+            ("needs: [a], rule: one_failed", false),
+            ("needs: [a], rule: all_done, outputs: {o: {path: o}}", false),
+            ("needs: [{task: a, when: failed}]", false),
+            ("needs: [a], after_cancel: true", false),
+            ("needs: [a], rule: all_done, cache: true", true),
+        ] {
+            let tasks = format!("a: {{run: x}}, b: {{run: x, {fields}}}, c: {{run: x}}");
+            let spec = spec(&format!("defaults: {{cache: true}}\ntasks: {{{tasks}}}")).unwrap();
+            let cached: Vec<bool> = spec.tasks.iter().map(|task| spec.common(task).reuse.is_cached).collect();
+            assert_eq!(cached, [true, is_cached, true], "{fields}");
+        }
+        let refused = spec("tasks: {a: {run: x, cache: true, cache_needs: false}}").unwrap_err();
+        assert!(refused.contains("always count"), "{refused}");
     }
 
     #[test]

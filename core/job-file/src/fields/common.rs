@@ -49,7 +49,8 @@ impl<'a> Commons<'a> {
     /// Position of the settings of `task`. Adds errors in them, relative to `path`, to `faults`.
     pub fn of(&mut self, task: &TaskFile, path: impl Fn() -> String, faults: &mut Vec<SpecError>) -> u32 {
         let has_contract = task.outputs.values().any(|output| output.contract().is_some());
-        let is_plain = has_default_settings(task) && !has_contract;
+        let is_uncached = self.defaults.cache == Some(true) && cache::is_handler(task, &self.defaults);
+        let is_plain = has_default_settings(task) && !has_contract && !is_uncached;
         if is_plain && let Some(plain) = self.plain {
             return plain;
         }

@@ -24,7 +24,7 @@ pub struct Reuse {
     pub kept_from: Option<JobId>,
     /// The outputs of the task that cached tasks read.
     pub read: Vec<String>,
-    /// Whether its key has the jobs that ran the needed tasks from which it has no input.
+    /// `cache_needs: true`. Before cluster version 7, `needs` count only for the key of such a task.
     pub follows_needs: bool,
 }
 

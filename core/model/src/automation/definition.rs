@@ -85,6 +85,18 @@ pub struct Schedule {
     pub backfill: String,
 }
 
+impl Schedule {
+    /// Sets `overlap` and `catch_up` from what a job file states. `is_dated`: the job uses its logical date,
+    /// so no run can stand in for another one.
+    pub fn set_policies(&mut self, overlap: Option<Overlap>, catch_up: Option<CatchUp>, is_dated: bool) {
+        let drops_runs = matches!(overlap, Some(Overlap::Skip | Overlap::Replace));
+        self.catch_up =
+            catch_up.unwrap_or(if is_dated && !drops_runs { CatchUp::All } else { CatchUp::Last });
+        let keeps_dates = is_dated || self.catch_up == CatchUp::All;
+        self.overlap = overlap.unwrap_or(if keeps_dates { Overlap::Queue } else { Overlap::Skip });
+    }
+}
+
 /// Action when the previous run of a schedule has not ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Stored)]
 #[serde(rename_all = "snake_case")]
@@ -126,7 +138,7 @@ pub enum Trigger {
         /// Only runs of the stored job with this name.
         #[serde(skip)]
         is_stored: bool,
-        /// Only jobs of this user.
+        /// Only jobs of this user. `None` for the stored job with this name, and for jobs of the trigger's owner.
         #[serde(skip)]
         user: Option<String>,
     },

@@ -11,6 +11,17 @@ pub const RUN_FIELDS: [&str; 6] = ["date", "time", "previous", "previous_time", 
 /// Length of a date such as `2026-12-01`.
 const DATE_LENGTH: usize = 10;
 
+/// Whether a template in this text has another value on each logical date.
+#[must_use]
+pub fn uses_date(text: &str) -> bool {
+    const USES: [&str; 4] = ["run.date", "run.time", "run.previous", "run["];
+    let mut templates = text.split("{{").skip(1).filter_map(|rest| rest.split("}}").next());
+    templates.any(|template| {
+        let names = template.split(|c: char| !c.is_alphanumeric() && !"_.[".contains(c));
+        names.map(|name| name.trim_start_matches('[')).any(|name| USES.iter().any(|it| name.starts_with(it)))
+    })
+}
+
 /// The logical time of a job, and what submitted it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct RunFacts {

@@ -17,11 +17,17 @@ pub struct Slicing {
 }
 
 impl Slicing {
-    /// Whether the attempt has had its slice, and can stop now without losing its progress: it has just
-    /// committed a checkpoint, or it saves when it gets its signal and has a checkpoint that shows it.
-    /// `kept` are the checkpoints of its index.
+    /// Whether the attempt has had its slice, and can stop now without losing its progress. `kept` are the
+    /// checkpoints of its index.
     #[must_use]
     pub fn may_end(&self, attempt: &Attempt, common: &TaskCommon, kept: &[Checkpoint], now: Tick) -> bool {
+        !attempt.verdicts.loses_work_at_a_stop() && self.is_at_save(attempt, common, kept, now)
+    }
+
+    /// Whether the attempt has had its slice, and has just committed a checkpoint, or saves when it gets its
+    /// signal and has a checkpoint that shows it.
+    #[must_use]
+    pub fn is_at_save(&self, attempt: &Attempt, common: &TaskCommon, kept: &[Checkpoint], now: Tick) -> bool {
         let runs = attempt.stop.is_none() && attempt.failed.is_none() && !attempt.is_storing();
         let has_run = attempt.started.is_some_and(|started| started.tick.plus(self.slice_ms) <= now);
         // The checkpoint of one index does not save the rest of its group.

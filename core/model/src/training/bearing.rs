@@ -5,6 +5,7 @@
 //! does not continue is in [`super::setback`].
 
 use super::setback::Symptom;
+use crate::compat::version::Rules;
 use crate::jobs::checkpoint::Checkpoint;
 use muster_format::Stored;
 
@@ -38,7 +39,7 @@ pub struct MetricSteps {
 /// What the worker of a rank knows about the position of its program.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Stored)]
 pub struct Bearing {
-    /// The first and the newest save of the attempt.
+    /// The first and the newest save of the attempt. A checkpoint has the first one of the whole count.
     pub first: Option<SaveNumber>,
     pub newest: Option<SaveNumber>,
     pub steps: Option<MetricSteps>,
@@ -84,7 +85,13 @@ impl Bearing {
 
     /// The bearing for a checkpoint that follows the one with the bearing `before`.
     #[must_use]
-    pub fn after(mut self, before: Self) -> Self {
+    pub fn after(mut self, before: Self, rules: Rules) -> Self {
+        if let (Some(own), Some(old)) = (&mut self.first, before.first)
+            && own.series == old.series
+            && rules.setbacks_are_exact()
+        {
+            *own = old;
+        }
         if let (Some(own), Some(old)) = (&mut self.steps, before.steps)
             && own.metric == old.metric
         {
@@ -95,17 +102,21 @@ impl Bearing {
 
     /// Why the program does not continue the last of the `kept` checkpoints. `None` if it may do so.
     #[must_use]
-    pub fn symptom(&self, kept: &[Checkpoint], has_saved: bool) -> Option<Symptom> {
+    pub fn symptom(&self, kept: &[Checkpoint], has_saved: bool, rules: Rules) -> Option<Symptom> {
         let resumed = kept.last()?;
         // A checkpoint without bytes has nothing to read.
         let is_unopened = self.is_unopened && resumed.size() > 0;
         let unopened = if self.commits_itself { Symptom::OnlyStep } else { Symptom::Unopened };
-        self.earlier_name(kept)
+        self.earlier_name(kept, rules)
+            .map(|(from, to)| Symptom::StepsBack { from, to })
             .or_else(|| self.earlier_metric(&resumed.protection.mark.bearing, is_unopened))
             .or((is_unopened && has_saved).then_some(unopened))
     }
 
-    fn earlier_name(&self, kept: &[Checkpoint]) -> Option<Symptom> {
+    /// From which number to which the names of the saves have gone back. A number that no word calls a step may
+    /// name a sample, and those come in any order. So it counts only if it is saved for the second time.
+    #[must_use]
+    pub fn earlier_name(&self, kept: &[Checkpoint], rules: Rules) -> Option<(u64, u64)> {
         let resumed = kept.last()?;
         let new = self.first?;
         let old = resumed.protection.mark.bearing.newest.filter(|old| old.series == new.series)?;
@@ -119,7 +130,11 @@ impl Bearing {
             .collect();
         let has_grown = numbers.first() < numbers.last() && old.number > SLOT_MAX;
         let counts = numbers.is_sorted() && (old.is_step || has_grown);
-        (counts && new.number < old.number).then_some(Symptom::StepsBack { from: old.number, to: new.number })
+        let saved = kept.iter().map(|it| it.protection.mark.bearing).flat_map(|it| [it.first, it.newest]);
+        let mut earlier = saved.flatten().filter(|it| it.series == old.series && it.number < old.number);
+        let repeats = earlier.any(|it| it == new || Some(it) == self.newest);
+        let is_step_back = old.is_step || repeats || !rules.setbacks_are_exact();
+        (counts && is_step_back && new.number < old.number).then_some((old.number, new.number))
     }
 
     /// The metrics of a program that resumes are often below those at its last commit. So they only count if
@@ -144,6 +159,7 @@ pub fn name_hash(name: &str) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::compat::version::{BASELINE, CURRENT};
     use crate::ids::Token;
     use crate::jobs::checkpoint::Part;
     use crate::training::protection::{Mark, Protection};
@@ -174,18 +190,39 @@ mod tests {
             ("starts over", &[9_000][..], true, 10, true),
             ("continues", &[9_000], true, 9_010, false),
             ("saves the same step again", &[9_000], true, 9_000, false),
-            ("a plain number that has grown", &[70, 80, 90], false, 10, true),
+            ("a plain number that is saved again", &[70, 80, 90], false, 70, true),
+            ("results in no order", &[11, 14, 16], false, 2, false),
+            ("a result between earlier ones", &[11, 14, 16], false, 12, false),
             ("a plain number alone", &[90], false, 10, false),
             ("slots", &[0, 1, 2], false, 0, false),
             ("a loss", &[90, 80, 70], false, 60, false),
             ("steps of each epoch", &[90, 10, 50], true, 10, false),
         ] {
             let kept: Vec<_> = old.iter().map(|number| checkpoint(named(*number, is_step))).collect();
-            assert_eq!(named(new, is_step).symptom(&kept, true).is_some(), goes_back, "{case}");
+            assert_eq!(
+                named(new, is_step).symptom(&kept, true, CURRENT.rules()).is_some(),
+                goes_back,
+                "{case}"
+            );
         }
         let other =
             Bearing { first: Some(SaveNumber { number: 1, series: 8, is_step: true }), ..named(1, true) };
-        assert_eq!(other.symptom(&[checkpoint(named(9_000, true))], true), None, "another phase");
+        assert_eq!(
+            other.symptom(&[checkpoint(named(9_000, true, CURRENT.rules()))], true),
+            None,
+            "another phase"
+        );
+    }
+
+    #[test]
+    fn plain_number_is_known_again_after_its_checkpoint_is_gone() {
+        let rules = CURRENT.rules();
+        let kept = [100, 120].map(|number| checkpoint(named(number, false).after(named(20, false), rules)));
+        assert_eq!(named(20, false).earlier_name(&kept, rules), Some((120, 20)));
+        assert_eq!(named(40, false).earlier_name(&kept, rules), None);
+        let later = Bearing { first: named(40, false).first, ..named(100, false) };
+        assert_eq!(later.earlier_name(&kept, rules), Some((120, 40)));
+        assert_eq!(named(40, false).earlier_name(&kept, BASELINE.rules()), Some((120, 40)));
     }
 
     #[test]
@@ -197,26 +234,34 @@ mod tests {
             ("repeats its history", reported(2, 151, 160), false),
             ("is fast, and has opened nothing", Bearing { is_unopened: true, ..reported(2, 400, 400) }, true),
         ] {
-            assert_eq!(new.symptom(&[checkpoint(old)], false).is_some(), goes_back, "{case}");
+            assert_eq!(
+                new.symptom(&[checkpoint(old)], false, CURRENT.rules()).is_some(),
+                goes_back,
+                "{case}"
+            );
         }
-        let later = checkpoint(reported(102, 105, 300).after(old));
-        assert_eq!(reported(102, 105, 110).symptom(&[later], false), None, "the beginning is inherited");
+        let later = checkpoint(reported(102, 105, 300).after(old, CURRENT.rules()));
+        assert_eq!(
+            reported(102, 105, 110).symptom(&[later], false, CURRENT.rules()),
+            None,
+            "the beginning is inherited"
+        );
         let at_start = checkpoint(Bearing { steps: old.steps, ..named(0, true) });
-        assert_eq!(reported(2, 9, 9).symptom(&[at_start], false), None);
+        assert_eq!(reported(2, 9, 9).symptom(&[at_start], false, CURRENT.rules()), None);
     }
 
     #[test]
     fn unopened_checkpoint_counts_with_a_save_and_if_no_rank_has_read_it() {
         let unopened = Bearing { is_unopened: true, ..Bearing::default() };
         let mut kept = [checkpoint(Bearing::default())];
-        assert_eq!(unopened.symptom(&kept, true), Some(Symptom::Unopened));
-        assert_eq!(unopened.symptom(&kept, false), None);
-        assert_eq!(unopened.with(Bearing::default()).symptom(&kept, true), None);
+        assert_eq!(unopened.symptom(&kept, true, CURRENT.rules()), Some(Symptom::Unopened));
+        assert_eq!(unopened.symptom(&kept, false, CURRENT.rules()), None);
+        assert_eq!(unopened.with(Bearing::default()).symptom(&kept, true, CURRENT.rules()), None);
         assert_eq!(
-            Bearing { commits_itself: true, ..unopened }.symptom(&kept, true),
+            Bearing { commits_itself: true, ..unopened }.symptom(&kept, true, CURRENT.rules()),
             Some(Symptom::OnlyStep)
         );
         kept[0].parts[0].size = 0;
-        assert_eq!(unopened.symptom(&kept, true), None);
+        assert_eq!(unopened.symptom(&kept, true, CURRENT.rules()), None);
     }
 }

@@ -111,6 +111,8 @@ pub struct SaveFacts {
     pub delay_ms: u64,
     /// Since when no rank has a process, if storing went on after that. The ledger bills it until then.
     pub program_ended: Option<Stamp>,
+    /// The numbers of its saves went back from the first to the second, although it has read a restored save.
+    pub steps_back: Option<(u64, u64)>,
 }
 
 impl Grade {

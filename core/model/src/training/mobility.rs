@@ -171,8 +171,7 @@ impl Mover<'_> {
             }
         };
         let is_forbidden = purpose == MovePurpose::Grow && !self.queues.allows_growth(&self.job.queue);
-        let has_started_over =
-            self.attempt.verdicts.has_started_over() || self.facts().is_some_and(|it| it.has_started_over);
+        let has_started_over = self.attempt.verdicts.loses_work_at_a_stop();
         first_obstacle(&[
             (!is_allowed, MoveObstacle::NotAllowed),
             (is_forbidden, MoveObstacle::NoGrowth),

@@ -183,6 +183,15 @@ impl AttemptFacts {
         self.setback.as_ref().is_some_and(|setback| setback.loses_work())
     }
 
+    /// Whether this attempt or an earlier one of its index has begun again after a resume. A voluntary stop
+    /// would then lose its work, and regular ones would keep it from ever ending.
+    #[must_use]
+    pub fn loses_work_at_a_stop(&self) -> bool {
+        self.has_started_over()
+            || self.saves.as_ref().is_some_and(|facts| facts.steps_back.is_some())
+            || self.moves.as_ref().is_some_and(|facts| facts.has_started_over)
+    }
+
     /// The rank that has caused the stall, if the evidence decides.
     #[must_use]
     pub fn culprit(&self) -> Option<u32> {

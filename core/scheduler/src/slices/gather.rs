@@ -31,6 +31,9 @@ pub(super) fn ends_on_signal(slicing: Slicing, live: &LiveDelta, common: &TaskCo
 /// An attempt that is long overdue no longer counts, so GPUs are not kept free for ever.
 pub(super) fn ends_soon(slicing: Slicing, live: &LiveDelta, common: &TaskCommon, now: Tick) -> bool {
     let attempt = &live.attempt;
+    if attempt.verdicts.loses_work_at_a_stop() {
+        return false;
+    }
     let runs = attempt.stop.is_none() && attempt.failed.is_none() && common.group.is_none();
     let mut complete = saves(&live.kept).rev().filter(|it| it.grade.doubt.is_none());
     let Some(newest) = complete.next().filter(|_| runs) else { return false };

@@ -3,6 +3,7 @@
 //! The store keeps the files of every result in these tables. Retention removes results from them first,
 //! through the log, so a lookup never finds one whose files are being deleted.
 
+use super::cache_context::origins;
 use crate::jobs::job::Job;
 use crate::store::State;
 use muster_model::artifacts::blob::BlobId;
@@ -147,11 +148,7 @@ impl State {
                 Some(files) => Digest::of(&files.to_string()),
                 None => Digest::of(&spec.workdir),
             },
-            inputs: if common.reuse.follows_needs {
-                Digest::of(&(inputs_digest(job, no), origins(job, no)))
-            } else {
-                inputs_digest(job, no)
-            },
+            inputs: self.upstream_digest(job, no),
             outputs: Digest::of(&(task.outputs(), common.process.contracts.as_ref().map(contracts_text))),
             secrets,
             hardware: Digest::of(&(
@@ -161,17 +158,18 @@ impl State {
             )),
         }
     }
-}
 
-/// The job that made each result that the task needs and does not read.
-fn origins(job: &Job, no: TaskNo) -> Vec<JobId> {
-    let task = &job.spec.tasks[no.0 as usize];
-    let read: BTreeSet<TaskNo> = task.inputs().iter().map(|input| input.task).collect();
-    let parents = task.needs.iter().map(|need| need.task);
-    let unread = parents.filter(|it| !read.contains(it) && !job.spec.tasks[it.0 as usize].is_only_a_gate());
-    let of_indices =
-        |it| (0..job.task(it).indices.len()).map(move |i| job.reused_from(it, i).unwrap_or(job.id));
-    unread.flat_map(of_indices).collect()
+    /// The digest of the inputs and the needs of a task.
+    fn upstream_digest(&self, job: &Job, no: TaskNo) -> Digest {
+        let (inputs, reuse) = (inputs_digest(job, no), &job.common(no).reuse);
+        let needs_count = reuse.follows_needs || (reuse.is_cached && self.rules().automation_is_exact());
+        if !needs_count {
+            return inputs;
+        }
+        let origins = origins(job, no, self.rules());
+        // Results that are in the cache keep their keys.
+        if origins.is_empty() && !reuse.follows_needs { inputs } else { Digest::of(&(inputs, origins)) }
+    }
 }
 
 /// The digest of the inputs that an attempt of the task would get now, by name and content.

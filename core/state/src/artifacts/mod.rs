@@ -1,6 +1,7 @@
 //! The state of artifacts, outputs and cached results.
 
 pub(crate) mod cache;
+mod cache_context;
 pub(crate) mod catalog;
 #[cfg(test)]
 mod catalog_test;

@@ -3,8 +3,8 @@
 use crate::store::State;
 use muster_model::artifacts::blob::BlobId;
 use muster_model::automation::definition::{
-    BackfillDate, CHAIN_MAX, Definition, DefinitionId, DefinitionKey, DefinitionRow, DefinitionVersion,
-    Firing, FiringState, Overlap, Reason, Reprocess, Trigger,
+    BackfillDate, Definition, DefinitionId, DefinitionKey, DefinitionRow, DefinitionVersion, Firing,
+    FiringState, Overlap, Reason, Reprocess, Trigger,
 };
 use muster_model::automation::run_facts::{RunFacts, date_of};
 use muster_model::change_tracking::Table;
@@ -148,19 +148,6 @@ impl Definitions {
             _ => true,
         });
         ready.map(|(number, ..)| number)
-    }
-
-    /// The refused run that can be submitted again: the newest run, unless another one is still open.
-    #[must_use]
-    pub fn retryable(&self, id: &DefinitionId) -> Option<u64> {
-        let (head, (number, run)) = (self.heads.get(id)?, self.firings(id).next_back()?);
-        let is_wanted = match run.reason {
-            Reason::Manual | Reason::Backfill => false,
-            Reason::Schedule => head.automation.schedule.is_some(),
-            Reason::Artifact | Reason::Job | Reason::Webhook => !head.automation.triggers.is_empty(),
-        };
-        let is_refused = matches!(run.state, FiringState::Refused(_)) && run.depth <= CHAIN_MAX;
-        (is_wanted && is_refused && !head.paused && self.open_counts(id).0 == 0).then_some(number)
     }
 
     /// The waiting run with the oldest logical time, if no run has a job that has not ended.

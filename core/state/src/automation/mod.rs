@@ -7,3 +7,4 @@ mod mlflow;
 pub(crate) mod notify;
 #[cfg(test)]
 mod notify_test;
+mod retries;

@@ -190,7 +190,11 @@ fn golden_grades() {
         committed_source: StepSource::Program,
         delay_ms: 7,
         program_ended: None,
+        steps_back: None,
     };
+    let repeating = SaveFacts { steps_back: Some((120, 20)), ..SaveFacts::default() };
+    let verdicts = AttemptFacts { saves: Some(Box::new(repeating)), ..AttemptFacts::default() };
+    golden.value("history_steps_back", &History { verdicts, ..super::attempt::history() });
     let storing = SaveFacts { program_ended: Some(stamp(8)), ..SaveFacts::default() };
     let verdicts = AttemptFacts { saves: Some(Box::new(storing)), ..AttemptFacts::default() };
     golden.value("history_storing", &History { verdicts, ..super::attempt::history() });

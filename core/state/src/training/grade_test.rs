@@ -334,6 +334,8 @@ fn folder_has_started_over_only_if_no_save_was_read() {
             (has_started_over, bearing.is_opened)
         );
         assert_eq!(test.kept(AT).contains(&900), has_started_over);
+        let noted = verdicts.saves.as_ref().and_then(|facts| facts.steps_back);
+        assert_eq!((noted, verdicts.loses_work_at_a_stop()), (bearing.is_opened.then_some((900, 10)), true));
     }
 }
 

@@ -9,6 +9,8 @@ use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::checkpoint::Saved;
 use muster_model::jobs::flaw::Remnant;
 use muster_model::jobs::job::IndexState;
+use muster_model::queues::queue_order::QueueOrder;
+use muster_model::queues::slicing::Slicing;
 use muster_model::time::Tick;
 use muster_model::training::bearing::{Bearing, MetricSteps, ResumeNews, SaveNumber};
 use muster_model::training::protection::Mark;
@@ -88,6 +90,25 @@ fn steps_that_go_back_lose_the_earlier_work_and_keep_the_furthest_checkpoint() {
     let token = begin(&mut test);
     save(&mut test, token, &[10, 20, 30, 40]);
     assert_eq!((warnings(&test).len(), test.kept(AT)), (1, vec![900, 903, 906, 907]));
+}
+
+#[test]
+fn time_slice_does_not_end_for_a_task_that_has_started_over() {
+    let slicing = Slicing { order: QueueOrder::LeastAttained, slice_ms: MINUTE };
+    for (names, may_end) in [([910, 920], true), ([10, 20], false)] {
+        let mut test = evicted(&watched());
+        // The second of these attempts continues in both cases.
+        for names in [names, names.map(|name| name + 20)] {
+            let token = begin(&mut test);
+            save(&mut test, token, &names);
+            let attempt = test.state.attempt(Token(token)).expect("lives");
+            let common = test.state.job(AT.job).expect("there").common(AT.task);
+            let kept = test.state.checkpoints(AT);
+            let now = kept.last().expect("kept").committed.tick;
+            assert_eq!(slicing.may_end(attempt, common, kept, now), may_end, "{names:?}");
+            evict(&mut test, token);
+        }
+    }
 }
 
 #[test]

@@ -14,7 +14,6 @@ use muster_job_file::render_artifacts;
 use muster_job_file::{Format, JobFile};
 use muster_model::access::owner::ObjectKind;
 use muster_model::artifacts::blob::BlobId;
-use muster_model::automation::definition::{Automation, Trigger};
 use muster_model::automation::definition::{
     BACKFILL_RUNNING, BackfillDate, CatchUp, DefinitionChange, DefinitionFault, DefinitionId, FILE_BYTES_MAX,
     Reprocess,
@@ -76,22 +75,14 @@ fn storable(job: &[u8], format: Format) -> Result<Storable, ApiError> {
     Ok(Storable { file, json, spec, backfill })
 }
 
-/// A warning for each trigger and service level that any job with the right name affects.
-fn open_names(state: &State, id: &DefinitionId, automation: &Automation, has_slo: bool) -> Vec<String> {
-    let open = automation.triggers.iter().filter_map(|trigger| match trigger {
-        Trigger::Job { name, is_stored: false, user: None, .. } => Some(format!(
-            "on: a job of any user with the name {name} fires this; add `stored: true` or `user: NAME`"
-        )),
-        _ => None,
-    });
+/// The warning about a service level that any job with the right name affects.
+fn open_slo(state: &State, id: &DefinitionId) -> Option<String> {
     let slo = ObjectKind::Slo.of(&id.namespace, &id.name);
-    let is_open = has_slo && state.ownership(&slo).is_none_or(|held| !held.is_protected);
-    open.chain(is_open.then(|| {
+    state.ownership(&slo).is_none_or(|held| !held.is_protected).then(|| {
         format!(
             "slo: a job of any submitter with this name changes it; run `muster owner set {slo} --protect`"
         )
-    }))
-    .collect()
+    })
 }
 
 impl Service {
@@ -141,12 +132,8 @@ impl Service {
         let as_run = self.forward.read(|state| {
             rights::check_replace(state, &ObjectKind::StoredJob.of(&id.namespace, &id.name), &request.user)?;
             rights::check_priority(state, queue, priority)?;
-            warnings.extend(call::take_warnings().into_iter().chain(open_names(
-                state,
-                &id,
-                &automation,
-                file.slo.is_some(),
-            )));
+            warnings.extend(call::take_warnings());
+            warnings.extend(file.slo.as_ref().and_then(|_| open_slo(state, &id)));
             Ok::<_, ApiError>(super::firings::call_of(state, &owner, &id.namespace, String::new()))
         })?;
         if let Some(mut spec) = spec {

@@ -1,7 +1,7 @@
 //! The loop in which the leader proposes the dates of schedules, and submits the runs that are ready. It
 //! remembers nothing that matters: the state accepts each step once, from whichever member.
 
-use super::missed::{announce, retry_refused};
+use super::missed::{announce, retry, retry_refused};
 use super::owner_fault;
 use crate::jobs::submit::{OfDefinition, Submission};
 use crate::service::Service;
@@ -134,10 +134,10 @@ async fn submit_runs(service: &Service) {
 
 /// A run that is ready.
 pub(super) struct Ready {
-    number: u64,
+    pub number: u64,
     run: Firing,
     head: Definition,
-    pub version: DefinitionVersion,
+    version: DefinitionVersion,
 }
 
 impl Ready {
@@ -151,6 +151,8 @@ impl Ready {
 
 /// Submits runs of one definition in their order. An error means that the next one has to wait.
 async fn turn(service: &Service, id: DefinitionId) -> Result<(), ApiError> {
+    // The cause of a refusal may have gone since the last retry, and a newer run must not overtake the refused one.
+    Box::pin(retry(service, &id, 1)).await;
     for _ in 0..TURN {
         let ready =
             service.forward.read(|state| Ready::of(state, &id, state.definitions().ready(&id).next()?));

@@ -6,15 +6,17 @@ use crate::service::Service;
 use muster_expr::calendar::Calendar;
 use muster_job_file::{Format, JobFile, parse};
 use muster_model::automation::definition::{
-    CatchUp, Definition, DefinitionId, FiringState, FiringStep, Reason,
+    CatchUp, Definition, DefinitionFault, DefinitionId, FiringState, FiringStep, Reason,
 };
 use muster_model::command::Command;
+use muster_model::reply::Rejection;
 use muster_model::time::Wall;
 use muster_model::values::backoff::Backoff;
+use muster_node::error::ApiError;
 use muster_node::limits::on_thread;
 use muster_security::access::call;
 use muster_state::State;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -59,29 +61,60 @@ async fn announcement(service: &Service, id: DefinitionId, head: &Definition) ->
     FiringStep::Announce { id, queue: queue.unwrap_or_else(|| "default".to_owned()), subscriptions }
 }
 
-/// Submits the refused runs of strict jobs again, until the member stops.
+/// Submits refused runs again, until the member stops.
 pub(super) async fn retry_refused(service: &Service) {
-    let mut tried: BTreeMap<(DefinitionId, u64), (Instant, Backoff)> = BTreeMap::new();
+    let mut pauses: BTreeMap<DefinitionId, (RetryCause, Instant, Backoff)> = BTreeMap::new();
     while next_look(service).await {
-        let refused: Vec<(DefinitionId, u64)> = service.forward.read(|state| {
+        let refused: BTreeMap<DefinitionId, RetryCause> = service.forward.read(|state| {
             let all = state.definitions();
-            let ids = all.heads().iter().filter(|(_, head)| head.refused > 0);
-            ids.filter_map(|(id, _)| all.retryable(id).map(|number| (id.clone(), number))).collect()
+            let heads = all.heads().iter().filter(|(_, head)| head.refused > 0 && !head.paused);
+            let cause = |id, head: &Definition| RetryCause {
+                refused: head.refused,
+                version: head.version,
+                open: all.open_counts(id).0,
+            };
+            heads.map(|(id, head)| (id.clone(), cause(id, head))).collect()
         });
-        tried.retain(|run, _| refused.binary_search(run).is_ok());
-        for (id, number) in refused {
-            let (last, backoff) =
-                tried.entry((id.clone(), number)).or_insert_with(|| (Instant::now(), RETRY));
-            if last.elapsed() < backoff.pause() {
-                continue;
+        pauses.retain(|id, (cause, ..)| refused.get(id) == Some(&*cause));
+        for (id, cause) in refused {
+            let (_, last, backoff) =
+                pauses.entry(id.clone()).or_insert_with(|| (cause, Instant::now(), RETRY));
+            if last.elapsed() >= backoff.pause() {
+                Box::pin(retry(service, &id, usize::MAX)).await;
+                *last = Instant::now();
+                backoff.double();
             }
-            *last = Instant::now();
-            backoff.double();
-            let Some(ready) = service.forward.read(|state| Ready::of(state, &id, number)) else { continue };
-            let is_strict =
-                parsed(ready.version.file.clone()).await.is_some_and(|file| file.strict == Some(true));
-            if is_strict && let Err(error) = Box::pin(submit(service, &id, ready)).await {
+        }
+    }
+}
+
+/// The facts about a definition whose change begins its retries again with the shortest pause.
+#[derive(PartialEq, Eq)]
+struct RetryCause {
+    refused: u64,
+    version: u32,
+    /// Number of runs that wait or run. A refused date may have to follow one of them.
+    open: usize,
+}
+
+/// Submits the refused runs of a definition, oldest first, until `failures_max` of them are refused again. Two with
+/// the same reason also end it, because that reason applies to all.
+pub(super) async fn retry(service: &Service, id: &DefinitionId, failures_max: usize) {
+    let (mut tried, mut reasons) = (0, BTreeSet::new());
+    while reasons.len() < failures_max {
+        let ready = service.forward.read(|state| {
+            state.definitions().heads().get(id).filter(|head| head.refused > 0)?;
+            Ready::of(state, id, state.retryable_runs(id).into_iter().find(|number| *number > tried)?)
+        });
+        let Some(ready) = ready else { return };
+        tried = ready.number;
+        match Box::pin(submit(service, id, ready)).await {
+            Ok(()) | Err(ApiError::Rejected(Rejection::Definition(DefinitionFault::Stale))) => {}
+            Err(error) => {
                 tracing::debug!(%error, definition = id.name, "a run is still refused");
+                if !reasons.insert(error.to_string()) {
+                    return;
+                }
             }
         }
     }

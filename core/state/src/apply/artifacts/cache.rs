@@ -8,7 +8,7 @@ use crate::jobs::job::{Job, Phase};
 use muster_model::artifacts::artifact::Artifact;
 use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::cache::{CHUNK, CacheCommand, CachedResult, Found, LastKey, Lookup};
-use muster_model::artifacts::cache_key::{Own, Shared, differing};
+use muster_model::artifacts::cache_key::{Digest, Own, Shared, differing};
 use muster_model::artifacts::late::LastMetrics;
 use muster_model::ids::{IndexRef, JobId, TaskNo};
 use muster_model::jobs::attempt::Attempt;
@@ -240,6 +240,8 @@ struct Search<'a> {
     job: &'a Job,
     no: TaskNo,
     shared: Shared,
+    /// The date and the job's ID, if they count. They belong to the environment.
+    context: Option<Digest>,
     /// Why the task has no key.
     obstacle: Option<Found>,
     /// The job whose results this rerun keeps.
@@ -258,13 +260,24 @@ impl<'a> Search<'a> {
             None
         };
         let source = common.reuse.kept_from.and_then(|id| state.job(id)).filter(|old| is_same(job, old, no));
-        Self { state, job, no, shared: state.shared_parts(job, no), obstacle, source }
+        Self {
+            state,
+            job,
+            no,
+            shared: state.shared_parts(job, no),
+            context: state.context_digest(job, no),
+            obstacle,
+            source,
+        }
     }
 
     /// The own parts of the key of an index, from those of its chunk. `None` if it has no key.
     fn own_parts(&self, i: u32, of_chunk: &[Option<Own>]) -> Option<Own> {
         let own = of_chunk.get((i % CHUNK) as usize).copied().flatten().filter(|_| self.obstacle.is_none());
-        own.map(|own| self.job.with_shares(self.no, i, own))
+        let own = self.job.with_shares(self.no, i, own?);
+        let environment =
+            self.context.map_or(own.environment, |context| Digest::of(&(own.environment, context)));
+        Some(Own { environment, ..own })
     }
 
     /// The manifests of the results that this rerun can keep.

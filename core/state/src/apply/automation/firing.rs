@@ -5,7 +5,7 @@ use crate::apply::{Answer, Apply};
 use muster_model::artifacts::catalog::CollectionId;
 use muster_model::automation::definition::{
     ALL_OPEN_MAX, CHAIN_MAX, DefinitionFault, DefinitionId, Firing, FiringState, FiringStep, OPEN_MAX,
-    Overlap, RUNS_KEPT, Reason, Trigger,
+    Overlap, Owner, RUNS_KEPT, Reason, Trigger,
 };
 use muster_model::automation::run_facts::RunFacts;
 use muster_model::command::{Command, Request, Target};
@@ -95,8 +95,9 @@ impl Apply<'_> {
         forecast: Option<u64>,
     ) -> Answer {
         let all = &self.state.definitions;
-        let retried = all.retryable(id);
-        all.ready(id).chain(retried).find(|ready| *ready == number).ok_or(STALE)?;
+        if !all.ready(id).any(|ready| ready == number) && !self.state.retryable_runs(id).contains(&number) {
+            return Err(STALE);
+        }
         let schedule = all.heads.get(id).and_then(|head| head.automation.schedule.as_ref());
         let replaces = schedule.is_some_and(|schedule| schedule.overlap == Overlap::Replace)
             && all.firing(id, number).is_some_and(|run| run.reason == Reason::Schedule);
@@ -127,7 +128,8 @@ impl Apply<'_> {
 
     /// The reply has the number of definitions that wait for the webhook.
     fn hook_is_called(&mut self, namespace: &str, name: &str, call: &str) -> Reply {
-        let listeners = self.listeners(namespace, |it| matches!(it, Trigger::Webhook(hook) if hook == name));
+        let listeners =
+            self.listeners(namespace, |_, it| matches!(it, Trigger::Webhook(hook) if hook == name));
         let event = format!("{name}:{call}");
         for id in &listeners {
             // Senders repeat a call for longer than its request is stored.
@@ -152,7 +154,8 @@ impl Apply<'_> {
                 &Event::JobSubmitted { job } => self.record_manual_run(job),
                 &Event::JobFinished { job } => self.job_has_ended(job),
                 Event::ArtifactPublished { namespace, collection, version, alias, job } => {
-                    let is_named = |it: &Trigger| matches!(it, Trigger::Artifact(name) if name == collection);
+                    let is_named =
+                        |_: &Owner, it: &Trigger| matches!(it, Trigger::Artifact(name) if name == collection);
                     let (listeners, job) = (self.listeners(namespace, is_named), *job);
                     let (event, alias) = (format!("{collection}@{version}"), alias.clone());
                     let skipped =
@@ -206,13 +209,19 @@ impl Apply<'_> {
             .run
             .as_ref()
             .is_some_and(|run| run.definition.split('@').next() == Some(&found.spec.name));
-        let listeners = self.listeners(self.state.access().namespace_of(&found.spec.queue), |trigger| {
-            matches!(trigger, Trigger::Job { name, succeeded, is_stored, user }
+        // Any user can give a job any name, and the run has the rights of its owner.
+        let is_trusted = |owner: &Owner, user: Option<&str>| match user {
+            Some(user) => user == found.user,
+            None => is_of_stored || owner.user == found.user || !self.state.rules().automation_is_exact(),
+        };
+        let listeners =
+            self.listeners(self.state.access().namespace_of(&found.spec.queue), |owner, trigger| {
+                matches!(trigger, Trigger::Job { name, succeeded, is_stored, user }
                 if *name == found.spec.name
                     && (!is_stored || is_of_stored)
-                    && user.as_ref().is_none_or(|user| *user == found.user)
+                    && is_trusted(owner, user.as_deref())
                     && succeeded.is_none_or(|wanted| wanted == has_succeeded))
-        });
+            });
         let skipped =
             if has_succeeded && !listeners.is_empty() { self.state.superseded(found) } else { None };
         if let Some((id, number)) = self.state.definitions.run_of(job).cloned() {
@@ -221,9 +230,9 @@ impl Apply<'_> {
         self.trigger(&listeners, Reason::Job, &job.to_string(), Some(job), None, skipped);
     }
 
-    fn listeners(&self, namespace: &str, matches: impl Fn(&Trigger) -> bool) -> Vec<DefinitionId> {
+    fn listeners(&self, namespace: &str, matches: impl Fn(&Owner, &Trigger) -> bool) -> Vec<DefinitionId> {
         let all = self.state.definitions.of_namespace(namespace);
-        all.filter(|(_, head)| head.automation.triggers.iter().any(&matches))
+        all.filter(|(_, head)| head.automation.triggers.iter().any(|trigger| matches(&head.owner, trigger)))
             .map(|(id, _)| id.clone())
             .collect()
     }

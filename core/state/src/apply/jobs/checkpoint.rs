@@ -8,6 +8,7 @@
 use crate::apply::Apply;
 use crate::apply::training::grades::Amendment;
 use muster_model::command::Report;
+use muster_model::compat::version::Rules;
 use muster_model::event::Event;
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::{Attempt, Cause, INTERRUPTED, Outcome, StopReason};
@@ -37,7 +38,13 @@ fn lacking_work_ms(lag_ms: u64, before: Option<&Checkpoint>, attempt: &Attempt, 
 }
 
 /// Completes the run time and the mark of a `new` checkpoint from the save before it.
-fn continue_from_last_save(new: &mut Checkpoint, kept: &[Checkpoint], attempt: &Attempt, now: Tick) {
+fn continue_from_last_save(
+    new: &mut Checkpoint,
+    kept: &[Checkpoint],
+    attempt: &Attempt,
+    now: Tick,
+    rules: Rules,
+) {
     // The attempt may have resumed from an older one than the newest, or from none.
     let before = continued_save(kept, attempt);
     if new.quality() > Quality::OnlyLogs {
@@ -47,7 +54,7 @@ fn continue_from_last_save(new: &mut Checkpoint, kept: &[Checkpoint], attempt: &
     mark.lag_ms = lacking_work_ms(mark.lag_ms, before, attempt, attempt.verdicts.ran_until(now));
     if let Some(before) = before {
         let old = before.protection.mark.bearing;
-        mark.bearing = mark.bearing.after(old);
+        mark.bearing = mark.bearing.after(old, rules);
         // A folder is also committed for new logs, and then stands where it stood.
         if mark.bearing.first.is_none() {
             mark.bearing.newest = old.newest;
@@ -165,7 +172,13 @@ impl Apply<'_> {
         let at = attempt.at;
         let resumed = attempt.progress.resumed;
         let has_unheard_ranks = new.parts.len() < attempt.seats.len();
-        continue_from_last_save(&mut new, self.state.checkpoints(at), attempt, self.stamp.tick);
+        continue_from_last_save(
+            &mut new,
+            self.state.checkpoints(at),
+            attempt,
+            self.stamp.tick,
+            self.state.rules(),
+        );
         let has_deadline = self.state.job(at.job).is_some_and(|job| job.common(at.task).deadline.is_some());
         if has_deadline {
             note_for_deadline(&mut new, self.state.checkpoints(at), attempt, self.stamp.tick);

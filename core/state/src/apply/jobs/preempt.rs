@@ -110,7 +110,12 @@ impl Apply<'_> {
             let Some(job) = self.state.jobs.get(&attempt.at.job) else { continue };
             let is_rival = waits && job.spec.queue == spec.queue && job.spec.priority <= spec.priority;
             let (common, kept) = (job.common(attempt.at.task), self.state.checkpoints(attempt.at));
-            if (is_rival || attempt.at == at) && slicing.may_end(attempt, common, kept, self.stamp.tick) {
+            let may_end = if self.state.rules().setbacks_are_exact() {
+                slicing.may_end(attempt, common, kept, self.stamp.tick)
+            } else {
+                slicing.is_at_save(attempt, common, kept, self.stamp.tick)
+            };
+            if (is_rival || attempt.at == at) && may_end {
                 let reason = if attempt.at == at { StopReason::Move } else { StopReason::Slice };
                 indices += u64::from(self.stop_attempt(*token, reason));
             }

@@ -84,7 +84,7 @@ impl Apply<'_> {
             last_ended: arrival.map(|_| now).or(old.last_ended),
             missed_saves: old.missed_saves,
             saves_on_stop: old.saves_on_stop,
-            has_started_over: old.has_started_over || attempt.verdicts.has_started_over(),
+            has_started_over: attempt.verdicts.loses_work_at_a_stop(),
             ..MoveFacts::default()
         };
         if let Some(arrival) = arrival {

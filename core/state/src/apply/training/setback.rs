@@ -28,20 +28,32 @@ impl State {
         let is_opened = bearing.is_opened || attempt.verdicts.has_opened_save();
         bearing.is_unopened &= !is_opened;
         if self.has_dir(attempt.at) {
-            // Some programs load their save, and count from 0 in a new folder.
+            // Some programs load their save, and count from 0 in a new folder. That is only noted.
             if is_opened {
                 return None;
             }
             // In a folder, only the replacement of a save sets this.
             has_saved |= bearing.is_unopened;
         }
-        let symptom = bearing.symptom(self.resumed_line(attempt), has_saved)?;
+        let symptom = bearing.symptom(self.resumed_line(attempt), has_saved, self.rules())?;
         // A replacement may get its state from its peers, so only its steps show a setback.
         if !matches!(symptom, Symptom::StepsBack { .. }) && self.has_joined_peers(attempt) {
             return None;
         }
         let known = attempt.verdicts.setback.as_deref();
         known.is_none_or(|known| !known.loses_work() && symptom != known.symptom).then_some(symptom)
+    }
+
+    /// The numbers that have gone back in the folder of a program that has read its save, unless they are known.
+    fn new_steps_back(&self, attempt: &Attempt, bearing: &Bearing) -> Option<(u64, u64)> {
+        let verdicts = &attempt.verdicts;
+        let is_known =
+            verdicts.has_started_over() || verdicts.saves.as_ref().is_some_and(|it| it.steps_back.is_some());
+        let is_opened = bearing.is_opened || verdicts.has_opened_save();
+        if is_known || !is_opened || !self.has_dir(attempt.at) || !self.rules().setbacks_are_exact() {
+            return None;
+        }
+        bearing.earlier_name(self.resumed_line(attempt), self.rules())
     }
 
     /// Whether these news of a running attempt would change anything.
@@ -96,6 +108,8 @@ impl Apply<'_> {
             && let Some(symptom) = self.state.new_symptom(attempt, bearing, has_saved)
         {
             self.set_back(token, step, symptom);
+        } else if let Some(numbers) = self.state.new_steps_back(attempt, bearing) {
+            self.change_save_facts(token, |facts| facts.steps_back = Some(numbers));
         }
     }
 
