@@ -1,6 +1,7 @@
 //! Tests of the warnings about hidden failures and ignored settings, and of their opt-ins.
 
 use crate::{Checked, Format, SpecErrors, load, with_params};
+use muster_model::compat::version::{BASELINE, CURRENT};
 use muster_model::jobs::retry::ChargedEnd;
 use serde_json::json;
 
@@ -68,18 +69,26 @@ fn background_work_at_the_end_gets_a_warning() {
 }
 
 #[test]
-fn rule_that_misses_a_failure_gets_a_warning() {
-    for (last, part) in [
-        ("needs: [b], rule: none_failed", "rejection of a"),
-        ("needs: [b, c], rule: one_failed", "`one_failed`"),
-        ("needs: [{task: b, when: failed}]", "`when: failed`"),
-        ("needs: [a, b], rule: none_failed", ""),
-        ("needs: [b, c], rule: none_failed_min_one_success", ""),
+fn strict_is_the_default_except_for_slurm_and_in_the_last_release() {
+    for (head, version, is_strict, has_common_rules) in [
+        ("", CURRENT, true, true),
+        ("strict: false", CURRENT, false, true),
+        ("compat: slurm", CURRENT, false, true),
+        ("compat: slurm\nstrict: true", CURRENT, true, true),
+        ("", BASELINE, false, false),
+        ("strict: true", BASELINE, true, true),
     ] {
-        let first = "a: {run: x}, b: {run: x, needs: [a]}, c: {run: x, needs: [a]}";
-        let text = format!("tasks: {{{first}, d: {{run: x, {last}}}}}");
-        warns(&text, part);
-        warns(&format!("strict: true\n{text}"), "");
+        let text = format!(
+            "{head}\nbudget: {{usd: 5}}\ntasks: {{a: {{approve: {{message: 'Ship {{{{ job.id }}}}?'}}}}}}"
+        );
+        let file = crate::JobFile { version, ..crate::parse(text.as_bytes(), Format::Yaml, "x").unwrap() };
+        let spec = crate::check(&file, None).unwrap().spec;
+        let is_template = crate::late::question(&file, &file.tasks.0[0].1).is_some();
+        assert_eq!(
+            (spec.is_strict(), spec.budget.unwrap().has_cpu_tasks, is_template),
+            (is_strict, has_common_rules, has_common_rules),
+            "{head}, {version}"
+        );
     }
 }
 
@@ -145,9 +154,7 @@ fn failure_that_a_strict_shell_loses_gets_a_warning() {
 fn idle_setting_of_a_gate_or_the_cache_gets_a_warning() {
     warns("tasks: {a: {approve: {}, timeout: 1h}}", "without `run`");
     warns("defaults: {timeout: 1h}\ntasks: {a: {approve: {}}}", "");
-    warns("tasks: {a: {approve: {message: 'Ship {{ job.id }}?'}}}", "not a template");
-    warns("strict: true\ntasks: {a: {approve: {message: 'Ship {{ job.id }}?'}}}", "");
+    warns("tasks: {a: {approve: {message: 'Ship {{ job.id }}?'}}}", "");
     let tasks = "tasks: {a: {run: x}, b: {needs: a, approve: {message: '{{ tasks.a.metrics.f1 }}?'}}}";
     warns(tasks, "");
-    warns(&format!("strict: true\n{tasks}"), "");
 }

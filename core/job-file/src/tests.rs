@@ -57,9 +57,10 @@ tasks:
 
 pub(crate) fn yaml(text: &str) -> Result<JobSpec, SpecErrors> {
     let (file, checked) = load(text.as_bytes(), Format::Yaml, "job.yaml", &[] as &[&str])?;
-    // Each job of any test must also survive both stored formats, unless it has a later field.
+    // Each job of any test must also survive both stored formats. The older one has no strict jobs.
     assert_eq!(SpecBytes::encode(&checked.spec).decode().as_ref(), Ok(&checked.spec));
-    assert_eq!(positional_bytes(&checked.spec).is_some(), file.strict != Some(true), "{text}");
+    let lenient = check(&JobFile { strict: Some(false), ..file }, None).expect(text);
+    assert!(positional_bytes(&lenient.spec).is_some(), "{text}");
     Ok(checked.spec)
 }
 

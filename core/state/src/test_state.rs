@@ -251,12 +251,6 @@ impl TestJob {
         self
     }
 
-    /// Makes the last task a strict one with checkpoints.
-    pub fn saves_strictly(mut self) -> Self {
-        self.last().process.is_strict = true;
-        self.saves_on_signal()
-    }
-
     /// Sets an environment variable of the last task.
     pub fn variable(mut self, name: &str, value: &str) -> Self {
         self.last().env.insert(name.to_owned(), value.to_owned());

@@ -39,8 +39,15 @@ impl Service {
         let request = request.ok_or_else(|| ApiError::BadRequest("a plan needs a request".to_owned()))?;
         self.forward.catch_up().await?;
         let (job, turn) = Turn::of_file(job, format, params.values().map(String::len).sum()).await?;
-        let check =
-            self.checker(job, format, params, Some(BlobId([0; 32])), (self.run_facts(&request), true), false);
+        let check = self.checker(
+            &request,
+            job,
+            format,
+            params,
+            Some(BlobId([0; 32])),
+            (self.run_facts(&request), true),
+            false,
+        );
         let (Checked { mut spec, .. }, of_batch) = self.resolve_job(turn.during(check), &request).await?;
         self.check_placing(&spec).await?;
         self.forward.read(|state| check_queue(state, &spec.queue))?;

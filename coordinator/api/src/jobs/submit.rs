@@ -16,6 +16,7 @@ use muster_model::artifacts::shipped_code::GitCommit;
 use muster_model::automation::definition::{DefinitionFault, DefinitionId, FiringStep};
 use muster_model::automation::run_facts::RunFacts;
 use muster_model::command::{Command, Request};
+use muster_model::compat::version::BASELINE;
 use muster_model::ids::{JobId, WorkerId};
 use muster_model::jobs::job_spec::DEFAULT_PRIORITY;
 use muster_model::jobs::job_spec::JobSpec;
@@ -168,7 +169,7 @@ impl Service {
         let now = of.as_ref().is_none_or(|of| of.is_now).then(|| run.clone());
         let (job, turn) = Turn::of_file(job, format, params.values().map(String::len).sum()).await?;
         let like = like.map(|name| (name, job.clone()));
-        let check = self.checker(job, format, params, workdir, (run, of.is_some()), like.is_some());
+        let check = self.checker(&request, job, format, params, workdir, (run, of.is_some()), like.is_some());
         let (Checked { mut spec, warnings: file_warnings }, of_batch) =
             self.resolve_job(turn.during(check), &request).await?;
         if let Some(of) = &of {
@@ -331,6 +332,7 @@ impl Service {
     /// The check of a job file, for a blocking thread. Only a definition or a plan `may_be_automatic`.
     pub(crate) fn checker(
         &self,
+        request: &Request,
         job: Vec<u8>,
         format: Format,
         params: BTreeMap<String, String>,
@@ -339,6 +341,10 @@ impl Service {
         borrows_inputs: bool,
     ) -> impl FnOnce() -> Result<Checked, ApiError> + Send + use<> {
         let forward = self.forward.clone();
+        let was_lenient = forward.read(|state| match state.answer_to(request) {
+            Some(Reply::Submitted { job, .. }) => state.job(*job).is_some_and(|job| !job.spec.is_strict()),
+            _ => false,
+        });
         move || -> Result<Checked, ApiError> {
             let mut file = parse(&job, format, "job").map_err(ApiError::Spec)?;
             file.run_facts = run;
@@ -353,6 +359,10 @@ impl Service {
                 let queue = file.queue.as_deref().unwrap_or("default");
                 file.strict =
                     forward.read(|state| state.queue_settings().specs().inherited(queue, |it| it.strict));
+            }
+            // A request from before the upgrade is still the same job.
+            if was_lenient && file.is_strict() {
+                file.version = BASELINE;
             }
             let has_priority = file.priority.is_some();
             if workdir.is_none() && file.workdir_path().is_some() {

@@ -1,8 +1,10 @@
 //! Tests of the questions to servers.
 
 use crate::test_state::{TestJob, TestState, at, whole};
+use muster_model::artifacts::outside::REFUSED;
 use muster_model::command::{Command, Placement};
 use muster_model::ids::{IndexRef, Token, WorkerId};
+use muster_model::jobs::after::Condition;
 use muster_model::jobs::attempt::{Cause, Outcome};
 use muster_model::jobs::cause_kind::{CauseKind, Unstarted};
 use muster_model::jobs::job::IndexState;
@@ -73,6 +75,29 @@ fn server_question_gives_up_after_six_hours_and_at_a_refusal() {
     let refusal = Unstarted { is_final: true, ..CauseKind::Input.because("404") };
     ask_when_due(&mut test, index, Outcome::Launch(refusal));
     assert_eq!(test.job_state(index.job.0), "failed");
+}
+
+#[test]
+fn refused_input_of_a_later_task_holds_the_job_until_a_worker_has_decided() {
+    use IndexState::{Cancelled, Failed, Pending, Skipped};
+    let refusal = Outcome::Launch(Unstarted { is_final: true, ..CauseKind::Input.because("404") });
+    for (outcome, expected) in [(ANSWERED, [Pending; 3]), (refusal, [Cancelled, Failed, Skipped])] {
+        let mut test = TestState::with_worker(0);
+        let tasks = TestJob::new()
+            .task(&[])
+            .task(&[0])
+            .input("hf://a/b", REFUSED)
+            .task(&[1])
+            .input("hf://a/b", REFUSED);
+        let job = test.submit(&tasks.after(vec![vec![Condition::Delay(0)]]));
+        assert_eq!((is_offered(&test), test.state.full_delta().questions.len()), (false, 1));
+
+        let is_answer = outcome == ANSWERED;
+        ask_when_due(&mut test, at(job, 1, 0), outcome);
+
+        assert_eq!([0, 1, 2].map(|no| test.index_state(at(job, no, 0))), expected);
+        assert_eq!((is_offered(&test), test.job_state(job) == "failed"), (is_answer, !is_answer));
+    }
 }
 
 #[test]

@@ -172,9 +172,9 @@ fn storing_attempt_that_was_stopped_keeps_its_cause() {
 }
 
 #[test]
-fn cancel_of_a_strict_task_waits_for_its_last_checkpoint() {
+fn cancel_waits_for_the_last_checkpoint() {
     let mut test = TestState::with_worker(0);
-    let job = test.submit(&TestJob::new().task(&[]).saves_strictly());
+    let job = test.submit(&TestJob::new().task(&[]).saves_on_signal());
     let index = at(job, 0, 0);
     let token = test.place(index, &[]).expect("placed");
     let request = test.request();
@@ -188,7 +188,7 @@ fn cancel_of_a_strict_task_waits_for_its_last_checkpoint() {
 fn cancel_and_rerun_keep_the_cause_of_an_eviction() {
     for is_storing in [false, true] {
         let mut test = TestState::with_worker(0);
-        let job = test.submit(&TestJob::new().task(&[]).saves_strictly());
+        let job = test.submit(&TestJob::new().task(&[]).saves_on_signal());
         let index = at(job, 0, 0);
         let token = test.place(index, &[]).expect("placed");
         test.apply(Command::Stop { tokens: vec![Token(token)], reason: StopReason::Notice });

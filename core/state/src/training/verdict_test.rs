@@ -3,6 +3,7 @@
 use crate::History;
 use crate::test_state::{TestJob, TestState, at};
 use muster_model::command::{Command, Placement, Report, ReportKind};
+use muster_model::compat::version::{BASELINE, CURRENT, ClusterVersion};
 use muster_model::ids::{IndexRef, JobId, Token, WorkerId};
 use muster_model::jobs::attempt::{Cause, Outcome, StopReason};
 use muster_model::jobs::cause_kind::CauseKind;
@@ -26,14 +27,18 @@ fn trainer() -> IndexRef {
 }
 
 /// A server with these attempts, and a trainer with one, with which the group ends.
-fn pair(attempts: u32, is_strict: bool) -> TestJob {
-    let strict = |job: TestJob| if is_strict { job.saves_strictly() } else { job };
-    let job = strict(TestJob::new().task(&[]).retry(attempts, 0));
-    strict(job.task(&[])).group(&[0, 1], Some(1), &[])
+fn pair(attempts: u32) -> TestJob {
+    TestJob::new().task(&[]).retry(attempts, 0).task(&[]).group(&[0, 1], Some(1), &[])
 }
 
 fn placed(job: &TestJob) -> TestState {
-    let mut test = TestState::with_worker(0);
+    placed_in(CURRENT, job)
+}
+
+fn placed_in(version: ClusterVersion, job: &TestJob) -> TestState {
+    let mut test = TestState::new();
+    test.apply(Command::Bootstrap { version });
+    test.register("w1", 0, "a", &[]);
     test.submit(job);
     let placements = [server(), trainer()].map(|at| Placement::single(at, Seat::whole(WorkerId(1), &[])));
     test.apply(Command::ApplyPlan { placements: placements.to_vec() });
@@ -41,7 +46,10 @@ fn placed(job: &TestJob) -> TestState {
 }
 
 fn running(job: &TestJob) -> TestState {
-    let mut test = placed(job);
+    started(placed(job))
+}
+
+fn started(mut test: TestState) -> TestState {
     for at in [server(), trainer()] {
         let token = token_of(&test, at);
         test.start(1, token.0, at);
@@ -77,7 +85,7 @@ fn warnings(test: &TestState) -> Vec<CauseKind> {
 
 #[test]
 fn group_charges_the_stopped_task_whose_error_came_first() {
-    let mut test = running(&pair(3, false));
+    let mut test = running(&pair(3));
     let victim = end(&mut test, trainer(), Outcome::Exit(1), LostPeer, 0);
     let culprit = end(&mut test, server(), STOPPED, ErrorThenStopped, 300);
     assert_eq!(culprit.cause, Cause::Exit(1));
@@ -88,7 +96,7 @@ fn group_charges_the_stopped_task_whose_error_came_first() {
 
 #[test]
 fn group_does_not_charge_a_handled_error() {
-    let mut test = running(&pair(3, false));
+    let mut test = running(&pair(3));
     end(&mut test, trainer(), Outcome::Exit(1), LostPeer, 0);
     let stopped = end(&mut test, server(), STOPPED, ErrorThenStopped, 50_000);
     assert_eq!(stopped.cause, Cause::Evicted(StopReason::Group));
@@ -151,13 +159,13 @@ fn group_crash_of_a_server_excuses_its_replaced_client() {
 #[test]
 fn group_success_after_a_lost_worker_is_that_loss_or_a_warning() {
     // The loss is noticed this long after the exit.
-    for (is_strict, late_ms, expected, is_warned) in [
-        (true, 0, [Pending; 2], false),
-        (false, 0, [Succeeded; 2], true),
-        (true, 9_000, [Succeeded; 2], true),
-        (true, 30_000, [Succeeded; 2], false),
+    for (version, late_ms, expected, is_warned) in [
+        (CURRENT, 0, [Pending; 2], false),
+        (BASELINE, 0, [Succeeded; 2], true),
+        (CURRENT, 9_000, [Succeeded; 2], true),
+        (CURRENT, 30_000, [Succeeded; 2], false),
     ] {
-        let mut test = running(&pair(1, is_strict));
+        let mut test = started(placed_in(version, &pair(1)));
         let token = token_of(&test, server());
         test.end(token.0, server(), Outcome::Fenced);
         end(&mut test, trainer(), Outcome::Exit(0), Left, late_ms);
@@ -170,7 +178,7 @@ fn group_success_after_a_lost_worker_is_that_loss_or_a_warning() {
 fn group_restart_after_crashes_alone_uses_one_retry() {
     let kinds = [Error, LostPeer, Exited, Killed];
     for (first, second) in kinds.into_iter().flat_map(|first| kinds.map(|second| (first, second))) {
-        let mut test = running(&pair(3, false));
+        let mut test = running(&pair(3));
         end(&mut test, server(), Outcome::Exit(1), first, 0);
         end(&mut test, trainer(), Outcome::Exit(1), second, 500);
         assert_eq!(charged(&test).iter().sum::<u32>(), 1, "{first:?}, {second:?}");
@@ -179,21 +187,21 @@ fn group_restart_after_crashes_alone_uses_one_retry() {
 
 #[test]
 fn group_success_after_a_crash_is_that_crash_or_a_warning() {
-    for (attempts, is_strict, error, age_ms, expected, is_warned) in [
-        (3, true, UncaughtThenStopped, 1_500, [Pending; 2], false),
-        (3, true, UncaughtThenStopped, 4_500, [Pending; 2], false),
-        (1, true, UncaughtThenStopped, 1_500, [Failed, Cancelled], false),
-        (3, false, UncaughtThenStopped, 1_500, [Succeeded; 2], true),
+    for (attempts, version, error, age_ms, expected, is_warned) in [
+        (3, CURRENT, UncaughtThenStopped, 1_500, [Pending; 2], false),
+        (3, CURRENT, UncaughtThenStopped, 4_500, [Pending; 2], false),
+        (1, CURRENT, UncaughtThenStopped, 1_500, [Failed, Cancelled], false),
+        (3, BASELINE, UncaughtThenStopped, 1_500, [Succeeded; 2], true),
         // The error may have been handled.
-        (3, true, UncaughtThenStopped, 50_000, [Succeeded; 2], true),
-        (3, true, ErrorThenStopped, 1_500, [Succeeded; 2], true),
+        (3, CURRENT, UncaughtThenStopped, 50_000, [Succeeded; 2], true),
+        (3, CURRENT, ErrorThenStopped, 1_500, [Succeeded; 2], true),
         // It was handled, and it came after the exit.
-        (3, true, ErrorThenStopped, 4_500, [Succeeded; 2], false),
-        (3, true, UncaughtThenStopped, 200, [Succeeded; 2], false),
+        (3, CURRENT, ErrorThenStopped, 4_500, [Succeeded; 2], false),
+        (3, CURRENT, UncaughtThenStopped, 200, [Succeeded; 2], false),
         // The order of the kill and the exit is not known.
-        (3, true, Killed, 450, [Succeeded; 2], true),
+        (3, CURRENT, Killed, 450, [Succeeded; 2], true),
     ] {
-        let mut test = running(&pair(attempts, is_strict));
+        let mut test = started(placed_in(version, &pair(attempts)));
         end(&mut test, trainer(), Outcome::Exit(0), Left, 500);
         end(&mut test, server(), STOPPED, error, age_ms);
         assert_eq!(states(&test), expected, "{error:?}, {age_ms}");
@@ -204,7 +212,7 @@ fn group_success_after_a_crash_is_that_crash_or_a_warning() {
 #[test]
 fn group_success_is_compared_by_its_exit_and_not_by_its_report() {
     for (exit_age_ms, expected) in [(0, [Pending; 2]), (30_000, [Succeeded; 2])] {
-        let mut test = running(&pair(3, true));
+        let mut test = running(&pair(3));
         end(&mut test, server(), Outcome::Exit(1), Error, 1_000);
         end(&mut test, trainer(), Outcome::Exit(0), Left, exit_age_ms);
         assert_eq!(states(&test), expected);

@@ -11,6 +11,7 @@ const SOON: Duration = Duration::from_secs(60);
 struct Rig {
     cluster: Cluster,
     server: Child,
+    url: String,
 }
 
 impl Rig {
@@ -29,7 +30,7 @@ impl Rig {
             cluster.add_worker_with(name, &["--cpus", "2", "--notice-sources", ""], &env);
             cluster.wait_workers(before + 1);
         }
-        Self { cluster, server }
+        Self { cluster, server, url: url.trim().to_owned() }
     }
 
     fn write(&self, name: &str, text: &str) {
@@ -92,10 +93,28 @@ fn input_from_a_gated_model_shows_progress_and_needs_the_token_of_the_task() {
     assert_eq!(rig.run("--env HF_TOKEN=good --input d=hf://org/model@main#exclude=*.bin").ok(), "text\n");
     assert_eq!(rig.downloads(), "b.json ");
 
-    let refused = rig.run("--strict --input d=hf://org/model");
+    let refused = rig.run("--input d=hf://org/model");
     assert!(refused.code != Some(0) && refused.stderr.contains("HF_TOKEN"), "{refused:?}");
     let job = rig.run("--detach --input d=hf://org/model#include=*.json").ok();
     rig.wait_for(&["show", job.trim(), "--output", "json"], "gated or private");
+}
+
+#[test]
+fn input_that_the_coordinator_cannot_read_is_left_to_a_worker_before_any_task_starts() {
+    let mut rig = Rig::start(&["w1"]);
+    rig.write("files/a", "text\n");
+    let text =
+        "tasks: {train: {run: 'true'}, test: {needs: [train], run: 'true', inputs: {d: 'hf://org/model'}}}";
+    let doc = rig.cluster.finished(rig.cluster.submit(&rig.cluster.file("job.yaml", text)), SOON);
+    assert!(doc["state"] == "failed" && doc["started"].is_null(), "{doc:#}");
+    assert!(doc["tasks"][1]["reason"].to_string().contains("gated or private"), "{doc:#}");
+
+    // The hub of this member has no such model.
+    rig.cluster.kill_member(0);
+    rig.cluster.restart_member_with(0, &[("HF_ENDPOINT", &format!("{}/absent", rig.url))]);
+    let ran = rig.run("--env HF_TOKEN=good --input d=hf://org/model");
+    assert!(ran.stderr.contains("a worker tries it before any task starts"), "{ran:?}");
+    assert_eq!(ran.ok(), "text\n");
 }
 
 #[test]

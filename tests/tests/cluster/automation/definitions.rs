@@ -217,7 +217,7 @@ fn put_strict(cluster: &Cluster, name: &str, text: &str) {
 }
 
 #[test]
-fn latest_outlasts_a_backfill_and_a_strict_rerun_refuses_old_inputs() {
+fn latest_outlasts_a_backfill_and_a_rerun_refuses_old_inputs() {
     let cluster = Cluster::start(1, 1, &WORKER);
     let run = |line: &str| cluster.cli.run(&line.split(' ').collect::<Vec<_>>());
     let daily = "tasks: {t: {run: 'echo {{ run.date }} > $MUSTER_OUTPUT_DIR/o', outputs: {o: {path: o, publish: sales}}}}";
@@ -236,6 +236,8 @@ fn latest_outlasts_a_backfill_and_a_strict_rerun_refuses_old_inputs() {
     let _ = run("submit @daily --date 2025-06-21 --wait").ok();
     let refused = run("rerun 2 --from t");
     assert!(refused.code != Some(0) && refused.stderr.contains("inputs are outdated"), "{refused:?}");
+    let again = run("rerun 2 --from t --old-inputs --wait").ok();
+    assert_eq!(run(&format!("logs {}", again.trim())).ok().trim(), "2025-06-20");
 }
 
 #[test]

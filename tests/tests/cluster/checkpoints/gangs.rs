@@ -135,19 +135,17 @@ fn cancel_without_a_store_keeps_the_last_save() {
     );
     let line = ["--checkpoint", "*.pt", "--", "sh", "-c", &run];
     let _ = cluster.cli.run(&[&["run", "-d"][..], &line[..], &["1"][..]].concat()).ok();
-    let _ = cluster.cli.run(&[&["run", "-d", "--strict"][..], &line[..], &["2"][..]].concat()).ok();
+    let _ = cluster.cli.run(&[&["run", "-d", "--strict=false"][..], &line[..], &["2"][..]].concat()).ok();
     until("both traps", SOON, || {
         (path("up1").exists() && path("up2").exists()).then_some(()).ok_or_else(String::new)
     });
     std::fs::rename(path("store"), path("away")).unwrap();
     muster(&cluster, "cancel 1 2");
+    prints(&cluster, "show 1 --output json", "\"storing\"");
     prints(&cluster, "show 2 --output json", "\"storing\"");
-    assert_eq!(cluster.finished(1, SOON)["state"], "cancelled");
     muster_tests::cluster::bring_store_back(&path("away"), &path("store"));
+    prints(&cluster, "checkpoint list 1", "#1");
     prints(&cluster, "checkpoint list 2", "#1");
-    prints(&cluster, "show 1 --full", "kept/1.main-1");
-    muster(&cluster, &format!("cp 1: {}", path("got").display()));
-    assert!(path("got/checkpoints/step-1.pt").exists());
 }
 
 /// Each rank saves a shard, and rank 0 a common file too. The second attempt commits what it has got.

@@ -13,26 +13,32 @@ fn states(doc: &Value) -> Vec<&str> {
 }
 
 #[test]
-fn strict_queue_counts_a_skip_after_a_failure_as_failed() {
+fn jobs_are_strict_unless_they_or_their_queue_say_otherwise() {
     let cluster = start();
-    assert_eq!(cluster.cli.run(&["run", "--strict", "--", "sh", "-c", "false | cat"]).code, Some(1));
-    let _ = cluster.cli.run(&["queue", "set", "default", "--strict"]).ok();
+    let crash = |options: &[&str]| {
+        cluster.cli.run(&[&["run"], options, &["--", "sh", "-c", "false | cat"]].concat()).code
+    };
+    assert_eq!([crash(&[]), crash(&["--strict=false"])], [Some(1), Some(0)]);
+    let _ = cluster.cli.run(&["queue", "set", "default", "--strict", "off"]).ok();
+    assert_eq!([crash(&[]), crash(&["--strict"])], [Some(0), Some(1)]);
+}
+
+#[test]
+fn skip_after_a_failure_counts_as_failed() {
+    let cluster = start();
     let tasks = "tasks:
   fetch: {run: exit 3}
   clean: {needs: [fetch], run: 'true'}
   stage: {needs: [clean], run: 'true'}
   publish: {needs: [stage], rule: none_failed, run: 'true'}
-  alarm: {needs: [{task: stage, when: failed}], run: 'true'}";
-    for (head, ends) in [("", ["skipped", "succeeded"]), ("strict: false\n", ["succeeded", "skipped"])] {
-        let ran = cluster.cli.run(&["submit", &cluster.file("j.yaml", &format!("{head}{tasks}"))]);
-        assert_eq!(ran.stderr.contains("`none_failed` does not see"), !head.is_empty(), "{ran:?}");
-        let doc = cluster.finished(ran.ok().trim().parse().unwrap(), SOON);
-        assert_eq!(states(&doc)[3..], ends, "{doc:#}");
+  alarm: {needs: [stage], rule: one_failed, run: 'true'}";
+    for head in ["", "strict: false\n"] {
+        let job = cluster.submit(&cluster.file("j.yaml", &format!("{head}{tasks}")));
+        let doc = cluster.finished(job, SOON);
+        assert_eq!(states(&doc)[3..], ["skipped", "succeeded"], "{doc:#}");
         assert_eq!(doc["tasks"][2]["failed_upstream"], "fetch");
+        assert_eq!(cluster.cli.run(&["wait", &format!("{job}.publish")]).code, Some(3));
     }
-    let speeds = cluster.file("s.yaml", "tasks: {t: {run: 'true', gpu_speeds: {H100: 2}}}");
-    let refused = cluster.cli.run(&["submit", &speeds]);
-    assert!(refused.code != Some(0) && refused.stderr.contains("no time slices"), "{refused:?}");
 }
 
 #[test]

@@ -16,7 +16,9 @@ fn cached_tasks_of_0_6_are_reused() {
     let mut differences = Vec::new();
     for (name, reused) in recorded["reused"].as_object().unwrap() {
         let file = all.copy.path(&format!("jobs/{name}.yaml"));
-        let job = all.copy.cli.run(&["submit", &file]).ok();
+        // That release had the other default.
+        let is_strict = std::fs::read_to_string(&file).unwrap().contains("strict: true");
+        let job = all.copy.cli.run(&["submit", &file, &format!("--strict={is_strict}")]).ok();
         let doc = until(&format!("the success of {name}"), WITHIN, || {
             let doc = all.copy.cli.json(&["show", job.trim()])?;
             if doc["state"] == "succeeded" { Ok(doc) } else { Err(doc.to_string() + &all.copy.logs()) }

@@ -13,7 +13,11 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 /// Jobs that each member must accept and apply alike, with the state in which they end.
-const VARIED_JOBS: [(&str, &str); 4] = [
+const VARIED_JOBS: [(&str, &str); 5] = [
+    (
+        "tasks: {t: {run: 'exit 3'}, u: {needs: [t], run: 'true'}, v: {needs: [u], rule: none_failed, run: 'true'}}",
+        "failed",
+    ),
     ("strict: true\ntasks: {t: {run: 'false; true'}, skipped: {needs: [t], run: 'true'}}", "failed"),
     ("tasks: {t: {run: 'exit 3', retry: {attempts: 2, backoff: {initial: 100ms}}}}", "failed"),
     ("tasks: {t: {run: 'true', checkpoint: {dir: out}}}", "succeeded"),

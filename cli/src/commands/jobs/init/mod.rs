@@ -118,7 +118,6 @@ fn draft(dir: &Path) -> Draft {
         "\
 # `muster validate FILE` checks this file, and `muster submit FILE` runs it.
 name: {name}
-# Mistakes fail the job instead of giving warnings.
 # This folder is copied to the worker, without the files that git ignores.
 # A pattern with `!` ships such a file, as in \"!/data/input.txt\".
 {git}workdir: {{path: ., gitignore: true, ignore: [{ignore}]}}

@@ -163,6 +163,7 @@ struct Explained {
 
 /// The query of a rerun.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 struct Repeated {
     /// Read the inputs of the submission, although their names have newer versions.
     #[serde(default)]
