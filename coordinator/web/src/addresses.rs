@@ -4,6 +4,7 @@ use crate::visit::{Fields, link};
 use crate::words::{AttemptId, segment};
 use muster_documents::{ActionTarget, AttemptDoc};
 use muster_http::rest::Problem;
+use muster_model::training::checkpoint_name::SavePick;
 
 /// A job, or a part of it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -121,9 +122,25 @@ impl Subject {
         self.below_job("download", ("output", name))
     }
 
-    /// The download of a checkpoint. Without a step, it is the one that a resume prefers.
-    pub fn checkpoint(&self, step: Option<u64>) -> String {
-        self.below_job("checkpoint", ("step", &step.map(|step| step.to_string()).unwrap_or_default()))
+    /// The download of the checkpoint that a resume prefers.
+    pub fn checkpoint(&self) -> String {
+        self.below_job("checkpoint", ("step", ""))
+    }
+
+    /// The download of one save of a step.
+    pub fn save(&self, step: u64, pick: SavePick) -> String {
+        let (index, step) = (text(self.index), step.to_string());
+        let (saver, revision) = (pick.attempt.to_string(), text(pick.revision));
+        link(
+            &format!("jobs/{}/checkpoint", self.job),
+            &[
+                ("task", &self.task),
+                ("index", &index),
+                ("step", &step),
+                ("saved_by", &saver),
+                ("revision", &revision),
+            ],
+        )
     }
 }
 
@@ -146,7 +163,10 @@ mod tests {
         assert_eq!([attempt.id(), attempt.index_id()], ["42.fit[7]#2", "42.fit[7]"]);
         assert_eq!(attempt.stacks(), "jobs/42/stacks?task=fit&index=7&attempt=2");
         assert_eq!(attempt.output(Some(1), ""), "jobs/42/tasks/fit?index=7&attempt=2&rank=1#output");
-        assert_eq!(attempt.checkpoint(Some(30)), "jobs/42/checkpoint?task=fit&index=7&step=30");
+        assert_eq!(
+            attempt.save(30, SavePick { attempt: 3, revision: None }),
+            "jobs/42/checkpoint?task=fit&index=7&step=30&saved_by=3"
+        );
         let job = Subject::parse("42").expect("an ID");
         assert_eq!(
             [job.id(), job.outputs(""), job.output(None, "")],

@@ -91,6 +91,12 @@ inputs! {
     pub struct CheckpointStep {
         /// Its step.
         pub step: Option<u64>,
+        /// Its `attempt`, if several checkpoints have that step.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub attempt: Option<u32>,
+        /// Its `revision`, if several have that step and that attempt.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub revision: Option<u32>,
     }
 
     /// The query of a list of checkpoints.

@@ -73,7 +73,7 @@ fn has_name(tree: &Tree, name: &str) -> bool {
 pub(super) async fn checkpoint_step(client: &mut Client, id: &str) -> Option<String> {
     let request = GetRequest { id: id.to_owned() };
     let listed = client.document::<CheckpointsDoc>(async |api| api.list_checkpoints(request.clone()).await);
-    let last = listed.await.ok()?.1.checkpoints.pop()?;
+    let last = listed.await.ok()?.1.checkpoints.into_iter().rfind(|it| it.inherited_from.is_none())?;
     let index = last.index.map(|index| format!("[{index}]")).unwrap_or_default();
     let id = quoted(&format!("{}.{}{index}", last.job, last.task));
     Some(format!("`muster checkpoint get {id}` fetches the files of its last checkpoint"))

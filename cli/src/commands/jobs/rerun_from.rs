@@ -25,9 +25,10 @@ pub struct Changes {
     /// Run this task again, and all that depend on it. Can be repeated.
     #[arg(long, value_name = "TASK")]
     from: Vec<String>,
-    /// Continue from the kept checkpoint of this step. If several tasks have one, --from selects them.
-    #[arg(long, value_name = "N")]
-    from_step: Option<u64>,
+    /// Continue from the kept checkpoint of this step, or with this name, e.g. 42.train#3@500. If several
+    /// tasks have the step, --from selects them.
+    #[arg(long, value_name = "STEP")]
+    from_step: Option<String>,
     /// Set a parameter. The tasks that use it run again.
     #[arg(long = "param", value_name = "K=V")]
     params: Vec<String>,
@@ -59,6 +60,14 @@ impl Changes {
             let hint = format!("write `muster rerun {} --from {task}`", target.job);
             return Err(Failure::usage("a rerun with changes takes a job, not a task").hint(hint));
         }
+        let (from_step, from_checkpoint) = match self.from_step.as_deref() {
+            None => (None, None),
+            Some(text) if text.contains('@') => {
+                let name = super::checkpoint::name::resolve(&mut client, text).await?;
+                (name.step, Some(name.to_string()))
+            }
+            Some(text) => (Some(step_of(text)?), None),
+        };
         let given = args.request_id.as_deref();
         let mut workdir = Vec::new();
         let mut commit = None;
@@ -81,7 +90,8 @@ impl Changes {
             memory: self.memory,
             workdir: workdir.into(),
             no_cache: self.no_cache,
-            from_step: self.from_step,
+            from_step,
+            from_checkpoint,
             commit,
             old_inputs: args.old_inputs,
         };
@@ -91,6 +101,13 @@ impl Changes {
         lines(&doc).iter().for_each(|line| output::talk(line));
         Ok(doc.job)
     }
+}
+
+fn step_of(text: &str) -> Result<u64, Failure> {
+    text.parse().map_err(|_| {
+        Failure::usage(format!("--from-step: {text:?} is no step"))
+            .hint("write a number, or a name from `muster checkpoint list`")
+    })
 }
 
 fn affected_line(task: &AffectedDoc) -> String {

@@ -1,17 +1,19 @@
 //! Finds the checkpoints that a submission names: its start (`from_checkpoint`) and its inputs. `apply` then keeps
 //! them for the job.
 
+use crate::jobs::checkpoints::check_pick;
 use crate::service::Service;
 use muster_model::artifacts::artifact_fault::ArtifactFault;
 use muster_model::command::{Request, Target};
 use muster_model::ids::{IndexRef, JobId, TaskNo};
 use muster_model::jobs::checkpoint::Checkpoint;
-use muster_model::jobs::job_spec::{JobSpec, TaskSpec};
+use muster_model::jobs::job_spec::{CheckpointSpec, JobSpec, TaskSpec};
 use muster_model::reply::Reply;
-use muster_model::stored::constraints::{WORKER_0_6, add_if_missing};
-use muster_model::training::checkpoint_name::{CheckpointInput, CheckpointName};
+use muster_model::stored::constraints::{WORKER_0_4, WORKER_0_6, add_if_missing};
+use muster_model::training::checkpoint_name::{CheckpointInput, CheckpointName, SavePick};
 use muster_model::training::guard::Continued;
-use muster_model::training::lineage::{Quality, at_step, saves};
+use muster_model::training::lineage::{Quality, needed_pick, pick_of, saves};
+use muster_model::values::plain_text::is_template;
 use muster_node::error::ApiError;
 use muster_security::access::call;
 use muster_state::{Job, State};
@@ -24,6 +26,7 @@ const STEPS_MAX: usize = 30;
 struct NamedSaves<'a> {
     job: &'a Job,
     step: u64,
+    pick: Option<SavePick>,
     indices: Vec<IndexRef>,
     warnings: Vec<String>,
 }
@@ -39,8 +42,18 @@ impl Service {
         self.forward.read(|state| {
             let named = NamedSaves::find(state, &target, name)?;
             let at = named.only_index(name)?;
+            let origin = state.named_checkpoint(at, named.step, named.pick).and_then(|it| it.origin);
+            if let Some(origin) = origin.filter(|_| name.step.is_none()) {
+                let message =
+                    format!("{} has no checkpoint of its own, only that of job {origin}", name.target());
+                let hint = format!("for that one, write {}", named.name_of(at).url());
+                return Err(ArtifactFault::unknown(message, hint).into());
+            }
             named.warnings.iter().cloned().for_each(call::warn);
-            Ok((named.name_of(at).url(), CheckpointInput { at, step: named.step, files: None }))
+            Ok((
+                named.name_of(at).url(),
+                CheckpointInput { at, step: named.step, files: None, pick: named.pick },
+            ))
         })
     }
 
@@ -49,24 +62,35 @@ impl Service {
         let Some(written) = &spec.from_checkpoint else { return Ok(()) };
         let mut name = CheckpointName::parse(written)?;
         self.forward.catch_up().await?;
-        name.step = name.step.or_else(|| self.forward.read(|state| earlier_step(state, request)));
+        if name.step.is_none()
+            && let Some(earlier) = self.forward.read(|state| earlier_name(state, request))
+        {
+            name = earlier;
+        }
         let namespace = self.forward.read(|state| state.access().namespace_of(&spec.queue).to_owned());
         let target = self.readable_target(&namespace, &name).await?;
         self.forward.read(|state| {
             let named = NamedSaves::find(state, &target, &name)?;
             let starts = named.starts_in(spec, &target)?;
-            let unused = starts.keys().filter_map(|no| unused_start(spec, &spec.tasks[no.0 as usize]));
+            let dirs = named.inherited_dirs(spec, &starts)?;
+            let without_dir = starts.keys().filter(|no| !dirs.contains_key(*no));
+            let unused = without_dir.filter_map(|no| unused_start(spec, &spec.tasks[no.0 as usize]));
             let lacking =
                 starts.iter().filter_map(|(no, from)| named.lacking(&spec.tasks[no.0 as usize], from));
             unused.chain(lacking).chain(named.warnings.iter().cloned()).for_each(call::warn);
             spec.edit_tasks(
-                |no| starts.get(&no).copied(),
-                |from, common| {
+                |no| Some((*starts.get(&no)?, dirs.get(&no).copied())),
+                |(from, dir), common| {
+                    if let Some(dir) = dir {
+                        common.checkpoint.get_or_insert_default().dir = Some((*dir).into());
+                        add_if_missing(common, WORKER_0_4);
+                    }
                     common.process.continues = Some(*from);
                     add_if_missing(common, WORKER_0_6);
                 },
             );
-            spec.from_checkpoint = Some(CheckpointName { step: Some(named.step), ..name }.to_string());
+            spec.from_checkpoint =
+                Some(CheckpointName { step: Some(named.step), pick: named.pick, ..name }.to_string());
             Ok(())
         })
     }
@@ -89,9 +113,9 @@ impl Service {
     }
 }
 
-fn earlier_step(state: &State, request: &Request) -> Option<u64> {
+fn earlier_name(state: &State, request: &Request) -> Option<CheckpointName> {
     let Reply::Submitted { job, .. } = state.answer_to(request)? else { return None };
-    CheckpointName::parse(state.job(*job)?.spec.from_checkpoint.as_deref()?).ok()?.step
+    CheckpointName::parse(state.job(*job)?.spec.from_checkpoint.as_deref()?).ok()
 }
 
 /// The warning for a task that would probably ignore its start.
@@ -122,10 +146,45 @@ fn not_kept(state: &State, indices: &BTreeSet<IndexRef>, name: &CheckpointName) 
     let shown: Vec<String> = steps.iter().take(STEPS_MAX).map(u64::to_string).collect();
     let message = match name.step {
         _ if steps.is_empty() => format!("{target} has no checkpoint in the store"),
+        Some(step) if steps.contains(&step) && name.pick.is_some() => {
+            format!("checkpoint {name} is not kept")
+        }
         Some(step) => format!("{target} has no checkpoint of step {step}; kept steps: {}", shown.join(", ")),
         None => format!("the tasks or indices of {target} have no step in common"),
     };
     ArtifactFault::unknown(message, format!("`muster checkpoint list '{target}'` lists those that are kept"))
+}
+
+/// What a job stores beside the step, so that the name means the same save in `apply` and in a rerun.
+fn pick_for(
+    state: &State,
+    indices: &BTreeSet<IndexRef>,
+    name: &CheckpointName,
+    step: u64,
+) -> Result<Option<SavePick>, ArtifactFault> {
+    if name.pick.is_some() || !state.rules().names_are_stable() {
+        return Ok(name.pick);
+    }
+    for at in indices {
+        let (kept, of_step) = (state.checkpoints(*at), state.named_checkpoint(*at, step, None));
+        // The newest save does not have the name of its step if an earlier one is pinned.
+        let newest = saves(kept).rfind(|it| it.step == step && name.step.is_none());
+        let Some(meant) = newest.or(of_step) else { continue };
+        if indices.len() == 1 {
+            return Ok(needed_pick(kept, meant));
+        }
+        if of_step.is_some_and(|pinned| pinned.attempt != meant.attempt) {
+            let pick = Some(pick_of(kept, meant));
+            let (newest, pinned) = (
+                CheckpointName { step: Some(step), pick, ..name.clone() },
+                format!("{}@{step}", name.target()),
+            );
+            let message =
+                format!("{} has saved its newest step twice, and the earlier save is pinned", name.target());
+            return Err(ArtifactFault::invalid(message, format!("write {pinned} for that one, or {newest}")));
+        }
+    }
+    Ok(None)
 }
 
 fn is_usable(checkpoint: &Checkpoint) -> bool {
@@ -140,9 +199,11 @@ impl<'a> NamedSaves<'a> {
         let missing = || not_kept(state, &all, name);
         let job = state.job(target.job).ok_or_else(missing)?;
         let step = name.step.or_else(|| newest_shared_step(state, &all)).ok_or_else(missing)?;
-        let mut named = Self { job, step, indices: Vec::new(), warnings: Vec::new() };
+        check_pick(state, name.pick)?;
+        let pick = pick_for(state, &all, name, step)?;
+        let mut named = Self { job, step, pick, indices: Vec::new(), warnings: Vec::new() };
         for at in &all {
-            let Some(checkpoint) = at_step(state.checkpoints(*at), step).filter(|it| is_usable(it)) else {
+            let Some(checkpoint) = state.named_checkpoint(*at, step, pick).filter(|it| is_usable(it)) else {
                 continue;
             };
             if job.spec.saves_in_shared_folder(job.common(at.task)) {
@@ -181,6 +242,7 @@ impl<'a> NamedSaves<'a> {
             task: Some(task.name.to_string()),
             index: task.array().and_then(|array| array.index(at.index)),
             step: Some(self.step),
+            pick: self.pick,
         }
     }
 
@@ -228,9 +290,40 @@ impl<'a> NamedSaves<'a> {
                     format!("name the index from which it starts, as in '{}'", self.name_of(self.indices[0]));
                 return Err(ArtifactFault::invalid(message, hint));
             }
-            starts.insert(no, Continued { job: self.job.id, step: self.step, task: Some(source), position });
+            let (job, step, pick) = (self.job.id, self.step, self.pick);
+            starts.insert(no, Continued { job, step, task: Some(source), position, pick });
         }
         Ok(starts)
+    }
+
+    /// The `checkpoint.dir` of the named job, for each task that would otherwise not find the files.
+    fn inherited_dirs(
+        &self,
+        spec: &JobSpec,
+        starts: &BTreeMap<TaskNo, Continued>,
+    ) -> Result<BTreeMap<TaskNo, &'a str>, ArtifactFault> {
+        let (job, mut dirs) = (self.job, BTreeMap::new());
+        for (no, from) in starts {
+            let task = &spec.tasks[no.0 as usize];
+            let own = spec.common(task).checkpoint.as_deref();
+            if own.is_some_and(CheckpointSpec::is_watched) || task.run.contains("MUSTER_RESUME") {
+                continue;
+            }
+            let old = from.task.and_then(|source| job.common(source).checkpoint.as_deref());
+            let Some(dir) = old.and_then(|old| old.dir.as_deref()) else { continue };
+            // A template has the values of its own job, and Muster restores nothing on a shared file system.
+            if is_template(dir) || spec.directory.is_some() {
+                let message = format!(
+                    "task {} has no `checkpoint.dir`, and cannot take {dir:?} from job {}",
+                    task.name, job.id
+                );
+                let hint =
+                    "set `checkpoint.dir` or --checkpoint-dir to the folder from which the program loads";
+                return Err(ArtifactFault::invalid(message, hint));
+            }
+            dirs.insert(*no, dir);
+        }
+        Ok(dirs)
     }
 
     /// The warning for an array of which only some indices get a checkpoint.

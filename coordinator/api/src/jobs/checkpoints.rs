@@ -1,4 +1,4 @@
-//! Use cases about checkpoints: downloads, saves that a worker cannot commit, and what a rerun leaves
+//! Use cases about checkpoints: pins, downloads, saves that a worker cannot commit, and what a rerun leaves
 //! behind. Their list is in `views`.
 
 use super::archived::Found;
@@ -6,13 +6,16 @@ use crate::service::Service;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
+use muster_calls::jobs::CheckpointStep;
 use muster_model::artifacts::artifact_fault::ArtifactFault;
-use muster_model::command::Command;
+use muster_model::command::{Command, Request};
 use muster_model::ids::{IndexRef, TaskNo, Token, WorkerId};
 use muster_model::jobs::checkpoint::{Checkpoint, manifest_key, prefix};
 use muster_model::jobs::job::IndexState;
+use muster_model::jobs::job_change::JobChange;
 use muster_model::jobs::job_spec::JobSpec;
-use muster_model::training::lineage::Quality;
+use muster_model::training::checkpoint_name::{SavePick, step_suffix};
+use muster_model::training::lineage::{Quality, named, pick_of};
 use muster_node::error::ApiError;
 use muster_node::forward::Forward;
 use muster_node::limits::on_thread;
@@ -22,6 +25,7 @@ use muster_security::access::call;
 use muster_state::{Job, State};
 use ring::digest::{SHA256, digest};
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use tokio::sync::Semaphore;
 
 /// Size of a message of a download, and the number that is read before they are sent.
@@ -34,7 +38,65 @@ const TASKS_MAX: usize = 10;
 /// Workers repeat their reasons, so one proposal at a time is enough.
 static PROPOSING: Semaphore = Semaphore::const_new(1);
 
+/// Refuses a name with an attempt while members of the last release run, because they would take another save.
+pub(crate) fn check_pick(state: &State, pick: Option<SavePick>) -> Result<(), ArtifactFault> {
+    if pick.is_none() || state.rules().names_are_stable() {
+        return Ok(());
+    }
+    let message =
+        "the name of a checkpoint cannot have an attempt until the upgrade of the cluster has ended";
+    Err(ArtifactFault::invalid(message, "write JOB.TASK@STEP, or finish the upgrade"))
+}
+
 impl Service {
+    /// `muster checkpoint pin`. Returns the number of pinned checkpoints.
+    ///
+    /// # Errors
+    /// Those of [`Self::change_job`].
+    pub async fn pin_save(
+        &self,
+        request: Request,
+        id: &str,
+        asked: &CheckpointStep,
+    ) -> Result<u64, ApiError> {
+        let picked = self.picked(asked).await?;
+        let change =
+            picked.map_or(JobChange::Pin(asked.step), |(step, pick)| JobChange::PinSave { step, pick });
+        self.change_job(request, id, change).await
+    }
+
+    /// `muster checkpoint unpin`. Returns the number of unpinned checkpoints.
+    ///
+    /// # Errors
+    /// Those of [`Self::change_job`].
+    pub async fn unpin_save(
+        &self,
+        request: Request,
+        id: &str,
+        asked: &CheckpointStep,
+    ) -> Result<u64, ApiError> {
+        let picked = self.picked(asked).await?;
+        let change =
+            picked.map_or(JobChange::Unpin(asked.step), |(step, pick)| JobChange::UnpinSave { step, pick });
+        self.change_job(request, id, change).await
+    }
+
+    /// The step and the save, if a request names an attempt.
+    async fn picked(&self, asked: &CheckpointStep) -> Result<Option<(u64, SavePick)>, ApiError> {
+        let (step, pick) = match (asked.step, asked.attempt, asked.revision) {
+            (_, None, None) => return Ok(None),
+            (Some(step), Some(attempt), revision) => (step, SavePick { attempt, revision }),
+            _ => {
+                return Err(ApiError::BadRequest(
+                    "`attempt` needs `step`, and `revision` needs both".to_owned(),
+                ));
+            }
+        };
+        self.forward.catch_up().await?;
+        self.forward.read(|state| check_pick(state, Some(pick)))?;
+        Ok(Some((step, pick)))
+    }
+
     /// The checkpoints of a job if it is archived.
     pub(crate) async fn archived_checkpoints(
         &self,
@@ -55,7 +117,7 @@ impl Service {
         &self,
         asked: ReadCheckpointRequest,
     ) -> Result<BoxStream<'static, Result<Bytes, ApiError>>, ApiError> {
-        let ReadCheckpointRequest { id, token, step, rank, key, offset } = asked;
+        let ReadCheckpointRequest { id, token, step, rank, key, offset, revision } = asked;
         let found = self.find(&id).await?;
         let target = &found.target;
         let at = IndexRef::new(target.job, target.task.unwrap_or(TaskNo(0)), target.index.unwrap_or(0));
@@ -67,8 +129,9 @@ impl Service {
         let archived = self.archived_checkpoints(&found).await?;
         let kept = self.forward.read(|state| {
             let on_disk = archived.iter().filter(|(of, _)| *of == at).map(|(_, kept)| kept);
-            // An earlier revision that another job reads precedes the current one.
-            let mut all = state.checkpoints(at).iter().chain(on_disk);
+            // An earlier revision that is pinned or read precedes the current one.
+            let all = state.checkpoints(at).iter().chain(on_disk);
+            let mut all = all.filter(|kept| revision.is_none_or(|wanted| wanted == kept.id().revision));
             all.rfind(|kept| (kept.token, kept.step) == (Token(token), step)).cloned()
         });
         let at = kept.as_ref().map_or(at, |kept| kept.stored_at(at));
@@ -155,6 +218,14 @@ pub(crate) fn on_unsaved(
     }
 }
 
+/// The value of `--from-step` for one of the `kept` checkpoints of an index.
+pub(crate) fn step_argument(job: impl Display, kept: &[Checkpoint], one: &Checkpoint) -> String {
+    if named(kept, one.step, None) == Some(one) {
+        return one.step.to_string();
+    }
+    format!("{job}{}", step_suffix(one.step, Some(pick_of(kept, one))))
+}
+
 /// Warnings about the unfinished work of `old`, from which a new job does not resume.
 pub(super) fn left_behind(state: &State, old: &Job, new: &JobSpec, from: &BTreeSet<TaskNo>) -> Vec<String> {
     let id = old.id;
@@ -174,14 +245,15 @@ pub(super) fn left_behind(state: &State, old: &Job, new: &JobSpec, from: &BTreeS
                 )
         };
         let kept = state.checkpoints_of(id, Some(no)).filter(|(at, _)| is_open(at.index));
-        let saves = kept.map(|(_, kept)| kept).filter(|it| it.quality() > Quality::OnlyLogs);
-        let step = saves.max_by_key(|it| (!it.protection.is_skipped, it.quality(), it.step))?.step;
-        let name = &task.name;
+        let saves = kept.filter(|(_, it)| it.quality() > Quality::OnlyLogs && it.origin.is_none());
+        let (at, save) = saves.max_by_key(|(_, it)| (!it.protection.is_skipped, it.quality(), it.step))?;
+        let (name, step) = (&task.name, save.step);
+        let argument = step_argument(id, state.checkpoints(at), save);
         let start =
             new.from_checkpoint.as_ref().map_or("the beginning".to_owned(), |it| format!("checkpoint {it}"));
         Some(format!(
             "{name} starts from {start}, without checkpoint {step} of job {id}; to continue from it, \
-             cancel the new job and repeat the command with `--from-step {step}`; a failed job also \
+             cancel the new job and repeat the command with `--from-step {argument}`; a failed job also \
              continues with `muster rerun {id} --failed`, for more memory after `muster update \
              {id}.{name} --memory SIZE`"
         ))

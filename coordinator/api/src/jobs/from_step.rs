@@ -1,13 +1,15 @@
 //! `muster rerun --from-step`: which tasks of the new job continue from a checkpoint of the old one.
 
+use super::checkpoints::check_pick;
 use super::rerun::refused;
-use muster_model::ids::TaskNo;
+use muster_model::ids::{IndexRef, TaskNo};
 use muster_model::jobs::checkpoint::Checkpoint;
 use muster_model::jobs::job::TaskOutcome;
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::stored::constraints::{WORKER_0_3, add_if_missing};
+use muster_model::training::checkpoint_name::{CheckpointName, SavePick};
 use muster_model::training::guard::Continued;
-use muster_model::training::lineage::at_step;
+use muster_model::training::lineage::pick_of;
 use muster_node::error::ApiError;
 use muster_state::{Job, State};
 use std::collections::BTreeSet;
@@ -15,22 +17,82 @@ use std::collections::BTreeSet;
 /// Maximum number of steps in an error.
 const STEPS_MAX: usize = 30;
 
-/// Marks the tasks of `spec` that continue from `step`, and adds them to those that run again in any case.
+/// The checkpoint from which a user lets a rerun continue.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct StartStep {
+    step: u64,
+    pick: Option<SavePick>,
+    /// The task in its name.
+    pub task: Option<TaskNo>,
+}
+
+impl StartStep {
+    /// From a step, or from the name of a checkpoint of `old`. `None` without both.
+    pub fn of(old: &Job, step: Option<u64>, name: Option<&str>) -> Result<Option<Self>, ApiError> {
+        let Some(name) = name.map(CheckpointName::parse).transpose()? else {
+            return Ok(step.map(|step| Self { step, pick: None, task: None }));
+        };
+        let task = name.task.as_deref().and_then(|task| old.spec.find(task));
+        let is_own = name.job == old.id.0 && task.is_some() == name.task.is_some();
+        match name.step {
+            Some(named) if is_own && step.is_none_or(|step| step == named) => {
+                Ok(Some(Self { step: named, pick: name.pick, task }))
+            }
+            _ => Err(refused(
+                format!("{name} does not name one step of job {}", old.id),
+                format!("copy a name from `muster checkpoint list {}`", old.id),
+            )),
+        }
+    }
+}
+
+/// Lets a rerun start from the save that `old` has got, although its step may name another one by now.
+fn keep_start(state: &State, old: &Job, from: &mut Continued) {
+    let Some((task, position)) = from.task.zip(from.position) else { return };
+    let lender = IndexRef::new(from.job, task, position);
+    let kept = state.checkpoints(lender);
+    let read = kept.iter().find(|it| it.step == from.step && it.readers.contains(&old.id));
+    if let Some(read) = read
+        && state.rules().names_are_stable()
+        && state.named_checkpoint(lender, from.step, from.pick) != Some(read)
+    {
+        from.pick = Some(pick_of(kept, read));
+    }
+}
+
+/// Marks the tasks of `spec` that continue from `start`, and adds them to those that run again in any case.
 /// Returns warnings.
 pub(super) fn continue_from(
     state: &State,
     old: &Job,
-    step: Option<u64>,
+    start: Option<StartStep>,
     spec: &mut JobSpec,
     from: &mut BTreeSet<TaskNo>,
 ) -> Result<Vec<String>, ApiError> {
     // The old job may have continued from yet another one. Only `from_checkpoint` is a part of its file.
-    if step.is_some() || spec.from_checkpoint.is_none() {
+    if start.is_some() || spec.from_checkpoint.is_none() {
         spec.from_checkpoint = None;
         spec.commons.iter_mut().for_each(|common| common.process.continues = None);
     }
-    let Some(step) = step else { return Ok(Vec::new()) };
+    let Some(StartStep { step, pick, .. }) = start else {
+        let starts = spec.commons.iter_mut().filter_map(|common| common.process.continues.as_mut());
+        starts.for_each(|from| keep_start(state, old, from));
+        return Ok(Vec::new());
+    };
+    check_pick(state, pick)?;
     let (tasks, mut warnings) = (select(state, old, step, from)?, Vec::new());
+    let of_tasks = tasks.iter().flat_map(|no| state.checkpoints_of(old.id, Some(*no)));
+    if let Some(pick) = pick
+        && !of_tasks
+            .filter(|(_, it)| it.step == step)
+            .any(|(_, it)| pick.allows(it.attempt, it.id().revision))
+    {
+        let why =
+            format!("job {} keeps no such checkpoint of step {step} from attempt {}", old.id, pick.attempt);
+        return Err(refused(why, format!("copy a name from `muster checkpoint list {}`", old.id)));
+    }
+    let start_of =
+        |at| state.named_checkpoint(at, step, pick).or_else(|| state.named_checkpoint(at, step, None));
     for no in &tasks {
         let (was, is) = (&old.spec.tasks[no.0 as usize], &spec.tasks[no.0 as usize]);
         let (name, count) = (&is.name, is.count());
@@ -50,7 +112,7 @@ pub(super) fn continue_from(
         }
         let kept = || {
             let of_step = state.checkpoints_of(old.id, Some(*no)).filter(|(_, it)| it.step == step);
-            of_step.filter(|(at, it)| at_step(state.checkpoints(*at), step) == Some(*it)).map(|(_, it)| it)
+            of_step.filter(|(at, it)| start_of(*at) == Some(*it)).map(|(_, it)| it)
         };
         if !kept().all(Checkpoint::is_stored) {
             let why = format!("checkpoint {step} of {name} is only on workers, and not in the store yet");
@@ -72,7 +134,8 @@ pub(super) fn continue_from(
     spec.edit_tasks(
         |no| tasks.contains(&no).then_some(()),
         |(), common| {
-            common.process.continues = Some(Continued { job: old.id, step, task: None, position: None });
+            common.process.continues =
+                Some(Continued { job: old.id, step, task: None, position: None, pick });
             add_if_missing(common, WORKER_0_3);
         },
     );

@@ -1,6 +1,6 @@
 //! A rerun with changes, which is a new job. `muster_leader::rerun` decides which tasks keep their results.
 
-use super::from_step::continue_from;
+use super::from_step::{StartStep, continue_from};
 use super::shipped::submission_of;
 use crate::access::rights;
 use crate::automation::notify::{caller_as_author, has_lapsed};
@@ -49,6 +49,8 @@ pub struct RerunFrom {
     pub no_cache: bool,
     /// The step of the checkpoint from which the new job continues.
     pub from_step: Option<u64>,
+    /// The same as a name, which can select one of several saves of that step.
+    pub from_checkpoint: Option<String>,
     /// The commit of `workdir`.
     pub commit: Option<GitCommit>,
     /// Whether the job may read inputs whose names have newer versions.
@@ -81,12 +83,13 @@ impl Service {
             })
         };
         let mut from = asked.from.iter().map(find).collect::<Result<BTreeSet<TaskNo>, _>>()?;
+        let start = StartStep::of(&old, asked.from_step, asked.from_checkpoint.as_deref())?;
+        from.extend(start.and_then(|start| start.task));
         let (original, params) = (old.spec.clone(), asked.params);
         let turn = super::turn::Turn::of(params.iter().map(String::len).sum()).await;
         let changed = on_thread(turn.during(move || with_params(&original, &params)));
         let mut spec = changed.await?.map_err(ApiError::Spec)?;
-        let continued =
-            self.forward.read(|state| continue_from(state, &old, asked.from_step, &mut spec, &mut from))?;
+        let continued = self.forward.read(|state| continue_from(state, &old, start, &mut spec, &mut from))?;
         if asked.memory.is_some() {
             spec = with_memory(&old, &spec, &from, asked.memory)?;
         }

@@ -10,6 +10,7 @@ use muster_model::command::Request;
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::reply::Reply;
+use muster_model::training::checkpoint_name::step_suffix;
 use muster_model::values::shell::quoted;
 use muster_node::error::ApiError;
 use muster_node::limits::on_thread;
@@ -139,10 +140,11 @@ pub(super) fn submission_of(state: &State, file: &str, old: JobId, spec: &JobSpe
     let tasks = || (0..).map(TaskNo).zip(&spec.tasks);
     let asked = tasks().find_map(|(_, task)| {
         let from = spec.common(task).process.continues?;
-        Some(format!("{old}.{}@{}", task.name, from.step))
+        Some(format!("{old}.{}{}", task.name, step_suffix(from.step, from.pick)))
     });
     let newest = || {
-        let (_, task) = tasks().find(|(no, _)| state.checkpoints_of(old, Some(*no)).next().is_some())?;
+        let (_, task) = tasks()
+            .find(|(no, _)| state.checkpoints_of(old, Some(*no)).any(|(_, it)| it.origin.is_none()))?;
         Some(format!("{old}.{}", task.name))
     };
     let submit = format!("`muster submit {}", quoted(file));

@@ -89,6 +89,8 @@ pub(super) struct LastSave {
     /// Milliseconds since 1970.
     pub committed_ms: i64,
     pub is_doubtful: bool,
+    /// The job that has saved it, if this one has only started from it.
+    pub origin: Option<u64>,
 }
 
 impl Service {
@@ -197,6 +199,7 @@ fn read_state(state: &State, job: &Job, doc: &JobDoc) -> JobEvidence {
             name: save_name(save.step, source_name(save.grade.step_source).as_deref()),
             committed_ms: save.committed.wall.0,
             is_doubtful: matches!(save.quality(), Quality::Doubtful),
+            origin: save.origin.map(|job| job.0),
         };
         evidence.saves.insert(listed.attempt.token, last);
     }

@@ -136,7 +136,7 @@ fn checkpoint(
     let token = listed.attempt.token;
     let at_risk = listed.attempt.at_risk_seconds.map(FigureDoc::at_risk);
     let risk_text = at_risk.as_ref().map(|it| format!("{} at risk", it.text));
-    let Some(LastSave { step, name, committed_ms, is_doubtful }) = evidence.saves.get(&token) else {
+    let Some(LastSave { step, name, committed_ms, is_doubtful, origin }) = evidence.saves.get(&token) else {
         if !evidence.with_checkpoints.contains(&token) {
             return None;
         }
@@ -144,6 +144,11 @@ fn checkpoint(
         return Some(ProgressClause { text, figures: at_risk.into_iter().collect() });
     };
     let name = if *is_doubtful { format!("{name} (doubtful)") } else { name.clone() };
+    if let Some(origin) = origin {
+        let start = format!("no checkpoint of its own since {name} of job {origin}");
+        let text = std::iter::once(start).chain(risk_text).collect::<Vec<_>>().join(", ");
+        return Some(ProgressClause { text, figures: at_risk.into_iter().collect() });
+    }
     let age = risk_text.unwrap_or_else(|| format!("{} ago", span(now_ms - committed_ms)));
     Some(ProgressClause {
         text: format!("{noun} at {name}, {age}"),

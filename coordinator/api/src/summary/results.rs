@@ -93,7 +93,7 @@ pub(super) fn of_winner(
     let is_empty = |name: &str| stored.iter().any(|it| it.output() == name && is_unchanged(task, it));
     let action = if let Some(output) = task.outputs().iter().find(|output| !is_empty(&output.name)) {
         ActionDoc::new(ActionKind::Download, index.named(&output.name))
-    } else if newest_save(state.checkpoints(at)).is_some() {
+    } else if has_own_save(state, at) {
         ActionDoc::new(ActionKind::DownloadCheckpoint, index)
     } else if listed
         .attempt
@@ -153,14 +153,18 @@ fn of_outputs(job: &Job) -> Vec<ActionDoc> {
     }
 }
 
+/// The checkpoint from which a job has started is no result of it.
+fn has_own_save(state: &State, at: IndexRef) -> bool {
+    newest_save(state.checkpoints(at)).is_some_and(|save| save.origin.is_none())
+}
+
 fn of_checkpoint(state: &State, job: &Job, doc: &JobDoc) -> Option<ActionDoc> {
     // The winner of a search has its own step.
     if attempts::winner(doc).is_some() {
         return None;
     }
     let mut tasks = (0..).map(TaskNo).zip(job.spec.tasks.iter());
-    let (_, task) =
-        tasks.find(|(no, _)| newest_save(state.checkpoints(IndexRef::new(job.id, *no, 0))).is_some())?;
+    let (_, task) = tasks.find(|(no, _)| has_own_save(state, IndexRef::new(job.id, *no, 0)))?;
     let index = task.array().and_then(|array| array.index(0));
     let download =
         ActionDoc::new(ActionKind::DownloadCheckpoint, ActionTarget::index(job.id.0, &task.name, index));

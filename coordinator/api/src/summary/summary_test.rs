@@ -224,7 +224,13 @@ fn reported(metrics: &[(&str, f64, f64)]) -> JobEvidence {
 }
 
 fn save(step: u64) -> evidence::LastSave {
-    evidence::LastSave { step, name: format!("step ~{step}"), committed_ms: -5_000, is_doubtful: false }
+    evidence::LastSave {
+        step,
+        name: format!("step ~{step}"),
+        committed_ms: -5_000,
+        is_doubtful: false,
+        origin: None,
+    }
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Notes about doubtful and skipped checkpoints: why a resume has taken one or leaves it, and how a user can
 //! continue from it. Also the note about saves whose numbers went back after a resume.
 
+use crate::jobs::checkpoints::step_argument;
 use crate::views::attempt_name;
 use muster_documents::TaskDoc;
 use muster_model::ids::{IndexRef, JobId, TaskNo};
@@ -8,7 +9,7 @@ use muster_model::jobs::checkpoint::Checkpoint;
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_spec::Run;
 use muster_model::training::grade::DoubtKind;
-use muster_model::training::lineage::{Quality, at_step, newest_save, saves};
+use muster_model::training::lineage::{Quality, newest_save, saves};
 use muster_state::{Job, State};
 
 /// Maximum number of indices of a task that get notes, and of checkpoints that are read to find them.
@@ -123,7 +124,8 @@ impl IndexSaves<'_> {
         let offer = exact.map(|it| {
             format!(
                 "; to continue from one without any, run `muster rerun {} --from-step {}`",
-                self.job, it.step
+                self.job,
+                step_argument(self.job, self.kept, it)
             )
         });
         Some(format!(
@@ -145,14 +147,12 @@ impl IndexSaves<'_> {
                 taken.is_some_and(|taken| taken.quality() > it.quality() && taken.step < it.step)
             }
         };
-        // `--from-step` names only one checkpoint of a step.
-        let is_named = |it: &&Checkpoint| at_step(self.kept, it.step) == Some(*it);
         // A complete checkpoint has overtaken the doubtful ones before it.
         let overtaken = taken
             .filter(|it| quality == Quality::Doubtful && it.quality() == Quality::Complete)
             .and_then(|taken| self.kept.iter().position(|it| std::ptr::eq(it, taken)));
         let later = &self.kept[overtaken.unwrap_or(0)..];
-        let left = later.iter().filter(|it| it.quality() == quality).filter(is_left).filter(is_named);
+        let left = later.iter().filter(|it| it.quality() == quality).filter(is_left);
         let offered = left.max_by_key(|it| it.worked_ms)?;
         let why = match &offered.grade.doubt {
             Some(doubt) => format!("is doubtful, because {doubt}"),

@@ -8,9 +8,10 @@ use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::Cause;
 use muster_model::jobs::checkpoint::Checkpoint;
 use muster_model::jobs::flaw::{Flaw, Remnant};
+use muster_model::training::checkpoint_name::CheckpointName;
 use muster_model::training::grade::StepSource;
 use muster_model::training::guard::{Course, Divergence};
-use muster_model::training::lineage::Quality;
+use muster_model::training::lineage::{Quality, named, pick_of};
 use muster_node::error::ApiError;
 use muster_node::limits::on_thread;
 use muster_state::{Job, State};
@@ -82,7 +83,8 @@ impl Service {
             Ok::<_, std::io::Error>((began, onsets))
         });
         let (mut began, mut onsets) = ended.await??;
-        let archived = self.archived_checkpoints(&found).await?;
+        let mut archived = self.archived_checkpoints(&found).await?;
+        archived.sort_by_key(|(at, _)| *at);
         // 2. Read the checkpoints and the live attempts from the state.
         self.forward.read(|state| {
             let job = found.job(state)?;
@@ -108,7 +110,9 @@ impl Service {
                 if doc.checkpoints.len() < CHECKPOINTS_MAX {
                     let by = began.get(&(at, checkpoint.step));
                     let by = by.map_or_else(Vec::new, |all| resumed_from(checkpoint, all));
-                    doc.checkpoints.push(checkpoint_doc(state, job, at, checkpoint, &by));
+                    let mut row = checkpoint_doc(state, job, at, checkpoint, &by);
+                    add_names(&mut row, &of_step(state, &archived, at, checkpoint.step), checkpoint);
+                    doc.checkpoints.push(row);
                 } else {
                     doc.omitted += 1;
                 }
@@ -119,6 +123,20 @@ impl Service {
             Ok(doc)
         })
     }
+}
+
+/// The saves of a step that an index keeps. `archived`: the checkpoints of its job on disk, sorted by index.
+fn of_step(state: &State, archived: &[(IndexRef, Checkpoint)], at: IndexRef, step: u64) -> Vec<Checkpoint> {
+    let first = archived.partition_point(|(of, _)| *of < at);
+    let on_disk = archived[first..].iter().take_while(|(of, _)| *of == at).map(|(_, kept)| kept);
+    state.checkpoints(at).iter().chain(on_disk).filter(|kept| kept.step == step).cloned().collect()
+}
+
+/// Adds what tells `one` from the other saves `of_step`.
+fn add_names(row: &mut CheckpointDoc, of_step: &[Checkpoint], one: &Checkpoint) {
+    let (task, pick) = (Some(row.task.clone()), Some(pick_of(of_step, one)));
+    row.id = CheckpointName { job: row.job, task, index: row.index, step: Some(one.step), pick }.to_string();
+    row.shadowed = named(of_step, one.step, None) != Some(one);
 }
 
 /// Whether an attempt with this cause has started its program, which then resumed.
@@ -180,8 +198,10 @@ fn checkpoint_doc(
         skipped: kept.protection.is_set_aside && !kept.protection.is_milestone && !kept.protection.is_retired,
         name: Some(kept.grade.save_name.clone()).filter(|name| !name.is_empty()),
         pinned: kept.protection.is_pinned,
-        older: kept.protection.is_milestone,
+        older: kept.protection.is_milestone || kept.protection.is_retired,
         kept_for: kept.readers.iter().filter(|job| state.can_need(**job, kept)).map(|job| job.0).collect(),
+        inherited_from: kept.origin.map(|job| job.0),
+        ..CheckpointDoc::default()
     }
 }
 

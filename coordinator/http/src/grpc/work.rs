@@ -208,10 +208,11 @@ impl routing_server::Routing for Grpc {
 impl reruns_server::Reruns for Grpc {
     methods! { |service|
         rerun_from(RerunFromRequest as it) => {
-            let RerunFromRequest { from, params, memory, no_cache, from_step, old_inputs, .. } = it;
+            let RerunFromRequest { from, params, memory, no_cache, from_step, from_checkpoint, old_inputs, .. } = it;
             let workdir = blobs::workdir(&it.workdir)?;
             let commit = it.commit.and_then(|commit| GitCommit::new(&commit.id, commit.is_modified));
-            let asked = RerunFrom { from, params, memory, workdir, no_cache, from_step, commit, old_inputs };
+            let asked =
+                RerunFrom { from, params, memory, workdir, no_cache, from_step, from_checkpoint, commit, old_inputs };
             service.rerun_from(by(it.request_id, it.user)?, it.job, asked).await?
         },
     }

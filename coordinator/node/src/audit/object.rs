@@ -42,6 +42,9 @@ fn object(state: &State, command: &Command) -> Option<String> {
             JobChange::Pin(Some(step)) | JobChange::Unpin(Some(step)) => {
                 format!("{}, checkpoint {step}", target_name(state, target))
             }
+            JobChange::PinSave { step, pick } | JobChange::UnpinSave { step, pick } => {
+                format!("{}, checkpoint {step} of attempt {}", target_name(state, target), pick.attempt)
+            }
             JobChange::Signal(signal) | JobChange::SignalPart { signal, .. } => {
                 format!("{}, {}", target_name(state, target), signal_text(*signal))
             }

@@ -13,6 +13,7 @@ use muster_api::artifacts::tar_head::{Head, HeadKind};
 use muster_checkpoints::download::{FileCheck, MergedEntry, MergedKind, merged_entries};
 use muster_documents::{CheckpointDoc, preferred_checkpoint};
 use muster_http::rest::Problem;
+use muster_model::training::checkpoint_name::SavePick;
 use muster_node::error::ApiError;
 use muster_proto::api::ReadCheckpointRequest;
 use std::io;
@@ -37,9 +38,14 @@ fn owner(doc: &CheckpointDoc) -> Subject {
     Subject { job: doc.job, task: doc.task.clone(), index: doc.index, attempt: None }
 }
 
-async fn chosen(visit: &Visit, id: &str, step: Option<u64>) -> Result<CheckpointDoc, Problem> {
+async fn chosen(
+    visit: &Visit,
+    id: &str,
+    step: Option<u64>,
+    pick: Option<SavePick>,
+) -> Result<CheckpointDoc, Problem> {
     let all = visit.read("GET /v1/checkpoints", visit.service.list_checkpoints(id)).await?.checkpoints;
-    let Some(found) = preferred_checkpoint(&all, step) else {
+    let Some(found) = preferred_checkpoint(&all, step, pick) else {
         let of_step = step.map(|step| format!(" of step {step}")).unwrap_or_default();
         let hint = "a newer one may have replaced it; the page of its task lists those that are kept";
         return Err(not_found(format!("{id} has no checkpoint{of_step}"), hint));
@@ -103,7 +109,9 @@ impl CheckpointReader {
 /// # Errors
 /// There is no such checkpoint, or the store has no copy of it.
 pub async fn send(visit: &Visit, subject: &Subject) -> Result<Response, Problem> {
-    let doc = chosen(visit, &subject.index_id(), visit.fields.number("step")?).await?;
+    let revision = visit.fields.number("revision")?;
+    let pick = visit.fields.number("saved_by")?.map(|attempt| SavePick { attempt, revision });
+    let doc = chosen(visit, &subject.index_id(), visit.fields.number("step")?, pick).await?;
     let id = owner(&doc).index_id();
     let reader = CheckpointReader {
         visit: visit.clone(),
@@ -111,6 +119,7 @@ pub async fn send(visit: &Visit, subject: &Subject) -> Result<Response, Problem>
             id: id.clone(),
             token: doc.token,
             step: doc.step,
+            revision: Some(doc.revision),
             ..Default::default()
         },
         folder: format!("checkpoint-{}", doc.step),
@@ -121,7 +130,7 @@ pub async fn send(visit: &Visit, subject: &Subject) -> Result<Response, Problem>
         manifests.push(reader.manifest(rank).await?);
     }
     // Otherwise the manifests of a gang could be of two revisions.
-    let now = chosen(visit, &id, Some(doc.step)).await?;
+    let now = chosen(visit, &id, Some(doc.step), Some(doc.pick())).await?;
     if (now.token, now.revision) != (doc.token, doc.revision) {
         let detail = format!("{id} has just replaced its checkpoint {}", doc.step);
         return Err(not_found(detail, "try again, or choose an older step"));

@@ -65,16 +65,16 @@ pub fn checkpoints_card(subject: &Subject, all: &[CheckpointDoc]) -> Markup {
             tr {
                 td.num { (muster_documents::marked_step(one.step, one.step_source.as_deref())) }
                 td { @if one.local_only { (size) } @else {
-                    a href=(subject.checkpoint(Some(one.step))) { "Download " (size) }
+                    a href=(subject.save(one.step, one.pick())) { "Download " (size) }
                 } }
-                td.num { (one.attempt) } td { (time(&one.committed)) }
+                td { code { (one.id) } } td { (time(&one.committed)) }
                 td.num { (figures::span((one.took_seconds * 1_000.0) as i64)) }
                 td { (one.place()) }
                 @if has_remarks { td { (one.remarks()) } }
             }
         }
     };
-    let mut headings = vec![">Step", "Files", ">Attempt", "Committed", ">Upload", "Where"];
+    let mut headings = vec![">Step", "Files", "Name", "Committed", ">Upload", "Where"];
     headings.extend(has_remarks.then_some("Note"));
     html! { @if !all.is_empty() { (card("Checkpoints", table("Checkpoints", &headings, rows))) } }
 }

@@ -140,7 +140,7 @@ impl StepContext {
             ),
             ActionKind::Download => to(format!("Download {name}"), subject.outputs(name)),
             ActionKind::ListOutputs => to("All outputs", subject.page() + "#artifacts"),
-            ActionKind::DownloadCheckpoint => to("Download checkpoint", subject.checkpoint(None)),
+            ActionKind::DownloadCheckpoint => to("Download checkpoint", subject.checkpoint()),
             ActionKind::ListCheckpoints => section("Checkpoints", "#checkpoints"),
             ActionKind::GpuHistory => to("History of the GPU", addresses::gpu(name)),
             ActionKind::Explain if self.has_reasons => to("All reasons", self.subject.page() + "#waits"),

@@ -1,5 +1,6 @@
 //! API documents for committed checkpoints.
 
+use muster_model::training::checkpoint_name::{SavePick, step_suffix};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -87,6 +88,15 @@ pub struct CheckpointDoc {
     /// The jobs that have it as their start or as an input.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kept_for: Vec<u64>,
+    /// The name that selects only this checkpoint, as in `42.train#3@500`.
+    #[serde(default)]
+    pub id: String,
+    /// The name without an attempt, as in `42.train@500`, means another checkpoint of this step.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shadowed: bool,
+    /// The job that has saved it, if that is another one. This job has only started from it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inherited_from: Option<u64>,
 }
 
 /// The words for a step with this source if it is not the program's own.
@@ -114,17 +124,42 @@ pub fn save_name(step: u64, source: Option<&str>) -> String {
     }
 }
 
-/// The checkpoint for a download: the one that a resume prefers, or that of `step`. `all` is sorted by age.
+/// The checkpoint for a download: the one with this step and pick, or else the job's own save that a resume prefers.
+/// `all` is sorted by age.
 #[must_use]
-pub fn preferred_checkpoint(all: &[CheckpointDoc], step: Option<u64>) -> Option<&CheckpointDoc> {
-    let matching = all.iter().filter(|doc| step.is_none_or(|step| doc.step == step));
-    matching.max_by_key(|doc| {
-        let is_eligible = step.is_some() || !(doc.skipped || doc.older);
-        (!doc.only_logs, is_eligible, doc.doubt.is_none())
-    })
+pub fn preferred_checkpoint(
+    all: &[CheckpointDoc],
+    step: Option<u64>,
+    pick: Option<SavePick>,
+) -> Option<&CheckpointDoc> {
+    let Some(step) = step else {
+        let own = all.iter().filter(|doc| doc.inherited_from.is_none());
+        return own.max_by_key(|doc| (!doc.only_logs, !(doc.skipped || doc.older), doc.doubt.is_none()));
+    };
+    let is_meant = |doc: &&CheckpointDoc| pick.is_none_or(|pick| pick.allows(doc.attempt, doc.revision));
+    let suffix = step_suffix(step, pick);
+    all.iter()
+        .filter(|doc| doc.step == step)
+        .filter(is_meant)
+        .max_by_key(|doc| (doc.id.ends_with(&suffix), !doc.shadowed, !doc.only_logs, doc.doubt.is_none()))
 }
 
 impl CheckpointDoc {
+    /// Selects it among the saves of its step, also after a revision.
+    #[must_use]
+    pub fn pick(&self) -> SavePick {
+        let of_attempt = SavePick { attempt: self.attempt, revision: None };
+        let exact = SavePick { revision: Some(self.revision), ..of_attempt };
+        if self.id.ends_with(&step_suffix(self.step, Some(exact))) { exact } else { of_attempt }
+    }
+
+    /// Its `id`, which a member of the last release does not send.
+    #[must_use]
+    pub fn full_name(&self) -> String {
+        let index = self.index.map(|index| format!("[{index}]")).unwrap_or_default();
+        format!("{}.{}{index}{}", self.job, self.task, step_suffix(self.step, Some(self.pick())))
+    }
+
     /// What is unusual about the checkpoint, for a table. Empty if nothing is.
     #[must_use]
     pub fn remarks(&self) -> String {
@@ -140,6 +175,7 @@ impl CheckpointDoc {
             let files: Vec<String> = self.doubtful_files.iter().map(|file| format!("{file:?}")).collect();
             all.push(format!("doubtful files: {}", files.join(", ")));
         }
+        all.extend(self.inherited_from.map(|job| format!("saved by job {job}")));
         all.extend(self.skipped.then(|| "skipped".to_owned()));
         if self.pinned {
             all.push("pinned".to_owned());
@@ -164,5 +200,31 @@ impl CheckpointDoc {
             (true, 1) => "1 local copy",
             (true, _) => "2 local copies",
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn download_takes_the_named_save_and_no_inherited_one_as_the_newest() {
+        let doc = |id: &str, attempt, revision, shadowed| CheckpointDoc {
+            id: id.to_owned(),
+            step: 30,
+            attempt,
+            revision,
+            shadowed,
+            ..CheckpointDoc::default()
+        };
+        let all = [doc("1.a#1@30", 1, 0, false), doc("1.a#1@30.2", 1, 2, true), doc("1.a#3@30", 3, 0, true)];
+        for one in &all {
+            assert_eq!(preferred_checkpoint(&all, Some(30), Some(one.pick())), Some(one));
+        }
+        assert_eq!(preferred_checkpoint(&all, Some(30), None), Some(&all[0]));
+        assert_eq!(preferred_checkpoint(&all, None, None), Some(&all[2]));
+        let start = [CheckpointDoc { inherited_from: Some(1), ..doc("2.a#0@30", 0, 0, false) }];
+        assert_eq!(preferred_checkpoint(&start, None, None), None);
+        assert_eq!(preferred_checkpoint(&start, Some(30), None), Some(&start[0]));
     }
 }

@@ -5,6 +5,7 @@ use super::batch_change::{BatchUpdate, Reach};
 use super::job_spec::{FOREVER, JobSpec, TaskCommon};
 use crate::ids::TaskNo;
 use crate::time::Stamp;
+use crate::training::checkpoint_name::SavePick;
 use crate::values::duration::Millis;
 use crate::values::size::Size;
 use crate::workers::resources::{GpuAmount, GpuRequest};
@@ -38,6 +39,20 @@ pub enum JobChange {
     /// Ends the pin of this step, or else all pins.
     #[serde(skip)]
     Unpin(Option<u64>),
+    /// Keeps one of the saves of a step.
+    #[serde(skip)]
+    #[strum(serialize = "pin")]
+    PinSave {
+        step: u64,
+        pick: SavePick,
+    },
+    /// Ends the pin of one of the saves of a step.
+    #[serde(skip)]
+    #[strum(serialize = "unpin")]
+    UnpinSave {
+        step: u64,
+        pick: SavePick,
+    },
 }
 
 impl JobChange {
@@ -47,12 +62,23 @@ impl JobChange {
         self.into()
     }
 
+    /// Whether it pins or unpins, which is also possible after the end of a job.
+    #[must_use]
+    pub fn is_about_pins(&self) -> bool {
+        matches!(self, Self::Pin(_) | Self::Unpin(_) | Self::PinSave { .. } | Self::UnpinSave { .. })
+    }
+
     /// The number of its signal, if it sends one.
     #[must_use]
     pub fn signal(&self) -> Option<i32> {
         match self {
             Self::Signal(signal) | Self::SignalPart { signal, .. } => Some(*signal),
-            Self::Update(_) | Self::Requeue | Self::Pin(_) | Self::Unpin(_) => None,
+            Self::Update(_)
+            | Self::Requeue
+            | Self::Pin(_)
+            | Self::Unpin(_)
+            | Self::PinSave { .. }
+            | Self::UnpinSave { .. } => None,
         }
     }
 }

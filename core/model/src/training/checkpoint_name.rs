@@ -1,5 +1,8 @@
 //! The name of a checkpoint as users write it, `2.main@120`, and what a job stores of one that it reads. Out of
 //! scope: whether it exists.
+//!
+//! An index can keep several saves of one step. `2.main#3@120` is that of attempt 3, and `2.main#3@120.1` its first
+//! revision.
 
 use crate::artifacts::artifact_fault::ArtifactFault;
 use crate::artifacts::blob::BlobId;
@@ -10,8 +13,34 @@ use std::fmt;
 
 /// The scheme of an input that is a checkpoint.
 pub const SCHEME: &str = "checkpoint";
-const FORMS: &str = "write JOB.TASK@STEP with the number of the job, as in 2.main@120 or 2.fit[3]@120; without \
-                     @STEP, it is the newest checkpoint";
+const FORMS: &str = "write JOB.TASK@STEP with the number of the job, as in 2.main@120, 2.fit[3]@120 or, for \
+                     the save of one attempt, 2.main#3@120; without @STEP, it is the newest checkpoint";
+
+/// Selects one of the saves of a step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Stored)]
+pub struct SavePick {
+    /// The number of the attempt that has made it. 0 for the checkpoint from which its job has started.
+    pub attempt: u32,
+    /// `None` for the pinned one, or else the last.
+    pub revision: Option<u32>,
+}
+
+impl SavePick {
+    #[must_use]
+    pub fn allows(self, attempt: u32, revision: u32) -> bool {
+        self.attempt == attempt && self.revision.is_none_or(|wanted| wanted == revision)
+    }
+}
+
+/// The end of a name, as in `@120` or `#3@120`.
+#[must_use]
+pub fn step_suffix(step: u64, pick: Option<SavePick>) -> String {
+    match pick {
+        None => format!("@{step}"),
+        Some(SavePick { attempt, revision: None }) => format!("#{attempt}@{step}"),
+        Some(SavePick { attempt, revision: Some(revision) }) => format!("#{attempt}@{step}.{revision}"),
+    }
+}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckpointName {
@@ -21,6 +50,8 @@ pub struct CheckpointName {
     pub index: Option<u32>,
     /// `None` for the newest one.
     pub step: Option<u64>,
+    /// Only with a step. `None` for the pinned save of that step, or else the best one.
+    pub pick: Option<SavePick>,
 }
 
 impl CheckpointName {
@@ -37,9 +68,9 @@ impl CheckpointName {
     }
 
     fn read(text: &str) -> Option<Self> {
-        let (target, step) = split_step(text)?;
+        let (target, step, pick) = split_step(text)?;
         let Some((job, task)) = target.split_once('.') else {
-            return Some(Self { job: number(target)?, task: None, index: None, step });
+            return Some(Self { job: number(target)?, task: None, index: None, step, pick });
         };
         let (task, index) = match task.split_once('[') {
             Some((task, index)) => (task, Some(u32::try_from(number(index.strip_suffix(']')?)?).ok()?)),
@@ -48,7 +79,7 @@ impl CheckpointName {
         if task.is_empty() || !task.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_') {
             return None;
         }
-        Some(Self { job: number(job)?, task: Some(task.to_owned()), index, step })
+        Some(Self { job: number(job)?, task: Some(task.to_owned()), index, step, pick })
     }
 
     /// The job, the task or the index, as commands take it.
@@ -70,7 +101,7 @@ impl CheckpointName {
 impl fmt::Display for CheckpointName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.target())?;
-        self.step.map_or(Ok(()), |step| write!(f, "@{step}"))
+        self.step.map_or(Ok(()), |step| f.write_str(&step_suffix(step, self.pick)))
     }
 }
 
@@ -85,14 +116,23 @@ pub fn without_scheme(text: &str) -> &str {
     text.strip_prefix(SCHEME).and_then(|rest| rest.strip_prefix("://")).unwrap_or(text)
 }
 
-/// The text before `@`, and the step after it. `None` if that is no number.
+/// The job, task or index of a name, its step, and the save of that step. `None` if one of these is no number.
 #[must_use]
-pub fn split_step(text: &str) -> Option<(&str, Option<u64>)> {
-    match text.split_once('@') {
-        // Views mark an approximate step with `~`.
-        Some((target, step)) => Some((target, Some(number(step.trim_start_matches('~'))?))),
-        None => Some((text, None)),
-    }
+pub fn split_step(text: &str) -> Option<(&str, Option<u64>, Option<SavePick>)> {
+    let Some((target, step)) = text.split_once('@') else {
+        return (!text.contains('#')).then_some((text, None, None));
+    };
+    // Views mark an approximate step with `~`.
+    let step = step.trim_start_matches('~');
+    let Some((target, attempt)) = target.split_once('#') else {
+        return Some((target, Some(number(step)?), None));
+    };
+    let small = |text: &str| u32::try_from(number(text)?).ok();
+    let (step, revision) = match step.split_once('.') {
+        Some((step, revision)) => (step, Some(small(revision)?)),
+        None => (step, None),
+    };
+    Some((target, Some(number(step)?), Some(SavePick { attempt: small(attempt)?, revision })))
 }
 
 fn number(text: &str) -> Option<u64> {
@@ -107,6 +147,7 @@ pub struct CheckpointInput {
     pub step: u64,
     /// `apply` adds them, because a running task can amend its newest checkpoint until then.
     pub files: Option<CheckpointFiles>,
+    pub pick: Option<SavePick>,
 }
 
 /// All that a worker needs to download a checkpoint, also after its job has left the state.
@@ -147,14 +188,20 @@ mod tests {
 
     #[test]
     fn checkpoint_name_has_a_job_and_optional_task_index_and_step() {
-        for text in ["2", "2@0", "2.main", "2.main@120", "2.fit-a_b[3]", "2.fit[3]@120"] {
+        for text in
+            ["2", "2@0", "2.main", "2.main@120", "2.fit-a_b[3]", "2.fit[3]@120", "2.fit[3]#0@120", "2#3@5.1"]
+        {
             assert_eq!(CheckpointName::parse(text).expect(text).to_string(), text);
         }
         let name = CheckpointName::parse("checkpoint://2.fit[3]@~7").expect("a name");
-        let expected = CheckpointName { job: 2, task: Some("fit".into()), index: Some(3), step: Some(7) };
+        let expected =
+            CheckpointName { job: 2, task: Some("fit".into()), index: Some(3), step: Some(7), pick: None };
         assert_eq!(name, expected);
         assert_eq!(name.url(), "checkpoint://2.fit[3]@7");
-        for text in ["", "main", "2.", "2.a.b", "2.a[", "2.a[-1]", "2@", "2@+1", "2@best", "2.a#1", "+2"] {
+        for text in [
+            "", "main", "2.", "2.a.b", "2.a[", "2.a[-1]", "2@", "2@+1", "2@best", "2.a#1", "+2", "2#@1",
+            "2@1.1",
+        ] {
             assert!(CheckpointName::parse(text).is_err(), "{text}");
         }
     }

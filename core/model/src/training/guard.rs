@@ -27,6 +27,8 @@ pub struct Continued {
     pub task: Option<crate::ids::TaskNo>,
     /// The position of the index from which all indices continue. `None` if each has its own.
     pub position: Option<u32>,
+    /// Set if the step alone does not name the checkpoint.
+    pub pick: Option<super::checkpoint_name::SavePick>,
 }
 
 /// The history of a metric that was not finite, from harmless to grave.

@@ -6,6 +6,7 @@
 //!        (--from-step)     (resumed)        (--from-step; resumed only if none is complete)
 //! ```
 
+use super::checkpoint_name::SavePick;
 use super::protection::Protection;
 use super::setback::in_line;
 use crate::ids::Token;
@@ -72,11 +73,37 @@ pub fn newest_complete(kept: &[Checkpoint]) -> Option<&Checkpoint> {
     newest_save(kept).filter(|it| it.quality() == Quality::Complete)
 }
 
-/// The checkpoint that a step names. A later run can reach the step of one that it has skipped; then the better
-/// one counts, or else the later one.
+/// The checkpoint of a step. A later run can reach the step of one that it has skipped; then the better one counts,
+/// or else the later one. Names that users give follow [`named`].
 #[must_use]
 pub fn at_step(kept: &[Checkpoint], step: u64) -> Option<&Checkpoint> {
     kept.iter().filter(|it| it.step == step).max_by_key(|it| it.quality())
+}
+
+/// The checkpoint that a name means. A pinned one keeps its name; otherwise it is as with [`at_step`].
+#[must_use]
+pub fn named(kept: &[Checkpoint], step: u64, pick: Option<SavePick>) -> Option<&Checkpoint> {
+    let is_meant = |it: &&Checkpoint| pick.is_none_or(|pick| pick.allows(it.attempt, it.id().revision));
+    let all = kept.iter().filter(|it| it.step == step).filter(is_meant);
+    let pinned = all.clone().filter(|it| it.protection.is_pinned);
+    let first_pin = pinned.min_by_key(|it| (!it.protection.is_first_pin, it.attempt, it.id().revision));
+    first_pin.or_else(|| all.max_by_key(|it| it.quality()))
+}
+
+/// The shortest pick that selects one of the `kept` checkpoints.
+#[must_use]
+pub fn pick_of(kept: &[Checkpoint], one: &Checkpoint) -> SavePick {
+    let of_attempt = SavePick { attempt: one.attempt, revision: None };
+    if named(kept, one.step, Some(of_attempt)) == Some(one) {
+        return of_attempt;
+    }
+    SavePick { revision: Some(one.id().revision), ..of_attempt }
+}
+
+/// The pick of one of the `kept` checkpoints, if another one has its step too.
+#[must_use]
+pub fn needed_pick(kept: &[Checkpoint], one: &Checkpoint) -> Option<SavePick> {
+    kept.iter().filter(|it| it.step == one.step).nth(1).map(|_| pick_of(kept, one))
 }
 
 /// Sets aside what the attempt with this token has skipped when it resumed from the step `resumed`.
@@ -105,19 +132,25 @@ pub fn retire_from(kept: &mut Vec<Checkpoint>, position: usize) {
     kept.order_by_key(|checkpoint| !checkpoint.protection.is_set_aside);
 }
 
-/// Keeps the files of a checkpoint for the jobs that read it, before a revision replaces them. Returns whether
-/// it was pinned, because the pin belongs to the revision.
-pub fn release_for_revision(kept: &mut Vec<Checkpoint>, token: Token, step: u64) -> bool {
-    let Some(old) = kept.iter_mut().rfind(|it| (it.token, it.step) == (token, step)) else { return false };
-    let was_pinned = std::mem::take(&mut old.protection.is_pinned);
-    if !old.readers.is_empty() {
-        let mut read = old.clone();
-        old.readers.clear();
-        read.protection = Protection { is_retired: true, ..Protection::default() };
-        read.protection.set_aside();
-        kept.insert(0, read);
+/// Keeps the files of a checkpoint for its pin and for the jobs that read it, before a revision replaces them.
+pub fn release_for_revision(kept: &mut Vec<Checkpoint>, token: Token, step: u64) {
+    let Some(old) = kept.iter_mut().rfind(|it| (it.token, it.step) == (token, step)) else { return };
+    if !old.protection.is_pinned && old.readers.is_empty() {
+        return;
     }
-    was_pinned
+    let mut named = old.clone();
+    old.readers.clear();
+    named.protection = Protection {
+        is_retired: true,
+        is_pinned: std::mem::take(&mut old.protection.is_pinned),
+        is_first_pin: std::mem::take(&mut old.protection.is_first_pin),
+        ..Protection::default()
+    };
+    if named.protection.is_pinned {
+        named.protection.mark = old.protection.mark;
+    }
+    named.protection.set_aside();
+    kept.insert(0, named);
 }
 
 /// Adds a new checkpoint. It replaces one of its step that is no better, and one that has only logs. Worse ones

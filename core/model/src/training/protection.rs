@@ -115,6 +115,8 @@ pub struct Protection {
     pub is_retired: bool,
     /// Older checkpoints have left the list while no worker removed their files. A member does that.
     pub has_garbage_before: bool,
+    /// Another save of its step was pinned after this one, which keeps the name of the step.
+    pub is_first_pin: bool,
 }
 
 impl Protection {

@@ -13,11 +13,12 @@ use muster_model::jobs::checkpoint::{
 };
 use muster_model::jobs::flaw::DiskShortage;
 use muster_model::jobs::flaw::Remnant;
-use muster_model::training::checkpoint_name::{CheckpointFiles, CheckpointInput};
+use muster_model::training::checkpoint_name::{CheckpointFiles, CheckpointInput, SavePick};
 use muster_model::training::copies::{
     Answer, Copies, Duty, Fallback, Holder, News, PartId, Peer, PeerPort, Question,
 };
 use muster_model::training::grade::{Doubt, DoubtKind, Grade, SaveFacts, StepSource};
+use muster_model::training::guard::Continued;
 use muster_model::training::pace::{Pace, SavePause, SavedStep, SavedSteps};
 use muster_model::training::risk::{RiskCause, RiskFacts, RiskWarning};
 use muster_model::training::setback::{Setback, Symptom};
@@ -247,8 +248,13 @@ fn golden_grades() {
     named.protection.has_garbage_before = true;
     golden.value("named_checkpoint", &named);
     let files = Some(CheckpointFiles::of(elsewhere, &named));
-    let input = Some(Box::new(CheckpointInput { at: elsewhere, step: 26, files }));
+    let input = Some(Box::new(CheckpointInput { at: elsewhere, step: 26, files, pick: None }));
     golden.value("checkpoint_input", &PinnedInput { checkpoint: input, ..PinnedInput::default() });
+    let pick = Some(SavePick { attempt: 27, revision: Some(28) });
+    golden.value("picked_input", &CheckpointInput { at: elsewhere, step: 26, files: None, pick });
+    golden.value("picked_start", &Continued { job: JobId(24), step: 26, task: None, position: None, pick });
+    named.protection.is_first_pin = true;
+    golden.value("first_pin", &named.protection);
     golden.value("resume_with_totals", &ResumeOrder { totals: Some(Box::new(totals)), ..resume.clone() });
     golden.value(
         "launch",

@@ -15,6 +15,7 @@ use muster_model::jobs::cause_kind::Unstarted;
 use muster_model::jobs::job_change::{JobChange, JobUpdate};
 use muster_model::jobs::spec_bytes::SpecBytes;
 use muster_model::time::Tick;
+use muster_model::training::checkpoint_name::SavePick;
 use muster_model::training::copies::News;
 use muster_model::workers::burn_in::{self, BurnInStep, Grade};
 use muster_model::workers::idle::{IdleAction, IdleVerdict};
@@ -264,6 +265,8 @@ fn job_changes() -> Vec<(String, JobChange)> {
         part,
         JobChange::Pin(Some(13)),
         JobChange::Unpin(None),
+        JobChange::PinSave { step: 14, pick: SavePick { attempt: 15, revision: Some(16) } },
+        JobChange::UnpinSave { step: 17, pick: SavePick { attempt: 18, revision: None } },
     ])
 }
 

@@ -8,6 +8,7 @@ use muster_client::interrupt::Interrupts;
 use muster_client::output::{self, OutputArgs, progress, time};
 use muster_client::{Client, is_transient};
 use muster_documents::{CheckpointDoc, CheckpointsDoc, preferred_checkpoint};
+use muster_model::training::checkpoint_name::SavePick;
 use muster_proto::api::{GetRequest, ReadCheckpointRequest};
 use std::fs::File;
 use std::io::{self, Write};
@@ -27,7 +28,7 @@ const RESTARTS: u32 = 10;
 )]
 pub struct Args {
     /// Task (42.train), index of an array, or a job in which only one has checkpoints. 42.train@500
-    /// names a step.
+    /// names a step, and 42.train#3@500 the save of attempt 3.
     #[arg(value_name = "ID")]
     id: String,
     /// A directory that is empty or missing [default: checkpoint-STEP].
@@ -57,7 +58,7 @@ impl Args {
         let (_, found) = client
             .document::<CheckpointsDoc>(async |api| api.list_checkpoints(request.clone()).await)
             .await?;
-        let doc = select(&found.checkpoints, &request.id, step)?;
+        let doc = select(&found.checkpoints, &request.id, step, named.pick)?;
         if let Some(note) = newer_doubtful_note(&found.checkpoints, doc)
             && step.is_none()
         {
@@ -103,16 +104,29 @@ fn name(doc: &CheckpointDoc) -> String {
 }
 
 /// The checkpoint that a resume prefers, or that of `step`. `all` is sorted by index and age.
-fn select<'a>(all: &'a [CheckpointDoc], id: &str, step: Option<u64>) -> Result<&'a CheckpointDoc, Failure> {
+fn select<'a>(
+    all: &'a [CheckpointDoc],
+    id: &str,
+    step: Option<u64>,
+    pick: Option<SavePick>,
+) -> Result<&'a CheckpointDoc, Failure> {
     let mut matching = all.iter().filter(|doc| step.is_none_or(|step| doc.step == step));
-    let Some(newest) = preferred_checkpoint(all, step) else {
-        let of_step = step.map(|step| format!(" of step {step}")).unwrap_or_default();
-        let hint = match step.and_then(|step| all.iter().rfind(|doc| has_in_name(doc, step))) {
-            Some(doc) => {
-                format!("the save {} is checkpoint {}", doc.name.as_deref().unwrap_or_default(), doc.step)
-            }
-            None => format!("`muster checkpoint list {id}` lists those that are kept"),
-        };
+    let Some(newest) = preferred_checkpoint(all, step, pick) else {
+        if let Some(start) = all.last().filter(|_| step.is_none()) {
+            let message =
+                format!("{id} has no checkpoint of its own, only the one from which it has started");
+            let hint = format!("`muster checkpoint get '{}'` downloads that", start.full_name());
+            return Err(Failure::new("ARTIFACT_NOT_FOUND", message).hint(hint));
+        }
+        let of_attempt = pick.map(|pick| format!(" from attempt {}", pick.attempt)).unwrap_or_default();
+        let of_step = step.map(|step| format!(" of step {step}{of_attempt}")).unwrap_or_default();
+        let hint =
+            match step.and_then(|step| all.iter().rfind(|doc| pick.is_none() && has_in_name(doc, step))) {
+                Some(doc) => {
+                    format!("the save {} is checkpoint {}", doc.name.as_deref().unwrap_or_default(), doc.step)
+                }
+                None => format!("`muster checkpoint list {id}` lists those that are kept"),
+            };
         return Err(Failure::new("ARTIFACT_NOT_FOUND", format!("{id} has no checkpoint{of_step}")).hint(hint));
     };
     if matching.any(|other| name(other) != name(newest)) {
@@ -149,8 +163,11 @@ async fn revised(client: &mut Client, doc: &CheckpointDoc) -> Result<Option<Chec
     let request = GetRequest { id: name(doc) };
     let (_, found) =
         client.document::<CheckpointsDoc>(async |api| api.list_checkpoints(request.clone()).await).await?;
-    let same = found.checkpoints.into_iter().rfind(|it| (it.step, it.attempt) == (doc.step, doc.attempt));
-    Ok(same.filter(|it| (it.token, it.revision) != (doc.token, doc.revision)))
+    let mut same = found.checkpoints;
+    same.retain(|it| (it.step, it.attempt) == (doc.step, doc.attempt));
+    // A pinned one stays beside its revision.
+    let is_kept = same.iter().any(|it| (it.token, it.revision) == (doc.token, doc.revision));
+    Ok(if is_kept { None } else { same.pop() })
 }
 
 /// Downloads a checkpoint, and begins again if a revision replaces it meanwhile. Returns what was downloaded.
@@ -179,6 +196,7 @@ async fn download(client: &mut Client, doc: &CheckpointDoc, to: &Path) -> Result
         rank,
         key,
         offset: 0,
+        revision: Some(doc.revision),
     };
     let mut manifests = Vec::new();
     for rank in 0..u32::try_from(doc.ranks).unwrap_or(u32::MAX) {

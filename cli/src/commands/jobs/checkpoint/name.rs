@@ -15,13 +15,13 @@ use muster_model::training::checkpoint_name::{
 pub async fn resolve(client: &mut Client, text: &str) -> Result<CheckpointName, Failure> {
     let invalid = || {
         Failure::usage(format!("{text:?} does not name a checkpoint"))
-            .hint("write JOB.TASK@STEP, as in 2.main@120; without @STEP, it is the newest one")
+            .hint("write JOB.TASK@STEP, as in 2.main@120, or a name from `muster checkpoint list`; without @STEP, it is the newest one")
     };
-    let (id, step) = split_step(without_scheme(text)).ok_or_else(invalid)?;
+    let (id, step, pick) = split_step(without_scheme(text)).ok_or_else(invalid)?;
     let id = job_name::resolve(client, id).await?;
     target(&id)?;
     let name = CheckpointName::parse(&id).map_err(|_| invalid())?;
-    Ok(CheckpointName { step, ..name })
+    Ok(CheckpointName { step, pick, ..name })
 }
 
 /// Lets a job start from the checkpoint `start`, and replaces the names of jobs in its inputs by their numbers.

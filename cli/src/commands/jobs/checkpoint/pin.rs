@@ -6,15 +6,16 @@ use muster_client::failure::{DONE, Done};
 use muster_client::global::Global;
 use muster_client::output::plural::plural;
 use muster_client::output::{self, OutputArgs};
+use muster_model::training::checkpoint_name::CheckpointName;
 use muster_model::values::shell::quoted;
 
 /// Keeps a checkpoint until it is unpinned.
 ///
-/// Newer checkpoints do not replace it, and its job is not removed for its age.
+/// Newer checkpoints take neither its place nor its name, and its job is not removed for its age.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  muster checkpoint pin 42.train@500\n  muster checkpoint pin last")]
 pub struct PinArgs {
-    /// JOB.TASK@STEP. Without a step, the newest checkpoint. For an array, that of each index.
+    /// JOB.TASK@STEP, or a name from `checkpoint list`. Without a step, the newest checkpoint. For an array, that of each index.
     #[arg(value_name = "CHECKPOINT")]
     name: String,
     #[command(flatten)]
@@ -25,11 +26,16 @@ pub struct PinArgs {
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:\n  muster checkpoint unpin 42.train@500")]
 pub struct UnpinArgs {
-    /// JOB.TASK@STEP. Without a step, all pinned checkpoints.
+    /// JOB.TASK@STEP, or a name from `checkpoint list`. Without a step, all pinned checkpoints.
     #[arg(value_name = "CHECKPOINT")]
     name: String,
     #[command(flatten)]
     output: OutputArgs,
+}
+
+fn step_of(name: &CheckpointName) -> CheckpointStep {
+    let (attempt, revision) = (name.pick.map(|it| it.attempt), name.pick.and_then(|it| it.revision));
+    CheckpointStep { step: name.step, attempt, revision }
 }
 
 impl PinArgs {
@@ -38,7 +44,7 @@ impl PinArgs {
     pub async fn run(self, global: &Global) -> Done {
         let mut client = Client::new(global)?;
         let name = super::name::resolve(&mut client, &self.name).await?;
-        let call = PinCheckpoint { id: name.target(), body: CheckpointStep { step: name.step } };
+        let call = PinCheckpoint { id: name.target(), body: step_of(&name) };
         let (json, reply) = client.ask(call).await?;
         if self.output.is_json() {
             output::document(&json)?;
@@ -59,7 +65,7 @@ impl UnpinArgs {
     pub async fn run(self, global: &Global) -> Done {
         let mut client = Client::new(global)?;
         let name = super::name::resolve(&mut client, &self.name).await?;
-        let call = UnpinCheckpoint { id: name.target(), body: CheckpointStep { step: name.step } };
+        let call = UnpinCheckpoint { id: name.target(), body: step_of(&name) };
         let (json, reply) = client.ask(call).await?;
         if self.output.is_json() {
             output::document(&json)?;

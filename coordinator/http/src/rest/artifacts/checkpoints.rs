@@ -27,6 +27,8 @@ struct Wanted {
     token: u64,
     /// Its `step`.
     step: u64,
+    /// Its `revision`. Default: the last one.
+    revision: Option<u32>,
     /// The rank whose manifest is sent. Default: 0.
     rank: Option<u32>,
     /// Sends the file with this `key` in a manifest instead.
@@ -47,10 +49,11 @@ pub(super) fn routes(api: Api) -> Api {
 }
 
 async fn download(State(service): State<Service>, Query(wanted): Query<Wanted>) -> Result<Response, Problem> {
-    let Wanted { id, token, step, rank, key, offset } = wanted;
+    let Wanted { id, token, step, rank, key, offset, revision } = wanted;
     let (rank, offset) = (rank.unwrap_or(0), offset.unwrap_or(0));
-    let pieces =
-        service.read_checkpoint(ReadCheckpointRequest { id, token, step, rank, key, offset }).await?;
+    let pieces = service
+        .read_checkpoint(ReadCheckpointRequest { id, token, step, rank, key, offset, revision })
+        .await?;
     let pieces = service.guard.limited(call::current(), pieces.map_err(tonic::Status::from));
     Ok(([(CONTENT_TYPE, FILE)], Body::from_stream(pieces)).into_response())
 }

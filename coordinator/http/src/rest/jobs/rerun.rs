@@ -33,6 +33,8 @@ struct Body {
     no_cache: bool,
     /// The task that keeps a checkpoint of this step continues from it.
     from_step: Option<u64>,
+    /// As `from_step`, with the `id` of a checkpoint of the job, such as `42.train#3@500`.
+    from_checkpoint: Option<String>,
     /// Read the inputs of the submission, although their names have newer versions.
     old_inputs: bool,
 }
@@ -55,7 +57,7 @@ async fn rerun_from(
     Mutation(call): Mutation,
     Json(body): Json<Body>,
 ) -> Result<Doc<RerunDoc>, Problem> {
-    let Body { from, params, memory, workdir, no_cache, from_step, old_inputs } = body;
+    let Body { from, params, memory, workdir, no_cache, from_step, from_checkpoint, old_inputs } = body;
     let workdir = workdir.map(|id| id.parse::<BlobId>()).transpose().map_err(|error| {
         Problem::bad_request(format!("workdir: {error}")).hint("`PUT /v1/workdirs` returns the ID")
     })?;
@@ -64,6 +66,16 @@ async fn rerun_from(
     {
         return Err(ApiError::NoWorkdir.into());
     }
-    let changes = RerunFrom { from, params, memory, workdir, no_cache, from_step, old_inputs, commit: None };
+    let changes = RerunFrom {
+        from,
+        params,
+        memory,
+        workdir,
+        no_cache,
+        from_step,
+        from_checkpoint,
+        old_inputs,
+        commit: None,
+    };
     Ok(Doc(service.rerun_from(call, job_id(&id)?, changes).await?))
 }

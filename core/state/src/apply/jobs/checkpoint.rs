@@ -156,12 +156,14 @@ impl Apply<'_> {
         }
     }
 
-    /// See [`lineage::release_for_revision`].
+    /// See [`lineage::release_for_revision`]. Returns whether the revision gets the pin, as in the last release.
     fn release_for_revision(&mut self, at: IndexRef, stored_by: Token, step: u64) -> bool {
-        self.state
-            .checkpoints
-            .get_mut(&at)
-            .is_some_and(|kept| lineage::release_for_revision(kept, stored_by, step))
+        let moves_pin = !self.state.rules().names_are_stable();
+        let Some(kept) = self.state.checkpoints.get_mut(&at) else { return false };
+        let old = kept.iter_mut().rfind(|it| (it.token, it.step) == (stored_by, step));
+        let gets_pin = moves_pin && old.is_some_and(|old| std::mem::take(&mut old.protection.is_pinned));
+        lineage::release_for_revision(kept, stored_by, step);
+        gets_pin
     }
 
     /// Adds a checkpoint. It is saved work only if the next attempt would resume from it.

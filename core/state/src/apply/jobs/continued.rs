@@ -12,7 +12,6 @@ use muster_model::reply::Rejection;
 use muster_model::training::checkpoint_name::{CheckpointFiles, CheckpointInput};
 use muster_model::training::copies::Copies;
 use muster_model::training::guard::Continued;
-use muster_model::training::lineage::at_step;
 use muster_model::training::protection::Protection;
 
 /// A checkpoint from which an index of a new job continues.
@@ -55,10 +54,13 @@ impl State {
 
     /// The files that an input names. A rerun has them already, and must not get those of another save.
     fn files_of_input(&self, input: &CheckpointInput) -> Result<CheckpointFiles, Rejection> {
-        let CheckpointInput { at, step, files } = input;
+        let CheckpointInput { at, step, files, pick } = input;
         let kept = self.checkpoints(*at);
         let found = match files {
-            None => at_step(kept, *step).filter(|it| it.is_stored()).map(|it| CheckpointFiles::of(*at, it)),
+            None => self
+                .named_checkpoint(*at, *step, *pick)
+                .filter(|it| it.is_stored())
+                .map(|it| CheckpointFiles::of(*at, it)),
             Some(files) if self.job(at.job).is_none() && self.lends_checkpoints(files.stored_at.job) => {
                 Some(files.clone())
             }
@@ -88,14 +90,20 @@ impl Apply<'_> {
     pub(super) fn borrowed(&self, spec: &JobSpec) -> Result<Vec<BorrowedCheckpoint>, Rejection> {
         let mut all = Vec::new();
         for (no, task) in (0..).map(TaskNo).zip(&spec.tasks) {
-            let Some(Continued { job, step, task: source, position }) = spec.common(task).process.continues
+            let Some(Continued { job, step, task: source, position, pick }) =
+                spec.common(task).process.continues
             else {
                 continue;
             };
             let before = all.len();
             for own in 0..task.count() {
                 let lender = IndexRef::new(job, source.unwrap_or(no), position.unwrap_or(own));
-                let Some(checkpoint) = at_step(self.state.checkpoints(lender), step) else { continue };
+                let mut found = self.state.named_checkpoint(lender, step, pick);
+                // A rerun names the save of one index, and the others continue from their own of that step.
+                if found.is_none() && source.is_none() {
+                    found = self.state.named_checkpoint(lender, step, None);
+                }
+                let Some(checkpoint) = found else { continue };
                 all.push(BorrowedCheckpoint {
                     lender,
                     task: no,
@@ -134,7 +142,7 @@ impl Apply<'_> {
             self.state.checkpoints.insert(at, vec![own]);
         }
         let spec = self.state.jobs[&job].spec.clone();
-        for CheckpointInput { at, step, files } in inputs_of(&spec) {
+        for CheckpointInput { at, step, files, .. } in inputs_of(&spec) {
             let files = files.as_ref().expect("`with_checkpoint_files` has added them");
             self.keep_for(job, *at, *step, files);
         }

@@ -25,10 +25,13 @@ impl Apply<'_> {
         let suits_rerun = |update: &JobUpdate| update.changes_tasks() && update.queue.is_none();
         let is_for_rerun = matches!(change, JobChange::Update(update) if suits_rerun(update))
             && tasks.iter().any(|no| can_run_again(job, *no));
-        if !is_for_rerun && !matches!(change, JobChange::Pin(_) | JobChange::Unpin(_)) {
+        if !is_for_rerun && !change.is_about_pins() {
             self.refuse_finished(target, change.verb())?;
         }
         let (name, number) = (name_of(job, target), job.notes.last().map_or(1, |note| note.number + 1));
+        let of_pins = |verb: &str, steps: Vec<u64>| {
+            (steps.len() as u64, format!("{user} {verb} {} of {name}", checkpoints_text(&steps)))
+        };
         let (indices, text) = match change {
             JobChange::Update(update) => {
                 let before = Arc::clone(&job.spec);
@@ -76,13 +79,13 @@ impl Apply<'_> {
                 }
                 (tokens.len() as u64, format!("{user} sent {} to {name}", signal_text(*signal)))
             }
-            JobChange::Pin(step) => {
-                let steps = self.pin(target, *step)?;
-                (steps.len() as u64, format!("{user} pinned {} of {name}", checkpoints_text(&steps)))
+            JobChange::Pin(step) => of_pins("pinned", self.pin(target, *step, None)?),
+            JobChange::PinSave { step, pick } => {
+                of_pins("pinned", self.pin(target, Some(*step), Some(*pick))?)
             }
-            JobChange::Unpin(step) => {
-                let steps = self.unpin(target, *step)?;
-                (steps.len() as u64, format!("{user} unpinned {} of {name}", checkpoints_text(&steps)))
+            JobChange::Unpin(step) => of_pins("unpinned", self.unpin(target, *step, None)?),
+            JobChange::UnpinSave { step, pick } => {
+                of_pins("unpinned", self.unpin(target, Some(*step), Some(*pick))?)
             }
         };
         self.announce_act(target.job, &text);

@@ -10,7 +10,8 @@ use muster_model::jobs::checkpoint::Checkpoint;
 use muster_model::jobs::job::JobState;
 use muster_model::reply::{Rejection, Reply};
 use muster_model::time::Tick;
-use muster_model::training::lineage::{Quality, at_step, retire_from, saves};
+use muster_model::training::checkpoint_name::SavePick;
+use muster_model::training::lineage::{Quality, at_step, named, retire_from, saves};
 use muster_model::training::milestones::{AFTER_END_MS, is_spare};
 use std::collections::BTreeSet;
 
@@ -24,16 +25,30 @@ fn refused(why: String, job: JobId) -> Rejection {
     }
 }
 
-/// The position of the checkpoint of this step, or else of the newest one that is in the store.
-fn to_pin(kept: &[Checkpoint], step: Option<u64>) -> Option<usize> {
-    let wanted = match step {
-        Some(step) => at_step(kept, step).filter(|it| it.quality() > Quality::OnlyLogs),
-        None => saves(kept).rfind(|it| it.is_stored()),
-    }?;
-    kept.iter().rposition(|it| it == wanted)
+/// The end of a message about a checkpoint that is missing.
+fn of_step(step: Option<u64>, pick: Option<SavePick>) -> String {
+    let of_attempt = pick.map_or_else(String::new, |pick| format!(" from attempt {}", pick.attempt));
+    step.map_or_else(String::new, |step| format!(" of step {step}{of_attempt}"))
 }
 
 impl State {
+    /// The checkpoint of an index that a name means.
+    #[must_use]
+    pub fn named_checkpoint(&self, at: IndexRef, step: u64, pick: Option<SavePick>) -> Option<&Checkpoint> {
+        let kept = self.checkpoints(at);
+        if self.rules().names_are_stable() { named(kept, step, pick) } else { at_step(kept, step) }
+    }
+
+    /// The position of the checkpoint with this name, or else of the newest one that is in the store.
+    fn position_to_pin(&self, at: IndexRef, step: Option<u64>, pick: Option<SavePick>) -> Option<usize> {
+        let kept = self.checkpoints(at);
+        let wanted = match step {
+            Some(step) => self.named_checkpoint(at, step, pick).filter(|it| it.quality() > Quality::OnlyLogs),
+            None => saves(kept).rfind(|it| it.is_stored()),
+        }?;
+        kept.iter().rposition(|it| it == wanted)
+    }
+
     /// Whether a user has pinned a checkpoint of the job. The job then stays, whatever its age.
     #[must_use]
     pub fn has_pins(&self, job: JobId) -> bool {
@@ -72,12 +87,17 @@ impl State {
 
 impl Apply<'_> {
     /// Pins a checkpoint of each index of the target that has it. Returns their steps.
-    pub(super) fn pin(&mut self, target: &Target, step: Option<u64>) -> Result<Vec<u64>, Rejection> {
+    pub(super) fn pin(
+        &mut self,
+        target: &Target,
+        step: Option<u64>,
+        pick: Option<SavePick>,
+    ) -> Result<Vec<u64>, Rejection> {
         let job = &self.state.jobs[&target.job];
         let mut places = Vec::new();
         for at in self.state.indices_with_checkpoints(target) {
             let kept = self.state.checkpoints(at);
-            let Some(place) = to_pin(kept, step) else { continue };
+            let Some(place) = self.state.position_to_pin(at, step, pick) else { continue };
             let pins = kept.iter().filter(|it| it.protection.is_pinned && *it != &kept[place]).count();
             let obstacle = if job.spec.saves_in_shared_folder(job.common(at.task)) {
                 "its `checkpoint.dir` is on a shared file system, of which Muster has no copy".to_owned()
@@ -92,25 +112,41 @@ impl Apply<'_> {
             return Err(refused(format!("cannot pin checkpoint {}: {obstacle}", kept[place].step), job.id));
         }
         if places.is_empty() {
-            let of_step = step.map_or_else(String::new, |step| format!(" of step {step}"));
+            let of_step = of_step(step, pick);
             return Err(refused(format!("job {} keeps no checkpoint{of_step} there", job.id), job.id));
         }
         let mut steps = Vec::new();
         for (at, place) in places {
+            let step = self.state.checkpoints(at)[place].step;
+            let with_name = self.state.position_to_pin(at, Some(step), None);
+            let with_name =
+                with_name.filter(|other| *other != place && self.state.rules().names_are_stable());
             let kept = self.state.checkpoints.get_mut(&at).expect("it was listed above");
+            if let Some(other) = with_name {
+                kept[other].protection.is_first_pin = kept[other].protection.is_pinned;
+            }
             kept[place].protection.is_pinned = true;
-            steps.push(kept[place].step);
+            steps.push(step);
         }
         Ok(steps)
     }
 
     /// Ends the pins of the target, or only those of a step. Returns their steps. The next commit rotates them.
-    pub(super) fn unpin(&mut self, target: &Target, step: Option<u64>) -> Result<Vec<u64>, Rejection> {
-        let is_meant = |it: &Checkpoint| it.protection.is_pinned && step.is_none_or(|step| it.step == step);
+    pub(super) fn unpin(
+        &mut self,
+        target: &Target,
+        step: Option<u64>,
+        pick: Option<SavePick>,
+    ) -> Result<Vec<u64>, Rejection> {
+        let is_meant = |it: &Checkpoint| {
+            it.protection.is_pinned
+                && step.is_none_or(|step| it.step == step)
+                && pick.is_none_or(|pick| pick.allows(it.attempt, it.id().revision))
+        };
         let mut indices = self.state.indices_with_checkpoints(target);
         indices.retain(|at| self.state.checkpoints(*at).iter().any(is_meant));
         if indices.is_empty() {
-            let of_step = step.map_or_else(String::new, |step| format!(" of step {step}"));
+            let of_step = of_step(step, pick);
             return Err(refused(format!("job {} has no pinned checkpoint{of_step}", target.job), target.job));
         }
         let mut steps = Vec::new();
@@ -118,6 +154,7 @@ impl Apply<'_> {
             let kept = self.state.checkpoints.get_mut(&at).expect("it was listed above");
             for pinned in kept.iter_mut().filter(|it| is_meant(it)) {
                 pinned.protection.is_pinned = false;
+                pinned.protection.is_first_pin = false;
                 steps.push(pinned.step);
             }
             self.rotate(at);

@@ -9,7 +9,7 @@ use muster_model::jobs::checkpoint::Saved;
 use muster_model::jobs::job_change::JobChange;
 use muster_model::reply::Reply;
 use muster_model::time::Tick;
-use muster_model::training::checkpoint_name::CheckpointInput;
+use muster_model::training::checkpoint_name::{CheckpointInput, SavePick};
 use muster_model::training::guard::Continued;
 use muster_model::training::milestones::AFTER_END_MS;
 
@@ -57,7 +57,7 @@ impl Training {
 }
 
 fn evaluation(step: u64) -> TestJob {
-    let checkpoint = Some(Box::new(CheckpointInput { at: at(1, 0, 0), step, files: None }));
+    let checkpoint = Some(Box::new(CheckpointInput { at: at(1, 0, 0), step, files: None, pick: None }));
     let inputs = vec![PinnedInput { name: "model".to_owned(), checkpoint, ..PinnedInput::default() }];
     let artifacts = TaskArtifacts { namespace: "default".to_owned(), inputs, ..TaskArtifacts::default() };
     TestJob::new().task(&[]).with_common(|common| common.artifacts = Some(Box::new(artifacts)))
@@ -147,6 +147,34 @@ fn pin_outlasts_the_rotation_an_amendment_and_the_retention_of_its_job() {
 }
 
 #[test]
+fn pinned_name_keeps_its_content_when_its_step_is_saved_again() {
+    let index = at(1, 0, 0);
+    let mut training = Training::start(&TestJob::new().task(&[]));
+    training.save(1..=2);
+    training.change(JobChange::Pin(Some(2)));
+    training.amend(2);
+    let content = |training: &Training, pick| {
+        training.test.state.named_checkpoint(index, 2, pick).map(|it| (it.attempt, it.id().revision))
+    };
+    let revised = SavePick { attempt: 1, revision: Some(1) };
+    let of_attempt = SavePick { attempt: 1, revision: None };
+    let all = |training: &Training| [None, Some(of_attempt), Some(revised)].map(|it| content(training, it));
+    assert_eq!(all(&training), [Some((1, 0)), Some((1, 0)), Some((1, 1))]);
+    assert_eq!(content(&training, Some(SavePick { attempt: 2, revision: None })), None);
+
+    // The first pin keeps the name until it ends, whichever save is the older one.
+    let first = SavePick { attempt: 1, revision: Some(0) };
+    training.change(JobChange::PinSave { step: 2, pick: revised });
+    assert_eq!(content(&training, None), Some((1, 0)));
+    training.test.submit(&evaluation(2));
+    assert_eq!(training.change(JobChange::UnpinSave { step: 2, pick: first }), Reply::Changed { indices: 1 });
+    assert_eq!(training.change(JobChange::PinSave { step: 2, pick: first }), Reply::Changed { indices: 1 });
+    assert_eq!(content(&training, None), Some((1, 1)));
+    let read = training.test.state.named_checkpoint(index, 2, Some(first)).expect("kept");
+    assert_eq!(read.readers, [JobId(2)]);
+}
+
+#[test]
 fn input_keeps_its_revision_of_a_checkpoint_until_its_job_succeeds() {
     let mut training = Training::keeping_one();
     training.save(1..=1);
@@ -169,7 +197,7 @@ fn input_keeps_its_revision_of_a_checkpoint_until_its_job_succeeds() {
 fn each_index_of_another_task_starts_from_one_named_checkpoint() {
     let mut training = Training::keeping_one();
     training.save(1..=1);
-    let from = Continued { job: JobId(1), step: 1, task: Some(TaskNo(0)), position: Some(0) };
+    let from = Continued { job: JobId(1), step: 1, task: Some(TaskNo(0)), position: Some(0), pick: None };
     let sweep = TestJob::new().task(&[]).task(&[]).array(2, None);
     training.test.submit(&sweep.with_common(|common| common.process.continues = Some(from)));
     training.save(2..=3);
