@@ -53,6 +53,18 @@ pub fn ranked_metrics<'a>(names: impl IntoIterator<Item = &'a str>, watched: &[&
     names
 }
 
+/// The names that are "the loss" of a run: its training losses, or else its first other one.
+#[must_use]
+pub fn main_losses<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<&'a str> {
+    let mut ranked = ranked_metrics(names, &[]);
+    if ranked.first().is_some_and(|first| role(first, &[]) == MetricRole::OtherLoss) {
+        ranked.truncate(1);
+    } else {
+        ranked.retain(|name| role(name, &[]) == MetricRole::TrainingLoss);
+    }
+    ranked
+}
+
 /// How well a metric tells which run is the best one, the best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum JudgingRole {

@@ -2,7 +2,7 @@
 //! also contains the fields of planned features, so that these are reported as unsupported and not
 //! as misspelled. Limits and references are checked in `resolve`.
 
-use crate::fields::guard::GuardFile;
+use crate::fields::guard::GuardChoice;
 use crate::fields::metrics::MetricsFile;
 use crate::fields::stall::StallFile;
 use muster_model::jobs::packages::LOCAL_ENVIRONMENT;
@@ -239,9 +239,10 @@ pub struct TaskFile {
     /// How the task saves progress, and how it is asked to stop.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<Box<CheckpointFile>>,
-    /// What happens when a metric becomes NaN or infinite. Default: a warning.
+    /// What happens when a metric becomes NaN or infinite. Default: a task whose loss ends so fails if its
+    /// result would be published. With `none`, it only warns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub guard: Option<Box<GuardFile>>,
+    pub guard: Option<Box<GuardChoice>>,
     /// Where the program writes metrics besides `$MUSTER_METRICS_FILE`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metrics: Option<Box<MetricsFile>>,
@@ -382,7 +383,8 @@ pub struct OutputFile {
     /// The format of its files. Default: the one that their names show.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub format: Option<DataFormat>,
-    /// Stores the output of each rank, as `NAME-rank0`, `NAME-rank1` and so on. Default: only that of rank 0.
+    /// Stores the output of each rank, as `NAME-rank0`, `NAME-rank1` and so on. Default: the files of
+    /// all ranks are merged.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub per_rank: bool,
     /// With `path: .`, stores the files that the task has created or changed in its working directory, except

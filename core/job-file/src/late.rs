@@ -27,7 +27,7 @@ const WAIT_MAX_MS: u64 = 365 * 24 * 3_600_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct InputTable {
-    /// A version of a collection, as in `models/houses@prod`. With `own`, `TASK.OUTPUT`.
+    /// A version of a collection, as in `models/houses@prod`. With `own` or `optional`, also `TASK.OUTPUT`.
     pub from: String,
     /// The task also runs without it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -49,8 +49,12 @@ impl InputFile {
         self.0.own == Some(true)
     }
 
+    pub(crate) fn is_optional(&self) -> bool {
+        self.0.optional == Some(true)
+    }
+
     fn uncertain(&self) -> Option<Uncertain> {
-        let (is_optional, wait_ms) = (self.0.optional == Some(true), self.0.wait.map_or(0, Millis::get));
+        let (is_optional, wait_ms) = (self.is_optional(), self.0.wait.map_or(0, Millis::get));
         (is_optional || wait_ms > 0).then_some(Uncertain { is_optional, wait_ms, has_expired: false })
     }
 }
@@ -119,7 +123,7 @@ fn check_version(source: &str) -> Result<(), ArtifactFault> {
     }
     Err(ArtifactFault::invalid(
         format!("`optional` and `wait` need a version of a collection, and {source:?} is none"),
-        "write COLLECTION@ALIAS; for a task of this job, write `needs: [{task: NAME, when: finished}]`",
+        "write COLLECTION@ALIAS; the output of a task of this job can be `optional`, and needs no `wait`",
     ))
 }
 
@@ -205,6 +209,10 @@ fn of_task(
     let mut late = Late { is_in_command, question: question.map(str::to_owned), ..Late::default() };
     for (name, input) in &written.inputs {
         let Some(rule) = input.uncertain() else { continue };
+        // The optional output of a task is a matter of its `needs`.
+        if rule.wait_ms == 0 && task.inputs().iter().any(|own| *own.name == **name) {
+            continue;
+        }
         let invalid = |fault| error(SpecCode::InvalidValue, &format!("inputs.{name}"), fault);
         if rule.wait_ms > WAIT_MAX_MS {
             let message = format!("`wait` is {}; the maximum is 365d", Millis(rule.wait_ms));
@@ -280,7 +288,7 @@ mod tests {
             ("run: x, when: 'inputs.old.metrics.f1 > 0.5'", "has no input"),
             ("run: x, inputs: {old: m@prod}, when: 'inputs.old.f1 > 0.5'", "has no field"),
             ("run: x, needs: a, when: tasks.a.metrics.f1", "not true or false"),
-            ("run: x, inputs: {i: {from: a.o, optional: true}}", "need a version"),
+            ("run: x, inputs: {i: {from: a.o, wait: 1h}}", "need a version"),
             ("run: x, inputs: {i: {from: m@prod, wait: 9000h}}", "the maximum"),
         ] {
             let others = "a: {run: x, outputs: {o: {path: o}}}, many: {run: x, array: 0-3}";

@@ -174,6 +174,10 @@ schema!(crate::late::InputFile, "InputFile", false, |g| {
     let table = g.subschema_for::<crate::late::InputTable>();
     json_schema!({ "description": "The name of an artifact, or a table with from, optional, wait and own.", "anyOf": [{"type": "string"}, table] })
 });
+schema!(crate::fields::guard::GuardChoice, "GuardChoice", true, |g| {
+    let table = g.subschema_for::<crate::fields::guard::GuardFile>();
+    json_schema!({ "anyOf": [table, {"type": "string", "pattern": "^none$"}] })
+});
 schema!(InputMap, "InputMap", false, |g| {
     let input = g.subschema_for::<crate::late::InputFile>();
     json_schema!({ "description": "Inputs by name.", "type": "object", "additionalProperties": input })

@@ -120,7 +120,7 @@ impl Leader {
                 .outputs()
                 .iter()
                 .filter(|o| attempt.seats.len() > 1 && !o.is_per_rank)
-                .map(|o| (o.name.to_string(), o.path.to_string()))
+                .map(|o| (o.name.to_string(), path(o)))
                 .collect(),
             outputs: task
                 .outputs()

@@ -7,9 +7,11 @@ use muster_model::jobs::attempt::{Cause, EXIT_SAVED, StopReason};
 use muster_model::jobs::cause_kind::BadOutput;
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::cause_kind::Unstarted;
+use muster_model::jobs::flaw::Flaw;
 use muster_model::jobs::job_change::{JobNote, UpdatedLimits, signal_name};
 use muster_model::jobs::job_spec::{FOREVER, JobSpec, OutputSpec};
 use muster_model::time::Tick;
+use muster_model::training::guard::Course;
 use muster_model::workers::device_event::Fault;
 use muster_model::workers::health::{XidPolicy, is_sxid};
 
@@ -180,7 +182,13 @@ impl<'a> EndFacts<'a> {
 
     fn contract(&self, fault: &BadOutput) -> String {
         match fault {
-            BadOutput::Flawed(flaw) if flaw.kind() == CauseKind::NotFinite => format!("its guarded {flaw}"),
+            BadOutput::Flawed(flaw) if matches!(&**flaw, Flaw::NotFinite(it) if it.course == Course::Guarded) =>
+            {
+                format!("its guarded {flaw}")
+            }
+            BadOutput::Flawed(flaw) if flaw.kind() == CauseKind::NotFinite => {
+                format!("exited with 0, but its {flaw}; such a result is published only with `guard: none`")
+            }
             BadOutput::Flawed(flaw) if flaw.kind() == CauseKind::Unscored => {
                 format!("exited with 0, but {flaw}")
             }

@@ -147,9 +147,13 @@ fn advice(kind: CauseKind) -> &'static str {
             "write it in the working directory or in $MUSTER_OUTPUT_DIR; a file that was only shipped is no result"
         }
         CauseKind::OutputIncomplete => "write an output as readable files",
-        CauseKind::OutputDropped => "set `per_rank: true` for the output, or write it only on rank 0",
+        CauseKind::OutputDropped => {
+            "give the files of each rank their own names, write them only on rank 0, or set `per_rank: true`"
+        }
         CauseKind::AliasReplaced => "`muster artifact alias` moves the alias back",
-        CauseKind::Background => "remove `&`, add `wait $!`, or `kill` a helper before the end",
+        CauseKind::Background => {
+            "remove `&`, or add `wait $!`, so that the output is complete when the program ends"
+        }
         CauseKind::OutputUndeclared => "name them in `outputs` or `muster run --keep`",
         CauseKind::OutputAbandoned => {
             "$MUSTER_OUTPUT_DIR starts empty in each attempt; put such files into the checkpoint"

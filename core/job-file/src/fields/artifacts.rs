@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use super::catalog;
 use crate::checks::names;
 use crate::error::{SpecCode, SpecError};
+use crate::fields::policy::RuleFile;
 use crate::file::{JobFile, OutputFile, TaskFile};
+use crate::late::InputFile;
 use crate::resolve::Resolver;
 use muster_model::artifacts::artifact::OF_RANK;
 use muster_model::artifacts::shipped_code::CHANGED_FILES;
@@ -26,6 +28,7 @@ impl Resolver<'_> {
     ) -> Vec<InputSpec> {
         let mut inputs = Vec::new();
         let mut variables = BTreeMap::new();
+        let written_needs = needs.len();
         for (input, source) in &task.inputs {
             let path = || format!("tasks.{name}.inputs.{input}");
             if let Some(message) = names::artifact_fault("input", input) {
@@ -98,6 +101,15 @@ impl Resolver<'_> {
                 is_own: source.is_own(),
             });
         }
+        if task.inputs.values().any(InputFile::is_optional) {
+            // What the user has written in `needs` stays a condition, unless the rule accepts any end anyway.
+            let open = match task.rule.or(self.file.defaults.as_ref().and_then(|defaults| defaults.rule)) {
+                Some(RuleFile::AllDone) => 0,
+                None | Some(RuleFile::AllSuccess) => written_needs,
+                Some(_) => needs.len(),
+            };
+            accept_any_end(task, &inputs, &mut needs[open..]);
+        }
         inputs
     }
 
@@ -138,6 +150,16 @@ impl Resolver<'_> {
             outputs.push(OutputSpec { name: output.as_str().into(), path: written.into(), is_per_rank });
         }
         outputs
+    }
+}
+
+/// Lets a task run after any end of the tasks from which it reads only optional inputs.
+fn accept_any_end(task: &TaskFile, inputs: &[InputSpec], needs: &mut [Need]) {
+    for need in needs.iter_mut().filter(|need| need.when == NeedWhen::Unsaid) {
+        let mut read = inputs.iter().filter(|input| input.task == need.task).peekable();
+        if read.peek().is_some() && read.all(|input| task.inputs[&*input.name].is_optional()) {
+            need.when = NeedWhen::Finished;
+        }
     }
 }
 

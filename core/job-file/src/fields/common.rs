@@ -169,6 +169,7 @@ impl<'a> Commons<'a> {
             group: None,
             has_default_time: false,
             uncut_grace_ms: None,
+            allows_divergence: task.guard.as_deref() == Some(&super::guard::GuardChoice::None),
             mlflow: task.mlflow.and_then(policy::MlflowFile::mode),
             deploy,
         };

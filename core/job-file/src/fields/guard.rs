@@ -5,10 +5,55 @@ use crate::error::SpecCode;
 use crate::file::TaskFile;
 use muster_model::training::guard::{Guard, METRIC_NAME_MAX};
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{self, MapAccess, Unexpected, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::fmt;
 
 const ROLLBACKS: u32 = 3;
 const ROLLBACKS_MAX: u32 = 1_000;
+
+/// The word that accepts any value of the loss.
+const NONE: &str = "none";
+
+/// `none`, or a table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum GuardChoice {
+    None,
+    Metric(GuardFile),
+}
+
+impl Serialize for GuardChoice {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::None => serializer.serialize_str(NONE),
+            Self::Metric(table) => table.serialize(serializer),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for GuardChoice {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct V;
+        impl<'de> Visitor<'de> for V {
+            type Value = GuardChoice;
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("none, or a table with metric, action and rollbacks")
+            }
+            fn visit_str<E: de::Error>(self, text: &str) -> Result<GuardChoice, E> {
+                if text == NONE {
+                    Ok(GuardChoice::None)
+                } else {
+                    Err(E::invalid_value(Unexpected::Str(text), &self))
+                }
+            }
+            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<GuardChoice, A::Error> {
+                GuardFile::deserialize(MapAccessDeserializer::new(map)).map(GuardChoice::Metric)
+            }
+        }
+        deserializer.deserialize_any(V)
+    }
+}
 
 /// Ends an attempt when one of its metrics becomes NaN or infinite.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -36,7 +81,9 @@ pub enum GuardActionFile {
 }
 
 pub(crate) fn resolve(task: &TaskFile, faults: &mut Faults) -> Option<Box<Guard>> {
-    let GuardFile { metric, action, rollbacks } = task.guard.as_deref()?;
+    let GuardChoice::Metric(GuardFile { metric, action, rollbacks }) = task.guard.as_deref()? else {
+        return None;
+    };
     let mut wrong = |message: String, hint: &'static str| {
         faults.push_with(SpecCode::InvalidValue, "guard", message, hint);
     };
@@ -62,6 +109,15 @@ pub(crate) fn resolve(task: &TaskFile, faults: &mut Faults) -> Option<Box<Guard>
 #[cfg(test)]
 mod tests {
     use crate::{Format, load};
+
+    #[test]
+    fn guard_none_allows_a_loss_that_is_not_finite() {
+        for (guard, expected) in [("none", Some(true)), ("{metric: loss}", Some(false)), ("loss", None)] {
+            let text = format!("name: x\ntasks: {{a: {{run: x, guard: {guard}}}}}");
+            let loaded = load(text.as_bytes(), Format::Yaml, "job.yaml", &[] as &[&str]).ok();
+            assert_eq!(loaded.map(|(_, job)| job.spec.commons[0].allows_divergence), expected, "{guard}");
+        }
+    }
 
     #[test]
     fn guard_has_a_bounded_number_of_rollbacks() {

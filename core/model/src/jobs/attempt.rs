@@ -524,6 +524,7 @@ impl fmt::Display for Cause {
             Self::ShimEnded => f.write_str("lost(shim)"),
             Self::Launch(reason) => write!(f, "launch({reason})"),
             Self::Contract(what) if self.kind() == CauseKind::Unscored => write!(f, "search({what})"),
+            Self::Contract(what) if self.is_final_divergence() => write!(f, "diverged({what})"),
             Self::Contract(what) if self.kind() == CauseKind::NotFinite => write!(f, "guard({what})"),
             Self::Contract(BadOutput::Flawed(flaw)) => write!(f, "contract(strict: {flaw})"),
             Self::Contract(what) => write!(f, "contract(output: {what})"),

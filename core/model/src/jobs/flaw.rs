@@ -2,6 +2,7 @@
 //! The state decides whether a flaw is a warning or, in a strict task, a failure.
 
 use super::cause_kind::CauseKind;
+use crate::artifacts::artifact::Artifact;
 use crate::artifacts::blob::BlobId;
 use crate::artifacts::shipped_code::CHANGED_FILES;
 use crate::ids::TaskNo;
@@ -106,6 +107,11 @@ pub enum Flaw {
     CrashedPeer {
         last: String,
     },
+    /// Ranks have written different content under these names.
+    RankConflict {
+        output: String,
+        files: String,
+    },
 }
 
 impl Flaw {
@@ -113,7 +119,7 @@ impl Flaw {
     pub fn kind(&self) -> CauseKind {
         match self {
             Self::Incomplete { .. } => CauseKind::OutputIncomplete,
-            Self::OtherRank { .. } => CauseKind::OutputDropped,
+            Self::OtherRank { .. } | Self::RankConflict { .. } => CauseKind::OutputDropped,
             Self::Background { .. } => CauseKind::Background,
             Self::MissingInput { .. } => CauseKind::InputMissing,
             Self::Unpublished { .. } => CauseKind::OutputUnpublished,
@@ -160,6 +166,7 @@ impl Flaw {
         match self {
             Self::Incomplete { output, .. }
             | Self::OtherRank { output, .. }
+            | Self::RankConflict { output, .. }
             | Self::Replaced { output, .. }
             | Self::Unpublished { output, .. } => output,
             Self::Background { programs } => programs,
@@ -200,6 +207,9 @@ impl fmt::Display for Flaw {
                     f,
                     "output \"{output}\" has only the files of rank 0, not those of rank {rank}: {files}"
                 )
+            }
+            Self::RankConflict { output, files } => {
+                write!(f, "output \"{output}\" has a conflict: its ranks wrote different content to {files}")
             }
             Self::Background { programs } => {
                 write!(f, "work in the background was killed when the program ended: {programs}")
@@ -280,7 +290,7 @@ pub struct JobFlaw {
 #[derive(Debug, Clone, PartialEq, Eq, Stored)]
 pub enum Remnant {
     Flaw(Flaw),
-    /// What a rank of a gang has at the path of an output. If it equals that of rank 0, nothing is lost.
+    /// What a rank of a gang has at the path of an output. It counts if the output is not [`Remnant::Merged`].
     Content {
         output: String,
         rank: u32,
@@ -304,6 +314,11 @@ pub enum Remnant {
     Pace(Box<crate::training::pace::Pace>),
     /// Only from a rank that has failed. Since cluster version 6.
     Disk(DiskShortage),
+    /// An output with the files of all ranks, from a rank that has found the parts of all others. It replaces
+    /// the artifact of rank 0. Since cluster version 7, as is the next.
+    Merged(Box<Artifact>),
+    /// Rank 0 has not written this output. Another rank may have.
+    Unwritten(String),
 }
 
 /// What the worker knows about the disk when a rank fails. Sizes are in bytes.

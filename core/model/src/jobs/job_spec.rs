@@ -295,6 +295,9 @@ pub struct TaskCommon {
     /// The grace of the task, while its queue cuts that in `stop`. Only a grace of a few seconds is cut.
     #[serde(skip)]
     pub uncut_grace_ms: Option<u16>,
+    /// `guard: none`: a loss that ends as NaN or infinite only warns.
+    #[serde(skip)]
+    pub allows_divergence: bool,
 }
 
 impl TaskCommon {

@@ -2,6 +2,9 @@
 //! they protect is in [`super::protection`].
 
 use crate::ids::JobId;
+use crate::jobs::attempt::Cause;
+use crate::jobs::cause_kind::BadOutput;
+use crate::jobs::flaw::Flaw;
 use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -65,6 +68,15 @@ impl Divergence {
             let is_update = known.rank == self.rank && known != self && known.course != Course::Guarded;
             is_update || self.gravity() > known.gravity()
         })
+    }
+}
+
+impl Cause {
+    /// Whether a program without `guard` has succeeded, but its loss has ended as NaN or infinite.
+    #[must_use]
+    pub fn is_final_divergence(&self) -> bool {
+        let Self::Contract(BadOutput::Flawed(flaw)) = self else { return false };
+        matches!(&**flaw, Flaw::NotFinite(found) if found.course != Course::Guarded)
     }
 }
 

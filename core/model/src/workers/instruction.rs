@@ -216,7 +216,7 @@ pub struct LaunchOrder {
     /// The namespace of a task with a container, which decides on private images.
     #[serde(skip)]
     pub namespace: Option<String>,
-    /// The outputs of a gang that only rank 0 stores. Each rank reports what it has at their paths.
+    /// The outputs of a gang that have the files of all its ranks.
     #[serde(skip)]
     pub compared: Vec<(String, String)>,
     /// Whether the worker stays in service although a check of the site fails.

@@ -99,6 +99,27 @@ fn golden_setbacks() {
     golden.finish();
 }
 
+fn rank_conflict() -> Flaw {
+    Flaw::RankConflict { output: "a".into(), files: "b".into() }
+}
+
+#[test]
+fn golden_merged_outputs() {
+    let merged = Artifact { name: "c".into(), manifest: BlobId([1; 32]), size: 2, lacks: None, items: None };
+    let remnants = vec![
+        Remnant::Flaw(rank_conflict()),
+        Remnant::Merged(Box::new(merged)),
+        Remnant::Unwritten("d".into()),
+    ];
+    let mut golden = super::open("merged_outputs");
+    golden.value(
+        "ended",
+        &ReportKind::Ended { outcome: Outcome::Exit(0), artifacts: Vec::new(), ran_ms: 5, remnants },
+    );
+    golden.value("guard_none", &TaskCommon { allows_divergence: true, ..TaskCommon::default() });
+    golden.finish();
+}
+
 #[test]
 fn golden_flaws() {
     let flaws = every_variant([
@@ -122,6 +143,7 @@ fn golden_flaws() {
         unread(),
         blind_guard(),
         Flaw::CrashedPeer { last: "x".into() },
+        rank_conflict(),
     ]);
     // The bytes of this sample are those of 0.3.0. Later flaws have samples of their own.
     let flaws = flaws.into_iter().take(13);

@@ -86,7 +86,8 @@ impl Job {
             let which = listed(ended.into_iter().flatten().map(|index| index.to_string()));
             let which = if which.is_empty() { which } else { format!("for index {which} ") };
             let why = format!("{which}because task {} {end}", self.spec.tasks[input.task.0 as usize].name);
-            let is_optional = needs(NeedWhen::Finished)
+            let is_optional = self.has_only_diverged(input.task)
+                || needs(NeedWhen::Finished)
                 || self.common(no).runs_after_cancel
                 || matches!(rule, TriggerRule::Always | TriggerRule::OneSuccess);
             Some((Flaw::MissingInput { input: input.name.to_string(), why }, is_optional))

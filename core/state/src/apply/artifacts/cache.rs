@@ -140,7 +140,7 @@ impl Apply<'_> {
             if let (Some(own), Found::Reused(_)) = (own, found) {
                 self.use_key(at, shared, own, None);
             }
-            if !self.fails_with_reused(at, &artifacts, flaws, matches!(found, Found::Kept(_))) {
+            if !self.fails_with_reused(at, &artifacts, flaws, &metrics, matches!(found, Found::Kept(_))) {
                 self.reuse(at, found, artifacts, metrics);
             }
         }

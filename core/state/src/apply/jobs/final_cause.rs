@@ -23,13 +23,19 @@ impl Apply<'_> {
         let cause = self.cause_after_rerun(token, cause);
         let cause = self.revoke_pruning(token).unwrap_or(cause);
         // 2. A NaN spoils the outputs, and must not become the value of a trial.
-        let (cause, artifacts) =
+        let was_success = cause == Cause::Exit(0);
+        let (cause, accepted) =
             self.guard_cause(token, &cause).map_or((cause, artifacts), |cause| (cause, &[][..]));
         // 3. A trial needs a value.
-        let (cause, artifacts) =
-            self.end_trial(token, &cause, artifacts).map_or((cause, artifacts), |cause| (cause, &[][..]));
+        let (cause, accepted) =
+            self.end_trial(token, &cause, accepted).map_or((cause, accepted), |cause| (cause, &[][..]));
+        let is_rejected = was_success && cause != Cause::Exit(0) && self.state.rules().results_are_checked();
         // 4. Only what is still a success can have flaws.
-        self.judge_end(token, cause, artifacts)
+        let (cause, accepted) = self.judge_end(token, cause, accepted);
+        if is_rejected {
+            return (cause, artifacts.iter().cloned().map(Artifact::rejected).collect());
+        }
+        (cause, accepted)
     }
 
     /// The cause after what the index knows from its earlier attempts. Also returns the reason, if its

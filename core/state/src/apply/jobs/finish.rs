@@ -50,7 +50,7 @@ impl Apply<'_> {
         let job = self.job_mut(at.job);
         job.keep_metrics(at, attempt.number, last_metrics);
         let is_peer = job.common(at.task).group.is_some();
-        let is_trial = job.search(at.task).is_some();
+        let is_tolerated = job.search(at.task).is_some() || job.tolerates(at.task, &cause);
         let has_sampling = job.sampling(at.task).is_some();
         let is_over = job.task(at.task).indices.is_over();
         let waits = job.task(at.task).phase == Phase::Waiting;
@@ -64,7 +64,7 @@ impl Apply<'_> {
         // 5. Record the end for its group, its job and its workers.
         if is_peer {
             self.note_peer_end(&attempt, &cause, is_charged);
-        } else if next.state == IndexState::Failed && !is_trial {
+        } else if next.state == IndexState::Failed && !is_tolerated {
             self.note_failure(at.job, &cause);
         }
         if retried {

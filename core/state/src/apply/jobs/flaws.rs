@@ -5,10 +5,11 @@ use crate::jobs::job::{Job, Phase};
 use muster_model::artifacts::artifact::Artifact;
 use muster_model::artifacts::artifact_name::publication;
 use muster_model::artifacts::catalog::CollectionId;
+use muster_model::artifacts::late::LastMetrics;
 use muster_model::command::Report;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::attempt::Cause;
-use muster_model::jobs::cause_kind::BadOutput;
+use muster_model::jobs::cause_kind::{BadOutput, CauseKind};
 use muster_model::jobs::flaw::{ABANDONED_MAX, Flaw, JobFlaw, Remnant, WRITTEN_MAX};
 use muster_model::jobs::job::IndexState;
 use muster_model::training::guard::Course;
@@ -112,7 +113,13 @@ impl Apply<'_> {
             // The order in which the ranks end must not change the cache key of a reader.
             artifacts.sort_by(|a, b| a.name.cmp(&b.name));
         }
+        let mut diverged = None;
         if cause == Cause::Exit(0) {
+            let reported = attempt.remnants.iter().filter_map(|remnant| match remnant {
+                Remnant::Flaw(flaw) => Some(flaw),
+                _ => None,
+            });
+            diverged = self.divergence_cause(at, reported, &self.last_metrics(token));
             flaws = of_ranks(&attempt.remnants);
             super::guard::drop_unguarded(attempt, &mut flaws);
             let spec = self.state.jobs.get(&at.job).and_then(|job| job.common(at.task).checkpoint.as_deref());
@@ -122,19 +129,19 @@ impl Apply<'_> {
                 flaws.retain(|flaw| !matches!(flaw, Flaw::Uncommitted { .. }));
             }
             for flaw in &flaws {
-                if let Flaw::OtherRank { output, .. } = flaw
+                if let Flaw::OtherRank { output, .. } | Flaw::RankConflict { output, .. } = flaw
                     && let Some(artifact) = artifacts.iter_mut().find(|artifact| artifact.name == *output)
                 {
                     artifact.lacks.get_or_insert_with(|| "the files of the ranks above 0".to_owned());
                 }
             }
             let is_named = |output: &str| {
-                flaws.iter().any(|flaw| matches!(flaw, Flaw::OtherRank { .. }) && flaw.subject() == output)
+                flaws.iter().any(|flaw| flaw.kind() == CauseKind::OutputDropped && flaw.subject() == output)
             };
             let more: Vec<Flaw> = incomplete(&artifacts).filter(|flaw| !is_named(flaw.subject())).collect();
             flaws.extend(more.into_iter().chain(self.unpublished(at, &artifacts)));
         }
-        let failure = self.judge_flaws(at, &flaws);
+        let failure = self.judge_flaws(at, &flaws).or(diverged);
         // A group needs to know whether its memory ran out before the success of `ends_with`.
         let is_timed = cause == Cause::Oom;
         if let Some(attempt) = self.state.live.get_mut(&token) {
@@ -197,12 +204,16 @@ impl Apply<'_> {
         at: IndexRef,
         artifacts: &[Artifact],
         mut flaws: Vec<Flaw>,
+        metrics: &LastMetrics,
         is_kept: bool,
     ) -> bool {
         let unpublished = if is_kept { Vec::new() } else { self.unpublished(at, artifacts) };
         flaws.extend(incomplete(artifacts).chain(unpublished));
-        let Some(cause) = self.judge_flaws(at, &flaws) else { return false };
-        self.note_failure(at.job, &cause);
+        let diverged = self.divergence_cause(at, flaws.iter(), metrics);
+        let Some(cause) = self.judge_flaws(at, &flaws).or(diverged) else { return false };
+        if !self.job_mut(at.job).tolerates(at.task, &cause) {
+            self.note_failure(at.job, &cause);
+        }
         let job = self.job_mut(at.job);
         job.set_index(at.task, at.index, IndexState::Failed);
         job.remember(at.task, at.index).cause = Some(cause);
@@ -221,6 +232,9 @@ impl Apply<'_> {
             return false;
         }
         let job = self.job_mut(id);
+        if job.fail_readers_of_diverged(no) && job.task(no).indices.is_over() {
+            return true;
+        }
         for (flaw, _) in &lost {
             job.record_flaw(no, None, flaw.clone());
         }
@@ -303,6 +317,7 @@ fn of_ranks(remnants: &[Remnant]) -> Vec<Flaw> {
             // Another rank may have a value, so `end_trial` decides.
             Remnant::Flaw(Flaw::Unscored { .. }) => continue,
             Remnant::Flaw(flaw) => flaw.clone(),
+            Remnant::Content { output, .. } if super::rank_outputs::is_merged(remnants, output) => continue,
             Remnant::Content { output, rank, digest, files, is_in_workdir } => {
                 let is_stored = |first: &Remnant| matches!(first, Remnant::Content { rank: 0, digest: stored, .. } if stored == digest);
                 let is_taken = |first: &Remnant| matches!(first, Remnant::Content { rank: 0, output: name, is_in_workdir: true, .. } if name == output);
@@ -317,6 +332,8 @@ fn of_ranks(remnants: &[Remnant]) -> Vec<Flaw> {
             | Remnant::Resume(_)
             | Remnant::Pace(_)
             | Remnant::Disk(_)
+            | Remnant::Merged(_)
+            | Remnant::Unwritten(_)
             | Remnant::Kept(_)
             | Remnant::Written(_) => continue,
         };

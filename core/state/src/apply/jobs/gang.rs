@@ -104,11 +104,15 @@ impl Apply<'_> {
             self.free_if_storing(token);
             return;
         }
-        let artifacts = std::mem::take(&mut attempt.artifacts);
+        let mut artifacts = std::mem::take(&mut attempt.artifacts);
         let cause = match (attempt.stop, attempt.failed.clone()) {
             (Some(StopReason::Cancel), None) if attempt.is_kept() => Cause::Exit(0),
             (Some(StopReason::Cancel), _) => Cause::Cancelled,
             (_, failed) => failed.unwrap_or(Cause::Exit(0)),
+        };
+        let cause = match cause {
+            Cause::Exit(0) => super::rank_outputs::take_merged(&attempt.remnants, &mut artifacts),
+            failure => failure,
         };
         if !may_be_of_victim(&cause) || left_early(&attempt.remnants).is_none() {
             attempt.remnants.retain(|it| !has_left(it));

@@ -3,6 +3,7 @@
 mod after;
 mod checkpoint;
 mod continued;
+mod diverged;
 mod final_cause;
 mod finish;
 mod flaws;
@@ -15,6 +16,7 @@ mod next_state;
 mod older_checkpoints;
 mod place;
 mod preempt;
+mod rank_outputs;
 mod report;
 pub(super) mod rerun;
 mod retire;

@@ -183,7 +183,10 @@ fn spend_allowance(job: &mut Job, ending: &Ending<'_>, counts: FailureCounts, ne
         let reason = given_up_reason(job, attempt.at, why);
         return Next { state: IndexState::Failed, wait_ms: 0, reason: Some(reason) };
     }
-    if cause.kind() == CauseKind::NotFinite && next.state == IndexState::Failed {
+    if cause.kind() == CauseKind::NotFinite
+        && !cause.is_final_divergence()
+        && next.state == IndexState::Failed
+    {
         let (state, reason) = super::guard::roll_back(job, attempt.at, ending.resumes, ending.is_clean);
         return Next { state, reason, ..next };
     }

@@ -304,7 +304,8 @@ fn reopen(job: &mut Job, rules: Rules) {
 /// The cause for which the job fails even if all repeated indices succeed.
 fn remaining_failure(job: &Job) -> Option<Cause> {
     let counts = |(no, task): &(u32, &TaskRun)| {
-        (job.search(TaskNo(*no)).is_none() && job.spec.group_of(TaskNo(*no)).is_none())
+        let is_tolerated = first_cause(task).is_some_and(|cause| job.tolerates(TaskNo(*no), &cause));
+        (job.search(TaskNo(*no)).is_none() && job.spec.group_of(TaskNo(*no)).is_none() && !is_tolerated)
             || (task.indices.is_over() && task.outcome() == Some(TaskOutcome::Failed))
     };
     let mut failed = (0..)

@@ -1,0 +1,159 @@
+//! A loss that ends as NaN or infinite: which results it rejects, and what that means for a sweep. Out of scope: the
+//! metrics of `guard` (`guard`) and of a search (`trials`), which take the place of the loss.
+
+use super::task_transitions::waits;
+use crate::apply::Apply;
+use crate::jobs::job::Job;
+use muster_documents::metric_order::main_losses;
+use muster_model::artifacts::late::LastMetrics;
+use muster_model::ids::{IndexRef, TaskNo};
+use muster_model::jobs::attempt::Cause;
+use muster_model::jobs::cause_kind::BadOutput;
+use muster_model::jobs::flaw::Flaw;
+use muster_model::jobs::job::{IndexState, TaskOutcome};
+use muster_model::jobs::job_spec::JobSpec;
+use muster_model::training::guard::{Course, Divergence};
+use std::collections::BTreeSet;
+
+impl Apply<'_> {
+    /// The cause that replaces the success of an index with the `flaws` of all its ranks and these last `metrics`.
+    pub(super) fn divergence_cause<'f>(
+        &self,
+        at: IndexRef,
+        flaws: impl Iterator<Item = &'f Flaw>,
+        metrics: &LastMetrics,
+    ) -> Option<Cause> {
+        let job = self.state.jobs.get(&at.job)?;
+        let common = job.common(at.task);
+        let has_other_metric = common.process.guard.is_some() || job.search(at.task).is_some();
+        let is_judged = self.state.rules().results_are_checked() && common.process.is_strict;
+        if !is_judged || has_other_metric || common.allows_divergence {
+            return None;
+        }
+        let found = diverged_loss(flaws, metrics)?;
+        let cause = Cause::Contract(BadOutput::Flawed(Box::new(Flaw::NotFinite(found))));
+        reaches_publication(&job.spec, at.task).then_some(cause)
+    }
+}
+
+/// The loss, if it is not finite at the end. Only rank 0 has `metrics`, which also cover earlier attempts.
+fn diverged_loss<'f>(flaws: impl Iterator<Item = &'f Flaw>, metrics: &LastMetrics) -> Option<Divergence> {
+    let lasting = flaws.filter_map(|flaw| match flaw {
+        Flaw::NotFinite(found) if found.course != Course::Recovered => Some(found),
+        _ => None,
+    });
+    let lasting: Vec<&Divergence> = lasting.collect();
+    let names = metrics.keys().chain(lasting.iter().map(|found| &found.metric));
+    main_losses(names.map(String::as_str)).into_iter().find_map(|name| {
+        if let Some(found) = lasting.iter().find(|found| found.metric == name) {
+            return Some((*found).clone());
+        }
+        let last: f64 = metrics.get(name)?.parse().ok()?;
+        let found = Divergence { metric: name.to_owned(), step: None, rank: 0, course: Course::Lasting };
+        (!last.is_finite()).then_some(found)
+    })
+}
+
+/// Whether a task publishes an output, or one that reads its outputs does, also through further tasks.
+fn reaches_publication(spec: &JobSpec, no: TaskNo) -> bool {
+    let publishers = (0..).map(TaskNo).zip(&spec.tasks).filter(|(_, task)| {
+        spec.common(task).artifacts.as_ref().is_some_and(|artifacts| !artifacts.outputs.is_empty())
+    });
+    let mut work: Vec<TaskNo> = publishers.map(|(publisher, _)| publisher).collect();
+    let mut sources: BTreeSet<TaskNo> = work.iter().copied().collect();
+    while !sources.contains(&no)
+        && let Some(reader) = work.pop()
+    {
+        let producers = spec.tasks[reader.0 as usize].inputs().iter().map(|input| input.task);
+        work.extend(producers.filter(|producer| sources.insert(*producer)));
+    }
+    sources.contains(&no)
+}
+
+impl Job {
+    /// Whether an index that fails with this cause leaves its sweep a success.
+    pub(crate) fn tolerates(&self, no: TaskNo, cause: &Cause) -> bool {
+        cause.is_final_divergence() && self.spec.tasks[no.0 as usize].array().is_some()
+    }
+
+    /// The positions of the failed indices of a task, each with its cause.
+    fn failures(&self, no: TaskNo) -> impl Iterator<Item = (u32, Option<&Cause>)> {
+        let indices = &self.task(no).indices;
+        let failed = indices.ranges(IndexState::Failed).into_iter().flat_map(|(first, last)| first..=last);
+        failed.map(move |i| (i, indices.memory(i).and_then(|memory| memory.cause.as_ref())))
+    }
+
+    /// Whether a sweep has results, and lacks only those of diverged indices.
+    pub(crate) fn has_only_diverged(&self, no: TaskNo) -> bool {
+        let indices = &self.task(no).indices;
+        let (succeeded, failed) = (indices.count(IndexState::Succeeded), indices.count(IndexState::Failed));
+        succeeded > 0
+            && failed > 0
+            && succeeded + failed == indices.len()
+            && self.failures(no).all(|(_, cause)| cause.is_some_and(Cause::is_final_divergence))
+    }
+
+    /// Fails the waiting indices whose own share of an input is the result of a diverged index, with its cause. So
+    /// the rest of a sweep passes through further arrays. Returns whether there were any.
+    pub(super) fn fail_readers_of_diverged(&mut self, no: TaskNo) -> bool {
+        let task = &self.spec.tasks[no.0 as usize];
+        let mut readers: Vec<(u32, Cause)> = Vec::new();
+        for input in task.inputs().iter().filter(|input| input.is_own) {
+            let producer = self.spec.tasks[input.task.0 as usize].array();
+            let reader = |(i, cause): (u32, Option<&Cause>)| {
+                let position = task.array()?.position(producer?.index(i)?)?;
+                let cause = cause.filter(|cause| cause.is_final_divergence())?;
+                self.task(no).indices.state(position).is_some_and(waits).then(|| (position, cause.clone()))
+            };
+            readers.extend(self.failures(input.task).filter_map(reader));
+        }
+        let has_any = !readers.is_empty();
+        for (position, cause) in readers {
+            self.set_index(no, position, IndexState::Failed);
+            self.remember(no, position).cause = Some(cause);
+        }
+        has_any
+    }
+}
+
+/// The result of a task that has this one as an array. Some values make a training diverge, so such indices only
+/// fail a sweep if it has no other result.
+pub(super) fn outcome(job: &mut Job, no: TaskNo, usual: TaskOutcome) -> TaskOutcome {
+    if usual != TaskOutcome::Failed {
+        return usual;
+    }
+    if job.has_only_diverged(no) {
+        return TaskOutcome::Succeeded;
+    }
+    if let Some(cause) = super::rerun::first_cause(job.task(no)).filter(|cause| job.tolerates(no, cause)) {
+        job.facts_mut().first_failure.get_or_insert(cause);
+    }
+    usual
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nan_counts_only_if_it_is_the_last_value_of_the_loss() {
+        let of_rank = |metric: &str, course| {
+            Some(Flaw::NotFinite(Divergence { metric: metric.into(), step: Some(3), rank: 1, course }))
+        };
+        for (last, flaw, expected) in [
+            ("loss=NaN", None, Some("loss")),
+            ("train/loss=inf acc=0.1", None, Some("train/loss")),
+            ("val_loss=NaN", None, Some("val_loss")),
+            ("loss=0.5 val_loss=NaN grad_norm=NaN loss_scale=NaN", None, None),
+            ("loss=0.5", of_rank("loss", Course::Recovered), None),
+            ("loss=0.5", of_rank("loss", Course::Lasting), Some("loss")),
+            ("", of_rank("loss", Course::NeverFinite), Some("loss")),
+            ("loss=0.5", of_rank("aux_loss", Course::Lasting), None),
+        ] {
+            let pairs = last.split(' ').filter_map(|pair| pair.split_once('='));
+            let metrics: LastMetrics = pairs.map(|(name, value)| (name.into(), value.into())).collect();
+            let found = diverged_loss(flaw.iter(), &metrics).map(|found| found.metric);
+            assert_eq!(found.as_deref(), expected, "{last} {flaw:?}");
+        }
+    }
+}
