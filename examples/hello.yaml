@@ -1,6 +1,5 @@
 # A minimal job with one task.   muster submit examples/hello.yaml --follow
 name: hello
-strict: true
 tasks:
   hello:
     run: echo "hello from attempt $MUSTER_ATTEMPT of job $MUSTER_JOB_ID on $MUSTER_WORKER"

@@ -8,7 +8,6 @@
 #   muster submit examples/digits/job.yaml --wait
 #   muster submit examples/digits/job.yaml --param epochs=60 --param report_path=$PWD/report.html --wait
 name: digits
-strict: true
 labels: {example: digits}
 params:
   epochs: 160

@@ -3,7 +3,6 @@
 #
 #   muster submit examples/hf-trainer/job.yaml --wait
 name: hf-trainer
-strict: true
 params: {steps: 1000, save_steps: 100}
 workdir: .
 env: {HF_HUB_OFFLINE: "1", OMP_NUM_THREADS: "1"}

@@ -1,6 +1,5 @@
 # compare ──► alert (only with drift; its report starts train.yaml)
 name: monitor
-strict: true
 workdir: .
 on: [{artifact: traffic/houses}]
 defaults:

@@ -1,6 +1,5 @@
 # fetch ──► features ──► train ──► deploy (only a better model) ──► publish
 name: train
-strict: true
 workdir: .
 on: [{webhook: sales}, {artifact: reports/drift}]
 defaults:

@@ -1,7 +1,6 @@
 # A daily pipeline with contracts, cache and published artifacts. It needs only python3 on the workers.
 # docs/src/guides/pipeline.md explains it.
 name: houses
-strict: true
 workdir: .
 schedule: {cron: "0 3 * * *"}
 defaults: {cache: true}

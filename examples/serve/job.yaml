@@ -4,7 +4,6 @@
 #
 # The job ends as failed, because the deployment `broken` has to fail. The service goes on.
 name: digits
-strict: true
 workdir: .
 params:
   gateway: http://127.0.0.1:8080      # as the workers reach it

@@ -1,5 +1,4 @@
 name: spot
-strict: true
 workdir: .                          # sends the folder of this file to the worker
 run: python train.py
 packages: requirements.txt          # each worker installs them once

@@ -3,7 +3,6 @@
 #
 # With two workers on one machine:  muster dev --workers 2
 name: torch-ddp
-strict: true
 params: {steps: 2000}
 workdir: .
 env: {OMP_NUM_THREADS: "1"}

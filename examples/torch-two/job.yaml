@@ -1,6 +1,5 @@
 # Two torch processes in one task: muster submit examples/torch-two/job.yaml --wait
 name: torch-two
-strict: true
 workdir: .
 tasks:
   sum:

@@ -3,7 +3,6 @@
 #
 # With three workers on one machine:  muster dev --workers 3 --cpus 4
 name: torchft
-strict: true
 params: {steps: 1000}
 workdir: .
 env: {OMP_NUM_THREADS: "1", RUST_LOG: warn}  # otherwise torchft logs ten lines for each step

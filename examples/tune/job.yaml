@@ -4,7 +4,6 @@
 #   pip install ./python -r examples/tune/requirements.txt      (for the `python3` of the workers)
 #   muster submit examples/tune/job.yaml --wait
 name: tune-digits
-strict: true
 workdir: .
 env: {OMP_NUM_THREADS: "1", OPENBLAS_NUM_THREADS: "1"}
 tasks:

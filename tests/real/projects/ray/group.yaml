@@ -1,6 +1,5 @@
 # A Ray head with workers of two sizes. A lost worker is replaced, and Ray runs its tasks again.
 name: ray
-strict: true
 workdir: .
 env: {OPTIONS: --object-store-memory 80000000 --disable-usage-stats}
 groups:
