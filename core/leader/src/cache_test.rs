@@ -180,6 +180,52 @@ fn cache_compares_inputs_by_content() {
 }
 
 #[test]
+fn cache_counts_the_needs_of_a_task() {
+    for (tasks, is_reused) in [
+        ("a: {run: x}, b: {run: y, cache: true, needs: [a]}", false),
+        ("a: {run: x, cache: true}, b: {run: y, cache: true, needs: [a]}", true),
+    ] {
+        let text = format!("tasks: {{{tasks}}}");
+        let mut test = after(&text);
+        succeed(&mut test, at(1, 1, 0), "second");
+        submit(&mut test, &text);
+        if !is_reused {
+            succeed(&mut test, at(2, 0, 0), "first");
+        }
+        let expected = if is_reused { Found::Reused(JobId(1)) } else { differs("inputs") };
+        assert_eq!(found(&test, 2, 1), [expected], "{tasks}");
+    }
+}
+
+#[test]
+fn cache_counts_the_date_of_a_task_without_inputs_and_the_id_of_its_job() {
+    let submit_for = |test: &mut TestState, date: &str, publish: &str| {
+        let output = format!("path: o, publish: {publish:?}");
+        let mut job = spec(&format!("date: {date}\n{}", ONE.replace("path: o", &output)));
+        let artifacts = render_artifacts(&job, "default").expect("names");
+        job.set_artifacts(&artifacts);
+        submit_spec(test, &job);
+        look_up(test);
+    };
+    for (publish, date, expected) in [
+        ("raw@{{ run.date }}", "2026-03-01", Found::Reused(JobId(1))),
+        ("raw@{{ run.date }}", "2026-03-02", differs("environment")),
+        ("raw-{{ run.date }}", "2026-03-02", differs("environment")),
+        ("raw@prod", "2026-03-02", Found::Reused(JobId(1))),
+    ] {
+        let mut test = TestState::with_worker(0);
+        submit_for(&mut test, "2026-03-01", publish);
+        succeed(&mut test, at(1, 0, 0), "first");
+        submit_for(&mut test, date, publish);
+        assert_eq!(found(&test, 2, 0), [expected], "{publish} {date}");
+    }
+    let text = ONE.replace("run: x", "run: x $MUSTER_JOB_ID");
+    let mut test = after(&text);
+    submit(&mut test, &text);
+    assert_eq!(found(&test, 2, 0), [differs("environment")]);
+}
+
+#[test]
 fn cache_reuses_each_index_of_an_array_on_its_own() {
     let array = ONE.replace("run: x", "run: x, array: 0-299");
     let mut test = after(&array);

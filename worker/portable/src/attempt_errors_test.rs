@@ -230,6 +230,36 @@ fn error_line_is_preferred_to_a_handled_exception_and_to_the_last_line() {
 }
 
 #[test]
+fn handled_exception_is_no_cause_of_a_quick_failure() {
+    const MISSING: &str = "ModuleNotFoundError: No module named 'a'";
+    const USAGE: &str = "train.py: error: the following arguments are required: --lr";
+    const NO_DATA: &str = "ERROR: the data set is empty";
+    const AT_ONCE: &str = ">step 1 loss 1.0\n>step 2 loss 0.5";
+    let import = RAISED.replace(BATCH, MISSING);
+    let error = |line: &str| Error(line.to_owned());
+    let frame = "-".repeat(74);
+    let cases: &[(&[&str], i32, LogFinding)] = &[
+        (&[&import, "usage: train.py [-h] --lr LR", USAGE], 2, error(USAGE)),
+        (&[&import, "usage: train.py [-h] --lr LR", USAGE, "make: *** [all] Error 2"], 2, error(USAGE)),
+        (&[&import, AT_ONCE, "need 8 GPUs"], 1, LastLine("need 8 GPUs".to_owned())),
+        (&[&import, NO_DATA], 3, error(NO_DATA)),
+        (&[&import, &format!(">{NO_DATA}")], 3, LastOutput(NO_DATA.to_owned())),
+        (&[RAISED, "usage: train.py [-h] --lr LR", USAGE], 2, error(USAGE)),
+        (&[IN_FUNCTION, AT_ONCE, NO_DATA], 3, error(NO_DATA)),
+        // These have ended the program.
+        (&[&import, AT_ONCE], 1, error(MISSING)),
+        (&[&import, "+ rm -r scratch"], 1, error(MISSING)),
+        (&[&import, AT_ONCE, "make: *** [all] Error 1"], 2, error(MISSING)),
+        (&[&import, &frame, "Primary job  terminated normally, but 1 process returned"], 1, error(MISSING)),
+        (&[&import, "loading", TORCHRUN], 1, error(MISSING)),
+        (&[IN_FUNCTION, "ERROR: giving up"], 3, error(BATCH)),
+    ];
+    for (parts, code, expected) in cases {
+        assert_eq!(found(parts, Code(*code)), *expected, "{parts:?}");
+    }
+}
+
+#[test]
 fn last_line_is_only_quoted_if_the_program_exits_with_it() {
     assert_eq!(found(&[OPTIONAL, STEPS, "need 8 GPUs"], Code(1)), LastLine("need 8 GPUs".to_owned()));
     assert_eq!(found(&["loading"], SEGFAULT), NoError);

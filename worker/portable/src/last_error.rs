@@ -73,6 +73,15 @@ impl ErrorLine {
         self.text.starts_with("ImportError") || self.text.starts_with("ModuleNotFoundError")
     }
 
+    /// Whether it is one of Python's own messages about an import, which have one line.
+    pub(crate) fn is_failed_lookup(&self) -> bool {
+        let is_missing =
+            self.text.starts_with("ModuleNotFoundError: No module named") && self.text.ends_with('\'');
+        is_missing
+            || self.text.starts_with("ImportError: cannot import name")
+            || (self.is_import() && self.text.contains("cannot open shared object file"))
+    }
+
     /// Most such imports are optional.
     pub(crate) fn is_caught_import(&self) -> bool {
         self.is_caught() && self.is_import()

@@ -22,6 +22,9 @@ const WRITES_OF_WORK: usize = 3;
 /// One step may be a report of where the program has stopped.
 const STEPS_OF_WORK: usize = 2;
 
+/// The start of the line with which mpirun begins its report of a failed process.
+const MPIRUN_FRAME: &str = "------------------------------------------------------------";
+
 /// Number of quoted lines of a message that begins below its error.
 const MESSAGE_LINES: usize = 2;
 
@@ -112,6 +115,9 @@ impl RankOutput {
         if error.is_logged_as_warning && !may_be_uncaught {
             return true;
         }
+        if self.ends_with_other_words(error, end) {
+            return true;
+        }
         let later = self.output_after(error);
         if error.is_caught_import() && !later.is_empty() {
             return true;
@@ -123,6 +129,52 @@ impl RankOutput {
         }
         let flushed_ms = if matches!(end, ProgramEnd::Code(_)) { EXIT_MS } else { 0 };
         later.is_loop() || later.writes.len() >= WRITES_OF_WORK || self.has_metrics_after(error, flushed_ms)
+    }
+
+    /// Whether the order of the output shows that the program has outlived this exception, however soon it failed.
+    fn ends_with_other_words(&self, error: &ErrorLine, end: ProgramEnd) -> bool {
+        if !error.has_traceback {
+            return false;
+        }
+        let (words, has_parent) = self.words_after(error);
+        // An uncaught one is the last line of its program. Other exceptions can have a message of several lines.
+        if error.is_failed_lookup() && self.neighbours_ms(error) == 0 && !words.is_empty() {
+            return true;
+        }
+        // Python exits with 1 after an uncaught exception, but a parent such as make has its own codes.
+        if has_parent || !matches!(end, ProgramEnd::Code(2..)) {
+            return false;
+        }
+        let mut stdout = self.stdout.lines.iter().zip(&self.stdout.kinds);
+        let has_printed = stdout.any(|(line, kind)| {
+            error.at > 0 && line.at >= error.at && matches!(kind, LineKind::Step | LineKind::Error)
+        });
+        let has_report = words.last().is_some_and(|line| is_error_report(line));
+        if error.is_import() {
+            return has_report || has_printed;
+        }
+        // A handler that prints the exception and gives up has only its report after it.
+        has_report && (has_printed || words.len() > 1)
+    }
+
+    /// What the process of this error has written to stderr after it, and whether a parent then reports its end.
+    fn words_after(&self, error: &ErrorLine) -> (Vec<&str>, bool) {
+        let lines = &self.stderr.lines;
+        let process = lines.get(error.position).map(|own| without_prefix(&own.text).0);
+        let summary = self.launcher_report.filter(|report| *report > error.position).unwrap_or(lines.len());
+        let mut words = Vec::new();
+        for (line, kind) in lines.iter().zip(&self.stderr.kinds).take(summary).skip(error.position + 1) {
+            let (prefix, text) = without_prefix(&line.text);
+            if *kind == LineKind::Echo || text.starts_with(MPIRUN_FRAME) {
+                return (words, true);
+            }
+            let is_own = matches!(kind, LineKind::Step | LineKind::Ordinary | LineKind::Error);
+            // `set -x` marks the commands of a shell with a plus.
+            if is_own && Some(prefix) == process && !text.starts_with('+') {
+                words.push(text);
+            }
+        }
+        (words, false)
     }
 
     /// Whether metrics have followed an exception that looks uncaught, too early to show that it was handled.
@@ -258,6 +310,15 @@ impl<'a> LaterOutput<'a> {
     fn is_loop(&self) -> bool {
         self.steps.len() >= STEPS_OF_WORK || self.shapes.values().any(|lines| lines.len() >= WRITES_OF_WORK)
     }
+}
+
+/// As in `ERROR: no data`, or argparse's `train.py: error: no --lr`.
+fn is_error_report(line: &str) -> bool {
+    let lower = line.to_ascii_lowercase();
+    line.contains("ERROR")
+        || lower.starts_with("error")
+        || lower.starts_with("fatal")
+        || lower.contains(": error: ")
 }
 
 /// The line without its numbers.

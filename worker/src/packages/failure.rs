@@ -140,7 +140,11 @@ pub fn remark(dirs: &AttemptDirs, error: &str) -> Option<String> {
     } else if module.starts_with("muster.") {
         "the module does not exist, or the task's own package `muster` hides that of Muster".to_owned()
     } else if let Ok(hint) = read_mark(dirs) {
-        hint
+        // A package with the name of a project's file is a stranger's code.
+        format!(
+            "if `{module}` is your own code, check that `code` lists it, that it is not ignored, and that it is on \
+             PYTHONPATH; only if it is from a package: {hint}"
+        )
     } else {
         let file = FILES.iter().find(|file| dirs.work().join(file).exists())?;
         format!("`--packages {file}` (`packages: {file}` in a task) installs what this file lists")
@@ -205,6 +209,10 @@ mod tests {
         std::fs::write(dirs.work().join("uv.lock"), "").unwrap();
         assert!(remark(&dirs, missing).unwrap().contains("--packages uv.lock"));
         assert_eq!(remark(&dirs, "KeyError: 'a'"), None);
+        std::fs::write(dirs.root.join(MARK), "").unwrap();
+        assert!(
+            remark(&dirs, missing).unwrap().contains("if `a` is your own code, check that `code` lists it")
+        );
         assert!(
             remark(&dirs, "ModuleNotFoundError: No module named 'muster'").unwrap().contains("PYTHONPATH")
         );

@@ -10,6 +10,7 @@ use muster_model::automation::definition::{
 };
 use muster_model::automation::run_facts::RunFacts;
 use muster_model::command::Command;
+use muster_model::compat::version::{BASELINE, CURRENT};
 use muster_model::ids::JobId;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::spec_bytes::SpecBytes;
@@ -51,7 +52,7 @@ impl Test {
     }
 
     fn put(&mut self, name: &str, file: &str, automation: Automation) -> Reply {
-        let (file, owner) = (file.to_owned(), Owner::default());
+        let (file, owner) = (file.to_owned(), Owner { user: "ann".to_owned(), ..Owner::default() });
         self.change(
             name,
             DefinitionChange::Put { file, workdir: None, owner, automation, backfill: Vec::new() },
@@ -82,6 +83,26 @@ impl Test {
             assert_eq!(self.step(step), STALE);
         }
         ready.len()
+    }
+
+    /// Submits one run of the definition `a`, also a refused one.
+    fn submit(&mut self, number: u64) -> Reply {
+        let (user, spec) = ("ann".to_owned(), TestJob::new().named("a").task(&[]).bytes().0);
+        self.step(FiringStep::Submit { id: id("a"), number, user, spec, forecast_micro_usd: None })
+    }
+
+    /// Refuses the runs of `a` that wait, and returns their numbers.
+    fn refuse(&mut self) -> Vec<u64> {
+        let numbers: Vec<u64> =
+            self.0.state.definitions().open(&id("a")).map(|(number, ..)| number).collect();
+        for number in numbers.iter().copied() {
+            self.step(FiringStep::Refuse { id: id("a"), number, reason: "no secret".to_owned() });
+        }
+        numbers
+    }
+
+    fn retryable(&self) -> Vec<u64> {
+        self.0.state.retryable_runs(&id("a"))
     }
 
     fn end(&mut self, job: u64, code: i32) {
@@ -349,4 +370,58 @@ fn skipped_run_is_counted_and_has_one_event() {
         (state.definitions().heads()[&id("a")].skipped, state.notifications().head().last_event),
         (1, 1)
     );
+}
+
+#[test]
+fn refused_events_are_retried_until_a_later_one_has_a_job() {
+    let mut test = Test::with("a", on(&[Trigger::Webhook("h".to_owned())]));
+    for call in ["1", "2", "3"] {
+        test.hook(call);
+    }
+    let refused = test.refuse();
+    assert_eq!((refused.len(), &test.retryable()), (3, &refused));
+    test.submit(refused[1]);
+    assert_eq!((test.retryable(), test.submit(refused[0])), (vec![refused[2]], STALE));
+    assert_eq!(test.runs("a"), "Refused Running Refused");
+}
+
+#[test]
+fn refused_dates_are_retried_one_after_the_other_if_each_date_counts() {
+    for catch_up in [CatchUp::All, CatchUp::Last] {
+        let mut automation = hourly(Overlap::Queue);
+        automation.schedule.as_mut().expect("a schedule").catch_up = catch_up;
+        let mut test = Test::with("a", automation);
+        test.due(0, 10);
+        test.due(10, 20);
+        let refused = test.refuse();
+        let older = if catch_up == CatchUp::All { vec![refused[0]] } else { Vec::new() };
+        assert_eq!(test.retryable(), [older.as_slice(), &refused[1..]].concat());
+        test.submit(refused[1]);
+        assert!(test.retryable().is_empty(), "a date runs");
+        test.end(1, 0);
+        assert_eq!(test.retryable(), older);
+        test.due(20, 8 * 24 * 3_600_000);
+        assert!(test.retryable().is_empty(), "it is over a week old");
+    }
+}
+
+#[test]
+fn upgrade_keeps_all_dates_of_stored_jobs_that_use_them() {
+    let mut test = Test(TestState::new());
+    test.0.apply(Command::Bootstrap { version: BASELINE });
+    let files = [
+        ("dated", r#"{"schedule":{"cron":"0 * * * *"},"env":{"DAY":"{{ run.date }}"}}"#),
+        ("stated", r#"{"schedule":{"cron":"0 * * * *","overlap":"skip"},"env":{"DAY":"{{ run.date }}"}}"#),
+        ("plain", r#"{"schedule":{"cron":"0 * * * *"}}"#),
+    ];
+    for (name, file) in files {
+        test.put(name, file, hourly(Overlap::Skip));
+    }
+    test.0.apply(Command::SetVersion { version: CURRENT });
+    let policies = files.map(|(name, _)| {
+        let schedule = test.0.state.definitions().heads()[&id(name)].automation.schedule.as_ref();
+        schedule.map(|it| (it.overlap, it.catch_up))
+    });
+    let unchanged = Some((Overlap::Skip, CatchUp::Last));
+    assert_eq!(policies, [Some((Overlap::Queue, CatchUp::All)), unchanged, unchanged]);
 }

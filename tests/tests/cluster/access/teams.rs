@@ -343,22 +343,24 @@ fn gate_and_trigger_can_require_a_user() {
     cluster.file("ingest.yaml", "slo: {duration: 1h}\ntasks: {t: {run: 'true'}}");
     ann.does("job put ingest.yaml", "muster owner set slo:ingest --protect");
     ann.does("owner set slo:ingest --protect", "");
-    for (name, limit) in [("any", ""), ("stored", ", stored: true"), ("user", ", user: ann")] {
+    for (name, limit) in [("own", ""), ("stored", ", stored: true"), ("user", ", user: bob")] {
         cluster.file(
             "on.yaml",
             &format!("name: {name}\non: [{{job: ingest{limit}}}]\ntasks: {{t: {{run: 'true'}}}}"),
         );
-        assert_eq!(ann.does("job put on.yaml", "").contains("a job of any user"), limit.is_empty());
+        ann.does("job put on.yaml", "");
     }
     let has_fired = |name| {
         let doc = ann.get(&format!("/v1/definitions/{name}")).json();
         !doc["runs"][0].is_null() || !doc["waiting_runs"][0].is_null()
     };
     bob.does("submit ingest.yaml --wait", "`slo` has no effect");
-    assert_eq!(["any", "stored", "user"].map(has_fired), [true, false, false]);
+    assert_eq!(["own", "stored", "user"].map(has_fired), [false, false, true]);
     assert_eq!(ann.get("/v1/slos").json()["objectives"], json!([]));
+    ann.does("submit ingest.yaml --wait", "");
+    assert_eq!(["own", "stored"].map(has_fired), [true, false]);
     ann.does("submit @ingest --wait", "");
-    assert_eq!(["stored", "user"].map(has_fired), [true; 2]);
+    assert!(has_fired("stored"));
 }
 
 #[test]

@@ -241,7 +241,7 @@ fn latest_outlasts_a_backfill_and_a_rerun_refuses_old_inputs() {
 }
 
 #[test]
-fn refused_run_of_a_strict_job_is_retried_and_resume_lists_skipped_ones() {
+fn refused_runs_are_retried_and_resume_lists_skipped_ones() {
     let cluster = Cluster::start(1, 0, &[]);
     let upload =
         |name: &str| drop(cluster.cli.run(&["artifact", "put", name, &cluster.file("data", name)]).ok());
@@ -250,12 +250,24 @@ fn refused_run_of_a_strict_job_is_retried_and_resume_lists_skipped_ones() {
         "late",
         "on: [{artifact: raw}]\ntasks: {t: {inputs: {i: rates@latest}, run: 'true'}}",
     );
+    upload("raw@2025-05-31");
     upload("raw@2025-06-01");
-    runs(&cluster, "late", 1, "refused", SOON);
+    runs(&cluster, "late", 2, "refused", SOON);
     upload("rates");
-    runs(&cluster, "late", 1, "submitted", SOON);
+    runs(&cluster, "late", 2, "submitted", SOON);
     let _ = cluster.cli.run(&["schedule", "pause", "late"]).ok();
     upload("raw@2025-06-02");
     let resumed = cluster.cli.run(&["schedule", "resume", "late"]);
     assert!(resumed.stderr.contains("muster submit @late --date 2025-06-02"), "{resumed:?}");
+}
+
+#[test]
+fn cached_task_without_inputs_runs_for_each_date_of_its_schedule() {
+    let cluster = Cluster::start(1, 1, &WORKER);
+    put(&cluster, "fetch", "schedule: {cron: '@yearly'}\ntasks: {t: {run: 'true', cache: true}}");
+    for (job, date, reused) in [("1", "2025-01-01", 0), ("2", "2026-01-01", 0), ("3", "2026-01-01", 1)] {
+        let _ = cluster.cli.run(&["submit", "@fetch", "--date", date, "--wait"]).ok();
+        let doc = cluster.cli.json(&["show", job]).expect("the job");
+        assert_eq!(doc["tasks"][0]["reused"], reused, "{doc:#}");
+    }
 }

@@ -61,10 +61,10 @@ fn cancel_names_dropped_cleanups_and_spares_after_cancel() {
 }
 
 #[test]
-fn cache_needs_runs_a_task_whenever_its_parent_has_run() {
+fn cache_runs_a_task_whenever_its_parent_has_run() {
     let cluster = start();
     for (n, reused) in [(1, 0), (1, 1), (2, 0)] {
-        let check = "check: {needs: [load], cache_needs: true, run: 'true'}";
+        let check = "check: {needs: [load], run: 'true'}";
         let text = format!("defaults: {{cache: true}}\ntasks: {{load: {{run: echo {n}}}, {check}}}");
         let doc = cluster.finished(cluster.submit(&cluster.file("j.yaml", &text)), SOON);
         assert_eq!(doc["tasks"][1]["reused"], reused, "{doc:#}");
