@@ -36,6 +36,8 @@ use tokio::process::Command;
 
 #[path = "derived.rs"]
 mod derived;
+#[path = "refresh.rs"]
+mod refresh;
 
 /// Timeout of a pull. The largest images have some 30 GB.
 const PULL_WITHIN: Duration = Duration::from_secs(2 * 3_600);
@@ -78,6 +80,8 @@ pub struct Images {
     files: PathBuf,
     /// One attempt at a time pulls an image.
     turns: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
+    /// One job at a time asks the registry what a tag means.
+    questions: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<Option<refresh::Outage>>>>>,
     /// The last job that has used each name, and its version, so that its next attempt starts without a
     /// question. Another job asks again, because a build or a pull on this machine can move a tag.
     known: Mutex<BTreeMap<(Runtime, String), (u64, Version)>>,
@@ -110,6 +114,7 @@ impl Images {
             store,
             files,
             turns,
+            questions: Mutex::default(),
             known,
             catalog,
             inspected,
@@ -136,7 +141,16 @@ impl Images {
         let asks = container.pull == Pull::Always && key.is_some();
         let mut found = if asks { None } else { self.find(&engine, &image, job).await? };
         found = found.filter(|version| self.private.allows(&full_name(&image), &version.id, asker.namespace));
-        // 1. Without the image, the version of the other attempts of the job is pulled.
+        // 1. The registry may have a newer version than this machine.
+        if let (Some(key), Some(local)) = (&key, &found)
+            && self.looks_for_newer(&engine, &container, local, job)
+        {
+            let question = refresh::Question { engine: &engine, container: &container, job, key, asker };
+            if let Some(decided) = Box::pin(self.refresh(question, local)).await? {
+                found = Some(decided);
+            }
+        }
+        // 2. Without the image, the version of the other attempts of the job is pulled.
         if found.is_none() {
             let pin = match &key {
                 Some(key) => self.pin(key).await?,
@@ -145,7 +159,7 @@ impl Images {
             found = Some(self.pull(&engine, &container, pin.as_ref(), asker).await?);
         }
         let mut version = found.unwrap_or_default();
-        // 2. The first attempt of the job decides on the version.
+        // 3. The first attempt of the job decides on the version.
         if let Some(key) = &key {
             let pin = self.decide(key, &version).await?;
             if !version.is(&pin) {
@@ -341,34 +355,47 @@ impl Images {
                 .filter(is_allowed)
                 .ok_or_else(|| lacks("an ID cannot be pulled"));
         }
+        let pid = self.pulls.begin(image);
+        let pulling = async {
+            pull_patiently(engine, image, &wanted, None, asker.login, &pid).await.map_err(
+                |(refusal, reason)| {
+                    // The registry may still have the tag, with another version.
+                    let is_gone = pin.is_some() && refusal == Refusal::Unknown;
+                    if is_gone { not_here(image, pin, NO_REGISTRY) } else { reason }
+                },
+            )
+        };
+        Ok(self.record_pull(engine, &wanted, asker, Box::pin(pulling)).await?)
+    }
+
+    /// Runs the pull of the name `wanted`, and records who may use its image, and whether the worker may remove it.
+    async fn record_pull(
+        &self,
+        engine: &Engine,
+        wanted: &str,
+        asker: Asker<'_>,
+        pulling: impl Future<Output = Result<(), Unstarted>>,
+    ) -> Result<Version, Unstarted> {
         tracing::info!(image = wanted, engine = engine.runtime.as_str(), "pulling an image");
         let before = removal::list(engine).await;
-        let was_reserved = self.private.is_reserved(&wanted);
-        if asker.login.is_some() && matches!(inspect(engine, &wanted).await, Ok(None)) {
-            self.private.reserve(&wanted)?;
+        let was_reserved = self.private.is_reserved(wanted);
+        if asker.login.is_some() && matches!(inspect(engine, wanted).await, Ok(None)) {
+            self.private.reserve(wanted)?;
         }
-        let pid = self.pulls.begin(image);
-        pull_patiently(engine, image, &wanted, None, asker.login, &pid).await.map_err(
-            |(refusal, reason)| {
-                if !was_reserved {
-                    self.private.forget(&wanted);
-                }
-                // The registry may still have the tag, with another version.
-                let is_gone = pin.is_some() && refusal == Refusal::Unknown;
-                if is_gone { lacks(NO_REGISTRY) } else { Outcome::Launch(reason) }
-            },
-        )?;
-        let version = inspect(engine, &wanted).await?;
+        pulling.await.inspect_err(|_| {
+            if !was_reserved {
+                self.private.forget(wanted);
+            }
+        })?;
+        let version = inspect(engine, wanted).await?;
         let version = version.ok_or_else(|| {
-            Outcome::Launch(
-                CauseKind::Image.because(format!("image \"{image}\" disappeared after it was pulled")),
-            )
+            CauseKind::Image.because(format!("image \"{wanted}\" disappeared after it was pulled"))
         })?;
         // The machine may have had the image already, also under another name.
         let was_here = before.map(|before| removal::is_listed(&before, &version.id));
         let closes = asker.login.is_some() && (was_reserved || was_here != Some(true));
         self.private.grant(&version.id, asker.namespace, closes)?;
-        self.private.forget(&wanted);
+        self.private.forget(wanted);
         if was_here == Some(false) {
             let bytes = removal::size(engine, &version.id).await;
             self.pulled.add(engine.runtime, &version.id, bytes, wall_ms());
@@ -506,10 +533,14 @@ fn pull_call(engine: &Engine, wanted: &str, file: Option<&Path>) -> Command {
     } else {
         call.arg("--quiet");
     }
-    // Otherwise, a name such as `dir:x` would be a directory for podman.
-    let source = if engine.runtime == Runtime::Docker { "" } else { "docker://" };
-    call.arg(format!("{source}{wanted}"));
+    call.arg(source(engine, wanted));
     call
+}
+
+/// A name as the argument of a pull. Without a scheme, one such as `dir:x` would be a directory for podman.
+fn source(engine: &Engine, wanted: &str) -> String {
+    let scheme = if engine.runtime == Runtime::Docker { "" } else { "docker://" };
+    format!("{scheme}{wanted}")
 }
 
 /// Pulls an image, for apptainer into `file`.

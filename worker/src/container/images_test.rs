@@ -1,6 +1,7 @@
 //! Tests of the images of a worker, with shell scripts as engines.
 
 use super::*;
+use muster_model::jobs::image_version::fallback_key;
 use serde_json::json;
 
 fn version(id: &str, digests: &[&str]) -> Version {
@@ -141,6 +142,68 @@ async fn image_that_is_built_again_is_used_by_new_jobs_only() {
         let image = images.get(container.clone(), job, Asker::default()).await.unwrap();
         assert_eq!(image.id, format!("sha256:{used}"), "job {job} after build {built}");
     }
+}
+
+/// An engine whose registry has the version in the file `remote`, and whose machine has that in `local`.
+fn engine_with_registry(dir: &Path) -> Engine {
+    let script = r#"cd "$0"; case $1 in
+        pull) echo x >> pulls; [ -e silent ] && exec sleep 600
+            cp remote local 2> /dev/null || { echo manifest unknown >&2; exit 125; };;
+        image) case $3 in sha256:*) id=$3;; *) id=$(cat local);; esac
+            echo "[{\"Id\": \"$id\", \"RepoDigests\": [\"r/x@sha256:d${id#sha256:}\"]}]";;
+        esac"#;
+    std::fs::write(dir.join("local"), "1").unwrap();
+    let options = vec!["-c".to_owned(), script.to_owned(), dir.display().to_string()];
+    Engine { options, ..Engine::new(Runtime::Podman, "/bin/sh".into()) }
+}
+
+#[tokio::test]
+async fn image_tag_is_resolved_once_for_each_job_unless_pull_says_otherwise() {
+    let top = tempfile::tempdir().unwrap();
+    let store = Store::open(&format!("file://{}/store", top.path().display())).unwrap();
+    let images = Images::new(vec![engine_with_registry(top.path())], store.clone(), top.path().into());
+    let usual = Container { image: "r.example/x".into(), ..Container::default() };
+    let missing = Container { prefers_local: true, ..usual.clone() };
+    let never = Container { pull: Pull::Never, ..usual.clone() };
+    for (pushed, container, job, used, pulls) in [
+        (Some("2"), &usual, 7, "2", 1),
+        (Some("3"), &usual, 7, "2", 1),
+        (Some("3"), &missing, 8, "2", 1),
+        (Some("3"), &never, 9, "2", 1),
+        (Some("3"), &usual, 10, "3", 2),
+        (Some("3"), &usual, 7, "2", 2),
+        (None, &usual, 11, "3", 3),
+    ] {
+        match pushed {
+            Some(version) => std::fs::write(top.path().join("remote"), version).unwrap(),
+            None => std::fs::remove_file(top.path().join("remote")).unwrap(),
+        }
+        let indices = (0..3).map(|_| images.get(container.clone(), job, Asker::default()));
+        for image in futures::future::join_all(indices).await {
+            assert_eq!(image.unwrap().id, format!("sha256:{used}"), "job {job}");
+        }
+        assert_eq!(std::fs::read_to_string(top.path().join("pulls")).unwrap().lines().count(), pulls);
+        let note = store.get_at(&fallback_key(job, &usual.image)).await.ok();
+        assert_eq!(note.is_some(), pushed.is_none(), "job {job}");
+    }
+}
+
+#[tokio::test]
+async fn image_of_the_machine_runs_after_one_wait_for_a_silent_registry() {
+    let top = tempfile::tempdir().unwrap();
+    let store = Store::open(&format!("file://{}/store", top.path().display())).unwrap();
+    let images = Images::new(vec![engine_with_registry(top.path())], store.clone(), top.path().into());
+    std::fs::write(top.path().join("silent"), "").unwrap();
+    let container = Container { image: "r.example/x".into(), ..Container::default() };
+
+    let jobs = (1..=3).map(|job| images.get(container.clone(), job, Asker::default()));
+    for image in futures::future::join_all(jobs).await {
+        assert_eq!(image.unwrap().id, "sha256:1");
+    }
+
+    assert_eq!(std::fs::read_to_string(top.path().join("pulls")).unwrap(), "x\n");
+    let note = store.get_at(&fallback_key(3, &container.image)).await.unwrap();
+    assert_eq!(note, "cannot reach the registry of image \"r.example/x\": it does not answer");
 }
 
 #[tokio::test]

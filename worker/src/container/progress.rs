@@ -38,7 +38,7 @@ impl Pulls {
     }
 
     /// Bytes that the pull has written. `None` if no pull runs.
-    fn written(&self, image: &str) -> Option<u64> {
+    pub(super) fn written(&self, image: &str) -> Option<u64> {
         let pid = self.pid(image)?;
         let text = std::fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
         text.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse().ok())

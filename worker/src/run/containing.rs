@@ -68,7 +68,8 @@ impl Preparer {
     /// # Errors
     /// The outcome of the attempt, which then does not start.
     pub async fn image(&self, order: &StartOrder) -> Result<Option<Image>, Outcome> {
-        let Some(container) = order.launch.process.container.as_deref().cloned() else { return Ok(None) };
+        let Some(mut container) = order.launch.process.container.as_deref().cloned() else { return Ok(None) };
+        container.prefers_local |= !order.launch.rules().names_are_stable();
         if let Some(fault) = container.fault() {
             return Err(CauseKind::Launch.because(fault).into());
         }

@@ -312,6 +312,7 @@ impl Service {
     /// Sets the expected shares of a job's parts of GPUs, and encodes the job for the log.
     pub(crate) async fn encode_job(&self, mut spec: JobSpec) -> Result<(JobSpec, SpecBytes), ApiError> {
         self.forward.read(|state| super::gpu_parts::expect_shares(state, &mut spec));
+        spec.drop_stated_pull(self.forward.read(State::rules));
         let is_large = spec.tasks.len() > 100;
         let encode = move || {
             let bytes = SpecBytes::encode(&spec);

@@ -166,8 +166,9 @@ impl IndexSaves<'_> {
         }
         let step = offered.step;
         Some(format!(
-            "{note}; to continue from checkpoint {step}, run `muster rerun {} --from-step {step}`",
-            self.job
+            "{note}; to continue from checkpoint {step}, run `muster rerun {} --from-step {}`",
+            self.job,
+            step_argument(self.job, self.kept, offered)
         ))
     }
 }

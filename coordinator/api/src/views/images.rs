@@ -2,12 +2,12 @@
 //! them to the store.
 
 use crate::service::Service;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use muster_documents::figures::size;
 use muster_documents::{AttemptDoc, AttemptStateWord, JobDoc, TaskDoc};
 use muster_model::ids::JobId;
 use muster_model::jobs::container::{Runtime, is_file};
-use muster_model::jobs::image_version::{pin_key, pinned_digest, progress_key};
+use muster_model::jobs::image_version::{fallback_key, pin_key, pinned_digest, progress_key};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -40,11 +40,14 @@ impl Service {
         }
         let mut reads = Vec::new();
         for image in images.iter().take(READS_MAX) {
-            reads.push(self.image_digest(job, image));
+            reads.push(join(self.image_digest(job, image), self.stored_text(fallback_key(job, image))));
         }
-        for (image, digest) in images.iter().zip(join_all(reads).await) {
+        for (image, (digest, fallback)) in images.iter().zip(join_all(reads).await) {
             for task in doc.tasks.iter_mut().filter(|task| task.image.as_ref() == Some(image)) {
                 task.image_digest.clone_from(&digest);
+                task.notes.extend(fallback.iter().map(|why| {
+                    format!("the job runs the image that a worker had, which may be outdated: {why}")
+                }));
             }
         }
     }

@@ -23,7 +23,8 @@ pub struct ContainerFile {
     /// Program that runs the container. Default: one that the worker has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runtime: Option<ContainerRuntime>,
-    /// When the registry is asked for the image. Default: `missing`.
+    /// When the registry is asked for the image. Default: once for each job; if the registry is away or
+    /// does not give the image, that of the worker runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pull: Option<ContainerPull>,
     /// Directories and files of the worker's machine in the container, as in `/data`, `/data:/mnt`
@@ -56,7 +57,7 @@ pub enum ContainerRuntime {
 pub enum ContainerPull {
     /// If the worker does not have it.
     Missing,
-    /// For each job, because a tag may have a newer version.
+    /// For each job, which does not start without an answer.
     Always,
     /// Not at all. The image must be on the worker.
     Never,
@@ -98,6 +99,7 @@ impl ContainerFile {
             pull: self.pull.map(Into::into).unwrap_or_default(),
             mounts,
             login: self.login.clone(),
+            prefers_local: self.pull == Some(ContainerPull::Missing),
         };
         if container.is_file() && container.runtime.is_some_and(|runtime| runtime != Runtime::Apptainer) {
             let message = format!("{:?} is a file, which only apptainer can run", self.image);

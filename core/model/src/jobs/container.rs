@@ -59,10 +59,10 @@ impl Runtime {
 /// When a worker asks the registry for an image.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Stored)]
 pub enum Pull {
-    /// If the worker does not have it.
+    /// If the worker does not have it, and see [`Container::looks_for_newer`].
     #[default]
     Missing,
-    /// For each job, because a tag may have a newer version.
+    /// For each job, which does not start without an answer.
     Always,
     /// Never: the image must be on the worker.
     Never,
@@ -129,9 +129,17 @@ pub struct Container {
     pub mounts: Vec<Mount>,
     /// The secret with the credentials for the registry.
     pub login: Option<String>,
+    /// The file states `pull: missing`, so a worker that has the tag does not ask the registry.
+    pub prefers_local: bool,
 }
 
 impl Container {
+    /// Whether a job asks the registry what the tag means, and runs the worker's image if it gets no answer.
+    #[must_use]
+    pub fn looks_for_newer(&self) -> bool {
+        self.pull == Pull::Missing && !self.prefers_local
+    }
+
     /// Why the container cannot start with the results of its templates. `None` if it can.
     #[must_use]
     pub fn fault(&self) -> Option<String> {

@@ -21,6 +21,12 @@ pub fn pin_key(job: u64, runtime: Runtime, image: &str) -> String {
     format!("logs/{job}/image-{}", &name[..16])
 }
 
+/// The key of the reason why the job runs the image that a worker had, without an answer of the registry.
+#[must_use]
+pub fn fallback_key(job: u64, image: &str) -> String {
+    format!("logs/{job}/local-{}", &blake3::hash(image.as_bytes()).to_hex()[..16])
+}
+
 /// The digest in the object at [`pin_key`], or the ID of an image that no registry has.
 #[must_use]
 pub fn pinned_digest(text: &str) -> Option<&str> {

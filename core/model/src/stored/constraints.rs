@@ -57,9 +57,14 @@ fn has_setting_of_0_3(task: &TaskCommon) -> bool {
     let mut all = BTreeMap::new();
     let mut read = ProcessSpec::default();
     let mut env = Variables(&mut all);
-    env.lower_process(&task.process);
+    let mut process = task.process.clone();
+    // No variable has this setting, and it changes no cache key.
+    if let Some(container) = &mut process.container {
+        container.prefers_local = false;
+    }
+    env.lower_process(&process);
     task.checkpoint.as_deref().is_some_and(|spec| spec.is_single || spec.is_unmerged || spec.is_local)
-        || (env.lift_process(&mut read, true).is_ok() && read != task.process)
+        || (env.lift_process(&mut read, true).is_ok() && read != process)
 }
 
 fn has_setting_of_0_4(task: &TaskCommon) -> bool {

@@ -92,7 +92,7 @@ pub fn contracts_text(contracts: &TaskContracts) -> String {
 
 /// A line for each setting, as in `image=python:3.12`.
 #[must_use]
-pub fn container_text(Container { image, runtime, pull, mounts, login }: &Container) -> String {
+pub fn container_text(Container { image, runtime, pull, mounts, login, .. }: &Container) -> String {
     let mut lines = vec![format!("image={image}")];
     lines.extend(runtime.map(|runtime| format!("runtime={}", runtime.as_str())));
     lines.extend(PULLS.iter().filter(|known| known.0 == *pull).map(|(_, name)| format!("pull={name}")));

@@ -11,6 +11,7 @@ use muster_model::ids::WorkerId;
 use muster_model::jobs::checkpoint::{
     Checkpoint, Part, PartTotals, Progress, SaveAnswer, SaveId, Saved, Sha256,
 };
+use muster_model::jobs::container::Container;
 use muster_model::jobs::flaw::DiskShortage;
 use muster_model::jobs::flaw::Remnant;
 use muster_model::training::checkpoint_name::{CheckpointFiles, CheckpointInput, SavePick};
@@ -255,6 +256,7 @@ fn golden_grades() {
     golden.value("picked_start", &Continued { job: JobId(24), step: 26, task: None, position: None, pick });
     named.protection.is_first_pin = true;
     golden.value("first_pin", &named.protection);
+    golden.value("local_container", &Container { prefers_local: true, ..Container::default() });
     golden.value("resume_with_totals", &ResumeOrder { totals: Some(Box::new(totals)), ..resume.clone() });
     golden.value(
         "launch",
