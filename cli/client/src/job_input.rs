@@ -58,6 +58,9 @@ pub struct InputArgs {
     /// Directory to ship with the job, relative to the current one [default: that of the file].
     #[arg(long, value_name = "DIR")]
     workdir: Option<PathBuf>,
+    /// Directory whose files are shipped in addition. The Python client adds its own package to a pipeline.
+    #[arg(long, value_name = "DIR", hide = true)]
+    add_files: Option<PathBuf>,
     /// Arguments of a script. With --compat slurm, everything after the first FILE.
     #[arg(last = true, value_name = "ARG")]
     arguments: Vec<String>,
@@ -99,7 +102,7 @@ impl InputArgs {
         if let Some(dir) = &self.workdir {
             let path = dir.display().to_string();
             let old = job.workdir.take().map(|old| (old.ignore, old.gitignore));
-            let (ignore, gitignore) = old.unwrap_or_default();
+            let (ignore, gitignore) = old.unwrap_or((Vec::new(), true));
             job.workdir = Some(WorkdirFile { path, ignore, gitignore });
         }
     }
@@ -132,6 +135,8 @@ pub struct Loaded {
     pub workdir: Option<PathBuf>,
     pub ignore: Vec<String>,
     pub gitignore: bool,
+    /// Directory whose files are shipped in addition.
+    pub added: Option<PathBuf>,
 }
 
 impl Loaded {
@@ -146,7 +151,7 @@ impl Loaded {
     /// option changes the job any more.
     ///
     /// # Errors
-    /// A script for Slurm names files here, and no directory is shipped.
+    /// The files cannot be selected, or a script for Slurm names files here and no directory is shipped.
     pub fn compare_with_here(&mut self) -> Result<(), Failure> {
         if self.spec.directory.is_some() {
             return Ok(());
@@ -166,7 +171,7 @@ impl Loaded {
         if let Some(dir) = &self.workdir {
             let files =
                 muster_blobs::Workdir { dir, ignore: &self.ignore, gitignore: self.gitignore, times: false };
-            let message = ignored::warning(&files, ignored::PatternPlace::JobFile, Some(source));
+            let message = ignored::checked_warning(&files, ignored::PatternPlace::JobFile, Some(source))?;
             let old = stale::warnings(&self.spec, &files, ignored::PatternPlace::JobFile);
             let messages = message.into_iter().chain(old);
             self.warnings
@@ -302,6 +307,7 @@ fn load_bytes(source: &str, bytes: &[u8], args: &InputArgs) -> Result<Loaded, Fa
         workdir,
         ignore: job.ignore_globs(),
         gitignore: job.gitignore(),
+        added: args.add_files.clone(),
         json: job.to_json(),
         spec: checked.spec,
         warnings: checked.warnings,

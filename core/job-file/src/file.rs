@@ -5,8 +5,8 @@
 use crate::fields::guard::GuardChoice;
 use crate::fields::metrics::MetricsFile;
 use crate::fields::stall::StallFile;
-use muster_model::jobs::packages::LOCAL_ENVIRONMENT;
-use std::collections::BTreeMap;
+use muster_model::jobs::packages::sending_pattern;
+use std::collections::{BTreeMap, BTreeSet};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -79,7 +79,8 @@ pub struct JobFile {
     /// Makes the only task a batch job of Slurm, whose script runs once on the first worker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slurm: Option<Box<Batch>>,
-    /// Patterns of files in `workdir` that are not uploaded, with the syntax of `.gitignore`.
+    /// Patterns of files in `workdir` that are not uploaded, with the syntax of `.gitignore`. A pattern with `!`
+    /// uploads a file that would be left out.
     #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_absent")]
     #[schemars(with = "Option<Vec<String>>")]
     pub ignore: Vec<String>,
@@ -426,7 +427,7 @@ impl JobFile {
         self.workdir.as_ref().map(|w| w.path.as_str())
     }
 
-    /// Whether the project's `.gitignore` files decide too what is uploaded.
+    /// Whether the files that git ignores are left out.
     #[must_use]
     pub fn gitignore(&self) -> bool {
         self.workdir.as_ref().is_some_and(|w| w.gitignore)
@@ -436,7 +437,8 @@ impl JobFile {
     #[must_use]
     pub fn ignore_globs(&self) -> Vec<String> {
         let own = self.workdir.iter().flat_map(|w| &w.ignore);
-        let local = self.packages().next().map(|_| LOCAL_ENVIRONMENT.to_owned());
-        local.into_iter().chain(own.chain(&self.ignore).cloned()).collect()
+        let named: BTreeSet<String> =
+            self.packages().filter_map(|(_, packages)| sending_pattern(&packages.file)).collect();
+        named.into_iter().chain(own.chain(&self.ignore).cloned()).collect()
     }
 }

@@ -81,8 +81,8 @@ pub struct RunOptions {
     pub constraint: Vec<String>,
     /// `--ignore PATTERN`. Can be repeated.
     pub ignore: Vec<String>,
-    /// `--gitignore`, without a value.
-    pub gitignore: bool,
+    /// `--gitignore`, or `--gitignore=false`.
+    pub gitignore: Option<bool>,
     /// `--strict`, or `--strict=false`.
     pub strict: Option<bool>,
     /// Arguments of a script. They have no option: on the command line, they follow its name.
@@ -165,19 +165,16 @@ impl RunOptions {
                 self.keep.push(value.to_owned());
                 return Ok(());
             }
-            "gitignore" => {
-                self.gitignore = true;
-                return Ok(());
-            }
-            "strict" => {
+            "gitignore" | "strict" => {
                 let invalid = |_| {
                     SpecError::new(
                         SpecCode::InvalidDirective,
-                        format!("invalid value {value:?} for \"--strict\""),
+                        format!("invalid value {value:?} for \"--{name}\""),
                     )
-                    .hint("write --strict=false, or --strict")
+                    .hint(format!("write --{name}=false, or --{name}"))
                 };
-                self.strict = Some(value.is_empty() || value.parse::<bool>().map_err(invalid)?);
+                let switch = if name == "strict" { &mut self.strict } else { &mut self.gitignore };
+                *switch = Some(value.is_empty() || value.parse::<bool>().map_err(invalid)?);
                 return Ok(());
             }
             "templates" => {
@@ -225,7 +222,7 @@ impl RunOptions {
         };
 
         let workdir = self.workdir.clone().or_else(|| self.packages.as_ref().map(|_| ".".to_owned()));
-        if self.gitignore && workdir.is_none() {
+        if self.gitignore.is_some() && workdir.is_none() {
             fault("gitignore", "it has no effect without --workdir".to_owned());
         }
         for (option, names) in [("extra", &self.extra), ("group", &self.group)] {
@@ -297,7 +294,7 @@ impl RunOptions {
             priority: read.option("priority", self.priority.as_deref(), priority),
             labels: read.pairs("label", &self.label).into_iter().collect(),
             workdir: workdir.map(|path| {
-                let gitignore = self.gitignore;
+                let gitignore = self.gitignore.unwrap_or(true);
                 WorkdirFile { path, ignore: Vec::new(), gitignore }
             }),
             ignore: self.ignore.clone(),

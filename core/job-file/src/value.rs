@@ -303,7 +303,7 @@ pub struct WorkdirFile {
     pub path: String,
     /// Patterns of files that are not uploaded.
     pub ignore: Vec<String>,
-    /// Whether the project's `.gitignore` files apply too.
+    /// Whether the files that git ignores are left out.
     pub gitignore: bool,
 }
 
@@ -317,20 +317,18 @@ pub(crate) struct WorkdirTable {
     #[serde(default, deserialize_with = "null_is_absent")]
     #[schemars(with = "Option<Vec<String>>")]
     ignore: Vec<String>,
-    /// Whether the project's `.gitignore` files apply too. Default: false.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not", deserialize_with = "null_is_absent")]
-    #[schemars(with = "Option<bool>")]
-    gitignore: bool,
+    /// Whether the files that git ignores are left out. Default: true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    gitignore: Option<bool>,
 }
 
-/// `gitignore` is not written: only the client that packs the directory needs it.
 impl Serialize for WorkdirFile {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if self.ignore.is_empty() {
+        if self.gitignore && self.ignore.is_empty() {
             serializer.serialize_str(&self.path)
         } else {
             let (path, ignore) = (self.path.clone(), self.ignore.clone());
-            WorkdirTable { path, ignore, gitignore: false }.serialize(serializer)
+            WorkdirTable { path, ignore, gitignore: (!self.gitignore).then_some(false) }.serialize(serializer)
         }
     }
 }
@@ -344,11 +342,15 @@ impl<'de> Deserialize<'de> for WorkdirFile {
                 f.write_str("a path, or a table with path, ignore and gitignore")
             }
             fn visit_str<E: de::Error>(self, v: &str) -> Result<WorkdirFile, E> {
-                Ok(WorkdirFile { path: v.to_owned(), ignore: Vec::new(), gitignore: false })
+                Ok(WorkdirFile { path: v.to_owned(), ignore: Vec::new(), gitignore: true })
             }
             fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<WorkdirFile, A::Error> {
                 let table = WorkdirTable::deserialize(MapAccessDeserializer::new(map))?;
-                Ok(WorkdirFile { path: table.path, ignore: table.ignore, gitignore: table.gitignore })
+                Ok(WorkdirFile {
+                    path: table.path,
+                    ignore: table.ignore,
+                    gitignore: table.gitignore.unwrap_or(true),
+                })
             }
         }
         deserializer.deserialize_any(V)

@@ -5,6 +5,9 @@ use muster_store::StoreError;
 use std::io;
 use std::path::PathBuf;
 
+/// The next step if git has no answer.
+pub(crate) const GIT_HINT: &str = "install git, or run `git status` in that directory to see what git needs";
+
 /// Each message names the file, link or blob.
 #[derive(Debug, thiserror::Error)]
 pub enum BlobError {
@@ -22,6 +25,14 @@ pub enum BlobError {
     Link { path: PathBuf, to: PathBuf },
     #[error("invalid ignore pattern {pattern:?}: {reason}")]
     Pattern { pattern: String, reason: String },
+    #[error("cannot use the patterns of {path}: {reason}")]
+    PatternFile { path: PathBuf, reason: String },
+    #[error("{path} is not a regular file of at most {} MiB", max >> 20)]
+    ControlFile { path: PathBuf, max: u64 },
+    #[error("cannot ask git which files it ignores in {path}: {reason}")]
+    Git { path: PathBuf, reason: String },
+    #[error("link {path} points outside the directory, to {to}, which {fault}; no worker would have it")]
+    LinkOut { path: PathBuf, to: PathBuf, fault: LinkFault },
     #[error(transparent)]
     Tree(#[from] BadTree),
     #[error("the store has no {key}")]
@@ -32,6 +43,19 @@ pub enum BlobError {
     Reserved { bytes: u64 },
     #[error("stopped")]
     Stopped,
+}
+
+/// Why a job cannot get the target of a relative link out of its working directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum LinkFault {
+    #[error("does not exist")]
+    Broken,
+    #[error("contains the directory")]
+    Above,
+    #[error("is not in the same git repository")]
+    Foreign,
+    #[error("is ignored or private")]
+    LeftOut,
 }
 
 /// The category of an error, from which the caller decides what to do.
@@ -115,7 +139,17 @@ impl BlobError {
             Self::Tree(BadTree::TooLarge { .. }) => {
                 "leave directories out with `ignore:` in the job file, or `muster run --ignore`"
             }
-            Self::Pattern { .. } => "patterns have the syntax of .gitignore",
+            Self::Pattern { .. } | Self::PatternFile { .. } => "patterns have the syntax of .gitignore",
+            Self::ControlFile { .. } => "replace or remove it",
+            Self::Git { .. } => GIT_HINT,
+            Self::LinkOut { fault: LinkFault::LeftOut, .. } => {
+                "leave the link out with `ignore:` in the job file, or `muster run --ignore`; a pattern with `!` for \
+                 the link sends a target that git ignores"
+            }
+            Self::LinkOut { .. } => {
+                "leave the link out with `ignore:` in the job file, or `muster run --ignore`; or replace it by its \
+                 target, or by a link to an absolute path that all workers have"
+            }
             Self::Changed { .. } => "submit again when no process writes to this directory",
             Self::Store(error) => error.hint(),
             _ => "",

@@ -1,10 +1,11 @@
-//! Finds what `gitignore: true` leaves out of a working directory and a task may need, such as data. Caches,
-//! environments and the files of editors do not count, nor does what the job itself lists in `ignore`.
+//! Names what the selection leaves out of a working directory and a task may need, such as data. Caches, environments
+//! and the files of editors do not count, nor does what the user's own patterns leave out.
 
-use crate::filter::Filter;
-use crate::{BlobError, Workdir};
+use crate::Selection;
+use crate::select::{Reason, Withheld};
+use crate::shipped::plain;
 use std::collections::BTreeMap;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 use walkdir::{DirEntry, WalkDir};
 
 /// Names of files and folders that tools write for themselves, and the ends of such names.
@@ -47,52 +48,22 @@ const ALIKE_MAX: usize = 3;
 pub struct IgnoredPath {
     /// As in `data/input.txt`, `data/` or `data/*.png`.
     pub shown: String,
-    /// The pattern for `ignore` that matches it.
-    pub pattern: String,
     /// The patterns for `ignore` that ship it together.
     pub shipping: Vec<String>,
 }
 
-impl Workdir<'_> {
+impl Selection {
     /// The entries that may be data and that only git's rules leave out, the upper ones first. No file is read.
-    ///
-    /// # Errors
-    /// The directory cannot be read, or a pattern is invalid.
-    pub fn ignored_data(&self) -> Result<Vec<IgnoredPath>, BlobError> {
-        if !self.gitignore {
-            return Ok(Vec::new());
-        }
-        let mut filter = Filter::new(self.dir, self.ignore, true)?;
+    #[must_use]
+    pub fn ignored_data(&self) -> Vec<IgnoredPath> {
         let mut all = Vec::new();
         let mut files = BTreeMap::<PathBuf, Vec<IgnoredPath>>::new();
-        let mut walk = WalkDir::new(self.dir).min_depth(1).into_iter();
-        while let Some(entry) = walk.next() {
-            // Packing reports an entry that cannot be read.
-            let Ok(entry) = entry else { continue };
-            let below = entry.path().strip_prefix(self.dir).unwrap_or(entry.path());
-            let is_dir = entry.file_type().is_dir();
-            let is_excluded = filter.excludes(&entry, below);
-            let is_skipped = is_excluded || is_of_tool(&entry);
-            if is_dir && is_skipped {
-                walk.skip_current_dir();
-            }
-            if !is_excluded || filter.is_listed(below, is_dir) {
-                continue;
-            }
-            let Some(data) = first_data(entry.path()) else { continue };
-            let mut found = IgnoredPath::of(below, is_dir, &filter);
-            // Rules such as `data/**` and `*.bin` also apply in a folder that is included again.
-            let data = data.strip_prefix(self.dir).unwrap_or(below);
-            if data
-                .ancestors()
-                .take_while(|path| *path != below)
-                .any(|path| filter.needs_pattern(path, path != data))
-            {
-                found.shipping.push(format!("!{}**", found.pattern));
-            }
-            match below.extension() {
-                Some(end) if !is_dir => {
-                    let kind = below.with_file_name("*").with_extension(end);
+        for entry in self.withheld.iter().filter(|entry| entry.reason == Reason::Git) {
+            let Some(data) = first_data(&entry.real) else { continue };
+            let found = IgnoredPath::of(entry, is_ignored_inside(entry, &data));
+            match entry.name.extension() {
+                Some(end) if !entry.is_dir => {
+                    let kind = entry.name.with_file_name("*").with_extension(end);
                     files.entry(kind).or_default().push(found);
                 }
                 _ => all.push(found),
@@ -102,12 +73,11 @@ impl Workdir<'_> {
             if paths.len() > ALIKE_MAX {
                 let end = escaped(Path::new(kind.extension().unwrap_or_default()));
                 let dir = escaped(&kind.with_file_name(""));
-                let pattern = format!("/{dir}*.{end}");
                 // The last pattern is that of the file itself.
                 let mut shipping = paths[0].shipping.clone();
                 shipping.pop();
-                shipping.push(format!("!{pattern}"));
-                all.push(IgnoredPath { shown: kind.display().to_string(), pattern, shipping });
+                shipping.push(format!("!/{dir}*.{end}"));
+                all.push(IgnoredPath { shown: kind.display().to_string(), shipping });
             } else {
                 all.extend(paths);
             }
@@ -115,30 +85,43 @@ impl Workdir<'_> {
         all.sort_by_cached_key(|one| {
             (one.shown.trim_end_matches('/').matches('/').count(), one.shown.clone())
         });
-        Ok(all)
+        all
+    }
+
+    /// The files with credentials, and the environments, that stay behind and that the user may expect in a task.
+    #[must_use]
+    pub fn private_paths(&self) -> Vec<IgnoredPath> {
+        let private = self.withheld.iter().filter(|entry| entry.reason == Reason::Private);
+        private.map(|entry| IgnoredPath::of(entry, entry.is_dir)).collect()
     }
 }
 
 impl IgnoredPath {
-    /// For the entry that the filter has just excluded.
-    fn of(path: &Path, is_dir: bool, filter: &Filter) -> Self {
-        let end = if is_dir { "/" } else { "" };
-        let pattern = format!("/{}{end}", escaped(path));
-        // An excluded folder is walked if git tracks a file in it, but nothing else in it can be included.
-        let above = path.ancestors().skip(1).filter(|dir| !dir.as_os_str().is_empty());
-        let closed = above.filter(|dir| filter.needs_pattern(dir, true));
+    /// `with_content`: the content of the folder needs a pattern too.
+    fn of(entry: &Withheld, with_content: bool) -> Self {
+        let end = if entry.is_dir { "/" } else { "" };
+        let pattern = format!("!/{}{end}", escaped(&entry.name));
+        // An ignored folder is walked if git tracks a file in it, but nothing else in it can be included.
+        let closed = entry.name.ancestors().skip(1).take(entry.closed_folders);
         let mut shipping: Vec<String> = closed.map(|dir| format!("!/{}/", escaped(dir))).collect();
         shipping.reverse();
-        shipping.push(format!("!{pattern}"));
-        Self { shown: format!("{}{end}", path.display()), pattern, shipping }
+        let content = with_content.then(|| format!("{pattern}**"));
+        shipping.extend([pattern].into_iter().chain(content));
+        Self { shown: format!("{}{end}", entry.name.display()), shipping }
     }
+}
+
+/// Whether the file `data` in an ignored folder stays ignored if the folder is included again, by a rule such as
+/// `data/**` or `*.bin`, or perhaps by one in the folder.
+fn is_ignored_inside(folder: &Withheld, data: &Path) -> bool {
+    let mut inside = data.ancestors().take_while(|path| *path != folder.real);
+    inside.any(|path| folder.rules.ignore(path, path != data) || path.with_file_name(".gitignore").exists())
 }
 
 /// The pattern for `ignore` that leaves out the content of a folder of the working directory.
 #[must_use]
 pub fn content_pattern(folder: &Path) -> String {
-    let plain: PathBuf = folder.components().filter(|part| *part != Component::CurDir).collect();
-    format!("/{}/*", escaped(&plain))
+    format!("/{}/*", escaped(&plain(folder)))
 }
 
 /// The path as a pattern that matches nothing else.
@@ -167,6 +150,7 @@ fn first_data(path: &Path) -> Option<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Workdir;
     use crate::test_dir::directory;
 
     #[test]
@@ -188,7 +172,7 @@ mod tests {
         let rules = "*.txt\n*.png\n*.bin\n*.pyc\n*.egg-info\nweights/\nenv\nbuild\n";
         std::fs::write(top.path().join(".gitignore"), rules).unwrap();
         let found = |ignore: &[String], gitignore| {
-            Workdir { dir: top.path(), ignore, gitignore, times: false }.ignored_data().unwrap()
+            Workdir { dir: top.path(), ignore, gitignore, times: false }.select().unwrap().ignored_data()
         };
         let mut ignore = vec!["listed.bin".to_owned()];
         let all = found(&ignore, true);

@@ -7,8 +7,9 @@
 
 mod cache;
 mod changed;
+mod commit;
+pub mod control_file;
 mod error;
-mod filter;
 mod given_up;
 mod ignored;
 pub mod links;
@@ -17,12 +18,12 @@ pub mod pack;
 mod packed;
 mod read;
 mod retry;
+mod select;
 mod shipped;
 mod store;
 #[cfg(test)]
 mod test_dir;
 pub mod times;
-mod tracked;
 mod unpack;
 pub mod upload;
 mod waiting;
@@ -30,7 +31,7 @@ mod warning;
 
 pub use cache::{Cache, CacheEntry, CacheUse, DiskUse};
 pub use changed::ChangedFiles;
-pub use error::{BlobError, Trouble};
+pub use error::{BlobError, LinkFault, Trouble};
 pub use given_up::GivenUp;
 pub use ignored::{IgnoredPath, content_pattern};
 pub use output::{pack_output, pack_output_in};
@@ -38,6 +39,7 @@ pub use pack::{Workdir, pack};
 pub use packed::Packed;
 pub use read::Source;
 pub use retry::{STORE_PATIENCE, outage_reason, patiently};
+pub use select::{Selection, has_version_from_git, is_environment};
 pub use shipped::ShippedSize;
 pub use store::Store;
 pub use unpack::{unpack, unpack_from};

@@ -1,7 +1,6 @@
 //! Packs a directory into a tree and chunks, as `tar` and `git` treat it: links stay links, and an
 //! entry that cannot be stored is left out with a warning, so that it does not stop the rest.
 
-use crate::filter::Filter;
 use crate::links::{Lead, Root, has_target};
 use crate::read::{Reader, modified};
 use crate::{BlobError, Packed, Source, Warning, times};
@@ -17,13 +16,17 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 use walkdir::WalkDir;
 
+/// The first line of a file that stands for a large one of Git LFS, and the maximum size of such a file.
+const LFS_POINTER: &[u8] = b"version https://git-lfs.github.com/spec/v1\n";
+const LFS_POINTER_MAX: u64 = 1024;
+
 /// The working directory of a job.
 #[derive(Debug, Clone, Copy)]
 pub struct Workdir<'a> {
     pub dir: &'a Path,
     /// Patterns of entries that are left out, with the syntax of `.gitignore`.
     pub ignore: &'a [String],
-    /// Whether the project's `.gitignore` files apply too.
+    /// Whether the files that git ignores are left out.
     pub gitignore: bool,
     /// Whether modification times are kept. Without them, two clones of a repository are equal.
     pub times: bool,
@@ -39,16 +42,24 @@ impl Workdir<'_> {
         if meta.is_dir() { Ok(()) } else { Err(BlobError::NotADirectory { path: self.dir.to_owned() }) }
     }
 
-    /// Packs the directory. Files that changed after `changing_since` are copied, because they may
+    /// Packs what [`Self::select`] selects. Files that changed after `changing_since` are copied, because they may
     /// change again before they are sent.
     ///
     /// # Errors
-    /// A file that cannot be read, or an invalid pattern.
+    /// As for [`Self::select`], or a file cannot be read.
     pub fn pack(&self, changing_since: Option<SystemTime>) -> Result<Packed, BlobError> {
-        self.check()?;
-        let mut packer = Packer::new(Root::of(self.dir), false, changing_since);
+        let mut selection = self.select()?;
+        let unmatched = selection.unmatched_patterns();
+        let mut packer = Packer::new(selection.root, false, changing_since);
         packer.times = self.times;
-        packer.walk(self.dir, "", Some(Filter::new(self.dir, self.ignore, self.gitignore)?))?;
+        packer.warnings = [selection.warnings, unmatched].concat();
+        for entry in &selection.entries {
+            let added = packer.add(&entry.place, &stored(&entry.name));
+            packer.tolerate(added.map(drop))?;
+        }
+        if let Some(first) = packer.lfs_pointers.first().cloned() {
+            packer.warnings.push(Warning::LfsPointers { first, count: packer.lfs_pointers.len() });
+        }
         packer.finish(false)
     }
 }
@@ -72,9 +83,9 @@ pub(crate) fn pack_root(
     if kind.is_dir() {
         // An output that cannot be read at all is not an empty one.
         drop(std::fs::read_dir(path).map_err(BlobError::file("read", path))?);
-        packer.walk(path, "", None)?;
+        packer.walk(path, "")?;
         while let Some((name, dir)) = packer.copied.pop() {
-            packer.walk(&dir, &name, None)?;
+            packer.walk(&dir, &name)?;
         }
         return packer.finish(false);
     }
@@ -120,6 +131,8 @@ struct Packer {
     copied: Vec<(String, PathBuf)>,
     /// Links into the directory: path, place on the disk, and target.
     links: Vec<(String, PathBuf, PathBuf)>,
+    /// Only those of a working directory.
+    lfs_pointers: Vec<PathBuf>,
 }
 
 impl Packer {
@@ -134,23 +147,20 @@ impl Packer {
             warnings: Vec::new(),
             copied: Vec::new(),
             links: Vec::new(),
+            lfs_pointers: Vec::new(),
         }
     }
 
-    /// Adds everything below `dir` that the filter does not exclude, at the path `at` of the tree.
-    fn walk(&mut self, dir: &Path, at: &str, mut filter: Option<Filter>) -> Result<(), BlobError> {
+    /// Adds everything below `dir` at the path `at` of the tree.
+    fn walk(&mut self, dir: &Path, at: &str) -> Result<(), BlobError> {
         let mut walk = WalkDir::new(dir).min_depth(1).follow_links(false).into_iter();
         while let Some(found) = walk.next() {
             let added = match found {
                 Ok(entry) => {
                     let path = entry.path();
                     let below = path.strip_prefix(dir).unwrap_or(path);
-                    let added = if filter.as_mut().is_some_and(|filter| filter.excludes(&entry, below)) {
-                        Ok(false)
-                    } else {
-                        let name = stored(below);
-                        self.add(path, &if at.is_empty() { name } else { format!("{at}/{name}") })
-                    };
+                    let name = stored(below);
+                    let added = self.add(path, &if at.is_empty() { name } else { format!("{at}/{name}") });
                     if entry.file_type().is_dir() && !matches!(added, Ok(true)) {
                         walk.skip_current_dir();
                     }
@@ -166,7 +176,6 @@ impl Packer {
             };
             self.tolerate(added)?;
         }
-        self.warnings.extend(filter.map(Filter::finish).unwrap_or_default());
         Ok(())
     }
 
@@ -248,6 +257,13 @@ impl Packer {
 
     fn file(&mut self, path: &Path, name: &str) -> Result<(), BlobError> {
         let content = self.reader.read(path)?;
+        if !self.lenient
+            && content.size <= LFS_POINTER_MAX
+            && let Some((id, source)) = content.chunks.first()
+            && source.read(*id)?.starts_with(LFS_POINTER)
+        {
+            self.lfs_pointers.push(path.to_owned());
+        }
         let chunks = content.chunks.iter().map(|(id, _)| *id).collect();
         for (id, source) in content.chunks {
             self.blobs.entry(id).or_insert(source);
@@ -329,7 +345,6 @@ mod tests {
         let path = |name: &str| top.path().join(name);
         for (to, name) in [
             ("/etc/passwd", "out"),
-            ("../../x", "dir/up"),
             ("gone", "dead"),
             ("a", "inside"),
             (path("a").to_str().unwrap(), "dir/absolute"),
@@ -344,13 +359,7 @@ mod tests {
         let packed = workdir(top.path()).unwrap();
         let link = |e: &Entry| Some((e.path.clone(), e.target()?.into_owned()));
         let links: Vec<(String, String)> = packed.tree.entries.iter().filter_map(link).collect();
-        let expected = [
-            ("dead", "gone"),
-            ("dir/absolute", "../a"),
-            ("dir/up", "../../x"),
-            ("inside", "a"),
-            ("out", "/etc/passwd"),
-        ];
+        let expected = [("dead", "gone"), ("dir/absolute", "../a"), ("inside", "a"), ("out", "/etc/passwd")];
         assert_eq!(links, expected.map(|(name, to)| (name.to_owned(), to.to_owned())));
         assert_eq!(names(&packed).len(), 4 + links.len());
         let mut warnings: Vec<_> = packed.warnings.iter().map(ToString::to_string).collect();
@@ -363,7 +372,6 @@ mod tests {
                 format!("{top}/pipe is a socket, a pipe or a device; it is left out"),
                 format!("{top}/s is a socket, a pipe or a device; it is left out"),
                 format!("link {top}/dead is broken: there is no gone"),
-                format!("link {top}/dir/up points outside the directory, to ../../x; {kept}"),
                 format!("link {top}/out points outside the directory, to /etc/passwd; {kept}"),
             ]
         );

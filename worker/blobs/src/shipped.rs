@@ -1,10 +1,9 @@
 //! Finds out which files of a working directory a job gets, without reading them.
 
-use crate::filter::Filter;
+use crate::select::Scope;
 use crate::{BlobError, Workdir};
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-use walkdir::WalkDir;
+use std::path::{Component, Path, PathBuf};
 
 /// An amount of shipped files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -18,25 +17,15 @@ impl Workdir<'_> {
     /// there, because the directory can be of any size.
     ///
     /// # Errors
-    /// The directory cannot be read, or a pattern is invalid.
+    /// As for [`Self::select`].
     pub fn largest_beyond(&self, limit: ShippedSize) -> Result<Option<PathBuf>, BlobError> {
-        let mut filter = Filter::new(self.dir, self.ignore, self.gitignore)?;
+        let selection = self.select_in(Scope::FilesUpTo(limit.files))?;
         let mut total = ShippedSize::default();
         let mut parts = BTreeMap::<PathBuf, ShippedSize>::new();
-        let mut walk = WalkDir::new(self.dir).min_depth(1).into_iter();
-        while let Some(entry) = walk.next() {
-            // Packing reports an entry that cannot be read.
-            let Ok(entry) = entry else { continue };
-            let below = entry.path().strip_prefix(self.dir).unwrap_or(entry.path());
-            let is_excluded = filter.excludes(&entry, below);
-            if is_excluded && entry.file_type().is_dir() {
-                walk.skip_current_dir();
-            }
-            if is_excluded || !entry.file_type().is_file() {
-                continue;
-            }
-            let bytes = entry.metadata().map_or(0, |found| found.len());
-            for size in [&mut total, parts.entry(below.iter().take(1).collect()).or_default()] {
+        for file in selection.entries.iter().filter(|entry| entry.kind.is_file()) {
+            // Packing reports a file that cannot be read.
+            let bytes = file.place.metadata().map_or(0, |found| found.len());
+            for size in [&mut total, parts.entry(file.name.iter().take(1).collect()).or_default()] {
                 size.files += 1;
                 size.bytes += bytes;
             }
@@ -52,29 +41,32 @@ impl Workdir<'_> {
     /// The first file below `folder` that is shipped. Hidden files, such as `.gitkeep`, do not count.
     ///
     /// # Errors
-    /// The directory cannot be read, or a pattern is invalid.
+    /// As for [`Self::select`].
     pub fn first_shipped_in(&self, folder: &Path) -> Result<Option<PathBuf>, BlobError> {
         if !self.dir.join(folder).is_dir() {
             return Ok(None);
         }
-        let mut filter = Filter::new(self.dir, self.ignore, self.gitignore)?;
-        let mut walk = WalkDir::new(self.dir).min_depth(1).sort_by_file_name().into_iter();
-        while let Some(entry) = walk.next() {
-            // Packing reports an entry that cannot be read.
-            let Ok(entry) = entry else { continue };
-            let below = entry.path().strip_prefix(self.dir).unwrap_or(entry.path());
-            let is_inside = below.starts_with(folder);
-            let is_wanted = (is_inside || folder.starts_with(below)) && !filter.excludes(&entry, below);
-            if entry.file_type().is_dir() {
-                if !is_wanted {
-                    walk.skip_current_dir();
-                }
-            } else if is_wanted && is_inside && !entry.file_name().to_string_lossy().starts_with('.') {
-                return Ok(Some(below.to_owned()));
-            }
-        }
-        Ok(None)
+        let folder = &plain(folder);
+        let entries = self.select_in(Scope::Only(folder))?.entries.into_iter();
+        let mut files = entries.filter(|entry| !entry.kind.is_dir()).map(|entry| entry.name);
+        let is_hidden =
+            |name: &Path| name.file_name().is_some_and(|last| last.as_encoded_bytes().starts_with(b"."));
+        Ok(files.find(|name| name.starts_with(folder) && !is_hidden(name)))
     }
+
+    /// Whether a job gets the file or folder with this relative path.
+    ///
+    /// # Errors
+    /// As for [`Self::select`].
+    pub fn ships(&self, path: &Path) -> Result<bool, BlobError> {
+        let path = plain(path);
+        Ok(self.select_in(Scope::Only(&path))?.entries.iter().any(|entry| entry.name == path))
+    }
+}
+
+/// The path without `.`.
+pub(crate) fn plain(path: &Path) -> PathBuf {
+    path.components().filter(|part| *part != Component::CurDir).collect()
 }
 
 #[cfg(test)]
@@ -95,5 +87,10 @@ mod tests {
         assert_eq!(first(&[]), Some(PathBuf::from("out/last.pkl")));
         assert_eq!(first(&["*.pkl".to_owned()]), None);
         assert_eq!(first(&["/out/".to_owned()]), None);
+        let workdir =
+            Workdir { dir: dir.path(), ignore: &["*.pkl".to_owned()], gitignore: true, times: false };
+        let ships =
+            ["./a.py", "out", "out/last.pkl", "gone"].map(|path| workdir.ships(Path::new(path)).unwrap());
+        assert_eq!(ships, [true, true, false, false]);
     }
 }

@@ -1,5 +1,6 @@
 //! What a packed directory lacks, or has in another form than on the disk.
 
+use crate::error::GIT_HINT;
 use std::path::PathBuf;
 
 /// Each message names the entry and what happens to it.
@@ -31,9 +32,19 @@ pub enum Warning {
     #[error("ignore pattern {pattern:?} matches nothing")]
     Unmatched { pattern: String },
     #[error(
-        "cannot ask git which files it tracks, so those that `.gitignore` excludes are left out: {reason}"
+        "cannot ask git which files it tracks in {path}, so all that match its rules are left out: {reason}"
     )]
-    Git { reason: String },
+    Git { path: PathBuf, reason: String },
+    #[error("{path} is sent, because git does not apply the line {pattern:?} of {file} to it")]
+    NotIgnored { path: PathBuf, pattern: String, file: PathBuf },
+    #[error("submodule {path} is not checked out, so tasks get an empty folder")]
+    Submodule { path: PathBuf },
+    #[error("tasks get pointers of Git LFS in place of the content of {first}{}", and_more(*count))]
+    LfsPointers { first: PathBuf, count: usize },
+}
+
+fn and_more(count: usize) -> String {
+    if count > 1 { format!(" and {} more", count - 1) } else { String::new() }
 }
 
 impl Warning {
@@ -53,9 +64,12 @@ impl Warning {
             Self::LeftOut { .. } => {
                 "include the target of the link, and each excluded folder above it, with `!PATH` in `ignore`"
             }
-            Self::Git { .. } => {
-                "name such files, and each excluded folder above them, with `!PATH` in `ignore`"
+            Self::Git { .. } => GIT_HINT,
+            Self::NotIgnored { .. } => "add its path to `ignore` to leave it out, or with `!` to confirm it",
+            Self::Submodule { .. } => {
+                "run `git submodule update --init --recursive`, or add the folder to `ignore`"
             }
+            Self::LfsPointers { .. } => "run `git lfs pull`, or add the files to `ignore`",
             _ => "",
         }
     }

@@ -1,7 +1,9 @@
 //! Reads a job file that is stored as a definition. Unlike a job, it may have parameters without a value.
 
+use super::ignored::{PatternPlace, checked_warning};
 use super::{InputArgs, InputFormat, Loaded, check_params, format_of, home, missing_workdir, read};
 use crate::failure::Failure;
+use muster_blobs::Workdir;
 use muster_job_file::parse;
 use muster_job_file::{Format, SpecErrors};
 use muster_model::jobs::warning::SpecWarning;
@@ -17,6 +19,8 @@ pub struct Storable {
     pub workdir: Option<PathBuf>,
     pub ignore: Vec<String>,
     pub gitignore: bool,
+    /// Directory whose files are shipped in addition.
+    pub added: Option<PathBuf>,
 }
 
 impl From<&Loaded> for Storable {
@@ -28,6 +32,7 @@ impl From<&Loaded> for Storable {
             workdir: job.workdir.clone(),
             ignore: job.ignore.clone(),
             gitignore: job.gitignore,
+            added: job.added.clone(),
         }
     }
 }
@@ -63,14 +68,14 @@ pub fn load(source: &str, args: &InputArgs) -> Result<Storable, Failure> {
     let workdir =
         args.workdir()?.or_else(|| job.workdir_path().map(|dir| home::directory(base, Path::new(dir))));
     args.replace_workdir(&mut job);
-    let warnings = muster_job_file::check_definition(&job).map_err(|errors| errors.in_file(source))?;
-    Ok(Storable {
-        json: job.to_json(),
-        warnings,
-        workdir,
-        ignore: job.ignore_globs(),
-        gitignore: job.gitignore(),
-    })
+    let mut warnings = muster_job_file::check_definition(&job).map_err(|errors| errors.in_file(source))?;
+    let (ignore, gitignore) = (job.ignore_globs(), job.gitignore());
+    if let Some(dir) = &workdir {
+        let files = Workdir { dir, ignore: &ignore, gitignore, times: false };
+        let message = checked_warning(&files, PatternPlace::JobFile, Some(Path::new(source)))?;
+        warnings.extend(message.map(|message| SpecWarning { field: "workdir".to_owned(), message }));
+    }
+    Ok(Storable { json: job.to_json(), warnings, workdir, ignore, gitignore, added: args.add_files.clone() })
 }
 
 /// Reads an imported file. `base` is the directory of the job file.

@@ -1,12 +1,14 @@
-//! The warning about files that a task may need, and that `gitignore` leaves out.
+//! The warning about files that a task may need, and that the selection leaves out.
 
+use crate::failure::Failure;
+use crate::jobs::ship::unpackable;
 use crate::output::visible::visible;
-use muster_blobs::Workdir;
+use muster_blobs::{IgnoredPath, Workdir};
 use muster_model::values::shell::in_quotes;
 use std::path::Path;
 
-/// Maximum number of names in the warning.
-const NAMES_MAX: usize = 20;
+/// Maximum number of names of one kind in the warning, which also has their patterns.
+const NAMES_MAX: usize = 8;
 
 /// Where the user writes patterns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,34 +32,62 @@ impl PatternPlace {
     }
 }
 
-/// The text of the warning. `None` if nothing of that kind is left out. No task needs the `job_file`.
+/// As [`checked_warning`], for a caller that learns of an error when it ships the files.
 #[must_use]
 pub fn warning(workdir: &Workdir<'_>, place: PatternPlace, job_file: Option<&Path>) -> Option<String> {
-    // Shipping fails with the same error.
-    let mut all = workdir.ignored_data().ok()?;
+    checked_warning(workdir, place, job_file).ok()?
+}
+
+/// The text of the warning. `None` if nothing of that kind is left out. No task needs the `job_file`.
+///
+/// # Errors
+/// The files cannot be selected.
+pub fn checked_warning(
+    workdir: &Workdir<'_>,
+    place: PatternPlace,
+    job_file: Option<&Path>,
+) -> Result<Option<String>, Failure> {
+    let selection = workdir.select().map_err(|error| unpackable(workdir.dir, &error))?;
+    let mut ignored = selection.ignored_data();
     if let Some(job_file) = job_file.and_then(|file| file.canonicalize().ok()) {
-        all.retain(|one| !workdir.dir.join(&one.shown).canonicalize().is_ok_and(|path| path == job_file));
+        ignored.retain(|one| !workdir.dir.join(&one.shown).canonicalize().is_ok_and(|path| path == job_file));
     }
-    let first = all.first()?;
-    let names: Vec<&str> = all.iter().take(NAMES_MAX).map(|one| one.shown.as_str()).collect();
-    let more = match all.len() - names.len() {
-        0 => String::new(),
-        more => format!(" and {more} more"),
-    };
-    let has_passwords = names.iter().any(|name| name.rsplit('/').next() == Some(".env"));
-    let caution = if has_passwords {
-        "; .env often has passwords, so pass its values as variables and secrets instead of shipping it"
-    } else {
-        ""
-    };
-    Some(visible(&format!(
-        "git ignores these files, so tasks do not get them: {}{more}{caution}; to ship {}, {}; if tasks do not \
-         need it, {}",
-        names.join(", "),
-        first.shown,
-        place.advice(&first.shipping),
-        place.advice(std::slice::from_ref(&first.pattern))
-    )))
+    let mut parts = Vec::new();
+    if let Some((names, advice)) = listed(&ignored, place) {
+        parts.push(format!(
+            "git ignores these files, so tasks do not get them: {names}; to ship them, {advice}"
+        ));
+    }
+    if let Some((names, advice)) = listed(&selection.private_paths(), place) {
+        parts.push(format!(
+            "credentials and environments stay on this machine: {names}; pass values as variables and secrets, or \
+             {advice}"
+        ));
+    }
+    if parts.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(visible(&format!(
+        "{}; if tasks do not need them, list them there without `!`",
+        parts.join("; ")
+    ))))
+}
+
+/// The first names, and the advice that ships them. `None` if there are none.
+fn listed(all: &[IgnoredPath], place: PatternPlace) -> Option<(String, String)> {
+    if all.is_empty() {
+        return None;
+    }
+    let (first, rest) = all.split_at(all.len().min(NAMES_MAX));
+    let names: Vec<&str> = first.iter().map(|one| one.shown.as_str()).collect();
+    let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
+    let mut patterns = Vec::new();
+    for pattern in first.iter().flat_map(|one| &one.shipping) {
+        if !patterns.contains(pattern) {
+            patterns.push(pattern.clone());
+        }
+    }
+    Some((format!("{}{more}", names.join(", ")), place.advice(&patterns)))
 }
 
 #[cfg(test)]
@@ -77,7 +107,8 @@ mod tests {
         assert!(text.contains("do not get them: model.yaml;"), "{text}");
         std::fs::write(dir.path().join(".gitignore"), ".env").unwrap();
         std::fs::write(dir.path().join(".env"), "A=1").unwrap();
-        assert!(warning(&workdir, PatternPlace::JobFile, None).unwrap().contains("often has passwords"));
+        let text = warning(&workdir, PatternPlace::Options, None).unwrap();
+        assert!(text.contains("stay on this machine: .env;") && text.contains("--ignore '!/.env'"), "{text}");
     }
 
     #[test]
@@ -97,8 +128,12 @@ mod tests {
             let text = warning(&before, PatternPlace::JobFile, None).unwrap();
             for ships in [true, false] {
                 let quoted = text.split('"').skip(1).step_by(2);
-                let ignore: Vec<String> =
-                    quoted.filter(|it| it.starts_with('!') == ships).map(str::to_owned).collect();
+                let name = text.split_once("get them: ").unwrap().1.split(';').take(1);
+                let ignore: Vec<String> = if ships {
+                    quoted.map(str::to_owned).collect()
+                } else {
+                    name.map(str::to_owned).collect()
+                };
                 let after = Workdir { ignore: &ignore, ..before };
                 let shipped = after.first_shipped_in(Path::new("data/set")).unwrap();
                 assert_eq!(shipped.is_some(), ships, "{rules}: {text}");

@@ -61,19 +61,30 @@ impl From<Failure> for Unshipped {
 /// The directory does not exist or cannot be packed, the server rejects a call, or no coordinator
 /// is reachable.
 pub async fn workdir(client: &mut Client, workdir: &Workdir<'_>) -> Result<BlobId, Failure> {
-    repeated(client, workdir, None).await
+    workdir_with(client, workdir, None).await
 }
 
-/// Like [`workdir`], with the files at the top of `more` in addition.
+/// Like [`workdir`], with the files in `more` in addition. It ships again if files change or disappear meanwhile.
 ///
 /// # Errors
 /// As for [`workdir`].
 pub async fn workdir_with(
     client: &mut Client,
     workdir: &Workdir<'_>,
-    more: &Path,
+    more: Option<&Path>,
 ) -> Result<BlobId, Failure> {
-    repeated(client, workdir, Some(more)).await
+    check(workdir.dir)?;
+    let started = SystemTime::now() - COARSE;
+    let mut packs = 0;
+    loop {
+        packs += 1;
+        match ship(client, workdir, more, (packs > 1).then_some(started)).await {
+            Err(Unshipped::File(error)) if error.is_change() && packs < PACKS_MAX => {}
+            Err(Unshipped::File(error)) => return Err(unpackable(workdir.dir, &error)),
+            Err(Unshipped::Call(failure)) => return Err(store_wait::not_submitted(failure)),
+            Ok(manifest) => return Ok(manifest),
+        }
+    }
 }
 
 /// The commit that a job records for these files.
@@ -118,26 +129,6 @@ pub async fn artifact(client: &mut Client, packed: &Packed) -> Result<(), Failur
 pub fn check(dir: &Path) -> Result<(), Failure> {
     let workdir = Workdir { dir, ignore: &[], gitignore: false, times: false };
     workdir.check().map_err(|error| unpackable(dir, &error))
-}
-
-/// Ships again if files change or disappear meanwhile.
-async fn repeated(
-    client: &mut Client,
-    workdir: &Workdir<'_>,
-    more: Option<&Path>,
-) -> Result<BlobId, Failure> {
-    check(workdir.dir)?;
-    let started = SystemTime::now() - COARSE;
-    let mut packs = 0;
-    loop {
-        packs += 1;
-        match ship(client, workdir, more, (packs > 1).then_some(started)).await {
-            Err(Unshipped::File(error)) if error.is_change() && packs < PACKS_MAX => {}
-            Err(Unshipped::File(error)) => return Err(unpackable(workdir.dir, &error)),
-            Err(Unshipped::Call(failure)) => return Err(store_wait::not_submitted(failure)),
-            Ok(manifest) => return Ok(manifest),
-        }
-    }
 }
 
 /// Packs and uploads once. `changing_since` is the start of the first try, if this is another one.
@@ -200,8 +191,8 @@ fn summary(packed: &Packed, missing: &[BlobId]) -> Option<String> {
     let largest: Vec<_> =
         folders.iter().take(3).map(|(name, bytes)| format!("{name} {}", size(*bytes))).collect();
     Some(format!(
-        "workdir: {} in {files} file{}; largest: {}\nhint: leave files out with `ignore:` and \
-         `gitignore: true` in the job file, or with `muster run --ignore` and `--gitignore`",
+        "workdir: {} in {files} file{}; largest: {}\nhint: leave files out with `ignore:` in the \
+         job file, with `muster run --ignore`, or in .musterignore",
         size(total),
         if files == 1 { "" } else { "s" },
         largest.join(", ")
@@ -259,7 +250,7 @@ fn progress(what: &'static str, packed: &Packed, missing: &[BlobId]) -> Progress
     progress::bar(what, sources.map(|source: &Source| source.length() as u64).sum())
 }
 
-fn unpackable(dir: &Path, error: &BlobError) -> Failure {
+pub(crate) fn unpackable(dir: &Path, error: &BlobError) -> Failure {
     let failure = Failure::new("WORKDIR", format!("workdir {}: {error}", dir.display()));
     match (error, error.hint()) {
         (BlobError::Absent { .. } | BlobError::NotADirectory { .. }, _) => {
@@ -282,16 +273,14 @@ pub async fn ship_job(
     }
     let Some(dir) = &job.workdir else { return Ok((job.json.clone(), None)) };
     let files = Workdir { dir, ignore: &job.ignore, gitignore: job.gitignore, times };
-    let shipped = workdir(client, &files).await?;
+    let shipped = workdir_with(client, &files, job.added.as_deref()).await?;
     Ok((stating_gitignore(job.json.clone(), &files), Some(shipped)))
 }
 
-/// Adds `gitignore` to the text of a job, so that a rerun ships the same files.
+/// Adds `gitignore` to the text of a job, so that a rerun ships the same files. A member of the last release has
+/// another default.
 #[must_use]
 pub fn stating_gitignore(json: String, files: &Workdir<'_>) -> String {
-    if !files.gitignore {
-        return json;
-    }
     let mut job: BTreeMap<String, Box<RawValue>> =
         serde_json::from_str(&json).expect("a job is a JSON object");
     let written = job.get("workdir").map(|raw| serde_json::from_str(raw.get()).expect("it was JSON"));
@@ -299,7 +288,7 @@ pub fn stating_gitignore(json: String, files: &Workdir<'_>) -> String {
         Some(table @ serde_json::Value::Object(_)) => table,
         path => serde_json::json!({ "path": path.unwrap_or_else(|| ".".into()) }),
     };
-    table["gitignore"] = true.into();
+    table["gitignore"] = files.gitignore.into();
     // The other fields stay as they are written, because the order of the tasks counts.
     job.insert("workdir".to_owned(), serde_json::value::to_raw_value(&table).expect("it is JSON"));
     serde_json::to_string(&job).expect("it is JSON")

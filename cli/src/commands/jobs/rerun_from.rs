@@ -4,6 +4,7 @@
 use muster_client::change::keeps_times;
 use muster_client::failure::Failure;
 use muster_client::global::Global;
+use muster_client::job_input::ignored::{PatternPlace, checked_warning};
 use muster_client::jobs::job_name::resolve_target;
 use muster_client::jobs::job_page::fetch;
 use muster_client::jobs::mutate::MutateArgs;
@@ -76,8 +77,11 @@ impl Changes {
             let page = JobPageRequest { id, limit: 1, brief: true, ..JobPageRequest::default() };
             let job = fetch(&mut client, &page).await?.job;
             let ignore = ship::patterns_in_use(dir, &job.ignore);
-            let gitignore = job.code.is_some_and(|code| code.gitignore);
+            let gitignore = job.code.is_none_or(|code| code.gitignore);
             let files = ship::Workdir { dir, ignore: &ignore, gitignore, times: keeps_times(given) };
+            if let Some(warning) = checked_warning(&files, PatternPlace::JobFile, None)? {
+                output::talk(&format!("warning: workdir: {warning}"));
+            }
             commit = ship::commit(&files);
             workdir = ship::workdir(&mut client, &files).await?.0.to_vec();
         }

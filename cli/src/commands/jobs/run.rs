@@ -80,12 +80,14 @@ pub struct Args {
     /// Dependency group of that project to install besides the default ones.
     #[arg(long, value_name = "NAME", requires = "installed", help_heading = "Files and software")]
     group: Vec<String>,
-    /// Files in DIR that are not shipped, with the syntax of .gitignore.
+    /// Files in DIR that are not shipped, with the syntax of .gitignore. With `!`, files that are shipped although git
+    /// ignores them.
     #[arg(long, value_name = "PATTERN", requires = "shipped", help_heading = "Files and software")]
     ignore: Vec<String>,
-    /// Also leave out what the .gitignore files of DIR exclude.
-    #[arg(long, requires = "shipped", help_heading = "Files and software")]
-    gitignore: bool,
+    /// With `--gitignore=false`, the files that git ignores are shipped too [default: true].
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(requires = "shipped", help_heading = "Files and software")]
+    gitignore: Option<bool>,
     /// File or folder that the command writes, and that is stored as its result. Can be repeated.
     #[arg(long, value_name = "PATH", help_heading = "Files and software")]
     keep: Vec<String>,
@@ -207,11 +209,9 @@ impl Args {
 
     async fn submit_and_follow(mut self, global: &Global) -> Done {
         // 1. Check everything before something is shipped.
-        let dir = self.workdir.take().map(|dir| home::directory(Path::new(""), &dir));
+        let dir = self.workdir.as_deref().map(|dir| home::directory(Path::new(""), dir));
         let dir = dir.or_else(|| (self.here || self.packages.is_some()).then(|| PathBuf::from(".")));
-        // With `--here`, the job has these patterns.
-        let ignore = if self.here { Vec::new() } else { std::mem::take(&mut self.ignore) };
-        let gitignore = self.gitignore || self.here;
+        let gitignore = self.gitignore.unwrap_or(true);
         let like = self.like.take();
         let has_files = dir.is_some() || like.is_some();
         if let Some(dir) = dir.as_deref().filter(|dir| !dir.is_dir()) {
@@ -238,7 +238,7 @@ impl Args {
             output::talk(&format!("warning: {}: {}", option_of(&warning.field), warning.message));
         }
         let said = packages::check(&file, dir.as_deref())?;
-        let mut ignore = [file.ignore_globs(), ignore].concat();
+        let mut ignore = file.ignore_globs();
         if let Some(here) = &here {
             here.warnings(&ignore)?.iter().for_each(|warning| output::talk(&format!("warning: {warning}")));
             ignore = ship::patterns_in_use(Path::new("."), &ignore);
@@ -264,7 +264,7 @@ impl Args {
             && let Some(warning) =
                 files.and_then(|files| ignored::warning(&files, PatternPlace::Options, None))
         {
-            output::talk(&format!("warning: --gitignore: {warning}"));
+            output::talk(&format!("warning: {warning}"));
         }
         if let Some(files) = &files {
             for warning in stale::warnings(&checked.spec, files, PatternPlace::Options) {
@@ -384,7 +384,9 @@ impl Args {
             input: self.needs.input,
             spot: self.needs.spot,
             metrics: self.needs.metrics,
+            workdir: (self.here || self.workdir.is_some()).then(|| ".".to_owned()),
             ignore: self.ignore,
+            gitignore: self.gitignore,
             keep: self.keep,
             time: self.settings.time,
             lease: self.settings.lease,

@@ -25,6 +25,7 @@ pub struct HereFolder {
     dir: PathBuf,
     /// The patterns that the job records.
     ignore: Vec<String>,
+    gitignore: bool,
     /// The folder of `--checkpoint-dir`, if it lies in this one.
     saves: Option<PathBuf>,
     notes: Vec<String>,
@@ -65,13 +66,16 @@ impl HereFolder {
         options.name.get_or_insert_with(|| name_of(command, &dir));
         options.packages = packages;
         options.strict.get_or_insert(true);
-        Self { dir, ignore, saves, notes }
+        Self { dir, ignore, gitignore: options.gitignore.unwrap_or(true), saves, notes }
     }
 
     /// Adds the files and the output to the job of the options.
     pub fn complete(&self, job: &mut JobFile) {
-        job.workdir =
-            Some(WorkdirFile { path: ".".to_owned(), ignore: self.ignore.clone(), gitignore: true });
+        job.workdir = Some(WorkdirFile {
+            path: ".".to_owned(),
+            ignore: self.ignore.clone(),
+            gitignore: self.gitignore,
+        });
         for (_, task) in &mut job.tasks.0 {
             // Ranks often write logs of their own, and a strict job fails if files of a rank are lost.
             let per_rank = task.workers.is_some_and(|workers| workers > 1) && task.array.is_none();
@@ -89,7 +93,7 @@ impl HereFolder {
     /// # Errors
     /// The folder is too large.
     pub fn warnings(&self, ignore: &[String]) -> Result<Vec<String>, Failure> {
-        let files = Workdir { dir: &self.dir, ignore, gitignore: true, times: false };
+        let files = Workdir { dir: &self.dir, ignore, gitignore: self.gitignore, times: false };
         // Shipping fails with the same error.
         if let Ok(Some(largest)) = files.largest_beyond(SHIPPED_MAX) {
             return Err(too_large(&largest));
@@ -208,7 +212,7 @@ mod tests {
             let mut options = RunOptions { checkpoint_dir: Some("./out/".into()), ..RunOptions::default() };
             let here = HereFolder::of(top.path().to_owned(), &mut options, &words("python train.py"));
             assert_eq!((options.packages.as_deref(), options.strict), (Some("uv.lock"), Some(true)));
-            assert_eq!(here.ignore, ["/env", "!/uv.lock", "/out/*"]);
+            assert_eq!(here.ignore, ["/out/*"]);
             let said = here.warnings(&here.ignore).unwrap().join("\n");
             assert!(
                 said.contains("such as out/step-9.pt") && said.contains("do not get them: data/;"),

@@ -118,9 +118,9 @@ mod tests {
     }
 
     #[test]
-    fn packages_are_shipped_with_the_code_and_without_the_local_environment() {
+    fn packages_are_shipped_with_the_code_even_if_git_ignores_them() {
         let job = job("uv.lock");
-        assert_eq!(job.ignore_globs(), ["**/.venv"]);
+        assert_eq!(job.ignore_globs(), ["!/uv.lock"]);
         let spec = crate::check(&job, None).unwrap().spec;
         assert_eq!(spec.commons[0].process.packages.as_deref(), Some("uv.lock"));
         assert_eq!(spec.commons[0].reuse.code.clone().unwrap(), ["a.py", "pyproject.toml", "uv.lock"]);

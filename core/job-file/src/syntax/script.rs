@@ -305,7 +305,7 @@ fn over(flags: &RunOptions, script: RunOptions) -> RunOptions {
         label: join(&flags.label, script.label),
         constraint: join(&flags.constraint, script.constraint),
         ignore: join(&flags.ignore, script.ignore),
-        gitignore: flags.gitignore || script.gitignore,
+        gitignore: flags.gitignore.or(script.gitignore),
         arguments: join(&flags.arguments, script.arguments),
         strict: flags.strict.or(script.strict),
         templates: flags.templates || script.templates,
@@ -332,7 +332,7 @@ fn apply(options: &mut RunOptions, text: &str) -> Result<(), SpecError> {
             }));
         };
         if let Some((name, value)) = option.split_once('=') {
-            if name == "templates" || (RunOptions::is_flag(name) && name != "strict") {
+            if name == "templates" {
                 let message = format!("option \"--{name}\" takes no value");
                 let hint = format!("write --{name} alone, or leave it out");
                 return Err(SpecError::new(SpecCode::InvalidDirective, message).hint(hint));
@@ -443,8 +443,10 @@ mod tests {
         let job = script(text, false).expect("script").job;
         assert_eq!((job.workdir_path(), job.gitignore()), (Some("."), true));
         assert_eq!(job.ignore_globs(), ["data", "!data/x"]);
-        // Only the client needs `gitignore`, so it is not sent.
         assert_eq!(serde_json::to_string(&job.workdir).expect("JSON"), "\".\"");
+        let all =
+            script("#!/bin/sh\n#MUSTER --workdir . --gitignore=false\ntrue\n", false).expect("script").job;
+        assert!(!all.gitignore() && all.to_json().contains("\"gitignore\":false"));
     }
 
     #[test]

@@ -3,8 +3,13 @@
 use muster_format::Stored;
 use std::collections::BTreeSet;
 
-/// The pattern of `ignore` that each job with `packages` has first.
-pub const LOCAL_ENVIRONMENT: &str = "**/.venv";
+/// The pattern of `ignore` that a job has first for its file of packages, because libraries often keep their lock
+/// file out of git. `None` if the name would have another meaning in a pattern.
+#[must_use]
+pub fn sending_pattern(file: &str) -> Option<String> {
+    let is_plain = !file.contains(['\\', '*', '?', '[', '{', '}']);
+    is_plain.then(|| format!("!/{}", file.trim_start_matches("./")))
+}
 
 /// The format of a file that lists packages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

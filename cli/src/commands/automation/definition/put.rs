@@ -59,7 +59,7 @@ pub async fn put(
     if let Some(dir) = &job.workdir {
         // Without modification times, a new clone of the same files is the same version.
         let files = ship::Workdir { dir, ignore: &job.ignore, gitignore: job.gitignore, times: false };
-        workdir.extend(ship::workdir(client, &files).await?.0);
+        workdir.extend(ship::workdir_with(client, &files, job.added.as_deref()).await?.0);
     }
     let request = PutDefinitionRequest {
         request_id: request_id(id),

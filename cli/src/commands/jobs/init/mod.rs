@@ -7,7 +7,7 @@ use muster_client::failure::{DONE, Done, Failure};
 use muster_client::job_input::ignored::{self, PatternPlace};
 use muster_client::jobs::ship::Workdir;
 use muster_client::output;
-use muster_model::jobs::packages::Kind;
+use muster_model::jobs::packages::{Kind, sending_pattern};
 use muster_model::values::shell::quoted;
 use project::{Entry, Project};
 use shipping::{Shipping, job_name};
@@ -80,9 +80,11 @@ fn draft(dir: &Path) -> Draft {
         Some(Entry::Python(script)) => Some(script.as_str()),
         _ => None,
     };
-    let Shipping { packages, ignore, has_git, notes: mut warnings } = Shipping::of(dir, script, None);
+    let Shipping { packages, ignore, notes: mut warnings } = Shipping::of(dir, script, None);
     let packages = packages.as_deref();
-    let workdir = Workdir { dir, ignore: &ignore, gitignore: true, times: false };
+    let patterns: Vec<String> =
+        packages.and_then(sending_pattern).into_iter().chain(ignore.clone()).collect();
+    let workdir = Workdir { dir, ignore: &patterns, gitignore: true, times: false };
     warnings.extend(ignored::warning(&workdir, PatternPlace::JobFile, Some(&dir.join("job.yaml"))));
     if entry.is_none() {
         warnings.push("found no script that starts the project; write your command in `run`".to_owned());
@@ -104,23 +106,15 @@ fn draft(dir: &Path) -> Draft {
         |name| format!("packages: {}{others}", yaml(name)),
     );
     let run = entry.map_or_else(|| "echo replace this command".to_owned(), |entry| command(&entry));
-    let is_plain = |pattern: &str| matches!(pattern, "venv" | "__pycache__") || pattern.starts_with('.');
-    let ignore: Vec<String> =
-        ignore.iter().map(|it| if is_plain(it) { it.clone() } else { yaml(it) }).collect();
-    let ignore = ignore.join(", ");
-    let git = if has_git {
-        "# The build reads the version from .git. Its config can have passwords.\n"
-    } else {
-        ""
-    };
+    let ignore = ignore.iter().map(|pattern| yaml(pattern)).collect::<Vec<_>>().join(", ");
     let name = yaml(&job_name(&dir.file_name().unwrap_or_default().to_string_lossy()));
     let text = format!(
         "\
 # `muster validate FILE` checks this file, and `muster submit FILE` runs it.
 name: {name}
-# This folder is copied to the worker, without the files that git ignores.
+# This folder is copied to the worker, without credentials and the files that git ignores.
 # A pattern with `!` ships such a file, as in \"!/data/input.txt\".
-{git}workdir: {{path: ., gitignore: true, ignore: [{ignore}]}}
+workdir: {{path: ., ignore: [{ignore}]}}
 tasks:
   main:
     run: {run}
@@ -237,29 +231,13 @@ mod tests {
             ("train.sh", "", "run: [bash, train.sh]"),
             ("poetry.lock", "", "packages: poetry.lock"),
             ("uv.lock", "", "packages: uv.lock"),
-            ("uv.lock", "", "workdir: {path: ., gitignore: true, ignore: [\"!/uv.lock\"]}"),
+            (".python-version", "3.12", "workdir: {path: ., ignore: []}"),
+            (".gitignore", ".python-*", "workdir: {path: ., ignore: [\"!/.python-version\"]}"),
             ("train.py", "# /// script", "packages: train.py"),
         ] {
             std::fs::write(dir.path().join(file), content).unwrap();
             let text = draft(dir.path()).text;
             assert!(text.lines().any(|found| found.trim().starts_with(line)), "{file}: {text}");
-        }
-    }
-
-    #[test]
-    fn init_ships_git_without_its_config_only_for_a_version_from_git() {
-        let dir = tempfile::tempdir().unwrap();
-        std::fs::create_dir(dir.path().join(".git")).unwrap();
-        std::fs::write(dir.path().join(".git/config"), "").unwrap();
-        for (tool, ignore) in [
-            ("hatchling", "ignore: [.git]"),
-            ("hatch-vcs", r#"ignore: ["!/.git", "!/.git/**", .git/config, "#),
-            ("setuptools_scm", ".git/modules, .git/lfs]"),
-        ] {
-            let project = format!("[project]\n[build-system]\nrequires = ['{tool}']");
-            std::fs::write(dir.path().join("pyproject.toml"), project).unwrap();
-            let text = draft(dir.path()).text;
-            assert!(text.contains(ignore), "{tool}: {text}");
         }
     }
 

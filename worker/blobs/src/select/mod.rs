@@ -1,0 +1,26 @@
+//! Selects the files that a job takes along. Each way to submit a job uses [`crate::Workdir::select`].
+//!
+//! The first rule that applies to an entry decides:
+//!
+//! 1. Muster's own data stays behind.
+//! 2. The job's `ignore`, and then `.musterignore`, leave it out.
+//! 3. Credentials and environments stay behind, unless a pattern with `!` names them (`private`).
+//! 4. A pattern with `!` sends it.
+//! 5. Git decides (`git_rules`).
+//!
+//! As in git, nothing in a folder that is left out can be included again, so the walk does not enter it.
+
+mod git_dir;
+mod git_rules;
+mod patterns;
+mod private;
+pub(crate) mod repository;
+mod selection;
+#[cfg(test)]
+mod selection_test;
+mod walk;
+
+pub use git_dir::has_version_from_git;
+pub use private::is_environment;
+pub use selection::Selection;
+pub(crate) use selection::{Reason, Scope, Withheld};

@@ -1,0 +1,87 @@
+//! The result of the selection: what a job gets of a directory, and what it does not get and may need.
+
+use super::patterns::{JobPatterns, RuleFiles};
+use super::walk;
+use crate::links::Root;
+use crate::{BlobError, Warning, Workdir};
+use std::fs::FileType;
+use std::path::{Path, PathBuf};
+
+/// The entries of a working directory that a job gets.
+#[derive(Debug)]
+pub struct Selection {
+    /// Each folder comes before its content.
+    pub(crate) entries: Vec<Selected>,
+    pub(crate) withheld: Vec<Withheld>,
+    pub(crate) warnings: Vec<Warning>,
+    /// Knows the folders that are copied in place of a link.
+    pub(crate) root: Root,
+    /// Whether it has a file that git neither tracks nor ignores.
+    pub(crate) has_new_file: bool,
+    pub(super) patterns: JobPatterns,
+}
+
+/// A file, a folder without its content, or a link.
+#[derive(Debug)]
+pub(crate) struct Selected {
+    /// Its path in the copy.
+    pub name: PathBuf,
+    /// Its path on this machine.
+    pub place: PathBuf,
+    pub kind: FileType,
+}
+
+/// An entry that is left out although no pattern of the user asks for it.
+#[derive(Debug)]
+pub(crate) struct Withheld {
+    /// The path that it would have in the copy.
+    pub name: PathBuf,
+    /// Its absolute path on this machine.
+    pub real: PathBuf,
+    pub is_dir: bool,
+    pub reason: Reason,
+    /// The folders above it that git ignores, and that are walked only because git tracks a file in them.
+    pub closed_folders: usize,
+    /// The rules of git for its folder.
+    pub rules: RuleFiles,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reason {
+    Git,
+    /// It often has credentials, or is an environment.
+    Private,
+}
+
+/// The part of a directory that is walked.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Scope<'a> {
+    Whole,
+    /// This relative path, what is below it, and the folders above it.
+    Only(&'a Path),
+    /// The walk ends when it has more files than this, because a directory can be of any size.
+    FilesUpTo(u64),
+}
+
+impl Workdir<'_> {
+    /// Selects what a job gets. It reads no files apart from those that control the selection.
+    ///
+    /// # Errors
+    /// A folder or a file with rules cannot be read, a pattern is invalid, or a relative link leads to a place that
+    /// the job cannot get.
+    pub fn select(&self) -> Result<Selection, BlobError> {
+        self.select_in(Scope::Whole)
+    }
+
+    pub(crate) fn select_in(&self, scope: Scope<'_>) -> Result<Selection, BlobError> {
+        self.check()?;
+        walk::select(self, scope)
+    }
+}
+
+impl Selection {
+    /// Warnings about the patterns of the job that match nothing.
+    pub(crate) fn unmatched_patterns(&mut self) -> Vec<Warning> {
+        self.patterns.unmatched()
+    }
+}
