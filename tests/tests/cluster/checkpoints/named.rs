@@ -77,6 +77,65 @@ fn checkpoint_of_a_running_job_is_pinned_read_and_continued() {
     assert_eq!(kept(&cluster), [1, 2, 10, 11, 12]);
 }
 
+/// The second attempt cannot load step 2, so the third one gets step 1, and saves step 2 again.
+const FALLING_BACK: &str = r#"
+tasks:
+  train:
+    checkpoint: {dir: out, settle: 1s}
+    run: |
+      mkdir -p out
+      if [ "$MUSTER_ATTEMPT" = 2 ]; then cat out/step-2.pt; exit 1; fi
+      for s in 1 2; do
+        if [ -e out/step-$s.pt ]; then cat out/step-$s.pt; continue; fi
+        echo "of attempt $MUSTER_ATTEMPT" >out/new.tmp
+        mv out/new.tmp out/step-$s.pt
+        until test -e GATE-$MUSTER_ATTEMPT-$s; do sleep 0.05; done
+      done
+"#;
+
+#[test]
+fn pinned_name_keeps_its_content_after_a_fall_back_and_a_start_takes_the_folder() {
+    let cluster = Cluster::start(1, 1, &["--cpus", "4", "--notice-sources", ""]);
+    let run = |line: &str| cluster.cli.run(&line.split(' ').collect::<Vec<_>>());
+    let place = |name: &str| cluster.dir.path().join(name).display().to_string();
+    let await_name = |name: &str| {
+        until(name, SOON, || {
+            let listed = run("checkpoint list 1").ok();
+            if listed.contains(name) { Ok(()) } else { Err(listed) }
+        });
+    };
+    let _ = cluster.submit(&cluster.file("job.yaml", &FALLING_BACK.replace("GATE", &place("go"))));
+    await_name("1.train#1@1");
+    cluster.file("go-1-1", "");
+    await_name("1.train#1@2");
+    let _ = run("checkpoint pin 1.train@2").ok();
+    let _ = run("requeue 1").ok();
+    await_name("1.train#3@2");
+    cluster.file("go-3-2", "");
+    assert_eq!(cluster.finished(1, SOON)["state"], "succeeded");
+    let _ = run("checkpoint pin 1.train#3@2").ok();
+
+    for (name, attempt) in [("1.train@2", 1), ("1.train#3@2", 3), ("1.train", 3)] {
+        let (expected, to) = (format!("of attempt {attempt}\n"), place(name));
+        let _ = run(&format!("checkpoint get {name} {to}")).ok();
+        assert_eq!(std::fs::read_to_string(format!("{to}/step-2.pt")).unwrap(), expected, "{name}");
+        let input = format!("m=checkpoint://{name}");
+        let read =
+            cluster.cli.run(&["run", "--input", &input, "--", "sh", "-c", "cat $MUSTER_INPUT_M/step-2.pt"]);
+        assert_eq!(read.ok(), expected, "{name}");
+        assert_eq!(
+            run(&format!("run --from-checkpoint {name} -- cat out/step-2.pt")).ok(),
+            expected,
+            "{name}"
+        );
+    }
+    let inherited = run(&format!("checkpoint get 3 {}", place("inherited")));
+    assert!(inherited.stderr.contains("no checkpoint of its own"), "{inherited:?}");
+    assert!(!run("show 3").ok().contains("last save"));
+    let _ = run("rerun 1 --from-step 1.train#3@2 --wait").ok();
+    assert!(run("logs 8").ok().contains("of attempt 3"));
+}
+
 #[test]
 fn cancel_names_its_user_in_show_and_events() {
     let cluster = Cluster::start(1, 1, &[]);

@@ -50,6 +50,33 @@ fn container_image_is_pulled_with_a_login() {
 }
 
 #[test]
+fn container_image_follows_its_tag_and_outlasts_its_registry() {
+    let Some(cluster) = contained("none") else { return };
+    let dir = cluster.dir.path().join("registry");
+    let pushed = podman(&cluster, &["push", "--quiet", IMAGE, &format!("dir:{}", dir.display())]);
+    assert!(pushed.status.success(), "{pushed:?}");
+    let script = cluster.file("registry.py", REGISTRY);
+    let mut registry = Command::new("python3").arg(script).arg(&dir).spawn().unwrap();
+    let port = until("the registry", SOON, || std::fs::read_to_string(dir.join("port")));
+    let image = format!("127.0.0.1:{port}/private:1");
+    let file = cluster.dir.path().join("image.tar").display().to_string();
+    let old = podman(&cluster, &["import", "--quiet", "--change", "ENV=OF_IMAGE=old", &file, &image]);
+    assert!(old.status.success(), "{old:?}");
+    set(&cluster, "registry", "ann:secret");
+    let run = |container: Value| cluster.finished(submit(&cluster, &container), SOON);
+
+    assert_eq!(run(json!({"image": image, "login": "registry", "pull": "missing"}))["state"], "failed");
+    let fresh = run(json!({"image": image, "login": "registry"}));
+    assert!(fresh["state"] == "succeeded" && !fresh.to_string().contains("may be outdated"), "{fresh:#}");
+    registry.kill().unwrap();
+    registry.wait().unwrap();
+    let local = run(json!({"image": image}));
+    assert_eq!(local["state"], "succeeded", "{local:#}");
+    let shown = cluster.cli.run(&["show", "3"]).ok();
+    assert!(shown.contains("may be outdated"), "{shown}");
+}
+
+#[test]
 fn container_image_that_is_built_again_is_used_by_the_next_job() {
     let Some(cluster) = contained("none") else { return };
     let run = || cluster.cli.run(&["run", "--container", IMAGE, "--", "sh", "-c", "echo $OF_IMAGE"]).ok();

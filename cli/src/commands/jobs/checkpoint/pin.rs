@@ -15,7 +15,8 @@ use muster_model::values::shell::quoted;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  muster checkpoint pin 42.train@500\n  muster checkpoint pin last")]
 pub struct PinArgs {
-    /// JOB.TASK@STEP, or a name from `checkpoint list`. Without a step, the newest checkpoint. For an array, that of each index.
+    /// JOB.TASK@STEP, or a name from `checkpoint list`. Without a step, the newest checkpoint.
+    /// For an array, that of each index.
     #[arg(value_name = "CHECKPOINT")]
     name: String,
     #[command(flatten)]
