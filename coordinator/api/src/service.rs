@@ -74,6 +74,7 @@ pub struct Parts {
     pub last_heard: LastHeard,
     pub lists: Arc<ListCache>,
     pub main_metric_cache: Arc<crate::jobs::usage::main_metric::MainMetricCache>,
+    pub checked_definitions: crate::automation::definitions::CheckedDefinitions,
     pub leader: LeaderHandle,
     pub drills: Drills,
     pub forecasts: Forecasts,

@@ -447,6 +447,7 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
         last_heard: last_heard.clone(),
         lists: Arc::default(),
         main_metric_cache: Arc::default(),
+        checked_definitions: muster_api::automation::definitions::CheckedDefinitions::default(),
         leader: leader.clone(),
         forecasts: Forecasts::default(),
         drills: drills.clone(),

@@ -434,7 +434,9 @@ fn warnings_name_unsupported_settings() {
     let text = task(
         "checkpoint: {every: 10m, watch: \"checkpoint-*\", keep: 2}\nretry: {log_rules: [{match: CUDA, action: fail}]}\ntopology: {prefer: rack}",
     );
-    let text = format!("notify: [{{webhook: \"https://x\"}}]\nbudget: {{usd: 5, on_exceed: warn}}\n{text}");
+    let text = format!(
+        "compat: slurm\nnotify: [{{webhook: \"https://x\"}}]\nbudget: {{usd: 5, on_exceed: warn}}\n{text}"
+    );
     let (_, checked) = load(text.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]).expect("job");
     let fields: Vec<&str> = checked.warnings.iter().map(|w| w.field.as_str()).collect();
     assert_eq!(checked.spec.budget.map(|budget| budget.micro_usd), Some(5_000_000));
@@ -447,7 +449,7 @@ fn warnings_name_unsupported_settings() {
         ("every: 5s, signal: SIGUSR1, watch: m.pt", Some("tasks.a.checkpoint.every")),
         ("every: 1m, signal: SIGUSR1, watch: m.pt", None),
     ] {
-        let text = task(&format!("checkpoint: {{{checkpoint}}}"));
+        let text = format!("compat: slurm\n{}", task(&format!("checkpoint: {{{checkpoint}}}")));
         let (_, checked) = load(text.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]).expect("job");
         let fields: Vec<&str> = checked.warnings.iter().map(|w| w.field.as_str()).collect();
         assert_eq!(fields, Vec::from_iter(expected), "{checkpoint}");

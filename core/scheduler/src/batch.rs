@@ -1,6 +1,7 @@
 //! The settings of a batch job that depend on the cluster: its partition, its queue, whole workers, and the
 //! number of workers for its tasks. The member that takes the submission resolves them once.
 
+use crate::batch_partitions::check_partitions;
 use crate::explain::blocker::broken_constraints;
 use crate::workers::feasible::{Shortfall, fits_empty};
 use muster_expr::expr::Expressions;
@@ -36,7 +37,7 @@ pub(crate) fn sizing_option(constraint: &str) -> Option<&'static str> {
 }
 
 /// The workers, and the machines that pools can add.
-fn machines(state: &State) -> impl Iterator<Item = &WorkerSpec> {
+pub(crate) fn machines(state: &State) -> impl Iterator<Item = &WorkerSpec> {
     let pools = state.fleet().pools.values().filter(|pool| pool.max > 0);
     state.workers().map(|worker| &worker.spec).chain(pools.filter_map(|pool| pool.template.as_deref()))
 }
@@ -140,7 +141,7 @@ fn select_queue(state: &State, batch: &Batch, spec: &mut JobSpec) -> Vec<SpecWar
     warnings
 }
 
-fn is_queue(state: &State, name: &str) -> bool {
+pub(crate) fn is_queue(state: &State, name: &str) -> bool {
     state.queue_settings().specs().get(name).is_some()
 }
 
@@ -235,10 +236,11 @@ pub fn check_partition_times(
 ///
 /// # Errors
 /// The job asks for whole workers, and there is none that could run it, or no worker has a Unix account for `user`,
-/// or its segment does not divide it.
+/// or a partition is unknown, or its segment does not divide it.
 pub fn resolve_batch(state: &State, spec: &mut JobSpec, user: &str) -> Result<Vec<SpecWarning>, Shortfall> {
     let Some(mut batch) = spec.batch.clone() else { return Ok(Vec::new()) };
     batch.owner = Some(user.to_owned());
+    check_partitions(state, &batch, &spec.queue, user)?;
     check_account(state, spec, user)?;
     let has_queue = spec.queue != "default";
     let mut warnings = select_partitions(state, &mut batch, spec);

@@ -26,6 +26,7 @@
 
 pub mod autoscale;
 mod batch;
+mod batch_partitions;
 mod batch_segment;
 #[cfg(test)]
 mod budget_test;
@@ -63,6 +64,7 @@ mod view;
 mod workers;
 
 pub use batch::{check_directory, check_partition_times, resolve_batch};
+pub use batch_partitions::check_partitions;
 pub use explain::by_group::ByGroup;
 pub use explain::checkpoint::{advice, shortened_interval};
 pub use explain::findings::ReasonFindings;

@@ -55,7 +55,7 @@ impl Service {
         Ok(list_for_caller(all))
     }
 
-    /// The faults of budgets, service levels and approvals.
+    /// The faults of budgets, service levels, approvals and stored jobs.
     async fn faults_of_work(&self) -> Result<Vec<ClusterFaultDoc>, ApiError> {
         let mut all = Vec::new();
         if may_view_work() {
@@ -64,6 +64,7 @@ impl Service {
             all.extend(budgets.budgets.iter().filter_map(BudgetDoc::fault));
             all.extend(levels.objectives.iter().filter_map(SloDoc::fault));
             all.extend(approvals.approvals.iter().map(ApprovalDoc::fault));
+            all.extend(self.faults_of_definitions().await?);
         }
         Ok(all)
     }

@@ -163,6 +163,11 @@ impl Service {
             budget.has_cpu_tasks |= self.forward.read(|state| state.rules().jobs_are_strict());
         }
         muster_job_file::refuse_mistakes(&spec).map_err(ApiError::Spec)?;
+        if let Some(batch) = spec.batch.as_deref() {
+            let check =
+                |state: &State| muster_scheduler::check_partitions(state, batch, &spec.queue, &request.user);
+            self.forward.read(check).map_err(super::placing::impossible)?;
+        }
         let unsent = self.admit_job(&mut spec).await?;
         self.forward.read(|state| rights::admit(state, &mut spec, &request.user))?;
         doc.warnings.extend(self.forward.read(|state| admission::shorten_copy(state, &mut spec)));

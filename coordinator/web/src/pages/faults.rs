@@ -75,6 +75,7 @@ fn links(fault: &ClusterFaultDoc) -> Vec<FaultLink> {
         }
         (FaultKind::WorkerLost, ..) => vec![to("details", "workers?state=lost")],
         (FaultKind::PoolFails | FaultKind::PoolWarning, ..) => vec![to("details", "queues#pools")],
+        (FaultKind::StoredJobRefused, ..) => vec![to("details", "schedules")],
         (FaultKind::ServiceLevel, ..) => vec![to("details", "queues#service-levels")],
         (FaultKind::BudgetSpent | FaultKind::BudgetLow, ..) => vec![to("details", "cost#budgets")],
         _ => Vec::new(),
@@ -83,8 +84,8 @@ fn links(fault: &ClusterFaultDoc) -> Vec<FaultLink> {
 
 /// Whether the hint of this kind has a step that no page offers.
 fn needs_terminal(kind: &FaultKind) -> bool {
-    use FaultKind::{BudgetLow, BudgetSpent, NeedsRepair, PoolFails, WorkerLost};
-    matches!(kind, BudgetLow | BudgetSpent | NeedsRepair | PoolFails | WorkerLost)
+    use FaultKind::{BudgetLow, BudgetSpent, NeedsRepair, PoolFails, StoredJobRefused, WorkerLost};
+    matches!(kind, BudgetLow | BudgetSpent | NeedsRepair | PoolFails | StoredJobRefused | WorkerLost)
 }
 
 /// `more`: the number of further faults of its kind that the list leaves out.

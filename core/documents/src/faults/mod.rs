@@ -61,6 +61,8 @@ state_words! {
         PoolFails = "pool_fails",
         /// A lost worker that is not expected back.
         WorkerGone = "worker_gone",
+        /// A stored job that a submission would refuse.
+        StoredJobRefused = "stored_job_refused",
         ServiceLevel = "service_level",
         BudgetSpent = "budget_spent",
         MlflowOutage = "mlflow_outage",

@@ -164,14 +164,4 @@ mod tests {
         assert_eq!(["sbatch", "salloc", "srun"].map(read), ["--gres=2 --wait", "--time=2", "--ntasks=2"]);
         assert!(CommandLine::read(&options_in("sbatch", |_| Some("1".to_owned()))).is_ok());
     }
-
-    #[test]
-    fn slurm_script_with_pbs_lines_is_warned() {
-        let warned = |text: &str| {
-            let script =
-                crate::script::parse_script(text.as_bytes(), "a", true, &crate::RunOptions::default());
-            script.unwrap().ignored.concat().contains("#PBS")
-        };
-        assert!(warned("#PBS -l nodes=2\ntrue") && !warned("#SBATCH --ignore-pbs\n#PBS -l nodes=2\ntrue"));
-    }
 }

@@ -91,7 +91,7 @@ pub(crate) fn read(
 }
 
 /// The settings of a job, and those of its components after the first.
-#[derive(Default)]
+#[derive(Default, PartialEq)]
 pub(crate) struct ConvertedJob {
     pub first: Converted,
     pub further: Vec<Converted>,

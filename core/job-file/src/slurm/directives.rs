@@ -47,7 +47,7 @@ pub(crate) struct Sbatch {
 }
 
 /// The settings of a job that its `#SBATCH` lines request.
-#[derive(Default)]
+#[derive(Default, PartialEq)]
 pub(crate) struct Converted {
     pub options: RunOptions,
     /// The number of workers, if it is a range.

@@ -6,6 +6,7 @@ pub(crate) mod certain;
 mod commands;
 pub mod components;
 pub(crate) mod directives;
+pub(crate) mod foreign;
 pub(crate) mod options;
 mod pyxis;
 pub mod srun;

@@ -11,6 +11,7 @@ use crate::file::{CompatFile, JobFile};
 use crate::options::RunOptions;
 use crate::slurm::certain::{self, CertainSteps, JobSize};
 use crate::slurm::components::{self, ConvertedJob};
+use crate::slurm::foreign;
 use crate::value::RunFile;
 use muster_model::jobs::batch::Batch;
 use muster_model::jobs::warning::SpecWarning;
@@ -164,8 +165,12 @@ pub fn parse_submitted(
         components::read(&[], &[], &mut faults)
     };
     let directory = here.directory.clone().filter(|_| for_slurm && options.workdir.is_none());
-    let converted = components::convert(&written, &Submitter { directory, ..here.clone() });
+    let submitter = Submitter { directory, ..here.clone() };
+    let converted = components::convert(&written, &submitter);
     let is_converted = converted.is_ok() && faults.is_empty();
+    if for_slurm && is_converted {
+        faults.extend(foreign::fault(text, &sbatch, &submitter));
+    }
     let ConvertedJob { first: mut converted, mut further } = converted.unwrap_or_else(|errors| {
         faults.extend(errors);
         ConvertedJob::default()
@@ -197,11 +202,6 @@ pub fn parse_submitted(
     components::add_new(&mut ignored, written.into_iter().flat_map(|component| component.options.ignored));
     ignored.extend(late_interpreter(text));
     ignored.extend(late);
-    if for_slurm && !text.contains("--ignore-pbs") && here.options.iter().all(|it| it != "--ignore-pbs") {
-        let found = ["#PBS", "#BSUB"].into_iter().filter(|mark| text.lines().any(|it| it.starts_with(mark)));
-        ignored
-            .extend(found.map(|mark| format!("all {mark} lines, which Slurm reads; write them as #SBATCH")));
-    }
     if !for_slurm && !sbatch.is_empty() {
         ignored.push(format!("all #SBATCH lines ({} found); pass --compat slurm to use them", sbatch.len()));
     }

@@ -56,9 +56,13 @@ impl Traits<'_> {
     }
 }
 
-/// Whether the value of a label, such as `a+b`, has a name.
+/// The names in the value of a label, such as `a+b`.
+pub fn listed_names(value: &str) -> impl Iterator<Item = &str> {
+    value.split(['+', ',', ' '])
+}
+
 fn lists(value: &str, name: &str) -> bool {
-    value.split(['+', ',', ' ']).any(|own| own == name)
+    listed_names(value).any(|own| own == name)
 }
 
 /// Evaluates features such as `a&(b|c)` from left to right, as Slurm does. `None` if they are invalid.

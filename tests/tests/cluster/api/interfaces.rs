@@ -20,16 +20,15 @@ fn submit(cluster: &Cluster, job: &Value) -> Answer {
 #[test]
 fn rest_submission_warns_of_the_same_fields_as_the_command_line() {
     let cluster = Cluster::start(1, 1, &["--cpus", "4", "--notice-sources", ""]);
-    let retry = json!({ "log_rules": [{ "match": "out of memory", "action": "fail" }] });
-    let train = json!({ "run": "true", "constraints": "worker.name == 'w9'", "retry": retry, "env": null });
-    let job = json!({ "name": "train", "labels": null, "tasks": { "train": train } });
+    let train = json!({ "run": "true", "constraints": "worker.name == 'w9'", "env": { "PATH": "/opt/x" } });
+    let job = json!({ "name": "train", "labels": null, "env": null, "tasks": { "train": train } });
 
     let made = submit(&cluster, &job);
     assert_eq!(made.status, 201, "{}", made.text());
     let made = made.json();
     let warnings = made["warnings"].as_array().expect("a list");
     let fields: Vec<&str> = warnings.iter().filter_map(|warning| warning["field"].as_str()).collect();
-    assert_eq!(fields, ["tasks.train.retry.log_rules", "tasks.train.constraints"], "{made}");
+    assert_eq!(fields, ["tasks.train.env.PATH", "tasks.train.constraints"], "{made}");
 
     let file = cluster.file("train.json", &job.to_string());
     let printed = cluster.cli.run(&["submit", file.as_str()]);

@@ -123,7 +123,7 @@ fn partition_list_keeps_only_those_that_allow_the_time() {
         slurm_prints(&cluster, &format!("sbatch -H --wrap true -p {options}"), "Submitted");
         slurm_prints(&cluster, &format!("squeue -h -j {job} -o <%P>"), &format!("<{left}>"));
     }
-    slurm_prints(&cluster, "sbatch --wrap true -p short,typo -t 1-0", "allows at most 1h");
+    slurm_prints(&cluster, "sbatch --wrap true -p short,typo -t 1-0", "invalid partition specified: typo");
     slurm_prints(&cluster, "scontrol update JobId=1 Partition=long,short", "");
     slurm_prints(&cluster, "squeue -h -j 1 -o <%P>", "<long>");
     User::new(&cluster, "ann", "operator", "default").cannot("update 4 --time 2h", "partition short");

@@ -76,6 +76,9 @@ fn batch_script_runs_once_in_its_directory_with_its_environment_and_files() {
 #[test]
 fn batch_script_gets_the_partition_of_its_worker_and_an_exported_index() {
     let project = Project::new(1, &["--label", "partition=b"]);
+    let refused = project.submit("-p a,b", "true", &[]);
+    assert!(refused.stderr.contains("invalid partition specified: a"), "{refused:?}");
+    let _ = project.cluster.cli.run(&["queue", "set", "a", "--weight", "2"]).ok();
     let options = "-p a,b -o out-%a --export=ALL,SLURM_ARRAY_TASK_ID=5";
     let script = "echo $SLURM_JOB_PARTITION $SLURM_ARRAY_TASK_ID";
     project.run(options, script);
@@ -141,12 +144,13 @@ fn batch_job_has_its_workers_in_the_order_of_their_names() {
 #[test]
 fn batch_partition_qos_and_account_select_the_first_queue_and_are_labels() {
     let project = Project::new(1, &[]);
+    assert!(project.submit("-p gpu", "true", &[]).stderr.contains("--partition=gpu is ignored"));
     for queue in ["long", "lab"] {
         let _ = project.cluster.cli.run(&["queue", "set", queue, "--weight", "2"]).ok();
     }
     for (options, queue, warning) in [
         ("-p long -A lab", "long", "--account=lab does not select the queue lab"),
-        ("-p gpu -q high -A lab", "lab", "--partition=gpu is ignored"),
+        ("-q high -A lab", "lab", ""),
     ] {
         let submitted = project.submit(options, "true", &[]);
         assert!(submitted.stderr.contains(warning), "{submitted:?}");

@@ -5,10 +5,12 @@ mod change;
 pub mod firings;
 mod hooks;
 mod missed;
+mod refused;
 mod views;
 
 pub use change::Manual;
 pub use hooks::HookCall;
+pub use refused::CheckedDefinitions;
 
 use crate::access::rights;
 use muster_calls::Need;

@@ -1,5 +1,6 @@
 //! The documents of definitions and their runs.
 
+use super::refused::Refusal;
 use super::{Named, owner_fault};
 use crate::access::rights;
 use crate::service::Service;
@@ -37,10 +38,14 @@ impl Service {
         let is_asked = |id: &&DefinitionId| namespace.is_empty() || id.namespace == namespace;
         let ids: Vec<DefinitionId> =
             self.forward.read(|state| state.definitions().heads().keys().filter(is_asked).cloned().collect());
+        let refused = self.refused_definitions(|id| is_asked(&id)).await?;
         // Each has a read of its own, because next dates take a moment and the log waits meanwhile.
         let doc = |id: &DefinitionId| {
-            self.forward
-                .read(|state| Some(definition_doc(self, state, id, state.definitions().heads().get(id)?)))
+            let mut doc = self
+                .forward
+                .read(|state| Some(definition_doc(self, state, id, state.definitions().heads().get(id)?)))?;
+            doc.warnings.extend(refused.get(id).map(Refusal::warning));
+            Some(doc)
         };
         let visible = ids.iter().filter(|id| call::sees(&id.namespace));
         Ok(DefinitionsDoc { definitions: visible.filter_map(doc).collect() })
@@ -52,10 +57,12 @@ impl Service {
     /// The definition or the version does not exist, or there is no leader.
     pub async fn get_definition(&self, named: &Named) -> Result<DefinitionDetailsDoc, ApiError> {
         self.forward.catch_up().await?;
+        let refused = self.refused_definitions(|id| id.name == named.parts().0).await?;
         self.forward.read(|state| {
             let (found, all) = (named.version(state)?, state.definitions());
             let calendar = Calendar::of(found.head.automation.schedule.as_ref())?;
-            let definition = definition_doc(self, state, found.id, found.head);
+            let mut definition = definition_doc(self, state, found.id, found.head);
+            definition.warnings.extend(refused.get(found.id).map(Refusal::warning));
             let upcoming = calendar.dates_after(found.head.cursor).map(|date| calendar.text(date));
             let versions = all.versions(found.id).rev().map(|(version, stored)| DefinitionVersionDoc {
                 version,

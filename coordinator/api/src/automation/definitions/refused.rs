@@ -1,0 +1,159 @@
+//! The stored jobs that a submission would refuse, such as those that an older release has accepted. A member checks
+//! each version of a file once. Out of scope: refusals that pass by themselves, as for a secret that is not set yet.
+
+use crate::jobs::turn::Turn;
+use crate::service::Service;
+use muster_documents::faults::{ClusterFaultDoc, FaultKind};
+use muster_job_file::{Format, SpecErrors, check_definition, parse};
+use muster_model::automation::definition::DefinitionId;
+use muster_model::jobs::batch::Batch;
+use muster_model::time::Wall;
+use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
+use muster_scheduler::check_partitions;
+use muster_security::access::call;
+use muster_state::State;
+use std::collections::BTreeMap;
+use tokio::sync::Mutex;
+
+/// The number of a version, and the time at which it was stored. The numbers begin again after a removal.
+type Version = (u32, Wall);
+
+/// Why a stored job is refused.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Refusal {
+    reason: String,
+    correction: Option<String>,
+}
+
+/// The result of the check of one file.
+#[derive(Debug)]
+enum Verdict {
+    Accepted,
+    /// A batch job in this queue. Its partitions depend on the cluster.
+    Batch(Box<Batch>, String),
+    Refused(Refusal),
+}
+
+/// The verdicts about the newest versions. Callers wait for each other, so that no file is checked twice.
+#[derive(Debug, Default)]
+pub struct CheckedDefinitions(Mutex<BTreeMap<DefinitionId, (Version, Verdict)>>);
+
+impl Refusal {
+    fn of(errors: &SpecErrors) -> Self {
+        let reason = match errors.0.len() - 1 {
+            0 => errors.first().to_string(),
+            more => format!("{} (and {more} more)", errors.first()),
+        };
+        Self { reason, correction: errors.first().hint.clone() }
+    }
+
+    /// The warning in the document of the job.
+    pub(super) fn warning(&self) -> String {
+        format!("its runs are refused: {}; {}", self.reason, self.hint())
+    }
+
+    fn hint(&self) -> String {
+        let correction = self.correction.as_deref().unwrap_or("correct the file");
+        format!("{correction} (`muster job put` replaces the job)")
+    }
+
+    fn fault(&self, DefinitionId { namespace, name }: &DefinitionId) -> ClusterFaultDoc {
+        let text = format!("the stored job {name} in namespace {namespace} is refused: {}", self.reason);
+        ClusterFaultDoc::new(FaultKind::StoredJobRefused, text).with_hint(self.hint())
+    }
+}
+
+impl Verdict {
+    fn of(json: &str) -> Self {
+        let checked = parse(json.as_bytes(), Format::Json, "job").and_then(|file| {
+            check_definition(&file)?;
+            Ok(file)
+        });
+        match checked {
+            Ok(file) => {
+                let queue = file.queue.unwrap_or_else(|| "default".to_owned());
+                file.slurm.map_or(Self::Accepted, |batch| Self::Batch(batch, queue))
+            }
+            Err(errors) => Self::Refused(Refusal::of(&errors)),
+        }
+    }
+
+    fn refusal(&self, state: &State, id: &DefinitionId) -> Option<Refusal> {
+        match self {
+            Self::Accepted => None,
+            Self::Batch(batch, queue) => {
+                let owner = &state.definitions().heads().get(id)?.owner;
+                let error = check_partitions(state, batch, queue, &owner.account).err()?;
+                Some(Refusal { reason: error.message, correction: Some(error.hint) })
+            }
+            Self::Refused(refusal) => Some(refusal.clone()),
+        }
+    }
+}
+
+fn newest(state: &State, id: &DefinitionId) -> Option<Version> {
+    let number = state.definitions().heads().get(id)?.version;
+    Some((number, state.definitions().version(id, number)?.created))
+}
+
+impl Service {
+    /// The refused ones among the stored jobs that the caller sees and that `is_asked` selects.
+    pub(super) async fn refused_definitions(
+        &self,
+        is_asked: impl Fn(&DefinitionId) -> bool + Send + Sync,
+    ) -> Result<BTreeMap<DefinitionId, Refusal>, ApiError> {
+        let mut checked = self.checked_definitions.0.lock().await;
+        let is_wanted = |id: &DefinitionId| is_asked(id) && call::sees(&id.namespace);
+        let unchecked: Vec<DefinitionId> = self.forward.read(|state| {
+            checked.retain(|id, (version, _)| newest(state, id) == Some(*version));
+            let all = state.definitions().heads().keys();
+            all.filter(|id| is_wanted(id) && !checked.contains_key(id)).cloned().collect()
+        });
+        for id in unchecked {
+            let stored = self.forward.read(|state| {
+                let version = newest(state, &id)?;
+                Some((version, state.definitions().version(&id, version.0)?.file.clone()))
+            });
+            let Some((version, json)) = stored else { continue };
+            let turn = Turn::of(json.len()).await;
+            let verdict = on_thread(turn.during(move || Verdict::of(&json))).await?;
+            checked.insert(id, (version, verdict));
+        }
+        let wanted = checked.iter().filter(|(id, _)| is_wanted(id));
+        Ok(self.forward.read(|state| {
+            wanted
+                .filter_map(|(id, (_, verdict))| verdict.refusal(state, id).map(|why| (id.clone(), why)))
+                .collect()
+        }))
+    }
+
+    /// Their entries in the list of faults.
+    pub(crate) async fn faults_of_definitions(&self) -> Result<Vec<ClusterFaultDoc>, ApiError> {
+        let refused = self.refused_definitions(|_| true).await?;
+        Ok(refused.iter().map(|(id, refusal)| refusal.fault(id)).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_job_with_a_certain_mistake_is_a_fault_with_its_correction() {
+        let id = DefinitionId { namespace: "default".to_owned(), name: "nightly".to_owned() };
+        let fault = |resume: &str| {
+            let task =
+                serde_json::json!({ "run": "train", "checkpoint": { "dir": "out", "resume": resume } });
+            let json = serde_json::json!({ "name": "nightly", "tasks": { "fit": task } }).to_string();
+            Verdict::of(&json).refusal(&State::new(), &id).map(|refusal| refusal.fault(&id))
+        };
+        assert_eq!(fault("RESUME=1 train"), None);
+        let fault = fault("RESUME=1").expect("a fault");
+        assert!(
+            fault.text.contains("nightly") && fault.text.contains("tasks.fit.checkpoint.resume"),
+            "{fault:?}"
+        );
+        assert!(fault.hint.is_some_and(|hint| hint.contains("`resume: RESUME=1 train`")));
+    }
+}
