@@ -4,65 +4,31 @@ from __future__ import annotations
 
 import http.client
 import os
-import re
 import shutil
 import tarfile
 import tempfile
 import warnings
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator
 from pathlib import Path
 from typing import IO
 
 from .errors import MusterError
 
-_GLOB = re.compile(r"(?:(?<=/)|^)\*\*/|/\*\*$|\*+|\?|\[[!^]?\]?[^\]]*\]|\\.|.", re.DOTALL)
-_WILDCARDS = {"**/": "(?:.*/)?", "/**": "/.+", "?": "[^/]"}
 # Files that identify the data directories of `muster dev`, of a coordinator and of a worker.
 _OWN_FILES = (("member/member.toml", "workers"), ("member.toml", "state"), ("worker.toml", "journal"))
 
 
-class Ignore:
-    """Patterns with the syntax of `.gitignore`. The last one that matches decides."""
-
-    def __init__(self, patterns: Iterable[str]) -> None:
-        self._rules = []
-        for pattern in patterns:
-            is_kept = pattern.startswith("!")
-            glob = pattern.removeprefix("!").rstrip()
-            if glob and not pattern.startswith("#"):
-                name = glob.rstrip("/")
-                anywhere = "" if "/" in name else "(?:.*/)?"
-                parts = map(_translated, _GLOB.findall(name.removeprefix("/")))
-                self._rules.append((re.compile(anywhere + "".join(parts), re.DOTALL), glob.endswith("/"), is_kept))
-
-    def excludes(self, path: str, is_dir: bool) -> bool:
-        for regex, only_dirs, is_kept in reversed(self._rules):
-            if (is_dir or not only_dirs) and regex.fullmatch(path):
-                return not is_kept
-        return False
-
-
-def _translated(part: str) -> str:
-    if part in _WILDCARDS:
-        return _WILDCARDS[part]
-    if part.startswith("*"):
-        return "[^/]*"
-    if part.startswith("[") and len(part) > 2:
-        return "[^" + part[2:] if part[1] == "!" else part
-    return re.escape(part[-1])
-
-
-def _entries(folder: Path, prefix: str, ignore: Ignore) -> Iterator[tuple[Path, str]]:
+def _entries(folder: Path, prefix: str) -> Iterator[tuple[Path, str]]:
     for path in sorted(folder.iterdir()):
         name, is_dir = prefix + path.name, path.is_dir() and not path.is_symlink()
-        if ignore.excludes(name, is_dir) or is_dir and is_data_dir(path):
+        if is_dir and is_data_dir(path):
             continue
         if not (is_dir or path.is_symlink() or path.is_file()):
             warnings.warn(f"{path} is a socket, a pipe or a device, and is left out", stacklevel=1)
             continue
         yield path, name
         if is_dir:
-            yield from _entries(path, name + "/", ignore)
+            yield from _entries(path, name + "/")
 
 
 def is_data_dir(path: Path) -> bool:
@@ -75,19 +41,15 @@ def _without_time(member: tarfile.TarInfo) -> tarfile.TarInfo:
     return member
 
 
-def pack(
-    folder: Path, ignore: Iterable[str] = (), extra: Mapping[str, Path] | None = None, *, times: bool = True
-) -> IO[bytes]:
-    """A temporary archive of a directory. `extra` has further files by their names in it."""
+def pack(folder: Path, *, times: bool = True) -> IO[bytes]:
+    """A temporary archive of a directory that becomes an artifact. The program selects the files of a job."""
     if not folder.is_dir():
         raise MusterError("WORKDIR", f"there is no directory {folder}")
     change = None if times else _without_time
     archive = tempfile.TemporaryFile()  # noqa: SIM115
     with tarfile.open(fileobj=archive, mode="w") as tar:
-        for path, name in _entries(folder, "", Ignore(ignore)):
+        for path, name in _entries(folder, ""):
             tar.add(path, name, recursive=False, filter=change)
-        for name, path in (extra or {}).items():
-            tar.add(path.resolve(), name, filter=change)
     return archive
 
 

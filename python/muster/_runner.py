@@ -29,9 +29,12 @@ START = (
 _phase = ""
 
 
-def package_files() -> dict[str, Path]:
-    """The files of this package, by their names in the working directory."""
-    return {f"{PACKAGE_DIR}/muster/{file.name}": file for file in sorted(Path(__file__).parent.glob("*.py"))}
+def copy_package(to: Path) -> None:
+    """Copies the files of this package to the names that they have in the working directory."""
+    package = to / PACKAGE_DIR / "muster"
+    package.mkdir(parents=True)
+    for file in Path(__file__).parent.glob("*.py"):
+        shutil.copy(file, package)
 
 
 def is_importing() -> bool:

@@ -203,7 +203,7 @@ class Answer:
 class Program:
     """Runs the `muster` program for the cluster of a context.
 
-    Job files, `.gitignore` files and the names of jobs have their rules there, and this package has no copy of them.
+    Job files, the files of a workdir and the names of jobs have their rules there. This package has no copy of them.
     """
 
     def __init__(self, context: Context, patience: float) -> None:
@@ -257,7 +257,7 @@ def _program_file() -> str:
                 return str(file.locate())
     if found := shutil.which("muster"):
         return found
-    message = "job files, `gitignore`, `imports` and names of jobs need the `muster` program, which is not in PATH"
+    message = "job files, `workdir`, `imports` and names of jobs need the `muster` program, which is not in PATH"
     hint = "install the wheel of Muster, which has the program, or add the directory of the program to PATH"
     raise MusterError("NO_PROGRAM", message, hint)
 

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import datetime
 import json
 import os
 import re
+import tempfile
 import warnings
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
@@ -21,8 +23,6 @@ from .pipeline import Pipeline
 
 if TYPE_CHECKING:
     from .models import ArtifactChangeDoc, ArtifactDoc, DefinitionChangedDoc, JobSummary
-
-_JSON_FROM_STDIN = ("-", "--format=json")
 
 
 def _keeps_times(request_id: str | None) -> bool:
@@ -48,12 +48,21 @@ def _has_packages(file: Mapping[str, Any]) -> bool:
     return any(isinstance(part, Mapping) and part.get("packages") for part in parts)
 
 
-def _needs_program(job: Mapping[str, Any] | Pipeline) -> bool:
-    """Whether the fields refer to files that only the `muster` program reads."""
-    if isinstance(job, Pipeline):
-        return False
-    workdir = job.get("workdir")
-    return bool(job.get("imports") or isinstance(workdir, Mapping) and workdir.get("gitignore"))
+def _needs_program(file: Mapping[str, Any]) -> bool:
+    """Whether the fields refer to files, which only the `muster` program selects and reads."""
+    return bool(file.get("imports") or file.get("workdir"))
+
+
+@contextlib.contextmanager
+def _from_stdin(job: Mapping[str, Any] | Pipeline) -> Iterator[list[str]]:
+    """The arguments with which the program reads the fields. A pipeline takes this package along."""
+    arguments = ["-", "--format=json"]
+    if not isinstance(job, Pipeline):
+        yield arguments
+        return
+    with tempfile.TemporaryDirectory(prefix="muster-") as added:
+        _runner.copy_package(Path(added))
+        yield [*arguments, f"--add-files={added}"]
 
 
 def _file_argument(path: str | os.PathLike[str]) -> str:
@@ -68,7 +77,7 @@ def _not_submittable() -> MusterError:
 
 
 class Client:
-    """Calls a cluster over REST, and runs the `muster` program for job files. Failed calls raise `MusterError`.
+    """Calls a cluster over REST, and runs the `muster` program for jobs with files. Failed calls raise `MusterError`.
 
     `context` is the name of a context of the `muster` program, or the values of one; see `Context.load`. While no
     member answers or leads, a call is repeated for `patience` seconds.
@@ -126,11 +135,11 @@ class Client:
                 file["date"] = date
             if strict is not None:
                 file["strict"] = strict
-            if _needs_program(job):
+            if _needs_program(file):
                 stdin = json.dumps(file, allow_nan=False)
-                return self._submit_by_program([*_JSON_FROM_STDIN, *options], stdin, hold, request_id)
-            workdir = self._shipped(file, isinstance(job, Pipeline), request_id)
-            answer = self.call("POST", "/v1/jobs", file, request_id=request_id, workdir=workdir, param=param, hold=hold)
+                with _from_stdin(job) as arguments:
+                    return self._submit_by_program([*arguments, *options], stdin, hold, request_id)
+            answer = self.call("POST", "/v1/jobs", file, request_id=request_id, param=param, hold=hold)
         for warning in answer["warnings"]:
             warnings.warn(warning["message"], stacklevel=2)
         return self.job(answer["id"])
@@ -142,10 +151,10 @@ class Client:
         if isinstance(job, (str, os.PathLike)):
             return self._put_by_program([_file_argument(job)], "", request_id)
         file = _job_file(job)
-        if _needs_program(job):
-            return self._put_by_program(_JSON_FROM_STDIN, json.dumps(file, allow_nan=False), request_id)
-        workdir = self._shipped(file, isinstance(job, Pipeline), request_id)
-        answer = self.call("POST", "/v1/definitions", file, request_id=request_id, workdir=workdir)
+        if _needs_program(file):
+            with _from_stdin(job) as arguments:
+                return self._put_by_program(arguments, json.dumps(file, allow_nan=False), request_id)
+        answer = self.call("POST", "/v1/definitions", file, request_id=request_id)
         for warning in answer["definition"]["warnings"]:
             warnings.warn(warning, stacklevel=2)
         return cast("DefinitionChangedDoc", answer)
@@ -219,13 +228,3 @@ class Client:
         for warning in answer.warnings:
             warnings.warn(warning, stacklevel=3)
         return cast("DefinitionChangedDoc", answer.document)
-
-    def _shipped(self, file: Mapping[str, Any], is_pipeline: bool, request_id: str | None) -> str | None:
-        """Uploads the working directory of a job file, and returns its ID. `None` if the job has none."""
-        if (table := file.get("workdir")) is None:
-            return None
-        local = [".venv"] if _has_packages(file) else []
-        ignore = [*local, *(table.get("ignore") or ()), *(file.get("ignore") or ())]
-        extra = _runner.package_files() if is_pipeline else None
-        with pack(Path(table["path"]), ignore, extra, times=_keeps_times(request_id)) as archive:
-            return cast(str, self._transport.json(Call("PUT", "/v1/workdirs", body=archive))["id"])

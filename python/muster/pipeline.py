@@ -90,17 +90,25 @@ class Pipeline:
     """A job of Python functions, for `Client.submit` and `Client.put`.
 
     `fields` are those of a job file, such as `queue` or `schedule`. `workdir` is uploaded and has the files of all
-    functions; the default is the directory of the first one. `python` is the interpreter on the workers.
+    functions; the default is the directory of the first one. With `gitignore`, the files that git ignores stay behind.
+    `python` is the interpreter on the workers.
     """
 
     def __init__(
-        self, name: str, *, workdir: str | os.PathLike[str] | None = None, python: str = "python3", **fields: Any
+        self,
+        name: str,
+        *,
+        workdir: str | os.PathLike[str] | None = None,
+        gitignore: bool = True,
+        python: str = "python3",
+        **fields: Any,
     ) -> None:
         if packages := fields.pop("packages", None):
             packages = packages if isinstance(packages, dict) else os.fspath(packages)
             fields["defaults"] = {**fields.get("defaults", {}), "packages": packages}
         self.fields = {"name": name, **fields}
         self._workdir = None if workdir is None else pathlib.Path(workdir).resolve()
+        self._gitignore = gitignore
         self._python = python
         self._tasks: dict[str, dict[str, Any]] = {}
         self._calls: dict[str, int] = {}
@@ -119,8 +127,8 @@ class Pipeline:
         """The fields of the job file."""
         if not self._tasks:
             raise MusterError("BAD_PIPELINE", "the pipeline has no tasks", "call its functions before the submission")
-        ignore = ["__pycache__/", *self.fields.get("ignore", ())]
-        return {**self.fields, "workdir": str(self._workdir), "ignore": ignore, "tasks": self._tasks}
+        workdir = {"path": str(self._workdir), "gitignore": self._gitignore}
+        return {**self.fields, "workdir": workdir, "tasks": self._tasks}
 
     def _add(self, function: Callable[..., Any], fields: dict[str, Any], args: Any, kwargs: Any) -> Result[Any]:
         file, fields = self._file_of(function), dict(fields)

@@ -161,9 +161,9 @@ class Dev(unittest.TestCase):
         shutil.copytree(self.top / "bin", self.top / "venv/bin", symlinks=True)
         self.assertIn("NO_FILE", printed())
 
-    def test_dict_may_have_gitignore(self) -> None:
+    def test_dict_leaves_out_what_git_ignores(self) -> None:
         self.enter(write(self.top / "dict", {"code/.gitignore": "*.bin", "code/a.bin": "", "code/b.bin": ""}))
-        workdir = {"path": Path("code"), "gitignore": True, "ignore": ["!b.bin"]}
+        workdir = {"path": Path("code"), "ignore": ["!b.bin"]}
         file = {"name": "listing", "params": {"n": 1}, "workdir": workdir, "tasks": {"t": {"run": "ls"}}}
         with self.assertWarnsRegex(UserWarning, "git ignores these files.*a.bin"):
             job = self.client.submit(file, params={"n": 2}, strict=False)
@@ -259,6 +259,25 @@ class Dev(unittest.TestCase):
         self.assertEqual(job.result(functions.trained), 42)
         self.assertIn("OUTSIDE", str(job.get()) + job.logs("train"))
         self.assertIn("0.25", str(self.client.call("GET", f"/v1/jobs/{job.id}/usage")))
+
+    def test_pipeline_leaves_credentials_behind(self) -> None:
+        script = (
+            "import os, sys, muster\n"
+            "pipeline = muster.Pipeline('look', python=sys.executable, gitignore=False)\n"
+            "@pipeline.task()\n"
+            "def look(): return sorted(os.listdir())\n"
+            "found = look()\n"
+            "if __name__ == '__main__':\n"
+            "    job = muster.Client().submit(pipeline)\n"
+            "    job.wait()\n"
+            "    print(*job.result(found))\n"
+        )
+        folder = write(self.top / "look", {"flow.py": script, ".env": "A=1", ".gitignore": "rows", "rows": ""})
+        variables = {**os.environ, "PYTHONPATH": str(PACKAGE)}
+        command = [sys.executable, str(folder / "flow.py")]
+        ran = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=SOON)
+        self.assertEqual({".env", "flow.py", "rows"} & set(ran.stdout.split()), {"flow.py", "rows"}, ran.stderr)
+        self.assertIn("stay on this machine: .env;", ran.stderr)
 
     def test_pipeline_that_submits_at_its_import_does_not_multiply(self) -> None:
         script = self.top / "script" / "my-job.py"

@@ -1,4 +1,4 @@
-"""The parts that need no cluster: contexts, patterns, archives, and the job file of a pipeline."""
+"""The parts that need no cluster: contexts, archives, and the job file of a pipeline."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pathlib import Path
 from unittest import mock
 
 import muster
-from muster._files import Ignore, pack
+from muster._files import pack
 from muster._runner import _decoded, _imported, _store
 
 DAY = os.environ.get("DAY", "")
@@ -71,19 +71,11 @@ class Files(unittest.TestCase):
         (self.dir / "contexts.toml").write_text("current = [")
         self.assertRaisesRegex(muster.MusterError, "BAD_CONTEXTS", self.load)
 
-    def test_ignore_has_the_syntax_of_gitignore(self) -> None:
-        ignore = Ignore(["*.ckpt", "!best.ckpt", "/top", "data/", "a/**/z", "logs/**", "v[0-9]", "# note"])
-        for path in ["x.ckpt", "d/x.ckpt", "top", "a/z", "a/b/c/z", "logs/x/y", "d/v1"]:
-            self.assertTrue(ignore.excludes(path, False), path)
-        for path in ["d/best.ckpt", "d/top", "data", "b/a/z", "logs", "vx", "xackpt", "# note"]:
-            self.assertFalse(ignore.excludes(path, False), path)
-        self.assertTrue(ignore.excludes("d/data", True))
-
     def test_archive_has_no_data_of_a_daemon(self) -> None:
-        for name in ["a.py", ".muster/secret", "old/b.py"]:
+        for name in ["a.py", ".muster/secret"]:
             (self.dir / name).parent.mkdir(exist_ok=True)
             (self.dir / name).touch()
-        with pack(self.dir, ["old"]) as archive:
+        with pack(self.dir) as archive:
             archive.seek(0)
             with tarfile.open(fileobj=archive) as tar:
                 self.assertEqual(tar.getnames(), ["a.py"])
@@ -93,7 +85,7 @@ class Files(unittest.TestCase):
         contents = set()
         for time in (1_000, 2_000):
             os.utime(self.dir / "a.py", (time, time))
-            with pack(self.dir, extra={"b.py": self.dir / "a.py"}, times=False) as archive:
+            with pack(self.dir, times=False) as archive:
                 archive.seek(0)
                 contents.add(archive.read())
         self.assertEqual(len(contents), 1)

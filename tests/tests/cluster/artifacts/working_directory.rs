@@ -152,7 +152,7 @@ fn ignored_data_is_named_until_the_job_ships_it() {
     ];
     let dir = project(&cluster, &files);
     let run = |line: &str| cluster.cli.run_in(&dir, &[], &line.split(' ').collect::<Vec<_>>());
-    for line in ["init", "validate job.yaml", "submit job.yaml", "run --workdir . --gitignore -- true"] {
+    for line in ["init", "validate job.yaml", "submit job.yaml", "run --workdir . -- true"] {
         let said = run(line).stderr;
         assert!(
             said.contains("do not get them: data/input.txt; ") && said.contains("!/data/input.txt"),
@@ -164,4 +164,10 @@ fn ignored_data_is_named_until_the_job_ships_it() {
     let ran = run("submit job.yaml --wait");
     assert!(!ran.stderr.contains("warning"), "{ran:?}");
     assert_eq!(run("logs last").ok(), "mine\n");
+    // A rerun with other files has the choices of its job.
+    for option in ["--gitignore=false", "--ignore !input.txt"] {
+        assert_eq!(run(&format!("run --workdir . {option} -- sh train.sh")).ok(), "mine\n");
+        let again = run("rerun last --workdir . --from main --wait");
+        assert!(again.code == Some(0) && !again.stderr.contains("git ignores"), "{again:?}");
+    }
 }

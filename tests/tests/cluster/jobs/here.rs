@@ -120,8 +120,7 @@ tasks:
 #[test]
 fn rerun_names_the_edited_job_file_that_it_does_not_use() {
     let cluster = Cluster::start(1, 1, &[]);
-    let job =
-        |rate: &str| format!("workdir: {{path: ., gitignore: true}}\nrun: test ! -e local && echo {rate}\n");
+    let job = |rate: &str| format!("workdir: .\nrun: test ! -e local && echo {rate}\n");
     let dir = project(&cluster, &[("job.yaml", &job("0.1")), (".gitignore", "local"), ("local", "")]);
     let _ = run(&cluster, &dir, "submit job.yaml --wait").ok();
     project(&cluster, &[("config.yaml", "rate: 1")]);

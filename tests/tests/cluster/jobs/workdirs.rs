@@ -11,19 +11,19 @@ pub(crate) fn workdir_keeps_links_and_leaves_out_sockets_and_muster_data() {
     let cluster = Cluster::start(1, 1, &[]);
     let dir = cluster.dir.path().join("p");
     std::fs::create_dir_all(dir.join(".muster/workers")).unwrap();
-    std::fs::create_dir_all(dir.join(".venv/bin")).unwrap();
+    std::fs::create_dir_all(dir.join("tools/bin")).unwrap();
     std::fs::write(dir.join("train.py"), "").unwrap();
     std::fs::write(dir.join("old.ckpt"), "").unwrap();
-    symlink("/bin/sh", dir.join(".venv/bin/sh")).unwrap();
+    symlink("/bin/sh", dir.join("tools/bin/sh")).unwrap();
     symlink("/nowhere/data", dir.join("data")).unwrap();
     let _sockets = [".muster/workers/s", "s"].map(|name| UnixListener::bind(dir.join(name)).unwrap());
 
     let dir = dir.display().to_string();
-    let script = "find . | LC_ALL=C sort; .venv/bin/sh -c 'echo works'";
+    let script = "find . | LC_ALL=C sort; tools/bin/sh -c 'echo works'";
     let ran = cluster.cli.run(&["run", "--workdir", &dir, "--ignore", "*.ckpt", "--", "sh", "-c", script]);
     assert_eq!(
         (ran.code, ran.stdout.as_str()),
-        (Some(0), ".\n./.venv\n./.venv/bin\n./.venv/bin/sh\n./data\n./train.py\nworks\n"),
+        (Some(0), ".\n./data\n./tools\n./tools/bin\n./tools/bin/sh\n./train.py\nworks\n"),
         "{}",
         ran.stderr
     );
