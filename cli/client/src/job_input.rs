@@ -101,9 +101,10 @@ impl InputArgs {
     fn replace_workdir(&self, job: &mut JobFile) {
         if let Some(dir) = &self.workdir {
             let path = dir.display().to_string();
+            let start = job.workdir.as_ref().and_then(|old| old.start.clone());
             let old = job.workdir.take().map(|old| (old.ignore, old.gitignore));
             let (ignore, gitignore) = old.unwrap_or((Vec::new(), true));
-            job.workdir = Some(WorkdirFile { path, ignore, gitignore });
+            job.workdir = Some(WorkdirFile { path, start, ignore, gitignore });
         }
     }
 }

@@ -141,7 +141,7 @@ pub enum ApiError {
     /// A new member at a loopback address, in a cluster of other machines.
     #[error("the other members are on other machines, which cannot reach {0}")]
     LocalAddress(String),
-    #[error("no member can join during this upgrade: {0}")]
+    #[error("{0}")]
     UpgradeUnderWay(String),
     #[error("a member with program version {program} cannot join: the cluster has version {needed}")]
     MemberTooOld { program: String, needed: ClusterVersion },
@@ -397,7 +397,7 @@ impl ApiError {
             Self::NotRestarted { .. } => {
                 "correct the cause, then repeat the command; a member that rejects it continues to run"
             }
-            Self::UpgradeUnderWay(_) => "upgrade all running members first, then try again",
+            Self::UpgradeUnderWay(_) => "upgrade the running members and workers first, then try again",
             Self::StateInDoubt(_) => "ask another member; `muster cluster status` shows the state of each",
             Self::ProgramTooOld { .. } => {
                 "install the same version of `muster` there as on the members, and start it again"

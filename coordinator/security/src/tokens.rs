@@ -48,10 +48,10 @@ pub enum TokenError {
 }
 
 impl ClusterSecret {
-    /// The key of the receipts for uploads to these namespaces.
+    /// The key of the receipts for the uploads of a user to these namespaces.
     #[must_use]
-    pub fn receipt_key(&self, namespaces: &str) -> [u8; 32] {
-        self.mac("receipt", namespaces).into()
+    pub fn receipt_key(&self, user: &str, namespaces: &str) -> [u8; 32] {
+        self.mac("receipt", &format!("{namespaces}\n{user}")).into()
     }
 
     fn new(bytes: [u8; 32]) -> Self {

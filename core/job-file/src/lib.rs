@@ -30,6 +30,7 @@ mod run_facts_test;
 mod schema;
 mod search;
 pub mod slurm;
+mod start;
 #[cfg(test)]
 mod strict_test;
 mod syntax;

@@ -295,7 +295,7 @@ impl RunOptions {
             labels: read.pairs("label", &self.label).into_iter().collect(),
             workdir: workdir.map(|path| {
                 let gitignore = self.gitignore.unwrap_or(true);
-                WorkdirFile { path, ignore: Vec::new(), gitignore }
+                WorkdirFile { path, start: None, ignore: Vec::new(), gitignore }
             }),
             ignore: self.ignore.clone(),
             strict: self.strict,

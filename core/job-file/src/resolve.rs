@@ -163,6 +163,7 @@ pub(crate) fn resolve(file: &JobFile, workdir: Option<BlobId>) -> Result<JobSpec
     }
     let mut faults = names::job_faults(file);
     faults.extend(params::faults(file));
+    faults.extend(crate::start::fault(file));
     faults.extend(crate::checks::packages::faults(file, workdir.is_some()));
     faults.extend(crate::fields::contract::schema_faults(file, workdir.is_some()));
     faults.extend(crate::fields::automation::faults(file));
@@ -213,6 +214,7 @@ pub(crate) fn resolve(file: &JobFile, workdir: Option<BlobId>) -> Result<JobSpec
     crate::search::complete(file, &mut spec)?;
     spec.commons.iter_mut().for_each(|common| common.process.is_strict = file.is_strict());
     spec.commons.iter_mut().for_each(constraints::add_for_settings);
+    crate::start::complete(file, &mut spec);
     crate::fields::artifacts::mark_changed_files(&mut spec);
     crate::search::own_share::complete(file, &mut spec)?;
     if file.slurm.as_ref().is_some_and(|batch| !batch.container.is_empty()) {

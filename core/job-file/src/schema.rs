@@ -142,7 +142,7 @@ schema!(ReplicasFile, "Replicas", false, |g| {
 });
 schema!(WorkdirFile, "Workdir", false, |g| {
     let table = g.subschema_for::<WorkdirTable>();
-    json_schema!({ "description": "A path, or a table with path, ignore and gitignore.", "anyOf": [{"type": "string"}, table] })
+    json_schema!({ "description": "A path, or a table with path, start, ignore and gitignore.", "anyOf": [{"type": "string"}, table] })
 });
 
 schema!(PackagesFile, "Packages", false, |g| {

@@ -296,11 +296,13 @@ fn clock_time(text: &str) -> Option<Millis> {
     }
 }
 
-/// The working directory: a path, or a table with `path`, `ignore` and `gitignore`.
+/// The working directory: a path, or a table with `path`, `start`, `ignore` and `gitignore`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkdirFile {
     /// Path relative to the job file.
     pub path: String,
+    /// The folder of the directory in which tasks start.
+    pub start: Option<String>,
     /// Patterns of files that are not uploaded.
     pub ignore: Vec<String>,
     /// Whether the files that git ignores are left out.
@@ -313,6 +315,9 @@ pub struct WorkdirFile {
 pub(crate) struct WorkdirTable {
     /// Path relative to the job file.
     path: String,
+    /// Folder in the directory in which tasks start, such as `packages/app`. Default: its top.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    start: Option<String>,
     /// Patterns of files that are not uploaded, with the syntax of `.gitignore`.
     #[serde(default, deserialize_with = "null_is_absent")]
     #[schemars(with = "Option<Vec<String>>")]
@@ -328,7 +333,13 @@ impl Serialize for WorkdirFile {
             serializer.serialize_str(&self.path)
         } else {
             let (path, ignore) = (self.path.clone(), self.ignore.clone());
-            WorkdirTable { path, ignore, gitignore: (!self.gitignore).then_some(false) }.serialize(serializer)
+            WorkdirTable {
+                path,
+                start: self.start.clone(),
+                ignore,
+                gitignore: (!self.gitignore).then_some(false),
+            }
+            .serialize(serializer)
         }
     }
 }
@@ -339,15 +350,16 @@ impl<'de> Deserialize<'de> for WorkdirFile {
         impl<'de> Visitor<'de> for V {
             type Value = WorkdirFile;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a path, or a table with path, ignore and gitignore")
+                f.write_str("a path, or a table with path, start, ignore and gitignore")
             }
             fn visit_str<E: de::Error>(self, v: &str) -> Result<WorkdirFile, E> {
-                Ok(WorkdirFile { path: v.to_owned(), ignore: Vec::new(), gitignore: true })
+                Ok(WorkdirFile { path: v.to_owned(), start: None, ignore: Vec::new(), gitignore: true })
             }
             fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<WorkdirFile, A::Error> {
                 let table = WorkdirTable::deserialize(MapAccessDeserializer::new(map))?;
                 Ok(WorkdirFile {
                     path: table.path,
+                    start: table.start,
                     ignore: table.ignore,
                     gitignore: table.gitignore.unwrap_or(true),
                 })

@@ -5,6 +5,7 @@ use crate::step::Leader;
 use crate::training::barriers::needs_barrier;
 use crate::training::large_gangs::{Shared, is_large};
 use muster_model::artifacts::reuse::WITHOUT_TIMES;
+use muster_model::artifacts::shipped_code::COMMIT_VARIABLE;
 use muster_model::automation::mlflow::{EXPERIMENT_NAME, Tracking};
 use muster_model::ids::{TaskNo, Token};
 use muster_model::jobs::attempt::Attempt;
@@ -172,6 +173,9 @@ impl Leader {
         env.extend(live.variables.iter().cloned());
         if !live.missing.is_empty() {
             env.insert("MUSTER_MISSING_INPUTS".to_owned(), live.missing.join(" "));
+        }
+        if let Some(commit) = spec.code.as_ref().and_then(|code| code.commit.as_ref()) {
+            env.insert(COMMIT_VARIABLE.to_owned(), commit.id.clone());
         }
         if let Some(of) = &spec.replica {
             env.insert("MUSTER_SERVICE".to_owned(), of.service.name.clone());

@@ -75,7 +75,14 @@ impl Automata {
             _ => Automation { triggers, ..Automation::default() },
         };
         let (file, owner) = (String::new(), Owner { user: "sim".to_owned(), ..Owner::default() });
-        let change = DefinitionChange::Put { file, workdir: None, owner, automation, backfill: Vec::new() };
+        let change = DefinitionChange::Put {
+            file,
+            workdir: None,
+            owner,
+            automation,
+            backfill: Vec::new(),
+            commit: None,
+        };
         let request = Request { id: format!("put-{name}"), user: "sim".to_owned() };
         Command::ChangeDefinition { request, id: id(name), change: Box::new(change) }
     }

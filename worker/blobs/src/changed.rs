@@ -14,6 +14,9 @@ use walkdir::{DirEntry, WalkDir};
 /// The folder for the files of the output directory, if the working directory has one of their names too.
 const OF_OUTPUT_DIR: &str = "MUSTER_OUTPUT_DIR";
 
+/// The folder for the files that a task has written outside of the folder of the workdir in which it has started.
+const OF_WORKDIR: &str = "MUSTER_WORKDIR";
+
 /// Places on the disk, by their paths in the output.
 type Selection = BTreeMap<PathBuf, PathBuf>;
 
@@ -22,6 +25,8 @@ type Selection = BTreeMap<PathBuf, PathBuf>;
 pub struct ChangedFiles {
     /// The directory in which the program has started.
     pub start: PathBuf,
+    /// The workdir, if `start` is a folder in it.
+    pub above: Option<PathBuf>,
     /// The output directory.
     pub out: PathBuf,
     /// The `ctime` from which on a file in `start` is not a shipped one.
@@ -44,6 +49,7 @@ impl ChangedFiles {
         // The targets of links are judged by their place in `start`.
         let files = of_out.into_iter().filter(|(_, place)| !place.is_symlink());
         all.extend(files.map(|(name, place)| (folder.join(name), place)));
+        all.extend(self.select_above());
         let own = self.out.parent().unwrap_or(&self.out);
         pack_entries(Root::within(&self.start, own), &all, changing_since)
     }
@@ -52,13 +58,27 @@ impl ChangedFiles {
     #[must_use]
     pub fn covered(&self) -> Vec<PathBuf> {
         let mut all = Vec::new();
-        let mut open = vec![self.start.clone(), self.out.clone()];
+        let mut open = vec![self.above.as_ref().unwrap_or(&self.start).clone(), self.out.clone()];
         while let Some(dir) = open.pop() {
             let entries = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
             for path in entries.filter(|path| !path.is_symlink() && !self.except.contains(path)) {
                 let has_exception = self.except.iter().any(|other| other.starts_with(&path));
                 if has_exception { open.push(path) } else { all.push(path) }
             }
+        }
+        all
+    }
+
+    /// The new files of the workdir that are not in `start`, and their folders.
+    fn select_above(&self) -> Selection {
+        let Some(workdir) = &self.above else { return Selection::new() };
+        let mut rest = self.clone();
+        rest.except.push(self.start.clone());
+        let files = rest.select(workdir, self.since).into_iter().filter(|(_, place)| !place.is_symlink());
+        let mut all: Selection =
+            files.map(|(name, place)| (Path::new(OF_WORKDIR).join(name), place)).collect();
+        if !all.is_empty() {
+            all.insert(OF_WORKDIR.into(), workdir.clone());
         }
         all
     }
@@ -106,11 +126,29 @@ mod tests {
 
     fn changed(top: &Path, since: (i64, i64)) -> ChangedFiles {
         let start = top.join("work");
-        ChangedFiles { except: vec![start.join("runs/saves")], start, out: top.join("out"), since }
+        ChangedFiles {
+            except: vec![start.join("runs/saves")],
+            start,
+            above: None,
+            out: top.join("out"),
+            since,
+        }
     }
 
     fn names(packed: &Packed) -> Vec<&str> {
         packed.tree.entries.iter().map(|entry| entry.path.as_str()).collect()
+    }
+
+    #[test]
+    fn changed_files_outside_of_the_start_folder_are_stored_apart() {
+        let top = directory(&["work/app/model.pt", "work/runs/log.txt", "out/report"]);
+        let work = top.path().join("work");
+        let files =
+            ChangedFiles { start: work.join("app"), above: Some(work), ..changed(top.path(), (0, 0)) };
+        assert_eq!(
+            names(&files.pack(None).unwrap()),
+            ["MUSTER_WORKDIR", "MUSTER_WORKDIR/runs", "MUSTER_WORKDIR/runs/log.txt", "model.pt", "report"]
+        );
     }
 
     #[test]

@@ -20,6 +20,42 @@ const LINKS_MAX: usize = 40;
 /// The directory of an attempt with its compiled kernels. It is hidden, so it is no file that the task has left.
 pub const COMPILED: &str = ".muster-compiled";
 
+/// The link of an attempt whose text is the folder of the workdir in which its task starts, unless that is the top.
+pub const START: &str = "start";
+
+/// The folder in which the task of the attempt in `root` starts, if its workdir is `workdir`.
+#[must_use]
+pub fn start_in(workdir: &Path, root: &Path) -> PathBuf {
+    std::fs::read_link(root.join(START)).map_or_else(|_| workdir.to_owned(), |folder| workdir.join(folder))
+}
+
+/// The directory in which the task of the attempt in `root` starts, unless its job names a shared one.
+#[must_use]
+pub fn start_of(root: &Path) -> PathBuf {
+    let work = root.join("work");
+    if work.is_dir() { start_in(&work, root) } else { root.join("scratch") }
+}
+
+/// Creates the `folder` in which a task starts, which a task with `code` may lack, and records it.
+///
+/// # Errors
+/// A link is on the way to the folder, since the worker would follow it with its own rights, or errors of the file
+/// system.
+pub fn create_start(root: &Path, folder: &str) -> io::Result<()> {
+    let mut path = root.join("work");
+    for part in Path::new(folder).components() {
+        path.push(part);
+        if path.is_symlink() || !matches!(part, Component::Normal(_)) {
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "its path has a link; name the target"));
+        }
+    }
+    std::fs::create_dir_all(path)?;
+    match std::os::unix::fs::symlink(folder, root.join(START)) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        linked => linked,
+    }
+}
+
 /// Whether a variable's value is a compiler's cache that a worker has chosen, and not a user.
 #[must_use]
 pub fn is_compiler_cache(value: &str) -> bool {

@@ -4,7 +4,8 @@
 //! `log_tail` the last lines of a log · `line_kind` what each is · `last_error` the exceptions in them ·
 //! `rank_output` whether one was handled · `attempt_errors` the cause of an attempt's end · `project` the parts
 //! of a Python project · `schema` the schemas of a workdir · `score` the tasks of `muster score` · `tables` rows
-//! in text files · `variables` their names · `peer_messages` errors that are about another rank.
+//! in text files · `variables` their names · `peer_messages` errors that are about another rank ·
+//! `workspace` the project of a folder.
 
 pub mod attempt_errors;
 #[cfg(test)]
@@ -23,3 +24,4 @@ pub mod schema;
 pub mod score;
 pub mod tables;
 pub mod variables;
+pub mod workspace;

@@ -2,9 +2,11 @@
 //! files and indexes of other tools. Clients check this before a submission, and workers before a build.
 
 use crate::indexes::{address, is_pypi};
+use crate::workspace::Member;
 use muster_model::jobs::packages::{Kind, Selection, export_command, normal_name};
 use std::collections::BTreeSet;
 use std::fmt;
+use std::path::{Path, PathBuf};
 use toml::Value;
 
 /// Why the packages of a file cannot be those that the project has on its owner's machine.
@@ -35,6 +37,8 @@ pub struct Project {
     pub has_sources: bool,
     /// The files that the build does not read.
     pub warnings: Vec<String>,
+    /// The member of the workspace that is installed, relative to the lock file.
+    pub member: Option<PathBuf>,
 }
 
 impl Project {
@@ -115,6 +119,16 @@ impl Project {
             }
         }
         Ok(Self { is_poetry, has_sources, warnings, ..Self::parts(&project, is_poetry) })
+    }
+
+    /// What `uv sync` installs in the folder `start` from the lock file in `dir`: in a member of its workspace, that
+    /// member with its own extras and groups.
+    #[must_use]
+    pub fn locked_for(self, start: &Path, dir: &Path, read: &impl Fn(&Path) -> Option<String>) -> Self {
+        let Some(member) = Member::at(start, read).filter(|member| member.root == dir) else { return self };
+        let mut own = Self::parts(&member.project, false);
+        own.groups.extend(self.groups);
+        Self { warnings: self.warnings, member: member.dir.strip_prefix(dir).ok().map(Path::to_owned), ..own }
     }
 
     /// The extras and groups of a `pyproject.toml`.

@@ -11,7 +11,7 @@ use walkdir::{DirEntry, WalkDir};
 
 /// One bit for each of the `outputs` (name, path) that has bytes outside the folder `dir`. Blocks.
 pub(crate) fn outputs(dirs: &AttemptDirs, dir: &str, outputs: &[(String, String)]) -> u64 {
-    let start = if dirs.work().exists() { dirs.work() } else { dirs.scratch.clone() };
+    let start = dirs.start();
     let placed = placed_at(&dirs.root);
     with_rights_of(&dirs.out, || {
         let Ok(root) = dirs.root.canonicalize() else { return 0 };

@@ -66,8 +66,7 @@ impl Places {
         let start = match shared {
             Some(shared) if shared.has_outputs => PathBuf::from(&shared.path),
             Some(_) => return Self::only(&dirs.out),
-            None if dirs.work().exists() => dirs.work(),
-            None => dirs.scratch.clone(),
+            None => dirs.start(),
         };
         let is_there = |path: &&str| {
             *path == CHANGED_FILES || is_in_start(&dirs.root, &dirs.out.join(path), &start, path)
@@ -77,7 +76,14 @@ impl Places {
             let named = paths.clone().filter(|path| *path != CHANGED_FILES);
             let named = named.flat_map(|path| [start.join(path), dirs.out.join(path)]);
             let except = named.chain(folder::path_of(&dirs.root)).collect();
-            ChangedFiles { start: start.clone(), out: dirs.out.clone(), since: placed_at(&dirs.root), except }
+            let above = Some(dirs.work()).filter(|work| start != *work && start.starts_with(work));
+            ChangedFiles {
+                above,
+                start: start.clone(),
+                out: dirs.out.clone(),
+                since: placed_at(&dirs.root),
+                except,
+            }
         });
         let in_start = with_rights_of(&dirs.out, || paths.filter(is_there).map(str::to_owned).collect());
         Self { out: dirs.out.clone(), start, in_start, changed }
@@ -127,8 +133,11 @@ impl Places {
 
     /// The path of an output in messages.
     pub fn shown(&self, below: &str, part: &Path) -> String {
-        let top = if self.is_in_start(below) { "$MUSTER_WORKDIR" } else { "$MUSTER_OUTPUT_DIR" };
-        format!("{top}/{}", part.display())
+        let top = match self.out.parent().filter(|_| self.is_in_start(below)) {
+            Some(root) => muster_host::task_paths::start_in(Path::new("$MUSTER_WORKDIR"), root),
+            None => PathBuf::from("$MUSTER_OUTPUT_DIR"),
+        };
+        format!("{}/{}", top.display(), part.display())
     }
 }
 

@@ -11,8 +11,7 @@ use walkdir::{DirEntry, WalkDir};
 /// Replaces such links in the `outputs` (name, path) and on the way to them, after the last process of the
 /// task. Blocks.
 pub(crate) fn translate(dirs: &AttemptDirs, outputs: &[(String, String)]) {
-    let work = dirs.work();
-    let start = if work.exists() { &work } else { &dirs.scratch };
+    let start = &dirs.start();
     let paths = outputs.iter().flat_map(|(_, path)| [&dirs.out, start].map(|top| top.join(plain(path))));
     with_rights_of(&dirs.out, || {
         for path in paths {

@@ -44,6 +44,7 @@ fn supervise(root: &Path, argv: &[OsString]) -> io::Result<i32> {
     let mut file = File::options().write(true).open(root.join(VERDICT_FILE))?;
     // Before the program, which may change the files of the workdir.
     let workdir = PathBuf::from(std::env::var_os("MUSTER_WORKDIR").unwrap_or_default());
+    let start = std::env::current_dir()?;
     let schemas: Vec<_> = plan
         .iter()
         .map(|one| one.contract.schema.as_ref().map(|source| schema_in(&workdir, source)))
@@ -62,9 +63,9 @@ fn supervise(root: &Path, argv: &[OsString]) -> io::Result<i32> {
             }
             for one in &mut plan {
                 if let Some(below) =
-                    one.below.as_ref().filter(|below| is_in_start(root, &one.path, &workdir, below))
+                    one.below.as_ref().filter(|below| is_in_start(root, &one.path, &start, below))
                 {
-                    one.path = workdir.join(below);
+                    one.path = start.join(below);
                 }
             }
             // The check of one output can change another, so all are compared at the end.

@@ -8,8 +8,15 @@ set -euf
 exec 1>&2
 root=$1 kind=$2 file=./$3
 cd "$root/work"
-# Only the paths in requirements are relative to the directory in which the task starts.
-[ "$kind" = requirements ] || { cd "${file%/*}" && file=./${file##*/}; }
+# Only the paths in requirements are relative to the directory in which the task starts. In a member of a
+# workspace, uv installs that member.
+if [ -s "$root/tools/folder" ]; then
+    file=$PWD/$3
+    cd "./$(cat "$root/tools/folder")"
+elif [ "$kind" != requirements ]; then
+    cd "${file%/*}"
+    file=./${file##*/}
+fi
 shift 3
 traits=" $* " env=$root/out/env tools=$root/tools tmp=$root/scratch downloads=$root/downloads
 python=$env/bin/python

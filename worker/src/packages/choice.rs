@@ -57,8 +57,9 @@ impl Choice {
 
     /// The settings of `guard.py`.
     pub fn for_guard(&self, file: &str, kind: Kind, project: &Project) -> String {
+        let of_member = |member| std::path::Path::new(file).with_file_name(member).join("pyproject.toml");
         let settings = serde_json::json!({
-            "file": file,
+            "file": project.member.as_ref().map_or_else(|| file.into(), of_member),
             "has_project": kind.has_project(),
             "extras": self.installed.extras,
             "groups": self.installed.groups,

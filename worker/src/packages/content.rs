@@ -46,6 +46,8 @@ pub struct Content {
     /// The `variables` of a conda file.
     pub for_task: Vec<(String, String)>,
     pub project: Project,
+    /// The folder of the workdir in which the installer runs, if the folder in which the task starts decides that.
+    pub folder: String,
     pub unlocked: Vec<UnlockedPart>,
 }
 
@@ -68,12 +70,18 @@ struct Scan {
 }
 
 impl Content {
-    /// Reads `file` in a copy of the workdir that no task can change. The error is for users.
-    pub fn of(workdir: &Path, file: &str, kind: Kind) -> Result<Self, String> {
+    /// Reads `file` in a copy of the workdir that no task can change, for a task that starts in the folder
+    /// `task_start`. The error is for users.
+    pub fn of(workdir: &Path, task_start: &str, file: &str, kind: Kind) -> Result<Self, String> {
         let top = workdir.canonicalize().map_err(|error| error.to_string())?;
         let path = top.join(file);
         let dir = path.parent().unwrap_or(&top).to_owned();
-        let start = if kind == Kind::Requirements { top.clone() } else { dir.clone() };
+        let task_start = top.join(task_start);
+        let start = match kind {
+            Kind::Requirements if path.starts_with(&task_start) => task_start.clone(),
+            Kind::Requirements => top.clone(),
+            _ => dir.clone(),
+        };
         let mut scan = Scan { top: top.clone(), start, ..Scan::default() };
         let text = scan.text(&path).ok_or("the workdir has no such file; check `ignore` and `gitignore`")?;
         let mut project =
@@ -117,11 +125,19 @@ impl Content {
             Kind::Lock => {
                 scan.note("uv", true);
                 let lock = parse(&text)?;
+                project = project.locked_for(&task_start, &dir, &|path| scan.peek(path));
+                scan.start.extend(&project.member);
                 project.warnings.extend(scan.check_lock(&lock, &dir)?);
                 scan.sources(&lock, &dir);
             }
         }
-        for above in dir.ancestors().take_while(|above| above.starts_with(&top)) {
+        if scan.start != *(if kind == Kind::Requirements { &top } else { &dir }) {
+            let folder = scan.start.strip_prefix(&top).unwrap_or(&scan.start).to_string_lossy().into_owned();
+            scan.hashes.insert(scan.start.clone(), blake3::hash(folder.as_bytes()).into());
+            scan.content.folder = folder;
+        }
+        let lowest = if project.member.is_some() { scan.start.clone() } else { dir };
+        for above in lowest.ancestors().take_while(|above| above.starts_with(&top)) {
             scan.text(&above.join(".python-version"));
             if let Some(settings) = scan.table(&above.join("uv.toml")) {
                 scan.uv_settings(&settings, above);
@@ -208,7 +224,7 @@ impl Scan {
                          packages; run `uv lock`"
                     )
                 }));
-                if path == "." {
+                if dir.join(path) == self.start {
                     self.content.unlocked = unlocked_parts(&project, entry);
                 }
             }
@@ -439,7 +455,7 @@ mod tests {
             std::fs::create_dir_all(top.path().join(name).parent().unwrap()).unwrap();
             std::fs::write(top.path().join(name), text).unwrap();
         }
-        Content::of(top.path(), file, Kind::of(file).unwrap()).unwrap().digest
+        Content::of(top.path(), "", file, Kind::of(file).unwrap()).unwrap().digest
     }
 
     #[test]
@@ -468,6 +484,33 @@ mod tests {
     }
 
     #[test]
+    fn packages_are_installed_in_the_member_or_beside_the_list_where_the_task_starts() {
+        let top = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(top.path().join("app/src")).unwrap();
+        for (name, text) in [
+            ("pyproject.toml", "tool.uv.workspace.members = ['app']"),
+            ("uv.lock", ""),
+            ("r.txt", ""),
+            ("app/r.txt", ""),
+            ("app/pyproject.toml", "project.optional-dependencies.gpu = []"),
+        ] {
+            std::fs::write(top.path().join(name), text).unwrap();
+        }
+        let of =
+            |start: &str, file: &str| Content::of(top.path(), start, file, Kind::of(file).unwrap()).unwrap();
+        for (start, file, folder) in [
+            ("", "uv.lock", ""),
+            ("app/src", "uv.lock", "app"),
+            ("app", "r.txt", ""),
+            ("app", "app/r.txt", "app"),
+        ] {
+            assert_eq!(of(start, file).folder, folder, "{start} {file}");
+        }
+        assert_ne!(of("", "uv.lock").digest, of("app", "uv.lock").digest);
+        assert_eq!(of("app", "uv.lock").project.extras, Some(["gpu".to_owned()].into()));
+    }
+
+    #[test]
     fn packages_of_a_script_do_not_depend_on_its_code() {
         let of = |name: &str, code: &str| {
             digest("s.py", &format!("# /// script\n# dependencies = ['{name}']\n# ///\n{code}"), "")
@@ -480,7 +523,7 @@ mod tests {
     fn packages_use_the_index_of_a_project_and_the_lock_of_a_script() {
         let top = tempfile::tempdir().unwrap();
         let write = |file: &str, text: &str| std::fs::write(top.path().join(file), text).unwrap();
-        let of = |file: &str| Content::of(top.path(), file, Kind::of(file).unwrap());
+        let of = |file: &str| Content::of(top.path(), "", file, Kind::of(file).unwrap());
         write("r.txt", "a");
         write("pyproject.toml", "tool.uv.index = [{url = 'http://b', default = true}]");
         assert!(of("r.txt").unwrap().traits.contains("index"));
@@ -497,7 +540,7 @@ mod tests {
         let top = tempfile::tempdir().unwrap();
         let of = |file: &str, text: &str| {
             std::fs::write(top.path().join(file), text).unwrap();
-            Content::of(top.path(), file, Kind::of(file).unwrap())
+            Content::of(top.path(), "", file, Kind::of(file).unwrap())
         };
         let poetry = "build-system = {}\ntool.poetry.package-mode = false";
         assert!(of("e.yml", "# dependencies:\ndependences: [jq]").is_err());

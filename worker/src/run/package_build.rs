@@ -130,6 +130,7 @@ impl Preparer {
             ("from_poetry.py", include_str!("../packages/from_poetry.py")),
             ("guard.py", include_str!("../packages/guard.py")),
             ("pins", pins),
+            ("folder", content.folder.as_str()),
             ("script.toml", content.script_settings.as_str()),
             ("requires-python", content.python.as_str()),
             ("dependencies", content.dependencies.as_str()),

@@ -206,19 +206,20 @@ impl Preparer {
             .launch
             .workdir
             .ok_or_else(|| failed(CauseKind::Packages, file, "the job has no workdir"))?;
+        let start = order.launch.process.start.clone().unwrap_or_default();
         let cell = {
             let mut known = self.packages.contents.lock();
             if known.len() >= CONTENTS_MAX {
                 known.clear();
             }
-            known.entry((workdir, file.to_owned())).or_default().clone()
+            known.entry((workdir, format!("{start}\0{file}"))).or_default().clone()
         };
         let read = || async {
             let (private, name) = (self.dirs.root(order.token.0).join(".content.part"), file.to_owned());
             DirBuilder::new().recursive(true).mode(0o700).create(&private).map_err(unwritten)?;
             self.copy_workdir(order, &private.join("work"), cancel).await?;
             let read = blocking(move || {
-                let content = Content::of(&private.join("work"), &name, kind);
+                let content = Content::of(&private.join("work"), &start, &name, kind);
                 let _ = fs::remove_dir_all(private);
                 Ok(content)
             });

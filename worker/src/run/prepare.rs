@@ -28,6 +28,7 @@ use muster_checkpoints::{Savers, folder};
 use muster_devices::nodes::{self, Majors};
 use muster_devices::{Device, Inventory, mps, visible};
 use muster_host::ballast::is_no_space;
+use muster_host::task_paths;
 use muster_isolation::cgroup::Limits;
 use muster_isolation::cgroup::devices::Node;
 use muster_isolation::{Isolator, Level};
@@ -202,8 +203,15 @@ impl Preparer {
             let placed = patiently(STORE_PATIENCE, "the workdir", place).await;
             files.workdir = Some(placed.map_err(|e| unplaced("the workdir", &e))?);
             super::packages::add_written(order, &work).await?;
+            if let Some(folder) = &order.launch.process.start {
+                task_paths::create_start(&dirs.root, folder).map_err(|error| {
+                    CauseKind::Launch
+                        .because(format!("cannot start in {folder:?} of the workdir: {error}"))
+                        .by(&error)
+                })?;
+            }
         }
-        let start = files.workdir.clone().unwrap_or_else(|| dirs.scratch.clone());
+        let start = task_paths::start_in(files.workdir.as_ref().unwrap_or(&dirs.scratch), &dirs.root);
         let user =
             self.account(order)?.map(|it| folder::User { uid: it.uid, gid: it.gid, groups: it.groups });
         let folder = Box::pin(self.savers.place_folder(order, &start, user)).await?;
@@ -344,7 +352,10 @@ impl Preparer {
             // The strict shell replaces /bin/sh, or gets the path of the script.
             argv.splice(..usize::from(matches!(run, Run::Shell(_))), STRICT_SHELL.map(str::to_owned));
         }
-        let cwd = text_of(files.workdir.as_ref().unwrap_or(&dirs.scratch).clone());
+        let workdir = files.workdir.as_ref().unwrap_or(&dirs.scratch);
+        let cwd = text_of(
+            what.process.start.as_deref().map_or_else(|| workdir.clone(), |folder| workdir.join(folder)),
+        );
         let (stdout, stderr) = (text_of(dirs.stdout()), text_of(dirs.stderr()));
         let cpu_millis = u32::try_from(what.cpu_milli).unwrap_or(u32::MAX);
         let gang = what.gang.as_ref().map(|gang| gang_env(order.rank, gang, &dirs)).transpose()?;

@@ -73,6 +73,7 @@ impl HereFolder {
     pub fn complete(&self, job: &mut JobFile) {
         job.workdir = Some(WorkdirFile {
             path: ".".to_owned(),
+            start: None,
             ignore: self.ignore.clone(),
             gitignore: self.gitignore,
         });

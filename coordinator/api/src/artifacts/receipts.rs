@@ -1,13 +1,16 @@
-//! A hash opens files only in the namespace that has uploaded or produced them, although all share one store.
+//! A hash opens a workdir only for the user who has uploaded it or may enter its job, and an artifact only in its
+//! namespace, although all share one store.
 //!
-//! Each blob that a user of a namespace uploads gets a receipt: a small blob that follows from the blob's ID,
-//! the namespace and the secret of the cluster. Without one, the blob counts as missing for that user. Nothing
+//! Each blob that a user uploads gets a receipt: a small blob that follows from the blob's ID, the user, the
+//! namespace and the secret of the cluster. Without one, the blob counts as missing for that user. Nothing
 //! refers to a receipt, so the store deletes it like any unused upload.
 
 use crate::access::visible::sees_queue;
+use crate::jobs::enter::{may_enter, may_enter_jobs_of};
 use crate::service::Service;
 use bytes::Bytes;
 use muster_model::access::grants::Role;
+use muster_model::access::owner::ObjectKind;
 use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::tree::{EntryKind, Manifest};
 use muster_security::access::call;
@@ -32,29 +35,33 @@ fn receipt(key: &[u8; 32], proof: Proof, id: BlobId) -> (BlobId, Bytes) {
     (BlobId::of(content.as_bytes()), Bytes::copy_from_slice(content.as_bytes()))
 }
 
-/// Whether a job, a stored job or a collection that the caller sees has this manifest.
+/// Whether this is the manifest of an artifact that the caller sees, or of the workdir of jobs that it may enter.
 fn is_referenced(state: &State, id: BlobId) -> bool {
     let mut jobs = state.jobs().filter(|job| sees_queue(state, &job.spec.queue));
-    let mut stored = state.definitions().heads().keys().filter(|of| call::sees(&of.namespace));
+    let mut stored = state.definitions().heads().keys().filter(|of| {
+        call::sees(&of.namespace)
+            && may_enter_jobs_of(state, &ObjectKind::StoredJob.of(&of.namespace, &of.name))
+    });
     let mut collections = state.catalog().collections().keys().filter(|of| call::sees(&of.namespace));
     stored.any(|of| state.definitions().versions(of).any(|(_, version)| version.workdir == Some(id)))
         || collections.any(|of| state.catalog().versions_of(of).any(|(_, version)| version.manifest == id))
         || jobs.any(|job| {
             let indices = job.tasks().iter().map(|task| &task.indices);
             let mut outputs = indices.flat_map(|all| all.with_artifacts().flat_map(|i| all.artifacts(i)));
-            job.spec.workdir == Some(id) || outputs.any(|output| output.manifest == id)
+            (job.spec.workdir == Some(id) && may_enter(state, job))
+                || outputs.any(|output| output.manifest == id)
         })
 }
 
 impl Service {
-    /// `None` for a caller who may read all namespaces.
+    /// `None` for a caller who may enter all jobs.
     fn receipt_keys(&self) -> Option<Keys> {
-        let call = call::current().filter(|_| !call::sees_all())?;
+        let call = call::current().filter(|_| !call::has(Role::Admin, None))?;
         let seen = call.caller.grants.iter().filter(|grant| grant.role.includes(Role::Contributor));
         let names: BTreeSet<&str> = seen.filter_map(|grant| grant.namespace.as_deref()).collect();
         let (all, secret) = (Vec::from_iter(names.iter().copied()).join(","), self.gate.secret());
         let scopes = std::iter::once(all.as_str()).chain(names.iter().copied().filter(|name| *name != all));
-        Some(Keys(scopes.map(|scope| secret.receipt_key(scope)).collect()))
+        Some(Keys(scopes.map(|scope| secret.receipt_key(&call.caller.user, scope)).collect()))
     }
 
     async fn have_receipts(&self, key: &[u8; 32], ids: &[BlobId]) -> Result<Vec<bool>, StoreError> {

@@ -5,6 +5,7 @@ use crate::access::rights::denied;
 use crate::service::Service;
 use crate::views::attempt_name;
 use muster_model::access::grants::Role;
+use muster_model::access::owner::Object;
 use muster_model::command::Target;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, AttemptState};
@@ -61,14 +62,35 @@ fn name_of(job: &Job, attempt: &Attempt) -> String {
     attempt_name(&job.spec, job.id, attempt.at.task, attempt.at.index, attempt.number)
 }
 
+/// The state has no ownership of an archived job.
 fn owner_of(state: &State, job: &Job) -> String {
-    state.ownership(&state.job_object(job.id, &job.spec.queue)).unwrap_or_default().owner
+    let held = state.ownership(&state.job_object(job.id, &job.spec.queue));
+    held.map_or_else(|| job.user.clone(), |held| held.owner)
 }
 
-/// Whether the caller may enter the tasks of a job, and so read its variables.
+/// Whether the caller may enter the tasks of a job, and so read its variables and its workdir.
 pub(crate) fn may_enter(state: &State, job: &Job) -> bool {
-    let is_owner = call::current().is_some_and(|call| call.caller.user == owner_of(state, job));
-    is_owner || call::has(Role::Admin, Some(state.access().namespace_of(&job.spec.queue)))
+    is_owner_or_admin(&owner_of(state, job), state.access().namespace_of(&job.spec.queue))
+}
+
+/// The same for the jobs that the cluster starts for a stored job or a service.
+pub(crate) fn may_enter_jobs_of(state: &State, object: &Object) -> bool {
+    is_owner_or_admin(&state.ownership(object).unwrap_or_default().owner, &object.namespace)
+}
+
+fn is_owner_or_admin(owner: &str, namespace: &str) -> bool {
+    call::current().is_some_and(|call| call.caller.user == owner) || call::has(Role::Admin, Some(namespace))
+}
+
+/// Refuses the use of a job's workdir for another job, whose owner could read it.
+pub(super) fn check_reuse(state: &State, job: &Job) -> Result<(), ApiError> {
+    if job.spec.workdir.is_none() || may_enter(state, job) {
+        return Ok(());
+    }
+    let owner = owner_of(state, job);
+    let message =
+        format!("job {} belongs to {owner:?}; only its owner and admins may use its workdir", job.id);
+    Err(denied(message, "send your own copy of the files, as with --workdir DIR"))
 }
 
 pub(super) fn check_owner(state: &State, job: &Job) -> Result<(), ApiError> {

@@ -180,6 +180,7 @@ fn copy_task(job: &Job, at: IndexRef, file: &JobFile, spec: &mut JobSpec) -> Res
     }
     let own = &mut spec.commons[spec.tasks[0].common as usize];
     own.reuse.code.clone_from(&theirs.reuse.code);
+    own.process.start.clone_from(&theirs.process.start);
     // 2. The variables.
     for (name, value) in rendered.env {
         own.env.entry(name).or_insert_with(|| as_template(&value));

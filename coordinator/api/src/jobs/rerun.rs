@@ -74,6 +74,9 @@ impl Service {
     ) -> Result<RerunDoc, ApiError> {
         // 1. Change a copy of the specification.
         let old = self.ended_job(id).await?;
+        if asked.workdir.is_none() {
+            self.forward.read(|state| super::enter::check_reuse(state, &old))?;
+        }
         let find = |name: &String| {
             let known = || old.spec.tasks.iter().map(|task| task.name.to_string()).collect();
             old.spec.find(name).ok_or_else(|| ApiError::NoTask {

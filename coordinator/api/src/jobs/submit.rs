@@ -16,6 +16,7 @@ use muster_model::artifacts::shipped_code::GitCommit;
 use muster_model::automation::definition::{DefinitionFault, DefinitionId, FiringStep};
 use muster_model::automation::run_facts::RunFacts;
 use muster_model::command::{Command, Request};
+use muster_model::compat::new_settings::has_new_setting;
 use muster_model::compat::version::BASELINE;
 use muster_model::ids::{JobId, WorkerId};
 use muster_model::jobs::job_spec::DEFAULT_PRIORITY;
@@ -25,6 +26,7 @@ use muster_model::jobs::warning::{MissingWorker, SpecWarning};
 use muster_model::reply::{Rejection, Reply};
 use muster_model::workers::resources::Resources;
 use muster_model::workers::worker::WorkerSpec;
+use muster_node::compat::versions::check_new_setting;
 use muster_node::error::ApiError;
 use muster_node::limits::on_thread;
 use muster_node::proposer::BATCH_BYTES_MAX;
@@ -281,6 +283,9 @@ impl Service {
         spec.bind_secrets(&self.forward.read(|state| state.access().namespace_of(&spec.queue).to_owned()));
         self.forward.read(|state| check_queue(state, &spec.queue))?;
         self.check_created(&spec.queue)?;
+        if spec.commons.iter().any(has_new_setting) {
+            Box::pin(check_new_setting(&self.forward)).await?;
+        }
         self.check_secrets(spec).await?;
         self.admit_notify(spec)
     }

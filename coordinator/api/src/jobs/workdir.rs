@@ -115,10 +115,14 @@ impl Service {
     /// The working directory of a job. `None` if it has none.
     ///
     /// # Errors
-    /// The job does not exist, its directory was removed from the store, or there is no leader.
+    /// The job does not exist, the caller may not enter it, the store has removed its directory, or there is no
+    /// leader.
     pub async fn workdir_of(&self, job: u64) -> Result<Option<BlobId>, ApiError> {
         let found = self.find(&job.to_string()).await?;
-        let workdir = self.forward.read(|state| found.job(state).map(|job| job.spec.workdir))?;
+        let workdir = self.forward.read(|state| {
+            let job = found.job(state)?;
+            super::enter::check_reuse(state, job).map(|()| job.spec.workdir)
+        })?;
         match workdir {
             Some(id) if !is_complete(&self.store, id).await? => Err(ApiError::NoWorkdir),
             Some(id) => Ok(self.confirm_tree(id).await.map(|()| workdir)?),

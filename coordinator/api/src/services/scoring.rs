@@ -2,6 +2,7 @@
 //! then runs a server of its own, which gets no requests of gateways and ends with the task.
 
 use crate::access::rights;
+use crate::jobs::enter::may_enter_jobs_of;
 use muster_model::access::owner::{Act, ObjectKind};
 use muster_model::ids::TaskNo;
 use muster_model::jobs::job_spec::{JobSpec, Run, TaskCommon};
@@ -25,11 +26,16 @@ pub(crate) fn add_replica(state: &State, spec: &mut JobSpec, name: &str) -> Resu
         ServiceId { namespace: state.access().namespace_of(&spec.queue).to_owned(), name: name.to_owned() };
     let service = state.service(&id).ok_or_else(|| Rejection::Service(ServiceFault::Unknown(id.clone())))?;
     // The job gets its variables and secrets.
-    rights::check(state, Act::Change, &ObjectKind::Service.of(&id.namespace, name))?;
+    let object = ObjectKind::Service.of(&id.namespace, name);
+    rights::check(state, Act::Change, &object)?;
     let stable = service.stable.and_then(|n| state.revision(&id, n).zip(state.revision_job(&id, n)));
     let Some((revision, job)) = stable else {
         return Err(refused(format!("service {name:?} has no stable revision"), "wait for its deployment"));
     };
+    if job.workdir.is_some() && !may_enter_jobs_of(state, &object) {
+        let message = format!("only its owner and admins may use the workdir of service {name:?}");
+        return Err(rights::denied(message, "leave out --replicas to use the replicas of the service"));
+    }
     // The job names the revision that its client has seen.
     if spec.labels.get("revision").is_some_and(|seen| seen.parse::<u32>().ok() != service.stable) {
         return Err(refused(

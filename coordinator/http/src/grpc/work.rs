@@ -91,7 +91,8 @@ impl definitions_server::Definitions for Grpc {
         get(GetDefinitionRequest as it) => service.get_definition(name!(Stored, it)).await?,
         put(PutDefinitionRequest as it) => {
             let file = (it.job.into_bytes(), Format::Json);
-            service.put_definition(by(it.request_id, it.user)?, file, blobs::workdir(&it.workdir)?).await?
+            let commit = it.commit.and_then(|commit| GitCommit::new(&commit.id, commit.is_modified));
+            service.put_definition(by(it.request_id, it.user)?, file, blobs::workdir(&it.workdir)?, commit).await?
         },
         delete(ChangeDefinitionRequest as it) =>
             service.change_definition(by(it.request_id, it.user)?, name!(Stored, it), Delete).await?,

@@ -165,9 +165,31 @@ pub async fn check_admission(forward: &Forward) -> Result<(), ApiError> {
         return Ok(());
     }
     match other_members(forward).await.into_iter().find(Outdated::is_earlier) {
-        Some(member) => Err(ApiError::UpgradeUnderWay(member.to_string())),
+        Some(member) => {
+            Err(ApiError::UpgradeUnderWay(format!("no member can join during this upgrade: {member}")))
+        }
         None => Ok(()),
     }
+}
+
+/// Refuses a job with a setting that the last release would drop, until the cluster version has risen.
+///
+/// # Errors
+/// [`ApiError::UpgradeUnderWay`] with the name of an outdated member or worker, or there is no leader.
+pub async fn check_new_setting(forward: &Forward) -> Result<(), ApiError> {
+    let is_raised = || forward.read(|state| state.version()) >= CURRENT;
+    if !is_raised() {
+        // This member may not have applied the entry that raised the version.
+        forward.catch_up().await?;
+    }
+    if is_raised() {
+        return Ok(());
+    }
+    let oldest = holding_back(forward).await.into_iter().next();
+    let reason = oldest.map_or_else(|| "it is not finished".to_owned(), |one| one.to_string());
+    Err(ApiError::UpgradeUnderWay(format!(
+        "no job can start in a folder of its workdir during this upgrade: {reason}"
+    )))
 }
 
 #[cfg(test)]

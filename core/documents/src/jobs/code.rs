@@ -1,6 +1,6 @@
 //! What identifies the shipped files of a job.
 
-use muster_model::artifacts::shipped_code::ShippedCode;
+use muster_model::jobs::job_spec::JobSpec;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -21,17 +21,22 @@ pub struct CodeDoc {
     /// Whether the files that git ignores were left out.
     #[serde(default)]
     pub gitignore: bool,
+    /// The folder in which the tasks start. Absent for the top of the workdir.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start: Option<String>,
 }
 
 impl CodeDoc {
     /// `None` if the files have no hash.
     #[must_use]
-    pub fn of(code: &ShippedCode) -> Option<Self> {
+    pub fn of(spec: &JobSpec) -> Option<Self> {
+        let code = spec.code.as_deref()?;
         Some(Self {
             hash: code.hash?.to_string(),
             commit: code.commit.as_ref().map(|commit| commit.id.clone()),
             modified: code.commit.as_ref().is_some_and(|commit| commit.is_modified),
             gitignore: code.uses_gitignore,
+            start: spec.commons.first().and_then(|common| common.process.start.as_deref()).map(str::to_owned),
         })
     }
 

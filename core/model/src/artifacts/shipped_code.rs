@@ -7,6 +7,9 @@ use muster_format::Stored;
 /// can have it.
 pub const CHANGED_FILES: &str = ".";
 
+/// The variable with the ID of the commit. The leader adds it to a start order, so it is in no cache key.
+pub const COMMIT_VARIABLE: &str = "MUSTER_GIT_COMMIT";
+
 /// The identity of a job's files. Since cluster version 6.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Stored)]
 pub struct ShippedCode {

@@ -2,6 +2,7 @@
 //! a schedule are computed in `job_file/calendar.rs`, never in `apply`.
 
 use crate::artifacts::blob::BlobId;
+use crate::artifacts::shipped_code::GitCommit;
 use crate::automation::notify::Subscription;
 use crate::ids::JobId;
 use crate::time::Wall;
@@ -216,6 +217,9 @@ pub struct DefinitionVersion {
     pub workdir: Option<BlobId>,
     pub user: String,
     pub created: Wall,
+    /// The commit of `workdir`.
+    #[serde(skip)]
+    pub commit: Option<GitCommit>,
 }
 
 /// What caused a run.
@@ -323,6 +327,8 @@ pub enum DefinitionChange {
         owner: Owner,
         automation: Automation,
         backfill: Vec<BackfillDate>,
+        #[serde(skip)]
+        commit: Option<GitCommit>,
     },
     Delete,
     Pause,
@@ -343,8 +349,9 @@ impl DefinitionChange {
     #[must_use]
     pub fn asked(&self) -> Self {
         let mut asked = self.clone();
-        if let Self::Put { backfill, .. } = &mut asked {
+        if let Self::Put { backfill, commit, .. } = &mut asked {
             backfill.clear();
+            *commit = None;
         }
         asked
     }

@@ -2,5 +2,6 @@
 //! Readers of old data are in [`crate::stored`].
 
 mod images;
+pub mod new_settings;
 mod order;
 pub mod version;

@@ -79,6 +79,12 @@ impl Rules {
     pub fn setbacks_are_exact(self) -> bool {
         self.0 >= ClusterVersion(7)
     }
+
+    /// A task can start in a folder of its workdir, and a stored job has the commit of its files.
+    #[must_use]
+    pub fn workdirs_are_projects(self) -> bool {
+        self.0 >= ClusterVersion(7)
+    }
 }
 
 impl ClusterVersion {

@@ -53,6 +53,8 @@ pub struct ProcessSpec {
     pub pattern: Option<Box<str>>,
     /// Whether steps of `srun` may only use the image of their script, which a rule of the queue has checked.
     pub has_fixed_image: bool,
+    /// The folder of the workdir in which the task starts, as plain names between slashes. `None` for its top.
+    pub start: Option<Box<str>>,
 }
 
 /// What exit code 0 means after an order to stop.

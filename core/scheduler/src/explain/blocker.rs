@@ -6,6 +6,7 @@ use crate::workers::feasible::{accepts, can_take, fits_empty, gpu_memory};
 use crate::workers::spot::{ON_DEMAND, SPOT};
 use muster_expr::expr::Expressions;
 use muster_expr::expr_facts::WorkerValue;
+use muster_model::compat::new_settings::NEW_WORKER;
 use muster_model::jobs::container::{ANY_RUNTIME, Runtime};
 use muster_model::jobs::directory::SHARES;
 use muster_model::jobs::job_spec::TaskCommon;
@@ -115,6 +116,7 @@ fn unsatisfied(constraint: &str) -> String {
     match constraint {
         SPOT => "the task has `spot: require`, and the worker is no spot machine".to_owned(),
         ON_DEMAND => "the task has `spot: avoid`, and the worker is a spot machine".to_owned(),
+        NEW_WORKER => "the worker is too old for a field of the job".to_owned(),
         ANY_RUNTIME => "the task has a container, and the worker cannot run any".to_owned(),
         text if text.starts_with(SHARES) => {
             format!("the worker does not share the directory {}", &text[SHARES.len()..])

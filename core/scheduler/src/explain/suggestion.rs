@@ -5,6 +5,7 @@ use super::{away, pool_order};
 use crate::workers::feasible::{fit, fits_empty, gpus};
 use crate::workers::spot::{ON_DEMAND, SPOT};
 use muster_expr::expr::Expressions;
+use muster_model::compat::new_settings::NEW_WORKER;
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::Attempt;
 use muster_model::jobs::container::{ANY_RUNTIME, Runtime};
@@ -191,6 +192,7 @@ pub(super) fn smallest<'a>(
             return Some(change(match text.as_str() {
                 SPOT => "start a worker with `--spot`, or write `spot: allow`".to_owned(),
                 ON_DEMAND => "start a worker without `--spot`, or write `spot: allow`".to_owned(),
+                NEW_WORKER => format!("upgrade worker {}", worker.spec.name),
                 ANY_RUNTIME => install("podman", worker),
                 text if text.starts_with(SHARES) => format!(
                     "mount the directory on worker {}, or list it in its `worker.shared`",

@@ -3,6 +3,7 @@
 use crate::workers::ranking::Ask;
 use muster_expr::expr::Expressions;
 use muster_expr::expr_facts::{WorkerFacts, WorkerValue};
+use muster_model::compat::new_settings::{NEW_WORKER, is_new_worker};
 use muster_model::ids::WorkerId;
 use muster_model::jobs::directory::Traits;
 use muster_model::stored::constraints::always_holds;
@@ -49,6 +50,9 @@ pub(crate) fn satisfies(
 ) -> bool {
     if always_holds(text) {
         return true;
+    }
+    if text == NEW_WORKER {
+        return is_new_worker(&spec.version);
     }
     let gpu_model = spec.devices.first().map_or("", |device| device.full_name());
     let traits = Traits { pool: &spec.pool, labels: &spec.labels, gpu_model };

@@ -55,7 +55,14 @@ impl Test {
         let (file, owner) = (file.to_owned(), Owner { user: "ann".to_owned(), ..Owner::default() });
         self.change(
             name,
-            DefinitionChange::Put { file, workdir: None, owner, automation, backfill: Vec::new() },
+            DefinitionChange::Put {
+                file,
+                workdir: None,
+                owner,
+                automation,
+                backfill: Vec::new(),
+                commit: None,
+            },
         )
     }
 

@@ -224,6 +224,8 @@ fn golden_packages() {
     golden.value("setting", &common);
     common.process.selection = Some(muster_model::jobs::packages::Selection::new(["gpu"], ["train"]).into());
     golden.value("selection", &common);
+    common.process.start = Some("packages/app".into());
+    golden.value("start", &common);
     golden.finish();
 }
 

@@ -70,7 +70,7 @@ pub fn commands() -> Vec<Command> {
 
 fn rows() -> Vec<(String, DefinitionRow)> {
     let (file, workdir) = (text("{}"), Some(BlobId([7; 32])));
-    let version = DefinitionVersion { file, workdir, user: text("ada"), created: Wall(2_605) };
+    let version = DefinitionVersion { file, workdir, user: text("ada"), created: Wall(2_605), commit: None };
     let inherited = Some((text("2026-01-02T00:00:00Z"), text("2026-01-01T00:00:00Z")));
     let firing =
         Firing { event: text("7"), inherited, depth: 3, ..Firing::pending(Reason::Job, Wall(2_606)) };
@@ -82,7 +82,14 @@ fn changes() -> Vec<(String, DefinitionChange)> {
     let (times, workdir) = (vec![BackfillDate { time: Wall(2_607), day }], Some(BlobId([8; 32])));
     let (automation, backfill) = (automation(), times.clone());
     every_variant([
-        DefinitionChange::Put { file: text("{}"), workdir, owner: owner(), automation, backfill },
+        DefinitionChange::Put {
+            file: text("{}"),
+            workdir,
+            owner: owner(),
+            automation,
+            backfill,
+            commit: None,
+        },
         DefinitionChange::Delete,
         DefinitionChange::Pause,
         DefinitionChange::Resume,
@@ -123,6 +130,24 @@ fn states() -> Vec<(String, FiringState)> {
 #[test]
 fn definition_encoding_is_stable() {
     let mut golden = super::open("definition");
+    let commit = muster_model::artifacts::shipped_code::GitCommit::new(&"a1".repeat(20), true);
+    let put = DefinitionChange::Put {
+        file: text("{}"),
+        workdir: None,
+        owner: owner(),
+        automation: automation(),
+        backfill: Vec::new(),
+        commit: commit.clone(),
+    };
+    golden.value("put_with_commit", &put);
+    let version = DefinitionVersion {
+        file: text("{}"),
+        workdir: None,
+        user: text("ada"),
+        created: Wall(2_605),
+        commit,
+    };
+    golden.value("version_with_commit", &version);
     let keys = [DefinitionKey::Head(id()), DefinitionKey::Version(id(), 3), DefinitionKey::Firing(id(), 4)];
     golden.variants("key", &every_variant(keys));
     golden.variants("row", &rows());

@@ -136,8 +136,7 @@ impl Saver {
     }
 
     fn start_dir(&self) -> std::path::PathBuf {
-        let work = self.whose.root.join("work");
-        if work.is_dir() { work } else { self.whose.root.join("scratch") }
+        muster_host::task_paths::start_of(&self.whose.root)
     }
 
     /// A file below `top`, outside of the watched folder, that the task has written and that `is_save` selects.

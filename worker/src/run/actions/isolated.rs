@@ -64,8 +64,7 @@ pub fn reason(failure: &LaunchFailure, dirs: &AttemptDirs) -> Option<String> {
             "the isolated task cannot find or execute \"{program}\" in its PATH{tmp}; if it is installed, {SHARE}"
         ));
     }
-    let work = dirs.work();
-    let file = if work.is_dir() { work.join(program) } else { dirs.scratch.join(program) };
+    let file = dirs.start().join(program);
     // Root could not execute this file either.
     if !file.metadata().is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0) {
         return None;

@@ -39,10 +39,7 @@ fn shim_errno(error: &str) -> Option<i32> {
 /// so the interpreter of a script with Windows line endings seems to be missing.
 pub fn reason(failure: &LaunchFailure, dirs: &AttemptDirs) -> String {
     let LaunchFailure::NoInterpreter { program } = failure else { return failure.to_string() };
-    // The task starts in its workdir, if it has one.
-    let work = dirs.work();
-    let start = if work.is_dir() { &work } else { &dirs.scratch };
-    let first = first_line(&start.join(program)).unwrap_or_default();
+    let first = first_line(&dirs.start().join(program)).unwrap_or_default();
     let first = String::from_utf8_lossy(&first);
     let Some(line) = first.strip_prefix("#!") else { return failure.to_string() };
     // The worker writes the script of a job to a file, whose path the user does not know.

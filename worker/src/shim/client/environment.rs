@@ -324,7 +324,7 @@ fn places(task: &TaskEnv, env: &mut Environment) {
     env.path("MUSTER_WORKDIR", workdir);
     // A job for Slurm has this variable from the leader, which does not know the path.
     if env.0.get(SLURM_DIR) == Some(".") {
-        env.path(SLURM_DIR, workdir);
+        env.path(SLURM_DIR, &muster_host::task_paths::start_in(workdir, &dirs.root));
     }
     env.path("MUSTER_SCRATCH_DIR", &dirs.scratch);
     env.path("MUSTER_OUTPUT_DIR", &dirs.out);

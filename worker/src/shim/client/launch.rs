@@ -98,6 +98,12 @@ impl AttemptDirs {
     pub fn work(&self) -> PathBuf {
         self.root.join("work")
     }
+
+    /// The directory in which the task starts, unless its job names a shared one.
+    #[must_use]
+    pub fn start(&self) -> PathBuf {
+        muster_host::task_paths::start_of(&self.root)
+    }
 }
 
 /// Like [`Path::join`], which allocates twice.

@@ -69,7 +69,8 @@ pub fn prepare(root: &Path, dir: &str, env: &Environ, is_isolated: bool) -> io::
         let (name, rest) = braced.unwrap_or(part.split_at(end));
         dir.extend([variable(name)?, rest]);
     }
-    let dir = muster_host::task_paths::on_worker(&Path::new(variable("MUSTER_WORKDIR")?).join(dir), root);
+    let start = muster_host::task_paths::start_in(Path::new(variable("MUSTER_WORKDIR")?), root);
+    let dir = muster_host::task_paths::on_worker(&start.join(dir), root);
     if is_isolated && !dir.starts_with(root) {
         return Err(invalid("this worker isolates tasks; use a path below $MUSTER_OUTPUT_DIR".to_owned()));
     }

@@ -56,13 +56,16 @@ pub async fn put(
         output::talk(&format!("warning: {}: {}", warning.field, warning.message));
     }
     let mut workdir = Vec::new();
+    let mut commit = None;
     if let Some(dir) = &job.workdir {
         // Without modification times, a new clone of the same files is the same version.
         let files = ship::Workdir { dir, ignore: &job.ignore, gitignore: job.gitignore, times: false };
+        commit = ship::commit(&files);
         workdir.extend(ship::workdir_with(client, &files, job.added.as_deref()).await?.0);
     }
     let request = PutDefinitionRequest {
         request_id: request_id(id),
+        commit,
         user: user(),
         job: job.json.clone(),
         workdir: workdir.into(),

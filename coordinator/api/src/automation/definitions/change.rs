@@ -14,6 +14,7 @@ use muster_job_file::render_artifacts;
 use muster_job_file::{Format, JobFile};
 use muster_model::access::owner::ObjectKind;
 use muster_model::artifacts::blob::BlobId;
+use muster_model::artifacts::shipped_code::GitCommit;
 use muster_model::automation::definition::{
     BACKFILL_RUNNING, BackfillDate, CatchUp, DefinitionChange, DefinitionFault, DefinitionId, FILE_BYTES_MAX,
     Reprocess,
@@ -22,6 +23,7 @@ use muster_model::automation::run_facts::RunFacts;
 use muster_model::command::{Command, Request};
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::time::Wall;
+use muster_node::compat::versions::check_new_setting;
 use muster_node::error::ApiError;
 use muster_node::limits::on_thread;
 use muster_security::access::call;
@@ -95,6 +97,7 @@ impl Service {
         request: Request,
         (job, format): (Vec<u8>, Format),
         workdir: Option<BlobId>,
+        commit: Option<GitCommit>,
     ) -> Result<DefinitionChangedDoc, ApiError> {
         let turn = crate::jobs::turn::Turn::of(job.len()).await;
         let checked = on_thread(turn.during(move || storable(&job, format))).await;
@@ -104,6 +107,9 @@ impl Service {
         let queue = file.queue.as_deref().unwrap_or("default");
         self.forward.read(|state| check_queue(state, queue))?;
         self.check_created(queue)?;
+        if file.start_folder().is_some() {
+            Box::pin(check_new_setting(&self.forward)).await?;
+        }
         match workdir {
             None if file.workdir.is_some() => return Err(ApiError::WorkdirNotSent),
             Some(id) if !self.has_workdir(id).await? => return Err(ApiError::NoWorkdir),
@@ -159,7 +165,8 @@ impl Service {
                     .to_owned(),
             );
         }
-        let change = DefinitionChange::Put { file: json, workdir, owner, automation, backfill };
+        let commit = commit.filter(|_| self.forward.read(|state| state.rules().workdirs_are_projects()));
+        let change = DefinitionChange::Put { file: json, workdir, owner, automation, backfill, commit };
         let version = self.propose_change(request, &id, change).await?;
         let mut definition = self.doc_after_change(&id).await?;
         definition.warnings.append(&mut warnings);
@@ -241,6 +248,7 @@ impl Service {
             request: Some(request),
             params: manual.params,
             workdir: version.workdir,
+            commit: version.commit,
             job: version.file.into_bytes(),
             format: Format::Json,
             hold: manual.hold,

@@ -210,6 +210,7 @@ pub(super) async fn submit(service: &Service, id: &DefinitionId, ready: Ready) -
     let submission = Submission {
         request: Some(Request { id: String::new(), user: owner.user.clone() }),
         workdir: version.workdir,
+        commit: version.commit,
         job: version.file.into_bytes(),
         ..Submission::default()
     };

@@ -209,7 +209,7 @@ impl Service {
         Ok(listed)
     }
 
-    /// Names the files in which the code of the first run differs from other versions.
+    /// Names the files in which the code of the first run differs from other versions, if the caller may read both.
     async fn code_notes(&self, runs: &[Run]) -> Vec<String> {
         let mut seen = BTreeSet::new();
         let mut versions = Vec::new();
@@ -217,12 +217,14 @@ impl Service {
             if let (Some(hash), Some(workdir)) = (run.value(CODE), run.spec.workdir)
                 && seen.insert(hash)
             {
-                versions.push((run.last.at.job, workdir));
+                versions.push((run.last.at.job, workdir, run.is_open));
             }
         }
-        let Some(((first, base), others)) = versions.split_first() else { return Vec::new() };
+        let Some(((first, base, is_base_open), others)) = versions.split_first() else { return Vec::new() };
         let mut notes = Vec::new();
-        for (job, workdir) in others.iter().take(VERSIONS_MAX) {
+        for (job, workdir, _) in
+            others.iter().filter(|(.., is_open)| *is_base_open && *is_open).take(VERSIONS_MAX)
+        {
             let how = match self.differing_files(*base, *workdir).await {
                 Ok(Some(files)) if files.is_empty() => "in folders or permissions".to_owned(),
                 Ok(Some(mut files)) => {

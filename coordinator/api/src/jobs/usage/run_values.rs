@@ -20,7 +20,7 @@ pub(super) type Values = BTreeMap<String, Arc<str>>;
 pub(super) fn job_values(spec: &JobSpec) -> Values {
     let mut all: Values =
         spec.params.iter().map(|(name, value)| (name.clone(), value.plain().into())).collect();
-    if let Some(code) = spec.code.as_deref().and_then(CodeDoc::of) {
+    if let Some(code) = CodeDoc::of(spec) {
         all.insert(CODE.to_owned(), code.short_hash().into());
         all.extend(code.short_commit().map(|commit| ("git.commit".to_owned(), Arc::from(commit))));
     }

@@ -233,7 +233,7 @@ fn head(state: &State, job: &Job) -> JobDoc {
         submit_warnings: job.spec.unread_warnings.clone(),
         // The workdir of a job with a directory has only the environment of its submitter.
         has_workdir: job.spec.workdir.is_some() && job.spec.directory.is_none(),
-        code: job.spec.code.as_deref().and_then(muster_documents::CodeDoc::of),
+        code: muster_documents::CodeDoc::of(&job.spec),
         directory: job.spec.directory.clone(),
         slurm: head.slurm,
         strict: job.spec.is_strict(),

@@ -95,7 +95,7 @@ async fn put(
         Problem::bad_request(format!("workdir: {error}")).hint("`PUT /v1/workdirs` returns the ID")
     })?;
     let job: Vec<u8> = read_body(request, &()).await?.into();
-    Ok(Doc(service.put_definition(call, (job, format), workdir).await?))
+    Ok(Doc(service.put_definition(call, (job, format), workdir, None).await?))
 }
 
 async fn submit(

@@ -3,6 +3,7 @@
 
 use crate::apply::{Answer, Apply};
 use muster_model::artifacts::blob::BlobId;
+use muster_model::artifacts::shipped_code::GitCommit;
 use muster_model::automation::definition::{
     ALL_OPEN_MAX, Automation, BACKFILL_RUNNING, BackfillDate, CatchUp, DEFINITIONS_MAX, Definition,
     DefinitionChange, DefinitionFault, DefinitionId, DefinitionVersion, FILES_BYTES_MAX, Firing, OPEN_MAX,
@@ -22,8 +23,8 @@ impl Apply<'_> {
     /// The reply has the version for a put, else the number of changes.
     pub(crate) fn change_definition(&mut self, id: &DefinitionId, change: &DefinitionChange) -> Answer {
         let changed = match change {
-            DefinitionChange::Put { file, workdir, owner, automation, backfill } => {
-                self.put_definition(id, (file, *workdir), owner, automation, backfill)
+            DefinitionChange::Put { file, workdir, owner, automation, backfill, commit } => {
+                self.put_definition(id, (file, *workdir, commit.clone()), owner, automation, backfill)
             }
             _ if !self.state.definitions.heads.contains_key(id) => {
                 Err(DefinitionFault::Unknown(id.name.clone()))
@@ -42,7 +43,7 @@ impl Apply<'_> {
     fn put_definition(
         &mut self,
         id: &DefinitionId,
-        (file, workdir): (&str, Option<BlobId>),
+        (file, workdir, commit): (&str, Option<BlobId>, Option<GitCommit>),
         owner: &Owner,
         automation: &Automation,
         backfill: &[BackfillDate],
@@ -89,7 +90,8 @@ impl Apply<'_> {
             asker.clone_from(owner);
         }
         let (number, user) = (head.version, owner.user.clone());
-        let version = DefinitionVersion { file: file.to_owned(), workdir, user, created: self.stamp.wall };
+        let version =
+            DefinitionVersion { file: file.to_owned(), workdir, user, created: self.stamp.wall, commit };
         let all = &mut self.state.definitions;
         all.versions.insert((id.clone(), number), version);
         all.versions.remove(&(id.clone(), number.saturating_sub(VERSIONS_KEPT)));

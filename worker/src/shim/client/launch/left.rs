@@ -92,6 +92,7 @@ const OWN: &[&str] = &[
     crate::packages::task_indexes::DIR,
     crate::replica::READY_FILE,
     muster_host::task_paths::COMPILED,
+    muster_host::task_paths::START,
 ];
 /// Logs and the flight recorder have several files, whose names begin like this.
 const LOGS: [&str; 4] =
