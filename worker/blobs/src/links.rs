@@ -117,10 +117,15 @@ impl Root {
         })
     }
 
+    /// Whether a place is the packed directory, or contains it.
+    pub(crate) fn is_around(&self, place: &Path) -> bool {
+        self.real.starts_with(place)
+    }
+
     /// Whether a place is deleted later. A directory that contains the packed one cannot be copied
     /// into it.
     fn is_lost(&self, place: &Path) -> bool {
-        self.own.as_ref().is_some_and(|own| place.starts_with(own)) && !self.real.starts_with(place)
+        self.own.as_ref().is_some_and(|own| place.starts_with(own)) && !self.is_around(place)
     }
 }
 

@@ -4,8 +4,12 @@
 use crate::links::Root;
 use crate::pack::pack_root;
 use crate::{BlobError, Packed, Warning};
-use std::path::{Component, Path};
+use std::path::{Component, Path, PathBuf};
 use std::time::SystemTime;
+
+/// For a link that leads out of an attempt: the file or directory to store in its place, as a path without links.
+/// `None` if the link stays.
+pub type OutsideTarget<'a> = &'a dyn Fn(&Path) -> Option<PathBuf>;
 
 /// Packs the output `below` of the output directory `out`, which lies in the directory of the
 /// attempt. If the output itself is a link, its target is packed, wherever it is: the program meant
@@ -16,12 +20,12 @@ use std::time::SystemTime;
 /// The output does not exist, is neither a file nor a directory, cannot be read, or its path leads
 /// out of the directory with `..`.
 pub fn pack_output(out: &Path, below: &str) -> Result<Packed, BlobError> {
-    pack_output_in(out, out, below, None)
+    pack_output_in(out, out, below, None, &|_| None)
 }
 
 /// As [`pack_output`], for an output below `dir`, which can also be the working directory. `changing_since` is
 /// for an output whose files changed before they were stored ([`BlobError::is_change`]). Those that changed
-/// after that time are copied, so that they cannot change once more.
+/// after that time are copied, so that they cannot change once more. `outside` decides on the other links.
 ///
 /// # Errors
 /// As [`pack_output`].
@@ -30,6 +34,7 @@ pub fn pack_output_in(
     dir: &Path,
     below: &str,
     changing_since: Option<SystemTime>,
+    outside: OutsideTarget<'_>,
 ) -> Result<Packed, BlobError> {
     let path = dir.join(below);
     let absent = |_| BlobError::Absent { path: path.clone() };
@@ -41,7 +46,7 @@ pub fn pack_output_in(
     }
     let out = out.canonicalize().map_err(absent)?;
     let own = out.parent().unwrap_or(&out);
-    let mut packed = pack_root(&real, Root::within(&real, own), changing_since)?;
+    let mut packed = pack_root(&real, Root::within(&real, own), changing_since, outside)?;
     if is_outside && !real.starts_with(own) {
         packed.warnings.insert(0, Warning::Followed { path, to: real });
     }
@@ -144,7 +149,8 @@ mod tests {
         std::fs::write(&path, vec![2; 100_000]).unwrap();
         let changed = packed.blobs.keys().find_map(|id| packed.read(*id).err()).unwrap();
         assert!(changed.is_change(), "{changed}");
-        let packed = pack_output_in(top.path(), top.path(), "log", Some(SystemTime::UNIX_EPOCH)).unwrap();
+        let packed =
+            pack_output_in(top.path(), top.path(), "log", Some(SystemTime::UNIX_EPOCH), &|_| None).unwrap();
         std::fs::remove_file(&path).unwrap();
         assert!(packed.blobs.keys().all(|id| packed.read(*id).is_ok()));
     }

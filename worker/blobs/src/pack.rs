@@ -2,6 +2,7 @@
 //! entry that cannot be stored is left out with a warning, so that it does not stop the rest.
 
 use crate::links::{Lead, Root, has_target};
+use crate::output::OutsideTarget;
 use crate::read::{Reader, modified};
 use crate::{BlobError, Packed, Source, Warning, times};
 use muster_model::artifacts::blob::BlobId;
@@ -69,7 +70,7 @@ impl Workdir<'_> {
 /// # Errors
 /// `path` itself does not exist, cannot be read, or is neither a file nor a directory.
 pub fn pack(path: &Path) -> Result<Packed, BlobError> {
-    pack_root(path, Root::of(path), None)
+    pack_root(path, Root::of(path), None, &|_| None)
 }
 
 /// As [`pack`], with the links of `root`. Files that changed after `changing_since` are copied.
@@ -77,9 +78,11 @@ pub(crate) fn pack_root(
     path: &Path,
     root: Root,
     changing_since: Option<SystemTime>,
+    outside: OutsideTarget<'_>,
 ) -> Result<Packed, BlobError> {
     let kind = std::fs::symlink_metadata(path).map_err(BlobError::file("read", path))?.file_type();
     let mut packer = Packer::new(root, true, changing_since);
+    packer.outside = Some(outside);
     if kind.is_dir() {
         // An output that cannot be read at all is not an empty one.
         drop(std::fs::read_dir(path).map_err(BlobError::file("read", path))?);
@@ -116,8 +119,9 @@ pub(crate) fn pack_entries(
     packer.finish(false)
 }
 
-struct Packer {
+struct Packer<'a> {
     root: Root,
+    outside: Option<OutsideTarget<'a>>,
     /// Whether entries that cannot be read are left out, because the rest is worth more than an
     /// error. This is so for outputs, and not for working directories.
     lenient: bool,
@@ -135,10 +139,11 @@ struct Packer {
     lfs_pointers: Vec<PathBuf>,
 }
 
-impl Packer {
+impl Packer<'_> {
     fn new(root: Root, lenient: bool, changing_since: Option<SystemTime>) -> Self {
         Self {
             root,
+            outside: None,
             lenient,
             times: true,
             reader: Reader::new(changing_since),
@@ -218,7 +223,13 @@ impl Packer {
 
     fn link(&mut self, path: &Path, name: &str, meta: &Metadata) -> Result<bool, BlobError> {
         let to = std::fs::read_link(path).map_err(BlobError::file("read", path))?;
-        let (lead, path) = (self.root.lead(name, &stored(&to)), path.to_owned());
+        let (mut lead, path) = (self.root.lead(name, &stored(&to)), path.to_owned());
+        if let (Lead::Outside(_), Some(outside)) = (&lead, self.outside)
+            && let Some(end) = outside(&path).filter(|end| !self.root.is_around(end))
+        {
+            self.warnings.push(Warning::Followed { path: path.clone(), to: end.clone() });
+            lead = Lead::Copied(end);
+        }
         let (target, warning) = match lead {
             Lead::Copied(end) => {
                 let has = self.add(&end, name)?;

@@ -73,6 +73,8 @@ pub use order::{Isolation, Room};
 #[cfg(target_os = "linux")]
 pub use parent_thread::ParentThread;
 #[cfg(target_os = "linux")]
+pub use readable::PRIVATE;
+#[cfg(target_os = "linux")]
 pub use rights::{with_rights, with_rights_of};
 #[cfg(target_os = "linux")]
 pub use sandbox::{Blueprint, Sandbox, SandboxError, Setup, trial};

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use crate::account::{Account, Range};
 
 /// Directories with devices, sockets, credentials, or the files of other tasks.
-pub(crate) const PRIVATE: [&str; 7] = ["/dev", "/proc", "/sys", "/run", "/tmp", "/var/tmp", "/etc/muster"];
+pub const PRIVATE: [&str; 7] = ["/dev", "/proc", "/sys", "/run", "/tmp", "/var/tmp", "/etc/muster"];
 const READ: u32 = 4;
 const ENTER: u32 = 1;
 const STICKY: u32 = 0o1000;

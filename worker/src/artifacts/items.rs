@@ -32,27 +32,35 @@ pub(crate) async fn list(
             let found =
                 tokio::task::spawn_blocking(move || with_rights_of(&top, || read(&path, &tree))).await;
             let found = found.unwrap_or_else(|error| Err(format!("cannot be read: {error}")));
-            let items = found.unwrap_or_else(|why| Items { fault: Some(why), ..Items::default() });
-            artifact.items = Some(Box::new(items));
+            artifact.items = Some(Box::new(or_fault(found)));
         }
     }
 }
 
+pub(super) fn or_fault(found: Result<Items, String>) -> Items {
+    found.unwrap_or_else(|why| Items { fault: Some(why), ..Items::default() })
+}
+
+/// The entries at the top of a folder.
+pub(super) fn of_folder(tree: &Tree) -> Result<Items, String> {
+    let mut entries = BTreeMap::<&str, Vec<(&String, &EntryKind)>>::new();
+    let mut linking = BTreeSet::new();
+    for entry in &tree.entries {
+        let name = entry.path.split('/').next().unwrap_or_default();
+        entries.entry(name).or_default().push((&entry.path, &entry.kind));
+        linking.extend(may_link_to_other(entry).then_some(name));
+    }
+    let values = limited(entries.keys().map(|name| JsonText::of(&Value::from(*name))).collect())?;
+    let own: Vec<Digest> = entries.values().map(Digest::of).collect();
+    let whole = Digest::of(&own);
+    let contents =
+        entries.keys().zip(own).map(|(name, own)| if linking.contains(name) { whole } else { own });
+    Ok(Items { values, contents: contents.collect(), fault: None })
+}
+
 fn read(path: &Path, tree: &Tree) -> Result<Items, String> {
     if path.is_dir() {
-        let mut entries = BTreeMap::<&str, Vec<(&String, &EntryKind)>>::new();
-        let mut linking = BTreeSet::new();
-        for entry in &tree.entries {
-            let name = entry.path.split('/').next().unwrap_or_default();
-            entries.entry(name).or_default().push((&entry.path, &entry.kind));
-            linking.extend(may_link_to_other(entry).then_some(name));
-        }
-        let values = limited(entries.keys().map(|name| JsonText::of(&Value::from(*name))).collect())?;
-        let own: Vec<Digest> = entries.values().map(Digest::of).collect();
-        let whole = Digest::of(&own);
-        let contents =
-            entries.keys().zip(own).map(|(name, own)| if linking.contains(name) { whole } else { own });
-        return Ok(Items { values, contents: contents.collect(), fault: None });
+        return of_folder(tree);
     }
     let mut bytes = Vec::new();
     let file = std::fs::File::options().read(true).custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY).open(path);

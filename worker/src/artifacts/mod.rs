@@ -7,7 +7,9 @@
 pub(crate) mod begun;
 pub(crate) mod earlier;
 pub(crate) mod items;
+mod outside_links;
 pub(crate) mod places;
+pub(crate) mod ranks;
 mod remarks;
 pub(crate) mod remnants;
 pub(crate) mod task_links;
@@ -24,6 +26,7 @@ use muster_model::jobs::cause_kind::BadOutput;
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::flaw::Remnant;
 use muster_model::values::backoff::Backoff;
+use outside_links::TaskView;
 use places::Places;
 use remarks::Remarks;
 use std::path::Path;
@@ -46,7 +49,7 @@ pub struct Collected {
     /// The outputs of which the store has every file, as paths below the output directory, or as absolute
     /// ones in the working directory. The others have files that are only on this machine.
     pub whole: Vec<String>,
-    /// Their contents as those of rank 0, for the comparison with other ranks.
+    /// Their contents as those of rank 0, for the comparison with other ranks. A gang adds its merged outputs.
     pub contents: Vec<Remnant>,
     /// The entries of each artifact.
     pub trees: Vec<muster_model::artifacts::tree::Tree>,
@@ -117,12 +120,9 @@ async fn packed(
     let pack = move || {
         with_rights_of(&places.out, || {
             // The links of a task in a container mean the files that it saw there.
-            if places
-                .out
-                .parent()
-                .and_then(Record::of)
-                .is_some_and(|record| record.differs(&places.path(&path)))
-            {
+            let root = places.out.parent().unwrap_or(&places.out);
+            let container = Record::of(root);
+            if container.as_ref().is_some_and(|record| record.differs(&places.path(&path))) {
                 return Err(Some(format!(
                     "{} is a link whose target differs outside the container; copy the target instead",
                     places.shown(&path, Path::new(&path))
@@ -130,7 +130,12 @@ async fn packed(
             }
             let packed = match places.changed_files(&path) {
                 Some(changed) => changed.pack(changing_since),
-                None => pack_output_in(&places.out, places.top(&path), &path, changing_since),
+                None => {
+                    let view = TaskView::new(root, &places.shown, container.as_ref());
+                    pack_output_in(&places.out, places.top(&path), &path, changing_since, &|link| {
+                        view.target(link)
+                    })
+                }
             };
             let packed = if has_times { packed } else { packed.and_then(|all| Ok(all.without_times()?)) };
             packed.map_err(|error| match error {
@@ -224,7 +229,7 @@ mod tests {
             assert_eq!(tree.single_name(), single, "{path}");
         }
         assert!(!log.path.exists(), "nothing is missing");
-        std::os::unix::fs::symlink("/etc/hosts", out.join("dir/hosts")).unwrap();
+        std::os::unix::fs::symlink("/no/such/hosts", out.join("dir/hosts")).unwrap();
         collect("7.t-1", &Places::only(&out), &promised("data", "dir"), &store, &uploads, &log)
             .await
             .unwrap();
@@ -243,6 +248,17 @@ mod tests {
             matches!(&escaped, Err(Outcome::ContractOutput(what)) if what.to_string().contains("points outside")),
             "{escaped:?}"
         );
+    }
+
+    #[tokio::test]
+    async fn link_to_a_readable_file_outside_is_stored_as_its_target() {
+        let (attempt, machine) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let out = attempt.path().join("out");
+        std::fs::create_dir_all(out.join("model")).unwrap();
+        std::fs::write(machine.path().join("vocab"), "12345").unwrap();
+        std::os::unix::fs::symlink(machine.path().join("vocab"), out.join("model/vocab")).unwrap();
+        let stored = packed("model", &Places::only(&out), "model", None).await.unwrap();
+        assert_eq!((stored.tree.size(), remnants::lacks(&out, &stored.warnings)), (5, None));
     }
 
     #[tokio::test]

@@ -11,6 +11,7 @@ use muster_checkpoints::folder::{self, restored_files};
 use muster_format::Stored;
 use muster_isolation::with_rights_of;
 use muster_model::artifacts::shipped_code::CHANGED_FILES;
+use muster_model::artifacts::tree::names::stored;
 use muster_model::workers::instruction::LaunchOrder;
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -48,6 +49,8 @@ impl SharedDirectory {
 #[derive(Clone, Debug, Default)]
 pub struct Places {
     pub out: PathBuf,
+    /// The directories of the machine that an isolated task has, wherever they are.
+    pub shown: Vec<PathBuf>,
     /// The directory in which the program started, and the paths of the outputs that are there.
     start: PathBuf,
     in_start: BTreeSet<String>,
@@ -86,7 +89,7 @@ impl Places {
             }
         });
         let in_start = with_rights_of(&dirs.out, || paths.filter(is_there).map(str::to_owned).collect());
-        Self { out: dirs.out.clone(), start, in_start, changed }
+        Self { out: dirs.out.clone(), shown: Vec::new(), start, in_start, changed }
     }
 
     /// The files of the output with this path, if it consists of the changed ones.
@@ -105,6 +108,11 @@ impl Places {
 
     pub fn path(&self, below: &str) -> PathBuf {
         self.top(below).join(plain(below))
+    }
+
+    /// Whether anything is at the path of an output. Blocks.
+    pub fn has(&self, below: &str) -> bool {
+        self.path(below).symlink_metadata().is_ok()
     }
 
     /// The files of an output that this attempt has written, if the others may be restored ones. `None` for an
@@ -129,6 +137,31 @@ impl Places {
         let all = WalkDir::new(&output).sort_by_file_name().into_iter();
         let all = all.filter_entry(|entry| entry.file_name() != "__pycache__").flatten();
         Some(with_rights_of(&self.out, || all.filter(is_written).map(name).collect()))
+    }
+
+    /// The files of an output that were shipped or restored, and that this attempt has not written, as paths of its
+    /// tree. Blocks.
+    pub fn unchanged(&self, below: &str) -> BTreeSet<String> {
+        let is_own = |root: &&Path| self.start.starts_with(root) && self.changed_files(below).is_none();
+        let Some(root) = self.out.parent().filter(|_| self.is_in_start(below)).filter(is_own) else {
+            return BTreeSet::new();
+        };
+        let output = self.path(below);
+        let placed = placed_at(root);
+        let restored = restored_at(root).filter(|_| has_restored(root, &self.start, &output));
+        let intact = restored.map(|_| restored_files(root)).unwrap_or_default();
+        let is_new = |found: std::fs::Metadata| match restored {
+            Some(restored) => is_written_after(&found, restored),
+            None => !found.is_dir() && (found.ctime(), found.ctime_nsec()) >= placed,
+        };
+        let is_unchanged = |entry: &DirEntry| {
+            let path = entry.path();
+            let is_written = [path.symlink_metadata(), path.metadata()].into_iter().flatten().any(is_new);
+            !entry.file_type().is_dir() && (intact.contains(path) || !is_written)
+        };
+        let name = |entry: DirEntry| entry.path().strip_prefix(&output).ok().map(stored);
+        let all = WalkDir::new(&output).into_iter().flatten();
+        with_rights_of(&self.out, || all.filter(is_unchanged).filter_map(name).collect())
     }
 
     /// The path of an output in messages.

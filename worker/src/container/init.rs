@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use crate::packages::client;
 use crate::shim::background;
+use muster_blobs::WatchedOutputs;
 use nix::sched::{CpuSet, sched_setaffinity};
 use nix::unistd::Pid;
 
@@ -75,7 +76,8 @@ pub fn run(file: &Path) -> i32 {
         status: None,
         since: None,
         out_of_memory: false,
-        background: String::new(),
+        background: None,
+        is_watched: false,
     };
     let status = life.watch(&signals);
     if life.out_of_memory || oom_kills(&program) > kills {
@@ -85,8 +87,8 @@ pub fn run(file: &Path) -> i32 {
     note(&format!("usage {rss} {cpu}"));
     note(&Record::ended(status));
     if status == ExitStatus::Code(0) {
-        if !life.background.is_empty() {
-            note(&format!("background {}", life.background));
+        if let Some(writers) = &life.background {
+            note(&format!("background {writers}"));
         }
         for line in Record::links(&program) {
             note(&line);
@@ -223,8 +225,9 @@ struct Life<'a> {
     status: Option<ExitStatus>,
     since: Option<Instant>,
     out_of_memory: bool,
-    /// The programs that still worked after its end.
-    background: String,
+    /// The programs that still wrote an output after its end, and whether the watch for them is over.
+    background: Option<String>,
+    is_watched: bool,
 }
 
 impl Life<'_> {
@@ -237,14 +240,18 @@ impl Life<'_> {
             if let (Some(status), Some(since)) = (self.status, self.since) {
                 let passed = u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX);
                 let (term, kill) = self.rest();
+                let outputs = self.outputs().filter(|_| status == ExitStatus::Code(0) && !self.is_watched);
+                if let Some(outputs) = outputs.as_ref().filter(|_| is_any_left && passed >= term) {
+                    self.watch_outliving(outputs);
+                    continue;
+                }
                 // This process ends the others with itself.
-                if !is_any_left || !is_namespace || passed >= kill {
+                if !is_any_left || (outputs.is_none() && (!is_namespace || passed >= kill)) {
                     return status;
                 }
                 // Visitors do not get the grace period of a stop.
                 let _ = visitors::dismiss(&descendants());
                 if passed >= term && !std::mem::replace(&mut term_sent, true) {
-                    self.background = background::programs(&visitors::without(&descendants()));
                     send_all(libc::SIGTERM);
                 }
             }
@@ -264,6 +271,28 @@ impl Life<'_> {
                 unsafe { libc::kill(self.main, signal) };
             }
         }
+    }
+
+    /// Where the outputs of the task are. `None` if it has none.
+    fn outputs(&self) -> Option<WatchedOutputs> {
+        let variable = |name: &str| Some(&self.program.env.iter().find(|(known, _)| known == name)?.1);
+        Some(WatchedOutputs {
+            paths: variable(background::VARIABLE)?.lines().map(str::to_owned).collect(),
+            root: self.program.record.parent()?.to_owned(),
+            out: variable("MUSTER_OUTPUT_DIR")?.into(),
+            start: (&self.program.cwd).into(),
+        })
+    }
+
+    /// Finds out whether the processes that the program has left write an output. Their end is delayed by that time.
+    fn watch_outliving(&mut self, outputs: &WatchedOutputs) {
+        let begun = Instant::now();
+        let left = || visitors::without(&descendants());
+        if !background::are_helpers(&left()) {
+            self.background = background::find_writer(outputs, background::WATCH, left);
+        }
+        self.is_watched = true;
+        self.since = self.since.map(|since| since + begun.elapsed());
     }
 
     /// Reaps ended processes. Returns whether others are left.

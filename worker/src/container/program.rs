@@ -7,13 +7,16 @@ use std::path::{Path, PathBuf};
 
 use muster_model::jobs::cause_kind::CauseKind;
 use serde::{Deserialize, Serialize};
+use walkdir::WalkDir;
 
 use crate::shim::engine::RECORD;
 use crate::shim::protocol::ExitStatus;
 use muster_isolation::Account;
 
 /// Maximum size of a record. Its text is from the task, which can write anything.
-const RECORD_MAX: u64 = 8 << 10;
+const RECORD_MAX: u64 = 64 << 10;
+/// Maximum number of targets in [`Record::reached`]. Their lines take at most 50 KiB.
+const REACHED_MAX: usize = 1_000;
 
 /// What the first process executes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,7 +68,9 @@ pub struct Record {
     pub usage: Option<(u64, u64)>,
     /// The outputs that are not in the directory of the attempt, each with its identity in the container.
     pub linked: Vec<(PathBuf, String)>,
-    /// The programs that still worked after its end.
+    /// The identities of what the links within its outputs lead to, outside the directory of the attempt.
+    pub reached: Vec<String>,
+    /// The programs that still wrote an output after its end.
     pub background: Option<String>,
 }
 
@@ -132,9 +137,21 @@ impl Record {
             path.canonicalize().is_ok_and(|real| own.as_ref().is_some_and(|own| is_in(&real, own)))
         };
         let linked = program.outputs.iter().filter(|path| !is_own(path.as_path()));
-        linked
-            .map(|path| format!("linked {} {}", identity(path), path.display()).replace('\n', " "))
-            .collect()
+        let linked =
+            linked.map(|path| format!("linked {} {}", identity(path), path.display()).replace('\n', " "));
+        // Changed files have no links to other places.
+        let named =
+            program.outputs.iter().filter(|path| !path.as_os_str().as_encoded_bytes().ends_with(b"/."));
+        let entries = named.flat_map(|path| WalkDir::new(path).min_depth(1)).flatten();
+        let inner =
+            entries.filter(|entry| entry.path_is_symlink() && !is_own(entry.path())).take(REACHED_MAX);
+        linked.chain(inner.map(|link| format!("reached {}", identity(link.path())))).collect()
+    }
+
+    /// Whether a link within an output has led to this file of the machine in the container too.
+    #[must_use]
+    pub fn has_reached(&self, file: &Path) -> bool {
+        self.reached.contains(&identity(file))
     }
 
     /// Whether the path of an output leads to another file on the machine than in the container.
@@ -163,6 +180,7 @@ impl Record {
                 "missing" => record.kind = Some((CauseKind::Program, None)),
                 "denied" => record.kind = Some((CauseKind::NotExecutable, Some(rest.into()))),
                 "background" => record.background = Some(rest.to_owned()),
+                "reached" => record.reached.push(rest.to_owned()),
                 "failed" => record.failure = Some(rest.to_owned()),
                 "exit" => record.status = rest.parse().ok().map(ExitStatus::Code),
                 "signal" => record.status = rest.parse().ok().map(ExitStatus::Signal),
@@ -220,6 +238,7 @@ mod tests {
             failure: None,
             kind: None,
             linked: Vec::new(),
+            reached: Vec::new(),
             background: None,
         };
         assert_eq!(record, expected);

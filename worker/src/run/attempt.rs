@@ -11,6 +11,7 @@ use super::actions::guarding::Guarding;
 use super::failure_cover::FailureCover;
 use super::gpu_cleanup::HeldDevice;
 use super::prepare::kept_name;
+use crate::artifacts::ranks::Merging;
 use crate::logs_upload::AttemptLogs;
 use crate::shim::client::{Dirs, Exit, ExitStatus};
 use muster_agent::{Journaled, StartOrder};
@@ -102,7 +103,7 @@ pub struct KeptMore {
     /// The GPU of which the attempt has only a part.
     #[serde(skip)]
     pub fraction: Option<DeviceOrder>,
-    /// The outputs of a gang that only rank 0 stores.
+    /// The outputs of a gang that have the files of all its ranks.
     #[serde(skip)]
     pub compared: Vec<(String, String)>,
     /// Whether the attempt has other ranks, or is in a group.
@@ -130,6 +131,8 @@ pub struct KeptMore {
     /// The disk space that it has reserved, in bytes.
     #[serde(skip)]
     pub disk: u64,
+    #[serde(skip)]
+    pub merging: Option<Box<Merging>>,
 }
 
 impl KeptMore {
@@ -154,6 +157,7 @@ impl KeptMore {
                 .and_then(|order| order.launch.gang.as_ref())
                 .is_some_and(|gang| gang.hosts.len() > 1)
                 || order.is_some_and(|order| order.launch.group.is_some()),
+            merging: order.and_then(|order| Merging::of(&order.launch)).map(Box::new),
             compared: order.map(|order| order.launch.compared.clone()).unwrap_or_default(),
             fraction: order
                 .and_then(|order| order.devices.iter().find(|device| device.milli < WHOLE).cloned()),

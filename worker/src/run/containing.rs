@@ -198,8 +198,11 @@ impl Preparer {
         let translate = task.translation();
         let slurm = task.slurm.iter().map(|slurm| translate(&slurm.dir.to_string_lossy()).into_owned());
         let places = [task.dirs.out.as_path(), std::path::Path::new(&launch.cwd)];
-        let outputs =
-            order.launch.outputs.iter().flat_map(|(_, path)| places.map(|top| top.join(path))).collect();
+        let outputs = order
+            .launch
+            .own_outputs(order.rank)
+            .flat_map(|(_, path)| places.map(|top| top.join(path)))
+            .collect();
         let program = Program {
             argv: launch.argv,
             env,

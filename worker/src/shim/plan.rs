@@ -7,6 +7,8 @@
 //!            end of the program ─────┘      └ 2 s after a stop, at deadline − 0.5 s for a lease,
 //!             without a stop: 0.3 s           1 s after the end of the program
 //! ```
+//! If the processes that a program has left can write an output, its end counts only after their watch.
+//!
 //! After an ordered stop, the end of the first process changes nothing: a shell without a handler
 //! ends at once, while the program that it started saves.
 //!

@@ -131,6 +131,11 @@ impl NanWatch {
         if self.is_resumed && self.rank == 0 && is_silent {
             flaws.retain(|flaw| !matches!(flaw, Flaw::Unguarded { .. }));
         }
+        // Another metric can have diverged earlier, but the loss decides on the result.
+        let loss = self.file.lock().onsets.as_ref().and_then(|onsets| onsets.diverged_loss(self.rank));
+        if let Some(loss) = loss.map(Flaw::NotFinite).filter(|loss| !flaws.contains(loss)) {
+            flaws.insert(0, loss);
+        }
         let mut lines = self.lines(&flaws, 0);
         lines.retain(|line| !tried.iter().any(|(old, is_written)| *is_written && old == line));
         (flaws, lines)

@@ -1,5 +1,6 @@
 //! When each metric of an attempt stopped being finite, and what that means for a save. No I/O.
 
+use muster_documents::metric_order::main_losses;
 use muster_model::training::guard::{Course, Divergence};
 use muster_model::training::protection::{Mark, Metrics};
 use std::collections::BTreeMap;
@@ -102,17 +103,26 @@ impl Onsets {
 
     /// The metric that users need to know of first.
     pub fn gravest(&self, rank: u32) -> Option<Divergence> {
-        let all = self.all.iter().filter_map(|(name, metric)| {
-            let onset = metric.onset.as_ref()?;
-            let (course, step) = match (metric.is_finite, onset.follows_finite) {
-                _ if self.guarded.as_ref() == Some(name) => (Course::Guarded, onset.step),
-                (true, _) => (Course::Recovered, onset.first_step),
-                (false, true) => (Course::Lasting, onset.step),
-                (false, false) => (Course::NeverFinite, onset.step),
-            };
-            Some(Divergence { metric: name.clone(), step, rank, course })
-        });
-        all.max_by_key(Divergence::gravity)
+        self.all.keys().filter_map(|name| self.divergence(name, rank)).max_by_key(Divergence::gravity)
+    }
+
+    /// The loss, if its last value is not finite and the task has no guard.
+    pub fn diverged_loss(&self, rank: u32) -> Option<Divergence> {
+        let losses = main_losses(self.all.keys().map(String::as_str));
+        let mut all = losses.into_iter().filter_map(|name| self.divergence(name, rank));
+        all.find(|found| found.course != Course::Recovered && self.guarded.is_none())
+    }
+
+    fn divergence(&self, name: &str, rank: u32) -> Option<Divergence> {
+        let metric = self.all.get(name)?;
+        let onset = metric.onset.as_ref()?;
+        let (course, step) = match (metric.is_finite, onset.follows_finite) {
+            _ if self.guarded.as_deref() == Some(name) => (Course::Guarded, onset.step),
+            (true, _) => (Course::Recovered, onset.first_step),
+            (false, true) => (Course::Lasting, onset.step),
+            (false, false) => (Course::NeverFinite, onset.step),
+        };
+        Some(Divergence { metric: name.to_owned(), step, rank, course })
     }
 
     /// The metric of the guard, if it has no value yet.

@@ -249,6 +249,12 @@ pub struct Terms {
 }
 
 impl LaunchOrder {
+    /// The outputs (name, path) that this rank can write.
+    pub fn own_outputs(&self, rank: u32) -> impl Iterator<Item = &(String, String)> {
+        // Rank 0 has the shared ones among its `outputs`.
+        self.outputs.iter().chain(self.compared.iter().filter(move |_| rank > 0))
+    }
+
     /// Whether the task connects to others: it is a gang, or in a group.
     #[must_use]
     pub fn is_distributed(&self) -> bool {

@@ -91,8 +91,11 @@ impl ActionRunner {
         let is_stored = ended == Outcome::Exit(0) || contract::is_violation(&ended);
         let outputs = if is_stored { local.kept.outputs.clone() } else { Vec::new() };
         let may_have_flaws = ended == Outcome::Exit(0) && !is_untouched;
-        let left_running =
-            (may_have_flaws && !exit.stopped).then(|| in_background(&self.preparer.dirs.root(token)));
+        // The other ranks need to know that this one has no files.
+        let merging = local.more.merging.clone().filter(|_| has_succeeded);
+        let has_outputs = !(outputs.is_empty() && local.more.compared.is_empty());
+        let left_running = (may_have_flaws && has_outputs && !exit.stopped)
+            .then(|| in_background(&self.preparer.dirs.root(token)));
         let mut remnants: Vec<Remnant> = left_running.flatten().into_iter().collect();
         if local.more.has_peers {
             let (asked, root) = (local.grace.map(|grace| grace.since), self.preparer.dirs.root(token));
@@ -113,7 +116,8 @@ impl ActionRunner {
         let held = local.kept.devices.clone();
         // Starts the watch also if an earlier agent started the attempt.
         local.saver.watch();
-        let has_results = may_leave || !outputs.is_empty() || !(is_untouched || local.logs.is_empty());
+        let has_results =
+            may_leave || merging.is_some() || !outputs.is_empty() || !(is_untouched || local.logs.is_empty());
         let has_resumed = local.saver.whose.resumed.is_some();
         let nan_watch = guarding::last_watch(local, measured.is_some() || has_resumed);
         if !has_results
@@ -149,7 +153,13 @@ impl ActionRunner {
             dirs: self.preparer.dirs.of(token),
             shared: local.more.shared.clone(),
             outputs,
-            compared: if may_have_flaws { local.more.compared.clone() } else { Vec::new() },
+            compared: if may_have_flaws || merging.is_some() {
+                local.more.compared.clone()
+            } else {
+                Vec::new()
+            },
+            merging,
+            shown: self.preparer.isolator.shared().0.to_vec(),
             remnants,
             disk,
             resumer: has_resumed.then(|| local.saver.clone()),

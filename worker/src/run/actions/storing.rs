@@ -5,6 +5,7 @@
 
 use super::{Internal, internal_error};
 use crate::artifacts::places::{Places, SharedDirectory};
+use crate::artifacts::ranks::{Merging, RankOutputs};
 use crate::artifacts::remnants::unstored;
 use crate::artifacts::{Collected, collect, task_links};
 use crate::checks::{Checks, Variables};
@@ -67,8 +68,11 @@ pub(super) struct Results {
     pub compiled: Option<tokio::task::JoinHandle<()>>,
     /// The devices that must be free before the end is reported.
     pub held: Vec<HeldDevice>,
-    /// The outputs of a gang that only rank 0 stores.
+    /// The outputs of a gang that have the files of all its ranks. Without `merging`, only rank 0 stores them.
     pub compared: Vec<(String, String)>,
+    pub merging: Option<Box<Merging>>,
+    /// See [`Places::shown`].
+    pub shown: Vec<std::path::PathBuf>,
     pub remnants: Vec<Remnant>,
     /// Set if the attempt has resumed from a checkpoint.
     pub resumer: Option<Arc<muster_checkpoints::Saver>>,
@@ -98,6 +102,8 @@ pub(super) async fn store(
         shared,
         outputs,
         compared,
+        merging,
+        shown,
         mut remnants,
         left,
         logs,
@@ -133,20 +139,26 @@ pub(super) async fn store(
         let file = logs.file(true);
         let mut outcome = outcome.clone();
         let mut places = Places::only(&dirs.out);
+        let mut outputs = outputs.clone();
         if !outputs.is_empty() || !compared.is_empty() {
             let dirs = dirs.clone();
             let shared = shared.clone();
             let declared = [&outputs[..], &compared[..]].concat();
             let is_checked = outcome == Outcome::Exit(0) && !outputs.is_empty();
+            let merged = if merging.is_some() { compared.clone() } else { Vec::new() };
             let find = move || {
                 task_links::translate(&dirs, &declared);
                 let places = Places::find(&dirs, shared.as_ref(), &declared);
                 let violation = is_checked.then(|| changed_output(&places)).flatten();
-                (places, violation)
+                // Another rank may have written these.
+                let unwritten: Vec<_> = merged.into_iter().filter(|(_, path)| !places.has(path)).collect();
+                (places, violation, unwritten)
             };
             match tokio::task::spawn_blocking(find).await {
-                Ok((found, violation)) => {
+                Ok((found, violation, unwritten)) => {
                     places = found;
+                    places.shown = shown;
+                    outputs.retain(|output| !unwritten.contains(output));
                     outcome = violation.map_or(outcome, Outcome::ContractOutput);
                 }
                 // Outputs that may have changed since their checks are not stored.
@@ -155,11 +167,29 @@ pub(super) async fn store(
         }
         let collecting = async {
             if !super::contract::is_violation(&outcome) {
-                let mut all = collect(&attempt, &places, &outputs, &store, &uploads, file).await;
-                if let (Ok(all), Some(wanted)) = (&mut all, &wanted) {
-                    crate::artifacts::items::list(all, &places, &outputs, &wanted.listed).await;
+                let mut all = collect(&attempt, &places, &outputs, &store, &uploads, file).await?;
+                let listed = wanted.as_ref().map_or(&[][..], |wanted| &wanted.listed[..]);
+                crate::artifacts::items::list(&mut all, &places, &outputs, listed).await;
+                let (at, _, rank) = whose;
+                if let Some(merging) = merging.as_deref() {
+                    let own = RankOutputs {
+                        attempt: &attempt,
+                        at,
+                        token,
+                        rank,
+                        merging,
+                        outputs: &compared,
+                        listed,
+                        places: &places,
+                        store: &store,
+                        uploads: &uploads,
+                        stderr: file,
+                    };
+                    all.contents = Box::pin(own.share(&mut all)).await?;
+                } else if rank > 0 {
+                    all.contents = unstored(rank, &places, &compared).await;
                 }
-                return all;
+                return Ok(all);
             }
             // The violation stays the cause, also if another output is missing.
             let mut all = Collected::default();
@@ -169,15 +199,13 @@ pub(super) async fn store(
                 all.artifacts.extend(one.artifacts.into_iter().map(Artifact::rejected));
                 all.whole.extend(one.whole);
             }
-            Ok(all)
+            Ok::<_, Outcome>(all)
         };
         // What the last checkpoint contains is not left.
         let (collected, ()) = tokio::join!(collecting, saved.clone());
         let (collected, whole) = match collected {
             Ok(Collected { artifacts, whole, contents, .. }) => {
                 if !compared.is_empty() {
-                    let contents =
-                        if whose.2 == 0 { contents } else { unstored(whose.2, &places, &compared).await };
                     remnants.extend(contents);
                 }
                 ((outcome.clone(), artifacts), whole)

@@ -5,6 +5,7 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::PathBuf;
 
+use super::outliving::Outliving;
 use super::starts::Start;
 use super::{KEY_STREAMS, Server, chain, say, watch};
 use crate::secrets;
@@ -51,8 +52,9 @@ pub(super) struct Attempt {
     pub receivers: Vec<Option<OwnedFd>>,
     /// Number of processes that were running long after the end of the program.
     pub left: usize,
-    /// The names of those that were no helpers.
-    pub background: String,
+    /// The watch of these processes, and the writers of an output that it has found.
+    pub outliving: Outliving,
+    pub background: Option<String>,
     pub out_of_memory: bool,
     /// Exit code 0 after an ordered stop is a success, as `checkpoint.exit_zero: done` says.
     pub zero_is_done: bool,
@@ -191,7 +193,8 @@ impl Server {
             signalled: HashSet::new(),
             receivers: Vec::new(),
             left: 0,
-            background: String::new(),
+            outliving: Outliving::Unseen,
+            background: None,
             out_of_memory: false,
             zero_is_done: launch.env.get(EXIT_ZERO_VARIABLE) == Some(ExitZero::Done.name()),
             is_cut: false,
@@ -270,9 +273,11 @@ impl Server {
         // The group was empty when its sandbox began to end, and is read again after that.
         let is_ending = attempt.sandbox.as_ref().is_some_and(Sandbox::is_ending);
         let is_empty = if is_ending { Ok(true) } else { attempt.group.members.is_empty() };
+        let is_watched = attempt.watch_outliving(now, matches!(is_empty, Ok(true)));
         let is_left = match is_empty {
             Ok(true)
-                if attempt.is_sandbox_gone()
+                if !is_watched
+                    && attempt.is_sandbox_gone()
                     && attempt.shared_memory.is_removed(attempt.started_wall_ms, now) =>
             {
                 // The last process may have ended after the children were read, and its result counts.
@@ -287,7 +292,9 @@ impl Server {
             }
         };
         if is_left {
-            attempt.plan.end_rest(now);
+            if !is_watched {
+                attempt.plan.end_rest(now);
+            }
             attempt.dismiss_visitors(now);
             // The engine has given up its container, whose first process ignores SIGTERM.
             if attempt.is_stopped_idle {
@@ -328,12 +335,11 @@ impl Server {
             && let Some(stderr) = &mut attempt.streams[1]
         {
             stderr.remark(&left_running(attempt.left));
-            if !attempt.background.is_empty()
-                && let Some(launch) = &attempt.launch
-                && let Err(error) = background::write(&launch.stderr, &attempt.background)
-            {
-                say(&format!("attempt {}: cannot record its work in the background: {error}", attempt.token));
-            }
+        }
+        if let (Some(writers), Some(launch)) = (&attempt.background, &attempt.launch)
+            && let Err(error) = background::write(&launch.stderr, writers)
+        {
+            say(&format!("attempt {}: cannot record its work in the background: {error}", attempt.token));
         }
         let exit = Exit {
             token: attempt.token,

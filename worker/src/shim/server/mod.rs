@@ -5,6 +5,7 @@ mod attempts;
 mod contained;
 mod guests;
 mod isolating;
+mod outliving;
 mod requests;
 mod signalling;
 mod starts;

@@ -82,7 +82,6 @@ impl Server {
         // What an engine leaves is not the fault of the task.
         if !attempt.is_contained && attempt.ended.as_ref().is_some_and(|ended| !ended.stopped) {
             attempt.left = process_tree::count_running(&members);
-            attempt.background = crate::shim::background::programs(&members);
         }
         if attempt.ending == 0 {
             attempt.ending = libc::SIGTERM;

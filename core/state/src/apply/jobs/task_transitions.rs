@@ -133,6 +133,7 @@ impl Apply<'_> {
             }
             let outcome = outcome_of(run);
             let outcome = super::trials::outcome(job, no, outcome, rules);
+            let outcome = super::diverged::outcome(job, no, outcome);
             job.task_mut(no).phase = Phase::Done(outcome);
             if outcome == TaskOutcome::Skipped {
                 let cause = job.cause_of_skip(no);
