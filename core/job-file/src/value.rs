@@ -329,7 +329,7 @@ pub(crate) struct WorkdirTable {
 
 impl Serialize for WorkdirFile {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if self.gitignore && self.ignore.is_empty() {
+        if self.gitignore && self.start.is_none() && self.ignore.is_empty() {
             serializer.serialize_str(&self.path)
         } else {
             let (path, ignore) = (self.path.clone(), self.ignore.clone());
