@@ -34,7 +34,6 @@ pub mod secrets;
 pub mod session;
 mod session_silence;
 pub mod shim;
-pub mod stacks;
 mod stored_log;
 mod task_program;
 mod telemetry;
@@ -45,4 +44,5 @@ mod usage;
 use muster_portable::tables;
 
 pub use config::{ConfigError, WorkerConfig};
+pub use muster_stacks as stacks;
 pub use run::{Shutdown, WorkerError, run};

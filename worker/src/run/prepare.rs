@@ -18,7 +18,7 @@ use crate::shim::client::launch::{
     argv, begin_preparing, end_preparing, mark, mark_restored, mark_resumed, moved,
 };
 use crate::shim::client::{AttemptDirs, Dirs, GangEnv, HostEnv, Launch, Run, TaskEnv, environment};
-use crate::stacks::recorder::with_recorder;
+use crate::training::recorder::with_recorder;
 use crate::usage::{printed, tensorboard};
 use crate::{batch, contract, secrets};
 use futures::future::{BoxFuture, try_join3};

@@ -1,12 +1,12 @@
 //! Notices which of several processes of a rank ends first. A killed one prints nothing, and its launcher may
 //! fail before it reports the kill. Its neighbours then show only lost connections.
 
-use crate::stacks::roster::Member;
 use muster_format::{Reader, Stored, Writer};
 use muster_host::clock::wall_ms;
 use muster_host::processes::stat;
 use muster_model::training::evidence::ProcessName;
 use muster_proto::supervise;
+use muster_stacks::roster::Member;
 use std::fs::File;
 use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;

@@ -96,7 +96,7 @@ const OWN: &[&str] = &[
 ];
 /// Logs and the flight recorder have several files, whose names begin like this.
 const LOGS: [&str; 4] =
-    ["stdout.log", "stderr.log", logs_upload::UNSENT, crate::stacks::recorder::FILE_PREFIX];
+    ["stdout.log", "stderr.log", logs_upload::UNSENT, crate::training::recorder::FILE_PREFIX];
 
 /// Records that the copy of the job's workdir is complete, before the attempt starts. The time of
 /// every later change differs from the times of the copied files.

@@ -2,7 +2,6 @@
 //! for such a request.
 
 use super::dump::Held;
-use crate::shim::client::{HostEnv, TaskEnv};
 use muster_model::training::collectives::Trace;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -17,32 +16,15 @@ const FILE: [&str; 2] = ["TORCH_FR_DUMP_TEMP_FILE", "TORCH_NCCL_DEBUG_INFO_TEMP_
 const PIPE: &str = "TORCH_NCCL_DEBUG_INFO_PIPE_FILE";
 /// Without it, older versions read their pipe only every 8 to 10 minutes.
 const POLLS: &str = "TORCH_NCCL_DUMP_ON_TIMEOUT";
-/// The start of the names of dumps and pipes in the directory of an attempt.
-pub(crate) const FILE_PREFIX: &str = "flight-recorder-";
 /// `PyTorch` reads its pipe once a second.
 const WITHIN: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(250);
 const ENVIRONMENT_MAX: u64 = 1 << 20;
 const DESCRIPTORS_MAX: usize = 4_096;
 
-/// Switches the recorder on for a gang or a task with several GPUs. `is_confined`: it has a user of its own
-/// or a container, and may not be able to write to the directory of its attempt.
-pub fn with_recorder(mut task: TaskEnv, host: &HostEnv, is_confined: bool) -> TaskEnv {
-    if task.gang.is_some() || task.gpus.len() > 1 {
-        // `PyTorch` aborts if it cannot create its pipe, and `srun` passes variables on to other workers.
-        let prefix = if is_confined {
-            Some(PathBuf::from(format!("/tmp/muster-flight-recorder-{}-", task.token)))
-        } else {
-            task.slurm.is_none().then(|| task.dirs.root.join(FILE_PREFIX))
-        };
-        switch_on(&mut task.user, &host.passed, prefix.as_deref());
-    }
-    task
-}
-
 /// Adds the settings that neither the task nor the worker has. `prefix`: the start of the paths of dumps and
 /// pipes.
-fn switch_on(task: &mut Vec<(String, String)>, host: &[(String, String)], prefix: Option<&Path>) {
+pub fn switch_on(task: &mut Vec<(String, String)>, host: &[(String, String)], prefix: Option<&Path>) {
     let mut add = |names: &[&str], value: String| {
         let stated = |name: &str| task.iter().chain(host).find(|it| it.0 == name).map(|it| it.1.clone());
         let missing: Vec<&str> = names.iter().copied().filter(|name| stated(name).is_none()).collect();

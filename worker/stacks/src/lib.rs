@@ -5,9 +5,9 @@ pub mod dump;
 mod look;
 mod pickle;
 mod place;
-pub(crate) mod prober;
-pub(crate) mod recorder;
-pub(crate) mod roster;
+pub mod prober;
+pub mod recorder;
+pub mod roster;
 pub mod spy;
 
 /// The first `most` bytes of a text from a task, without control characters.

@@ -3,9 +3,9 @@
 use super::look::{self, Look, PROCESSES_MAX};
 use super::plain;
 use super::roster::Roster;
-use crate::usage::Processes;
 use futures::future::join_all;
 use muster_documents::{FrameDoc, ProcessStackDoc, RankStacksDoc};
+use muster_host::process_table::ProcessTable;
 use serde::Deserialize;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -126,8 +126,9 @@ pub(super) async fn frames(pid: u32) -> Result<Vec<FrameDoc>, SpyError> {
 
 /// The processes of the attempt with this first process that work, are suspended or wait for a device.
 fn shown(first: u32) -> Vec<Look> {
-    let mut pids: Vec<u32> = Processes::read().members(first).into_iter().flatten().collect();
+    let mut pids: Vec<u32> = ProcessTable::read().members(first).into_iter().flatten().collect();
     pids.sort_unstable();
+    pids.dedup();
     let working = Roster::of(&pids).members;
     let is_shown = |look: &Look| {
         matches!(look.doing, look::Doing::Suspended | look::Doing::Disk)
@@ -140,7 +141,7 @@ fn shown(first: u32) -> Vec<Look> {
 }
 
 /// The stacks of the attempt with this first process, as the JSON of a [`RankStacksDoc`].
-pub(crate) async fn stacks(first: u32) -> Vec<u8> {
+pub async fn stacks(first: u32) -> Vec<u8> {
     let looks = tokio::task::spawn_blocking(move || shown(first)).await.unwrap_or_default();
     let taken: Vec<_> = looks.iter().map(|look| frames(look.pid)).collect();
     let (taken, mut doc) = (join_all(taken).await, RankStacksDoc::default());

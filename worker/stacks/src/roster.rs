@@ -13,7 +13,7 @@ const LOADER: &str = "pt_data_worker";
 
 /// A process that works.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Member {
+pub struct Member {
     pub pid: u32,
     pub(super) backend: Backend,
     pub name: ProcessName,

@@ -153,11 +153,13 @@ impl Prober {
     }
 
     /// The processes that are known to take part in the training.
-    pub(crate) fn members(&self) -> &[Member] {
+    #[must_use]
+    pub fn members(&self) -> &[Member] {
         if self.roster.is_vague { &[] } else { &self.roster.members }
     }
 
-    pub(crate) fn name_of(&self, pid: u32) -> ProcessName {
+    #[must_use]
+    pub fn name_of(&self, pid: u32) -> ProcessName {
         roster::name_of(pid, &self.roster)
     }
 
