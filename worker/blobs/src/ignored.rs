@@ -149,7 +149,6 @@ fn first_data(path: &Path) -> Option<PathBuf> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use crate::Workdir;
     use crate::test_dir::directory;
 

@@ -43,6 +43,8 @@ impl Repository {
     /// # Errors
     /// Why there is no answer, for example because git is not installed.
     pub fn open(root: &Path) -> io::Result<Self> {
+        // A bare repository has an index too, but git ignores nothing there.
+        output(git_at_top(root).args(["rev-parse", "--show-toplevel"]))?;
         let listed = output(git_at_top(root).args(["ls-files", "-z", "--stage"]))?;
         let mut tracked = HashSet::new();
         let mut submodules = HashSet::new();
