@@ -85,7 +85,7 @@ impl Service {
                         common.checkpoint.get_or_insert_default().dir = Some((*dir).into());
                         add_if_missing(common, WORKER_0_4);
                     }
-                    common.process.continues = Some(*from);
+                    common.process.continues = Some(Box::new(*from));
                     add_if_missing(common, WORKER_0_6);
                 },
             );

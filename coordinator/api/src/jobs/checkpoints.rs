@@ -230,7 +230,7 @@ pub(crate) fn step_argument(job: impl Display, kept: &[Checkpoint], one: &Checkp
 pub(super) fn left_behind(state: &State, old: &Job, new: &JobSpec, from: &BTreeSet<TaskNo>) -> Vec<String> {
     let id = old.id;
     let warnings = (0..).map(TaskNo).zip(&old.spec.tasks).filter_map(|(no, task)| {
-        if new.common(new.task(no)?).process.continues.is_some_and(|from| from.job == id) {
+        if new.common(new.task(no)?).process.continues.as_ref().is_some_and(|from| from.job == id) {
             return None;
         }
         let mut peers = old.spec.group_of(no).into_iter().flat_map(|group| &group.tasks);

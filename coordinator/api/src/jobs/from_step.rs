@@ -75,7 +75,7 @@ pub(super) fn continue_from(
         spec.commons.iter_mut().for_each(|common| common.process.continues = None);
     }
     let Some(StartStep { step, pick, .. }) = start else {
-        let starts = spec.commons.iter_mut().filter_map(|common| common.process.continues.as_mut());
+        let starts = spec.commons.iter_mut().filter_map(|common| common.process.continues.as_deref_mut());
         starts.for_each(|from| keep_start(state, old, from));
         return Ok(Vec::new());
     };
@@ -135,7 +135,7 @@ pub(super) fn continue_from(
         |no| tasks.contains(&no).then_some(()),
         |(), common| {
             common.process.continues =
-                Some(Continued { job: old.id, step, task: None, position: None, pick });
+                Some(Box::new(Continued { job: old.id, step, task: None, position: None, pick }));
             add_if_missing(common, WORKER_0_3);
         },
     );

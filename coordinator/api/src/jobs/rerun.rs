@@ -318,7 +318,7 @@ fn describe(old: &Job, spec: &JobSpec, all: &[Option<Why>]) -> RerunDoc {
             doc.affected_count += 1;
             if doc.affected.len() < LISTED_MAX {
                 let (common, mut reason) = (spec.common(task), why.text(spec));
-                if let Some(from) = common.process.continues {
+                if let Some(from) = &common.process.continues {
                     reason = format!("it continues from checkpoint {} of job {}", from.step, from.job);
                 }
                 if common.reuse.is_cached && !common.reuse.refreshes {

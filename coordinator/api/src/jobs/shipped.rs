@@ -139,7 +139,7 @@ async fn job_file(store: &Store, entry: &Entry, format: Format) -> Result<Option
 pub(super) fn submission_of(state: &State, file: &str, old: JobId, spec: &JobSpec) -> String {
     let tasks = || (0..).map(TaskNo).zip(&spec.tasks);
     let asked = tasks().find_map(|(_, task)| {
-        let from = spec.common(task).process.continues?;
+        let from = spec.common(task).process.continues.as_deref()?;
         Some(format!("{old}.{}{}", task.name, step_suffix(from.step, from.pick)))
     });
     let newest = || {

@@ -37,7 +37,7 @@ pub struct ProcessSpec {
     pub stall: Option<Box<crate::training::stall::StallSpec>>,
     pub guard: Option<Box<Guard>>,
     /// Set by `muster rerun --from-step` and `from_checkpoint`. The result differs from that of a whole run, and so does its key.
-    pub continues: Option<Continued>,
+    pub continues: Option<Box<Continued>>,
     /// The file of the workdir from which the worker builds an environment.
     pub packages: Option<Box<str>>,
     pub wanted: Option<Box<crate::search::table::Wanted>>,

@@ -107,7 +107,7 @@ impl Sources {
 
     /// The URL of the checkpoint from which a task continues.
     fn start_of(&self, spec: &JobSpec, task: &TaskSpec) -> Option<String> {
-        let from = spec.common(task).process.continues?;
+        let from = spec.common(task).process.continues.as_deref()?;
         let source = from.task.and_then(|no| self.jobs.get(&from.job)?.task(no));
         let index = from.position.and_then(|position| source?.array()?.index(position));
         let task = match from.task {

@@ -91,7 +91,7 @@ impl Apply<'_> {
         let mut all = Vec::new();
         for (no, task) in (0..).map(TaskNo).zip(&spec.tasks) {
             let Some(Continued { job, step, task: source, position, pick }) =
-                spec.common(task).process.continues
+                spec.common(task).process.continues.as_deref().copied()
             else {
                 continue;
             };

@@ -199,7 +199,7 @@ fn each_index_of_another_task_starts_from_one_named_checkpoint() {
     training.save(1..=1);
     let from = Continued { job: JobId(1), step: 1, task: Some(TaskNo(0)), position: Some(0), pick: None };
     let sweep = TestJob::new().task(&[]).task(&[]).array(2, None);
-    training.test.submit(&sweep.with_common(|common| common.process.continues = Some(from)));
+    training.test.submit(&sweep.with_common(|common| common.process.continues = Some(Box::new(from))));
     training.save(2..=3);
 
     assert_eq!(training.kept(), [1, 3]);
