@@ -15,9 +15,6 @@ use std::path::Path;
 const LINE_HINT: &str = "accept it again: programs that follow the manual of the last release use it";
 const USAGE_HINT: &str = "make it optional: released command lines do not have it";
 
-/// Released command lines that the changelog lists as gone.
-const DELETED: &[&str] = &["muster wait --strict"];
-
 /// The requirements of a usage line.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Usage {
@@ -170,10 +167,7 @@ fn command_lines_of_released_versions_are_still_accepted() {
     let mut program = definition();
     let mut changes = Vec::new();
     for ((kind, line), commits) in released_rows() {
-        let change = breaking_change(&mut program, &kind, &line);
-        if DELETED.contains(&line.as_str()) {
-            assert!(change.is_some(), "{line} is still accepted");
-        } else if let Some(change) = change {
+        if let Some(change) = breaking_change(&mut program, &kind, &line) {
             changes.push(format!("{change}\n  released in {}", commits.join(", ")));
         }
     }

@@ -42,6 +42,9 @@ pub struct Args {
     /// Maximum time to wait; after it, the exit code is 125 and the job continues.
     #[arg(long, value_name = "DURATION")]
     timeout: Option<Millis>,
+    /// Count a task that a failure has skipped as failed. This is the default.
+    #[arg(long = "strict")]
+    _strict: bool,
     #[command(flatten)]
     output: OutputArgs,
 }
