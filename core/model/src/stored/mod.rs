@@ -5,4 +5,5 @@ pub mod constraints;
 pub mod gpus;
 pub mod job;
 pub(crate) mod order;
+pub mod schedules;
 pub mod settings;

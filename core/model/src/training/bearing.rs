@@ -208,7 +208,7 @@ mod tests {
         let other =
             Bearing { first: Some(SaveNumber { number: 1, series: 8, is_step: true }), ..named(1, true) };
         assert_eq!(
-            other.symptom(&[checkpoint(named(9_000, true, CURRENT.rules()))], true),
+            other.symptom(&[checkpoint(named(9_000, true))], true, CURRENT.rules()),
             None,
             "another phase"
         );

@@ -5,12 +5,9 @@
 
 use crate::State;
 use crate::apply::{Applied, Apply, Entry};
-use muster_model::automation::definition::{CatchUp, Overlap};
-use muster_model::automation::run_facts::uses_date;
 use muster_model::command::Command;
 use muster_model::compat::version::{BASELINE, CURRENT, ClusterVersion};
 use muster_model::time::{Stamp, Wall};
-use serde::Deserialize;
 
 /// The version of 0.1.0, whose rows name none, and of each log of an earlier release at its beginning.
 pub const FIRST_VERSION: ClusterVersion = ClusterVersion(1);
@@ -41,39 +38,10 @@ impl Apply<'_> {
         if from < BASELINE {
             self.count_prices();
         }
-        if !from.rules().automation_is_exact() && self.state.rules().automation_is_exact() {
+        if !from.rules().automation_is_exact() {
             self.keep_dates_of_schedules();
         }
     }
-
-    /// Gives stored jobs that use their logical date today's defaults of `overlap` and `catch_up`.
-    fn keep_dates_of_schedules(&mut self) {
-        let all = &mut self.state.definitions;
-        let dated = all.heads().iter().filter_map(|(id, head)| {
-            let file = &all.version(id, head.version).filter(|version| uses_date(&version.file))?.file;
-            // A file without a schedule has no such field.
-            let ScheduledFile { schedule } = serde_json::from_str(file).ok()?;
-            Some((id.clone(), schedule))
-        });
-        for (id, stated) in dated.collect::<Vec<_>>() {
-            if let Some(schedule) = all.heads.get_mut(&id).and_then(|head| head.automation.schedule.as_mut())
-            {
-                schedule.set_policies(stated.overlap, stated.catch_up, true);
-            }
-        }
-    }
-}
-
-/// The part of a stored job file that says which dates run.
-#[derive(Deserialize)]
-struct ScheduledFile {
-    schedule: StatedPolicies,
-}
-
-#[derive(Deserialize)]
-struct StatedPolicies {
-    overlap: Option<Overlap>,
-    catch_up: Option<CatchUp>,
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use muster_model::automation::definition::{
     Owner, Reason, Reprocess, Schedule, Trigger, VERSIONS_KEPT,
 };
 use muster_model::reply::{Rejection, Reply};
+use muster_model::stored::schedules::with_new_defaults;
 use muster_model::time::Wall;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -103,6 +104,23 @@ impl Apply<'_> {
             self.start_backfill(id, &dates, owner, BACKFILL_RUNNING);
         }
         Ok(u64::from(number))
+    }
+
+    /// Gives the stored jobs of an earlier version today's defaults of `overlap` and `catch_up`.
+    pub(crate) fn keep_dates_of_schedules(&mut self) {
+        if !self.state.rules().automation_is_exact() {
+            return;
+        }
+        let all = &mut self.state.definitions;
+        let dated = all.heads().iter().filter_map(|(id, head)| {
+            let file = &all.version(id, head.version)?.file;
+            Some((id.clone(), with_new_defaults(head.automation.schedule.as_ref()?, file)?))
+        });
+        for (id, schedule) in dated.collect::<Vec<_>>() {
+            if let Some(head) = all.heads.get_mut(&id) {
+                head.automation.schedule = Some(schedule);
+            }
+        }
     }
 
     /// The shortest chain of triggers from the definition back to itself.
