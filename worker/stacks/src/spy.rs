@@ -126,9 +126,7 @@ pub(super) async fn frames(pid: u32) -> Result<Vec<FrameDoc>, SpyError> {
 
 /// The processes of the attempt with this first process that work, are suspended or wait for a device.
 fn shown(first: u32) -> Vec<Look> {
-    let mut pids: Vec<u32> = ProcessTable::read().members(first).into_iter().flatten().collect();
-    pids.sort_unstable();
-    pids.dedup();
+    let pids: Vec<u32> = ProcessTable::read().members(first).into_iter().flatten().collect();
     let working = Roster::of(&pids).members;
     let is_shown = |look: &Look| {
         matches!(look.doing, look::Doing::Suspended | look::Doing::Disk)

@@ -78,14 +78,12 @@ impl HereFolder {
             gitignore: self.gitignore,
         });
         for (_, task) in &mut job.tasks.0 {
-            // Ranks often write logs of their own, and a strict job fails if files of a rank are lost.
-            let per_rank = task.workers.is_some_and(|workers| workers > 1) && task.array.is_none();
             let mut name = OUTPUT.to_owned();
             while task.outputs.contains_key(&name) {
                 name.insert_str(0, "other-");
             }
             let path = CHANGED_FILES.to_owned();
-            task.outputs.insert(name, OutputFile { path, changed: true, per_rank, ..OutputFile::default() });
+            task.outputs.insert(name, OutputFile { path, changed: true, ..OutputFile::default() });
         }
     }
 

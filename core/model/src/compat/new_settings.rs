@@ -15,5 +15,6 @@ pub fn is_new_worker(program: &str) -> bool {
 /// Whether the task has a setting that the last release lacks.
 #[must_use]
 pub fn has_new_setting(task: &TaskCommon) -> bool {
-    task.constraints.iter().any(|text| text == NEW_WORKER)
+    // No worker needs the first, but a member would drop it.
+    task.allows_divergence || task.constraints.iter().any(|text| text == NEW_WORKER)
 }

@@ -28,9 +28,11 @@ fn flaws_of_attempts_warn_or_fail_a_strict_task() {
     outputs: {d: {path: d, publish: odd}}
   shards:
     workers: 2
-    run: cd $MUSTER_OUTPUT_DIR; mkdir d; touch d/$MUSTER_RANK
+    run: cd $MUSTER_OUTPUT_DIR; mkdir d; echo $MUSTER_RANK > d/x
     outputs: {d: {path: d}}
-  early: {run: [sh, -c, "sleep 600 & true"]}
+  early:
+    run: mkfifo idle; exec 3> rows; (read -r line < idle; echo "$line" >&3) &
+    outputs: {rows: {path: rows}}
   equal:
     workers: 2
     run: cd $MUSTER_OUTPUT_DIR; echo same > model; touch log$MUSTER_RANK
@@ -41,7 +43,7 @@ fn flaws_of_attempts_warn_or_fail_a_strict_task() {
     let shown = cluster.cli.run(&["show", "1"]).ok();
     assert!(shown.contains("(output/log0)") && shown.contains(" until "), "{shown}");
     for text in [said, shown, cluster.cli.run(&["wait", "1"]).stderr] {
-        for part in ["it lacks d/bad", "not those of rank 1", "when the program ended: sleep"] {
+        for part in ["it lacks d/bad", "different content to x", "still writing rows"] {
             assert_eq!(text.matches(part).count(), 1, "{part}: {text}");
         }
     }
@@ -52,6 +54,86 @@ fn flaws_of_attempts_warn_or_fail_a_strict_task() {
     for (task, kind) in ["output_incomplete", "output_dropped", "background", "success"].iter().enumerate() {
         assert_eq!(job["tasks"][task]["attempts"][0]["cause_kind"], *kind, "{job:#}");
     }
+}
+
+#[test]
+fn outputs_of_ranks_are_merged() {
+    let cluster = start();
+    let tasks = r"
+  make:
+    workers: 2
+    run: |
+      mkdir d; echo same > d/config; echo $MUSTER_RANK | tee d/shard$MUSTER_RANK d/train.log > own.log
+      if [ $MUSTER_RANK = 1 ]; then echo last > model; fi
+    outputs: {d: {path: d, publish: shards}, log: {path: own.log}, model: {path: model}}
+  join:
+    inputs: {d: make.d, model: make.model}
+    run: cd $MUSTER_INPUT_D; cat shard0 shard1 by-rank/1/train.log $MUSTER_INPUT_MODEL
+  silent:
+    workers: 2
+    run: if [ $MUSTER_RANK = 0 ]; then echo 1 > m; fi
+    outputs: {m: {path: m}}
+  none: {workers: 2, run: 'true', outputs: {m: {path: m}}}
+  checked:
+    workers: 2
+    run: mkdir d; echo $MUSTER_RANK > d/$MUSTER_RANK
+    outputs: {d: {path: d, check: 'true'}}
+";
+    let (said, job) = run(&cluster, true, tasks);
+    for (task, kind) in
+        ["success", "success", "success", "output_missing", "output_dropped"].iter().enumerate()
+    {
+        assert_eq!(job["tasks"][task]["attempts"][0]["cause_kind"], *kind, "{task}: {job:#}");
+    }
+    assert_eq!(cluster.cli.run(&["logs", "1.join"]).ok(), "0\n1\n1\nlast\n", "{said}");
+}
+
+#[test]
+fn nan_at_the_end_rejects_only_a_result_that_would_be_published() {
+    let cluster = start();
+    let train = |values: &str| {
+        format!(
+            r#"run: 'for v in {values}; do echo "{{\"loss\": $v}}" >> $MUSTER_METRICS_FILE; done; echo $v > m'"#
+        )
+    };
+    let (diverges, recovers, by_index) = (train("1 NaN"), train("NaN 1"), train("{{ matrix.last }}"));
+    let tasks = format!(
+        "
+  direct: {{{diverges}, outputs: {{m: {{path: m, publish: direct}}}}}}
+  first: {{{diverges}, outputs: {{m: {{path: m}}}}}}
+  export: {{run: echo 1 > m, inputs: {{m: first.m}}, outputs: {{m: {{path: m, publish: exported}}}}}}
+  private: {{{diverges}, outputs: {{m: {{path: m}}}}}}
+  allowed: {{{diverges}, guard: none, outputs: {{m: {{path: m, publish: allowed}}}}}}
+  recovered: {{{recovers}, outputs: {{m: {{path: m, publish: recovered}}}}}}
+  sweep: {{{by_index}, array: {{matrix: {{last: ['NaN', '2']}}}}, outputs: {{m: {{path: m}}}}}}
+  convert:
+    array: {{from: sweep.m, own: true}}
+    inputs: {{m: {{from: sweep.m, own: true}}}}
+    run: find $MUSTER_INPUT_M -type f -exec cat {{}} + > m
+    outputs: {{m: {{path: m, publish: converted}}}}
+"
+    );
+    let (said, job) = run(&cluster, true, &tasks);
+    let all = states(&job);
+    assert!(all[..3] == ["failed", "failed", "skipped"] && all[3..] == ["succeeded"; 5], "{all:?} {said}");
+    assert_eq!(job["tasks"][0]["cause_kind"], "not_finite");
+    let get = |name: &str| cluster.cli.run(&["artifact", "get", name, "-"]);
+    assert_eq!(get("converted@1").ok(), "2\n");
+    for name in ["direct@1", "converted@2"] {
+        assert_ne!(get(name).code, Some(0), "{name}");
+    }
+    assert_eq!(cluster.cli.run(&["artifact", "get", "--rejected", "1.direct.m", "-"]).ok(), "NaN\n");
+}
+
+#[test]
+fn missing_index_fails_its_reader_unless_the_input_is_optional() {
+    let tasks = r"
+  parts: {array: 0-1, run: 'echo 1 > p; exit $MUSTER_INDEX', outputs: {p: {path: p}}}
+  sum: {run: 'true', rule: all_done, inputs: {p: parts.p}}
+  partial: {run: 'true', inputs: {p: {from: parts.p, optional: true}}}
+  deploy: {run: 'true', needs: [parts], inputs: {p: {from: parts.p, optional: true}}}
+";
+    assert_eq!(states(&run(&start(), true, tasks).1), ["failed", "failed", "succeeded", "skipped"]);
 }
 
 #[test]
@@ -103,10 +185,12 @@ fn contract_covers_later_changes_and_each_command_of_a_strict_check() {
       (trap 'echo -5 >> t.csv; exit' TERM; echo > ready; sleep 600 & wait; echo -5 >> t.csv) &
       cat ready
     outputs: {t: {path: t.csv, columns: {x: {min: 0}}}}
+  helper: {run: 'echo 1 > m; (while sleep 1; do date; done > gpu.log) &', outputs: {m: {path: m, publish: m}}}
   open: {run: echo null > $MUSTER_OUTPUT_DIR/m.json, outputs: {m: {path: m.json, schema: {required: [a]}}}}"#;
     let piped = "\n  piped: {run: touch $MUSTER_OUTPUT_DIR/o, outputs: {o: {path: o, check: 'false | cat'}}}";
     let (said, job) = run(&cluster, false, &format!("{late}{piped}"));
-    assert_eq!(states(&job), ["failed", "succeeded", "succeeded"]);
+    assert_eq!(states(&job), ["failed", "succeeded", "succeeded", "succeeded"]);
+    assert!(!said.contains("helper: work in the background"), "{said}");
     assert!(said.contains("changed after the checks") && said.contains("add `type: object`"), "{said}");
     assert_eq!(states(&run(&cluster, true, piped).1), ["failed"]);
 }
@@ -193,7 +277,8 @@ fn files_that_a_success_leaves_behind_warn_once_and_can_be_fetched() {
 fn cached_result_keeps_the_flaw_background() {
     let cluster = start();
     for attempts in [1, 0] {
-        let (said, job) = run(&cluster, false, "\n  a: {run: 'sleep 600 & true', cache: true}");
+        let task = "\n  a: {run: 'exec 3> o; (sleep 600; echo >&3) &', cache: true, outputs: {o: {path: o}}}";
+        let (said, job) = run(&cluster, false, task);
         assert_eq!(job["tasks"][0]["attempts"].as_array().map_or(0, Vec::len), attempts);
         assert!(job["flaws"][0]["kind"] == "background" && said.contains("`wait $!`"), "{said}");
     }

@@ -78,7 +78,7 @@ tasks:
       mkdir $MUSTER_OUTPUT_DIR/run
       cd $MUSTER_OUTPUT_DIR/run
       echo weights > model.pt
-      ln -s /etc/hosts log
+      ln -s /etc/passwd log
       ln -s $MUSTER_OUTPUT_DIR/run/model.pt latest
       mkdir $MUSTER_SCRATCH_DIR/epoch3
       echo best > $MUSTER_SCRATCH_DIR/epoch3/w.pt
@@ -89,7 +89,7 @@ tasks:
     inputs: {run: train.run}
     run: |
       cat $MUSTER_INPUT_RUN/latest $MUSTER_INPUT_RUN/best/w.pt
-      readlink $MUSTER_INPUT_RUN/log
+      stat -c %F $MUSTER_INPUT_RUN/log
       date -r $MUSTER_INPUT_RUN/model.pt +%F
 ",
     );
@@ -97,11 +97,8 @@ tasks:
     let doc = cluster.finished(id, Duration::from_secs(60));
     assert_eq!(doc["state"], "succeeded", "{doc:#}{}", cluster.logs());
     let out = cluster.cli.run(&["logs", &id.to_string(), "--task", "evaluate"]).ok();
-    assert_eq!(out, "weights\nbest\n/etc/hosts\n2020-01-02\n");
+    assert_eq!(out, "weights\nbest\nregular file\n2020-01-02\n");
     let warned = cluster.cli.run(&["logs", &id.to_string(), "--task", "train"]).stderr;
-    assert!(
-        warned.contains("muster: output run: link ") && warned.contains("/log points outside"),
-        "{warned}"
-    );
+    assert!(warned.contains("/log points outside") && warned.contains("a copy of it is stored"), "{warned}");
     assert_eq!(warned.matches("muster: output").count(), 1, "{warned}");
 }
