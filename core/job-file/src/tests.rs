@@ -430,7 +430,7 @@ fn exit_zero_travels_in_the_environment() {
 }
 
 #[test]
-fn warnings_name_unsupported_settings() {
+fn job_for_slurm_is_warned_of_ignored_settings() {
     let text = task(
         "checkpoint: {every: 10m, watch: \"checkpoint-*\", keep: 2}\nretry: {log_rules: [{match: CUDA, action: fail}]}\ntopology: {prefer: rack}",
     );
@@ -457,7 +457,7 @@ fn warnings_name_unsupported_settings() {
 }
 
 #[test]
-fn gang_is_warned_about_a_watched_name_without_a_step() {
+fn gang_for_slurm_is_warned_about_a_watched_name_without_a_step() {
     for (workers, watch, expected) in [
         (2, "state.pkl", vec!["tasks.a.checkpoint.watch"]),
         (2, "step-*/model.pt", vec!["tasks.a.checkpoint.watch"]),
@@ -465,6 +465,7 @@ fn gang_is_warned_about_a_watched_name_without_a_step() {
         (1, "state.pkl", vec![]),
     ] {
         let text = task(&format!("workers: {workers}\ncheckpoint: {{watch: \"{watch}\"}}"));
+        let text = format!("compat: slurm\n{text}");
         let (_, checked) = load(text.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]).expect("job");
         let fields: Vec<&str> = checked.warnings.iter().map(|w| w.field.as_str()).collect();
         assert_eq!(fields, expected, "{workers} {watch}");

@@ -104,7 +104,8 @@ fn budget_names_its_gaps_and_stops_a_job_in_time() {
     says("cost report --by label --label taem", "no job in this report has the label");
     let service =
         json!({"name": "api", "budget": {"usd": 1}, "tasks": {"s": {"run": "serve", "service": {}}}});
-    says(&format!("validate {}", cluster.file("api.json", &service.to_string())), "ignore the job's budget");
+    let refused = cluster.cli.run(&["submit", &cluster.file("api.json", &service.to_string())]);
+    assert!(refused.code != Some(0) && refused.stderr.contains("ignore the job's budget"), "{refused:?}");
 }
 
 #[test]

@@ -10,7 +10,7 @@ pub(crate) mod input_use;
 mod lost_exits;
 pub(crate) mod mistakes;
 pub(crate) mod names;
-pub(crate) mod open_schema;
+pub mod open_schema;
 pub(crate) mod packages;
 pub(crate) mod replaced_env;
 pub(crate) mod resume;

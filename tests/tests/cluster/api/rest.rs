@@ -271,7 +271,7 @@ fn rest_api_jobs_belong_to_the_named_user_and_have_separate_lines_of_output() {
     let cluster = Cluster::start(1, 1, &["--cpus", "4", "--notice-sources", ""]);
     let rest = Rest::of(&cluster, 0);
     let main = json!({ "run": "printf a >&2; printf b" });
-    let job = json!({ "name": "two", "env": { "OUT": "$HOME/out" }, "tasks": { "main": main } }).to_string();
+    let job = json!({ "name": "two", "env": { "OUT": "pa$Word" }, "tasks": { "main": main } }).to_string();
     let submit = |user: &str| {
         rest.ask("POST", "/v1/jobs").header("muster-user", user).body("application/json", &job).send()
     };

@@ -189,9 +189,9 @@ fn contract_covers_later_changes_and_each_command_of_a_strict_check() {
   open: {run: echo null > $MUSTER_OUTPUT_DIR/m.json, outputs: {m: {path: m.json, schema: {required: [a]}}}}"#;
     let piped = "\n  piped: {run: touch $MUSTER_OUTPUT_DIR/o, outputs: {o: {path: o, check: 'false | cat'}}}";
     let (said, job) = run(&cluster, false, &format!("{late}{piped}"));
-    assert_eq!(states(&job), ["failed", "succeeded", "succeeded", "succeeded"]);
+    assert_eq!(states(&job), ["failed", "succeeded", "succeeded"]);
     assert!(!said.contains("helper: work in the background"), "{said}");
-    assert!(said.contains("changed after the checks") && said.contains("add `type: object`"), "{said}");
+    assert!(said.contains("changed after the checks"), "{said}");
     assert_eq!(states(&run(&cluster, true, piped).1), ["failed"]);
 }
 

@@ -160,6 +160,27 @@ fn batch_partition_qos_and_account_select_the_first_queue_and_are_labels() {
 }
 
 #[test]
+fn stored_job_that_is_now_refused_is_a_fault_until_it_is_replaced() {
+    let cluster = Cluster::start(1, 0, &[]);
+    let put = |partition: &str| {
+        let text = format!("name: nightly\nrun: x\ncompat: slurm\nslurm: {{partition: {partition}}}\n");
+        let _ = cluster.cli.run(&["job", "put", &cluster.file("nightly.yaml", &text)]).ok();
+    };
+    let faults = || cluster.cli.run(&["cluster", "check"]).stderr;
+    put("secrue");
+    assert!(!faults().contains("nightly"));
+
+    let _ = cluster.cli.run(&["queue", "set", "secure", "--weight", "2"]).ok();
+    assert!(faults().contains("stored job nightly"), "{}", faults());
+    let listed = cluster.cli.json(&["job", "list"]).unwrap();
+    let warnings = listed["definitions"][0]["warnings"].to_string();
+    assert!(warnings.contains("did you mean"), "{listed:#}");
+
+    put("secure");
+    assert!(!faults().contains("nightly"));
+}
+
+#[test]
 fn batch_job_of_a_user_without_a_unix_account_is_rejected() {
     let Some(cluster) = crate::workers::isolation::isolated("user", &[]) else { return };
     let project = Project { dir: cluster.dir.path().to_owned(), cluster };

@@ -2,7 +2,7 @@
 
 use crate::service::Service;
 use muster_contract::{FILE_BYTES, Schema};
-use muster_job_file::{SpecCode, SpecError};
+use muster_job_file::{SpecCode, SpecError, open_schema};
 use muster_model::artifacts::contract::SchemaSource;
 use muster_model::artifacts::contract::TaskContracts;
 use muster_model::artifacts::tree::{EntryKind, Tree};
@@ -13,6 +13,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A large schema needs hundreds of MiB.
 static COMPILES: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(1);
+
+/// The fault of a schema in one of these files that accepts any value but an object.
+fn open_file(source: &SchemaSource, files: &BTreeMap<String, Vec<u8>>) -> Option<String> {
+    let SchemaSource::File(path) = source else { return None };
+    let schema = serde_json::from_slice(files.get(path.trim_start_matches("./"))?).ok()?;
+    open_schema::is_open(&schema)
+        .then(|| format!("in {path}, {}; {}", open_schema::FAULT, open_schema::CORRECTION))
+}
 
 impl Service {
     /// Rejects a job with a schema that is none.
@@ -29,26 +37,33 @@ impl Service {
             for (name, contract) in
                 spec.common(task).process.contracts.iter().flat_map(TaskContracts::by_output)
             {
-                let new = contract.schema.filter(|source| sources.insert((files, format!("{source:?}"))));
+                let is_json = open_schema::checks_json(task, &name, &contract);
+                let new =
+                    contract.schema.filter(|source| sources.insert((files, format!("{source:?}"), is_json)));
                 let field = format!("tasks.{}.outputs.{name}.schema", task.name);
-                schemas.extend(new.map(|source| (files, field, source)));
+                schemas.extend(new.map(|source| (files, field, source, is_json)));
             }
         }
         schemas.order_by_key(|(files, ..)| *files);
         let (mut read, mut tree) = (None, Tree::default());
-        for (files, field, source) in schemas {
+        for (files, field, source, is_json) in schemas {
             if read.replace(files) != Some(files) {
                 tree = self.tree(files).await?;
             }
-            if let Some(reason) = self.schema_fault(&tree, source).await? {
+            if let Some(reason) = self.schema_fault(&tree, source, is_json).await? {
                 return Err(ApiError::Spec(SpecError::at(SpecCode::InvalidValue, field, reason).into()));
             }
         }
         Ok(())
     }
 
-    /// Why this is no schema.
-    async fn schema_fault(&self, tree: &Tree, source: SchemaSource) -> Result<Option<String>, ApiError> {
+    /// Why this is no schema, or none for an output in JSON.
+    async fn schema_fault(
+        &self,
+        tree: &Tree,
+        source: SchemaSource,
+        is_json: bool,
+    ) -> Result<Option<String>, ApiError> {
         let mut known = (source, BTreeMap::<String, Vec<u8>>::new());
         loop {
             let turn = COMPILES.acquire().await;
@@ -59,7 +74,8 @@ impl Service {
                     missing = (!known.1.contains_key(path)).then(|| path.to_owned());
                     known.1.get(path).cloned().ok_or_else(|| format!("the workdir has no file {path}"))
                 });
-                (known, missing, loaded.err())
+                let fault = loaded.err().or_else(|| open_file(&known.0, &known.1).filter(|_| is_json));
+                (known, missing, fault)
             };
             let compiled = muster_proto::tasks::blocking(compile).await;
             let (same, missing, fault) = compiled.map_err(|error| ApiError::Stopped(error.to_string()))?;
