@@ -10,7 +10,7 @@ use muster_model::jobs::job_spec::{JobSpec, TaskSpec};
 use muster_model::jobs::limits;
 use muster_model::jobs::warning::SpecWarning;
 use muster_model::training::group::{PEERS_MAX, TaskGroup};
-use muster_model::training::peers::variable_suffix;
+use muster_model::training::peers::{HOSTS_PREFIX, variable_suffix};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

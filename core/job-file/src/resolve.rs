@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use crate::checks::expansion;
 use crate::checks::mistakes::Mistakes;
-use crate::checks::{command, graph, hidden, ignored, names, rule_use, run_text, shell_use, when_trial};
+use crate::checks::{command, graph, hidden, ignored, names, run_text, shell_use, when_trial};
 use crate::error::{SpecCode, SpecError, SpecErrors};
 use crate::fields::budget::BudgetFile;
 use crate::fields::common::{Commons, expression_fault};

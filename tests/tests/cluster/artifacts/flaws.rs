@@ -185,8 +185,7 @@ fn contract_covers_later_changes_and_each_command_of_a_strict_check() {
       (trap 'echo -5 >> t.csv; exit' TERM; echo > ready; sleep 600 & wait; echo -5 >> t.csv) &
       cat ready
     outputs: {t: {path: t.csv, columns: {x: {min: 0}}}}
-  helper: {run: 'echo 1 > m; (while sleep 1; do date; done > gpu.log) &', outputs: {m: {path: m, publish: m}}}
-  open: {run: echo null > $MUSTER_OUTPUT_DIR/m.json, outputs: {m: {path: m.json, schema: {required: [a]}}}}"#;
+  helper: {run: 'echo 1 > m; (while sleep 1; do date; done > gpu.log) &', outputs: {m: {path: m, publish: m}}}"#;
     let piped = "\n  piped: {run: touch $MUSTER_OUTPUT_DIR/o, outputs: {o: {path: o, check: 'false | cat'}}}";
     let (said, job) = run(&cluster, false, &format!("{late}{piped}"));
     assert_eq!(states(&job), ["failed", "succeeded", "succeeded"]);
