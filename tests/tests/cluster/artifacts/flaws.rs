@@ -122,7 +122,7 @@ fn nan_at_the_end_rejects_only_a_result_that_would_be_published() {
     for name in ["direct@1", "converted@2"] {
         assert_ne!(get(name).code, Some(0), "{name}");
     }
-    assert_eq!(cluster.cli.run(&["artifact", "get", "--rejected", "1.direct.m", "-"]).ok(), "NaN\n");
+    assert_eq!(get("1.direct.m").ok(), "NaN\n");
 }
 
 #[test]
