@@ -133,7 +133,9 @@ fn job_file(fault: RankFault, ranks: u32, within: Duration) -> String {
     if fault == RankFault::Hang {
         task["stall"] = json!({"after": format!("{STALL_S}s"), "start": timeout, "action": "restart"});
     }
-    json!({"name": "drill", "labels": {"drill": fault.name()}, "tasks": {"train": task}}).to_string()
+    // The signal of the drill may end a `sleep` of the script, which must then continue.
+    json!({"name": "drill", "labels": {"drill": fault.name()}, "strict": false, "tasks": {"train": task}})
+        .to_string()
 }
 
 /// Causes the fault after the first checkpoint. Returns its time, and the attempts at the end.
