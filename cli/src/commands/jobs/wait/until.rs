@@ -84,7 +84,12 @@ impl Milestone {
             Self::Running if end == Some("succeeded") => Some("has already succeeded".to_owned()),
             Self::Running => running(job, index),
             Self::Checkpoint => {
-                let newest = attempts(job, index).max_by_key(|it| it.checkpoint_step.or(it.resumed_step))?;
+                // What a first attempt resumes from is a save of another job.
+                let inherited =
+                    attempts(job, index).filter(|it| it.number == 1).find_map(|it| it.resumed_step);
+                let own = attempts(job, index)
+                    .filter(|it| it.checkpoint_step.is_some() || it.resumed_step != inherited);
+                let newest = own.max_by_key(|it| it.checkpoint_step.or(it.resumed_step))?;
                 let end = end.map_or_else(String::new, |state| format!(", and has ended as {state}"));
                 Some(format!("has a checkpoint at {}{end}", newest.last_save()?))
             }
@@ -191,6 +196,15 @@ mod tests {
         };
         assert_eq!(reached(Milestone::Running), [true, false, true, false]);
         assert_eq!(reached(Milestone::Checkpoint), [true, true, false, false]);
+    }
+
+    #[test]
+    fn wait_until_checkpoint_ignores_the_one_from_which_the_job_has_started() {
+        let attempts =
+            [1, 2].map(|number| AttemptDoc { number, resumed_step: Some(90), ..AttemptDoc::default() });
+        let task = TaskDoc { attempts: attempts.to_vec(), ..TaskDoc::default() };
+        let job = JobDoc { tasks: vec![task], ..JobDoc::default() };
+        assert_eq!(Milestone::Checkpoint.reached(&job, None, None), None);
     }
 
     #[test]
