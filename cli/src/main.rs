@@ -66,6 +66,9 @@ fn main() -> ExitCode {
         if raw.get(1).is_some_and(|verb| verb == muster_worker::contract::VERB) {
             return commands::hidden::contract_run::run(raw.into_iter().skip(2));
         }
+        if raw.get(1).is_some_and(|verb| verb == muster_host::checked_shell::VERB) {
+            return ExitCode::from(muster_host::checked_shell::run(&raw[2..]));
+        }
         if raw.get(1).is_some_and(|verb| verb == muster_portable::score::VERB) {
             let args: Vec<String> = raw[2..].iter().map(|arg| arg.to_string_lossy().into_owned()).collect();
             return ExitCode::from(muster_portable::score::run(&args));

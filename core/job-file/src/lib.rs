@@ -38,7 +38,6 @@ mod syntax;
 mod tests;
 mod value;
 
-pub use checks::hidden::hidden_failures;
 pub use checks::mistakes::refuse_mistakes;
 pub use checks::open_schema;
 pub use definition::{check_definition, check_without_event, without_urls, without_variables};

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use crate::checks::expansion;
 use crate::checks::mistakes::Mistakes;
-use crate::checks::{command, graph, hidden, ignored, names, run_text, shell_use, when_trial};
+use crate::checks::{command, graph, ignored, names, run_text, shell_use, when_trial};
 use crate::error::{SpecCode, SpecError, SpecErrors};
 use crate::fields::budget::BudgetFile;
 use crate::fields::common::{Commons, expression_fault};
@@ -250,7 +250,6 @@ pub(crate) fn review(file: &JobFile, spec: &JobSpec) -> Result<Vec<SpecWarning>,
         }
     };
     warnings.extend(shell_use::unrendered_values(file));
-    warnings.extend(hidden::hidden_failures(spec, spec.is_strict()));
     warnings.extend(ignored::growth_warning(spec));
     warnings.extend(crate::groups::warnings(spec));
     warnings.extend(crate::search::warnings(file));

@@ -4,6 +4,7 @@ pub mod attempt_processes;
 #[cfg(target_os = "linux")]
 pub mod ballast;
 pub mod capacity;
+pub mod checked_shell;
 pub mod clock;
 #[cfg(target_os = "linux")]
 pub mod credentials;

@@ -9,11 +9,13 @@ use crate::artifacts::places::is_in_start;
 use crate::shim::protocol::{CONTRACTS_FILE, LaunchFailure, VERDICT_FILE};
 use anstream::adapter::strip_str;
 use muster_contract::Schema;
+use muster_host::checked_shell::{failure, in_task, scratch_dir};
 use muster_host::file_clock::{FileClock, changed_at};
 use muster_host::supervising::{command, end_as, set_signals};
 use muster_model::jobs::process::EXIT_ZERO_VARIABLE;
 use muster_model::jobs::process::ExitZero;
 use muster_portable::schema::schema_in;
+use muster_shell::{Failure, Purpose};
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -129,25 +131,21 @@ fn verdict(promised: &Promised, schema: Option<Result<Schema, String>>) -> Contr
 /// Runs the command of a contract. The violation has the last line that it printed.
 fn run_check(text: &str, output: &Path, is_strict: bool) -> Result<(), String> {
     let failed = |error: io::Error| format!("cannot run the check: {error}");
-    let spawn = |program: &str, options: &[&str]| {
-        let mut shell = command(&program.into());
-        shell.args(options).args(["-c", text]).env("MUSTER_OUTPUT", output);
-        shell.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()
-    };
-    let started = if is_strict {
-        // An image may have no bash.
-        spawn("bash", &["-eo", "pipefail", "-O", "inherit_errexit"]).or_else(|_| spawn("/bin/sh", &["-e"]))
-    } else {
-        spawn("/bin/sh", &[])
-    };
-    let mut child = started.map_err(failed)?;
+    let checked = if is_strict { in_task(Purpose::Check, |starter| starter.text(text)) } else { Ok(None) };
+    let argv = checked.map_err(failed)?.unwrap_or_else(|| ["/bin/sh", "-c", text].map(str::to_owned).into());
+    let mut shell = command(&argv[0].as_str().into());
+    shell.args(&argv[1..]).env("MUSTER_OUTPUT", output);
+    let mut child = shell.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().map_err(failed)?;
     let errors = child.stderr.take().map(|pipe| copy(pipe, io::stderr()));
     let others = child.stdout.take().map(|pipe| copy(pipe, io::stdout()));
     let status = child.wait().map_err(failed)?;
     let lines = [errors, others].map(|last| last.and_then(|last| last.recv_timeout(OUTPUT_WITHIN).ok()));
     let end = match (status.code(), status.signal()) {
         (Some(0), _) => return Ok(()),
-        (Some(code), _) => format!("exited with code {code}"),
+        (Some(code), _) => match failure(&scratch_dir(), Purpose::Check, code) {
+            Some(Failure { line, .. }) => format!("exited with code {code} in line {line}"),
+            None => format!("exited with code {code}"),
+        },
         (None, signal) => format!("was ended by signal {}", signal.unwrap_or_default()),
     };
     let said = lines.into_iter().flatten().find(|line| !line.is_empty());

@@ -133,6 +133,9 @@ pub struct KeptMore {
     pub disk: u64,
     #[serde(skip)]
     pub merging: Option<Box<Merging>>,
+    /// Whether the members know the line at which a text has failed.
+    #[serde(skip)]
+    pub reports_line: bool,
 }
 
 impl KeptMore {
@@ -146,6 +149,7 @@ impl KeptMore {
             replica: None,
             disk: order.map_or(0, |order| order.launch.disk),
             devices: order.map(|order| order.devices.clone()).unwrap_or_default(),
+            reports_line: order.is_some_and(|order| order.launch.rules().failures_name_their_line()),
             failure_cover: order.map(|order| FailureCover::of(&order.launch)),
             highest_kept: order.and_then(|order| order.launch.highest_kept),
             shared: order
@@ -236,6 +240,8 @@ pub struct Local {
     pub remark: Option<String>,
     /// Set if this worker has ended the attempt for its use of the disk.
     pub disk_shortage: Option<muster_model::jobs::flaw::DiskShortage>,
+    /// Where its text has failed, until that is reported.
+    pub failed_line: Option<muster_model::jobs::strict::FailedLine>,
     /// The health checks or the drain of a replica, while its processes run.
     pub watching: Option<AbortOnDropHandle<()>>,
     /// The attempt is over, and its directories are empty.
@@ -327,6 +333,7 @@ impl Local {
             timed_out: false,
             remark: None,
             disk_shortage: None,
+            failed_line: None,
             watching: None,
             store_watch: None,
             guarding: Guarding::default(),

@@ -2,18 +2,17 @@
 //! although the program has died in a save.
 
 use super::resume_command::ChosenCommand;
-use crate::shim::client::launch::is_single_command;
 use muster_format::Stored;
-use muster_model::jobs::strict::{is_plain_shell, takes_strict_shell};
 use muster_model::workers::instruction::LaunchOrder;
+use muster_shell::{command_words, is_plain_shell, is_shell_text};
 
 /// What can hide a failure of the program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Stored)]
 pub enum FailureCover {
     None,
-    /// The commands of the job, which `strict` would end at the first failure.
+    /// The commands of the job, with `strict: false`.
     LenientCommands,
-    /// A shell script that the job starts. `strict` does not reach into it.
+    /// A shell script that the job starts. The checked shell does not reach into it.
     OwnScript,
 }
 
@@ -22,34 +21,40 @@ impl FailureCover {
         let command = ChosenCommand::of(order, true);
         match command.script {
             Some(text) => Self::of_text(text, order.process.is_strict),
-            None => Self::of_words(command.words.iter().map(String::as_str)),
+            None => {
+                let words: Vec<&str> = command.words.iter().map(String::as_str).collect();
+                Self::of_words(&words, order.process.is_strict)
+            }
         }
     }
 
     fn of_text(text: &str, is_strict: bool) -> Self {
-        if is_single_command(text) {
-            Self::of_words(text.split_whitespace())
-        } else if !is_strict && takes_strict_shell(text) {
-            Self::LenientCommands
-        } else if text.starts_with("#!") {
-            Self::None
-        } else {
-            let mut covers =
-                text.split(['\n', ';', '&', '|']).map(|command| Self::of_words(command.split_whitespace()));
-            covers.find(|cover| *cover != Self::None).unwrap_or(Self::None)
+        if !is_shell_text(text) {
+            return Self::None;
         }
+        let commands = command_words(text);
+        if !is_strict && commands.len() > 1 {
+            return Self::LenientCommands;
+        }
+        let mut covers = commands.iter().map(|words| Self::of_words(words, is_strict));
+        covers.find(|cover| *cover != Self::None).unwrap_or(Self::None)
     }
 
-    fn of_words<'a>(mut words: impl Iterator<Item = &'a str>) -> Self {
-        let is_script = |program: &str| is_plain_shell(program) || program.rsplit('.').next() == Some("sh");
-        if words.next().is_some_and(is_script) { Self::OwnScript } else { Self::None }
+    fn of_words(words: &[&str], is_strict: bool) -> Self {
+        match words {
+            [shell, "-c", text, ..] if is_plain_shell(shell) => Self::of_text(text, is_strict),
+            [program, ..] if is_plain_shell(program) || program.rsplit('.').next() == Some("sh") => {
+                Self::OwnScript
+            }
+            _ => Self::None,
+        }
     }
 
     /// How to prevent that. `None` if the exit code can be trusted.
     pub(super) fn advice(self) -> Option<&'static str> {
         match self {
             Self::None => None,
-            Self::LenientCommands => Some("set `strict: true` or `checkpoint.done`"),
+            Self::LenientCommands => Some("remove `strict: false`, or set `checkpoint.done`"),
             Self::OwnScript => Some("begin the script with `set -e`, or set `checkpoint.done`"),
         }
     }
@@ -66,6 +71,7 @@ mod tests {
             ("python train.py\necho done", true, FailureCover::None),
             ("python train.py\necho done", false, FailureCover::LenientCommands),
             ("#!/usr/bin/env python3\ntrain()", false, FailureCover::None),
+            ("sh -c 'train; echo done'", true, FailureCover::None),
             ("bash train.sh", true, FailureCover::OwnScript),
             ("cd src && ./train.sh", true, FailureCover::OwnScript),
         ] {

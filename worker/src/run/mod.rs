@@ -38,6 +38,7 @@ mod staging;
 mod start;
 mod start_watch;
 mod step_containers;
+mod task_command;
 
 pub use error::WorkerError;
 

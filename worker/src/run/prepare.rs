@@ -14,10 +14,8 @@ use crate::container::Containers;
 use crate::container::images::Image;
 use crate::container::tools::Tools;
 use crate::machine::{cpus, gang_network};
-use crate::shim::client::launch::{
-    argv, begin_preparing, end_preparing, mark, mark_restored, mark_resumed, moved,
-};
-use crate::shim::client::{AttemptDirs, Dirs, GangEnv, HostEnv, Launch, Run, TaskEnv, environment};
+use crate::shim::client::launch::{begin_preparing, end_preparing, mark, mark_restored, mark_resumed, moved};
+use crate::shim::client::{AttemptDirs, Dirs, GangEnv, HostEnv, Launch, TaskEnv, environment};
 use crate::training::recorder::with_recorder;
 use crate::usage::{printed, tensorboard};
 use crate::{batch, contract, secrets};
@@ -40,7 +38,6 @@ use muster_model::jobs::cause_kind::Unstarted;
 use muster_model::jobs::container::Runtime;
 use muster_model::jobs::flaw::KeptFiles;
 use muster_model::jobs::placement::{Share, WHOLE};
-use muster_model::jobs::strict::{STRICT_SHELL, takes_strict_shell};
 use muster_model::workers::instruction::{DeviceOrder, GangOrder};
 use muster_srun::place;
 use std::net::{Ipv4Addr, TcpListener};
@@ -339,20 +336,7 @@ impl Preparer {
 
     fn launch(&self, order: &StartOrder, dirs: AttemptDirs, files: Files) -> Result<Launch, Outcome> {
         let what = &order.launch;
-        // A script with a `#!` line selects its own interpreter. Any other text is passed to the
-        // shell.
         let command = ChosenCommand::of(what, files.resume_save.is_some());
-        let run = match command.script {
-            Some(script) if script.starts_with("#!") => Run::Script(script),
-            Some(text) => Run::Shell(text),
-            None => Run::Exec(&command.words),
-        };
-        let mut argv = argv(run, &dirs).map_err(|e| refused("its script", e))?;
-        if what.process.is_strict && command.script.is_some_and(takes_strict_shell) {
-            // The strict shell replaces /bin/sh, or gets the path of the script.
-            argv.splice(..usize::from(matches!(run, Run::Shell(_))), STRICT_SHELL.map(str::to_owned));
-        }
-        let workdir = files.workdir.as_ref().unwrap_or(&dirs.scratch);
         let cwd = text_of(
             what.process.start.as_deref().map_or_else(|| workdir.clone(), |folder| workdir.join(folder)),
         );
@@ -409,6 +393,8 @@ impl Preparer {
             (self.savers.socket().to_owned(), self.host.muster_dir.clone())
         };
         let muster = tools.map(|dir| dir.join("muster"));
+        let argv = command.argv(what.process.is_strict, &dirs, muster.as_deref());
+        let argv = argv.map_err(|error| refused("its script", error))?;
         let argv = batch::contained::around(argv, what, order.rank, muster.as_deref())
             .map_err(|why| CauseKind::Launch.because(why))?;
         let argv = contract::around(argv, order, (&root, &dirs.out), muster.as_deref(), account.as_ref());

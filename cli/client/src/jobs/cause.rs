@@ -18,10 +18,6 @@ use muster_proto::convert::TargetName;
 
 /// Number of printed lines of the output.
 const LINES: usize = 10;
-/// Exit code of a shell whose command got SIGPIPE.
-const BROKEN_PIPE: u8 = 141;
-const PIPE_HINT: &str = "hint: 141 is SIGPIPE: a reader such as `head` ended early, which fails a strict pipeline; \
-    write `head < <(COMMAND)`";
 
 /// Exit code for the cause of an end: that of the command, 128 plus the number of a signal, 124 for
 /// a timeout, else 125.
@@ -109,11 +105,7 @@ async fn print_untold(
         output::talk(reason);
     }
     let kind = attempt.kind().0;
-    let is_pipe = page.job.strict && kind == CauseKind::Exit && ended.code == BROKEN_PIPE;
     if is_command && kind == CauseKind::Exit {
-        if is_pipe {
-            output::talk(PIPE_HINT);
-        }
         return;
     }
     let may_miss_file = !page.job.has_workdir && missing_file::paths(&task.run).next().is_some();
@@ -150,7 +142,6 @@ async fn print_untold(
     if page.job.has_workdir {
         lines.extend(shipped_program_hint(attempt));
     }
-    lines.extend(is_pipe.then(|| PIPE_HINT.to_owned()));
     if misses_file {
         lines.push(format!("hint: {}", missing_file::HINT));
     }

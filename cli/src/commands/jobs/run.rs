@@ -22,7 +22,6 @@ use muster_client::jobs::{packages, ship, stdin, submit, waiting};
 use muster_client::logs::follow;
 use muster_client::{Client, output, request_id, user};
 use muster_documents::CheckpointsDoc;
-use muster_model::jobs::strict::{STRICT_SHELL, is_plain_shell};
 use muster_proto::api::{GetRequest, LogsRequest, Mutation, SubmitReply};
 use muster_proto::convert::TargetName;
 use nix::sys::signal::Signal;
@@ -406,16 +405,8 @@ impl Args {
             container: self.settings.container,
             ..muster_job_file::RunOptions::default()
         };
-        let mut command = self.command;
+        let command = self.command;
         let here = if self.here { Some(HereFolder::current(&mut options, &command)?) } else { None };
-        // A typing mistake must not end a shell at a terminal.
-        let is_typed_in = self.pty && here.is_some() && command.len() == 1;
-        if options.strict == Some(true)
-            && !is_typed_in
-            && command.first().is_some_and(|program| is_plain_shell(program))
-        {
-            command.splice(..1, STRICT_SHELL.map(str::to_owned));
-        }
         let command = if self.stdin { stdin::command(command) } else { command };
         let command = if self.pty { pty::command(command) } else { command };
         let mut job = options.job(muster_job_file::RunFile::Exec(command)).map_err(of_options)?;

@@ -12,7 +12,6 @@ use muster_client::job_input::definition::Storable;
 use muster_client::job_input::{self, InputArgs};
 use muster_client::jobs::cause::{Printed, print_cause};
 use muster_client::jobs::flaws::print_warnings;
-use muster_client::jobs::job_page::fetch;
 use muster_client::jobs::ship::ship_job;
 use muster_client::jobs::{submit, waiting, watch};
 use muster_client::logs::follow;
@@ -20,9 +19,6 @@ use muster_client::output::plural::plural;
 use muster_client::output::status::StatusLine;
 use muster_client::output::{self, OutputArgs};
 use muster_client::{Client, request_id};
-use muster_job_file::hidden_failures;
-use muster_model::jobs::job_spec::JobSpec;
-use muster_proto::api::JobPageRequest;
 use muster_proto::api::{LogsRequest, SubmitDefinitionRequest};
 use serde_json::json;
 
@@ -71,15 +67,6 @@ enum Source {
     Definition(SubmitDefinitionRequest),
 }
 
-/// Warns of hidden failures. Only the submitted job shows whether its queue has made it strict.
-async fn warn_of_hidden(client: &mut Client, job: u64, spec: &JobSpec) {
-    let request = JobPageRequest { id: job.to_string(), limit: 1, brief: true, ..JobPageRequest::default() };
-    let is_strict = spec.is_strict() || fetch(client, &request).await.is_ok_and(|page| page.job.strict);
-    for warning in hidden_failures(spec, is_strict) {
-        output::talk(&format!("warning: {warning}"));
-    }
-}
-
 /// The next step if one of several files may have been accepted. The option is only valid for one file.
 fn alone(failure: Failure, file: &str, request_id: &str) -> Failure {
     failure.hint(format!(
@@ -125,9 +112,7 @@ impl Args {
                         .await?;
                     continue;
                 }
-                Source::File(mut job) => {
-                    let hidden = hidden_failures(&job.spec, job.spec.is_strict());
-                    job.warnings.retain(|warning| !hidden.contains(warning));
+                Source::File(job) => {
                     job.print_warnings();
                     let times = keeps_times(self.request_id.as_deref());
                     let (text, workdir) = ship_job(&mut client, &job, &id, times).await?;
@@ -137,11 +122,7 @@ impl Args {
                         commit: job.commit(),
                         ..submit::How::default()
                     };
-                    let submitted = submit::submit(&mut client, &text, workdir, &id, how, false).await;
-                    if let Some(reply) = submitted.as_ref().ok().filter(|_| !hidden.is_empty()) {
-                        warn_of_hidden(&mut client, reply.job, &job.spec).await;
-                    }
-                    submitted
+                    submit::submit(&mut client, &text, workdir, &id, how, false).await
                 }
                 Source::Definition(request) => {
                     put::submit(&mut client, SubmitDefinitionRequest { request_id: id.clone(), ..request })

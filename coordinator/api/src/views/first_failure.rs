@@ -3,6 +3,8 @@
 use muster_documents::{EndFacts, RankFailureDoc, RankProcessDoc};
 use muster_model::jobs::attempt::{Attempt, Cause, StopReason};
 use muster_model::jobs::flaw::Remnant;
+use muster_model::jobs::flaw::Remnant;
+use muster_model::jobs::strict::FailedLine;
 use muster_model::training::evidence::ProcessName;
 use muster_model::training::first_failure::{
     FailureKind, RankFailure, failed_process, first_failure_of, left_early,
@@ -35,7 +37,20 @@ pub(super) fn cause_text(ended: &History, facts: EndFacts<'_>, usual: String) ->
     let process =
         ended.failed_rank.filter(|_| has_crashed).and_then(|rank| failed_process(&ended.remnants, rank));
     let text = text(ended, facts, process).or_else(|| stopped_after_error(ended));
-    text.unwrap_or_else(|| ProcessName::after(process, &usual))
+    text.unwrap_or_else(|| {
+        let text = ProcessName::after(process, &usual);
+        match failed_line(ended) {
+            Some(line) => format!("{text}; {line}"),
+            None => text,
+        }
+    })
+}
+
+/// Where the text of the rank that gave the cause has failed.
+fn failed_line(ended: &History) -> Option<&FailedLine> {
+    let rank = ended.failed_rank.unwrap_or(0);
+    let lines = ended.remnants.iter().filter(|_| matches!(ended.cause, Cause::Exit(_)));
+    lines.filter_map(Remnant::failed_line).find(|line| line.rank == rank)
 }
 
 /// The sentence for an attempt that its group has stopped, and found to be the cause.

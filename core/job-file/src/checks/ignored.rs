@@ -1,6 +1,6 @@
 //! Settings that change nothing in any cluster. They refuse a job, because its user expects their effect.
 
-use super::hidden::once;
+use super::repeated::once;
 use super::{replaced_env, rule_use, unsupported};
 use crate::error::{SpecCode, SpecError, SpecErrors};
 use crate::fields::policy::{RetryOnFile, merge_retry};

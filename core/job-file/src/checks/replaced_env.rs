@@ -1,6 +1,6 @@
 //! Variables of `env` that a worker replaces because of the task's GPUs. `ignored` has the variables of a rank.
 
-use super::hidden::once;
+use super::repeated::once;
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
 use muster_model::jobs::warning::SpecWarning;
 

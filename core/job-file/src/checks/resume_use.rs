@@ -3,7 +3,6 @@
 
 use super::mistakes::{Certainty, Mistakes, distinct_tasks};
 use super::resume::{PATTERN_HINT, RESUME, is_switch_word};
-use super::shell_words::commands;
 use muster_model::jobs::job_spec::{JobSpec, Run};
 use muster_model::values::shell::quoted;
 
@@ -72,10 +71,7 @@ pub(super) fn find(spec: &JobSpec, found: &mut Mistakes<'_>) {
 fn words_of(command: &Run) -> Vec<Vec<&str>> {
     match command {
         Run::Exec(words) => vec![words.iter().collect()],
-        Run::Shell(text) => {
-            let all = commands(text).into_iter().flatten().filter(|it| !it.words.is_empty());
-            all.map(|it| it.words.into_iter().map(|word| word.trim_matches(['"', '\''])).collect()).collect()
-        }
+        Run::Shell(text) => muster_shell::command_words(text),
     }
 }
 

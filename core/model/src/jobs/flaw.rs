@@ -2,6 +2,7 @@
 //! The state decides whether a flaw is a warning or, in a strict task, a failure.
 
 use super::cause_kind::CauseKind;
+use super::strict::FailedLine;
 use crate::artifacts::artifact::Artifact;
 use crate::artifacts::blob::BlobId;
 use crate::artifacts::shipped_code::CHANGED_FILES;
@@ -319,6 +320,8 @@ pub enum Remnant {
     Merged(Box<Artifact>),
     /// Rank 0 has not written this output. Another rank may have.
     Unwritten(String),
+    /// Only from a rank that has failed. Since cluster version 7.
+    FailedLine(FailedLine),
 }
 
 /// What the worker knows about the disk when a rank fails. Sizes are in bytes.
@@ -352,6 +355,11 @@ impl fmt::Display for DiskShortage {
 }
 
 impl Remnant {
+    #[must_use]
+    pub fn failed_line(&self) -> Option<&FailedLine> {
+        if let Self::FailedLine(line) = self { Some(line) } else { None }
+    }
+
     #[must_use]
     pub fn disk_shortage(&self) -> Option<DiskShortage> {
         if let Self::Disk(shortage) = self { Some(*shortage) } else { None }

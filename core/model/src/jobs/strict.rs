@@ -1,22 +1,23 @@
-//! The shell of a strict job, and the texts to which it applies.
+//! Whether a job is strict, and what its checked shell reports.
 
 use crate::jobs::job_spec::JobSpec;
+use muster_format::Stored;
+use std::fmt;
 
-/// The words before `-c TEXT` or the path of a script.
-pub const STRICT_SHELL: [&str; 5] = ["bash", "-eo", "pipefail", "-O", "inherit_errexit"];
-
-/// Whether the strict shell can replace this program.
-#[must_use]
-pub fn is_plain_shell(program: &str) -> bool {
-    matches!(program, "sh" | "bash" | "/bin/sh" | "/bin/bash" | "/usr/bin/sh" | "/usr/bin/bash")
+/// The command at which the text of a strict task has failed.
+#[derive(Debug, Clone, PartialEq, Eq, Stored)]
+pub struct FailedLine {
+    pub rank: u32,
+    /// From 1.
+    pub number: u32,
+    /// Its beginning, as it is written.
+    pub command: String,
 }
 
-/// Whether the strict shell applies to a text: it has no `#!` line, or one for sh or bash without options.
-#[must_use]
-pub fn takes_strict_shell(text: &str) -> bool {
-    let Some(rest) = text.strip_prefix("#!") else { return true };
-    let line = rest.lines().next().unwrap_or_default().trim();
-    is_plain_shell(line.strip_prefix("/usr/bin/env ").unwrap_or(line))
+impl fmt::Display for FailedLine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "line {} failed: `{}`", self.number, self.command)
+    }
 }
 
 impl JobSpec {

@@ -14,6 +14,7 @@ use muster_model::jobs::checkpoint::{
 use muster_model::jobs::container::Container;
 use muster_model::jobs::flaw::DiskShortage;
 use muster_model::jobs::flaw::Remnant;
+use muster_model::jobs::strict::FailedLine;
 use muster_model::training::checkpoint_name::{CheckpointFiles, CheckpointInput, SavePick};
 use muster_model::training::copies::{
     Answer, Copies, Duty, Fallback, Holder, News, PartId, Peer, PeerPort, Question,
@@ -317,6 +318,8 @@ fn checkpoint_encoding_is_stable() {
     ];
     let remnants = shortages.map(Remnant::Disk).to_vec();
     golden.value("history_without_disk", &History { remnants, ..super::attempt::history() });
+    let remnants = vec![Remnant::FailedLine(FailedLine { rank: 1, number: 2, command: "train".into() })];
+    golden.value("history_with_failed_line", &History { remnants, ..super::attempt::history() });
     golden.value("progress_with_timesheet", &Progress { timesheet: Some(Box::new(sheet)), ..progress() });
     golden.variants("verdict", &verdicts());
     golden.value("copies_answer", &answer());

@@ -282,9 +282,3 @@ fn cached_result_keeps_the_flaw_background() {
         assert!(job["flaws"][0]["kind"] == "background" && said.contains("`wait $!`"), "{said}");
     }
 }
-
-#[test]
-fn broken_pipe_of_a_strict_task_has_a_hint() {
-    let (said, _) = run(&start(), true, "\n  a: {run: 'seq 1000000 | head -1'}");
-    assert!(said.contains("141 is SIGPIPE"), "{said}");
-}

@@ -2,7 +2,10 @@
 
 use super::disk_use::DiskSuspicion;
 use super::storing::Results;
-use super::{ActionRunner, checkpoint, contained, contract, guarding, isolated, leases, storing, unstarted};
+use super::{
+    ActionRunner, checkpoint, contained, contract, failed_line, guarding, isolated, leases, storing,
+    unstarted,
+};
 use crate::artifacts::remnants::in_background;
 use crate::machine::cpus;
 use crate::run::attempt::{Phase, outcome};
@@ -65,6 +68,9 @@ impl ActionRunner {
                 .or_else(|| super::mlflow_hints::remark(&error))
                 .or_else(|| crate::packages::failure::remark(&dirs, &error));
         }
+        if !is_untouched {
+            failed_line::note(local, &dirs, &ended, exit.stopped);
+        }
         // A remark creates a log.
         let is_untouched = is_untouched && local.remark.is_none();
         self.finish(&exit, ended, is_untouched)
@@ -97,6 +103,7 @@ impl ActionRunner {
         let left_running = (may_have_flaws && has_outputs && !exit.stopped)
             .then(|| in_background(&self.preparer.dirs.root(token)));
         let mut remnants: Vec<Remnant> = left_running.flatten().into_iter().collect();
+        remnants.extend(local.failed_line.take().map(Remnant::FailedLine));
         if local.more.has_peers {
             let (asked, root) = (local.grace.map(|grace| grace.since), self.preparer.dirs.root(token));
             remnants.extend(rank_failure::of_rank(

@@ -9,6 +9,7 @@ mod contained;
 mod contract;
 mod disk_use;
 mod ending;
+mod failed_line;
 mod forgetting;
 pub(super) mod guarding;
 mod isolated;

@@ -3,8 +3,7 @@
 use muster_documents::CodeDoc;
 use muster_expr::template::Renderer;
 use muster_model::ids::IndexRef;
-use muster_model::jobs::job_spec::{JobSpec, Run, TaskSpec};
-use muster_model::jobs::strict::STRICT_SHELL;
+use muster_model::jobs::job_spec::{JobSpec, TaskSpec};
 use muster_model::values::plain_text::{is_template, typed};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,17 +30,12 @@ pub(super) fn job_values(spec: &JobSpec) -> Values {
 /// come from the shell of its submitter, which can have passwords.
 pub(super) fn task_values(spec: &JobSpec, task: &TaskSpec, of_job: &Values) -> Values {
     let mut all = of_job.clone();
-    all.insert(COMMAND.to_owned(), shown_command(&task.run));
+    all.insert(COMMAND.to_owned(), Arc::from(&*task.run.shown()));
     if !spec.is_batch() {
         let variables = spec.env.iter().chain(&spec.common(task).env);
         all.extend(variables.map(|(name, value)| (format!("{VARIABLE}{name}"), Arc::from(&*typed(value)))));
     }
     all
-}
-
-fn shown_command(run: &Run) -> Arc<str> {
-    // `muster run` has written these words in place of the user's shell.
-    run.shown().replacen(&STRICT_SHELL.join(" "), "bash", 1).into()
 }
 
 /// The command and the variables among `written` as one index got them. Empty without a template, and if one
@@ -53,7 +47,7 @@ pub(super) fn rendered_values(spec: &JobSpec, at: IndexRef, written: &Values) ->
     let Ok(rendered) = Renderer::new().render(spec, at.job, at.task, at.index) else { return Values::new() };
     let variables = rendered.env.into_iter().map(|(name, value)| (format!("{VARIABLE}{name}"), value.into()));
     let mut all: Values = variables.filter(|(name, _)| written.contains_key(name)).collect();
-    all.insert(COMMAND.to_owned(), shown_command(&rendered.run));
+    all.insert(COMMAND.to_owned(), Arc::from(&*rendered.run.shown()));
     all
 }
 

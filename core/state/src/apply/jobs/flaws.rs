@@ -147,7 +147,7 @@ impl Apply<'_> {
         if let Some(attempt) = self.state.live.get_mut(&token) {
             let has_failed = super::gang::may_be_of_victim(&cause) || (is_timed && attempt.seats.len() == 1);
             attempt.remnants.retain(|remnant| {
-                matches!(remnant, Remnant::Kept(_) | Remnant::Disk(_))
+                matches!(remnant, Remnant::Kept(_) | Remnant::Disk(_) | Remnant::FailedLine(_))
                     || (has_failed && remnant.failure().is_some())
             });
             attempt.remnants.extend(flaws.into_iter().map(Remnant::Flaw));
@@ -332,6 +332,7 @@ fn of_ranks(remnants: &[Remnant]) -> Vec<Flaw> {
             | Remnant::Resume(_)
             | Remnant::Pace(_)
             | Remnant::Disk(_)
+            | Remnant::FailedLine(_)
             | Remnant::Merged(_)
             | Remnant::Unwritten(_)
             | Remnant::Kept(_)

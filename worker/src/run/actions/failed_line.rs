@@ -1,0 +1,23 @@
+//! Names the line at which the checked shell has ended an attempt, in its log and for its cause.
+
+use crate::run::attempt::Local;
+use crate::shim::client::AttemptDirs;
+use muster_host::checked_shell::{failure, forget_failures};
+use muster_model::jobs::attempt::{EXIT_SAVED, Outcome};
+use muster_model::jobs::strict::FailedLine;
+use muster_shell::Purpose;
+
+pub(super) fn note(local: &mut Local, dirs: &AttemptDirs, ended: &Outcome, was_stopped: bool) {
+    // A program that was stopped, or that asks to run again, has not crashed.
+    if let Outcome::Exit(code @ 1..) = *ended
+        && code != EXIT_SAVED
+        && !was_stopped
+        && let Some(found) = failure(&dirs.scratch, Purpose::Task, code)
+    {
+        let line = FailedLine { rank: local.kept.rank, number: found.line, command: found.command };
+        let advice = local.remark.take().map_or_else(String::new, |advice| format!("\n{advice}"));
+        local.remark = Some(format!("[muster] {line}{advice}"));
+        local.failed_line = local.more.reports_line.then_some(line);
+    }
+    forget_failures(&dirs.scratch);
+}
