@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import IO
 
+from ._downloads import mark
 from .errors import MusterError
 
 # Files that identify the data directories of `muster dev`, of a coordinator and of a worker.
@@ -58,6 +59,7 @@ def save(response: http.client.HTTPResponse, to: Path) -> Path:
     is_dir = response.headers.get_content_type() == "application/x-tar"
     if to.exists() and (not to.is_dir() or any(to.iterdir()) if is_dir else to.is_dir()):
         raise MusterError("EXISTS", f"{to} already exists", "remove it, or name another place")
+    new_folders = [folder for folder in to.parents if not folder.exists()]
     to.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=to.parent, prefix=".muster-") as temporary:
         part = Path(temporary, "part")
@@ -71,6 +73,7 @@ def save(response: http.client.HTTPResponse, to: Path) -> Path:
         if response.length:
             raise http.client.IncompleteRead(b"", response.length)
         part.replace(to)
+    mark(to, new_folders)
     return to
 
 

@@ -88,6 +88,13 @@ impl Selection {
         all
     }
 
+    /// What Muster has downloaded to a place that the user has named, and where a program may expect it.
+    #[must_use]
+    pub fn downloaded_paths(&self) -> Vec<IgnoredPath> {
+        let downloads = self.withheld.iter().filter(|entry| entry.reason == Reason::Download);
+        downloads.map(|entry| IgnoredPath::of(entry, entry.is_dir)).collect()
+    }
+
     /// The files with credentials, and the environments, that stay behind and that the user may expect in a task.
     #[must_use]
     pub fn private_paths(&self) -> Vec<IgnoredPath> {
@@ -125,7 +132,8 @@ pub fn content_pattern(folder: &Path) -> String {
 }
 
 /// The path as a pattern that matches nothing else.
-fn escaped(path: &Path) -> String {
+#[must_use]
+pub fn escaped(path: &Path) -> String {
     let text = path.to_string_lossy();
     text.chars().flat_map(|c| "\\*?[]{}".contains(c).then_some('\\').into_iter().chain([c])).collect()
 }

@@ -58,6 +58,11 @@ pub fn checked_warning(
             "git ignores these files, so tasks do not get them: {names}; to ship them, {advice}"
         ));
     }
+    if let Some((names, advice)) = listed(&selection.downloaded_paths(), place) {
+        parts.push(format!(
+            "downloads are not sent as code: {names}; name their artifacts as inputs, or {advice}"
+        ));
+    }
     if let Some((names, advice)) = listed(&selection.private_paths(), place) {
         parts.push(format!(
             "credentials and environments stay on this machine: {names}; pass values as variables and secrets, or \

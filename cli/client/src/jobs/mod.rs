@@ -2,6 +2,7 @@
 
 pub mod batch;
 pub mod cause;
+pub mod download;
 pub mod errors;
 pub mod failed;
 pub mod flaws;

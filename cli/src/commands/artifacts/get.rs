@@ -8,6 +8,7 @@ use muster_blobs::{BlobError, unpack_from};
 use muster_client::failure::{DONE, Done, Failure};
 use muster_client::global::Global;
 use muster_client::interrupt::Interrupts;
+use muster_client::jobs::download::{self, Destination};
 use muster_client::jobs::job_name;
 use muster_client::output::time::size_cell;
 use muster_client::output::{self, OutputArgs, progress};
@@ -79,7 +80,9 @@ impl Args {
             return Ok(DONE);
         }
         let to = destination(self.path.as_deref(), &doc, tree.single_name(), self.force)?;
+        let place = Destination::new(&to);
         blobs.unpack(tree, to.clone()).await?;
+        download::mark(place);
         if self.output.is_json() {
             let result = serde_json::json!({ "path": to.display().to_string(), "artifact": doc });
             output::document(&result.to_string())?;

@@ -5,6 +5,7 @@ use super::get::{check_free, open, warn_of_flaws};
 use super::{list, other_sources};
 use muster_client::Client;
 use muster_client::failure::{DONE, Done, Failure};
+use muster_client::jobs::download::{self, Destination};
 use muster_client::jobs::job_page;
 use muster_client::jobs::mutate::target;
 use muster_client::output::plural::plural;
@@ -113,7 +114,13 @@ impl JobOutputs {
             }
             are_there.push(is_there);
         }
-        // 3. Download the others.
+        // 3. Download the others. A new folder is marked as a whole, because an array can have many outputs.
+        let top = path.unwrap_or_else(|| self.default_folder());
+        if !listed.is_empty() && !top.exists() {
+            let whole = Destination::new(&top);
+            std::fs::create_dir_all(&top).map_err(|error| Failure::io("create", &top, &error))?;
+            download::mark(whole);
+        }
         let mut documents = Vec::new();
         for ((one, to), is_there) in listed.iter().zip(places).zip(are_there) {
             warn_of_flaws(one.doc);
@@ -154,10 +161,14 @@ impl JobOutputs {
         Ok(DONE)
     }
 
+    fn default_folder(&self) -> PathBuf {
+        format!("job-{}", self.job.id).into()
+    }
+
     /// The folder of an output. By default it is the same, whichever part of the job is downloaded. A given path
     /// stands for that part.
     fn folder(&self, doc: &ArtifactDoc, given: Option<&Path>) -> PathBuf {
-        let mut folder = given.map_or_else(|| PathBuf::from(format!("job-{}", self.job.id)), Path::to_owned);
+        let mut folder = given.map_or_else(|| self.default_folder(), Path::to_owned);
         let Some(origin) = &doc.origin else { return folder };
         let has_several_tasks = self.job.tasks.len() as u64 + self.job.tasks_omitted > 1;
         if has_several_tasks && (given.is_none() || self.name.task.is_none()) {
@@ -183,10 +194,13 @@ fn plain_name(name: &str) -> String {
 
 async fn fetch(client: &mut Client, doc: &ArtifactDoc, to: &Path) -> Result<(), Failure> {
     let (tree, mut blobs) = open(client, doc).await?;
+    let place = Destination::new(to);
     if let Some(folder) = to.parent() {
         std::fs::create_dir_all(folder).map_err(|error| Failure::io("create", folder, &error))?;
     }
-    blobs.unpack(tree, to.to_owned()).await
+    blobs.unpack(tree, to.to_owned()).await?;
+    download::mark(place);
+    Ok(())
 }
 
 /// A directory has the name of its output, and a file its own. A file whose name is not unique, as with one for

@@ -6,6 +6,7 @@ use super::rotation::{self, PARTIAL};
 use indicatif::ProgressBar;
 use muster_client::failure::{DONE, Done, Failure};
 use muster_client::global::Global;
+use muster_client::jobs::download::{self, Destination};
 use muster_client::output::plural::plural;
 use muster_client::output::progress::bar;
 use muster_client::output::time::{now_ms, size};
@@ -67,6 +68,7 @@ impl Args {
             (None, dir) => dir.clone().unwrap_or_default().join(rotation::name(&verified)),
         };
         partial.place(&file)?;
+        download::mark(Destination::new(&file));
         confirm(&mut client, &verified).await;
         // Old backups are only removed when there is a new one.
         let removed = match (&self.dir, self.keep) {

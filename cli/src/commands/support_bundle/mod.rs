@@ -8,6 +8,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use muster_client::failure::{DONE, Done, Failure};
 use muster_client::global::Global;
+use muster_client::jobs::download::{self, Destination};
 use muster_client::output::{self, OutputArgs, time};
 use muster_model::values::rfc3339::rfc3339;
 use redact::redact;
@@ -106,6 +107,7 @@ impl Args {
             return Err(Failure::io("write", &file, &error));
         }
 
+        download::mark(Destination::new(&file));
         let bytes = to.metadata().map_or(0, |metadata| metadata.len());
         if self.output.is_json() {
             let document = json!({ "file": file, "bytes": bytes, "missing": bundle.missing });

@@ -188,7 +188,7 @@ pub async fn check_new_setting(forward: &Forward) -> Result<(), ApiError> {
     let oldest = holding_back(forward).await.into_iter().next();
     let reason = oldest.map_or_else(|| "it is not finished".to_owned(), |one| one.to_string());
     Err(ApiError::UpgradeUnderWay(format!(
-        "no job can start in a folder of its workdir during this upgrade: {reason}"
+        "no job can have `workdir.start` or `guard: none` during this upgrade: {reason}"
     )))
 }
 

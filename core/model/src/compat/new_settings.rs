@@ -12,7 +12,7 @@ pub fn is_new_worker(program: &str) -> bool {
     program.is_empty() || understood_by(program) >= CURRENT
 }
 
-/// Whether the task has a setting that the last release lacks.
+/// Whether the task has a setting that a worker or a leader of the last release lacks.
 #[must_use]
 pub fn has_new_setting(task: &TaskCommon) -> bool {
     // No worker needs the first, but a member would drop it.

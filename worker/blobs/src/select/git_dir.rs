@@ -31,7 +31,7 @@ const PRIVATE: [&str; 5] = ["config", "config.worktree", "FETCH_HEAD", "logs", "
 
 /// The data of a repository. In a worktree and a submodule, `.git` is a file that names its place.
 #[derive(Debug)]
-pub(super) struct GitDir {
+pub(crate) struct GitDir {
     /// Has `HEAD` and the index.
     own: PathBuf,
     /// Has what all worktrees share.

@@ -6,11 +6,12 @@
 //! 2. The job's `ignore`, and then `.musterignore`, leave it out.
 //! 3. Credentials and environments stay behind, unless a pattern with `!` names them (`private`).
 //! 4. A pattern with `!` sends it.
-//! 5. Git decides (`git_rules`).
+//! 5. What Muster has downloaded stays behind, unless git tracks it (`downloads`).
+//! 6. Git decides (`git_rules`).
 //!
 //! As in git, nothing in a folder that is left out can be included again, so the walk does not enter it.
 
-mod git_dir;
+pub(crate) mod git_dir;
 mod git_rules;
 mod patterns;
 mod private;

@@ -49,6 +49,7 @@ pub(crate) struct Withheld {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reason {
     Git,
+    Download,
     /// It often has credentials, or is an environment.
     Private,
 }

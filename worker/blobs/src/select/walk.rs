@@ -5,6 +5,7 @@ use super::git_rules::{GitRules, GitView};
 use super::patterns::{JobPatterns, RuleFiles, Wish};
 use super::private::{OWN_DATA, Private, is_data_directory};
 use super::selection::{Reason, Scope, Selected, Selection, Withheld};
+use crate::downloads;
 use crate::links::{Lead, Root};
 use crate::{BlobError, LinkFault, Warning, Workdir};
 use muster_model::artifacts::tree::names::stored;
@@ -61,6 +62,7 @@ struct Walk<'a> {
 
 pub(super) fn select(workdir: &Workdir<'_>, scope: Scope<'_>) -> Result<Selection, BlobError> {
     let top = workdir.dir.canonicalize().map_err(BlobError::file("read", workdir.dir))?;
+    downloads::forget_replaced(&top);
     let selection = Selection {
         entries: Vec::new(),
         withheld: Vec::new(),
@@ -371,6 +373,13 @@ fn verdict(found: &Found, view: GitView, wish: Option<Wish>, rules: &Rules) -> V
         Some(Private::Usual) => Verdict::LeftOut,
         Some(Private::Notable) if is_dir && is_ignored => Verdict::LeftOut,
         Some(Private::Notable) => Verdict::Withheld(Reason::Private),
+        None if wish.is_none() && !view.is_tracked && downloads::is_download(&found.real) => {
+            if downloads::has_default_name(&found.real) {
+                Verdict::LeftOut
+            } else {
+                Verdict::Withheld(Reason::Download)
+            }
+        }
         None if is_ignored => Verdict::Withheld(Reason::Git),
         None => Verdict::Sent,
     }

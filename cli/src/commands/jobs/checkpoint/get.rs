@@ -5,6 +5,7 @@ use muster_checkpoints::download::Download;
 use muster_client::failure::{DONE, Done, Failure};
 use muster_client::global::Global;
 use muster_client::interrupt::Interrupts;
+use muster_client::jobs::download::{Destination, mark};
 use muster_client::output::{self, OutputArgs, progress, time};
 use muster_client::{Client, is_transient};
 use muster_documents::{CheckpointDoc, CheckpointsDoc, preferred_checkpoint};
@@ -72,12 +73,14 @@ impl Args {
             let failure = Failure::new("EXISTS", format!("{} exists", to.display()));
             return Err(failure.hint("give a path that does not exist yet"));
         }
+        let place = Destination::new(&to);
         let mut interrupts = Interrupts::listen();
         let done = tokio::select! {
             done = download_newest_revision(&mut client, doc.clone(), &to) => Ok(done),
             interrupt = interrupts.signal() => Err(interrupt),
         };
         let doc = &done.map_err(|interrupt| Failure::silent(interrupt.end_process()))??;
+        mark(place);
         if let Some(doubt) = &doc.doubt {
             output::talk(&format!("warning: checkpoint {} is doubtful, because {doubt}", doc.step));
         }

@@ -21,6 +21,7 @@ use muster_model::automation::definition::{
 };
 use muster_model::automation::run_facts::RunFacts;
 use muster_model::command::{Command, Request};
+use muster_model::compat::new_settings::has_new_setting;
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::time::Wall;
 use muster_node::compat::versions::check_new_setting;
@@ -107,7 +108,7 @@ impl Service {
         let queue = file.queue.as_deref().unwrap_or("default");
         self.forward.read(|state| check_queue(state, queue))?;
         self.check_created(queue)?;
-        if file.start_folder().is_some() {
+        if file.start_folder().is_some() || spec.iter().flat_map(|it| &it.commons).any(has_new_setting) {
             Box::pin(check_new_setting(&self.forward)).await?;
         }
         match workdir {
