@@ -71,6 +71,7 @@ pub fn load(source: &str, args: &InputArgs) -> Result<Storable, Failure> {
     let mut warnings = muster_job_file::check_definition(&job).map_err(|errors| errors.in_file(source))?;
     let (ignore, gitignore) = (job.ignore_globs(), job.gitignore());
     if let Some(dir) = &workdir {
+        crate::jobs::sent_code::check(&job, dir)?;
         let files = Workdir { dir, ignore: &ignore, gitignore, times: false };
         let message = checked_warning(&files, PatternPlace::JobFile, Some(Path::new(source)))?;
         warnings.extend(message.map(|message| SpecWarning { field: "workdir".to_owned(), message }));

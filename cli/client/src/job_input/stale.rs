@@ -17,15 +17,17 @@ pub fn warnings(spec: &JobSpec, workdir: &Workdir<'_>, place: PatternPlace) -> V
     let saves: BTreeSet<&str> = folders.iter().map(String::as_str).collect();
     let outputs = spec.tasks.iter().flat_map(|task| task.outputs().iter().map(|output| &*output.path));
     let results: BTreeSet<&str> = outputs.filter(|path| !saves.contains(path)).collect();
+    let start = spec.commons.first().and_then(|common| common.process.start.as_deref());
     let warning = |folder: &str| {
+        let in_workdir = Path::new(start.unwrap_or_default()).join(folder);
         // Shipping fails with the same error.
-        let file = workdir.first_shipped_in(Path::new(folder)).ok()??;
+        let file = workdir.first_shipped_in(&in_workdir).ok()??;
         let (what, effect) = if saves.contains(folder) {
             ("`checkpoint.dir`", "the program may resume from them instead of starting over")
         } else {
             ("the output", "if the program writes there, they are stored with its results")
         };
-        let next = place.advice(&[content_pattern(Path::new(folder))]);
+        let next = place.advice(&[content_pattern(&in_workdir)]);
         Some(visible(&format!(
             "{what} {folder} has local files that are shipped, such as {}: {effect}; to leave them out, {next}",
             file.display()

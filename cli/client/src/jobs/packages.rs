@@ -1,10 +1,10 @@
 //! Checks the files that `packages` names before a submission, and warns of those that a build does not read.
 
+use super::sent_code::project_text;
 use crate::failure::Failure;
 use crate::output;
 use muster_job_file::JobFile;
 use muster_model::jobs::packages::Kind;
-use muster_model::values::text_file;
 use muster_portable::indexes::{self, EXTRA_INDEX, MAIN_INDEX, address, is_pypi};
 use muster_portable::project::{Project, Refusal};
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,9 +13,11 @@ use std::path::Path;
 /// `dir`: the workdir of the job. Returns the printed warnings that the log of a task has too.
 ///
 /// # Errors
-/// A file, an extra or a group does not exist, or the build would ignore a private index.
+/// A file, an extra or a group does not exist, the build would ignore a private index, or the job
+/// would run other code than it sends.
 pub fn check(job: &JobFile, dir: Option<&Path>) -> Result<BTreeSet<String>, Failure> {
     let Some(dir) = dir else { return Ok(BTreeSet::new()) };
+    super::sent_code::check(job, dir)?;
     let refused = |why: Refusal| Failure::new("WORKDIR", format!("packages: {}", why.message)).hint(why.hint);
     let mut projects = BTreeMap::new();
     let mut named = String::new();
@@ -29,10 +31,7 @@ pub fn check(job: &JobFile, dir: Option<&Path>) -> Result<BTreeSet<String>, Fail
         if matches!(kind, Kind::Script) {
             check_script(&path)?;
         }
-        let read = |name: &str| {
-            let file = Some(path.with_file_name(name)).filter(|file| file.is_file())?;
-            std::fs::read(file).ok().map(|bytes| text_file::searchable(&bytes).into_owned())
-        };
+        let read = |name: &str| project_text(&path.with_file_name(name));
         if kind == Kind::Lock && !projects.contains_key(&packages.file) {
             let own = own_indexes().into_iter().map(|it| it.url);
             let known: String =
@@ -60,8 +59,14 @@ pub fn check(job: &JobFile, dir: Option<&Path>) -> Result<BTreeSet<String>, Fail
             let own = packages.file.rsplit('/').next().unwrap_or_default();
             named.extend([own, "pyproject.toml", "uv.toml"].into_iter().filter_map(read));
         }
-        let project =
-            projects.entry(&packages.file).or_insert_with(|| Project::of(&packages.file, kind, read));
+        let project = projects.entry(&packages.file).or_insert_with(|| {
+            let project = Project::of(&packages.file, kind, read)?;
+            let start = dir.join(job.start_folder().unwrap_or_default()).canonicalize();
+            Ok::<_, Refusal>(match (kind, start, path.with_file_name("").canonicalize()) {
+                (Kind::Lock, Ok(start), Ok(folder)) => project.locked_for(&start, &folder, &project_text),
+                _ => project,
+            })
+        });
         let project = project.as_ref().map_err(|why| refused(why.clone()))?;
         project.check(&packages.selection().unwrap_or_default()).map_err(refused)?;
     }
@@ -111,8 +116,8 @@ fn unnamed_channels(settings: &str, file: &str) -> Vec<String> {
 
 /// Refuses a script that lists no packages. The build reports a file that cannot be read.
 fn check_script(path: &Path) -> Result<(), Failure> {
-    let Ok(bytes) = std::fs::read(path) else { return Ok(()) };
-    if text_file::searchable(&bytes).lines().any(|line| line.trim_end() == "# /// script") {
+    let Some(text) = project_text(path) else { return Ok(()) };
+    if text.lines().any(|line| line.trim_end() == "# /// script") {
         return Ok(());
     }
     let hint = if path.ends_with("setup.py") {

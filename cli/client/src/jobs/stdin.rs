@@ -19,10 +19,10 @@ const BYTES_MAX: u64 = 5 << 30;
 const NAME: &str = ".muster-stdin";
 
 /// The command that runs `command` with the shipped file as its stdin. The words are arguments of the
-/// shell and not part of its script, so they stay as they are.
+/// shell and not part of its script, so they stay as they are. `start`: the folder of the workdir in which it runs.
 #[must_use]
-pub fn command(command: Vec<String>) -> Vec<String> {
-    let script = format!("exec \"$@\" <{NAME}");
+pub fn command(command: Vec<String>, start: &Path) -> Vec<String> {
+    let script = format!("exec \"$@\" <{}{NAME}", "../".repeat(start.iter().count()));
     ["/bin/sh".to_owned(), "-c".to_owned(), script, "sh".to_owned()].into_iter().chain(command).collect()
 }
 

@@ -76,6 +76,7 @@ impl Changes {
             let id = target.job.to_string();
             let page = JobPageRequest { id, limit: 1, brief: true, ..JobPageRequest::default() };
             let job = fetch(&mut client, &page).await?.job;
+            let dir = &with_start(dir, job.code.as_ref().and_then(|code| code.start.as_deref()))?;
             let ignore = ship::patterns_in_use(dir, &job.ignore);
             let gitignore = job.code.is_none_or(|code| code.gitignore);
             let files = ship::Workdir { dir, ignore: &ignore, gitignore, times: keeps_times(given) };
@@ -111,6 +112,20 @@ fn step_of(text: &str) -> Result<u64, Failure> {
     text.parse().map_err(|_| {
         Failure::usage(format!("--from-step: {text:?} is no step"))
             .hint("write a number, or a name from `muster checkpoint list`")
+    })
+}
+
+/// The folder to send for a job that starts in the folder `start` of its workdir. Users name that one too, as `.`.
+fn with_start(dir: &std::path::Path, start: Option<&str>) -> Result<PathBuf, Failure> {
+    let Some(start) = start else { return Ok(dir.to_owned()) };
+    let real = dir.canonicalize().map_err(|error| Failure::io("read", dir, &error))?;
+    let above = real.ancestors().find(|above| above.join(start) == real);
+    above.or(Some(dir).filter(|dir| dir.join(start).is_dir())).map(ToOwned::to_owned).ok_or_else(|| {
+        Failure::new(
+            "WORKDIR",
+            format!("the job starts in {start}, and {} has no such folder", dir.display()),
+        )
+        .hint("name the root of the project with --workdir")
     })
 }
 

@@ -3,6 +3,7 @@
 //! Only `--here`, `--workdir` and `--packages` ship a directory. Otherwise, the command starts in an empty scratch
 //! directory of its worker.
 
+use super::init::shipping::NONE;
 use super::option_names::{of_options, option_of};
 use super::overrides::with_value;
 use super::run_here::HereFolder;
@@ -46,9 +47,9 @@ const CALL_MAX: Duration = Duration::from_secs(120);
 #[command(group = clap::ArgGroup::new("shipped").multiple(true))]
 #[command(group = clap::ArgGroup::new("installed").multiple(true))]
 pub struct Args {
-    /// Run in a copy of this folder, with the files and packages that `muster init` chooses. The job is strict,
-    /// and new or changed files are its output. The command needs no `--` before it.
-    #[arg(long, groups = ["shipped", "installed"], conflicts_with = "workdir", help_heading = "Files and software")]
+    /// Run in a copy of this folder's project, with the files and packages that `muster init` chooses. New or changed
+    /// files are its output. The command needs no `--` before it.
+    #[arg(long, groups = ["shipped", "installed"], help_heading = "Files and software")]
     here: bool,
     /// Run with the code, inputs, packages, container, variables and resources of this task, such as 42 or
     /// 42.train[7], also after its end. Other options replace them. The command needs no `--` before it.
@@ -66,11 +67,12 @@ pub struct Args {
     needs: Needs,
     #[command(flatten)]
     settings: Settings,
-    /// Directory to ship with the command [default: none].
+    /// Directory to ship with the command; with --here, in place of the project [default: none].
     #[arg(long, value_name = "DIR", group = "shipped", help_heading = "Files and software")]
     workdir: Option<PathBuf>,
     /// Install what this file in --workdir lists: uv.lock, poetry.lock, pyproject.toml, requirements.txt, a
-    /// script with inline metadata or environment.yml. --workdir is then the current directory by default.
+    /// script with inline metadata or environment.yml. --workdir is then the current directory by default. With
+    /// `none`, the command has the packages of the worker.
     #[arg(long, value_name = "FILE", groups = ["shipped", "installed"], help_heading = "Files and software")]
     packages: Option<String>,
     /// Extra of the project in --packages to install, e.g. gpu.
@@ -87,7 +89,8 @@ pub struct Args {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(requires = "shipped", help_heading = "Files and software")]
     gitignore: Option<bool>,
-    /// File or folder that the command writes, and that is stored as its result. Can be repeated.
+    /// File or folder that the command writes, and that is stored as its result. Can be repeated. With `none`,
+    /// --here does not store the changed files.
     #[arg(long, value_name = "PATH", help_heading = "Files and software")]
     keep: Vec<String>,
     /// Pass stdin to the command. It is read to its end first, at most 5 GiB.
@@ -208,7 +211,12 @@ impl Args {
 
     async fn submit_and_follow(mut self, global: &Global) -> Done {
         // 1. Check everything before something is shipped.
-        let dir = self.workdir.as_deref().map(|dir| home::directory(Path::new(""), dir));
+        self.workdir = self.workdir.map(|dir| home::directory(Path::new(""), &dir));
+        if !self.here {
+            self.packages.take_if(|name| *name == NONE);
+            self.keep.retain(|path| path != NONE);
+        }
+        let dir = self.workdir.clone();
         let dir = dir.or_else(|| (self.here || self.packages.is_some()).then(|| PathBuf::from(".")));
         let gitignore = self.gitignore.unwrap_or(true);
         let like = self.like.take();
@@ -227,6 +235,7 @@ impl Args {
         let named = beside::file_in(&command, Path::new("."));
         let start = self.from_checkpoint.take();
         let (mut file, here) = self.job()?;
+        let dir = here.as_ref().map(|here| here.place.root.clone()).or(dir);
         super::checkpoint::name::resolve_in(global, start.as_deref(), &mut file).await?;
         file.borrows_inputs = like.is_some();
         let checked = muster_job_file::check(&file, None).map_err(of_options)?;
@@ -240,7 +249,7 @@ impl Args {
         let mut ignore = file.ignore_globs();
         if let Some(here) = &here {
             here.warnings(&ignore)?.iter().for_each(|warning| output::talk(&format!("warning: {warning}")));
-            ignore = ship::patterns_in_use(Path::new("."), &ignore);
+            ignore = ship::patterns_in_use(&here.place.root, &ignore);
         }
         if !has_files && let Some(named) = named {
             output::talk(&format!(
@@ -248,7 +257,9 @@ impl Args {
                  send your files, or --here to send your packages too"
             ));
         }
-        if let Some(script) = beside::script_in(&command, dir.as_deref().unwrap_or(Path::new("."))) {
+        if let Some(script) =
+            beside::script_in(&command, dir.as_deref().filter(|_| here.is_none()).unwrap_or(Path::new(".")))
+        {
             output::talk(&format!("warning: {}", beside::of_directives(&script)));
         }
         if !passes_stdin && !has_terminal && stdin::is_left_unread() {
@@ -406,8 +417,13 @@ impl Args {
             ..muster_job_file::RunOptions::default()
         };
         let command = self.command;
-        let here = if self.here { Some(HereFolder::current(&mut options, &command)?) } else { None };
-        let command = if self.stdin { stdin::command(command) } else { command };
+        let here = if self.here {
+            Some(HereFolder::current(&mut options, &mut command, self.workdir.as_deref())?)
+        } else {
+            None
+        };
+        let start = here.as_ref().map_or(Path::new(""), |here| &here.place.start);
+        let command = if self.stdin { stdin::command(command, start) } else { command };
         let command = if self.pty { pty::command(command) } else { command };
         let mut job = options.job(muster_job_file::RunFile::Exec(command)).map_err(of_options)?;
         if let Some(here) = &here {

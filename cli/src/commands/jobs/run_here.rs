@@ -1,10 +1,13 @@
 //! `muster run --here`: the settings that follow from the current folder and the command. The files and the
 //! packages are those that `muster init` chooses.
 
-use super::init::shipping::{Shipping, job_name};
+use super::init::place::{Place, is_too_wide};
+use super::init::shipping::{NONE, Shipping, Wishes, job_name};
 use muster_blobs::{ShippedSize, content_pattern};
 use muster_client::failure::Failure;
 use muster_client::job_input::ignored::{self, PatternPlace};
+use muster_client::jobs::own_paths::{self, Fate};
+use muster_client::jobs::sent_code::{in_environment, shared_folder};
 use muster_client::jobs::ship::{Workdir, patterns_in_use};
 use muster_client::output::time::size;
 use muster_client::output::visible::visible;
@@ -22,61 +25,121 @@ const SCRIPT_ENDS: [&str; 9] = ["py", "sh", "bash", "ipynb", "R", "jl", "js", "l
 /// The folder of a run with `--here`.
 #[derive(Debug)]
 pub struct HereFolder {
-    dir: PathBuf,
+    pub place: Place,
+    /// Whether the user has named the folder that is sent, which may then have any size.
+    is_named: bool,
+    /// Whether the changed files are an output.
+    keeps_changes: bool,
     /// The patterns that the job records.
     ignore: Vec<String>,
     gitignore: bool,
-    /// The folder of `--checkpoint-dir`, if it lies in this one.
+    /// The folder of `--checkpoint-dir`, relative to the root, if it lies in the copy.
     saves: Option<PathBuf>,
     notes: Vec<String>,
 }
 
 impl HereFolder {
-    /// Completes the options of a run of `command` in the current folder.
+    /// Completes the options of a run of `command` in the current folder, and makes its paths lead to the copy.
+    /// `workdir`: the folder to send in place of the project.
     ///
     /// # Errors
-    /// The folder cannot be read, or is not that of a project.
-    pub fn current(options: &mut RunOptions, command: &[String]) -> Result<Self, Failure> {
-        let dir = std::env::current_dir().map_err(|error| Failure::io("read", Path::new("."), &error))?;
-        let home = std::env::var_os("HOME").and_then(|home| Path::new(&home).canonicalize().ok());
-        if has_whole_home(&dir, home.as_deref()) {
-            let message = format!("--here would send all of {}, with its keys and settings", dir.display());
+    /// The folder cannot be read or is not that of a project, or the command names a part of it that is not sent.
+    pub fn current(
+        options: &mut RunOptions,
+        command: &mut [String],
+        workdir: Option<&Path>,
+    ) -> Result<Self, Failure> {
+        let real = |dir: &Path| dir.canonicalize().map_err(|error| Failure::io("read", dir, &error));
+        let dir = real(Path::new("."))?;
+        let place = match workdir {
+            Some(root) => Place::within(&real(root)?, &dir),
+            None => Place::of(&dir),
+        };
+        if workdir.is_none() && is_too_wide(&place.root) {
+            let message =
+                format!("--here would send all of {}, with its keys and settings", place.root.display());
             return Err(Failure::new("WORKDIR", message).hint("change to the folder of your project"));
         }
-        Ok(Self::of(dir, options, command))
+        let here = Self { is_named: workdir.is_some(), ..Self::of(place, options, command) };
+        here.lead_to_copy(command, options.checkpoint_dir.as_deref())?;
+        Ok(here)
     }
 
-    fn of(dir: PathBuf, options: &mut RunOptions, command: &[String]) -> Self {
-        let script = script_of(command);
-        let python = script.filter(|name| Path::new(name).extension().is_some_and(|end| end == "py"));
-        let own =
-            python.map(|name| name.trim_start_matches("./")).filter(|name| !name.starts_with(['/', '.']));
-        let Shipping { packages, mut ignore, mut notes, .. } =
-            Shipping::of(&dir, own, options.packages.as_deref());
-        if packages.is_none() && python.is_some() && options.container.is_none() {
+    fn of(place: Place, options: &mut RunOptions, command: &[String]) -> Self {
+        let script =
+            script_of(command).filter(|name| Path::new(name).extension().is_some_and(|end| end == "py"));
+        let own: Vec<String> =
+            options.ignore.drain(..).flat_map(|pattern| place.patterns_for(&pattern)).collect();
+        let gitignore = options.gitignore.unwrap_or(true);
+        let wishes = Wishes { script, packages: options.packages.as_deref(), ignore: &own, gitignore };
+        let Shipping { packages, mut ignore, mut notes, .. } = Shipping::of(&place, wishes);
+        if packages.is_none() && options.packages.is_none() && script.is_some() && options.container.is_none()
+        {
             let note = "found no list of packages, such as uv.lock or requirements.txt, so the task gets only those \
                         of the worker";
             notes.push(note.to_owned());
         }
         let saves = options.checkpoint_dir.as_deref().map(|saves| fixed_part(saves, options.templates));
         let saves = saves.filter(|saves| saves.is_relative() && saves.file_name().is_some());
+        let saves = saves.map(|saves| place.start.join(saves));
         // The folder itself is shipped, because a program may expect it. The user's patterns come last, and win.
         ignore.extend(saves.as_deref().map(content_pattern));
-        ignore.append(&mut options.ignore);
-        options.name.get_or_insert_with(|| name_of(command, &dir));
+        ignore.extend(own);
+        options.name.get_or_insert_with(|| name_of(command, &place.root.join(&place.start)));
         options.packages = packages;
         options.strict.get_or_insert(true);
-        Self { dir, ignore, gitignore: options.gitignore.unwrap_or(true), saves, notes }
+        let keeps_changes = options.keep.iter().all(|path| path != NONE);
+        options.keep.retain(|path| path != NONE);
+        Self { place, is_named: false, keeps_changes, ignore, gitignore, saves, notes }
+    }
+
+    /// Replaces each argument that is an absolute path into the project, as `$PWD/train.py` is, by a relative one.
+    /// A text for a shell stays as it is, and the check of the job refuses such a path in it.
+    fn lead_to_copy(&self, command: &mut [String], checkpoint_dir: Option<&str>) -> Result<(), Failure> {
+        let Place { root, start, .. } = &self.place;
+        let files = Workdir { dir: root, ignore: &self.ignore, gitignore: self.gitignore, times: false };
+        if let Some(program) = command.first().filter(|word| word.contains('/'))
+            && let Some(below) = own_paths::below(&root.join(start).join(program), root)
+            && Fate::of(&below, &files) == Fate::Environment
+        {
+            return Err(in_environment(program));
+        }
+        let shared = checkpoint_dir.and_then(|dir| shared_folder(dir, root));
+        let mut is_text = false;
+        for (at, word) in command.iter_mut().enumerate() {
+            let is_argument = !std::mem::replace(
+                &mut is_text,
+                word.starts_with('-') && !word.starts_with("--") && word.ends_with('c'),
+            );
+            let Some(own) = own_paths::in_word(word, root) else { continue };
+            let is_shared = shared.as_ref().is_some_and(|shared| own.below.starts_with(shared));
+            let path = own_paths::relative(&own.below, start);
+            match Fate::of(&own.below, &files) {
+                _ if is_shared => continue,
+                Fate::Absent if !is_argument => continue,
+                Fate::Sent | Fate::Absent => {}
+                Fate::Environment => return Err(in_environment(own.written)),
+                Fate::LeftOut => return Err(left_out(own.written, &own.below)),
+            }
+            // A program without a slash would be searched in PATH.
+            let dot = if at == 0 && !path.starts_with("..") { "./" } else { "" };
+            let end = if own.written.ends_with('/') { "/" } else { "" };
+            *word = format!("{}{dot}{}{end}", &word[..word.len() - own.written.len()], path.display());
+        }
+        Ok(())
     }
 
     /// Adds the files and the output to the job of the options.
     pub fn complete(&self, job: &mut JobFile) {
         job.workdir = Some(WorkdirFile {
             path: ".".to_owned(),
-            start: None,
+            start: self.place.start_text(),
             ignore: self.ignore.clone(),
             gitignore: self.gitignore,
         });
+        if !self.keeps_changes {
+            return;
+        }
         for (_, task) in &mut job.tasks.0 {
             let mut name = OUTPUT.to_owned();
             while task.outputs.contains_key(&name) {
@@ -92,13 +155,15 @@ impl HereFolder {
     /// # Errors
     /// The folder is too large.
     pub fn warnings(&self, ignore: &[String]) -> Result<Vec<String>, Failure> {
-        let files = Workdir { dir: &self.dir, ignore, gitignore: self.gitignore, times: false };
+        let files = Workdir { dir: &self.place.root, ignore, gitignore: self.gitignore, times: false };
         // Shipping fails with the same error.
-        if let Ok(Some(largest)) = files.largest_beyond(SHIPPED_MAX) {
+        if !self.is_named
+            && let Ok(Some(largest)) = files.largest_beyond(SHIPPED_MAX)
+        {
             return Err(too_large(&largest));
         }
         let mut all = self.notes.clone();
-        let mut listed = patterns_in_use(&self.dir, ignore);
+        let mut listed = patterns_in_use(&self.place.root, ignore);
         if let Some(saves) = &self.saves {
             let first = |files: Workdir<'_>| files.first_shipped_in(saves).ok().flatten();
             if let (Some(save), None) =
@@ -117,11 +182,14 @@ impl HereFolder {
     }
 }
 
-/// Whether `dir` is the home directory, or a folder such as `/` or `/home` above it. Some CI systems put the home
-/// directory into the project, which is further down.
-fn has_whole_home(dir: &Path, home: Option<&Path>) -> bool {
-    let is_at_top = dir.components().count() <= 2;
-    dir.parent().is_none() || home.is_some_and(|home| home == dir || (is_at_top && home.starts_with(dir)))
+fn left_out(written: &str, below: &Path) -> Failure {
+    let message =
+        visible(&format!("the command names {written}, which is a part of the project that is not sent"));
+    Failure::new("WORKDIR", message).hint(visible(&format!(
+        "send it with --ignore {}, write a relative path for a result, or pass a path that workers share in a \
+         variable with --env",
+        in_quotes(&format!("!/{}", muster_blobs::escaped(below)))
+    )))
 }
 
 /// The folder above the first template of a path, without `.`.
@@ -133,13 +201,13 @@ fn fixed_part(path: &str, has_templates: bool) -> PathBuf {
 fn too_large(largest: &Path) -> Failure {
     let name = visible(&largest.to_string_lossy());
     let message = format!(
-        "this folder has over {} or {} files to send; its largest part is {name}",
+        "the project has over {} or {} files to send; its largest part is {name}",
         size(SHIPPED_MAX.bytes),
         SHIPPED_MAX.files
     );
     Failure::new("WORKDIR", message).hint(format!(
         "leave it out with --ignore {}; upload data once with `muster artifact put`, and name it with --input; \
-         --workdir . in place of --here has no limit",
+         a folder that you name with --workdir has no limit",
         in_quotes(&format!("/{name}"))
     ))
 }
@@ -186,14 +254,70 @@ mod tests {
         }
     }
 
+    /// A project with these files. A name can have its text after `=`.
+    fn project(files: &str) -> tempfile::TempDir {
+        let top = tempfile::tempdir().unwrap();
+        for (name, text) in files.split(' ').map(|file| file.split_once('=').unwrap_or((file, ""))) {
+            let path = top.path().join(name);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, text).unwrap();
+        }
+        top
+    }
+
     #[test]
-    fn here_refuses_the_home_directory_and_what_is_far_above_it() {
-        let refused = |dir: &str, home: &str| has_whole_home(Path::new(dir), Some(Path::new(home)));
+    fn here_chooses_no_list_that_it_leaves_out() {
+        for (files, start, ignore, named, expected) in [
+            ("requirements.txt", "", None, Some("none"), None),
+            ("requirements.txt", "", Some("requirements.txt"), None, None),
+            ("uv.lock requirements.txt .musterignore=uv.lock", "", None, None, Some("requirements.txt")),
+            ("uv.lock pyproject.toml", "", Some("*.toml"), None, None),
+            ("uv.lock .gitignore=uv.lock", "", None, None, Some("uv.lock")),
+            ("uv.lock pyproject.toml=[project] a/requirements.txt", "a", None, None, Some("uv.lock")),
+            ("uv.lock pyproject.toml=[project] a/r.txt", "a", None, Some("r.txt"), Some("a/r.txt")),
+            ("pyproject.toml=[tool.ruff] a/requirements.txt", "a", None, None, Some("requirements.txt")),
+        ] {
+            let top = project(files);
+            let ignore = Vec::from_iter(ignore.map(str::to_owned));
+            let mut options =
+                RunOptions { ignore, packages: named.map(str::to_owned), ..RunOptions::default() };
+            HereFolder::of(Place::of(&top.path().join(start)), &mut options, &words("true"));
+            assert_eq!(options.packages.as_deref(), expected, "{files}");
+        }
+    }
+
+    #[test]
+    fn here_sends_its_own_folder_although_the_project_ignores_it() {
+        for rule in ["trials/", "trials/*", "trials/a/*"] {
+            let top =
+                project(&format!("pyproject.toml=[project] trials/a/fit.py trials/a/.env .gitignore={rule}"));
+            let here = HereFolder::of(
+                Place::of(&top.path().join("trials/a")),
+                &mut RunOptions::default(),
+                &words("true"),
+            );
+            let files = Workdir { dir: top.path(), ignore: &here.ignore, gitignore: true, times: false };
+            let ships = |name: &str| files.ships(Path::new(name)).unwrap();
+            assert_eq!(["trials/a/fit.py", "trials/a/.env"].map(ships), [true, false], "{rule}");
+        }
+    }
+
+    #[test]
+    fn here_leads_absolute_paths_to_the_copy_or_refuses_them() {
+        let top =
+            project("pyproject.toml=[project] a/fit.sh base.yaml .venv/pyvenv.cfg data/x .gitignore=data");
+        let root = top.path().canonicalize().unwrap();
+        let led = |line: &str| {
+            let mut command = words(&line.replace("TOP", root.to_str().unwrap()));
+            let here = HereFolder::of(Place::of(&root.join("a")), &mut RunOptions::default(), &command);
+            here.lead_to_copy(&mut command, None).ok().map(|()| command.join(" "))
+        };
+        let line = led("TOP/a/fit.sh --config=TOP/base.yaml TOP/a/new/ /etc/hosts");
+        assert_eq!(line.as_deref(), Some("./fit.sh --config=../base.yaml new/ /etc/hosts"));
         assert_eq!(
-            ["/", "/home", "/home/ann", "/home/ann/x"].map(|dir| refused(dir, "/home/ann")),
-            [true, true, true, false]
+            ["TOP/.venv/bin/python", "../.venv/bin/python", "cat TOP/data/x"].map(led),
+            [None, None, None]
         );
-        assert!(!refused("/builds/x", "/builds/x/.home") && !refused("/app", "/root"));
     }
 
     #[test]
@@ -209,7 +333,7 @@ mod tests {
         for rules in ["data/", "data/\nout/"] {
             std::fs::write(top.path().join(".gitignore"), rules).unwrap();
             let mut options = RunOptions { checkpoint_dir: Some("./out/".into()), ..RunOptions::default() };
-            let here = HereFolder::of(top.path().to_owned(), &mut options, &words("python train.py"));
+            let here = HereFolder::of(Place::of(top.path()), &mut options, &words("python train.py"));
             assert_eq!((options.packages.as_deref(), options.strict), (Some("uv.lock"), Some(true)));
             assert_eq!(here.ignore, ["/out/*"]);
             let said = here.warnings(&here.ignore).unwrap().join("\n");
@@ -224,7 +348,7 @@ mod tests {
     fn here_refuses_a_huge_folder_until_its_data_is_ignored() {
         let top = tempfile::tempdir().unwrap();
         std::fs::File::create(top.path().join("set.bin")).unwrap().set_len(SHIPPED_MAX.bytes + 1).unwrap();
-        let here = HereFolder::of(top.path().to_owned(), &mut RunOptions::default(), &words("true"));
+        let here = HereFolder::of(Place::of(top.path()), &mut RunOptions::default(), &words("true"));
         assert!(here.warnings(&[]).unwrap_err().hint.unwrap().contains("--ignore '/set.bin'"));
         assert_eq!(here.warnings(&["/set.bin".to_owned()]), Ok(Vec::new()));
     }

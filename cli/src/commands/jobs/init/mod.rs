@@ -1,16 +1,19 @@
 //! `muster init`: a first job file from the files of the current folder. It executes none of them.
 
+pub(super) mod place;
 mod project;
 pub(super) mod shipping;
 
 use muster_client::failure::{DONE, Done, Failure};
 use muster_client::job_input::ignored::{self, PatternPlace};
+use muster_client::jobs::own_paths::relative;
 use muster_client::jobs::ship::Workdir;
 use muster_client::output;
 use muster_model::jobs::packages::{Kind, sending_pattern};
 use muster_model::values::shell::quoted;
+use place::Place;
 use project::{Entry, Project};
-use shipping::{Shipping, job_name};
+use shipping::{Shipping, Wishes, job_name};
 use std::fmt::Write as _;
 use std::fs::File;
 use std::io::{ErrorKind, Write};
@@ -19,7 +22,8 @@ use std::path::Path;
 /// Writes a first job file for the project in this folder.
 ///
 /// It finds the command and the file with the packages, and names the files that the job does not get. It
-/// never overwrites a file.
+/// never overwrites a file. In a folder of a project or a member of a workspace, the job gets the whole project
+/// and starts in this folder.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:\n  muster init && muster submit job.yaml")]
 pub struct Args {
@@ -74,17 +78,20 @@ struct Draft {
 
 fn draft(dir: &Path) -> Draft {
     let project = Project::of(dir);
-    let lists = project.lists();
-    let entry = project.entry(lists.first().copied());
+    let place = Place::of(dir);
+    let wishes = Wishes { script: None, packages: None, ignore: &[], gitignore: true };
+    let lists = Shipping::of(&place, wishes).lists;
+    let entry = project.entry(lists.first().and_then(|list| list.rsplit('/').next()));
     let script = match &entry {
         Some(Entry::Python(script)) => Some(script.as_str()),
         _ => None,
     };
-    let Shipping { packages, ignore, notes: mut warnings } = Shipping::of(dir, script, None);
+    let Shipping { packages, ignore, notes: mut warnings, .. } =
+        Shipping::of(&place, Wishes { script, ..wishes });
     let packages = packages.as_deref();
     let patterns: Vec<String> =
         packages.and_then(sending_pattern).into_iter().chain(ignore.clone()).collect();
-    let workdir = Workdir { dir, ignore: &patterns, gitignore: true, times: false };
+    let workdir = Workdir { dir: &place.root, ignore: &patterns, gitignore: true, times: false };
     warnings.extend(ignored::warning(&workdir, PatternPlace::JobFile, Some(&dir.join("job.yaml"))));
     if entry.is_none() {
         warnings.push("found no script that starts the project; write your command in `run`".to_owned());
@@ -93,12 +100,10 @@ fn draft(dir: &Path) -> Draft {
         warnings.push(without_packages(&project));
     }
     let mut others: Vec<String> =
-        lists.iter().copied().filter(|name| Some(*name) != packages).map(str::to_owned).collect();
-    let more = project.requirements();
-    others.extend(
-        more.iter().map(String::as_str).filter(|name| lists.iter().all(|list| list != name)).map(yaml),
-    );
-    let choices = choices(&project, packages);
+        lists.iter().filter(|name| Some(name.as_str()) != packages).map(|name| yaml(name)).collect();
+    let more = project.requirements().into_iter().filter_map(|name| place.file_named(&name));
+    others.extend(more.filter(|name| !lists.contains(name)).map(|name| yaml(&name)));
+    let choices = choices(&Project::of(&place.root.join(&place.project)), packages);
     let others =
         if others.is_empty() { String::new() } else { format!("  # also here: {}", others.join(", ")) };
     let packages = packages.map_or_else(
@@ -108,13 +113,20 @@ fn draft(dir: &Path) -> Draft {
     let run = entry.map_or_else(|| "echo replace this command".to_owned(), |entry| command(&entry));
     let ignore = ignore.iter().map(|pattern| yaml(pattern)).collect::<Vec<_>>().join(", ");
     let name = yaml(&job_name(&dir.file_name().unwrap_or_default().to_string_lossy()));
+    let (folder, path) = match place.start_text() {
+        Some(start) => (
+            "The project",
+            format!("{}, start: {}", relative(Path::new(""), &place.start).display(), yaml(&start)),
+        ),
+        None => ("This folder", ".".to_owned()),
+    };
     let text = format!(
         "\
 # `muster validate FILE` checks this file, and `muster submit FILE` runs it.
 name: {name}
-# This folder is copied to the worker, without credentials and the files that git ignores.
+# {folder} is copied to the worker, without credentials and the files that git ignores.
 # A pattern with `!` ships such a file, as in \"!/data/input.txt\".
-workdir: {{path: ., ignore: [{ignore}]}}
+workdir: {{path: {path}, ignore: [{ignore}]}}
 tasks:
   main:
     run: {run}
@@ -279,6 +291,22 @@ mod tests {
             let text = draft(dir.path()).text;
             assert!(text.contains(part), "{file}: {text}");
         }
+    }
+
+    #[test]
+    fn init_in_a_member_sends_the_workspace_with_its_lock_file() {
+        let top = tempfile::tempdir().unwrap();
+        let member = top.path().join("libs/app");
+        std::fs::create_dir_all(&member).unwrap();
+        std::fs::write(top.path().join("pyproject.toml"), "tool.uv.workspace.members = ['libs/*']").unwrap();
+        std::fs::write(member.join("pyproject.toml"), "[project]").unwrap();
+        assert!(draft(&member).text.contains("packages: \"libs/app/pyproject.toml\""));
+        std::fs::write(top.path().join("uv.lock"), "").unwrap();
+        let text = draft(&member).text;
+        assert!(
+            text.contains("{path: ../.., start: \"libs/app\",") && text.contains("packages: uv.lock"),
+            "{text}"
+        );
     }
 
     #[test]

@@ -75,15 +75,24 @@ impl<'a> Project<'a> {
         keys.try_fold(first, |table, key| table.get(key))
     }
 
+    fn has_dependencies(&self) -> bool {
+        let dynamic = self.setting("project.dynamic").and_then(toml::Value::as_array);
+        let is_dynamic =
+            dynamic.is_some_and(|all| all.iter().any(|key| key.as_str() == Some("dependencies")));
+        self.setting("project.dependencies").is_some() || is_dynamic || self.setting("tool.poetry").is_some()
+    }
+
+    /// Whether it has a lock file, or lists its packages in `pyproject.toml`.
+    pub fn declares_packages(&self) -> bool {
+        self.has_dependencies() || LOCKS.iter().any(|name| self.has(name))
+    }
+
     /// The files that can be `packages`, the best one first.
     pub fn lists(&self) -> Vec<&'static str> {
         let is_of_poetry = self.setting("tool.poetry").is_some();
         // Many projects have a `pyproject.toml` only for the settings of tools, or list their packages elsewhere.
         let is_project = self.setting("project").is_some() || is_of_poetry;
-        let dynamic = self.setting("project.dynamic").and_then(toml::Value::as_array);
-        let is_dynamic =
-            dynamic.is_some_and(|all| all.iter().any(|key| key.as_str() == Some("dependencies")));
-        let has_packages = self.setting("project.dependencies").is_some() || is_dynamic || is_of_poetry;
+        let has_packages = self.has_dependencies();
         let is_built = self.setting("build-system").is_some();
         let includes = |name: &&str| self.text(name).contains("requirements.txt");
         let mut all: Vec<&str> = LOCKS.to_vec();

@@ -1,0 +1,276 @@
+//! Refuses a job that would run other code than its copy of the workdir: the files of this machine, which a worker
+//! with the same file system would find at their absolute paths, or a package from an index in place of a member of
+//! the workspace.
+
+use super::own_paths::{self, Fate, OwnPath, relative};
+use super::ship::{Workdir, unpackable};
+use crate::failure::Failure;
+use crate::output::visible::visible;
+use muster_blobs::control_file::{self, PROJECT_FILE_MAX};
+use muster_job_file::{JobFile, RunFile};
+use muster_model::jobs::packages::Kind;
+use muster_model::values::text_file;
+use muster_portable::project::at;
+use muster_portable::workspace::Member;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+/// The tables of `pyproject.toml` that can name the path of a package.
+const REQUIREMENTS: [&str; 6] = [
+    "project.dependencies",
+    "project.optional-dependencies",
+    "dependency-groups",
+    "tool.uv.sources",
+    "tool.poetry.dependencies",
+    "tool.poetry.group",
+];
+
+/// The text of a file that describes a project. `None` if there is none, or if it is no such file, which
+/// [`check`] reports.
+#[must_use]
+pub fn project_text(path: &Path) -> Option<String> {
+    control_file::read(path, PROJECT_FILE_MAX).ok()?.map(|bytes| text_file::searchable(&bytes).into_owned())
+}
+
+fn refused(message: &str, hint: &str) -> Failure {
+    Failure::new("WORKDIR", visible(message)).hint(visible(hint))
+}
+
+/// The refusal of a command with this `path` in an environment of the project.
+#[must_use]
+pub fn in_environment(path: &str) -> Failure {
+    let name = Path::new(path).file_name().unwrap_or_default().to_string_lossy();
+    let name = if name.starts_with("activate") { "no such line".into() } else { format!("`{name}`") };
+    refused(
+        &format!(
+            "{path} is in an environment of this machine, which does not use the job's copy of the project"
+        ),
+        &format!("write {name}; the environment that the worker builds from `packages` is first on PATH"),
+    )
+}
+
+/// `dir`: the workdir of the job.
+///
+/// # Errors
+/// The job lacks the folder in which it starts, its list of packages or its workspace, or names its own files by
+/// absolute paths.
+pub fn check(job: &JobFile, dir: &Path) -> Result<(), Failure> {
+    let top = dir.canonicalize().map_err(|error| Failure::io("read", dir, &error))?;
+    let ignore = job.ignore_globs();
+    let files = Workdir { dir: &top, ignore: &ignore, gitignore: job.gitignore(), times: false };
+    let start = PathBuf::from(job.start_folder().unwrap_or_default());
+    let is_sent = |path: &Path| files.ships(path).map_err(|error| unpackable(dir, &error));
+    if job.start_folder().is_some() && !(top.join(&start).is_dir() && is_sent(&start)?) {
+        let message = format!("the tasks start in {}, but no such folder is sent", start.display());
+        return Err(refused(
+            &message,
+            "`start` is relative to the workdir; check it, and the patterns of `ignore`",
+        ));
+    }
+    let lists: BTreeSet<&str> = job.packages().map(|(_, packages)| packages.file.as_str()).collect();
+    for list in lists {
+        let path = top.join(list);
+        control_file::read(&path, PROJECT_FILE_MAX).map_err(|error| unpackable(dir, &error))?;
+        if path.is_file() && Fate::of(Path::new(list), &files) == Fate::LeftOut {
+            let hint = "remove the pattern that leaves it out, or name another list";
+            return Err(refused(&format!("packages: {list} is not sent"), hint));
+        }
+        check_list(&path, &top.join(&start), &top)?;
+    }
+    for (_, task) in &job.tasks.0 {
+        let saves =
+            task.checkpoint.as_deref().or(job.defaults.as_ref().and_then(|it| it.checkpoint.as_ref()));
+        let shared = saves.and_then(|saves| shared_folder(saves.dir.as_deref()?, &top));
+        for run in task.run.iter().chain(saves.and_then(|saves| saves.resume.as_ref())) {
+            let mut paths = paths_in(run, &top);
+            paths.retain(|own| shared.as_ref().is_none_or(|shared| !own.below.starts_with(shared)));
+            paths.iter().try_for_each(|own| check_in_command(own, &start, &files))?;
+        }
+    }
+    Ok(())
+}
+
+/// The folder of the project that an absolute `checkpoint.dir` names. Its user has chosen a shared file system, and
+/// the command must name the same folder.
+#[must_use]
+pub fn shared_folder(checkpoint_dir: &str, top: &Path) -> Option<PathBuf> {
+    let fixed = Path::new(checkpoint_dir).iter().take_while(|name| !name.to_string_lossy().contains("{{"));
+    own_paths::below(&fixed.collect::<PathBuf>(), top).filter(|_| checkpoint_dir.starts_with('/'))
+}
+
+fn paths_in<'a>(run: &'a RunFile, top: &Path) -> Vec<OwnPath<'a>> {
+    match run {
+        RunFile::Shell(text) => own_paths::in_text(text, top),
+        RunFile::Exec(words) => {
+            let whole = words.iter().filter_map(|word| own_paths::in_word(word, top));
+            whole.chain(words.iter().flat_map(|word| own_paths::in_text(word, top))).collect()
+        }
+    }
+}
+
+fn check_in_command(own: &OwnPath<'_>, start: &Path, files: &Workdir<'_>) -> Result<(), Failure> {
+    match Fate::of(&own.below, files) {
+        Fate::Environment => Err(in_environment(own.written)),
+        Fate::Sent => Err(refused(
+            &format!("the command names {}, which is the original and not the job's copy", own.written),
+            &format!(
+                "write {}, or begin the path with $MUSTER_WORKDIR",
+                relative(&own.below, start).display()
+            ),
+        )),
+        // The job has no copy, so this is data or a result on a shared file system.
+        Fate::LeftOut | Fate::Absent => Ok(()),
+    }
+}
+
+/// Checks the file of packages at `path`, for a task that starts in `start`. All paths are absolute.
+fn check_list(path: &Path, start: &Path, top: &Path) -> Result<(), Failure> {
+    let folder = path.parent().unwrap_or(top);
+    let text = project_text(path).unwrap_or_default();
+    match Kind::of(&path.to_string_lossy()) {
+        Some(Kind::Requirements) => {
+            check_requirements(path, if path.starts_with(start) { start } else { top }, top)
+        }
+        Some(Kind::Conda) => check_requirements(path, folder, top),
+        Some(Kind::Script) => {
+            let block = text.lines().skip_while(|line| line.trim_end() != "# /// script").skip(1);
+            let block: Vec<&str> = block.map_while(|line| line.strip_prefix('#')).collect();
+            check_relative(&block.join("\n"), path, folder, top)
+        }
+        Some(Kind::Lock | Kind::Poetry) => {
+            check_project(folder, top)?;
+            check_relative(&text, path, folder, top)
+        }
+        Some(Kind::Project) => check_project(folder, top),
+        None => Ok(()),
+    }
+}
+
+/// Checks a list with those that it includes, and the project that it installs. The installer runs in `base`.
+fn check_requirements(list: &Path, base: &Path, top: &Path) -> Result<(), Failure> {
+    let mut open = vec![list.to_owned()];
+    let mut seen = BTreeSet::new();
+    while let Some(file) = open.pop() {
+        let Some(file) = file.canonicalize().ok().filter(|file| seen.insert(file.clone())) else { continue };
+        let text = project_text(&file).unwrap_or_default();
+        // `conda env export` writes the place of the environment, which no build reads.
+        for line in text.lines().filter(|line| !line.starts_with("prefix:")) {
+            check_relative(line, &file, base, top)?;
+            let words: Vec<&str> = line.trim().trim_start_matches("- ").split([' ', '=']).collect();
+            match words[..] {
+                ["-r" | "-c" | "--requirement" | "--constraint", name, ..] => {
+                    open.push(file.with_file_name(name))
+                }
+                ["-e" | "--editable", local, ..] | [local, ..] if local.starts_with('.') => {
+                    check_project(&base.join(local.split('[').next().unwrap_or_default()), top)?;
+                }
+                _ => {}
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Checks the `pyproject.toml` in a folder.
+fn check_project(folder: &Path, top: &Path) -> Result<(), Failure> {
+    let file = folder.join("pyproject.toml");
+    control_file::read(&file, PROJECT_FILE_MAX).map_err(|error| unpackable(top, &error))?;
+    let Ok(folder) = folder.canonicalize() else { return Ok(()) };
+    // The build explains a syntax error.
+    let table = toml::Value::Table(
+        project_text(&file).and_then(|text| toml::from_str(&text).ok()).unwrap_or_default(),
+    );
+    for listed in REQUIREMENTS.iter().filter_map(|keys| at(&table, keys)) {
+        check_relative(&listed.to_string(), &file, &folder, top)?;
+    }
+    let outside =
+        Member::at(&folder, &project_text).filter(|it| it.dir == folder && !it.root.starts_with(top));
+    let Some(member) = outside else { return Ok(()) };
+    let Some(name) = member.dependency_from_workspace() else { return Ok(()) };
+    let start = member.dir.strip_prefix(&member.root).unwrap_or(&member.dir);
+    Err(refused(
+        &format!(
+            "packages: the project gets {name} from its workspace {}, which is not sent, so the task could get a \
+             package of that name from an index",
+            member.root.display()
+        ),
+        &format!(
+            "use `muster run --here` without --workdir, or write `workdir: {{path: {}, start: {}}}` as `muster init` does",
+            relative(Path::new(""), start).display(),
+            start.display()
+        ),
+    ))
+}
+
+/// Refuses the first absolute path into the project in a `text` of `file`. Relative ones there begin at `base`.
+fn check_relative(text: &str, file: &Path, base: &Path, top: &Path) -> Result<(), Failure> {
+    let Some(own) = own_paths::in_text(text, top).into_iter().next() else { return Ok(()) };
+    let path = relative(&top.join(&own.below), base);
+    let dot = if path.starts_with(".") || path.starts_with("..") { "" } else { "./" };
+    Err(refused(
+        &format!(
+            "packages: {} names {}, so the task would run the files of this machine, and not its copy",
+            file.strip_prefix(top).unwrap_or(file).display(),
+            top.join(own.below).components().as_path().display()
+        ),
+        &format!("write the relative path there, as in `-e {dot}{}`", path.display()),
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_job_file::{Format, parse};
+
+    /// The refusal of a job in the folder `app` with these files. `TOP` stands for that folder.
+    fn refusal(job: &str, files: &[(&str, &str)]) -> Option<String> {
+        let outer = tempfile::tempdir().unwrap();
+        let top = outer.path().canonicalize().unwrap().join("app");
+        let filled = |text: &str| text.replace("TOP", top.to_str().unwrap());
+        let usual = [("train.py", ""), ("env/pyvenv.cfg", ""), ("data/a", ""), (".gitignore", "data")];
+        for (name, text) in usual.iter().chain(files) {
+            std::fs::create_dir_all(top.join(name).parent().unwrap()).unwrap();
+            std::fs::write(top.join(name), filled(text)).unwrap();
+        }
+        let job = parse(filled(&format!("workdir: .\n{job}")).as_bytes(), Format::Yaml, "x.yaml").unwrap();
+        check(&job, &top).err().map(|failure| format!("{}; {}", failure.message, failure.hint.unwrap()))
+    }
+
+    #[test]
+    fn sent_code_is_not_named_by_its_absolute_path_in_a_command() {
+        assert!(refusal("run: python TOP/train.py", &[]).unwrap().contains("write train.py,"));
+        assert!(refusal("run: [TOP/env/bin/python, train.py]", &[]).unwrap().contains("write `python`"));
+        assert_eq!(refusal("run: python train.py --data TOP/data --out TOP/new", &[]), None);
+        assert_eq!(refusal("run: fit TOP/out\ncheckpoint: {dir: TOP/out}", &[("out/a.pt", "")]), None);
+    }
+
+    #[test]
+    fn sent_code_is_not_named_by_its_absolute_path_in_a_requirement() {
+        for (list, text, is_refused) in [
+            ("r.txt", "-e file://TOP", true),
+            ("r.txt", "-r more.txt", true),
+            ("r.txt", "-r r.txt\n-e .\n# TOP\n/opt/wheels/a.whl", false),
+            ("e.yml", "dependencies:\n  - pip:\n    - -e TOP", true),
+            ("e.yml", "dependencies: [a]\nprefix: TOP/env", false),
+            ("pyproject.toml", "tool.uv.sources.lib = {path = 'TOP/lib'}", true),
+            ("pyproject.toml", "tool.mypy.cache_dir = 'TOP/cache'", false),
+            ("s.py", "# /// script\n# dependencies = ['lib @ file://TOP/lib']\n# ///", true),
+        ] {
+            let said = refusal(
+                &format!("run: x\npackages: {list}"),
+                &[(list, text), ("more.txt", "a @ file://TOP/a")],
+            );
+            assert_eq!(said.is_some(), is_refused, "{text}: {said:?}");
+        }
+    }
+
+    #[test]
+    fn sent_code_has_the_workspace_from_which_it_gets_a_package() {
+        let workspace =
+            ("../pyproject.toml", "tool.uv = {workspace.members = ['app'], sources.base.workspace = true}");
+        let of =
+            |project| refusal("run: x\npackages: pyproject.toml", &[workspace, ("pyproject.toml", project)]);
+        assert!(of("project.dependencies = ['base']").unwrap().contains("{path: .., start: app}"));
+        assert_eq!(of("project.dependencies = ['numpy']"), None);
+    }
+}
