@@ -138,7 +138,7 @@ pub(super) fn warn_of_flaws(doc: &ArtifactDoc) {
         output::talk(&format!("warning: {} is incomplete: it lacks {lacks}", doc.id));
     }
     if doc.rejected {
-        output::talk(&format!("warning: {} is rejected: its task broke a contract", doc.id));
+        output::talk(&format!("warning: {} is rejected: its task failed a check of the result", doc.id));
     }
 }
 
