@@ -32,14 +32,6 @@ pub(crate) fn warnings(file: &JobFile, spec: &JobSpec) -> Vec<SpecWarning> {
 #[cfg(test)]
 mod tests {
     use crate::checks::mistakes::tests::assert_verdict;
-    use crate::{Format, load};
-
-    fn fields(defaults: &str, task: &str) -> Vec<String> {
-        let text = format!("{defaults}tasks:\n  a: {{run: x}}\n  b: {{run: x, {task}}}\n");
-        let none: [&str; 0] = [];
-        let (_, checked) = load(text.as_bytes(), Format::Yaml, "x.yaml", &none).expect(&text);
-        checked.warnings.into_iter().map(|warning| warning.field).collect()
-    }
 
     #[test]
     fn rule_without_needs_is_refused() {

@@ -193,7 +193,9 @@ fn worker_encoding_is_stable() {
         FaultRecord { defects: defects(), response: Some(Response::Overruled), incidents: vec![incident] };
     golden.value("worker_with_faults", &Worker { faults, ..worker() });
     let stopping = Defect { stops_tasks: true, ..Defect::new(Source::Check, "mount", "away") };
-    golden.value("defect_that_stops_tasks", &stopping);
+    let faults =
+        FaultRecord { defects: Defects { all: vec![stopping], limit: 25 }, ..FaultRecord::default() };
+    golden.value("worker_that_stops_tasks", &Worker { faults, ..worker() });
     let count = GpuCount {
         maker: GpuMaker::Amd,
         listed: 5,
