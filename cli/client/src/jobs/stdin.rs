@@ -126,7 +126,7 @@ mod tests {
     fn stdin_of_a_command_keeps_its_words() {
         let words = ["grep", "a b", "$HOME"].map(str::to_owned).to_vec();
         assert_eq!(
-            command(words),
+            command(words, Path::new("")),
             ["/bin/sh", "-c", "exec \"$@\" <.muster-stdin", "sh", "grep", "a b", "$HOME"]
         );
     }

@@ -105,24 +105,23 @@ impl HereFolder {
             return Err(in_environment(program));
         }
         let shared = checkpoint_dir.and_then(|dir| shared_folder(dir, root));
-        let mut is_text = false;
+        let mut follows_c = false;
         for (at, word) in command.iter_mut().enumerate() {
-            let is_argument = !std::mem::replace(
-                &mut is_text,
-                word.starts_with('-') && !word.starts_with("--") && word.ends_with('c'),
-            );
+            // After `-c` comes a text, if the program is a shell.
+            let is_text = follows_c;
+            follows_c = word.starts_with('-') && !word.starts_with("--") && word.ends_with('c');
             let Some(own) = own_paths::in_word(word, root) else { continue };
             let is_shared = shared.as_ref().is_some_and(|shared| own.below.starts_with(shared));
             let path = own_paths::relative(&own.below, start);
             match Fate::of(&own.below, &files) {
                 _ if is_shared => continue,
-                Fate::Absent if !is_argument => continue,
+                Fate::Absent if is_text => continue,
                 Fate::Sent | Fate::Absent => {}
                 Fate::Environment => return Err(in_environment(own.written)),
                 Fate::LeftOut => return Err(left_out(own.written, &own.below)),
             }
             // A program without a slash would be searched in PATH.
-            let dot = if at == 0 && !path.starts_with("..") { "./" } else { "" };
+            let dot = if (at == 0 || is_text) && !path.starts_with("..") { "./" } else { "" };
             let end = if own.written.ends_with('/') { "/" } else { "" };
             *word = format!("{}{dot}{}{end}", &word[..word.len() - own.written.len()], path.display());
         }
