@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime
 import json
 import os
+import subprocess
 import tarfile
 import tempfile
 import unittest
@@ -12,6 +13,7 @@ from pathlib import Path
 from unittest import mock
 
 import muster
+from muster._downloads import mark
 from muster._files import pack
 from muster._runner import _decoded, _imported, _store
 
@@ -46,6 +48,20 @@ def scaled(first: int = 1, /, rate: float = 0.5, *, to: Path = Path("x")) -> flo
 
 def double(number: int) -> int:
     return 2 * number
+
+
+class DownloadTest(unittest.TestCase):
+    def test_download_is_marked_and_no_change_for_git(self) -> None:
+        with tempfile.TemporaryDirectory() as top:
+            subprocess.run(["git", "init", "--quiet", top], check=True)
+            to = Path(top, "runs", "best [1].pt")
+            to.parent.mkdir()
+            to.write_text("weights")
+            mark(to, [to.parent])
+            status = subprocess.run(["git", "-C", top, "status", "--porcelain"], capture_output=True, check=True)
+            self.assertEqual(status.stdout, b"")
+            marks = [os.getxattr(path, "user.muster.download") for path in (to, to.parent)]
+            self.assertEqual(marks, [b"content", b"folder"])
 
 
 class Files(unittest.TestCase):

@@ -169,6 +169,23 @@ fn stored_version_constraints_hold_for_every_worker() {
 }
 
 #[test]
+fn new_setting_keeps_a_task_from_workers_of_the_last_release() {
+    use muster_model::compat::{new_settings::NEW_WORKER, version::LAST_RELEASE};
+    let takes = |version: &str| {
+        let spec =
+            muster_model::workers::worker::WorkerSpec { version: version.to_owned(), ..Default::default() };
+        let value = muster_expr::expr_facts::WorkerValue::new(&crate::workers::facts::facts_of(&spec));
+        crate::workers::facts::satisfies(
+            &mut muster_expr::expr::Expressions::default(),
+            NEW_WORKER,
+            &spec,
+            &value,
+        )
+    };
+    assert_eq!([LAST_RELEASE, env!("CARGO_PKG_VERSION"), ""].map(takes), [false, true, true]);
+}
+
+#[test]
 fn plan_waits_for_linked_devices() {
     let mut test = TestState::new();
     let mut spec = worker_spec("w1", 8, 4);

@@ -250,14 +250,14 @@ fn hash_and_published_name_belong_to_their_namespace() {
     ann.does("job put a.json", "");
     let workdir = ann.get("/v1/definitions/a").json()["versions"][0]["workdir"].as_str().unwrap().to_owned();
     let output = ann.get("/v1/artifacts/info?name=1.t.f").json()["hash"].as_str().unwrap().to_owned();
-    for hash in [&workdir, &output] {
-        assert_eq!(bob.post(&format!("/v1/jobs?workdir={hash}"), &file).status, 201);
+    for (user, hash) in [(&ann, &workdir), (&bob, &output)] {
+        assert_eq!(user.post(&format!("/v1/jobs?workdir={hash}"), &file).status, 201);
     }
 
     // Neither a guess of the content, nor an own list with the foreign chunk.
     let chunk = BlobId::of(b"private");
     let asked = BlobIds { ids: vec![chunk.0.to_vec().into()] };
-    assert_eq!([&bob, &eva].map(|user| user.grpc("MissingBlobs", &asked).ids.len()), [0, 1]);
+    assert_eq!([&ann, &bob, &eva].map(|user| user.grpc("MissingBlobs", &asked).ids.len()), [0, 1, 1]);
     let entries =
         vec![Entry { path: "g".into(), mode: 0o644, kind: EntryKind::File { size: 7, chunks: vec![chunk] } }];
     let (list, _) = Tree { single: false, entries }.to_blobs().unwrap();
@@ -276,6 +276,41 @@ fn hash_and_published_name_belong_to_their_namespace() {
     };
     assert_eq!([publish(&ann, 1, "m/prod"), publish(&bob, 1, "m/prod")], [200; 2]);
     assert_eq!(["m/prod", "m", "m/other"].map(|to| publish(&eva, 4, to)), [409, 409, 200]);
+}
+
+#[test]
+fn workdir_is_only_for_those_who_may_enter_its_job() {
+    let cluster = cluster_with("", &[]);
+    let [ann, bob, cat] = team(&cluster);
+    let admin = User::new(&cluster, "dan", "admin", "default");
+    std::fs::create_dir(cluster.dir.path().join("code")).unwrap();
+    let file = json!({"name": "a", "workdir": "code", "run": "true"});
+    cluster.file("a.json", &file.to_string());
+    for name in ["code/first", "code/second"] {
+        cluster.file(name, name);
+        ann.does("submit a.json --wait", "");
+    }
+    ann.does("job put a.json", "");
+    let hash = ann.get("/v1/definitions/a").json()["versions"][0]["workdir"].as_str().unwrap().to_owned();
+    let other = json!({"name": "b", "workdir": "code", "run": "true"});
+    let status = |user: &User, route: &str| user.post(&format!("/v1/{route}"), &other).status;
+    let by_hash = format!("jobs?workdir={hash}");
+    for user in [&bob, &cat] {
+        assert_eq!(status(user, "jobs?workdir_of=1"), 403);
+        assert_eq!(status(user, &by_hash), 422);
+        assert!(status(user, &format!("definitions?workdir={hash}")) >= 400);
+        assert!(!user.does("compare 1 2", "code.hash").contains("second"));
+    }
+    bob.cannot("rerun 1 --from main", "only its owner and admins may use its workdir");
+    for user in [&ann, &admin] {
+        assert_eq!([status(user, "jobs?workdir_of=1"), status(user, &by_hash)], [201; 2]);
+        user.does("compare 1 2", "in second");
+    }
+    // A user who has the same files learns nothing from them.
+    bob.does("rerun 1 --from main --workdir code", "");
+    cluster.file("b.json", &other.to_string());
+    cat.does("job put b.json", "");
+    assert_eq!(status(&cat, &by_hash), 201);
 }
 
 #[test]

@@ -133,3 +133,51 @@ fn rerun_names_the_edited_job_file_that_it_does_not_use() {
         assert!(edited.code == Some(0) && edited.stderr.contains("`muster submit job.yaml`"), "{edited:?}");
     }
 }
+
+fn commit_all(dir: &Path) -> String {
+    let git = |line: &str| {
+        let ran = Command::new("git").current_dir(dir).args(line.split(' ')).output().unwrap();
+        assert!(ran.status.success(), "{ran:?}");
+        String::from_utf8(ran.stdout).unwrap()
+    };
+    git("init --quiet");
+    git("add .");
+    git("-c user.name=a -c user.email=a@example.org commit --quiet --no-gpg-sign -m first");
+    git("rev-parse HEAD")
+}
+
+#[test]
+fn here_in_a_subfolder_sends_the_project_but_not_its_downloads() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let script = "cat ../../base.txt; echo $MUSTER_GIT_COMMIT; ls; mkdir -p out
+                  echo 1 > out/step-1.pt; echo 2 > model.txt; echo 3 > kept.txt; echo 4 > ../../run.log";
+    let files = [("pyproject.toml", "[project]"), ("base.txt", "base\n"), ("trials/a/fit.sh", script)];
+    let root = project(&cluster, &files);
+    let expected = format!("base\n{}fit.sh\n", commit_all(&root));
+    let dir = root.join("trials/a");
+    let line = format!("run --here --packages none --keep kept.txt sh {}/fit.sh", dir.display());
+    assert_eq!(run(&cluster, &dir, &line).ok(), expected);
+    let _ = run(&cluster, &dir, "artifact get 1").ok();
+    assert_eq!(names(&dir.join("job-1")), ["files", "kept.txt"]);
+    assert_eq!(names(&dir.join("job-1/files")), ["MUSTER_WORKDIR", "model.txt", "out"]);
+    assert_eq!(names(&dir.join("job-1/files/MUSTER_WORKDIR")), ["run.log"]);
+    let _ = run(&cluster, &dir, "artifact get 1.main.files results/first").ok();
+
+    assert_eq!(run(&cluster, &dir, "run --here --packages none --keep none sh fit.sh").ok(), expected);
+    let code = |job: &str| cluster.cli.json(&["show", job]).unwrap()["code"].clone();
+    assert_eq!(code("2"), code("1"));
+    assert_eq!([&code("2")["modified"], &code("2")["start"]], [&json!(false), &json!("trials/a")]);
+    assert_eq!(cluster.cli.json(&["artifact", "list", "2"]).unwrap()["artifacts"], json!([]));
+    assert_eq!(run(&cluster, &root, "run --like 1 sh fit.sh").ok(), expected);
+    let _ = run(&cluster, &dir, "rerun 1 --from main --workdir . --wait").ok();
+    assert_eq!(code("4"), code("1"));
+
+    let job = "name: fit\nworkdir: {path: project, start: trials/a}\nrun: sh fit.sh\ncheckpoint: {dir: out}";
+    cluster.file("fit.yaml", job);
+    let _ = run(&cluster, cluster.dir.path(), "job put fit.yaml").ok();
+    assert!(run(&cluster, &dir, "submit @fit --follow").ok().contains(expected.trim_end_matches("fit.sh\n")));
+    let _ = run(&cluster, &dir, "checkpoint get 5 saved").ok();
+    assert_eq!(names(&dir.join("saved")), ["step-1.pt"]);
+    let status = Command::new("git").current_dir(&root).args(["status", "--porcelain"]).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&status.stdout), "");
+}

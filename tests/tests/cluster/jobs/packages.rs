@@ -135,3 +135,52 @@ fn packages_that_a_task_changed_are_rebuilt_while_the_other_rank_waits() {
     std::fs::remove_file(dir.join("../pause")).unwrap();
     let _ = cluster.cli.run(&["wait", "2"]).ok();
 }
+
+#[test]
+fn packages_of_a_member_are_those_of_its_workspace() {
+    let mut cluster = Cluster::start(1, 0, &[]);
+    if !add_worker(&mut cluster, "w1", "none") {
+        return;
+    }
+    cluster.wait_workers(1);
+    let root = cluster.dir.path().join("p");
+    let built = "[build-system]\nrequires = ['uv_build']\nbuild-backend = 'uv_build'";
+    for (name, text) in [
+        (
+            "pyproject.toml",
+            "[project]\nname = 'top'\nversion = '1'\n[tool.uv]\nno-index = true\nfind-links = ['wheels']\n\
+             workspace.members = ['libs/*']\nsources.base.workspace = true",
+        ),
+        (
+            "libs/app/pyproject.toml",
+            "[project]\nname = 'app'\nversion = '1'\ndependencies = ['base', 'tiny']",
+        ),
+        ("libs/app/fit.py", "import base, tiny"),
+        ("libs/base/pyproject.toml", &format!("[project]\nname = 'base'\nversion = '1'\n{built}")),
+        (
+            "libs/base/src/base/__init__.py",
+            "import os; print(__file__.startswith(os.environ['MUSTER_WORKDIR']))",
+        ),
+    ] {
+        std::fs::create_dir_all(root.join(name).parent().unwrap()).unwrap();
+        std::fs::write(root.join(name), text).unwrap();
+    }
+    publish(&root.join("wheels"), "1");
+    let uv = Path::new(&std::env::var("MUSTER_TEST_UV").unwrap()).join("uv");
+    assert!(
+        Command::new(uv)
+            .args(["lock", "--quiet", "--no-cache"])
+            .current_dir(&root)
+            .status()
+            .unwrap()
+            .success()
+    );
+    publish(&root.join("wheels"), "2");
+    let run =
+        |line: &str| cluster.cli.run_in(&root.join("libs/app"), &[], &line.split(' ').collect::<Vec<_>>());
+    for line in ["run --here python fit.py", "run --here uv run python fit.py"] {
+        assert_eq!(run(line).ok(), "True\n1\n", "{line}");
+    }
+    let alone = run("run --here --workdir . python fit.py");
+    assert!(alone.code == Some(125) && alone.stderr.contains("gets base from its workspace"), "{alone:?}");
+}
