@@ -337,6 +337,7 @@ impl Preparer {
     fn launch(&self, order: &StartOrder, dirs: AttemptDirs, files: Files) -> Result<Launch, Outcome> {
         let what = &order.launch;
         let command = ChosenCommand::of(what, files.resume_save.is_some());
+        let workdir = files.workdir.as_ref().unwrap_or(&dirs.scratch);
         let cwd = text_of(
             what.process.start.as_deref().map_or_else(|| workdir.clone(), |folder| workdir.join(folder)),
         );

@@ -3,7 +3,6 @@
 use muster_documents::{EndFacts, RankFailureDoc, RankProcessDoc};
 use muster_model::jobs::attempt::{Attempt, Cause, StopReason};
 use muster_model::jobs::flaw::Remnant;
-use muster_model::jobs::flaw::Remnant;
 use muster_model::jobs::strict::FailedLine;
 use muster_model::training::evidence::ProcessName;
 use muster_model::training::first_failure::{
