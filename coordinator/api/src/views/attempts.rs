@@ -280,7 +280,7 @@ pub(super) fn ended_doc(
         index: user_index(spec, ended.at.task, ended.at.index),
         state: ended.cause.end_state().into(),
         cause: Some(ended.cause.to_string()),
-        cause_text: Some(super::first_failure::cause_text(ended, facts, cause_text)),
+        cause_text: Some(super::first_failure::cause_text(ended, spec, facts, cause_text)),
         cause_names_worker,
         rank_failures: super::first_failure::docs(ended),
         cause_kind: Some(ended.cause.kind()),

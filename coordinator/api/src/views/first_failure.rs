@@ -3,6 +3,7 @@
 use muster_documents::{EndFacts, RankFailureDoc, RankProcessDoc};
 use muster_model::jobs::attempt::{Attempt, Cause, StopReason};
 use muster_model::jobs::flaw::Remnant;
+use muster_model::jobs::job_spec::JobSpec;
 use muster_model::jobs::strict::FailedLine;
 use muster_model::training::evidence::ProcessName;
 use muster_model::training::first_failure::{
@@ -31,14 +32,18 @@ pub(super) fn process_doc(ended: &History) -> Option<RankProcessDoc> {
 }
 
 /// The cause as a sentence, with the process that failed. `usual`: the sentence if the culprit gave the cause.
-pub(super) fn cause_text(ended: &History, facts: EndFacts<'_>, usual: String) -> String {
+pub(super) fn cause_text(ended: &History, spec: &JobSpec, facts: EndFacts<'_>, usual: String) -> String {
     let has_crashed = matches!(ended.cause, Cause::Exit(_) | Cause::Signal(_));
     let process =
         ended.failed_rank.filter(|_| has_crashed).and_then(|rank| failed_process(&ended.remnants, rank));
     let text = text(ended, facts, process).or_else(|| stopped_after_error(ended));
     text.unwrap_or_else(|| {
         let text = ProcessName::after(process, &usual);
+        // Each index has its own command then, but indices that fail at the same line share their cause.
+        let varies =
+            spec.task(ended.at.task).is_some_and(|task| task.array.is_some() && task.run.contains("{{"));
         match failed_line(ended) {
+            Some(line) if varies => format!("{text}; line {} failed", line.number),
             Some(line) => format!("{text}; {line}"),
             None => text,
         }
