@@ -253,11 +253,15 @@ fn golden_grades() {
     let input = Some(Box::new(CheckpointInput { at: elsewhere, step: 26, files, pick: None }));
     golden.value("checkpoint_input", &PinnedInput { checkpoint: input, ..PinnedInput::default() });
     let pick = Some(SavePick { attempt: 27, revision: Some(28) });
-    golden.value("picked_input", &CheckpointInput { at: elsewhere, step: 26, files: None, pick });
-    golden.value("picked_start", &Continued { job: JobId(24), step: 26, task: None, position: None, pick });
+    let input = Some(Box::new(CheckpointInput { at: elsewhere, step: 26, files: None, pick }));
+    golden.value("picked_input", &PinnedInput { checkpoint: input, ..PinnedInput::default() });
     named.protection.is_first_pin = true;
-    golden.value("first_pin", &named.protection);
-    golden.value("local_container", &Container { prefers_local: true, ..Container::default() });
+    golden.value("first_pin", &named);
+    let mut launch = LaunchOrder::default();
+    launch.process.continues =
+        Some(Box::new(Continued { job: JobId(24), step: 26, task: None, position: None, pick }));
+    launch.process.container = Some(Box::new(Container { prefers_local: true, ..Container::default() }));
+    golden.value("launch_with_picked_start_and_local_image", &launch);
     golden.value("resume_with_totals", &ResumeOrder { totals: Some(Box::new(totals)), ..resume.clone() });
     golden.value(
         "launch",
