@@ -328,7 +328,7 @@ pub enum DefinitionChange {
         automation: Automation,
         backfill: Vec<BackfillDate>,
         #[serde(skip)]
-        commit: Option<GitCommit>,
+        commit: Option<Box<GitCommit>>,
     },
     Delete,
     Pause,

@@ -137,7 +137,7 @@ fn definition_encoding_is_stable() {
         owner: owner(),
         automation: automation(),
         backfill: Vec::new(),
-        commit: commit.clone(),
+        commit: commit.clone().map(Box::new),
     };
     golden.value("put_with_commit", &put);
     let version = DefinitionVersion {

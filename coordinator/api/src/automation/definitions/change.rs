@@ -166,7 +166,8 @@ impl Service {
                     .to_owned(),
             );
         }
-        let commit = commit.filter(|_| self.forward.read(|state| state.rules().workdirs_are_projects()));
+        let commit =
+            commit.filter(|_| self.forward.read(|state| state.rules().workdirs_are_projects())).map(Box::new);
         let change = DefinitionChange::Put { file: json, workdir, owner, automation, backfill, commit };
         let version = self.propose_change(request, &id, change).await?;
         let mut definition = self.doc_after_change(&id).await?;

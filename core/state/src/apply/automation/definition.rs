@@ -24,9 +24,14 @@ impl Apply<'_> {
     /// The reply has the version for a put, else the number of changes.
     pub(crate) fn change_definition(&mut self, id: &DefinitionId, change: &DefinitionChange) -> Answer {
         let changed = match change {
-            DefinitionChange::Put { file, workdir, owner, automation, backfill, commit } => {
-                self.put_definition(id, (file, *workdir, commit.clone()), owner, automation, backfill)
-            }
+            DefinitionChange::Put { file, workdir, owner, automation, backfill, commit } => self
+                .put_definition(
+                    id,
+                    (file, *workdir, commit.as_deref().cloned()),
+                    owner,
+                    automation,
+                    backfill,
+                ),
             _ if !self.state.definitions.heads.contains_key(id) => {
                 Err(DefinitionFault::Unknown(id.name.clone()))
             }
