@@ -159,7 +159,7 @@ pub enum CompatFile {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TaskFile {
-    /// The command: a string for `/bin/sh -c`, or a list of arguments that is executed without a
+    /// The command: a text for the shell, or a list of arguments that is executed without a
     /// shell. May be a template.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<RunFile>,

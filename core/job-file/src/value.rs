@@ -78,7 +78,7 @@ where
 /// The command of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RunFile {
-    /// A script for `/bin/sh -c`.
+    /// A text for the shell.
     Shell(String),
     /// Arguments that are executed without a shell.
     Exec(Vec<String>),

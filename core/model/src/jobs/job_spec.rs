@@ -128,7 +128,7 @@ pub struct TaskSpec {
 /// The command of a task; its text may be a template.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
 pub enum Run {
-    /// A script for `/bin/sh -c`.
+    /// A text for the shell.
     Shell(Box<str>),
     /// Arguments that are executed without a shell. The first one is the program.
     Exec(Words),

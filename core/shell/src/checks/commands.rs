@@ -9,7 +9,7 @@ use crate::start::{Purpose, VERB};
 use crate::syntax::{Command, Kind, List, Pipeline, Substitution, Word};
 
 /// The first arguments of a `kill` that ends nothing.
-const NO_KILLS: [&str; 7] = ["0", "l", "USR1", "USR2", "STOP", "CONT", "HUP"];
+const NO_KILLS: [&str; 6] = ["0", "l", "USR1", "USR2", "STOP", "CONT"];
 
 impl<'a> Writer<'a> {
     /// Moves the substitutions of the first command before the pipeline, so that a program does not start with the
@@ -103,6 +103,9 @@ impl<'a> Writer<'a> {
                 End::Asked if is_question(command) => End::Asked,
                 _ => outer.inner().end,
             };
+            if outer.is_checked && self.text[substitution.span.clone()].starts_with("<(") {
+                self.insert(substitution.span.start + 2, "_muster_cut=1; ");
+            }
             self.substitution(substitution, outer, end);
         }
     }
@@ -152,6 +155,13 @@ impl<'a> Writer<'a> {
             "exit" | "return" if context.is_checked && context.place == Place::Answering => {
                 self.exit(command)
             }
+            "exit"
+                if context.is_checked
+                    && self.has(Habit::StartsJobs)
+                    && command.arguments().all(|it| it == "0") =>
+            {
+                Some(self.call(Part::Jobs, "_muster_ended_jobs"))
+            }
             "wait" => {
                 self.wait(command, context);
                 None
@@ -195,7 +205,8 @@ impl<'a> Writer<'a> {
     }
 
     fn kill(&mut self, command: &Command<'_>, context: Context) {
-        let signal = command.arguments().find(|word| *word != "-s").unwrap_or_default();
+        let options = command.arguments().next().filter(|word| word.starts_with('-'));
+        let signal = options.and_then(|_| command.arguments().find(|word| *word != "-s")).unwrap_or_default();
         if NO_KILLS.contains(&signal.trim_start_matches('-').trim_start_matches("SIG")) {
             return;
         }
@@ -222,11 +233,17 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// A moved substitution would change `$?` and `$_`. In `[[ … ]]`, it may not run at all.
+/// A moved substitution would change `$?` and `$_`. In `[[ … ]]`, it may not run at all, and in the head of
+/// a loop it has the redirections of the loop.
 fn can_hoist(command: &Command<'_>) -> bool {
     let reads_state =
         |word: &Word<'_>| ["$?", "$_", "PIPESTATUS"].iter().any(|name| word.text.contains(name));
-    !matches!(command.kind, Kind::Test) && !command.assignments.iter().chain(&command.words).any(reads_state)
+    let can_move = match command.kind {
+        Kind::Simple => true,
+        Kind::Test => false,
+        _ => command.redirections.is_empty(),
+    };
+    can_move && !command.assignments.iter().chain(&command.words).any(reads_state)
 }
 
 /// The substitutions that always run before the command. A later assignment may use an earlier one.

@@ -226,13 +226,14 @@ impl<'a> Writer<'a> {
 fn habits_of(command: &Command<'_>) -> Vec<Habit> {
     let has = |word: &str| command.arguments().any(|it| it == word);
     let name = command.program();
-    let kills = matches!(name, "kill" | "pkill" | "killall" | "fuser") || (name == "xargs" && has("kill"));
+    let is_starter = matches!(name, "xargs" | "command" | "builtin" | "sudo" | "env");
+    let kills = matches!(name, "kill" | "pkill" | "killall" | "fuser") || (is_starter && has("kill"));
     let names_job = command.arguments().any(|word| word.starts_with('%') || word.contains("jobs"));
     let declares = matches!(name, "declare" | "typeset") && command.has_option("f");
     let exports_all = name == "set" && (command.has_option("a") || has("allexport"));
     let found = [
         (Habit::KillsJobs, kills && (names_job || name == "xargs")),
-        (Habit::KillsUnseen, kills && name != "kill"),
+        (Habit::KillsUnseen, kills && (command.words[0].text != "kill" || has("0") || has("-$$"))),
         (
             Habit::SendsSigkill,
             kills && command.arguments().any(|word| word == "-9" || word.ends_with("KILL")),

@@ -10,22 +10,24 @@ fn start() -> Cluster {
 #[test]
 fn checked_shell_names_the_failed_line_in_the_cause_and_the_log() {
     let cluster = start();
-    let text = r#"tasks:
+    let text = r##"tasks:
   text: {run: "echo a\n(exit 3) | cat\necho late"}
   list: {run: [bash, -c, "echo a\n(exit 3) | cat"]}
   command: {run: "sh -c 'echo a\n(exit 3) | cat'"}
   script: {run: "#!/bin/sh\n(exit 3) | cat"}
   nested: {run: "code=3\nsh -c \"(exit $code) | cat\"\necho late"}
-  indices: {run: "echo a\n(exit 3) | grep -v {{ index }}", array: {count: 1}}
+  indices: {run: "echo a\n(exit 3) | grep -v {{ index }}", array: 0-0}
   resumed:
     run: echo 1 > $MUSTER_CHECKPOINT_DIR/1.pt; muster checkpoint commit $MUSTER_CHECKPOINT_DIR --step 1; exit 85
     checkpoint: {resume: "echo a\n(exit 3) | cat"}
   contract: {run: echo a > o, outputs: {o: {path: o, check: "echo\nfalse | cat"}}}
   harmless: {run: "yes | head -n 1; sh -c 'false; true' || true; ls -A"}
-"#;
+"##;
     let job = cluster.submit(&cluster.file("j.yaml", text));
     let doc = cluster.finished(job, SOON);
-    let cause = |task: &serde_json::Value| task["attempts"].as_array()?.last()?["cause_text"].as_str().map(String::from);
+    let cause = |task: &serde_json::Value| {
+        task["attempts"].as_array()?.last()?["cause_text"].as_str().map(String::from)
+    };
     let causes: Vec<String> = doc["tasks"].as_array().unwrap().iter().filter_map(cause).collect();
     let named = "exited with code 3; line 2 failed";
     assert_eq!(causes[..4], [(); 4].map(|()| format!("{named}: `(exit 3) | cat`")), "{doc:#}");
