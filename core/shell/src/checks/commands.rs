@@ -6,7 +6,7 @@ use super::writer::{Habit, Writer};
 use crate::invocation::Invocation;
 use crate::runtime::{Part, quoted};
 use crate::start::{Purpose, VERB};
-use crate::syntax::{Command, Kind, List, Pipeline, Substitution, Word};
+use crate::syntax::{Command, Kind, List, Pipeline, Span, Statement, Substitution, Word};
 
 /// The first arguments of a `kill` that ends nothing.
 const NO_KILLS: [&str; 6] = ["0", "l", "USR1", "USR2", "STOP", "CONT"];
@@ -46,16 +46,25 @@ impl<'a> Writer<'a> {
     fn substitution(&mut self, substitution: &'a Substitution<'a>, context: Context, end: End) -> u8 {
         let own = Context { end, is_read: true, ..context };
         let answer = self.answers.of_list(&substitution.body, own.usage());
+        let only = substitution.body.first().and_then(Statement::only_command);
+        let only = only.filter(|it| substitution.body.len() == 1 && matches!(it.kind, Kind::Simple));
         // With anything after it, `$(<file)` would not read the file.
-        let only = substitution
-            .body
-            .first()
-            .and_then(|it| it.only_command())
-            .filter(|_| substitution.body.len() == 1);
-        if !only.is_some_and(|it| {
-            matches!(it.kind, Kind::Simple) && it.words.is_empty() && it.assignments.is_empty()
-        }) {
+        if only.is_some_and(|it| it.words.is_empty() && it.assignments.is_empty()) {
+            return answer;
+        }
+        let Span { start, end } = substitution.span;
+        if !has_document(&substitution.body) || self.text[start..].starts_with('`') {
             self.list(&substitution.body, own.in_subshell(answer));
+        } else if !self.is_in_eval {
+            // Bash 5.2 prints a substitution and reads it again, and loses a `;` after a here-document there.
+            let first = self.edits.len();
+            self.is_in_eval = true;
+            self.list(&substitution.body, own.in_subshell(answer));
+            self.is_in_eval = false;
+            if self.edits[first..].iter().any(|(_, text)| !text.is_empty()) {
+                let body = self.rendered(start + 2..end - 1, first);
+                self.edits.push((start + 2..end - 1, format!("eval {}", quoted(&body))));
+            }
         }
         answer
     }
@@ -244,6 +253,14 @@ fn can_hoist(command: &Command<'_>) -> bool {
         _ => command.redirections.is_empty(),
     };
     can_move && !command.assignments.iter().chain(&command.words).any(reads_state)
+}
+
+fn has_document(list: &List<'_>) -> bool {
+    let mut is_found = false;
+    for command in list.iter().flat_map(Statement::commands) {
+        command.walk(&mut |it| is_found |= it.redirections.iter().any(|it| it.document.is_some()));
+    }
+    is_found
 }
 
 /// The substitutions that always run before the command. A later assignment may use an earlier one.

@@ -3,7 +3,7 @@
 use crate::syntax::{Command, Join, Kind, Pipeline, Statement};
 
 /// The text is searched this far for the use of a saved exit code, so that the work stays linear.
-const LINES_SEARCHED: usize = 200;
+const BYTES_SEARCHED: usize = 8 << 10;
 
 /// What a statement does with the exit code of one of its pipelines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,7 +87,7 @@ pub fn reading(next: &Statement<'_>, text: &str) -> Reading {
 /// Whether the rest of the text tests this variable, or exits with it.
 fn is_decisive(name: &str, rest: &str) -> bool {
     let is_part_of_name = |c: char| c.is_ascii_alphanumeric() || c == '_';
-    rest.lines().take(LINES_SEARCHED).flat_map(|line| line.split([';', '&', '|'])).any(|command| {
+    rest[..rest.floor_char_boundary(BYTES_SEARCHED)].split(['\n', ';', '&', '|']).any(|command| {
         let mut words = command.split_whitespace().skip_while(|word| {
             matches!(*word, "if" | "elif" | "then" | "else" | "while" | "until" | "do" | "{" | "!")
         });

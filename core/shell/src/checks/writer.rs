@@ -67,6 +67,8 @@ pub(super) struct Writer<'a> {
     pub hoisted: BTreeSet<usize>,
     /// Whether the current loop has a `… && break`.
     pub has_try: bool,
+    /// Whether the current substitution is quoted for `eval`. Each further level would triple its quotes.
+    pub is_in_eval: bool,
     /// The start of each line.
     lines: Vec<usize>,
     sites: Vec<String>,
@@ -116,6 +118,7 @@ impl<'a> Writer<'a> {
             edits,
             hoisted: BTreeSet::new(),
             has_try: false,
+            is_in_eval: false,
             lines,
             sites,
         }

@@ -7,6 +7,8 @@ use super::words::is_delimiter;
 const DEPTH_MAX: usize = 48;
 /// A longer text is not parsed, so that the memory for its tree stays small.
 const BYTES_MAX: usize = 1 << 20;
+/// Maximum number of parts of a statement or a pipe. The work for each part depends on the others.
+const PARTS_MAX: usize = 1_000;
 const CLOSERS: [&str; 8] = ["then", "elif", "else", "fi", "do", "done", "esac", "}"];
 /// A longer one comes before its prefixes.
 const REDIRECTIONS: [&str; 12] = ["<<<", "<<-", "<<", "<>", "<&", "<", "&>>", "&>", ">>", ">|", ">&", ">"];
@@ -149,6 +151,13 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// The list of a substitution, which must contain the lines of its here-documents.
+    pub fn substituted_list(&mut self) -> Option<List<'a>> {
+        let outer = std::mem::take(&mut self.open_documents);
+        let list = self.nested(Self::list)?;
+        std::mem::replace(&mut self.open_documents, outer).is_empty().then_some(list)
+    }
+
     fn list_before(&mut self, keyword: &str) -> Option<List<'a>> {
         self.list().filter(|_| self.take_keyword(keyword))
     }
@@ -156,7 +165,7 @@ impl<'a> Parser<'a> {
     fn statement(&mut self) -> Option<Statement<'a>> {
         let (start, mut pipelines, mut joins) = (self.at, Vec::new(), Vec::new());
         loop {
-            let pipeline = self.pipeline()?;
+            let pipeline = self.pipeline().filter(|_| pipelines.len() < PARTS_MAX)?;
             let span = start..pipeline.span.end;
             pipelines.push(pipeline);
             if self.take("&&") {
@@ -177,7 +186,7 @@ impl<'a> Parser<'a> {
         }
         let is_negated = self.take_keyword("!");
         loop {
-            let command = self.nested(Self::command)?;
+            let command = self.nested(Self::command).filter(|_| commands.len() < PARTS_MAX)?;
             let span = start..command.span.end;
             commands.push(command);
             self.skip_blanks();

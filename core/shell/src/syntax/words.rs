@@ -35,7 +35,7 @@ impl<'a> Parser<'a> {
         loop {
             let (from, before) = (self.at, self.text.as_bytes().get(start..self.at)?.last());
             if self.take("<(") || self.take(">(") {
-                let body = self.nested(Self::list).filter(|_| self.take(")"))?;
+                let body = self.substituted_list().filter(|_| self.take(")"))?;
                 found.push(Substitution { span: from..self.at, body, runs_first: false });
             } else if before.is_some_and(|byte| b"=?*+@!".contains(byte)) && self.take("(") {
                 self.nested(|parser| parser.array_or_pattern(&mut found))?;
@@ -103,7 +103,7 @@ impl<'a> Parser<'a> {
         } else if self.sees_arithmetic() {
             found.extend(self.nested(Self::arithmetic_word)?.substitutions);
         } else if self.take("(") {
-            let body = self.nested(Self::list).filter(|_| self.take(")"))?;
+            let body = self.substituted_list().filter(|_| self.take(")"))?;
             found.push(Substitution { span: start..self.at, body, runs_first: true });
         } else if self.take("{") {
             let inner = self.nested(Self::parameter)?;
@@ -120,7 +120,7 @@ impl<'a> Parser<'a> {
         let mut body = Vec::new();
         if !["\\`", "\\$", "\\\\", "\\\""].iter().any(|escape| inside.contains(escape)) {
             self.at = start + 1;
-            body = self.up_to(end - 1, |parser| parser.nested(Self::list))?;
+            body = self.up_to(end - 1, Self::substituted_list)?;
             self.at = end;
         }
         Some(Substitution { span: start..end, body, runs_first: true })

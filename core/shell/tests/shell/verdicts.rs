@@ -69,6 +69,7 @@ fn failure_ends_the_text_and_names_its_line() {
             ("crash; code=$?; echo \"late $code\"", 3, 1),
             ("crash & p=$!\nwhile kill -0 $p 2>/dev/null; do :; done\necho", 3, 1),
             ("crash & p=$!\nwhile kill -0 $p 2>/dev/null; do :; done\nexit 0", 3, 1),
+            ("echo late \"$(cat <<END | crash\nit's\nEND\necho)\"", 3, 1),
             ("echo a\nsh -c 'kill -SEGV $$'\necho late", 139, 2),
             ("while read x; do [ -e $x ] && echo; done < missing\necho late", 1, 1),
             ("set -e\nf() {\n  crash\n}\nf", 3, 3),
