@@ -41,7 +41,7 @@ pub(super) fn cause_text(ended: &History, spec: &JobSpec, facts: EndFacts<'_>, u
         let text = ProcessName::after(process, &usual);
         // Each index has its own command then, but indices that fail at the same line share their cause.
         let varies =
-            spec.task(ended.at.task).is_some_and(|task| task.array.is_some() && task.run.contains("{{"));
+            spec.task(ended.at.task).is_some_and(|task| task.array().is_some() && task.run.contains("{{"));
         match failed_line(ended) {
             Some(line) if varies => format!("{text}; line {} failed", line.number),
             Some(line) => format!("{text}; {line}"),
