@@ -173,7 +173,7 @@ pub async fn one(visit: Visit) -> Result<Page, Problem> {
                     @if let Some(artifact) = &artifact {
                         (aliases(artifact))
                         @if artifact.incomplete.is_some() { " " (badge("warn", "incomplete")) }
-                        @if artifact.rejected { " " (badge("bad", "violates a contract")) }
+                        @if artifact.rejected { " " (badge("bad", "rejected")) }
                     }
                 }
             }

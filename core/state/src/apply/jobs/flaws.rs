@@ -232,9 +232,6 @@ impl Apply<'_> {
             return false;
         }
         let job = self.job_mut(id);
-        if job.fail_readers_of_diverged(no) && job.task(no).indices.is_over() {
-            return true;
-        }
         for (flaw, _) in &lost {
             job.record_flaw(no, None, flaw.clone());
         }

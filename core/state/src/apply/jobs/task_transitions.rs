@@ -53,7 +53,9 @@ impl Apply<'_> {
             return;
         }
         let Some(job) = self.state.jobs.get_mut(id) else { return };
-        if job.common(no).reuse.looks_up() {
+        if job.fail_readers_of_diverged(no) && job.task(no).indices.is_over() {
+            self.close_if_done(id, no);
+        } else if job.common(no).reuse.looks_up() {
             job.task_mut(no).phase = Phase::Looking(0);
             self.changes.reread(id, no);
         } else {
