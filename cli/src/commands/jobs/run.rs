@@ -416,7 +416,7 @@ impl Args {
             container: self.settings.container,
             ..muster_job_file::RunOptions::default()
         };
-        let command = self.command;
+        let mut command = self.command;
         let here = if self.here {
             Some(HereFolder::current(&mut options, &mut command, self.workdir.as_deref())?)
         } else {
