@@ -44,7 +44,7 @@ pub fn outputs_card(job: u64, outputs: &[OutputDoc], has_more: bool) -> Markup {
                 span {
                     a href=(artifact_address(&format!("{job}.{}", output.id), "")) { (output.id) }
                     @if output.incomplete.is_some() { " " (badge("warn", "incomplete")) }
-                    @if output.rejected { " " (badge("bad", "violates a contract")) }
+                    @if output.rejected { " " (badge("bad", "rejected")) }
                 }
                 a href={ "." (output.url) } download { "Download " (figures::size(output.size)) }
             }
