@@ -231,6 +231,7 @@ class AttemptDoc(TypedDict):
     stalled: NotRequired[bool]
     started: str | None
     state: str
+    steps_back: NotRequired[str | None]
     suggested_done: NotRequired[str | None]
     token: int
     unreachable: bool
@@ -581,7 +582,9 @@ class CheckpointDoc(TypedDict):
     doubtful_files: NotRequired[list[str]]
     files: int
     holders: list[str]
+    id: str
     index: int | None
+    inherited_from: NotRequired[int | None]
     job: int
     kept_for: NotRequired[list[int]]
     lag_seconds: float
@@ -596,6 +599,7 @@ class CheckpointDoc(TypedDict):
     resumed_by: int | None
     resumed_by_all: list[int]
     revision: int
+    shadowed: NotRequired[bool]
     size: int
     skipped: NotRequired[bool]
     step: int
@@ -626,6 +630,8 @@ class CheckpointFile(TypedDict):
 class CheckpointStep(TypedDict):
     """Selects a checkpoint of a job."""
 
+    attempt: NotRequired[int | None]
+    revision: NotRequired[int | None]
     step: NotRequired[int | None]
 
 
@@ -719,6 +725,7 @@ class CodeDoc(TypedDict):
     gitignore: bool
     hash: str
     modified: bool
+    start: NotRequired[str | None]
 
 
 class CollectionDoc(TypedDict):
@@ -1559,7 +1566,7 @@ class JobFile(TypedDict):
     from_checkpoint: NotRequired[str | None]
     gpu_speeds: NotRequired[dict[str, float] | None]
     groups: NotRequired[dict[str, GroupFile] | None]
-    guard: NotRequired[GuardFile | None]
+    guard: NotRequired[GuardFile | str | None]
     ignore: NotRequired[list[str] | None]
     imports: NotRequired[TextMap | None]
     inputs: NotRequired[InputMap | None]
@@ -2382,9 +2389,11 @@ Replicas: TypeAlias = "int | ReplicaRangeFile"
 
 RerunChanges = TypedDict("RerunChanges", {
     "from": "NotRequired[list[str]]",
+    "from_checkpoint": "NotRequired[str | None]",
     "from_step": "NotRequired[int | None]",
     "memory": "NotRequired[str | None]",
     "no_cache": "NotRequired[bool]",
+    "old_inputs": "NotRequired[bool]",
     "params": "NotRequired[list[str]]",
     "workdir": "NotRequired[str | None]",
 })
@@ -3226,6 +3235,7 @@ class Targets(TypedDict):
     ids: NotRequired[list[Any] | None]
     label: NotRequired[list[str] | None]
     name: NotRequired[str | None]
+    old_inputs: NotRequired[bool | None]
     queue: NotRequired[str | None]
     state: NotRequired[list[ShownJobState] | None]
     user: NotRequired[str | None]
@@ -3319,7 +3329,7 @@ class TaskFile(TypedDict):
     env: NotRequired[TextMap | None]
     expected: NotRequired[Duration | None]
     gpu_speeds: NotRequired[dict[str, float] | None]
-    guard: NotRequired[GuardFile | None]
+    guard: NotRequired[GuardFile | str | None]
     inputs: NotRequired[InputMap | None]
     lease: NotRequired[Duration | None]
     metrics: NotRequired[MetricsFile | None]
@@ -3637,6 +3647,7 @@ class WorkdirTable(TypedDict):
     gitignore: NotRequired[bool | None]
     ignore: NotRequired[list[str] | None]
     path: str
+    start: NotRequired[str | None]
 
 
 WorkerCriterion: TypeAlias = "Literal['ready', 'draining', 'drained', 'off', 'lost', 'paused', 'disk_full', 'shim_hangs', 'repairing', 'needs_repair']"
