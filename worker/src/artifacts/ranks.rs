@@ -129,10 +129,7 @@ impl RankOutputs<'_> {
         let one = std::slice::from_ref(output);
         let mut part = collect(self.attempt, self.places, one, self.store, self.uploads, self.stderr).await?;
         // Files that the merged output may lack are kept on the worker.
-        let is_taken = part.trees.iter().all(|tree| !tree.single)
-            && !self.merging.checked.contains(name)
-            && (is_changed_files || !self.places.is_in_start(below));
-        if is_taken {
+        if part.trees.iter().all(|tree| !tree.single) && !self.merging.checked.contains(name) {
             collected.whole.append(&mut part.whole);
         }
         items::list(&mut part, self.places, one, self.listed).await;

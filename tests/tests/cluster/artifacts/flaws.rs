@@ -1,5 +1,7 @@
 //! Flaws of results: a warning by default, and a failure in a strict job.
 
+use crate::containers::{IMAGE, contained};
+use crate::workers::isolation::isolated;
 use muster_tests::Cluster;
 use serde_json::Value;
 
@@ -54,6 +56,42 @@ fn flaws_of_attempts_warn_or_fail_a_strict_task() {
     for (task, kind) in ["output_incomplete", "output_dropped", "background", "success"].iter().enumerate() {
         assert_eq!(job["tasks"][task]["attempts"][0]["cause_kind"], *kind, "{job:#}");
     }
+}
+
+/// Checks a writer in the background, and links to a file that the task has `seen` and to a `hidden` one.
+fn check_confined(cluster: &Cluster, fields: &str, prelude: &str, seen: &str, hidden: &str) {
+    let link = |to: &str| format!("{prelude}; mkdir d; ln -s {to} d/link");
+    let scripts = ["exec 3> d; (sleep 600; echo >&3) &".to_owned(), link(seen), link(hidden)];
+    let task = |(n, run): (usize, &String)| {
+        format!("\n  t{n}: {{{fields}run: '{run}', outputs: {{d: {{path: d}}}}}}")
+    };
+    let (said, job) = run(cluster, true, &scripts.iter().enumerate().map(task).collect::<String>());
+    for (task, kind) in ["background", "success", "output_incomplete"].iter().enumerate() {
+        assert_eq!(job["tasks"][task]["attempts"][0]["cause_kind"], *kind, "{task}: {said}");
+    }
+    let to = cluster.dir.path().join("got");
+    let _ = cluster.cli.run(&["artifact", "get", "1.t1.d", to.to_str().unwrap()]).ok();
+    assert!(!to.join("link").is_symlink() && std::fs::read(to.join("link")).unwrap() == b"seen\n");
+}
+
+#[test]
+fn sandbox_has_its_writers_watched_and_stores_no_file_that_it_hides() {
+    let Some(cluster) = isolated("sandbox", &[]) else { return };
+    let hidden = tempfile::NamedTempFile::new_in("/tmp").unwrap();
+    hidden.as_file().set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o644)).unwrap();
+    check_confined(&cluster, "", "echo seen > /tmp/own", "/tmp/own", hidden.path().to_str().unwrap());
+}
+
+#[test]
+fn container_has_its_writers_watched_and_stores_no_file_that_it_hides() {
+    let Some(cluster) = contained("none") else { return };
+    let data = tempfile::tempdir().unwrap();
+    let seen = format!("{}/file", data.path().display());
+    std::fs::write(&seen, "seen\n").unwrap();
+    let fields =
+        format!("container: {{image: '{IMAGE}', pull: never, mounts: ['{}']}}, ", data.path().display());
+    let prelude = r#"mkdir() { busybox mkdir "$@"; }; ln() { busybox ln "$@"; }"#;
+    check_confined(&cluster, &fields, prelude, &seen, "/bin/busybox");
 }
 
 #[test]
