@@ -4,6 +4,7 @@ use super::ignored::PatternPlace;
 use crate::output::visible::visible;
 use muster_blobs::{Workdir, content_pattern};
 use muster_job_file::first_checkpoint_dir;
+use muster_model::artifacts::shipped_code::CHANGED_FILES;
 use muster_model::jobs::job_spec::JobSpec;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -16,7 +17,8 @@ pub fn warnings(spec: &JobSpec, workdir: &Workdir<'_>, place: PatternPlace) -> V
     let folders: Vec<String> = distinct.filter_map(|task| first_checkpoint_dir(spec, task)).collect();
     let saves: BTreeSet<&str> = folders.iter().map(String::as_str).collect();
     let outputs = spec.tasks.iter().flat_map(|task| task.outputs().iter().map(|output| &*output.path));
-    let results: BTreeSet<&str> = outputs.filter(|path| !saves.contains(path)).collect();
+    let results: BTreeSet<&str> =
+        outputs.filter(|path| *path != CHANGED_FILES && !saves.contains(path)).collect();
     let start = spec.commons.first().and_then(|common| common.process.start.as_deref());
     let warning = |folder: &str| {
         let in_workdir = Path::new(start.unwrap_or_default()).join(folder);

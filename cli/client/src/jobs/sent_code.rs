@@ -114,7 +114,7 @@ fn check_in_command(own: &OwnPath<'_>, start: &Path, files: &Workdir<'_>) -> Res
         Fate::Sent => Err(refused(
             &format!("the command names {}, which is the original and not the job's copy", own.written),
             &format!(
-                "write {}, or begin the path with $MUSTER_WORKDIR",
+                "write `{}`, or begin the path with $MUSTER_WORKDIR",
                 relative(&own.below, start).display()
             ),
         )),
@@ -238,7 +238,7 @@ mod tests {
 
     #[test]
     fn sent_code_is_not_named_by_its_absolute_path_in_a_command() {
-        assert!(refusal("run: python TOP/train.py", &[]).unwrap().contains("write train.py,"));
+        assert!(refusal("run: python TOP/train.py", &[]).unwrap().contains("write `train.py`,"));
         assert!(refusal("run: [TOP/env/bin/python, train.py]", &[]).unwrap().contains("write `python`"));
         assert_eq!(refusal("run: python train.py --data TOP/data --out TOP/new", &[]), None);
         assert_eq!(refusal("run: fit TOP/out\ncheckpoint: {dir: TOP/out}", &[("out/a.pt", "")]), None);

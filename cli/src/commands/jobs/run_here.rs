@@ -118,7 +118,7 @@ impl HereFolder {
                 Fate::Absent if is_text => continue,
                 Fate::Sent | Fate::Absent => {}
                 Fate::Environment => return Err(in_environment(own.written)),
-                Fate::LeftOut => return Err(left_out(own.written, &own.below)),
+                Fate::LeftOut => return Err(left_out(own.written, &own.below, &files)),
             }
             // A program without a slash would be searched in PATH.
             let dot = if (at == 0 || is_text) && !path.starts_with("..") { "./" } else { "" };
@@ -181,13 +181,15 @@ impl HereFolder {
     }
 }
 
-fn left_out(written: &str, below: &Path) -> Failure {
+fn left_out(written: &str, below: &Path, files: &Workdir<'_>) -> Failure {
+    // Nothing in a folder that is left out can be sent by itself.
+    let upper = below.ancestors().take_while(|step| Fate::of(step, files) == Fate::LeftOut).last();
     let message =
         visible(&format!("the command names {written}, which is a part of the project that is not sent"));
     Failure::new("WORKDIR", message).hint(visible(&format!(
         "send it with --ignore {}, write a relative path for a result, or pass a path that workers share in a \
          variable with --env",
-        in_quotes(&format!("!/{}", muster_blobs::escaped(below)))
+        in_quotes(&format!("!/{}", muster_blobs::escaped(upper.unwrap_or(below))))
     )))
 }
 

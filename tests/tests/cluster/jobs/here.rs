@@ -156,7 +156,9 @@ fn here_in_a_subfolder_sends_the_project_but_not_its_downloads() {
     let expected = format!("base\n{}fit.sh\n", commit_all(&root));
     let dir = root.join("trials/a");
     let line = format!("run --here --packages none --keep kept.txt sh {}/fit.sh", dir.display());
-    assert_eq!(run(&cluster, &dir, &line).ok(), expected);
+    let first = run(&cluster, &dir, &line);
+    assert!(!first.stderr.contains("warning"), "{first:?}");
+    assert_eq!(first.ok(), expected);
     let _ = run(&cluster, &dir, "artifact get 1").ok();
     assert_eq!(names(&dir.join("job-1")), ["files", "kept.txt"]);
     assert_eq!(names(&dir.join("job-1/files")), ["MUSTER_WORKDIR", "model.txt", "out"]);
