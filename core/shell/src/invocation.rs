@@ -13,12 +13,13 @@ pub(crate) struct Shell<'a> {
     pub options: Vec<&'a str>,
 }
 
-/// A command with `sh -c TEXT`.
+/// A command with `sh -c TEXT` or `sh FILE`.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Invocation<'a> {
-    /// The positions of the shell and of the text among the words.
+    /// The positions of the shell and of the text or file among the words.
     pub shell_at: usize,
     pub text_at: usize,
+    pub is_file: bool,
     pub shell: Shell<'a>,
 }
 
@@ -100,7 +101,7 @@ impl<'a> Invocation<'a> {
             words.iter().position(|word| !(is_wrapped && (is_wrapper(word) || is_setting(word))))?;
         let (shell, count, has_text) = Shell::of_words(&words[shell_at..])?;
         let text_at = shell_at + count;
-        (has_text && text_at < words.len()).then_some(Self { shell_at, text_at, shell })
+        (text_at < words.len()).then_some(Self { shell_at, text_at, is_file: !has_text, shell })
     }
 }
 
@@ -116,7 +117,7 @@ mod tests {
             ("bash -eo pipefail -O inherit_errexit -c TEXT", Some(6)),
             ("env A=1 timeout -s KILL 5 sh -c TEXT", Some(8)),
             ("timeout 5 ssh host sh -c TEXT", None),
-            ("bash train.sh -c config", None),
+            ("bash train.sh -c config", Some(1)),
             ("bash -ic TEXT", None),
             ("zsh -c TEXT", None),
             ("sh -c", None),

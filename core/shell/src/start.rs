@@ -4,12 +4,15 @@
 use crate::checks::{Checked, Dialect, Setting, with_checks};
 use crate::invocation::{Invocation, Shell};
 use crate::runtime::quoted;
+use crate::syntax::parse;
 
-/// The hidden verb of `muster` that runs a `sh -c TEXT` of a text, because that TEXT may have variables. Its
-/// arguments are the name of a [`Purpose`] and the command.
+/// The hidden verb of `muster` that runs a `sh -c TEXT` of a text, because that TEXT may have variables, and a
+/// `sh FILE`. Its arguments are the name of a [`Purpose`] and the command.
 pub const VERB: &str = "checked-shell";
 /// A longer text is written to a file. The kernel accepts 128 KiB in one argument.
 const INLINE_MAX: usize = 120 << 10;
+/// The variable that replaces `BASH_SOURCE`.
+const OWN_PATH: &str = "_muster_src";
 const NO_PIPES: &str = "(set -o pipefail) 2>/dev/null || { echo 'muster: the text has a pipe, which this sh cannot \
     check, and bash is not in the PATH; install bash, or write `strict: false`' >&2; exit 126; }; ";
 
@@ -57,57 +60,90 @@ pub struct Starter<'a> {
     pub script: &'a str,
 }
 
+/// How a shell gets its text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Form {
+    Argument,
+    /// It has a `#!` line, and runs as a file.
+    Script,
+    /// It comes from the user's file, whose path stays `$0`. As an argument, it would match its own `pkill -f`.
+    Copy,
+}
+
 impl Starter<'_> {
     /// `None` if the `#!` line of the text names another program.
     #[must_use]
     pub fn text(&self, text: &str) -> Option<Start> {
-        Some(self.start(&Shell::of_text(text)?, text, &[], text.starts_with("#!")))
+        let form = if text.starts_with("#!") { Form::Script } else { Form::Argument };
+        Some(self.start(&Shell::of_text(text)?, text, &[], form))
     }
 
-    /// `None` if the command is no `sh -c TEXT`.
+    /// `None` if the command is neither `sh -c TEXT` nor `sh FILE`. Only the task can read a file, so that command
+    /// gets [`VERB`], which calls [`Self::in_task`].
     #[must_use]
     pub fn list(&self, words: &[&str]) -> Option<Start> {
-        let Invocation { shell_at, text_at, shell } = Invocation::find(words)?;
-        let text = words[text_at];
+        let Invocation { shell_at, text_at, is_file, shell } = Invocation::find(words)?;
+        let (wrappers, text) = (&words[..shell_at], words[text_at]);
+        if is_file {
+            let own = [self.muster?, VERB, self.purpose.name()];
+            return Some(Start::default().after(&[wrappers, &own, &words[shell_at..]].concat()));
+        }
         // Such a shell only starts the command after its name.
         let command = words.get(text_at + 2..).filter(|_| text.starts_with("exec \"$@\""));
         Some(match command.and_then(|command| self.list(command)) {
             Some(inner) => inner.after(&words[..text_at + 2]),
-            None => self.start(&shell, text, &words[text_at + 1..], false).after(&words[..shell_at]),
+            None => self.start(&shell, text, &words[text_at + 1..], Form::Argument).after(wrappers),
         })
     }
 
+    /// As [`Self::list`], in the task. `read` returns the text of a file, or `None` if it has to run as it is.
+    #[must_use]
+    pub fn in_task(&self, words: &[&str], read: impl FnOnce(&str) -> Option<String>) -> Option<Start> {
+        let Invocation { text_at, is_file, shell, .. } = Invocation::find(words)?;
+        if !is_file {
+            return self.list(words);
+        }
+        let mut text = read(words[text_at])?;
+        // `$BASH_SOURCE` is empty without a file, and cannot be set. The other name has the same length.
+        for at in parse(&text).map(|tree| tree.own_paths).unwrap_or_default() {
+            text.replace_range(at..at + OWN_PATH.len(), OWN_PATH);
+        }
+        Some(self.start(&shell, &text, &words[text_at..], Form::Copy))
+    }
+
     /// `arguments` begin with `$0`.
-    fn start(&self, shell: &Shell<'_>, text: &str, arguments: &[&str], is_script: bool) -> Start {
-        let checked = |dialect| {
-            with_checks(
-                text,
-                Setting { dialect, shell, purpose: self.purpose, muster: self.muster, is_script },
-            )
-        };
+    fn start(&self, shell: &Shell<'_>, text: &str, arguments: &[&str], form: Form) -> Start {
+        let (purpose, muster, is_script) = (self.purpose, self.muster, form == Form::Script);
+        let checked = |dialect| with_checks(text, Setting { dialect, shell, purpose, muster, is_script });
         let Checked { text: for_bash, has_pipe, depends_on_dialect } = checked(Dialect::Bash);
         let for_sh = (depends_on_dialect && shell.bash.is_none()).then(|| checked(Dialect::Sh).text);
         let mut texts: Vec<String> = [for_bash].into_iter().chain(for_sh).collect();
-        let mut options: Vec<String> = shell.own_options().collect();
-        let (mut scripts, mut arguments) = (Vec::new(), arguments);
-        if is_script || texts.iter().any(|text| text.len() > INLINE_MAX) {
+        let mut scripts = Vec::new();
+        if form != Form::Argument || texts.iter().any(|text| text.len() > INLINE_MAX) {
             scripts =
                 [self.script.to_owned(), format!("{}-sh", self.script)].into_iter().zip(texts).collect();
-            texts = scripts.iter().map(|(path, _)| path.clone()).collect();
-            arguments = arguments.get(1..).unwrap_or_default();
-        } else {
-            options.push("-c".to_owned());
+            texts =
+                scripts.iter().map(|(path, _)| if is_script { path.clone() } else { loader(path) }).collect();
         }
-        let mut argv = match shell.bash {
-            Some(bash) => [bash.to_owned()].into_iter().chain(options).collect(),
-            None => {
-                let selection = selection(&options, texts.len(), has_pipe);
-                vec!["/bin/sh".to_owned(), "-c".to_owned(), selection, "sh".to_owned()]
-            }
+        let options: Vec<String> = shell.own_options().chain((!is_script).then(|| "-c".to_owned())).collect();
+        let mut argv = if let Some(bash) = shell.bash {
+            [bash.to_owned()].into_iter().chain(options).collect()
+        } else {
+            let selection = selection(&options, texts.len(), has_pipe);
+            vec!["/bin/sh".to_owned(), "-c".to_owned(), selection, "sh".to_owned()]
         };
         argv.extend(texts.into_iter().chain(arguments.iter().map(|word| (*word).to_owned())));
         Start { argv, scripts }
     }
+}
+
+/// The text that runs the one in this file. With `.`, a script would think that another one has sourced it.
+fn loader(path: &str) -> String {
+    let path = quoted(path);
+    format!(
+        "{OWN_PATH}=$0; if [ -n \"${{BASH_VERSION-}}\" ]; then _muster_text=$(<{path}); \
+         else _muster_text=$(cat {path}); fi || exit 126; eval \"$_muster_text\""
+    )
 }
 
 impl Start {

@@ -11,6 +11,10 @@ use std::process::Command;
 
 pub use muster_shell::VERB;
 
+/// The name of a text with its checks in the scratch directory.
+const SCRIPT: &str = ".muster-text";
+/// A longer script is an installer with its archive, and runs as it is.
+const SCRIPT_MAX: u64 = 1 << 20;
 /// How much of the noted failures is read, from their end.
 const NOTED_MAX: u64 = 256 << 10;
 
@@ -35,7 +39,8 @@ pub fn in_task(
     purpose: Purpose,
     start: impl FnOnce(Starter<'_>) -> Option<Start>,
 ) -> io::Result<Option<Vec<String>>> {
-    let script = scratch_dir().join(format!(".muster-script-{}", std::process::id())).display().to_string();
+    let own = if purpose == Purpose::Task { String::new() } else { format!("-{}", std::process::id()) };
+    let script = scratch_dir().join(format!("{SCRIPT}{own}")).display().to_string();
     let muster = crate::own_program::file().ok().map(|path| path.display().to_string());
     start(Starter { purpose, muster: muster.as_deref(), script: &script }).map(prepare).transpose()
 }
@@ -59,14 +64,22 @@ pub fn failure(scratch: &Path, purpose: Purpose, code: i32) -> Option<Failure> {
     Failure::find(&String::from_utf8_lossy(&noted), purpose, code)
 }
 
-/// Removes the noted failures, which are no file of the user.
-pub fn forget_failures(scratch: &Path) {
-    // Most attempts have none.
-    let _ = fs::remove_file(scratch.join(FAILURES_FILE));
+/// Removes the files of the checked shell, which are no files of the user.
+pub fn remove_files(scratch: &Path) {
+    for name in [FAILURES_FILE, SCRIPT, &format!("{SCRIPT}-sh")] {
+        // Most attempts have none.
+        let _ = fs::remove_file(scratch.join(name));
+    }
 }
 
-/// Replaces this process by a `sh -c TEXT` with checks. The arguments are the name of a purpose, and the command.
-/// Returns the exit code of a shell whose command cannot start.
+/// The text of a script. `None` if it has none; its shell then reports the reason.
+fn script_in(path: &str) -> Option<String> {
+    fs::metadata(path).ok().filter(|found| found.is_file() && found.len() <= SCRIPT_MAX)?;
+    fs::read_to_string(path).ok().filter(|text| !text.contains('\0'))
+}
+
+/// Replaces this process by a `sh -c TEXT` or `sh FILE` with checks. The arguments are the name of a purpose, and
+/// the command. Returns the exit code of a shell whose command cannot start.
 #[must_use]
 pub fn run(args: &[OsString]) -> u8 {
     let Err(error) = replace_process(args);
@@ -79,9 +92,9 @@ fn replace_process(args: &[OsString]) -> io::Result<std::convert::Infallible> {
     let [purpose, program, rest @ ..] = args else { return Err(io::ErrorKind::InvalidInput.into()) };
     let purpose = purpose.to_str().and_then(Purpose::of_name).ok_or(io::ErrorKind::InvalidInput)?;
     let words: Option<Vec<&str>> = args[1..].iter().map(|word| word.to_str()).collect();
-    Err(match in_task(purpose, |starter| starter.list(&words?))?.as_deref() {
+    Err(match in_task(purpose, |starter| starter.in_task(&words?, script_in))?.as_deref() {
         Some([checked, rest @ ..]) => Command::new(checked).args(rest).exec(),
-        // Its variables have made it another command, or it is no UTF-8.
+        // Its variables have made it another command, or it has no text.
         _ => Command::new(program).args(rest).exec(),
     })
 }

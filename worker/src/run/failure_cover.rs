@@ -23,7 +23,13 @@ impl FailureCover {
             Some(text) => Self::of_text(text, order.process.is_strict),
             None => {
                 let words: Vec<&str> = command.words.iter().map(String::as_str).collect();
-                Self::of_words(&words, order.process.is_strict)
+                match words[..] {
+                    // The checked shell reads the script of such a list.
+                    [shell, file, ..] if order.process.is_strict && is_plain_shell(shell) && file != "-c" => {
+                        Self::None
+                    }
+                    _ => Self::of_words(&words, order.process.is_strict),
+                }
             }
         }
     }

@@ -394,7 +394,7 @@ impl Preparer {
             (self.savers.socket().to_owned(), self.host.muster_dir.clone())
         };
         let muster = tools.map(|dir| dir.join("muster"));
-        let argv = command.argv(what.process.is_strict, &dirs, muster.as_deref());
+        let argv = command.argv(what.process.is_strict && !files.is_build, &dirs, muster.as_deref());
         let argv = argv.map_err(|error| refused("its script", error))?;
         let argv = batch::contained::around(argv, what, order.rank, muster.as_deref())
             .map_err(|why| CauseKind::Launch.because(why))?;

@@ -97,7 +97,7 @@ mod tests {
             assert!(line(script, words, false).ends_with(" a | b"), "{words:?}");
         }
         assert!(line(Some("sh -c 'a $B'"), &[], true).ends_with("exec '/m' checked-shell task sh -c 'a $B'"));
-        assert_eq!(line(None, &["bash", "train.sh"], true), "bash train.sh");
+        assert_eq!(line(None, &["bash", "train.sh"], true), "/m checked-shell task bash train.sh");
     }
 
     #[test]

@@ -233,7 +233,7 @@ impl<'a> Writer<'a> {
     fn nested_shell(&mut self, command: &Command<'_>, context: Context) {
         let words: Vec<&str> = command.words.iter().map(Word::unquoted).collect();
         if let Some(muster) = self.setting.muster.filter(|_| context.is_checked)
-            && let Some(found) = Invocation::find(&words)
+            && let Some(found) = Invocation::find(&words).filter(|found| !found.is_file)
         {
             let purpose = if context.end == End::Final { self.setting.purpose } else { Purpose::Nested };
             let at = command.words[found.shell_at].span.start;

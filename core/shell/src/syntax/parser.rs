@@ -25,6 +25,7 @@ pub(super) struct Parser<'a> {
     /// Ends where the current backticks or here-document end.
     pub text: &'a str,
     pub at: usize,
+    pub own_paths: Vec<usize>,
     depth: usize,
     open_documents: Vec<OpenDocument>,
     documents: Vec<Vec<Substitution<'a>>>,
@@ -34,9 +35,16 @@ pub fn parse(text: &str) -> Option<Tree<'_>> {
     if text.len() > BYTES_MAX {
         return None;
     }
-    let mut parser = Parser { text, at: 0, depth: 0, open_documents: Vec::new(), documents: Vec::new() };
+    let mut parser = Parser {
+        text,
+        at: 0,
+        own_paths: Vec::new(),
+        depth: 0,
+        open_documents: Vec::new(),
+        documents: Vec::new(),
+    };
     let list = parser.list()?;
-    parser.peek().is_none().then_some(Tree { list, documents: parser.documents })
+    parser.peek().is_none().then_some(Tree { list, documents: parser.documents, own_paths: parser.own_paths })
 }
 
 impl<'a> Parser<'a> {

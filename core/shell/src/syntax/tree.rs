@@ -9,6 +9,8 @@ pub struct Tree<'a> {
     pub list: List<'a>,
     /// The substitutions in each here-document.
     pub documents: Vec<Vec<Substitution<'a>>>,
+    /// The positions of the name in `$BASH_SOURCE` and `${BASH_SOURCE[0]}`.
+    pub own_paths: Vec<usize>,
 }
 
 /// Pipelines with `&&` and `||` between them.

@@ -106,12 +106,26 @@ impl<'a> Parser<'a> {
             let body = self.substituted_list().filter(|_| self.take(")"))?;
             found.push(Substitution { span: start..self.at, body, runs_first: true });
         } else if self.take("{") {
+            self.note_own_path();
             let inner = self.nested(Self::parameter)?;
             found.extend(inner.into_iter().map(|it| Substitution { runs_first: false, ..it }));
         } else {
+            self.note_own_path();
             self.take("$");
         }
         Some(())
+    }
+
+    fn note_own_path(&mut self) {
+        let is_other =
+            |rest: &[u8]| rest.first().is_some_and(|it| it.is_ascii_alphanumeric() || b"_[".contains(it));
+        if self
+            .rest()
+            .strip_prefix(b"BASH_SOURCE")
+            .is_some_and(|rest| rest.starts_with(b"[0]") || !is_other(rest))
+        {
+            self.own_paths.push(self.at);
+        }
     }
 
     fn backticks(&mut self, start: usize) -> Option<Substitution<'a>> {

@@ -168,6 +168,22 @@ fn list_keeps_its_arguments_and_a_long_text_becomes_a_script() {
 }
 
 #[test]
+fn script_of_a_list_keeps_its_path_and_its_arguments() {
+    let sandbox = Sandbox::new();
+    let script = sandbox.path("script").display().to_string();
+    let starter = Starter { purpose: Purpose::Task, muster: None, script: &script };
+    let text = "#!/bin/bash\nset -u\nhere() { dirname \"${BASH_SOURCE[0]}\"; }\n\
+                (return 0 2>/dev/null) || echo $0 $BASH_SOURCE $(here) '$BASH_SOURCE' $LINENO \"$@\"\ncrash | cat\n";
+    let start = starter.in_task(&["sh", "src/t.sh", "-c", "a"], |_| Some(text.into())).unwrap();
+    for (path, text) in &start.scripts {
+        std::fs::write(path, text).unwrap();
+    }
+    let ended = sandbox.run_command(&start.argv, Purpose::Task, None);
+    assert_eq!((ended.code, &*ended.stdout), (3, "src/t.sh src/t.sh src $BASH_SOURCE 4 -c a\nhalf\n"));
+    assert_eq!(ended.failure.map(|failure| failure.line), Some(5));
+}
+
+#[test]
 fn any_text_gets_a_command_without_a_panic() {
     let starter = Starter { purpose: Purpose::Task, muster: Some("muster"), script: "script" };
     for text in include_str!("texts.txt").split("\n---") {

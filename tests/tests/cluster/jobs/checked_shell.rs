@@ -36,6 +36,9 @@ fn checked_shell_names_the_failed_line_in_the_cause_and_the_log() {
     assert!(causes[6].starts_with(named), "{}", causes[6]);
     assert!(causes[7].contains("the check exited with code 1 in line 2"), "{}", causes[7]);
     assert_eq!(doc["tasks"][8]["state"], "succeeded");
+    let script = cluster.file("train.sh", "echo $0 $1\n(exit 3) | cat\n");
+    let ran = cluster.cli.run(&["run", "--", "bash", &script, "a"]);
+    assert_eq!((ran.code, ran.stdout), (Some(3), format!("{script} a\n")));
     let log = cluster.cli.run(&["logs", &format!("{job}.text"), "--stderr"]);
     assert!(log.stdout.contains("[muster] line 2 failed: `(exit 3) | cat`"), "{log:?}");
 }

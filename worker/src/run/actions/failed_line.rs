@@ -2,7 +2,7 @@
 
 use crate::run::attempt::Local;
 use crate::shim::client::AttemptDirs;
-use muster_host::checked_shell::{failure, forget_failures};
+use muster_host::checked_shell::{failure, remove_files};
 use muster_model::jobs::attempt::{EXIT_SAVED, Outcome};
 use muster_model::jobs::strict::FailedLine;
 use muster_shell::Purpose;
@@ -19,5 +19,5 @@ pub(super) fn note(local: &mut Local, dirs: &AttemptDirs, ended: &Outcome, was_s
         local.remark = Some(format!("[muster] {line}{advice}"));
         local.failed_line = local.more.reports_line.then_some(line);
     }
-    forget_failures(&dirs.scratch);
+    remove_files(&dirs.scratch);
 }
