@@ -118,7 +118,7 @@ class Dev(unittest.TestCase):
         job.release()
         self.assertEqual(list(job.follow()), ["007 2 2026-01-31"])
         self.assertEqual(self.client.submit(Path("@b.yaml"), **options).state, "held")
-        self.assertRaisesRegex(muster.MusterError, "strict=False", self.client.submit, "-a.yaml", strict=False)
+        self.assertFalse(self.client.submit("-a.yaml", **{**options, "strict": False}).get().get("strict"))
 
     def test_job_file_errors_have_their_lines(self) -> None:
         folder = write(self.top / "wrong", {"job.yaml": "workdir: gone\ntasks:\n  t:\n    rnu: 'true'\n"})
