@@ -122,8 +122,10 @@ impl Starter<'_> {
         if form != Form::Argument || texts.iter().any(|text| text.len() > INLINE_MAX) {
             scripts =
                 [self.script.to_owned(), format!("{}-sh", self.script)].into_iter().zip(texts).collect();
-            texts =
-                scripts.iter().map(|(path, _)| if is_script { path.clone() } else { loader(path) }).collect();
+            texts = scripts
+                .iter()
+                .map(|(path, _)| if is_script { path.clone() } else { loader(path, shell) })
+                .collect();
         }
         let options: Vec<String> = shell.own_options().chain((!is_script).then(|| "-c".to_owned())).collect();
         let mut argv = if let Some(bash) = shell.bash {
@@ -138,11 +140,13 @@ impl Starter<'_> {
 }
 
 /// The text that runs the one in this file. With `.`, a script would think that another one has sourced it.
-fn loader(path: &str) -> String {
+fn loader(path: &str, shell: &Shell<'_>) -> String {
+    let (pause, resume) =
+        if shell.has_option('x', "xtrace") { ("{ set +x; } 2>/dev/null; ", "set -x; ") } else { ("", "") };
     let path = quoted(path);
     format!(
-        "{OWN_PATH}=$0; if [ -n \"${{BASH_VERSION-}}\" ]; then _muster_text=$(<{path}); \
-         else _muster_text=$(cat {path}); fi || exit 126; eval \"$_muster_text\""
+        "{pause}{OWN_PATH}=$0; if [ -n \"${{BASH_VERSION-}}\" ]; then _muster_text=$(<{path}); \
+         else _muster_text=$(cat {path}); fi || exit 126; eval \"{resume}$_muster_text\""
     )
 }
 
