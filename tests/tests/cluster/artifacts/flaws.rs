@@ -154,7 +154,7 @@ fn nan_at_the_end_rejects_only_a_result_that_would_be_published() {
     let (said, job) = run(&cluster, true, &tasks);
     let all = states(&job);
     assert!(all[..3] == ["failed", "failed", "skipped"] && all[3..] == ["succeeded"; 5], "{all:?} {said}");
-    assert_eq!(job["tasks"][0]["cause_kind"], "not_finite");
+    assert_eq!(job["tasks"][0]["attempts"][0]["cause_kind"], "not_finite");
     let get = |name: &str| cluster.cli.run(&["artifact", "get", name, "-"]);
     assert_eq!(get("converted@1").ok(), "2\n");
     for name in ["direct@1", "converted@2"] {
