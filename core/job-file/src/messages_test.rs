@@ -33,9 +33,8 @@ fn checkpoint_interval_asks_for_a_signal_that_saves() {
         ("every: 10m", "`every` needs a `checkpoint.signal`: name the signal"),
         ("every: 10m, signal: SIGTERM", "`every` needs a `checkpoint.signal` other than SIGTERM: name"),
     ] {
-        let text = task(&format!("checkpoint: {{{fields}}}"));
-        let (_, checked) = load(text.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]).expect("job");
-        assert!(checked.warnings.iter().any(|warning| warning.message.starts_with(start)), "{fields}");
+        let found = errors(&task(&format!("checkpoint: {{{fields}}}")));
+        assert!(found.len() == 1 && found[0].starts_with(start), "{found:?}");
     }
 }
 

@@ -78,8 +78,9 @@ fn empty_list_parameter_skips_its_array() {
 }
 
 #[test]
-fn idle_setting_of_a_gate_or_the_cache_gets_a_warning() {
-    warns("tasks: {a: {approve: {}, timeout: 1h}}", "without `run`");
+fn timeout_of_a_gate_is_refused_and_its_message_is_a_template() {
+    let errors = checked("tasks: {a: {approve: {}, timeout: 1h}}").unwrap_err();
+    assert!(errors.first().message.contains("without `run`"), "{errors}");
     warns("defaults: {timeout: 1h}\ntasks: {a: {approve: {}}}", "");
     warns("tasks: {a: {approve: {message: 'Ship {{ job.id }}?'}}}", "");
     let tasks = "tasks: {a: {run: x}, b: {needs: a, approve: {message: '{{ tasks.a.metrics.f1 }}?'}}}";

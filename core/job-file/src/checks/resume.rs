@@ -221,12 +221,9 @@ mod tests {
     }
 
     #[test]
-    fn resume_gets_the_warnings_of_a_command() {
-        for resume in ["'y | tee log'", "'y ${{ index }}'"] {
-            let (_, checked) = task(&format!("resume: {resume}")).unwrap();
-            let fields: Vec<&str> = checked.warnings.iter().map(|it| it.field.as_str()).collect();
-            assert_eq!(fields, ["tasks.a.checkpoint.resume"], "{resume}");
-        }
+    fn resume_gets_the_checks_of_a_command() {
+        let error = task("resume: 'y ${{ index }}'").unwrap_err();
+        assert!(error.contains("checkpoint.resume: the `$`"), "{error}");
     }
 
     #[test]

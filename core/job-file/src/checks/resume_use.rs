@@ -121,7 +121,10 @@ fn is_setting(word: &str) -> bool {
 
 fn is_choice(word: &str) -> bool {
     let is_number = word.bytes().all(|byte| byte.is_ascii_digit());
-    is_number || is_switch_word(word) || CHOICES.iter().any(|choice| word.eq_ignore_ascii_case(choice))
+    is_number
+        || word == ":"
+        || is_switch_word(word)
+        || CHOICES.iter().any(|choice| word.eq_ignore_ascii_case(choice))
 }
 
 /// The mistake if the only word of the command is a save, or may be one.
@@ -206,6 +209,7 @@ mod tests {
             ("./out", "error", "python t.py --resume ./out"),
             ("$MUSTER_RESUME_SAVE", "error", "python t.py --resume $MUSTER_RESUME_SAVE"),
             ("latest", "error", "python t.py --resume latest"),
+            ("':'", "error", "python t.py --resume :"),
             ("RESUME=1", "error", "RESUME=1 python t.py"),
             ("A=1; B=2", "error", "A=1; B=2 python t.py"),
             ("export RESUME=1", "error", "export RESUME=1; python t.py"),

@@ -161,9 +161,12 @@ mod tests {
     }
 
     #[test]
-    fn growth_with_one_size_or_without_all_parts_has_a_warning() {
+    fn growth_is_refused_with_one_size_and_warned_without_all_parts() {
+        let text = "tasks: {a: {run: x, elastic: {min: 2, max: 2, grow: true}}}";
+        let errors = load(text.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]).unwrap_err();
+        assert!(errors.first().message.contains("only one size"), "{errors}");
         for (max, more, count) in
-            [(2, "", 2), (4, ", checkpoint: {resume_all: false}", 1), (4, ", checkpoint: {keep: 3}", 0)]
+            [(4, "", 1), (4, ", checkpoint: {resume_all: false}", 1), (4, ", checkpoint: {keep: 3}", 0)]
         {
             let text = format!("tasks: {{a: {{run: x, elastic: {{min: 2, max: {max}, grow: true}}{more}}}}}");
             let (_, checked) = load(text.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]).unwrap();

@@ -70,8 +70,11 @@ fn job(sbatch: &[(u32, &str)], further: &[(u32, String)], here: &Submitter) -> O
     let mut faults = Vec::new();
     let written = components::read(&lines, &here.options, &mut faults);
     let mut job = components::convert(&written, here).ok().filter(|_| faults.is_empty())?;
-    // They have the numbers of their lines.
-    std::iter::once(&mut job.first).chain(&mut job.further).for_each(|part| part.warnings.clear());
+    for part in std::iter::once(&mut job.first).chain(&mut job.further) {
+        // Warnings have the numbers of their lines, and the number of tasks may be stated or implied.
+        part.warnings.clear();
+        part.batch.ntasks = Some(part.batch.tasks(part.most_workers()));
+    }
     Some(job)
 }
 
@@ -237,6 +240,7 @@ mod tests {
         for (lines, options) in [
             ("#PBS -V -j oe -S /bin/sh\n#PBS -l vmem=4gb", &[][..]),
             ("#SBATCH -N 2 -t 60\n#PBS -l nodes=2,walltime=1:00:00", &[]),
+            ("#SBATCH -N 2 --ntasks-per-node 4 --mem 4G\n#PBS -l nodes=2:ppn=4,mem=4gb", &[]),
             ("#SBATCH --ignore-pbs\n#PBS -l nodes=2", &[]),
             ("#PBS -l nodes=2", &["--ignore-pbs"]),
             ("#PBS -l nodes=2", &["--nodes=3"]),

@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 use super::tree::{Kind, Node};
 use crate::error::{SpecCode, SpecError};
 use crate::file::JobFile;
-use crate::resolve::check;
+use crate::resolve::resolve;
 
 /// Errors of `root` besides those in its structure, which are `known`. Errors that may only be
 /// consequences of a known one are left out.
@@ -33,7 +33,8 @@ pub(crate) fn faults(root: &Node, known: &[SpecError]) -> Vec<SpecError> {
     if super::imports::unresolved(&job).is_some() {
         return Vec::new();
     }
-    let Err(errors) = check(&job, None) else { return Vec::new() };
+    // Without the faulty fields, correct settings would look like mistakes.
+    let Err(errors) = resolve(&job, None) else { return Vec::new() };
     let is_consequence = |error: &SpecError| {
         let field = error.field.as_deref().unwrap_or_default();
         (error.code == SpecCode::MissingField && faulty.iter().any(|known| known.starts_with(field)))
