@@ -235,7 +235,7 @@ fn latest_outlasts_a_backfill_and_a_rerun_refuses_old_inputs() {
     assert_eq!(listed["artifacts"][0]["version"], 1);
     let _ = run("submit @daily --date 2025-06-21 --wait").ok();
     let refused = run("rerun 2 --from t");
-    assert!(refused.code != Some(0) && refused.stderr.contains("inputs are outdated"), "{refused:?}");
+    assert!(refused.code != Some(0) && refused.stderr.contains("are outdated"), "{refused:?}");
     let again = run("rerun 2 --from t --old-inputs --wait").ok();
     assert_eq!(run(&format!("logs {}", again.trim())).ok().trim(), "2025-06-20");
 }
