@@ -36,7 +36,11 @@ pub fn check_partitions(state: &State, batch: &Batch, queue: &str, user: &str) -
     if of_workers.iter().chain(&queues).all(|name| *name == DEFAULT) {
         return Ok(());
     }
-    let own = queues.iter().filter(|queue| !grants.is_empty() && may_use(queue));
+    // The roles of a user without grants are not known here, so the hint names no queue of a team.
+    let is_shown = |queue: &str| {
+        if grants.is_empty() { !access.namespaces().contains_key(queue) } else { may_use(queue) }
+    };
+    let own = queues.iter().filter(|queue| is_shown(queue));
     let hint = match nearest(unknown, of_workers.iter().chain(own).copied()) {
         Some(near) => format!("did you mean \"{near}\"?"),
         None => format!(
