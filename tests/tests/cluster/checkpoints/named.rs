@@ -100,7 +100,7 @@ fn pinned_name_keeps_its_content_after_a_fall_back_and_a_start_takes_the_folder(
     let place = |name: &str| cluster.dir.path().join(name).display().to_string();
     let await_name = |name: &str| {
         until(name, SOON, || {
-            let listed = run("checkpoint list 1").ok();
+            let listed = run("checkpoint list 1 --output json").ok();
             if listed.contains(name) { Ok(()) } else { Err(listed) }
         });
     };

@@ -44,7 +44,10 @@ impl Args {
 
 fn table(rows: &[CheckpointDoc], now_ms: i64) -> String {
     let has_local = rows.iter().any(|row| row.local_only || row.copies > 0);
-    let mut headings = vec!["NAME", ">STEP", ">SIZE", ">FILES", ">RANKS", ">TOOK", ">AGE", "RESUMED BY"];
+    let mut headings = vec!["ATTEMPT", ">STEP", ">SIZE", ">FILES", ">RANKS", ">TOOK", ">AGE", "RESUMED BY"];
+    // Otherwise, JOB.TASK@STEP names each checkpoint.
+    let has_repeats = rows.iter().any(|row| row.shadowed);
+    headings.extend(has_repeats.then_some("NAME"));
     headings.extend(has_local.then_some("WHERE"));
     let has_names = rows.iter().any(|row| row.name.is_some());
     headings.extend(has_names.then_some("SAVE"));
@@ -52,8 +55,9 @@ fn table(rows: &[CheckpointDoc], now_ms: i64) -> String {
     headings.extend(has_remarks.then_some("NOTE"));
     let mut table = Table::new(&headings);
     for row in rows {
+        let index = row.index.map(|index| format!("[{index}]")).unwrap_or_default();
         let cells = [
-            row.full_name(),
+            format!("{}.{}{index}#{}", row.job, row.task, row.attempt),
             row.step.to_string(),
             time::size_cell(row.size),
             row.files.to_string(),
@@ -64,7 +68,8 @@ fn table(rows: &[CheckpointDoc], now_ms: i64) -> String {
         ];
         let place = has_local.then(|| row.place().to_owned());
         let name = has_names.then(|| row.name.clone().unwrap_or_default());
-        table.row(cells.into_iter().chain(place).chain(name).chain(has_remarks.then(|| row.remarks())));
+        let cells = cells.into_iter().chain(has_repeats.then(|| row.full_name()));
+        table.row(cells.chain(place).chain(name).chain(has_remarks.then(|| row.remarks())));
     }
     table.render()
 }
@@ -91,10 +96,10 @@ mod tests {
              "ranks": 4, "committed": "1970-01-01T00:02:00Z", "took_seconds": 0.0, "resumed_by": null}], "omitted": 0}"#;
         let found: CheckpointsDoc = serde_json::from_str(json).unwrap();
         let expected = "\
-NAME               STEP    SIZE  FILES  RANKS  TOOK  AGE  RESUMED BY
-42.train[7]#2@500   500  1.5MiB      3      1  1.2s   2m  #3
-42.train#2@550      550      0B      0      4  0.0s   1m  #3, #4
-42.train#3@600      600      0B      0      4  0.0s   1m  -
+ATTEMPT        STEP    SIZE  FILES  RANKS  TOOK  AGE  RESUMED BY
+42.train[7]#2   500  1.5MiB      3      1  1.2s   2m  #3
+42.train#2      550      0B      0      4  0.0s   1m  #3, #4
+42.train#3      600      0B      0      4  0.0s   1m  -
 ";
         assert_eq!(table(&found.checkpoints, 180_000), expected);
     }
@@ -114,7 +119,21 @@ NAME               STEP    SIZE  FILES  RANKS  TOOK  AGE  RESUMED BY
         };
         let text = table(&[row], 0);
         let end = "#2 (restored)  doubtful, because \"a\" lacks its end; step counted by Muster\n";
-        assert!(text.contains("\n1.t#1@900   900  ") && text.ends_with(end), "{text}");
+        assert!(text.contains("\n1.t#1     900  ") && text.ends_with(end), "{text}");
+    }
+
+    #[test]
+    fn checkpoint_table_names_each_save_if_a_step_has_two() {
+        let row = |attempt, shadowed| CheckpointDoc {
+            job: 1,
+            task: "t".to_owned(),
+            step: 30,
+            attempt,
+            shadowed,
+            ..CheckpointDoc::default()
+        };
+        let text = table(&[row(1, false), row(3, true)], 0);
+        assert!(text.contains("  1.t#1@30\n") && text.ends_with("  1.t#3@30\n"), "{text}");
     }
 
     #[test]
