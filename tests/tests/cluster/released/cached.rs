@@ -23,7 +23,12 @@ fn cached_tasks_of_0_6_are_reused() {
             let doc = all.copy.cli.json(&["show", job.trim()])?;
             if doc["state"] == "succeeded" { Ok(doc) } else { Err(doc.to_string() + &all.copy.logs()) }
         });
-        if let Err(difference) = keeps(reused, &doc["tasks"]) {
+        let mut expected = reused.clone();
+        if name == "metric" {
+            // Its key in that release lacks the task that it needs, so the result may be stale.
+            expected[1] = serde_json::json!({"name": "b", "reused": 0});
+        }
+        if let Err(difference) = keeps(&expected, &doc["tasks"]) {
             differences
                 .push(format!("{name}: {difference}\n{}", all.copy.cli.run(&["explain", job.trim()]).ok()));
         }
