@@ -274,7 +274,10 @@ mod tests {
         assert!(spec.is_sound());
         let commons = [0, 1, 2].map(|no| spec.common(&spec.tasks[no]));
         assert_eq!(commons.map(|it| it.group.map(|role| role.is_replaced)), [Some(false), Some(true), None]);
-        assert_eq!(commons.map(|it| it.constraints == [WORKER_0_4]), [true, true, false]);
+        assert_eq!(
+            commons.map(|it| it.constraints.iter().any(|text| text == WORKER_0_4)),
+            [true, true, false]
+        );
         let is_named = warnings.iter().any(|it| it.message.contains("only stored if a exits before b"));
         assert!(is_named, "{warnings:?}");
     }

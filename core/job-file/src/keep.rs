@@ -64,7 +64,7 @@ mod tests {
         let options = crate::RunOptions { keep: vec!["a".to_owned()], ..crate::RunOptions::default() };
         let job = options.job(crate::value::RunFile::Shell("x".to_owned())).unwrap();
         let spec = crate::check(&job, None).unwrap().spec;
-        assert_eq!(spec.commons[0].constraints, [muster_model::stored::constraints::WORKER_0_4]);
+        assert_eq!(spec.commons[0].constraints[0], muster_model::stored::constraints::WORKER_0_4);
     }
 
     #[test]

@@ -452,7 +452,7 @@ mod tests {
     fn run_options_can_set_all_names() {
         let mut options = RunOptions::default();
         for name in NAMES {
-            options.set(name, "1").expect(name);
+            options.set(name, if RunOptions::is_flag(name) { "" } else { "1" }).expect(name);
         }
         for (name, hint) in [("gpu", "did you mean \"--gpus\"?"), ("mem", "did you mean \"--memory\"?")] {
             assert_eq!(options.set(name, "1").expect_err(name).hint.as_deref(), Some(hint));

@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 use crate::parse;
 use crate::{Format, JobFile, RunFile, SpecCode, SpecErrors, check, load};
 use muster_expr::template::Renderer;
+use muster_model::compat::version::BASELINE;
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::gang::Gang;
 use muster_model::jobs::job_spec::{JobSpec, NeedWhen, Run, TriggerRule};
@@ -59,7 +60,7 @@ pub(crate) fn yaml(text: &str) -> Result<JobSpec, SpecErrors> {
     let (file, checked) = load(text.as_bytes(), Format::Yaml, "job.yaml", &[] as &[&str])?;
     // Each job of any test must also survive both stored formats. The older one has no strict jobs.
     assert_eq!(SpecBytes::encode(&checked.spec).decode().as_ref(), Ok(&checked.spec));
-    let lenient = check(&JobFile { strict: Some(false), ..file }, None).expect(text);
+    let lenient = check(&JobFile { strict: Some(false), version: BASELINE, ..file }, None).expect(text);
     assert!(positional_bytes(&lenient.spec).is_some(), "{text}");
     Ok(checked.spec)
 }
@@ -114,7 +115,10 @@ fn job_file_example_is_resolved() {
     let train = &spec.tasks[1];
     assert_eq!((train.count(), train.max_running(), spec.index_total()), (6, Some(4), 8));
     let common = spec.common(train);
-    assert_eq!(common.constraints, ["worker.labels.zone == 'eu1'", "worker.cuda >= '12.4'", "!worker.spot"]);
+    assert_eq!(
+        common.constraints[..3],
+        ["worker.labels.zone == 'eu1'", "worker.cuda >= '12.4'", "!worker.spot"]
+    );
     assert_eq!(
         (common.retry.attempts, common.retry.backoff.factor_milli, common.retry.backoff.jitter_permille),
         (5, 2_000, 200)

@@ -271,7 +271,12 @@ impl State {
             delta.groups.extend(groups.filter_map(|id| self.group_delta(id)));
             job.trials.keys().for_each(|(no, i)| self.add_trial(IndexRef::new(job.id, *no, *i), &mut delta));
             for no in 0..job.tasks().len() as u32 {
-                if matches!(job.task(TaskNo(no)).phase, Phase::Open | Phase::Asking | Phase::Looking(_)) {
+                let concerns_leader = match job.task(TaskNo(no)).phase {
+                    Phase::Open | Phase::Asking | Phase::Looking(_) => true,
+                    Phase::Waiting => job.common(TaskNo(no)).has_refused_input(),
+                    Phase::Done(_) | Phase::Gated | Phase::Deploying => false,
+                };
+                if concerns_leader {
                     self.task_delta(job.id, TaskNo(no), &mut delta);
                 }
             }

@@ -9,6 +9,7 @@ use muster_documents::BatchDoc;
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon, TaskSpec};
 use muster_model::jobs::pyxis::{BASE, Pyxis};
 use muster_model::jobs::warning::SpecWarning;
+use muster_model::stored::constraints::always_holds;
 use muster_model::values::duration::Millis;
 use muster_model::values::size::Size;
 use muster_model::workers::resources::{GpuAmount, GpuRequest};
@@ -108,7 +109,7 @@ fn resolved(spec: &JobSpec) -> Value {
             "timeout": whole(&asked["timeout_seconds"]),
             "directory": spec.directory.clone(),
             "array": array,
-            "constraints": common.constraints,
+            "constraints": common.constraints.iter().filter(|text| !always_holds(text)).collect::<Vec<_>>(),
         })
     };
     let tasks: Vec<Value> = spec.tasks.iter().map(task).collect();

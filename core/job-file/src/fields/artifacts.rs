@@ -202,13 +202,13 @@ fn per_rank_fault(output: &str, task: &TaskFile) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use crate::{Format, load};
-    use muster_model::stored::constraints::WORKER_0_6;
+    use muster_model::stored::constraints::{WORKER_0_3, WORKER_0_6};
 
     #[test]
     fn changed_files_are_the_whole_own_directory_on_a_new_worker() {
         let load = |text: &str| load(format!("run: x\n{text}").as_bytes(), Format::Yaml, "x", &[] as &[&str]);
         let (_, checked) = load("outputs: {all: {path: ., changed: true}}").expect("a job");
-        assert_eq!(checked.spec.commons[0].constraints, [WORKER_0_6]);
+        assert_eq!(checked.spec.commons[0].constraints, [WORKER_0_3, WORKER_0_6]);
         for text in [
             "outputs: {all: {path: .}}",
             "outputs: {all: {path: out, changed: true}}",

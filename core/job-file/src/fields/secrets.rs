@@ -231,7 +231,7 @@ mod tests {
     fn secrets_need_a_worker_that_gives_them() {
         let text = b"tasks: {a: {run: x, secrets: [KEY]}}";
         let (_, checked) = load(text, Format::Yaml, "job.yaml", &[] as &[&str]).expect("a job");
-        assert_eq!(checked.spec.common(&checked.spec.tasks[0]).constraints, [GIVES_SECRETS]);
+        assert_eq!(checked.spec.common(&checked.spec.tasks[0]).constraints[0], GIVES_SECRETS);
     }
 
     #[test]

@@ -236,7 +236,7 @@ pub(crate) fn broken_constraints<'a>(
     common: &'a TaskCommon,
     expressions: &mut Expressions,
 ) -> Vec<&'a str> {
-    if common.constraints.is_empty() {
+    if crate::workers::facts::is_unconstrained(&common.constraints) {
         return Vec::new();
     }
     let facts = WorkerValue::new(&facts_of(spec));

@@ -208,7 +208,7 @@ fn has_price(state: &State, workers: &[&WorkerSpec]) -> bool {
 /// Constraints that no worker satisfies, alone or together, after the field that they come from.
 /// Without workers nothing is known.
 fn constraint(workers: &[&WorkerSpec], common: &TaskCommon) -> Option<UnmetRequest> {
-    if workers.is_empty() || common.constraints.is_empty() {
+    if workers.is_empty() || crate::workers::facts::is_unconstrained(&common.constraints) {
         return None;
     }
     let mut expressions = Expressions::new();

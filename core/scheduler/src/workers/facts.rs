@@ -22,7 +22,7 @@ impl Facts {
         if ask.is_gang && !spec.takes_gangs() {
             return false;
         }
-        if ask.constraints.is_empty() {
+        if is_unconstrained(&ask.constraints) {
             return true;
         }
         let value = self.values.entry(id).or_insert_with(|| WorkerValue::new(&facts_of(spec)));
@@ -33,12 +33,17 @@ impl Facts {
         if ask.is_gang && !spec.takes_gangs() {
             return false;
         }
-        if ask.constraints.is_empty() {
+        if is_unconstrained(&ask.constraints) {
             return true;
         }
         let value = WorkerValue::new(&facts_of(spec));
         ask.constraints.iter().all(|text| satisfies(&mut self.expressions, text, spec, &value))
     }
+}
+
+/// Whether every worker satisfies these constraints. That holds for most tasks, and needs no attributes.
+pub(crate) fn is_unconstrained(constraints: &[String]) -> bool {
+    constraints.iter().all(|text| always_holds(text))
 }
 
 /// Whether a worker satisfies a constraint. `value` has its attributes.
