@@ -27,7 +27,8 @@ pub(crate) fn why_skipped(job: &Job, no: TaskNo) -> Option<String> {
     if run.outcome() != Some(TaskOutcome::Skipped) {
         return None;
     }
-    if let Some(root) = job.failed_upstream(no) {
+    let is_parent = job.spec.task(no)?.needs.iter().any(|need| Some(need.task) == run.parents.skipped_by);
+    if let Some(root) = job.failed_upstream(no).filter(|_| !is_parent) {
         return Some(format!("it depends on {root}, and {root} failed"));
     }
     let by_condition = run.reason.as_deref().map(str::to_owned);

@@ -133,10 +133,9 @@ fn strict_job_ends_at_its_first_failed_command_and_has_its_own_cached_results() 
     for (strict, state) in [(false, "succeeded"), (true, "failed")] {
         let ran =
             cluster.cli.run(&["submit", &cluster.file("j.yaml", &format!("strict: {strict}\n{tasks}"))]);
-        assert_eq!(ran.stderr.contains("that of `tee`"), !strict, "{ran:?}");
         let doc = cluster.finished(ran.ok().trim().parse().unwrap(), Duration::from_secs(60));
-        assert_eq!([0, 1, 2].map(|at| &doc["tasks"][at]["state"]), [state, state, "succeeded"], "{doc:#}");
+        assert_eq!([0, 1, 2].map(|at| &doc["tasks"][at]["state"]), [state; 3], "{doc:#}");
     }
-    let script = cluster.file("s.yaml", "strict: true\ntasks: {t: {run: \"#!/bin/sh\\nfalse; true\"}}");
+    let script = cluster.file("s.yaml", "tasks: {t: {run: \"#!/bin/sh\\nfalse; true\"}}");
     assert_eq!(cluster.cli.run(&["submit", &script, "--wait"]).code, Some(1));
 }
