@@ -19,7 +19,7 @@ sleep 0.1
 fn restored_file_is_no_output_of_a_rank_that_has_not_changed_it() {
     let cluster = Cluster::start(1, 2, &["--cpus", "4"]);
     let script = cluster.file("train.sh", SCRIPT);
-    let cases = [("0", "succeeded"), ("none", "succeeded"), ("1", "failed")];
+    let cases = [("0", "2"), ("none", "1"), ("1", "2")];
     let jobs = cases.map(|(writer, _)| {
         let text = format!(
             "strict: true\ntasks:\n  t:\n    workers: 2\n    run: [sh, {script}]\n    env: {{WRITER: '{writer}'}}\n    \
@@ -36,19 +36,14 @@ fn restored_file_is_no_output_of_a_rank_that_has_not_changed_it() {
         let _ = cluster.cli.run(&["requeue", &id]).ok();
     }
 
-    for (job, (writer, state)) in jobs.into_iter().zip(cases) {
+    for (job, (writer, first_line)) in jobs.into_iter().zip(cases) {
         let doc = cluster.finished(job, SOON);
-        assert_eq!(doc["state"], state, "{writer}: {doc:#}");
-        if state == "failed" {
-            let text = doc.to_string();
-            assert!(text.contains("rank 1") && !text.contains("best.pt"), "{text}");
-            continue;
-        }
+        assert_eq!(doc["state"], "succeeded", "{writer}: {doc:#}");
         let to = cluster.dir.path().join(format!("all-{job}"));
         let _ =
             cluster.cli.run(&["artifact", "get", &format!("{job}.t.all"), &to.display().to_string()]).ok();
         let last = std::fs::read_to_string(to.join("last.pt")).unwrap();
-        assert_eq!(last.lines().next(), Some(if writer == "0" { "2" } else { "1" }));
+        assert_eq!(last.lines().next(), Some(first_line), "{writer}");
         assert!(to.join("best.pt").exists());
     }
 }

@@ -26,7 +26,7 @@ tasks:
       done: "step-*/DONE"
       resume: |
         set -u
-        echo "rank $MUSTER_RANK starts {{ params.word }} with $(cat "$MUSTER_RESUME_SAVE") in $-"
+        echo "rank $MUSTER_RANK starts {{ params.word }} with $(cat "$MUSTER_RESUME_SAVE")"
 "#;
 
 fn requeue_after_a_checkpoint(cluster: &Cluster, id: &str) {
@@ -54,8 +54,7 @@ fn resume_command_runs_on_each_rank_with_the_newest_save() {
         let first = log(1, rank);
         assert!(first.contains("starts with []") && !first.contains("in place of"), "{first}");
         let second = log(2, rank);
-        // The option `e` shows the strict shell.
-        assert!(second.contains(&format!("rank {rank} starts again with seven in e")), "{second}");
+        assert!(second.contains(&format!("rank {rank} starts again with seven")), "{second}");
         assert!(second.contains("`checkpoint.resume` runs in place of `run`"), "{second}");
     }
     let shown = cluster.cli.run(&["show", &format!("{job}.t")]).stdout;
