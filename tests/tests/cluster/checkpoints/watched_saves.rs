@@ -305,7 +305,7 @@ fn watched_saves_of_a_gang_are_combined_only_by_their_steps() {
     assert_eq!(task.ends().0["state"], "cancelled");
 
     // Nothing proves that these are from the same step.
-    let fields = "workers: 2, retry: {attempts: 1}, checkpoint: {watch: state.pkl, settle: 300ms}";
+    let fields = "workers: 2, retry: {attempts: 1}, checkpoint: {watch: state*.pkl, settle: 300ms}";
     let task = ScriptedTask::submit(&cluster, "state", fields);
     for rank in [0, 1] {
         assert!(task.ask_rank(1, rank, RENAMED).starts_with('('));
