@@ -5,6 +5,8 @@
 //! exit code the text does not handle. The user's words and line numbers stay as they are, and no signal gets a
 //! trap. A subshell cannot end its parent, so a failure is also noted in a file, which each check looks at.
 //!
+//! Tests with real shells are in `worker/host/tests/shell`, because `core` uses no disk.
+//!
 //! Code map: `start` the command line · `invocation` which commands are shells with a text · `syntax` the
 //! parser · `checks` the inserted calls · `runtime` the functions that they call · `failures` their file.
 

@@ -41,7 +41,7 @@ impl Rules {
     /// budgets, last saves and the messages of approvals.
     #[must_use]
     pub fn has_common_rules(self, is_strict: bool) -> bool {
-        is_strict || self.jobs_are_strict()
+        is_strict || self.0 >= ClusterVersion(7)
     }
 
     /// A failed text names its line.

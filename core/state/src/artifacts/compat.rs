@@ -27,7 +27,7 @@ impl State {
             let alias = named.get(&number).copied();
             let date = match alias.or(version.date.as_deref()) {
                 Some(date) => Cow::Borrowed(date),
-                // 0.2.0 stored no date. Beside aliases with dates, such a version has been replaced.
+                // The version was stored without its date. Beside aliases with dates, such a version has been replaced.
                 None if named.is_empty() => Cow::Owned(self.date_of_producer(version)?),
                 None => return None,
             };

@@ -1,4 +1,4 @@
-//! The checked shell on each way into a task. `core/shell` tests its verdicts.
+//! The checked shell on each way into a task. `worker/host` tests its verdicts.
 
 use super::SOON;
 use muster_tests::Cluster;
