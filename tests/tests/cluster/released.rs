@@ -64,7 +64,19 @@ impl Release {
         let text = std::fs::read_to_string(self.file(name)).unwrap();
         let mut document: Value = serde_json::from_str(&text).unwrap();
         remove_changing(&mut document);
+        give_new_defaults(&mut document);
         document
+    }
+}
+
+/// The job of the recorded schedule uses `run.date`, so it now runs for each date.
+fn give_new_defaults(document: &mut Value) {
+    for path in ["/answers/job list/definitions/0/schedule", "/answers/job show nightly/definition/schedule"]
+    {
+        if let Some(schedule) = document.pointer_mut(path) {
+            schedule["catch_up"] = "all".into();
+            schedule["overlap"] = "queue".into();
+        }
     }
 }
 
