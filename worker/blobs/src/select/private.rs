@@ -8,6 +8,18 @@ pub(super) const OWN_DATA: &str = ".muster";
 /// Files that identify other data directories: of `muster dev`, a coordinator and a worker.
 const OWN_FILES: [[&str; 2]; 3] =
     [["member/member.toml", "workers"], ["member.toml", "state"], ["worker.toml", "journal"]];
+/// Where common programs keep their credentials, and where the client has its tokens.
+const CREDENTIALS: [&str; 9] = [
+    ".aws",
+    ".azure",
+    ".git-credentials",
+    ".gnupg",
+    ".netrc",
+    ".pgpass",
+    ".pypirc",
+    ".ssh",
+    "muster/contexts.toml",
+];
 /// Entries that mark a folder with any name as an environment.
 const ENVIRONMENT_MARKS: [&str; 2] = ["pyvenv.cfg", "conda-meta"];
 /// Words in the name of a file of variables that has no real values.
@@ -26,7 +38,8 @@ impl Private {
     /// `real` is an absolute path.
     pub fn of(real: &Path, is_dir: bool, is_tracked: bool) -> Option<Self> {
         let name = real.file_name()?.to_string_lossy();
-        if has_variables(&name, is_tracked) || git_dir::is_private_part(real) {
+        let has_credentials = !is_tracked && CREDENTIALS.iter().any(|end| real.ends_with(end));
+        if has_credentials || has_variables(&name, is_tracked) || git_dir::is_private_part(real) {
             return Some(Self::Notable);
         }
         let has_usual_name = matches!(&*name, ".venv" | "venv" | ".direnv" | "__pycache__");
@@ -63,6 +76,15 @@ fn has_variables(name: &str, is_tracked: bool) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn credentials_of_programs_are_private_unless_git_tracks_them() {
+        let is_private = |path: &str, is_tracked| Private::of(Path::new(path), false, is_tracked).is_some();
+        for path in ["/p/.netrc", "/p/deploy/.ssh", "/p/.config/muster/contexts.toml"] {
+            assert_eq!([is_private(path, false), is_private(path, true)], [true, false], "{path}");
+        }
+        assert!(!is_private("/p/contexts.toml", false) && !is_private("/p/my.ssh", false));
+    }
 
     #[test]
     fn env_variants_are_private_apart_from_examples() {
