@@ -114,9 +114,11 @@ impl JobOutputs {
             }
             are_there.push(is_there);
         }
-        // 3. Download the others. A new folder is marked as a whole, because an array can have many outputs.
+        // 3. Download the others. A folder with Muster's name is marked as a whole, because an array can have many
+        // outputs. In a folder that the user has named, git must still see the user's later files.
+        let is_named = path.is_some();
         let top = path.unwrap_or_else(|| self.default_folder());
-        if !listed.is_empty() && !top.exists() {
+        if !is_named && !listed.is_empty() && !top.exists() {
             let whole = Destination::new(&top);
             std::fs::create_dir_all(&top).map_err(|error| Failure::io("create", &top, &error))?;
             download::mark(whole);
