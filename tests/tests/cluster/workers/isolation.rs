@@ -234,8 +234,9 @@ fn sandbox_cannot_write_to_a_later_mount() {
     }
     let Some(cluster) = isolated("sandbox", &[]) else { return };
     let ready = format!("/mnt/ready-{}", std::process::id());
-    let run =
-        format!("until test -e {ready}; do sleep 0.05; done; echo new >> /mnt/f; test $(cat /mnt/f) = old");
+    let run = format!(
+        "until test -e {ready}; do sleep 0.05; done; echo new >> /mnt/f || true; test $(cat /mnt/f) = old"
+    );
     let job = cluster.submit(&cluster.file("job.yaml", &format!("tasks: {{t: {{run: '{run}'}}}}")));
     // Only in the mount namespace of the task.
     let mount = format!("mount -t tmpfs x /mnt && echo old > /mnt/f && chmod 666 /mnt/f && touch {ready}");
