@@ -86,7 +86,7 @@ fn gang_in_which_only_rank_0_saves_commits_with_single_and_is_told_without() {
         let fields = format!("workers: 2, checkpoint: {{watch: 'step-*', settle: 300ms, single: {single}}}");
         submit(&cluster, &fields, run);
     }
-    prints(&cluster, "checkpoint list 2", "#1@100");
+    prints(&cluster, "checkpoint list 2", "#1 100");
     for line in ["show 1", "logs 1 --rank 1 --stderr"] {
         prints(&cluster, line, "rank 1 has saved nothing; if only rank 0 saves");
     }

@@ -78,7 +78,6 @@ tasks:
       mkdir $MUSTER_OUTPUT_DIR/run
       cd $MUSTER_OUTPUT_DIR/run
       echo weights > model.pt
-      ln -s /etc/passwd log
       ln -s $MUSTER_OUTPUT_DIR/run/model.pt latest
       mkdir $MUSTER_SCRATCH_DIR/epoch3
       echo best > $MUSTER_SCRATCH_DIR/epoch3/w.pt
@@ -89,7 +88,6 @@ tasks:
     inputs: {run: train.run}
     run: |
       cat $MUSTER_INPUT_RUN/latest $MUSTER_INPUT_RUN/best/w.pt
-      stat -c %F $MUSTER_INPUT_RUN/log
       date -r $MUSTER_INPUT_RUN/model.pt +%F
 ",
     );
@@ -97,7 +95,21 @@ tasks:
     let doc = cluster.finished(id, Duration::from_secs(60));
     assert_eq!(doc["state"], "succeeded", "{doc:#}{}", cluster.logs());
     let out = cluster.cli.run(&["logs", &id.to_string(), "--task", "evaluate"]).ok();
-    assert_eq!(out, "weights\nbest\nregular file\n2020-01-02\n");
+    assert_eq!(out, "weights\nbest\n2020-01-02\n");
+}
+
+#[test]
+fn output_has_a_copy_of_a_linked_file_of_the_machine() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let job = r"
+tasks:
+  train: {run: 'mkdir run; ln -s /etc/passwd run/log', outputs: {run: {path: run}}}
+  evaluate: {inputs: {run: train.run}, run: stat -c %F $MUSTER_INPUT_RUN/log}
+";
+    let id = cluster.submit(&cluster.file("job.yaml", job));
+    let doc = cluster.finished(id, Duration::from_secs(60));
+    assert_eq!(doc["state"], "succeeded", "{doc:#}{}", cluster.logs());
+    assert_eq!(cluster.cli.run(&["logs", &id.to_string(), "--task", "evaluate"]).ok(), "regular file\n");
     let warned = cluster.cli.run(&["logs", &id.to_string(), "--task", "train"]).stderr;
     assert!(warned.contains("/log points outside") && warned.contains("a copy of it is stored"), "{warned}");
     assert_eq!(warned.matches("muster: output").count(), 1, "{warned}");
