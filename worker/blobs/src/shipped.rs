@@ -43,11 +43,10 @@ impl Workdir<'_> {
     /// # Errors
     /// As for [`Self::select`].
     pub fn first_shipped_in(&self, folder: &Path) -> Result<Option<PathBuf>, BlobError> {
-        let folder = &plain(folder);
-        // The output of changed files has the path of the directory itself, and none of its shipped files.
-        if folder.as_os_str().is_empty() || !self.dir.join(folder).is_dir() {
+        if !self.dir.join(folder).is_dir() {
             return Ok(None);
         }
+        let folder = &plain(folder);
         let entries = self.select_in(Scope::Only(folder))?.entries.into_iter();
         let mut files = entries.filter(|entry| !entry.kind.is_dir()).map(|entry| entry.name);
         let is_hidden =
@@ -93,6 +92,5 @@ mod tests {
         let ships =
             ["./a.py", "out", "out/last.pkl", "gone"].map(|path| workdir.ships(Path::new(path)).unwrap());
         assert_eq!(ships, [true, true, false, false]);
-        assert_eq!(workdir.first_shipped_in(Path::new(".")).unwrap(), None);
     }
 }

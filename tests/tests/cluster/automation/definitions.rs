@@ -233,7 +233,7 @@ fn latest_outlasts_a_backfill_and_a_rerun_refuses_old_inputs() {
     assert_eq!(run("artifact get sales -").ok().trim(), "2025-06-20");
     let listed = cluster.cli.json(&["artifact", "list"]).expect("the collections");
     assert_eq!(listed["artifacts"][0]["version"], 1);
-    let _ = run("artifact keep sales --versions 2").ok();
+    let _ = run("artifact keep sales --versions 3").ok();
     let _ = run("submit @daily --date 2025-06-21 --wait").ok();
     let refused = run("rerun 2 --from t");
     assert!(refused.code != Some(0) && refused.stderr.contains("are outdated"), "{refused:?}");
