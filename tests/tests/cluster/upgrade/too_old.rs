@@ -86,11 +86,12 @@ fn too_old_member_that_was_forgotten_gets_no_snapshot_and_is_listed() {
     cluster.program = too_old;
     cluster.restart_member(2);
 
-    until("the refusal of the snapshot", WITHIN, || {
-        let logs = cluster.member_log(0) + &cluster.member_log(1);
-        let is_refusal = |line: &str| line.contains("snapshot") && line.contains("belongs to cluster");
-        if logs.lines().any(is_refusal) { Ok(()) } else { Err(cluster.logs()) }
+    until("the refusal of the member", WITHIN, || {
+        let log = cluster.member_log(2);
+        if log.contains("member 3 is too old for this cluster") { Ok(()) } else { Err(log) }
     });
+    let job = cluster.submit(&cluster.file("job.yaml", "tasks: {t: {run: 'true'}}"));
+    assert_eq!((job, cluster.member_ended(2)), (1, None));
     assert!(!cluster.member_log(2).contains("received a snapshot"), "{}", cluster.member_log(2));
     let status = cluster.cli.run(&["cluster", "status"]).stdout;
     assert!(
