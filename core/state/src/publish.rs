@@ -12,6 +12,7 @@ use muster_model::artifacts::catalog::{
 use muster_model::artifacts::late;
 use muster_model::artifacts::task_artifacts::PinnedInput;
 use muster_model::automation::definition::{Reason, Trigger};
+use muster_model::automation::run_facts::date_of;
 use muster_model::event::Event;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::job::IndexState;
@@ -68,7 +69,7 @@ impl State {
             }
             let mut withheld_alias = None;
             if let Some(alias) = alias.filter(|_| self.rules().names_are_stable())
-                && let Some(why) = self.why_alias_stays(job.id, &id, alias, artifact.manifest)
+                && let Some(why) = self.why_alias_is_withheld(job, &id, alias, artifact.manifest)
             {
                 notes.push(format!("{subject} is published without its alias: {why}"));
                 withheld_alias = Some(alias.to_owned());
@@ -123,6 +124,29 @@ impl State {
         }
     }
 
+    /// As [`Self::why_alias_stays`], but between two jobs their dates decide before the order of their submissions.
+    fn why_alias_is_withheld(
+        &self,
+        job: &Job,
+        id: &CollectionId,
+        alias: &str,
+        manifest: BlobId,
+    ) -> Option<String> {
+        if self.later_choice(job.id, id, alias, manifest).is_none()
+            && let Some(facts) = job.spec.run.as_deref()
+            && let Some((holder, date)) = self.dated_holder(id, alias, facts.date())
+            && holder.manifest != manifest
+        {
+            if date > facts.time.as_str() {
+                return Some(format!("{}@{alias} has a result for a later date, {date}", id.name));
+            }
+            if !holder.is_undated && date_of(date) < facts.date() {
+                return None;
+            }
+        }
+        self.why_alias_stays(job.id, id, alias, manifest)
+    }
+
     /// Why a job does not move an alias to this content.
     fn why_alias_stays(
         &self,
@@ -147,10 +171,8 @@ impl State {
     /// Why a new version starts no runs: they would spread what its alias was kept from.
     pub(crate) fn why_withheld(&self, id: &CollectionId, number: u64) -> Option<String> {
         let alias = self.catalog.versions.get(&(id.clone(), number))?.withheld_alias.as_deref()?;
-        Some(format!(
-            "{0}@{number} has not got the alias {alias}, which a user or a newer job has set",
-            id.name
-        ))
+        let why = "which a user, a newer job or a later date has set";
+        Some(format!("{}@{number} has not got the alias {alias}, {why}", id.name))
     }
 
     /// The version of an alias and its newest producer, if that was submitted after `job`. A rerun that

@@ -79,7 +79,7 @@ pub struct Version {
     /// Neither its alias nor its job has stated a date, so `date` is at most the time of its publication.
     #[serde(skip)]
     pub is_undated: bool,
-    /// The alias that its job has not moved to it, because a user or a newer job had set that alias.
+    /// The alias that its job has not moved to it, because a user, a newer job or a later date had that alias.
     #[serde(skip)]
     pub withheld_alias: Option<String>,
 }

@@ -310,6 +310,26 @@ fn alias_of_a_user_stays_and_the_slow_job_adds_its_version() {
 }
 
 #[test]
+fn alias_stays_with_the_later_date_in_any_order_of_the_jobs() {
+    let days = ["2026-06-01", "2027-01-03"];
+    for (submitted, ended) in [([0, 1], [0, 1]), ([0, 1], [1, 0]), ([1, 0], [0, 1]), ([1, 0], [1, 0])] {
+        let mut test = TestState::with_worker(0);
+        let mut jobs = [0; 2];
+        for n in submitted {
+            jobs[n] = submit(&mut test, &format!("date: {}\n{INGEST}", days[n]), &[]);
+        }
+        for n in ended {
+            assert_eq!(run(&mut test, at(jobs[n], 0, 0), [1, 2][n]).len(), 1);
+        }
+        let january = if ended[0] == 1 { 1 } else { 2 };
+        assert_eq!((alias(&test, "d1"), latest(&test)), (january, january), "{submitted:?} {ended:?}");
+        let correction = submit(&mut test, &format!("date: {}\n{INGEST}", days[1]), &[]);
+        run(&mut test, at(correction, 0, 0), 3);
+        assert_eq!(alias(&test, "d1"), 3);
+    }
+}
+
+#[test]
 fn input_that_is_pinned_too_early_and_alias_of_an_array_get_a_warning() {
     let mut test = TestState::with_worker(0);
     put(&mut test, 1, Some("d1"));

@@ -98,6 +98,18 @@ impl State {
         newest
     }
 
+    /// The version of an alias that moves from date to date, such as `prod`, with the date of that version. `None`
+    /// for an alias that belongs to one date, as to the `day` of a publication.
+    pub(crate) fn dated_holder(&self, id: &CollectionId, alias: &str, day: &str) -> Option<(&Version, &str)> {
+        if is_date(alias) || alias.contains(day) {
+            return None;
+        }
+        let number = *self.catalog.aliases.get(&(id.clone(), alias.to_owned()))?;
+        let version: &Version = self.catalog.versions.get(&(id.clone(), number))?;
+        let date = version.date.as_deref()?;
+        Some((version, if version.is_undated { date_of(date) } else { date }))
+    }
+
     /// The versions that limits spare, so that `@latest` keeps its meaning.
     pub(crate) fn spared_by_date(&self, id: &CollectionId) -> [Option<u64>; 2] {
         if !self.rules().names_are_stable() {
