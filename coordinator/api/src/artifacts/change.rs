@@ -14,7 +14,6 @@ use muster_model::reply::Reply;
 use muster_model::values::duration::Millis;
 use muster_model::values::size::Size;
 use muster_node::error::ApiError;
-use muster_security::access::call;
 use muster_state::State;
 use muster_storage::util::clock::wall_ms;
 
@@ -199,18 +198,15 @@ impl Service {
     ) -> Result<ArtifactChangeDoc, ApiError> {
         self.forward.catch_up().await?;
         self.forward.read(|state| check_change(state, &id, &change, &request.user))?;
-        let warning = match &change {
-            CatalogChange::Put { alias: Some(alias), .. } | CatalogChange::SetAlias { alias, .. } => {
-                State::alias_warning(&id.name, alias, wall_ms())
-            }
-            _ => None,
-        };
+        if let CatalogChange::Put { alias: Some(alias), .. } | CatalogChange::SetAlias { alias, .. } = &change
+        {
+            State::check_date(alias, wall_ms())?;
+        }
         let command = Command::ChangeCatalog { request, collection: id.clone(), change: Box::new(change) };
         let mut doc =
             ArtifactChangeDoc { namespace: id.namespace, collection: id.name, ..Default::default() };
         match self.forward.one(command).await? {
             Reply::ArtifactVersion { number, is_new } => {
-                warning.into_iter().for_each(call::warn);
                 doc.id = Some(format!("{}@{number}", doc.collection));
                 (doc.version, doc.is_new) = (Some(number), is_new);
             }

@@ -75,6 +75,8 @@ impl Service {
     /// As [`Self::pin_artifacts`], without the warnings that depend on which tasks run.
     pub(crate) async fn pin_inputs(&self, request: &Request, spec: &mut JobSpec) -> Result<bool, ApiError> {
         if !spec.uses_catalog() {
+            // Its triggers inherit the date.
+            State::check_dates(spec, wall_ms())?;
             return Ok(false);
         }
         self.forward.catch_up().await?;
@@ -108,6 +110,7 @@ impl Service {
             }
         }
         spec.set_artifacts(&all);
+        State::check_dates(spec, wall_ms())?;
         // Only a job with conditions can wait as a whole. This one always holds.
         if spec.after.is_empty() && spec.commons.iter().any(TaskCommon::has_refused_input) {
             spec.after.push(vec![Condition::Delay(0)]);

@@ -351,9 +351,20 @@ fn input_that_is_pinned_too_early_and_alias_of_an_array_get_a_warning() {
 }
 
 #[test]
-fn alias_far_in_the_future_gets_a_warning() {
-    let warnings = ["2062-12-07", "1970-02-01", "prod"].map(|it| crate::State::alias_warning("raw", it, 0));
-    assert_eq!(warnings.map(|it| it.is_some()), [true, false, false]);
+fn date_far_in_the_future_is_refused() {
+    let test = TestState::new();
+    // 2027-01-05
+    let now_ms = 1_799_107_200_000;
+    for (date, is_valid) in
+        [("2072-01-04", false), ("2027-12-30", false), ("2027-02-01", true), ("2026-06-01", true)]
+    {
+        let dated = pinned(&test, &format!("date: {date}\n{INGEST}"), &[]);
+        let named = pinned(&test, &INGEST.replace("{{ params.day }}", date), &[]);
+        for spec in [dated, named] {
+            assert_eq!(crate::State::check_dates(&spec, now_ms).is_ok(), is_valid, "{date}");
+        }
+    }
+    assert_eq!(crate::State::check_date("for-2072-01-04", now_ms), Ok(()));
 }
 
 #[test]

@@ -3,12 +3,16 @@
 
 use crate::store::State;
 use muster_model::artifacts::artifact_fault::ArtifactFault;
-use muster_model::artifacts::artifact_name::{LATEST_DATE, Selector};
+use muster_model::artifacts::artifact_name::{LATEST_DATE, Selector, publication};
 use muster_model::artifacts::catalog::{CollectionId, Version};
-use muster_model::automation::run_facts::date_of;
+use muster_model::automation::run_facts::{RunFacts, date_of};
+use muster_model::jobs::job_spec::JobSpec;
 use muster_model::values::rfc3339::rfc3339;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// How far a date may be in the future. Forecasts are nearer, and a mistyped year is further.
+const AHEAD_DAYS_MAX: i64 = 180;
 
 /// Whether a valid alias is a day, or a time with one.
 pub(super) fn is_date(alias: &str) -> bool {
@@ -149,16 +153,33 @@ impl State {
         }
     }
 
-    /// The warning about an alias that keeps `@latest` from following new versions. Forecasts have dates in the
-    /// near future.
-    #[must_use]
-    pub fn alias_warning(name: &str, alias: &str, now_ms: i64) -> Option<String> {
-        const YEAR_MS: i64 = 366 * 86_400_000;
-        (is_date(alias) && alias > rfc3339(now_ms + YEAR_MS).as_str()).then(|| {
-            format!(
-                "{name}@{alias} is more than a year in the future, so it stays {name}@latest; if that is a mistake, \
-                 give the version the right date as an alias, and run `muster artifact alias --delete {name}@{alias}`"
-            )
-        })
+    /// Refuses a logical date or an alias that would keep `@latest` from following new versions.
+    ///
+    /// # Errors
+    /// `text` is a date far after `now_ms`.
+    pub fn check_date(text: &str, now_ms: i64) -> Result<(), ArtifactFault> {
+        if !is_date(text) || text <= rfc3339(now_ms + AHEAD_DAYS_MAX * 86_400_000).as_str() {
+            return Ok(());
+        }
+        let day = date_of(text);
+        let message = format!(
+            "the date {day} is more than {AHEAD_DAYS_MAX} days ahead, so its results would stay `latest`"
+        );
+        let hint = format!(
+            "correct the year; if the day is right, pass it as a parameter, or use an alias such as for-{day}"
+        );
+        Err(ArtifactFault::invalid(message, hint))
+    }
+
+    /// The same for the logical date of a job, and for the aliases that it publishes.
+    ///
+    /// # Errors
+    /// One of them is a date far after `now_ms`.
+    pub fn check_dates(spec: &JobSpec, now_ms: i64) -> Result<(), ArtifactFault> {
+        let all = spec.commons.iter().filter_map(|common| common.artifacts.as_deref());
+        let names = all.flat_map(|wanted| &wanted.outputs).flat_map(|output| &output.names);
+        let aliases = names.filter_map(|name| publication(name).ok()?.1);
+        let own = spec.run.as_deref().map(RunFacts::date);
+        own.into_iter().chain(aliases).try_for_each(|text| Self::check_date(text, now_ms))
     }
 }
