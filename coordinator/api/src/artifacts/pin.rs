@@ -144,6 +144,7 @@ impl Service {
         source: &str,
         deadline: tokio::time::Instant,
     ) -> Result<SourcePin, ApiError> {
+        let is_strict = task.0.is_strict();
         let (reference, digest) = match ArtifactName::parse(source)? {
             ArtifactName::Checkpoint(name) => {
                 let (reference, named) = Box::pin(self.pin_checkpoint(namespace, &name)).await?;
@@ -152,16 +153,16 @@ impl Service {
             ArtifactName::Version { collection, selector } => self.forward.read(|state| {
                 let id = CollectionId::new(namespace, &collection);
                 let (number, version) = state.select_version(&id, &selector.unwrap_or(Selector::Latest))?;
-                if let Some(lacks) = &version.lacks {
-                    call::warn(format!("input {collection}@{number} is incomplete: it lacks {lacks}"));
-                }
-                Ok((format!("{collection}@{number}"), version.manifest.to_string()))
+                let reference = format!("{collection}@{number}");
+                check_complete(&reference, version.lacks.as_deref(), is_strict)?;
+                Ok((reference, version.manifest.to_string()))
             }),
             ArtifactName::Output { job, task, index, output } => {
                 self.pin_output(
                     namespace,
                     TargetName { job, task: Some(task), index, attempt: None },
                     &output,
+                    is_strict,
                 )
                 .await
             }
@@ -193,20 +194,19 @@ impl Service {
         namespace: &str,
         name: TargetName,
         output: &str,
+        is_strict: bool,
     ) -> Result<(String, String), ApiError> {
         let id = JobId(name.job);
         self.check_own_namespace(namespace, id)?;
         let found = self.locate_output(name, output).await?;
         let reference = found.doc.id;
-        if let Some(lacks) = &found.doc.incomplete {
-            call::warn(format!("input {reference} is incomplete: it lacks {lacks}"));
-        }
         if found.doc.rejected {
             let hint = format!("`muster show {id}` names the violation");
             return Err(
                 ArtifactFault::invalid(format!("{reference} was rejected by a contract"), hint).into()
             );
         }
+        check_complete(&reference, found.doc.incomplete.as_deref(), is_strict)?;
         // Retention spares the outputs of recent jobs. Older ones must not be deleted before the new job
         // refers to them.
         let age_ms = found.ended_ms.and_then(|ended| u64::try_from(wall_ms() - ended).ok());
@@ -218,6 +218,20 @@ impl Service {
         }
         Ok((reference, found.doc.hash))
     }
+}
+
+/// Refuses an input that `lacks` a part. A job that is not strict gets a warning.
+fn check_complete(reference: &str, lacks: Option<&str>, is_strict: bool) -> Result<(), ArtifactFault> {
+    let Some(lacks) = lacks else { return Ok(()) };
+    let message = format!("{reference} is incomplete: it lacks {lacks}");
+    if is_strict {
+        return Err(ArtifactFault::invalid(
+            message,
+            "make it again, or write `strict: false` to read it as it is",
+        ));
+    }
+    call::warn(format!("input {message}"));
+    Ok(())
 }
 
 /// The inputs of the job that this request has created already.
@@ -237,4 +251,18 @@ fn refuse_for_service(task: &TaskCommon) -> Result<(), ArtifactFault> {
     }
     let hint = "let another task copy the model from the checkpoint into an output, and deploy that";
     Err(ArtifactFault::invalid("a service cannot have a checkpoint as an input".to_owned(), hint))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn incomplete_input_is_refused_only_in_a_strict_job() {
+        for (lacks, is_strict, is_valid) in
+            [(None, true, true), (Some("x"), true, false), (Some("x"), false, true)]
+        {
+            assert_eq!(check_complete("raw@1", lacks, is_strict).is_ok(), is_valid, "{lacks:?} {is_strict}");
+        }
+    }
 }

@@ -434,6 +434,26 @@ fn waiting_input_is_pinned_and_protected_when_it_arrives_in_time() {
 }
 
 #[test]
+fn late_input_with_an_incomplete_version_is_a_flaw() {
+    for (rule, is_optional) in [("wait: 1h", false), ("optional: true", true)] {
+        let mut test = TestState::with_worker(0);
+        let maker = at(submit(&mut test, &format!("strict: false\n{INGEST}"), &[]), 0, 0);
+        let token = Token(test.place(maker, &[]).expect("placed"));
+        let mut artifacts = output(1);
+        artifacts[0].lacks = Some("x".into());
+        let kind =
+            ReportKind::Ended { outcome: Outcome::Exit(0), artifacts, ran_ms: 5, remnants: Vec::new() };
+        test.report(1, Report { token, rank: 0, at: maker, kind });
+        let file = format!("tasks: {{a: {{run: x, inputs: {{d: {{from: raw@latest, {rule}}}}}}}}}");
+        let reader = JobId(submit(&mut test, &file, &[]));
+        let found = test.state.incomplete_inputs(test.state.job(reader).expect("a job").common(TaskNo(0)));
+        let found: Vec<_> =
+            found.iter().map(|(flaw, is_optional)| (flaw.to_string(), *is_optional)).collect();
+        assert_eq!(found, [("input \"d\" is missing a part: raw@1 lacks x".to_owned(), is_optional)]);
+    }
+}
+
+#[test]
 fn strict_group_publishes_only_a_success_that_its_verdict_keeps() {
     let file = "strict: true
 groups: {g: {tasks: [data, fit], ends_with: fit}}

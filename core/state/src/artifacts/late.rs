@@ -8,6 +8,7 @@ use muster_model::artifacts::catalog::CollectionId;
 use muster_model::artifacts::late::{Known, LAST_METRICS_MAX, LastMetrics, Late, Stage};
 use muster_model::artifacts::task_artifacts::PinnedInput;
 use muster_model::ids::TaskNo;
+use muster_model::jobs::flaw::Flaw;
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
 use muster_model::values::duration::Millis;
@@ -118,6 +119,22 @@ impl State {
                 artifacts.inputs.insert(at, PinnedInput { reference, digest, ..input });
             }
         }
+    }
+
+    /// The inputs with `optional` or `wait` whose versions lack a part, each with whether it is optional. The
+    /// submission has checked the others.
+    pub(crate) fn incomplete_inputs(&self, common: &TaskCommon) -> Vec<(Flaw, bool)> {
+        let late = common.own_late().filter(|_| self.rules().results_are_checked());
+        let (Some(late), Some(artifacts)) = (late, common.artifacts.as_deref()) else { return Vec::new() };
+        let incomplete = |input: &PinnedInput| {
+            let rule = late.uncertain.get(&input.name)?;
+            let (name, number) = input.version()?;
+            let version =
+                self.catalog.versions.get(&(CollectionId::new(&artifacts.namespace, &name), number))?;
+            let why = format!("a part: {} lacks {}", input.reference, version.lacks.as_deref()?);
+            Some((Flaw::MissingInput { input: input.name.clone(), why }, rule.is_optional))
+        };
+        artifacts.inputs.iter().filter_map(incomplete).collect()
     }
 
     /// The metrics that a task with these settings names.

@@ -227,7 +227,9 @@ impl Apply<'_> {
     /// Judges the inputs of a task that may run now. Returns whether its waiting indices have failed; the
     /// caller then closes the task.
     pub(crate) fn fails_without_input(&mut self, id: JobId, no: TaskNo) -> bool {
-        let lost = self.state.jobs.get(&id).map(|job| job.lost_inputs(no)).unwrap_or_default();
+        let Some(job) = self.state.jobs.get(&id) else { return false };
+        let mut lost = job.lost_inputs(no);
+        lost.extend(self.state.incomplete_inputs(job.common(no)));
         if lost.is_empty() {
             return false;
         }
