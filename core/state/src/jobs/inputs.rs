@@ -85,8 +85,14 @@ impl Job {
             let ended = self.indices_in(input.task, |it| it.is_terminal() && it != IndexState::Succeeded);
             let which = listed(ended.into_iter().flatten().map(|index| index.to_string()));
             let which = if which.is_empty() { which } else { format!("for index {which} ") };
-            let why = format!("{which}because task {} {end}", self.spec.tasks[input.task.0 as usize].name);
-            let is_optional = self.has_only_diverged(input.task)
+            let name = &self.spec.tasks[input.task.0 as usize].name;
+            let has_only_diverged = self.has_only_diverged(input.task);
+            let why = if has_only_diverged {
+                format!("{which}of task {name}, whose loss ended as NaN or infinite")
+            } else {
+                format!("{which}because task {name} {end}")
+            };
+            let is_optional = has_only_diverged
                 || needs(NeedWhen::Finished)
                 || self.common(no).runs_after_cancel
                 || matches!(rule, TriggerRule::Always | TriggerRule::OneSuccess);

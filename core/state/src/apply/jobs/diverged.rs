@@ -54,10 +54,12 @@ fn diverged_loss<'f>(flaws: impl Iterator<Item = &'f Flaw>, metrics: &LastMetric
     })
 }
 
-/// Whether a task publishes an output, or one that reads its outputs does, also through further tasks.
+/// Whether a task publishes an output, or one that reads its outputs publishes or deploys, also through further tasks.
 fn reaches_publication(spec: &JobSpec, no: TaskNo) -> bool {
     let publishers = (0..).map(TaskNo).zip(&spec.tasks).filter(|(_, task)| {
-        spec.common(task).artifacts.as_ref().is_some_and(|artifacts| !artifacts.outputs.is_empty())
+        let common = spec.common(task);
+        common.deploy.is_some()
+            || common.artifacts.as_ref().is_some_and(|artifacts| !artifacts.outputs.is_empty())
     });
     let mut work: Vec<TaskNo> = publishers.map(|(publisher, _)| publisher).collect();
     let mut sources: BTreeSet<TaskNo> = work.iter().copied().collect();
@@ -134,6 +136,56 @@ pub(super) fn outcome(job: &mut Job, no: TaskNo, usual: TaskOutcome) -> TaskOutc
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::test_state::{TestState, at};
+    use muster_job_file::{Format, load};
+    use muster_model::command::{Command, Report, ReportKind};
+    use muster_model::ids::{JobId, Token};
+    use muster_model::jobs::attempt::Outcome;
+    use muster_model::jobs::flaw::Remnant;
+    use muster_model::jobs::spec_bytes::SpecBytes;
+
+    fn spec_of(file: &str) -> JobSpec {
+        load(file.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]).expect("a job").1.spec
+    }
+
+    #[test]
+    fn nan_counts_for_the_input_of_a_service() {
+        for (reader, expected) in [("", false), (", service: {port: 8000}", true)] {
+            let spec = spec_of(&format!(
+                "tasks:
+  a: {{run: x, outputs: {{m: {{path: m}}}}}}
+  b: {{run: x, inputs: {{m: a.m}}, outputs: {{m: {{path: m}}}}}}
+  c: {{run: x, inputs: {{m: b.m}}{reader}}}"
+            ));
+            assert_eq!(reaches_publication(&spec, TaskNo(0)), expected, "{reader}");
+        }
+    }
+
+    #[test]
+    fn reader_of_a_sweep_learns_which_index_has_diverged() {
+        let mut spec = spec_of(
+            "tasks:
+  a: {run: x, array: 0-1, outputs: {m: {path: m}}}
+  b: {run: x, inputs: {m: a.m}, outputs: {m: {path: m, publish: m}}}",
+        );
+        spec.set_artifacts(&muster_job_file::render_artifacts(&spec, "default").expect("valid names"));
+        let mut test = TestState::with_worker(0);
+        let (request, spec) = (test.request(), SpecBytes::encode(&spec));
+        test.apply(Command::Submit { request, spec, parts: 0, forecast_micro_usd: None });
+        for (index, loss) in [(0, "1"), (1, "NaN")] {
+            let at = at(1, 0, index);
+            let token = Token(test.place(at, &[]).expect("placed"));
+            let remnants = vec![Remnant::LastMetrics([("loss".to_owned(), loss.to_owned())].into())];
+            let kind =
+                ReportKind::Ended { outcome: Outcome::Exit(0), artifacts: Vec::new(), ran_ms: 5, remnants };
+            test.report(1, Report { token, rank: 0, at, kind });
+        }
+        let text = test.state.job(JobId(1)).expect("a job").success_text();
+        assert!(
+            text.ends_with("is missing for index 1 of task a, whose loss ended as NaN or infinite"),
+            "{text}"
+        );
+    }
 
     #[test]
     fn nan_counts_only_if_it_is_the_last_value_of_the_loss() {
