@@ -9,6 +9,7 @@ use muster_model::access::owner::Object;
 use muster_model::command::Target;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, AttemptState};
+use muster_model::jobs::job_spec::JobSpec;
 use muster_model::values::shell::quoted;
 use muster_node::error::ApiError;
 use muster_node::sessions::tunnels::{self, Tunnel, refusal};
@@ -93,6 +94,22 @@ pub(super) fn check_reuse(state: &State, job: &Job) -> Result<(), ApiError> {
     Err(denied(message, "send your own copy of the files, as with --workdir DIR"))
 }
 
+/// The same for its variables, which the owner of a rerun with changes could print.
+pub(super) fn check_variables(state: &State, job: &Job) -> Result<(), ApiError> {
+    if !has_variables(&job.spec) || may_enter(state, job) {
+        return Ok(());
+    }
+    let owner = owner_of(state, job);
+    let message =
+        format!("job {} belongs to {owner:?}; only its owner and admins may use its variables", job.id);
+    Err(denied(message, "submit its job file with your own values"))
+}
+
+fn has_variables(spec: &JobSpec) -> bool {
+    let of_tasks = spec.commons.iter().flat_map(|common| common.env.values());
+    spec.env.values().chain(of_tasks).any(|value| !value.is_empty())
+}
+
 pub(super) fn check_owner(state: &State, job: &Job) -> Result<(), ApiError> {
     if may_enter(state, job) {
         return Ok(());
@@ -157,4 +174,26 @@ pub(crate) fn worker_of(attempt: &Attempt, rank: u32, name: &str) -> Result<Work
         return Err(refusal(NOT_RUNNING, format!("rank {rank} of {name} has ended"), ""));
     }
     Ok(seat.worker)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn variables_of_a_job_and_of_its_tasks_are_private() {
+        for (file, expected) in [
+            ("tasks: {a: {run: x}}", false),
+            ("env: {A: b}\ntasks: {a: {run: x}}", true),
+            ("tasks: {a: {run: x}, b: {run: x, env: {A: b}}}", true),
+        ] {
+            let loaded = muster_job_file::load(
+                file.as_bytes(),
+                muster_job_file::Format::Yaml,
+                "x.yaml",
+                &[] as &[&str],
+            );
+            assert_eq!(has_variables(&loaded.expect("a job").1.spec), expected, "{file}");
+        }
+    }
 }

@@ -74,6 +74,7 @@ impl Service {
     ) -> Result<RerunDoc, ApiError> {
         // 1. Change a copy of the specification.
         let old = self.ended_job(id).await?;
+        self.forward.read(|state| super::enter::check_variables(state, &old))?;
         if asked.workdir.is_none() {
             self.forward.read(|state| super::enter::check_reuse(state, &old))?;
         }

@@ -311,6 +311,10 @@ fn workdir_is_only_for_those_who_may_enter_its_job() {
     cluster.file("b.json", &other.to_string());
     cat.does("job put b.json", "");
     assert_eq!(status(&cat, &by_hash), 201);
+    // His own files could print her variables.
+    cluster.file("c.json", &json!({"workdir": "code", "env": {"A": "b"}, "run": "true"}).to_string());
+    ann.does("submit c.json --wait", "");
+    bob.cannot("rerun 9 --from main --workdir code", "only its owner and admins may use its variables");
 }
 
 #[test]
