@@ -26,7 +26,7 @@ use until::Milestone;
 /// Waits until jobs, tasks or indices end.
 ///
 /// The exit code is that of the first one, in the given order, that did not succeed. A skipped task
-/// has the code of the failure that has skipped it, or else 0.
+/// has the code of the failed or cancelled task that has skipped it, or else 0.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  muster wait 42\n  muster wait last\n  muster wait 42 --until checkpoint\n  muster wait 42.prepare 43 --timeout 10m"
@@ -140,12 +140,17 @@ async fn task_final(client: &mut Client, id: &str, index: Option<u32>, task: &st
             if let Some(root) = found.failed_upstream.as_ref().filter(|_| ended.state == "skipped") {
                 output::talk(&format!("{id} did not run, because {}.{root} did not succeed", job.id));
                 let job = get_task(client, &format!("{}.{root}", job.id)).await?;
-                ended.code = code_of_failure(&job, find_task(&job, root)?, None);
+                ended.code = code_after(&job, find_task(&job, root)?);
             }
             return Ok(ended);
         }
         tokio::time::sleep(Duration::from_millis(250)).await;
     }
+}
+
+/// The exit code of a task that was skipped because `root` did not succeed.
+fn code_after(job: &JobDoc, root: &TaskDoc) -> u8 {
+    if root.state.as_str() == "cancelled" { NO_CODE } else { code_of_failure(job, root, None) }
 }
 
 /// Whether this state of an attempt is also the result of its index.
@@ -232,6 +237,17 @@ mod tests {
         task.state = "failed".into();
         assert_eq!(ended(&job, &task, Some(1)), Some(Ended { state: "failed".into(), code: 7 }));
         assert_eq!(ended(&job, &task, None), Some(Ended { state: "failed".into(), code: 7 }));
+    }
+
+    #[test]
+    fn wait_for_a_skipped_task_returns_the_code_of_its_cause() {
+        for (state, expected) in [("failed", 7), ("cancelled", NO_CODE)] {
+            let counts = CountsDoc { failed: 1, ..CountsDoc::default() };
+            let attempts = vec![attempt(0, "failed", "exit(7)")];
+            let root = TaskDoc { state: state.into(), counts, attempts, ..TaskDoc::default() };
+            let job = JobDoc { state: "running".into(), ..JobDoc::default() };
+            assert_eq!(code_after(&job, &root), expected, "{state}");
+        }
     }
 
     #[test]

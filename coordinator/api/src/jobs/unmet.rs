@@ -29,7 +29,9 @@ pub(crate) fn why_skipped(job: &Job, no: TaskNo) -> Option<String> {
     }
     let is_parent = job.spec.task(no)?.needs.iter().any(|need| Some(need.task) == run.parents.skipped_by);
     if let Some(root) = job.failed_upstream(no).filter(|_| !is_parent) {
-        return Some(format!("it depends on {root}, and {root} failed"));
+        let is_cancelled = job.counted_outcome(no, CURRENT.rules()) == Some(TaskOutcome::Cancelled);
+        let end = if is_cancelled { "was cancelled" } else { "failed" };
+        return Some(format!("it depends on {root}, and {root} {end}"));
     }
     let by_condition = run.reason.as_deref().map(str::to_owned);
     by_condition.or_else(|| unmet(&job.spec, no, |parent| job.counted_outcome(parent, CURRENT.rules())))

@@ -25,7 +25,7 @@ pub struct IndexAttemptsDoc {
     pub state: TaskStateWord,
     /// All attempts, oldest first.
     pub attempts: Vec<AttemptDoc>,
-    /// The task whose failure or rejection has skipped this one, directly or through others.
+    /// The task whose failure, rejection or cancel has skipped this one, directly or through others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed_upstream: Option<String>,
     /// Whether a search has stopped it early. Its state is then `skipped`.

@@ -257,7 +257,7 @@ pub struct TaskDoc {
     /// that should be more frequent.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
-    /// The task whose failure or rejection has skipped this one, directly or through others.
+    /// The task whose failure, rejection or cancel has skipped this one, directly or through others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed_upstream: Option<String>,
     /// Of a training: its effective time and its interruptions. In an array, of the requested index.

@@ -7,12 +7,12 @@ use muster_model::jobs::dag::{TriggerDecision, is_stopped_by_failure, verdict};
 use muster_model::jobs::job::TaskOutcome;
 
 impl Job {
-    /// The name of the task whose failure or rejection has skipped this one, directly or through others.
+    /// The name of the task whose failure, rejection or cancel has skipped this one, directly or through others.
     #[must_use]
     pub fn failed_upstream(&self, no: TaskNo) -> Option<&str> {
         let root = self.task(no).parents.skipped_by?;
-        let has_failed = self.task(root).outcome() == Some(TaskOutcome::Failed);
-        self.spec.task(root).filter(|_| has_failed).map(|task| &*task.name)
+        let is_bad = matches!(self.task(root).outcome(), Some(TaskOutcome::Failed | TaskOutcome::Cancelled));
+        self.spec.task(root).filter(|_| is_bad).map(|task| &*task.name)
     }
 
     /// The result of a task for the rules of its children. A skip counts as its cause.
