@@ -150,6 +150,13 @@ enum Verdict {
     Nothing,
 }
 
+/// Whether a failure of the parent on such an edge is a reason to skip a task.
+fn needs_success(rule: TriggerRule, when: NeedWhen) -> bool {
+    use TriggerRule::{AllDone, AllFailed, Always, OneFailed};
+    let is_handler = matches!(rule, AllDone | AllFailed | Always | OneFailed);
+    when == NeedWhen::Succeeded || (when == NeedWhen::Unsaid && !is_handler)
+}
+
 /// Applies the trigger rule to the results of the parents, and checks the needs that name their own
 /// condition. `end` returns `None` for a parent that has not ended.
 fn verdict_of(rule: TriggerRule, needs: &[Need], end: impl Fn(TaskNo) -> Option<Place>) -> Verdict {
@@ -185,7 +192,11 @@ fn verdict_of(rule: TriggerRule, needs: &[Need], end: impl Fn(TaskNo) -> Option<
         }
     };
     if skip || holds.contains(&Some(false)) {
-        Verdict::Skip
+        // A later failure would change what the skip counts as.
+        let by_rule = needs_success(rule, NeedWhen::Unsaid);
+        let names_success = needs.iter().any(|n| n.when == NeedWhen::Succeeded);
+        let is_open = (by_rule && !ended) || (names_success && holds.contains(&None));
+        if !is_open || (by_rule && any(Failed)) { Verdict::Skip } else { Verdict::Nothing }
     } else if run && holds.iter().all(|h| *h == Some(true)) {
         Verdict::Run
     } else {
@@ -217,17 +228,23 @@ impl Job {
         job
     }
 
-    /// The result of a task for its children. A task that needed the success of its parent
-    /// passes on the failure or cancellation that has skipped it. Where a child can tell that from a skip, the
-    /// workload gives the task only one parent.
+    /// The result of a task for its children. A task that needed the success of a parent passes on the failure,
+    /// or else the cancellation, that has skipped it.
     fn counted(&self, no: TaskNo) -> Option<Place> {
-        use TriggerRule::{AllDone, AllFailed, Always, OneFailed};
         let (end, spec) = (self.tasks[no.0 as usize].end(), &self.spec.tasks[no.0 as usize]);
-        let by_rule = !matches!(self.spec.common(spec).rule, AllDone | AllFailed | Always | OneFailed);
-        let need = spec.needs.first().filter(|_| end == Some(Place::Skipped));
-        let need = need.filter(|n| n.when == NeedWhen::Succeeded || (n.when == NeedWhen::Unsaid && by_rule));
-        let cause = need.and_then(|need| self.counted(need.task));
-        cause.filter(|cause| matches!(cause, Place::Failed | Place::Cancelled)).or(end)
+        if end != Some(Place::Skipped) {
+            return end;
+        }
+        let rule = self.spec.common(spec).rule;
+        let ends: BTreeMap<TaskNo, Option<Place>> =
+            spec.needs.iter().map(|n| (n.task, self.counted(n.task))).collect();
+        if verdict_of(rule, &spec.needs, |parent| ends[&parent]) != Verdict::Skip {
+            return end;
+        }
+        let is_cause = |cause: &Place| {
+            spec.needs.iter().any(|n| needs_success(rule, n.when) && ends[&n.task] == Some(*cause))
+        };
+        [Place::Failed, Place::Cancelled].into_iter().find(is_cause).or(end)
     }
 
     /// Evaluates every task with a shut gate until nothing changes.

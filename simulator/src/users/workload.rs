@@ -280,35 +280,6 @@ pub(crate) fn with_leases(rng: &mut Rng, mut job: JobSpec, long: bool) -> JobSpe
     job
 }
 
-/// Leaves one parent to each task whose skip a later rule can tell from a failure. With several, the cause of the
-/// skip depends on the order of their ends, which the reference does not know.
-fn with_certain_skips(mut job: JobSpec) -> JobSpec {
-    use TriggerRule::{AllFailed, NoneFailed, NoneFailedMinOneSuccess, OneFailed};
-    let mut is_watched = vec![false; job.tasks.len()];
-    for (no, task) in job.tasks.iter_mut().enumerate().rev() {
-        if is_watched[no]
-            && let [_, .., last] = task.needs[..]
-        {
-            task.needs = vec![last].into();
-            if let Some(extra) = &mut task.extra {
-                extra.inputs.retain(|input| input.task == last.task);
-            }
-        }
-        let rule = job.commons[task.common as usize].rule;
-        for need in &*task.needs {
-            let watches = match need.when {
-                NeedWhen::Failed | NeedWhen::Skipped => true,
-                NeedWhen::Unsaid => {
-                    matches!(rule, AllFailed | NoneFailed | NoneFailedMinOneSuccess | OneFailed)
-                }
-                NeedWhen::Succeeded | NeedWhen::Finished => false,
-            };
-            is_watched[need.task.0 as usize] |= watches || is_watched[no];
-        }
-    }
-    job
-}
-
 /// Makes a job strict. The reference has neither missing inputs nor the last save of a cancelled task.
 fn strict(mut job: JobSpec) -> JobSpec {
     for common in &mut job.commons {
@@ -327,7 +298,7 @@ fn job(rng: &mut Rng, number: u64) -> JobSpec {
     let count = rng.range(1, 8) as u32;
     let commons: Vec<TaskCommon> = (0..count).map(|_| common(rng)).collect();
     let tasks: Vec<TaskSpec> = (0..count).map(|no| task(rng, no)).collect();
-    with_certain_skips(JobSpec {
+    JobSpec {
         name: format!("job-{number}"),
         queue: "default".to_owned(),
         priority: rng.range(0, 100) as u8,
@@ -340,7 +311,7 @@ fn job(rng: &mut Rng, number: u64) -> JobSpec {
         commons,
         tasks,
         ..JobSpec::default()
-    })
+    }
 }
 
 pub(crate) fn common(rng: &mut Rng) -> TaskCommon {

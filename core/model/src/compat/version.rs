@@ -44,6 +44,12 @@ impl Rules {
         is_strict || self.0 >= ClusterVersion(7)
     }
 
+    /// Whether a skip counts as a failure does not depend on the order in which the parents end.
+    #[must_use]
+    pub fn skips_await_their_cause(self) -> bool {
+        self.0 >= ClusterVersion(7)
+    }
+
     /// A failed text names its line.
     #[must_use]
     pub fn failures_name_their_line(self) -> bool {

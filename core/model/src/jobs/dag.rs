@@ -67,13 +67,27 @@ pub struct NeedCounts {
     /// They state their own `when`.
     conditional: u32,
     by_rule: u32,
+    /// One of them has `when: succeeded`.
+    names_success: bool,
 }
 
 impl NeedCounts {
     #[must_use]
     pub fn of(needs: &[Need]) -> Self {
         let conditional = needs.iter().filter(|n| n.when != NeedWhen::Unsaid).count() as u32;
-        Self { conditional, by_rule: needs.len() as u32 - conditional }
+        let names_success = needs.iter().any(|n| n.when == NeedWhen::Succeeded);
+        Self { conditional, by_rule: needs.len() as u32 - conditional, names_success }
+    }
+
+    /// Whether a parent that has not ended can still make a skip of the task count as a failure.
+    #[must_use]
+    pub fn is_cause_open(self, rule: TriggerRule, parents: &Parents) -> bool {
+        let needs_success = is_stopped_by_failure(rule, NeedWhen::Unsaid);
+        if needs_success && parents.failed > 0 {
+            return false;
+        }
+        (needs_success && parents.finished < self.by_rule)
+            || (self.names_success && parents.satisfied + parents.broken < self.conditional)
     }
 }
 

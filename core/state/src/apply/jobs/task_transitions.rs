@@ -25,6 +25,7 @@ impl Apply<'_> {
 
     /// The same without the conditions of its job.
     pub(crate) fn consider_now(&mut self, id: JobId, no: TaskNo) {
+        let rules = self.state.rules();
         let Some(job) = self.state.jobs.get_mut(id) else { return };
         let spec = job.spec.clone();
         let task = &spec.tasks[no.0 as usize];
@@ -32,7 +33,7 @@ impl Apply<'_> {
         if run.phase != Phase::Waiting {
             return;
         }
-        match job.trigger_decision(no) {
+        match job.trigger_decision(no, rules) {
             TriggerDecision::Wait => self.forget_gate(id, no),
             TriggerDecision::Run if spec.asks_leader(task) => {
                 job.task_mut(no).phase = Phase::Asking;
@@ -155,6 +156,7 @@ impl Apply<'_> {
 
     /// `edges`: those from the task that has ended to one child.
     fn tell_child(&mut self, id: JobId, edges: &[Need], outcome: TaskOutcome, work: &mut Vec<TaskNo>) {
+        let rules = self.state.rules();
         let Some(job) = self.state.jobs.get_mut(id) else { return };
         let no = edges[0].task;
         let spec = job.spec.clone();
@@ -166,7 +168,7 @@ impl Apply<'_> {
         if run.phase != Phase::Waiting {
             return;
         }
-        let decision = job.trigger_decision(no);
+        let decision = job.trigger_decision(no, rules);
         if decision == TriggerDecision::Skip {
             let Some(job) = self.state.jobs.get_mut(id) else { return };
             job.set_indices(no, IndexState::Skipped, waits);

@@ -9,6 +9,7 @@ use self::indices::{Indices, Memory, block_of};
 use muster_format::Stored;
 use muster_model::artifacts::artifact::Artifact;
 use muster_model::artifacts::cache::{CacheKey, Lookup};
+use muster_model::compat::version::Rules;
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::attempt::Cause;
 use muster_model::jobs::dag::{NeedCounts, Parents, TriggerDecision, counted_verdict, verdict};
@@ -370,9 +371,18 @@ impl Job {
         self.children.places(no).map(edge).collect()
     }
 
-    /// What the parents of a task that have ended mean for it.
-    pub(crate) fn trigger_decision(&self, no: TaskNo) -> TriggerDecision {
-        counted_verdict(self.common(no).rule, self.children.needs[no.0 as usize], &self.task(no).parents)
+    /// What the parents of a task that have ended mean for it. A skip waits until its cause is known.
+    pub(crate) fn trigger_decision(&self, no: TaskNo, rules: Rules) -> TriggerDecision {
+        let (rule, needs, parents) =
+            (self.common(no).rule, self.children.needs[no.0 as usize], &self.task(no).parents);
+        match counted_verdict(rule, needs, parents) {
+            TriggerDecision::Skip
+                if rules.skips_await_their_cause() && needs.is_cause_open(rule, parents) =>
+            {
+                TriggerDecision::Wait
+            }
+            decision => decision,
+        }
     }
 
     /// The displayed state of the job.
