@@ -150,7 +150,7 @@ mod tests {
 
     #[test]
     fn nan_counts_for_the_input_of_a_service() {
-        for (reader, expected) in [("", false), (", service: {port: 8000}", true)] {
+        for (reader, expected) in [("", false), (", service: {}", true)] {
             let spec = spec_of(&format!(
                 "tasks:
   a: {{run: x, outputs: {{m: {{path: m}}}}}}
