@@ -132,13 +132,22 @@ impl NanWatch {
             flaws.retain(|flaw| !matches!(flaw, Flaw::Unguarded { .. }));
         }
         // Another metric can have diverged earlier, but the loss decides on the result.
-        let loss = self.file.lock().onsets.as_ref().and_then(|onsets| onsets.diverged_loss(self.rank));
-        if let Some(loss) = loss.map(Flaw::NotFinite).filter(|loss| !flaws.contains(loss)) {
+        if let Some(loss) = self.diverged_loss().map(Flaw::NotFinite).filter(|loss| !flaws.contains(loss)) {
             flaws.insert(0, loss);
         }
         let mut lines = self.lines(&flaws, 0);
         lines.retain(|line| !tried.iter().any(|(old, is_written)| *is_written && old == line));
         (flaws, lines)
+    }
+
+    /// The loss, if the task has no guard and the last value is not finite. Some writers of JSON make that a null.
+    fn diverged_loss(&self) -> Option<Divergence> {
+        let file = self.file.lock();
+        let onsets = file.onsets.as_ref().filter(|onsets| onsets.guarded().is_none())?;
+        onsets.diverged_loss(self.rank).or_else(|| {
+            let metric = file.null_loss()?.to_owned();
+            Some(Divergence { metric, step: None, rank: self.rank, course: Course::Lasting })
+        })
     }
 
     /// The metrics at the last read, on which later tasks can decide. Only rank 0 has any.
@@ -218,28 +227,53 @@ mod tests {
     use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
     use muster_model::jobs::job_spec::CheckpointSpec;
 
+    /// The flaws of an attempt that has written these metrics.
+    fn flaws_of(metrics: &str, resumed: Option<u64>, guarded: Option<&str>) -> Vec<Flaw> {
+        let top = tempfile::tempdir().unwrap();
+        std::fs::write(top.path().join(METRICS_FILE), metrics).unwrap();
+        let whose = Whose {
+            at: IndexRef::new(JobId(42), TaskNo(1), 0),
+            attempt: 2,
+            token: Token(17),
+            rank: 0,
+            spec: CheckpointSpec::default(),
+            resumed,
+            highest_kept: None,
+            root: top.path().to_owned(),
+            dir: top.path().join("ckpt"),
+            processes: AttemptProcesses::default(),
+        };
+        NanWatch::new(&whose, guarded.map(str::to_owned)).finish().0
+    }
+
     #[test]
     fn guard_does_not_warn_of_a_resumed_attempt_without_steps() {
         let misspelled = "{\"step\": 6, \"los\": 1.5}\n";
         for (resumed, metrics, warns) in [(Some(5), "", false), (Some(5), misspelled, true), (None, "", true)]
         {
-            let top = tempfile::tempdir().unwrap();
-            std::fs::write(top.path().join(METRICS_FILE), metrics).unwrap();
-            let whose = Whose {
-                at: IndexRef::new(JobId(42), TaskNo(1), 0),
-                attempt: 2,
-                token: Token(17),
-                rank: 0,
-                spec: CheckpointSpec::default(),
-                resumed,
-                highest_kept: None,
-                root: top.path().to_owned(),
-                dir: top.path().join("ckpt"),
-                processes: AttemptProcesses::default(),
-            };
-            let (flaws, _) = NanWatch::new(&whose, Some("loss".to_owned())).finish();
+            let flaws = flaws_of(metrics, resumed, Some("loss"));
             let has_warning = flaws.iter().any(|flaw| matches!(flaw, Flaw::Unguarded { .. }));
             assert_eq!(has_warning, warns, "{resumed:?} {metrics:?}");
+        }
+    }
+
+    #[test]
+    fn null_at_the_end_of_the_loss_is_nan_except_in_the_row_of_an_evaluation() {
+        let (number, null) = (r#"{"loss": 1, "lr": 1}"#, r#"{"loss": null, "lr": 1}"#);
+        let (evaluation, side) = (r#"{"loss": null, "val_loss": 1}"#, r#"{"loss": 1, "lr": null}"#);
+        for (lines, has_diverged) in [
+            ([number, number, null], true),
+            ([number, null, evaluation], true),
+            ([number, null, number], false),
+            ([number, number, evaluation], false),
+            ([number, number, side], false),
+        ] {
+            let flaws = flaws_of(&(lines.join("\n") + "\n"), None, None);
+            assert_eq!(
+                flaws.iter().any(|flaw| matches!(flaw, Flaw::NotFinite(_))),
+                has_diverged,
+                "{lines:?}"
+            );
         }
     }
 }

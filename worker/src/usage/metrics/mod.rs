@@ -14,6 +14,7 @@ pub mod records;
 use super::onsets::Onsets;
 use doubts::{BadLine, Doubts};
 use folders::{Claim, EARLIER_KEY, FOLDER_KEY, Folders};
+use muster_documents::metric_order::main_losses;
 use muster_documents::{MeasuredDoc, MetricPointDoc, TaskMetricDoc, ThinnedCurve};
 use muster_model::jobs::flaw::Flaw;
 use muster_model::search::{table::Search, trial::Scores};
@@ -232,6 +233,7 @@ impl MetricsFile {
                 self.add_value(&name, value, step, line, &mut garbled);
             }
         }
+        self.nulls.end_line(&self.recent);
         if !garbled.is_empty() {
             self.doubts.add_line(line, garbled);
         }
@@ -354,6 +356,12 @@ impl MetricsFile {
         self.doubts.stale.clone().into_iter().chain(self.folders.withdrawn()).collect()
     }
 
+    /// The loss among `last_values`, if it has ended as a null that means NaN.
+    pub fn null_loss(&self) -> Option<&str> {
+        let losses = main_losses(self.last_values.keys().map(String::as_str));
+        losses.into_iter().find(|name| self.nulls.is_nan(name))
+    }
+
     /// The number of unreadable lines, and the first of them.
     pub fn unread(&self) -> Option<String> {
         self.doubts.unread()
@@ -381,6 +389,10 @@ impl MetricsFile {
             notes
                 .push(format!("only {METRICS_MAX} metrics are kept, with names of at most {NAME_MAX} bytes"));
         }
-        (self.series.iter().map(Series::doc).collect(), notes)
+        let mut docs: Vec<TaskMetricDoc> = self.series.iter().map(Series::doc).collect();
+        for doc in docs.iter_mut().filter(|doc| self.nulls.is_nan(&doc.name)) {
+            doc.last = None;
+        }
+        (docs, notes)
     }
 }
