@@ -202,11 +202,11 @@ fn energy(joules: u64) -> String {
     }
 }
 
-/// The first of a sorted list that is not empty. One that has failed is the best only if no other has a value.
+/// The first of a sorted list that is not empty. One that has failed or diverged is the best only if no other has a value.
 fn best_attempt<'a>(sorted: &'a [AttemptUsageDoc], metric: &str) -> &'a AttemptUsageDoc {
     let has_value =
         |it: &AttemptUsageDoc| it.measured.usable(metric).is_some_and(|metric| metric.last.is_some());
-    sorted.iter().find(|it| it.state != "failed" && has_value(it)).unwrap_or(&sorted[0])
+    sorted.iter().find(|it| it.state != "failed" && !it.diverged && has_value(it)).unwrap_or(&sorted[0])
 }
 
 /// Names the best attempt, with the values of its matrix.
@@ -215,6 +215,9 @@ async fn best_line(client: &mut Client, first: &AttemptUsageDoc, metric: &str, l
     let Some(value) = first.measured.usable(metric).and_then(|metric| metric.last) else {
         return format!("no attempt has a finite last value of {name}\n\n");
     };
+    if first.diverged {
+        return format!("each attempt with a value of {name} has a loss that ended as NaN or infinite\n\n");
+    }
     let index = first.attempt.split('#').next().unwrap_or_default();
     let mut line = format!(
         "{} {name}: {} in {index}",

@@ -34,6 +34,9 @@ pub struct ComparedRunDoc {
     /// It is live, and makes no progress.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stalled: bool,
+    /// Its loss has ended as NaN or infinite, so it is not the best one by any metric.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub diverged: bool,
     /// The rank whose metrics these are. `null` if the task is not a gang.
     pub rank: Option<u32>,
     pub values: BTreeMap<String, String>,
@@ -81,13 +84,13 @@ impl ComparedRunDoc {
 }
 
 impl ComparisonDoc {
-    /// Of runs that are sorted by the first metric, the first one whose value counts. That of a failed or pruned
-    /// run is no result.
+    /// Of runs that are sorted by the first metric, the first one whose value counts. That of a failed, pruned
+    /// or diverged run is no result.
     #[must_use]
     pub fn best_run(&self) -> Option<&ComparedRunDoc> {
         let name = self.metrics.first()?;
         let mut usable = self.runs.iter().filter(|run| matches!(run.state.as_str(), "succeeded" | "running"));
-        usable.find(|run| run.metric(name).is_some_and(|metric| metric.value.is_some()))
+        usable.find(|run| !run.diverged && run.metric(name).is_some_and(|metric| metric.value.is_some()))
     }
 
     /// One line for each run, with unrounded numbers.
@@ -138,5 +141,22 @@ mod tests {
         let expected = "id,name,state,rank,gpu_seconds,usd,value.name,b,c,\"'@m\"\r\n\
             ,,,,0,,\"'=1+1\",-0.5,\"x,\"\"y\"\"\u{fffd}\",NaN\r\n";
         assert_eq!(doc.csv(), expected);
+    }
+
+    #[test]
+    fn diverged_run_is_not_the_best_by_another_metric() {
+        let loss =
+            |last| crate::TaskMetricDoc { name: "loss".into(), last, ..crate::TaskMetricDoc::default() };
+        let run = |id: &str, last| ComparedRunDoc {
+            id: id.into(),
+            state: "succeeded".into(),
+            diverged: crate::MeasuredDoc { metrics: vec![loss(last)], ..crate::MeasuredDoc::default() }
+                .has_diverged(),
+            metrics: vec![ComparedMetricDoc { name: "f1".into(), value: Some(0.5), points: Vec::new() }],
+            ..ComparedRunDoc::default()
+        };
+        let runs = vec![run("a", None), run("b", Some(0.1))];
+        let doc = ComparisonDoc { metrics: vec!["f1".into()], runs, ..ComparisonDoc::default() };
+        assert_eq!(doc.best_run().map(|run| run.id.as_str()), Some("b"));
     }
 }

@@ -5,6 +5,7 @@
 //! JSON. Neither enters the log.
 
 use crate::CostRowDoc;
+use crate::metric_order::main_losses;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -225,6 +226,13 @@ impl MeasuredDoc {
     pub fn usable(&self, name: &str) -> Option<&TaskMetricDoc> {
         self.metric(name).filter(|metric| !self.unusable.contains_key(&metric.name))
     }
+
+    /// Whether the last value of the loss is NaN or infinite.
+    #[must_use]
+    pub fn has_diverged(&self) -> bool {
+        let losses = main_losses(self.metrics.iter().map(|metric| metric.name.as_str()));
+        self.metrics.iter().any(|metric| metric.last.is_none() && losses.contains(&metric.name.as_str()))
+    }
 }
 
 /// The measurements of one rank of an attempt.
@@ -247,6 +255,9 @@ pub struct AttemptUsageDoc {
     /// It is live, and makes no progress.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stalled: bool,
+    /// Its loss has ended as NaN or infinite, so it is not the best one by any metric.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub diverged: bool,
     pub measured: MeasuredDoc,
 }
 

@@ -145,7 +145,7 @@ impl Service {
             let (sign, best) = if is_lowest(query, first) { (1.0, "lowest") } else { (-1.0, "highest") };
             let of = |run: &Run| value(query, run.measured.usable(first)?);
             let key = |run: &Run| of(run).map_or(f64::INFINITY, |value| sign * value);
-            runs.order_by(|a, b| key(a).total_cmp(&key(b)));
+            runs.order_by(|a, b| a.doc.diverged.cmp(&b.doc.diverged).then(key(a).total_cmp(&key(b))));
             if query.lowest.is_none() && TaskMetricDoc::is_direction_guessed(first) {
                 notes.push(format!("the direction of {first} is unknown, and the {best} value is first"));
             }
@@ -316,6 +316,7 @@ impl Service {
                 && (measured.metrics.len(), measured.unusable.len())
                     > (run.measured.metrics.len(), run.measured.unusable.len())
             {
+                run.doc.diverged = super::has_diverged(&spec, &ran, &measured);
                 (run.measured, run.doc.rank) = (measured, (ran.ranks > 1).then_some(rank));
                 reporting.insert(ran.at.task);
             }

@@ -200,7 +200,13 @@ impl Service {
                 }
                 return Err(no_metric(query, &metric_names(read.iter().map(|(_, measured)| measured))));
             }
-            read.order_by(|(_, a), (_, b)| by_metric(a, b, query));
+            let diverged = read.iter().filter(|((ran, _), measured)| has_diverged(&spec, ran, measured));
+            let diverged: BTreeSet<_> =
+                diverged.map(|((ran, rank), _)| (ran.at, ran.number, *rank)).collect();
+            let is_last = |(ran, rank): &(Ran, u32)| diverged.contains(&(ran.at, ran.number, *rank));
+            read.order_by(|(one, a), (other, b)| {
+                is_last(one).cmp(&is_last(other)).then_with(|| by_metric(a, b, query))
+            });
             more = read.len() > limit;
             read.truncate(limit);
             if query.curves {
@@ -365,8 +371,18 @@ fn row(spec: &JobSpec, ran: &Ran, rank: u32, measured: MeasuredDoc) -> AttemptUs
         rank: (ran.ranks > 1).then_some(rank),
         state: ran.state.to_owned(),
         stalled: ran.is_stalled,
+        diverged: has_diverged(spec, ran, &measured),
         measured,
     }
+}
+
+/// Whether the loss has ended as NaN or infinite, and neither `guard` nor `search` takes its place.
+fn has_diverged(spec: &JobSpec, ran: &Ran, measured: &MeasuredDoc) -> bool {
+    let is_judged = spec.task(ran.at.task).is_some_and(|task| {
+        let common = spec.common(task);
+        task.search().is_none() && common.process.guard.is_none() && !common.allows_divergence
+    });
+    is_judged && measured.has_diverged()
 }
 
 /// Attempts without a finite last value are last in both directions.
