@@ -206,7 +206,8 @@ fn energy(joules: u64) -> String {
 fn best_attempt<'a>(sorted: &'a [AttemptUsageDoc], metric: &str) -> &'a AttemptUsageDoc {
     let has_value =
         |it: &AttemptUsageDoc| it.measured.usable(metric).is_some_and(|metric| metric.last.is_some());
-    sorted.iter().find(|it| it.state != "failed" && !it.diverged && has_value(it)).unwrap_or(&sorted[0])
+    let rated = || sorted.iter().filter(|it| has_value(it));
+    rated().find(|it| it.state != "failed" && !it.diverged).or_else(|| rated().next()).unwrap_or(&sorted[0])
 }
 
 /// Names the best attempt, with the values of its matrix.
