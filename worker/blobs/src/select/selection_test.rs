@@ -22,6 +22,23 @@ fn warnings(dir: &Path, ignore: &[&str]) -> Vec<Warning> {
     packed(dir, ignore, true).unwrap().1
 }
 
+/// The files and folders that a job gets.
+fn copy_of(dir: &Path, ignore: &[&str]) -> tempfile::TempDir {
+    let ignore: Vec<String> = ignore.iter().map(|text| (*text).to_owned()).collect();
+    let packed = Workdir { dir, ignore: &ignore, gitignore: true, times: false }.pack(None).unwrap();
+    let copy = tempfile::tempdir().unwrap();
+    for entry in &packed.tree.entries {
+        let to = copy.path().join(&entry.path);
+        if let EntryKind::File { chunks, .. } = &entry.kind {
+            let bytes: Vec<u8> = chunks.iter().flat_map(|id| packed.read(*id).unwrap()).collect();
+            std::fs::write(to, bytes).unwrap();
+        } else {
+            std::fs::create_dir(to).unwrap();
+        }
+    }
+    copy
+}
+
 fn commit_all(dir: &Path) {
     for line in ["init", "add .", "commit -m first"] {
         git(dir, line);
@@ -197,6 +214,24 @@ fn credentials_stay_behind_until_a_pattern_names_them() {
 }
 
 #[test]
+fn target_of_a_link_with_the_name_of_credentials_stays_behind() {
+    let top = directory(&["a-secrets", "conf/keys/b", "setup.sh", "z/train.py"]);
+    for line in ["init", "add setup.sh"] {
+        git(top.path(), line);
+    }
+    for (to, name) in [("../a-secrets", "z/.env"), ("conf/keys", ".envs"), ("setup.sh", ".envrc")] {
+        symlink(to, top.path().join(name)).unwrap();
+    }
+    for ignore in [&[][..], &[".env"], &["!*"]] {
+        assert_eq!(sent(top.path(), ignore), ["setup.sh", "z/train.py"], "{ignore:?}");
+    }
+    assert_eq!(
+        sent(top.path(), &["!.env", "!keys"]),
+        ["a-secrets", "conf/keys/b", "setup.sh", "z/.env", "z/train.py"]
+    );
+}
+
+#[test]
 fn muster_data_directories_are_never_shipped() {
     let top = directory(&[
         "a.py",
@@ -225,16 +260,7 @@ fn version_from_git_works_in_the_copy_of_a_clone_and_of_a_worktree() {
     git(&top.path().join("side"), "commit --allow-empty -m second");
     for name in ["main", "side"] {
         let dir = top.path().join(name);
-        let selection = Workdir { dir: &dir, ignore: &[], gitignore: true, times: false }.select().unwrap();
-        let copy = tempfile::tempdir().unwrap();
-        for entry in selection.entries {
-            let to = copy.path().join(&entry.name);
-            if entry.kind.is_dir() {
-                std::fs::create_dir(to).unwrap();
-            } else {
-                std::fs::copy(entry.place, to).unwrap();
-            }
-        }
+        let copy = copy_of(&dir, &[]);
         let describe = "describe --tags --long --dirty";
         assert_eq!(git(copy.path(), describe), git(&dir, describe), "{name}");
         assert_eq!(git(copy.path(), "remote"), "", "{name}");
@@ -243,6 +269,40 @@ fn version_from_git_works_in_the_copy_of_a_clone_and_of_a_worktree() {
     assert!(!has(&[".git"], ".git/HEAD") && !has(&["pyproject.toml"], ".git/HEAD"));
     assert!(has(&["pyproject.toml", "!/.git"], ".git/HEAD"));
     assert!(has(&["!/.git/config"], ".git/config") && !has(&["!/.git", "!/.git/**"], ".git/config"));
+}
+
+#[test]
+fn history_has_only_what_the_version_needs_and_a_stable_hash() {
+    let top = directory(&["main/a.py", "main/.env", "main/old.txt"]);
+    let (main, dir) = (top.path().join("main"), top.path().join("clone"));
+    write(&main, &[("pyproject.toml", "[tool.setuptools_scm]")]);
+    commit_all(&main);
+    for line in ["tag -a v1 -m one", "rm old.txt", "commit -m second", "clone --shared . ../clone"] {
+        git(&main, line);
+    }
+    write(&dir, &[(".env.stashed", "stashed"), (".env.staged", "staged")]);
+    let ids = git(&dir, "hash-object a.py ../main/.env .env.stashed .env.staged")
+        + &git(&dir, "rev-parse v1:old.txt");
+    for line in ["add --force .env.stashed", "stash", "add --force .env.staged"] {
+        git(&dir, line);
+    }
+    for (ignore, expected) in
+        [(&[][..], [true, false, false, false, false]), (&["!/.git"], [true, true, false, false, true])]
+    {
+        let copy = copy_of(&dir, ignore);
+        let objects = git(copy.path(), "cat-file --batch-all-objects --batch-check");
+        assert_eq!(ids.lines().map(|id| objects.contains(id)).collect::<Vec<_>>(), expected, "{ignore:?}");
+        assert_eq!(git(copy.path(), "describe --long --dirty"), git(&dir, "describe --long"));
+        git(copy.path(), "archive HEAD");
+    }
+    assert_eq!(warnings(&dir, &[]), [Warning::History { path: dir.join(".git") }]);
+    let hash =
+        || Workdir { dir: &dir, ignore: &[], gitignore: true, times: true }.pack(None).unwrap().manifest;
+    let before = hash();
+    for line in ["stash drop", "branch other", "repack -a -d"] {
+        git(&dir, line);
+    }
+    assert_eq!(hash(), before);
 }
 
 #[test]

@@ -1,7 +1,9 @@
 //! Walks a working directory, and applies the rules in their order to each entry.
 
+use super::credentials::{has_credentials, target_of};
 use super::git_dir::{self, BUILD_FILES, GitDir};
 use super::git_rules::{GitRules, GitView};
+use super::history::{Extent, History};
 use super::patterns::{JobPatterns, RuleFiles, Wish};
 use super::private::{OWN_DATA, Private, is_data_directory};
 use super::selection::{Reason, Scope, Selected, Selection, Withheld};
@@ -57,14 +59,31 @@ struct Walk<'a> {
     versioned: Vec<PathBuf>,
     /// The lines of `.gitignore` files that a warning names.
     named_lines: HashSet<(PathBuf, String)>,
+    /// The targets of links such as `.env` that an earlier walk has found, and those that this one has.
+    known_secrets: Vec<PathBuf>,
+    found_secrets: Vec<PathBuf>,
     selection: Selection,
 }
 
 pub(super) fn select(workdir: &Workdir<'_>, scope: Scope<'_>) -> Result<Selection, BlobError> {
+    let first = walked(workdir, scope, Vec::new())?;
+    if first.found_secrets.is_empty() {
+        return Ok(first.selection);
+    }
+    // A target can come before its link.
+    Ok(walked(workdir, scope, first.found_secrets)?.selection)
+}
+
+fn walked<'a>(
+    workdir: &'a Workdir<'a>,
+    scope: Scope<'a>,
+    known_secrets: Vec<PathBuf>,
+) -> Result<Walk<'a>, BlobError> {
     let top = workdir.dir.canonicalize().map_err(BlobError::file("read", workdir.dir))?;
     downloads::forget_replaced(&top);
     let selection = Selection {
         entries: Vec::new(),
+        histories: Vec::new(),
         withheld: Vec::new(),
         warnings: Vec::new(),
         root: Root::of(workdir.dir),
@@ -79,11 +98,13 @@ pub(super) fn select(workdir: &Workdir<'_>, scope: Scope<'_>) -> Result<Selectio
         files: 0,
         versioned: Vec::new(),
         named_lines: HashSet::new(),
+        known_secrets,
+        found_secrets: Vec::new(),
         selection,
     };
     let rules = walk.rules_of_top()?;
     walk.add_content(Path::new(""), &top, &rules)?;
-    Ok(walk.selection)
+    Ok(walk)
 }
 
 impl Walk<'_> {
@@ -174,7 +195,12 @@ impl Walk<'_> {
     fn judge(&mut self, found: &Found, view: GitView, rules: &Rules) -> Result<(), BlobError> {
         let is_dir = found.kind.is_dir();
         let wish = self.wish(found, rules);
-        match verdict(found, view, wish, rules) {
+        if wish == Some(Wish::SendByName) {
+            self.known_secrets.retain(|secret| *secret != found.real);
+        } else if found.kind.is_symlink() && has_credentials(&found.real, view.is_tracked) {
+            self.found_secrets.extend(target_of(&found.real));
+        }
+        match verdict(found, view, wish, rules, &self.known_secrets) {
             Verdict::Sent => {
                 if wish.is_none() && !view.is_tracked {
                     self.name_line_without_effect(found, rules);
@@ -302,7 +328,9 @@ impl Walk<'_> {
             let is_named = real.file_name() == link.name.file_name();
             let wish = wish.map(|wish| if is_named { wish } else { Wish::Send });
             let wish = wish.or_else(|| rules.own.deciding(real, kind.is_dir()).map(Wish::of));
-            if real.ends_with(".git") || verdict(&found, view, wish, &rules) != Verdict::Sent {
+            if real.ends_with(".git")
+                || verdict(&found, view, wish, &rules, &self.known_secrets) != Verdict::Sent
+            {
                 return Err(refused(LinkFault::LeftOut));
             }
             if real == end {
@@ -316,8 +344,8 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// Adds the `.git` of the folder `real` without its private parts, if a build needs it or a pattern names it. The
-    /// copy is a directory, also for a worktree and a submodule.
+    /// Adds the `.git` of the folder `real`, if a build needs it or a pattern names it. The copy is a directory, also
+    /// for a worktree and a submodule. Of the original, it only has the parts that a pattern names.
     fn add_git(&mut self, git: &Found, real: &Path, rules: &Rules) -> Result<(), BlobError> {
         let Some(git_dir) = GitDir::of(real)? else {
             self.wish(git, rules);
@@ -333,13 +361,24 @@ impl Walk<'_> {
         }
         let resolved = |path: &Path| path.canonicalize().map_err(BlobError::file("read", path));
         self.push(&Found { name: git.name.clone(), real: resolved(&git_dir.common)?, kind });
+        let extent = if wish == Some(Wish::SendByName) { Extent::Whole } else { Extent::Version };
+        if extent == Extent::Version {
+            let path = self.place(&git.real);
+            self.selection.warnings.push(Warning::History { path });
+        }
+        let shallow = git_dir.common.join("shallow");
+        self.selection.histories.push(History {
+            name: git.name.clone(),
+            root: real.to_owned(),
+            shallow,
+            extent,
+        });
         for (part, place) in git_dir.parts()? {
             let name = git.name.join(&part);
             let is_dir = place.is_dir();
-            // Patterns such as `*.idx` or `data` are not meant for the history, and would damage it.
             let of_job = self.selection.patterns.wish(&name, is_dir);
             let wish = of_job.or_else(|| rules.own.deciding(&git.real.join(&part), is_dir).map(Wish::of));
-            if git_dir::is_public(&part) || wish == Some(Wish::SendByName) {
+            if wish == Some(Wish::SendByName) && !git_dir::is_produced(&part) {
                 self.add_unfiltered(&name, &resolved(&place)?)?;
             }
         }
@@ -357,7 +396,8 @@ impl Walk<'_> {
     }
 }
 
-fn verdict(found: &Found, view: GitView, wish: Option<Wish>, rules: &Rules) -> Verdict {
+/// `secrets`: the targets of links such as `.env`. They count as credentials unless git tracks them.
+fn verdict(found: &Found, view: GitView, wish: Option<Wish>, rules: &Rules, secrets: &[PathBuf]) -> Verdict {
     if wish == Some(Wish::LeaveOut) || found.real.ends_with(OWN_DATA) {
         return Verdict::LeftOut;
     }
@@ -367,8 +407,9 @@ fn verdict(found: &Found, view: GitView, wish: Option<Wish>, rules: &Rules) -> V
     if is_dir && is_data_directory(&found.real) {
         return if is_ignored { Verdict::LeftOut } else { Verdict::DataDirectory };
     }
-    let private =
-        Private::of(&found.real, is_dir, view.is_tracked).filter(|_| wish != Some(Wish::SendByName));
+    let is_secret = !view.is_tracked && secrets.iter().any(|secret| found.real.starts_with(secret));
+    let private = Private::of(&found.real, is_dir, view.is_tracked).or(is_secret.then_some(Private::Notable));
+    let private = private.filter(|_| wish != Some(Wish::SendByName));
     match private {
         Some(Private::Usual) => Verdict::LeftOut,
         Some(Private::Notable) if is_dir && is_ignored => Verdict::LeftOut,
