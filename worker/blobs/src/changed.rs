@@ -1,10 +1,11 @@
 //! The output that consists of whatever a task has written: the new and changed files of its working directory,
-//! and those in its output directory. Caches and environments do not count.
+//! and those in its output directory. Caches, environments and credentials do not count.
 
 use crate::ignored::is_of_tool;
 use crate::links::Root;
 use crate::pack::pack_entries;
-use crate::{BlobError, Packed};
+use crate::select::credentials::{has_credentials, target_of};
+use crate::{BlobError, Packed, Warning};
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -51,7 +52,10 @@ impl ChangedFiles {
         all.extend(files.map(|(name, place)| (folder.join(name), place)));
         all.extend(self.select_above());
         let own = self.out.parent().unwrap_or(&self.out);
-        pack_entries(Root::within(&self.start, own), &all, changing_since)
+        let withheld = remove_credentials(&mut all);
+        let mut packed = pack_entries(Root::within(&self.start, own), &all, changing_since)?;
+        packed.warnings.extend(withheld.into_iter().map(|path| Warning::Credentials { path }));
+        Ok(packed)
     }
 
     /// The entries that have nothing of value once the output is stored. Together, they cover all but `except`.
@@ -118,6 +122,22 @@ impl ChangedFiles {
     }
 }
 
+/// Removes the entries with credentials, their targets, and the links to these, because more users can read an output
+/// than the secrets of its job. Returns the paths of the first.
+fn remove_credentials(all: &mut Selection) -> Vec<PathBuf> {
+    let private = all.iter().filter(|(_, place)| has_credentials(place, false));
+    let names: Vec<PathBuf> = private.map(|(name, _)| name.clone()).collect();
+    if names.is_empty() {
+        return names;
+    }
+    let targets: Vec<PathBuf> = names.iter().filter_map(|name| target_of(&all[name])).collect();
+    let is_below = |path: &Path, tops: &[PathBuf]| tops.iter().any(|top| path.starts_with(top));
+    all.retain(|name, place| {
+        !is_below(name, &names) && !place.canonicalize().is_ok_and(|end| is_below(&end, &targets))
+    });
+    names
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -174,6 +194,19 @@ mod tests {
             covered.contains(&files.start.join("runs/log.txt")) && covered.contains(&files.start.join("env"))
         );
         assert!(covered.iter().all(|path| !files.except[0].starts_with(path)), "{covered:?}");
+    }
+
+    #[test]
+    fn changed_files_have_no_credentials() {
+        let top =
+            directory(&["work/.env", "work/.env.example", "work/.envs/a", "work/token", "out/prod.env"]);
+        let files = changed(top.path(), (0, 0));
+        symlink("token", files.start.join(".envrc")).unwrap();
+        symlink(".env", files.start.join("settings")).unwrap();
+        let packed = files.pack(None).unwrap();
+        assert_eq!(names(&packed), [".env.example"]);
+        let withheld = [".env", ".envrc", ".envs", "prod.env"];
+        assert_eq!(packed.warnings, withheld.map(|name| Warning::Credentials { path: name.into() }));
     }
 
     #[test]

@@ -29,6 +29,10 @@ pub enum Warning {
     Unreadable { path: PathBuf, reason: String },
     #[error("{path} is a data directory of Muster; it is left out")]
     OwnData { path: PathBuf },
+    #[error(
+        "{path} may have credentials, so it is not stored; to store it, name it as an output or with --keep"
+    )]
+    Credentials { path: PathBuf },
     #[error("ignore pattern {pattern:?} matches nothing")]
     Unmatched { pattern: String },
     #[error(
@@ -41,6 +45,11 @@ pub enum Warning {
     Submodule { path: PathBuf },
     #[error("tasks get pointers of Git LFS in place of the content of {first}{}", and_more(*count))]
     LfsPointers { first: PathBuf, count: usize },
+    #[error(
+        "the build takes its version from git, so {path} is sent: the commits and tags up to HEAD, without earlier \
+         versions of files"
+    )]
+    History { path: PathBuf },
 }
 
 fn and_more(count: usize) -> String {
