@@ -288,6 +288,20 @@ mod tests {
     }
 
     #[test]
+    fn here_installs_a_package_in_src_that_its_requirements_lack() {
+        for (files, expected) in [
+            ("src/a/__init__.py requirements.txt=pytest", "pyproject.toml"),
+            ("src/a/__init__.py requirements.txt=-e.", "requirements.txt"),
+            ("a/__init__.py requirements.txt=numpy", "requirements.txt"),
+        ] {
+            let top = project(&format!("pyproject.toml=[project]\n[build-system] {files}"));
+            let mut options = RunOptions::default();
+            HereFolder::of(Place::of(top.path()), &mut options, &words("true"));
+            assert_eq!(options.packages.as_deref(), Some(expected), "{files}");
+        }
+    }
+
+    #[test]
     fn here_sends_its_own_folder_although_the_project_ignores_it() {
         for rule in ["trials/", "trials/*", "trials/a/*"] {
             let top =

@@ -82,9 +82,17 @@ impl<'a> Project<'a> {
         self.setting("project.dependencies").is_some() || is_dynamic || self.setting("tool.poetry").is_some()
     }
 
-    /// Whether it has a lock file, or lists its packages in `pyproject.toml`.
+    /// Whether `uv run` installs a package in `src` that `requirements.txt` would not. That list then mostly has the
+    /// tools of its developers.
+    fn needs_installation(&self) -> bool {
+        let is_package = self.setting("project").is_some() && self.setting("build-system").is_some();
+        let has_conda = CONDA.iter().any(|name| self.has(name));
+        is_package && !has_conda && self.has("requirements.txt") && self.lacks_itself("requirements.txt")
+    }
+
+    /// Whether it has a lock file, or its packages are those of `pyproject.toml`.
     pub fn declares_packages(&self) -> bool {
-        self.has_dependencies() || LOCKS.iter().any(|name| self.has(name))
+        self.has_dependencies() || self.needs_installation() || LOCKS.iter().any(|name| self.has(name))
     }
 
     /// The files that can be `packages`, the best one first.
@@ -92,7 +100,7 @@ impl<'a> Project<'a> {
         let is_of_poetry = self.setting("tool.poetry").is_some();
         // Many projects have a `pyproject.toml` only for the settings of tools, or list their packages elsewhere.
         let is_project = self.setting("project").is_some() || is_of_poetry;
-        let has_packages = self.has_dependencies();
+        let has_packages = self.has_dependencies() || self.needs_installation();
         let is_built = self.setting("build-system").is_some();
         let includes = |name: &&str| self.text(name).contains("requirements.txt");
         let mut all: Vec<&str> = LOCKS.to_vec();
