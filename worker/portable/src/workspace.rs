@@ -64,16 +64,49 @@ impl Member {
         let lists =
             optional.filter_map(|keys| at(&self.project, keys)?.as_table()).flat_map(toml::Table::values);
         let all = lists.chain(at(&self.project, "project.dependencies")).flat_map(|list| texts(Some(list)));
-        let mut names = all.map(|requirement| {
-            let name =
-                requirement.trim().split(|c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c)).next();
-            normal_name(name.unwrap_or_default())
-        });
+        let mut names = all.map(name_in);
         names.find(|name| match source_of(&self.project, name) {
             Some(own) => own.get("workspace").is_some(),
             None => source_of(&self.workspace, name).is_some(),
         })
     }
+}
+
+/// The name of the package in a requirement.
+fn name_in(requirement: &str) -> String {
+    let name = requirement.trim().split(|c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c)).next();
+    normal_name(name.unwrap_or_default())
+}
+
+/// A package that a project takes from a relative path.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PathDependency {
+    /// The folder of the project, followed by the path as it is written.
+    pub path: PathBuf,
+    /// Whether each installation needs it, and not only one with an extra or a group.
+    pub is_required: bool,
+}
+
+/// The relative paths from which uv or Poetry take packages for the project in `dir`.
+pub fn path_dependencies(dir: &Path, read: &impl Fn(&Path) -> Option<String>) -> Vec<PathDependency> {
+    let text = read(&dir.join("pyproject.toml")).unwrap_or_default();
+    let project = Value::Table(toml::from_str(&text).unwrap_or_default());
+    let required: Vec<String> =
+        texts(at(&project, "project.dependencies")).into_iter().map(name_in).collect();
+    let mut all = Vec::new();
+    for (keys, are_required) in [("tool.uv.sources", false), ("tool.poetry.dependencies", true)] {
+        for (name, source) in at(&project, keys).and_then(Value::as_table).into_iter().flatten() {
+            let is_required =
+                (are_required && source.get("optional").is_none()) || required.contains(&normal_name(name));
+            // A list has one source for each platform.
+            for one in source.as_array().into_iter().flatten().chain([source]) {
+                let path = one.get("path").and_then(Value::as_str).filter(|path| !path.starts_with('/'));
+                let is_required = is_required && one.get("marker").is_none();
+                all.extend(path.map(|path| PathDependency { path: dir.join(path), is_required }));
+            }
+        }
+    }
+    all
 }
 
 fn source_of<'a>(project: &'a Value, name: &str) -> Option<&'a Value> {

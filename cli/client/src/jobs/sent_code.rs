@@ -11,7 +11,7 @@ use muster_job_file::{JobFile, RunFile};
 use muster_model::jobs::packages::Kind;
 use muster_model::values::text_file;
 use muster_portable::project::at;
-use muster_portable::workspace::Member;
+use muster_portable::workspace::{Member, path_dependencies};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
@@ -162,7 +162,12 @@ fn check_requirements(list: &Path, base: &Path, top: &Path) -> Result<(), Failur
                     open.push(file.with_file_name(name))
                 }
                 ["-e" | "--editable", local, ..] | [local, ..] if local.starts_with('.') => {
-                    check_project(&base.join(local.split('[').next().unwrap_or_default()), top)?;
+                    let local = local.split('[').next().unwrap_or_default();
+                    // Installers differ in where such a path begins.
+                    if own_paths::below(&file.with_file_name(local), top).is_none() {
+                        check_inside(&base.join(local), &file, top)?;
+                    }
+                    check_project(&base.join(local), top)?;
                 }
                 _ => {}
             }
@@ -183,6 +188,9 @@ fn check_project(folder: &Path, top: &Path) -> Result<(), Failure> {
     for listed in REQUIREMENTS.iter().filter_map(|keys| at(&table, keys)) {
         check_relative(&listed.to_string(), &file, &folder, top)?;
     }
+    for dependency in path_dependencies(&folder, &project_text).iter().filter(|it| it.is_required) {
+        check_inside(&dependency.path, &file, top)?;
+    }
     let outside =
         Member::at(&folder, &project_text).filter(|it| it.dir == folder && !it.root.starts_with(top));
     let Some(member) = outside else { return Ok(()) };
@@ -198,6 +206,28 @@ fn check_project(folder: &Path, top: &Path) -> Result<(), Failure> {
             "use `muster run --here` without --workdir, or write `workdir: {{path: {}, start: {}}}` as `muster init` does",
             relative(Path::new(""), start).display(),
             start.display()
+        ),
+    ))
+}
+
+/// Refuses the `path` of a package that `file` names, if it lies outside of the workdir.
+fn check_inside(path: &Path, file: &Path, top: &Path) -> Result<(), Failure> {
+    if own_paths::below(path, top).is_some() {
+        return Ok(());
+    }
+    // The build names a path that does not exist.
+    let Ok(real) = path.canonicalize() else { return Ok(()) };
+    let shared = top.ancestors().find(|above| real.starts_with(above)).unwrap_or(top);
+    Err(refused(
+        &format!(
+            "packages: {} takes a package from {}, which is outside of the folder that is sent",
+            file.strip_prefix(top).unwrap_or(file).display(),
+            real.display()
+        ),
+        &format!(
+            "send a folder that has both, with `muster run --here --workdir {0}` or `workdir: {{path: {0}, start: {1}}}`",
+            relative(shared, top).display(),
+            relative(top, shared).display()
         ),
     ))
 }
@@ -261,6 +291,20 @@ mod tests {
                 &[(list, text), ("more.txt", "a @ file://TOP/a")],
             );
             assert_eq!(said.is_some(), is_refused, "{text}: {said:?}");
+        }
+    }
+
+    #[test]
+    fn sent_code_has_the_packages_that_it_takes_from_paths() {
+        for (list, text, is_refused) in [
+            ("r.txt", "-e ../lib", true),
+            ("pyproject.toml", "project.dependencies = ['lib']\ntool.uv.sources.lib.path = '../lib'", true),
+            ("pyproject.toml", "tool.poetry.dependencies.lib.path = '../lib'", true),
+            ("pyproject.toml", "tool.poetry.dependencies.lib.path = 'lib'", false),
+            ("pyproject.toml", "tool.uv.sources.unused.path = '../lib'", false),
+        ] {
+            let said = refusal(&format!("run: x\npackages: {list}"), &[(list, text), ("../lib/a.py", "")]);
+            assert_eq!(said.map(|said| said.contains("--workdir ..`")), is_refused.then_some(true), "{text}");
         }
     }
 

@@ -1,7 +1,9 @@
 //! Where the current folder lies in its project: the folder that is sent, and the one in which tasks start.
 
+use muster_client::jobs::own_paths::below;
 use muster_client::jobs::sent_code::project_text;
-use muster_portable::workspace::{Member, project_of};
+use muster_portable::workspace::{Member, path_dependencies, project_of};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// A folder in its project.
@@ -22,7 +24,7 @@ impl Place {
     pub fn of(dir: &Path) -> Self {
         let root = Member::at(dir, &project_text).map(|member| member.root);
         let root = root.or_else(|| project_of(dir, &project_text).filter(|project| !is_too_wide(project)));
-        Self::within(root.as_deref().unwrap_or(dir), dir)
+        Self::within(&root.map_or_else(|| dir.to_owned(), |root| with_dependencies(root, dir)), dir)
     }
 
     /// The folder `dir` if `root` is sent. If it lies elsewhere, tasks start at the top.
@@ -64,6 +66,31 @@ impl Place {
     }
 }
 
+/// The nearest folder at or above `root` that also has the packages which the project of `dir` takes from paths in its
+/// repository. The check of the job refuses another path.
+fn with_dependencies(mut root: PathBuf, dir: &Path) -> PathBuf {
+    let Some(repository) = root.ancestors().find(|top| top.join(".git").exists()).map(Path::to_owned) else {
+        return root;
+    };
+    let mut open = vec![root.clone()];
+    open.extend(project_of(dir, &project_text));
+    let mut seen = BTreeSet::new();
+    while let Some(project) = open.pop() {
+        for dependency in path_dependencies(&project, &project_text) {
+            let inside = below(&dependency.path, &repository).map(|path| repository.join(path));
+            let Some(path) = inside.filter(|path| path.exists() && seen.insert(path.clone())) else {
+                continue;
+            };
+            let shared = root.ancestors().find(|above| path.starts_with(above));
+            if let Some(wider) = shared.filter(|above| !is_too_wide(above)).map(Path::to_owned) {
+                root = wider;
+            }
+            open.push(path);
+        }
+    }
+    root
+}
+
 /// Whether a folder has all of the user's keys and settings.
 pub fn is_too_wide(dir: &Path) -> bool {
     let home = std::env::var_os("HOME").and_then(|home| Path::new(&home).canonicalize().ok());
@@ -89,6 +116,25 @@ mod tests {
             [true, true, true, false]
         );
         assert!(!refused("/builds/x", "/builds/x/.home") && !refused("/app", "/root"));
+    }
+
+    #[test]
+    fn here_sends_the_dependencies_from_paths_in_its_repository() {
+        let top = tempfile::tempdir().unwrap();
+        let top = top.path().canonicalize().unwrap();
+        let app = top.join("examples/app");
+        for (dir, path) in [("examples/app", "../lib"), ("examples/lib", "../..")] {
+            std::fs::create_dir_all(top.join(dir)).unwrap();
+            let text = format!("project.dependencies = ['a']\ntool.uv.sources.a.path = '{path}'");
+            std::fs::write(top.join(dir).join("pyproject.toml"), text).unwrap();
+        }
+        assert_eq!(Place::of(&app).root, app, "there is no repository");
+        std::fs::create_dir(top.join(".git")).unwrap();
+        let place = Place::of(&app);
+        assert_eq!(
+            [place.root, place.start, place.project],
+            [top, "examples/app".into(), "examples/app".into()]
+        );
     }
 
     #[test]
