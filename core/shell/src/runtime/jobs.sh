@@ -33,6 +33,13 @@ _muster_reap() {
     [ "$mode" != checked ] || _muster_fail "$code" "$site"
     return 1
   fi
+  # `wait -n` and `wait %1` do not find a job that has ended before them.
+  case $pid:$code:$mode in
+  0:127:checked | 0:127:repeated)
+    _muster_ended_jobs || :
+    return 0
+    ;;
+  esac
   eval "job=\${_muster_job_$pid:-'$site 0 none'} killed=\${_muster_killed_$pid-} _muster_job_$pid="
   eval "set -- $job"
   eval "job=\${_muster_site_$1-}"
