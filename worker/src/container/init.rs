@@ -273,7 +273,7 @@ impl Life<'_> {
         }
     }
 
-    /// Where the outputs of the task are. `None` if it has none.
+    /// Where the outputs of the task are. `None` if it gets no watch.
     fn outputs(&self) -> Option<WatchedOutputs> {
         let variable = |name: &str| Some(&self.program.env.iter().find(|(known, _)| known == name)?.1);
         Some(WatchedOutputs {

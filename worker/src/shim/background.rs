@@ -43,14 +43,19 @@ const PYTHON_HELPERS: [&str; 9] = [
     "ray-dashboard-",
 ];
 
-/// [`VARIABLE`] for a rank with the output directory `out`. `None` if it has no outputs.
+/// [`VARIABLE`] for a rank with the output directory `out`. It is empty for a task without outputs, whose
+/// jobs in the background get the same time to finish. `None` if its processes are not watched.
 pub(crate) fn variable(order: &StartOrder, out: &Path) -> Option<(String, String)> {
     // The files in a shared directory can be those of other indices or ranks.
     let is_only_in_out = SharedDirectory::of(&order.launch, order.rank).is_some_and(|it| !it.has_outputs);
     let top = if is_only_in_out { out } else { Path::new("") };
     let paths =
         order.launch.own_outputs(order.rank).map(|(_, path)| top.join(plain(path)).display().to_string());
-    let paths = paths.reduce(|all, next| all + "\n" + &next)?;
+    // A replica that has ended must stop serving, and Slurm ends what a script has left at once.
+    let launch = &order.launch;
+    let is_always_watched = launch.process.is_strict && launch.listening.is_none() && launch.batch.is_none();
+    let paths =
+        paths.reduce(|all, next| all + "\n" + &next).or_else(|| is_always_watched.then(String::new))?;
     Some((VARIABLE.to_owned(), if paths.len() > VARIABLE_MAX { CHANGED_FILES.to_owned() } else { paths }))
 }
 
@@ -200,5 +205,22 @@ mod tests {
             child.wait().unwrap();
             assert_eq!(found.as_deref(), expected, "{script}");
         }
+    }
+
+    #[test]
+    fn background_process_of_a_task_without_outputs_gets_the_time_to_finish() {
+        let top = tempfile::tempdir().unwrap();
+        let start = top.path().to_owned();
+        let mut shell = Command::new("sh");
+        shell.args(["-c", "echo; sleep 0.3; echo >rows"]).current_dir(&start).stdout(Stdio::piped());
+        let mut child = shell.spawn().unwrap();
+        io::BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut String::new()).unwrap();
+        let pid = i32::try_from(child.id()).unwrap();
+        let outputs =
+            WatchedOutputs { root: start.clone(), out: start.join("out"), start, paths: Vec::new() };
+        let found = find_writer(&outputs, WATCH, || vec![pid]);
+        let has_finished = top.path().join("rows").exists();
+        child.wait().unwrap();
+        assert_eq!((found, has_finished), (None, true));
     }
 }

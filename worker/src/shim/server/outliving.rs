@@ -21,7 +21,7 @@ const UNKNOWN: &str = "its outputs could not be watched";
 
 /// ```text
 /// Unseen ─► Ending ── 0.3 s ─► Watched ─► Judged
-///    └─────────┴── no outputs, or only helpers ──┘
+///    └─────────┴── no watch, or only helpers ────┘
 /// ```
 #[derive(Default)]
 pub(super) enum Outliving {
@@ -68,7 +68,7 @@ impl Attempt {
         !is_over
     }
 
-    /// `None` if the attempt stores no outputs.
+    /// `None` if the attempt gets no watch.
     fn watched_outputs(&self) -> Option<WatchedOutputs> {
         let has_succeeded =
             self.ended.as_ref().is_some_and(|it| it.status == ExitStatus::Code(0) && !it.stopped);
