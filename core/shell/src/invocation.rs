@@ -3,23 +3,36 @@
 /// Programs that start their arguments on the same machine, with the same files.
 const WRAPPERS: [&str; 9] =
     ["env", "exec", "nice", "nohup", "setsid", "stdbuf", "time", "timeout", "command"];
+/// The options that select a [`Source`].
+const SOURCES: [char; 2] = ['c', 's'];
 
 /// A shell with its options.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Shell<'a> {
     /// `None` if any shell will do.
     pub bash: Option<&'a str>,
-    /// Without `-c`.
+    /// Without `-c` and `-s`.
     pub options: Vec<&'a str>,
 }
 
-/// A command with `sh -c TEXT` or `sh FILE`.
+/// Where a shell reads its text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// `sh -c TEXT`
+    Argument,
+    /// `sh FILE`
+    File,
+    /// `sh` and `sh -s ARGUMENTS`
+    Input,
+}
+
+/// A command that starts a shell.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Invocation<'a> {
-    /// The positions of the shell and of the text or file among the words.
+    /// The positions of the shell and of the first word after its options.
     pub shell_at: usize,
     pub text_at: usize,
-    pub is_file: bool,
+    pub source: Source,
     pub shell: Shell<'a>,
 }
 
@@ -41,27 +54,31 @@ impl<'a> Shell<'a> {
         let Some(rest) = text.strip_prefix("#!") else { return Some(Self::default()) };
         let words = rest.lines().next()?.split_whitespace();
         let words: Vec<&str> = words.skip_while(|word| word.ends_with("/env") || *word == "-S").collect();
-        let (shell, count, has_text) = Self::of_words(&words)?;
-        (count == words.len() && !has_text).then_some(shell)
+        let (shell, count, source) = Self::of_words(&words)?;
+        (count == words.len() && source == Source::File).then_some(shell)
     }
 
-    /// Also returns the number of its words, and whether it has `-c`. `None` for another program, and for an option
-    /// that changes how the text is read.
-    fn of_words(words: &[&'a str]) -> Option<(Self, usize, bool)> {
+    /// Also returns the number of its words, and the source that its options select. `None` for another program,
+    /// and for an option that changes how the text is read.
+    fn of_words(words: &[&'a str]) -> Option<(Self, usize, Source)> {
         let program = *words.first().filter(|program| is_plain_shell(program))?;
         let mut shell = Self { bash: program.ends_with("bash").then_some(program), options: Vec::new() };
-        let (mut count, mut has_text) = (1, false);
+        let (mut count, mut source) = (1, Source::File);
         while let Some(&word) = words.get(count).filter(|word| word.starts_with('-')) {
             count += 1;
             if matches!(word, "-" | "--") {
                 break;
             }
             let is_long = matches!(word, "--login" | "--norc" | "--noprofile");
-            if !is_long && !word[1..].chars().all(|letter| "acefluvxCEoO".contains(letter)) {
+            if !is_long && !word[1..].chars().all(|letter| "aceflsuvxCEoO".contains(letter)) {
                 return None;
             }
-            has_text |= !is_long && word.contains('c');
-            if word != "-c" {
+            if !is_long && word.contains('c') {
+                source = Source::Argument;
+            } else if !is_long && word.contains('s') && source == Source::File {
+                source = Source::Input;
+            }
+            if is_long || !word[1..].chars().all(|letter| SOURCES.contains(&letter)) {
                 shell.options.push(word);
             }
             if !is_long && word.ends_with(['o', 'O']) {
@@ -69,7 +86,7 @@ impl<'a> Shell<'a> {
                 count += 1;
             }
         }
-        Some((shell, count, has_text))
+        Some((shell, count, source))
     }
 
     /// Whether it starts with this option, such as `-e` or `-o errexit`.
@@ -77,11 +94,11 @@ impl<'a> Shell<'a> {
         self.options.iter().any(|word| *word == name || (is_letters(word) && word.contains(letter)))
     }
 
-    /// Its options, without the `c` of a word such as `-ec`.
+    /// Its options, without the `c` or `s` of a word such as `-ec`.
     pub fn own_options(&self) -> impl Iterator<Item = String> {
         self.options
             .iter()
-            .map(|word| if is_letters(word) { word.replace('c', "") } else { (*word).to_owned() })
+            .map(|word| if is_letters(word) { word.replace(SOURCES, "") } else { (*word).to_owned() })
     }
 }
 
@@ -89,19 +106,27 @@ fn is_letters(word: &str) -> bool {
     word.starts_with('-') && !word.starts_with("--")
 }
 
+/// The position of the program that these words start, behind its wrappers.
+pub(crate) fn program_at(words: &[&str]) -> Option<usize> {
+    let is_wrapper = |word: &str| WRAPPERS.contains(&word.trim_start_matches("/usr/bin/"));
+    // An option, a variable, a duration or a signal.
+    let is_setting =
+        |word: &str| word.contains('=') || !word.starts_with(|c: char| c.is_lowercase() || "./".contains(c));
+    let is_wrapped = is_wrapper(words.first()?);
+    words.iter().position(|word| !(is_wrapped && (is_wrapper(word) || is_setting(word))))
+}
+
 impl<'a> Invocation<'a> {
     pub fn find(words: &[&'a str]) -> Option<Self> {
-        let is_wrapper = |word: &str| WRAPPERS.contains(&word.trim_start_matches("/usr/bin/"));
-        // An option, a variable, a duration or a signal.
-        let is_setting = |word: &str| {
-            word.contains('=') || !word.starts_with(|c: char| c.is_lowercase() || "./".contains(c))
-        };
-        let is_wrapped = is_wrapper(words.first()?);
-        let shell_at =
-            words.iter().position(|word| !(is_wrapped && (is_wrapper(word) || is_setting(word))))?;
-        let (shell, count, has_text) = Shell::of_words(&words[shell_at..])?;
+        let shell_at = program_at(words)?;
+        let (shell, count, source) = Shell::of_words(&words[shell_at..])?;
         let text_at = shell_at + count;
-        (text_at < words.len()).then_some(Self { shell_at, text_at, is_file: !has_text, shell })
+        let source = match source {
+            Source::Argument if text_at == words.len() => return None,
+            Source::File if text_at == words.len() => Source::Input,
+            _ => source,
+        };
+        Some(Self { shell_at, text_at, source, shell })
     }
 }
 

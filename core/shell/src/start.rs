@@ -2,12 +2,12 @@
 //! for bash there.
 
 use crate::checks::{Checked, Dialect, Setting, with_checks};
-use crate::invocation::{Invocation, Shell};
+use crate::invocation::{Invocation, Shell, Source};
 use crate::runtime::quoted;
 use crate::syntax::parse;
 
-/// The hidden verb of `muster` that runs a `sh -c TEXT` of a text, because that TEXT may have variables, and a
-/// `sh FILE`. Its arguments are the name of a [`Purpose`] and the command.
+/// The hidden verb of `muster` that runs a `sh -c TEXT` of a text, because that TEXT may have variables, a
+/// `sh <<END` and a `sh FILE`. Its arguments are the name of a [`Purpose`] and the command.
 pub const VERB: &str = "checked-shell";
 /// A longer text is written to a file. The kernel accepts 128 KiB in one argument.
 const INLINE_MAX: usize = 120 << 10;
@@ -66,7 +66,8 @@ enum Form {
     Argument,
     /// It has a `#!` line, and runs as a file.
     Script,
-    /// It comes from the user's file, whose path stays `$0`. As an argument, it would match its own `pkill -f`.
+    /// It comes from the user's file, whose path stays `$0`, or from the input. As an argument, it would
+    /// match its own `pkill -f`.
     Copy,
 }
 
@@ -82,9 +83,10 @@ impl Starter<'_> {
     /// gets [`VERB`], which calls [`Self::in_task`].
     #[must_use]
     pub fn list(&self, words: &[&str]) -> Option<Start> {
-        let Invocation { shell_at, text_at, is_file, shell } = Invocation::find(words)?;
+        let Invocation { shell_at, text_at, source, shell } =
+            Invocation::find(words).filter(|found| found.source != Source::Input)?;
         let (wrappers, text) = (&words[..shell_at], words[text_at]);
-        if is_file {
+        if source == Source::File {
             let own = [self.muster?, VERB, self.purpose.name()];
             return Some(Start::default().after(&[wrappers, &own, &words[shell_at..]].concat()));
         }
@@ -96,14 +98,23 @@ impl Starter<'_> {
         })
     }
 
-    /// As [`Self::list`], in the task. `read` returns the text of a file, or `None` if it has to run as it is.
+    /// As [`Self::list`], in the task. `read` returns the text of a file, or without a path that of the standard
+    /// input. It returns `None` for a file that has to run as it is.
     #[must_use]
-    pub fn in_task(&self, words: &[&str], read: impl FnOnce(&str) -> Option<String>) -> Option<Start> {
-        let Invocation { text_at, is_file, shell, .. } = Invocation::find(words)?;
-        if !is_file {
+    pub fn in_task(
+        &self,
+        words: &[&str],
+        read: impl FnOnce(Option<&str>) -> Option<String>,
+    ) -> Option<Start> {
+        let Invocation { shell_at, text_at, source, shell } = Invocation::find(words)?;
+        if source == Source::Argument {
             return self.list(words);
         }
-        let mut text = read(words[text_at])?;
+        if source == Source::Input {
+            let arguments = [&words[shell_at..=shell_at], &words[text_at..]].concat();
+            return Some(self.start(&shell, &read(None)?, &arguments, Form::Copy));
+        }
+        let mut text = read(Some(words[text_at]))?;
         // `$BASH_SOURCE` is empty without a file, and cannot be set. The other name has the same length.
         for at in parse(&text).map(|tree| tree.own_paths).unwrap_or_default() {
             text.replace_range(at..at + OWN_PATH.len(), OWN_PATH);

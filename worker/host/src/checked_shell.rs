@@ -11,7 +11,7 @@ use std::process::Command;
 
 pub use muster_shell::VERB;
 
-/// The name of a text with its checks in the scratch directory.
+/// How the names of texts with their checks begin, in the scratch directory.
 const SCRIPT: &str = ".muster-text";
 /// A longer script is an installer with its archive, and runs as it is.
 const SCRIPT_MAX: u64 = 1 << 20;
@@ -66,9 +66,11 @@ pub fn failure(scratch: &Path, purpose: Purpose, code: i32) -> Option<Failure> {
 
 /// Removes the files of the checked shell, which are no files of the user.
 pub fn remove_files(scratch: &Path) {
-    for name in [FAILURES_FILE, SCRIPT, &format!("{SCRIPT}-sh")] {
-        // Most attempts have none.
-        let _ = fs::remove_file(scratch.join(name));
+    for entry in fs::read_dir(scratch).into_iter().flatten().flatten() {
+        if entry.file_name().to_str().is_some_and(|name| name == FAILURES_FILE || name.starts_with(SCRIPT)) {
+            // The task can have replaced it by a directory.
+            let _ = fs::remove_file(entry.path());
+        }
     }
 }
 
@@ -78,8 +80,8 @@ fn script_in(path: &str) -> Option<String> {
     fs::read_to_string(path).ok().filter(|text| !text.contains('\0'))
 }
 
-/// Replaces this process by a `sh -c TEXT` or `sh FILE` with checks. The arguments are the name of a purpose, and
-/// the command. Returns the exit code of a shell whose command cannot start.
+/// Replaces this process by a `sh -c TEXT`, `sh <<END` or `sh FILE` with checks. The arguments are the name of a
+/// purpose, and the command. Returns the exit code of a shell whose command cannot start.
 #[must_use]
 pub fn run(args: &[OsString]) -> u8 {
     let Err(error) = replace_process(args);
@@ -92,7 +94,17 @@ fn replace_process(args: &[OsString]) -> io::Result<std::convert::Infallible> {
     let [purpose, program, rest @ ..] = args else { return Err(io::ErrorKind::InvalidInput.into()) };
     let purpose = purpose.to_str().and_then(Purpose::of_name).ok_or(io::ErrorKind::InvalidInput)?;
     let words: Option<Vec<&str>> = args[1..].iter().map(|word| word.to_str()).collect();
-    Err(match in_task(purpose, |starter| starter.in_task(&words?, script_in))?.as_deref() {
+    let mut unread = None;
+    let read = |path: Option<&str>| match path {
+        Some(path) => script_in(path),
+        None => io::read_to_string(io::stdin()).map_err(|error| unread = Some(error)).ok(),
+    };
+    let checked = in_task(purpose, |starter| starter.in_task(&words?, read))?;
+    // The input is used up, so a plain shell would succeed without its text.
+    if let Some(error) = unread {
+        return Err(error);
+    }
+    Err(match checked.as_deref() {
         Some([checked, rest @ ..]) => Command::new(checked).args(rest).exec(),
         // Its variables have made it another command, or it has no text.
         _ => Command::new(program).args(rest).exec(),

@@ -2,13 +2,12 @@
 //! code, which is 0 for most programs.
 
 use super::handling::{Fate, fate};
+use super::questions::{TESTS, acts_as, is_denial, is_lookup, is_question, search_of_xargs, switch};
 use crate::syntax::{Command, Kind, List, Pipeline, Redirection, Statement};
 use std::collections::BTreeMap;
 
-/// Their codes above 1 come from a missing file or an empty variable, which a terminal also takes as "no".
-const TESTS: [&str; 8] = ["[", "test", "grep", "egrep", "fgrep", "diff", "cmp", "pgrep"];
-/// The `command -v` of dash answers with 127.
-const LOOKUPS: [&str; 3] = ["which", "type", "hash"];
+/// The code of `xargs` if a program has failed.
+const XARGS_FAILED: u8 = 123;
 /// What a function that only asks a question may run besides it.
 const WORDS_OF_PREDICATES: [&str; 7] = ["", "return", "local", "echo", "true", "false", ":"];
 
@@ -78,6 +77,8 @@ impl<'a> Answers<'a> {
 
     pub fn of_pipeline(&self, pipeline: &Pipeline<'_>, usage: Usage) -> u8 {
         if pipeline.is_negated {
+            u8::from(usage.is_asked || !is_denial(pipeline))
+        } else if usage.is_asked && switch(pipeline).is_some() {
             1
         } else {
             pipeline.commands.last().map_or(0, |it| self.of_command(it, usage))
@@ -109,11 +110,16 @@ impl<'a> Answers<'a> {
         let stdout = command.redirections.iter().find(|it| matches!(it.operator, ">" | "1>" | ">>" | "&>"));
         let is_quiet = stdout.is_some_and(is_discarded) || command.arguments().any(|word| word == "--quiet");
         let is_kept = stdout.is_some() && !is_quiet && !self.is_check;
+        let is_assertion = is_quiet || command.has_option("q");
+        let may_find_nothing = !is_assertion && (usage.is_read || !self.is_check);
+        let name = acts_as(command);
         match name {
             _ if is_lookup(command) && (usage.is_asked || usage.is_read) => 127,
             _ if TESTS.contains(&name) && usage.is_asked => 2,
-            "grep" | "egrep" | "fgrep" | "pgrep" if is_quiet || command.has_option("q") => 0,
-            "grep" | "egrep" | "fgrep" | "pgrep" => u8::from(usage.is_read || !self.is_check),
+            "grep" | "pgrep" => u8::from(may_find_nothing),
+            "xargs" if search_of_xargs(command).is_some() && (usage.is_asked || may_find_nothing) => {
+                XARGS_FAILED
+            }
             "diff" | "cmp" | "expr" => u8::from(usage.is_read || is_kept),
             // As in `last=$(ls ckpt/* 2>/dev/null | tail -n 1)`: the text expects that the files can be missing.
             "ls" | "cat" | "find" if usage.is_read && hides_errors(command) => 2,
@@ -122,18 +128,6 @@ impl<'a> Answers<'a> {
             _ => 0,
         }
     }
-}
-
-fn is_lookup(command: &Command<'_>) -> bool {
-    let name = command.program();
-    LOOKUPS.contains(&name) || (name == "command" && command.arguments().next().is_some_and(|it| it == "-v"))
-}
-
-/// Whether the command only asks a question where the text uses its exit code.
-pub fn is_question(command: &Command<'_>) -> bool {
-    matches!(command.kind, Kind::Test | Kind::Arithmetic)
-        || TESTS.contains(&command.program())
-        || is_lookup(command)
 }
 
 /// Whether the statement is like `[ -e f ] || return`.
@@ -159,7 +153,7 @@ fn hides_errors(command: &Command<'_>) -> bool {
 }
 
 /// Whether arithmetic changes a variable, as `((i++))` does.
-fn assigns(text: &str) -> bool {
+pub fn assigns(text: &str) -> bool {
     let rest = ["==", "!=", "<=", ">="].iter().fold(text.to_owned(), |rest, sign| rest.replace(sign, ""));
     rest.contains('=') || rest.contains("++") || rest.contains("--")
 }

@@ -1,15 +1,19 @@
 //! Inserts the checks inside of a command: into its lists and substitutions, and for the builtins that matter.
 
-use super::answers::is_question;
+use super::questions::{is_question, search_of_xargs};
 use super::statements::{Context, End, Place};
 use super::writer::{Habit, Writer};
-use crate::invocation::Invocation;
+use crate::invocation::{Invocation, Source};
 use crate::runtime::{Part, quoted};
 use crate::start::{Purpose, VERB};
 use crate::syntax::{Command, Kind, List, Pipeline, Span, Statement, Substitution, Word};
 
 /// The first arguments of a `kill` that ends nothing.
 const NO_KILLS: [&str; 6] = ["0", "l", "USR1", "USR2", "STOP", "CONT"];
+/// `xargs` exits with 123 both for "no match" and for an error of `grep`. After the code 255, it exits with 124.
+/// SIGPIPE is passed on, because it comes from a reader that has enough.
+const ERROR_AS_255: &str =
+    r#"/bin/sh -c '"$0" "$@"; case $? in 0) exit 0 ;; 1) exit 1 ;; 141) kill -s PIPE $$ ;; esac; exit 255' "#;
 
 impl<'a> Writer<'a> {
     /// Moves the substitutions of the first command before the pipeline, so that a program does not start with the
@@ -79,7 +83,7 @@ impl<'a> Writer<'a> {
                 self.list(list, context.in_subshell(answer));
             }
             Kind::Choice { conditions, branches } => {
-                conditions.iter().for_each(|list| self.list(list, context.unchecked()));
+                conditions.iter().for_each(|list| self.condition(list, context));
                 branches.iter().for_each(|list| self.list(list, context.without_passing()));
             }
             Kind::Loop { condition, body } => self.repetition(command, condition, body, context),
@@ -179,6 +183,10 @@ impl<'a> Writer<'a> {
                 self.kill(command, context);
                 None
             }
+            "xargs" => {
+                self.xargs(command, context);
+                None
+            }
             _ => {
                 self.nested_shell(command, context);
                 None
@@ -230,14 +238,34 @@ impl<'a> Writer<'a> {
         self.edits.push((command.words[0].span.clone(), call));
     }
 
+    fn xargs(&mut self, command: &Command<'_>, context: Context) {
+        let Some(search) = search_of_xargs(command) else { return };
+        // `-I @` would replace a part of the inserted text.
+        let mut options = command.words.iter().take_while(|word| word.span.start < search.span.start);
+        let has_own_mark = options
+            .any(|word| word.text.starts_with("-I") || word.text.contains("--replace="))
+            && !command.arguments().any(|word| word.contains("{}"));
+        if !has_own_mark && !matches!(context.end, End::Asked | End::Handled) {
+            self.insert(search.span.start, ERROR_AS_255);
+        }
+    }
+
+    /// A script in a file is checked only as the whole text, which then equals a list. Among other commands, it is
+    /// a program with an exit code of its own, such as an installer that goes on after failures.
     fn nested_shell(&mut self, command: &Command<'_>, context: Context) {
+        let Some(muster) = self.setting.muster.filter(|_| context.is_checked) else { return };
         let words: Vec<&str> = command.words.iter().map(Word::unquoted).collect();
-        if let Some(muster) = self.setting.muster.filter(|_| context.is_checked)
-            && let Some(found) = Invocation::find(&words).filter(|found| !found.is_file)
-        {
-            let purpose = if context.end == End::Final { self.setting.purpose } else { Purpose::Nested };
-            let at = command.words[found.shell_at].span.start;
-            self.insert(at, format!("{} {VERB} {} ", quoted(muster), purpose.name()));
+        let Some(Invocation { shell_at, source, .. }) = Invocation::find(&words) else { return };
+        let purpose = if context.end == End::Final { self.setting.purpose } else { Purpose::Nested };
+        let mut operators = command.redirections.iter().map(|it| it.operator);
+        let is_checked = match source {
+            Source::Argument => true,
+            Source::File => purpose != Purpose::Nested,
+            Source::Input => operators.any(|it| it.starts_with("<<")),
+        };
+        if is_checked {
+            let verb = format!("{} {VERB} {} ", quoted(muster), purpose.name());
+            self.insert(command.words[shell_at].span.start, verb);
         }
     }
 }
@@ -255,7 +283,7 @@ fn can_hoist(command: &Command<'_>) -> bool {
     can_move && !command.assignments.iter().chain(&command.words).any(reads_state)
 }
 
-fn has_document(list: &List<'_>) -> bool {
+pub(super) fn has_document(list: &List<'_>) -> bool {
     let mut is_found = false;
     for command in list.iter().flat_map(Statement::commands) {
         command.walk(&mut |it| is_found |= it.redirections.iter().any(|it| it.document.is_some()));

@@ -4,6 +4,8 @@ use crate::syntax::{Command, Join, Kind, Pipeline, Statement};
 
 /// The text is searched this far for the use of a saved exit code, so that the work stays linear.
 const BYTES_SEARCHED: usize = 8 << 10;
+/// What a loop does between two tries.
+const PAUSES: [&str; 4] = ["sleep", "echo", "printf", "continue"];
 
 /// What a statement does with the exit code of one of its pipelines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,7 +17,7 @@ pub enum Fate {
     Handled,
     /// `… || exit 1`: handled, by a text that wants to see each failure.
     Fatal,
-    /// `… && break`: its loop tries again.
+    /// `… && break`, also with `|| sleep 5`: its loop tries again.
     Tried,
     /// `… && exit`, or another jump: the next line is for the failure.
     BeforeJump,
@@ -27,6 +29,8 @@ pub fn fate(statement: &Statement<'_>, at: usize) -> Fate {
     let jump = last.map_or("", Command::program);
     if later.is_empty() {
         Fate::Last
+    } else if later.ends_with(&[Join::And, Join::Or]) && pauses_or_breaks(statement, at) {
+        Fate::Tried
     } else if later.contains(&Join::Or) {
         let fails =
             matches!(jump, "exit" | "return") && last.and_then(|it| it.arguments().next()) != Some("0");
@@ -39,6 +43,20 @@ pub fn fate(statement: &Statement<'_>, at: usize) -> Fate {
             _ => Fate::BeforeAnd,
         }
     }
+}
+
+/// Whether the pipeline `at` is one of `… && break || sleep 5`, whose last part does nothing about a failure.
+fn pauses_or_breaks(statement: &Statement<'_>, at: usize) -> bool {
+    let [.., success, failure] = &statement.pipelines[..] else { return false };
+    let is_chain = !statement.joins[at..statement.joins.len() - 1].contains(&Join::Or);
+    let (mut has_pause, mut does_more) = (false, false);
+    for command in &failure.commands {
+        command.walk(&mut |it| {
+            has_pause |= PAUSES.contains(&it.program());
+            does_more |= !PAUSES.contains(&it.program()) && !it.program().is_empty();
+        });
+    }
+    is_chain && has_pause && !does_more && success.commands.iter().all(|it| it.program() == "break")
 }
 
 /// The command that runs last, also in `{ …; }`.

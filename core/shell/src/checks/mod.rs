@@ -1,11 +1,15 @@
 //! Inserts the checks into a text.
 //!
-//! Code map: `answers` exit codes that are no failure · `handling` where the text handles a failure itself ·
-//! `statements` and `commands` the walk that inserts the calls · `writer` the edits.
+//! Code map: `answers` exit codes that are no failure · `questions` the programs that have them · `handling` where
+//! the text handles a failure itself · `statements` and `commands` the walk that inserts the calls · `expansions`
+//! errors of the shell itself · `numbers` substitutions in conditions · `writer` the edits.
 
 mod answers;
 mod commands;
+mod expansions;
 mod handling;
+mod numbers;
+mod questions;
 mod statements;
 mod writer;
 

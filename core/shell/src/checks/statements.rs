@@ -1,7 +1,8 @@
 //! Decides for each pipeline who looks at its exit code, and inserts its check.
 
-use super::answers::{Usage, is_question, returns_answer};
+use super::answers::{Usage, returns_answer};
 use super::handling::{Fate, Reading, fate, reading};
+use super::questions::{acts_as, is_denial, is_question, switch};
 use super::writer::{Dialect, Habit, Writer};
 use crate::runtime::Part;
 use crate::syntax::{Command, Kind, List, Pipeline, Statement};
@@ -119,9 +120,15 @@ impl<'a> Writer<'a> {
             let asks = pipeline.is_negated || pipeline.commands.last().is_some_and(is_question);
             if fate == Fate::Tried && context.is_checked && !asks {
                 let site = self.site(&pipeline.span);
-                let call = self.call(Part::Retries, &format!("_muster_tried {site}"));
+                let value = switch(pipeline).unwrap_or("-");
+                let call = self.call(Part::Retries, &format!("_muster_tried {site} {value}"));
                 self.insert(pipeline.span.end, format!("; {call}"));
                 (is_list, self.has_try) = (true, true);
+            }
+            if fate == Fate::Last && context.end == End::Checked && is_denial(pipeline) {
+                let check = self.check(&pipeline.span, 0);
+                self.insert(pipeline.span.end, format!("; {check}"));
+                is_list = true;
             }
             if is_list && !is_alone {
                 "{ ".clone_into(&mut self.edits[opening].1);
@@ -161,8 +168,15 @@ impl<'a> Writer<'a> {
         let check = match &pipeline.commands[..] {
             [only] => {
                 self.command(only, context);
-                let answer = self.answers.of_command(only, context.usage());
-                self.needs_check(only, context).then(|| self.check(&pipeline.span, answer))
+                if let Some(value) = switch(pipeline).filter(|_| context.end == End::Asked) {
+                    let site = self.site(&pipeline.span);
+                    Some(self.call(Part::Switches, &format!("_muster_switch {site} {value}")))
+                } else {
+                    let has_no_value = self.drop_value(only, context);
+                    let answer =
+                        if has_no_value { 0 } else { self.answers.of_command(only, context.usage()) };
+                    self.needs_check(only, context).then(|| self.check(&pipeline.span, answer))
+                }
             }
             _ => self.pipe(pipeline, context),
         };
@@ -178,7 +192,8 @@ impl<'a> Writer<'a> {
         let can_fail = match &command.kind {
             Kind::Simple => !command.words.is_empty() && !NEVER_CHECKED.contains(&command.program()),
             Kind::Test | Kind::Arithmetic | Kind::Subshell(_) => true,
-            Kind::Group(_) | Kind::Choice { .. } | Kind::Loop { .. } | Kind::Function { .. } => false,
+            Kind::Loop { .. } => self.is_counting_loop(command),
+            Kind::Group(_) | Kind::Choice { .. } | Kind::Function { .. } => false,
         };
         match context.end {
             End::Checked | End::Asked => can_fail || may_note || !command.redirections.is_empty(),
@@ -263,9 +278,9 @@ impl<'a> Writer<'a> {
 /// Whether the command may end before it has read all of its input.
 fn ends_early(command: &Command<'_>) -> bool {
     let has = |part: &str| command.arguments().any(|word| word.contains(part));
-    match command.program() {
+    match acts_as(command) {
         "head" | "read" | "cmp" => true,
-        "grep" | "egrep" | "fgrep" => command.has_option("qml") || has("--quiet") || has("--max-count"),
+        "grep" => command.has_option("qml") || has("--quiet") || has("--max-count"),
         "sed" => command.arguments().any(|word| word.trim_end_matches(['}', ';', ' ']).ends_with(['q', 'Q'])),
         "awk" => has("exit"),
         _ => {

@@ -136,12 +136,18 @@ impl<'a> Writer<'a> {
 
     fn whole(&mut self) {
         let list = &self.tree.list;
-        let is_one_command = self.is_one_command();
-        let end = if is_one_command { End::Final } else { End::Checked };
-        self.list(list, Context { end, ..Context::CHECKED });
-        let Some(last) = list.last().filter(|last| last.background.is_none() && !is_one_command) else {
-            return;
-        };
+        if self.is_one_command() {
+            return self.list(list, Context { end: End::Final, ..Context::CHECKED });
+        }
+        let lines = self.check_lines();
+        self.list(list, Context::CHECKED);
+        self.end();
+        self.end_lines(lines);
+    }
+
+    fn end(&mut self) {
+        let list = &self.tree.list;
+        let Some(last) = list.last().filter(|last| last.background.is_none()) else { return };
         if self.has(Habit::StartsJobs) {
             let call = self.call(Part::Jobs, "_muster_ended_jobs");
             self.insert(last.span.end, format!("; {call}"));

@@ -11,23 +11,29 @@ pub enum Part {
     Pipes,
     Drain,
     Retries,
+    Switches,
+    Numbers,
+    Lines,
     Jobs,
     End,
     Errexit,
 }
 
 /// In the order of [`Part`].
-const SOURCES: [&str; 7] = [
+const SOURCES: [&str; 10] = [
     include_str!("checks.sh"),
     include_str!("pipes.sh"),
     include_str!("drain.sh"),
     include_str!("retries.sh"),
+    include_str!("switches.sh"),
+    include_str!("numbers.sh"),
+    include_str!("lines.sh"),
     include_str!("jobs.sh"),
     include_str!("end.sh"),
     include_str!("errexit.sh"),
 ];
 
-static LINES: LazyLock<[String; 7]> = LazyLock::new(|| SOURCES.map(one_line));
+static LINES: LazyLock<[String; 10]> = LazyLock::new(|| SOURCES.map(one_line));
 
 /// The definitions of these parts. `exports`: whether the text's functions, and thus the checks, also run in other
 /// instances of bash.

@@ -1,8 +1,10 @@
 # shellcheck shell=sh
-# SITE: after the program of `PROGRAM && break`.
+# SITE [VALUE]: after the program of `PROGRAM && break`. VALUE is that of a program which is only a variable.
 _muster_tried() {
-  _muster_try="$? $1"
-  return "${_muster_try% *}"
+  set -- "$?" "$1" "${2-}"
+  _muster_try="$1 $2"
+  [ "$3" != false ] || _muster_try=
+  return "$1"
 }
 
 # After its loop, which fails if the last try has failed.

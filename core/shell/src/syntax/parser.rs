@@ -27,6 +27,7 @@ pub(super) struct Parser<'a> {
     pub at: usize,
     pub own_paths: Vec<usize>,
     depth: usize,
+    ends_in_document: bool,
     open_documents: Vec<OpenDocument>,
     documents: Vec<Vec<Substitution<'a>>>,
 }
@@ -40,11 +41,19 @@ pub fn parse(text: &str) -> Option<Tree<'_>> {
         at: 0,
         own_paths: Vec::new(),
         depth: 0,
+        ends_in_document: false,
         open_documents: Vec::new(),
         documents: Vec::new(),
     };
     let list = parser.list()?;
-    parser.peek().is_none().then_some(Tree { list, documents: parser.documents, own_paths: parser.own_paths })
+    let ends_in_document = parser.ends_in_document || !parser.open_documents.is_empty();
+    let is_whole = parser.peek().is_none();
+    is_whole.then_some(Tree {
+        list,
+        documents: parser.documents,
+        own_paths: parser.own_paths,
+        ends_in_document,
+    })
 }
 
 impl<'a> Parser<'a> {
@@ -109,20 +118,23 @@ impl<'a> Parser<'a> {
     fn document(&mut self, document: &OpenDocument) -> Option<()> {
         let start = self.at;
         let mut end = start;
+        self.ends_in_document = true;
         while self.peek().is_some() {
             let line = self.line();
             self.at += line.len();
             self.take("\n");
             let tabs = line.iter().take_while(|byte| document.strips_tabs && **byte == b'\t').count();
             if line[tabs..] == *document.delimiter.as_bytes() {
+                self.ends_in_document = false;
                 break;
             }
             end = self.at;
         }
         if document.is_expanded {
             let after = std::mem::replace(&mut self.at, start);
+            let ends_in_document = self.ends_in_document;
             self.documents[document.number] = self.up_to(end, Self::expansions)?;
-            self.at = after;
+            (self.at, self.ends_in_document) = (after, ends_in_document);
         }
         Some(())
     }

@@ -11,6 +11,8 @@ pub struct Tree<'a> {
     pub documents: Vec<Vec<Substitution<'a>>>,
     /// The positions of the name in `$BASH_SOURCE` and `${BASH_SOURCE[0]}`.
     pub own_paths: Vec<usize>,
+    /// Whether a here-document lacks its last line, so that it would take in a further one.
+    pub ends_in_document: bool,
 }
 
 /// Pipelines with `&&` and `||` between them.

@@ -13,7 +13,7 @@ pub const IMITATED: &str = "python python3 torchrun accelerate deepspeed pip uv 
     nvidia-smi hostname ray vllm tensorboard make pytest jq unzip mpirun muster wandb nproc apt-get dvc crash server";
 /// Programs that it runs.
 const REAL: &str = "awk basename cat cmp cp cut date diff dirname env find grep gzip head ls mkdir mktemp mv rm \
-    sed seq sleep sort tail tar tee test touch tr wc which xargs yes timeout";
+    sed seq sleep sort tail tar tee test touch tr wc which xargs yes timeout zgrep";
 
 /// How a text has ended.
 #[derive(Debug)]

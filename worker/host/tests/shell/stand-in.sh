@@ -7,7 +7,7 @@ printf '%s\n' "$call" >>"$RUN/calls"
 if [ "$call" = "$CRASHING_CALL" ] && mkdir "$RUN/crashed" 2>/dev/null; then exit "$CRASH_CODE"; fi
 case " $REAL " in *" $name "*)
   # What `xargs` and `timeout` start is a stand-in too.
-  PATH=${0%/*}
+  [ "$name" = zgrep ] || PATH=${0%/*}
   [ -x "/usr/bin/$name" ] && exec "/usr/bin/$name" "$@"
   exec "/bin/$name" "$@"
   ;;

@@ -4,7 +4,7 @@ use crate::sandbox::Sandbox;
 use muster_shell::{Purpose, Starter};
 
 /// Asserts the exit code and the named line (0 for none) of each text, and that it has not printed "late".
-fn assert_verdicts(sandbox: &Sandbox, purpose: Purpose, table: &[(&str, i32, u32)]) {
+pub fn assert_verdicts(sandbox: &Sandbox, purpose: Purpose, table: &[(&str, i32, u32)]) {
     let mut faults = Vec::new();
     for (text, code, line) in table {
         let ended = sandbox.run(text, purpose, None);
@@ -14,6 +14,16 @@ fn assert_verdicts(sandbox: &Sandbox, purpose: Purpose, table: &[(&str, i32, u32
         }
     }
     assert!(faults.is_empty(), "{}", faults.join("\n"));
+}
+
+/// Asserts that each text succeeds, with the output that it has in a plain bash.
+pub fn assert_as_in_a_terminal(texts: &[&str]) {
+    let sandbox = Sandbox::new();
+    for text in texts {
+        let plain = sandbox.run_command(&["/bin/bash", "-c", text].map(str::to_owned), Purpose::Task, None);
+        let ended = sandbox.run(text, Purpose::Task, None);
+        assert_eq!((ended.code, &ended.stdout), (0, &plain.stdout), "{text}: {ended:?}");
+    }
 }
 
 /// Failures that need nothing but a POSIX shell.
@@ -82,8 +92,7 @@ fn failure_ends_the_text_and_names_its_line() {
 
 #[test]
 fn harmless_forms_behave_as_in_a_terminal() {
-    let sandbox = Sandbox::new();
-    for text in [
+    assert_as_in_a_terminal(&[
         "crash | cat || true; x=$(crash) || true; echo $(crash) || true",
         "f() { crash; echo goes on; }; f || true; if f; then echo yes; fi; ! f; echo",
         "crash && echo yes || echo no; ! crash; while crash; do :; done; echo",
@@ -110,11 +119,7 @@ fn harmless_forms_behave_as_in_a_terminal() {
         "f() { echo a | cat; crash; }; export -f f; bash -c f || echo $?; echo",
         "f() { echo a; echo b; }; bash -c \"$(declare -f f); f\"",
         "shopt -s extglob\necho data/@(a|b).csv # it's (\ncat <<-END | cat\n\t$(echo a)\n\tEND\necho $LINENO",
-    ] {
-        let plain = sandbox.run_command(&["/bin/bash", "-c", text].map(str::to_owned), Purpose::Task, None);
-        let ended = sandbox.run(text, Purpose::Task, None);
-        assert_eq!((ended.code, &ended.stdout), (0, &plain.stdout), "{text}: {ended:?}");
-    }
+    ]);
 }
 
 #[test]
