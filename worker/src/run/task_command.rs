@@ -7,7 +7,7 @@ use crate::shim::client::{AttemptDirs, Run};
 use muster_host::checked_shell::prepare;
 use muster_isolation::guest::HOST_VERB;
 use muster_portable::score;
-use muster_shell::{Purpose, Start, Starter};
+use muster_shell::{Purpose, Start, Starter, is_plain_shell};
 use std::io;
 use std::path::Path;
 
@@ -73,6 +73,7 @@ fn is_same_in_sh(text: &str) -> bool {
     (is_builtin || is_single_command(text))
         && text.split("$MUSTER_").all(|part| part.chars().all(is_plain))
         && !text.contains("sh -")
+        && !text.split(' ').any(is_plain_shell)
 }
 
 #[cfg(test)]
@@ -98,6 +99,9 @@ mod tests {
         }
         assert!(line(Some("sh -c 'a $B'"), &[], true).ends_with("exec '/m' checked-shell task sh -c 'a $B'"));
         assert_eq!(line(None, &["bash", "train.sh"], true), "/m checked-shell task bash train.sh");
+        assert!(
+            line(Some("bash train.sh"), &[], true).ends_with("exec '/m' checked-shell task bash train.sh")
+        );
     }
 
     #[test]
