@@ -31,6 +31,8 @@ pub enum BlobError {
     ControlFile { path: PathBuf, max: u64 },
     #[error("cannot ask git which files it ignores in {path}: {reason}")]
     Git { path: PathBuf, reason: String },
+    #[error("git cannot copy the history of {path}: {reason}")]
+    History { path: PathBuf, reason: String },
     #[error("link {path} points outside the directory, to {to}, which {fault}; no worker would have it")]
     LinkOut { path: PathBuf, to: PathBuf, fault: LinkFault },
     #[error(transparent)]
@@ -142,6 +144,10 @@ impl BlobError {
             Self::Pattern { .. } | Self::PatternFile { .. } => "patterns have the syntax of .gitignore",
             Self::ControlFile { .. } => "replace or remove it",
             Self::Git { .. } => GIT_HINT,
+            Self::History { .. } => {
+                "run `git status` in that directory to see what git needs, or leave `.git` out with `ignore:` in the \
+                 job file, or `muster run --ignore`"
+            }
             Self::LinkOut { fault: LinkFault::LeftOut, .. } => {
                 "leave the link out with `ignore:` in the job file, or `muster run --ignore`; a pattern with `!` for \
                  the link sends a target that git ignores"

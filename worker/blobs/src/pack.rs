@@ -4,12 +4,13 @@
 use crate::links::{Lead, Root, has_target};
 use crate::output::OutsideTarget;
 use crate::read::{Reader, modified};
+use crate::select::History;
 use crate::{BlobError, Packed, Source, Warning, times};
 use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::tree::names::stored;
 use muster_model::artifacts::tree::times::Modified;
 use muster_model::artifacts::tree::{Entry, EntryKind, Tree};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::fs::Metadata;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -57,6 +58,10 @@ impl Workdir<'_> {
         for entry in &selection.entries {
             let added = packer.add(&entry.place, &stored(&entry.name));
             packer.tolerate(added.map(drop))?;
+        }
+        for history in &selection.histories {
+            let sent: HashSet<&Path> = selection.entries.iter().map(|entry| entry.name.as_path()).collect();
+            packer.history(history, &sent)?;
         }
         if let Some(first) = packer.lfs_pointers.first().cloned() {
             packer.warnings.push(Warning::LfsPointers { first, count: packer.lfs_pointers.len() });
@@ -184,6 +189,26 @@ impl Packer<'_> {
         Ok(())
     }
 
+    /// Adds the content of a `.git`. `sent` has the paths of all selected entries.
+    fn history(&mut self, history: &History, sent: &HashSet<&Path>) -> Result<(), BlobError> {
+        let failed =
+            |error: io::Error| BlobError::History { path: history.root.clone(), reason: error.to_string() };
+        let top = tempfile::tempdir().map_err(failed)?;
+        history.write(top.path(), sent).map_err(failed)?;
+        // The folder is deleted before its files are sent, so all of them are copied.
+        let reader = std::mem::replace(&mut self.reader, Reader::new(Some(SystemTime::UNIX_EPOCH)));
+        let name = stored(&history.name);
+        self.walk(&top.path().join(".git"), &name)?;
+        self.reader = reader;
+        // Their real times would give each submission another hash.
+        for (entry, time) in &mut self.entries {
+            if Path::new(&entry.path).starts_with(&name) {
+                *time = (0, 0);
+            }
+        }
+        Ok(())
+    }
+
     /// Turns the error of one entry into a warning, if the rest is worth more.
     fn tolerate(&mut self, added: Result<(), BlobError>) -> Result<(), BlobError> {
         match added {
@@ -287,6 +312,8 @@ impl Packer<'_> {
 
     fn finish(mut self, single: bool) -> Result<Packed, BlobError> {
         self.entries.sort_by(|(a, _), (b, _)| a.path.cmp(&b.path));
+        // A `config` that a pattern sends replaces the one that is produced.
+        self.entries.dedup_by(|(a, _), (b, _)| a.path == b.path);
         let keeps = self.times;
         let (entries, times): (Vec<Entry>, Vec<_>) =
             self.entries.into_iter().map(|(entry, time)| (entry, keeps.then_some(time))).unzip();

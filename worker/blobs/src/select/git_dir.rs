@@ -1,4 +1,4 @@
-//! The directory `.git`: where its parts are, which of them have no credentials, and whether a build needs them.
+//! The directory `.git`: where its parts are, which of them have credentials, and whether a build needs them.
 
 use crate::BlobError;
 use crate::control_file::{self, PATTERN_FILE_MAX, PROJECT_FILE_MAX};
@@ -24,8 +24,8 @@ const VERSION_TOOLS: [&str; 12] = [
     "\"scm\"",
     "git describe",
 ];
-/// The parts that `git describe` needs. Any other part may have credentials, also one that git adds in future.
-const PUBLIC: [&str; 7] = ["HEAD", "index", "sharedindex", "objects", "refs", "packed-refs", "shallow"];
+/// The parts that git produces for a job, and that are never copied.
+const PRODUCED: [&str; 7] = ["HEAD", "index", "info", "objects", "refs", "packed-refs", "shallow"];
 /// The parts that are known to have addresses with passwords.
 const PRIVATE: [&str; 5] = ["config", "config.worktree", "FETCH_HEAD", "logs", "hooks"];
 
@@ -57,10 +57,7 @@ impl GitDir {
         for dir in [&self.common, &self.own] {
             for entry in dir.read_dir().map_err(BlobError::file("read", dir))? {
                 let entry = entry.map_err(BlobError::file("read", dir))?;
-                // A worktree has an empty `refs` of its own.
-                if dir == &self.common || entry.file_name() != "refs" {
-                    parts.insert(entry.file_name(), entry.path());
-                }
+                parts.insert(entry.file_name(), entry.path());
             }
         }
         Ok(parts)
@@ -74,11 +71,9 @@ fn path_in(file: &Path, prefix: &str) -> Result<Option<PathBuf>, BlobError> {
     Ok(path.map(|path| OsStr::from_bytes(path).into()))
 }
 
-/// Whether this entry of a `.git` is sent with it.
-pub(super) fn is_public(name: &OsStr) -> bool {
-    // A shared index has its hash after a dot.
-    let is_part = |stem: &OsStr| PUBLIC.iter().any(|part| stem == *part);
-    Path::new(name).file_stem().is_some_and(is_part) && !name.as_bytes().ends_with(b".lock")
+/// Whether git produces this entry of a `.git` for a job.
+pub(super) fn is_produced(name: &OsStr) -> bool {
+    PRODUCED.iter().any(|part| name == *part)
 }
 
 /// Whether this is a private part of a bare repository, or of a `.git` with another name.

@@ -170,7 +170,7 @@ pub(crate) fn git(dir: &Path) -> Command {
 }
 
 /// Git that does not take an outer repository for a damaged one.
-fn git_at_top(root: &Path) -> Command {
+pub(super) fn git_at_top(root: &Path) -> Command {
     let mut git = git(root);
     git.env("GIT_CEILING_DIRECTORIES", root.parent().unwrap_or(root));
     git

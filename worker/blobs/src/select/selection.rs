@@ -1,5 +1,6 @@
 //! The result of the selection: what a job gets of a directory, and what it does not get and may need.
 
+use super::history::History;
 use super::patterns::{JobPatterns, RuleFiles};
 use super::walk;
 use crate::links::Root;
@@ -12,6 +13,8 @@ use std::path::{Path, PathBuf};
 pub struct Selection {
     /// Each folder comes before its content.
     pub(crate) entries: Vec<Selected>,
+    /// The entries `.git`, whose content is produced when they are packed.
+    pub(crate) histories: Vec<History>,
     pub(crate) withheld: Vec<Withheld>,
     pub(crate) warnings: Vec<Warning>,
     /// Knows the folders that are copied in place of a link.
