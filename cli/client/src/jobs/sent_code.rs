@@ -87,7 +87,55 @@ pub fn check(job: &JobFile, dir: &Path) -> Result<(), Failure> {
             paths.iter().try_for_each(|own| check_in_command(own, &start, &files))?;
         }
     }
+    check_variables(job, dir)
+}
+
+/// `dir`: the workdir of the job.
+///
+/// # Errors
+/// A variable names the sent code or an environment in it by an absolute path.
+pub fn check_variables(job: &JobFile, dir: &Path) -> Result<(), Failure> {
+    let top = dir.canonicalize().map_err(|error| Failure::io("read", dir, &error))?;
+    let ignore = job.ignore_globs();
+    let files = Workdir { dir: &top, ignore: &ignore, gitignore: job.gitignore(), times: false };
+    let start = PathBuf::from(job.start_folder().unwrap_or_default());
+    let tasks = || job.tasks.0.iter().map(|(_, task)| task);
+    let saves = tasks().filter_map(|task| task.checkpoint.as_deref());
+    let saves = saves.chain(job.defaults.as_ref().and_then(|it| it.checkpoint.as_ref()));
+    let shared: Vec<PathBuf> = saves.filter_map(|saves| shared_folder(saves.dir.as_deref()?, &top)).collect();
+    let tables = tasks().map(|task| &task.env).chain(job.defaults.iter().map(|defaults| &defaults.env));
+    for (name, value) in tables.chain([&job.env]).flatten() {
+        // In another variable, a colon can follow the name of a machine.
+        let parts = value.split(|c: char| c == ':' && name.ends_with("PATH"));
+        let mut paths: Vec<OwnPath<'_>> = parts.filter_map(|part| own_paths::in_word(part, &top)).collect();
+        paths.extend(own_paths::in_text(value, &top));
+        paths.retain(|own| !shared.iter().any(|folder| own.below.starts_with(folder)));
+        paths.iter().try_for_each(|own| check_in_variable(name, own, &start, &files))?;
+    }
     Ok(())
+}
+
+fn check_in_variable(
+    name: &str,
+    own: &OwnPath<'_>,
+    start: &Path,
+    files: &Workdir<'_>,
+) -> Result<(), Failure> {
+    let (what, hint) = match Fate::of(&own.below, files) {
+        Fate::Environment => (
+            "in an environment of this machine",
+            "remove it; the environment that the worker builds from `packages` is first on PATH".to_owned(),
+        ),
+        Fate::Sent => (
+            "the original and not the job's copy",
+            format!(
+                "write `{}`, or set the variable in the command, with a path that begins with $MUSTER_WORKDIR",
+                relative(&own.below, start).display()
+            ),
+        ),
+        Fate::LeftOut | Fate::Absent => return Ok(()),
+    };
+    Err(refused(&format!("the variable {name} names {}, which is {what}", own.written), &hint))
 }
 
 /// The folder of the project that an absolute `checkpoint.dir` names. Its user has chosen a shared file system, and
@@ -272,6 +320,20 @@ mod tests {
         assert!(refusal("run: [TOP/env/bin/python, train.py]", &[]).unwrap().contains("write `python`"));
         assert_eq!(refusal("run: python train.py --data TOP/data --out TOP/new", &[]), None);
         assert_eq!(refusal("run: fit TOP/out\ncheckpoint: {dir: TOP/out}", &[("out/a.pt", "")]), None);
+    }
+
+    #[test]
+    fn sent_code_is_not_named_by_its_absolute_path_in_a_variable() {
+        for (job, advice) in [
+            ("run: x\nenv: {PYTHONPATH: 'lib:TOP/src'}", Some("write `src`,")),
+            ("tasks: {a: {run: x, env: {OPTIONS: '--config TOP/train.py'}}}", Some("write `train.py`,")),
+            ("defaults: {env: {PATH: 'TOP/env/bin:/bin'}}\ntasks: {a: {run: x}}", Some("remove it")),
+            ("run: x\nenv: {DATA: TOP/data, OUT: TOP/new, TO: 'laptop:TOP/src'}", None),
+        ] {
+            let said = refusal(job, &[("src/a.py", "")]);
+            assert_eq!(said.is_some(), advice.is_some(), "{job}: {said:?}");
+            assert!(said.unwrap_or_default().contains(advice.unwrap_or_default()), "{job}");
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 
 use muster_client::failure::Failure;
 use muster_client::job_input::Loaded;
+use muster_client::jobs::sent_code;
 use muster_client::output;
 use muster_job_file::parse;
 use muster_job_file::{Format, JobFile, RunFile, RunOptions};
@@ -83,6 +84,9 @@ impl Overrides {
         let before = muster_job_file::check(&job, None)?.warnings;
         loaded.warnings.retain(|warning| !before.contains(warning));
         self.replace(&mut job)?;
+        if let Some(dir) = &loaded.workdir {
+            sent_code::check_variables(&job, dir)?;
+        }
         let checked = muster_job_file::check(&job, None)?;
         (loaded.json, loaded.spec) = (job.to_json(), checked.spec);
         loaded.warnings.splice(0..0, checked.warnings);
