@@ -8,7 +8,10 @@ use muster_model::values::shell::in_quotes;
 use std::path::Path;
 
 /// Maximum number of names of one kind in the warning, which also has their patterns.
-const NAMES_MAX: usize = 8;
+const NAMES_MAX: usize = 5;
+/// Words in the path of an ignored file that probably has a key. The warning offers no pattern for it.
+const KEY_WORDS: &str = "credential credentials ecdsa ed25519 jks key keys keystore kubeconfig netrc p12 passwd password \
+                         passwords pem pfx pypirc rsa secret secrets ssh token";
 
 /// Where the user writes patterns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,47 +55,51 @@ pub fn checked_warning(
     if let Some(job_file) = job_file.and_then(|file| file.canonicalize().ok()) {
         ignored.retain(|one| !workdir.dir.join(&one.shown).canonicalize().is_ok_and(|path| path == job_file));
     }
-    let mut parts = Vec::new();
-    if let Some((names, advice)) = listed(&ignored, place) {
-        parts.push(format!(
-            "git ignores these files, so tasks do not get them: {names}; to ship them, {advice}"
-        ));
+    let (keys, ignored): (Vec<_>, Vec<_>) = ignored.into_iter().partition(is_like_key);
+    let downloads = selection.downloaded_paths();
+    let private = [selection.private_paths(), keys].concat();
+    let mut lines = Vec::new();
+    if !ignored.is_empty() {
+        lines.push(format!("git ignores these files, so tasks do not get them: {};", names(&ignored)));
+        lines.push(format!("to ship them, {}", place.advice(&patterns(&ignored))));
     }
-    if let Some((names, advice)) = listed(&selection.downloaded_paths(), place) {
-        parts.push(format!(
-            "downloads are not sent as code: {names}; name their artifacts as inputs, or {advice}"
-        ));
+    if !downloads.is_empty() {
+        lines.push(format!("downloads are not sent as code: {};", names(&downloads)));
+        lines.push(format!("name their artifacts as inputs, or {}", place.advice(&patterns(&downloads))));
     }
-    if let Some((names, advice)) = listed(&selection.private_paths(), place) {
-        parts.push(format!(
-            "credentials and environments stay on this machine: {names}; pass values as variables and secrets, or \
-             {advice}"
-        ));
+    if !private.is_empty() {
+        lines.push(format!("credentials and environments stay on this machine: {};", names(&private)));
+        lines.push("pass values as variables and secrets".to_owned());
     }
-    if parts.is_empty() {
+    if lines.is_empty() {
         return Ok(None);
     }
-    Ok(Some(visible(&format!(
-        "{}; if tasks do not need them, list them there without `!`",
-        parts.join("; ")
-    ))))
+    lines.push("to end this warning, list what tasks do not need in .musterignore".to_owned());
+    Ok(Some(lines.iter().map(|line| visible(line)).collect::<Vec<_>>().join("\n  ")))
 }
 
-/// The first names, and the advice that ships them. `None` if there are none.
-fn listed(all: &[IgnoredPath], place: PatternPlace) -> Option<(String, String)> {
-    if all.is_empty() {
-        return None;
-    }
+fn is_like_key(path: &IgnoredPath) -> bool {
+    let mut words = path.shown.split(|c: char| !c.is_ascii_alphanumeric());
+    words.any(|word| KEY_WORDS.split(' ').any(|known| word.eq_ignore_ascii_case(known)))
+}
+
+/// The first names.
+fn names(all: &[IgnoredPath]) -> String {
     let (first, rest) = all.split_at(all.len().min(NAMES_MAX));
     let names: Vec<&str> = first.iter().map(|one| one.shown.as_str()).collect();
     let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
+    format!("{}{more}", names.join(", "))
+}
+
+/// The patterns that ship what [`names`] shows.
+fn patterns(all: &[IgnoredPath]) -> Vec<String> {
     let mut patterns = Vec::new();
-    for pattern in first.iter().flat_map(|one| &one.shipping) {
+    for pattern in all.iter().take(NAMES_MAX).flat_map(|one| &one.shipping) {
         if !patterns.contains(pattern) {
             patterns.push(pattern.clone());
         }
     }
-    Some((format!("{}{more}", names.join(", ")), place.advice(&patterns)))
+    patterns
 }
 
 #[cfg(test)]
@@ -110,10 +117,22 @@ mod tests {
         std::fs::write(dir.path().join("model.yaml"), "").unwrap();
         let text = warning(&workdir, PatternPlace::JobFile, Some(&job_file)).unwrap();
         assert!(text.contains("do not get them: model.yaml;"), "{text}");
-        std::fs::write(dir.path().join(".gitignore"), ".env").unwrap();
-        std::fs::write(dir.path().join(".env"), "A=1").unwrap();
+    }
+
+    #[test]
+    fn warning_has_short_lines_and_no_pattern_that_ships_a_key() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in [".env", "deploy.pem", "rows.csv"] {
+            std::fs::write(dir.path().join(name), "").unwrap();
+        }
+        std::fs::write(dir.path().join(".gitignore"), "*.pem\n*.csv").unwrap();
+        let workdir = Workdir { dir: dir.path(), ignore: &[], gitignore: true, times: false };
         let text = warning(&workdir, PatternPlace::Options, None).unwrap();
-        assert!(text.contains("stay on this machine: .env;") && text.contains("--ignore '!/.env'"), "{text}");
+        assert!(text.contains("stay on this machine: .env, deploy.pem;"), "{text}");
+        assert!(text.contains("'!/rows.csv'") && text.matches('!').count() == 1, "{text}");
+        assert!(text.lines().all(|line| line.len() < 80), "{text}");
+        std::fs::write(dir.path().join(".musterignore"), ".env\n*.pem\nrows.csv").unwrap();
+        assert_eq!(warning(&workdir, PatternPlace::Options, None), None);
     }
 
     #[test]

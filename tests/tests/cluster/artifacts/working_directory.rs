@@ -155,7 +155,7 @@ fn ignored_data_is_named_until_the_job_ships_it() {
     for line in ["init", "validate job.yaml", "submit job.yaml", "run --workdir . -- true"] {
         let said = run(line).stderr;
         assert!(
-            said.contains("do not get them: data/input.txt; ") && said.contains("!/data/input.txt"),
+            said.contains("do not get them: data/input.txt;") && said.contains("!/data/input.txt"),
             "{said}"
         );
     }
