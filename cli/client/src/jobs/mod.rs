@@ -12,6 +12,7 @@ pub mod job_page;
 mod missing_file;
 pub mod mutate;
 pub mod outcome;
+mod outer_project;
 pub mod own_paths;
 pub mod packages;
 mod remedy;

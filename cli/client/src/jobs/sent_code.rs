@@ -87,6 +87,9 @@ pub fn check(job: &JobFile, dir: &Path) -> Result<(), Failure> {
             paths.iter().try_for_each(|own| check_in_command(own, &start, &files))?;
         }
     }
+    if let Some(warning) = super::outer_project::warning(&files) {
+        crate::output::talk(&format!("warning: workdir: {warning}"));
+    }
     check_variables(job, dir)
 }
 

@@ -84,6 +84,11 @@ impl Workdir<'_> {
 }
 
 impl Selection {
+    /// The paths on this machine of the regular files.
+    pub fn files(&self) -> impl Iterator<Item = &Path> {
+        self.entries.iter().filter(|entry| entry.kind.is_file()).map(|entry| entry.place.as_path())
+    }
+
     /// Warnings about the patterns of the job that match nothing.
     pub(crate) fn unmatched_patterns(&mut self) -> Vec<Warning> {
         self.patterns.unmatched()
