@@ -22,7 +22,8 @@ OUTPUT = "result"
 PACKAGE_DIR = ".muster-python"
 # The program of each task.
 START = (
-    f"import os, sys; sys.path[:0] = [os.path.abspath('{PACKAGE_DIR}'), os.getcwd()]; "
+    "import os, sys; top = os.environ.get('MUSTER_WORKDIR', '.'); "
+    f"sys.path[:0] = [os.path.abspath(os.path.join(top, '{PACKAGE_DIR}')), os.getcwd()]; "
     "from muster._runner import main; main()"
 )
 
@@ -114,12 +115,24 @@ def _imported(file: str) -> ModuleType:
     return module
 
 
+def _project_folders() -> list[str]:
+    """The folders with the modules of the projects that were sent, from the one of the task's folder upwards."""
+    here = Path.cwd()
+    top = Path(os.environ.get("MUSTER_WORKDIR", here)).resolve()
+    sent = [folder for folder in (here, *here.parents) if folder.is_relative_to(top)]
+    # A task with `code` has no pyproject.toml.
+    projects = [folder for folder in sent if (folder / "pyproject.toml").exists() or top == folder != here]
+    return [str(folder) for project in projects for folder in (project, project / "src") if folder.is_dir()]
+
+
 def main() -> None:
     global _phase
     file, name, output, call, *templates = sys.argv[1:]
     # The file sees itself as a script without arguments, with its own directory in the path.
     sys.argv = [file]
     sys.path.append(os.path.abspath(os.path.dirname(file)))
+    # The code that was sent comes before a copy that the worker has installed. `START` has added two entries.
+    sys.path[2:2] = _project_folders()
     _phase = "import"
     module = _imported(file)
     _phase = "run"

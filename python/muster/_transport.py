@@ -262,6 +262,20 @@ def _program_file() -> str:
     raise MusterError("NO_PROGRAM", message, hint)
 
 
+def project_workdir(folder: Path, patterns: Sequence[str]) -> dict[str, Any]:
+    """The `workdir` that sends the project of a folder. Its path is relative to that folder, as are the `patterns`."""
+    command = [_program_file(), "init", "--print-workdir=" + "\n".join(patterns)]
+    try:
+        done = subprocess.run(command, cwd=folder, capture_output=True, encoding="utf-8", errors="replace")
+        table: dict[str, Any] = json.loads(done.stdout)
+    except OSError as error:
+        hint = "check that `muster --version` runs"
+        raise MusterError("PROGRAM", f"cannot run {command[0]}: {error}", hint) from error
+    except ValueError:
+        raise _failure(done) from None
+    return table
+
+
 def _run(arguments: Sequence[str], stdin: str, context: Context) -> subprocess.CompletedProcess[str]:
     command = [_program_file(), *arguments, "--output=json"]
     variables = {name: value for name, value in os.environ.items() if name not in _SELECTING}

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from . import _runner
 from ._files import pack, save
+from ._project import with_project
 from ._transport import Call, Program, Transport, quote
 from .context import Context
 from .errors import MusterError
@@ -33,12 +34,13 @@ def _keeps_times(request_id: str | None) -> bool:
 def _job_file(job: Mapping[str, Any] | Pipeline) -> dict[str, Any]:
     """A copy of the fields, with `workdir` as a table."""
     file = job.job_file() if isinstance(job, Pipeline) else dict(job)
-    if _has_packages(file):
-        file.setdefault("workdir", ".")
+    is_default = isinstance(job, Pipeline) and not job._names_workdir
+    if _has_packages(file) and "workdir" not in file:
+        file["workdir"], is_default = ".", True
     if (workdir := file.get("workdir")) is not None:
         table = dict(workdir) if isinstance(workdir, Mapping) else {"path": workdir}
         file["workdir"] = {**table, "path": str(Path(table.get("path", ".")).expanduser())}
-    return file
+    return with_project(file) if is_default else file
 
 
 def _has_packages(file: Mapping[str, Any]) -> bool:

@@ -90,8 +90,9 @@ class Pipeline:
     """A job of Python functions, for `Client.submit` and `Client.put`.
 
     `fields` are those of a job file, such as `queue` or `schedule`. `workdir` is uploaded and has the files of all
-    functions; the default is the directory of the first one. With `gitignore`, the files that git ignores stay behind.
-    `python` is the interpreter on the workers.
+    functions; by default, tasks start in the directory of the first one, and get its project as with
+    `muster run --here`. With `gitignore`, the files that git ignores stay behind. `python` is the interpreter on the
+    workers.
     """
 
     def __init__(
@@ -108,6 +109,7 @@ class Pipeline:
             fields["defaults"] = {**fields.get("defaults", {}), "packages": packages}
         self.fields = {"name": name, **fields}
         self._workdir = None if workdir is None else pathlib.Path(workdir).resolve()
+        self._names_workdir = workdir is not None
         self._gitignore = gitignore
         self._python = python
         self._tasks: dict[str, dict[str, Any]] = {}

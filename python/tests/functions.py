@@ -7,7 +7,7 @@ from pathlib import Path
 
 import muster
 
-pipeline = muster.Pipeline("functions", python=sys.executable, params={"unit": "m"})
+pipeline = muster.Pipeline("functions", workdir=Path(__file__).parent, python=sys.executable, params={"unit": "m"})
 
 
 @pipeline.task(publish="numbers")

@@ -279,6 +279,27 @@ class Dev(unittest.TestCase):
         self.assertEqual({".env", "flow.py", "rows"} & set(ran.stdout.split()), {"flow.py", "rows"}, ran.stderr)
         self.assertIn("stay on this machine: .env;", ran.stderr)
 
+    def test_pipeline_in_a_subfolder_imports_the_code_of_its_project(self) -> None:
+        script = (
+            "import os, sys, muster, own\n"
+            "pipeline = muster.Pipeline('inner', python=sys.executable, ignore=['/rows'])\n"
+            "@pipeline.task()\n"
+            "def whole(): return [own.VALUE, os.path.exists('flow.py'), os.path.exists('rows')]\n"
+            "@pipeline.task(code=['../src'])\n"
+            "def part(): return own.VALUE\n"
+            "results = whole(), part()\n"
+            "if __name__ == '__main__':\n"
+            "    job = muster.Client().submit(pipeline)\n"
+            "    job.wait()\n"
+            "    print(*map(job.result, results))\n"
+        )
+        files = {"pyproject.toml": "[project]", "src/own.py": "VALUE = 7", "flows/flow.py": script, "flows/rows": ""}
+        project = write(self.top / "inner", files)
+        variables = {**os.environ, "PYTHONPATH": f"{PACKAGE}:{project / 'src'}"}
+        command = [sys.executable, str(project / "flows/flow.py")]
+        ran = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=SOON)
+        self.assertEqual(ran.stdout, "[7, True, False] 7\n", ran.stderr)
+
     def test_pipeline_that_submits_at_its_import_does_not_multiply(self) -> None:
         script = self.top / "script" / "my-job.py"
         script.parent.mkdir()

@@ -13,7 +13,7 @@ use muster_model::jobs::packages::{Kind, sending_pattern};
 use muster_model::values::shell::quoted;
 use place::Place;
 use project::{Entry, Project};
-use shipping::{Shipping, Wishes, job_name};
+use shipping::{NONE, Shipping, Wishes, job_name};
 use std::fmt::Write as _;
 use std::fs::File;
 use std::io::{ErrorKind, Write};
@@ -30,6 +30,9 @@ pub struct Args {
     /// Name of the job file; `-` prints it.
     #[arg(value_name = "FILE", default_value = "job.yaml")]
     file: String,
+    /// Only print the `workdir` of a job in this folder as JSON, with these patterns. The Python client asks for it.
+    #[arg(long, value_name = "PATTERNS", hide = true)]
+    print_workdir: Option<String>,
 }
 
 impl Args {
@@ -38,6 +41,9 @@ impl Args {
     pub fn run(self) -> Done {
         let dir = std::env::current_dir().and_then(|dir| dir.read_dir().map(|_| dir));
         let dir = dir.map_err(|error| Failure::io("read", Path::new("."), &error))?;
+        if let Some(patterns) = &self.print_workdir {
+            return output::data(&format!("{}\n", workdir_table(&dir, patterns))).map(|()| DONE);
+        }
         let Draft { text, warnings } = draft(&dir);
         let warn = || warnings.iter().for_each(|warning| output::talk(&format!("warning: {warning}")));
         if self.file == "-" {
@@ -67,6 +73,16 @@ impl Args {
         output::talk(&format!("wrote {name}; check it, then run `muster submit {name}`"));
         Ok(DONE)
     }
+}
+
+/// The `workdir` that sends the project of `dir`, as `run --here` does. `patterns` has one in each line.
+fn workdir_table(dir: &Path, patterns: &str) -> serde_json::Value {
+    let place = Place::of(dir);
+    let wishes = Wishes { script: None, packages: Some(NONE), ignore: &[], gitignore: true };
+    let mut ignore = Shipping::of(&place, wishes).ignore;
+    ignore.extend(patterns.lines().flat_map(|pattern| place.patterns_for(pattern)));
+    let path = relative(Path::new(""), &place.start).display().to_string();
+    serde_json::json!({ "path": path, "start": place.start_text(), "ignore": ignore })
 }
 
 /// A first job file, and what its user has to know about it.
@@ -306,6 +322,17 @@ mod tests {
         assert!(
             text.contains("{path: ../.., start: \"libs/app\",") && text.contains("packages: uv.lock"),
             "{text}"
+        );
+    }
+
+    #[test]
+    fn init_tells_the_python_client_the_project_of_a_folder() {
+        let top = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(top.path().join("flows/data")).unwrap();
+        std::fs::write(top.path().join("pyproject.toml"), "[project]").unwrap();
+        assert_eq!(
+            workdir_table(&top.path().join("flows"), "/data\n*.pt"),
+            serde_json::json!({ "path": "..", "start": "flows", "ignore": ["/flows/data", "*.pt"] })
         );
     }
 
