@@ -11,7 +11,7 @@ use muster_job_file::{JobFile, RunFile};
 use muster_model::jobs::packages::Kind;
 use muster_model::values::text_file;
 use muster_portable::project::at;
-use muster_portable::workspace::Member;
+use muster_portable::workspace::{Member, path_dependencies};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
@@ -87,7 +87,58 @@ pub fn check(job: &JobFile, dir: &Path) -> Result<(), Failure> {
             paths.iter().try_for_each(|own| check_in_command(own, &start, &files))?;
         }
     }
+    if let Some(warning) = super::outer_project::warning(&files) {
+        crate::output::talk(&format!("warning: workdir: {warning}"));
+    }
+    check_variables(job, dir)
+}
+
+/// `dir`: the workdir of the job.
+///
+/// # Errors
+/// A variable names the sent code or an environment in it by an absolute path.
+pub fn check_variables(job: &JobFile, dir: &Path) -> Result<(), Failure> {
+    let top = dir.canonicalize().map_err(|error| Failure::io("read", dir, &error))?;
+    let ignore = job.ignore_globs();
+    let files = Workdir { dir: &top, ignore: &ignore, gitignore: job.gitignore(), times: false };
+    let start = PathBuf::from(job.start_folder().unwrap_or_default());
+    let tasks = || job.tasks.0.iter().map(|(_, task)| task);
+    let saves = tasks().filter_map(|task| task.checkpoint.as_deref());
+    let saves = saves.chain(job.defaults.as_ref().and_then(|it| it.checkpoint.as_ref()));
+    let shared: Vec<PathBuf> = saves.filter_map(|saves| shared_folder(saves.dir.as_deref()?, &top)).collect();
+    let tables = tasks().map(|task| &task.env).chain(job.defaults.iter().map(|defaults| &defaults.env));
+    for (name, value) in tables.chain([&job.env]).flatten() {
+        // In another variable, a colon can follow the name of a machine.
+        let parts = value.split(|c: char| c == ':' && name.ends_with("PATH"));
+        let mut paths: Vec<OwnPath<'_>> = parts.filter_map(|part| own_paths::in_word(part, &top)).collect();
+        paths.extend(own_paths::in_text(value, &top));
+        paths.retain(|own| !shared.iter().any(|folder| own.below.starts_with(folder)));
+        paths.iter().try_for_each(|own| check_in_variable(name, own, &start, &files))?;
+    }
     Ok(())
+}
+
+fn check_in_variable(
+    name: &str,
+    own: &OwnPath<'_>,
+    start: &Path,
+    files: &Workdir<'_>,
+) -> Result<(), Failure> {
+    let (what, hint) = match Fate::of(&own.below, files) {
+        Fate::Environment => (
+            "in an environment of this machine",
+            "remove it; the environment that the worker builds from `packages` is first on PATH".to_owned(),
+        ),
+        Fate::Sent => (
+            "the original and not the job's copy",
+            format!(
+                "write `{}`, or set the variable in the command, with a path that begins with $MUSTER_WORKDIR",
+                relative(&own.below, start).display()
+            ),
+        ),
+        Fate::LeftOut | Fate::Absent => return Ok(()),
+    };
+    Err(refused(&format!("the variable {name} names {}, which is {what}", own.written), &hint))
 }
 
 /// The folder of the project that an absolute `checkpoint.dir` names. Its user has chosen a shared file system, and
@@ -162,7 +213,12 @@ fn check_requirements(list: &Path, base: &Path, top: &Path) -> Result<(), Failur
                     open.push(file.with_file_name(name))
                 }
                 ["-e" | "--editable", local, ..] | [local, ..] if local.starts_with('.') => {
-                    check_project(&base.join(local.split('[').next().unwrap_or_default()), top)?;
+                    let local = local.split('[').next().unwrap_or_default();
+                    // Installers differ in where such a path begins.
+                    if own_paths::below(&file.with_file_name(local), top).is_none() {
+                        check_inside(&base.join(local), &file, top)?;
+                    }
+                    check_project(&base.join(local), top)?;
                 }
                 _ => {}
             }
@@ -183,6 +239,9 @@ fn check_project(folder: &Path, top: &Path) -> Result<(), Failure> {
     for listed in REQUIREMENTS.iter().filter_map(|keys| at(&table, keys)) {
         check_relative(&listed.to_string(), &file, &folder, top)?;
     }
+    for dependency in path_dependencies(&folder, &project_text).iter().filter(|it| it.is_required) {
+        check_inside(&dependency.path, &file, top)?;
+    }
     let outside =
         Member::at(&folder, &project_text).filter(|it| it.dir == folder && !it.root.starts_with(top));
     let Some(member) = outside else { return Ok(()) };
@@ -198,6 +257,28 @@ fn check_project(folder: &Path, top: &Path) -> Result<(), Failure> {
             "use `muster run --here` without --workdir, or write `workdir: {{path: {}, start: {}}}` as `muster init` does",
             relative(Path::new(""), start).display(),
             start.display()
+        ),
+    ))
+}
+
+/// Refuses the `path` of a package that `file` names, if it lies outside of the workdir.
+fn check_inside(path: &Path, file: &Path, top: &Path) -> Result<(), Failure> {
+    if own_paths::below(path, top).is_some() {
+        return Ok(());
+    }
+    // The build names a path that does not exist.
+    let Ok(real) = path.canonicalize() else { return Ok(()) };
+    let shared = top.ancestors().find(|above| real.starts_with(above)).unwrap_or(top);
+    Err(refused(
+        &format!(
+            "packages: {} takes a package from {}, which is outside of the folder that is sent",
+            file.strip_prefix(top).unwrap_or(file).display(),
+            real.display()
+        ),
+        &format!(
+            "send a folder that has both, with `muster run --here --workdir {0}` or `workdir: {{path: {0}, start: {1}}}`",
+            relative(shared, top).display(),
+            relative(top, shared).display()
         ),
     ))
 }
@@ -245,6 +326,20 @@ mod tests {
     }
 
     #[test]
+    fn sent_code_is_not_named_by_its_absolute_path_in_a_variable() {
+        for (job, advice) in [
+            ("run: x\nenv: {PYTHONPATH: 'lib:TOP/src'}", Some("write `src`,")),
+            ("tasks: {a: {run: x, env: {OPTIONS: '--config TOP/train.py'}}}", Some("write `train.py`,")),
+            ("defaults: {env: {PATH: 'TOP/env/bin:/bin'}}\ntasks: {a: {run: x}}", Some("remove it")),
+            ("run: x\nenv: {DATA: TOP/data, OUT: TOP/new, TO: 'laptop:TOP/src'}", None),
+        ] {
+            let said = refusal(job, &[("src/a.py", "")]);
+            assert_eq!(said.is_some(), advice.is_some(), "{job}: {said:?}");
+            assert!(said.unwrap_or_default().contains(advice.unwrap_or_default()), "{job}");
+        }
+    }
+
+    #[test]
     fn sent_code_is_not_named_by_its_absolute_path_in_a_requirement() {
         for (list, text, is_refused) in [
             ("r.txt", "-e file://TOP", true),
@@ -261,6 +356,20 @@ mod tests {
                 &[(list, text), ("more.txt", "a @ file://TOP/a")],
             );
             assert_eq!(said.is_some(), is_refused, "{text}: {said:?}");
+        }
+    }
+
+    #[test]
+    fn sent_code_has_the_packages_that_it_takes_from_paths() {
+        for (list, text, is_refused) in [
+            ("r.txt", "-e ../lib", true),
+            ("pyproject.toml", "project.dependencies = ['lib']\ntool.uv.sources.lib.path = '../lib'", true),
+            ("pyproject.toml", "tool.poetry.dependencies.lib.path = '../lib'", true),
+            ("pyproject.toml", "tool.poetry.dependencies.lib.path = 'lib'", false),
+            ("pyproject.toml", "tool.uv.sources.unused.path = '../lib'", false),
+        ] {
+            let said = refusal(&format!("run: x\npackages: {list}"), &[(list, text), ("../lib/a.py", "")]);
+            assert_eq!(said.map(|said| said.contains("--workdir ..`")), is_refused.then_some(true), "{text}");
         }
     }
 

@@ -310,6 +310,26 @@ fn alias_of_a_user_stays_and_the_slow_job_adds_its_version() {
 }
 
 #[test]
+fn alias_stays_with_the_later_date_in_any_order_of_the_jobs() {
+    let days = ["2026-06-01", "2027-01-03"];
+    for (submitted, ended) in [([0, 1], [0, 1]), ([0, 1], [1, 0]), ([1, 0], [0, 1]), ([1, 0], [1, 0])] {
+        let mut test = TestState::with_worker(0);
+        let mut jobs = [0; 2];
+        for n in submitted {
+            jobs[n] = submit(&mut test, &format!("date: {}\n{INGEST}", days[n]), &[]);
+        }
+        for n in ended {
+            assert_eq!(run(&mut test, at(jobs[n], 0, 0), [1, 2][n]).len(), 1);
+        }
+        let january = if ended[0] == 1 { 1 } else { 2 };
+        assert_eq!((alias(&test, "d1"), latest(&test)), (january, january), "{submitted:?} {ended:?}");
+        let correction = submit(&mut test, &format!("date: {}\n{INGEST}", days[1]), &[]);
+        run(&mut test, at(correction, 0, 0), 3);
+        assert_eq!(alias(&test, "d1"), 3);
+    }
+}
+
+#[test]
 fn input_that_is_pinned_too_early_and_alias_of_an_array_get_a_warning() {
     let mut test = TestState::with_worker(0);
     put(&mut test, 1, Some("d1"));
@@ -331,9 +351,20 @@ fn input_that_is_pinned_too_early_and_alias_of_an_array_get_a_warning() {
 }
 
 #[test]
-fn alias_far_in_the_future_gets_a_warning() {
-    let warnings = ["2062-12-07", "1970-02-01", "prod"].map(|it| crate::State::alias_warning("raw", it, 0));
-    assert_eq!(warnings.map(|it| it.is_some()), [true, false, false]);
+fn date_far_in_the_future_is_refused() {
+    let test = TestState::new();
+    // 2027-01-05
+    let now_ms = 1_799_107_200_000;
+    for (date, is_valid) in
+        [("2072-01-04", false), ("2027-12-30", false), ("2027-02-01", true), ("2026-06-01", true)]
+    {
+        let dated = pinned(&test, &format!("date: {date}\n{INGEST}"), &[]);
+        let named = pinned(&test, &INGEST.replace("{{ params.day }}", date), &[]);
+        for spec in [dated, named] {
+            assert_eq!(crate::State::check_dates(&spec, now_ms).is_ok(), is_valid, "{date}");
+        }
+    }
+    assert_eq!(crate::State::check_date("for-2072-01-04", now_ms), Ok(()));
 }
 
 #[test]
@@ -400,6 +431,26 @@ fn waiting_input_is_pinned_and_protected_when_it_arrives_in_time() {
     let stage = |job| Some(test.state.job(JobId(job))?.common(TaskNo(0)).own_late()?.stage.clone());
     assert_eq!(jobs.map(stage), [Some(Stage::Missed("d".into())), Some(Stage::Settled)]);
     assert_ne!(code(&change(&mut test, CatalogChange::DeleteVersion { number: 1 })), "");
+}
+
+#[test]
+fn late_input_with_an_incomplete_version_is_a_flaw() {
+    for (rule, is_optional) in [("wait: 1h", false), ("optional: true", true)] {
+        let mut test = TestState::with_worker(0);
+        let maker = at(submit(&mut test, &format!("strict: false\n{INGEST}"), &[]), 0, 0);
+        let token = Token(test.place(maker, &[]).expect("placed"));
+        let mut artifacts = output(1);
+        artifacts[0].lacks = Some("x".into());
+        let kind =
+            ReportKind::Ended { outcome: Outcome::Exit(0), artifacts, ran_ms: 5, remnants: Vec::new() };
+        test.report(1, Report { token, rank: 0, at: maker, kind });
+        let file = format!("tasks: {{a: {{run: x, inputs: {{d: {{from: raw@latest, {rule}}}}}}}}}");
+        let reader = JobId(submit(&mut test, &file, &[]));
+        let found = test.state.incomplete_inputs(test.state.job(reader).expect("a job").common(TaskNo(0)));
+        let found: Vec<_> =
+            found.iter().map(|(flaw, is_optional)| (flaw.to_string(), *is_optional)).collect();
+        assert_eq!(found, [("input \"d\" is missing a part: raw@1 lacks x".to_owned(), is_optional)]);
+    }
 }
 
 #[test]

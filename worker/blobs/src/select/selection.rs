@@ -1,5 +1,6 @@
 //! The result of the selection: what a job gets of a directory, and what it does not get and may need.
 
+use super::history::History;
 use super::patterns::{JobPatterns, RuleFiles};
 use super::walk;
 use crate::links::Root;
@@ -12,6 +13,8 @@ use std::path::{Path, PathBuf};
 pub struct Selection {
     /// Each folder comes before its content.
     pub(crate) entries: Vec<Selected>,
+    /// The entries `.git`, whose content is produced when they are packed.
+    pub(crate) histories: Vec<History>,
     pub(crate) withheld: Vec<Withheld>,
     pub(crate) warnings: Vec<Warning>,
     /// Knows the folders that are copied in place of a link.
@@ -81,6 +84,11 @@ impl Workdir<'_> {
 }
 
 impl Selection {
+    /// The paths on this machine of the regular files.
+    pub fn files(&self) -> impl Iterator<Item = &Path> {
+        self.entries.iter().filter(|entry| entry.kind.is_file()).map(|entry| entry.place.as_path())
+    }
+
     /// Warnings about the patterns of the job that match nothing.
     pub(crate) fn unmatched_patterns(&mut self) -> Vec<Warning> {
         self.patterns.unmatched()
