@@ -101,7 +101,7 @@ pub fn verdict(rule: TriggerRule, needs: &[Need], parents: &Parents) -> TriggerD
 /// The same for a caller that asks at the end of each parent, of which a task can have 100,000.
 #[must_use]
 pub fn counted_verdict(rule: TriggerRule, needs: NeedCounts, parents: &Parents) -> TriggerDecision {
-    let NeedCounts { conditional, by_rule: all } = needs;
+    let NeedCounts { conditional, by_rule: all, .. } = needs;
     let done = parents.finished == all;
     let bad = parents.failed + parents.cancelled;
     let (run, skip) = match rule {
