@@ -378,15 +378,13 @@ impl State {
         spared.extend(self.catalog.aliases_of(id).map(|(_, number)| number));
         let add = |(count, bytes): (u64, u64), size: u64| (count + 1, bytes.saturating_add(size));
         let (mut count, mut bytes) = self.catalog.versions_of(id).map(|(_, v)| v.size).fold((0, 0), add);
-        let mut older = self.catalog.versions_of(id);
-        older.next_back();
         let mut gone = Vec::new();
-        for (number, version) in older.filter(|(number, _)| !spared.contains(number)) {
+        for (number, version) in self.older_versions(id) {
             let is_surplus = keep.versions.is_some_and(|most| count > most)
                 || keep.bytes.is_some_and(|most| bytes > most)
                 || keep.age_ms.is_some_and(|most| self.tick().since(version.created.tick) > most);
-            if !is_surplus {
-                break;
+            if !is_surplus || spared.contains(&number) {
+                continue;
             }
             let key = (id.clone(), number);
             if !readers.get_or_insert_with(|| self.version_readers()).contains_key(&key) {

@@ -393,15 +393,17 @@ fn latest_is_the_newest_date_or_a_later_version_without_one() {
 #[test]
 fn latest_follows_the_dates_of_jobs_and_outlasts_the_retention() {
     let mut test = TestState::with_worker(0);
-    for (content, day) in (1..).zip(["2026-12-01", "2026-06-01", "2026-07-01"]) {
+    for (content, day) in (1..).zip(["2026-12-01", "2026-11-01", "2026-06-01", "2026-07-01"]) {
         let file =
             format!("date: {day}\ntasks: {{a: {{run: x, outputs: {{out: {{path: o, publish: raw}}}}}}}}");
         assert!(test.state.artifact_warnings(&pinned(&test, &file, &[])).is_empty());
         let job = submit(&mut test, &file, &[]);
         run(&mut test, at(job, 0, 0), content);
     }
-    change(&mut test, CatalogChange::Keep(Retention { versions: Some(1), ..Retention::default() }));
-    assert_eq!((latest(&test), numbers(&test)), (1, vec![1, 3]));
+    for (most, kept) in [(3, vec![1, 2, 4]), (1, vec![1, 4])] {
+        change(&mut test, CatalogChange::Keep(Retention { versions: Some(most), ..Retention::default() }));
+        assert_eq!((latest(&test), numbers(&test)), (1, kept));
+    }
 }
 
 #[test]

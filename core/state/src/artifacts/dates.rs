@@ -114,6 +114,16 @@ impl State {
         Some((version, if version.is_undated { date_of(date) } else { date }))
     }
 
+    /// All versions but the last one, in the order in which limits delete them: by date, if any has one.
+    pub(crate) fn older_versions(&self, id: &CollectionId) -> Vec<(u64, &Version)> {
+        let mut older: Vec<(u64, &Version)> = self.catalog.versions_of(id).collect();
+        older.pop();
+        if self.rules().names_are_stable() && older.iter().any(|(_, version)| !version.is_undated) {
+            older.sort_by(|(_, a), (_, b)| a.date.cmp(&b.date));
+        }
+        older
+    }
+
     /// The versions that limits spare, so that `@latest` keeps its meaning.
     pub(crate) fn spared_by_date(&self, id: &CollectionId) -> [Option<u64>; 2] {
         if !self.rules().names_are_stable() {
