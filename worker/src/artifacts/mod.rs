@@ -128,14 +128,18 @@ async fn packed(
                     places.shown(&path, Path::new(&path))
                 )));
             }
+            let view = TaskView::new(root, &places.shown, container.as_ref());
+            if view.hides(places.top(&path), &places.path(&path)) {
+                return Err(Some(format!(
+                    "{} is a link whose target differs outside the sandbox; copy the target instead",
+                    places.shown(&path, Path::new(&path))
+                )));
+            }
             let packed = match places.changed_files(&path) {
                 Some(changed) => changed.pack(changing_since),
-                None => {
-                    let view = TaskView::new(root, &places.shown, container.as_ref());
-                    pack_output_in(&places.out, places.top(&path), &path, changing_since, &|link| {
-                        view.target(link)
-                    })
-                }
+                None => pack_output_in(&places.out, places.top(&path), &path, changing_since, &|link| {
+                    view.target(link)
+                }),
             };
             let packed = if has_times { packed } else { packed.and_then(|all| Ok(all.without_times()?)) };
             packed.map_err(|error| match error {

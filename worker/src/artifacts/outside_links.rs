@@ -40,6 +40,13 @@ impl<'a> TaskView<'a> {
         (is_same && is_storable(&real)).then_some(real)
     }
 
+    /// Whether a link leads the path of an output out of the folder `top`, to something that the task has not seen.
+    /// Blocks.
+    pub fn hides(&self, top: &Path, output: &Path) -> bool {
+        let (Ok(top), Ok(real)) = (top.canonicalize(), output.canonicalize()) else { return false };
+        self.is_confined && !real.starts_with(&self.root) && !real.starts_with(top) && !self.shows(&real)
+    }
+
     fn is_shown(&self, path: &Path) -> bool {
         self.shown.iter().any(|dir| path.starts_with(dir))
     }
@@ -110,6 +117,13 @@ mod tests {
         ] {
             std::os::unix::fs::symlink(to, &link).unwrap();
             assert_eq!(view.target(&link).as_ref(), expected, "{}", to.display());
+            std::fs::remove_file(&link).unwrap();
+        }
+        for (to, is_hidden) in [(&shared, false), (&own_tmp, false), (&other, true), (&of_machine, true)] {
+            std::os::unix::fs::symlink(to.parent().unwrap(), &link).unwrap();
+            let output = link.join(to.file_name().unwrap());
+            assert_eq!(sandbox.hides(&root, &output), is_hidden, "{}", to.display());
+            assert!(!plain.hides(&root, &output));
             std::fs::remove_file(&link).unwrap();
         }
     }
