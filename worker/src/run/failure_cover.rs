@@ -23,13 +23,7 @@ impl FailureCover {
             Some(text) => Self::of_text(text, order.process.is_strict),
             None => {
                 let words: Vec<&str> = command.words.iter().map(String::as_str).collect();
-                match words[..] {
-                    // The checked shell reads the script of such a list.
-                    [shell, file, ..] if order.process.is_strict && is_plain_shell(shell) && file != "-c" => {
-                        Self::None
-                    }
-                    _ => Self::of_words(&words, order.process.is_strict),
-                }
+                Self::of_whole_command(&words, order.process.is_strict)
             }
         }
     }
@@ -42,8 +36,19 @@ impl FailureCover {
         if !is_strict && commands.len() > 1 {
             return Self::LenientCommands;
         }
+        if let [words] = &commands[..] {
+            return Self::of_whole_command(words, is_strict);
+        }
         let mut covers = commands.iter().map(|words| Self::of_words(words, is_strict));
         covers.find(|cover| *cover != Self::None).unwrap_or(Self::None)
+    }
+
+    /// The checked shell reads a script whose shell is the whole command.
+    fn of_whole_command(words: &[&str], is_strict: bool) -> Self {
+        match words {
+            [shell, file, ..] if is_strict && is_plain_shell(shell) && *file != "-c" => Self::None,
+            _ => Self::of_words(words, is_strict),
+        }
     }
 
     fn of_words(words: &[&str], is_strict: bool) -> Self {
@@ -78,7 +83,9 @@ mod tests {
             ("python train.py\necho done", false, FailureCover::LenientCommands),
             ("#!/usr/bin/env python3\ntrain()", false, FailureCover::None),
             ("sh -c 'train; echo done'", true, FailureCover::None),
-            ("bash train.sh", true, FailureCover::OwnScript),
+            ("bash train.sh", true, FailureCover::None),
+            ("bash train.sh", false, FailureCover::OwnScript),
+            ("cd src; bash train.sh", true, FailureCover::OwnScript),
             ("cd src && ./train.sh", true, FailureCover::OwnScript),
         ] {
             assert_eq!(FailureCover::of_text(text, is_strict), expected, "{text}");
