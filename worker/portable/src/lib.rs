@@ -5,7 +5,7 @@
 //! `rank_output` whether one was handled · `attempt_errors` the cause of an attempt's end · `project` the parts
 //! of a Python project · `schema` the schemas of a workdir · `score` the tasks of `muster score` · `tables` rows
 //! in text files · `variables` their names · `peer_messages` errors that are about another rank ·
-//! `workspace` the project of a folder.
+//! `workspace` the project of a folder · `registry` what the tag of an image means.
 
 pub mod attempt_errors;
 #[cfg(test)]
@@ -20,6 +20,7 @@ pub mod log_tail;
 pub mod peer_messages;
 pub mod project;
 pub mod rank_output;
+pub mod registry;
 pub mod schema;
 pub mod score;
 pub mod tables;

@@ -36,6 +36,8 @@ use tokio::process::Command;
 
 #[path = "derived.rs"]
 mod derived;
+#[path = "files.rs"]
+mod files;
 #[path = "refresh.rs"]
 mod refresh;
 
@@ -132,7 +134,7 @@ impl Images {
         let engine = self.engine(&container).map_err(|why| CauseKind::Launch.because(why))?;
         let _gate = self.gate.read().await;
         if engine.runtime == Runtime::Apptainer {
-            let file = self.file(&engine, &container, asker).await?;
+            let file = Box::pin(self.file(&engine, &container, job, asker)).await?;
             return Ok(self.held(engine, container, file.display().to_string()));
         }
         let image = container.image.clone();
@@ -245,46 +247,6 @@ impl Images {
             Some(runtime) => format!("this worker cannot run containers with {}", runtime.as_str()),
             None => "this worker cannot run containers".to_owned(),
         })
-    }
-
-    /// The file of an image for apptainer.
-    async fn file(
-        &self,
-        engine: &Engine,
-        container: &Container,
-        asker: Asker<'_>,
-    ) -> Result<PathBuf, Unstarted> {
-        let image = &container.image;
-        if container.is_file() {
-            return Ok(image.into());
-        }
-        let name = full_name(image);
-        let hash = blake3::hash(name.as_bytes()).to_hex();
-        let public = self.files.join(format!("{}.sif", &hash[..16]));
-        let hash = blake3::hash(format!("{} {name}", asker.namespace).as_bytes()).to_hex();
-        let own = self.private.dir().join(format!("{hash}.sif"));
-        let turn = self.turns.lock().entry(name.clone()).or_default().clone();
-        let _turn = turn.lock().await;
-        if container.pull != Pull::Always
-            && let Some(file) = [&own, &public].into_iter().find(|file| file.exists())
-        {
-            return Ok(file.clone());
-        }
-        if container.pull == Pull::Never {
-            return Err(not_here(image, None, NO_PULL));
-        }
-        let file = if asker.login.is_some() || own.exists() { own } else { public };
-        // Running containers keep the file that is replaced.
-        let new = file.with_extension("new");
-        pull_patiently(engine, image, &name, Some(&new), asker.login, &self.pulls.begin(image))
-            .await
-            .map_err(|(_, why)| why)?;
-        std::fs::rename(&new, &file).map_err(|error| {
-            CauseKind::Launch.because(format!("cannot store image \"{image}\": {error}")).by(&error)
-        })?;
-        let bytes = std::fs::metadata(&file).map_or(0, |file| file.len());
-        self.pulled.add(engine.runtime, &file.display().to_string(), bytes, wall_ms());
-        Ok(file)
     }
 
     /// The version that this machine has for a job. `None` if it has none.

@@ -297,7 +297,9 @@ async fn private_image_serves_only_namespaces_that_the_registry_has_accepted() {
         ] {
             // The record survives a restart.
             let images = Images::new(vec![engine.clone()], store.clone(), top.path().into());
-            let container = Container { image: image.into(), ..Container::default() };
+            // With apptainer, the worker itself would ask the real registry.
+            let prefers_local = runtime == Runtime::Apptainer;
+            let container = Container { image: image.into(), prefers_local, ..Container::default() };
             let job = if namespace == "vision" { 7 } else { 8 };
             let got = images.get(container, job, Asker { namespace, login }).await;
             assert_eq!(got.is_ok(), is_given, "{namespace} {image}: {got:?}");
@@ -305,5 +307,35 @@ async fn private_image_serves_only_namespaces_that_the_registry_has_accepted() {
                 assert!(!images.lend(&got, top.path()).unwrap().id.contains("/private/"));
             }
         }
+    }
+}
+
+#[tokio::test]
+async fn apptainer_runs_what_the_tag_meant_at_the_first_start_of_each_job() {
+    let digest = Arc::new(Mutex::new(None::<String>));
+    let told = digest.clone();
+    let answer = move || async move {
+        let digest = told.lock().clone();
+        digest.map(|digest| [("docker-content-digest", digest)]).ok_or(axum::http::StatusCode::BAD_GATEWAY)
+    };
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let name = format!("{}/x", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, axum::Router::new().fallback(answer)).into_future());
+    let top = tempfile::tempdir().unwrap();
+    let store = Store::open(&format!("file://{}/store", top.path().display())).unwrap();
+    // The file of an image has the name under which it was pulled.
+    let options = vec!["-c".to_owned(), r#"printf %s "$5" > "$4""#.to_owned(), "sh".to_owned()];
+    let engine = Engine { options, ..Engine::new(Runtime::Apptainer, "/bin/sh".into()) };
+    let images = Images::new(vec![engine], store.clone(), top.path().into());
+    let container = Container { image: format!("{name}:1"), ..Container::default() };
+    let of = |digit: &str| format!("sha256:{}", digit.repeat(64));
+    for (job, pushed, runs) in [(1, Some("a"), "a"), (2, Some("b"), "b"), (3, None, "b"), (1, Some("c"), "a")]
+    {
+        *digest.lock() = pushed.map(of);
+        let image = images.get(container.clone(), job, Asker::default()).await.unwrap();
+        assert_eq!(std::fs::read_to_string(&image.id).unwrap(), format!("docker://{name}@{}", of(runs)));
+        let note =
+            store.get_at(&muster_model::jobs::image_version::fallback_key(job, &container.image)).await;
+        assert_eq!(note.is_ok(), pushed.is_none(), "job {job}");
     }
 }

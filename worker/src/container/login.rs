@@ -61,6 +61,16 @@ impl Login {
             }
         };
     }
+
+    /// `USER:PASSWORD` in base64 for the registry of `image`. `None` if the login is for other registries.
+    pub(super) fn basic(&self, image: &str) -> Option<String> {
+        let file: serde_json::Value =
+            serde_json::from_slice(&std::fs::read(self.dir.join(FILE)).ok()?).ok()?;
+        let name = registry(image);
+        let hub = (name == "docker.io").then_some(DOCKER_HUB);
+        let entry = [Some(name), hub].into_iter().flatten().find_map(|key| file["auths"].get(key))?;
+        entry["auth"].as_str().map(str::to_owned)
+    }
 }
 
 impl Drop for Login {
@@ -116,6 +126,7 @@ mod tests {
         let auth = STANDARD.encode("ann:pa:ss");
         let expected = format!("{{\"auths\":{{\"ghcr.io\":{{\"auth\":\"{auth}\"}}}}}}");
         assert_eq!(std::fs::read_to_string(&file).unwrap(), expected);
+        assert_eq!([login.basic("ghcr.io/y"), login.basic("python")], [Some(auth), None]);
         drop(login);
         assert!(!file.exists());
         let hub = create("ann:x", "python").unwrap();

@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 /// Time for the registry to send the manifest. It covers the three retries of podman.
-const MANIFEST_WITHIN: Duration = Duration::from_secs(10);
+pub(super) const MANIFEST_WITHIN: Duration = Duration::from_secs(10);
 /// A pull that writes less than these bytes in this time has stalled.
 const STALL: (u64, Duration) = (64 << 10, Duration::from_secs(60));
 /// Parts of the lines that podman and docker print once they have the manifest.
@@ -94,16 +94,20 @@ impl Images {
             reason = why.detail,
             "cannot look for a newer image; using that of this machine"
         );
-        if self.decide(key, local).await?.is(local)
-            && let Err(error) =
-                self.store.put_at(&fallback_key(job, image), Bytes::from(why.detail.clone())).await
-        {
-            tracing::warn!(image, job, %error, "cannot store the note about an image that may be outdated");
+        if self.decide(key, local).await?.is(local) {
+            self.note_fallback(job, image, &why.detail).await;
         }
         if why.kind == CauseKind::Engine && outage.as_ref().is_none_or(|known| known.noticed <= begun) {
             *outage = Some(Outage { noticed: Instant::now(), why });
         }
         Ok(Some(local.clone()))
+    }
+
+    /// Lets `muster show` say why the job runs the image of this machine.
+    pub(super) async fn note_fallback(&self, job: u64, image: &str, why: &str) {
+        if let Err(error) = self.store.put_at(&fallback_key(job, image), Bytes::from(why.to_owned())).await {
+            tracing::warn!(image, job, %error, "cannot store the note about an image that may be outdated");
+        }
     }
 
     /// Pulls once, and only while the registry answers.
