@@ -226,7 +226,8 @@ impl AttemptLogs {
         store: &Store,
         send: impl Fn() -> F,
     ) {
-        let (began, job) = (Instant::now(), self.whose.0.job);
+        let began = Instant::now();
+        let job = self.whose.0.job;
         let mut backoff = Backoff::new(PAUSE_FIRST, PAUSE_LAST);
         // The attempt is `DIR/attempts/TOKEN`.
         let dir = self.root.ancestors().nth(2).unwrap_or(&self.root);

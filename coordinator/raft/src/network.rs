@@ -441,7 +441,9 @@ impl<A: Answer> RaftNetworkV2<C<A>> for Peer {
         let head: (Vote, SnapshotMeta) = (vote, snapshot.meta);
         let head =
             layout::encode(&head).map_err(|error| StreamingError::Network(NetworkError::new(&error)))?;
-        let (cluster, to, files) = (self.caller.cluster_id(), self.target, snapshot.snapshot);
+        let cluster = self.caller.cluster_id();
+        let to = self.target;
+        let files = snapshot.snapshot;
         let copy = files.clone();
         let outgoing = Outgoing { cluster, to, head: head.into(), files };
         self.caller.catching_up.begin(to, end);

@@ -131,7 +131,8 @@ fn new_enough<M: Machine>(node: &Node<M>, message: &RaftMessage) -> Result<(), S
     if node.admits_format(message.format) {
         return Ok(());
     }
-    let (member, own) = (message.member, env!("CARGO_PKG_VERSION"));
+    let member = message.member;
+    let own = env!("CARGO_PKG_VERSION");
     Err(Status::failed_precondition(format!(
         "member {member} is too old for this cluster; upgrade it to {own}"
     )))

@@ -188,7 +188,8 @@ pub(crate) struct WeakStateMachine<M, D: Disk> {
 impl<M, D: Disk> WeakStateMachine<M, D> {
     /// `None` after Raft has stopped.
     pub fn upgrade(&self) -> Option<StateMachine<M, Tokio, D>> {
-        let (shared, applier) = (self.shared.upgrade()?, self.applier.upgrade()?);
+        let shared = self.shared.upgrade()?;
+        let applier = self.applier.upgrade()?;
         Some(StateMachine { shared, applier, was_slow: false, runtime: std::marker::PhantomData })
     }
 }

@@ -129,8 +129,10 @@ impl Subject {
 
     /// The download of one save of a step.
     pub fn save(&self, step: u64, pick: SavePick) -> String {
-        let (index, step) = (text(self.index), step.to_string());
-        let (saver, revision) = (pick.attempt.to_string(), text(pick.revision));
+        let index = text(self.index);
+        let step = step.to_string();
+        let saver = pick.attempt.to_string();
+        let revision = text(pick.revision);
         link(
             &format!("jobs/{}/checkpoint", self.job),
             &[

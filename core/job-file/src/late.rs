@@ -54,7 +54,8 @@ impl InputFile {
     }
 
     fn uncertain(&self) -> Option<Uncertain> {
-        let (is_optional, wait_ms) = (self.is_optional(), self.0.wait.map_or(0, Millis::get));
+        let is_optional = self.is_optional();
+        let wait_ms = self.0.wait.map_or(0, Millis::get);
         (is_optional || wait_ms > 0).then_some(Uncertain { is_optional, wait_ms, has_expired: false })
     }
 }

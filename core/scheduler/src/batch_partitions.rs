@@ -25,8 +25,10 @@ pub fn check_partitions(state: &State, batch: &Batch, queue: &str, user: &str) -
     let lists = batch.partition.iter().chain(batch.components.iter().filter_map(|it| it.partition.as_ref()));
     let mut asked =
         lists.flat_map(|names| names.split(',')).filter(|name| !["", DEFAULT, queue].contains(name));
-    let (of_workers, queues) = (of_workers(state), queues(state));
-    let (access, grants) = (state.access(), state.access().grants_of(user));
+    let of_workers = of_workers(state);
+    let queues = queues(state);
+    let access = state.access();
+    let grants = state.access().grants_of(user);
     let may_use =
         |queue: &str| grants.is_empty() || Role::highest(&grants, access.namespace_of(queue)).is_some();
     // A job is not put into another team's queue that has only a namespace.

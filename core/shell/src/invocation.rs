@@ -63,7 +63,8 @@ impl<'a> Shell<'a> {
     fn of_words(words: &[&'a str]) -> Option<(Self, usize, Source)> {
         let program = *words.first().filter(|program| is_plain_shell(program))?;
         let mut shell = Self { bash: program.ends_with("bash").then_some(program), options: Vec::new() };
-        let (mut count, mut source) = (1, Source::File);
+        let mut count = 1;
+        let mut source = Source::File;
         while let Some(&word) = words.get(count).filter(|word| word.starts_with('-')) {
             count += 1;
             if matches!(word, "-" | "--") {

@@ -85,7 +85,8 @@ impl Starter<'_> {
     pub fn list(&self, words: &[&str]) -> Option<Start> {
         let Invocation { shell_at, text_at, source, shell } =
             Invocation::find(words).filter(|found| found.source != Source::Input)?;
-        let (wrappers, text) = (&words[..shell_at], words[text_at]);
+        let wrappers = &words[..shell_at];
+        let text = words[text_at];
         if source == Source::File {
             let own = [self.muster?, VERB, self.purpose.name()];
             return Some(Start::default().after(&[wrappers, &own, &words[shell_at..]].concat()));
@@ -124,7 +125,9 @@ impl Starter<'_> {
 
     /// `arguments` begin with `$0`.
     fn start(&self, shell: &Shell<'_>, text: &str, arguments: &[&str], form: Form) -> Start {
-        let (purpose, muster, is_script) = (self.purpose, self.muster, form == Form::Script);
+        let purpose = self.purpose;
+        let muster = self.muster;
+        let is_script = form == Form::Script;
         let checked = |dialect| with_checks(text, Setting { dialect, shell, purpose, muster, is_script });
         let Checked { text: for_bash, has_pipe, depends_on_dialect } = checked(Dialect::Bash);
         let for_sh = (depends_on_dialect && shell.bash.is_none()).then(|| checked(Dialect::Sh).text);

@@ -338,7 +338,8 @@ impl State {
     /// The version that has this content and this name already. Another alias gets a version of its own, so
     /// that each date has its own origin and its own event.
     fn equal_version(&self, id: &CollectionId, alias: Option<&str>, new: &Version) -> Option<u64> {
-        let (catalog, manifest) = (&self.catalog, new.manifest);
+        let catalog = &self.catalog;
+        let manifest = new.manifest;
         // A version without a date has to become `latest`, which after a backfill is not the last one.
         let newest = if new.is_undated && alias.is_none() {
             self.select_version(id, &Selector::Latest).ok()

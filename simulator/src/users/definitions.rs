@@ -74,7 +74,8 @@ impl Automata {
             TIMED => Automation { schedule: Some(schedule), ..Automation::default() },
             _ => Automation { triggers, ..Automation::default() },
         };
-        let (file, owner) = (String::new(), Owner { user: "sim".to_owned(), ..Owner::default() });
+        let file = String::new();
+        let owner = Owner { user: "sim".to_owned(), ..Owner::default() };
         let change = DefinitionChange::Put {
             file,
             workdir: None,

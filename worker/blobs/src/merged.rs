@@ -137,7 +137,8 @@ fn first_of_each_name(parts: &[RankTree]) -> (Entries, BTreeSet<&str>) {
     let mut differing = BTreeSet::new();
     for part in &parts[1..] {
         for timed in part.new_entries() {
-            let (entry, path) = (&timed.0, timed.0.path.as_str());
+            let entry = &timed.0;
+            let path = timed.0.path.as_str();
             let is_folder = |path: &str| all.get(path).is_some_and(|(known, _)| known.kind == EntryKind::Dir);
             let has_place = path.rsplit_once('/').is_none_or(|(parent, _)| is_folder(parent));
             let is_taken = written.contains(path) || is_folder(path);

@@ -248,7 +248,8 @@ impl Packer<'_> {
 
     fn link(&mut self, path: &Path, name: &str, meta: &Metadata) -> Result<bool, BlobError> {
         let to = std::fs::read_link(path).map_err(BlobError::file("read", path))?;
-        let (mut lead, path) = (self.root.lead(name, &stored(&to)), path.to_owned());
+        let mut lead = self.root.lead(name, &stored(&to));
+        let path = path.to_owned();
         if let (Lead::Outside(_), Some(outside)) = (&lead, self.outside)
             && let Some(end) = outside(&path).filter(|end| !self.root.is_around(end))
         {

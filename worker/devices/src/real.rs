@@ -190,7 +190,8 @@ enum Next {
 impl Shared {
     /// Keeps the driver open until the worker ends.
     fn keep(&self, mut last: Known) {
-        let (started, mut logged) = (Instant::now(), String::new());
+        let started = Instant::now();
+        let mut logged = String::new();
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_LAST);
         self.offer_during_pause(&last);
         loop {

@@ -256,7 +256,8 @@ mod tests {
 
     #[tokio::test]
     async fn link_to_a_readable_file_outside_is_stored_as_its_target() {
-        let (attempt, machine) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let attempt = tempfile::tempdir().unwrap();
+        let machine = tempfile::tempdir().unwrap();
         let out = attempt.path().join("out");
         std::fs::create_dir_all(out.join("model")).unwrap();
         std::fs::write(machine.path().join("vocab"), "12345").unwrap();

@@ -91,7 +91,8 @@ mod tests {
     fn link_out_of_an_output_is_followed_only_to_what_the_task_has_seen() {
         let dir = tempfile::tempdir_in("/tmp").unwrap();
         let top = dir.path().canonicalize().unwrap();
-        let (root, link) = (top.join("attempts/1"), top.join("attempts/1/link"));
+        let root = top.join("attempts/1");
+        let link = top.join("attempts/1/link");
         let own_tmp = root.join(ROOM).join("tmp/made");
         let [shared, other, of_machine] = ["shared/f", "attempts/2/f", "f"].map(|name| top.join(name));
         for file in [&own_tmp, &shared, &other, &of_machine] {
@@ -102,7 +103,9 @@ mod tests {
         let view =
             |is_confined, container| TaskView { root: root.clone(), shown: &shown, container, is_confined };
         let unseen = Record::default();
-        let (plain, sandbox, container) = (view(false, None), view(true, None), view(false, Some(&unseen)));
+        let plain = view(false, None);
+        let sandbox = view(true, None);
+        let container = view(false, Some(&unseen));
         for (view, to, expected) in [
             (&plain, of_machine.as_path(), Some(&of_machine)),
             (&plain, shown[0].as_path(), Some(&shown[0])),

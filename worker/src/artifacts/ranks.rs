@@ -98,7 +98,8 @@ impl RankOutputs<'_> {
                 remnants.extend((self.rank == 0).then(|| Remnant::Unwritten(name.clone())));
                 continue;
             };
-            let (places, path) = (self.places.clone(), below.clone());
+            let places = self.places.clone();
+            let path = below.clone();
             let unchanged = muster_proto::tasks::blocking(move || places.unchanged(&path)).await;
             let unchanged = unchanged.map_err(|error| unmerged(&error))?;
             let is_in_workdir = self.places.is_in_start(below);
@@ -116,7 +117,8 @@ impl RankOutputs<'_> {
         remnants: &mut Vec<Remnant>,
     ) -> Result<Option<Artifact>, Outcome> {
         let (name, below) = output;
-        let (places, path) = (self.places.clone(), below.clone());
+        let places = self.places.clone();
+        let path = below.clone();
         let is_changed_files = self.places.changed_files(below).is_some();
         let has_part = muster_proto::tasks::blocking(move || {
             is_changed_files

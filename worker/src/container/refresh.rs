@@ -65,7 +65,8 @@ impl Images {
         local: &Version,
     ) -> Result<Option<Version>, Outcome> {
         let Question { engine, container, job, key, asker } = question;
-        let (image, begun) = (&container.image, Instant::now());
+        let image = &container.image;
+        let begun = Instant::now();
         // A job that runs must not wait for the download of a newer one.
         if self.pin(key).await?.is_some() {
             return Ok(None);

@@ -157,7 +157,9 @@ fn copy(pipe: impl Read + Send + 'static, mut log: impl Write + Send + 'static) 
     let (sender, receiver) = mpsc::channel();
     // Unsupervised: it copies the output of one check.
     std::thread::spawn(move || {
-        let (mut pipe, mut line, mut last) = (BufReader::new(pipe), Vec::new(), String::new());
+        let mut pipe = BufReader::new(pipe);
+        let mut line = Vec::new();
+        let mut last = String::new();
         while pipe.by_ref().take(64 << 10).read_until(b'\n', &mut line).is_ok_and(|count| count > 0) {
             let _ = log.write_all(&line).and_then(|()| log.flush());
             let text = strip_str(&String::from_utf8_lossy(&line)).to_string();

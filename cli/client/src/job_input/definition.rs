@@ -69,7 +69,8 @@ pub fn load(source: &str, args: &InputArgs) -> Result<Storable, Failure> {
         args.workdir()?.or_else(|| job.workdir_path().map(|dir| home::directory(base, Path::new(dir))));
     args.replace_workdir(&mut job);
     let mut warnings = muster_job_file::check_definition(&job).map_err(|errors| errors.in_file(source))?;
-    let (ignore, gitignore) = (job.ignore_globs(), job.gitignore());
+    let ignore = job.ignore_globs();
+    let gitignore = job.gitignore();
     if let Some(dir) = &workdir {
         crate::jobs::sent_code::check(&job, dir)?;
         let files = Workdir { dir, ignore: &ignore, gitignore, times: false };

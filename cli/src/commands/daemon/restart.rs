@@ -126,7 +126,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let script = format!(r"printf '#!/bin/sh\necho muster {LAST_RELEASE}' > old; chmod +x old");
         std::process::Command::new("sh").args(["-c", &script]).current_dir(&dir).status().unwrap();
-        let (old, dir) = (dir.path().join("old"), dir.path());
+        let old = dir.path().join("old");
+        let dir = dir.path();
         assert_eq!(check_format(&old, dir).await, Ok(()));
         MemberFile::claim(dir, "c1", 1).unwrap();
         assert!(check_format(&old, dir).await.unwrap_err().contains(LAST_RELEASE));

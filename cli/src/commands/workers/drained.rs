@@ -27,7 +27,9 @@ const SERVICES_EVERY: Backoff = Backoff::new(Duration::from_secs(2), Duration::f
 pub async fn wait(client: &mut Client, ids: &[String], within: Option<Millis>) -> Result<(), Failure> {
     let (line, begun) = (StatusLine, Instant::now());
     let mut silent_since = None;
-    let (mut looked, mut backoff, mut said) = (begun, SERVICES_EVERY, Vec::<String>::new());
+    let mut looked = begun;
+    let mut backoff = SERVICES_EVERY;
+    let mut said = Vec::<String>::new();
     loop {
         match current(client).await {
             Ok(workers) => {

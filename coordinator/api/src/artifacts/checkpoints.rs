@@ -166,7 +166,8 @@ fn pick_for(
         return Ok(name.pick);
     }
     for at in indices {
-        let (kept, of_step) = (state.checkpoints(*at), state.named_checkpoint(*at, step, None));
+        let kept = state.checkpoints(*at);
+        let of_step = state.named_checkpoint(*at, step, None);
         // The newest save does not have the name of its step if an earlier one is pinned.
         let newest = saves(kept).rfind(|it| it.step == step && name.step.is_none());
         let Some(meant) = newest.or(of_step) else { continue };
@@ -290,7 +291,9 @@ impl<'a> NamedSaves<'a> {
                     format!("name the index from which it starts, as in '{}'", self.name_of(self.indices[0]));
                 return Err(ArtifactFault::invalid(message, hint));
             }
-            let (job, step, pick) = (self.job.id, self.step, self.pick);
+            let job = self.job.id;
+            let step = self.step;
+            let pick = self.pick;
             starts.insert(no, Continued { job, step, task: Some(source), position, pick });
         }
         Ok(starts)
@@ -302,7 +305,8 @@ impl<'a> NamedSaves<'a> {
         spec: &JobSpec,
         starts: &BTreeMap<TaskNo, Continued>,
     ) -> Result<BTreeMap<TaskNo, &'a str>, ArtifactFault> {
-        let (job, mut dirs) = (self.job, BTreeMap::new());
+        let job = self.job;
+        let mut dirs = BTreeMap::new();
         for (no, from) in starts {
             let task = &spec.tasks[no.0 as usize];
             let own = spec.common(task).checkpoint.as_deref();

@@ -247,7 +247,8 @@ pub(super) fn left_behind(state: &State, old: &Job, new: &JobSpec, from: &BTreeS
         let kept = state.checkpoints_of(id, Some(no)).filter(|(at, _)| is_open(at.index));
         let saves = kept.filter(|(_, it)| it.quality() > Quality::OnlyLogs && it.origin.is_none());
         let (at, save) = saves.max_by_key(|(_, it)| (!it.protection.is_skipped, it.quality(), it.step))?;
-        let (name, step) = (&task.name, save.step);
+        let name = &task.name;
+        let step = save.step;
         let argument = step_argument(id, state.checkpoints(at), save);
         let start =
             new.from_checkpoint.as_ref().map_or("the beginning".to_owned(), |it| format!("checkpoint {it}"));

@@ -134,7 +134,8 @@ fn of_step(state: &State, archived: &[(IndexRef, Checkpoint)], at: IndexRef, ste
 
 /// Adds what tells `one` from the other saves `of_step`.
 fn add_names(row: &mut CheckpointDoc, of_step: &[Checkpoint], one: &Checkpoint) {
-    let (task, pick) = (Some(row.task.clone()), Some(pick_of(of_step, one)));
+    let task = Some(row.task.clone());
+    let pick = Some(pick_of(of_step, one));
     row.id = CheckpointName { job: row.job, task, index: row.index, step: Some(one.step), pick }.to_string();
     row.shadowed = named(of_step, one.step, None) != Some(one);
 }

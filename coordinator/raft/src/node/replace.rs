@@ -47,7 +47,8 @@ impl<M: Machine> Node<M> {
             receive(&self.0.state, &config.cluster, config.member, || {}, parts).await
         };
         let (_, copy) = received.await.map_err(|status| io::Error::other(status.message()))?;
-        let (checked, cluster) = (copy.clone(), config.cluster.clone());
+        let checked = copy.clone();
+        let cluster = config.cluster.clone();
         let check = move || {
             check_copy::<M, RocksDisk>(&checked)?;
             read_meta::<RocksDisk>(&checked, &cluster)
@@ -70,7 +71,8 @@ impl<M: Machine> Node<M> {
     /// Purges the log up to the last applied entry, so that a member which lacks one of these entries gets a
     /// snapshot of the present state. If that fails, Raft has stopped, or the usual purge follows.
     pub(super) async fn forget_log(&self) {
-        let (raft, applied) = (&self.0.raft, *self.0.applied.borrow());
+        let raft = &self.0.raft;
+        let applied = *self.0.applied.borrow();
         let forget = async {
             raft.wait(Some(PATIENCE)).applied_index_at_least(Some(applied), "entries are applied").await?;
             raft.trigger().snapshot().await?;

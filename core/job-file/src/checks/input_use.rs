@@ -72,7 +72,8 @@ impl Family<'_> {
 
     /// The first other suffix whose variable the command needs.
     fn unset_in(&self, command: &Run) -> Option<String> {
-        let (text, read) = (command.typed().replace("${", "$"), format!("${}", self.prefix));
+        let text = command.typed().replace("${", "$");
+        let read = format!("${}", self.prefix);
         let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
         let uses = lines.flat_map(|line| line.match_indices(&read).map(|(at, _)| line.split_at(at)));
         uses.take(USES_MAX).filter(|(before, _)| is_expanded(before)).find_map(|(_, rest)| {

@@ -140,7 +140,8 @@ pub(crate) mod tests {
                 Ok((_, job)) => job.warnings.iter().map(|warning| format!("warning: {warning}")).collect(),
                 Err(errors) => {
                     let line = |error: crate::SpecError| {
-                        let (field, hint) = (error.field.unwrap_or_default(), error.hint.unwrap_or_default());
+                        let field = error.field.unwrap_or_default();
+                        let hint = error.hint.unwrap_or_default();
                         format!("error: {field}: {}: {hint}", error.message)
                     };
                     errors.0.into_iter().map(line).collect()

@@ -189,7 +189,9 @@ fn resource(part: &str) -> Option<String> {
 
 /// The options for a value such as `2:ppn=4`.
 fn nodes(parts: &str) -> Vec<String> {
-    let (mut count, mut each, mut others) = (0_u32, 0_u32, Vec::new());
+    let mut count = 0_u32;
+    let mut each = 0_u32;
+    let mut others = Vec::new();
     for part in parts.split([':', '+']) {
         match (part.parse(), part.split_once('=')) {
             (Ok(more), _) => count = count.saturating_add(more),

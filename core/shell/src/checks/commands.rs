@@ -300,7 +300,8 @@ fn movable<'t, 'a>(command: &'t Command<'a>) -> impl Iterator<Item = &'t Substit
 
 /// Whether this `set` turns `-e` on or off. After `set +e`, the text handles all failures itself.
 fn errexit_of(command: &Command<'_>) -> Option<bool> {
-    let (mut found, mut previous) = (None, "");
+    let mut found = None;
+    let mut previous = "";
     for word in command.arguments().take_while(|word| *word != "--") {
         let option = if word == "errexit" { previous } else { word };
         if option.starts_with(['-', '+']) && word.contains('e') {

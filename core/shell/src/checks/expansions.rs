@@ -18,7 +18,8 @@ pub(super) struct Line<'a> {
 impl<'a> Writer<'a> {
     /// Inserts the check at the start of each line after one that bash may drop. Comes before all other edits.
     pub(super) fn check_lines(&mut self) -> Vec<Line<'a>> {
-        let (text, tree) = (self.text, self.tree);
+        let text = self.text;
+        let tree = self.tree;
         let is_same_line = |one: &Statement<'_>, next: &Statement<'_>| {
             let between = &text[one.span.end..next.span.start];
             !between.contains('#') && !between.replace("\\\n", "").contains('\n')

@@ -49,7 +49,8 @@ pub fn fate(statement: &Statement<'_>, at: usize) -> Fate {
 fn pauses_or_breaks(statement: &Statement<'_>, at: usize) -> bool {
     let [.., success, failure] = &statement.pipelines[..] else { return false };
     let is_chain = !statement.joins[at..statement.joins.len() - 1].contains(&Join::Or);
-    let (mut has_pause, mut does_more) = (false, false);
+    let mut has_pause = false;
+    let mut does_more = false;
     for command in &failure.commands {
         command.walk(&mut |it| {
             has_pause |= PAUSES.contains(&it.program());

@@ -107,7 +107,9 @@ impl<'a> Writer<'a> {
         habits.extend(setting.shell.has_option('e', "errexit").then_some(Habit::SetsErrexit));
         habits.extend((text.contains("$_") || text.contains("${_}")).then_some(Habit::ReadsLastArgument));
         let lines = [0].into_iter().chain(text.match_indices('\n').map(|(at, _)| at + 1)).collect();
-        let (parts, edits, sites) = (BTreeSet::new(), Vec::new(), Vec::new());
+        let parts = BTreeSet::new();
+        let edits = Vec::new();
+        let sites = Vec::new();
         Self {
             text,
             tree,
@@ -192,7 +194,8 @@ impl<'a> Writer<'a> {
     pub fn rendered(&mut self, span: Span, first: usize) -> String {
         let mut edits = self.edits.split_off(first);
         edits.sort_by_key(|(span, _)| (span.start, span.end));
-        let (mut rendered, mut at) = (String::new(), span.start);
+        let mut rendered = String::new();
+        let mut at = span.start;
         for (replaced, text) in edits {
             rendered.extend([&self.text[at..replaced.start], &text]);
             at = replaced.end;

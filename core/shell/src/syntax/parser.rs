@@ -183,7 +183,9 @@ impl<'a> Parser<'a> {
     }
 
     fn statement(&mut self) -> Option<Statement<'a>> {
-        let (start, mut pipelines, mut joins) = (self.at, Vec::new(), Vec::new());
+        let start = self.at;
+        let mut pipelines = Vec::new();
+        let mut joins = Vec::new();
         loop {
             let pipeline = self.pipeline().filter(|_| pipelines.len() < PARTS_MAX)?;
             let span = start..pipeline.span.end;
@@ -200,7 +202,8 @@ impl<'a> Parser<'a> {
     }
 
     fn pipeline(&mut self) -> Option<Pipeline<'a>> {
-        let (start, mut commands) = (self.at, Vec::new());
+        let start = self.at;
+        let mut commands = Vec::new();
         if self.take_keyword("time") {
             self.take_keyword("-p");
         }
@@ -219,7 +222,8 @@ impl<'a> Parser<'a> {
 
     fn command(&mut self) -> Option<Command<'a>> {
         self.skip_blanks();
-        let (start, mut words) = (self.at, Vec::new());
+        let start = self.at;
+        let mut words = Vec::new();
         let kind = self.compound(&mut words)?;
         let mut command =
             Command { span: start..self.at, kind, assignments: Vec::new(), words, redirections: Vec::new() };
@@ -286,7 +290,8 @@ impl<'a> Parser<'a> {
     }
 
     fn if_clause(&mut self) -> Option<Kind<'a>> {
-        let (mut conditions, mut branches) = (Vec::new(), Vec::new());
+        let mut conditions = Vec::new();
+        let mut branches = Vec::new();
         while conditions.is_empty() || self.take_keyword("elif") {
             conditions.push(self.list_before("then")?);
             branches.push(self.list()?);

@@ -31,9 +31,11 @@ impl<'a> Parser<'a> {
     }
 
     pub(super) fn word(&mut self) -> Option<Word<'a>> {
-        let (start, mut found) = (self.at, Vec::new());
+        let start = self.at;
+        let mut found = Vec::new();
         loop {
-            let (from, before) = (self.at, self.text.as_bytes().get(start..self.at)?.last());
+            let from = self.at;
+            let before = self.text.as_bytes().get(start..self.at)?.last();
             if self.take("<(") || self.take(">(") {
                 let body = self.substituted_list().filter(|_| self.take(")"))?;
                 found.push(Substitution { span: from..self.at, body, runs_first: false });
@@ -130,7 +132,8 @@ impl<'a> Parser<'a> {
 
     fn backticks(&mut self, start: usize) -> Option<Substitution<'a>> {
         self.skip_escaped("`")?;
-        let (inside, end) = (self.text.get(start + 1..self.at - 1)?, self.at);
+        let inside = self.text.get(start + 1..self.at - 1)?;
+        let end = self.at;
         let mut body = Vec::new();
         if !["\\`", "\\$", "\\\\", "\\\""].iter().any(|escape| inside.contains(escape)) {
             self.at = start + 1;
@@ -161,7 +164,9 @@ impl<'a> Parser<'a> {
     }
 
     pub(super) fn arithmetic_word(&mut self) -> Option<Word<'a>> {
-        let (start, mut found, mut depth) = (self.at, Vec::new(), 0);
+        let start = self.at;
+        let mut found = Vec::new();
+        let mut depth = 0;
         while depth > 0 || self.at == start {
             depth += i32::from(self.sees("(")) - i32::from(self.sees(")"));
             self.part(&mut found)?;

@@ -161,7 +161,8 @@ impl State {
 
     /// The digest of the inputs and the needs of a task.
     fn upstream_digest(&self, job: &Job, no: TaskNo) -> Digest {
-        let (inputs, reuse) = (inputs_digest(job, no), &job.common(no).reuse);
+        let inputs = inputs_digest(job, no);
+        let reuse = &job.common(no).reuse;
         let needs_count = reuse.follows_needs || (reuse.is_cached && self.rules().automation_is_exact());
         if !needs_count {
             return inputs;

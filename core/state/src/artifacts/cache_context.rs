@@ -18,7 +18,8 @@ const OF_JOB: [&str; 3] = ["MUSTER_JOB_ID", "SLURM_JOB_ID", "SLURM_JOBID"];
 impl State {
     /// The digest of the date and the job's ID, as far as the result depends on them. `None` if it does not.
     pub(crate) fn context_digest(&self, job: &Job, no: TaskNo) -> Option<Digest> {
-        let (task, common) = (&job.spec.tasks[no.0 as usize], job.common(no));
+        let task = &job.spec.tasks[no.0 as usize];
+        let common = job.common(no);
         if !common.reuse.is_cached || !self.rules().automation_is_exact() {
             return None;
         }

@@ -42,7 +42,8 @@ impl State {
         let all = self.dated_versions(id);
         let own = date_of(&all.last().filter(|(.., number)| *number == latest)?.0);
         let (newest, _, number) = all.iter().max()?;
-        let (newest, name) = (date_of(newest), &id.name);
+        let newest = date_of(newest);
+        let name = &id.name;
         (own < newest).then(|| {
             let selector = if self.is_date_frozen(id) { number.to_string() } else { LATEST_DATE.to_owned() };
             format!(
@@ -58,7 +59,9 @@ impl State {
 
     /// The warning if a version for this time leaves `@latest` at an earlier day.
     fn latest_would_go_back(&self, id: &CollectionId, time: &str) -> Option<String> {
-        let (last, all, name) = (date_of(time), self.dated_versions(id), &id.name);
+        let last = date_of(time);
+        let all = self.dated_versions(id);
+        let name = &id.name;
         let newest = date_of(all.iter().map(|(date, ..)| &**date).chain([time]).max()?);
         (last < newest).then(|| {
             if self.is_date_frozen(id) {

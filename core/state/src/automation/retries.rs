@@ -55,7 +55,8 @@ impl State {
     pub fn retryable_runs(&self, id: &DefinitionId) -> Vec<u64> {
         let all = self.definitions();
         let Some(head) = all.heads().get(id).filter(|head| !head.paused) else { return Vec::new() };
-        let (mut later, mut numbers) = (LaterRuns::default(), Vec::new());
+        let mut later = LaterRuns::default();
+        let mut numbers = Vec::new();
         for (number, run) in all.firings(id).rev() {
             let is_refused = matches!(run.state, FiringState::Refused(_)) && run.depth <= CHAIN_MAX;
             if is_refused && later.leave(head, run) && !self.holds_back(id, head, run) {

@@ -34,7 +34,8 @@ fn cache_key() -> Digest {
                 resources: {gpus: 1}, outputs: {model: {path: model.pt}}, checkpoint: {dir: saves}}}";
     let (_, checked) = load(file.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]).expect("a job");
     let mut test = TestState::new();
-    let (request, spec) = (test.request(), SpecBytes::encode(&checked.spec));
+    let request = test.request();
+    let spec = SpecBytes::encode(&checked.spec);
     test.apply(Command::Submit { request, spec, parts: 0, forecast_micro_usd: None });
     let job = test.state.job(JobId(1)).expect("submitted");
     let common = job.common(TaskNo(0));

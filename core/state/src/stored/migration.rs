@@ -55,9 +55,11 @@ mod tests {
     /// The rows of a cluster with one finished job and without records, as a state of this version.
     fn old_state(version: u32) -> State {
         let mut test = TestState::new();
-        let (request, spec) = (test.request(), TestJob::new().task(&[]).bytes());
+        let request = test.request();
+        let spec = TestJob::new().task(&[]).bytes();
         test.apply(Command::Submit { request, spec, parts: 0, forecast_micro_usd: None });
-        let (request, target) = (test.request(), Target { job: JobId(1), task: None, index: None });
+        let request = test.request();
+        let target = Target { job: JobId(1), task: None, index: None };
         test.apply(Command::Cancel { request, target });
         let kept = test.state.keys().into_iter().filter(|key| !matches!(key, Key::WaitingRecord(_)));
         let rows = kept.filter_map(|key| Some((key.clone(), test.state.row(&key)?)));

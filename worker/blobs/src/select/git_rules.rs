@@ -64,7 +64,8 @@ impl GitRules {
                 self.repository = Some(Rc::new(repository));
             }
             Err(error) => {
-                let (path, reason) = (root.to_owned(), error.to_string());
+                let path = root.to_owned();
+                let reason = error.to_string();
                 if may_name_excludes(&common.join("config"))? {
                     return Err(BlobError::Git { path, reason });
                 }

@@ -35,7 +35,8 @@ pub struct UnpinArgs {
 }
 
 fn step_of(name: &CheckpointName) -> CheckpointStep {
-    let (attempt, revision) = (name.pick.map(|it| it.attempt), name.pick.and_then(|it| it.revision));
+    let attempt = name.pick.map(|it| it.attempt);
+    let revision = name.pick.and_then(|it| it.revision);
     CheckpointStep { step: name.step, attempt, revision }
 }
 

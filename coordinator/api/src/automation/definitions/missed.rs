@@ -100,7 +100,8 @@ struct RetryCause {
 /// Submits the refused runs of a definition, oldest first, until `failures_max` of them are refused again. Two with
 /// the same reason also end it, because that reason applies to all.
 pub(super) async fn retry(service: &Service, id: &DefinitionId, failures_max: usize) {
-    let (mut tried, mut reasons) = (0, BTreeSet::new());
+    let mut tried = 0;
+    let mut reasons = BTreeSet::new();
     while reasons.len() < failures_max {
         let ready = service.forward.read(|state| {
             state.definitions().heads().get(id).filter(|head| head.refused > 0)?;

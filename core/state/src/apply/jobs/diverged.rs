@@ -88,7 +88,8 @@ impl Job {
     /// Whether a sweep has results, and lacks only those of diverged indices.
     pub(crate) fn has_only_diverged(&self, no: TaskNo) -> bool {
         let indices = &self.task(no).indices;
-        let (succeeded, failed) = (indices.count(IndexState::Succeeded), indices.count(IndexState::Failed));
+        let succeeded = indices.count(IndexState::Succeeded);
+        let failed = indices.count(IndexState::Failed);
         succeeded > 0
             && failed > 0
             && succeeded + failed == indices.len()
@@ -170,7 +171,8 @@ mod tests {
         );
         spec.set_artifacts(&muster_job_file::render_artifacts(&spec, "default").expect("valid names"));
         let mut test = TestState::with_worker(0);
-        let (request, spec) = (test.request(), SpecBytes::encode(&spec));
+        let request = test.request();
+        let spec = SpecBytes::encode(&spec);
         test.apply(Command::Submit { request, spec, parts: 0, forecast_micro_usd: None });
         for (index, loss) in [(0, "1"), (1, "NaN")] {
             let at = at(1, 0, index);
