@@ -102,12 +102,23 @@ pub fn without_urls(json: &str) -> String {
     file.to_json()
 }
 
-/// The same with only the names of its variables.
+/// Whether a stored job file in JSON gives a variable a value. A file that cannot be read may do so.
+#[must_use]
+pub fn has_variables(json: &str) -> bool {
+    let Ok(mut file) = parse(json.as_bytes(), Format::Json, "job") else { return true };
+    variable_values(&mut file).any(|value| !value.is_empty())
+}
+
+fn variable_values(file: &mut JobFile) -> impl Iterator<Item = &mut String> {
+    let of_tasks = file.tasks.0.iter_mut().map(|(_, task)| &mut task.env);
+    let all = of_tasks.chain(file.defaults.as_mut().map(|it| &mut it.env)).chain([&mut file.env]);
+    all.flat_map(|env| env.values_mut())
+}
+
+/// As [`without_urls`], and with only the names of its variables.
 #[must_use]
 pub fn without_variables(json: &str) -> String {
     let Ok(mut file) = parse(json.as_bytes(), Format::Json, "job") else { return "{}".to_owned() };
-    let of_tasks = file.tasks.0.iter_mut().map(|(_, task)| &mut task.env);
-    let all = of_tasks.chain(file.defaults.as_mut().map(|it| &mut it.env)).chain([&mut file.env]);
-    all.flat_map(|env| env.values_mut()).for_each(|value| "{{ hidden }}".clone_into(value));
+    variable_values(&mut file).for_each(|value| "{{ hidden }}".clone_into(value));
     without_urls(&file.to_json())
 }

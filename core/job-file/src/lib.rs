@@ -40,7 +40,7 @@ mod value;
 
 pub use checks::mistakes::refuse_mistakes;
 pub use checks::open_schema;
-pub use definition::{check_definition, check_without_event, without_urls, without_variables};
+pub use definition::{check_definition, check_without_event, has_variables, without_urls, without_variables};
 pub use error::{SpecCode, SpecError, SpecErrors};
 pub use fields::array_file::{ArrayFile, AxisFile, MatrixFile};
 pub use fields::automation::{BackfillFile, ScheduleFile, TriggerFile};

@@ -6,11 +6,10 @@
 //! refers to a receipt, so the store deletes it like any unused upload.
 
 use crate::access::visible::sees_queue;
-use crate::jobs::enter::{may_enter, may_enter_jobs_of};
+use crate::jobs::enter::{may_enter, may_enter_runs_of};
 use crate::service::Service;
 use bytes::Bytes;
 use muster_model::access::grants::Role;
-use muster_model::access::owner::ObjectKind;
 use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::tree::{EntryKind, Manifest};
 use muster_security::access::call;
@@ -38,13 +37,14 @@ fn receipt(key: &[u8; 32], proof: Proof, id: BlobId) -> (BlobId, Bytes) {
 /// Whether this is the manifest of an artifact that the caller sees, or of the workdir of jobs that it may enter.
 fn is_referenced(state: &State, id: BlobId) -> bool {
     let mut jobs = state.jobs().filter(|job| sees_queue(state, &job.spec.queue));
-    let mut stored = state.definitions().heads().keys().filter(|of| {
-        call::sees(&of.namespace)
-            && may_enter_jobs_of(state, &ObjectKind::StoredJob.of(&of.namespace, &of.name))
-    });
+    let mut stored = state.definitions().heads().keys().filter(|of| call::sees(&of.namespace));
     let mut collections = state.catalog().collections().keys().filter(|of| call::sees(&of.namespace));
-    stored.any(|of| state.definitions().versions(of).any(|(_, version)| version.workdir == Some(id)))
-        || collections.any(|of| state.catalog().versions_of(of).any(|(_, version)| version.manifest == id))
+    stored.any(|of| {
+        state
+            .definitions()
+            .versions(of)
+            .any(|(_, it)| it.workdir == Some(id) && may_enter_runs_of(state, of, it))
+    }) || collections.any(|of| state.catalog().versions_of(of).any(|(_, version)| version.manifest == id))
         || jobs.any(|job| {
             let indices = job.tasks().iter().map(|task| &task.indices);
             let mut outputs = indices.flat_map(|all| all.with_artifacts().flat_map(|i| all.artifacts(i)));

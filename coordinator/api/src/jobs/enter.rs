@@ -5,7 +5,8 @@ use crate::access::rights::denied;
 use crate::service::Service;
 use crate::views::attempt_name;
 use muster_model::access::grants::Role;
-use muster_model::access::owner::Object;
+use muster_model::access::owner::{Object, ObjectKind};
+use muster_model::automation::definition::{DefinitionId, DefinitionVersion};
 use muster_model::command::Target;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, AttemptState};
@@ -74,13 +75,27 @@ pub(crate) fn may_enter(state: &State, job: &Job) -> bool {
     is_owner_or_admin(&owner_of(state, job), state.access().namespace_of(&job.spec.queue))
 }
 
-/// The same for the jobs that the cluster starts for a stored job or a service.
+/// Whether the caller may enter the jobs of a stored job or a service, or is among the users that share it. Each
+/// of them can start a job of their own with its workdir and its variables.
 pub(crate) fn may_enter_jobs_of(state: &State, object: &Object) -> bool {
-    is_owner_or_admin(&state.ownership(object).unwrap_or_default().owner, &object.namespace)
+    let held = state.ownership(object).unwrap_or_default();
+    is_owner_or_admin(&held.owner, &object.namespace) || held.users.iter().any(|user| is_caller(user))
+}
+
+/// The same for one version of a stored job. A user who replaces a stored job does not get its earlier versions.
+pub(crate) fn may_enter_runs_of(state: &State, id: &DefinitionId, version: &DefinitionVersion) -> bool {
+    let newest = state.definitions().versions(id).next_back();
+    let is_of_last_author = newest.is_some_and(|(_, newest)| newest.user == version.user);
+    is_owner_or_admin(&version.user, &id.namespace)
+        || (is_of_last_author && may_enter_jobs_of(state, &ObjectKind::StoredJob.of(&id.namespace, &id.name)))
+}
+
+fn is_caller(user: &str) -> bool {
+    call::current().is_some_and(|call| call.caller.user == user)
 }
 
 fn is_owner_or_admin(owner: &str, namespace: &str) -> bool {
-    call::current().is_some_and(|call| call.caller.user == owner) || call::has(Role::Admin, Some(namespace))
+    is_caller(owner) || call::has(Role::Admin, Some(namespace))
 }
 
 /// Refuses the use of a job's workdir for another job, whose owner could read it.
@@ -105,7 +120,7 @@ pub(super) fn check_variables(state: &State, job: &Job) -> Result<(), ApiError> 
     Err(denied(message, "submit its job file with your own values"))
 }
 
-fn has_variables(spec: &JobSpec) -> bool {
+pub(crate) fn has_variables(spec: &JobSpec) -> bool {
     let of_tasks = spec.commons.iter().flat_map(|common| common.env.values());
     spec.env.values().chain(of_tasks).any(|value| !value.is_empty())
 }

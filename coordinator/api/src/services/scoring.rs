@@ -2,7 +2,7 @@
 //! then runs a server of its own, which gets no requests of gateways and ends with the task.
 
 use crate::access::rights;
-use crate::jobs::enter::may_enter_jobs_of;
+use crate::jobs::enter::{has_variables, may_enter_jobs_of};
 use muster_model::access::owner::{Act, ObjectKind};
 use muster_model::ids::TaskNo;
 use muster_model::jobs::job_spec::{JobSpec, Run, TaskCommon};
@@ -32,8 +32,9 @@ pub(crate) fn add_replica(state: &State, spec: &mut JobSpec, name: &str) -> Resu
     let Some((revision, job)) = stable else {
         return Err(refused(format!("service {name:?} has no stable revision"), "wait for its deployment"));
     };
-    if job.workdir.is_some() && !may_enter_jobs_of(state, &object) {
-        let message = format!("only its owner and admins may use the workdir of service {name:?}");
+    if (job.workdir.is_some() || has_variables(job)) && !may_enter_jobs_of(state, &object) {
+        let message =
+            format!("only its owner and admins may use the workdir and the variables of service {name:?}");
         return Err(rights::denied(message, "leave out --replicas to use the replicas of the service"));
     }
     // The job names the revision that its client has seen.

@@ -142,8 +142,10 @@ fn contributor_keeps_to_its_own_jobs_queues_and_priorities() {
     bob.does("cancel --all", "jobs of other users: ann");
 
     ann.does("job put a.yaml", "");
-    bob.does("job show a", "private");
-    assert!(!cat.does("job show a", "hidden").contains("private"));
+    ann.does("job show a", "private");
+    for user in [&bob, &cat] {
+        assert!(!user.does("job show a", "hidden").contains("private"));
+    }
     cat.submit(&json!({"name": "api", "tasks": {"t": idle_service(&json!({}))}}));
     let replica =
         until("a replica", SOON, || cat.get("/v1/jobs/4").json()["priority"].as_u64().ok_or("none"));
@@ -315,6 +317,35 @@ fn workdir_is_only_for_those_who_may_enter_its_job() {
     cluster.file("c.json", &json!({"workdir": "code", "env": {"A": "b"}, "run": "true"}).to_string());
     ann.does("submit c.json --wait", "");
     bob.cannot("rerun 9 --from main --workdir code", "only its owner and admins may use its variables");
+}
+
+#[test]
+fn stored_job_with_files_or_variables_runs_only_for_its_users() {
+    let cluster = Cluster::start(1, 0, &[]);
+    let [ann, bob, _] = team(&cluster);
+    std::fs::create_dir(cluster.dir.path().join("code")).unwrap();
+    cluster.file("code/private", "private");
+    for (name, field) in [("files", "workdir: code"), ("vars", "env: {A: private}"), ("plain", "")] {
+        cluster.file(&format!("{name}.yaml"), &format!("schedule: '0 0 1 1 *'\nrun: 'true'\n{field}"));
+        ann.does(&format!("job put {name}.yaml"), "");
+    }
+    let refusal = "only its owner and admins may use its workdir and its variables";
+    for name in ["files", "vars"] {
+        bob.cannot(&format!("submit @{name}"), refusal);
+        bob.cannot(&format!("backfill {name} --from 2024-01-01 --to 2024-01-02"), refusal);
+        ann.does(&format!("submit @{name}"), "");
+    }
+    bob.does("submit @plain", "");
+    ann.does("owner set stored-job:vars --users bob", "");
+    bob.does("submit @vars", "");
+
+    // The user who replaces a stored job does not get its earlier versions.
+    let hash = ann.get("/v1/definitions/files").json()["versions"][0]["workdir"].as_str().unwrap().to_owned();
+    let own = json!({"name": "files", "run": "true"});
+    assert!(bob.post("/v1/definitions", &own).status < 300);
+    bob.cannot("submit @files@1", refusal);
+    assert_eq!(bob.post(&format!("/v1/jobs?workdir={hash}"), &own).status, 422);
+    ann.does("submit @files@1", "");
 }
 
 #[test]

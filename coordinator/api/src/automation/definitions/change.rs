@@ -230,6 +230,7 @@ impl Service {
         self.forward.catch_up().await?;
         let (definition, schedule, version) = self.forward.read(|state| {
             let found = named.version(state)?;
+            found.check_run(state)?;
             let namespace = &found.id.namespace;
             let definition = (format!("{}@{}", found.id.name, found.number), namespace.clone());
             Ok::<_, ApiError>((definition, found.head.automation.schedule.clone(), found.version.clone()))
@@ -276,8 +277,12 @@ impl Service {
         self.forward.catch_up().await?;
         let (id, schedule, in_order, file, owner) = self.forward.read(|state| {
             let (id, head) = named.whole(state)?;
-            let (file, schedule) =
-                (named.version(state)?.version.file.clone(), head.automation.schedule.clone());
+            let found = named.version(state)?;
+            if !asked.cancel {
+                found.check_run(state)?;
+            }
+            let file = found.version.file.clone();
+            let schedule = head.automation.schedule.clone();
             Ok::<_, ApiError>((
                 id.clone(),
                 schedule,

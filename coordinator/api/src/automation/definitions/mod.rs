@@ -13,6 +13,7 @@ pub use hooks::HookCall;
 pub use refused::CheckedDefinitions;
 
 use crate::access::rights;
+use crate::jobs::enter::may_enter_runs_of;
 use muster_calls::Need;
 use muster_model::access::grants::Role;
 use muster_model::access::owner::ObjectKind;
@@ -93,6 +94,29 @@ struct Found<'a> {
     head: &'a Definition,
     number: u32,
     version: &'a DefinitionVersion,
+}
+
+impl Found<'_> {
+    /// Checks that the caller may start a run. It is the caller's job, who can then read its workdir and variables.
+    fn check_run(&self, state: &State) -> Result<(), ApiError> {
+        let version = self.version;
+        if may_enter_runs_of(state, self.id, version)
+            || (version.workdir.is_none() && !muster_job_file::has_variables(&version.file))
+        {
+            return Ok(());
+        }
+        let name = &self.id.name;
+        let message = format!(
+            "{:?} has stored {name}@{}; only its owner and admins may use its workdir and its variables",
+            version.user, self.number
+        );
+        let hint = format!(
+            "submit your own copy; its owner can share the newest version: muster owner set stored-job:{name} \
+             --users {}",
+            call::caller().user
+        );
+        Err(rights::denied(message, hint))
+    }
 }
 
 fn has_stored_role(state: &State, account: &str, role: Role, namespace: &str) -> bool {

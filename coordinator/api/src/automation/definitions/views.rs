@@ -2,7 +2,7 @@
 
 use super::refused::Refusal;
 use super::{Named, owner_fault};
-use crate::access::rights;
+use crate::jobs::enter::may_enter_runs_of;
 use crate::service::Service;
 use muster_documents::{
     DefinitionDetailsDoc, DefinitionDoc, DefinitionRunDoc, DefinitionScheduleDoc, DefinitionVersionDoc,
@@ -11,7 +11,6 @@ use muster_documents::{
 use muster_expr::calendar::Calendar;
 use muster_job_file::without_urls;
 use muster_job_file::without_variables;
-use muster_model::access::owner::{Act, ObjectKind};
 use muster_model::access::secret::SecretId;
 use muster_model::automation::definition::{
     Definition, DefinitionId, Firing, FiringState, Trigger, webhook_secret,
@@ -72,15 +71,12 @@ impl Service {
             });
             let runs = all.firings(found.id).rev().filter(|(_, run)| run.state != FiringState::Pending);
             let waiting = all.firings(found.id).filter(|(_, run)| run.state == FiringState::Pending);
-            let object = ObjectKind::StoredJob.of(&found.id.namespace, &found.id.name);
-            let is_protected = state.ownership(&object).is_some_and(|held| held.is_protected);
-            let hides = (is_protected || rights::is_contributor(&object.namespace))
-                && rights::check(state, Act::Change, &object).is_err();
+            let is_open = may_enter_runs_of(state, found.id, found.version);
             Ok(DefinitionDetailsDoc {
                 upcoming: upcoming.take(if definition.next.is_some() { UPCOMING } else { 0 }).collect(),
                 definition,
                 version: found.number,
-                file: if hides { without_variables } else { without_urls }(&found.version.file),
+                file: if is_open { without_urls } else { without_variables }(&found.version.file),
                 versions: versions.collect(),
                 runs: runs.map(|(_, run)| run_doc(&calendar, run)).collect(),
                 waiting_runs: waiting.take(WAITING_MAX).map(|(_, run)| run_doc(&calendar, run)).collect(),
