@@ -246,6 +246,12 @@ impl Service {
         self.forward.catch_up().await?;
         let commands = self.forward.read(|state| {
             rights::check(state, Act::Protect, &object)?;
+            // Members of the last release could not read a command with these kinds.
+            if matches!(object.kind, ObjectKind::Host | ObjectKind::Port)
+                && state.ownership(&object).is_none()
+            {
+                return Err(Rejection::NoObject(object.clone()).into());
+            }
             rights::warn_of_strangers(state, users.iter().flatten(), &object.namespace);
             let (mut commands, change) = (Vec::new(), |verb, change| Command::ChangeSharing {
                 request: part(&by, verb, &object),

@@ -4,6 +4,7 @@ use crate::serving::table;
 use muster_expr::template::Renderer;
 use muster_job_file::{Format, load};
 use muster_model::access::grants::AccessChange;
+use muster_model::access::owner::{Object, SharingChange};
 use muster_model::artifacts::artifact::Artifact;
 use muster_model::artifacts::blob::BlobId;
 use muster_model::automation::notify::NotifyChange;
@@ -325,6 +326,39 @@ fn service_cannot_take_the_port_or_host_of_another_one() {
         let reply =
             test.try_submit(&spec(&format!("tasks: {{s: {{run: x, service: {{name: b, {fields}}}}}}}")));
         assert!(matches!(&reply, Reply::Rejected(found) if found.to_string() == why), "{reply:?}");
+    }
+}
+
+#[test]
+fn service_leaves_its_port_and_host_to_its_namespace_until_they_are_freed() {
+    let mut test = Test::new();
+    let change = AccessChange::SetNamespace { queue: "far".to_owned(), namespace: "speech".to_owned() };
+    let request = test.0.request();
+    test.0.apply(Command::ChangeAccess { request, change: Box::new(change) });
+    for fields in ["gateway_port: 9000, hosts: a.example", "gateway_port: 9000"] {
+        test.submit(&format!("tasks: {{s: {{run: x, service: {{{fields}}}}}}}"));
+        test.step(Step::Promote);
+    }
+    test.change(ServiceChange::Delete);
+    for (name, field, object) in
+        [("a", "hosts: a.example", "host:a.example"), ("b", "gateway_port: 9000", "port:9000")]
+    {
+        let text = format!("tasks: {{s: {{run: x, service: {{name: {name}, {field}}}}}}}");
+        let of_other = format!("queue: far\n{text}");
+        let reply = test.try_submit(&spec(&of_other));
+        assert!(
+            matches!(&reply, Reply::Rejected(why) if why.to_string().contains("another namespace")),
+            "{reply:?}"
+        );
+        test.submit(&text);
+        let id = ServiceId { name: name.to_owned(), ..id() };
+        test.0.apply(Command::ChangeService { request: None, id, change: Box::new(ServiceChange::Delete) });
+
+        let object = Object::parse("default", object).expect("an object");
+        let change = Box::new(SharingChange::Protect { object, is_protected: false, users: [].into() });
+        let request = test.0.request();
+        test.0.apply(Command::ChangeSharing { request, change });
+        test.submit(&of_other);
     }
 }
 

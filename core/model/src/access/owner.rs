@@ -30,10 +30,14 @@ pub enum ObjectKind {
     Slo,
     /// A file or folder below `published/` in the store.
     Published,
+    /// A host name of gateways that a service has given up. Its namespace keeps it while it is protected.
+    Host,
+    /// The same for a port.
+    Port,
 }
 
 impl ObjectKind {
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 13] = [
         Self::Job,
         Self::StoredJob,
         Self::Service,
@@ -45,6 +49,8 @@ impl ObjectKind {
         Self::Alias,
         Self::Slo,
         Self::Published,
+        Self::Host,
+        Self::Port,
     ];
 
     #[must_use]

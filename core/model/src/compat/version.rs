@@ -91,6 +91,12 @@ impl Rules {
     pub fn workdirs_are_projects(self) -> bool {
         self.0 >= ClusterVersion(7)
     }
+
+    /// A namespace keeps the host names and ports that its services have given up.
+    #[must_use]
+    pub fn addresses_stay_reserved(self) -> bool {
+        self.0 >= ClusterVersion(7)
+    }
 }
 
 impl ClusterVersion {

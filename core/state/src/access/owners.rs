@@ -98,7 +98,9 @@ impl State {
                 let level = self.notify.levels.get(&SloId::Job { namespace, name });
                 level.and_then(|level| Some(level.run.as_ref()?.1.as_str())).or(stored)?
             }
-            ObjectKind::Published => &self.sharing.owners.get(object)?.owner,
+            ObjectKind::Published | ObjectKind::Host | ObjectKind::Port => {
+                &self.sharing.owners.get(object)?.owner
+            }
         })
     }
 

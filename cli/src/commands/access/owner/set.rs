@@ -10,8 +10,8 @@ use muster_client::output::OutputArgs;
 #[derive(Debug, clap::Args)]
 #[command(group(clap::ArgGroup::new("change").required(true).multiple(true)), after_help = "Examples:\n  muster owner set alias:models/digits@prod --protect\n  muster owner set secret:HF_TOKEN --users ann,bob\n  muster owner set service:api --to eva")]
 pub struct Args {
-    /// KIND:NAME with job, stored-job, service, route, key, secret, collection, alias, slo or published; or
-    /// notify-secret.
+    /// KIND:NAME with job, stored-job, service, route, key, secret, collection, alias, slo, published, host or
+    /// port; or notify-secret.
     #[arg(value_name = "OBJECT")]
     object: String,
     /// Only its owner and operators may change it, or use it if it is a secret.

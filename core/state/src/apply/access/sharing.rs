@@ -129,9 +129,12 @@ impl Apply<'_> {
     fn put_owner(&mut self, object: &Object, held: Ownership) {
         let needs_row = match object.kind {
             ObjectKind::Collection | ObjectKind::Published => true,
-            ObjectKind::Alias | ObjectKind::Service | ObjectKind::StoredJob | ObjectKind::Route => {
-                held.is_protected
-            }
+            ObjectKind::Alias
+            | ObjectKind::Service
+            | ObjectKind::StoredJob
+            | ObjectKind::Route
+            | ObjectKind::Host
+            | ObjectKind::Port => held.is_protected,
             _ => held.is_protected || self.state.author_of(object) != Some(&held.owner),
         };
         let rows = &mut self.state.sharing.owners;

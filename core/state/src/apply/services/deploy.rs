@@ -72,30 +72,7 @@ impl Apply<'_> {
             let why = format!("the stable revision of {name} has another `protocol`");
             return refuse(why, &format!("use another name, or first run `muster service delete {name}`"));
         }
-        if new.traffic.gateway_port.is_none() && new.traffic.hosts.is_empty() {
-            return Ok(());
-        }
-        for (other, service) in state.services().filter(|(other, _)| *other != id) {
-            let numbers =
-                service.stable.into_iter().chain(service.rollout.as_ref().map(|rollout| rollout.to));
-            for revision in numbers.filter_map(|number| state.revision(other, number)) {
-                let theirs = &revision.spec.traffic;
-                let port = new.traffic.gateway_port.filter(|port| theirs.gateway_port == Some(*port));
-                let host = new.traffic.hosts.iter().find(|host| theirs.hosts.contains(host));
-                let what = match (port, host) {
-                    (Some(port), _) => format!("gateway_port {port}"),
-                    (_, Some(host)) => format!("host {host}"),
-                    _ => continue,
-                };
-                let why = if other.namespace == id.namespace {
-                    format!("{what} belongs to service {}", other.name)
-                } else {
-                    format!("{what} belongs to a service of another namespace")
-                };
-                return refuse(why, "choose another one");
-            }
-        }
-        Ok(())
+        state.check_addresses(id, new)
     }
 
     /// Deploys the tasks that this command has made ready or released. Returns whether there were any.

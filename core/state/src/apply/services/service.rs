@@ -210,6 +210,9 @@ impl Apply<'_> {
 
     fn promote(&mut self, id: &ServiceId) {
         self.note_serving(id);
+        if let Some(to) = self.state.service(id).and_then(|service| Some(service.rollout.as_ref()?.to)) {
+            self.reserve_addresses(id, Some(to));
+        }
         let now = self.stamp.tick;
         let Some(service) = self.touch(id) else { return };
         service.watch = None;
@@ -271,6 +274,7 @@ impl Apply<'_> {
 
     fn delete_service(&mut self, id: &ServiceId) {
         self.roll_back(id, "the service was deleted");
+        self.reserve_addresses(id, None);
         for job in self.state.replicas(id).map(|(job, _)| job).collect::<Vec<JobId>>() {
             self.state.services.replicas.remove(&(id.clone(), job));
             let _ = self.cancel(&Target { job, task: None, index: None });
