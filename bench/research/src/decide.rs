@@ -133,6 +133,7 @@ impl Cluster {
                 kind: *kind,
                 gpus_out: Vec::new(),
                 reservations: 0,
+                owner: None,
                 is_broken: false,
                 state: MachineState::Ready,
                 leaves: false,
@@ -155,6 +156,7 @@ impl Cluster {
             run_ms: None,
             since: Tick(n as u64),
             refused_by: 0,
+            user: None,
             unit: Unit::Index(IndexRef::new(JobId(n as u64 + 1), TaskNo(0), 0)),
             places: Vec::new(),
         });

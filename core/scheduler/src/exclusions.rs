@@ -5,8 +5,12 @@
 //! Out of scope: what a request needs (`workers/feasible`), and resources that others hold. Seats that a
 //! gang keeps or a waiting task has reserved are such resources: the rest of their worker stays open.
 
+mod claims;
 mod known_view;
+#[cfg(test)]
+mod owners_test;
 
+pub(crate) use claims::WorkerClaims;
 pub(crate) use known_view::KnownView;
 
 use crate::workers::facts::Facts;
@@ -22,6 +26,8 @@ pub(crate) trait KnownCluster {
     fn workers_where(&self, rule: &dyn Fn(&WorkerSpec) -> bool) -> Vec<WorkerId>;
     /// The reservations of operators.
     fn reservations(&self) -> Vec<&Reservation>;
+    /// The workers that belong to another user than that of this job.
+    fn of_other_users(&self) -> Vec<WorkerId>;
     /// The workers on which another replica has the fixed port of this job.
     fn with_port(&self) -> Vec<WorkerId>;
     /// The workers whose reboot the task would delay.
@@ -41,6 +47,8 @@ pub(crate) fn may_wait_for_another_worker(common: &TaskCommon) -> bool {
 /// Why an index keeps away from a worker. If several reasons apply, the first one counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Exclusion {
+    /// The worker cannot separate users, and belongs to another one.
+    OtherUser,
     /// Another replica has the fixed port of this one there.
     PortTaken,
     /// The task would delay the reboot of a repair.
@@ -69,7 +77,7 @@ pub(crate) enum Effect {
 impl Exclusion {
     pub fn effect(self) -> Effect {
         match self {
-            Self::PortTaken | Self::AwaitsReboot | Self::Reserved => Effect::Forbidden,
+            Self::OtherUser | Self::PortTaken | Self::AwaitsReboot | Self::Reserved => Effect::Forbidden,
             Self::Spared | Self::FailedAtOnce => Effect::Avoided,
             Self::FailedLate => Effect::LastChoice,
         }
@@ -93,6 +101,7 @@ impl Exclusions {
         now: Tick,
     ) -> Self {
         let mut excluded = Self::default();
+        excluded.add(Exclusion::OtherUser, &cluster.of_other_users());
         excluded.add(Exclusion::PortTaken, &cluster.with_port());
         excluded.add(Exclusion::AwaitsReboot, &cluster.refusing_for_reboot(spec, common));
         let mut closed = cluster.reservations();

@@ -50,6 +50,8 @@ pub(crate) struct ClassFacts {
     pub outlook: Option<Outlook>,
     /// Number of workers that are checked individually for each index.
     pub looks: usize,
+    /// Number of workers that other users had claimed in this cycle. Another claim outdates the facts.
+    pub claimed: usize,
 }
 
 impl<'a> Opened<'a> {

@@ -141,7 +141,7 @@ impl Cycle {
             opened.pass();
             return Then::NextIndex;
         }
-        self.excluded.add_failures(&KnownView::of_suitable(view), at, !failed.is_empty());
+        self.excluded.add_failures(&KnownView::of_suitable(view, at.job), at, !failed.is_empty());
         self.in_time += usize::from(facts.outlook.is_some());
         if facts.outlook.is_some() && self.in_time > DEADLINES_MAX {
             return Then::NextClass;
@@ -214,7 +214,7 @@ impl Cycle {
         let is_limited = matches!(common, Cow::Owned(_));
         let ask = Ask::of(&common);
         self.excluded.clone_from(&facts.excluded);
-        self.excluded.add_failures(&KnownView::of_suitable(view), at, false);
+        self.excluded.add_failures(&KnownView::of_suitable(view, at.job), at, false);
         let asker = (!self.reservations.is_empty()).then(|| Asker::of(view, opened, at, tree, queue));
         let request = IndexRequest { at, queue, facts, common: &common, ask: &ask, is_limited, asker };
         let outcome = self.hiding(view, board, &[Effect::Forbidden, Effect::Avoided], |cycle, board| {
@@ -303,7 +303,8 @@ impl Cycle {
     /// Calculates the facts of a class with its first index, which is always tried, so that no class waits
     /// forever. Returns whether the cycle has time for the next index.
     fn prepare_class(&mut self, view: &View, opened: &mut Opened<'_>, at: IndexRef) -> bool {
-        if let Some(facts) = &opened.facts {
+        let claimed = self.worker_claims.count_against(&opened.job.user);
+        if let Some(facts) = opened.facts.as_ref().filter(|facts| facts.claimed == claimed) {
             self.looks += facts.looks;
             return facts.looks == 0 || self.looks <= LOOKS_MAX;
         }
@@ -314,8 +315,9 @@ impl Cycle {
             let Some(taken) = self.without_port(view, of, opened.request) else { return false };
             with_port = taken;
         }
-        let known = KnownView::of_suitable(view).with_port_on(&with_port);
-        let excluded = Exclusions::of_task(&known, &mut self.facts, &opened.job.spec, common, self.now);
+        let known = KnownView::of_suitable(view, at.job).with_port_on(&with_port);
+        let mut excluded = Exclusions::of_task(&known, &mut self.facts, &opened.job.spec, common, self.now);
+        excluded.add(Exclusion::OtherUser, &self.worker_claims.against(&opened.job.user));
         let mut candidates = common.gang.as_ref().map(|_| self.candidates(view, &ask));
         if let Some(candidates) = &mut candidates {
             candidates.retain(|worker| excluded.admits(*worker));
@@ -330,7 +332,7 @@ impl Cycle {
             None if names_workers(&ask) => view.workers.len(),
             None => 0,
         };
-        opened.facts = Some(ClassFacts { ask, candidates, excluded, outlook, looks });
+        opened.facts = Some(ClassFacts { ask, candidates, excluded, outlook, looks, claimed });
         true
     }
 
@@ -444,8 +446,12 @@ impl Cycle {
                 return Then::NextLane;
             }
         }
-        // An equal request does not fit later in this cycle either.
-        if request.is_limited || awaits_machine { Then::NextLane } else { Then::Full }
+        // An equal request does not fit later in this cycle either, unless its user owns a worker.
+        if request.is_limited || awaits_machine || self.excluded.has(Exclusion::OtherUser) {
+            Then::NextLane
+        } else {
+            Then::Full
+        }
     }
 
     /// An index that has fewer victims than an equal request neither reserves workers, nor speaks for the tasks

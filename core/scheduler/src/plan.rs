@@ -3,7 +3,7 @@
 
 use crate::elastic::known::{GrowthCheck, ShrinkingGang};
 use crate::elastic::steps::StepOutcome;
-use crate::exclusions::Exclusions;
+use crate::exclusions::{Exclusions, WorkerClaims};
 use crate::gang::kept::Keeping;
 use crate::gang::placement::GangPorts;
 use crate::group::deadlock::DeadlockNews;
@@ -180,6 +180,7 @@ pub(crate) struct Cycle {
     pub(crate) groups: GroupTurns,
     /// Of the current index.
     pub(crate) excluded: Exclusions,
+    pub(crate) worker_claims: WorkerClaims,
     pub(crate) replicas: Replicas,
     /// Classes that begin to wait for a new machine.
     pub(crate) awaiting: Vec<Class>,
@@ -214,6 +215,7 @@ impl Cycle {
             refused: 0,
             groups: GroupTurns::default(),
             excluded: Exclusions::default(),
+            worker_claims: WorkerClaims::default(),
             replicas: Replicas::default(),
             awaiting: Vec::new(),
             deadlocks: BTreeMap::new(),
@@ -346,6 +348,7 @@ impl Cycle {
         placements: &mut Vec<Placement>,
     ) -> Then {
         let position = placements.len();
+        self.worker_claims.follow(view, placements);
         let then = if turn.walk.listed.is_some() {
             self.next_in_slice(view, board, &mut turns.tree, turn, placements)
         } else {

@@ -114,6 +114,8 @@ pub struct View {
     pub(crate) touched: BTreeSet<WorkerId>,
     /// Workers that take only tasks that yield to their reboot.
     pub(crate) awaiting_reboot: BTreeMap<WorkerId, RebootAdmission>,
+    /// Workers that belong to one user, with that user.
+    pub(crate) owners: BTreeMap<WorkerId, String>,
     /// Quarantined devices by UUID.
     pub(crate) sick: BTreeMap<String, Quarantine>,
     pub(crate) breakers: BTreeMap<BreakerKey, Breaker>,
@@ -303,6 +305,10 @@ impl View {
         } else {
             self.awaiting_reboot.remove(&id);
         }
+        match worker.as_ref().and_then(Worker::owner) {
+            Some(owner) => self.owners.insert(id, owner.to_owned()),
+            None => self.owners.remove(&id),
+        };
         let old = self.workers.get(&id).map(|view| &view.worker.spec);
         // The same seats may have GPUs of other models now, which the use of queues counts.
         let new = worker.as_ref().map(|worker| &worker.spec);

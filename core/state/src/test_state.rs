@@ -445,6 +445,16 @@ impl TestState {
         .reply
     }
 
+    /// Registers a worker without GPUs. `isolation` is as in [`WorkerSpec::isolation`].
+    pub fn register_with_isolation(&mut self, name: &str, incarnation: &str, isolation: &str) {
+        let spec = Box::new(WorkerSpec { isolation: isolation.to_owned(), ..worker_spec(name, 8, 0) });
+        self.apply(Command::Register {
+            spec,
+            incarnation: Incarnation(incarnation.to_owned()),
+            held: Vec::new(),
+        });
+    }
+
     /// The lease of worker 1 expired.
     pub fn lose(&mut self, incarnation: &str) -> Reply {
         let incarnation = Incarnation(incarnation.to_owned());
@@ -472,7 +482,11 @@ impl TestState {
     }
 
     pub fn submit(&mut self, job: &TestJob) -> u64 {
-        let request = self.request();
+        self.submit_as("ann", job)
+    }
+
+    pub fn submit_as(&mut self, user: &str, job: &TestJob) -> u64 {
+        let request = Request { user: user.to_owned(), ..self.request() };
         match self
             .apply(Command::Submit { request, spec: job.bytes(), parts: 0, forecast_micro_usd: None })
             .reply

@@ -151,6 +151,7 @@ impl Muster {
             kind: self.kinds[m.pool],
             gpus_out: Vec::new(),
             reservations: 0,
+            owner: None,
             is_broken: false,
             state: if m.leaves_by_s.is_some() { MachineState::Leaving } else { MachineState::Ready },
             leaves: self.leaving.contains(&id),
@@ -180,6 +181,7 @@ impl Muster {
                 run_ms: self.knows.then(|| world.left_s(*number) * 1_000),
                 since: Tick(world.waits_since_s(*number) * 1_000),
                 refused_by: 0,
+                user: None,
                 unit: Unit::Index(IndexRef::new(JobId(*number as u64 + 1), TaskNo(0), 0)),
                 places: Vec::new(),
             }

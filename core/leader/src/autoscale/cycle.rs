@@ -159,6 +159,7 @@ impl Scaling {
                 spec: &worker.spec,
                 gpus_out: of.unusable_gpus(),
                 reservations: view.reservations_of(worker),
+                owner: worker.owner(),
                 is_broken: (view.is_broken(*id) && !worker.repair().is_some_and(|it| it.is_under_way()))
                     || worker.admission() == Some(Grade::Failed),
                 state,

@@ -21,7 +21,7 @@ pub struct Authority {
     pub by_recovery: Vec<u8>,
     /// Whether members and workers beyond loopback need a certificate of this CA with their role.
     pub is_required: bool,
-    /// Whether workers that join isolate their tasks by default. Only for a cluster that was created with
+    /// Whether workers of 0.6.0 that join isolate their tasks by default. Only for a cluster that was created with
     /// its CA: the jobs of an upgraded one may need the rights of their workers.
     pub isolates: bool,
     /// A second CA that machines trust, while one replaces the other.

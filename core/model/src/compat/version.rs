@@ -86,6 +86,12 @@ impl Rules {
         self.0 >= ClusterVersion(7)
     }
 
+    /// A new worker that cannot separate users belongs to its first user.
+    #[must_use]
+    pub fn workers_have_owners(self) -> bool {
+        self.0 >= ClusterVersion(7)
+    }
+
     /// A task can start in a folder of its workdir, and a stored job has the commit of its files.
     #[must_use]
     pub fn workdirs_are_projects(self) -> bool {

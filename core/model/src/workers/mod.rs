@@ -29,5 +29,6 @@ pub mod server_question;
 pub mod spot;
 pub mod task_paths;
 pub mod telemetry;
+pub mod tenancy;
 pub mod used_resources;
 pub mod worker;

@@ -122,7 +122,7 @@ pub const INSTANCE_LABEL: &str = "instance_id";
 pub const IMAGE_LABEL: &str = "image";
 /// Label that carries `worker.arch`, because released formats have no field for it. The worker sets it.
 pub const ARCH_LABEL: &str = "muster_arch";
-/// The label of a worker whose machine does not allow the configured isolation, with that level.
+/// The label of a worker that runs with less than the configured isolation, with that level.
 pub const UNMET_ISOLATION_LABEL: &str = "isolation_unmet";
 /// The label of a worker that still starts tasks with the shim of an earlier version.
 pub const OLD_SHIM_LABEL: &str = "shim_outdated";
@@ -222,12 +222,15 @@ impl WorkerSpec {
     }
 }
 
-/// The removal of a worker by an operator.
+/// The removal of a worker by an operator, or of one that belonged to a user and whose instance has ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct RemovedWorker {
     pub at: Stamp,
     /// The user who removed it.
     pub by: String,
+    /// Set if no operator has removed it. It may return, and then belongs to this user again.
+    #[serde(skip)]
+    pub owner: Option<String>,
 }
 
 /// A requested drain.
@@ -287,6 +290,9 @@ pub struct Worker {
     /// Empty before cluster version 6.
     #[serde(skip)]
     pub foreign_memory: ForeignMemory,
+    /// `None` if it serves all users.
+    #[serde(skip)]
+    pub tenancy: Option<super::tenancy::Tenancy>,
 }
 
 impl Worker {

@@ -54,6 +54,9 @@ pub(crate) struct Scene {
     /// The reservations of all workers, and those that do not admit the waiting tasks.
     reservations: ReservationSet,
     refused_by: ReservationSet,
+    /// The user to whom all workers belong, and that of the waiting tasks.
+    owner: Option<&'static str>,
+    user: Option<&'static str>,
     images: BTreeMap<u64, String>,
     waiting: Vec<(Resources, u64, Option<u64>)>,
     pub gangs: Vec<(Resources, Gang, u64)>,
@@ -101,6 +104,7 @@ impl Scene {
             spec,
             gpus_out: self.out.get(&id).cloned().unwrap_or_default(),
             reservations: self.reservations,
+            owner: self.owner,
             is_broken: self.out.get(&id).is_some_and(|out| out.len() == spec.devices.len()),
             state: *state,
             leaves: false,
@@ -120,6 +124,7 @@ impl Scene {
         }
         for waiting in &mut all {
             waiting.refused_by = self.refused_by;
+            waiting.user = self.user;
         }
         decide(&Situation {
             now: self.now.unwrap_or(NOW),
@@ -171,6 +176,7 @@ fn waiting<'a>(
         run_ms,
         since: NOW,
         refused_by: 0,
+        user: None,
         unit: Unit::Index(IndexRef::new(job, task, 0)),
         places: Vec::new(),
     }
@@ -234,6 +240,15 @@ fn scale_out_counts_a_reserved_worker_only_for_tasks_that_may_use_it() {
         let mut with_gang = scene();
         with_gang.gangs.push((gpus(8), gang(2), 1));
         assert_eq!(with_gang.wanted(), pairs(&[("h100", 2 + added)]));
+    }
+}
+
+#[test]
+fn scale_out_counts_the_worker_of_a_user_only_for_that_user() {
+    for (user, added) in [("ann", 0), ("bob", 1)] {
+        let scene = Scene { owner: Some("ann"), user: Some(user), ..Scene::default() };
+        let scene = scene.pool("h100", 8, (0, 64), 20).worker("h100", 8, Some(NOW));
+        assert_eq!(scene.waits(gpus(8), 1, None).wanted(), pairs(&[("h100", 1 + added)]), "{user}");
     }
 }
 

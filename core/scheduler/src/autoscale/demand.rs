@@ -38,7 +38,7 @@ use muster_state::Unit;
 use std::collections::BTreeMap;
 
 /// The ability of instances that have not joined. They are only distinguished by their pool.
-const NEW: Ability<'static> = (0, &[], 0);
+const NEW: Ability<'static> = (0, &[], 0, None);
 
 /// Equal instances with the same assigned tasks.
 #[derive(Clone)]
@@ -75,9 +75,12 @@ impl<'a> Bin<'a> {
         }
     }
 
-    /// Whether the tasks may use these instances, which reservations of operators can prevent.
+    /// Whether the tasks may use these instances, which their reservations and their owner can prevent.
     fn admits(&self, demand: &Demand<'_>) -> bool {
-        (self.ability.2 & demand.refused_by) == 0 && !self.is_unsuited
+        let (_, _, reservations, owner) = self.ability;
+        (reservations & demand.refused_by) == 0
+            && (owner.is_none() || owner == demand.user)
+            && !self.is_unsuited
     }
 
     /// Whether each of these instances can take one more task or rank.
@@ -110,6 +113,7 @@ struct Demand<'a> {
     run_ms: Option<u64>,
     since: Tick,
     refused_by: ReservationSet,
+    user: Option<&'a str>,
     /// The first of the units. A group has one demand per task, and shares it with no other unit.
     unit: Unit,
     /// All counts are 0 for resources that only stay free.
@@ -168,14 +172,14 @@ fn needs_room_beside_gpus(situation: &Situation<'_>, pools: &[Pool<'_>]) -> bool
 /// Groups waiting tasks by their request, in the order of the first task of each group.
 fn demands<'a>(waiting: &'a [Waiting<'a>], lent: &Lent) -> Vec<Demand<'a>> {
     let mut all: Vec<Demand<'a>> = Vec::new();
-    let mut by_ask: BTreeMap<(Ask, Option<&Gang>, ReservationSet, bool), usize> = BTreeMap::new();
+    let mut by_ask = BTreeMap::new();
     let count_of = |w: &Waiting<'_>| lent.get(&(w.job, w.task)).map_or(w.count, |lent| w.count.min(*lent));
     for (w, count) in waiting.iter().map(|w| (w, count_of(w))).filter(|(_, count)| *count > 0) {
         let ask = w.ask();
-        let at = match w.unit {
+        let at: usize = match w.unit {
             Unit::Group(_) => all.len(),
             Unit::Index(_) | Unit::Replica(_) => {
-                *by_ask.entry((ask.clone(), w.gang, w.refused_by, w.avoids_spot)).or_insert(all.len())
+                *by_ask.entry((ask.clone(), w.gang, w.refused_by, w.user, w.avoids_spot)).or_insert(all.len())
             }
         };
         if at == all.len() {
@@ -187,6 +191,7 @@ fn demands<'a>(waiting: &'a [Waiting<'a>], lent: &Lent) -> Vec<Demand<'a>> {
                 run_ms: w.run_ms,
                 since: w.since,
                 refused_by: w.refused_by,
+                user: w.user,
                 unit: w.unit,
                 jobs: Vec::new(),
                 places: Vec::new(),

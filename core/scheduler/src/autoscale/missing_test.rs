@@ -103,6 +103,7 @@ impl PoolRig {
             spec: &worker.spec,
             gpus_out: Vec::new(),
             reservations: 0,
+            owner: None,
             is_broken: false,
             state: if worker.state == WorkerState::Ready {
                 MachineState::Ready

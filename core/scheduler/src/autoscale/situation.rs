@@ -71,6 +71,8 @@ pub struct Machine<'a> {
     pub gpus_out: Vec<u16>,
     /// The reservations of operators that include the worker.
     pub reservations: ReservationSet,
+    /// The only user whose tasks it runs.
+    pub owner: Option<&'a str>,
     /// Whether all of its GPUs are quarantined until an operator returns them.
     pub is_broken: bool,
     pub state: MachineState,
@@ -91,13 +93,13 @@ pub struct Machine<'a> {
     pub image: Option<&'a str>,
 }
 
-/// The kind of a worker, its quarantined GPUs and its reservations. Workers for which these are equal
+/// The kind of a worker, its quarantined GPUs, its reservations and its owner. Workers for which these are equal
 /// can take the same tasks when they are idle.
-pub(super) type Ability<'a> = (u64, &'a [u16], ReservationSet);
+pub(super) type Ability<'a> = (u64, &'a [u16], ReservationSet, Option<&'a str>);
 
 impl Machine<'_> {
     pub(super) fn ability(&self) -> Ability<'_> {
-        (self.kind, self.gpus_out.as_slice(), self.reservations)
+        (self.kind, self.gpus_out.as_slice(), self.reservations, self.owner)
     }
 
     /// The quarantined GPUs, as if they were in use.

@@ -323,8 +323,13 @@ impl Cycle {
     /// The workers on which the gang may restart once they have room, with its own.
     fn workers_for_growth(&mut self, view: &View, mover: &Mover<'_>) -> Vec<WorkerId> {
         let Mover { attempt, job, common, .. } = *mover;
-        let excluded =
-            Exclusions::of_task(&KnownView::of_suitable(view), &mut self.facts, job, common, self.now);
+        let excluded = Exclusions::of_task(
+            &KnownView::of_suitable(view, attempt.at.job),
+            &mut self.facts,
+            job,
+            common,
+            self.now,
+        );
         let own: BTreeSet<WorkerId> = attempt.seats.iter().map(|seat| seat.worker).collect();
         let models: BTreeSet<Option<&str>> =
             own.iter().filter_map(|id| view.workers.get(id)).map(gpu_model).collect();

@@ -3,7 +3,7 @@
 use super::KnownCluster;
 use crate::view::View;
 use crate::workers::facts::Facts;
-use muster_model::ids::{IndexRef, WorkerId};
+use muster_model::ids::{IndexRef, JobId, WorkerId};
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
 use muster_model::queues::reservation::Reservation;
 use muster_model::training::seating::Seating;
@@ -11,6 +11,7 @@ use muster_model::workers::worker::WorkerSpec;
 
 pub(crate) struct KnownView<'a> {
     view: &'a View,
+    job: JobId,
     /// It includes the placements of the cycle, which the view lacks.
     with_port: &'a [WorkerId],
     has_reservations: bool,
@@ -18,14 +19,14 @@ pub(crate) struct KnownView<'a> {
 
 impl<'a> KnownView<'a> {
     /// For the workers on which a unit can start now.
-    pub fn new(view: &'a View) -> Self {
-        Self { view, with_port: &[], has_reservations: true }
+    pub fn new(view: &'a View, job: JobId) -> Self {
+        Self { view, job, with_port: &[], has_reservations: true }
     }
 
     /// For a caller that checks the reservations of operators itself, because it compares times or uses the
     /// capacity index, which lacks reserved workers.
-    pub fn of_suitable(view: &'a View) -> Self {
-        Self { has_reservations: false, ..Self::new(view) }
+    pub fn of_suitable(view: &'a View, job: JobId) -> Self {
+        Self { has_reservations: false, ..Self::new(view, job) }
     }
 
     pub fn with_port_on(self, with_port: &'a [WorkerId]) -> Self {
@@ -40,6 +41,11 @@ impl KnownCluster for KnownView<'_> {
 
     fn reservations(&self) -> Vec<&Reservation> {
         self.view.reservations.values().take_while(|_| self.has_reservations).map(AsRef::as_ref).collect()
+    }
+
+    fn of_other_users(&self) -> Vec<WorkerId> {
+        let is_other = |owner: &str| self.view.job(self.job).is_none_or(|job| job.user != owner);
+        self.view.owners.iter().filter(|(_, owner)| is_other(owner)).map(|(id, _)| *id).collect()
     }
 
     fn with_port(&self) -> Vec<WorkerId> {

@@ -14,6 +14,10 @@ use muster_model::workers::reboot_wait::{RebootAdmission, SHORT_LIMIT};
 use muster_model::workers::worker::{Worker, WorkerSpec};
 use muster_state::{Job, State};
 
+/// It names no user, who can be of another team.
+const OF_OTHER_USER: &str = "the worker cannot separate users, and belongs to the first one that ran a task on it; \
+                             an operator can run it as root, or share it with `isolation = \"none\"`";
+
 struct KnownState<'a> {
     state: &'a State,
     job: &'a Job,
@@ -35,6 +39,10 @@ impl KnownCluster for KnownState<'_> {
 
     fn reservations(&self) -> Vec<&Reservation> {
         self.state.reservations().values().collect()
+    }
+
+    fn of_other_users(&self) -> Vec<WorkerId> {
+        self.matching(|worker| worker.refuses_user(&self.job.user))
     }
 
     fn with_port(&self) -> Vec<WorkerId> {
@@ -96,6 +104,9 @@ impl Reserved<'_> {
         own: Option<Obstacle>,
     ) -> Option<Obstacle> {
         let of_exclusion = excluded.reason(worker.id).and_then(|reason| match reason {
+            Exclusion::OtherUser => {
+                own.as_ref().is_none_or(Obstacle::may_end).then(|| Obstacle::Never(OF_OTHER_USER.to_owned()))
+            }
             Exclusion::PortTaken => {
                 taken_port(self.state, worker, job).filter(|_| own.as_ref().is_none_or(Obstacle::may_end))
             }

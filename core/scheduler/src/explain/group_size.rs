@@ -171,6 +171,7 @@ impl<'a> EqualMachines<'a> {
             gpu_tallies: Vec::new(),
             repairs: None,
             foreign_memory: Default::default(),
+            tenancy: None,
         };
         WorkerView {
             worker: worker.into(),

@@ -339,10 +339,10 @@ fn of_cluster(
     for worker in state.workers() {
         workers += 1;
         let own = obstacle(state, worker, common, now, &mut expressions);
-        let has_port = excluded.reason(worker.id) != Some(Exclusion::PortTaken);
-        let has_room = has_port && own.is_none();
-        let quota =
-            full.on(worker, common).filter(|_| has_port && matches!(own, None | Some(Obstacle::Busy)));
+        let is_open =
+            !matches!(excluded.reason(worker.id), Some(Exclusion::OtherUser | Exclusion::PortTaken));
+        let has_room = is_open && own.is_none();
+        let quota = full.on(worker, common).filter(|_| is_open && matches!(own, None | Some(Obstacle::Busy)));
         with_room.extend((has_room && quota.is_none()).then_some(worker));
         let first =
             quota.map(Obstacle::Reserved).or_else(|| reserved.obstacle(job, no, worker, &excluded, own));
@@ -358,7 +358,8 @@ fn of_cluster(
             }
             Some(obstacle) => {
                 // A worker that leaves does not return, so the task does not wait for it.
-                let may_return = obstacle.is_away() && obstacle != Obstacle::Leaves;
+                let may_return =
+                    obstacle.is_away() && obstacle != Obstacle::Leaves && !worker.refuses_user(&job.user);
                 if may_return && away::fits(worker, common, &mut expressions) {
                     away.push(worker);
                 }

@@ -100,7 +100,7 @@ impl View {
         }
         // 2. Those that could take a rank, the best first.
         let ask = Ask::of(common);
-        let known = KnownView::of_suitable(self);
+        let known = KnownView::of_suitable(self, at.job);
         let excluded = Exclusions::of_task(&known, &mut check.facts, &job.spec, common, self.tick);
         let home = domain_of(&self.fabric, Some(gang), &first.worker.spec).map(|domain| domain.required);
         let mut found = Vec::new();

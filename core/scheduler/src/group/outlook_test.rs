@@ -39,6 +39,7 @@ impl GroupRig {
             spec: &worker.spec,
             gpus_out: Vec::new(),
             reservations: 0,
+            owner: None,
             is_broken: false,
             state: MachineState::Ready,
             leaves: false,

@@ -69,7 +69,7 @@ impl Cycle {
     ) -> UsedByWorker {
         let Mover { attempt, job, common, .. } = *mover;
         let ask = Ask::of(common);
-        let known = KnownView::new(view);
+        let known = KnownView::new(view, attempt.at.job);
         let mut excluded = Exclusions::of_task(&known, &mut self.facts, job, common, self.now);
         excluded.add_failures(&known, attempt.at, true);
         let own: BTreeSet<WorkerId> = attempt.seats.iter().map(|seat| seat.worker).collect();

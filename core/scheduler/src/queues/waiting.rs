@@ -247,6 +247,7 @@ impl View {
             run_ms: None,
             since: job.submitted,
             refused_by: self.refusing_reservations(&job.spec, common),
+            user: (!self.owners.is_empty()).then_some(job.user.as_str()),
             unit,
             places: Vec::new(),
         }
@@ -334,6 +335,8 @@ pub struct Waiting<'a> {
     pub since: Tick,
     /// The reservations of operators that do not admit the indices now.
     pub refused_by: ReservationSet,
+    /// `None` while no worker belongs to a user, so that equal requests of all users are packed at once.
+    pub user: Option<&'a str>,
     /// The entries of a group follow each other, and get machines together or not at all. Any other unit
     /// stands for `count` equal ones.
     pub unit: Unit,

@@ -131,7 +131,7 @@ impl Cycle {
     ) -> Candidates<'a> {
         let Search { view, need, unit, .. } = *search;
         let common = need.asker.common();
-        let known = KnownView::of_suitable(view);
+        let known = KnownView::of_suitable(view, need.at.job);
         let excluded = Exclusions::of_task(&known, &mut self.facts, &need.asker.spec, common, self.now);
         let mut found: Vec<Free<'a>> = Vec::new();
         let mut enough = CHOICES + common.ranks() as usize;

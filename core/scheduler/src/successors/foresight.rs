@@ -178,8 +178,13 @@ impl Cycle {
         }
         let (job, common) = view.task_of(at)?;
         let ask = Ask::of(common);
-        let excluded =
-            Exclusions::of_task(&KnownView::of_suitable(view), &mut self.facts, &job.spec, common, self.now);
+        let excluded = Exclusions::of_task(
+            &KnownView::of_suitable(view, at.job),
+            &mut self.facts,
+            &job.spec,
+            common,
+            self.now,
+        );
         let mut seats = Vec::new();
         for worker in workers {
             let known =

@@ -172,6 +172,8 @@ impl View {
         let mut all: BTreeMap<WorkerId, Option<u32>> =
             self.spares_of(live.attempt.at).iter().map(|id| (*id, None)).collect();
         all.extend(workers.iter().copied().zip((0..).map(Some)).filter(|(id, _)| !equipped.contains(id)));
+        let user = self.jobs.get(&live.attempt.at.job).map_or("", |job| job.user.as_str());
+        all.retain(|id, _| self.workers.get(id).is_none_or(|it| it.worker.may_hold_files_of(user)));
         all
     }
 

@@ -366,7 +366,7 @@ impl<'t> PackingTrial<'t> {
         let seating = self.view.seatings.of.get(&at).filter(|_| is_safest);
         let mut excluded = Exclusions::default();
         if is_safest {
-            excluded.add_failures(&KnownView::new(self.view), at, false);
+            excluded.add_failures(&KnownView::new(self.view, at.job), at, false);
         }
         let is_first_choice =
             |id: &WorkerId| !is_safest || excluded.reason(*id).or(suited.excluded.reason(*id)).is_none();

@@ -66,7 +66,12 @@ impl Cycle {
         parts: Vec<UnitPart<'a>>,
     ) -> UnitRequest<'a> {
         let at = UnitPart::first(&parts);
-        let packer = UnitPacker::new(view, &mut self.facts, &view.jobs[&at.job].spec, parts, self.now);
+        let job = &view.jobs[&at.job];
+        let mut packer = UnitPacker::new(view, &mut self.facts, &job.spec, parts, self.now);
+        let claimed = self.worker_claims.against(&job.user);
+        if !claimed.is_empty() {
+            packer.retain_workers(|worker| !claimed.contains(&worker));
+        }
         UnitRequest::new(view, tree, unit, at, packer)
     }
 

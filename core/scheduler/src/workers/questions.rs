@@ -139,7 +139,7 @@ impl View {
             let Some(task) = job.spec.task(at.task) else { continue };
             let askers = known
                 .entry((at.job, task.common))
-                .or_insert_with(|| self.askers(&mut facts, &job.spec, job.spec.common(task)));
+                .or_insert_with(|| self.askers(&mut facts, at.job, &job.spec, job.spec.common(task)));
             if askers.substitutes.is_empty() {
                 substituted.remove(at);
                 overdue.remove(at);
@@ -186,10 +186,11 @@ impl View {
     pub(super) fn forbidden_askers(
         &self,
         facts: &mut Facts,
+        job: JobId,
         spec: &JobSpec,
         common: &TaskCommon,
     ) -> BTreeSet<WorkerId> {
-        let excluded = Exclusions::of_task(&KnownView::new(self), facts, spec, common, self.tick);
+        let excluded = Exclusions::of_task(&KnownView::new(self, job), facts, spec, common, self.tick);
         excluded.workers(&[Effect::Forbidden]).into_iter().collect()
     }
 
@@ -209,8 +210,8 @@ impl View {
         allowed
     }
 
-    fn askers(&self, facts: &mut Facts, spec: &JobSpec, common: &TaskCommon) -> OutageAskers {
-        let forbidden = self.forbidden_askers(facts, spec, common);
+    fn askers(&self, facts: &mut Facts, job: JobId, spec: &JobSpec, common: &TaskCommon) -> OutageAskers {
+        let forbidden = self.forbidden_askers(facts, job, spec, common);
         let allowed = self.allowed_askers(facts, &forbidden, &Ask::of(common));
         let fitting = Askers::among(&allowed, |it| fits_empty(&common.resources, &it.worker.spec));
         // Images and packages depend on the kind of machine, and their first worker pins them for the job.

@@ -313,7 +313,7 @@ impl View {
             return Opening::Awaited;
         }
         let facts = &mut round.facts;
-        let key = (self.forbidden_askers(facts, &job.spec, common), Ask::of(common));
+        let key = (self.forbidden_askers(facts, at.job, &job.spec, common), Ask::of(common));
         let askers = round.askers.entry(key).or_insert_with_key(|(forbidden, ask)| {
             Askers::among(&self.allowed_askers(facts, forbidden, ask), |it| {
                 fits_empty(&common.resources, &it.worker.spec)

@@ -239,7 +239,7 @@ impl Apply<'_> {
                 Some(request) => self.once(request, command, |a| {
                     a.remove_worker(*worker, incarnation.as_ref(), &request.user)
                 }),
-                None => self.forget(*worker, incarnation.as_ref()),
+                None => self.forget_ended(*worker, incarnation.as_ref()),
             },
             Command::Restored => self.restored(),
             Command::AdoptStored { last_job, checkpoints } => Ok(self.adopt_stored(*last_job, checkpoints)),

@@ -71,7 +71,7 @@ fn rows() -> Vec<(String, Row)> {
         Row::Version(muster_model::compat::version::ClusterVersion(828)),
         Row::Leased(Box::new(attempt::attempt()), 829),
         Row::FleetLeases(Box::new(pool::fleet()), pool::leases()),
-        Row::RemovedWorker(RemovedWorker { at: stamp(829), by: "ann".to_owned() }),
+        Row::RemovedWorker(RemovedWorker { at: stamp(829), by: "ann".to_owned(), owner: None }),
         Row::Events(EventsRow { last: 829, backup: Some(Wall(830)) }),
         Row::Archived(Box::new(job_row::archived_job())),
         Row::ExtendedWorker(Box::new(worker::worker()), worker::earlier(), true, false),

@@ -14,8 +14,9 @@ use muster_model::workers::repair::{
     FailedMachine, GpuMoment, RebootPermit, Remedy, Repair, RepairChange, RepairFault, RepairOffer,
     RepairOrder, RepairOrderId, RepairPhase, RepairRecord, RepairReport, RepairStep, RepairWork, WorkResult,
 };
+use muster_model::workers::tenancy::Tenancy;
 use muster_model::workers::worker::{
-    Device, Drain, Incarnation, Link, LinkClass, Worker, WorkerSpec, WorkerState,
+    Device, Drain, Incarnation, Link, LinkClass, RemovedWorker, Worker, WorkerSpec, WorkerState,
 };
 use std::collections::BTreeMap;
 
@@ -83,6 +84,7 @@ pub fn worker() -> Worker {
         gpu_tallies: Vec::new(),
         repairs: None,
         foreign_memory: Default::default(),
+        tenancy: None,
     }
 }
 
@@ -216,6 +218,11 @@ fn worker_encoding_is_stable() {
         },
     );
     golden.value("worker_in_repair", &worker_in_repair());
+    golden.value("worker_unclaimed", &Worker { tenancy: Some(Tenancy::Unclaimed), ..worker() });
+    golden
+        .value("worker_of_a_user", &Worker { tenancy: Some(Tenancy::OwnedBy("ann".to_owned())), ..worker() });
+    let ended = RemovedWorker { at: stamp(7_301), by: String::new(), owner: Some("ann".to_owned()) };
+    golden.value("removed_worker_of_a_user", &ended);
     let mut limited = worker_in_repair();
     limited.spec.repair = limited.spec.repair.map(|offer| RepairOffer { wait_ms: Some(7_215), ..offer });
     golden.value("worker_with_repair_wait", &limited);

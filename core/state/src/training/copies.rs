@@ -154,12 +154,15 @@ impl State {
         let Some(attempt) = attempt else { return Vec::new() };
         let (before, after) = attempt.seats.split_at(id.rank as usize);
         let gang = after.iter().chain(before).filter_map(|seat| self.worker(seat.worker));
+        let user = self.job(id.at.job).map_or("", |job| job.user.as_str());
         // Tasks without isolation can read all files of their worker.
-        let isolates = |worker: &Worker| worker.spec.task_isolation().0 != "none";
+        let is_private =
+            |worker: &Worker| worker.spec.task_isolation().0 != "none" || worker.tenancy.is_some();
         let later = self.workers().filter(|other| other.id > own.id);
         let pool = later.chain(self.workers().filter(|other| other.id < own.id)).filter(|other| {
             other.spec.pool == own.spec.pool
-                && (isolates(other) || !isolates(own))
+                && other.may_hold_files_of(user)
+                && (is_private(other) || !is_private(own))
                 && attempt.seats.iter().all(|seat| seat.worker != other.id)
         });
         let fits = |other: &&Worker| {

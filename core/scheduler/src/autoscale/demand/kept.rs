@@ -55,6 +55,7 @@ impl<'a> Packer<'a> {
                 run_ms: None,
                 since,
                 refused_by: 0,
+                user: None,
                 unit,
                 jobs,
                 places,

@@ -43,7 +43,8 @@ impl View {
         let spec = &self.jobs[&waiting.job].spec;
         let common = spec.common(&spec.tasks[waiting.task.0 as usize]);
         let ask = waiting.ask();
-        let excluded = Exclusions::of_task(&KnownView::new(self), facts, spec, common, self.tick);
+        let excluded =
+            Exclusions::of_task(&KnownView::new(self, waiting.job), facts, spec, common, self.tick);
         let mut all = Vec::new();
         for index in former {
             let mut freed = UsedByWorker::new();

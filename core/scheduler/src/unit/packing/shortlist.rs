@@ -39,7 +39,7 @@ impl PackingTrial<'_> {
         let shared = self.current_order(suited);
         let at = UnitPart::first(std::slice::from_ref(part));
         let mut failures = Exclusions::default();
-        failures.add_failures(&KnownView::new(self.view), at, false);
+        failures.add_failures(&KnownView::new(self.view, at.job), at, false);
         let mut listed: Vec<WorkerId> = self.view.prepared_workers(at).collect();
         listed.extend(self.view.seatings.of.get(&at).into_iter().flat_map(|it| &it.workers));
         listed.retain(|id| shared.ranks.contains_key(id));

@@ -68,7 +68,6 @@ impl<'a> UnitPacker<'a> {
         parts: Vec<UnitPart<'a>>,
         now: Tick,
     ) -> Self {
-        let known = KnownView::new(view);
         let sizes = (parts.len() >= MANY_PARTS).then(|| WorkerSizes::of(view));
         let mut last_with: BTreeMap<ListKey, usize> = BTreeMap::new();
         let mut suited: Vec<SuitedPart<'a>> = Vec::with_capacity(parts.len());
@@ -76,7 +75,7 @@ impl<'a> UnitPacker<'a> {
         for part in parts {
             let common = part.common;
             let ask = Ask::of(common);
-            let excluded = Exclusions::of_task(&known, facts, spec, common, now);
+            let excluded = Exclusions::of_task(&KnownView::new(view, part.job), facts, spec, common, now);
             let key = sizes.as_ref().map(|sizes| sizes.key(ask.clone(), &excluded));
             let alike = key.and_then(|key| last_with.insert(key, suited.len())).map(|at| &suited[at]);
             let workers: Rc<[WorkerId]> =

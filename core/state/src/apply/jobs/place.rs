@@ -33,6 +33,7 @@ impl Apply<'_> {
                     && self.in_service(placement)
                     && self.reservations_admit(placement)
                     && self.reboots_admit(placement)
+                    && self.owners_admit(placement)
                     && self.breakers_let_pass(placement)
             };
             let is_accepted = together.iter().all(is_possible)
@@ -43,6 +44,7 @@ impl Apply<'_> {
             if is_accepted {
                 for placement in together {
                     let token = self.grant(placement);
+                    placement.seats.iter().for_each(|seat| self.claim_worker(seat.worker, placement.at.job));
                     self.mark_probes(placement, token);
                     accepted.push(token);
                 }

@@ -70,7 +70,9 @@ impl Apply<'_> {
     }
 
     fn begin_question(&mut self, at: IndexRef, worker: WorkerId) {
-        if self.state.worker(worker).is_some_and(|it| it.takes_work()) {
+        if self.state.worker(worker).is_some_and(|it| it.takes_work()) && self.owner_admits(worker, at.job) {
+            // The worker gets the secrets of the task, and keeps what it downloads.
+            self.claim_worker(worker, at.job);
             let token = self.next_token();
             let now = self.stamp.tick;
             self.job_mut(at.job).begin_question(at, token, worker, now);

@@ -21,6 +21,7 @@ mod reboot_wait;
 mod removed_worker;
 mod repair;
 mod repair_news;
+mod tenancy;
 mod without_leader;
 mod worker;
 pub(super) mod worker_disk;

@@ -1,5 +1,6 @@
 //! Workers that an operator removed. Their agents may still run, or return after the machine was
-//! off. They must not take work again until the machine joins as a new worker.
+//! off. They must not take work again until the machine joins as a new worker. The owner of a worker whose
+//! instance has ended is remembered here too, because the instance may start again with its disk.
 
 use crate::apply::{Answer, Apply};
 use muster_model::ids::WorkerId;
@@ -26,26 +27,45 @@ impl Apply<'_> {
         let worker = self.state.workers.get(&id).cloned();
         let reply = self.forget(id, incarnation)?;
         if let Some(worker) = worker {
-            self.remember_removal(&worker, user);
+            self.remember_removal(
+                &worker,
+                RemovedWorker { at: self.stamp, by: user.to_owned(), owner: None },
+            );
         }
         Ok(reply)
     }
 
-    fn remember_removal(&mut self, worker: &Worker, user: &str) {
+    /// Removes a worker whose instance has ended.
+    pub(crate) fn forget_ended(&mut self, id: WorkerId, incarnation: Option<&Incarnation>) -> Answer {
+        let owned = self.state.workers.get(&id).filter(|worker| worker.owner().is_some()).cloned();
+        let reply = self.forget(id, incarnation)?;
+        if let Some(worker) = owned {
+            let owner = worker.owner().map(str::to_owned);
+            self.remember_removal(&worker, RemovedWorker { at: self.stamp, by: String::new(), owner });
+        }
+        Ok(reply)
+    }
+
+    /// The user to whom this data directory belonged when its instance ended.
+    pub(super) fn former_owner(&self, name: &str, incarnation: &Incarnation) -> Option<&str> {
+        self.state.removed_workers.get(&key(name, incarnation))?.owner.as_deref()
+    }
+
+    fn remember_removal(&mut self, worker: &Worker, row: RemovedWorker) {
         let removed = &mut self.state.removed_workers;
         if removed.len() >= REMOVED_MAX {
-            let oldest = removed.iter().min_by_key(|(_, row)| row.at.tick).map(|(key, _)| key.clone());
-            if let Some(oldest) = oldest {
+            // Most ended instances never return, so they must not displace the decisions of operators.
+            let oldest = removed.iter().min_by_key(|(_, row)| (row.owner.is_none(), row.at.tick));
+            if let Some(oldest) = oldest.map(|(key, _)| key.clone()) {
                 removed.remove(&oldest);
             }
         }
-        let row = RemovedWorker { at: self.stamp, by: user.to_owned() };
         removed.insert(key(&worker.spec.name, &worker.incarnation), row);
     }
 
     /// Rejects the registration of a removed worker.
     pub(crate) fn check_not_removed(&self, name: &str, incarnation: &Incarnation) -> Result<(), Rejection> {
-        match self.state.removed_workers.get(&key(name, incarnation)) {
+        match self.state.removed_workers.get(&key(name, incarnation)).filter(|row| row.owner.is_none()) {
             Some(row) => Err(Rejection::WorkerRemoved { worker: name.to_owned(), by: row.by.clone() }),
             None => Ok(()),
         }
@@ -98,7 +118,7 @@ mod tests {
     #[test]
     fn removed_workers_are_limited() {
         let mut test = TestState::new();
-        let row = RemovedWorker { at: muster_model::time::Stamp::default(), by: String::new() };
+        let row = RemovedWorker { at: muster_model::time::Stamp::default(), by: String::new(), owner: None };
         for number in 0..REMOVED_MAX {
             test.state.removed_workers.insert(format!("old{number}/x"), row.clone());
         }

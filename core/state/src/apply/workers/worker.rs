@@ -73,6 +73,7 @@ impl Apply<'_> {
             kept: old.as_ref().map(|w| w.kept.clone()).unwrap_or_default(),
             // Only the leader changes it, because it remembers what it has proposed.
             foreign_memory: old.as_ref().map(|w| w.foreign_memory.clone()).unwrap_or_default(),
+            tenancy: self.tenancy_of(old.as_ref(), spec, incarnation),
         };
         worker.state = worker.standing(empty);
         if worker.state == WorkerState::Drained && self.state.awaits_upload(worker.id) {
