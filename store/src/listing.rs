@@ -49,6 +49,21 @@ impl Store {
         Ok(all)
     }
 
+    /// A text that tells an object from its copies, also from one that has replaced it. `None` if there is no such
+    /// object.
+    ///
+    /// # Errors
+    /// An error of the store.
+    pub async fn identity_of(&self, key: &str) -> Result<Option<String>, StoreError> {
+        if let Backend::Local(local) = &self.0.backend {
+            return local.inode_of(&self.path(key), key).await;
+        }
+        let Some(found) = self.look_at(key).await? else { return Ok(None) };
+        // A replica of a bucket keeps the times, but has another name.
+        let written = found.modified.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        Ok(Some(format!("{} {}", self.address_of(key), written.as_millis())))
+    }
+
     pub(crate) fn listed(&self, meta: &ObjectMeta) -> Listed {
         Listed { key: self.key_of(&meta.location), size: meta.size, modified: meta.last_modified.into() }
     }

@@ -92,6 +92,19 @@ impl Local {
         .await
     }
 
+    /// The inode of an object and its last change, which no copy can keep. `None` if there is no such object.
+    pub(crate) async fn inode_of(&self, path: &Key, key: &str) -> Result<Option<String>, StoreError> {
+        use std::os::unix::fs::MetadataExt;
+        let place = self.place(path, key)?;
+        let key = key.to_owned();
+        blocking(move |_| match std::fs::metadata(place) {
+            Ok(found) => Ok(Some(format!("{} {}.{:09}", found.ino(), found.ctime(), found.ctime_nsec()))),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(StoreError::of_disk(&key, &error)),
+        })
+        .await
+    }
+
     /// Writes the marker of this cluster.
     pub(crate) async fn mark(&self, cluster: &str) -> Result<(), StoreError> {
         let (place, text) = (self.root.join(MARKER), marker::text(cluster));

@@ -117,6 +117,7 @@ impl Loops {
         for provider in providers {
             self.start_with("role_expiry", provider.clone(), accounts::end_roles);
         }
+        self.start("credential_record", muster_node::credentials::upkeep::run);
         self.start_with("audit_denials", denials.clone(), |forward, denials| denials.keep(forward));
         let keep = Duration::from_millis(audit_keep.0);
         self.start_with("audit_retention", keep, audit::retention::run);

@@ -4,6 +4,7 @@
 //! or, like a registration, the same effect when repeated.
 
 use crate::core_machine::CoreMachine;
+use crate::credentials::{InForce, Recorder, withdraws};
 use crate::error::ApiError;
 use crate::holds::{MeasuredHold, Slice};
 use crate::membership::majority::Majority;
@@ -39,6 +40,9 @@ pub const PAUSE: Duration = Duration::from_millis(50);
 /// heartbeats and their answers.
 const HEARD_WITHIN: Duration = Duration::from_millis(400);
 
+/// How long the answer to a revocation waits for the store.
+const RECORDED_WITHIN: Duration = Duration::from_secs(3);
+
 /// The result of a proposal that is bound to a term.
 pub enum InTerm {
     Replied(Reply),
@@ -61,6 +65,7 @@ struct Shared {
     member: u64,
     room: Room,
     majority: Majority,
+    recorder: Recorder,
 }
 
 impl Forward {
@@ -72,9 +77,10 @@ impl Forward {
         leadership: watch::Receiver<Leadership>,
         member: u64,
         room: Room,
+        recorder: Recorder,
     ) -> Self {
         let majority = Majority::watch(node.clone(), peers.clone());
-        Self(Arc::new(Shared { node, proposer, peers, leadership, member, room, majority }))
+        Self(Arc::new(Shared { node, proposer, peers, leadership, member, room, majority, recorder }))
     }
 
     /// This member of the Raft group.
@@ -224,19 +230,65 @@ impl Forward {
     /// # Errors
     /// There is no leader within 5 s, the batch is too large, or another error of [`ApiError`].
     /// [`ApiError::Unconfirmed`] if the commands may be in the log and take effect later.
-    pub fn propose(&self, mut commands: Vec<Command>) -> BoxFuture<'_, Result<Replies, ApiError>> {
+    pub fn propose(&self, commands: Vec<Command>) -> BoxFuture<'_, Result<Replies, ApiError>> {
         Box::pin(async move {
-            let Some(call) = self.read(|state| audit::announced(state, &commands)) else {
-                return self.propose_on_leader(commands).await;
-            };
-            commands.insert(0, call);
-            let mut replies = self.propose_on_leader(commands).await?;
-            access::call::record();
-            // The first reply is that to the entry.
-            if !replies.is_empty() {
-                replies.remove(0);
+            let revokes = commands.iter().any(withdraws);
+            let replies = self.propose_audited(commands).await?;
+            if revokes {
+                self.record_credentials().await;
             }
             Ok(replies)
+        })
+    }
+
+    async fn propose_audited(&self, mut commands: Vec<Command>) -> Result<Replies, ApiError> {
+        let Some(call) = self.read(|state| audit::announced(state, &commands)) else {
+            return self.propose_on_leader(commands).await;
+        };
+        commands.insert(0, call);
+        let mut replies = self.propose_on_leader(commands).await?;
+        access::call::record();
+        // The first reply is that to the entry.
+        if !replies.is_empty() {
+            replies.remove(0);
+        }
+        Ok(replies)
+    }
+
+    pub(crate) fn recorder(&self) -> &Recorder {
+        &self.0.recorder
+    }
+
+    /// Records in the store which credentials are in force. A failure is repeated later, because an outage of the
+    /// store must prevent neither a revocation nor a backup.
+    pub async fn record_credentials(&self) {
+        let reason = match tokio::time::timeout(RECORDED_WITHIN, self.write_credentials()).await {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "no answer in time".to_owned(),
+        };
+        tracing::warn!(
+            reason,
+            "the store lacks the latest revocations; the write is repeated; until then, restore with --revoke-tokens"
+        );
+    }
+
+    pub(crate) fn write_credentials(&self) -> BoxFuture<'_, Result<(), ApiError>> {
+        Box::pin(async move {
+            let number = self.0.recorder.begin();
+            self.catch_up().await?;
+            // The machine does not count the entries without commands.
+            let applied = *self.0.node.applied().borrow();
+            let current = self.read_machine(|machine| {
+                let state = machine.state();
+                let is_recorded = state.rules().revocations_are_recorded();
+                is_recorded.then(|| (applied.max(machine.applied()), InForce::of(state)))
+            });
+            let Some((index, in_force)) = current else {
+                self.0.recorder.end(number);
+                return Ok(());
+            };
+            Ok(self.0.recorder.write(number, index, in_force).await?)
         })
     }
 

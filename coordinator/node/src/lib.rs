@@ -10,6 +10,7 @@
 //! - [`autoscale`], [`notify`]: the loops that call providers and deliver notifications
 //! - [`watch`], [`history`], [`audit`], [`store`]: events, ended attempts, the audit log and the object store
 //! - [`backup`]: backups and new clusters from them
+//! - [`credentials`]: the record from which a restore learns of revocations
 //! - [`limits`], [`error`]: the limits and the errors of calls from outside
 //! - [`secret_source`]: a program of the operator that reads secrets, as from Vault
 //! - [`drills`], [`restart`]: injected faults, and requests to restart the process
@@ -19,6 +20,7 @@ pub mod autoscale;
 pub mod backup;
 pub mod compat;
 pub mod core_machine;
+pub mod credentials;
 pub mod disk_handover;
 pub mod disk_report;
 pub mod drills;

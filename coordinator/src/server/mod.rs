@@ -44,6 +44,7 @@ use muster_model::jobs::attempt::TERM_TO_KILL_MS;
 use muster_node::audit::{Denials, Heads, Reads};
 use muster_node::autoscale::provider_loop::Driving;
 use muster_node::core_machine::CoreMachine;
+use muster_node::credentials::Recorder;
 use muster_node::drills::{Death, Silences};
 use muster_node::forward::Forward;
 use muster_node::history::HistoryReader;
@@ -375,7 +376,8 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
     let removed = standing.removed();
     let former_address = moved::record(&node, &advertised).await;
     // 6. Start the services.
-    let forward = Forward::new(node.clone(), proposer, peers, leadership, member, room);
+    let recorder = Recorder::new((*store).clone(), secrets.cluster_id.clone());
+    let forward = Forward::new(node.clone(), proposer, peers, leadership, member, room, recorder);
     let loops = Loops { forward: forward.clone(), dir: dir.clone() };
     loops.start_disk();
     loops.start_store(&store, config.store.keep, config.health.clone());

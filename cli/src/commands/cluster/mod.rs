@@ -18,6 +18,8 @@ pub mod restore;
 #[cfg(feature = "server")]
 mod restored_context;
 #[cfg(feature = "server")]
+mod restored_credentials;
+#[cfg(feature = "server")]
 mod rotation;
 pub mod secure;
 pub mod status;

@@ -1,7 +1,7 @@
 //! `muster cluster restore FILE`: creates a cluster of one member from a backup, offline.
 
 use super::backup::{describe, refused};
-use super::restored_context;
+use super::{restored_context, restored_credentials};
 use crate::commands::daemon::block_on;
 use crate::commands::daemon::member_context::Learned;
 use crate::config::coordinator::socket;
@@ -11,7 +11,7 @@ use muster_client::global::Global;
 use muster_client::output::plural::plural;
 use muster_client::output::progress::bar;
 use muster_client::output::{self, OutputArgs, time};
-use muster_node::backup::{self, Credentials, Restore, Restored};
+use muster_node::backup::{self, Restore, Restored, TokenPolicy};
 use muster_proto::channel::Tls;
 use muster_security::authority::Files;
 use muster_security::authority::vault::Key;
@@ -20,9 +20,12 @@ use std::path::{Path, PathBuf};
 /// Creates a new cluster with one member from a backup.
 ///
 /// Every byte of the backup is checked first. The new cluster has its own ID and secret: the first
-/// user and all workers need new tokens, while other users keep theirs. Its fencing tokens are
+/// user and all workers need new tokens, and the first user is an admin. Its fencing tokens are
 /// greater than any that the old cluster can have issued. Tasks that ran at the time of the backup
 /// start again when their leases are over. Other members join as usual.
+///
+/// Tokens, keys and roles that were revoked after the backup stay revoked. If the store cannot tell
+/// which ones these are, as a copy cannot, all tokens and keys are revoked.
 ///
 /// The context of the new cluster is selected only if the cluster of the current context does not
 /// answer. --context sets its name.
@@ -53,10 +56,12 @@ pub struct Args {
     /// all machines of the old workers are off; otherwise tasks run twice.
     #[arg(long)]
     workers_are_off: bool,
-    /// Revoke all tokens of users and keys of clients. Otherwise, those that were revoked after the backup
-    /// are valid again. The first user becomes an admin, with a new token.
+    /// Revoke all tokens of users and keys of clients, even if the store knows the revocations.
     #[arg(long, conflicts_with_all = ["verify_only", "print_history"])]
     revoke_tokens: bool,
+    /// Keep tokens and keys even if the store may lack revocations. Those that it lacks are undone.
+    #[arg(long, conflicts_with_all = ["verify_only", "print_history", "revoke_tokens"])]
+    keep_tokens: bool,
     /// Hold all unfinished jobs, and pause schedules, triggers and notifications, as for a test. Services
     /// continue.
     #[arg(long, conflicts_with_all = ["verify_only", "print_history"])]
@@ -134,7 +139,7 @@ impl Args {
             store_url: self.store_url.clone(),
             take_over_store: self.take_over_store,
             workers_are_off: self.workers_are_off,
-            revoke_tokens: self.revoke_tokens,
+            tokens: self.token_policy(),
             hold: self.hold,
             recovery_key: self.recovery_key.as_deref().map(read_key).transpose()?,
         };
@@ -156,6 +161,16 @@ impl Args {
             let written = restored_context::write(named.as_deref(), &restored.cluster_id, context).await?;
             self.report(&restored, &data_dir, &written, tls.as_ref())
         })
+    }
+
+    fn token_policy(&self) -> TokenPolicy {
+        if self.revoke_tokens {
+            TokenPolicy::RevokeAll
+        } else if self.keep_tokens {
+            TokenPolicy::Keep
+        } else {
+            TokenPolicy::FailClosed
+        }
     }
 
     fn report(
@@ -180,11 +195,7 @@ impl Args {
                 "lost_secrets": restored.lost_secrets,
             });
             document["backup"] = describe(&restored.backup);
-            let Credentials { tokens, keys } = &restored.credentials;
-            document["tokens"] =
-                tokens.iter().map(|(id, user)| serde_json::json!({ "id": id, "user": user })).collect();
-            document["keys"] = serde_json::json!(keys);
-            document["tokens_revoked"] = self.revoke_tokens.into();
+            restored_credentials::describe(&mut document, &restored.credentials, &restored.revocations);
             document["held"] = self.hold.into();
             document["services_not_held"] = restored.services.clone().into();
             if let Some(later) = &restored.later {
@@ -231,8 +242,10 @@ impl Args {
                 "hint: run `muster service delete NAME` in the new cluster before you start workers",
             );
         }
-        if !restored.credentials.is_empty() {
-            output::talk(&credentials_text(&restored.credentials, self.revoke_tokens));
+        for line in
+            restored_credentials::lines(&restored.credentials, &restored.revocations, self.token_policy())
+        {
+            output::talk(&line);
         }
         if let Some(secrets) = restored.lost_secrets {
             lost(secrets, data_dir).iter().for_each(|line| output::talk(line));
@@ -269,23 +282,6 @@ impl Args {
         }
         command
     }
-}
-
-/// The tokens and keys of the backup, and the next step.
-fn credentials_text(all: &Credentials, are_revoked: bool) -> String {
-    let tokens = all.tokens.iter().map(|(id, user)| format!("  token {id} of {user}\n"));
-    let keys = all.keys.iter().map(|key| format!("  key {} in namespace {}\n", key.name, key.namespace));
-    let list: String = tokens.chain(keys).collect();
-    if are_revoked {
-        return format!(
-            "revoked:\n{list}hint: create new ones; stored jobs and subscriptions of these tokens need \
-             `muster job put` and `muster notify set` again"
-        );
-    }
-    format!(
-        "warning: these are valid, even if they were revoked after the backup:\n{list}hint: use `muster token \
-         revoke` and `muster key revoke`, or repeat the restore with --revoke-tokens"
-    )
 }
 
 /// What became of the data that the store got after the backup.

@@ -32,6 +32,8 @@ impl Service {
     pub async fn backup(&self) -> Result<(u64, mpsc::Receiver<io::Result<Bytes>>, u64), ApiError> {
         self.forward.catch_up().await?;
         let Copy { files, index, term } = self.forward.node().copy_state().await.map_err(ApiError::Backup)?;
+        // A restore only relies on a record that is at least as new as its backup.
+        self.forward.record_credentials().await;
         let head = Head {
             cluster_id: self.cluster_id.to_string(),
             member: self.forward.member(),

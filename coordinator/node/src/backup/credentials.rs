@@ -1,14 +1,28 @@
-//! The tokens of users and the keys of clients in a backup. It cannot know which of them were revoked later.
+//! What a restore does with the tokens of users and the keys of clients in its backup, and what the store knows
+//! about them. Out of scope: the commands (`revocations`).
 
-use muster_model::access::grants::{AccessChange, FIRST_USER, Grant, Role};
-use muster_model::command::{Command, Request};
-use muster_model::services::route::RoutingChange;
+use super::format::Head;
+use crate::credentials::{self, Found, Gap};
+use crate::store::StoreError;
 use muster_model::services::service::ServiceId;
 use muster_model::time::Wall;
 use muster_state::State;
+use std::time::Duration;
 
-/// The credentials that have not expired.
-#[derive(Debug, Clone)]
+/// Time limit for the record of one store.
+const READ_WITHIN: Duration = Duration::from_secs(10);
+
+/// The choice of the operator. Each one keeps the revocations that the store has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TokenPolicy {
+    /// Revokes all if the store may lack a revocation.
+    FailClosed,
+    Keep,
+    RevokeAll,
+}
+
+/// Tokens and keys that have not expired.
+#[derive(Debug, Clone, Default)]
 pub struct Credentials {
     /// ID and user of each token.
     pub tokens: Vec<(String, String)>,
@@ -28,18 +42,34 @@ impl Credentials {
     pub fn is_empty(&self) -> bool {
         self.tokens.is_empty() && self.keys.is_empty()
     }
+}
 
-    /// The commands that revoke them in the new cluster. The first user has the only token that is left, so it
-    /// becomes an admin.
-    pub(super) fn revocations(&self, cluster: &str) -> Vec<Command> {
-        let admin =
-            AccessChange::GrantRole { user: FIRST_USER.to_owned(), grant: Grant::everywhere(Role::Admin) };
-        let tokens = self.tokens.iter().map(|(id, _)| AccessChange::RevokeToken { id: id.clone() });
-        let access = std::iter::once(admin).chain(tokens).enumerate().map(|(number, change)| {
-            let request = Request { id: format!("restore-{cluster}-{number}"), user: FIRST_USER.to_owned() };
-            Command::ChangeAccess { request, change: Box::new(change) }
-        });
-        let keys = self.keys.iter().map(|id| Box::new(RoutingChange::RevokeKey { id: id.clone() }));
-        access.chain(keys.map(|change| Command::ChangeRouting { request: None, change })).collect()
+/// The record that followed a backup. `stores`: that of the new cluster, then that of the old one. The first may
+/// be a copy, for example in a test of the restore.
+///
+/// # Errors
+/// No store has a record.
+pub(super) async fn find_record(
+    stores: [Result<muster_store::Store, StoreError>; 2],
+    head: &Head,
+) -> Result<Found, Gap> {
+    let [own, original] = stores;
+    let own = read(own, head).await;
+    // A later cluster may have revoked more than the original store knows.
+    if own.as_ref().is_ok_and(|found| matches!(found.gap, None | Some(Gap::TakenOver))) {
+        return own;
+    }
+    match read(original, head).await {
+        Ok(found) => Ok(found),
+        Err(_) => own,
+    }
+}
+
+async fn read(store: Result<muster_store::Store, StoreError>, head: &Head) -> Result<Found, Gap> {
+    let reading = async { credentials::read(&store?, &head.cluster_id, head.index).await };
+    match tokio::time::timeout(READ_WITHIN, reading).await {
+        Ok(Ok(found)) => found.ok_or(Gap::NoRecord),
+        Ok(Err(error)) => Err(Gap::Unreadable(error.to_string())),
+        Err(_) => Err(Gap::Unreadable("the store does not answer".to_owned())),
     }
 }

@@ -7,6 +7,7 @@
 //! - [`recording()`]: the work that a backup records, for a replay
 //! - `recovery`: whether a recovery key opens a backup
 //! - [`restore()`]: creation of a data directory
+//! - `credentials`, `revocations`: what a restore revokes
 //!
 //! Neither the file nor a restore includes the object store (blobs, artifacts, logs), the cluster's
 //! secret, or tokens, which depend on the secret.
@@ -22,11 +23,13 @@ mod read;
 pub mod recording;
 mod recovery;
 pub mod restore;
+mod revocations;
 
-pub use credentials::Credentials;
+pub use credentials::{Credentials, TokenPolicy};
 pub use error::BackupError;
 pub use format::{FORMAT, Head, write};
 pub use later::Later;
 pub use read::{Verified, verify};
 pub use recording::recording;
 pub use restore::{Restore, Restored, check_rows, restore};
+pub use revocations::Revocations;

@@ -4,12 +4,13 @@
 //! Everything is created beside the data directory and then moved into place with one rename. An
 //! interrupted restore therefore leaves no directory that can be started.
 
-use super::credentials::Credentials;
+use super::credentials::{Credentials, TokenPolicy, find_record};
 use super::error::BackupError;
 use super::format::Head;
 use super::later::Later;
 use super::read::{Verified, unpack};
 use super::recovery;
+use super::revocations::{self, Revocations};
 use crate::core_machine::CoreMachine;
 use crate::store::{Store, StoreError};
 use crate::stored;
@@ -57,8 +58,7 @@ pub struct Restore {
     pub take_over_store: bool,
     /// Nothing of the old cluster runs any more, so its attempts end at once.
     pub workers_are_off: bool,
-    /// Revokes all tokens of users and keys of clients.
-    pub revoke_tokens: bool,
+    pub tokens: TokenPolicy,
     /// Keeps the CA of the old cluster. Without it, the new one gets another CA.
     pub recovery_key: Option<Key>,
     /// Holds all jobs, and pauses all definitions and deliveries.
@@ -86,6 +86,7 @@ pub struct Restored {
     pub lost_secrets: Option<usize>,
     /// Those of the backup. They are valid, unless the restore has revoked them.
     pub credentials: Credentials,
+    pub revocations: Revocations,
     /// What the store got after the backup. `None` if the store was not found.
     pub later: Option<Later>,
     /// The services, as `NAMESPACE/NAME`. A hold does not apply to them.
@@ -268,10 +269,7 @@ async fn fill(
     let services: Vec<String> =
         machine.read().state().services().map(|(id, _)| format!("{}/{}", id.namespace, id.name)).collect();
     let credentials = Credentials::of(machine.read().state(), stamp.wall);
-    if wanted.revoke_tokens && !credentials.is_empty() {
-        let commands = credentials.revocations(&secrets.cluster_id);
-        node.propose(&Batch { stamp, commands }).await?;
-    }
+    let revocations = revoke(&node, wanted, &backup.head, &secrets.cluster_id, stamp).await?;
     let later = match marked_store(&store_url, &backup.head, staging).await {
         Some(store) => Some(Later::find(&store, &machine, &backup.head.created).await?),
         None => None,
@@ -314,9 +312,27 @@ async fn fill(
         store_used_s_ago: taken.used_ago.map(|ago| ago.as_secs()),
         lost_secrets,
         credentials,
+        revocations,
         later,
         services,
     })
+}
+
+/// Withdraws what the old cluster has revoked since the backup, or may have revoked.
+async fn revoke(
+    node: &Node<CoreMachine>,
+    wanted: &Restore,
+    head: &Head,
+    cluster: &str,
+    stamp: Stamp,
+) -> Result<Revocations, BackupError> {
+    let urls = [wanted.store_url.as_ref().unwrap_or(&head.store_url), &head.store_url];
+    let stores = urls.map(|url| as_old_cluster(url, head, &wanted.data_dir)?.unguarded());
+    let record = find_record(stores, head).await;
+    let (revocations, commands) =
+        revocations::plan(node.machine().read().state(), &record, wanted.tokens, cluster, stamp.wall);
+    node.propose(&Batch { stamp, commands }).await?;
+    Ok(revocations)
 }
 
 /// The store at `url` if a cluster has used it. After an earlier restore, that is not the backup's cluster.

@@ -13,6 +13,8 @@ pub const DEFAULT_NAMESPACE: &str = "default";
 /// The user of the first token, which every member can derive from the secret of the cluster. The
 /// user has the role `admin` until another admin changes that.
 pub const FIRST_USER: &str = "admin";
+/// How long an expired token stays in the list, ms: 30 days.
+pub const EXPIRED_KEPT_MS: i64 = 30 * 24 * 3_600_000;
 
 /// What a user or a program may do.
 #[derive(

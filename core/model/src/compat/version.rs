@@ -50,6 +50,12 @@ impl Rules {
         self.0 >= ClusterVersion(7)
     }
 
+    /// Each member records a revocation in the store, so that a restore can rely on that record.
+    #[must_use]
+    pub fn revocations_are_recorded(self) -> bool {
+        self.0 >= ClusterVersion(7)
+    }
+
     /// A failed text names its line.
     #[must_use]
     pub fn failures_name_their_line(self) -> bool {

@@ -108,6 +108,18 @@ impl State {
         !*self.identities.is_first_token_revoked
     }
 
+    /// The users who log in with an identity provider, by name.
+    #[must_use]
+    pub fn persons(&self) -> &BTreeMap<String, Person> {
+        &self.identities.persons
+    }
+
+    /// The users who were removed and have not returned, with the time of the removal.
+    #[must_use]
+    pub fn removed_users(&self) -> &BTreeMap<String, Wall> {
+        &self.sharing.removed
+    }
+
     /// The users whose roles from this provider count, and whose last login was before this time.
     #[must_use]
     pub fn absent_users(&self, provider: &str, before: Wall) -> Vec<String> {

@@ -2,14 +2,14 @@
 //! member that received the call.
 
 use crate::apply::{Answer, Apply};
-use muster_model::access::grants::{AccessChange, FIRST_USER, Grant, Login, Role, User, UserToken};
+use muster_model::access::grants::{
+    AccessChange, EXPIRED_KEPT_MS, FIRST_USER, Grant, Login, Role, User, UserToken,
+};
 use muster_model::reply::{Rejection, Reply};
 use muster_model::time::Wall;
 
 /// Maximum number of tokens, because all of them are in memory.
 const TOKENS_MAX: usize = 10_000;
-/// How long an expired token stays in the list, ms: 30 days.
-const EXPIRED_KEPT_MS: i64 = 30 * 24 * 3_600_000;
 /// Maximum number of logins of a user. The oldest one ends with a new one, so that no user can use up
 /// the tokens of all others. Each job of a CI system has its own login.
 const LOGINS_PER_USER_MAX: usize = 1_000;

@@ -1,0 +1,13 @@
+//! The record of credentials in the store, from which a restore learns what was revoked after its backup.
+//!
+//! - `in_force`: the content of the record
+//! - `record`: its objects in the store
+//! - `upkeep`: the loop that renews it
+
+mod in_force;
+mod record;
+pub mod upkeep;
+
+pub(crate) use in_force::{InForce, withdraws};
+pub(crate) use record::{Found, read};
+pub use record::{Gap, Recorder};
