@@ -97,15 +97,19 @@ fn ci_variables_are_in_the_help_and_in_the_error_without_a_context() {
 }
 
 #[test]
-fn empty_token_variable_warns_that_the_context_replaces_it() {
+fn empty_token_variable_is_not_replaced_by_the_context() {
     let home = Home::new("empty-token");
     std::fs::create_dir_all(home.0.join("config")).unwrap();
     let contexts = "current = 'a'\n[contexts.a]\naddresses = ['127.0.0.1:1']\ntoken = 'admin'\n";
     home.file("config/contexts.toml", contexts);
-    for (token, warnings) in [("", 1), ("own", 0)] {
-        let ran = Ran::of(home.command(&["ps"]).env("MUSTER_TOKEN", token).output().unwrap());
-        assert_eq!(ran.err.matches("warning: MUSTER_TOKEN is empty").count(), warnings, "{}", ran.err);
+    for token in ["", " \n"] {
+        for args in [&["ps"][..], &["ps", "--address", "127.0.0.1:1"], &["token", "list"]] {
+            let ran = Ran::of(home.command(args).env("MUSTER_TOKEN", token).output().unwrap());
+            assert!(ran.err.contains("error: MUSTER_TOKEN is empty"), "{}", ran.err);
+        }
     }
+    let ran = Ran::of(home.command(&["login"]).env("MUSTER_ID_TOKEN", "").output().unwrap());
+    assert!(ran.err.contains("error: MUSTER_ID_TOKEN is empty"), "{}", ran.err);
 }
 
 #[test]

@@ -282,7 +282,8 @@ def _run(arguments: Sequence[str], stdin: str, context: Context) -> subprocess.C
     # The user's contexts do not count, because a `Context` need not be one of them.
     with tempfile.TemporaryDirectory(prefix="muster-") as config:
         variables.update(MUSTER_CONFIG_DIR=config, MUSTER_ADDRESS=",".join(context.addresses))
-        variables.update(MUSTER_TOKEN=context.token)
+        if context.token:
+            variables.update(MUSTER_TOKEN=context.token)
         if context.ca is not None:
             Path(config, "contexts.toml").write_text(_tls_context(context), encoding="utf-8")
         try:

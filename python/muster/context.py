@@ -30,8 +30,13 @@ class Context:
     def load(cls, name: str | None = None) -> Context:
         """The context with this name, else that of `MUSTER_CONTEXT`, else the current one.
 
-        `MUSTER_ADDRESS`, `MUSTER_TOKEN` and `MUSTER_TLS_CA` replace its values.
+        `MUSTER_ADDRESS`, `MUSTER_TOKEN` and `MUSTER_TLS_CA` replace its values. An empty `MUSTER_TOKEN` is an
+        error, because the token of the context may have more rights.
         """
+        token = os.environ.get("MUSTER_TOKEN")
+        if token is not None and not token.strip():
+            hint = "set the variable to a token, or unset it to use your own credentials"
+            raise MusterError("BAD_TOKEN", "MUSTER_TOKEN is empty", hint)
         folder = _config_dir()
         stored = _read(folder / "contexts.toml")
         known = stored.get("contexts", {})
@@ -47,7 +52,7 @@ class Context:
         if not addresses:
             hint = "start a cluster with `muster dev`, or set MUSTER_ADDRESS and MUSTER_TOKEN"
             raise MusterError("NO_CONTEXT", "no context is selected, and no address is given", hint)
-        return cls(tuple(addresses), os.environ.get("MUSTER_TOKEN") or found.get("token", ""), ca, certificate, key)
+        return cls(tuple(addresses), token or found.get("token", ""), ca, certificate, key)
 
     def tls(self) -> ssl.SSLContext | None:
         """The settings of TLS, which trust only `ca`. `None` for a cluster without TLS."""

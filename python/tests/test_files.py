@@ -82,6 +82,8 @@ class Files(unittest.TestCase):
         self.assertEqual(self.load("a.b"), muster.Context(("localhost:3",), ca=str(self.dir / "ca.pem")))
         given = self.load(MUSTER_ADDRESS="https://localhost:4/", MUSTER_TOKEN="t", MUSTER_TLS_CA="ca")
         self.assertEqual(given, muster.Context(("localhost:4",), "t", "ca"))
+        for empty in ("", " \n"):
+            self.assertRaisesRegex(muster.MusterError, "MUSTER_TOKEN is empty", self.load, MUSTER_TOKEN=empty)
         self.assertNotIn("mu.a", repr(self.load()))
         self.assertRaisesRegex(muster.MusterError, "needs TLS", self.load, MUSTER_ADDRESS="https://localhost:4")
         (self.dir / "contexts.toml").write_text("current = [")

@@ -8,6 +8,7 @@ use muster_proto::tls::{Certificates, Usage};
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::env::VarError;
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
 use std::net::ToSocketAddrs;
@@ -286,8 +287,9 @@ pub fn name(global: &Global) -> Option<String> {
 /// The context for a call. Flags override environment variables, which override the stored context.
 ///
 /// # Errors
-/// No address of a coordinator is configured.
+/// No address of a coordinator is configured, or `MUSTER_TOKEN` is empty.
 pub fn resolve(global: &Global) -> Result<Context, Failure> {
+    let token = token_variable("MUSTER_TOKEN")?;
     let contexts = Contexts::load()?;
     let name = global.context.clone().or_else(|| env("MUSTER_CONTEXT"));
     let mut context = match name.as_deref().or(contexts.current.as_deref()) {
@@ -321,25 +323,26 @@ pub fn resolve(global: &Global) -> Result<Context, Failure> {
         )
         .exit(UNREACHABLE));
     };
-    if let Some(token) = env("MUSTER_TOKEN") {
+    if let Some(token) = token {
         context.token = token;
     }
     Ok(context)
 }
 
-/// Warns once if `MUSTER_TOKEN` is empty, and the token of the context replaces it. That is usually a failed
-/// `$(cat FILE)`, and the context may have more rights.
-pub(crate) fn warn_of_empty_token(resolved: &Context) {
-    static WARNING: std::sync::Once = std::sync::Once::new();
-    let is_empty = std::env::var_os("MUSTER_TOKEN").is_some_and(|token| token.is_empty());
-    if is_empty && !resolved.token.is_empty() {
-        WARNING.call_once(|| {
-            crate::output::talk(
-                "warning: MUSTER_TOKEN is empty, so this command has the token and the rights of the context; \
-                 set the variable to a token, or unset it",
-            );
-        });
-    }
+/// The token in a variable. `None` if the variable is not set.
+///
+/// # Errors
+/// It is set, but has no token. That is usually a failed `$(cat FILE)`, and the credentials that would replace the
+/// token may have more rights.
+pub fn token_variable(name: &str) -> Result<Option<String>, Failure> {
+    let fault = match std::env::var(name) {
+        Err(VarError::NotPresent) => return Ok(None),
+        Err(VarError::NotUnicode(_)) => "is not text",
+        Ok(token) if token.trim().is_empty() => "is empty",
+        Ok(token) => return Ok(Some(token)),
+    };
+    Err(Failure::new("BAD_TOKEN", format!("{name} {fault}"))
+        .hint("set the variable to a token, or unset it to use your own credentials"))
 }
 
 /// The name of a new context.

@@ -61,7 +61,6 @@ impl Client {
     /// No address of a coordinator is configured.
     pub fn new(global: &Global) -> Result<Self, Failure> {
         let settings = context::resolve(global)?;
-        context::warn_of_empty_token(&settings);
         Ok(Self { context: context::name(global), ..Self::of(settings) })
     }
 

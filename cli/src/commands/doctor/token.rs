@@ -15,6 +15,9 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 
 /// Asks the cluster of the selected context about its token.
 pub async fn check(global: &Global) -> Finding {
+    if let Err(Failure { message, hint, .. }) = context::token_variable("MUSTER_TOKEN") {
+        return Finding::warning(CHECK, message, hint.unwrap_or_default());
+    }
     let is_selected = context::resolve(global).is_ok_and(|context| !context.token.is_empty());
     let Some(mut client) = Client::new(global).ok().filter(|_| is_selected) else {
         return Finding::skipped(CHECK, "no context with a token is selected");

@@ -74,9 +74,16 @@ fn has(value: &Value, pattern: &Pattern) -> bool {
 /// Whether the provider has not verified the address in the claim `email`. With some providers, users can
 /// enter any address.
 fn has_unverified_email(claims: &Claims) -> bool {
-    // Some providers send the text "false".
-    let is_false = |value: &Value| value.as_bool() == Some(false) || value.as_str() == Some("false");
-    claims.get(EMAIL).is_some() && claims.get(VERIFIED).is_some_and(is_false)
+    // Some providers send a text.
+    let is_true = |value: &Value| value.as_bool() == Some(true) || value.as_str() == Some("true");
+    claims.contains_key(EMAIL) && !claims.get(VERIFIED).is_some_and(is_true)
+}
+
+/// Lets an address count as verified if the claims say nothing about it, and the provider has `trust_email`.
+pub fn trust_email(config: &ProviderConfig, claims: &mut Claims) {
+    if config.trust_email {
+        claims.entry(VERIFIED).or_insert(Value::Bool(true));
+    }
 }
 
 /// The roles that follow from the claims.
@@ -245,7 +252,7 @@ mod tests {
     fn claims(changes: Value) -> Claims {
         let mut claims = json!({
             "iss": "https://id.example", "aud": "muster", "sub": "7", "exp": NOW + 300, "iat": NOW,
-            "nonce": "n", "email": "ann@example.com",
+            "nonce": "n", "email": "ann@example.com", "email_verified": true,
         });
         let all = claims.as_object_mut().expect("an object");
         all.extend(changes.as_object().cloned().unwrap_or_default());
@@ -292,14 +299,26 @@ mod tests {
     fn user_of_a_token_needs_a_verified_address() {
         let user = |changes: Value| user(&config(), &claims(changes));
         assert_eq!(user(json!({})).as_deref(), Ok("ann@example.com"));
-        assert_eq!(user(json!({ "email_verified": true })).as_deref(), Ok("ann@example.com"));
-        for unverified in [json!(false), json!("false")] {
+        assert_eq!(user(json!({ "email_verified": "true" })).as_deref(), Ok("ann@example.com"));
+        for unverified in [json!(false), json!("false"), json!(0), Value::Null] {
             let fault = TokenFault::Unverified("ann@example.com".into());
             assert_eq!(user(json!({ "email_verified": unverified })), Err(fault));
         }
         assert_eq!(user(json!({ "email": null })), Err(TokenFault::NoClaim("email".into())));
         let config = ProviderConfig { user_claim: "sub".into(), user_prefix: "ci-".into(), ..config() };
         assert_eq!(super::user(&config, &claims(json!({}))).as_deref(), Ok("ci-7"));
+    }
+
+    #[test]
+    fn trust_email_replaces_only_a_missing_verification() {
+        for (is_trusted, verified, is_accepted) in
+            [(false, Value::Null, false), (true, Value::Null, true), (true, json!(false), false)]
+        {
+            let config = ProviderConfig { trust_email: is_trusted, ..config() };
+            let mut claims = claims(json!({ "email_verified": verified }));
+            trust_email(&config, &mut claims);
+            assert_eq!(user(&config, &claims).is_ok(), is_accepted, "{claims:?}");
+        }
     }
 
     #[test]
@@ -327,6 +346,7 @@ mod tests {
         assert_eq!(roles(json!({ "realm": { "roles": ["admin"] } })), "admin");
         assert_eq!(roles(json!({ "realm": { "roles": ["admin"] }, "email": "ann@example.com.evil" })), "");
         assert_eq!(roles(json!({ "realm": { "roles": ["admin"] }, "email_verified": false })), "");
+        assert_eq!(roles(json!({ "realm": { "roles": ["admin"] }, "email_verified": null })), "");
         assert_eq!(roles(json!({ "groups": "ml", "email_verified": false })), "submitter");
         assert!(!is_complete(&config(), &rules, &claims(json!({}))));
         assert!(is_complete(
@@ -338,13 +358,14 @@ mod tests {
 
     #[test]
     fn email_verified_is_read_from_userinfo_if_the_token_lacks_it() {
-        assert!(!is_complete(&config(), &[], &claims(json!({}))));
+        assert!(!is_complete(&config(), &[], &claims(json!({ "email_verified": null }))));
         for (answer, is_verified) in [
             (json!({ "email_verified": true }), true),
             (json!({ "email_verified": false }), false),
+            (json!({ "email_verified": null }), false),
             (json!({ "email_verified": true, "email": "eve@example.org" }), false),
         ] {
-            let mut thin = claims(json!({}));
+            let mut thin = claims(json!({ "email_verified": null }));
             complete(&mut thin, claims(answer));
             assert_eq!(user(&config(), &thin).is_ok(), is_verified, "{thin:?}");
         }

@@ -41,8 +41,13 @@ pub struct ProviderConfig {
     /// How long a login is valid. Default: 12 h.
     #[serde(default = "token_life")]
     pub token_life: Millis,
-    /// How long after a user's last login its roles count for stored jobs and subscriptions. Default: always.
-    pub role_life: Option<Millis>,
+    /// How long after a user's last login its roles count for stored jobs and subscriptions. Default: 30 days.
+    #[serde(default = "role_life")]
+    pub role_life: Millis,
+    /// An address counts as verified if the provider does not say whether it is. Only for a provider whose users
+    /// cannot choose their address.
+    #[serde(default)]
+    pub trust_email: bool,
     /// The port to which the provider redirects `muster login`. Default: any free one.
     pub redirect_port: Option<u16>,
     #[serde(default)]
@@ -70,6 +75,10 @@ fn user_claim() -> String {
 
 fn token_life() -> Millis {
     Millis::from_secs(12 * 3_600)
+}
+
+fn role_life() -> Millis {
+    Millis::from_secs(30 * 86_400)
 }
 
 /// Why the configuration of the identity providers is invalid.
@@ -222,7 +231,7 @@ impl ProviderConfig {
         if !self.scopes.iter().any(|scope| scope == "openid") {
             faults.push(OidcError::Scopes(provider.clone()));
         }
-        if self.role_life.is_some_and(|life| life < self.token_life) {
+        if self.role_life < self.token_life {
             faults.push(OidcError::RoleLife(provider.clone()));
         }
         if !TOKEN_LIFE.contains(&self.token_life) {
@@ -268,6 +277,7 @@ mod tests {
         let company = company();
         assert!(faults(std::slice::from_ref(&company)).is_empty());
         assert_eq!((company.user_claim.as_str(), company.token_life), ("email", Millis(12 * 3_600_000)));
+        assert_eq!((company.role_life, company.trust_email), (Millis(30 * 86_400_000), false));
         let grants: Vec<String> =
             company.rules().expect("roles").iter().map(|rule| rule.grant.to_string()).collect();
         assert_eq!(grants, ["submitter in vision", "viewer"]);

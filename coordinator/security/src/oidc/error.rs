@@ -1,5 +1,8 @@
 //! Why a login is refused. No message contains a token, a code or a secret.
 
+const UNVERIFIED_HINT: &str = "verify the address with the provider, then log in again; a provider that never sends \
+    `email_verified` needs another `user_claim`, or `trust_email = true` in `[[oidc]]`";
+
 /// Maximum length of text from a provider or a token in a message, characters.
 const WORDS_MAX: usize = 200;
 
@@ -59,7 +62,7 @@ impl TokenFault {
             Self::NoClaim(_) => {
                 "add the scope for this claim to `scopes` in `[[oidc]]`, or name another `user_claim`"
             }
-            Self::Unverified(_) => "verify the address with the provider, then log in again",
+            Self::Unverified(_) => UNVERIFIED_HINT,
             Self::Thin => "log in with --browser or --device, so that the member can ask the provider",
             Self::Used => "log in once in each CI job, or request another identity token",
         }
@@ -82,7 +85,7 @@ impl Mismatch {
         match self {
             Self::Overage(_) => "let the provider send only the groups that are assigned to this application",
             Self::Case { .. } => "add a rule with this spelling to `roles` in `[[oidc]]`",
-            Self::Unverified => "verify the address with the provider, then log in again",
+            Self::Unverified => UNVERIFIED_HINT,
         }
     }
 }

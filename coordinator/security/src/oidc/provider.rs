@@ -319,7 +319,7 @@ impl Provider {
         };
         let end = claims::check(&self.config, &claims, now, nonce)?;
         let is_complete = claims::is_complete(&self.config, &self.rules, &claims);
-        let claims = match (access, &known.about.userinfo_endpoint) {
+        let mut claims = match (access, &known.about.userinfo_endpoint) {
             (Some(access), Some(url)) if !is_complete => self.completed(claims, url, access).await?,
             // Otherwise a user could avoid the question by sending the identity token directly.
             (None, Some(_)) if claims::lacks_verification(&self.config, &claims) => {
@@ -327,13 +327,7 @@ impl Provider {
             }
             _ => claims,
         };
-        if claims::lacks_verification(&self.config, &claims) {
-            tracing::warn!(
-                provider = self.config.name,
-                "the identity provider sends no `email_verified`, so the address counts as verified; if users \
-                 can choose it, use other claims in `user_claim` and `roles`"
-            );
-        }
+        claims::trust_email(&self.config, &mut claims);
         Ok(Verified {
             user: claims::user(&self.config, &claims)?,
             grants: claims::grants(&self.rules, &claims),

@@ -125,7 +125,8 @@ pub struct ApproveFile {
     /// The user who submitted the job may not answer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub second_person: Option<bool>,
-    /// Notifications have no link that answers without a login. Always so with `users` or `second_person`.
+    /// An answer needs a login. With `false`, notifications have a link with which any reader can answer.
+    /// Default: true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub login: Option<bool>,
 }
@@ -177,13 +178,7 @@ pub(crate) fn approval(task: &TaskFile, faults: &mut Faults) -> Option<Approval>
         let message = "a task without `run` cannot have `array` or `outputs`".to_owned();
         faults.push_with(SpecCode::MissingField, "approve", message, "add `run`, or remove them");
     }
-    Some(Approval {
-        by,
-        message,
-        users,
-        needs_second_person,
-        needs_login: is_personal || file.login == Some(true),
-    })
+    Some(Approval { by, message, users, needs_second_person, needs_login: file.login.unwrap_or(true) })
 }
 
 #[cfg(test)]
@@ -236,13 +231,13 @@ mod tests {
     }
 
     #[test]
-    fn approval_for_named_users_has_no_link() {
+    fn approval_has_a_link_only_without_login() {
         use muster_model::access::grants::{Grant, Role};
         let has_link = |fields: &str| {
             let job = checked(&format!("tasks: {{a: {{approve: {{{fields}}}}}}}")).ok()?.spec;
             Some(job.commons[0].approval.as_ref()?.admits(&[Grant::everywhere(Role::Admin)], "default"))
         };
-        let all = ["", "login: true", "users: ann", "second_person: true", "users: ann, login: false"];
+        let all = ["login: false", "", "users: ann", "second_person: true", "users: ann, login: false"];
         assert_eq!(all.map(has_link), [Some(true), Some(false), Some(false), Some(false), None]);
     }
 }

@@ -203,7 +203,7 @@ fn approval_needs_its_role_or_a_link_and_is_recorded() {
     let token = |args: &[&str]| cli.run(&[&["token", "create"], args].concat()).ok().trim().to_owned();
     let text = format!(
         "notify: [{{webhook: 'http://{}/ask', events: approval}}]\ntasks:\n  \
-         gate: {{approve: {{by: [operator], message: '<b>ship?</b>'}}}}\n  deploy: {{run: 'true', needs: [gate]}}\n",
+         gate: {{approve: {{by: [operator], login: false, message: '<b>ship?</b>'}}}}\n  deploy: {{run: 'true', needs: [gate]}}\n",
         receiver.address
     );
     let file = cluster.file("ship.yaml", &text);

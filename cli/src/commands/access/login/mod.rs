@@ -4,7 +4,7 @@ pub(crate) mod browser;
 mod device;
 mod stored;
 
-use muster_client::context::{TlsArgs, env, for_login};
+use muster_client::context::{TlsArgs, env, for_login, token_variable};
 use muster_client::failure::{DONE, Done, Failure};
 use muster_client::global::Global;
 use muster_client::output::{self, OutputArgs};
@@ -87,7 +87,7 @@ impl Args {
     /// variable.
     fn id_token(&self) -> Result<Option<String>, Failure> {
         let Some(file) = &self.id_token_file else {
-            return Ok(env(ID_TOKEN).filter(|_| !self.device && !self.browser));
+            return if self.device || self.browser { Ok(None) } else { token_variable(ID_TOKEN) };
         };
         let text = std::fs::read_to_string(file).map_err(|error| Failure::io("read", file, &error))?;
         match text.trim() {

@@ -79,10 +79,9 @@ impl Service {
 
 /// Ends the roles of a provider after its `role_life`, whenever this member leads.
 pub async fn end_roles(forward: Forward, config: ProviderConfig) {
-    let Some(life) = config.role_life else { return };
     loop {
         tokio::time::sleep(EVERY).await;
-        let before = Wall(wall_ms().saturating_sub_unsigned(life.0));
+        let before = Wall(wall_ms().saturating_sub_unsigned(config.role_life.0));
         let users = forward.read(|state| state.absent_users(&config.name, before));
         if users.is_empty() || forward.led_term().is_none() {
             continue;
