@@ -25,9 +25,15 @@ fn at(path: &str, released: &Value, found: &Value) -> Result<(), String> {
             .enumerate()
             .try_for_each(|(n, (released, found))| at(&format!("{path}[{n}]"), released, found)),
         (Value::String(_), Value::String(found)) if is_for_people(path) && !found.is_empty() => Ok(()),
-        _ if released == found => Ok(()),
+        _ if released == found || is_new_default(path, released, found) => Ok(()),
         _ => Err(format!("{path} is {}, and was {}", brief(found), brief(released))),
     }
+}
+
+/// Whether the value is a default of the release that has changed, as the changelog says.
+fn is_new_default(path: &str, released: &Value, found: &Value) -> bool {
+    (path.ends_with(".defaults.preemption") && released == "on" && found == "auto")
+        || (path.ends_with(".preempt_across") && *released == true && *found == false)
 }
 
 /// Whether the string at this path is a sentence, whose wording and order of names may change.

@@ -31,6 +31,8 @@ pub(crate) struct Victim {
     pub unit: Unit,
     pub cost: u64,
     pub priority: u8,
+    /// Whether only a quota takes it.
+    is_shielded: bool,
     /// Number of its queue, and its user.
     pub queue: usize,
     pub user: String,
@@ -84,8 +86,13 @@ impl Victim {
     }
 
     pub fn is_open_to(&self, claim: &Claim, tree: &QueueTree) -> bool {
-        let own =
-            Holder { queue: self.queue, priority: self.priority, asked: &self.asked, in_use: &self.in_use };
+        let own = Holder {
+            queue: self.queue,
+            priority: self.priority,
+            is_shielded: self.is_shielded,
+            asked: &self.asked,
+            in_use: &self.in_use,
+        };
         self.is_idle || stake::may_take(claim, tree, own, self.stake())
     }
 
@@ -125,11 +132,14 @@ impl View {
             (Unit::Group(_), Some(group)) => group.stake.work,
             _ => UnsavedWork::of(attempt, kept, &in_use),
         };
+        let of_group = group.as_ref().map(|group| &*group.stake);
+        let is_shielded = stake::is_shielded(&self.specs, &job.spec, attempt, kept, of_group);
         Some(Victim {
             token,
             unit,
             cost: work.cost(now),
             priority: job.spec.priority,
+            is_shielded,
             queue: tree.number(&job.spec.queue),
             user: job.user.clone(),
             in_use,
@@ -329,6 +339,8 @@ impl View {
         let running = Holder {
             queue: claim.queue,
             priority: claim.priority,
+            // Its first checkpoint would end a shield.
+            is_shielded: false,
             asked: &claim.asked,
             in_use: &claim.asked,
         };

@@ -207,7 +207,10 @@ impl State {
                     delta.scales.extend(self.scales().iter().map(|(name, it)| (name.clone(), it.clone())));
                 }
                 Key::Fabric => delta.fabric = Some(self.fabric().clone()),
-                Key::Version => delta.version = Some(self.version()),
+                Key::Version => {
+                    delta.version = Some(self.version());
+                    delta.namespaces = Some(self.queues.specs().namespaces.clone());
+                }
                 Key::Queue(name) => {
                     delta.queues.push((name.clone(), self.queues.specs().get(name).cloned()));
                 }

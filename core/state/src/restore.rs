@@ -234,7 +234,7 @@ impl State {
             (Key::Version, Row::Version(version)) if version > CURRENT => {
                 return Err(RestoreError::NewerVersion { version });
             }
-            (Key::Version, Row::Version(version)) => *self.version.edit() = Some(version),
+            (Key::Version, Row::Version(version)) => self.set_version(version),
             (Key::RemovedWorker(key), Row::RemovedWorker(row)) => {
                 self.removed_workers.insert(key, row);
             }

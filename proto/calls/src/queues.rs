@@ -95,7 +95,8 @@ inputs! {
         pub scale_first: Option<String>,
         pub half_life: Option<String>,
         pub slice: Option<String>,
-        /// `on` or `off`, as is `create`. `saved`: only tasks that have a checkpoint.
+        /// `on` or `off`, as is `create`. `saved`: only tasks that have a checkpoint. `auto`: a priority stops
+        /// only tasks that can resume or have chosen one below 50.
         pub preemption: Option<String>,
         pub create: Option<String>,
         /// `on` or `off`: whether jobs without `strict` are strict.

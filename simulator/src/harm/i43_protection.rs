@@ -96,7 +96,8 @@ pub(super) fn follow_repairs(world: &mut World, m: usize) {
 fn by_queue(world: &World, eviction: &Eviction, stopped: &Attempt) -> Option<Shield> {
     let spec = world.oracle.reference.spec(stopped.at.job)?;
     let why = match world.protection_of(&spec.queue) {
-        Protection::Nothing => return None,
+        // I56 judges the default.
+        Protection::Nothing | Protection::Unasked => return None,
         Protection::All => format!("the queue {} has preemption off", spec.queue),
         Protection::Unsaved => {
             let task = stopped.at.task;

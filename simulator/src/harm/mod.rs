@@ -14,6 +14,7 @@ mod i43_protection;
 mod i44_waits;
 mod i46_segments;
 mod i47_moves;
+pub(crate) mod i56_priorities;
 mod market;
 mod measured;
 mod moving_jobs;

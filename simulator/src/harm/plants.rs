@@ -9,12 +9,25 @@ use muster_model::command::{Command, Placement};
 use muster_model::event::Event;
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::Cause;
+use muster_model::jobs::spec_bytes::SpecBytes;
 use muster_state::Applied;
 
 /// The pause after which a task that has met an outage wants its GPUs again, ms.
 const PAUSE_MS: u64 = 2_000;
 
 impl World {
+    /// Halves the priority of a submitted job. The order stays, but nearly all jobs seem to volunteer.
+    pub(crate) fn plant_in_priority(&self, mut command: Command) -> Command {
+        if self.planted.is(Plant::LowersPriorities)
+            && let Command::Submit { spec, parts: 0, .. } = &mut command
+        {
+            let mut job = spec.decode().expect("the workload's own");
+            job.priority /= 2;
+            *spec = SpecBytes::encode(&job);
+        }
+        command
+    }
+
     /// Changes the victims of a preemption before it enters the log.
     pub(crate) fn plant_in_victims(&self, mut command: Command) -> Command {
         let Command::Preempt { at, tokens } = &mut command else { return command };

@@ -8,6 +8,7 @@ use crate::world::World;
 use muster_model::access::grants::FIRST_USER;
 use muster_model::command::{Command, Request};
 use muster_model::ids::IndexRef;
+use muster_model::queues::PreemptionMode;
 use muster_model::queues::queue::{ALL_QUEUES, Counted, QueueChange, QueueSetting};
 
 /// Operators also reserve workers for `night`.
@@ -20,6 +21,8 @@ pub(super) const MIN_RUN_MS: u64 = 3_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Protection {
     Nothing,
+    /// The default: what a priority would destroy unasked.
+    Unasked,
     Unsaved,
     All,
 }
@@ -27,10 +30,11 @@ pub(super) enum Protection {
 impl World {
     pub(super) fn protection_of(&self, queue: &str) -> Protection {
         if TEAMS.contains(&queue) {
-            let all = [Protection::Nothing, Protection::Nothing, Protection::Unsaved, Protection::All];
+            let all = [Protection::Nothing, Protection::Unasked, Protection::Unsaved, Protection::All];
             return Rng::new(self.options.seed, queue).pick(&all);
         }
-        let is_off = self.oracle.quotas.0.get(queue).is_some_and(|spec| spec.preemption == Some(false));
+        let is_off =
+            self.oracle.quotas.0.get(queue).is_some_and(|spec| spec.preemption == Some(PreemptionMode::Off));
         if is_off { Protection::All } else { Protection::Nothing }
     }
 
@@ -93,6 +97,7 @@ impl World {
     fn settings_of(&self, queue: &str) -> Vec<QueueSetting> {
         let preemption = match self.protection_of(queue) {
             Protection::All => QueueSetting::Preemption(Some(false)),
+            Protection::Unasked => QueueSetting::PreemptionAuto,
             // With this bug, `plant_in_victims` decides instead.
             Protection::Unsaved if !self.planted.is(Plant::JudgesOneIndex) => QueueSetting::PreemptionIfSaved,
             Protection::Unsaved | Protection::Nothing => QueueSetting::Preemption(Some(true)),

@@ -3,6 +3,7 @@
 //! commands alone.
 
 use super::i11_preemptions::has_stored;
+use crate::harm::i56_priorities;
 use crate::invariants::records::Quotas;
 use crate::world::World;
 use muster_model::command::Command;
@@ -36,14 +37,30 @@ pub(crate) fn on_applied(world: &mut World, m: usize, command: &Command, reply: 
 /// These attempts were asked to stop for this job.
 fn on_preempted(world: &mut World, m: usize, at: IndexRef, tokens: &[Token]) {
     let job = at.job;
-    if world.oracle.quotas.0.values().any(|spec| !spec.quota.is_empty()) {
+    let stopped = stopped_by_right(world, m, at, tokens);
+    if let Some(what) = stopped.iter().find_map(|attempt| i56_priorities::fault(world, m, job, attempt)) {
+        return world.violate(what);
+    }
+    if has_quotas(world) {
         return;
     }
-    let state = &world.members[m].state;
     let priority = |job: JobId| world.oracle.reference.spec(job).map_or(0, |spec| spec.priority);
+    let wrong = stopped.iter().find(|attempt| priority(attempt.at.job) >= priority(job));
+    if let Some(token) = wrong.map(|attempt| attempt.token) {
+        world.violate(format!("I6: token {token} stops for job {job}, whose priority is not higher"));
+    }
+}
+
+pub(crate) fn has_quotas(world: &World) -> bool {
+    world.oracle.quotas.0.values().any(|spec| !spec.quota.is_empty())
+}
+
+/// Those of the attempts whose stop only a priority or a quota can justify.
+fn stopped_by_right<'a>(world: &'a World, m: usize, at: IndexRef, tokens: &[Token]) -> Vec<&'a Attempt> {
+    let state = &world.members[m].state;
     let is_new = |attempt: &&Attempt| {
         let asked = attempt.asked.is_some_and(|asked| asked.tick == state.tick());
-        asked && attempt.stop == Some(StopReason::Preemption(job))
+        asked && attempt.stop == Some(StopReason::Preemption(at.job))
     };
     let stopped = tokens.iter().filter_map(|token| state.attempt(*token)).filter(is_new);
     // A gang takes its spares back also from equal priorities, and from other namespaces.
@@ -52,17 +69,14 @@ fn on_preempted(world: &mut World, m: usize, at: IndexRef, tokens: &[Token]) {
     let is_starved = |at: IndexRef| crate::groups::is_starved(world, at);
     let stopped = stopped.filter(|attempt| !(is_starved(at) && is_starved(attempt.at)));
     // Nor do they protect an idle attempt. I51 judges whether it was idle.
-    let stopped = stopped.filter(|attempt| !attempt.verdicts.has_yielded());
-    let mut wrong =
-        stopped.filter(|attempt| priority(attempt.at.job) >= priority(job) && !has_borrowed(attempt));
-    let wrong = wrong.next().map(|attempt| attempt.token);
-    if let Some(token) = wrong {
-        world.violate(format!("I6: token {token} stops for job {job}, whose priority is not higher"));
-    }
+    stopped.filter(|attempt| !attempt.verdicts.has_yielded() && !has_borrowed(attempt)).collect()
 }
 
 /// The queue and those above it, as far as they have settings.
-fn path<'a>(quotas: &'a Quotas, queue: &str) -> impl Iterator<Item = (&'a str, &'a QueueSpec)> + use<'a> {
+pub(crate) fn path<'a>(
+    quotas: &'a Quotas,
+    queue: &str,
+) -> impl Iterator<Item = (&'a str, &'a QueueSpec)> + use<'a> {
     let find = |name: &str| quotas.0.get_key_value(name);
     let up = std::iter::successors(find(queue), move |(_, spec)| find(&spec.parent));
     let named = up.take_while(|(name, _)| !name.is_empty()).take(DEPTH_MAX);

@@ -157,6 +157,7 @@ pub enum Plant {
     KeepsForeign,
     OrdersWholeGang,
     MovesAtLoss,
+    LowersPriorities,
 }
 
 /// Plant, name, invariant that must catch it, description.
@@ -458,6 +459,7 @@ const TABLE: &[(Plant, &str, &str, &str)] = &[
     (Plant::KeepsForeign, "keeps-foreign", "I53", "a worker still reports foreign memory that is free again"),
     (Plant::OrdersWholeGang, "orders-whole-gang", "I54", "a notice for one rank orders machines for all"),
     (Plant::MovesAtLoss, "moves-at-loss", "I55", "the cost of a move to spot lacks the boots"),
+    (Plant::LowersPriorities, "lowers-priorities", "I56", "the log holds half of each chosen priority"),
 ];
 
 impl Plant {
@@ -490,7 +492,7 @@ impl Plant {
         self.needs_contest()
             || self.needs_measurements()
             || self.needs_market()
-            || ["I42", "I43", "I44", "I45", "I46", "I47"].contains(&self.invariant())
+            || ["I42", "I43", "I44", "I45", "I46", "I47", "I56"].contains(&self.invariant())
     }
 
     /// Whether that run has to be a contest.

@@ -29,6 +29,7 @@ impl World {
             let command = self.plant_spares(command);
             let command = self.plant_in_segments(command);
             let command = self.plant_in_groups(command);
+            let command = self.plant_in_priority(command);
             let command = self.plant_in_victims(command);
             let command = self.plant_in_contest(command);
             match command {

@@ -20,11 +20,18 @@ const GPU_MILLI: u64 = 2_000;
 pub struct QueueAdmins {
     rng: Rng,
     changes: u64,
+    /// How they allow preemption: with the default, or for all work.
+    preemption: QueueSetting,
 }
 
 impl QueueAdmins {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { rng: Rng::new(seed, "queue-admins"), changes: 0 }
+        let preemption = if Rng::new(seed, "preemption").chance(500) {
+            QueueSetting::PreemptionAuto
+        } else {
+            QueueSetting::Preemption(Some(true))
+        };
+        Self { rng: Rng::new(seed, "queue-admins"), changes: 0, preemption }
     }
 
     /// Sometimes a change, with the call as the audit log names it.
@@ -38,7 +45,7 @@ impl QueueAdmins {
         let change = match self.rng.below(8) {
             // Without preemption, a run would show less.
             _ if self.changes == 1 => {
-                let settings = vec![QueueSetting::Preemption(Some(true))];
+                let settings = vec![self.preemption.clone()];
                 QueueChange::Set { queue: ALL_QUEUES.to_owned(), settings }
             }
             0 => QueueChange::Delete { queue },
@@ -51,7 +58,8 @@ impl QueueAdmins {
 
     fn of_all(&mut self) -> QueueSetting {
         match self.rng.below(4) {
-            0 => QueueSetting::Preemption(Some(self.rng.chance(700))),
+            0 if self.rng.chance(700) => self.preemption.clone(),
+            0 => QueueSetting::Preemption(Some(false)),
             _ => QueueSetting::MinRun(Some(self.rng.below(5_000))),
         }
     }

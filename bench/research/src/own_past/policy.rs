@@ -6,6 +6,7 @@ use muster_model::queues::queue::{ALL_QUEUES, QueueSetting, WEIGHT_MAX};
 use muster_model::queues::queue_order::QueueOrder;
 use std::collections::BTreeSet;
 use std::fmt;
+use std::mem::{Discriminant, discriminant};
 use std::str::FromStr;
 
 /// One change. Several apply in their order.
@@ -54,10 +55,19 @@ impl fmt::Display for Change {
     }
 }
 
+fn kind_of(setting: &QueueSetting) -> Discriminant<QueueSetting> {
+    match setting {
+        QueueSetting::PreemptionIfSaved | QueueSetting::PreemptionAuto => {
+            discriminant(&QueueSetting::Preemption(None))
+        }
+        other => discriminant(other),
+    }
+}
+
 /// Gives all queues this setting, and removes their own ones of its kind.
 fn set_all(setup: &mut Setup, setting: QueueSetting) {
     for (_, settings) in &mut setup.queues {
-        settings.retain(|own| std::mem::discriminant(own) != std::mem::discriminant(&setting));
+        settings.retain(|own| kind_of(own) != kind_of(&setting));
     }
     setup.queues.retain(|(queue, settings)| queue != ALL_QUEUES || !settings.is_empty());
     setup.queues.push((ALL_QUEUES.to_owned(), vec![setting]));

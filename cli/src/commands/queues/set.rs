@@ -78,8 +78,9 @@ pub struct Args {
     /// Users who may submit jobs. Default: all with the role.
     #[arg(long, value_name = "USER,…")]
     submitters: Option<String>,
-    /// Whether running tasks can be preempted: `on`, `off`, or `saved` for those that have a checkpoint.
-    /// A new cluster has `on` for all queues.
+    /// Which running tasks can be preempted: `on` for all, `off`, `saved` for those that have a checkpoint, or
+    /// `auto`: all by a quota, but by a priority only those that can resume or have chosen one below 50.
+    /// Default: auto.
     #[arg(long, value_name = "ON")]
     preemption: Option<String>,
     /// How long a task runs before it can be preempted or moved. Default: 30s.

@@ -142,7 +142,10 @@ fn only_index(job: &Job, target: &Target) -> Result<IndexRef, ApiError> {
 fn choose_queue(state: &State, other: &Job, file: &JobFile, spec: &mut JobSpec) -> Result<(), ApiError> {
     if file.queue.is_none() {
         spec.queue.clone_from(&other.spec.queue);
-        spec.priority = if file.priority.is_none() { other.spec.priority } else { spec.priority };
+        if file.priority.is_none() {
+            spec.priority = other.spec.priority;
+            spec.has_imposed_priority = other.spec.has_imposed_priority;
+        }
     }
     let namespace = state.access().namespace_of(&other.spec.queue);
     if state.access().namespace_of(&spec.queue) == namespace {

@@ -117,8 +117,8 @@ fn kept_warnings(
 /// Moves the default priority into the range of the queue.
 fn fit_priority(state: &State, job: &mut JobSpec) {
     let range = state.queue_settings().specs().inherited(&job.queue, |spec| spec.priorities);
-    if let Some((low, high)) = range {
-        job.priority = job.priority.clamp(low, high);
+    if let Some(range) = range {
+        job.fit_priority(range, state.rules());
     }
 }
 
@@ -542,6 +542,7 @@ mod tests {
             let loaded = muster_job_file::load(file.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]);
             let mut job = loaded.expect("a job").1.spec;
             fit_priority(&state, &mut job);
+            assert!(!job.volunteers(), "its owner has chosen no priority");
             job.priority
         };
         assert_eq!((priority_in("night"), priority_in("default")), (40, 50));

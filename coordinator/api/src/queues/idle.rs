@@ -57,7 +57,7 @@ fn idle_warning(specs: &Specs, queue: &str, is_removed: bool) -> Option<String> 
         ));
     }
     if !specs.is_preemptible(queue) {
-        return Some("no idle task yields while preemption is off; add `--preemption on`".to_owned());
+        return Some("no idle task yields while preemption is off; add `--preemption auto`".to_owned());
     }
     let text = "with `--preemption saved`, an idle task without a checkpoint does not yield";
     specs.protects_unsaved(queue).then(|| text.to_owned())

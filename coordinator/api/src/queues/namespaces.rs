@@ -51,7 +51,7 @@ fn document(state: &State, name: &str, queues: &BTreeSet<&str>) -> NamespaceDoc 
             .iter()
             .map(|(counted, most)| format!("{counted}={}", counted.number(*most)))
             .collect(),
-        preempt_across: !spec.preempts_only_within,
+        preempt_across: state.queue_settings().specs().namespaces.preempts_across(name),
         budget_usd: budget.map(|row| row.budget.micro_usd as f64 / 1e6),
     }
 }
@@ -59,7 +59,7 @@ fn document(state: &State, name: &str, queues: &BTreeSet<&str>) -> NamespaceDoc 
 /// The queues whose jobs can ask for any priority, and so preempt those of another namespace.
 pub(crate) fn preempting_others(state: &State) -> Vec<&str> {
     let (specs, mut open) = (state.queue_settings().specs(), all(state));
-    open.retain(|name, _| !spec_of(state, name).preempts_only_within);
+    open.retain(|name, _| specs.namespaces.preempts_across(name));
     let exposed = open.iter().filter(|(_, queues)| queues.iter().any(|queue| specs.is_preemptible(queue)));
     let exposed: Vec<&str> = exposed.map(|(name, _)| *name).take(2).collect();
     let queues = open
@@ -67,6 +67,21 @@ pub(crate) fn preempting_others(state: &State) -> Vec<&str> {
         .filter(|(name, _)| exposed.iter().any(|other| other != name))
         .flat_map(|(_, queues)| queues);
     queues.filter(|queue| specs.inherited(queue, |spec| spec.priorities).is_none()).collect()
+}
+
+/// Sets `--preempt-across`, and warns if `on` has no effect yet or does not last.
+fn set_across(state: &State, name: &str, spec: &mut NamespaceSpec, across: bool) {
+    let is_raised = state.rules().priorities_spare_work();
+    spec.preempts_only_within = !across;
+    spec.preempts_across = across && is_raised;
+    let mut all = state.queue_settings().specs().namespaces.specs.iter();
+    if across && !is_raised {
+        call::warn("this becomes `off` at the end of the upgrade; set it again then".to_owned());
+    } else if across && !all.any(|(other, it)| other != name && it.preempts_across) {
+        call::warn(
+            "priorities cross only between namespaces that both have `--preempt-across on`".to_owned(),
+        );
+    }
 }
 
 /// A warning if a queue is in another namespace than the queue above it.
@@ -131,13 +146,11 @@ impl Service {
         // The queue has moved, whether this member can learn it or not.
         let _ = self.forward.catch_up().await;
         self.forward.read(|state| {
-            if !spec_of(state, namespace).preempts_only_within && !preempting_others(state).is_empty() {
-                call::warn(format!(
-                    "a higher priority preempts jobs across namespaces; to prevent that: muster namespace set \
-                     {namespace} --preempt-across off"
-                ));
-            }
-            let near = state.queue_settings().specs().iter().filter(|(name, spec)| *name == queue || spec.parent == queue);
+            let near = state
+                .queue_settings()
+                .specs()
+                .iter()
+                .filter(|(name, spec)| *name == queue || spec.parent == queue);
             near.filter_map(|(name, spec)| foreign_parent(state, name, &spec.parent)).for_each(call::warn);
         });
         Ok(changed(&reply))
@@ -167,7 +180,9 @@ impl Service {
             spec.limits.extend(amount.map(|amount| (counted.clone(), amount)));
             settings.push(QueueSetting::UserLimit(counted, amount));
         }
-        spec.preempts_only_within = asked.preempt_across.map_or(spec.preempts_only_within, |across| !across);
+        if let Some(across) = asked.preempt_across {
+            self.forward.read(|state| set_across(state, name, &mut spec, across));
+        }
         self.forward.read(|state| {
             let mut after = state.queue_settings().specs().clone();
             Arc::make_mut(&mut after.namespaces).specs.insert(name.to_owned(), spec.clone());

@@ -13,6 +13,7 @@ use muster_model::time::Wall;
 use muster_model::values::duration::Millis;
 use muster_model::values::rfc3339::parse_rfc3339;
 use muster_node::error::ApiError;
+use muster_security::access::call;
 use muster_state::State;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -34,7 +35,11 @@ impl Service {
         asked: &QueueUpdate,
         dry_run: bool,
     ) -> Result<QueueChangeDoc, ApiError> {
-        let settings = settings(asked)?;
+        let mut settings = settings(asked)?;
+        if asked.preemption.is_some() {
+            self.forward.catch_up().await?;
+            self.forward.read(|state| fit_preemption(state, &queue, &mut settings))?;
+        }
         let has_site_limit = settings.iter().any(super::limit_warnings::is_site_limit);
         let change = QueueChange::Set { queue, settings };
         let mut doc = self.change_queue(by, change.clone(), dry_run).await?;
@@ -57,6 +62,27 @@ impl Service {
         }
         Ok(doc)
     }
+}
+
+/// Gives all queues their default in place of no setting, and refuses what the last release cannot read.
+fn fit_preemption(state: &State, queue: &str, settings: &mut [QueueSetting]) -> Result<(), ApiError> {
+    let is_raised = state.rules().priorities_spare_work();
+    for setting in settings {
+        match setting {
+            QueueSetting::PreemptionAuto if !is_raised => {
+                let message = "`--preemption auto` is not available during this upgrade";
+                return Err(ApiError::UpgradeUnderWay(message.to_owned()));
+            }
+            QueueSetting::Preemption(Some(true)) if queue == ALL_QUEUES && !is_raised => {
+                call::warn("this becomes `auto` at the end of the upgrade; set it again then".to_owned());
+            }
+            QueueSetting::Preemption(None) if queue == ALL_QUEUES && is_raised => {
+                *setting = QueueSetting::PreemptionAuto;
+            }
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 /// The settings of a request, in an order in which a quota exists before its limits.
@@ -130,8 +156,12 @@ fn settings(asked: &QueueUpdate) -> Result<Vec<QueueSetting>, ApiError> {
     }
     if let Some(text) = &asked.preemption {
         all.push(match text.as_str() {
+            "auto" => QueueSetting::PreemptionAuto,
             "saved" => QueueSetting::PreemptionIfSaved,
-            _ => QueueSetting::Preemption(given(text, on_or_off)?),
+            "on" => QueueSetting::Preemption(Some(true)),
+            "off" => QueueSetting::Preemption(Some(false)),
+            NONE => QueueSetting::Preemption(None),
+            _ => return Err(bad(format!("{text:?} is no kind of preemption: use auto, on, off or saved"))),
         });
     }
     if let Some(text) = &asked.moves {

@@ -46,10 +46,7 @@ fn settings(spec: &QueueSpec) -> BTreeMap<String, String> {
         ("lease_max", spec.lease_max_ms.map(time)),
         ("user_jobs", spec.user_jobs.map(|jobs| jobs.to_string())),
         ("submitters", (!spec.submitters.is_empty()).then(users)),
-        (
-            "preemption",
-            if spec.protects_unsaved { Some("saved".to_owned()) } else { spec.preemption.map(on) },
-        ),
+        ("preemption", spec.preemption.map(|mode| mode.name().to_owned())),
         ("scale_first", spec.scale_first_ms.map(time)),
         ("min_run", spec.min_run_ms.map(time)),
         ("order", spec.order.map(|order| order.name().to_owned())),

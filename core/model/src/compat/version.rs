@@ -56,6 +56,12 @@ impl Rules {
         self.0 >= ClusterVersion(7)
     }
 
+    /// By default, a priority destroys no work unasked, and stays within its namespace.
+    #[must_use]
+    pub fn priorities_spare_work(self) -> bool {
+        self.0 >= ClusterVersion(7)
+    }
+
     /// A failed text names its line.
     #[must_use]
     pub fn failures_name_their_line(self) -> bool {

@@ -112,7 +112,10 @@ impl JobUpdate {
     #[must_use]
     pub fn applied_to(&self, old: &JobSpec, tasks: &[TaskNo]) -> JobSpec {
         let mut spec = old.clone();
-        spec.priority = self.priority.unwrap_or(old.priority);
+        if let Some(priority) = self.priority {
+            spec.priority = priority;
+            spec.has_imposed_priority = false;
+        }
         if let Some(queue) = &self.queue {
             spec.queue.clone_from(queue);
         }

@@ -108,6 +108,9 @@ pub struct JobSpec {
     /// The warnings of a submission at which no person has read them. From cluster version 6 on.
     #[serde(skip)]
     pub unread_warnings: Vec<String>,
+    /// Whether the range of a queue or another user has lowered its priority. From cluster version 7 on.
+    #[serde(skip)]
+    pub has_imposed_priority: bool,
 }
 
 /// One task of the DAG: one command with one or many indices.

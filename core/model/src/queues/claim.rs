@@ -1,5 +1,5 @@
-//! What a waiting task may take from running ones: those with a lower priority, and those that use the
-//! quota of its queue. No task can take what another queue uses of its own quota.
+//! What a waiting task may take from running ones: those with a lower priority and no shield, and those that
+//! use the quota of its queue. No task can take what another queue uses of its own quota.
 
 use super::in_use::InUse;
 use super::tree::QueueTree;
@@ -12,6 +12,8 @@ pub struct Holder<'a> {
     /// Number of its queue in the tree.
     pub queue: usize,
     pub priority: u8,
+    /// Whether it has a [`Shield`](super::Shield), so that only a quota takes it.
+    pub is_shielded: bool,
     /// What it has asked for, and what it has got. Only the kinds of resources and the GPU models matter.
     pub asked: &'a InUse,
     pub in_use: &'a InUse,
@@ -89,25 +91,39 @@ impl Claim {
         level.is_some_and(|level| self.owed_levels & (1 << level) != 0)
     }
 
-    /// Whether it may preempt the tasks of this queue with this priority that no quota protects.
+    /// Whether it may preempt the tasks of this queue with this priority that nothing protects.
     #[must_use]
     pub fn outranks(&self, tree: &QueueTree, holder: usize, priority: u8) -> bool {
         (priority < self.priority && tree.shares_priorities(self.queue, holder))
             || (self.is_owed() && self.is_owed_by(tree, holder))
     }
 
+    /// Whether it may preempt this attempt unless a quota protects that.
+    #[must_use]
+    pub fn has_right_to(&self, tree: &QueueTree, holder: Holder<'_>) -> bool {
+        if holder.is_shielded {
+            self.is_owed_by(tree, holder.queue)
+        } else {
+            self.outranks(tree, holder.queue, holder.priority)
+        }
+    }
+
     /// Whether it may preempt this attempt.
     #[must_use]
     pub fn may_take(&self, tree: &QueueTree, holder: Holder<'_>) -> bool {
-        self.outranks(tree, holder.queue, holder.priority) && !self.is_kept_from(tree, holder)
+        self.has_right_to(tree, holder) && !self.is_kept_from(tree, holder)
     }
 
-    /// Whether a gang may take its spare back from this attempt, also across namespaces. One with a higher
-    /// priority or within its quota has not borrowed the spare, but taken it.
+    /// Whether a gang may take its spare back from this attempt. One with a higher priority or within its quota
+    /// has not borrowed the spare, but taken it. So has shielded work of another namespace.
     #[must_use]
     pub fn may_recall(&self, tree: &QueueTree, holder: Holder<'_>) -> bool {
-        let is_higher = holder.priority > self.priority && tree.shares_priorities(self.queue, holder.queue);
-        !is_higher && !self.is_kept_from(tree, holder)
+        let has_taken = if tree.shares_priorities(self.queue, holder.queue) {
+            holder.priority > self.priority
+        } else {
+            holder.is_shielded
+        };
+        !has_taken && !self.is_kept_from(tree, holder)
     }
 
     /// Whether the log accepts such a preemption. Older entries include some between queues that only have

@@ -1,6 +1,7 @@
 //! Settings of queues: their place in the tree, weight, quotas and limits. Out of scope: what queues use
 //! (`crate::queues`).
 
+use super::preemption::PreemptionMode;
 use super::queue_order::{QueueOrder, SLICES_MS};
 use super::site_limits::{OVERTIME_MS, Requirement};
 use crate::values::duration::Millis;
@@ -226,6 +227,9 @@ pub enum QueueSetting {
     /// How long an attempt may be idle before it yields to a waiting task, ms.
     #[serde(skip)]
     Idle(Option<u64>),
+    /// Preemption is on, but a priority destroys no work unasked. From cluster version 7 on.
+    #[serde(skip)]
+    PreemptionAuto,
 }
 
 /// The settings of a queue.
@@ -240,14 +244,12 @@ pub struct QueueSpec {
     pub user_limits: BTreeMap<Counted, u64>,
     pub user_jobs: Option<u32>,
     pub submitters: BTreeSet<String>,
-    pub preemption: Option<bool>,
+    pub preemption: Option<PreemptionMode>,
     pub min_run_ms: Option<u64>,
     pub half_life_ms: Option<u64>,
     pub create: Option<bool>,
     pub order: Option<QueueOrder>,
     pub slice_ms: Option<u64>,
-    /// With `preemption`: whether tasks without a checkpoint are exempt.
-    pub protects_unsaved: bool,
     pub scale_first_ms: Option<u64>,
     pub strict: Option<bool>,
     pub time_ms: Option<u64>,
@@ -275,7 +277,6 @@ impl Default for QueueSpec {
             submitters: BTreeSet::new(),
             preemption: None,
             min_run_ms: None,
-            protects_unsaved: false,
             scale_first_ms: None,
             half_life_ms: None,
             create: None,
@@ -327,8 +328,11 @@ impl QueueSpec {
             }
             QueueSetting::UserJobs(user_jobs) => self.user_jobs = user_jobs,
             QueueSetting::Submitters(submitters) => self.submitters = submitters,
-            QueueSetting::Preemption(on) => (self.preemption, self.protects_unsaved) = (on, false),
-            QueueSetting::PreemptionIfSaved => (self.preemption, self.protects_unsaved) = (Some(true), true),
+            QueueSetting::Preemption(None) => self.preemption = None,
+            QueueSetting::Preemption(Some(false)) => self.preemption = Some(PreemptionMode::Off),
+            QueueSetting::Preemption(Some(true)) => self.preemption = Some(PreemptionMode::On),
+            QueueSetting::PreemptionIfSaved => self.preemption = Some(PreemptionMode::Saved),
+            QueueSetting::PreemptionAuto => self.preemption = Some(PreemptionMode::Auto),
             QueueSetting::ScaleFirst(ms) => self.scale_first_ms = ms,
             QueueSetting::MinRun(min_run_ms) => self.min_run_ms = min_run_ms,
             QueueSetting::HalfLife(half_life_ms) => self.half_life_ms = half_life_ms,
@@ -372,8 +376,7 @@ impl QueueSpec {
         all.extend(self.user_jobs.map(|jobs| QueueSetting::UserJobs(Some(jobs))));
         let has_submitters = !self.submitters.is_empty();
         all.extend(has_submitters.then(|| QueueSetting::Submitters(self.submitters.clone())));
-        all.extend(self.preemption.map(|on| QueueSetting::Preemption(Some(on))));
-        all.extend(self.protects_unsaved.then_some(QueueSetting::PreemptionIfSaved));
+        all.extend(self.preemption.into_iter().flat_map(PreemptionMode::settings));
         all.extend(self.scale_first_ms.map(|ms| QueueSetting::ScaleFirst(Some(ms))));
         all.extend(self.min_run_ms.map(|ms| QueueSetting::MinRun(Some(ms))));
         all.extend(self.half_life_ms.map(|ms| QueueSetting::HalfLife(Some(ms))));

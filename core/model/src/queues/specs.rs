@@ -3,6 +3,7 @@
 
 use super::in_use::InUse;
 use super::namespaces::Namespaces;
+use super::preemption::PreemptionMode;
 use super::slicing::Slicing;
 use crate::cost::budget::Scope;
 use crate::jobs::job_spec::JobSpec;
@@ -50,11 +51,17 @@ impl Specs {
         own.or_else(|| of(self.queues.get(ALL_QUEUES)?))
     }
 
-    /// Whether tasks of the queue can be preempted. Not without the setting, which a new cluster gets at its
-    /// start: the tasks of an upgraded one may have no checkpoints.
+    /// The tasks of the queue that can be preempted. None without the setting, which a new cluster gets at its
+    /// start: the tasks of one from 0.1.0 may have no checkpoints.
+    #[must_use]
+    pub fn preemption(&self, queue: &str) -> PreemptionMode {
+        self.inherited(queue, |spec| spec.preemption).unwrap_or(PreemptionMode::Off)
+    }
+
+    /// Whether any task of the queue can be preempted.
     #[must_use]
     pub fn is_preemptible(&self, queue: &str) -> bool {
-        self.inherited(queue, |spec| spec.preemption).unwrap_or(false)
+        self.preemption(queue) != PreemptionMode::Off
     }
 
     /// Whether tasks of the queue can be moved to make room.
@@ -107,7 +114,7 @@ impl Specs {
     /// Whether tasks of the queue can only be preempted once they have a checkpoint.
     #[must_use]
     pub fn protects_unsaved(&self, queue: &str) -> bool {
-        self.inherited(queue, |spec| spec.preemption.map(|_| spec.protects_unsaved)).unwrap_or(false)
+        self.preemption(queue) == PreemptionMode::Saved
     }
 
     /// How long tasks of the queue wait for a new machine before they preempt others, ms.
@@ -119,7 +126,7 @@ impl Specs {
     /// Whether tasks of any queue can be preempted.
     #[must_use]
     pub fn has_preemption(&self) -> bool {
-        self.queues.values().any(|spec| spec.preemption == Some(true))
+        self.queues.values().any(|spec| spec.preemption.is_some_and(|mode| mode != PreemptionMode::Off))
     }
 
     /// How long a task of the queue runs before it can be preempted, ms.

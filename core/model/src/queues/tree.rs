@@ -337,13 +337,7 @@ impl QueueTree {
     /// Whether a higher priority in one of these queues preempts tasks of the other.
     #[must_use]
     pub fn shares_priorities(&self, one: usize, other: usize) -> bool {
-        let apart = |at: usize| {
-            self.namespaces
-                .of(self.name(at))
-                .filter(|(_, spec)| spec.preempts_only_within)
-                .map(|(name, _)| name)
-        };
-        self.namespaces.specs.is_empty() || apart(one) == apart(other)
+        self.namespaces.share_priorities(self.name(one), self.name(other))
     }
 
     /// How many more of these requests fit in all quotas and limits, at most `max`.

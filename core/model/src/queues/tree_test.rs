@@ -143,8 +143,16 @@ fn task_that_fits_in_its_quota_is_protected_on_any_model() {
     let in_use = task("H100", 2);
     tree.take(queue, "ann", &in_use);
     let claim = Claim::new(&tree, other, 100, gpus(1));
-    assert!(!claim.may_take(&tree, Holder { queue, priority: 0, asked: &gpus(2), in_use: &in_use }));
-    assert!(claim.may_take(&tree, Holder { queue, priority: 0, asked: &in_use, in_use: &in_use }));
+    assert!(!claim.may_take(
+        &tree,
+        Holder { queue, priority: 0, is_shielded: false, asked: &gpus(2), in_use: &in_use }
+    ));
+    assert!(
+        claim.may_take(
+            &tree,
+            Holder { queue, priority: 0, is_shielded: false, asked: &in_use, in_use: &in_use }
+        )
+    );
 }
 
 #[test]
@@ -161,7 +169,7 @@ fn claim_reaches_as_far_as_its_quotas_have_room() {
         ["org", "v", "n", "x", "y", "other"].map(|name| tree.number(name));
     let may_take = |tree: &QueueTree, queue: usize, asked: u64, holder: usize| {
         let held = gpus(1);
-        let holder = Holder { queue: holder, priority: 50, asked: &held, in_use: &held };
+        let holder = Holder { queue: holder, priority: 50, is_shielded: false, asked: &held, in_use: &held };
         Claim::new(tree, queue, 50, gpus(asked)).may_take(tree, holder)
     };
     assert!(may_take(&tree, first, 1, other));

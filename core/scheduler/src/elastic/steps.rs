@@ -167,8 +167,14 @@ impl Cycle {
         }
         let in_use = view.use_of_seats(step.common, target);
         let more = view.added_use(step.common, &step.seats, target);
-        let holder =
-            Holder { queue: step.queue, priority: step.job.spec.priority, asked: &in_use, in_use: &in_use };
+        // A gang grows at a checkpoint, so it can resume.
+        let holder = Holder {
+            queue: step.queue,
+            priority: step.job.spec.priority,
+            is_shielded: false,
+            asked: &in_use,
+            in_use: &in_use,
+        };
         for other in waiting.iter().filter(|other| other.common.deadline.is_none()) {
             let queue = tree.number(&other.job.spec.queue);
             let has_seat =

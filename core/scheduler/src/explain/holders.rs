@@ -24,7 +24,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The workers that could take the task now, and the workers where only other attempts are in the
 /// way.
-fn free_and_busy<'a>(state: &'a State, common: &TaskCommon, now: Tick) -> (Vec<&'a Worker>, Vec<&'a Worker>) {
+pub(super) fn free_and_busy<'a>(
+    state: &'a State,
+    common: &TaskCommon,
+    now: Tick,
+) -> (Vec<&'a Worker>, Vec<&'a Worker>) {
     let mut expressions = Expressions::new();
     let (mut free, mut busy) = (Vec::new(), Vec::new());
     for worker in state.workers() {
@@ -50,7 +54,7 @@ fn needed_beside<'a, T>(
     Some(first_sufficient(state.fabric(), common.gang.as_deref(), all)?.into_iter().flatten().collect())
 }
 
-fn attempts_on<'a>(state: &'a State, worker: &Worker) -> Vec<(&'a Attempt, &'a Job)> {
+pub(super) fn attempts_on<'a>(state: &'a State, worker: &Worker) -> Vec<(&'a Attempt, &'a Job)> {
     let tokens = state.tokens_of(worker.id);
     let attempts = tokens.iter().filter_map(|token| state.attempt(*token));
     attempts.filter_map(|attempt| Some((attempt, state.job(attempt.at.job)?))).collect()
@@ -89,7 +93,7 @@ fn ends_needed(
     None
 }
 
-fn named(state: &State, jobs: &BTreeSet<JobId>, sees: &dyn Fn(&Job) -> bool) -> String {
+pub(super) fn named(state: &State, jobs: &BTreeSet<JobId>, sees: &dyn Fn(&Job) -> bool) -> String {
     if !jobs.iter().all(|id| state.job(*id).is_some_and(sees)) {
         return "work of another namespace".to_owned();
     }
@@ -206,7 +210,6 @@ fn possible_preemption(
             let resources = &other.common(attempt.at.task).resources;
             let in_use = InUse::of_attempt(attempt, resources, |id| state.worker(id).map(|w| &w.spec));
             let (queue, asked) = (tree.number(&other.spec.queue), InUse::asked(resources, 1));
-            let holder = Holder { queue, priority: other.spec.priority, asked: &asked, in_use: &in_use };
             let group = other.spec.role_of(attempt.at.task).map(|role| {
                 let known = stakes.entry(GroupId { job: other.id, number: role.number });
                 &*known.or_insert_with(|| {
@@ -214,12 +217,16 @@ fn possible_preemption(
                 })
             });
             let unit = Unit::stopping_with(&other.spec, attempt.at);
+            let kept = state.checkpoints(attempt.at);
+            let is_shielded = stake::is_shielded(specs, &other.spec, attempt, kept, group);
+            let holder =
+                Holder { queue, priority: other.spec.priority, is_shielded, asked: &asked, in_use: &in_use };
             attempt.stop.is_none()
                 && !attempt.is_storing()
                 && (as_if_on || specs.is_preemptible(&other.spec.queue))
                 && (lifted >= Lifted::Saved
                     || !specs.protects_unsaved(&other.spec.queue)
-                    || stake::is_saved(unit, state.checkpoints(attempt.at), group))
+                    || stake::is_saved(unit, kept, group))
                 && stake::may_take(&claim, &tree, holder, group)
         });
         victims.order_by_key(|&(attempt, other)| due(attempt, other));

@@ -33,6 +33,7 @@ pub(crate) mod request;
 pub(crate) mod reserved;
 pub(crate) mod rollout;
 mod seating;
+mod shielded;
 pub(crate) mod stranded;
 pub(crate) mod suggestion;
 #[cfg(test)]
@@ -150,6 +151,7 @@ fn of_task(
     notes.extend(state.verdict_notes(job, no, index, reserved.stamp()));
     notes.extend(state.reboot_note(job, no, index));
     notes.extend(own_preemption(state, job, no, index).or_else(|| past_preemption(job, no, index)));
+    notes.extend(shielded::own_shield(state, job, no, index));
     notes.extend(reserved.deadlock_note(job, no));
     // 1. Blockers in the job itself.
     if let Some((blockers, smallest_change)) = of_job(reserved, job, no, index) {
@@ -161,6 +163,7 @@ fn of_task(
         let fitting = if blockers.is_empty() { found.fitting } else { 0 };
         if !blockers.is_empty() {
             notes.extend(reserved.quota_note(job, group, sees));
+            notes.extend(shielded::lower_priorities(state, job, no, job.spec.asked_by(group), now, sees));
             notes.extend(foreign::note(state, job.common(no)));
             match moves::awaited(state, job, no, sees) {
                 Some(blocker) => blockers.insert(0, blocker),
@@ -246,6 +249,7 @@ fn of_task(
             let asked = InUse::asked(&common.resources, needed(common));
             notes.extend(above_quota(state, job, "the task", &asked));
             if only_lacks_room {
+                notes.extend(shielded::lower_priorities(state, job, no, asked.clone(), now, sees));
                 notes.extend(moves::note(reserved, job, no, &asked));
             }
         }

@@ -31,6 +31,19 @@ struct OutrankedAttempt<'a> {
     asked: InUse,
     in_use: InUse,
     group: Option<Rc<GroupStake>>,
+    is_shielded: bool,
+}
+
+impl OutrankedAttempt<'_> {
+    fn holder(&self) -> Holder<'_> {
+        Holder {
+            queue: self.queue,
+            priority: self.job.spec.priority,
+            is_shielded: self.is_shielded,
+            asked: &self.asked,
+            in_use: &self.in_use,
+        }
+    }
 }
 
 /// The workers and the quotas after some attempts have stopped.
@@ -119,20 +132,15 @@ fn outranked_attempts<'a>(
             Rc::clone(stakes.entry(GroupId { job: job.id, number: role.number }).or_insert_with(of_state))
         });
         let unit = Unit::stopping_with(&job.spec, attempt.at);
-        if !specs.protects_unsaved(&job.spec.queue)
-            || stake::is_saved(unit, state.checkpoints(attempt.at), group.as_deref())
-        {
+        let kept = state.checkpoints(attempt.at);
+        if !specs.protects_unsaved(&job.spec.queue) || stake::is_saved(unit, kept, group.as_deref()) {
             let asked = InUse::asked(&job.common(attempt.at.task).resources, 1);
-            all.push(OutrankedAttempt {
-                attempt,
-                job,
-                queue,
-                asked,
-                in_use: use_of(state, job, attempt),
-                group,
-            });
+            let in_use = use_of(state, job, attempt);
+            let is_shielded = stake::is_shielded(specs, &job.spec, attempt, kept, group.as_deref());
+            all.push(OutrankedAttempt { attempt, job, queue, asked, in_use, group, is_shielded });
         }
     }
+    all.retain(|it| claim.has_right_to(tree, it.holder()));
     all.sort_by_key(|it| Reverse((it.asked.gpu_milli, it.asked.cpu_milli)));
     all
 }
@@ -151,9 +159,7 @@ impl StopTrial<'_> {
     }
 
     fn may_stop(&self, other: &OutrankedAttempt<'_>) -> bool {
-        let priority = other.job.spec.priority;
-        let holder = Holder { queue: other.queue, priority, asked: &other.asked, in_use: &other.in_use };
-        self.runs(other) && stake::may_take(&self.claim, &self.tree, holder, other.group.as_deref())
+        self.runs(other) && stake::may_take(&self.claim, &self.tree, other.holder(), other.group.as_deref())
     }
 
     /// Whether a quota keeps the attempt on a worker of the packing.

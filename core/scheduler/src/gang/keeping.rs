@@ -233,8 +233,12 @@ fn may_use(view: &View, tree: &mut QueueTree, kept: &KeptSeats, (at, claim): (In
     }
     if !kept.purpose.is_spare() {
         let asked = InUse::asked(&common.resources, 1);
+        // Kept seats have no work to lose.
         return is_preemptible
-            && claim.may_take(tree, Holder { queue, priority, asked: &asked, in_use: &asked });
+            && claim.may_take(
+                tree,
+                Holder { queue, priority, is_shielded: false, asked: &asked, in_use: &asked },
+            );
     }
     let borrows = view.seatings.of.get(&kept.at).is_some_and(|seating| !seating.spares_since.is_empty());
     // A spare never keeps another queue from its quota, nor its own job from running.

@@ -14,7 +14,7 @@ use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::jobs::attempt::Attempt;
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
 use muster_model::jobs::placement::{Seat, Share};
-use muster_model::queues::{Claim, Holder, InUse, QueueTree};
+use muster_model::queues::{Claim, Holder, InUse, QueueTree, Shield};
 use muster_model::time::Tick;
 use muster_model::training::seating::LENT_GRACE_MS;
 use muster_model::workers::used_resources::Used;
@@ -180,8 +180,15 @@ impl View {
         let asked = InUse::asked(&common.resources, 1);
         // A quota that covers the group also covers each of its tasks.
         let of_group = self.group_id(to.job, to.task).map(|id| &self.groups[&id].asked);
-        let holder =
-            Holder { queue, priority: job.spec.priority, asked: of_group.unwrap_or(&asked), in_use: &asked };
+        // The gang can need its spare before the first checkpoint of the index.
+        let is_shielded = self.specs.shield(&job.spec, Some(Shield::NoCheckpoint)).is_some();
+        let holder = Holder {
+            queue,
+            priority: job.spec.priority,
+            is_shielded,
+            asked: of_group.unwrap_or(&asked),
+            in_use: &asked,
+        };
         claim.may_take(tree, holder) || (borrows && claim.may_recall(tree, holder))
     }
 

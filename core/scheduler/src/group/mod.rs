@@ -16,4 +16,6 @@ mod outlook_test;
 mod peers;
 #[cfg(test)]
 mod segments_test;
+#[cfg(test)]
+mod shield_test;
 pub(crate) mod turn;

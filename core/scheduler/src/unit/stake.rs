@@ -3,7 +3,8 @@
 
 use muster_model::jobs::attempt::Attempt;
 use muster_model::jobs::checkpoint::Checkpoint;
-use muster_model::queues::{Claim, Holder, InUse, QueueTree, Specs};
+use muster_model::jobs::job_spec::JobSpec;
+use muster_model::queues::{Claim, Holder, InUse, QueueTree, Shield, Specs};
 use muster_model::time::Tick;
 use muster_model::training::group::{PROTECTED_STARVED_MS, STARVED_MS, TaskGroup};
 use muster_model::training::lineage::newest_complete;
@@ -62,6 +63,8 @@ pub(crate) struct GroupStake {
     pub work: UnsavedWork,
     /// Whether one of the attempts has no checkpoint to resume from.
     has_unsaved: bool,
+    /// That of its first attempt with one.
+    shield: Option<Shield>,
 }
 
 impl GroupStake {
@@ -85,6 +88,7 @@ impl GroupStake {
         self.in_use.add(in_use);
         self.work.add(attempt, kept, in_use);
         self.has_unsaved |= newest_complete(kept).is_none();
+        self.shield = self.shield.or_else(|| Shield::of_attempt(attempt, kept));
     }
 
     /// How long this group of the queue `own` is in a deadlock before it stops for a group of the queue `other`,
@@ -106,6 +110,21 @@ pub(crate) fn is_saved(unit: Unit, kept: &[Checkpoint], group: Option<&GroupStak
         (Unit::Group(_), Some(group)) => !group.has_unsaved,
         _ => newest_complete(kept).is_some(),
     }
+}
+
+/// As [`State::shield`], without a look at each attempt of a group.
+pub(crate) fn is_shielded(
+    specs: &Specs,
+    job: &JobSpec,
+    attempt: &Attempt,
+    kept: &[Checkpoint],
+    group: Option<&GroupStake>,
+) -> bool {
+    let of_unit = match (Unit::stopping_with(job, attempt.at), group) {
+        (Unit::Group(_), Some(group)) => group.shield,
+        _ => Shield::of_attempt(attempt, kept),
+    };
+    specs.shield(job, of_unit).is_some()
 }
 
 /// Whether priorities and quotas let the claim preempt an attempt. A quota that covers a group also covers its

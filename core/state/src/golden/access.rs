@@ -82,7 +82,11 @@ pub fn audit_commands() -> Vec<(String, AuditCommand)> {
 
 pub fn sharing() -> Vec<(String, SharingChange)> {
     let object = || ObjectKind::Alias.of("vision", "m@prod");
-    let spec = NamespaceSpec { limits: [(Counted::Gpus, 8_000)].into(), preempts_only_within: true };
+    let spec = NamespaceSpec {
+        limits: [(Counted::Gpus, 8_000)].into(),
+        preempts_only_within: true,
+        preempts_across: false,
+    };
     every_variant([
         SharingChange::Protect { object: object(), is_protected: true, users: ["bob".to_owned()].into() },
         SharingChange::HandOver { object: object(), to: Owner { is_contributor: true, ..Owner::default() } },
@@ -100,6 +104,8 @@ fn access_encoding_is_stable() {
     for (name, change) in sharing() {
         golden.bytes(&format!("sharing.{name}@3"), &muster_format::Writer::append(Vec::new(), &change));
     }
+    let across = NamespaceSpec { preempts_across: true, ..NamespaceSpec::default() };
+    golden.bytes("namespace_across", &muster_format::Writer::append(Vec::new(), &across));
     golden.variants("audit", &audit_commands());
     let entry = AuditEntry { at: Wall(1_110), call: call(), error: String::new(), count: 1_111 };
     // Members compare this hash.

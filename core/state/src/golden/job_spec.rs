@@ -107,6 +107,7 @@ fn job_spec_encoding_is_stable() {
         uses_gitignore: true,
         first_workdir: Some(blob(6)),
     };
+    golden.value("with_imposed_priority", &JobSpec { has_imposed_priority: true, ..job_spec() });
     golden.value("with_code", &JobSpec { code: Some(Box::new(code)), ..job_spec() });
     let component = Component {
         line: Some(4),

@@ -49,6 +49,7 @@ pub fn settings() -> Vec<(String, QueueSetting)> {
         QueueSetting::Moves(Some(true)),
         QueueSetting::Growth(Some(false)),
         QueueSetting::Idle(Some(1_396)),
+        QueueSetting::PreemptionAuto,
     ])
 }
 

@@ -6,6 +6,7 @@ use muster_model::ids::{IndexRef, JobId, TaskNo};
 use muster_model::jobs::attempt::{Attempt, Cause};
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
+use muster_model::queues::Shield;
 use muster_model::training::group::{GroupId, TaskGroup};
 
 /// Indices that start and stop together.
@@ -108,6 +109,14 @@ impl Job {
 }
 
 impl State {
+    /// What keeps a higher priority from a live index of this job, or from anything that stops with it.
+    #[must_use]
+    pub fn shield(&self, job: &JobSpec, at: IndexRef) -> Option<Shield> {
+        let mut attempts = self.attempts_of_unit(Unit::stopping_with(job, at)).into_iter();
+        let of_unit = attempts.find_map(|it| Shield::of_attempt(it, self.checkpoints(it.at)));
+        self.queues.specs().shield(job, of_unit)
+    }
+
     /// The live attempts of a unit.
     #[must_use]
     pub fn attempts_of_unit(&self, unit: Unit) -> Vec<&Attempt> {

@@ -10,6 +10,7 @@ use crate::jobs::job::Jobs;
 use crate::store::State;
 use muster_model::access::grants::DEFAULT_NAMESPACE;
 use muster_model::change_tracking::Table;
+use muster_model::compat::version::ClusterVersion;
 use muster_model::ids::WorkerId;
 use muster_model::jobs::attempt::Attempt;
 use muster_model::queues::namespaces::NamespaceSpec;
@@ -107,6 +108,22 @@ impl State {
         } else {
             copy.insert(queue.clone(), namespace.clone());
             self.access.namespaces.insert(queue, namespace);
+        }
+    }
+
+    /// Sets the cluster version, and what it means for namespaces in that copy.
+    pub(crate) fn set_version(&mut self, version: ClusterVersion) {
+        *self.version.edit() = Some(version);
+        Arc::make_mut(&mut self.queues.specs.namespaces).cross_by_default =
+            !version.rules().priorities_spare_work();
+    }
+
+    /// The setting of all queues in a new cluster of this version.
+    pub(crate) fn default_preemption(&self) -> QueueSetting {
+        if self.rules().priorities_spare_work() {
+            QueueSetting::PreemptionAuto
+        } else {
+            QueueSetting::Preemption(Some(true))
         }
     }
 

@@ -19,7 +19,7 @@ impl State {
     /// they are written in today's format.
     pub fn migrate(&mut self, index: u64, wall: Wall) -> Applied {
         if self.is_blank() {
-            *self.version.edit() = Some(FIRST_VERSION);
+            self.set_version(FIRST_VERSION);
         }
         let stamp = Stamp { wall, tick: self.tick() };
         let command = Command::SetVersion { version: CURRENT };
@@ -37,6 +37,9 @@ impl Apply<'_> {
         }
         if from < BASELINE {
             self.count_prices();
+        }
+        if !from.rules().priorities_spare_work() {
+            self.renew_default_preemption();
         }
         if !from.rules().automation_is_exact() {
             self.keep_dates_of_schedules();

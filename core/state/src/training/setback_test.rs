@@ -9,8 +9,8 @@ use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::checkpoint::Saved;
 use muster_model::jobs::flaw::Remnant;
 use muster_model::jobs::job::IndexState;
-use muster_model::queues::Slicing;
 use muster_model::queues::queue_order::QueueOrder;
+use muster_model::queues::{Shield, Slicing};
 use muster_model::time::Tick;
 use muster_model::training::bearing::{Bearing, MetricSteps, ResumeNews, SaveNumber};
 use muster_model::training::protection::Mark;
@@ -90,6 +90,17 @@ fn steps_that_go_back_lose_the_earlier_work_and_keep_the_furthest_checkpoint() {
     let token = begin(&mut test);
     save(&mut test, token, &[10, 20, 30, 40]);
     assert_eq!((warnings(&test).len(), test.kept(AT)), (1, vec![900, 903, 906, 907]));
+}
+
+#[test]
+fn task_that_has_started_over_is_shielded_from_priorities() {
+    for (names, expected) in [([910, 920], None), ([10, 20], Some(Shield::StartsOver))] {
+        let mut test = evicted(&watched());
+        let token = begin(&mut test);
+        save(&mut test, token, &names);
+        let attempt = test.state.attempt(Token(token)).expect("lives");
+        assert_eq!(Shield::of_attempt(attempt, test.state.checkpoints(AT)), expected);
+    }
 }
 
 #[test]

@@ -118,7 +118,7 @@ fn team(cluster: &Cluster) -> [User; 3] {
 }
 
 fn outsider(cluster: &Cluster, role: &str) -> User {
-    User::first(cluster).does("queue set speech --namespace speech", "preempts jobs across namespaces");
+    User::first(cluster).does("queue set speech --namespace speech", "");
     User::new(cluster, "eva", role, "speech")
 }
 
@@ -379,11 +379,10 @@ fn budget_of_a_namespace_covers_new_queues_and_only_operators_lift_it() {
 fn namespace_limits_its_queues_and_keeps_priorities_within() {
     let cluster = cluster_with("", &[]);
     let (admin, eva) = (User::first(&cluster), outsider(&cluster, "submitter"));
-    admin.does("cluster secure", "priorities");
     admin.does("queue set speech --weight 2", "");
     admin.does("queue set interns --parent speech", "queue interns is in namespace default");
     admin.does("queue set --all --min-run 1ms", "");
-    admin.does("namespace set default --limit cpus=3 --preempt-across off", "default cpus=3 - off");
+    admin.does("namespace set default --limit cpus=3", "default cpus=3 - off");
     assert!(!admin.does("cluster secure", "").contains("priorities"));
     admin.cannot("run --cpus 4 -- true", "the limit of its namespace");
     admin.does("run --queue a --cpus 3 --detach -- sleep 600", "");
@@ -395,8 +394,15 @@ fn namespace_limits_its_queues_and_keeps_priorities_within() {
     admin.does("namespace set default --limit cpus=none", "");
     let _ = cluster.finished(2, SOON);
     assert_eq!(eva.get("/v1/jobs/3").json()["state"], "pending");
-    admin.does("namespace set default --preempt-across on", "");
+    eva.sees("explain 3", "its priority does not preempt work of another namespace");
+    admin.does("namespace set default --preempt-across on", "both have");
+    admin.does("namespace set speech --preempt-across on", "");
+    admin.does("cluster secure", "priorities");
+    admin.does("explain 1", "a higher priority does not preempt the task");
+    admin.does("queue set --all --preemption on", "");
     assert_eq!(cluster.finished(3, SOON)["state"], "succeeded");
+    admin.does("queue set --all --preemption none", "");
+    admin.does("queue show default", "preemption: auto");
 }
 
 #[test]

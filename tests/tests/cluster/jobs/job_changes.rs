@@ -29,7 +29,7 @@ fn wait_for(cluster: &Cluster, job: u64, what: &str, is_reached: impl Fn(&Value)
 
 /// Starts a [`SAVER`], and waits until it handles the signal.
 fn start_saver(cluster: &Cluster, name: &str) -> u64 {
-    let job = submit(cluster, name, 20, SAVER);
+    let job = submit(cluster, name, 50, SAVER);
     wait_for(cluster, job, "the start", |attempts| attempts[0]["state"] == "running");
     until("the trap", SOON, || {
         let ran = cluster.cli.run(&["logs", &job.to_string()]);

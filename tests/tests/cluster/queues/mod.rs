@@ -27,7 +27,7 @@ fn queue_gets_its_quota_back_and_the_preempted_task_names_the_job() {
         (attempts[0]["state"] == "running").then_some(()).ok_or_else(|| attempts.to_string())
     });
 
-    let _ = set(&["--all", "--preemption", "on", "--min-run", "1ms"]).ok();
+    let _ = set(&["--all", "--min-run", "1ms"]).ok();
     let tried = set(&["default", "--quota", "cpus=1", "--dry-run"]);
     let expected = "default: the change is possible\n\
         queue default uses 2 CPUs, and its quota is 1 CPU: tasks of job 1 can be preempted\n";

@@ -98,7 +98,7 @@ fn service_scales_with_its_load_and_preempts_training() {
     let service = "replicas: {min: 1, max: 2}, scale: {in_flight: 2, down_after: 1s}";
     deploy(&cluster, "web", "v1 --delay 0.05", service, "resources: {gpus: 1}");
     gateway.wait_answer("/web/", "v1");
-    let train = "name: train\ntasks: {t: {run: 'exec sleep 900', resources: {gpus: 1}}}\n";
+    let train = "name: train\npriority: 40\ntasks: {t: {run: 'exec sleep 900', resources: {gpus: 1}}}\n";
     let train = cluster.submit(&cluster.file("train.yaml", train)).to_string();
     let wait_training = |number: u64| {
         until(&format!("attempt {number} of the training"), LIMIT, || {

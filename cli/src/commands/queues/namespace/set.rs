@@ -10,7 +10,7 @@ use muster_client::output::OutputArgs;
 ///
 /// `muster budget set namespace:NAME` sets its budget, and `muster queue set QUEUE --namespace NAME` adds a queue.
 #[derive(Debug, clap::Args)]
-#[command(after_help = "Example:\n  muster namespace set vision --limit gpus=16 --preempt-across off")]
+#[command(after_help = "Example:\n  muster namespace set vision --limit gpus=16")]
 pub struct Args {
     /// Name of the namespace.
     #[arg(value_name = "NAME")]
@@ -18,7 +18,8 @@ pub struct Args {
     /// What its tasks may use at the same time, as in `gpus=8`; `gpus=none` removes it. Running tasks continue.
     #[arg(long, value_name = "AMOUNT,…", value_delimiter = ',', required_unless_present = "preempt_across")]
     limit: Option<Vec<String>>,
-    /// Whether priority preempts out of the namespace and into it. Quotas are always taken back. Default: on.
+    /// Whether priority preempts out of the namespace and into it. Both namespaces need `on`. Quotas are always
+    /// taken back. Default: off.
     #[arg(long, value_name = "ON", value_parser = ["on", "off"])]
     preempt_across: Option<String>,
     #[command(flatten)]

@@ -165,7 +165,12 @@ impl Apply<'_> {
         let moves = update.queue.as_ref().is_some_and(|queue| *queue != job.spec.queue);
         self.check_target(job, target, &tasks, update, moves)?;
         update.batch.as_deref().map_or(Ok(()), |update| check_batch(job, update))?;
-        let spec = self.limited_update(job, update, &tasks)?;
+        let mut spec = self.limited_update(job, update, &tasks)?;
+        if let Some(priority) = update.priority
+            && user != job.user
+        {
+            spec.has_imposed_priority = job.spec.would_impose(priority, self.state.rules());
+        }
         let former_queue = job.spec.queue.clone();
         let counts = tasks.iter().map(|no| job.task_counts(*no));
         let for_rerun = u64::from(update.changes_tasks());

@@ -55,7 +55,9 @@ impl Apply<'_> {
         let workers = &self.state.workers;
         let in_use = InUse::of_attempt(attempt, resources, |id| workers.get(&id).map(|w| &w.spec));
         let asked = InUse::asked(resources, 1);
-        let holder = Holder { queue, priority: job.spec.priority, asked: &asked, in_use: &in_use };
+        let is_shielded = self.state.shield(&job.spec, attempt.at).is_some();
+        let holder =
+            Holder { queue, priority: job.spec.priority, is_shielded, asked: &asked, in_use: &in_use };
         let is_running = attempt.stop.is_none() && !attempt.is_storing() && attempt.at.job != at.job;
         let has_borrowed = self.state.seating(at).is_some_and(|seating| seating.has_lent_to(attempt));
         let yields = self.state.yields_from(attempt).is_some_and(|from| from <= self.stamp.tick)

@@ -18,7 +18,7 @@ use muster_model::services::service_rows::ServiceFault;
 use muster_model::values::name::NAME_MAX;
 use std::sync::Arc;
 
-/// Priority of replicas whose job sets none. It is above that of other jobs, so that replicas preempt them.
+/// Priority of replicas whose job sets none. It is above that of other jobs, so that replicas come first.
 const PRIORITY: u8 = 75;
 
 impl State {
@@ -257,6 +257,7 @@ fn replica_job(job: &Job, no: TaskNo, of: ReplicaOf) -> Result<JobSpec, String> 
         name: name + &suffix,
         queue: spec.queue.clone(),
         priority: if spec.passes_priority { spec.priority } else { PRIORITY },
+        has_imposed_priority: spec.passes_priority && spec.has_imposed_priority,
         labels,
         env: spec.env.clone(),
         workdir: spec.workdir,

@@ -47,8 +47,7 @@ impl Apply<'_> {
         if let Some((low, high)) = self.state.queues.specs().inherited(&spec.queue, |queue| queue.priorities)
             && !(low..=high).contains(&spec.priority)
         {
-            let spec = Arc::make_mut(&mut spec);
-            spec.priority = spec.priority.clamp(low, high);
+            Arc::make_mut(&mut spec).fit_priority((low, high), self.state.rules());
         }
         let room = ALL_REPLICAS_MAX.saturating_sub(self.state.replicas(id).count());
         for _ in 0..room.min(count as usize) {
