@@ -2,7 +2,6 @@
 //! properties. One that cannot be changed does not stop the others.
 
 use crate::access::rights;
-use crate::access::visible::may_change;
 use crate::jobs::unmet::{Rerun, find_to_change};
 use crate::service::{Change, Service, Verb, changed, explained};
 use crate::views::{JobFilter, matches};
@@ -128,9 +127,9 @@ fn selected(state: &State, verb: Verb, request: &Request, filter: &JobFilter) ->
     let stateless = JobFilter { states: Vec::new(), ..filter.clone() };
     let wants = |job: &&Job| {
         let name = job.id.to_string();
-        may_change(state, &job.spec.queue)
+        call::may(state.namespace_of_job(job))
             && matches(job, &stateless)
-            && ((matches(job, filter) && can_change(verb, job.state()))
+            && ((matches(job, filter) && can_change(verb, job.state()) && job.kept_by.is_none())
                 || state.answer_to(&part(request, &name)).is_some())
     };
     let (jobs, others): (Vec<&Job>, Vec<&Job>) =
@@ -160,7 +159,7 @@ fn selected(state: &State, verb: Verb, request: &Request, filter: &JobFilter) ->
 fn warn_of_other_holds(state: &State, filter: &JobFilter) {
     let running = JobFilter { states: vec![StateCriterion::RUNNING], ..filter.clone() };
     let is_missed = |job: &&Job| {
-        job.held && may_change(state, &job.spec.queue) && matches(job, &running) && !matches(job, filter)
+        job.held && call::may(state.namespace_of_job(job)) && matches(job, &running) && !matches(job, filter)
     };
     let missed: Vec<&Job> = state.jobs().filter(is_missed).collect();
     if let Some(first) = missed.first() {

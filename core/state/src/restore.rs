@@ -477,6 +477,7 @@ fn job_row(job: &Job) -> JobRow {
         lost: job.lost,
         notes: job.notes.clone(),
         flaws: job.flaws.clone(),
+        kept_by: job.kept_by.clone(),
     }
 }
 
@@ -494,6 +495,7 @@ fn job_of(id: JobId, spec: JobSpec, row: JobRow) -> Job {
         lost,
         notes,
         flaws,
+        kept_by,
     } = row;
     let mut job = Job::new(id, Arc::new(spec), request.clone(), user.clone(), submitted);
     *job.facts_mut() = JobFacts {
@@ -509,6 +511,7 @@ fn job_of(id: JobId, spec: JobSpec, row: JobRow) -> Job {
         lost,
         notes,
         flaws,
+        kept_by,
     };
     job
 }

@@ -150,6 +150,8 @@ pub struct JobRow {
     pub notes: Vec<JobNote>,
     #[serde(skip)]
     pub flaws: Vec<JobFlaw>,
+    #[serde(skip)]
+    pub kept_by: Option<String>,
 }
 
 /// State of a task. Absent while the task has its initial state from the specification.

@@ -6,9 +6,8 @@ use muster_client::failure::{DONE, Done, Failure};
 use muster_client::global::Global;
 use muster_client::output::{self, OutputArgs};
 use muster_client::{Client, parse, request_id};
-use muster_documents::{JobsDoc, QueueChangeDoc, QueuesDoc};
-use muster_model::access::grants::DEFAULT_NAMESPACE;
-use muster_proto::api::{ListJobsRequest, ListRequest, SetNamespaceRequest, SetQueueRequest};
+use muster_documents::QueueChangeDoc;
+use muster_proto::api::{SetNamespaceRequest, SetQueueRequest};
 use serde_json::json;
 use std::num::ParseIntError;
 
@@ -28,6 +27,7 @@ pub struct Args {
     #[arg(long, conflicts_with = "queue")]
     all: bool,
     /// Namespace of the queue. Only users with a role there, or in the whole cluster, see its jobs.
+    /// Unfinished jobs move with the queue, and ended ones stay.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["all", "dry_run"], value_parser = NonEmptyStringValueParser::new())]
     namespace: Option<String>,
     /// Queue above this one, whose quota it shares.
@@ -139,7 +139,6 @@ impl Args {
         let (has_settings, queue) = (request != unchanged, request.queue.clone());
         let mut client = Client::new(global)?;
         if let Some(namespace) = &self.namespace {
-            let before = jobs_of(&mut client, &queue).await;
             let request_id = request.request_id.clone();
             let request =
                 SetNamespaceRequest { request_id, queue: queue.clone(), namespace: namespace.clone() };
@@ -148,9 +147,6 @@ impl Args {
                 output::data(&json!({"queue": queue, "namespace": namespace}).to_string())?;
             }
             output::talk(&format!("queue {queue} belongs to namespace {namespace}"));
-            if let Some(warning) = before.and_then(|(from, jobs)| moved(jobs, &from, namespace)) {
-                output::talk(&warning);
-            }
             if !has_settings {
                 return Ok(DONE);
             }
@@ -205,30 +201,6 @@ impl Args {
     }
 }
 
-/// The namespace of the queue and the number of its jobs, with the ended ones. `None` if they cannot be read.
-async fn jobs_of(client: &mut Client, queue: &str) -> Option<(String, u64)> {
-    let (_, all) =
-        client.document::<QueuesDoc>(async |api| api.list_queues(ListRequest {}).await).await.ok()?;
-    let known = all.queues.into_iter().find(|known| known.name == queue);
-    let namespace = known.map_or_else(|| DEFAULT_NAMESPACE.to_owned(), |known| known.namespace);
-    let request =
-        ListJobsRequest { queue: queue.to_owned(), limit: 1, count: true, ..ListJobsRequest::default() };
-    let (_, found) =
-        client.document::<JobsDoc>(async |api| api.list_jobs(request.clone()).await).await.ok()?;
-    Some((namespace, found.jobs.len() as u64 + found.omitted.unwrap_or(0)))
-}
-
-/// The warning about the jobs that have changed their namespace with the queue.
-fn moved(jobs: u64, from: &str, to: &str) -> Option<String> {
-    let noun = if jobs == 1 { "job" } else { "jobs" };
-    (jobs > 0 && from != to).then(|| {
-        format!(
-            "warning: {jobs} {noun} of the queue moved from namespace {from} to {to}, whose users can now read the \
-             logs and artifacts\nhint: to undo this, repeat the command with --namespace {from}"
-        )
-    })
-}
-
 /// A weight. `none` stands for the default.
 fn parse_weight(text: &str) -> Result<u32, ParseIntError> {
     if text == "none" { Ok(1) } else { text.parse() }
@@ -242,12 +214,5 @@ mod tests {
     fn queue_weight_can_be_removed() {
         assert_eq!((parse_weight("none"), parse_weight("3")), (Ok(1), Ok(3)));
         assert!(parse_weight("-1").is_err());
-    }
-
-    #[test]
-    fn queue_namespace_change_warns_with_the_number_of_jobs() {
-        let warning = moved(3, "default", "nlp").unwrap();
-        assert!(warning.starts_with("warning: 3 jobs of the queue moved from namespace default to nlp"));
-        assert_eq!([moved(0, "default", "nlp"), moved(3, "nlp", "nlp")], [None, None]);
     }
 }

@@ -128,7 +128,7 @@ pub(crate) fn check_extension(
     task: Option<muster_model::ids::TaskNo>,
     timeout_ms: Option<u64>,
 ) -> Result<(), ApiError> {
-    let job = state.job(id).filter(|job| is_contributor(state.access().namespace_of(&job.spec.queue)));
+    let job = state.job(id).filter(|job| is_contributor(state.namespace_of_job(job)));
     let Some(job) = job else { return Ok(()) };
     let live = state.live_of_job(id).filter(|attempt| task.is_none_or(|task| task == attempt.at.task));
     let mut limits = live.filter_map(|attempt| job.common(attempt.at.task).timeout_ms);
@@ -208,7 +208,7 @@ fn objects_of(state: &State, queue: &str, task: &TaskCommon) -> Vec<(Act, Object
 /// Lets only operators continue a job while a budget of an operator is spent. The budget in the job's own file
 /// belongs to its user.
 pub(crate) fn check_budgets(state: &State, job: &Job, verb: &str) -> Result<(), ApiError> {
-    let namespace = state.access().namespace_of(&job.spec.queue);
+    let namespace = state.namespace_of_job(job);
     for (scope, row) in state.budgets_of(job) {
         let is_own = row.month.is_none() && job.spec.budget == Some(row.budget);
         let (of, within) = if matches!(scope, Scope::Namespace(_)) {

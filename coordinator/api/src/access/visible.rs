@@ -1,5 +1,5 @@
-//! Which jobs and queues the current caller may see or change. A job has the namespace of its queue. A job
-//! that the caller may not see does not exist for the caller.
+//! Which jobs and queues the current caller may see or change. A job that the caller may not see does not
+//! exist for the caller.
 
 use super::rights::{denied, is_contributor};
 use crate::queues::namespaces::is_set_up;
@@ -12,30 +12,31 @@ use muster_state::{Job, State};
 /// Stands for an attempt of a namespace that the caller may not see.
 const HIDDEN: &str = "(other namespace)";
 
-/// Whether the caller may see the jobs of this queue.
+/// Whether the caller may see this queue. That says nothing about its ended jobs.
 pub(crate) fn sees_queue(state: &State, queue: &str) -> bool {
     call::sees(state.access().namespace_of(queue))
 }
 
-/// Whether the caller may make the current call for the jobs of this queue.
-pub(crate) fn may_change(state: &State, queue: &str) -> bool {
-    call::may(state.access().namespace_of(queue))
+/// Whether the caller may see the job with this ID. False if it is neither in memory nor archived.
+pub(crate) fn sees_job(state: &State, id: JobId) -> bool {
+    state.namespace_of_id(id).is_some_and(call::sees)
 }
 
-/// Checks that the caller may make the current call for a job of this queue. A stream or a wait of the call
+/// Checks that the caller may make the current call for a job. A stream or a wait of the call
 /// ends when that no longer holds.
 ///
 /// # Errors
 /// The caller may only see the job, or not even that.
 pub(crate) fn check_job(state: &State, id: JobId, queue: &str) -> Result<(), ApiError> {
-    if may_change(state, queue) {
-        call::concerns(id, queue);
+    let namespace = state.namespace_of_id(id).ok_or(ApiError::NoJob(id.0))?;
+    if call::may(namespace) {
+        call::concerns(id, namespace);
         return Ok(());
     }
-    if !sees_queue(state, queue) {
+    if !call::sees(namespace) {
         return Err(ApiError::NoJob(id.0));
     }
-    Err(forbidden(state, queue))
+    Err(forbidden(queue, namespace))
 }
 
 /// Checks that the caller may make the current call for this queue.
@@ -43,33 +44,32 @@ pub(crate) fn check_job(state: &State, id: JobId, queue: &str) -> Result<(), Api
 /// # Errors
 /// The caller lacks the role there, or is a contributor and would create the queue.
 pub(crate) fn check_queue(state: &State, queue: &str) -> Result<(), ApiError> {
-    let may = may_change(state, queue);
-    if may && (!is_contributor(state.access().namespace_of(queue)) || is_set_up(state, queue)) {
+    let namespace = state.access().namespace_of(queue);
+    if call::may(namespace) && (!is_contributor(namespace) || is_set_up(state, queue)) {
         return Ok(());
     }
     if sees_queue(state, queue) && is_set_up(state, queue) {
-        return Err(forbidden(state, queue));
+        return Err(forbidden(queue, namespace));
     }
     // The same for a queue of another namespace, and for one that the caller may not create.
     let hint = "choose another queue: `muster queue list` lists those that you may see; an admin adds one with `muster queue set`";
     Err(denied(format!("your namespaces have no queue {queue:?} that you may use"), hint))
 }
 
-fn forbidden(state: &State, queue: &str) -> ApiError {
+fn forbidden(queue: &str, namespace: &str) -> ApiError {
     let needed = call::current().map_or_else(Need::default, |call| call.rule.needed());
-    let namespace = state.access().namespace_of(queue).to_owned();
     let denied = Box::new(Forbidden::current(needed));
-    ApiError::ForeignQueue { denied, queue: queue.to_owned(), namespace }
+    ApiError::ForeignQueue { denied, queue: queue.to_owned(), namespace: namespace.to_owned() }
 }
 
 /// The name of an attempt for documents about workers and GPUs, which all users may read.
 pub(crate) fn name_of(state: &State, job: &Job, name: String) -> String {
-    if sees_queue(state, &job.spec.queue) { name } else { HIDDEN.to_owned() }
+    if sees_job(state, job.id) { name } else { HIDDEN.to_owned() }
 }
 
 /// The ID of a job for those documents, or 0 if the caller may not see it.
 pub(crate) fn id_of(state: &State, id: JobId) -> u64 {
-    state.job(id).filter(|job| sees_queue(state, &job.spec.queue)).map_or(0, |job| job.id.0)
+    if sees_job(state, id) { id.0 } else { 0 }
 }
 
 #[cfg(test)]
@@ -77,25 +77,23 @@ mod tests {
     use super::*;
     use muster_model::access::grants::{AccessChange, Grant, Role};
     use muster_model::command::{Command, Request};
-    use muster_model::time::Stamp;
     use muster_security::access::call::{Call, Identity, within};
     use muster_security::access::rule_of;
-    use muster_state::Entry;
     use std::sync::Arc;
 
     /// The code of the error for a job in queue `research` of namespace `vision`.
     async fn checked(path: &str, role: Role, namespace: &str) -> &'static str {
-        let mut state = State::new();
+        let mut test = muster_state::test_state::TestState::new();
+        test.submit(&muster_state::test_state::TestJob::new().queue("research").task(&[]));
         let (queue, of) = ("research".to_owned(), "vision".to_owned());
         let change = Box::new(AccessChange::SetNamespace { queue, namespace: of });
         let request = Request { id: "r".to_owned(), user: "ann".to_owned() };
-        let command = Command::ChangeAccess { request, change };
-        state.apply(Entry { index: 1, stamp: Stamp::default(), command: &command });
+        test.apply(Command::ChangeAccess { request, change });
         let (name, rule) = rule_of(path).expect("a call");
         let grants = vec![Grant { role, namespace: Some(namespace.to_owned()) }];
         let caller = Identity { user: "bob".to_owned(), grants, is_shared: false, token: None };
         let call = Arc::new(Call::new(name, rule, caller, String::new()));
-        let check = async { check_job(&state, JobId(7), "research") };
+        let check = async { check_job(&test.state, JobId(1), "research") };
         within(call, check).await.err().map_or("", |error| error.code())
     }
 

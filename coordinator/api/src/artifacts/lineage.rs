@@ -74,7 +74,7 @@ impl Service {
                 (Some(task), None) => Root::Task(job.id, task),
                 (None, _) => Root::Job(job.id),
             };
-            let namespace = state.access().namespace_of(&job.spec.queue).to_owned();
+            let namespace = state.namespace_of_job(job).to_owned();
             Ok((root, namespace, Some((job.id, job.spec.clone()))))
         })
     }
@@ -93,7 +93,7 @@ fn describe(state: &State, namespace: &str, nodes: &mut [LineageNodeDoc]) {
                 (!state.catalog().versions().contains_key(&(id, number))).then(|| "deleted".to_owned());
         }
         let job = node.job.filter(|_| node.kind == "task").and_then(|id| state.job(JobId(id)));
-        let Some(job) = job.filter(|job| state.access().namespace_of(&job.spec.queue) == namespace) else {
+        let Some(job) = job.filter(|job| state.namespace_of_job(job) == namespace) else {
             continue;
         };
         let by_name = numbers.entry(job.id).or_insert_with(|| {

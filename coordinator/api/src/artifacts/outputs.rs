@@ -97,7 +97,7 @@ impl Service {
             let artifact = artifacts.iter().find(|artifact| artifact.output() == name.as_str());
             let manifest = artifact.ok_or_else(|| wanted.missing(&known(artifacts)))?.manifest;
             let ended = (job.ended.unwrap_or(job.submitted).wall.0.div_euclid(1_000), 0);
-            let namespace = state.access().namespace_of(&job.spec.queue).to_owned();
+            let namespace = state.namespace_of_job(job).to_owned();
             Ok(Accepted { namespace, manifest, job_name: job.spec.name.clone(), ended })
         })
     }

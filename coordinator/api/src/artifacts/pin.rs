@@ -175,11 +175,7 @@ impl Service {
     /// The namespace of the job decides, and not the roles of the caller: a schedule has no caller, and all users
     /// of the namespace can read what the job gets.
     pub(super) fn check_own_namespace(&self, namespace: &str, id: JobId) -> Result<(), ApiError> {
-        let is_own = self.forward.read(|state| {
-            let queue = state.job(id).map(|job| &job.spec.queue);
-            let queue = queue.or_else(|| state.archived().get(&id).map(|job| &job.queue));
-            queue.is_some_and(|queue| state.access().namespace_of(queue) == namespace)
-        });
+        let is_own = self.forward.read(|state| state.namespace_of_id(id) == Some(namespace));
         if !is_own {
             let hint = "a job reads only artifacts of its own namespace; `muster ps` lists the jobs";
             return Err(

@@ -5,7 +5,7 @@
 //! namespace and the secret of the cluster. Without one, the blob counts as missing for that user. Nothing
 //! refers to a receipt, so the store deletes it like any unused upload.
 
-use crate::access::visible::sees_queue;
+use crate::access::visible::sees_job;
 use crate::jobs::enter::{may_enter, may_enter_runs_of};
 use crate::service::Service;
 use bytes::Bytes;
@@ -36,7 +36,7 @@ fn receipt(key: &[u8; 32], proof: Proof, id: BlobId) -> (BlobId, Bytes) {
 
 /// Whether this is the manifest of an artifact that the caller sees, or of the workdir of jobs that it may enter.
 fn is_referenced(state: &State, id: BlobId) -> bool {
-    let mut jobs = state.jobs().filter(|job| sees_queue(state, &job.spec.queue));
+    let mut jobs = state.jobs().filter(|job| sees_job(state, job.id));
     let mut stored = state.definitions().heads().keys().filter(|of| call::sees(&of.namespace));
     let mut collections = state.catalog().collections().keys().filter(|of| call::sees(&of.namespace));
     stored.any(|of| {

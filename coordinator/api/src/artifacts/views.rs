@@ -216,7 +216,7 @@ pub(super) fn of_output(state: &State, job: &Job, at: IndexRef, artifact: &Artif
     ArtifactDoc {
         url: url(&[("name", &name)]),
         id: name,
-        namespace: state.access().namespace_of(&job.spec.queue).to_owned(),
+        namespace: state.namespace_of_job(job).to_owned(),
         size: artifact.size,
         incomplete: artifact.lacks.clone(),
         hash: artifact.manifest.to_string(),

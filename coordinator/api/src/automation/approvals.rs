@@ -2,7 +2,7 @@
 
 use super::notify::forbidden;
 use crate::access::rights::{denied, is_contributor};
-use crate::access::visible::sees_queue;
+use crate::access::visible::sees_job;
 use crate::service::{Service, find, request};
 use muster_calls::Need;
 use muster_documents::{AnswerDoc, ApprovalDoc, ApprovalsDoc};
@@ -28,7 +28,7 @@ const LINK_CALL: &str = "POST /v1/approvals/{link}";
 /// Checks that the caller may answer. A contributor has the rights of a submitter for its own job.
 fn check_approver(state: &State, job: &Job, approval: &Approval) -> Result<(), ApiError> {
     let Some(call) = call::current() else { return Ok(()) };
-    let namespace = state.access().namespace_of(&job.spec.queue);
+    let namespace = state.namespace_of_job(job);
     let owner = state.ownership(&state.job_object(job.id, &job.spec.queue)).unwrap_or_default().owner;
     let is_own = [&job.user, &owner].contains(&&call.caller.user);
     let has = |role: &Role| {
@@ -110,7 +110,7 @@ impl Service {
                 if !slice.admit() {
                     break;
                 }
-                if state.job(at.0).is_some_and(|job| sees_queue(state, &job.spec.queue)) {
+                if state.job(at.0).is_some_and(|job| sees_job(state, job.id)) {
                     approvals.extend(approval_doc(state, *at, gate));
                     slice.spend(DOCUMENT_ROWS);
                 }

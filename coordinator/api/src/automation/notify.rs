@@ -1,7 +1,7 @@
 //! Subscriptions of queues and users, their deliveries, and the checks of `notify:` at a submission.
 
 use crate::access::rights;
-use crate::access::visible::{check_queue, may_change, sees_queue};
+use crate::access::visible::{check_queue, sees_queue};
 use crate::service::{Service, changed};
 use muster_calls::Need;
 use muster_documents::{DeliveriesDoc, DeliveryDoc, SubscriptionDoc, SubscriptionsDoc, WebhookSecretDoc};
@@ -240,7 +240,8 @@ impl Service {
                     "a restore has paused all deliveries; `muster notify retry` continues them".to_owned(),
                 );
             }
-            let is_visible = |(_, delivery): &(&u64, &Delivery)| sees_queue(state, delivery.message.queue());
+            let is_visible =
+                |(_, delivery): &(&u64, &Delivery)| call::sees(state.namespace_of_message(&delivery.message));
             let failed = notify.failed().iter().filter(is_visible).map(|one| delivery_doc(one, "failed"));
             let waiting = notify.waiting().iter().filter(is_visible);
             let listed = waiting.clone().take(LISTED_MAX).map(|one| delivery_doc(one, "waiting"));
@@ -255,17 +256,17 @@ impl Service {
     /// An ID is not that of a failed delivery, or there is no leader.
     pub async fn retry_deliveries(&self, request: Request, ids: &[u64]) -> Result<u64, ApiError> {
         self.forward.catch_up().await?;
-        let (earlier, deliveries) =
-            self.forward.read(|state| {
-                let failed = state.notifications().failed().iter();
-                let allowed = failed.filter(|(_, delivery)| {
-let queue = delivery.message.queue();
-let is_own = matches!(&delivery.message, Message::Event { event, .. } if event.user == request.user);
-may_change(state, queue) && (is_own || !rights::is_contributor(state.access().namespace_of(queue)))
-});
-                let named = allowed.map(|(id, _)| *id).filter(|id| ids.is_empty() || ids.contains(id));
-                (state.answer_to(&request).map(changed), named.collect::<Vec<u64>>())
+        let (earlier, deliveries) = self.forward.read(|state| {
+            let failed = state.notifications().failed().iter();
+            let allowed = failed.filter(|(_, delivery)| {
+                let namespace = state.namespace_of_message(&delivery.message);
+                let is_own =
+                    matches!(&delivery.message, Message::Event { event, .. } if event.user == request.user);
+                call::may(namespace) && (is_own || !rights::is_contributor(namespace))
             });
+            let named = allowed.map(|(id, _)| *id).filter(|id| ids.is_empty() || ids.contains(id));
+            (state.answer_to(&request).map(changed), named.collect::<Vec<u64>>())
+        });
         if let Some(count) = earlier {
             return Ok(count);
         }

@@ -2,7 +2,6 @@
 //! events, so a stream can continue on any member.
 
 use super::events::event_doc;
-use crate::access::visible::sees_queue;
 use crate::service::Service;
 use muster_documents::{EventDoc, JobEventDoc};
 use muster_model::automation::notify::{JOB_EVENTS_MAX, JobEvent};
@@ -127,7 +126,8 @@ impl Service {
                     found.extend(call::sees_all().then(|| (*at, Streamed::Cluster(event_doc(event)))));
                 } else if let Some(event) = jobs.next() {
                     at.jobs = event.number;
-                    found.extend(sees_queue(state, &event.queue).then(|| (*at, Streamed::Job(event.into()))));
+                    let is_seen = state.namespace_of_event(event).map_or_else(call::sees_all, call::sees);
+                    found.extend(is_seen.then(|| (*at, Streamed::Job(event.into()))));
                 }
             }
         });

@@ -1,7 +1,7 @@
 //! The one list of current faults, for the dashboard, `muster cluster check` and `muster top`. Out of scope: the
 //! rules for faults that other documents show (`faults` in `documents`).
 
-use crate::access::visible::sees_queue;
+use crate::access::visible::sees_job;
 use crate::service::Service;
 use muster_documents::faults::{ClusterFaultDoc, ClusterFaultsDoc, FaultKind, WorkerFaults};
 use muster_documents::{ApprovalDoc, BudgetDoc, ClusterDoc, PoolDoc, SloDoc, WorkerRowDoc};
@@ -86,7 +86,7 @@ fn may_view_work() -> bool {
 }
 
 fn of_jobs(state: &State) -> Vec<ClusterFaultDoc> {
-    let jobs = state.jobs().filter(|job| job.ended.is_none() && sees_queue(state, &job.spec.queue));
+    let jobs = state.jobs().filter(|job| job.ended.is_none() && sees_job(state, job.id));
     jobs.flat_map(|job| {
         [stall(state, job), deadlock(state, job), work_at_risk(state, job), server_outage(state, job)]
     })

@@ -2,7 +2,7 @@
 //! the tasks can start again, and how an operator starts them earlier. The worker is lost, or it
 //! has registered again without these attempts.
 
-use crate::access::visible::sees_queue;
+use crate::access::visible::sees_job;
 use crate::views::{attempt_name, time};
 use crate::workers::lease_ends::LeaseEnds;
 use muster_model::access::grants::Role;
@@ -47,7 +47,7 @@ pub(crate) fn kept(state: &State, now: Tick, ends: &LeaseEnds) -> impl Iterator<
             return None;
         }
         let jobs: BTreeSet<JobId> = attempts.iter().map(|attempt| attempt.at.job).collect();
-        let is_seen = |id: &&JobId| state.job(**id).is_none_or(|job| sees_queue(state, &job.spec.queue));
+        let is_seen = |id: &&JobId| state.job(**id).is_none_or(|job| sees_job(state, job.id));
         let seen: Vec<String> = jobs.iter().filter(is_seen).map(ToString::to_string).collect();
         let of = match seen.as_slice() {
             [] => "jobs of other namespaces".to_owned(),

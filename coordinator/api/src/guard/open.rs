@@ -41,14 +41,10 @@ fn denial(call: &Call, state: &State, has_previous: bool, now: Wall) -> Option<A
 
 /// The error for a call whose job is now in a namespace that these grants do not cover.
 fn hidden_job(call: &Call, grants: &[Grant], state: &State) -> Option<ApiError> {
-    let (id, first_queue) = call.job.get()?;
-    // The job may have moved to another queue. The state has no queue for a forgotten job.
-    let queue: &str = match (state.job(*id), state.archived().get(id)) {
-        (Some(job), _) => &job.spec.queue,
-        (None, Some(job)) => &job.queue,
-        (None, None) => first_queue,
-    };
-    let is_allowed = call.rule.allows(grants, Some(state.access().namespace_of(queue)));
+    let (id, first_namespace) = call.job.get()?;
+    // An unfinished job moves with its queue. The state has no namespace for a forgotten job.
+    let namespace = state.namespace_of_id(*id).unwrap_or(first_namespace);
+    let is_allowed = call.rule.allows(grants, Some(namespace));
     (!is_allowed).then_some(ApiError::NoJob(id.0))
 }
 
@@ -143,18 +139,20 @@ mod tests {
             queue: "research".to_owned(),
             namespace: namespace.to_owned(),
         };
-        let mut state = State::new();
-        apply(&mut state, 1, move_to("vision"));
+        let mut test = muster_state::test_state::TestState::new();
+        test.submit(&muster_state::test_state::TestJob::new().queue("research").task(&[]));
+        let mut state = test.state;
+        apply(&mut state, 11, move_to("vision"));
         let token =
             AccessChange::AddToken { id: id(), user: user(), grant: grant(), hash: [1; 32], ttl_ms: None };
-        apply(&mut state, 2, token);
+        apply(&mut state, 12, token);
         let (name, rule) = rule_of("Api/Logs").expect("a call");
         let caller = Identity { user: user(), grants: vec![grant()], is_shared: false, token: Some(id()) };
         let call = Arc::new(Call::new(name, rule, caller, String::new()));
-        within(call.clone(), async { check_job(&state, JobId(4), "research") }).await.expect("allowed");
+        within(call.clone(), async { check_job(&state, JobId(1), "research") }).await.expect("allowed");
         assert!(denial(&call, &state, false, Wall(1)).is_none());
-        apply(&mut state, 3, move_to("speech"));
-        assert!(matches!(denial(&call, &state, false, Wall(1)), Some(ApiError::NoJob(4))));
+        apply(&mut state, 13, move_to("speech"));
+        assert!(matches!(denial(&call, &state, false, Wall(1)), Some(ApiError::NoJob(1))));
     }
 
     #[test]

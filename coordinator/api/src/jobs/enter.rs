@@ -72,7 +72,7 @@ fn owner_of(state: &State, job: &Job) -> String {
 
 /// Whether the caller may enter the tasks of a job, and so read its variables and its workdir.
 pub(crate) fn may_enter(state: &State, job: &Job) -> bool {
-    is_owner_or_admin(&owner_of(state, job), state.access().namespace_of(&job.spec.queue))
+    is_owner_or_admin(&owner_of(state, job), state.namespace_of_job(job))
 }
 
 /// Whether the caller may enter the jobs of a stored job or a service, or is among the users that share it. Each

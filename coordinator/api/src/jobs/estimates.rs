@@ -2,7 +2,7 @@
 //! blocking thread, one at a time, and all callers that wait meanwhile share the next one.
 
 use super::plan::PLANNED;
-use crate::access::visible::sees_queue;
+use crate::access::visible::sees_job;
 use crate::service::Service;
 use muster_documents::{ChainDoc, ExplainDoc, PastEstimatesDoc, TaskExplainDoc};
 use muster_model::command::Target;
@@ -405,7 +405,7 @@ fn why_unreached(phase: Phase) -> &'static str {
 /// The task with an unknown end, for a user of `job`.
 fn described(state: &State, job: &Job, holder: &Holder) -> String {
     let task = |job: &Job| job.spec.task(holder.task).map_or_else(String::new, |task| task.name.to_string());
-    let name = match state.job(holder.job).filter(|other| sees_queue(state, &other.spec.queue)) {
+    let name = match state.job(holder.job).filter(|other| sees_job(state, other.id)) {
         _ if holder.job == job.id => format!("task {} of this job", task(job)),
         Some(other) => format!("task {} of job {}", task(other), other.id),
         None => "a task of another namespace".to_owned(),

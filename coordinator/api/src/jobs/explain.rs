@@ -8,7 +8,7 @@ use super::failed_resume;
 use super::hidden_holders;
 use super::silent_peer::{self, GroupSilences, LateWorkers};
 use super::unmet::why_skipped;
-use crate::access::visible::sees_queue;
+use crate::access::visible::sees_job;
 use crate::automation::mlflow::notes::awaits_run;
 use crate::cluster::unreachable;
 use crate::service::{Service, word_for};
@@ -390,7 +390,7 @@ fn explanation(
     shared: &SharedFindings<'_>,
 ) -> Explanation {
     let Some(reason) = silent_peer::reason(state, job, no, index, &known.late, now, &shared.silences) else {
-        return shared.reasons.explain(job, no, index, &|other| sees_queue(state, &other.spec.queue));
+        return shared.reasons.explain(job, no, index, &|other| sees_job(state, other.id));
     };
     let mut notes = advice(state, job, no, now);
     notes.extend(state.verdict_notes(job, no, index, shared.reasons.now()));
@@ -532,7 +532,7 @@ fn skipped(job: &Job, no: TaskNo, reason: String) -> TaskExplainDoc {
 }
 
 fn sees_holder(state: &State, id: JobId) -> bool {
-    state.job(id).is_none_or(|job| sees_queue(state, &job.spec.queue))
+    state.job(id).is_none_or(|job| sees_job(state, job.id))
 }
 
 fn blocker(state: &State, blocker: Blocker) -> BlockerDoc {

@@ -2,7 +2,7 @@
 //! short steps; the disk is read, and the answer computed, on threads for blocking work. Out of scope: the
 //! explanation itself (`muster_scheduler::past`).
 
-use crate::access::visible::sees_queue;
+use crate::access::visible::sees_job;
 use crate::service::Service;
 use muster_documents::{ExplainDoc, TaskExplainDoc};
 use muster_model::cluster_event::{ClusterEvent, ClusterEventKind};
@@ -74,7 +74,7 @@ impl Service {
                     self.archived(holder).await?.as_deref().map(Owner::of).ok_or_else(|| deleted(time))?
                 }
             };
-            if !self.forward.read(|state| sees_queue(state, &owner.spec.queue)) {
+            if !self.forward.read(|state| sees_job(state, holder)) {
                 hidden.insert(holder);
             }
             owners.insert(holder, owner);

@@ -147,7 +147,7 @@ fn choose_queue(state: &State, other: &Job, file: &JobFile, spec: &mut JobSpec) 
             spec.has_imposed_priority = other.spec.has_imposed_priority;
         }
     }
-    let namespace = state.access().namespace_of(&other.spec.queue);
+    let namespace = state.namespace_of_job(other);
     if state.access().namespace_of(&spec.queue) == namespace {
         return Ok(());
     }
@@ -251,7 +251,7 @@ fn inputs_of(state: &State, job: &Job, at: IndexRef) -> BorrowedInputs {
     // The new job has neither the parameters nor the date of the templates.
     let fixed = |input: &PinnedInput| PinnedInput { written: escape(&input.source), ..input.clone() };
     BorrowedInputs {
-        namespace: state.access().namespace_of(&job.spec.queue).to_owned(),
+        namespace: state.namespace_of_job(job).to_owned(),
         pinned: job.common(at.task).pinned_inputs().iter().map(fixed).collect(),
         of_siblings: of_siblings.collect(),
     }

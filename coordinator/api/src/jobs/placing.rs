@@ -1,6 +1,6 @@
 //! Checks `directory`, `after` and `slurm` of a submitted job against the cluster.
 
-use crate::access::visible::sees_queue;
+use crate::access::visible::sees_job;
 use crate::service::Service;
 use muster_model::jobs::after::Condition;
 use muster_model::jobs::job_spec::JobSpec;
@@ -35,10 +35,8 @@ fn check_after(state: &State, spec: &JobSpec) -> Result<(), Shortfall> {
     for condition in spec.after.clone().into_iter().flatten() {
         let Condition::Job { job: id, index, .. } = condition else { continue };
         let job = state.job(id);
-        let queue =
-            job.map(|job| &job.spec.queue).or_else(|| state.archived().get(&id).map(|old| &old.queue));
         let missing = match index {
-            _ if !queue.is_some_and(|queue| sees_queue(state, queue)) => format!("job {id}"),
+            _ if !sees_job(state, id) => format!("job {id}"),
             Some(index) if job.and_then(|job| index_state(job, index)).is_none() => {
                 format!("index {index} of job {id}")
             }

@@ -3,7 +3,7 @@
 use super::submit::Submission;
 use super::turn::Turn;
 use crate::access::rights;
-use crate::access::visible::{check_queue, sees_queue};
+use crate::access::visible::{check_queue, sees_job, sees_queue};
 use crate::service::Service;
 use muster_documents::{PlanDoc, PlannedTaskDoc};
 use muster_job_file::Checked;
@@ -105,7 +105,7 @@ impl Service {
         read.await;
         Ok(self.forward.read(|state| {
             let name = |id: &WorkerId| worker_name(state, *id);
-            let is_seen = |id: &JobId| state.job(*id).is_some_and(|job| sees_queue(state, &job.spec.queue));
+            let is_seen = |id: &JobId| sees_job(state, *id);
             let (seen, hidden): (Vec<JobId>, Vec<JobId>) = estimates.forecast.preempted().partition(is_seen);
             let mut warnings = request_warnings(state, &job.spec, |queue| sees_queue(state, queue));
             warnings.extend(of_times.into_iter().chain(of_batch));

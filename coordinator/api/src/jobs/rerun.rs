@@ -200,12 +200,9 @@ impl Service {
             // The new job counts as a run of the stored job, also for triggers.
             let stored =
                 job.spec.run.as_ref().and_then(|run| run.definition.split('@').next()).unwrap_or_default();
-            rights::check(
-                state,
-                Act::Change,
-                &ObjectKind::StoredJob.of(state.access().namespace_of(&job.spec.queue), stored),
-            )
+            rights::check(state, Act::Change, &ObjectKind::StoredJob.of(state.namespace_of_job(job), stored))
         })?;
+        job.check_has_queue()?;
         if job.spec.tasks.iter().any(|task| task.run.shown() != task.run.typed()) {
             let why = format!("job {id} was a shell, which only `muster run --pty` connects to a terminal");
             return Err(refused(

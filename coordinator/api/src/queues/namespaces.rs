@@ -102,6 +102,32 @@ pub(crate) fn warn_if_empty(state: &State, name: &str) {
     }
 }
 
+/// The warning about the jobs that move with a queue.
+///
+/// # Errors
+/// Its ended jobs would move too, because the upgrade is not finished.
+fn check_move(state: &State, queue: &str, to: &str) -> Result<Option<String>, ApiError> {
+    let from = state.access().namespace_of(queue);
+    if from == to {
+        return Ok(None);
+    }
+    let jobs = || state.jobs().filter(|job| job.spec.queue == queue);
+    let has_ended_jobs =
+        || jobs().any(|job| job.ended.is_some()) || state.archived().values().any(|job| job.queue == queue);
+    if !state.rules().ended_jobs_keep_their_namespace() && has_ended_jobs() {
+        return Err(ApiError::UpgradeUnderWay(format!(
+            "queue {queue} cannot move during this upgrade: its ended jobs would leave namespace {from}"
+        )));
+    }
+    let unfinished = jobs().filter(|job| job.ended.is_none()).count();
+    Ok((unfinished > 0).then(|| {
+        format!(
+            "the unfinished jobs of the queue ({unfinished}) have moved to namespace {to}, whose users can read their \
+             logs; ended jobs stay in {from}; to undo this: muster queue set {queue} --namespace {from}"
+        )
+    }))
+}
+
 impl Service {
     /// Whether a job can leave the budget, or else the limits, of this queue by naming a new one. New queues
     /// belong to the default namespace.
@@ -131,7 +157,7 @@ impl Service {
         }
     }
 
-    /// `muster queue set`: moves a queue and its jobs to a namespace. Returns 0 if it was there already.
+    /// `muster queue set`: moves a queue and its unfinished jobs to a namespace. Returns 0 if it was there already.
     pub async fn set_namespace(
         &self,
         request: Request,
@@ -142,7 +168,10 @@ impl Service {
             queue: checked("queue", queue)?,
             namespace: checked("namespace", namespace)?,
         };
+        self.forward.catch_up().await?;
+        let warning = self.forward.read(|state| check_move(state, queue, namespace))?;
         let reply = self.forward.one(Command::ChangeAccess { request, change: Box::new(change) }).await?;
+        warning.into_iter().for_each(call::warn);
         // The queue has moved, whether this member can learn it or not.
         let _ = self.forward.catch_up().await;
         self.forward.read(|state| {

@@ -1,6 +1,6 @@
 //! Reservations: those of operators, and the list that also has drains with a deadline and waiting tasks.
 
-use crate::access::visible::sees_queue;
+use crate::access::visible::{sees_job, sees_queue};
 use crate::service::Service;
 use muster_documents::{ReservationDoc, ReservationsDoc};
 use muster_model::command::{Command, Request};
@@ -136,7 +136,7 @@ fn of_drain(state: &State, worker: &Worker) -> Option<ReservationDoc> {
 
 fn of_task(state: &State, held: &TaskReservation) -> Option<ReservationDoc> {
     let at = held.at();
-    let job = state.job(at.job).filter(|job| sees_queue(state, &job.spec.queue))?;
+    let job = state.job(at.job).filter(|job| sees_job(state, job.id))?;
     let workers = held.workers().filter_map(|id| state.worker(id));
     Some(ReservationDoc {
         name: format!("job:{}.{}", job.id, job.spec.task(at.task)?.name),

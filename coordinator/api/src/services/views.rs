@@ -2,7 +2,7 @@
 
 use super::exports::path_name;
 use super::{ServiceName, current, range};
-use crate::access::visible::sees_queue;
+use crate::access::visible::sees_job;
 use crate::service::Service;
 use crate::views::time;
 use muster_documents::services::service::{
@@ -405,9 +405,8 @@ fn crowding(state: &State, replicas: &[ServiceReplicaDoc]) -> Option<String> {
 }
 
 fn why_waiting(state: &State, now: Tick, id: JobId, kept: &[KeptReservation]) -> Option<String> {
-    let found = explain_to(state, state.job(id)?, TaskNo(0), None, now, kept, &|other| {
-        sees_queue(state, &other.spec.queue)
-    });
+    let found =
+        explain_to(state, state.job(id)?, TaskNo(0), None, now, kept, &|other| sees_job(state, other.id));
     let reason = found.blockers.into_iter().next()?.reason;
     Some(format!("{reason}; `muster explain {id}` says more"))
 }

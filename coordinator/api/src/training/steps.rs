@@ -1,6 +1,6 @@
 //! The steps of running trainings, for lists. They come from the leader's vitals, as those of `muster ranks` do.
 
-use crate::access::visible::sees_queue;
+use crate::access::visible::sees_job;
 use crate::service::Service;
 use futures::future::join_all;
 use muster_model::ids::{JobId, Token, WorkerId};
@@ -46,7 +46,7 @@ impl LiveSteps {
 }
 
 fn running_task(state: &State, attempt: &Attempt) -> Option<RunningTask> {
-    let job = state.job(attempt.at.job).filter(|job| sees_queue(state, &job.spec.queue))?;
+    let job = state.job(attempt.at.job).filter(|job| sees_job(state, job.id))?;
     let task = job.spec.task(attempt.at.task).filter(|task| task.array().is_none())?;
     (attempt.state != AttemptState::Starting).then(|| RunningTask {
         job: job.id.0,

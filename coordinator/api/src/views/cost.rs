@@ -1,7 +1,7 @@
 //! Documents of used time and money, and of budgets.
 
 use super::cost_gaps::{outside, unpriced, warn_of_gaps, warn_of_held, warn_of_prices, warn_of_resets};
-use crate::access::visible::{check_job, check_queue, sees_queue};
+use crate::access::visible::{check_job, check_queue, sees_job, sees_queue};
 use crate::artifacts::namespace;
 use crate::automation::notify::forbidden;
 use crate::queues::namespaces::warn_if_empty;
@@ -24,9 +24,7 @@ impl Service {
     #[must_use]
     pub fn cost_of_jobs(&self, ids: &[u64]) -> Vec<CostRowDoc> {
         let wall = Wall(wall_ms());
-        self.forward.read_now(|state, tick| {
-            state.cost_of_jobs(ids, Stamp { wall, tick }, &|queue: &str| sees_queue(state, queue))
-        })
+        self.forward.read_now(|state, tick| state.cost_of_jobs(ids, Stamp { wall, tick }, &call::sees))
     }
 
     /// `muster cost report`. Running attempts are counted until now, based on this member's clock
@@ -71,7 +69,7 @@ impl Service {
         Ok(self.forward.read_now(|state, tick| {
             // Costs without a queue are those of unused machines, which belong to no namespace.
             let sees =
-                |queue: &str| if queue.is_empty() { call::sees_all() } else { sees_queue(state, queue) };
+                |namespace: &str| if namespace.is_empty() { call::sees_all() } else { call::sees(namespace) };
             let doc = state.cost(&query, Stamp { wall, tick }, &sees);
             let of_jobs = doc.rows.iter().map(|row| row.key.as_str()).filter(|key| !key.is_empty());
             if let Some(label) = doc.label.as_ref().filter(|_| of_jobs.eq([UNLABELLED])) {
@@ -97,8 +95,7 @@ impl Service {
             .map_err(|error| ApiError::BadRequest(error.to_string()))?;
         self.forward.catch_up().await?;
         let doc = self.forward.read_now(|state, tick| {
-            let sees =
-                |queue: &str| state.access().namespace_of(queue) == namespace && sees_queue(state, queue);
+            let sees = |of_cost: &str| of_cost == namespace && call::sees(namespace);
             state.cost(&query, Stamp { wall, tick }, &sees)
         });
         Ok(doc.rows.into_iter().find(|row| row.key == name).unwrap_or_default())
@@ -118,7 +115,8 @@ impl Service {
                 .iter()
                 .filter(|(scope, _)| match scope {
                     Scope::Namespace(name) => call::sees(name),
-                    _ => queue_of(state, scope).is_none_or(|queue| sees_queue(state, queue)),
+                    Scope::Queue(queue) => sees_queue(state, queue),
+                    Scope::Job(id) => sees_job(state, *id),
                 })
                 .map(|(scope, row)| doc(state, scope, row, &unpriced))
                 .collect(),

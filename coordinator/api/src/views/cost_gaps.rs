@@ -1,6 +1,6 @@
 //! What budgets and cost reports leave out, as text for their users.
 
-use crate::access::visible::sees_queue;
+use crate::access::visible::{sees_job, sees_queue};
 use crate::queues::namespaces::is_set_up;
 use muster_model::cost::accounting::price::{PRICE_LABEL, label_warning, price_of};
 use muster_model::cost::budget::{Budget, OnExceed, Scope};
@@ -92,7 +92,7 @@ pub(super) fn warn_of_resets(state: &State, scope: &Scope, new: Budget, is_defau
 /// Names those of the jobs that are still held after a change of their budget.
 pub(super) fn warn_of_held(state: &State, jobs: &[JobId]) {
     let held = jobs.iter().filter_map(|id| state.job(*id));
-    let held = held.filter(|job| job.held && job.ended.is_none() && sees_queue(state, &job.spec.queue));
+    let held = held.filter(|job| job.held && job.ended.is_none() && sees_job(state, job.id));
     let (spent, free): (Vec<&Job>, Vec<&Job>) =
         held.partition(|job| state.budgets_of(job).any(|(_, row)| row.holds()));
     for (jobs, next) in [(spent, "a budget of theirs is spent"), (free, "`muster release ID` continues one")]

@@ -2,7 +2,7 @@
 
 use super::convert::{counts, split_live, time};
 use super::transfer::held_up;
-use crate::access::visible::sees_queue;
+use crate::access::visible::sees_job;
 use crate::service::Service;
 use muster_documents::{
     CountsDoc, EndFacts, JobStateWord, JobSummary, JobsDoc, ShownJobState, StateCriterion,
@@ -209,13 +209,6 @@ impl Known<'_> {
         }
     }
 
-    fn queue(&self) -> &str {
-        match self {
-            Self::InMemory(job) => &job.spec.queue,
-            Self::Archived(_, job) => &job.queue,
-        }
-    }
-
     fn matches(&self, filter: &JobFilter) -> bool {
         match self {
             Self::InMemory(job) => matches(job, filter),
@@ -269,7 +262,7 @@ impl Service {
                     break;
                 }
                 before = job.id();
-                if !(job.matches(&filter) && (sees_all || sees_queue(state, job.queue()))) {
+                if !(job.matches(&filter) && (sees_all || sees_job(state, job.id()))) {
                     continue;
                 }
                 if doc.jobs.len() == limit {
@@ -339,6 +332,7 @@ mod tests {
             cancelled: 0,
             pruned: Some(2),
             command: Some("sh fit.sh".to_owned()),
+            kept_by: None,
         };
         let doc = archived_summary(JobId(7), &job);
         assert_eq!((doc.id, doc.state.as_str(), doc.tasks.succeeded), (7, "failed", 6));

@@ -138,8 +138,7 @@ async fn turn(forward: &Forward, sender: &Sender, receiver: Receiver) -> (Receiv
         let notify = state.notifications();
         let numbers = notify.lanes().get(&receiver).into_iter().flatten().take(TURN_MAX);
         let found = numbers.filter_map(|number| Some((*number, notify.waiting().get(number)?)));
-        let namespace =
-            |delivery: &Delivery| state.access().namespace_of(delivery.message.queue()).to_owned();
+        let namespace = |delivery: &Delivery| state.namespace_of_message(&delivery.message).to_owned();
         found.map(|(number, delivery)| (number, delivery.clone(), namespace(delivery))).collect()
     });
     let (began, mut delivered, mut failed, mut pause) = (Instant::now(), Vec::new(), None, None);

@@ -430,6 +430,7 @@ mod tests {
                 cancelled: 0,
                 pruned: None,
                 command: None,
+                kept_by: None,
             };
             (Key::Archived(JobId(id)), Row::Archived(Box::new(job)))
         };

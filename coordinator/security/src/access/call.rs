@@ -55,7 +55,7 @@ pub struct Call {
     pub named: OnceLock<String>,
     /// What the call changes, if that is not in the log, or what it reads, for the audit log.
     pub object: OnceLock<String>,
-    /// The job that the call is about, and its queue when the call began.
+    /// The job that the call is about, and its namespace when the call began.
     pub job: OnceLock<(JobId, String)>,
     /// Whether the call is in the audit log.
     pub is_recorded: AtomicBool,
@@ -144,8 +144,8 @@ pub fn user(named: String, of_token: String) -> String {
 }
 
 /// Notes the job that the current call is about, so that the guard can check its namespace again.
-pub fn concerns(job: JobId, queue: &str) {
-    let _ = CURRENT.try_with(|call| call.job.set((job, queue.to_owned())));
+pub fn concerns(job: JobId, namespace: &str) {
+    let _ = CURRENT.try_with(|call| call.job.set((job, namespace.to_owned())));
 }
 
 /// Adds a warning to the answer, unless it has it already.

@@ -137,6 +137,9 @@ pub struct JobEvent {
     pub exit_code: Option<i32>,
     /// The whole event as a sentence.
     pub text: String,
+    /// The namespace in which it happened. `None` before cluster version 7.
+    #[serde(skip)]
+    pub namespace: Option<String>,
 }
 
 /// Where events are sent. URLs often contain tokens, so `Display` and `Debug` show only their host.
@@ -262,17 +265,6 @@ pub enum Message {
         has_link: bool,
     },
     Lineage(Arc<LineageEvent>),
-}
-
-impl Message {
-    /// The queue whose namespace may see it.
-    #[must_use]
-    pub fn queue(&self) -> &str {
-        match self {
-            Self::Event { event, .. } => &event.queue,
-            Self::Lineage(event) => &event.queue,
-        }
-    }
 }
 
 /// A message that its receiver has not accepted yet.

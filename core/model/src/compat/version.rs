@@ -62,6 +62,12 @@ impl Rules {
         self.0 >= ClusterVersion(7)
     }
 
+    /// Ended jobs, their events and their cost stay in their namespace when their queue leaves it.
+    #[must_use]
+    pub fn ended_jobs_keep_their_namespace(self) -> bool {
+        self.0 >= ClusterVersion(7)
+    }
+
     /// A failed text names its line.
     #[must_use]
     pub fn failures_name_their_line(self) -> bool {

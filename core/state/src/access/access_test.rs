@@ -169,12 +169,12 @@ fn expired_tokens_are_forgotten_after_a_month() {
 }
 
 #[test]
-fn job_moves_to_another_namespace_with_its_queue() {
+fn unfinished_job_moves_to_another_namespace_with_its_queue() {
     let mut test = TestState::new();
     let job = test.submit(&TestJob::new().task(&[]).queue("research"));
     let namespace = |test: &TestState| {
         let job = test.state.jobs().find(|found| found.id.0 == job).expect("submitted");
-        test.state.access().namespace_of(&job.spec.queue).to_owned()
+        test.state.namespace_of_job(job).to_owned()
     };
     assert_eq!(namespace(&test), "default");
     let set = |namespace: &str| AccessChange::SetNamespace {

@@ -6,6 +6,9 @@ pub(crate) mod audit;
 #[cfg(test)]
 mod audit_test;
 pub(crate) mod identity;
+mod namespaces;
+#[cfg(test)]
+mod namespaces_test;
 pub(crate) mod owners;
 
 pub(crate) mod secret;
@@ -135,7 +138,7 @@ impl Access {
         left.map(|role| Grant { role, namespace: Some(namespace.to_owned()) }).collect()
     }
 
-    /// The namespace of a queue and of its jobs.
+    /// The namespace of a queue and of its new jobs. For a job that exists, see [`State::namespace_of_job`].
     #[must_use]
     pub fn namespace_of(&self, queue: &str) -> &str {
         self.namespaces.get(queue).map_or(DEFAULT_NAMESPACE, String::as_str)

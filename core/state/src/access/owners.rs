@@ -73,9 +73,9 @@ impl State {
         Some(match kind {
             ObjectKind::Job => {
                 let id = JobId(name.parse().ok()?);
-                let archived = || self.archived.get(&id).map(|job| (&job.user, &job.queue));
-                let (user, queue) = self.job(id).map(|job| (&job.user, &job.spec.queue)).or_else(archived)?;
-                (self.access.namespace_of(queue) == namespace && id.to_string() == name).then_some(user)?
+                let archived = || self.archived.get(&id).map(|job| &job.user);
+                let user = self.job(id).map(|job| &job.user).or_else(archived)?;
+                (self.namespace_of_id(id)? == namespace && id.to_string() == name).then_some(user)?
             }
             ObjectKind::StoredJob => {
                 &self.definitions.heads.get(&DefinitionId { namespace, name })?.owner.user
@@ -115,7 +115,8 @@ impl State {
     /// A job of this queue as an object.
     #[must_use]
     pub fn job_object(&self, id: JobId, queue: &str) -> Object {
-        ObjectKind::Job.of(self.access.namespace_of(queue), &id.to_string())
+        let namespace = self.namespace_of_id(id).unwrap_or_else(|| self.access.namespace_of(queue));
+        ObjectKind::Job.of(namespace, &id.to_string())
     }
 
     /// Why a job may not act on an object now. The object may be newer than the job.

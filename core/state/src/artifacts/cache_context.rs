@@ -47,7 +47,7 @@ impl State {
     /// A run by hand stands for a date of the schedule too.
     fn is_scheduled(&self, job: &Job, run: &RunFacts) -> bool {
         let Some((name, _)) = run.definition.split_once('@') else { return false };
-        let namespace = self.access().namespace_of(&job.spec.queue).to_owned();
+        let namespace = self.namespace_of_job(job).to_owned();
         let head = self.definitions().heads().get(&DefinitionId { namespace, name: name.to_owned() });
         run.trigger == Reason::Backfill.as_str()
             || head.is_some_and(|head| head.automation.schedule.is_some())

@@ -46,7 +46,7 @@ impl Sources {
     /// Takes them from the state, so that the graph can be built without it.
     #[must_use]
     pub fn of(state: &State, namespace: &str) -> Self {
-        let jobs = || state.jobs().filter(|job| state.access().namespace_of(&job.spec.queue) == namespace);
+        let jobs = || state.jobs().filter(|job| state.namespace_of_job(job) == namespace);
         let mut reused = BTreeSet::new();
         for job in jobs().filter(|job| job.spec.uses_catalog()) {
             for (no, _) in (0..).map(TaskNo).zip(&job.spec.tasks) {

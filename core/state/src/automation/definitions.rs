@@ -47,9 +47,9 @@ impl State {
         let head = self.definitions.heads.get(id).filter(|head| !head.automation.triggers.is_empty());
         let Some(head) = head else { return Vec::new() };
         let stored = || self.definitions.of_namespace(&id.namespace);
-        let live = self.jobs().map(|job| (&job.spec.name, &job.spec.queue));
-        let jobs = live.chain(self.archived().values().map(|job| (&job.name, &job.queue)));
-        let jobs = jobs.filter(|(_, queue)| self.access().namespace_of(queue) == id.namespace);
+        let live = self.jobs().map(|job| (&job.spec.name, job.id));
+        let jobs = live.chain(self.archived().iter().map(|(number, job)| (&job.name, *number)));
+        let jobs = jobs.filter(|(_, job)| self.namespace_of_id(*job) == Some(id.namespace.as_str()));
         let mut jobs: BTreeSet<&str> = jobs.map(|(name, _)| name.as_str()).collect();
         jobs.extend(stored().map(|(other, _)| other.name.as_str()));
         let collections = self.catalog().collections().keys().filter(|it| it.namespace == id.namespace);

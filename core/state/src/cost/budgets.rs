@@ -14,9 +14,14 @@ impl State {
     /// The monthly budgets that a job of this queue counts for.
     #[must_use]
     pub fn budget_scopes(&self, queue: &str) -> Vec<Scope> {
+        self.budget_scopes_in(queue, self.access.namespace_of(queue))
+    }
+
+    /// The same for cost that the queue has had in this namespace.
+    pub(crate) fn budget_scopes_in(&self, queue: &str, namespace: &str) -> Vec<Scope> {
         let has_children =
             |scope: &Scope| self.ledger.budgets.get(scope).is_some_and(|row| row.budget.has_children);
-        self.queues.specs().budget_scopes(queue, self.access.namespace_of(queue), has_children)
+        self.queues.specs().budget_scopes(queue, namespace, has_children)
     }
 
     /// All budgets that a job counts for.

@@ -61,7 +61,7 @@ impl State {
             name: spec.name.clone(),
             user: job.user.clone(),
             queue: spec.queue.clone(),
-            namespace: self.access().namespace_of(&spec.queue).to_owned(),
+            namespace: self.namespace_of_job(job).to_owned(),
             priority: spec.priority,
             labels: spec.labels.clone(),
             submitted: job.submitted.wall,
@@ -82,7 +82,10 @@ impl State {
             name: job.name.clone(),
             user: job.user.clone(),
             queue: job.queue.clone(),
-            namespace: self.access().namespace_of(&job.queue).to_owned(),
+            namespace: job
+                .kept_by
+                .clone()
+                .unwrap_or_else(|| self.access().namespace_of(&job.queue).to_owned()),
             priority: job.priority,
             labels: job.labels.clone(),
             submitted: job.submitted.wall,

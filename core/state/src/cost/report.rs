@@ -43,7 +43,7 @@ pub enum By {
     Job,
     User,
     Queue,
-    /// The namespace that each queue has now.
+    /// The namespace in which the cost arose.
     Namespace,
     Pool,
     /// Values of this label.
@@ -81,14 +81,14 @@ impl By {
         }
     }
 
-    fn key(&self, state: &State, owner: &Owner<'_>) -> String {
+    fn key(&self, owner: &Owner<'_>, namespace: &str) -> String {
         match self {
             Self::Job => owner.job.map(|job| job.to_string()).unwrap_or_default(),
             Self::User => owner.user.to_owned(),
             Self::Queue => owner.queue.to_owned(),
             Self::Pool => owner.pool.to_owned(),
-            Self::Namespace | Self::Label(_) if owner.queue.is_empty() => String::new(),
-            Self::Namespace => state.access().namespace_of(owner.queue).to_owned(),
+            Self::Namespace => namespace.to_owned(),
+            Self::Label(_) if owner.queue.is_empty() => String::new(),
             Self::Label(label) => {
                 let value = owner.labels.and_then(|all| all.get(label)).filter(|value| !value.is_empty());
                 value.map_or(UNLABELLED, String::as_str).to_owned()
@@ -161,13 +161,14 @@ pub struct Counters {
 
 impl State {
     /// The cost report until `now`. `now.tick` is at least the state's tick, and `now.wall`
-    /// determines the month. `sees`: whether the reader may see the costs of a queue.
+    /// determines the month. `sees`: whether the reader may see the costs of a namespace, or with an
+    /// empty name those of unused capacity.
     #[must_use]
     pub fn cost(&self, query: &Query, now: Stamp, sees: &dyn Fn(&str) -> bool) -> CostDoc {
         let mut rows: BTreeMap<String, Sum> = BTreeMap::new();
         let (mut names, mut note) = (BTreeMap::new(), None);
         if query.by == By::Job {
-            for job in self.jobs().filter(|job| sees(&job.spec.queue)) {
+            for job in self.jobs().filter(|job| sees(self.namespace_of_job(job))) {
                 let spent = self.booked(job.id);
                 if !spent.classes.total().is_none() || !spent.cpus.is_none() {
                     rows.insert(job.id.to_string(), spent);
@@ -176,14 +177,18 @@ impl State {
             }
             let mut text =
                 "without jobs that were removed from memory, and without unused capacity".to_owned();
-            let seen = self.jobs().filter(|job| sees(&job.spec.queue));
+            let seen = self.jobs().filter(|job| sees(self.namespace_of_job(job)));
             let pruned_ms = seen.fold(0, |sum: u64, job| sum + job.pruned_gpu_ms());
             if pruned_ms > 0 {
                 text = format!("{text}; pruned trials ran for {:.2} GPU-hours", pruned_ms as f64 / 3.6e6);
             }
             note = Some(text);
         } else {
-            for it in self.ledger().accounts().filter(|it| query.wants(it.key.month) && sees(&it.key.queue)) {
+            for it in self.ledger().accounts().filter(|it| query.wants(it.key.month)) {
+                let namespace = self.namespace_of_account(it);
+                if !sees(namespace) {
+                    continue;
+                }
                 let sum = Sum {
                     classes: it.amounts,
                     cpus: it.cpus.unwrap_or_default(),
@@ -191,20 +196,23 @@ impl State {
                     move_gpu_ms: it.move_gpu_ms,
                     gpu_joules: it.gpu_joules,
                 };
-                rows.entry(query.by.key(self, &Owner::of(&it.key))).or_default().include(&sum);
+                rows.entry(query.by.key(&Owner::of(&it.key), namespace)).or_default().include(&sum);
             }
         }
         let wants = |owner: &Owner<'_>, month: Month| {
-            query.wants(month) && (query.by != By::Job || owner.job.is_some()) && sees(owner.queue)
+            query.wants(month)
+                && (query.by != By::Job || owner.job.is_some())
+                && sees(self.namespace_of_owner(owner))
         };
+        let key = |owner: &Owner<'_>| query.by.key(owner, self.namespace_of_owner(owner));
         self.visit_open(now, &mut |owner, month, class, amount| {
             if wants(owner, month) {
-                rows.entry(query.by.key(self, owner)).or_default().classes.add(class, amount);
+                rows.entry(key(owner)).or_default().classes.add(class, amount);
             }
         });
         self.visit_open_cpus(now, &mut |owner, month, amount| {
             if wants(owner, month) {
-                rows.entry(query.by.key(self, owner)).or_default().cpus += amount;
+                rows.entry(key(owner)).or_default().cpus += amount;
             }
         });
         let mut total = Sum::default();
@@ -241,7 +249,8 @@ impl State {
     /// The rows of these jobs in the report by job. Jobs that are not in memory have none.
     #[must_use]
     pub fn cost_of_jobs(&self, ids: &[u64], now: Stamp, sees: &dyn Fn(&str) -> bool) -> Vec<CostRowDoc> {
-        let jobs = ids.iter().filter_map(|id| self.job(JobId(*id))).filter(|job| sees(&job.spec.queue));
+        let jobs =
+            ids.iter().filter_map(|id| self.job(JobId(*id))).filter(|job| sees(self.namespace_of_job(job)));
         let mut rows: BTreeMap<JobId, (String, Sum)> =
             jobs.map(|job| (job.id, (job.spec.name.clone(), self.booked(job.id)))).collect();
         self.visit_open(now, &mut |owner, _, class, amount| {

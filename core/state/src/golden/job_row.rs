@@ -34,6 +34,7 @@ pub fn job_row() -> JobRow {
         retried: 714,
         lost: 715,
         flaws: Default::default(),
+        kept_by: None,
     }
 }
 
@@ -120,6 +121,7 @@ pub fn archived_job() -> ArchivedJob {
         cancelled: 777,
         pruned: None,
         command: None,
+        kept_by: None,
     }
 }
 

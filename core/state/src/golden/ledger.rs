@@ -46,7 +46,15 @@ pub fn account() -> Account {
         user: "ada".to_owned(),
         labels: BTreeMap::from([("team".to_owned(), "vision".to_owned())]),
     };
-    Account { key, amounts: amounts(330), cpus: None, boot_ms: 0, move_gpu_ms: 0, gpu_joules: 0 }
+    Account {
+        key,
+        amounts: amounts(330),
+        cpus: None,
+        boot_ms: 0,
+        move_gpu_ms: 0,
+        gpu_joules: 0,
+        kept_by: None,
+    }
 }
 
 pub fn meter() -> Meter {
@@ -167,6 +175,14 @@ fn ledger_encoding_is_stable() {
     let months = vec![MonthBooks { former_queues, ..month_books() }];
     golden.value("job_books_with_queues", &JobBooks { months, ..job_books() });
     golden.value("account_with_energy", &Account { gpu_joules: 441, ..account() });
+    let kept_by = || Some("vision".to_owned());
+    golden.value("kept_account", &Account { kept_by: kept_by(), ..account() });
+    golden.value("kept_job", &crate::rows::JobRow { kept_by: kept_by(), ..super::job_row::job_row() });
+    let archived = super::job_row::archived_job();
+    golden.value(
+        "kept_archived_job",
+        &crate::jobs::archived_job::ArchivedJob { kept_by: kept_by(), ..archived },
+    );
     golden.value("tab_with_energy", &Tab { gpu_joules: 442, ..tab() });
     let months = vec![MonthBooks { gpu_joules: 443, ..month_books() }];
     golden.value("job_books_with_energy", &JobBooks { months, ..job_books() });

@@ -53,6 +53,7 @@ fn event() -> JobEvent {
         task: Some((TaskNo(2), text("fit"))),
         exit_code: Some(3),
         text: text("it failed"),
+        namespace: None,
     }
 }
 
@@ -239,6 +240,7 @@ fn rows() -> Vec<(String, NotifyRow)> {
 #[test]
 fn notify_encoding_is_stable() {
     let mut golden = super::open("notify");
+    golden.value("event_with_namespace", &JobEvent { namespace: Some(text("vision")), ..event() });
     golden.variants("receiver", &receivers());
     golden.variants("change", &changes());
     golden.variants("key", &keys());

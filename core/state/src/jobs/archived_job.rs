@@ -40,6 +40,9 @@ pub struct ArchivedJob {
     /// The start of the command of a job without a name of its own.
     #[serde(skip)]
     pub command: Option<String>,
+    /// The namespace in which the job has ended, while its queue is in another one.
+    #[serde(skip)]
+    pub kept_by: Option<String>,
 }
 
 impl ArchivedJob {
@@ -65,6 +68,7 @@ impl ArchivedJob {
             cancelled: number(counts.cancelled),
             pruned: (counts.pruned > 0).then(|| number(counts.pruned)),
             command: job.spec.listed_command(),
+            kept_by: job.kept_by.clone(),
         })
     }
 

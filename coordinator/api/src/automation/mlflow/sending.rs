@@ -141,7 +141,7 @@ async fn describe(service: &Service, at: IndexRef, run: &MlflowRun) -> Result<Ru
     let found = service.find(&at.job.to_string()).await?;
     let (spec, user, submitted, namespace) = service.forward.read(|state| {
         let job = found.job(state)?;
-        let namespace = state.access().namespace_of(&job.spec.queue).to_owned();
+        let namespace = state.namespace_of_job(job).to_owned();
         Ok::<_, ApiError>((job.spec.clone(), job.user.clone(), job.submitted.wall.0, namespace))
     })?;
     let task = spec.task(at.task).ok_or(ApiError::NoJob(at.job.0))?;

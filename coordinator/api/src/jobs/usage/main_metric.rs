@@ -4,7 +4,7 @@
 //! the store. A member reads them in the background and keeps the result, so a list costs no read for each row.
 
 use super::UsageQuery;
-use crate::access::visible::sees_queue;
+use crate::access::visible::sees_job;
 use crate::service::Service;
 use crate::views::attempt_name;
 use futures::future::join_all;
@@ -198,7 +198,7 @@ impl Service {
         let mut stored = Vec::new();
         for id in jobs {
             self.forward.read(|state| {
-                let Some(job) = state.job(JobId(*id)).filter(|job| sees_queue(state, &job.spec.queue)) else {
+                let Some(job) = state.job(JobId(*id)).filter(|job| sees_job(state, job.id)) else {
                     return;
                 };
                 found.extend(from_state(job).map(|metric| (*id, metric)));

@@ -1,7 +1,7 @@
 //! Tasks that have used little of their GPUs or their memory.
 
 use super::{Ran, enough, ranks_of};
-use crate::access::visible::sees_queue;
+use crate::access::visible::sees_job;
 use crate::service::Service;
 use muster_documents::{MeanPeakDoc, MeasuredDoc, UnusedDoc, UnusedTaskDoc, UsageSummaryDoc};
 use muster_model::command::Target;
@@ -36,12 +36,11 @@ impl Service {
         };
         let mut ids: Vec<JobId> = self.forward.read(|state| {
             let in_memory = state.jobs().rev().filter(|job| {
-                is_long(job.started, job.ended.map_or(now, |ended| ended.wall.0))
-                    && sees_queue(state, &job.spec.queue)
+                is_long(job.started, job.ended.map_or(now, |ended| ended.wall.0)) && sees_job(state, job.id)
             });
             let archived = state.archived().iter().rev();
-            let archived = archived
-                .filter(|(_, job)| is_long(job.started, job.ended.wall.0) && sees_queue(state, &job.queue));
+            let archived =
+                archived.filter(|(id, job)| is_long(job.started, job.ended.wall.0) && sees_job(state, **id));
             let archived = archived.map(|(id, _)| *id).take(JOBS_MAX + 1);
             in_memory.map(|job| job.id).take(JOBS_MAX + 1).chain(archived).collect()
         });

@@ -48,6 +48,9 @@ pub struct Account {
     /// See [`super::energy`].
     #[serde(skip)]
     pub gpu_joules: u64,
+    /// The namespace that keeps this cost since the queue has left it. Later cost gets a new account.
+    #[serde(skip)]
+    pub kept_by: Option<String>,
 }
 
 /// The labels of a job that fit into an account key: the shortest ones.

@@ -357,16 +357,28 @@ impl Ledger {
                 boot_ms: 0,
                 move_gpu_ms: 0,
                 gpu_joules: 0,
+                kept_by: None,
             },
         );
         number
     }
 
     pub fn restore_account(&mut self, number: u64, account: Account) {
-        if self.numbers.insert(account.key.clone(), number).is_none() {
+        if account.kept_by.is_some() || self.numbers.insert(account.key.clone(), number).is_none() {
             *self.counts.entry(account.key.month).or_default() += 1;
         }
         self.accounts.insert(number, account);
+    }
+
+    /// Leaves the cost that a queue has had so far with the namespace that it moves from.
+    pub fn close_accounts(&mut self, queue: &str, namespace: &str) {
+        let open = self.numbers.iter().filter(|(key, _)| key.queue == queue);
+        for (_, number) in open {
+            if let Some(account) = self.accounts.get_mut(number) {
+                account.kept_by = Some(namespace.to_owned());
+            }
+        }
+        self.numbers.retain(|key, _| key.queue != queue);
     }
 
     /// The meter of a worker that is not lost.

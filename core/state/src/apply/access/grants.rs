@@ -212,6 +212,9 @@ impl Apply<'_> {
                     .to_owned(),
             });
         }
+        if self.state.rules().ended_jobs_keep_their_namespace() {
+            self.state.leave_past_behind(queue, namespace);
+        }
         self.state.move_queue(queue.to_owned(), namespace.to_owned());
         Ok(1)
     }

@@ -252,6 +252,7 @@ impl Apply<'_> {
             task,
             exit_code: job.ended.and_then(|_| job.exit_code()),
             text: format!("{of_task}job {id} ({}) {text}", job.spec.name),
+            namespace: None,
         })
     }
 
@@ -290,6 +291,7 @@ impl Apply<'_> {
             task: None,
             exit_code: None,
             text,
+            namespace: None,
         }
     }
 
@@ -304,7 +306,11 @@ impl Apply<'_> {
         let gate = event.job.zip(event.task.as_ref()).filter(|_| event.kind == Kind::Approval);
         let approval =
             gate.and_then(|(id, (no, _))| self.state.jobs.get(&id)?.common(*no).approval.as_deref());
-        let namespace = self.state.access.namespace_of(&event.queue);
+        let mut namespace = self.state.access.namespace_of(&event.queue);
+        if self.state.rules().ended_jobs_keep_their_namespace() {
+            namespace = event.job.and_then(|id| self.state.namespace_of_id(id)).unwrap_or(namespace);
+            event.namespace = Some(namespace.to_owned());
+        }
         let mut receivers: BTreeMap<Receiver, bool> = BTreeMap::new();
         for wanted in subscriptions.into_iter().filter(|wanted| wanted.events.contains(&event.kind)) {
             let left = wanted.author.map(|by| self.state.access.grants_left(&by, &wanted.grants, namespace));
@@ -330,7 +336,12 @@ impl Apply<'_> {
     /// The subscriptions that select a job, each with the tick from which it exists.
     fn subscriptions_of(&self, id: JobId) -> Vec<(Subscription, Tick)> {
         let Some(job) = self.state.jobs.get(&id) else { return Vec::new() };
-        let mut found = self.subscribed(&job.spec.queue, Some(&job.user));
+        // The receivers of its queue are now those of another team.
+        let mut found = if job.kept_by.is_some() {
+            Vec::new()
+        } else {
+            self.subscribed(&job.spec.queue, Some(&job.user))
+        };
         for mut own in job.spec.subscriptions.clone() {
             if own.author.is_none() {
                 // Whatever submitted the job had this role.

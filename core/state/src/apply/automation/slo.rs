@@ -234,6 +234,7 @@ impl Apply<'_> {
             task: None,
             exit_code: None,
             text: format!("job {name} {text}"),
+            namespace: None,
         };
         let others = self.subscribed(&level.queue, Some(user)).into_iter().map(|(one, _)| one);
         self.record(event, others.chain(own.iter().cloned()).collect());

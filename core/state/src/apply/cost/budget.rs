@@ -73,25 +73,28 @@ impl State {
         let of = |held: Amount, cpus: Option<Amount>| Spent { held, cpus: cpus.unwrap_or_default() };
         let mut all: BTreeMap<Scope, Spent> =
             ledger.jobs.iter().map(|(id, it)| (Scope::Job(*id), of(it.amounts.total(), it.cpus))).collect();
-        let mut queues: BTreeMap<String, Spent> = BTreeMap::new();
-        let mut add = |owner: &Owner<'_>, within: Month, spent: Spent| {
+        let mut queues: BTreeMap<(String, String), Spent> = BTreeMap::new();
+        let mut add = |owner: &Owner<'_>, namespace: &str, within: Month, spent: Spent| {
             if let Some(job) = owner.job {
                 all.entry(Scope::Job(job)).or_default().include(spent);
             }
             // The cost of unused machines has no queue.
             if within == month && !owner.queue.is_empty() {
-                queues.entry(owner.queue.to_owned()).or_default().include(spent);
+                queues.entry((owner.queue.to_owned(), namespace.to_owned())).or_default().include(spent);
             }
         };
         for account in ledger.accounts().filter(|account| account.key.month == month) {
-            add(&Owner::of(&account.key), month, of(account.amounts.total(), account.cpus));
+            let spent = of(account.amounts.total(), account.cpus);
+            add(&Owner::of(&account.key), self.namespace_of_account(account), month, spent);
         }
-        self.visit_open(now, &mut |owner, within, _, held| add(owner, within, of(held, None)));
-        self.visit_open_cpus(now, &mut |owner, within, cpus| {
-            add(owner, within, Spent { cpus, ..Spent::default() });
+        self.visit_open(now, &mut |owner, within, _, held| {
+            add(owner, self.namespace_of_owner(owner), within, of(held, None));
         });
-        for (queue, spent) in queues {
-            for scope in self.budget_scopes(&queue) {
+        self.visit_open_cpus(now, &mut |owner, within, cpus| {
+            add(owner, self.namespace_of_owner(owner), within, Spent { cpus, ..Spent::default() });
+        });
+        for ((queue, namespace), spent) in queues {
+            for scope in self.budget_scopes_in(&queue, &namespace) {
                 all.entry(scope).or_default().include(spent);
             }
         }
@@ -120,7 +123,7 @@ impl State {
 }
 
 impl Apply<'_> {
-    /// A queue takes its cost along to another parent or namespace, so the last check no longer holds.
+    /// A queue that moves counts for other budgets, so the last check no longer holds.
     pub(crate) fn follow_queues(&mut self, command: &Command, reply: &Reply) {
         let may_move = matches!(command, Command::ChangeQueue { .. } | Command::ChangeAccess { .. });
         if may_move && !matches!(reply, Reply::Rejected(_)) && self.state.ledger.totals.checked > 0 {

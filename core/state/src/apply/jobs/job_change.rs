@@ -159,6 +159,7 @@ impl Apply<'_> {
         let id = target.job;
         let job = &self.state.jobs[&id];
         crate::apply::services::replica::refuse_replica(&job.spec)?;
+        job.check_has_queue()?;
         tasks.retain(|no| {
             job.task(*no).outcome().is_none() || (update.changes_tasks() && can_run_again(job, *no))
         });

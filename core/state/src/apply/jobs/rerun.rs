@@ -25,6 +25,7 @@ impl Apply<'_> {
         // Such a task would repeat its whole finished group, so it has to be named.
         tasks.retain(|no| target.task.is_some() || !self.state.jobs[&target.job].is_skipped_by_success(*no));
         crate::apply::services::replica::refuse_replica(&self.state.jobs[&target.job].spec)?;
+        self.state.jobs[&target.job].check_has_queue()?;
         let stopping = self.requeue_stopping(target);
         let mut repeated: Vec<TaskNo> = stopping.iter().map(|at| at.task).collect();
         let mut indices = stopping.len() as u64;

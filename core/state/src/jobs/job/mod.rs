@@ -111,6 +111,8 @@ pub struct JobFacts {
     pub notes: Vec<JobNote>,
     /// The first flaws of its current results.
     pub flaws: Vec<JobFlaw>,
+    /// The namespace in which the job has ended, while its queue is in another one.
+    pub kept_by: Option<String>,
 }
 
 /// A job in memory.
@@ -221,6 +223,7 @@ impl Job {
             lost: 0,
             notes: Vec::new(),
             flaws: Vec::new(),
+            kept_by: None,
         };
         Self {
             id,
