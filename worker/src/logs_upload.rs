@@ -3,7 +3,6 @@
 
 use crate::logs::LogFile;
 use crate::shim::client::AttemptDirs;
-use crate::shim::client::logs::tail;
 use crate::stored_log::StoredLog;
 use crate::usage::unsent;
 use muster_blobs::{BlobError, Store};
@@ -71,19 +70,20 @@ struct Sent {
 
 impl Sent {
     fn is_all(&self, file: &LogFile) -> bool {
-        let length = tail(&file.path, file.cap, 0).unwrap_or(0);
+        let length = file.end().unwrap_or(0);
         length == self.length && (self.times || length == 0)
     }
 }
 
 impl AttemptLogs {
     pub fn new(at: IndexRef, number: u32, rank: u32, dirs: &AttemptDirs, cap: u64) -> Self {
-        let stream =
-            |path, name| (LogFile { path, cap }, log_key(at.job.0, at.task.0, at.index, number, rank, name));
+        let key = |name| log_key(at.job.0, at.task.0, at.index, number, rank, name);
+        let stdout = LogFile::new(dirs.stdout(), cap);
+        let stderr = LogFile { path: dirs.stderr(), cap, masking: stdout.masking.clone() };
         Self {
             whose: (at, number, rank),
             root: dirs.root.clone(),
-            streams: [stream(dirs.stdout(), "stdout"), stream(dirs.stderr(), "stderr")],
+            streams: [(stdout, key("stdout")), (stderr, key("stderr"))],
             sent: Default::default(),
         }
     }
@@ -145,13 +145,17 @@ impl AttemptLogs {
 
     async fn copy_running(&self, store: &Store) -> Result<(), BlobError> {
         let mut sent = self.sent.lock().await;
+        // This also reads the mask of a silent task, before a cleanup of `/dev/shm` can remove it.
+        if self.file(false).masking.is_lost() {
+            return Ok(());
+        }
         // A slow round can reach an attempt after its last upload.
         if self.is_empty() || sent.streams.iter().any(|sent| sent.times) {
             return Ok(());
         }
         self.open(&mut sent, store).await?;
         for ((file, key), sent) in self.streams.iter().zip(&mut sent.streams) {
-            let length = tail(&file.path, file.cap, 0).unwrap_or(0);
+            let length = file.end().unwrap_or(0);
             if length <= sent.length {
                 continue;
             }
@@ -200,6 +204,12 @@ impl AttemptLogs {
         if self.root.join(OPEN).exists() {
             self.open(&mut sent, store).await?;
         }
+        if !self.is_empty() && self.file(false).masking.is_lost() {
+            let job = self.whose.0.job;
+            tracing::warn!(%job, "the end of a task log is not stored, because a reboot has lost the secrets to mask");
+            // The mark tells readers that the logs are incomplete.
+            return self.open(&mut sent, store).await;
+        }
         for (at, (file, key)) in self.streams.iter().enumerate() {
             if sent.streams[at].is_all(file) {
                 continue;
@@ -246,9 +256,9 @@ fn is_given_up(error: &BlobError, waited: Duration, is_full: impl FnOnce() -> bo
     waited >= PATIENCE && (matches!(error, BlobError::File { .. }) || is_full())
 }
 
-async fn read(file: &LogFile, from: u64) -> Result<StoredLog, BlobError> {
+async fn read(file: &LogFile, from: u64, has_ended: bool) -> Result<StoredLog, BlobError> {
     let source = file.clone();
-    match tokio::task::spawn_blocking(move || StoredLog::read(&source, from)).await {
+    match tokio::task::spawn_blocking(move || StoredLog::read(&source, from, has_ended)).await {
         Ok(read) => read.map_err(|source| BlobError::File { what: "read", path: file.path.clone(), source }),
         Err(_) => Err(BlobError::Stopped),
     }
@@ -262,7 +272,7 @@ async fn upload(
     sent: &mut Sent,
     is_last: bool,
 ) -> Result<(), BlobError> {
-    let log = read(file, 0).await?;
+    let log = read(file, 0, is_last).await?;
     pass(Point::LogUploadBefore);
     if is_last {
         log.put_times(key, store).await?;
@@ -282,7 +292,11 @@ async fn upload(
 }
 
 async fn upload_part(file: &LogFile, key: &str, store: &Store, sent: &mut Sent) -> Result<(), BlobError> {
-    let log = read(file, sent.part.0).await?;
+    let log = read(file, sent.part.0, false).await?;
+    // The new output may be the beginning of a secret.
+    if log.length <= sent.length {
+        return Ok(());
+    }
     let (key, length, size) = (part_key(key, sent.part.1), log.length, log.size);
     if sent.parts.last() != Some(&key) {
         sent.parts.push(key.clone());
@@ -345,6 +359,25 @@ mod tests {
         logs.resend(&store).await;
         assert_eq!(store.get_at("logs/7/1/2/4.stdout").await.unwrap(), "done");
         assert!(AttemptLogs::unsent(&dirs, 1 << 20).is_none());
+    }
+
+    #[tokio::test]
+    async fn stored_log_has_no_secret_also_after_a_reboot() {
+        let top = tempfile::tempdir().unwrap();
+        let store = Store::open(&format!("file://{}/store", top.path().display())).unwrap();
+        let dirs = AttemptDirs::below(top.path(), 3);
+        let value = muster_model::access::secret::SecretValue::new(b"made-up-token".to_vec());
+        crate::secrets::masking::remember(&dirs.root, &vec![("KEY".to_owned(), value)]).unwrap();
+        let agent = || AttemptLogs::new(IndexRef::new(JobId(7), TaskNo(1), 2), 4, 0, &dirs, 1 << 20);
+        std::fs::write(dirs.stdout(), "made-up-token, made-up-to").unwrap();
+        agent().upload_running(&store).await;
+
+        std::fs::write(dirs.stdout(), "made-up-token, made-up-token").unwrap();
+        crate::secrets::masking::forget(&dirs.root).unwrap();
+        agent().upload_last(&store).await;
+
+        assert_eq!(store.get_at("logs/7/1/2/4.stdout").await.unwrap(), "*************, ");
+        assert!(store.exists_at(&agent().open_key()).await.unwrap());
     }
 
     #[tokio::test]

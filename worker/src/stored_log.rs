@@ -1,7 +1,6 @@
 //! A log as it is in the object store: one object with the output, and one with its times.
 
 use crate::logs::LogFile;
-use crate::shim::client::logs::{read, tail};
 use muster_blobs::{BlobError, Store};
 use muster_model::jobs::log_times::{LogTime, encode, log_times_key};
 use std::io::{self, Cursor, Read};
@@ -39,8 +38,7 @@ impl Reader {
     }
 
     fn fill(&mut self) -> io::Result<()> {
-        let most = usize::try_from(self.until - self.offset).unwrap_or(usize::MAX).min(1 << 20);
-        let chunk = read(&self.file.path, self.file.cap, self.offset, most)?;
+        let chunk = self.file.read(self.offset..self.until, 1 << 20)?;
         let mut bytes = match chunk.skipped {
             0 => Vec::new(),
             skipped => format!("\n[muster: {skipped} bytes of output were dropped here]\n").into_bytes(),
@@ -69,9 +67,10 @@ impl Read for Reader {
 }
 
 impl StoredLog {
-    /// Reads the log from this offset of its stream to its present end.
-    pub fn read(file: &LogFile, from: u64) -> io::Result<Self> {
-        let mut reader = Reader::new(file.clone(), from, tail(&file.path, file.cap, 0)?);
+    /// Reads the log from this offset of its stream to its present end. `has_ended`: no output follows.
+    pub fn read(file: &LogFile, from: u64, has_ended: bool) -> io::Result<Self> {
+        let until = if has_ended { file.end()? } else { file.decided_end()? };
+        let mut reader = Reader::new(file.clone(), from, until);
         let mut bytes = Vec::new();
         reader.by_ref().take(MEMORY_BYTES).read_to_end(&mut bytes)?;
         if io::copy(&mut reader, &mut io::sink())? > 0 {
@@ -107,14 +106,14 @@ mod tests {
     #[test]
     fn log_times_are_stored_with_the_offsets_of_the_stored_log() {
         let top = tempfile::tempdir().unwrap();
-        let file = LogFile { path: top.path().join("stdout.log"), cap: CAP_MIN };
+        let file = LogFile::new(top.path().join("stdout.log"), CAP_MIN);
         let write = |name: &str, bytes: &[u8]| std::fs::write(top.path().join(name), bytes).unwrap();
         write("stdout.log", &[b'a'; 2048]);
         write("stdout.log.times", &encode(&[LogTime { offset: 0, unix_us: 1 }]));
         // Two segments were removed.
         write("stdout.log.3", b"last");
         write("stdout.log.3.times", &encode(&[LogTime { offset: 4096, unix_us: 2 }]));
-        let log = StoredLog::read(&file, 0).unwrap();
+        let log = StoredLog::read(&file, 0, true).unwrap();
         assert!(log.bytes.ends_with(b" dropped here]\nlast"));
         let last = LogTime { offset: log.bytes.len() as u64 - 4, unix_us: 2 };
         assert_eq!((log.times, log.length), (vec![LogTime { offset: 0, unix_us: 1 }, last], 4100));
@@ -124,9 +123,9 @@ mod tests {
     async fn whole_log_under_a_large_cap_is_stored_without_being_in_memory() {
         let top = tempfile::tempdir().unwrap();
         let store = Store::open(&format!("file://{}/store", top.path().display())).unwrap();
-        let file = LogFile { path: top.path().join("stdout.log"), cap: 1 << 40 };
+        let file = LogFile::new(top.path().join("stdout.log"), 1 << 40);
         std::fs::File::create(&file.path).unwrap().set_len(MEMORY_BYTES + 1).unwrap();
-        let log = StoredLog::read(&file, 0).unwrap();
+        let log = StoredLog::read(&file, 0, true).unwrap();
         assert!(log.bytes.is_empty());
         log.put("log", &store).await.unwrap();
         assert_eq!(store.size_at("log").await.unwrap(), Some(MEMORY_BYTES + 1));

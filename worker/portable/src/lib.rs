@@ -5,7 +5,8 @@
 //! `rank_output` whether one was handled · `attempt_errors` the cause of an attempt's end · `project` the parts
 //! of a Python project · `schema` the schemas of a workdir · `score` the tasks of `muster score` · `tables` rows
 //! in text files · `variables` their names · `peer_messages` errors that are about another rank ·
-//! `workspace` the project of a folder · `registry` what the tag of an image means.
+//! `workspace` the project of a folder · `registry` what the tag of an image means · `mask` hides
+//! secrets in output.
 
 pub mod attempt_errors;
 #[cfg(test)]
@@ -17,6 +18,7 @@ pub mod last_error;
 mod last_error_test;
 mod line_kind;
 pub mod log_tail;
+pub mod mask;
 pub mod peer_messages;
 pub mod project;
 pub mod rank_output;

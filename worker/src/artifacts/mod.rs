@@ -207,7 +207,7 @@ mod tests {
     }
 
     fn log(top: &Path) -> LogFile {
-        LogFile { path: top.join("stderr.log"), cap: 1 << 20 }
+        LogFile::new(top.join("stderr.log"), 1 << 20)
     }
 
     #[tokio::test]

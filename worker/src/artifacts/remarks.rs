@@ -49,7 +49,7 @@ mod tests {
     #[test]
     fn output_warnings_are_limited_in_the_log() {
         let top = tempfile::tempdir().unwrap();
-        let log = LogFile { path: top.path().join("stderr.log"), cap: 1 << 20 };
+        let log = LogFile::new(top.path().join("stderr.log"), 1 << 20);
         let warnings = |count: usize| vec![Warning::Special { path: "pipe".into() }; count];
         let mut remarks = Remarks::new(&log);
         for (output, count) in [("a", 0), ("b", 3), ("c", 20), ("d", 1)] {

@@ -166,7 +166,8 @@ impl Replica {
             }
             known.is_own = true;
         }
-        checks::ask(stream, address, &self.listening).await
+        let answer = checks::ask(stream, address, &self.listening).await;
+        answer.map_err(|fault| crate::secrets::masking::Masking::of(&self.root).quote(fault))
     }
 }
 

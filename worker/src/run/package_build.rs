@@ -19,6 +19,7 @@ use muster_model::artifacts::blob::BlobId;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::{CauseKind, Unstarted};
 use muster_model::jobs::packages::builds_key;
+use muster_portable::mask::Mask;
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, Permissions};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
@@ -186,14 +187,9 @@ impl Preparer {
         let Recipe { order, file, .. } = recipe;
         let job = order.at.job.0;
         let key = log_key(order);
+        let mask = Mask::of(secrets.iter().map(|(_, value)| value.bytes())).map_err(unwritten)?;
         let store = || async {
-            let mut log = failure::end_of_log(dirs, self.log_cap, u16::MAX);
-            for (_, value) in secrets {
-                let value = String::from_utf8_lossy(value.bytes());
-                if value.trim().len() > 3 {
-                    log = log.replace(value.trim(), "****");
-                }
-            }
+            let log = mask.quote(&failure::end_of_log(dirs, self.log_cap, u16::MAX));
             let sizes =
                 [dirs.stdout(), dirs.stderr()].map(|path| fs::metadata(path).map_or(0, |it| it.len()));
             recipe.printed.store(sizes.iter().sum(), Relaxed);

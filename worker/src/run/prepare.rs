@@ -374,6 +374,10 @@ impl Preparer {
         let account = self.account(order)?;
         let account = account.map(|account| with_groups(account, &amd));
         let host = account.as_ref().map(|account| login_of(&self.host, account, &root));
+        // The log of a build does not outlive its agent, which has the values.
+        if !files.is_build {
+            secrets::masking::remember(&root, &files.secrets)?;
+        }
         let given = secrets::give(&what.process.secrets, files.secrets, &root, account.as_ref())?;
         // A container has its own programs.
         let is_of_image = |name: &str| files.image.is_some() && matches!(name, "PATH" | "LD_LIBRARY_PATH");

@@ -21,7 +21,7 @@ const PLACES: [&str; 2] = ["/dev/shm", "/run"];
 /// Beginning of the name of each directory.
 const PREFIX: &str = "muster-secrets-";
 /// The link in the directory of the attempt.
-const LINK: &str = "secrets";
+pub(super) const LINK: &str = "secrets";
 
 /// Creates the files of the attempt with the directory `root`, for the user of `account` or that of this
 /// process. Returns their directory.

@@ -1,9 +1,11 @@
 //! The secrets of an attempt. The worker asks a member for the values when the attempt starts ([`Source`]),
-//! and the task gets them as variables and as files in memory. They are never on a disk of the worker.
+//! and the task gets them as variables and as files in memory. The worker writes them to no disk, and
+//! masks them in the output of the task before that leaves the machine ([`masking`]).
 //!
 //! The order of an attempt only has the names.
 
 mod files;
+pub mod masking;
 mod source;
 
 pub(crate) use files::place;

@@ -4,7 +4,7 @@
 use super::first_end::FirstEnd;
 use crate::logs::LogFile;
 use crate::logs_upload::AttemptLogs;
-use crate::shim::client::logs::{read, tail};
+use crate::shim::client::logs::tail;
 use crate::shim::client::{Exit, ExitStatus};
 use crate::usage::metrics_written_ms;
 use libc::{SIGABRT, SIGKILL, SIGPIPE, SIGSEGV};
@@ -203,7 +203,7 @@ fn tail_of(log: &LogFile) -> LogTail {
     let Ok(mut offset) = tail(&log.path, log.cap, TAIL_BYTES as u64) else { return lines };
     let end = offset + TAIL_BYTES as u64;
     while offset < end {
-        let chunk = read(&log.path, log.cap, offset, TAIL_BYTES).unwrap_or_default();
+        let chunk = log.read(offset..u64::MAX, TAIL_BYTES).unwrap_or_default();
         if chunk.bytes.is_empty() {
             break;
         }

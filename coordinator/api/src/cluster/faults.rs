@@ -50,6 +50,7 @@ impl Service {
         let mut all = cluster.faults();
         all.extend(of_workers.finish());
         all.extend(self.forward.read(of_jobs));
+        all.extend(self.forward.read(crate::access::secrets::open_secrets));
         all.extend(pools.pools.iter().flat_map(PoolDoc::faults));
         all.extend(of_work);
         Ok(list_for_caller(all))

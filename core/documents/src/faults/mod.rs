@@ -74,6 +74,8 @@ state_words! {
         Hardware = "hardware",
         CertificateExpires = "certificate_expires",
         Isolation = "isolation",
+        /// A secret of an earlier release that its whole namespace can use, although its owner has not opened it.
+        OpenSecret = "open_secret",
         Settings = "settings",
         PoolWarning = "pool_warning",
         Approval = "approval",

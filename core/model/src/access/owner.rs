@@ -107,6 +107,8 @@ pub struct Ownership {
     /// Whether only the owner, `users` and operators may change it, or use it if it is a secret.
     pub is_protected: bool,
     pub users: BTreeSet<String>,
+    /// Whether it is a secret that was opened with `muster owner set`. Those of earlier releases began open.
+    pub is_opened: bool,
 }
 
 impl Ownership {

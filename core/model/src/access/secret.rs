@@ -9,6 +9,9 @@ use std::fmt;
 
 /// Maximum size of a value, bytes. A file with all certificates of a system fits.
 pub const VALUE_BYTES: usize = 256 << 10;
+/// Minimum size of a value that workers mask in logs, bytes. Shorter ones also occur in ordinary output, where
+/// the place of a mask would reveal them.
+pub const MASKED_BYTES_MIN: usize = 8;
 /// Maximum length of a name.
 pub const NAME_BYTES: usize = 128;
 /// Maximum number of secrets, and of the bytes that all of them take, because they are in memory.
@@ -39,6 +42,12 @@ impl SecretValue {
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         &self.0
+    }
+
+    /// Whether a log could show the value. Programs often print it without the white space around it.
+    #[must_use]
+    pub fn is_too_short_to_mask(&self) -> bool {
+        self.0.trim_ascii().len() < MASKED_BYTES_MIN
     }
 }
 

@@ -68,6 +68,12 @@ impl Rules {
         self.0 >= ClusterVersion(7)
     }
 
+    /// The state records that the owner of a secret has opened it.
+    #[must_use]
+    pub fn opened_secrets_are_recorded(self) -> bool {
+        self.0 >= ClusterVersion(7)
+    }
+
     /// A failed text names its line.
     #[must_use]
     pub fn failures_name_their_line(self) -> bool {

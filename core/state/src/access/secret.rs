@@ -1,6 +1,7 @@
 //! The table of secrets with their key, and its queries. `apply/secret.rs` changes it.
 
 use crate::store::State;
+use muster_model::access::owner::ObjectKind;
 use muster_model::access::secret::{Secret, SecretId, SecretsKey};
 use muster_model::change_tracking::{Single, Table};
 use muster_model::jobs::job_spec::TaskCommon;
@@ -33,6 +34,20 @@ impl State {
     #[must_use]
     pub fn secrets(&self) -> &BTreeMap<SecretId, Secret> {
         &self.secrets.all
+    }
+
+    /// The secrets that began open in an earlier release and await a decision, each with its owner. Empty while
+    /// the cluster version cannot record that decision.
+    #[must_use]
+    pub fn undecided_secrets(&self) -> Vec<(&SecretId, String)> {
+        if !self.rules().opened_secrets_are_recorded() {
+            return Vec::new();
+        }
+        let all = self.secrets.all.keys();
+        all.filter_map(|id| Some((id, self.ownership(&ObjectKind::Secret.of(&id.namespace, &id.name))?)))
+            .filter(|(_, held)| !held.is_protected && !held.is_opened)
+            .map(|(id, held)| (id, held.owner))
+            .collect()
     }
 
     /// The key of all secrets. Its number is 0 if there is none.

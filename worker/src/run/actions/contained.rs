@@ -4,6 +4,7 @@
 use crate::container::detect::one_line;
 use crate::container::program::Record;
 use crate::run::prepare::Preparer;
+use crate::secrets::masking::Masking;
 use crate::shim::client::{AttemptDirs, Exit, ExitStatus};
 use muster_model::jobs::attempt::{EXIT_SAVED, Outcome};
 use muster_model::jobs::cause_kind::CauseKind;
@@ -81,7 +82,7 @@ fn failure(dirs: &AttemptDirs, status: ExitStatus) -> String {
         let _ = file.seek(SeekFrom::End(-TEXT_MAX));
         let mut text = Vec::new();
         file.read_to_end(&mut text).ok()?;
-        Some(one_line(&String::from_utf8_lossy(&text)))
+        Some(Masking::of(&dirs.root).quote(one_line(&String::from_utf8_lossy(&text))))
     };
     let text =
         read().filter(|text| !text.is_empty()).unwrap_or_else(|| format!("the engine ended with {status}"));

@@ -3,6 +3,7 @@
 use super::unstarted;
 use crate::contract::ContractResult;
 use crate::run::attempt::Local;
+use crate::secrets::masking::Masking;
 use crate::shim::client::AttemptDirs;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::BadOutput;
@@ -21,6 +22,7 @@ pub(super) fn outcome(local: &mut Local, dirs: &AttemptDirs, ended: Outcome) -> 
             Outcome::Launch(if why.is_by_machine() { CauseKind::Launch.because(why.detail) } else { why })
         }
         Some(ContractResult::Violated { output, violation }) => {
+            let violation = Masking::of(&dirs.root).quote(violation);
             local.remark = Some(format!("muster: output {output} violates its contract: {violation}"));
             Outcome::ContractOutput(BadOutput::Violated { output, violation })
         }

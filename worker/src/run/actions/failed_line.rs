@@ -1,6 +1,7 @@
 //! Names the line at which the checked shell has ended an attempt, in its log and for its cause.
 
 use crate::run::attempt::Local;
+use crate::secrets::masking::Masking;
 use crate::shim::client::AttemptDirs;
 use muster_host::checked_shell::{failure, remove_files};
 use muster_model::jobs::attempt::{EXIT_SAVED, Outcome};
@@ -14,7 +15,8 @@ pub(super) fn note(local: &mut Local, dirs: &AttemptDirs, ended: &Outcome, was_s
         && !was_stopped
         && let Some(found) = failure(&dirs.scratch, Purpose::Task, code)
     {
-        let line = FailedLine { rank: local.kept.rank, number: found.line, command: found.command };
+        let command = Masking::of(&dirs.root).quote(found.command);
+        let line = FailedLine { rank: local.kept.rank, number: found.line, command };
         let advice = local.remark.take().map_or_else(String::new, |advice| format!("\n{advice}"));
         local.remark = Some(format!("[muster] {line}{advice}"));
         local.failed_line = local.more.reports_line.then_some(line);

@@ -378,6 +378,7 @@ impl Dirs {
         }
         // Without their link, which is in these directories, the files of secrets would stay in memory.
         secrets::remove(&dirs.root)?;
+        secrets::masking::forget(&dirs.root)?;
         if self.spare().len() < SPARE_MAX && self.is_untouched(&dirs) {
             let set = self.next_spare();
             if std::fs::rename(&dirs.root, &set).is_ok() {

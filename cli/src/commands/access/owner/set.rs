@@ -20,7 +20,7 @@ pub struct Args {
     /// Protect it, and let these users change it, or use the secret. Replaces the list; `none` empties it.
     #[arg(long, value_name = "USER,…", value_delimiter = ',', group = "change")]
     users: Option<Vec<String>>,
-    /// End the protection.
+    /// End the protection. All contributors of its namespace can then use a secret.
     #[arg(long, group = "change", conflicts_with_all = ["protect", "users"])]
     open: bool,
     /// For admins: the new owner. Stored jobs and new replicas then run in that name.

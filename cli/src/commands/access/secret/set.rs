@@ -13,7 +13,10 @@ use std::fs::File;
 use std::io::{IsTerminal, Read};
 use std::path::PathBuf;
 
-/// Stores the value of a secret, encrypted, for the tasks of a namespace.
+/// Stores the value of a secret, encrypted, for your tasks.
+///
+/// A new secret is private: only you and operators can use it, until `muster owner set` shares it. Logs show
+/// `*` in place of a value of at least 8 bytes.
 ///
 /// The value comes from stdin, from a file or from a prompt. It cannot be an argument, because other users
 /// of this machine can read those. Attempts that start later get the new value.
@@ -25,7 +28,7 @@ pub struct Args {
     /// Name of the secret, as in `secrets: [NAME]` of a task.
     #[arg(value_name = "NAME")]
     name: String,
-    /// Namespace whose jobs can use the secret [default: your only one, else `default`].
+    /// Namespace of the secret [default: your only one, else `default`].
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     namespace: Option<String>,
     /// File that has exactly the value. From stdin, a newline at the end of a single line is left out.
@@ -59,6 +62,11 @@ impl Args {
             output::data(&json!({"name": name, "namespace": namespace, "version": version}).to_string())?;
         }
         output::talk(&format!("secret {name} of namespace {namespace} is set, version {version}"));
+        if version == 1 {
+            output::talk(&format!(
+                "hint: to share it, run `muster owner set secret:{name} --namespace {namespace} --users USER`"
+            ));
+        }
         Ok(DONE)
     }
 

@@ -10,7 +10,7 @@ use muster_documents::{SecretDoc, SecretsDoc};
 use muster_model::access::grants::{DEFAULT_NAMESPACE, Role};
 use muster_model::access::owner::{Act, ObjectKind};
 use muster_model::access::secret::{
-    Secret, SecretChange, SecretFault, SecretId, SecretValue, VALUE_BYTES, name_fault,
+    MASKED_BYTES_MIN, Secret, SecretChange, SecretFault, SecretId, SecretValue, VALUE_BYTES, name_fault,
 };
 use muster_model::automation::definition::{Trigger, webhook_secret};
 use muster_model::command::{Command, Request};
@@ -88,6 +88,11 @@ impl Service {
             let message = format!("the value has {bytes} bytes; allowed are 1 byte to {max} KiB");
             return Err(ApiError::BadRequest(message));
         }
+        if value.is_too_short_to_mask() {
+            call::warn(format!(
+                "the value has fewer than {MASKED_BYTES_MIN} bytes, so it is not masked in logs; use a longer one"
+            ));
+        }
         self.await_authority().await;
         let digest = digest(&self.gate.secret(), &request, &value);
         let mut tries = 1;
@@ -115,7 +120,9 @@ let mut fired = stored.filter(|(_, head)| head.automation.triggers.iter().any(is
 fired.try_for_each(|(of, _)| rights::check(state, Act::Change, &ObjectKind::StoredJob.of(&of.namespace, &of.name)))
 })?;
         let source = &self.secrets.source;
-        if rights::is_contributor(&id.namespace) && source.has_command() && source.value(id).await.is_ok() {
+        // The new secret would be private, and hide that of the program from all other users.
+        let is_operator = rights::role_in(&id.namespace).includes(Role::Operator);
+        if !is_operator && source.has_command() && source.value(id).await.is_ok() {
             return Err(rights::denied(
                 format!("{object} comes from `secrets.command` for all users"),
                 "choose another name",
@@ -146,14 +153,7 @@ fired.try_for_each(|(of, _)| rights::check(state, Act::Change, &ObjectKind::Stor
                 }
             };
             let sealed = sealer.seal(id, version, value).map_err(unusable)?;
-            Ok(SecretChange::Set {
-                id: id.clone(),
-                version,
-                sealed,
-                new_key,
-                digest,
-                is_private: rights::is_contributor(&id.namespace),
-            })
+            Ok(SecretChange::Set { id: id.clone(), version, sealed, new_key, digest, is_private: true })
         })
     }
 

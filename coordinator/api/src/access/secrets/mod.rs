@@ -7,12 +7,14 @@ mod change;
 pub use change::secret_id;
 pub(crate) use change::{TRIES, is_outdated};
 
-use muster_model::access::grants::DEFAULT_NAMESPACE;
+use muster_documents::faults::{ClusterFaultDoc, FaultKind};
+use muster_model::access::grants::{DEFAULT_NAMESPACE, Role};
 use muster_model::access::secret::{Secret, SecretId};
 use muster_node::error::ApiError;
 use muster_node::forward::Forward;
 use muster_node::secret_source::SecretsConfig;
 use muster_security::Gate;
+use muster_security::access::call;
 use muster_security::authority::CurrentAuthority;
 use muster_security::sealing::Sealer;
 use muster_state::State;
@@ -63,6 +65,21 @@ impl Secrets {
         let sealer = self.sealer(state);
         state.secrets().values().filter(|secret| !is_readable(sealer.as_ref(), secret)).count()
     }
+}
+
+/// The secrets that are open without a decision of their owners. Viewers do not learn the names of secrets.
+pub(crate) fn open_secrets(state: &State) -> Vec<ClusterFaultDoc> {
+    let fault = |(id, owner): (&SecretId, String)| {
+        let SecretId { namespace, name } = id;
+        let text = format!("secret {name} of {owner} is open to all contributors of namespace {namespace}");
+        let hint = format!(
+            "its owner decides: `muster owner set secret:{} --protect`, or with `--users ann,bob` or `--open`",
+            options(id)
+        );
+        ClusterFaultDoc::new(FaultKind::OpenSecret, text).with_hint(hint)
+    };
+    let undecided = state.undecided_secrets().into_iter();
+    undecided.filter(|(id, _)| call::has(Role::Contributor, Some(&id.namespace))).map(fault).collect()
 }
 
 /// Whether the value of a secret can be decrypted with this key.

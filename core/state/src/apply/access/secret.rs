@@ -113,6 +113,7 @@ mod tests {
     use super::*;
     use crate::test_state::TestState;
     use muster_model::access::identity::{Authority, IdentityChange};
+    use muster_model::access::owner::SharingChange;
     use muster_model::command::{Command, Request};
     use muster_model::reply::Rejection;
 
@@ -175,6 +176,31 @@ mod tests {
         assert_eq!(change(&mut test, SecretChange::Delete { id: id("a") }), changed(1));
         let gone = change(&mut test, SecretChange::Delete { id: id("a") });
         assert_eq!(gone, Reply::Rejected(SecretFault::Unknown(id("a")).into()));
+    }
+
+    #[test]
+    fn open_secret_is_undecided_until_its_owner_opens_or_protects_it() {
+        let mut test = TestState::new();
+        let undecided = |test: &TestState| -> Vec<String> {
+            test.state.undecided_secrets().into_iter().map(|(id, _)| id.name.clone()).collect()
+        };
+        change(&mut test, set("a", 1, 1, NEW));
+        change(&mut test, set("b", 1, 1, None));
+        change(&mut test, set("b", 2, 1, None));
+        assert_eq!(undecided(&test), ["a", "b"], "a new value is no decision");
+
+        for (name, is_protected) in [("a", false), ("b", true)] {
+            let object = ObjectKind::Secret.of("vision", name);
+            let change = Box::new(SharingChange::Protect { object, is_protected, users: [].into() });
+            let request = test.request();
+            test.apply(Command::ChangeSharing { request, change });
+        }
+        change(&mut test, set("a", 2, 1, None));
+        assert_eq!(undecided(&test), [""; 0], "a new value keeps the decision");
+
+        change(&mut test, SecretChange::Delete { id: id("a") });
+        change(&mut test, set("a", 1, 1, None));
+        assert_eq!(undecided(&test), ["a"], "the decision ends with its secret");
     }
 
     #[test]

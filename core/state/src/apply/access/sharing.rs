@@ -71,7 +71,9 @@ impl Apply<'_> {
                 "deleted"
             }
             Some(author) if author == user && object.kind != ObjectKind::Collection => {
-                if !before.is_protected {
+                if before.is_opened {
+                    self.put_owner(&object, Ownership { owner: user.to_owned(), ..before.clone() });
+                } else if !before.is_protected {
                     self.state.sharing.owners.remove(&object);
                 }
                 "replaced"
@@ -105,8 +107,15 @@ impl Apply<'_> {
     pub(crate) fn change_sharing(&mut self, change: &SharingChange, user: &str) -> Answer {
         match change {
             SharingChange::Protect { object, is_protected, users } => {
-                let held =
-                    Ownership { is_protected: *is_protected, users: users.clone(), ..self.held(object)? };
+                let is_opened = !is_protected
+                    && object.kind == ObjectKind::Secret
+                    && self.state.rules().opened_secrets_are_recorded();
+                let held = Ownership {
+                    is_protected: *is_protected,
+                    users: users.clone(),
+                    is_opened,
+                    ..self.held(object)?
+                };
                 self.put_owner(object, held);
             }
             SharingChange::HandOver { object, to } => {
@@ -135,7 +144,7 @@ impl Apply<'_> {
             | ObjectKind::Route
             | ObjectKind::Host
             | ObjectKind::Port => held.is_protected,
-            _ => held.is_protected || self.state.author_of(object) != Some(&held.owner),
+            _ => held.is_protected || held.is_opened || self.state.author_of(object) != Some(&held.owner),
         };
         let rows = &mut self.state.sharing.owners;
         _ = if needs_row { rows.insert(object.clone(), held) } else { rows.remove(object) };

@@ -71,6 +71,7 @@ const OWN: &[&str] = &[
     crate::usage::METRICS_FILE,
     crate::usage::tensorboard::FILE,
     crate::usage::printed::FILE,
+    crate::secrets::masking::DIR,
     crate::training::vitals::LEARNED_FILE,
     crate::training::first_end::FIRST_END_FILE,
     crate::artifacts::earlier::FILE,

@@ -1,0 +1,192 @@
+//! Hides the values of secrets in the output of a task. Each byte becomes a `*`, so the offsets of a log stay
+//! valid. Out of scope: where the values and the output come from, and encoded forms of a value.
+
+use aho_corasick::{AhoCorasick, Input, MatchKind};
+use muster_model::access::secret::MASKED_BYTES_MIN;
+use std::io;
+use std::ops::Range;
+
+/// A longer value is searched in pieces of this size. A reader of a part of a log therefore needs only this many
+/// bytes on each side of it.
+pub const PIECE_BYTES: usize = 128;
+
+/// Whether more output can follow a text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Writing {
+    /// The task has just written.
+    Active,
+    /// The task runs, and has been silent for a while. Its last text may be a prompt or a progress bar.
+    Paused,
+}
+
+/// Finds the secrets of one attempt. It has their values, and therefore no `Debug`.
+pub struct Mask {
+    /// Sorted.
+    pieces: Vec<Vec<u8>>,
+    finder: AhoCorasick,
+}
+
+impl Mask {
+    /// The mask for these values. Those below [`MASKED_BYTES_MIN`] are left out.
+    ///
+    /// # Errors
+    /// The values are too large for a search.
+    pub fn of<'a>(values: impl IntoIterator<Item = &'a [u8]>) -> io::Result<Self> {
+        let mut pieces: Vec<Vec<u8>> =
+            values.into_iter().flat_map(forms).flat_map(pieces).map(<[u8]>::to_vec).collect();
+        pieces.sort_unstable();
+        pieces.dedup();
+        let finder = AhoCorasick::builder().match_kind(MatchKind::LeftmostLongest).build(&pieces);
+        Ok(Self { finder: finder.map_err(io::Error::other)?, pieces })
+    }
+
+    /// Hides the values in `text`, also where they overlap.
+    pub fn hide(&self, text: &mut [u8]) {
+        for range in self.values_in(text) {
+            blank(&mut text[range]);
+        }
+    }
+
+    /// As [`Self::hide`], for a text that was cut out of a longer one. A cut can go through a value.
+    pub fn hide_in_excerpt(&self, text: &mut [u8]) {
+        let mut found = self.values_in(text);
+        let ellipsis = "…".as_bytes();
+        let cuts = (0..=text.len()).filter(|at| *at == text.len() || text[*at..].starts_with(ellipsis));
+        let beginnings = cuts.map(|at| at - self.undecided(&text[..at], Writing::Active)..at);
+        let parts = beginnings.chain(std::iter::once(0..self.rest_at_start(text)));
+        found.extend(parts.filter(|part| part.len() >= MASKED_BYTES_MIN));
+        for range in found {
+            blank(&mut text[range]);
+        }
+    }
+
+    /// A message that may quote output, without the values.
+    #[must_use]
+    pub fn quote(&self, message: &str) -> String {
+        let mut bytes = message.as_bytes().to_vec();
+        self.hide_in_excerpt(&mut bytes);
+        String::from_utf8_lossy(&bytes).into_owned()
+    }
+
+    /// The number of bytes at the end of `text` that readers do not get yet, because the next write may complete
+    /// them to a value. A pause releases them, unless they are most of the value: a program that buffers its
+    /// output can write the rest much later.
+    #[must_use]
+    pub fn undecided(&self, text: &[u8], writing: Writing) -> usize {
+        let is_undecided = |length: &usize| {
+            let end = &text[text.len() - length..];
+            let later = &self.pieces[self.pieces.partition_point(|piece| piece.as_slice() <= end)..];
+            let mut continued = later.iter().take_while(|piece| piece.starts_with(end));
+            continued.any(|piece| writing == Writing::Active || 2 * length > piece.len())
+        };
+        (1..=text.len().min(PIECE_BYTES)).rfind(is_undecided).unwrap_or(0)
+    }
+
+    fn values_in(&self, text: &[u8]) -> Vec<Range<usize>> {
+        let mut all: Vec<Range<usize>> = Vec::new();
+        let mut from = 0;
+        while let Some(found) = self.finder.find(Input::new(text).range(from..)) {
+            from = found.start() + 1;
+            match all.last_mut() {
+                Some(last) if found.start() <= last.end => last.end = last.end.max(found.end()),
+                _ => all.push(found.range()),
+            }
+        }
+        all
+    }
+
+    /// The length of the end of a value with which `text` begins.
+    fn rest_at_start(&self, text: &[u8]) -> usize {
+        let is_rest = |length: &usize| self.pieces.iter().any(|piece| piece.ends_with(&text[..*length]));
+        (1..=text.len().min(PIECE_BYTES)).rfind(is_rest).unwrap_or(0)
+    }
+}
+
+/// The texts that reveal a value: itself, and each of its lines, because programs indent, prefix or escape them.
+fn forms(value: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let trimmed = value.trim_ascii();
+    let whole = if trimmed.len() < MASKED_BYTES_MIN { value } else { trimmed };
+    let lines = value.split(|byte| is_line_end(*byte)).map(<[u8]>::trim_ascii);
+    lines.chain([whole]).filter(|form| form.len() >= MASKED_BYTES_MIN)
+}
+
+/// The last piece overlaps the one before, so that it is not short.
+fn pieces(form: &[u8]) -> impl Iterator<Item = &[u8]> {
+    form.chunks_exact(PIECE_BYTES).chain([&form[form.len().saturating_sub(PIECE_BYTES)..]])
+}
+
+fn is_line_end(byte: u8) -> bool {
+    matches!(byte, b'\n' | b'\r')
+}
+
+/// The lines of the log stay as they are.
+fn blank(found: &mut [u8]) {
+    for byte in found.iter_mut().filter(|byte| !is_line_end(**byte)) {
+        *byte = b'*';
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn mask(values: &[&str]) -> Mask {
+        Mask::of(values.iter().map(|value| value.as_bytes())).expect("small values")
+    }
+
+    #[test]
+    fn mask_hides_each_form_of_a_value() {
+        let key = "first line\n  second line\nend\n";
+        let cases: [(&[&str], &str, &str); 10] = [
+            (&["12345678"], "+ login 12345678 x12345678", "+ login ******** x********"),
+            (&["1234567"], "1234567", "1234567"),
+            (&["12345678\n"], "[12345678]", "[********]"),
+            (&["1234567\n"], "1234567\n", "*******\n"),
+            (&[key], key, "**********\n*************\n***\n"),
+            (&[key], "1: first line\r\n2: second line\r\n", "1: **********\r\n2: ***********\r\n"),
+            (&["ann\nabc\nxyz"], "ann\nabc\nxyz ann", "***\n***\n*** ann"),
+            (&["abcdefgh", "abcdefghij"], "abcdefghij abcdefghi", "********** ********i"),
+            (&["abcdefgh", "efghijkl"], "abcdefghijkl.", "************."),
+            (&[], "text", "text"),
+        ];
+        for (values, text, expected) in cases {
+            let mut bytes = text.as_bytes().to_vec();
+            mask(values).hide(&mut bytes);
+            assert_eq!(String::from_utf8_lossy(&bytes), expected, "{values:?}");
+        }
+    }
+
+    #[test]
+    fn mask_hides_all_pieces_of_a_long_value() {
+        let value: String = (0..150).map(|number| number.to_string()).collect();
+        assert_eq!(mask(&[&value]).quote(&format!("<{value}>")), format!("<{}>", "*".repeat(value.len())));
+    }
+
+    #[test]
+    fn mask_holds_the_beginning_of_a_value_and_releases_a_prompt() {
+        let mask = mask(&["made-up-token"]);
+        for (text, expected) in [
+            ("done\n", [0, 0]),
+            ("your name: m", [1, 0]),
+            ("x made-u", [6, 0]),
+            ("x made-up", [7, 7]),
+            ("x made-up-token", [0, 0]),
+        ] {
+            let held = [Writing::Active, Writing::Paused].map(|how| mask.undecided(text.as_bytes(), how));
+            assert_eq!(held, expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn mask_hides_a_value_that_a_quotation_cuts() {
+        let mask = mask(&["made-up-token"]);
+        for (message, expected) in [
+            ("got \"made-up-to…, not 3", "got \"**********…, not 3"),
+            ("got made-up-to", "got **********"),
+            ("e-up-token is wrong", "********** is wrong"),
+            ("n was made…", "n was made…"),
+        ] {
+            assert_eq!(mask.quote(message), expected);
+        }
+    }
+}
