@@ -94,9 +94,9 @@ pub struct CoordinatorConfig {
     /// value for all members.
     #[serde(skip)]
     pub staging: bool,
-    /// Whether a job can create its queue. Use the same value for all members.
+    /// Whether a job can create its queue; if unset, until there is a budget or a quota. Use the same value for all members.
     #[serde(skip)]
-    pub creates_queues: bool,
+    pub creates_queues: Option<bool>,
     /// Certificates of the operator. Without them, the member uses those that the cluster issues.
     #[serde(skip)]
     pub tls: Option<Tls>,
@@ -158,7 +158,7 @@ impl Default for CoordinatorConfig {
             audit_reads: false,
             cors_origins: Vec::new(),
             staging: false,
-            creates_queues: true,
+            creates_queues: None,
             tls: None,
             certificate_life: Millis(DAY_MS),
             health: XidPolicy::default(),

@@ -59,16 +59,10 @@ pub struct ClusterSection {
 }
 
 /// Defaults of queues. Their other settings are in the replicated state.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct QueuesSection {
-    pub create: bool,
-}
-
-impl Default for QueuesSection {
-    fn default() -> Self {
-        Self { create: true }
-    }
+    pub create: Option<bool>,
 }
 
 /// What the audit log has besides changes.
@@ -227,8 +221,7 @@ const CLUSTER: Section = Section {
 const QUEUES: Section = Section {
     heading: None,
     settings: &[switch("queues.create", NO_FLAG)
-        .default("true")
-        .help("Whether a job creates a queue that does not exist, unless `muster queue set` decides it")],
+        .help("Whether a job creates a queue that does not exist, unless `muster queue set` decides it. Default: until the cluster has a budget or a quota")],
 };
 
 const AUDIT: Section = Section {

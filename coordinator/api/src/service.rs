@@ -91,7 +91,7 @@ pub struct Parts {
     /// Origins of pages that may call the REST API from a browser.
     pub cors_origins: Arc<[String]>,
     /// `queues.create` of the configuration.
-    pub creates_queues: bool,
+    pub creates_queues: Option<bool>,
     pub settings: crate::cluster::settings::SharedSettings,
     /// The identity providers with which users log in.
     pub providers: Providers,

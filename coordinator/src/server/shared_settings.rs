@@ -11,7 +11,8 @@ pub(super) fn of(config: &CoordinatorConfig) -> SharedSettings {
     all.add("coordinator.certificate_life", &config.certificate_life);
     all.add("audit.reads", &config.audit_reads);
     all.add("cluster.staging", &config.staging);
-    all.add("queues.create", &config.creates_queues);
+    // The last release reports `true` if it is not set.
+    all.add("queues.create", &config.creates_queues.unwrap_or(true));
     all.add("store.keep", &config.store.keep);
     all.add("health.xid_policy", &config.health);
     all.add("idle", &config.idle);

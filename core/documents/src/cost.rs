@@ -184,7 +184,7 @@ pub struct BudgetDoc {
     pub on_exceed: String,
     /// Reached thresholds in per cent: 50, 80, 100.
     pub alerts: Vec<u32>,
-    /// What counts in addition: `children`, `cpu-tasks`.
+    /// What it counts besides the GPUs of its own jobs: `children`, `cpu-tasks`.
     #[serde(default)]
     pub include: Vec<String>,
     /// Work of the scope that does not count, as text for people.

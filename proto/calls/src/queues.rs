@@ -155,8 +155,8 @@ inputs! {
         pub usd: f64,
         /// `warn`, `hold` or `cancel`. Default: `hold`.
         pub on_exceed: Option<String>,
-        /// What counts in addition: `children` for the queues below a queue, and `cpu-tasks` for tasks
-        /// without GPUs on GPU workers.
+        /// What counts: `children` for the queues below a queue, and `cpu-tasks` for tasks without GPUs.
+        /// Both always do.
         pub include: Option<Vec<String>>,
     }
 }

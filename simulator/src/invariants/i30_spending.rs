@@ -121,7 +121,8 @@ pub(crate) fn on_timer(world: &mut World, m: usize, term: u64) {
         let Some(cost) = state.cost_of_jobs(&[id.0], Stamp { tick, ..now(state) }, &|_| true).pop() else {
             continue;
         };
-        let spent = cost.usd.total + if row.budget.has_cpu_tasks { cost.cpu_share_usd } else { 0.0 };
+        let has_cpu_tasks = row.budget.counts_cpu_tasks(state.rules());
+        let spent = cost.usd.total + if has_cpu_tasks { cost.cpu_share_usd } else { 0.0 };
         if spent * 1e6 > row.budget.micro_usd as f64 {
             let since = before.get(&(term, id.0)).copied().unwrap_or(world.now);
             world.oracle.spending.over.insert((term, id.0), since);

@@ -111,7 +111,8 @@ pub struct Args {
     /// With --all: time after which past use counts half. Default: 7d.
     #[arg(long, value_name = "TIME", requires = "all")]
     half_life: Option<String>,
-    /// With --all: whether jobs can create queues, `on` or `off`. Default: on.
+    /// With --all: whether jobs can create queues, `on` or `off`. Default: on until the
+    /// cluster has a budget or a quota.
     #[arg(long, value_name = "ON", requires = "all")]
     create: Option<String>,
     /// Only show the effect on running tasks.

@@ -73,12 +73,7 @@ impl Service {
                 format!("any priority in {} preempts jobs of other namespaces", named("queue", &queues));
             found.push(open("priorities", about, "muster namespace set NAME --preempt-across off"));
         }
-        let specs = state.queue_settings().specs().iter();
-        let limited = specs.filter(|(_, spec)| !spec.quota.is_empty() || !spec.user_limits.is_empty());
-        let mut limited = limited
-            .map(|(queue, _)| (queue.as_str(), false))
-            .chain(state.ledger().queue_budgets().map(|(queue, _)| (queue, true)));
-        if limited.any(|(queue, is_budget)| self.can_escape(state, queue, is_budget)) {
+        if state.has_budget_or_quota() && state.jobs_create_queues(self.creates_queues) {
             let about = "jobs can create queues, which have no budget and no limits".to_owned();
             found.push(open("new-queues", about, "muster queue set --all --create off"));
         }

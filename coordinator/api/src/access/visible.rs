@@ -2,7 +2,6 @@
 //! exist for the caller.
 
 use super::rights::{denied, is_contributor};
-use crate::queues::namespaces::is_set_up;
 use muster_calls::Need;
 use muster_model::ids::JobId;
 use muster_node::error::ApiError;
@@ -45,10 +44,10 @@ pub(crate) fn check_job(state: &State, id: JobId, queue: &str) -> Result<(), Api
 /// The caller lacks the role there, or is a contributor and would create the queue.
 pub(crate) fn check_queue(state: &State, queue: &str) -> Result<(), ApiError> {
     let namespace = state.access().namespace_of(queue);
-    if call::may(namespace) && (!is_contributor(namespace) || is_set_up(state, queue)) {
+    if call::may(namespace) && (!is_contributor(namespace) || state.is_set_up(queue)) {
         return Ok(());
     }
-    if sees_queue(state, queue) && is_set_up(state, queue) {
+    if sees_queue(state, queue) && state.is_set_up(queue) {
         return Err(forbidden(queue, namespace));
     }
     // The same for a queue of another namespace, and for one that the caller may not create.

@@ -63,6 +63,7 @@ impl Service {
             let (budgets, levels, approvals) =
                 tokio::try_join!(self.budgets(), self.list_slos(), self.list_approvals())?;
             all.extend(budgets.budgets.iter().filter_map(BudgetDoc::fault));
+            all.extend(self.forward.read(crate::views::cost_gaps::price_faults));
             all.extend(levels.objectives.iter().filter_map(SloDoc::fault));
             all.extend(approvals.approvals.iter().map(ApprovalDoc::fault));
             all.extend(self.faults_of_definitions().await?);

@@ -20,7 +20,7 @@ mod kept_files;
 mod like;
 pub mod logs;
 pub mod name_conflict;
-mod placing;
+pub(crate) mod placing;
 mod plan;
 pub(crate) mod preparing;
 pub mod rerun;

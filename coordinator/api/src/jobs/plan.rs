@@ -51,6 +51,10 @@ impl Service {
         let (Checked { mut spec, .. }, of_batch) = self.resolve_job(turn.during(check), &request).await?;
         self.check_placing(&spec).await?;
         self.forward.read(|state| check_queue(state, &spec.queue))?;
+        self.check_created(&spec.queue)?;
+        if spec.budget.is_some() {
+            self.check_prices()?;
+        }
         // The inputs must exist, but the copy of the state below has no artifacts.
         self.pin_artifacts(&request, &mut spec).await?;
         self.forward.read(|state| rights::admit(state, &mut spec, &request.user))?;

@@ -163,9 +163,6 @@ impl Service {
             outdated_inputs(state, &spec, JobId(id), !asked.old_inputs && state.answer_to(&request).is_none())
         });
         doc.warnings.extend(outdated?);
-        if let Some(budget) = &mut spec.budget {
-            budget.has_cpu_tasks |= self.forward.read(|state| state.rules().jobs_are_strict());
-        }
         muster_job_file::refuse_mistakes(&spec).map_err(ApiError::Spec)?;
         if let Some(batch) = spec.batch.as_deref() {
             let check =

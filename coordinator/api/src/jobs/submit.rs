@@ -280,9 +280,16 @@ impl Service {
 
     /// Checks that the caller may use the queue, the secrets and the receivers of a job.
     pub(crate) async fn admit_job(&self, spec: &mut JobSpec) -> Result<Option<SpecWarning>, ApiError> {
+        if spec.budget.is_some() || !self.forward.read(|state| state.has_queue(&spec.queue)) {
+            // Another member may have got the queue, a quota or a price a moment ago.
+            self.forward.catch_up().await?;
+        }
         spec.bind_secrets(&self.forward.read(|state| state.access().namespace_of(&spec.queue).to_owned()));
         self.forward.read(|state| check_queue(state, &spec.queue))?;
         self.check_created(&spec.queue)?;
+        if spec.budget.is_some() {
+            self.check_prices()?;
+        }
         if spec.commons.iter().any(has_new_setting) {
             Box::pin(check_new_setting(&self.forward)).await?;
         }

@@ -161,6 +161,7 @@ impl Service {
         });
         let warning = "jobs can create queues, to which this does not apply; prevent that with `muster queue set \
                        --all --create off`, or set it with --all";
-        (is_open && all.create.unwrap_or(self.creates_queues)).then(|| warning.to_owned())
+        let by_default = || self.forward.read(|state| state.jobs_create_queues(self.creates_queues));
+        (is_open && all.create.unwrap_or_else(by_default)).then(|| warning.to_owned())
     }
 }

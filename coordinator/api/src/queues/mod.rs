@@ -29,19 +29,10 @@ use std::collections::{BTreeMap, BTreeSet};
 const JOBS_NAMED: usize = 20;
 
 impl Service {
-    /// With `queues.create = false`, rejects a queue that no admin has created. The replicated setting
-    /// replaces that of the configuration, and the state checks it.
+    /// Rejects a queue that a job would have to create, and may not.
     pub(crate) fn check_created(&self, queue: &str) -> Result<(), ApiError> {
-        let is_allowed = |state: &State| {
-            let specs = state.queue_settings().specs();
-            specs.get(ALL_QUEUES).is_some_and(|all| all.create.is_some())
-                || specs.contains_key(queue)
-                || state.access().namespaces().contains_key(queue)
-        };
-        if self.creates_queues || queue == "default" || self.forward.read(is_allowed) {
-            return Ok(());
-        }
-        Err(Rejection::Queue(QueueFault::NotCreated(queue.to_owned())).into())
+        let checked = self.forward.read(|state| state.check_created(queue, self.creates_queues));
+        Ok(checked.map_err(Rejection::Queue)?)
     }
 
     /// `muster queue set` and `delete`. With `dry_run`, only returns the effect on running tasks.

@@ -16,14 +16,6 @@ use muster_state::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Whether an admin or an operator has set up a queue. Jobs create the others.
-pub(crate) fn is_set_up(state: &State, queue: &str) -> bool {
-    queue == "default"
-        || state.queue_settings().specs().contains_key(queue)
-        || state.access().namespaces().contains_key(queue)
-        || state.ledger().budgets().contains_key(&Scope::Queue(queue.to_owned()))
-}
-
 /// The queues of each namespace.
 fn all(state: &State) -> BTreeMap<&str, BTreeSet<&str>> {
     let (specs, access) = (state.queue_settings().specs(), state.access());
@@ -129,34 +121,6 @@ fn check_move(state: &State, queue: &str, to: &str) -> Result<Option<String>, Ap
 }
 
 impl Service {
-    /// Whether a job can leave the budget, or else the limits, of this queue by naming a new one. New queues
-    /// belong to the default namespace.
-    pub(crate) fn can_escape(&self, state: &State, queue: &str, is_budget: bool) -> bool {
-        let creates = state.queue_settings().specs().get(ALL_QUEUES).and_then(|all| all.create);
-        let is_covered = match is_budget {
-            true => state.ledger().budgets().contains_key(&Scope::Namespace(DEFAULT_NAMESPACE.to_owned())),
-            false => !spec_of(state, DEFAULT_NAMESPACE).limits.is_empty(),
-        };
-        creates.unwrap_or(self.creates_queues)
-            && !is_covered
-            && state.access().namespace_of(queue) == DEFAULT_NAMESPACE
-    }
-
-    /// Warns if [`Self::can_escape`].
-    pub(crate) fn warn_of_escape(&self, queue: &str, is_budget: bool) {
-        if self.forward.read(|state| self.can_escape(state, queue, is_budget)) {
-            let cover = if is_budget {
-                "budget set namespace:default --usd N"
-            } else {
-                "namespace set default --limit AMOUNT"
-            };
-            call::warn(format!(
-                "jobs can create queues, to which this does not apply; prevent that with `muster queue set \
-                 --all --create off`, or cover them with `muster {cover}`"
-            ));
-        }
-    }
-
     /// `muster queue set`: moves a queue and its unfinished jobs to a namespace. Returns 0 if it was there already.
     pub async fn set_namespace(
         &self,

@@ -49,9 +49,6 @@ impl Service {
         }
         let amounts = [&asked.quota, &asked.borrow, &asked.lend, &asked.user_limit];
         doc.warnings.extend(checks::memory_warnings(amounts.into_iter().flatten().flatten()));
-        if amounts.into_iter().flatten().flatten().any(|amount| !amount.ends_with(NONE)) {
-            self.warn_of_escape(&doc.queue, false);
-        }
         if asked.idle.is_some() || asked.preemption.is_some() {
             let is_removed = asked.idle.as_deref().is_some_and(|text| [NONE, "off"].contains(&text));
             let warnings = |state: &State, now| super::idle::warnings(state, &change, is_removed, now);

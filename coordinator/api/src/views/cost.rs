@@ -1,6 +1,6 @@
 //! Documents of used time and money, and of budgets.
 
-use super::cost_gaps::{outside, unpriced, warn_of_gaps, warn_of_held, warn_of_prices, warn_of_resets};
+use super::cost_gaps::{outside, unpriced, warn_of_gaps, warn_of_held, warn_of_prices, warn_of_reset};
 use crate::access::visible::{check_job, check_queue, sees_job, sees_queue};
 use crate::artifacts::namespace;
 use crate::automation::notify::forbidden;
@@ -128,7 +128,7 @@ impl Service {
     /// `hold`. Returns false if there was no budget to remove.
     ///
     /// # Errors
-    /// An argument is invalid, or the job does not exist.
+    /// An argument is invalid, the job does not exist, or nothing in the cluster has a price.
     pub async fn set_budget(
         &self,
         request: Request,
@@ -159,25 +159,19 @@ impl Service {
                 bad(format!("invalid budget of {usd} USD: it must be above 0 and at most {USD_MAX}"))
             })
         };
-        let mut has_children = false;
-        let mut has_cpu_tasks =
-            matches!(scope, Scope::Job(_)) && self.forward.read(|state| state.rules().jobs_are_strict());
-        for word in include {
-            match word.as_str() {
-                CHILDREN if matches!(scope, Scope::Queue(_)) => has_children = true,
-                CPU_TASKS => has_cpu_tasks = true,
-                _ => {
-                    let known = format!("use {CPU_TASKS}, or {CHILDREN} for a queue");
-                    return Err(bad(format!("the budget of {scope} cannot include {word:?}; {known}")));
-                }
-            }
+        if let Some(word) = include.iter().find(|word| ![CHILDREN, CPU_TASKS].contains(&word.as_str())) {
+            return Err(bad(format!(
+                "a budget cannot include {word:?}; each counts {CHILDREN} and {CPU_TASKS}"
+            )));
         }
-        let budget = usd.map(of).transpose()?.map(|it| Budget { has_children, has_cpu_tasks, ..it });
+        // With these, the budget also counts all its work during an upgrade.
+        let has_children = matches!(scope, Scope::Queue(_));
+        let budget = usd.map(of).transpose()?.map(|it| Budget { has_children, has_cpu_tasks: true, ..it });
         self.forward.catch_up().await?;
         self.forward.read(|state| match (&scope, queue_of(state, &scope)) {
             (Scope::Job(id), Some(queue)) => check_job(state, *id, queue),
             // The budget would hold the jobs of the queues below, which may be those of another team.
-            (Scope::Queue(queue), _) if has_children => {
+            (Scope::Queue(queue), _) if budget.is_some() => {
                 let specs = state.queue_settings().specs();
                 let mut below =
                     specs.keys().filter(|name| specs.above(name).any(|(above, _)| above == queue));
@@ -192,12 +186,12 @@ impl Service {
             // The state rejects it.
             (Scope::Job(_), None) => Ok(()),
         })?;
-        if let (Scope::Queue(queue), Some(_)) = (&scope, budget) {
-            self.warn_of_escape(queue, true);
-        }
-        if let Some(budget) = budget {
-            self.forward.read(|state| warn_of_resets(state, &scope, budget, is_default_action));
-            self.forward.read(|state| warn_of_gaps(state, &scope, budget));
+        if budget.is_some() {
+            self.check_prices()?;
+            if is_default_action {
+                self.forward.read(|state| warn_of_reset(state, &scope));
+            }
+            self.forward.read(|state| warn_of_gaps(state, &scope));
         }
         // A repeated request gets the answer of the first one.
         let changes = budget.is_some()
@@ -225,13 +219,14 @@ fn queue_of<'a>(state: &'a State, scope: &'a Scope) -> Option<&'a str> {
 /// Same limit as in a job file.
 const QUEUE_NAME_MAX: usize = 63;
 
-/// What a budget can include.
-pub(super) const CHILDREN: &str = "children";
-pub(super) const CPU_TASKS: &str = "cpu-tasks";
+/// What a budget counts besides the GPUs of its own jobs.
+const CHILDREN: &str = "children";
+const CPU_TASKS: &str = "cpu-tasks";
 
 fn doc(state: &State, scope: &Scope, row: &BudgetRow, unpriced: &[String]) -> BudgetDoc {
-    let include =
-        [row.budget.has_children.then_some(CHILDREN), row.budget.has_cpu_tasks.then_some(CPU_TASKS)];
+    let has_children = matches!(scope, Scope::Queue(_)) && row.budget.counts_children(state.rules());
+    let has_cpu_tasks = row.budget.counts_cpu_tasks(state.rules());
+    let include = [has_children.then_some(CHILDREN), has_cpu_tasks.then_some(CPU_TASKS)];
     let usd = |micro: u64| micro as f64 / 1e6;
     BudgetDoc {
         scope: scope.to_string(),
@@ -243,6 +238,6 @@ fn doc(state: &State, scope: &Scope, row: &BudgetRow, unpriced: &[String]) -> Bu
         on_exceed: row.budget.on_exceed.as_str().to_owned(),
         alerts: row.alerts.iter().map(|(percent, _)| u32::from(*percent)).collect(),
         include: include.into_iter().flatten().map(str::to_owned).collect(),
-        not_covered: outside(state, scope, row.budget).into_iter().chain(unpriced.iter().cloned()).collect(),
+        not_covered: outside(state, scope).into_iter().chain(unpriced.iter().cloned()).collect(),
     }
 }

@@ -1,12 +1,15 @@
 //! What budgets and cost reports leave out, as text for their users.
 
 use crate::access::visible::{sees_job, sees_queue};
-use crate::queues::namespaces::is_set_up;
-use muster_model::cost::accounting::price::{PRICE_LABEL, label_warning, price_of};
-use muster_model::cost::budget::{Budget, OnExceed, Scope};
+use crate::jobs::placing::impossible;
+use crate::service::Service;
+use muster_documents::faults::{ClusterFaultDoc, FaultKind};
+use muster_model::cost::accounting::price::{PRICE_LABEL, label_warning};
+use muster_model::cost::budget::{OnExceed, Scope};
 use muster_model::ids::JobId;
 use muster_model::values::nearest::nearest;
-use muster_model::workers::worker::WorkerState;
+use muster_node::error::ApiError;
+use muster_scheduler::Shortfall;
 use muster_security::access::call;
 use muster_state::{Job, State};
 
@@ -24,12 +27,42 @@ pub(super) fn warn_of_prices(state: &State) {
     warnings.take(SHOWN).for_each(call::warn);
 }
 
+/// How a worker gets a price.
+const SET_PRICE: &str = "start each worker with `--label usd_per_hour=N`, or set `usd_per_hour` for its pool";
+
+/// Refuses a budget that nothing can spend, because it would look like a limit.
+pub(crate) fn check_prices(state: &State) -> Result<(), Shortfall> {
+    if state.is_free_of_charge() {
+        let message = "no worker and no pool has a price above 0, so a budget in USD would limit nothing";
+        return Err(Shortfall { message: message.to_owned(), hint: SET_PRICE.to_owned() });
+    }
+    Ok(())
+}
+
+impl Service {
+    /// [`check_prices`] for a call that brings a budget.
+    pub(crate) fn check_prices(&self) -> Result<(), ApiError> {
+        self.forward.read(check_prices).map_err(impossible)
+    }
+}
+
+/// The workers on which jobs escape their budgets.
+pub(crate) fn price_faults(state: &State) -> Vec<ClusterFaultDoc> {
+    if !state.has_budgets() {
+        return Vec::new();
+    }
+    let fault = |name: &String| {
+        let text = format!("worker {name} has no price, so no budget counts its work");
+        let fault = ClusterFaultDoc::new(FaultKind::WorkerUnpriced, text).with_hint(SET_PRICE);
+        ClusterFaultDoc { workers: vec![name.clone()], ..fault }
+    };
+    state.unpriced_workers().map(|spec| fault(&spec.name)).collect()
+}
+
 /// The machines whose work no budget counts.
 pub(super) fn unpriced(state: &State) -> Vec<String> {
     let fleet = state.fleet();
-    let workers = state.workers().filter(|worker| worker.state != WorkerState::Lost).map(|it| &it.spec);
-    let workers = workers.filter(|spec| price_of(spec, fleet).is_none());
-    let workers = listed(workers.map(|spec| spec.name.as_str()));
+    let workers = listed(state.unpriced_workers().map(|spec| spec.name.as_str()));
     // Workers can have prices of their own.
     let is_empty = |pool: &str| state.workers().all(|worker| worker.spec.pool != pool);
     let pools = fleet.pools.iter().filter(|(name, it)| it.micro_usd_per_hour.is_none() && is_empty(name));
@@ -38,16 +71,9 @@ pub(super) fn unpriced(state: &State) -> Vec<String> {
     workers.map(|it| text("workers", it)).into_iter().chain(pools.map(|it| text("pools", it))).collect()
 }
 
-/// The queues or replicas that seem to belong to the scope, and that its budget does not count.
-pub(super) fn outside(state: &State, scope: &Scope, budget: Budget) -> Option<String> {
+/// The replicas that seem to belong to the scope, and that its budget does not count.
+pub(super) fn outside(state: &State, scope: &Scope) -> Option<String> {
     match scope {
-        Scope::Queue(queue) if !budget.has_children => {
-            let specs = state.queue_settings().specs();
-            let is_below = |name: &&str| specs.above(name).skip(1).any(|(above, _)| above == queue);
-            let below = specs.keys().map(String::as_str).filter(is_below);
-            let names = listed(below.filter(|name| sees_queue(state, name)))?;
-            Some(format!("the queues below it ({names}); set it with `--include children`"))
-        }
         Scope::Job(id) if state.job(*id).is_some_and(|job| job.spec.deploys()) => {
             Some("the replicas of its services; the budget of their queue does".to_owned())
         }
@@ -56,10 +82,9 @@ pub(super) fn outside(state: &State, scope: &Scope, budget: Budget) -> Option<St
 }
 
 /// Warns of what a new budget does not cover.
-pub(super) fn warn_of_gaps(state: &State, scope: &Scope, budget: Budget) {
+pub(super) fn warn_of_gaps(state: &State, scope: &Scope) {
     if let Scope::Queue(queue) = scope
-        && !is_set_up(state, queue)
-        && !state.queues().contains_key(queue.as_str())
+        && !state.has_queue(queue)
         && state.ledger().accounts().all(|account| account.key.queue != *queue)
     {
         let known = state.queues().keys().chain(state.queue_settings().specs().keys()).map(String::as_str);
@@ -67,25 +92,19 @@ pub(super) fn warn_of_gaps(state: &State, scope: &Scope, budget: Budget) {
         let near = nearest(queue, known.iter().copied()).map(|near| format!("; did you mean {near}?"));
         call::warn(format!("queue {queue} does not exist yet{}", near.unwrap_or_default()));
     }
-    for gap in outside(state, scope, budget).into_iter().chain(unpriced(state)) {
+    for gap in outside(state, scope).into_iter().chain(unpriced(state)) {
         call::warn(format!("the budget of {scope} does not cover {gap}"));
     }
     warn_of_prices(state);
 }
 
-/// Warns of each setting of the current budget that a new one takes back to its default.
-pub(super) fn warn_of_resets(state: &State, scope: &Scope, new: Budget, is_default_action: bool) {
-    let Some(old) = state.ledger().budgets().get(scope).map(|row| row.budget) else { return };
-    for (is_reset, option, value) in [
-        (is_default_action && old.on_exceed != OnExceed::default(), "on-exceed", old.on_exceed.as_str()),
-        (old.has_children && !new.has_children, "include", super::cost::CHILDREN),
-        (old.has_cpu_tasks && !new.has_cpu_tasks, "include", super::cost::CPU_TASKS),
-    ] {
-        if is_reset {
-            call::warn(format!(
-                "the budget of {scope} no longer has `--{option} {value}`; repeat it to keep it"
-            ));
-        }
+/// Warns if a new budget without an action takes that of the current one back to its default.
+pub(super) fn warn_of_reset(state: &State, scope: &Scope) {
+    let old = state.ledger().budgets().get(scope).map(|row| row.budget.on_exceed);
+    if let Some(action) = old.filter(|action| *action != OnExceed::default()).map(OnExceed::as_str) {
+        call::warn(format!(
+            "the budget of {scope} no longer has `--on-exceed {action}`; repeat it to keep it"
+        ));
     }
 }
 

@@ -4,7 +4,7 @@ mod attempts;
 mod checkpoints;
 mod convert;
 mod cost;
-mod cost_gaps;
+pub(crate) mod cost_gaps;
 mod effective;
 mod first_failure;
 mod fit;

@@ -65,6 +65,8 @@ state_words! {
         StoredJobRefused = "stored_job_refused",
         ServiceLevel = "service_level",
         BudgetSpent = "budget_spent",
+        /// A worker without a price in a cluster with a budget.
+        WorkerUnpriced = "worker_unpriced",
         MlflowOutage = "mlflow_outage",
         LateRecords = "late_records",
         /// A member waits for the first comparison of its migrated state.
@@ -114,7 +116,7 @@ impl FaultKind {
     fn needs_operator(&self) -> bool {
         self.level() == FaultLevel::Degraded
             || matches!(self, Self::GpuOutOfService | Self::WorkerGone | Self::PoolFails | Self::Settings)
-            || matches!(self, Self::StateMigrated | Self::StateReplaced)
+            || matches!(self, Self::StateMigrated | Self::StateReplaced | Self::WorkerUnpriced)
     }
 
     fn position(&self) -> Option<usize> {

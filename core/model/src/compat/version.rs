@@ -74,6 +74,12 @@ impl Rules {
         self.0 >= ClusterVersion(7)
     }
 
+    /// Each budget counts the queues below its own, and tasks without GPUs.
+    #[must_use]
+    pub fn budgets_count_all_work(self) -> bool {
+        self.0 >= ClusterVersion(7)
+    }
+
     /// A failed text names its line.
     #[must_use]
     pub fn failures_name_their_line(self) -> bool {

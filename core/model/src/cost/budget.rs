@@ -1,6 +1,7 @@
 //! Budgets: the maximum cost of a job, or of a queue in a month, and what is already spent.
 
 use super::month::Month;
+use crate::compat::version::Rules;
 use crate::ids::JobId;
 use crate::time::Stamp;
 use crate::values::figures;
@@ -62,10 +63,10 @@ pub struct Budget {
     /// Amount in millionths of a USD.
     pub micro_usd: u64,
     pub on_exceed: OnExceed,
-    /// Whether the budget of a queue includes the queues below it.
+    /// Decides [`Budget::counts_children`] before cluster version 7.
     #[serde(skip)]
     pub has_children: bool,
-    /// Whether tasks without GPUs count on GPU workers, by their share of the CPUs.
+    /// Decides [`Budget::counts_cpu_tasks`] before cluster version 7.
     #[serde(skip)]
     pub has_cpu_tasks: bool,
 }
@@ -74,10 +75,21 @@ pub struct Budget {
 pub const USD_MAX: f64 = 1e9;
 
 impl Budget {
-    /// A budget that includes nothing optional.
     #[must_use]
     pub fn new(micro_usd: u64, on_exceed: OnExceed) -> Self {
         Self { micro_usd, on_exceed, has_children: false, has_cpu_tasks: false }
+    }
+
+    /// Whether the budget of a queue includes the queues below it.
+    #[must_use]
+    pub fn counts_children(self, rules: Rules) -> bool {
+        self.has_children || rules.budgets_count_all_work()
+    }
+
+    /// Whether tasks without GPUs count on GPU workers, by their share of the CPUs.
+    #[must_use]
+    pub fn counts_cpu_tasks(self, rules: Rules) -> bool {
+        self.has_cpu_tasks || rules.budgets_count_all_work()
     }
 
     /// A budget from an amount in USD. `None` unless the amount is above 0 and at most [`USD_MAX`].

@@ -553,10 +553,14 @@ impl QueueFault {
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         Some(match self {
-            Self::Unknown(_) | Self::NotCreated(_) => {
-                "`muster queue list` lists the queues; an admin creates one with `muster queue set NAME`"
+            Self::Unknown(_) => {
+                "`muster queue list` lists the queues; an admin creates one with `muster queue set NAME --weight 1`"
                     .to_owned()
             }
+            Self::NotCreated(queue) => format!(
+                "jobs create no queues in this cluster; choose one of `muster queue list`, or let an admin run \
+                 `muster queue set {queue} --weight 1`"
+            ),
             Self::Invalid(_) | Self::TooDeep { .. } => return None,
             Self::Cycle { .. } => "choose another parent: muster queue set NAME --parent PARENT".to_owned(),
             Self::TooMany { .. } => "delete one that is not used: muster queue delete NAME".to_owned(),

@@ -69,7 +69,9 @@ impl View {
             return Vec::new();
         };
         let queue = &job.spec.queue;
-        let has_children = |scope: &Scope| self.budgets.get(scope).is_some_and(|row| row.budget.has_children);
+        let has_children = |scope: &Scope| {
+            self.budgets.get(scope).is_some_and(|row| row.budget.counts_children(self.version.rules()))
+        };
         let monthly = self.specs.budget_scopes(queue, self.namespace_of(queue), has_children);
         monthly
             .into_iter()

@@ -2,8 +2,10 @@
 
 use crate::{Job, State};
 use muster_model::cost::accounting::amount::PER_MICRO_USD;
+use muster_model::cost::accounting::price::price_of;
 use muster_model::cost::budget::{BudgetRow, Scope};
 use muster_model::time::Tick;
+use muster_model::workers::worker::{WorkerSpec, WorkerState};
 
 /// With more budgets, a check is always due: to read them all after each entry would cost more.
 const READ_MAX: usize = 256;
@@ -19,8 +21,9 @@ impl State {
 
     /// The same for cost that the queue has had in this namespace.
     pub(crate) fn budget_scopes_in(&self, queue: &str, namespace: &str) -> Vec<Scope> {
-        let has_children =
-            |scope: &Scope| self.ledger.budgets.get(scope).is_some_and(|row| row.budget.has_children);
+        let has_children = |scope: &Scope| {
+            self.ledger.budgets.get(scope).is_some_and(|row| row.budget.counts_children(self.rules()))
+        };
         self.queues.specs().budget_scopes(queue, namespace, has_children)
     }
 
@@ -34,6 +37,34 @@ impl State {
     pub fn held_under(&self, scope: &Scope) -> impl Iterator<Item = &Job> {
         let held = self.jobs().filter(|job| job.held && job.ended.is_none());
         held.filter(move |job| self.budgets_of(job).any(|(own, _)| own == scope))
+    }
+
+    /// Whether a budget applies to any work that can still run.
+    #[must_use]
+    pub fn has_budgets(&self) -> bool {
+        self.ledger.budgets().keys().any(|scope| match scope {
+            Scope::Job(id) => self.job(*id).is_some_and(|job| job.ended.is_none()),
+            Scope::Queue(_) | Scope::Namespace(_) => true,
+        })
+    }
+
+    /// The workers whose work no budget counts.
+    pub fn unpriced_workers(&self) -> impl Iterator<Item = &WorkerSpec> {
+        let present = self.workers().filter(|worker| worker.state != WorkerState::Lost);
+        present.map(|worker| &worker.spec).filter(|spec| price_of(spec, self.fleet()).is_none())
+    }
+
+    /// Whether the cluster has workers or pools, and none of them costs anything. A lost worker can return, and a
+    /// pool can start another worker like its last one.
+    #[must_use]
+    pub fn is_free_of_charge(&self) -> bool {
+        let fleet = self.fleet();
+        let of_workers = self.workers().map(|worker| price_of(&worker.spec, fleet));
+        let of_pools = fleet.pools.values().map(|pool| {
+            pool.template.as_deref().and_then(|spec| price_of(spec, fleet)).max(pool.micro_usd_per_hour)
+        });
+        let mut prices = of_workers.chain(of_pools).peekable();
+        prices.peek().is_some() && prices.all(|price| price.unwrap_or(0) == 0)
     }
 
     /// The earliest time at which a budget can reach its next threshold. No budget spends faster than the
@@ -51,8 +82,8 @@ impl State {
             if matches!(scope, Scope::Job(id) if self.job(*id).is_none_or(|job| job.live == 0)) {
                 return None;
             }
-            // Such a budget can pay for the GPUs of a worker and for its CPUs.
-            let times = if row.budget.has_cpu_tasks { 2 } else { 1 };
+            // A budget can pay for the GPUs of a worker and for its CPUs.
+            let times = if row.budget.counts_cpu_tasks(self.rules()) { 2 } else { 1 };
             Some(u128::from(row.until_alert()?) * PER_MICRO_USD / times)
         });
         let ms = match rests.min()?.saturating_sub(since) {

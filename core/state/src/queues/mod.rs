@@ -1,5 +1,6 @@
 //! The tables of queues: their settings, past use, and what their attempts use now.
 
+mod creation;
 pub mod default_times;
 #[cfg(test)]
 mod queue_test;

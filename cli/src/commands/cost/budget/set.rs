@@ -33,7 +33,8 @@ impl OnExceed {
 /// Sets or removes the budget of a queue, a namespace or a job.
 ///
 /// The budget of a job applies to its whole life, the others to a calendar month (UTC). The
-/// estimated cost of accepted jobs is reserved.
+/// estimated cost of accepted jobs is reserved. Workers need a price, such as the label
+/// `usd_per_hour`.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  muster budget set queue:research --usd 500 --on-exceed hold\n  muster budget set queue:research --remove"
@@ -48,7 +49,7 @@ pub struct Args {
     /// Response to an exceeded budget. Default: hold.
     #[arg(long, value_enum, value_name = "WHAT")]
     on_exceed: Option<OnExceed>,
-    /// Also count the queues below a queue, or tasks without GPUs on GPU workers.
+    /// What counts: the queues below a queue, and tasks without GPUs. Both always do.
     #[arg(long, value_name = "WHAT", value_delimiter = ',', value_parser = ["children", "cpu-tasks"])]
     include: Vec<String>,
     /// Remove the limit.
@@ -107,10 +108,7 @@ impl Args {
             None => format!("removed the budget of {}", self.scope),
         });
         if self.usd.is_some() {
-            let has_cpus = self.include.iter().any(|what| what == "cpu-tasks");
-            let cpus =
-                if has_cpus { "" } else { ", tasks without GPUs on GPU workers (--include cpu-tasks)" };
-            output::talk(&format!("not covered: idle and boot time (except of spares){cpus}"));
+            output::talk("not covered: idle and boot time (except of spares)");
         }
         Ok(DONE)
     }

@@ -55,7 +55,7 @@ fn only(json: &str, shown: impl Fn(&str) -> bool) -> Result<String, Failure> {
     Ok(value.to_string())
 }
 
-/// What the budgets include and leave out. A gap that all of them have gets one line.
+/// What the budgets leave out. A gap that all of them have gets one line.
 fn notes(budgets: &[BudgetDoc]) -> BTreeSet<String> {
     let mut lines = BTreeSet::new();
     let is_common =
@@ -63,8 +63,7 @@ fn notes(budgets: &[BudgetDoc]) -> BTreeSet<String> {
     let common: Vec<&String> =
         budgets.iter().take(1).flat_map(|it| &it.not_covered).filter(is_common).collect();
     lines.extend(common.iter().map(|gap| format!("no budget covers {gap}")));
-    for BudgetDoc { scope, include, not_covered, .. } in budgets {
-        lines.extend(include.iter().map(|what| format!("the budget of {scope} includes {what}")));
+    for BudgetDoc { scope, not_covered, .. } in budgets {
         let own = not_covered.iter().filter(|gap| !common.contains(gap));
         lines.extend(own.map(|gap| format!("the budget of {scope} does not cover {gap}")));
     }

@@ -108,6 +108,9 @@ impl Service {
         let queue = file.queue.as_deref().unwrap_or("default");
         self.forward.read(|state| check_queue(state, queue))?;
         self.check_created(queue)?;
+        if file.budget.is_some() {
+            self.check_prices()?;
+        }
         if file.start_folder().is_some() || spec.iter().flat_map(|it| &it.commons).any(has_new_setting) {
             Box::pin(check_new_setting(&self.forward)).await?;
         }

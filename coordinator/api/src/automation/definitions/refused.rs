@@ -3,6 +3,7 @@
 
 use crate::jobs::turn::Turn;
 use crate::service::Service;
+use crate::views::cost_gaps::check_prices;
 use muster_documents::faults::{ClusterFaultDoc, FaultKind};
 use muster_job_file::{Format, SpecErrors, check_definition, parse};
 use muster_model::automation::definition::DefinitionId;
@@ -29,9 +30,12 @@ pub(super) struct Refusal {
 /// The result of the check of one file.
 #[derive(Debug)]
 enum Verdict {
-    Accepted,
-    /// A batch job in this queue. Its partitions depend on the cluster.
-    Batch(Box<Batch>, String),
+    /// The file is valid. These parts of it depend on the cluster.
+    Valid {
+        queue: String,
+        batch: Option<Box<Batch>>,
+        has_budget: bool,
+    },
     Refused(Refusal),
 }
 
@@ -73,19 +77,25 @@ impl Verdict {
         match checked {
             Ok(file) => {
                 let queue = file.queue.unwrap_or_else(|| "default".to_owned());
-                file.slurm.map_or(Self::Accepted, |batch| Self::Batch(batch, queue))
+                Self::Valid { queue, batch: file.slurm, has_budget: file.budget.is_some() }
             }
             Err(errors) => Self::Refused(Refusal::of(&errors)),
         }
     }
 
-    fn refusal(&self, state: &State, id: &DefinitionId) -> Option<Refusal> {
+    fn refusal(&self, state: &State, id: &DefinitionId, creates_queues: Option<bool>) -> Option<Refusal> {
         match self {
-            Self::Accepted => None,
-            Self::Batch(batch, queue) => {
-                let owner = &state.definitions().heads().get(id)?.owner;
-                let error = check_partitions(state, batch, queue, &owner.account).err()?;
-                Some(Refusal { reason: error.message, correction: Some(error.hint) })
+            Self::Valid { queue, batch, has_budget } => {
+                if let Err(fault) = state.check_created(queue, creates_queues) {
+                    return Some(Refusal { reason: fault.to_string(), correction: fault.hint() });
+                }
+                let shortfall = if *has_budget && let Err(shortfall) = check_prices(state) {
+                    shortfall
+                } else {
+                    let owner = &state.definitions().heads().get(id)?.owner;
+                    check_partitions(state, batch.as_deref()?, queue, &owner.account).err()?
+                };
+                Some(Refusal { reason: shortfall.message, correction: Some(shortfall.hint) })
             }
             Self::Refused(refusal) => Some(refusal.clone()),
         }
@@ -123,7 +133,9 @@ impl Service {
         let wanted = checked.iter().filter(|(id, _)| is_wanted(id));
         Ok(self.forward.read(|state| {
             wanted
-                .filter_map(|(id, (_, verdict))| verdict.refusal(state, id).map(|why| (id.clone(), why)))
+                .filter_map(|(id, (_, verdict))| {
+                    verdict.refusal(state, id, self.creates_queues).map(|why| (id.clone(), why))
+                })
                 .collect()
         }))
     }
@@ -146,7 +158,7 @@ mod tests {
             let task =
                 serde_json::json!({ "run": "train", "checkpoint": { "dir": "out", "resume": resume } });
             let json = serde_json::json!({ "name": "nightly", "tasks": { "fit": task } }).to_string();
-            Verdict::of(&json).refusal(&State::new(), &id).map(|refusal| refusal.fault(&id))
+            Verdict::of(&json).refusal(&State::new(), &id, None).map(|refusal| refusal.fault(&id))
         };
         assert_eq!(fault("RESUME=1 train"), None);
         let fault = fault("RESUME=1").expect("a fault");

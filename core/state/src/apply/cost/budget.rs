@@ -59,7 +59,7 @@ impl State {
         let current = |(scope, row): (&Scope, &BudgetRow)| {
             let is_old = row.month.is_some_and(|of_row| of_row != month);
             let mut row = if is_old { BudgetRow::new(row.budget, Some(month)) } else { row.clone() };
-            row.spent = charged(&all, scope, row.budget.has_cpu_tasks);
+            row.spent = charged(&all, scope, row.budget.counts_cpu_tasks(self.rules()));
             row.reserved = reserved.get(scope).copied().unwrap_or(0);
             (scope.clone(), row)
         };
@@ -111,7 +111,8 @@ impl State {
                 continue;
             }
             // The further workers have also spent from the forecast, which is that of the least size.
-            let rest = forecast.unwrap_or(0).saturating_sub(charged(all, &Scope::Job(job.id), false));
+            let spent = charged(all, &Scope::Job(job.id), self.rules().budgets_count_all_work());
+            let rest = forecast.unwrap_or(0).saturating_sub(spent);
             let rest = rest.max(elastic.least).saturating_add(elastic.further);
             for scope in self.budget_scopes(&job.spec.queue).into_iter().chain([Scope::Job(job.id)]) {
                 let sum = reserved.entry(scope).or_default();
@@ -243,7 +244,7 @@ impl Apply<'_> {
         // 3. Each budget.
         for (scope, mut row) in (*self.state.ledger.budgets).clone() {
             self.roll(&mut row);
-            row.spent = charged(&all, &scope, row.budget.has_cpu_tasks);
+            row.spent = charged(&all, &scope, row.budget.counts_cpu_tasks(self.state.rules()));
             row.reserved = reserved.get(&scope).copied().unwrap_or(0);
             for percent in row.due() {
                 row.alerts.push((percent, self.stamp));
