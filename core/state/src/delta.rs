@@ -27,7 +27,7 @@ use muster_model::services::service::{Replica, Revision, Service, ServiceId};
 use muster_model::services::service_rows::ServiceKey;
 use muster_model::time::Tick;
 use muster_model::training::group::GroupId;
-use muster_model::training::lineage::newest_save;
+use muster_model::training::lineage::{newest_complete, newest_save};
 use muster_model::training::moves::Move;
 use muster_model::training::seating::Seating;
 use muster_model::workers::breaker::{Breaker, BreakerKey};
@@ -188,7 +188,10 @@ impl State {
                     delta.jobs.push(self.job_delta(*id));
                 }
                 Key::Trial(id, no, i) => self.add_trial(IndexRef::new(*id, *no, *i), &mut delta),
-                Key::Checkpoints(at) => delta.worked.extend(self.worked(*at)),
+                Key::Checkpoints(at) => {
+                    delta.worked.extend(self.worked(*at));
+                    delta.live.extend(self.left_without_checkpoint(*at, changes));
+                }
                 Key::Worker(id) => delta.workers.push((*id, self.worker(*id).cloned())),
                 Key::Live(token) => {
                     delta.live.push((*token, self.attempt(*token).map(|a| self.live_delta(a))))
@@ -257,6 +260,15 @@ impl State {
         }
         self.add_seatings(&mut delta);
         delta
+    }
+
+    /// The attempt of an index that has lost its checkpoint, unless the delta has it anyway. The view would
+    /// otherwise go on planning a preemption that the log refuses.
+    fn left_without_checkpoint(&self, at: IndexRef, changes: &Changes) -> Option<(Token, Option<LiveDelta>)> {
+        let attempt = self.attempt_of(at)?;
+        let is_news = newest_complete(self.checkpoints(at)).is_none()
+            && !changes.keys.contains(&Key::Live(attempt.token));
+        is_news.then(|| (attempt.token, Some(self.live_delta(attempt))))
     }
 
     /// The delta for an empty view: the whole state.
