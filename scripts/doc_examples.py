@@ -145,7 +145,7 @@ run_job() (
     export MUSTER_CONFIG_DIR=~/jobs-context PATH=$PWD:$PATH
     if mkdir ~/jobs 2>/dev/null; then
         command muster dev --data-dir ~/jobs --listen HOST:7171 --workers 2 --cpus 32 --memory 256GiB \
-            --gpus 8xH100-80GB &
+            --gpus 8xH100-80GB --usd-per-hour 8 &
         until command muster workers 2>/dev/null | grep -q w2; do
             kill -0 $! || exit
             sleep 0.1

@@ -1,6 +1,7 @@
 //! Cost accounting with real processes: the report sums to the capacity, and a budget holds jobs
 //! that cost more.
 
+use crate::access::teams::{User, cluster_with};
 use crate::services::serving::deploy;
 use muster_tests::{Cluster, until};
 use serde_json::{Value, json};
@@ -77,7 +78,7 @@ fn cost_report_sums_to_capacity_and_budget_holds_jobs() {
 }
 
 #[test]
-fn budget_names_its_gaps_and_stops_a_job_in_time() {
+fn budget_stops_a_job_of_a_child_queue_in_time() {
     let cluster = Cluster::start(1, 1, &["--gpus", "1xH100-80GB", "--label", "usd_per_hour=3600/h"]);
     cluster.wait_workers(1);
     let says = |line: &str, expected: &str| {
@@ -88,9 +89,7 @@ fn budget_names_its_gaps_and_stops_a_job_in_time() {
     says("queue set research --weight 2", "");
     says("queue set interns --parent research", "");
     says("budget set queue:reserch --usd 2", "did you mean research?");
-    says("budget set queue:research --usd 2", "below it (interns)");
-    says("budget show", "below it (interns)");
-    says("budget set queue:research --usd 2 --include children --on-exceed cancel", "idle and boot time");
+    says("budget set queue:research --usd 2 --on-exceed cancel", "idle and boot time");
     let labels = json!({"team": "vision", "description": "x".repeat(240)});
     let tasks = json!({"t": {"run": "sleep 600", "resources": {"gpus": 1}}});
     let job = json!({"queue": "interns", "labels": labels, "tasks": tasks});
@@ -127,10 +126,7 @@ fn raised_budget_resumes_replicas_and_names_resets_and_held_jobs() {
     assert!(!set("--usd 9000 --on-exceed hold").contains("no longer"));
     set("--usd 9000 --include cpu-tasks --on-exceed cancel");
     let reset = set("--usd 9001");
-    assert!(
-        reset.contains("has `--on-exceed cancel`") && reset.contains("has `--include cpu-tasks`"),
-        "{reset}"
-    );
+    assert!(reset.contains("has `--on-exceed cancel`"), "{reset}");
     let replica = deploy(&cluster, "web", "v1", "", "") + 1;
     let job = cluster.submit(&cluster.file("job.yaml", "tasks: {t: {run: sleep 600}}"));
     for lifted in ["--usd 9000", "--remove"] {
@@ -142,4 +138,61 @@ fn raised_budget_resumes_replicas_and_names_resets_and_held_jobs() {
     }
     set("--usd 0.000001");
     assert!(said(&format!("release {job}")).contains("does not stop this work again"));
+}
+
+#[test]
+fn budget_needs_a_price_and_then_closes_new_queues() {
+    let mut cluster = cluster_with("", &[]);
+    let admin = User::first(&cluster);
+    cluster.file("limited.yaml", "name: limited\nbudget: {usd: 5}\nrun: 'true'");
+    for line in ["budget set queue:lab --usd 5", "submit limited.yaml", "job put limited.yaml"] {
+        admin.cannot(line, "usd_per_hour");
+    }
+    cluster.file("night.yaml", "name: night\nqueue: night\nrun: 'true'");
+    admin.does("job put night.yaml", "");
+    admin.does("run --queue used --detach -- sleep 600", "");
+    cluster.add_worker("w2", &["--cpus", "1", "--notice-sources", "", "--label", "usd_per_hour=1"]);
+    cluster.wait_workers(2);
+    admin.does("budget set queue:lab --usd 5", "");
+
+    let faults = admin.get("/v1/cluster/faults").json();
+    assert_eq!(faults["counts"]["worker_unpriced"], 1, "{faults:#}");
+    assert_eq!(faults["counts"]["stored_job_refused"], 1, "{faults:#}");
+    for line in [
+        "run --queue night -- true",
+        "submit night.yaml --dry-run",
+        "job put night.yaml",
+        "job run night",
+        "update 1 --queue night",
+    ] {
+        admin.cannot(line, "queue set night");
+    }
+    admin.does("run --queue used --detach -- true", "");
+    admin.does("queue set night --weight 1", "");
+    admin.does("job run night", "");
+}
+
+#[test]
+fn ended_job_is_hidden_from_the_new_namespace_of_its_queue() {
+    let cluster = cluster_with("", &["--label", PRICE]);
+    let admin = User::first(&cluster);
+    let ann = User::new(&cluster, "ann", "submitter", "default");
+    let eva = User::new(&cluster, "eva", "admin", "speech");
+    let ended = ann.submit(&json!({"name": "old", "queue": "lab", "run": "echo marker; exit 3"}));
+    let _ = cluster.finished(ended, SOON);
+    ann.does("run --queue lab --detach -- sleep 600", "");
+    admin.does("queue set lab --namespace speech", "unfinished jobs of the queue (1) have moved");
+
+    eva.does("show 2", "");
+    ann.does("logs 1", "marker");
+    for line in ["show 1", "logs 1", "rerun 1 --failed", "budget set job:1 --usd 1"] {
+        eva.cannot(line, "no job 1");
+    }
+    for line in ["ps --all -o json", "cost report --by job -o json"] {
+        ann.does(line, "\"old\"");
+        assert!(!eva.does(line, "").contains("\"old\""), "{line}");
+    }
+    for line in ["rerun 1 --failed", "rerun 1 --from main"] {
+        admin.cannot(line, "has ended in namespace default");
+    }
 }

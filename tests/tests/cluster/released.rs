@@ -69,8 +69,13 @@ impl Release {
     }
 }
 
-/// The job of the recorded schedule uses `run.date`, so it now runs for each date.
+/// The job of the recorded schedule uses `run.date`, so it now runs for each date. Budgets count all work.
 fn give_new_defaults(document: &mut Value) {
+    let budgets = document.pointer_mut("/answers/budget show/budgets").and_then(Value::as_array_mut);
+    for budget in budgets.into_iter().flatten().filter_map(Value::as_object_mut) {
+        budget.remove("include");
+        budget.remove("not_covered");
+    }
     for path in ["/answers/job list/definitions/0/schedule", "/answers/job show nightly/definition/schedule"]
     {
         if let Some(schedule) = document.pointer_mut(path) {

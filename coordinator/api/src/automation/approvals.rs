@@ -110,7 +110,7 @@ impl Service {
                 if !slice.admit() {
                     break;
                 }
-                if state.job(at.0).is_some_and(|job| sees_job(state, job.id)) {
+                if sees_job(state, at.0) {
                     approvals.extend(approval_doc(state, *at, gate));
                     slice.spend(DOCUMENT_ROWS);
                 }

@@ -16,7 +16,7 @@ use checks::{model_warnings, removal_fault};
 use muster_documents::{BorrowedDoc, QueueChangeDoc};
 use muster_model::command::{Command, Request};
 use muster_model::ids::{JobId, TaskNo};
-use muster_model::queues::queue::{ALL_QUEUES, Counted, QueueChange, QueueFault};
+use muster_model::queues::queue::{Counted, QueueChange, QueueFault};
 use muster_model::queues::{InUse, QueueTree, Specs};
 use muster_model::reply::Rejection;
 use muster_node::error::ApiError;

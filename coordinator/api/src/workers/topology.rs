@@ -84,7 +84,7 @@ pub(crate) fn used_domains_doc(used: &UsedDomains) -> UsedDomainsDoc {
 /// Names the open jobs that need domains which `next` lacks.
 fn stranded_warning(state: &State, next: &FabricTree) -> Option<String> {
     let all = stranded_jobs(state, next);
-    let seen = all.iter().filter(|id| state.job(**id).is_some_and(|job| sees_job(state, job.id)));
+    let seen = all.iter().filter(|id| sees_job(state, **id));
     let mut names: Vec<String> = seen.take(JOBS_NAMED).map(|id| format!("job {id}")).collect();
     let more = all.len() - names.len();
     names.extend((more > 0).then(|| format!("{more} not shown")));

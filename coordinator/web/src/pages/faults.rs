@@ -77,7 +77,9 @@ fn links(fault: &ClusterFaultDoc) -> Vec<FaultLink> {
         (FaultKind::PoolFails | FaultKind::PoolWarning, ..) => vec![to("details", "queues#pools")],
         (FaultKind::StoredJobRefused, ..) => vec![to("details", "schedules")],
         (FaultKind::ServiceLevel, ..) => vec![to("details", "queues#service-levels")],
-        (FaultKind::BudgetSpent | FaultKind::BudgetLow, ..) => vec![to("details", "cost#budgets")],
+        (FaultKind::BudgetSpent | FaultKind::BudgetLow | FaultKind::WorkerUnpriced, ..) => {
+            vec![to("details", "cost#budgets")]
+        }
         _ => Vec::new(),
     }
 }

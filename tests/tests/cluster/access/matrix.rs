@@ -280,7 +280,7 @@ impl Caller<'_> {
 
 #[test]
 fn each_role_may_do_what_the_manual_says() {
-    let cluster = cluster_with("[limits]\nrate = 100000\n", &[]);
+    let cluster = cluster_with("[limits]\nrate = 100000\n", &["--label", "usd_per_hour=1"]);
     let descriptors = &DescriptorPool::decode(muster_proto::PUBLIC_DESCRIPTORS).unwrap();
     let openapi = &User::first(&cluster).get("/openapi.json").json();
     let (near, far) = (

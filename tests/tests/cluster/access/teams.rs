@@ -352,8 +352,9 @@ fn stored_job_with_files_or_variables_runs_only_for_its_users() {
 fn budget_of_a_namespace_covers_new_queues_and_only_operators_lift_it() {
     let cluster = cluster_with("", &["--gpus", "1xH100-80GB", "--label", "usd_per_hour=3600"]);
     let (admin, [ann, ..]) = (User::first(&cluster), team(&cluster));
-    admin.does("budget set queue:default --usd 100", "jobs can create queues");
-    admin.does("quota set default gpus=1", "jobs can create queues");
+    admin.does("quota set default gpus=1", "");
+    ann.cannot("run --queue new -- true", "jobs create no queues");
+    admin.does("queue set --all --create on", "");
     admin.does("cluster secure", "new-queues");
     ann.does("run --queue new --gpus 1 --detach -- sleep 600", "");
     for scope in ["namespace:default", "queue:new", "job:1"] {
