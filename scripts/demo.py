@@ -98,7 +98,7 @@ class Cluster:
     def start_worker(self, number):
         name = f"w{number}"
         self.start(name, "worker", "--data-dir", self.root / name, "--name", name,
-                   "--gpus", "2xH100-80GB", "--isolation", "sandbox", "--notice-sources", "",
+                   "--gpus", "2xH100-80GB", "--notice-sources", "",
                    *self.join(self.addresses), env=self.worker_env)
 
     def join(self, addresses):

@@ -42,7 +42,7 @@ task_variables() {
         SLURM* | SRUN_* | SBATCH_* | SALLOC_* | PMI_* | PMIX_* | MUSTER_*) ;;
         *_plm_slurm_args | *HYDRA_BOOTSTRAP* | HYDRA_LAUNCHER_EXTRA_ARGS) ;;
         *_VISIBLE_DEVICES | GPU_DEVICE_ORDINAL | ZE_AFFINITY_MASK | CUDA_MPS_*) ;;
-        ENVIRONMENT | HOSTNAME | PWD | OLDPWD | SHLVL | TERM | _ | *,*) ;;
+        ENVIRONMENT | HOSTNAME | PWD | OLDPWD | SHLVL | TERM | TMUX* | _ | *,*) ;;
         *) names+=${names:+,}$name ;;
         esac
     done < <(env -0)
@@ -85,7 +85,7 @@ run_worker() {
         --data-dir "$scratch/worker" --address "$(node_field NodeAddr)" --tls-on-loopback \
         --join "$member_address" --join-token-file "$cluster/member/join-token" \
         --cpus "$SLURM_CPUS_ON_NODE" --memory "$(granted_mib)MiB" --notice-sources sigterm \
-        --label slurm=allocation >>"$log" 2>&1 &
+        --isolation none --label slurm=allocation >>"$log" 2>&1 &
     worker=$!
     trap 'kill "$worker" 2>/dev/null' TERM
     while kill -0 "$worker" 2>/dev/null; do wait "$worker"; done

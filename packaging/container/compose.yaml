@@ -27,6 +27,7 @@ services:
       - worker
       - --data-dir=worker
       - --name=worker
+      - --isolation=none
       - --join=member:7070
       - --join-token-file=member/join-token
       - --metrics-listen=127.0.0.1:9464

@@ -109,11 +109,21 @@ spec:
     spec:
       # Their variables would look like settings of Muster.
       enableServiceLinks: false
-      securityContext: {runAsNonRoot: true, runAsUser: 970, runAsGroup: 970, fsGroup: 970}
+      # Tasks could read its token.
+      automountServiceAccountToken: false
+      # Only root can give each job its own user.
+      securityContext: {runAsUser: 0, runAsGroup: 0}
       # Reaps the processes of ended tasks.
       shareProcessNamespace: true
       # SIGTERM lets tasks save.
       terminationGracePeriodSeconds: 120
+      # All users can write to a new emptyDir.
+      initContainers:
+        - name: close-data
+          image: REGISTRY/muster
+          command: [chmod, "711", /var/lib/muster]
+          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+          volumeMounts: [{name: data, mountPath: /var/lib/muster}]
       containers:
         - name: worker
           image: REGISTRY/muster
@@ -121,6 +131,7 @@ spec:
             - worker
             - --data-dir=/var/lib/muster/worker
             - --pool=pods
+            - --isolation=user
             - --cpus=$(CPUS)
             - --memory=$(MEMORY)MiB
             - --notice-sources=sigterm
@@ -136,7 +147,11 @@ spec:
           resources:
             requests: {cpu: "8", memory: 32Gi}
             limits: {cpu: "8", memory: 32Gi}
-          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop: [ALL]
+              add: [CHOWN, DAC_OVERRIDE, FOWNER, FSETID, KILL, SETGID, SETPCAP, SETUID]
           volumeMounts:
             - {name: data, mountPath: /var/lib/muster}
             - {name: workers, mountPath: /etc/muster/workers}
@@ -144,4 +159,5 @@ spec:
         - name: data
           emptyDir: {}
         - name: workers
-          secret: {secretName: muster-workers}
+          # Mode 0400, so that tasks cannot read it.
+          secret: {secretName: muster-workers, defaultMode: 256}

@@ -86,6 +86,8 @@ impl Cli {
         // The tasks of most tests use files of the machine.
         if args.first().is_some_and(|verb| verb.as_ref() == "worker") {
             command.env("MUSTER_WORKER_ISOLATION", "none");
+            // A test that asks for a level skips if the machine allows only a lower one.
+            command.env("MUSTER_ISOLATION_STRICT", "false");
         }
         command
     }

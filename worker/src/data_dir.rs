@@ -2,7 +2,7 @@
 //!
 //! Some programs refuse to run as root and change to an unprivileged user, for example PostgreSQL.
 //! Every user can therefore pass through the directories that lead to an attempt, but not list
-//! them. Everything else in a data directory is private.
+//! them. Everything else in a data directory is private, and so is an attempt until its task opens it.
 
 use muster_host::ballast;
 use std::fs::{DirBuilder, Permissions};

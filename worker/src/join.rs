@@ -224,8 +224,7 @@ async fn ask(member: &str, config: &WorkerConfig, name: &str, token: &str) -> Re
             tracing::warn!(hint = error.hint(), "cannot use the certificate of this worker yet: {error}");
         }
     }
-    muster_isolation::default::record(&config.data_dir, reply.isolates)
-        .map_err(failed("write to", &config.data_dir))?;
+    muster_isolation::default::record(&config.data_dir).map_err(failed("write to", &config.data_dir))?;
     if reply.store_marked {
         muster_store::expect_marker(&config.data_dir).map_err(failed("write to", &config.data_dir))?;
     }

@@ -118,8 +118,8 @@ const WORKER: Section = Section {
             .help("Directories that this machine shares with the others, for jobs with a `directory`"),
         text("worker.isolation", "--isolation LEVEL")
             .example("sandbox")
-            .default_is("the highest level that the machine allows; `none` in a cluster created by 0.1.0")
-            .help("Isolation of tasks: `none`, `user` (a Unix user for each job) or `sandbox`"),
+            .default_is("the highest level that the machine allows; if that is `none`, the worker belongs to its first user")
+            .help("Isolation of tasks that the worker demands: `none`, `user` (a Unix user for each job) or `sandbox`"),
         number("worker.drain_limit", NO_FLAG)
             .default("25")
             .help("Percent of the pool that periodic and `after_task` checks, and repairs, may take; at least one worker, unless 0"),
@@ -149,6 +149,8 @@ const ISOLATION: Section = Section {
     heading: None,
     settings: &[
         switch("isolation.strict", NO_FLAG)
+            .example("true")
+            .default_is("for a configured level, and for tasks with neighbours on their GPU")
             .help("Whether the worker refuses a lower level, and ends tasks that exceed their part of a GPU"),
         text("isolation.users", NO_FLAG)
             .default("1879048192-2013265919")

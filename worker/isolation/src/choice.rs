@@ -6,6 +6,7 @@ use crate::account::Range;
 use crate::cgroup::{Kind, network};
 use crate::config::{IsolationConfig, Level};
 use crate::sandbox::trial;
+use muster_model::workers::tenancy::AS_CONFIGURED;
 
 /// [`Choice::open`] if an operator allows it.
 pub const ALLOWED: &str = "isolation.metadata is set";
@@ -28,7 +29,7 @@ pub struct Choice {
 /// What the choice depends on.
 #[derive(Clone, Copy, Debug)]
 pub struct Wish<'a> {
-    /// The configured level, or the default of the cluster. Without one, tasks keep the rights of the worker, which they may need.
+    /// The configured level, or else the [default](crate::default). Without one, tasks keep the rights of the worker.
     pub level: Option<Level>,
     pub config: &'a IsolationConfig,
     /// The data directory of the worker.
@@ -59,7 +60,7 @@ pub fn choose(wish: &Wish<'_>) -> Choice {
 }
 
 fn level(wish: &Wish<'_>) -> (Level, String) {
-    let configured = || "as configured".to_owned();
+    let configured = || AS_CONFIGURED.to_owned();
     match wish.level {
         None => return (Level::None, "not configured".to_owned()),
         Some(Level::None) => return (Level::None, configured()),

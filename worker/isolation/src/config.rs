@@ -88,8 +88,9 @@ pub struct IsolationConfig {
     pub processes: u32,
     /// Maximum disk space of a sandboxed task that asks for none. `None` for all that is free.
     pub disk: Option<Size>,
-    /// Whether the worker refuses a lower level than wanted, and ends tasks that exceed their part of a GPU.
-    pub strict: bool,
+    /// `true` also demands the default level, and enforces parts of a GPU without neighbours. `false` accepts a
+    /// lower level than configured, and enforces no parts.
+    pub strict: Option<bool>,
 }
 
 impl Default for IsolationConfig {
@@ -105,7 +106,7 @@ impl Default for IsolationConfig {
             blocked: METADATA.iter().filter_map(|address| address.parse().ok()).collect(),
             processes: PROCESSES,
             disk: None,
-            strict: false,
+            strict: None,
         }
     }
 }
@@ -145,6 +146,22 @@ impl IsolationError {
 }
 
 impl IsolationConfig {
+    /// The level below which the worker does not start. `wanted` is `configured`, or else the default.
+    #[must_use]
+    pub fn demanded(&self, configured: Option<Level>, wanted: Option<Level>) -> Option<Level> {
+        match self.strict {
+            None => configured,
+            Some(true) => wanted,
+            Some(false) => None,
+        }
+    }
+
+    /// Whether a task that exceeds its part of a GPU is ended.
+    #[must_use]
+    pub fn enforces_part(&self, has_neighbours: bool) -> bool {
+        self.strict.unwrap_or(has_neighbours)
+    }
+
     /// The accounts and groups that this machine does not have, or that tasks never use. The tasks that need
     /// them do not start here.
     #[must_use]
@@ -213,6 +230,21 @@ mod tests {
         assert_eq!(warnings.len(), 3, "{warnings:?}");
         for (warning, part) in warnings.iter().zip(["\"0\"", "no-such-group", "/no/such/directory"]) {
             assert!(warning.contains(part), "{warning}");
+        }
+    }
+
+    #[test]
+    fn isolation_demands_a_configured_level_and_protects_neighbours_unless_strict_is_set() {
+        let user = Some(Level::User);
+        let sandbox = Some(Level::Sandbox);
+        for (text, demands, enforces) in [
+            ("", [user, None], [true, false]),
+            ("strict = true", [user, sandbox], [true, true]),
+            ("strict = false", [None, None], [false, false]),
+        ] {
+            let config: IsolationConfig = toml::from_str(text).unwrap();
+            assert_eq!([config.demanded(user, user), config.demanded(None, sandbox)], demands, "{text}");
+            assert_eq!([config.enforces_part(true), config.enforces_part(false)], enforces, "{text}");
         }
     }
 

@@ -59,7 +59,7 @@ fn contents_first(dir: &Path) -> walkdir::IntoIter {
 ///
 /// # Errors
 /// Errors of the file system.
-pub(crate) fn admit(root: &Path, account: &Account) -> io::Result<()> {
+pub fn admit(root: &Path, account: &Account) -> io::Result<()> {
     for name in ["run.sh", "script", "hostfile"] {
         match std::fs::set_permissions(root.join(name), Permissions::from_mode(0o755)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),

@@ -73,10 +73,10 @@ impl Isolator {
         self.level
     }
 
-    /// The setting `isolation.strict`.
+    /// See [`IsolationConfig::enforces_part`].
     #[must_use]
-    pub fn is_strict(&self) -> bool {
-        self.config.strict
+    pub fn enforces_part(&self, has_neighbours: bool) -> bool {
+        self.config.enforces_part(has_neighbours)
     }
 
     /// Maximum number of processes and threads of a task.

@@ -53,6 +53,8 @@ mod ruleset;
 mod sandbox;
 #[cfg(target_os = "linux")]
 mod steps;
+#[cfg(target_os = "linux")]
+pub mod tmux;
 
 #[cfg(target_os = "linux")]
 pub use account::{Account, AccountError};
@@ -63,7 +65,7 @@ pub use config::{IsolationConfig, IsolationError, Level};
 #[cfg(target_os = "linux")]
 pub use enter::Entry;
 #[cfg(target_os = "linux")]
-pub use files::{ROOM, give, is_given, is_sandboxed};
+pub use files::{ROOM, admit, give, is_given, is_sandboxed};
 #[cfg(target_os = "linux")]
 pub use first::Adopted;
 #[cfg(target_os = "linux")]

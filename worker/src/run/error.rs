@@ -37,7 +37,7 @@ pub enum WorkerError {
     TaskSocket(io::Error),
     #[error("cannot use the file cache: {0}")]
     Cache(#[from] BlobError),
-    #[error("isolation.strict is set, and this machine does not allow the isolation `{wanted}`: {reason}")]
+    #[error("this machine does not allow the isolation `{wanted}`: {reason}")]
     Isolation { wanted: muster_isolation::Level, reason: String },
     #[error("no object store is configured")]
     NoStore,
@@ -74,7 +74,7 @@ impl WorkerError {
             }
             Self::DataDir { .. } => "choose another directory with --data-dir",
             Self::Metrics(error) => error.hint(),
-            Self::Isolation { .. } => "fix the cause, or set worker.isolation to a lower level",
+            Self::Isolation { .. } => "correct the cause, or set worker.isolation to a lower level",
             Self::NoStore => "set `store.url` on the coordinator or here",
             Self::Journal(JournalError::Locked { .. }) => "use a separate data directory for each worker",
             Self::Journal(JournalError::NoLocks { .. }) => {

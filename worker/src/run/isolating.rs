@@ -1,10 +1,11 @@
 //! Isolates an attempt while it is prepared: its user, its files and its sandbox.
 
-use super::prepare::{Preparer, is_quick, refused};
+use super::index_paths::Surroundings;
+use super::prepare::{Preparer, is_quick, refused, without_directories};
 use crate::shim::client::{AttemptDirs, HostEnv, TaskEnv};
 use muster_agent::StartOrder;
 use muster_devices::Amd;
-use muster_isolation::{Account, Isolation, Isolator, Level, Task, give, is_given};
+use muster_isolation::{Account, Isolation, Isolator, Level, Task, admit, give, is_given, tmux};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
 use std::path::{Path, PathBuf};
@@ -23,6 +24,18 @@ impl Preparer {
             account.groups.extend(crate::packages::built::group_of(&order.launch));
         }
         Ok(account)
+    }
+
+    /// The directories of an attempt, which its user can enter while they are filled.
+    ///
+    /// # Errors
+    /// The outcome of the attempt.
+    pub(super) fn admitting_dirs(&self, order: &StartOrder) -> Result<AttemptDirs, Outcome> {
+        let dirs = self.dirs.prepare(order.token.0).map_err(without_directories)?;
+        if let Some(account) = self.account(order)? {
+            admit(&dirs.root, &account).map_err(without_directories)?;
+        }
+        Ok(dirs)
     }
 
     /// The directories of an attempt that gets no files.
@@ -94,6 +107,24 @@ impl Preparer {
         }
         Ok(Box::new(isolation))
     }
+}
+
+/// Gives the task its own tmux, unless it has its own `/tmp`. The variables of its user take precedence.
+///
+/// # Errors
+/// The outcome of the attempt.
+pub(super) fn separate_tmux(
+    task: &mut TaskEnv,
+    account: Option<&Account>,
+    surroundings: Surroundings,
+) -> Result<(), Outcome> {
+    if surroundings == Surroundings::Machine {
+        let root = &task.dirs.root;
+        let dir = tmux::provide(root, task.place.as_ref().unwrap_or(root), account)
+            .map_err(|error| refused("its directory for tmux", error))?;
+        task.user.insert(0, (tmux::VARIABLE.to_owned(), dir.display().to_string()));
+    }
+    Ok(())
 }
 
 /// Adds the groups that may open the files of these GPUs, usually `render`.

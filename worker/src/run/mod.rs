@@ -243,7 +243,7 @@ async fn run_worker(
     start::make_shared_attempts(&config)?;
     let paths = index_paths::IndexPaths::new(&config, dirs.worker_dir(), isolator.level());
     // A task that uses MPS has no sandbox.
-    let mps = mps::find().filter(|_| !isolator.is_strict() || isolator.level() != Level::Sandbox);
+    let mps = if start::demanded_level(&config) == Some(Level::Sandbox) { None } else { mps::find() };
     config.labels.insert(PATHS_LABEL.to_owned(), paths.label(isolator.level(), mps.is_some()));
     let engine_names = detect::label(&engines);
     let running = held.running.iter().map(|running| dirs.of(running.token).root);

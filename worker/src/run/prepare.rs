@@ -5,7 +5,7 @@ use super::compiled_kernels::InheritedKernels;
 use super::containing::{Contained, socket};
 use super::gpu_cleanup::HeldDevice;
 use super::index_paths::{IndexPaths, Surroundings};
-use super::isolating::{add_files, login_of, with_groups};
+use super::isolating::{add_files, login_of, separate_tmux, with_groups};
 use super::resume_command::ChosenCommand;
 use crate::artifacts::earlier;
 use crate::artifacts::places::SharedDirectory;
@@ -29,7 +29,7 @@ use muster_host::ballast::is_no_space;
 use muster_host::task_paths;
 use muster_isolation::cgroup::Limits;
 use muster_isolation::cgroup::devices::Node;
-use muster_isolation::{Isolator, Level};
+use muster_isolation::{Isolator, Level, tmux};
 use muster_model::artifacts::artifact::InputOrder;
 use muster_model::artifacts::blob::BlobId;
 use muster_model::jobs::attempt::Outcome;
@@ -143,7 +143,7 @@ impl Preparer {
         image: Option<Image>,
         cancel: &CancellationToken,
     ) -> Result<Launch, Outcome> {
-        let dirs = self.dirs.prepare(order.token.0).map_err(without_directories)?;
+        let dirs = self.admitting_dirs(order)?;
         begin_preparing(&dirs).map_err(without_directories)?;
         let mut files = Files { image, ..Files::default() };
         let start: Placing<'_, Option<PathBuf>> =
@@ -382,6 +382,7 @@ impl Preparer {
         // A container has its own programs.
         let is_of_image = |name: &str| files.image.is_some() && matches!(name, "PATH" | "LD_LIBRARY_PATH");
         let exported = files.exported.into_iter().filter(|(name, _)| !is_of_image(name));
+        let exported = exported.filter(|(name, _)| !tmux::VARIABLES.contains(&name.as_str()));
         let network = self.gang_network.iter().filter(|(name, _)| gang_network::is_for(name, order));
         let exported = network.cloned().chain(exported);
         let exported = exported.chain(batch::of_worker(what, account.as_ref(), &numbers));
@@ -460,6 +461,7 @@ impl Preparer {
         let kernels = if files.is_build {
             None
         } else {
+            separate_tmux(&mut task, account.as_ref(), surroundings)?;
             self.compiled_kernels(order, &mut task, account.as_ref(), surroundings)
         };
         let inherited = kernels.as_ref().map_or(0, InheritedKernels::bytes);

@@ -69,7 +69,7 @@ pub fn make_data_dir(dir: &Path) -> Result<(), WorkerError> {
 pub fn make_shared_attempts(config: &WorkerConfig) -> Result<(), WorkerError> {
     let Some(dir) = &config.shared_attempts else { return Ok(()) };
     std::fs::create_dir_all(dir).map_err(data_dir(dir))?;
-    // A task may switch to another user.
+    // A task may open its directory for another user.
     std::fs::set_permissions(dir, std::fs::Permissions::from_mode(0o711)).map_err(data_dir(dir))
 }
 
@@ -106,6 +106,11 @@ pub async fn open_journal(dir: &Path, boot: &str) -> Result<Journal, WorkerError
     }
 }
 
+/// The level below which the worker neither starts nor runs a task.
+pub fn demanded_level(config: &WorkerConfig) -> Option<Level> {
+    config.isolation_settings.demanded(config.isolation, default::wanted(config.isolation, &config.data_dir))
+}
+
 /// Chooses how far tasks are isolated. Also returns the description for the registration. `place`: the
 /// socket for tasks.
 pub fn isolator(
@@ -123,7 +128,7 @@ pub fn isolator(
         cgroup,
     });
     let (level, why) = (choice.level, choice.reason.as_str());
-    if let Some(wanted) = wanted.filter(|wanted| config.isolation_settings.strict && *wanted > level) {
+    if let Some(wanted) = demanded_level(config).filter(|demanded| *demanded > level) {
         return Err(WorkerError::Isolation { wanted, reason: why.to_owned() });
     }
     if config.isolation.is_some_and(|wanted| wanted > level) {

@@ -83,9 +83,17 @@ pub struct Recorder {
     root: PathBuf,
     tally: Mutex<Tally>,
     metrics: Mutex<MetricsFile>,
-    excess: Mutex<Option<String>>,
+    excess: Mutex<Option<Excess>>,
     /// Locked during a write to the store, so that the newest measurements are written last.
     stored: tokio::sync::Mutex<Stored>,
+}
+
+/// The last time that an attempt has used more than its part of a GPU.
+#[derive(Debug)]
+struct Excess {
+    note: String,
+    /// Whether that was in the latest sample.
+    is_current: bool,
 }
 
 /// What the store has of an attempt.
@@ -126,9 +134,7 @@ pub async fn sample(running: Vec<Running>, devices: Vec<DeviceSample>, unix_ms: 
         let sample = |Running { recorder, pid, age_ms, fraction }| {
             if let Some(used) = all.of(pid) {
                 recorder.tally.lock().add(unix_ms, age_ms, &used, &devices);
-                if let Some(note) = fraction.and_then(|part| part.excess(&used.pids, &devices)) {
-                    *recorder.excess.lock() = Some(note);
-                }
+                recorder.set_excess(fraction.and_then(|part| part.excess(&used.pids, &devices)));
             }
             let revision = recorder.metrics.lock().read(false);
             let step = recorder.metrics.lock().step();
@@ -171,10 +177,19 @@ impl Recorder {
         self.metrics.try_lock().is_some_and(|file| !file.docs().0.is_empty())
     }
 
-    /// The note of an attempt that has exceeded its part of a GPU.
+    fn set_excess(&self, note: Option<String>) {
+        let mut excess = self.excess.lock();
+        if let Some(note) = note {
+            *excess = Some(Excess { note, is_current: true });
+        } else if let Some(earlier) = excess.as_mut() {
+            earlier.is_current = false;
+        }
+    }
+
+    /// The note of an attempt that exceeds its part of a GPU in the latest sample.
     #[must_use]
-    pub fn excess(&self) -> Option<String> {
-        self.excess.lock().clone()
+    pub fn current_excess(&self) -> Option<String> {
+        self.excess.lock().as_ref().filter(|excess| excess.is_current).map(|excess| excess.note.clone())
     }
 
     /// Reads the last metrics of an ended attempt and stores everything. `largest_process`: the most memory
@@ -212,7 +227,7 @@ impl Recorder {
     fn json(&self, is_final: bool) -> Vec<u8> {
         let (summary, points) = self.tally.lock().docs();
         let mut doc = self.metrics.lock().doc();
-        doc.notes.extend(self.excess());
+        doc.notes.extend(self.excess.lock().as_ref().map(|excess| excess.note.clone()));
         doc.notes.extend(tensorboard::notes(&self.root));
         doc.notes.extend(printed::note(&self.root));
         let incomplete = !is_final && !doc.metrics.is_empty();

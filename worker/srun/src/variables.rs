@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 
 const GPUS: &str = "CUDA_VISIBLE_DEVICES";
 /// Variables that describe a worker, besides those of Muster.
-const OF_WORKER: [&str; 12] = [
+const OF_WORKER: [&str; 15] = [
     "ROCR_VISIBLE_DEVICES",
     GPUS,
     "NVIDIA_VISIBLE_DEVICES",
@@ -32,6 +32,9 @@ const OF_WORKER: [&str; 12] = [
     "SLURM_JOB_GPUS",
     "SLURM_TOPOLOGY_ADDR",
     "SLURM_TOPOLOGY_ADDR_PATTERN",
+    "TMUX",
+    "TMUX_PANE",
+    "TMUX_TMPDIR",
 ];
 
 /// How the variables begin that a process gets in spite of `--export`, besides those of its worker and `PATH`.

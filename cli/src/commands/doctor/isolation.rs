@@ -4,6 +4,7 @@ use super::finding::Finding;
 use muster_isolation::cgroup::Kind;
 use muster_isolation::choice::ALLOWED;
 use muster_isolation::{Choice, Level, Wish, choose, default};
+use muster_model::workers::tenancy::lacks_isolation;
 use muster_worker::WorkerConfig;
 use std::path::Path;
 
@@ -11,17 +12,22 @@ const CHECK: &str = "isolation";
 
 /// Tries to create a sandbox, and removes it again.
 pub fn check(config: &WorkerConfig) -> Finding {
-    judge(config.isolation, &choice(config))
+    let demanded = config.isolation_settings.demanded(config.isolation, wanted(config));
+    judge(config.isolation, demanded, &choice(config))
+}
+
+/// A worker gets the default level when it joins.
+fn wanted(config: &WorkerConfig) -> Option<Level> {
+    let new = (!muster_worker::join::has_joined(&config.data_dir)).then_some(Level::Sandbox);
+    default::wanted(config.isolation, &config.data_dir).or(new)
 }
 
 pub fn choice(config: &WorkerConfig) -> Choice {
     let dir = std::path::absolute(&config.data_dir).unwrap_or_else(|_| config.data_dir.clone());
     // A worker that was never started has no directory yet.
     let existing = dir.ancestors().find(|at| at.is_dir()).unwrap_or(Path::new("/"));
-    // A worker that has not joined yet learns the default from its cluster. This is that of a new one.
-    let new = (!muster_worker::join::has_joined(&dir)).then_some(Level::Sandbox);
     choose(&Wish {
-        level: default::wanted(config.isolation, &dir).or(new),
+        level: wanted(config),
         config: &config.isolation_settings,
         dir: existing,
         socket: existing,
@@ -39,12 +45,17 @@ pub fn accounts_of(config: &WorkerConfig) -> Option<Finding> {
     (!faults.is_empty()).then(|| Finding::warning(CHECK, faults.join("; "), hint))
 }
 
-fn judge(wanted: Option<Level>, choice: &Choice) -> Finding {
+fn judge(configured: Option<Level>, demanded: Option<Level>, choice: &Choice) -> Finding {
     let Choice { level, reason, open } = choice;
-    if let Some(wanted) = wanted.filter(|wanted| wanted > level) {
-        let result = format!("tasks have the isolation {level}, not {wanted}: {reason}");
-        let hint = "run the worker as root, with a data directory that other users can enter, as in \
-                    /var/lib/muster/worker";
+    let hint = "run the worker as root, with a data directory that other users can enter, as in \
+                /var/lib/muster/worker";
+    if let Some(demanded) = demanded.filter(|demanded| demanded > level) {
+        let result =
+            format!("the worker does not start, because it lacks the isolation {demanded}: {reason}");
+        return Finding::error(CHECK, result, hint);
+    }
+    if let Some(configured) = configured.filter(|configured| configured > level) {
+        let result = format!("tasks have the isolation {level}, not {configured}: {reason}");
         return Finding::warning(CHECK, result, hint);
     }
     if *level > Level::None && !open.is_empty() && open != ALLOWED {
@@ -52,7 +63,9 @@ fn judge(wanted: Option<Level>, choice: &Choice) -> Finding {
         return Finding::warning(CHECK, result, "block its address for the users of jobs in the firewall");
     }
     let why = if reason.is_empty() { String::new() } else { format!(": {reason}") };
-    Finding::ok(CHECK, format!("tasks have the isolation {level}{why}"))
+    let users =
+        if lacks_isolation(level.as_str(), reason) { "; a new worker belongs to its first user" } else { "" };
+    Finding::ok(CHECK, format!("tasks have the isolation {level}{why}{users}"))
 }
 
 #[cfg(test)]
@@ -73,18 +86,22 @@ mod tests {
     }
 
     #[test]
-    fn isolation_below_the_configured_level_is_a_warning() {
+    fn isolation_below_the_configured_level_is_an_error_unless_it_is_accepted() {
         let choice = |level, reason: &str, open: &str| Choice {
             level,
             reason: reason.to_owned(),
             open: open.to_owned(),
         };
         let none = choice(Level::None, "not root", "");
-        let missing = judge(Some(Level::Sandbox), &none);
+        assert_eq!(judge(Some(Level::User), Some(Level::User), &none).state, State::Error);
+        let missing = judge(Some(Level::Sandbox), None, &none);
         assert_eq!(missing.result, "tasks have the isolation none, not sandbox: not root");
-        assert_eq!((missing.state, judge(None, &none).state), (State::Warning, State::Ok));
-        assert_eq!(judge(None, &choice(Level::Sandbox, "", "")).result, "tasks have the isolation sandbox");
-        let open = judge(None, &choice(Level::User, "no cgroups", "no cgroups"));
+        assert_eq!((missing.state, judge(None, None, &none).state), (State::Warning, State::Ok));
+        assert_eq!(
+            judge(None, None, &choice(Level::Sandbox, "", "")).result,
+            "tasks have the isolation sandbox"
+        );
+        let open = judge(None, None, &choice(Level::User, "no cgroups", "no cgroups"));
         assert_eq!(open.result, "tasks can use the metadata service of a cloud: no cgroups");
     }
 }

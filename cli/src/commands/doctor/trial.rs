@@ -4,7 +4,7 @@
 use super::finding::Finding;
 use muster_client::output::visible::visible;
 use muster_devices::machine::REPLAYED_LABEL;
-use muster_isolation::Level;
+use muster_isolation::{IsolationConfig, Level};
 use muster_model::jobs::container::RUNTIMES_LABEL;
 use muster_model::workers::worker::AMD_PREFIX;
 use muster_worker::config::DevicesConfig;
@@ -137,7 +137,8 @@ impl Trial {
             env: own.env.clone(),
             devices: DevicesConfig { is_trial: true, ..own.devices.clone() },
             isolation: Some(level),
-            isolation_settings: own.isolation_settings.clone(),
+            // A machine without sandboxes skips that task.
+            isolation_settings: IsolationConfig { strict: Some(false), ..own.isolation_settings.clone() },
             ..WorkerConfig::default()
         };
         config.notice.sources = Some(Vec::new());

@@ -180,20 +180,11 @@ fn cells(worker: &WorkerDoc, is_storing: bool, now_ms: i64) -> Vec<String> {
     cells.extend(is_storing.then(|| unstored::count(worker).to_string()));
     cells.extend([
         worker.notice.as_ref().map(|it| notice(it, now_ms)).unwrap_or_default(),
-        isolation(worker),
+        worker.shown_isolation(),
         worker.shown_version(),
         worker.last_heartbeat.as_deref().map(|at| heard(at, now_ms)).unwrap_or_default(),
     ]);
     cells
-}
-
-/// How tasks are separated, and the reason if it could be better.
-#[must_use]
-pub fn isolation(worker: &WorkerDoc) -> String {
-    match (worker.task_isolation.as_str(), worker.task_isolation_reason.as_str()) {
-        (level, "") => level.to_owned(),
-        (level, reason) => format!("{level}: {reason}"),
-    }
 }
 
 /// The used and the offered CPUs.
@@ -330,7 +321,7 @@ mod tests {
     #[test]
     fn isolation_has_its_reason_unless_it_is_the_highest() {
         let of = |level: &str, reason: &str| {
-            isolation(&WorkerDoc {
+            WorkerDoc::shown_isolation(&WorkerDoc {
                 task_isolation: level.into(),
                 task_isolation_reason: reason.into(),
                 ..WorkerDoc::default()

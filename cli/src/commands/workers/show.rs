@@ -77,7 +77,7 @@ fn text(worker: &WorkerDoc) -> String {
         time::size(worker.memory),
         time::size(worker.used_disk),
         time::size(worker.disk),
-        list::isolation(worker),
+        worker.shown_isolation(),
         worker.isolation,
     );
     if let Some(machine) = &worker.machine {

@@ -108,7 +108,8 @@ impl Service {
 fn in_state(state: &State, unreadable: usize, now: Wall) -> Vec<SecuritySettingDoc> {
     let mut found = Vec::new();
     let workers = state.workers().filter(|worker| worker.state != WorkerState::Lost);
-    let shared = workers.filter(|worker| worker.spec.task_isolation().0 == "none");
+    let shared =
+        workers.filter(|worker| worker.spec.task_isolation().0 == "none" && worker.tenancy.is_none());
     let shared: Vec<&str> = shared.map(|worker| worker.spec.name.as_str()).collect();
     if !shared.is_empty() {
         let about = format!(

@@ -13,6 +13,7 @@ use muster_documents::{
     EqualGpus, LeaseDoc, NoticeDoc, RepairDoc, RowPage, WorkerCriterion, WorkerDoc, WorkerRowDoc,
     WorkerRowsDoc, WorkersDoc,
 };
+use muster_model::access::grants::Role;
 use muster_model::cost::accounting::price::label_warning;
 use muster_model::ids::WorkerId;
 use muster_model::jobs::container::RUNTIMES_LABEL;
@@ -25,6 +26,7 @@ use muster_model::workers::task_paths::PATHS_LABEL;
 use muster_model::workers::used_resources::Used;
 use muster_model::workers::worker::{ARCH_LABEL, Worker, WorkerState};
 use muster_node::error::ApiError;
+use muster_security::access::call;
 use muster_state::State;
 use muster_storage::util::clock::wall_ms;
 use std::collections::{BTreeMap, BTreeSet};
@@ -142,6 +144,8 @@ fn without_gpus<'a>(
         isolation: spec.cgroup().to_owned(),
         task_isolation: task_isolation.to_owned(),
         task_isolation_reason: task_isolation_reason.to_owned(),
+        single_user: worker.tenancy.is_some(),
+        owner: worker.owner().map(shown_owner),
         containers: runtimes.into_iter().flat_map(|names| names.split(',')).map(str::to_owned).collect(),
         leases,
         has_last_copies: state.has_last_copies(worker).then_some(true),
@@ -177,6 +181,12 @@ fn without_gpus<'a>(
         spare_of: spares::keeper(state, worker.id),
         repair: repair_doc(state, worker),
     }
+}
+
+/// Other teams do not learn who works where.
+fn shown_owner(owner: &str) -> String {
+    let is_shown = call::has(Role::Operator, None) || call::caller().user == owner;
+    if is_shown { owner } else { "another user" }.to_owned()
 }
 
 /// The labels without those with which workers report their container runtimes and architecture.

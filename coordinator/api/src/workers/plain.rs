@@ -47,6 +47,7 @@ fn is_hindered(state: &State, now: Tick, worker: &Worker) -> bool {
 fn has_flaw(state: &State, now: Tick, worker: &Worker) -> bool {
     worker.faults.points(now) > 0
         || worker.repair().is_some()
+        || worker.is_shared_since_upgrade()
         || worker.spec.labels.contains_key(UNMET_ISOLATION_LABEL)
         || worker.spec.devices.iter().any(|device| is_out_of_service(state, device))
 }

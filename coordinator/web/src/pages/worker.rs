@@ -72,7 +72,7 @@ fn facts(worker: &WorkerDoc) -> Markup {
                     (reason) @if let Some(deadline) = &worker.drain_deadline { ", until " (time(deadline)) }
                 }
             }
-            dt { "Isolation" } dd { (worker.task_isolation) }
+            dt { "Isolation" } dd { (worker.shown_isolation()) }
             dt { "Version" } dd { (worker.shown_version()) }
             dt { "Joined" } dd { (time(&worker.joined)) }
         }

@@ -76,6 +76,8 @@ state_words! {
         Hardware = "hardware",
         CertificateExpires = "certificate_expires",
         Isolation = "isolation",
+        /// Workers from before an upgrade that run the tasks of all users as one account.
+        SharedWorkers = "shared_workers",
         /// A secret of an earlier release that its whole namespace can use, although its owner has not opened it.
         OpenSecret = "open_secret",
         Settings = "settings",

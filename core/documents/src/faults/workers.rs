@@ -5,10 +5,11 @@ use crate::certificate::Warnings;
 use crate::{GpuDoc, WorkerDoc, WorkerRowDoc, WorkerStateWord, name_key};
 use muster_model::compat::version::is_too_old;
 use muster_model::sort::Order;
+use muster_model::workers::tenancy::lacks_isolation;
 use muster_model::workers::worker::UNMET_ISOLATION_LABEL;
 use std::collections::BTreeMap;
 
-/// Maximum number of lost workers that their entry names.
+/// Maximum number of workers that a common entry names.
 const NAMED: usize = 5;
 
 /// Collects the faults of all workers. It takes a few at a time, so they need not all be in memory.
@@ -19,6 +20,7 @@ pub struct WorkerFaults {
     is_any_ready: bool,
     /// The number of idle GPUs by holder.
     idle: BTreeMap<String, u64>,
+    shared: Vec<String>,
 }
 
 impl WorkerFaults {
@@ -27,6 +29,9 @@ impl WorkerFaults {
         for worker in workers {
             self.is_any_ready |= worker.state_word() == "ready";
             self.found.extend(worker.faults(now_ms));
+            if is_shared_unasked(worker) {
+                self.shared.push(worker.name.clone());
+            }
             let idle = worker.gpus.iter().filter(|gpu| worker.may_answer() && gpu.is_idle());
             for holder in idle.filter_map(|gpu| gpu.held_by.clone()) {
                 *self.idle.entry(holder).or_default() += 1;
@@ -49,6 +54,7 @@ impl WorkerFaults {
         let (lost, mut all): (Vec<_>, Vec<_>) =
             self.found.into_iter().partition(|fault| fault.kind == FaultKind::WorkerLost);
         all.extend(all_lost(lost.into_iter().flat_map(|fault| fault.workers).collect(), self.workers));
+        all.extend(all_shared(self.shared));
         if self.workers > 0 && !self.is_any_ready {
             all.push(ClusterFaultDoc::new(FaultKind::NoWorkerReady, "no worker is ready"));
         }
@@ -71,6 +77,28 @@ fn all_lost(mut workers: Vec<String>, total: usize) -> Option<ClusterFaultDoc> {
     let more = if lost > NAMED { ", …" } else { "" };
     let text = format!("{lost} of {total} workers are lost: {}{more}", workers.join(", "));
     Some(ClusterFaultDoc { workers, ..ClusterFaultDoc::new(FaultKind::WorkerLost, text).with_hint(hint) })
+}
+
+/// Whether users can read each other's files and secrets on the worker, and no operator has chosen that.
+fn is_shared_unasked(worker: &WorkerDoc) -> bool {
+    worker.state != WorkerStateWord::Lost
+        && !worker.single_user
+        && lacks_isolation(&worker.task_isolation, &worker.task_isolation_reason)
+}
+
+fn all_shared(mut workers: Vec<String>) -> Option<ClusterFaultDoc> {
+    if workers.is_empty() {
+        return None;
+    }
+    workers.order_by(|a, b| name_key(a).cmp(&name_key(b)));
+    let unnamed = workers.len().saturating_sub(NAMED);
+    workers.truncate(NAMED);
+    let more = if unnamed > 0 { format!(" and {unnamed} more") } else { String::new() };
+    let text =
+        format!("without isolation, users can read each other's secrets on {}{more}", workers.join(", "));
+    let hint = "run these workers as root with `worker.isolation = \"user\"`, or set it to `\"none\"` to keep sharing \
+                them; `muster workers` has the reasons";
+    Some(ClusterFaultDoc { workers, ..ClusterFaultDoc::new(FaultKind::SharedWorkers, text).with_hint(hint) })
 }
 
 fn find_lost(worker: &str) -> String {
@@ -217,7 +245,8 @@ fn isolation(worker: &WorkerDoc) -> Option<ClusterFaultDoc> {
     let wanted = worker.labels.get(UNMET_ISOLATION_LABEL)?;
     let WorkerDoc { name, task_isolation: level, task_isolation_reason: why, .. } = worker;
     let text = format!("worker {name} has the isolation {level}, not {wanted}: {why}");
-    let hint = "`muster workers` shows all levels; `isolation.strict` refuses a lower one";
+    let hint =
+        "`muster workers` shows all levels; without `isolation.strict = false`, a worker refuses a lower one";
     Some(ClusterFaultDoc::new(FaultKind::Isolation, text).with_hint(hint))
 }
 

@@ -43,6 +43,7 @@ fn shown_fields<S: Serializer>(worker: &WorkerDoc, serializer: S) -> Result<S::O
     }
     required!(id, name, state, pool, cpus, memory, disk, gpus, isolation, leases, version);
     optional!(spot, labels, cpu_milli, used_cpu_milli, used_memory, task_isolation, task_isolation_reason);
+    optional!(single_user, owner);
     optional!(heartbeat_seconds, last_heartbeat, certificate_ends, certificate_ends_soon, revoked, off_since);
     optional!(notice, breaker, disk_full, shim_hangs, hardware_warnings, suspect, spare_of, repair);
     map.end()

@@ -107,7 +107,7 @@ fn looks_alike(first: &WorkerRowDoc, second: &WorkerRowDoc) -> bool {
         ($($field:ident),*) => { $(one.$field == other.$field)&&* };
     }
     equal!(state, cpu_milli, memory, revoked, disk_full, shim_hangs)
-        && equal!(pool, version, isolation, task_isolation, task_isolation_reason)
+        && equal!(pool, version, isolation, task_isolation, task_isolation_reason, single_user, owner)
         && one.off_since.is_some() == other.off_since.is_some()
         && one.labels.contains_key(OLD_SHIM_LABEL) == other.labels.contains_key(OLD_SHIM_LABEL)
         && one.leases.iter().map(|lease| &lease.state).eq(other.leases.iter().map(|lease| &lease.state))

@@ -43,6 +43,12 @@ pub struct WorkerDoc {
     /// Why `task_isolation` is not higher. Empty for `sandbox`.
     #[serde(default)]
     pub task_isolation_reason: String,
+    /// Whether the worker runs the tasks of only one user, because it cannot separate users.
+    #[serde(default)]
+    pub single_user: bool,
+    /// That user, or `another user` for a caller who is no operator. `null` until its first task.
+    #[serde(default)]
+    pub owner: Option<String>,
     /// Programs with which the worker runs tasks in containers: `podman`, `docker`, `apptainer`.
     #[serde(default)]
     pub containers: Vec<String>,
@@ -291,6 +297,20 @@ impl GpuDoc {
 }
 
 impl WorkerDoc {
+    /// How tasks are separated, the reason if it could be better, and the only user.
+    #[must_use]
+    pub fn shown_isolation(&self) -> String {
+        let level = match self.task_isolation_reason.as_str() {
+            "" => self.task_isolation.clone(),
+            reason => format!("{}: {reason}", self.task_isolation),
+        };
+        match &self.owner {
+            Some(owner) => format!("{level}; only for {owner}"),
+            None if self.single_user => format!("{level}; for its first user"),
+            None => level,
+        }
+    }
+
     /// Whether the worker is neither lost nor switched off.
     #[must_use]
     pub fn may_answer(&self) -> bool {

@@ -233,7 +233,9 @@ fn tmux_lives_as_long_as_its_task(mut cluster: Cluster, has_ssh: bool) {
     let _ = cluster.cli.run(&["cancel", &id]).ok();
     assert_eq!(cluster.finished(id.parse().unwrap(), SOON)["state"], "cancelled");
     code(&mut last.child);
-    assert!(!std::path::Path::new(dir.trim()).exists(), "{dir}");
+    until("the removal of the sockets", SOON, || {
+        if std::path::Path::new(dir.trim()).exists() { Err(&dir) } else { Ok(()) }
+    });
     until("the end of all", SOON, || pids_with(&mark).is_empty().then_some(()).ok_or("one runs"));
 }
 

@@ -207,24 +207,84 @@ fn store_credentials_are_not_in_the_environment_of_the_shim() {
 }
 
 #[test]
-fn isolation_below_the_configured_level_is_reported_or_refused() {
-    let mut cluster = Cluster::start(1, 0, &[]);
+fn isolation_below_the_configured_level_is_refused() {
+    let cluster = Cluster::start(1, 0, &[]);
     // The users of jobs cannot enter the data directories.
     std::fs::set_permissions(cluster.dir.path(), PermissionsExt::from_mode(0o700)).unwrap();
-    cluster.add_worker_with("w1", &[&["--isolation", "sandbox"][..], &WORKER].concat(), &[]);
-    cluster.wait_workers(1);
-    let ran = cluster.cli.run(&["cluster", "check"]);
-    assert!(ran.code == Some(0) && ran.stderr.contains("w1 has the isolation none, not sandbox"), "{ran:?}");
-
     let [data, token] =
-        ["w2", "c1/join-token"].map(|name| cluster.dir.path().join(name).display().to_string());
+        ["w1", "c1/join-token"].map(|name| cluster.dir.path().join(name).display().to_string());
     let address = cluster.member_address(0);
     let args =
-        ["worker", "--data-dir", &data, "--name", "w2", "--join", &address, "--join-token-file", &token];
+        ["worker", "--data-dir", &data, "--name", "w1", "--join", &address, "--join-token-file", &token];
     let mut command = cluster.cli.command(&args);
-    command.args(["--notice-sources", "", "--isolation", "sandbox"]).env("MUSTER_ISOLATION_STRICT", "true");
+    command.args(["--notice-sources", "", "--isolation", "user"]).env_remove("MUSTER_ISOLATION_STRICT");
     let ended = command.output().unwrap();
-    assert!(String::from_utf8_lossy(&ended.stderr).contains("isolation.strict is set"), "{ended:?}");
+    assert!(
+        String::from_utf8_lossy(&ended.stderr).contains("does not allow the isolation `user`"),
+        "{ended:?}"
+    );
+}
+
+#[test]
+fn worker_without_isolation_belongs_to_its_first_user_until_an_operator_shares_it() {
+    let mut cluster = Cluster::start(1, 0, &[]);
+    std::fs::set_permissions(cluster.dir.path(), PermissionsExt::from_mode(0o700)).unwrap();
+    cluster.add_worker_with("w1", &WORKER, &[("MUSTER_WORKER_ISOLATION", "user")]);
+    cluster.wait_workers(1);
+    let ran = cluster.cli.run(&["cluster", "check"]);
+    assert!(ran.code == Some(0) && ran.stderr.contains("w1 has the isolation none, not user"), "{ran:?}");
+    let [ann, bob] = ["ann", "bob"]
+        .map(|user| cluster.cli.run(&["token", "create", "--user", user, "--role", "contributor"]).ok());
+    let run_as = |cluster: &Cluster, token: &str, args: &[&str]| {
+        cluster.cli.run_in(cluster.dir.path(), &[("MUSTER_TOKEN", token.trim())], args).ok()
+    };
+    let job = cluster.file("job.yaml", "tasks: {t: {run: 'true'}}");
+    run_as(&cluster, &ann, &["submit", &job]);
+    assert_eq!(cluster.finished(1, SOON)["state"], "succeeded");
+
+    cluster.kill_agent("w1");
+    cluster.start_worker("w1");
+    run_as(&cluster, &bob, &["submit", &job]);
+    run_as(&cluster, &ann, &["submit", &job]);
+    assert_eq!(cluster.finished(3, SOON)["state"], "succeeded");
+    let explained = run_as(&cluster, &bob, &["explain", "2"]);
+    assert!(explained.contains("cannot separate users"), "{explained}");
+    assert!(run_as(&cluster, &bob, &["worker", "show", "w1"]).contains("; only for another user"));
+    assert_eq!(cluster.cli.json(&["worker", "show", "w1"]).unwrap()["owner"], "ann");
+
+    cluster.kill_agent("w1");
+    cluster.start_worker_with("w1", &["--isolation", "none"]);
+    assert_eq!(cluster.finished(2, SOON)["state"], "succeeded");
+}
+
+#[test]
+fn tmux_of_a_task_is_not_that_of_its_neighbour() {
+    if std::process::Command::new("tmux").arg("-V").output().is_err() {
+        return muster_tests::skip("tmux is missing; run scripts/ssh-tools.sh as root");
+    }
+    // The indices of an array have the same account at each level.
+    let text = r#"
+tasks:
+  t:
+    array: 0-1
+    resources: {cpus: 0.1}
+    run: |
+      tmux new -d -s same "echo \$MUSTER_INDEX > $PWD/seen; sleep 600"
+      until test -s seen; do sleep 0.05; done
+      touch "$MEETING/$MUSTER_INDEX"
+      until test -e "$MEETING/0" -a -e "$MEETING/1"; do sleep 0.05; done
+      test "$(cat seen)" = "$MUSTER_INDEX"
+      rm seen
+      tmux kill-server
+"#;
+    for cluster in ["none", "user"].into_iter().filter_map(|level| isolated(level, &[])) {
+        let meeting = cluster.dir.path().join("meeting");
+        std::fs::create_dir(&meeting).unwrap();
+        std::fs::set_permissions(&meeting, PermissionsExt::from_mode(0o777)).unwrap();
+        let text = text.replace("$MEETING", &meeting.display().to_string());
+        let doc = cluster.finished(cluster.submit(&cluster.file("job.yaml", &text)), SOON);
+        assert_eq!(doc["state"], "succeeded", "{doc:#}{}", cluster.logs());
+    }
 }
 
 #[test]

@@ -100,8 +100,8 @@ pub(super) fn release_dir() {
     }
 }
 
-/// The variable that gives a session the task's own tmux. Tasks of one user can share `/tmp`, where tmux would find
-/// the server of another task or of the machine, and open its windows there.
+/// The variable that gives a session its own tmux if the task lacks it, as one that 0.6.0 has started. Tasks of one
+/// user can share `/tmp`, where tmux would find the server of another task or of the machine.
 pub(super) fn new_tmux_variable(task: &Variables, dir: &Path) -> Option<(String, String)> {
     if shell::value(task, TMUX_DIR).is_some() || (!has_used_tmux(dir) && has_default_tmux(task)) {
         return None;

@@ -34,6 +34,11 @@ impl Default for Measuring {
     }
 }
 
+/// Whether the attempt has processes that the worker has not killed.
+fn is_running(local: &Local) -> bool {
+    matches!(local.phase, Phase::Launched) && local.remark.is_none()
+}
+
 /// The devices of an attempt. The record of an agent of 0.5.0 has only the real ones.
 fn devices_of(local: &Local) -> Vec<HeldDevice> {
     if local.more.devices.is_empty() {
@@ -79,9 +84,7 @@ impl ActionRunner {
         if self.measuring.round.as_ref().is_some_and(|round| !round.is_finished()) {
             return;
         }
-        if self.preparer.isolator.is_strict() {
-            self.enforce_fractions();
-        }
+        self.enforce_fractions();
         let (now, mut running) = (boot_ms(), Vec::new());
         let mut earlier = std::mem::take(&mut self.measuring.recorders);
         for (token, local) in self.attempts.iter().filter(|(_, local)| matches!(local.phase, Phase::Launched))
@@ -122,18 +125,27 @@ impl ActionRunner {
         Fraction::of(part, device.memory_bytes)
     }
 
-    /// Ends the attempts that have exceeded their part of a GPU.
+    /// Ends the attempts that exceed their part of a GPU.
     fn enforce_fractions(&mut self) {
         for (token, recorder) in &self.measuring.recorders {
-            let (Some(reason), Some(local)) = (recorder.excess(), self.attempts.get_mut(token)) else {
-                continue;
-            };
-            if matches!(local.phase, Phase::Launched) && local.remark.is_none() {
+            let Some(reason) = recorder.current_excess() else { continue };
+            if self.preparer.isolator.enforces_part(self.has_neighbours(*token))
+                && let Some(local) = self.attempts.get_mut(token).filter(|local| is_running(local))
+            {
                 tracing::warn!(token = *token, reason, "ending an attempt");
-                local.remark = Some(format!("[muster] ended by isolation.strict: {reason}"));
+                local.remark = Some(format!("[muster] ended by its worker: {reason}"));
                 self.shim.kill(*token);
             }
         }
+    }
+
+    /// Whether another attempt runs on the GPU of which this one has a part.
+    fn has_neighbours(&self, token: u64) -> bool {
+        let Some(part) = self.attempts.get(&token).and_then(|local| local.more.fraction.as_ref()) else {
+            return false;
+        };
+        let mut others = self.attempts.iter().filter(|(other, local)| **other != token && is_running(local));
+        others.any(|(_, local)| devices_of(local).iter().any(|device| device.uuid == part.uuid))
     }
 
     fn recorder(&self, token: u64, started: u64) -> Option<Arc<Recorder>> {

@@ -18,6 +18,7 @@ pub(crate) use left::{mark_restored, placed_at, restored_at, restored_folder};
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -35,6 +36,9 @@ use untouched::Empties;
 /// A longer shell command is written to a file. The kernel accepts 128 KiB in one argument,
 /// including the final zero byte.
 pub const INLINE_MAX: usize = (128 << 10) - 1;
+
+/// The mode of a new attempt's directory, which keeps other accounts from all that is in it.
+const ROOT_MODE: u32 = 0o700;
 
 /// The directories of one attempt. These are only paths: [`Dirs::prepare`] creates the first four
 /// directories.
@@ -242,8 +246,10 @@ impl Dirs {
             spare.extend(dirs.root.exists().then_some(set));
         }
         drop(spare);
-        for dir in [&dirs.root, &dirs.scratch, &dirs.out, &dirs.ckpt] {
-            match std::fs::create_dir(dir) {
+        for (dir, mode) in
+            [(&dirs.root, ROOT_MODE), (&dirs.scratch, 0o777), (&dirs.out, 0o777), (&dirs.ckpt, 0o777)]
+        {
+            match std::fs::DirBuilder::new().mode(mode).create(dir) {
                 Err(e) if e.kind() != io::ErrorKind::AlreadyExists => return Err(e),
                 _ => {}
             }
@@ -379,6 +385,7 @@ impl Dirs {
         // Without their link, which is in these directories, the files of secrets would stay in memory.
         secrets::remove(&dirs.root)?;
         secrets::masking::forget(&dirs.root)?;
+        muster_isolation::tmux::remove(&dirs.root)?;
         if self.spare().len() < SPARE_MAX && self.is_untouched(&dirs) {
             let set = self.next_spare();
             if std::fs::rename(&dirs.root, &set).is_ok() {

@@ -95,9 +95,14 @@ const OWN: &[&str] = &[
     muster_host::task_paths::COMPILED,
     muster_host::task_paths::START,
 ];
-/// Logs and the flight recorder have several files, whose names begin like this.
-const LOGS: [&str; 4] =
-    ["stdout.log", "stderr.log", logs_upload::UNSENT, crate::training::recorder::FILE_PREFIX];
+/// Logs, the flight recorder and tmux have several files, whose names begin like this.
+const OWN_PREFIXES: [&str; 5] = [
+    "stdout.log",
+    "stderr.log",
+    logs_upload::UNSENT,
+    crate::training::recorder::FILE_PREFIX,
+    muster_isolation::tmux::PREFIX,
+];
 
 /// Records that the copy of the job's workdir is complete, before the attempt starts. The time of
 /// every later change differs from the times of the copied files.
@@ -333,7 +338,7 @@ fn beside(dirs: &AttemptDirs) -> Vec<(String, PathBuf)> {
             || name.split(['-', '.']).next() == Some(folder::RECORDS)
             || is_own_directory(name)
             || OWN.contains(&name)
-            || LOGS.iter().any(|log| name.starts_with(log))
+            || OWN_PREFIXES.iter().any(|log| name.starts_with(log))
     };
     let entries = std::fs::read_dir(&dirs.root).into_iter().flatten().flatten();
     let named = entries.map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path()));

@@ -3,7 +3,7 @@
 //! A reused directory usually stays empty for thousands of attempts. Each new entry changes its
 //! ctime, which no task can set, so one look at the ctime replaces reading the directory again.
 
-use super::AttemptDirs;
+use super::{AttemptDirs, ROOT_MODE};
 use crate::usage::METRICS_FILE;
 use muster_isolation::ROOM;
 use rustix::fs::{AtFlags, FsWord, Mode, OFlags, RawDir, Stat};
@@ -47,13 +47,18 @@ impl Empties {
     /// be later than the call.
     pub fn is_untouched(&self, dirs: &AttemptDirs, now: SystemTime) -> bool {
         let Some((root, top)) = open_with_entries(&dirs.root, 3) else { return false };
-        [&dirs.scratch, &dirs.out, &dirs.ckpt].into_iter().all(|dir| {
-            let Some(name) = dir.file_name() else { return false };
-            // A task may have changed the modes of its directories, and the next task must not
-            // inherit them.
-            rustix::fs::statat(&root, name, AtFlags::SYMLINK_NOFOLLOW)
-                .is_ok_and(|found| found.st_mode == top.st_mode && self.holds(&found, now, || is_empty(dir)))
-        })
+        // A task may have changed the modes of its directories, and the next task must not inherit them. The
+        // three have the same one, which depends on the umask.
+        let mut first_mode = None;
+        top.st_mode & 0o777 == ROOT_MODE
+            && [&dirs.scratch, &dirs.out, &dirs.ckpt].into_iter().all(|dir| {
+                let Some(name) = dir.file_name() else { return false };
+                rustix::fs::statat(&root, name, AtFlags::SYMLINK_NOFOLLOW).is_ok_and(|found| {
+                    found.st_mode & (libc::S_IFMT | 0o700) == libc::S_IFDIR | 0o700
+                        && *first_mode.get_or_insert(found.st_mode) == found.st_mode
+                        && self.holds(&found, now, || is_empty(dir))
+                })
+            })
     }
 
     /// The same for the set of a sandbox, which also has the file of metrics, a home directory and `/tmp`. The task
@@ -167,6 +172,7 @@ mod tests {
         for dir in [&dirs.scratch, &dirs.out, &dirs.ckpt] {
             std::fs::create_dir_all(dir).unwrap();
         }
+        std::fs::set_permissions(&dirs.root, std::fs::Permissions::from_mode(ROOT_MODE)).unwrap();
         dirs
     }
 
@@ -252,7 +258,8 @@ mod tests {
     #[test]
     fn untouched_directories_that_are_remembered_still_show_every_change() {
         let top = tempfile::tempdir().unwrap();
-        let changes: [fn(&AttemptDirs); 5] = [
+        let changes: [fn(&AttemptDirs); 6] = [
+            |dirs| std::fs::set_permissions(&dirs.root, std::fs::Permissions::from_mode(0o701)).unwrap(),
             |dirs| std::fs::write(dirs.scratch.join(".hidden"), "").unwrap(),
             |dirs| std::fs::write(dirs.root.join("beside"), "").unwrap(),
             |dirs| std::fs::rename(&dirs.ckpt, dirs.root.join("other")).unwrap(),
@@ -263,7 +270,7 @@ mod tests {
                 File::open(&dirs.out).unwrap().set_modified(modified).unwrap();
             },
         ];
-        let all: Vec<AttemptDirs> = (0..5).map(|token| attempt(top.path(), token)).collect();
+        let all: Vec<AttemptDirs> = (0..6).map(|token| attempt(top.path(), token)).collect();
         for (number, (dirs, change)) in all.iter().zip(changes).enumerate() {
             let empties = Empties(Some(Mutex::default()));
             while known(&empties) < 3 {
