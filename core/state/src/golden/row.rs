@@ -108,6 +108,8 @@ fn rows() -> Vec<(String, Row)> {
 fn row_encoding_is_stable() {
     let mut golden = super::open("row");
     golden.variants("row", &rows());
+    let opened = Ownership { is_opened: true, ..Ownership::of("ann") };
+    golden.bytes("opened_secret", &muster_format::Writer::append(Vec::new(), &opened));
     golden.variants("failure", &failures());
     golden.finish();
 }

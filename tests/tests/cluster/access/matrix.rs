@@ -107,7 +107,14 @@ impl Objects {
             ObjectKind::StoredJob => owner.post("/v1/definitions", &file),
             ObjectKind::Route => owner.post(&format!("/v1/routes?namespace={namespace}"), &self.route()),
             ObjectKind::Key => owner.post(&format!("/v1/keys/{name}?namespace={namespace}"), &json!({})),
-            ObjectKind::Secret => owner.post(&format!("/v1/secrets/{name}"), &json!({"value": "v"})),
+            ObjectKind::Secret => {
+                let set = owner.post(&format!("/v1/secrets/{name}"), &json!({"value": "v"}));
+                assert_eq!(set.status, 200, "{}", set.text());
+                // The table of roles is about objects without a protection.
+                let open =
+                    json!({"object": format!("secret:{name}"), "namespace": namespace, "protect": false});
+                owner.post("/v1/owners", &open)
+            }
             ObjectKind::Collection => owner.put_artifact(&format!("{name}@x"), name),
             ObjectKind::Service if owner.get(&format!("/v1/services/{name}")).status == 404 => {
                 file["tasks"]["t"] = super::teams::idle_service(&json!({}));

@@ -143,6 +143,57 @@ tasks:
 }
 
 #[test]
+fn printed_secret_is_masked_across_writes_a_rotation_and_a_restart() {
+    let mut cluster = Cluster::start_configured(1, "");
+    cluster.add_worker("w1", &["--cpus", "2", "--notice-sources", ""]);
+    cluster.wait_workers(1);
+    let cli = cluster.cli.clone();
+    let short = cli.run(&["secret", "set", "PIN", "--from-file", &cluster.file("pin", "1234567\n")]);
+    assert!(short.code == Some(0) && short.stderr.contains("not masked in logs"), "{short:?}");
+    set(&cluster, "KEY", "canary-first");
+    set(&cluster, "LABEL", "accuracy");
+    set(&cluster, "pem", "canary line 1\ncanary line 2\n");
+    let go = cluster.dir.path().join("go");
+    let text = r#"
+tasks:
+  t:
+    secrets: {KEY: env, LABEL: env, pem: file}
+    metrics: {pattern: 'accuracy (?P<score>\S+)'}
+    outputs: {o: {path: o, check: 'cat "$MUSTER_OUTPUT"; exit 3'}}
+    run: |
+      echo "$KEY" > "$MUSTER_OUTPUT_DIR/o"
+      echo "$LABEL 0.625"
+      sed 's/^/> /' "$MUSTER_SECRETS_DIR/pem"
+      printf 'key %.9s' "$KEY"
+      until [ -e GO ]; do sleep 0.05; done
+      echo "${KEY#?????????}"
+      printf 'last %.4s' "$KEY" >&2
+"#;
+    let job = cluster.submit(&cluster.file("job.yaml", &text.replace("GO", &go.display().to_string())));
+    let id = job.to_string();
+    let first = "******** 0.625\n> *************\n> *************\nkey ";
+    until("the output before the pause", SOON, || {
+        let output = cli.run(&["logs", &id]).stdout;
+        if output.trim_end() == first.trim_end() { Ok(()) } else { Err(output) }
+    });
+
+    set(&cluster, "KEY", "second-value");
+    cluster.kill_agent("w1");
+    std::fs::write(&go, "").expect("a file");
+    cluster.start_worker("w1");
+
+    let ended = cluster.finished(job, SOON).to_string();
+    assert!(ended.contains("exited with code 3: ************") && !ended.contains("canary"), "{ended}");
+    let logs = cli.run(&["logs", &id]);
+    let all = logs.stdout + &logs.stderr;
+    assert!(
+        all.contains("key ************\n") && all.contains("last cana") && !all.contains("canary"),
+        "{all}"
+    );
+    assert!(ended.contains("0.625"), "{ended}");
+}
+
+#[test]
 fn secrets_come_from_the_program_of_the_operator() {
     let script = "test $MUSTER_SECRET != lost || exit 3; echo $MUSTER_NAMESPACE/$MUSTER_SECRET";
     let config = format!("[secrets]\ncommand = [\"/bin/sh\", \"-c\", \"{script}\"]\n");
@@ -150,18 +201,18 @@ fn secrets_come_from_the_program_of_the_operator() {
     cluster.add_worker("w1", &["--cpus", "2", "--notice-sources", ""]);
     cluster.wait_workers(1);
     let cli = &cluster.cli;
-    let print = ["run", "--secret", "HF_TOKEN=env", "--", "sh", "-c", "echo $HF_TOKEN"];
-    assert_eq!(cli.run(&print).ok(), "default/HF_TOKEN\n");
+    let print = ["run", "--secret", "HF_TOKEN=env", "--", "sh", "-c", "echo $HF_TOKEN | tr / :"];
+    assert_eq!(cli.run(&print).ok(), "default:HF_TOKEN\n");
     // A job keeps its secrets when its queue moves to another namespace.
-    let text = "tasks: {a: {secrets: {HF_TOKEN: env}, run: 'echo $HF_TOKEN'}}\n";
+    let text = "tasks: {a: {secrets: {HF_TOKEN: env}, run: 'echo $HF_TOKEN | tr / :'}}\n";
     let moved = cli.run(&["submit", "--hold", &cluster.file("moved.yaml", text)]).ok().trim().to_owned();
     let _ = cli.run(&["queue", "set", "default", "--namespace", "vision"]).ok();
     let _ = cli.run(&["release", &moved]).ok();
     until("the output", SOON, || {
         let output = cli.run(&["logs", &moved, "--task", "a"]).stdout;
-        if output == "default/HF_TOKEN\n" { Ok(()) } else { Err(output) }
+        if output == "default:HF_TOKEN\n" { Ok(()) } else { Err(output) }
     });
-    assert_eq!(cli.run(&print).ok(), "vision/HF_TOKEN\n");
+    assert_eq!(cli.run(&print).ok(), "vision:HF_TOKEN\n");
     // The reason of a failure has the exit code.
     let job = cli.run(&["run", "--detach", "--secret", "lost", "--", "true"]).ok().trim().to_owned();
     until("the reason of the failure", SOON, || {

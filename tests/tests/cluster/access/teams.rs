@@ -156,9 +156,16 @@ fn contributor_keeps_to_its_own_jobs_queues_and_priorities() {
 fn secret_is_limited_to_its_users_also_for_earlier_jobs() {
     let cluster = cluster_with("", &[]);
     let [ann, bob, cat] = team(&cluster);
-    ann.does("secret set KEY --from-file value", "");
-    bob.does("secret set KEY --from-file value", "secret:KEY was that of user ann");
     cluster.file("a.yaml", "tasks: {t: {secrets: [KEY], run: 'true'}}");
+    let admin = User::first(&cluster);
+    admin.does("secret set KEY --from-file value", "owner set secret:KEY");
+    cat.cannot("submit a.yaml", "is protected");
+    admin.does("secret delete KEY", "");
+    ann.does("secret set KEY --from-file value", "");
+    bob.cannot("secret set KEY --from-file value", "belongs to \"ann\" and is protected");
+    ann.does("owner set secret:KEY --open", "");
+    bob.does("secret set KEY --from-file value", "secret:KEY was that of user ann");
+    assert!(!admin.does("cluster check", "ok").contains("KEY"));
     bob.does("submit a.yaml --hold", "");
     bob.does("secret delete KEY --force", "");
 
@@ -180,8 +187,9 @@ fn secret_is_limited_to_its_users_also_for_earlier_jobs() {
     // The protection ends with the object.
     cat.does("secret delete KEY --force", "");
     bob.does("secret set KEY --from-file value", "");
-    bob.does("owner list --user bob", "secret:KEY default bob no no");
-    User::first(&cluster).does("owner set notify-secret --users cat", "");
+    bob.does("owner list --user bob", "secret:KEY default bob");
+    ann.cannot("submit a.yaml", "belongs to \"bob\" and is protected");
+    admin.does("owner set notify-secret --users cat", "");
     cat.does("notify secret", "whsec_");
     bob.cannot("notify secret", "protected");
 }
@@ -471,7 +479,6 @@ fn removed_user_leaves_a_list_that_can_be_handed_over_or_stopped() {
     cluster.file("a.yaml", "tasks: {t: {secrets: [KEY], run: 'true'}}");
     for line in [
         "secret set KEY --from-file value",
-        "owner set secret:KEY --protect",
         "submit a.yaml --hold",
         "job put nightly.yaml",
         "key create laptop",

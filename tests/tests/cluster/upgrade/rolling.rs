@@ -198,6 +198,10 @@ fn rolling_upgrade_loses_no_job_and_keeps_running_tasks() {
     {
         bob.does(line, "");
     }
+    let names_secret = || cluster.cli.run(&["cluster", "check"]).stderr.contains("secret KEY of");
+    assert!(names_secret());
+    let _ = cluster.cli.run(&["owner", "set", "secret:KEY", "--open"]).ok();
+    assert!(!names_secret());
 
     // Users upgrade their machines later.
     let file = cluster.file("later.yaml", "name: later\ntasks: {t: {run: 'true'}}\n");
