@@ -53,7 +53,7 @@ pub struct Config {
     /// of captured requests.
     pub data_dir: Option<PathBuf>,
     /// Keys are refused when the members have not confirmed the table for this long.
-    pub key_max_age: Option<Duration>,
+    pub key_max_age: Duration,
     /// Most connections of clients. It is lowered to fit the limit of open files.
     pub max_connections: usize,
     /// Number of threads for requests. 0 is one for each core, up to 16.
@@ -71,6 +71,8 @@ pub struct Config {
 impl Config {
     /// The default of `max_connections`.
     pub const MAX_CONNECTIONS: usize = 20_000;
+    /// The default of `key_max_age`. It leaves a day to repair or restore the cluster.
+    pub const KEY_MAX_AGE: Duration = Duration::from_hours(24);
 
     /// The defaults.
     #[must_use]
@@ -82,7 +84,7 @@ impl Config {
             tls: None,
             claims: Claims::default(),
             data_dir: None,
-            key_max_age: None,
+            key_max_age: Self::KEY_MAX_AGE,
             max_connections: Self::MAX_CONNECTIONS,
             threads: 0,
             head_timeout: Duration::from_secs(10),

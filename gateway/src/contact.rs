@@ -15,7 +15,7 @@ pub(crate) struct Contact {
     rejections: u32,
     /// The last call for the table has failed.
     is_failing: bool,
-    /// A member has sent a table in this run. The age of one from the disk is unknown.
+    /// A member has sent a table in this run.
     has_table: bool,
     /// The last report that a leader has taken, and the last one after which the table was current.
     reported: Option<Instant>,
@@ -32,7 +32,8 @@ impl Contact {
     /// A member has sent a table. One without a majority does that too.
     pub fn on_table(&mut self) {
         (self.rejections, self.is_failing) = (0, false);
-        (self.has_table, self.confirmed) = (true, self.reported);
+        self.has_table = true;
+        self.confirmed = self.reported.or(self.confirmed);
     }
 
     /// The cluster has a leader.
@@ -40,8 +41,20 @@ impl Contact {
         self.reported = Some(now);
         if !self.is_failing {
             self.lost = None;
-            self.confirmed = self.has_table.then_some(now);
+            if self.has_table {
+                self.confirmed = Some(now);
+            }
         }
+    }
+
+    /// The table from the disk was current at this time.
+    pub fn on_saved_table(&mut self, confirmed: Instant) {
+        self.confirmed = Some(confirmed);
+    }
+
+    /// When the table was last known to be current.
+    pub fn confirmed(&self) -> Option<Instant> {
+        self.confirmed
     }
 
     /// Whether the table was known to be current within this time.

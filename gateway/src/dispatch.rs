@@ -96,9 +96,10 @@ fn no_table() -> Refusal {
 
 /// Refuses a key if the table is too old to show that it was not revoked.
 fn check_key_age(gateway: &Gateway, request: &Request) -> Result<(), Refusal> {
-    let Some(limit) = gateway.key_max_age.filter(|_| crate::keys::is_given(request.headers())) else {
+    if !crate::keys::is_given(request.headers()) {
         return Ok(());
-    };
+    }
+    let limit = gateway.key_max_age;
     let contact = *gateway.contact.lock();
     if contact.is_confirmed(limit, Instant::now()) {
         return Ok(());

@@ -25,7 +25,7 @@ pub(crate) struct Gateway {
     pub tls: Option<Tls>,
     pub clients: Arc<Clients>,
     pub routing: Routing,
-    pub key_max_age: Option<Duration>,
+    pub key_max_age: Duration,
     pub is_stopping: AtomicBool,
     /// Tells the one task that opens the ports of services.
     pub table_changed: Notify,
@@ -45,7 +45,7 @@ impl Gateway {
         url: String,
         tls: Option<Tls>,
         claims: Claims,
-        key_max_age: Option<Duration>,
+        key_max_age: Duration,
         max_connections: usize,
         threads: usize,
     ) -> Self {

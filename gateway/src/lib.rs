@@ -7,7 +7,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `config`, `run`, `gateway` | settings, start and stop, and what all tasks share |
-//! | `members`, `contact` | the table, its copy on disk, and reports; whether it is stale |
+//! | `members`, `contact`, `confirmation` | the table, its copy on disk, and reports; whether it is stale |
 //! | `listen`, `clients`, `tls` | ports, and the connections of clients with their limits |
 //! | `dispatch`, `headers` | which service or route a request means, and its headers |
 //! | `claims` | which host names and ports services may have |
@@ -27,6 +27,7 @@ mod capture;
 mod claims;
 mod clients;
 mod config;
+mod confirmation;
 mod contact;
 mod dispatch;
 mod endpoint;

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 /// The last table, in `data_dir`.
 pub const TABLE_FILE: &str = "table.json";
@@ -59,15 +60,25 @@ pub(crate) struct Members {
     /// The ID of this run.
     pub id: String,
     started: Instant,
+    /// Cancelled when the first report has succeeded or failed.
+    first_report: CancellationToken,
 }
 
 impl Members {
     pub fn new(gateway: Arc<Gateway>, cluster: Arc<dyn Cluster>) -> Self {
-        Self { gateway, cluster, id: format!("{:016x}", rand::random::<u64>()), started: Instant::now() }
+        Self {
+            gateway,
+            cluster,
+            id: format!("{:016x}", rand::random::<u64>()),
+            started: Instant::now(),
+            first_report: CancellationToken::new(),
+        }
     }
 
     /// Installs each new table, and puts it in `current`.
     pub async fn follow(self, current: watch::Sender<Option<Arc<GatewayTableDoc>>>) {
+        // A table that follows a report is confirmed at once, so a gateway that is ready accepts keys.
+        let _ = tokio::time::timeout(REPORT_EVERY, self.first_report.cancelled()).await;
         let (mut behind, mut is_failing) = (Behind::default(), false);
         // 0 means no table. 1 gets an answer at once, also from a cluster whose log is shorter than ours.
         let mut after = u64::from(current.borrow().is_some());
@@ -170,6 +181,7 @@ impl Members {
         let mut is_failing = false;
         loop {
             let result = self.report(false).await;
+            self.first_report.cancel();
             if let (Err(error), false) = (&result, is_failing) {
                 tracing::warn!("cannot report to the leader: {error}");
             }

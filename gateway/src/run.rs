@@ -2,6 +2,7 @@
 
 use crate::capture::{CountsFile, keep_publishing};
 use crate::config::{Cluster, Config};
+use crate::confirmation;
 use crate::endpoint::THREAD;
 use crate::gateway::Gateway;
 use crate::listen::{Port, Server};
@@ -88,6 +89,9 @@ impl Running {
         let usage = config.data_dir.as_deref().and_then(|dir| UsageFile::open(dir, &gateway));
         if let Some(table) = &saved {
             gateway.install(table);
+            if let Some(confirmed) = config.data_dir.as_deref().and_then(confirmation::saved) {
+                gateway.contact.lock().on_saved_table(confirmed);
+            }
         }
         // `usage` has the lock of the directory.
         let counting = config.data_dir.as_deref().filter(|_| usage.is_some()).map(|dir| {
@@ -97,7 +101,12 @@ impl Running {
         });
         let (current, changes) = watch::channel(saved.map(Arc::new));
         let mut saving = Vec::new();
+        let reported = CancellationToken::new();
         if let Some(dir) = config.data_dir {
+            let inputs = (dir.clone(), gateway.clone(), reported.clone());
+            saving.push(start_loop("confirmation_file", inputs, |(dir, gateway, stop)| {
+                confirmation::keep_saving(dir, gateway, stop)
+            }));
             saving.push(start_loop("table_file", dir, move |dir| members::keep_saving(dir, changes.clone())));
         }
 
@@ -109,7 +118,6 @@ impl Running {
         }
         let server = Server { gateway: gateway.clone(), threads: handles.into() };
         let members = Members::new(gateway.clone(), cluster.clone());
-        let reported = CancellationToken::new();
         if let Some(file) = usage {
             let run = members.id.clone();
             saving.push(start_loop("usage_file", reported.clone(), move |stop| {

@@ -33,7 +33,7 @@ pub struct GatewaySection {
     pub tls_certificate: Option<PathBuf>,
     pub tls_key: Option<PathBuf>,
     pub data_dir: Option<PathBuf>,
-    pub key_max_age: Option<Millis>,
+    pub key_max_age: Millis,
     pub metrics_listen: Option<String>,
     pub max_connections: u32,
     pub threads: u16,
@@ -59,7 +59,7 @@ impl Default for GatewaySection {
             tls_certificate: None,
             tls_key: None,
             data_dir: None,
-            key_max_age: None,
+            key_max_age: Millis::from_secs(muster_gateway::Config::KEY_MAX_AGE.as_secs()),
             metrics_listen: None,
             max_connections: muster_gateway::Config::MAX_CONNECTIONS as u32,
             threads: 0,
@@ -125,8 +125,7 @@ const GATEWAY: Section = Section {
             "Directory for unreported use, and for the last table, which serves while no member answers",
         ),
         text("gateway.key_max_age", "--key-max-age TIME")
-            .example("10m")
-            .default_is("no limit")
+            .default("24h")
             .help("How long a gateway without members still accepts keys, which may have been revoked"),
         text("gateway.metrics_listen", "--metrics-listen ADDR")
             .example("127.0.0.1:9465")

@@ -93,7 +93,7 @@ async fn a_changed_certificate_is_used_without_a_restart() {
 
 #[tokio::test]
 async fn key_max_age_refuses_only_keys_while_the_members_are_away() {
-    let rig = Rig::start(|config| config.key_max_age = Some(Duration::from_millis(1_500)));
+    let rig = Rig::start(|config| config.key_max_age = Duration::from_millis(1_500));
     let key = ClientKeyEntry {
         namespace: "default".to_owned(),
         hash: key_hash("mk_1"),
@@ -111,4 +111,32 @@ async fn key_max_age_refuses_only_keys_while_the_members_are_away() {
         .await;
         assert_has(&rig.get("/digits").await, &["200 OK"]);
     }
+}
+
+#[tokio::test]
+async fn key_max_age_continues_after_a_restart_without_members() {
+    let dir = tempfile::tempdir().unwrap();
+    let start = || Rig::start(|config| config.data_dir = Some(dir.path().to_owned()));
+    let answer = async |rig: &Rig| rig.ask("GET /digits", "x-api-key: mk_1\r\n", "").await.message().await;
+    let key = ClientKeyEntry {
+        namespace: "default".to_owned(),
+        hash: key_hash("mk_1"),
+        ..ClientKeyEntry::default()
+    };
+    let services = vec![service(&[&Replica::answering(1, OK).await])];
+    let mut rig = start();
+    let table = GatewayTableDoc { version: 10, services, keys: vec![key], ..GatewayTableDoc::default() };
+    rig.members.table.send_replace(table);
+    until(async || answer(&rig).await.contains("200 OK")).await;
+    rig.stop();
+    soon(&mut rig.running).await.unwrap();
+
+    let mut rig = start();
+    assert_has(&answer(&rig).await, &["200 OK"]);
+    rig.stop();
+    soon(&mut rig.running).await.unwrap();
+
+    let long_ago = std::time::SystemTime::now() - Duration::from_hours(25);
+    std::fs::write(dir.path().join("confirmed.json"), serde_json::to_vec(&long_ago).unwrap()).unwrap();
+    assert_has(&answer(&start()).await, &["stale_table"]);
 }

@@ -119,7 +119,7 @@ fn check(settings: &GatewaySection) -> Result<(), Failure> {
     if settings.client_certificate.is_some() != settings.client_key.is_some() {
         found.push(bad("gateway.client_certificate and gateway.client_key belong together", "set both"));
     }
-    if settings.key_max_age.is_some_and(|age| age.0 < 5_000) {
+    if settings.key_max_age.0 < 5_000 {
         found.push(bad("gateway.key_max_age is below 5s, so keys would fail in each election", "raise it"));
     }
     let limits = [
@@ -219,7 +219,7 @@ pub(super) fn open(settings: &GatewaySection) -> Result<Config, Failure> {
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").ok().filter(|_| at.ip().is_unspecified());
     config.url = settings.url.clone().or_else(|| Some(format!("{scheme}://{}:{}", host?.trim(), at.port())));
     config.data_dir.clone_from(&settings.data_dir);
-    config.key_max_age = settings.key_max_age.map(|age| Duration::from_millis(age.0));
+    config.key_max_age = Duration::from_millis(settings.key_max_age.0);
     config.max_connections = settings.max_connections as usize;
     config.threads = settings.threads.into();
     [config.head_timeout, config.idle_timeout, config.stop_delay, config.stop_timeout] =
