@@ -23,7 +23,6 @@ all:
       hosts:
         login: {ansible_host: 10.0.0.20}
       vars:
-        muster_client_role: contributor
         muster_client_users: [ana, ben]
     muster_monitoring:
       hosts:

@@ -6,7 +6,8 @@
 # It fails if the old cluster has used the store in the last 10 minutes. -e take_over_store=true
 # skips this check: only if the old cluster does not run any more.
 # It stops before the start if muster_store is not the old store or a copy, unless it has
-# -e other_store=true. -e revoke_tokens=true ends all tokens of the backup. -e hold=true holds all jobs,
+# -e other_store=true. It ends all tokens of the backup if the store may lack revocations, unless it has
+# -e keep_tokens=true. -e revoke_tokens=true ends them in any case. -e hold=true holds all jobs,
 # and leaves the contexts of users, the gateways and Prometheus with the old cluster, as for a test.
 # Without the recovery key of the old cluster, the new one has another CA. The playbook site, which
 # runs at the end, gives it to the hosts of people and of Prometheus.

@@ -131,15 +131,28 @@ class Guide(unittest.TestCase):
         self.assertEqual(roles, {"ana": "contributor", "ben": "contributor", "eva": "admin"})
         self.assertEqual(self.site["login"].shell("find /home/ana ! -user ana -o ! -group ana"), "")
 
-    def test_31_user_who_has_left_and_default_role_are_named(self) -> None:
+    def test_31_user_who_has_left_loses_access_and_a_changed_role_applies(self) -> None:
+        login = self.site["login"]
+        self.assertTrue(all(token["expires"] for token in self.tokens().values()))
         inventory = (self.site.clone / "inventory.yml").read_text()
-        changed = inventory.replace("muster_client_role", "muster_client_rolle").replace("ben, ", "")
-        (self.site.clone / "other.yml").write_text(changed)
+        mistyped = "muster_client_rolle: viewer\n        muster_client_users"
+        changed = inventory.replace("ben, ", "").replace("role: admin", "role: viewer")
+        (self.site.clone / "other.yml").write_text(changed.replace("muster_client_users", mistyped))
+        before = self.tokens()
+        self.assertIn("login", self.play("site --check --tags clients", "other.yml").changed)
+        self.assertEqual(self.tokens(), before)
         played = self.play("site --tags clients", "other.yml")
-        self.assert_has(played.output, "ben has left muster_client_users", f"revoke {self.tokens()['ben']['id']}`")
-        self.assert_has(played.output, "the default role submitter", "Did you mean muster_client_role?")
-        self.assertEqual(played.changed, {})
+        self.assertIn("Did you mean muster_client_role?", played.output)
         self.assertNotIn("Write the configuration", played.output)
+        roles = {user: token["role"] for user, token in self.tokens().items()}
+        self.assertEqual(roles, {"ana": "contributor", "eva": "viewer"})
+        login.shell("! muster ps", user="ben")
+        login.shell("muster ps && ! muster user list", user="eva")
+        self.assertEqual(self.play("site --tags clients", "other.yml").changed, {})
+        # Both would be valid with her former role, and later tests expect one token.
+        self.site["c1"].shell(f"muster token revoke {before['eva']['id']} {self.tokens()['eva']['id']}")
+        self.play("site --tags clients")
+        login.shell("muster ps", user="ben")
 
     def test_32_link_in_a_home_is_followed_only_with_the_rights_of_its_user(self) -> None:
         login = self.site["login"]

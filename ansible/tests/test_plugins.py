@@ -10,6 +10,7 @@ import tempfile
 import time
 import unittest
 from collections.abc import Iterator
+from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
 import yaml
@@ -18,6 +19,7 @@ from test_modules import PLUGINS, call, load
 COLLECTION = PLUGINS.parent
 summary = load("filter/summary.py")
 inventory = load("filter/inventory.py")
+tokens = load("filter/tokens.py")
 members = load("filter/members.py")
 
 
@@ -127,20 +129,59 @@ class Inventory(unittest.TestCase):
         with self.assertRaisesRegex(Exception, "role: ROLE"):
             inventory.user_roles([{"name": "eva", "rolle": "admin"}], "viewer")
 
-    def test_token_warnings_name_only_users_that_the_collection_has_served(self) -> None:
-        tokens = [token("ana"), token("eva", "viewer"), token("ben"), token("ci"), token("elsewhere")]
-        tokens += [token("revoked", state="revoked"), token("brief", expires="2030-01-01")]
-        recorded = {f"id-{user}": user for user in ("ana", "ben", "elsewhere", "revoked")}
-        roles = dict.fromkeys(["ana", "eva"], "contributor")
+    def test_listed_roles_have_the_default_of_each_host(self) -> None:
+        hosts = [(["ana", {"name": "eva", "role": "admin"}], "viewer"), (["ana"], "contributor")]
+        self.assertEqual(inventory.listed_roles(hosts), {"ana": ["viewer", "contributor"], "eva": ["admin"]})
 
-        def named(is_first: bool) -> list[str]:
-            written = {"recorded": recorded, "is_first": is_first}
-            warnings = inventory.token_warnings(tokens, roles, [*roles, "elsewhere"], written)
+
+def aged(days: int) -> dict:
+    """The times of a token for 90 days that was created this long ago."""
+    created = datetime.now(timezone.utc) - timedelta(days=days)
+    times = {"created": created, "expires": created + timedelta(days=90)}
+    return {key: at.strftime("%Y-%m-%dT%H:%M:%S.000Z") for key, at in times.items()}
+
+
+class Tokens(unittest.TestCase):
+    def plan(self, known: list[dict], lifetime: str = "90d", elsewhere: str = "contributor", **fields) -> dict:
+        """The steps for a host with the contributor ana, which has recorded all tokens."""
+        written = {"recorded": {it["id"]: it["user"] for it in known}, "need_token": []}
+        written |= {"in_use": {"ana": "id-ana"}} | fields
+        listed = {"ana": ["contributor", elsewhere], "eva": ["admin"]}
+        plan = tokens.token_plan(known, {"ana": "contributor"}, listed, written, lifetime)
+        return {step: items for step, items in plan.items() if items}
+
+    def test_token_is_renewed_after_half_of_its_life_or_without_an_end(self) -> None:
+        old, fresh = token("ana", **aged(46)), token("ana", id="new", **aged(44))
+        self.assertEqual(self.plan([old]), {"create": ["ana"]})
+        self.assertEqual(self.plan([old], need_token=["ana"]), {"create": ["ana"]})
+        self.assertEqual(self.plan([old, fresh], in_use={"ana": "new"}), {})
+        self.assertEqual(self.plan([old], in_use={"ana": ""}), {})
+        self.assertEqual(self.plan([token("ana")]), {"create": ["ana"]})
+        self.assertEqual(self.plan([token("ana")], lifetime="none"), {})
+
+    def test_former_role_is_taken_away_unless_another_host_lists_it(self) -> None:
+        known = [token("ana", "submitter", **aged(0))]
+        self.assertEqual(self.plan(known), {"former_roles": [{"user": "ana", "role": "submitter"}], "create": ["ana"]})
+        self.assertEqual(self.plan(known, elsewhere="submitter"), {"create": ["ana"]})
+
+    def test_only_recorded_tokens_of_accounts_that_no_host_lists_are_revoked(self) -> None:
+        known = [token("ben"), token("ben", id="old", state="expired"), token("eva"), token("ci"), token("bot")]
+        # ben has written the ID of another user's token into his context.
+        recorded = {"id-ben": "ben", "old": "ben", "id-eva": "eva", "id-bot": "ben"}
+        self.assertEqual(self.plan(known, recorded=recorded), {"revoke": ["id-ben", "old"]})
+
+    def test_token_warnings_name_only_users_that_the_collection_has_served(self) -> None:
+        known = [token("ana"), token("eva", **aged(0)), token("ben"), token("ci"), token("tia", state="without_role")]
+        recorded = {"id-ana": "ana", "id-eva": "eva", "id-tia": "tia", "revoked": "ben"}
+        listed = dict.fromkeys(["ana", "eva", "tia"], ["contributor"])
+
+        def named(is_first: bool, lifetime: str) -> list[str]:
+            warnings = tokens.token_warnings(known, listed, {"recorded": recorded, "is_first": is_first}, lifetime)
             return re.findall(r"revoke id-(\w+)", " ".join(warnings))
 
-        self.assertEqual(named(is_first=False), ["eva", "ben"])
+        self.assertEqual(named(is_first=False, lifetime="90d"), ["ana", "ben"])
         # The host has no record of earlier runs.
-        self.assertEqual(named(is_first=True), ["eva", "ben", "ci"])
+        self.assertEqual(named(is_first=True, lifetime="none"), ["ben", "ci"])
 
 
 def tasks_in(node: object) -> Iterator[dict]:

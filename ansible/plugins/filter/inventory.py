@@ -1,4 +1,4 @@
-"""Filters that check the variables of the inventory, and compare its users with the tokens of the cluster."""
+"""Filters that check the variables of the inventory, and read its users."""
 
 from __future__ import annotations
 
@@ -42,43 +42,15 @@ def user_roles(users: Iterable[Any], default: str | None) -> dict[str, str | Non
     return roles
 
 
-def token_warnings(
-    tokens: list[dict[str, Any]], roles: dict[str, str], listed: list[str], written: dict[str, Any]
-) -> list[str]:
-    """Warnings about the valid tokens that do not fit the inventory.
-
-    `roles` has the accounts of this host, `listed` those of all hosts, and `written` is the result of the module
-    `contexts`.
-    """
-    by_user: dict[str, list[dict[str, Any]]] = {}
-    for token in tokens:
-        if token["state"] == "valid" and not token.get("login"):
-            by_user.setdefault(token["user"], []).append(token)
-    warnings = []
-    for user, valid in by_user.items():
-        revoke = f"`muster token revoke {' '.join(token['id'] for token in valid)}` on a member"
-        if user in roles and roles[user] not in [token["role"] for token in valid]:
-            warnings.append(
-                f"WARNING: no token of {user} has the role {roles[user]}, because a token keeps its role. To apply "
-                f"the role, run {revoke}, and then this playbook again."
-            )
-        elif user in roles or user in listed:
-            continue
-        elif any(token["id"] in written["recorded"] for token in valid):
-            warnings.append(f"WARNING: {user} has left muster_client_users, but still has access. Run {revoke}.")
-        elif written["is_first"] and any(looks_written(token, roles) for token in valid):
-            warnings.append(
-                f"WARNING: {user} is not in muster_client_users, but has a token that never expires. If that user "
-                f"has left, run {revoke}."
-            )
-    return warnings
-
-
-def looks_written(token: dict[str, Any], roles: dict[str, str]) -> bool:
-    """Whether a version without a record of its tokens may have created this one."""
-    return not token["expires"] and token["created_by"] == "admin" and token["role"] in {"submitter", *roles.values()}
+def listed_roles(hosts: Iterable[tuple[Iterable[Any], str]]) -> dict[str, list[str | None]]:
+    """The roles of each account. `hosts` has muster_client_users and muster_client_role of each host."""
+    listed: dict[str, list[str | None]] = {}
+    for users, default in hosts:
+        for user, role in user_roles(users, default).items():
+            listed.setdefault(user, []).append(role)
+    return listed
 
 
 class FilterModule:
     def filters(self) -> dict[str, Callable[..., Any]]:
-        return {"mistyped": mistyped, "user_roles": user_roles, "token_warnings": token_warnings}
+        return {"mistyped": mistyped, "user_roles": user_roles, "listed_roles": listed_roles}

@@ -24,7 +24,6 @@ WARNINGS = [
     "worker_tools_warning",
     "coordinator_topology_warning",
     "coordinator_hold_warning",
-    "client_role_warning",
     "client_warning",
     "monitoring_warning",
 ]
@@ -229,6 +228,7 @@ def restore_report(stderr: str) -> list[str]:
     done = ("start it: ", "add --tls-ca", "context `", "hint: `muster context use", "join token, ")
     options = {"--revoke-tokens": "-e revoke_tokens=true", "--hold": "-e hold=true", "--store-url": "muster_store"}
     options |= {"--recovery-key FILE": "-e recovery_key=FILE", "--recovery-key": "-e recovery_key"}
+    options["--keep-tokens"] = "-e keep_tokens=true"
     for flag, option in options.items():
         stderr = stderr.replace(flag, option)
     # A list of tokens becomes one line.

@@ -83,6 +83,10 @@ need_token:
   type: list
   elements: str
   returned: always
+in_use:
+  description: The ID of the token in the context for this cluster, by account.
+  type: dict
+  returned: always
 notes:
   description: A line for each context that stays as it is, with the reason.
   type: list
@@ -165,6 +169,8 @@ class Account:
     program: str
     is_dry: bool
     is_changed: bool = False
+    # The ID of the token in its context for this cluster.
+    token_id: str = ""
     notes: list[str] = field(default_factory=list)
 
     @property
@@ -287,6 +293,7 @@ def ensure(account: Account, cluster: Cluster, token: str | None) -> bool:
     if cluster.is_restored and not own and not moved:
         moved = [it for it in contexts if it.is_written and it.name == cluster.name and account.is_down(it)]
     own += moved
+    account.token_id = own[0].token_id if own else ""
     # 2. Give them the CA and the addresses. With its own token, `muster` takes a context for the same cluster.
     ca = ca_file(account, own, [context for context in contexts if context not in own], cluster)
     account.write(ca, cluster.ca, 0o644)
@@ -359,6 +366,7 @@ def main() -> None:
     program = "" if is_removal else os.path.realpath(module.get_bin_path("muster", required=True))
     is_first, before = not record.exists(), json.loads(read(record) or "{}")
     recorded, need_token, notes, changed = dict(before), [], [], False
+    in_use = {}
     # Versions without the record may have written tokens for accounts that are not listed any more.
     former = [*before.values(), *cluster.issued.values()] if is_removal or is_first else []
     for name in dict.fromkeys(params["accounts"] + former):
@@ -383,6 +391,7 @@ def main() -> None:
                 account.notes.append(f"{account.directory}: perhaps a token, because of this error: {error}")
         notes += [note if is_removal else f"{name}: {note}" for note in account.notes]
         changed |= account.is_changed
+        in_use[name] = account.token_id
     may_record = not is_removal and not module.check_mode and (os.geteuid() == 0 or os.access(record.parent, os.W_OK))
     if may_record and (is_first or recorded != before):
         record.parent.mkdir(0o755, exist_ok=True)
@@ -390,6 +399,7 @@ def main() -> None:
     module.exit_json(
         changed=changed or bool(need_token and module.check_mode),
         need_token=need_token,
+        in_use=in_use,
         notes=notes,
         recorded=recorded,
         is_first=is_first,

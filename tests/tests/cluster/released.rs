@@ -383,6 +383,8 @@ fn restored(release: &Release, backup: &Path, marker: Option<&str>) -> (DataCopy
     let key = release.recovery_key.map(|name| copy.path(name));
     let mut restore =
         vec!["cluster", "restore", &file, "--store-url", &store, "--data-dir", &data, "--listen", &address];
+    // These releases have no record of revocations.
+    restore.push("--keep-tokens");
     if let Some(key) = &key {
         restore.extend(["--recovery-key", key.as_str()]);
     }

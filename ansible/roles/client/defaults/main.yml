@@ -3,12 +3,12 @@
 # or {name: eva, role: operator}.
 muster_client_users: [root]
 
-# What those without a role of their own may do, see `muster role list`. People who share a cluster
-# need `contributor`, because a submitter can cancel the jobs of others.
-muster_client_role: submitter
+# What those without a role of their own may do, see `muster role list`. A contributor changes only
+# its own jobs.
+muster_client_role: contributor
 
-# How long the tokens are valid, for example 90d. The playbook site replaces expired ones.
-muster_client_lifetime: none
+# How long the tokens are valid, or none. The playbook site renews one after half of that time.
+muster_client_lifetime: 90d
 
 # Name of the context.
 muster_client_context: default

@@ -40,17 +40,6 @@
 - name: Write the context of each account
   ansible.builtin.include_tasks: user.yml
   when: coordinator_admin != '' and (not ansible_check_mode or client_program.stat.exists)
-- name: Warn about the default role
-  ansible.builtin.debug:
-    msg: >-
-      WARNING: the accounts have the default role submitter, so each can cancel and change the jobs of the others. Set
-      muster_client_role to contributor, or to submitter if you want that.
-  register: client_role_warning
-  when:
-    - muster_client_role == 'submitter' and hostvars[inventory_hostname].muster_client_role is undefined
-    - none in (muster_client_users | muster.cluster.user_roles(none)).values()
-    - client_listed | length > 1
-# A new token would leave the old one valid, so the operator has to revoke that first.
-- name: Look for accounts with another role, and for those that have left
+- name: Warn about what an operator has to decide
   ansible.builtin.include_tasks: role.yml
   when: coordinator_admin != ''

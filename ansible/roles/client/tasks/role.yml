@@ -8,7 +8,7 @@
   vars:
     client_lines: >-
       {{ (client_tokens.stdout | from_json).tokens | muster.cluster.token_warnings(
-           client_roles, client_listed, client_contexts | default({'recorded': {}, 'is_first': true}))
+           client_listed, client_contexts | default({'recorded': {}, 'is_first': true}), muster_client_lifetime)
          + (client_contexts.notes | default([]) + client_completed.notes | default([])) | unique
            | map('regex_replace', '^', 'WARNING: ') | list }}
   when: client_lines | length > 0

@@ -10,8 +10,36 @@
     issued: "{{ client_issued }}"
     restored: "{{ hostvars[groups['muster_members'][0]].coordinator_restored is defined }}"
   register: client_contexts
+- name: Compare the tokens with the inventory
+  ansible.builtin.set_fact:
+    client_plan: "{{ client_planned }}"
+  vars:
+    client_planned: >-
+      {{ (client_tokens.stdout | from_json).tokens
+         | muster.cluster.token_plan(client_roles, client_listed, client_contexts, muster_client_lifetime) }}
+  changed_when: ansible_check_mode and client_planned.values() | select | list | length > 0
+- name: Revoke the tokens of accounts that have left
+  muster.cluster.command:
+    cmd: muster token revoke {{ item }} --output json
+  environment: "{{ settings_environment }}"
+  delegate_to: "{{ coordinator_admin }}"
+  loop: "{{ client_plan.revoke }}"
+  register: client_revocation
+  changed_when: client_revocation.rc == 0
+  # Another host with the same homes may have revoked it.
+  failed_when: client_revocation.rc != 0 and 'TOKEN_NOT_FOUND' not in client_revocation.stdout
+  when: not ansible_check_mode
+# The old token then allows nothing. Its revocation would also end the stored jobs that it has set up.
+- name: Take the former role from accounts that have another one
+  muster.cluster.command:
+    cmd: muster role revoke {{ item.user | quote }} {{ item.role | quote }}
+  environment: "{{ settings_environment }}"
+  delegate_to: "{{ coordinator_admin }}"
+  loop: "{{ client_plan.former_roles }}"
+  changed_when: true
+  when: not ansible_check_mode
 - name: Give new tokens to the accounts that need one
-  when: client_contexts.need_token | length > 0 and not ansible_check_mode
+  when: client_plan.create | length > 0 and not ansible_check_mode
   block:
     - name: Create a token for the account
       muster.cluster.command:
@@ -19,7 +47,7 @@
         optional: true
       environment: "{{ settings_environment }}"
       delegate_to: "{{ coordinator_admin }}"
-      loop: "{{ client_contexts.need_token }}"
+      loop: "{{ client_plan.create }}"
       register: client_token
       changed_when: true
       no_log: true

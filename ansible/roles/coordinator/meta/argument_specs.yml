@@ -34,6 +34,12 @@ argument_specs:
       hold:
         description: Short for muster_hold.
         type: bool
+      muster_keep_tokens:
+        description: Keeps the tokens and keys of the backup although the store may lack revocations.
+        type: bool
+      keep_tokens:
+        description: Short for muster_keep_tokens.
+        type: bool
       muster_revoke_tokens:
         description: Revokes the tokens and keys of the backup.
         type: bool

@@ -17,6 +17,7 @@
           {{ '--take-over-store' if coordinator_take_over_store | bool else '' }}
           {{ '--workers-are-off' if coordinator_workers_are_off | bool else '' }}
           {{ '--revoke-tokens' if coordinator_revoke_tokens | bool else '' }}
+          {{ '--keep-tokens' if coordinator_keep_tokens | bool else '' }}
           {{ '--hold' if coordinator_hold | bool else '' }}
         shell: true
         warn: false

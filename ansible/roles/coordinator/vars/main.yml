@@ -19,6 +19,7 @@ coordinator_take_over_store: "{{ muster_take_over_store | default(take_over_stor
 coordinator_workers_are_off: "{{ muster_workers_are_off | default(workers_are_off) | default(false) | bool }}"
 coordinator_other_store: "{{ muster_other_store | default(other_store) | default(false) | bool }}"
 coordinator_revoke_tokens: "{{ muster_revoke_tokens | default(revoke_tokens) | default(false) | bool }}"
+coordinator_keep_tokens: "{{ muster_keep_tokens | default(keep_tokens) | default(false) | bool }}"
 coordinator_hold: "{{ muster_hold | default(hold) | default(false) | bool }}"
 coordinator_topology_file: "{{ muster_topology_file | muster.cluster.local_file(settings_inventory) }}"
 # Whether a real run would have changed a file of the member.

@@ -366,6 +366,55 @@ fn restore_lists_tokens_and_keys_and_revokes_them() {
 }
 
 #[test]
+fn restore_keeps_later_revocations_and_revokes_all_with_a_copy_of_the_store() {
+    let mut old = Cluster::start(3, 0, &[]);
+    let dir = old.dir.path().to_owned();
+    let path = |name: &str| dir.join(name).display().to_string();
+    let run = |line: &str| old.cli.run(&line.split(' ').collect::<Vec<_>>()).ok();
+    let users = ["ann", "bob", "eva", "tia"];
+    let tokens = users.map(|user| run(&format!("token create --user {user} --role operator")));
+    run("key create shop");
+    run("key create app");
+    let backup = path("b.backup");
+    run(&format!("cluster backup {backup}"));
+    let copying = std::process::Command::new("cp").current_dir(&dir).args(["-a", "store", "copy"]).status();
+    assert!(copying.unwrap().success());
+    run(&format!("token revoke {}", tokens[0].split('.').nth(2).unwrap()));
+    run("user remove bob");
+    run("role revoke eva operator");
+    run("key revoke shop");
+    (0..3).for_each(|at| old.kill_member(at));
+
+    let cli = Cli { config_dir: dir.join("config2") };
+    let address = format!("127.0.0.1:{}", free_port());
+    let restore = |data: &str, more: &[&str]| {
+        let args =
+            ["cluster", "restore", &backup, "--take-over-store", "--listen", &address, "--data-dir", data];
+        cli.json(&[&args[..], more].concat()).unwrap()
+    };
+    let revoked =
+        |made: &Value| ["tokens", "keys"].map(|kind| made["revoked"][kind].as_array().unwrap().len());
+
+    // 1. The store is lost, and its copy takes its place.
+    std::fs::rename(path("store"), path("original")).unwrap();
+    std::fs::rename(path("copy"), path("store")).unwrap();
+    assert_eq!(revoked(&restore(&path("n1"), &[])), [4, 2]);
+    assert_eq!(revoked(&restore(&path("n2"), &["--keep-tokens"])), [0, 0]);
+
+    // 2. The original knows each revocation, also at another path.
+    let store = format!("file://{}", path("original"));
+    let data = path("n3");
+    assert_eq!(revoked(&restore(&data, &["--store-url", &store])), [2, 1]);
+    let start = ["coordinator", "--data-dir", &data, "--listen", &address, "--store-url", &store];
+    let _member = Daemon(cli.daemon(&start, &dir.join("n3.log")));
+    let keys = until("the new cluster", WITHIN, || cli.json(&["key", "list"])).to_string();
+    assert!(keys.contains("\"app\"") && !keys.contains("shop"), "{keys}");
+    let works =
+        |token: String| cli.run_in(&dir, &[("MUSTER_TOKEN", token.trim())], &["workers"]).code == Some(0);
+    assert_eq!(tokens.map(works), [false, false, false, true]);
+}
+
+#[test]
 fn restore_adopts_later_checkpoints_skips_job_ids_and_holds() {
     let mut old = Cluster::start(1, 1, &["--cpus", "4", "--notice-sources", ""]);
     let dir = old.dir.path().to_owned();
