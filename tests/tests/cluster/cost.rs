@@ -155,21 +155,21 @@ fn budget_needs_a_price_and_then_closes_new_queues() {
     cluster.wait_workers(2);
     admin.does("budget set queue:lab --usd 5", "");
 
-    let faults = admin.get("/v1/cluster/faults").json();
+    let faults = admin.get("/v1/faults").json();
     assert_eq!(faults["counts"]["worker_unpriced"], 1, "{faults:#}");
     assert_eq!(faults["counts"]["stored_job_refused"], 1, "{faults:#}");
     for line in [
         "run --queue night -- true",
-        "submit night.yaml --dry-run",
+        "plan night.yaml",
         "job put night.yaml",
-        "job run night",
+        "submit @night",
         "update 1 --queue night",
     ] {
         admin.cannot(line, "queue set night");
     }
     admin.does("run --queue used --detach -- true", "");
     admin.does("queue set night --weight 1", "");
-    admin.does("job run night", "");
+    admin.does("submit @night", "");
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn ended_job_is_hidden_from_the_new_namespace_of_its_queue() {
     for line in ["show 1", "logs 1", "rerun 1 --failed", "budget set job:1 --usd 1"] {
         eva.cannot(line, "no job 1");
     }
-    for line in ["ps --all -o json", "cost report --by job -o json"] {
+    for line in ["ps -o json", "cost report --by job -o json"] {
         ann.does(line, "\"old\"");
         assert!(!eva.does(line, "").contains("\"old\""), "{line}");
     }

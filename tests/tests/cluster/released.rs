@@ -21,6 +21,9 @@ const WITHIN: Duration = Duration::from_secs(120);
 /// Fields that change with time: the month of a budget, and the past use of a queue, which decays.
 const CHANGING: [&str; 2] = ["month", "past_share"];
 
+/// Fields of a budget that have changed, because it now counts all its work.
+const OF_BUDGETS: [&str; 2] = ["include", "not_covered"];
+
 /// 2028-02-29 in seconds since 1970. From that day on, a schedule in the data of 0.2.0 and later is due.
 const SCHEDULE_DUE: u64 = 1_835_395_200;
 /// The verbs whose answers the run of that schedule changes.
@@ -69,13 +72,8 @@ impl Release {
     }
 }
 
-/// The job of the recorded schedule uses `run.date`, so it now runs for each date. Budgets count all work.
+/// The job of the recorded schedule uses `run.date`, so it now runs for each date.
 fn give_new_defaults(document: &mut Value) {
-    let budgets = document.pointer_mut("/answers/budget show/budgets").and_then(Value::as_array_mut);
-    for budget in budgets.into_iter().flatten().filter_map(Value::as_object_mut) {
-        budget.remove("include");
-        budget.remove("not_covered");
-    }
     for path in ["/answers/job list/definitions/0/schedule", "/answers/job show nightly/definition/schedule"]
     {
         if let Some(schedule) = document.pointer_mut(path) {
@@ -88,7 +86,8 @@ fn give_new_defaults(document: &mut Value) {
 fn remove_changing(value: &mut Value) {
     match value {
         Value::Object(fields) => {
-            fields.retain(|name, _| !CHANGING.contains(&name.as_str()));
+            fields
+                .retain(|name, _| !CHANGING.contains(&name.as_str()) && !OF_BUDGETS.contains(&name.as_str()));
             fields.values_mut().for_each(remove_changing);
         }
         Value::Array(values) => values.iter_mut().for_each(remove_changing),
