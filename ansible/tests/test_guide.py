@@ -135,7 +135,7 @@ class Guide(unittest.TestCase):
         login = self.site["login"]
         self.assertTrue(all(token["expires"] for token in self.tokens().values()))
         inventory = (self.site.clone / "inventory.yml").read_text()
-        mistyped = "muster_client_rolle: viewer\n        muster_client_users"
+        mistyped = "muster_client_rolle: viewer\n    muster_client_users"
         changed = inventory.replace("ben, ", "").replace("role: admin", "role: viewer")
         (self.site.clone / "other.yml").write_text(changed.replace("muster_client_users", mistyped))
         before = self.tokens()
