@@ -123,7 +123,12 @@ impl Endpoint {
 
     /// Takes at most half of the `timeout` of the call, so that another replica can be tried.
     pub async fn connect(&self, is_http1: bool, timeout: Duration) -> io::Result<Socket> {
-        let stream = TcpStream::connect(self.doc.address.as_str());
+        let stream = async {
+            match &self.doc.pass {
+                Some(pass) => Box::pin(crate::knock::connect(&self.doc.address, pass)).await,
+                None => TcpStream::connect(self.doc.address.as_str()).await,
+            }
+        };
         let stream = tokio::time::timeout(CONNECT_TIMEOUT.min(timeout / 2), stream).await??;
         stream.set_nodelay(true)?;
         Ok(Socket { stream, cut: Box::pin(self.cut.clone().cancelled_owned()), is_http1, has_asked: false })

@@ -5,6 +5,7 @@ use crate::refusal::Refusal;
 use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue};
 use hyper::{HeaderMap, StatusCode};
 use muster_documents::services::route::ClientKeyEntry;
+use muster_documents::services::service::key_command;
 use muster_model::services::route::{KEY_PREFIX, key_hash};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -77,7 +78,9 @@ impl Keys {
             if !is_needed {
                 return Ok(None);
             }
-            return Err(missing(target));
+            let hint =
+                format!("send one as `Authorization: Bearer mk_...`; {}", key_command(namespace, target));
+            return Err(Refusal { hint, ..missing(target) });
         };
         let key = self.known(&hash)?;
         let name = &key.entry.name;

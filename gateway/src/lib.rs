@@ -17,7 +17,7 @@
 //! | `events`, `recent` | errors in streams of events; how the last calls of a replica have ended |
 //! | `capture`, `window` | samples of requests with their answers; the calls of the last minutes |
 //! | `unreported` | the use on disk that the members do not have yet |
-//! | `endpoint`, `socket` | the connections to one replica; writes to any socket |
+//! | `endpoint`, `knock`, `socket` | the connections to one replica, also to a closed port; writes to any socket |
 //! | `body`, `refusal`, `metrics` | bodies, the gateway's own errors, and `/metrics` |
 
 mod answer;
@@ -35,6 +35,7 @@ mod events;
 mod gateway;
 mod headers;
 mod keys;
+mod knock;
 mod listen;
 mod members;
 mod metrics;

@@ -19,11 +19,15 @@ pub enum TlsError {
     Unusable { path: PathBuf, cause: rustls::Error },
 }
 
-/// A certificate chain with its key.
+/// The contents that were last tried, and the last settings that worked.
+type Loaded = ([Vec<u8>; 2], Arc<ServerConfig>);
+
+/// A certificate chain with its key. Its clones change together.
+#[derive(Clone)]
 pub struct Tls {
-    files: [PathBuf; 2],
-    /// The contents that were last tried, and the last settings that worked.
-    loaded: Mutex<([Vec<u8>; 2], Arc<ServerConfig>)>,
+    /// `None` if the cluster has issued it.
+    files: Option<[PathBuf; 2]>,
+    loaded: Arc<Mutex<Loaded>>,
 }
 
 impl std::fmt::Debug for Tls {
@@ -38,7 +42,20 @@ impl Tls {
         let files = [certificate.to_owned(), key.to_owned()];
         let contents = [read(certificate)?, read(key)?];
         let config = parse(&files, &contents)?;
-        Ok(Self { files, loaded: Mutex::new((contents, config)) })
+        Ok(Self { files: Some(files), loaded: Arc::new(Mutex::new((contents, config))) })
+    }
+
+    /// A certificate that the cluster has issued. The text has the key and the chain.
+    pub fn issued(pem: &str) -> Result<Self, TlsError> {
+        let contents = [pem, pem].map(|text| text.as_bytes().to_vec());
+        let config = parse(&["the cluster's answer"; 2].map(PathBuf::from), &contents)?;
+        Ok(Self { files: None, loaded: Arc::new(Mutex::new((contents, config))) })
+    }
+
+    /// New connections get the other certificate.
+    pub fn replace(&self, other: &Self) {
+        let loaded = other.loaded.lock().clone();
+        *self.loaded.lock() = loaded;
     }
 
     pub(crate) fn acceptor(&self) -> TlsAcceptor {
@@ -47,12 +64,13 @@ impl Tls {
 
     /// Keeps the old certificate while the files are missing or do not fit, as during a renewal.
     pub(crate) fn reload(&self) {
-        let (Ok(certificate), Ok(key)) = (read(&self.files[0]), read(&self.files[1])) else { return };
+        let Some(files) = &self.files else { return };
+        let (Ok(certificate), Ok(key)) = (read(&files[0]), read(&files[1])) else { return };
         let contents = [certificate, key];
         if self.loaded.lock().0 == contents {
             return;
         }
-        match parse(&self.files, &contents) {
+        match parse(files, &contents) {
             Ok(config) => {
                 self.loaded.lock().1 = config;
                 tracing::info!("loaded the changed certificate");

@@ -2,7 +2,7 @@
 
 use super::flags::Settings;
 use super::log::LogConfig;
-use super::setting::{NO_FLAG, Section, list, number, text};
+use super::setting::{NO_FLAG, Section, list, number, switch, text};
 use super::shared::LOG;
 use muster_model::values::duration::Millis;
 use serde::Deserialize;
@@ -30,6 +30,7 @@ pub struct GatewaySection {
     pub ca: Option<PathBuf>,
     pub client_certificate: Option<PathBuf>,
     pub client_key: Option<PathBuf>,
+    pub tls: Option<bool>,
     pub tls_certificate: Option<PathBuf>,
     pub tls_key: Option<PathBuf>,
     pub data_dir: Option<PathBuf>,
@@ -56,6 +57,7 @@ impl Default for GatewaySection {
             ca: None,
             client_certificate: None,
             client_key: None,
+            tls: None,
             tls_certificate: None,
             tls_key: None,
             data_dir: None,
@@ -115,9 +117,15 @@ const GATEWAY: Section = Section {
         text("gateway.client_key", NO_FLAG)
             .example("/etc/muster/tls/key.pem")
             .help("Private key of that certificate, PEM"),
+        switch("gateway.tls", "--tls BOOL")
+            .example("true")
+            .default_is("`true` beyond loopback, and with `tls_certificate`")
+            .help("Whether clients need TLS")
+            .arg(|arg| arg.value_parser(["true", "false"])),
         text("gateway.tls_certificate", "--tls-certificate FILE")
             .example("/etc/muster/tls/gateway.pem")
-            .help("Certificate chain for clients, who then need TLS, PEM; read again when it changes"),
+            .default_is("one of the cluster's CA")
+            .help("Certificate chain for clients, PEM; read again when it changes"),
         text("gateway.tls_key", "--tls-key FILE")
             .example("/etc/muster/tls/gateway-key.pem")
             .help("Private key of that certificate, PEM"),

@@ -179,6 +179,9 @@ const ISOLATION: Section = Section {
                  168.63.129.16,100.100.100.200",
             )
             .help("Addresses of metadata services; only DNS stays possible"),
+        list("isolation.replica_clients", NO_FLAG).example("10.0.0.9,10.0.1.0/24").help(
+            "Addresses besides gateways that reach replicas without a key; `0.0.0.0/0` opens their ports",
+        ),
         number("isolation.processes", NO_FLAG)
             .default("32768")
             .help("Maximum number of processes and threads of a task"),

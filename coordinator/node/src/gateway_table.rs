@@ -6,6 +6,7 @@ use muster_documents::services::gateway::GatewayTableDoc;
 use muster_leader::serving::{routes, table};
 use muster_model::ids::Token;
 use muster_model::row_key::Key;
+use muster_security::ClusterSecret;
 use muster_state::{Changes, State};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -19,6 +20,9 @@ pub fn is_changed(state: &State, changes: &Changes, index: u64) -> bool {
     routes::generation(state) == index
         || changes.keys.iter().any(|key| match key {
             Key::Service(_) => true,
+            Key::Job(id) => {
+                has_services && state.job(*id).is_some_and(|job| job.spec.called_services().next().is_some())
+            }
             Key::Live(token) => has_services && is_of_replica(*token),
             Key::Worker(worker) => has_services && state.tokens_of(*worker).into_iter().any(is_of_replica),
             _ => false,
@@ -45,11 +49,13 @@ impl Tables {
     }
 
     /// The table of this state, which has this version.
-    pub fn json(&self, state: &State, version: u64) -> String {
+    pub fn json(&self, state: &State, version: u64, secret: &ClusterSecret) -> String {
         let mut built = self.built.lock();
         if built.0 != version {
-            let (services, routes, keys) =
-                (table::services(state), routes::entries(state), routes::keys(state));
+            let services = table::services(state);
+            let mut keys = routes::keys(state);
+            keys.extend(routes::job_keys(state, &|job| secret.job_key(job)));
+            let routes = routes::entries(state);
             let doc = GatewayTableDoc { version, services, routes, keys, restricted: Vec::new() }
                 .with_restricted_apart();
             *built = (version, serde_json::to_string(&doc).unwrap_or_default());

@@ -2,6 +2,8 @@
 //! derived from the cluster secret.
 
 use crate::join_claims::JoinClaims;
+use muster_model::ids::JobId;
+use muster_model::services::route::new_key;
 use std::fmt;
 
 /// The 32 random bytes that all members share. Never printed.
@@ -52,6 +54,12 @@ impl ClusterSecret {
     #[must_use]
     pub fn receipt_key(&self, user: &str, namespaces: &str) -> [u8; 32] {
         self.mac("receipt", &format!("{namespaces}\n{user}")).into()
+    }
+
+    /// The key with which the tasks of a job call its services.
+    #[must_use]
+    pub fn job_key(&self, job: JobId) -> String {
+        new_key(self.mac("job key", &job.0.to_string()).into())
     }
 
     fn new(bytes: [u8; 32]) -> Self {

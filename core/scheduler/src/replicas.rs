@@ -208,7 +208,7 @@ mod tests {
     /// The view in which the first jobs are replicas with this port.
     fn view(test: &TestState, replicas: usize, port: Option<u16>) -> View {
         let health = HealthCheck { path: None, every_ms: 1, start_ms: 1, timeout_ms: 1, failures: 1 };
-        let listening = Listening { port, protocol: Protocol::Http, health, drain_ms: 0 };
+        let listening = Listening { port, protocol: Protocol::Http, health, drain_ms: 0, is_closed: false };
         let service = ServiceId { namespace: String::new(), name: "s".to_owned() };
         let of = Box::new(ReplicaOf { service, revision: 1, listening });
         let mut delta = test.state.full_delta();

@@ -59,7 +59,7 @@ pub(crate) static RULES: &[Rule] = &[
     read(
         &["gateway"],
         Needs::InCluster(&[Role::Gateway]),
-        &["Gateways/Table", "Gateways/Report", "Gateways/Capture"],
+        &["Gateways/Table", "Gateways/Report", "Gateways/Capture", "Gateways/Certify"],
     ),
     // Artifacts.
     read(&["artifact list"], VIEW, &["Artifacts/List", "GET /v1/artifacts"]),

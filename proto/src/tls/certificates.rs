@@ -394,7 +394,7 @@ impl Certificates {
         }
         match MachineIdentity::of(self.chain.first()?)?.role {
             // A member issues its own certificates. An old one is due to a fault.
-            MachineRole::Member => self.is_ending(now()).then_some(end),
+            MachineRole::Member | MachineRole::Gateway => self.is_ending(now()).then_some(end),
             // A worker that was off renews its certificate when it returns.
             MachineRole::Worker => Some(end.saturating_add(RENEWED_WITHIN)),
         }

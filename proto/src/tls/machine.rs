@@ -23,6 +23,7 @@ pub const WORKER_NAME: &str = "worker.muster.internal";
 pub enum MachineRole {
     Member,
     Worker,
+    Gateway,
 }
 
 impl MachineRole {
@@ -31,6 +32,7 @@ impl MachineRole {
         match self {
             Self::Member => "member",
             Self::Worker => "worker",
+            Self::Gateway => "gateway",
         }
     }
 }
@@ -58,7 +60,8 @@ impl MachineIdentity {
     pub fn parse(uri: &str) -> Option<Self> {
         let mut parts = uri.strip_prefix(SCHEME)?.split('/');
         let (cluster, role, id) = (parts.next()?, parts.next()?, parts.next()?);
-        let role = [MachineRole::Member, MachineRole::Worker].into_iter().find(|r| r.as_str() == role)?;
+        let roles = [MachineRole::Member, MachineRole::Worker, MachineRole::Gateway];
+        let role = roles.into_iter().find(|r| r.as_str() == role)?;
         let is_complete = parts.next().is_none() && !cluster.is_empty() && !id.is_empty();
         is_complete.then(|| Self { cluster: cluster.to_owned(), role, id: id.to_owned() })
     }
@@ -134,7 +137,13 @@ impl MachineKey {
     /// # Errors
     /// Errors of the file system.
     pub fn store(&self, file: &Path, chain: &str) -> io::Result<()> {
-        write_file(file, &format!("{}{chain}", self.pem), 0o600)
+        write_file(file, &self.with_chain(chain), 0o600)
+    }
+
+    /// The text of that file.
+    #[must_use]
+    pub fn with_chain(&self, chain: &str) -> String {
+        format!("{}{chain}", self.pem)
     }
 }
 

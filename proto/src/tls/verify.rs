@@ -87,8 +87,12 @@ impl ServerCertVerifier for Servers {
             let algorithms = self.algorithms.all;
             verify_server_cert_signed_by_trust_anchor(&certificate, roots, intermediates, now, algorithms)
         };
-        let is_member =
-            MachineIdentity::of(end_entity).is_some_and(|machine| machine.role == MachineRole::Member);
+        let role = MachineIdentity::of(end_entity).map(|machine| machine.role);
+        // A gateway can share its machine, and so its names, with a member.
+        if role == Some(MachineRole::Gateway) {
+            return Err(rustls::CertificateError::InvalidPurpose.into());
+        }
+        let is_member = role == Some(MachineRole::Member);
         if let Some(cluster) = self.joined(intermediates)?.filter(|_| is_member) {
             signed_by(&cluster)?;
             return Ok(ServerCertVerified::assertion());

@@ -124,7 +124,7 @@ impl Serving {
             "{{name: {name}, queue: serving, tasks: {{serve: {{run: [/bin/true], lease: 10s, {more}\
              resources: {{cpus: 0.02, memory: 64MiB{gpus}}}, \
              deploy: {{deadline: {deadline}s, settle: 1s, {pace}{canary}}}, \
-             service: {{replicas: {{min: {min}, max: {REPLICAS_MAX}}}, health: {{path: /{server:?}}}, \
+             service: {{auth: none, replicas: {{min: {min}, max: {REPLICAS_MAX}}}, health: {{path: /{server:?}}}, \
              drain: {DRAIN_MS}ms, hold: 20s, scale: {{in_flight: {IN_FLIGHT}, down_after: 4s}}}}}}}}}}"
         );
         let (_, checked) = load(file.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]).expect("a job");

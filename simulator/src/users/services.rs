@@ -68,12 +68,14 @@ impl World {
             let stalls = !self.healed && mix(token.0 ^ mix(self.now / 2_000)).is_multiple_of(50);
             let health = match server {
                 Server::Deaf | Server::Fades if ran_ms >= start_ms => Health::Failed { detail },
-                Server::Fades if ran_ms < 4_000 => Health::Ready { address: address(*token), doubt },
+                Server::Fades if ran_ms < 4_000 => {
+                    Health::Ready { address: address(*token), doubt, access: None }
+                }
                 Server::Fades => Health::Unhealthy { detail, is_refusing: true },
                 Server::Deaf | Server::Crashes => Health::Starting { detail },
                 _ if ran_ms < mix(token.0) % 2_000 => Health::Starting { detail },
                 _ if stalls => Health::Unhealthy { detail, is_refusing: false },
-                _ => Health::Ready { address: address(*token), doubt: None },
+                _ => Health::Ready { address: address(*token), doubt: None, access: None },
             };
             found.push(AgentInput::Health { token: *token, health });
         }

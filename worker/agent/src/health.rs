@@ -51,7 +51,7 @@ impl HealthWatch {
             detail: format!("{what} {} s: {detail}", ms.div_ceil(1000)),
         };
         let new = match found {
-            Ok(address) => Health::Ready { address, doubt: None },
+            Ok(address) => Health::Ready { address, doubt: None, access: None },
             Err(detail) if !self.was_ready && now >= self.started.saturating_add(self.check.start_ms) => {
                 failed("not ready after", self.check.start_ms, detail)
             }
@@ -95,7 +95,7 @@ impl HealthWatch {
     /// `None` unless the replica is ready.
     fn doubted(&self, doubt: Doubt) -> Option<Health> {
         let Some((Health::Ready { address, .. }, _)) = &self.health else { return None };
-        Some(Health::Ready { address: address.clone(), doubt: Some(doubt) })
+        Some(Health::Ready { address: address.clone(), doubt: Some(doubt), access: None })
     }
 
     /// The time until the next check, ms.
@@ -117,7 +117,7 @@ mod tests {
     const MISSED: Option<Doubt> = Some(Doubt::Missed);
 
     fn ready(doubt: Option<Doubt>) -> Health {
-        Health::Ready { address: "h:1".to_owned(), doubt }
+        Health::Ready { address: "h:1".to_owned(), doubt, access: None }
     }
 
     fn watch(was_ready: bool) -> HealthWatch {

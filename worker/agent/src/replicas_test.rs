@@ -16,7 +16,8 @@ fn at() -> IndexRef {
 /// An agent that runs this rank of a replica with 30 s each for drain and grace.
 fn running(rank: u32) -> Agent {
     let health = HealthCheck { path: None, every_ms: 1, start_ms: 1, timeout_ms: 1, failures: 1 };
-    let listening = Listening { port: None, protocol: Protocol::Http, health, drain_ms: 30_000 };
+    let listening =
+        Listening { port: None, protocol: Protocol::Http, health, drain_ms: 30_000, is_closed: false };
 
     let launch =
         LaunchOrder { signal: 15, grace_ms: 30_000, listening: Some(listening), ..LaunchOrder::default() };
@@ -38,7 +39,10 @@ fn running(rank: u32) -> Agent {
 }
 
 fn ready() -> Input {
-    Input::Health { token: TOKEN, health: Health::Ready { address: "h:1".to_owned(), doubt: None } }
+    Input::Health {
+        token: TOKEN,
+        health: Health::Ready { address: "h:1".to_owned(), doubt: None, access: None },
+    }
 }
 
 fn serving() -> Agent {

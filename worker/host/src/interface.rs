@@ -78,11 +78,22 @@ fn resolve(name: &str) -> Vec<SocketAddr> {
 #[must_use]
 pub fn with_address(address: &str) -> Option<String> {
     let wanted: Vec<IpAddr> = resolve(address).iter().map(SocketAddr::ip).collect();
+    interfaces().into_iter().find(|(_, ip)| wanted.contains(ip)).map(|(name, _)| name)
+}
+
+/// The addresses at which other machines may reach this one.
+#[must_use]
+pub fn addresses() -> Vec<IpAddr> {
+    interfaces().into_iter().map(|(_, ip)| ip).filter(|ip| !is_local(*ip)).collect()
+}
+
+/// Each address of this machine, after the name of its interface. Empty if the system does not list them.
+fn interfaces() -> Vec<(String, IpAddr)> {
     let mut first = std::ptr::null_mut::<libc::ifaddrs>();
     // SAFETY: the list is valid until it is freed, and the family of an address gives its type.
     unsafe {
         if libc::getifaddrs(&raw mut first) != 0 {
-            return None;
+            return Vec::new();
         }
         let ip = |at: *mut libc::sockaddr| match i32::from(at.as_ref()?.sa_family) {
             libc::AF_INET => {
@@ -91,11 +102,12 @@ pub fn with_address(address: &str) -> Option<String> {
             libc::AF_INET6 => Some(IpAddr::from((*at.cast::<libc::sockaddr_in6>()).sin6_addr.s6_addr)),
             _ => None,
         };
-        let name = std::iter::successors(first.as_ref(), |entry| entry.ifa_next.as_ref())
-            .find(|entry| ip(entry.ifa_addr).is_some_and(|ip| wanted.contains(&ip)))
-            .map(|entry| CStr::from_ptr(entry.ifa_name).to_string_lossy().into_owned());
+        let name = |entry: &libc::ifaddrs| CStr::from_ptr(entry.ifa_name).to_string_lossy().into_owned();
+        let all = std::iter::successors(first.as_ref(), |entry| entry.ifa_next.as_ref())
+            .filter_map(|entry| Some((name(entry), ip(entry.ifa_addr)?)))
+            .collect();
         libc::freeifaddrs(first);
-        name
+        all
     }
 }
 

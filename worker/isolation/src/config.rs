@@ -7,6 +7,7 @@ use std::path::{Component, Path, PathBuf};
 
 use crate::account::{Account, AccountError, Range, group};
 use crate::cgroup::network::ADDRESSES_MAX;
+use crate::firewall;
 use crate::steps::PATHS_MAX;
 use muster_model::values::size::Size;
 use serde::Deserialize;
@@ -84,6 +85,8 @@ pub struct IsolationConfig {
     /// Whether tasks can connect to the addresses in `blocked`.
     pub metadata: bool,
     pub blocked: Vec<IpAddr>,
+    /// Addresses and networks that reach the replicas of services without a gateway, and so without a key.
+    pub replica_clients: Vec<String>,
     /// Maximum number of processes and threads of a task.
     pub processes: u32,
     /// Maximum disk space of a sandboxed task that asks for none. `None` for all that is free.
@@ -104,6 +107,7 @@ impl Default for IsolationConfig {
             offline: false,
             metadata: false,
             blocked: METADATA.iter().filter_map(|address| address.parse().ok()).collect(),
+            replica_clients: Vec::new(),
             processes: PROCESSES,
             disk: None,
             strict: None,
@@ -126,6 +130,8 @@ pub enum IsolationError {
     Many { setting: &'static str, count: usize, max: usize },
     #[error("isolation.processes is {0}; the minimum is {PROCESSES_MIN}")]
     Processes(u32),
+    #[error("isolation.replica_clients has {0:?}, which is neither an IP address nor a network")]
+    ReplicaClient(String),
 }
 
 impl IsolationError {
@@ -140,6 +146,7 @@ impl IsolationError {
             Self::Writable(_) => "write an absolute path below the root directory, as in /data",
             Self::Device(_) => "write the path of a device file or of a directory of them, as in /dev/fuse",
             Self::Many { .. } => "name a directory above several of them",
+            Self::ReplicaClient(_) => "write an address or a network, as in 10.0.0.9 or 10.0.1.0/24",
             Self::Processes(_) => "the default is enough for most programs",
         }
     }
@@ -197,7 +204,10 @@ impl IsolationConfig {
         let is_device = |path: &&PathBuf| is_plain(path, Path::new("/dev"));
         faults
             .extend(self.devices.iter().filter(|path| !is_device(path)).cloned().map(IsolationError::Device));
+        let unreadable = self.replica_clients.iter().filter(|text| firewall::network(text).is_none());
+        faults.extend(unreadable.cloned().map(IsolationError::ReplicaClient));
         for (setting, count, max) in [
+            ("replica_clients", self.replica_clients.len(), ADDRESSES_MAX),
             ("writable", self.writable.len(), PATHS_MAX),
             ("devices", self.devices.len(), PATHS_MAX),
             ("blocked", self.blocked.len(), ADDRESSES_MAX),

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use crate::account::{Account, AccountError, Range, group};
 use crate::config::{IsolationConfig, Level};
 use crate::files::{Furniture, ROOM, admit, furnish, give, name_shared_group};
+use crate::firewall::{self, ClosedPort};
 use crate::order::{Isolation, Room};
 use crate::readable::{PRIVATE, Reader};
 use crate::rights::with_rights;
@@ -143,6 +144,23 @@ impl Isolator {
     #[must_use]
     pub fn network(&self) -> (bool, Vec<std::net::IpAddr>) {
         (self.config.offline, if self.config.metadata { Vec::new() } else { self.config.blocked.clone() })
+    }
+
+    /// Whether the ports of replicas that need a key are closed to all but gateways.
+    #[must_use]
+    pub fn closes_ports(&self) -> bool {
+        self.level > Level::None && self.replica_clients().all(|network| network.prefix_len() > 0)
+    }
+
+    /// The filter for the port of a replica with this pass and user.
+    #[must_use]
+    pub fn closed_port(&self, port: u16, pass: &str, uid: u32) -> ClosedPort {
+        let admitted = self.replica_clients().collect();
+        ClosedPort { port, pass: pass.to_owned(), uid, jobs: self.users, admitted }
+    }
+
+    fn replica_clients(&self) -> impl Iterator<Item = ipnet::IpNet> {
+        self.config.replica_clients.iter().filter_map(|text| firewall::network(text))
     }
 
     /// The group of all jobs. `None` if they have no directory to share.

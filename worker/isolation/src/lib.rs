@@ -12,6 +12,7 @@
 //! exec ([`Entry`]).
 //!
 //! [`cgroup`] limits memory, CPUs, processes and devices. A [`guest`] is a further process in an attempt.
+//! A [`ClosedPort`] admits only gateways to a replica.
 //! Out of scope: the choice of GPUs.
 
 #[cfg(target_os = "linux")]
@@ -32,6 +33,8 @@ mod enter;
 mod files;
 #[cfg(target_os = "linux")]
 mod filter;
+#[cfg(target_os = "linux")]
+mod firewall;
 #[cfg(target_os = "linux")]
 mod first;
 pub mod guest;
@@ -66,6 +69,8 @@ pub use config::{IsolationConfig, IsolationError, Level};
 pub use enter::Entry;
 #[cfg(target_os = "linux")]
 pub use files::{ROOM, admit, give, is_given, is_sandboxed};
+#[cfg(target_os = "linux")]
+pub use firewall::ClosedPort;
 #[cfg(target_os = "linux")]
 pub use first::Adopted;
 #[cfg(target_os = "linux")]

@@ -1,10 +1,15 @@
-//! Replicas of services on this machine: their `ports`, the `checks` of their health, and the wait for
-//! their connections. `muster_agent` decides what follows from the results.
+//! Replicas of services on this machine: their `ports`, which may be `closed` to all but gateways and the
+//! relay for `metrics`, the `checks` of their health, and the wait for their connections.
+//! `muster_agent` decides what follows from the results.
 
 mod checks;
+mod closed;
+mod metrics;
 mod ports;
 mod sockets;
 
+pub use closed::{ClosedPorts, PortLock};
+pub use metrics::MetricsRelay;
 pub use ports::Ports;
 
 use muster_agent::HealthWatch;
@@ -41,7 +46,7 @@ const COUNT_EVERY: Duration = Duration::from_millis(100);
 pub struct Replica {
     pub listening: Listening,
     pub port: u16,
-    /// Where the gateways connect, as `host:port`.
+    /// Where the worker connects, as `host:port`.
     pub address: String,
     /// Its first process, and the start of that (boot time, ms).
     pub pid: u32,
@@ -190,7 +195,8 @@ mod tests {
     fn replica(port: u16, pid: u32) -> Replica {
         let path = Some("/health".to_owned());
         let health = HealthCheck { path, every_ms: 50, start_ms: 60_000, timeout_ms: 30_000, failures: 1 };
-        let listening = Listening { port: Some(port), protocol: Protocol::Http, health, drain_ms: 0 };
+        let listening =
+            Listening { port: Some(port), protocol: Protocol::Http, health, drain_ms: 0, is_closed: false };
         let address = format!("127.0.0.1:{port}");
         Replica {
             listening,

@@ -49,6 +49,26 @@ impl Ports {
         format!("{}:{port}", self.host)
     }
 
+    /// Where the worker reaches this port if it is closed. Through a translated address, it would be a stranger.
+    #[must_use]
+    pub fn own_address(&self, port: u16) -> String {
+        let is_address = self.host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
+        match self.bind {
+            IpAddr::V4(Ipv4Addr::UNSPECIFIED) if is_address => format!("127.0.0.1:{port}"),
+            IpAddr::V6(Ipv6Addr::UNSPECIFIED) if is_address => format!("[::1]:{port}"),
+            _ => self.address(port),
+        }
+    }
+
+    /// Listens on a [`Self::free`] port. The result has its address for others.
+    #[must_use]
+    pub fn listen(&self, token: u64, taken: &[u16]) -> Option<(tokio::net::TcpListener, String)> {
+        let port = self.free(token, taken)?;
+        let listener = TcpListener::bind((self.bind, port)).ok()?;
+        listener.set_nonblocking(true).ok()?;
+        Some((tokio::net::TcpListener::from_std(listener).ok()?, self.address(port)))
+    }
+
     /// A port that is not `taken` and that no process holds. The first choice follows from the token, so
     /// workers that share a machine choose different ports, and a port is not used again soon.
     #[must_use]

@@ -136,6 +136,9 @@ pub struct KeptMore {
     /// Whether the members know the line at which a text has failed.
     #[serde(skip)]
     pub reports_line: bool,
+    /// Set while the port of a replica is closed to all but gateways.
+    #[serde(skip)]
+    pub port_lock: Option<crate::replica::PortLock>,
 }
 
 impl KeptMore {
@@ -147,6 +150,7 @@ impl KeptMore {
             timeout_ms: order.and_then(|order| order.launch.terms?.timeout_ms),
             grace_ms: order.map_or(0, |order| order.launch.grace_ms),
             replica: None,
+            port_lock: None,
             disk: order.map_or(0, |order| order.launch.disk),
             devices: order.map(|order| order.devices.clone()).unwrap_or_default(),
             reports_line: order.is_some_and(|order| order.launch.rules().failures_name_their_line()),

@@ -366,7 +366,9 @@ fn private(
 ) -> Result<Option<PathBuf>, Unstarted> {
     match &task.secrets {
         Some(dir) => Ok(Some(dir.clone())),
-        None if order.launch.process.secrets.values().any(|how| *how == SecretUse::Variable) => {
+        None if order.launch.has_service_key
+            || order.launch.process.secrets.values().any(|how| *how == SecretUse::Variable) =>
+        {
             secrets::place(&task.dirs.root, &[], account).map(Some)
         }
         None => Ok(None),

@@ -116,10 +116,7 @@ pub fn is_quick(order: &StartOrder) -> bool {
     let has_files = has_files || what.process.packages.is_some() || what.process.tensorboard.is_some();
     let has_files = has_files || what.process.pattern.is_some();
     let has_files = has_files || what.checkpoint.dir.is_some() || what.group.is_some() || what.has_barrier;
-    !has_files
-        && what.question.is_none()
-        && what.process.secrets.is_empty()
-        && what.process.container.is_none()
+    !has_files && what.question.is_none() && !secrets::are_needed(what) && what.process.container.is_none()
 }
 
 impl Preparer {
@@ -172,7 +169,7 @@ impl Preparer {
             self.savers.observe_resume(order.token).await;
         }
         // Last, because a value may change while files are downloaded.
-        if !order.launch.process.secrets.is_empty() {
+        if secrets::are_needed(&order.launch) {
             files.secrets = self.secrets.of_attempt(order.token.0).await?;
         }
         end_preparing(&dirs).map_err(|e| refused("its directories", e))?;

@@ -22,6 +22,7 @@ impl Worker {
                     // A device fault that ended the task is reported before the task's end.
                     inputs.extend(self.runner.device_events());
                     inputs.extend(self.runner.unwatch(exit.token));
+                    self.runner.open_port(exit.token);
                     inputs.extend(self.runner.exited(exit));
                 }
                 ShimEvent::Vanished { token } => {

@@ -17,6 +17,8 @@ use muster_model::access::secret::{SecretUse, SecretValue};
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::cause_kind::Unstarted;
 use muster_model::jobs::limits::ENV_STRING_BYTES;
+use muster_model::services::access::{AUTHORITY_VARIABLE, KEY_VARIABLE};
+use muster_model::workers::instruction::LaunchOrder;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -30,6 +32,12 @@ pub struct Given {
     pub env: Vec<(String, String)>,
     /// The directory with the files. `None` if there are none.
     pub dir: Option<PathBuf>,
+}
+
+/// Whether the worker has to ask a member before the attempt starts.
+#[must_use]
+pub fn are_needed(order: &LaunchOrder) -> bool {
+    order.has_service_key || !order.process.secrets.is_empty()
 }
 
 /// Gives a task its secrets.  `root`: the directory of the attempt.
@@ -55,6 +63,11 @@ pub fn give(
             SecretUse::File => files.push((name.to_owned(), value.clone())),
             SecretUse::Login => {}
         }
+    }
+    for (name, value) in
+        values.iter().filter(|(name, _)| [KEY_VARIABLE, AUTHORITY_VARIABLE].contains(&&**name))
+    {
+        env.push((name.clone(), text(name, value).map_err(|why| CauseKind::Launch.because(why))?));
     }
     let dir = if files.is_empty() { None } else { Some(files::place(root, &files, account)?) };
     Ok(Given { env, dir })

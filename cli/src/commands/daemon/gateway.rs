@@ -1,5 +1,6 @@
 //! `muster gateway`: settings, ports and signals. The crate `muster-gateway` passes on the requests.
 
+use super::gateway_certificate::Issuer;
 use super::reload::{Reload, Usage};
 use super::{ConfigArgs, asked_to_stop, block_on, chain, ending, gateway_calls, systemd, warn};
 use crate::config::coordinator::socket;
@@ -75,11 +76,44 @@ impl Args {
                 ending().await
             };
             tokio::select! {
-                ended = serve(config, context, gateway.token_file.as_deref(), shutdown) => ended,
+                ended = Box::pin(serve_with_tls(config, context, &gateway, shutdown)) => ended,
                 _ = impatient => Ok(DONE),
             }
         })
     }
+}
+
+/// As [`serve`], with a certificate of the cluster if the gateway has TLS but no files for it.
+async fn serve_with_tls(
+    mut config: Config,
+    context: Context,
+    settings: &GatewaySection,
+    shutdown: impl Future<Output = ()>,
+) -> Done {
+    let token_file = settings.token_file.as_deref();
+    if config.tls.is_some() || !has_tls(settings, address(&config)) {
+        return serve(config, context, token_file, shutdown).await;
+    }
+    let issuer = Issuer::new(settings, context.clone(), address(&config));
+    let mut shutdown = std::pin::pin!(shutdown);
+    let tls = tokio::select! {
+        first = Box::pin(issuer.first()) => first?,
+        () = &mut shutdown => return Ok(DONE),
+    };
+    config.tls = Some(tls.clone());
+    tokio::select! {
+        ended = serve(config, context, token_file, shutdown) => ended,
+        never = Box::pin(issuer.keep_renewing(&tls)) => match never {},
+    }
+}
+
+/// Keys must not cross a network in clear text, unless the operator has chosen that.
+fn has_tls(settings: &GatewaySection, listens: SocketAddr) -> bool {
+    settings.tls.unwrap_or(settings.tls_certificate.is_some() || !listens.ip().to_canonical().is_loopback())
+}
+
+pub(super) fn host_name() -> Option<String> {
+    Some(std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?.trim().to_owned())
 }
 
 /// Runs a gateway until `shutdown` ends.
@@ -170,6 +204,9 @@ fn tls(settings: &GatewaySection) -> Result<Option<Tls>, Failure> {
     let _ = rustls::crypto::ring::default_provider().install_default();
     match (&settings.tls_certificate, &settings.tls_key) {
         (None, None) => Ok(None),
+        _ if settings.tls == Some(false) => {
+            Err(bad("gateway.tls is false, but the gateway has a certificate", "remove one of the settings"))
+        }
         (Some(certificate), Some(key)) => Tls::load(certificate, key)
             .map(Some)
             .map_err(|error| bad(error.to_string(), "name a certificate chain and its key, as PEM files")),
@@ -215,9 +252,10 @@ pub(super) fn open(settings: &GatewaySection) -> Result<Config, Failure> {
     config.metrics_listener = settings.metrics_listen.as_deref().map(bind).transpose()?;
     config.tls = tls(settings)?;
     config.claims = claims(settings)?;
-    let (at, scheme) = (address(&config), if config.tls.is_some() { "https" } else { "http" });
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").ok().filter(|_| at.ip().is_unspecified());
-    config.url = settings.url.clone().or_else(|| Some(format!("{scheme}://{}:{}", host?.trim(), at.port())));
+    let at = address(&config);
+    let scheme = if has_tls(settings, at) { "https" } else { "http" };
+    let host = if at.ip().is_unspecified() { host_name() } else { None };
+    config.url = settings.url.clone().or_else(|| Some(format!("{scheme}://{}:{}", host?, at.port())));
     config.data_dir.clone_from(&settings.data_dir);
     config.key_max_age = Duration::from_millis(settings.key_max_age.0);
     config.max_connections = settings.max_connections as usize;
@@ -236,6 +274,21 @@ pub(super) fn address(config: &Config) -> SocketAddr {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn gateway_beyond_loopback_has_tls_unless_it_is_turned_off() {
+        for (listens, tls, expected) in [
+            ("127.0.0.1:1", None, false),
+            ("[::1]:1", None, false),
+            ("0.0.0.0:1", None, true),
+            ("10.0.0.1:1", None, true),
+            ("0.0.0.0:1", Some(false), false),
+            ("127.0.0.1:1", Some(true), true),
+        ] {
+            let settings = GatewaySection { tls, ..GatewaySection::default() };
+            assert_eq!(has_tls(&settings, listens.parse().unwrap()), expected, "{listens} {tls:?}");
+        }
+    }
 
     #[test]
     fn gateway_refuses_invalid_domains_hosts_and_ports() {

@@ -58,7 +58,7 @@ impl Members {
     }
 }
 
-fn is_rejected(failure: &Failure) -> bool {
+pub(super) fn is_rejected(failure: &Failure) -> bool {
     matches!(failure.code.as_str(), "UNAUTHENTICATED" | "FORBIDDEN")
 }
 

@@ -8,6 +8,7 @@ pub mod dev_context;
 mod fixed_settings;
 pub mod gateway;
 mod gateway_calls;
+mod gateway_certificate;
 pub mod member_context;
 mod reload;
 mod restart;

@@ -71,10 +71,10 @@ pub struct Args {
     /// A gateway as workers reach it [default: all gateways that run].
     #[arg(long, value_name = "URL")]
     gateway: Option<String>,
-    /// File with the CA of the gateways [default: those of the worker's system].
+    /// File with the CA of the gateways [default: that of the cluster, and those of the worker's system].
     #[arg(long, value_name = "FILE")]
     gateway_ca: Option<PathBuf>,
-    /// The secret that has the key for the service.
+    /// The secret that has the key for the service [default: the job has a key of its own].
     #[arg(long, value_name = "NAME", conflicts_with = "key_env")]
     key_secret: Option<String>,
     /// The variable of this shell that has the key. The job stores it encrypted.
@@ -247,12 +247,6 @@ impl Args {
         }
         let urls = match &self.gateway {
             _ if self.replicas.is_some() => Vec::new(),
-            _ if service.needs_key && self.key_secret.is_none() && self.key_env.is_none() => {
-                return refused(
-                    "needs a key",
-                    "add --key-secret NAME or --key-env NAME, or start replicas with --replicas N",
-                );
-            }
             Some(url) if !url.starts_with("http://") && !url.starts_with("https://") => {
                 return Err(Failure::usage(format!(
                     "--gateway: {url} does not begin with http:// or https://"
@@ -270,6 +264,7 @@ impl Args {
         let read =
             |path: &Path| std::fs::read_to_string(path).map_err(|error| Failure::io("read", path, &error));
         let shares = self.replicas.unwrap_or(1);
+        let has_key = self.key_secret.is_some() || self.key_env.is_some();
         Ok(Settings {
             origin,
             urls,
@@ -282,6 +277,7 @@ impl Args {
             text: self.text.clone(),
             secret: self.key_secret.clone(),
             authority: self.gateway_ca.as_deref().map(read).transpose()?,
+            uses_job_key: service.needs_key && !has_key && self.replicas.is_none(),
         })
     }
 

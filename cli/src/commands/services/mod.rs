@@ -118,9 +118,11 @@ pub async fn tell_deployed(client: &mut Client, job: u64) {
             output::talk(&evidence);
         }
         if let (Some(url), Some(_)) = (doc.urls.first(), doc.revision) {
-            let key = if doc.needs_key { "; requests need a key: `muster key create NAME`" } else { "" };
             let place = if doc.state == "stopped" { "its address is" } else { "it answers at" };
-            output::talk(&format!("{place} {url}{key}"));
+            output::talk(&format!("{place} {url}"));
+        }
+        if doc.needs_key && doc.revision.is_some() {
+            output::talk(&doc.key_advice());
         }
         warn(&doc);
         if let Some(failure) = &doc.last_failure

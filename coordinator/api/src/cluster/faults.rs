@@ -5,6 +5,7 @@ use crate::access::visible::sees_job;
 use crate::service::Service;
 use muster_documents::faults::{ClusterFaultDoc, ClusterFaultsDoc, FaultKind, WorkerFaults};
 use muster_documents::{ApprovalDoc, BudgetDoc, ClusterDoc, PoolDoc, SloDoc, WorkerRowDoc};
+use muster_leader::serving::open_services;
 use muster_model::access::grants::Role;
 use muster_model::ids::TaskNo;
 use muster_model::jobs::job::IndexState;
@@ -50,6 +51,7 @@ impl Service {
         let mut all = cluster.faults();
         all.extend(of_workers.finish());
         all.extend(self.forward.read(of_jobs));
+        all.extend(self.forward.read(|state| open_services::faults(state, &call::sees)));
         all.extend(self.forward.read(crate::access::secrets::open_secrets));
         all.extend(pools.pools.iter().flat_map(PoolDoc::faults));
         all.extend(of_work);

@@ -2,6 +2,7 @@
 
 use muster_documents::services::gateway::{EndpointDoc, GatewayCanaryDoc, GatewayServiceDoc};
 use muster_model::access::grants::DEFAULT_NAMESPACE;
+use muster_model::services::access::{TICKET_PARAMETER, metrics_ticket};
 use muster_model::services::service::Protocol;
 use serde_json::{Value, json};
 
@@ -17,7 +18,7 @@ pub(super) fn prometheus(services: &[GatewayServiceDoc]) -> Value {
         let role = if service.canary.as_ref().is_some_and(|it| it.shadow) { "shadow" } else { "canary" };
         let canaries = service.canary.iter().flat_map(|it| &it.endpoints).map(|endpoint| (endpoint, role));
         for (endpoint, role) in service.endpoints.iter().map(|endpoint| (endpoint, "main")).chain(canaries) {
-            let labels = json!({
+            let mut labels = json!({
                 "service": service.name,
                 "namespace": service.namespace,
                 "revision": endpoint.revision.to_string(),
@@ -27,7 +28,15 @@ pub(super) fn prometheus(services: &[GatewayServiceDoc]) -> Value {
                 "__meta_muster_worker": endpoint.worker,
                 "__meta_muster_zone": endpoint.zone.as_deref().unwrap_or_default(),
             });
-            groups.push(json!({"targets": [endpoint.address], "labels": labels}));
+            labels["__meta_muster_address"] = json!(endpoint.address);
+            let mut target = &endpoint.address;
+            // The worker reads the metrics from a closed port.
+            if let (Some(relay), Some(pass)) = (&endpoint.metrics, &endpoint.pass) {
+                labels["instance"] = json!(endpoint.address);
+                labels[format!("__param_{TICKET_PARAMETER}")] = json!(metrics_ticket(pass).to_string());
+                target = relay;
+            }
+            groups.push(json!({"targets": [target], "labels": labels}));
         }
     }
     groups.into()

@@ -3,13 +3,14 @@
 use super::{ServiceName, exports};
 use crate::service::Service;
 use crate::workers::signals::WAIT_MAX;
-use muster_documents::services::gateway::{GatewayReportDoc, GatewayTableDoc};
+use muster_documents::services::gateway::{GatewayReportDoc, GatewayServiceDoc, GatewayTableDoc};
 use muster_leader::serving::load::Loads;
 use muster_leader::serving::{routes, table};
 use muster_node::error::ApiError;
 use muster_node::stale;
 use muster_proto::member::Serving;
 use muster_security::access::call;
+use muster_security::authority::gateway;
 use serde_json::Value;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -39,7 +40,7 @@ impl Service {
             let machine = self.forward.node().machine().read();
             let version = machine.table_version();
             let is_due = version > after || (is_current && machine.applied() < after);
-            Ok(is_due.then(|| self.hub.tables.json(machine.state(), version)))
+            Ok(is_due.then(|| self.hub.tables.json(machine.state(), version, &self.gate.secret())))
         };
         let mut versions = self.hub.tables.watch();
         if let Some(json) = read(false)? {
@@ -70,6 +71,23 @@ impl Service {
             self.forward.one(command).await?;
         }
         self.record_lost_captures(losses).await
+    }
+
+    /// The certificate of a gateway and that of the CA, PEM. Empty if the cluster has no CA.
+    ///
+    /// # Errors
+    /// The public key is invalid.
+    pub async fn gateway_certificate(&self, public: &[u8], hosts: Vec<String>) -> Result<String, ApiError> {
+        let Some(authority) = self.secrets.authority.get() else { return Ok(String::new()) };
+        let members = self.forward.node().status().borrow().members.clone();
+        let own =
+            members.iter().find(|it| it.id == self.forward.member()).map_or("", |it| it.address.as_str());
+        let all: Vec<String> = members.iter().map(|member| member.address.clone()).collect();
+        let peer = call::current().and_then(|call| call.from.parse().ok());
+        let subject = gateway::subject(hosts, peer, own, &all).await;
+        authority
+            .issue(&subject, public, gateway::LIFE)
+            .map_err(|error| ApiError::BadRequest(error.to_string()))
     }
 
     /// What the gateways have reported. `None` if the leader does not answer.
@@ -118,7 +136,10 @@ impl Service {
             fits(&named.name, &it.name) && fits(&named.namespace, &it.namespace) && call::may(&it.namespace)
         });
         Ok(match format {
-            "" => serde_json::json!(GatewayTableDoc { version, services, ..GatewayTableDoc::default() }),
+            "" => {
+                services.iter_mut().for_each(GatewayServiceDoc::remove_passes);
+                serde_json::json!(GatewayTableDoc { version, services, ..GatewayTableDoc::default() })
+            }
             "prometheus" => exports::prometheus(&services),
             "traefik" => exports::traefik(&services),
             "envoy" => exports::envoy(&services, version),

@@ -464,8 +464,9 @@ impl WorkerApi for Workers {
     async fn secrets(&self, call: Request<SecretsRequest>) -> Result<Response<SecretsReply>, Status> {
         let (worker, from) = (self.authenticate(&call)?, address(&call));
         let token = Token(call.into_inner().token);
-        let values = self.secrets.of_attempt(token, &worker.name).await?;
+        let mut values = self.secrets.of_attempt(token, &worker.name).await?;
         self.note_read(&worker, from, token, &values);
+        values.extend(self.secrets.for_services(token, &worker.name));
         let secrets = values.into_iter().map(|(name, value)| {
             let value = value.bytes().to_vec().into();
             SecretValue { name, value }

@@ -177,6 +177,9 @@ impl gateways_server::Gateways for Grpc {
         },
         report(Document as it) -> MutationReply => service.gateway_report(&it.json).await.and(Ok(0))?,
         capture(CaptureRequest as it) -> MutationReply => service.gateway_capture(it).await.and(Ok(0))?,
+        certify(CertifyGatewayRequest as it) -> GatewayCertificate => {
+            GatewayCertificate { chain: service.gateway_certificate(&it.public_key, it.hosts).await? }
+        },
     }
 }
 

@@ -258,9 +258,11 @@ impl Authority {
             params.subject_alt_names.push(name);
         }
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        // Prometheus connects to workers too.
-        params.extended_key_usages =
-            vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
+        // Prometheus connects to workers too. A gateway shows its certificate only to its clients.
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        if subject.role != MachineRole::Gateway {
+            params.extended_key_usages.insert(0, ExtendedKeyUsagePurpose::ClientAuth);
+        }
         valid(&mut params, life);
         // All CAs have the same name, so OpenSSL needs this to choose between two.
         params.use_authority_key_identifier_extension = true;

@@ -6,6 +6,7 @@
 //! leader and after all certificates have expired. A worker gets its certificate from any member.
 
 mod files;
+pub mod gateway;
 mod issue;
 pub mod vault;
 

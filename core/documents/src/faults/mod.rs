@@ -80,6 +80,8 @@ state_words! {
         SharedWorkers = "shared_workers",
         /// A secret of an earlier release that its whole namespace can use, although its owner has not opened it.
         OpenSecret = "open_secret",
+        /// A service that was deployed when services or their ports were open by default.
+        ServiceOpen = "service_open",
         Settings = "settings",
         PoolWarning = "pool_warning",
         Approval = "approval",

@@ -69,6 +69,16 @@ pub struct GatewayServiceDoc {
     pub surplus: Vec<u64>,
 }
 
+impl GatewayServiceDoc {
+    /// Removes what only gateways may know.
+    pub fn remove_passes(&mut self) {
+        let canaries = self.canary.iter_mut().flat_map(|canary| &mut canary.endpoints);
+        for endpoint in self.endpoints.iter_mut().chain(canaries) {
+            endpoint.pass = None;
+        }
+    }
+}
+
 /// The replicas of a canary.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct GatewayCanaryDoc {
@@ -90,6 +100,12 @@ pub struct EndpointDoc {
     pub revision: u32,
     pub worker: String,
     pub zone: Option<String>,
+    /// The secret for its port, if that is closed. Only gateways get it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pass: Option<String>,
+    /// Where its worker passes on requests for metrics, if its port is closed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub metrics: Option<String>,
 }
 
 /// What a gateway reports every second, and at once when it holds a request for a service without replicas.

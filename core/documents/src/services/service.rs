@@ -2,6 +2,7 @@
 //! `gateway.rs`.
 
 use crate::figures::countdown;
+use muster_model::access::grants::DEFAULT_NAMESPACE;
 use muster_model::services::service::Protocol;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -65,7 +66,21 @@ pub struct ServiceDoc {
     pub capture: Option<CapturedDoc>,
 }
 
+/// The next step for a client without a key.
+#[must_use]
+pub fn key_command(namespace: &str, name: &str) -> String {
+    let place =
+        if namespace == DEFAULT_NAMESPACE { String::new() } else { format!(" --namespace {namespace}") };
+    format!("`muster key create NAME --for {name}{place}` prints a key")
+}
+
 impl ServiceDoc {
+    /// How a client gets a key for the service, and sends it.
+    #[must_use]
+    pub fn key_advice(&self) -> String {
+        format!("requests need `Authorization: Bearer KEY`; {}", key_command(&self.namespace, &self.name))
+    }
+
     /// On what the promotion of the stable revision rests.
     #[must_use]
     pub fn evidence(&self) -> Option<String> {

@@ -130,7 +130,7 @@ impl Check<'_> {
             path: health.path,
         };
         let drain_ms = self.time("service.drain", file.drain, DRAIN_DEFAULT_MS, 0);
-        Listening { port: file.port, protocol, health, drain_ms }
+        Listening { port: file.port, protocol, health, drain_ms, is_closed: false }
     }
 
     fn scaling(&mut self, file: &ServiceFile, has_gpus: bool) -> Scaling {
@@ -207,14 +207,18 @@ impl Check<'_> {
         if file.max_body.is_some_and(|size| size.0 == 0) {
             self.wrong("service.max_body", "`max_body` is 0", "write a size, as in 100MiB");
         }
-        let needs_key = file.auth == Some(AuthFile::Key);
+        let needs_key = file.auth != Some(AuthFile::None);
         if listening.protocol == Protocol::Tcp {
             if file.gateway_port.is_none() {
                 let message = "a TCP service needs a port of its own on the gateways";
                 self.wrong("service.protocol", message, "add gateway_port: 9000");
             }
+            if needs_key {
+                let hint = "write `auth: none` if every client of a gateway may connect, or if the server checks \
+                            its clients itself";
+                self.wrong("service.auth", "a TCP service cannot check keys, so it needs `auth: none`", hint);
+            }
             for (is_set, field) in [
-                (needs_key, "auth"),
                 (!hosts.is_empty(), "hosts"),
                 (file.paths.is_some(), "paths"),
                 (file.preflight.is_some(), "preflight"),
@@ -383,6 +387,7 @@ pub(crate) fn resolve(task: &TaskFile, has_gpus: bool, faults: &mut Faults) -> O
         stalled_ms: check.time("service.health.stalled", file.stalled(), 0, SECOND),
         preflight: file.preflight.unwrap_or(false),
         has_stated_drain: file.drain.map(Millis::get) == Some(DRAIN_DEFAULT_MS),
+        is_stated_open: file.auth == Some(AuthFile::None),
         rollout: check.rollout(&task.deploy.as_deref().cloned().unwrap_or_default(), &listening),
         listening,
     };
@@ -411,6 +416,11 @@ pub(crate) fn complete(file: &JobFile, spec: &mut JobSpec) -> Result<(), Box<Spe
         let error =
             SpecError::at(SpecCode::InvalidValue, field, "a service cannot read the outputs of an array");
         return Err(error.hint("add a task that reads them and writes one output").into());
+    }
+    if !file.version.rules().services_are_closed() {
+        for deploy in spec.commons.iter_mut().filter_map(|common| common.deploy.as_deref_mut()) {
+            deploy.service.is_stated_open = false;
+        }
     }
     spec.passes_priority = file.priority.is_some();
     set_names(spec)

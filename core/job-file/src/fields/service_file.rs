@@ -51,7 +51,7 @@ pub struct ServiceFile {
     /// Longest body of a request. Default: 100MiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_body: Option<Size>,
-    /// Whether a request needs a key. Default: `none`.
+    /// Whether a request needs a key. Default: `key`. A TCP service must have `none`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auth: Option<AuthFile>,
     /// The only paths that gateways pass on: whole ones, or prefixes as in `/v1/*`. Default: all.

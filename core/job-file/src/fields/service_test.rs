@@ -77,13 +77,21 @@ fn service_errors_name_the_field_and_the_next_step() {
         ("service: {capture: {share: 5, publish: a}}", "`share` is 5; write a number"),
         ("service: {capture: {publish: 'a@b'}}", "invalid collection name"),
         ("service: {capture: {publish: a, every: 1ms}}", "`every` is 1ms"),
-        ("service: {protocol: tcp, gateway_port: 9000, capture: {publish: a}}", "cannot have `capture`"),
+        (
+            "service: {auth: none, protocol: tcp, gateway_port: 9000, capture: {publish: a}}",
+            "cannot have `capture`",
+        ),
+        ("service: {protocol: tcp, gateway_port: 9000}", "needs `auth: none`"),
+        ("service: {auth: key, protocol: tcp, gateway_port: 9000}", "needs `auth: none`"),
         ("service: {paths: []}", "has 0 paths"),
         ("service: {paths: [predict]}", "invalid path"),
         ("service: {paths: ['/v1/*/x']}", "invalid path"),
-        ("service: {protocol: tcp, gateway_port: 9000, paths: [/a]}", "cannot have `paths`"),
-        ("service: {protocol: tcp}", "add gateway_port"),
-        ("service: {protocol: tcp, gateway_port: 9000}, deploy: {shadow: {}}", "cannot be copied"),
+        ("service: {auth: none, protocol: tcp, gateway_port: 9000, paths: [/a]}", "cannot have `paths`"),
+        ("service: {auth: none, protocol: tcp}", "add gateway_port"),
+        (
+            "service: {auth: none, protocol: tcp, gateway_port: 9000}, deploy: {shadow: {}}",
+            "cannot be copied",
+        ),
         ("service: {}, deploy: {surge: 0}", "both 0"),
         ("service: {}, deploy: {canary: {weight: 0.1}}", "whole percent"),
         ("service: {}, deploy: {stop_if: 'error_rate > 5'}", "write 0.05 for 5 %"),
@@ -106,5 +114,15 @@ fn service_warns_of_a_port_outside_of_the_default_range() {
         let text = format!("tasks: {{s: {{run: x, service: {{gateway_port: {port}}}}}}}");
         let (_, checked) = load(text.as_bytes(), Format::Yaml, "digits.yaml", &[] as &[&str]).expect("valid");
         assert_eq!(checked.warnings.iter().any(|it| it.field.ends_with("gateway_port")), is_warned, "{port}");
+    }
+}
+
+#[test]
+fn service_needs_a_key_unless_it_states_auth_none() {
+    for (fields, expected) in
+        [("", (true, false)), ("auth: key", (true, false)), ("auth: none", (false, true))]
+    {
+        let found = service(&format!("service: {{{fields}}}")).unwrap();
+        assert_eq!((found.traffic.needs_key, found.is_stated_open), expected, "{fields}");
     }
 }

@@ -3,6 +3,7 @@
 //! (`scheduler`), and when the leader decides (`leader/services.rs`).
 
 pub mod load;
+pub mod open_services;
 mod replicas;
 mod rollout;
 #[cfg(test)]

@@ -2,7 +2,11 @@
 
 use muster_documents::services::route::{ClientKeyEntry, RouteEntry};
 use muster_model::command::Command;
-use muster_model::services::route::{BATCH_ROWS_MAX, RoutingChange, UsageCounts, UsageOf};
+use muster_model::ids::JobId;
+use muster_model::services::access::JOB_KEY_NAME;
+use muster_model::services::route::{
+    BATCH_ROWS_MAX, KeyLimits, RoutingChange, UsageCounts, UsageOf, key_hash,
+};
 use muster_model::values::name::NAME_MAX;
 use muster_state::State;
 
@@ -35,6 +39,27 @@ pub fn keys(state: &State) -> Vec<ClientKeyEntry> {
         ClientKeyEntry { namespace, name, hash: key.hash.clone(), limits: key.limits.clone(), month, spent }
     })
     .collect()
+}
+
+/// The keys of the jobs that use services, for gateways. `key_of` derives one from the secret of the cluster.
+#[must_use]
+pub fn job_keys(state: &State, key_of: &dyn Fn(JobId) -> String) -> Vec<ClientKeyEntry> {
+    let mut entries = Vec::new();
+    for job in state.jobs() {
+        let scope = state.scope_of_job_key(job);
+        // An empty scope would open the whole namespace.
+        if scope.is_empty() {
+            continue;
+        }
+        entries.push(ClientKeyEntry {
+            namespace: state.access().namespace_of(&job.spec.queue).to_owned(),
+            name: JOB_KEY_NAME.to_owned(),
+            hash: key_hash(&key_of(job.id)),
+            limits: KeyLimits { scope, ..KeyLimits::default() },
+            ..ClientKeyEntry::default()
+        });
+    }
+    entries
 }
 
 /// The command that adds the batch of a gateway to the ledger. It counts once, however often it is applied.

@@ -79,7 +79,8 @@ impl Test {
     }
 
     fn ready(&mut self, job: u64, token: u64) {
-        let kind = ReportKind::Health(Health::Ready { address: "w1:8000".to_owned(), doubt: None });
+        let kind =
+            ReportKind::Health(Health::Ready { address: "w1:8000".to_owned(), doubt: None, access: None });
         self.0.report(1, Report { token: Token(token), rank: 0, at: at(job, 0, 0), kind });
     }
 
@@ -467,7 +468,11 @@ fn settle_begins_again_after_a_failed_check_but_not_after_a_slow_one() {
         test.submit(PLAIN);
         let (job, token) = test.replica();
         test.0.tick = 2_000;
-        let kind = ReportKind::Health(Health::Ready { address: "w1:8000".to_owned(), doubt: Some(doubt) });
+        let kind = ReportKind::Health(Health::Ready {
+            address: "w1:8000".to_owned(),
+            doubt: Some(doubt),
+            access: None,
+        });
         test.0.report(1, Report { token: Token(token), rank: 0, at: at(job, 0, 0), kind });
         assert_eq!(test.0.state.endpoints(&id()).len(), 1);
 

@@ -105,7 +105,7 @@ fn shun_rolled_back(state: &State, id: &ServiceId, service: &Service, endpoints:
 
 fn ready(state: &State, id: &ServiceId) -> Vec<EndpointDoc> {
     let all = state.endpoints(id).into_iter().filter_map(|(job, replica, attempt)| {
-        let Some(Health::Ready { address, .. }) = &replica.health else { return None };
+        let Some(Health::Ready { address, access, .. }) = &replica.health else { return None };
         let worker = &state.worker(attempt.first_worker())?.spec;
         Some(EndpointDoc {
             address: address.clone(),
@@ -114,6 +114,8 @@ fn ready(state: &State, id: &ServiceId) -> Vec<EndpointDoc> {
             revision: replica.revision,
             worker: worker.name.clone(),
             zone: worker.labels.get(ZONE_LABEL).cloned(),
+            pass: access.as_ref().map(|access| access.pass.clone()),
+            metrics: access.as_ref().and_then(|access| access.metrics.clone()),
         })
     });
     all.collect()

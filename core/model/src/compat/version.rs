@@ -25,6 +25,13 @@ pub const LAST_RELEASE: &str = "0.6.0";
 pub struct Rules(ClusterVersion);
 
 impl Rules {
+    /// The port of a new revision that needs a key is closed, jobs have a key for their services, and a stated
+    /// `auth: none` is stored.
+    #[must_use]
+    pub fn services_are_closed(self) -> bool {
+        self.0 >= ClusterVersion(7)
+    }
+
     /// Members compare the digests of their states at entries of the log.
     #[must_use]
     pub fn states_are_compared(self) -> bool {

@@ -1,6 +1,7 @@
 //! Services: revisions, their replicas and rollouts. Each replica is a job with one task. The decisions
 //! are in `serving/`, and what gateways get and report is in `api_types/gateway.rs`.
 
+use super::access::PortAccess;
 use super::capture_loss::{CaptureLoss, LostCaptures};
 use super::replica_stop::DRAIN_DEFAULT_MS;
 use crate::ids::{JobId, TaskNo};
@@ -69,6 +70,9 @@ pub struct Listening {
     pub health: HealthCheck,
     /// Longest wait for open connections before the process is asked to stop.
     pub drain_ms: u64,
+    /// Whether an isolating worker admits only gateways to the port. Only set in the job of a replica.
+    #[serde(skip)]
+    pub is_closed: bool,
 }
 
 /// How the number of replicas follows the load. The largest result of the rules counts.
@@ -182,6 +186,9 @@ pub struct ServiceSpec {
     /// Whether `drain` is stated although it has the default value.
     #[serde(skip)]
     pub has_stated_drain: bool,
+    /// Whether the file has `auth: none`. Up to 0.6.0, a service without `auth` was open too.
+    #[serde(skip)]
+    pub is_stated_open: bool,
 }
 
 impl ServiceSpec {
@@ -223,6 +230,9 @@ pub enum Health {
         address: String,
         #[serde(skip)]
         doubt: Option<Doubt>,
+        /// Set if the worker has closed the port.
+        #[serde(skip)]
+        access: Option<Box<PortAccess>>,
     },
     /// It has answered before, and does not now.
     Unhealthy {

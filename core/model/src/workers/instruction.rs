@@ -239,6 +239,9 @@ pub struct LaunchOrder {
     /// The checks that may also fail at the start or before the task, because an operator has overruled them.
     #[serde(skip)]
     pub overruled_checks: Vec<String>,
+    /// Whether a member has a key for the services of the job, which the worker gets with the secrets.
+    #[serde(skip)]
+    pub has_service_key: bool,
 }
 
 /// What a worker enforces by itself while it has no leader.

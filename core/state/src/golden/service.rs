@@ -4,6 +4,7 @@ use super::basic::stamp;
 use muster_golden::every_variant;
 use muster_model::command::{Command, Request};
 use muster_model::ids::{JobId, TaskNo};
+use muster_model::services::access::PortAccess;
 use muster_model::services::capture_loss::{CaptureLoss, LostCaptures};
 use muster_model::services::service::{
     Canary, Capture, Health, HealthCheck, Listening, Phase, Protocol, Replica, ReplicaOf, Revision,
@@ -31,7 +32,13 @@ fn spec() -> ServiceSpec {
     ServiceSpec {
         name: text("digits"),
         paths: Vec::new(),
-        listening: Listening { port: Some(3_110), protocol: Protocol::Grpc, health, drain_ms: 3_111 },
+        listening: Listening {
+            port: Some(3_110),
+            protocol: Protocol::Grpc,
+            health,
+            drain_ms: 3_111,
+            is_closed: false,
+        },
         scaling: Scaling {
             min: 3_112,
             max: 3_113,
@@ -64,6 +71,7 @@ fn spec() -> ServiceSpec {
         capture: None,
         stalled_ms: 0,
         has_stated_drain: false,
+        is_stated_open: false,
     }
 }
 
@@ -155,7 +163,7 @@ fn service_encoding_is_stable() {
     golden.variants("step", &every_variant(all));
     let all = [
         Health::Starting { detail: text("refused") },
-        Health::Ready { address: text("w1:8000"), doubt: None },
+        Health::Ready { address: text("w1:8000"), doubt: None, access: None },
         Health::Unhealthy { detail: text("500"), is_refusing: false },
         Health::Draining,
         Health::Failed { detail: text("silent") },
@@ -182,6 +190,11 @@ fn service_encoding_is_stable() {
     let (first, last) = (stamp(3_195).wall, stamp(3_196).wall);
     let lost = LostCaptures { count: 3_197, first, last, why: text("down"), recent: vec![3_198] };
     golden.bytes("lost_captures", &muster_format::Writer::append(Vec::new(), &lost));
+    let access = PortAccess { pass: text("0123456789abcdef"), metrics: Some(text("w1:8001")) };
+    golden.bytes("port_access", &muster_format::Writer::append(Vec::new(), &access));
+    let listening = Listening { is_closed: true, ..spec().listening };
+    let stated = ServiceSpec { listening, is_stated_open: true, ..spec() };
+    golden.bytes("stated_access", &muster_format::Writer::append(Vec::new(), &stated));
     // Tasks store it as JSON, so the names of its fields must stay too.
     golden.bytes("variable", &serde_json::to_vec(&spec()).expect("JSON"));
     golden.finish();

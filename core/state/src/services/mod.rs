@@ -1,5 +1,6 @@
 //! The tables of services, and their queries.
 
+mod access;
 pub(crate) mod routing;
 
 use crate::rows::Row;

@@ -7,6 +7,7 @@ use super::saves::Saves;
 use super::{BYTES_MAX, Settings, say};
 use bytes::Bytes;
 use futures::stream::{FuturesOrdered, StreamExt};
+use muster_model::services::access::AUTHORITY_VARIABLE;
 use muster_model::values::backoff::Backoff;
 use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
 use reqwest::{Certificate, Client};
@@ -77,6 +78,9 @@ impl Caller {
         } else if settings.urls.iter().all(|url| url.starts_with("http://")) {
             // A container may have no certificates.
             builder = builder.tls_certs_only([]);
+        } else if let Ok(pem) = std::env::var(AUTHORITY_VARIABLE) {
+            builder = builder
+                .tls_certs_merge(Certificate::from_pem_bundle(pem.as_bytes()).map_err(io::Error::other)?);
         }
         let client = builder.build().map_err(|error| io::Error::other(with_causes(error)))?;
         let open = Semaphore::new(settings.concurrency.max(1) as usize);
@@ -196,7 +200,9 @@ impl Caller {
                 }
                 Err(error) => (None, with_causes(error), None),
             };
-            let is_transient = matches!(status, None | Some(408 | 429 | 500 | 502..=504));
+            // The key of a job is as new as the job, so a gateway may not know it yet.
+            let is_early = status == Some(401) && self.settings.uses_job_key;
+            let is_transient = is_early || matches!(status, None | Some(408 | 429 | 500 | 502..=504));
             if !is_transient || retries >= self.settings.retries {
                 return (Outcome::failed(row, status, &error), Vec::new());
             }

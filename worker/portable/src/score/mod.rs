@@ -24,6 +24,7 @@ pub use input::Input;
 pub use results::{Origin, Summary};
 
 use crate::variables::input_variable;
+use muster_model::services::access;
 use serde::{Deserialize, Serialize};
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -43,7 +44,7 @@ pub const KEY_VARIABLE: &str = "SCORE_KEY";
 pub const SEALED_FILE: &str = ".muster-score-key";
 pub const SEAL_VARIABLE: &str = "SCORE_SEAL";
 /// The labels of the job with the name of the service, and with its revision.
-pub const SERVICE_LABEL: &str = "scores";
+pub const SERVICE_LABEL: &str = access::SCORES_LABEL;
 pub const REVISION_LABEL: &str = "revision";
 /// The files of the outputs.
 pub const RESULTS_FILE: &str = "results.jsonl";
@@ -72,8 +73,11 @@ pub struct Settings {
     pub text: Vec<String>,
     /// The secret with the key for the gateway.
     pub secret: Option<String>,
-    /// The certificates that a gateway's is checked with, as PEM. `None` for those of the system.
+    /// The certificates that a gateway's is checked with, as PEM. `None` for those of cluster and system.
     pub authority: Option<String>,
+    /// Whether the service needs a key, and the user has named none.
+    #[serde(default)]
+    pub uses_job_key: bool,
 }
 
 /// Runs with these arguments, and returns the exit code.
@@ -108,6 +112,15 @@ fn key_of_submitter() -> io::Result<Option<String>> {
     Ok(variables.pop().map(|(_, key)| key))
 }
 
+fn key_of_job() -> io::Result<String> {
+    std::env::var(access::KEY_VARIABLE).map_err(|_| {
+        io::Error::other(
+            "the job has no key, because the service is protected or the cluster's upgrade is not complete\n\
+             hint: run `muster score` with --key-secret NAME or --key-env NAME",
+        )
+    })
+}
+
 fn score(settings: &str, server: &[String], has_earlier: bool) -> io::Result<()> {
     let mut settings: Settings = serde_json::from_str(settings)?;
     let share: u64 = std::env::var("MUSTER_INDEX").ok().and_then(|index| index.parse().ok()).unwrap_or(0);
@@ -121,6 +134,7 @@ fn score(settings: &str, server: &[String], has_earlier: bool) -> io::Result<()>
     let rows = (1..).zip(input.rows()).filter(|(number, row)| (number - 1) % shares == share || row.is_err());
     let key = match &settings.secret {
         Some(name) => Some(std::fs::read_to_string(path_in(crate::variables::DIR_VARIABLE)?.join(name))?),
+        None if settings.uses_job_key => Some(key_of_job()?),
         None if server.is_empty() => key_of_submitter()?,
         None => None,
     };

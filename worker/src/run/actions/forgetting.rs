@@ -32,6 +32,7 @@ impl ActionRunner {
         let first = || Unreleased { tokens: Vec::new(), due: Instant::now() + RELEASE_WAITS };
         self.unreleased.get_or_insert_with(first).tokens.push(token);
         self.waiting.unstarted.remove(&token);
+        self.open_port(token);
         let mut is_untouched = false;
         if let Some(local) = self.attempts.remove(&token) {
             local.ended.cancel();

@@ -124,9 +124,10 @@ impl ActionRunner {
             let alone = held.iter().filter(|device| !device.shared).map(|device| device.uuid.clone());
             self.devices.granted(&alone.collect::<Vec<_>>());
             let replica = order.and_then(|order| self.choose_port(order));
+            let port_lock = order.and_then(|order| self.choose_lock(order));
             let kept = (
                 Kept::new(journaled, order, held),
-                KeptMore { replica, checked: self.check_variables(order), ..KeptMore::new(order) },
+                KeptMore { replica, port_lock, checked: self.check_variables(order), ..KeptMore::new(order) },
             );
             records.push(Record::Started { token, attempt: values::encode(&kept) });
             let phase = if order.is_some() { Phase::Launched } else { Phase::Over };

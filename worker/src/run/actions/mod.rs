@@ -39,7 +39,7 @@ use super::prepare::{Preparer, is_quick};
 use super::start_watch::{Gauge, StartStep};
 use crate::journal::Journal;
 use crate::logs_upload::AttemptLogs;
-use crate::replica::Ports;
+use crate::replica::{ClosedPorts, Ports};
 use crate::session::Outbox;
 use crate::shim::client::{Launch, ShimClient};
 use checkpoint::CanSave;
@@ -151,6 +151,7 @@ pub struct ActionRunner {
     pub journal: Journal,
     store: Store,
     ports: Ports,
+    closed_ports: ClosedPorts,
     internal: UnboundedSender<Internal>,
     attempts: BTreeMap<u64, Local>,
     /// Log readers by attempt and request.
@@ -209,6 +210,7 @@ impl ActionRunner {
             journal,
             store,
             ports,
+            closed_ports: ClosedPorts::default(),
             internal,
             attempts: BTreeMap::new(),
             readers: BTreeMap::new(),
@@ -341,7 +343,7 @@ impl ActionRunner {
             turn.inputs.extend(
                 self.ended(token, Outcome::Launch(CauseKind::Launch.because("the worker is stopping"))),
             );
-        } else if let Err(reason) = self.give_port(&mut order) {
+        } else if let Err(reason) = self.give_port(&mut order).and_then(|()| self.close_port(token)) {
             turn.inputs.extend(self.ended(token, Outcome::Launch(CauseKind::Launch.because(reason))));
         } else if is_quick(&order)
             && disk_wait.is_none()
@@ -474,6 +476,10 @@ impl ActionRunner {
         if let Some(local) = self.attempts.get_mut(&token) {
             local.started.get_or_insert(at);
             local.saver.watch();
+        }
+        // An earlier agent may have started it.
+        if let Err(reason) = self.close_port(token) {
+            tracing::error!(token, reason, "the port of a running replica may be open");
         }
         self.check_health(token);
     }

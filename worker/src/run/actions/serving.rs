@@ -1,22 +1,63 @@
-//! Replicas of services: gives each its port, and runs its health checks and its drain.
+//! Replicas of services: gives each its port, closes that to all but gateways, and runs its health checks and its drain.
 
 use super::{ActionRunner, Internal};
-use crate::replica::{self, Replica};
+use crate::replica::{self, MetricsRelay, PortLock, Replica};
 use crate::run::attempt::Phase;
 use muster_agent::{Input, StartOrder};
 use muster_model::ids::Token;
+use muster_model::services::access::PortAccess;
 use muster_model::services::service::{Health, Listening};
 use muster_proto::supervise;
+use std::sync::Arc;
+use std::time::Duration;
 use tokio_util::task::AbortOnDropHandle;
+
+/// How much longer than its replica a filter lasts without an agent.
+const FILTER_MARGIN: Duration = Duration::from_secs(60);
 
 impl ActionRunner {
     /// How the replica of an order listens, and its port: 0 if none is free. `None` for other attempts.
     pub(super) fn choose_port(&self, order: &StartOrder) -> Option<(Listening, u16)> {
         let listening = order.launch.listening.clone()?;
-        let taken: Vec<u16> =
-            self.attempts.values().filter_map(|local| Some(local.more.replica.as_ref()?.1)).collect();
-        let port = listening.port.or_else(|| self.ports.free(order.token.0, &taken));
+        let port = listening.port.or_else(|| self.ports.free(order.token.0, &self.taken_ports()));
         Some((listening, port.unwrap_or(0)))
+    }
+
+    fn taken_ports(&self) -> Vec<u16> {
+        self.attempts.values().filter_map(|local| Some(local.more.replica.as_ref()?.1)).collect()
+    }
+
+    /// `None` unless the order is for the port of a replica that needs a key, and this worker closes such ports.
+    pub(super) fn choose_lock(&self, order: &StartOrder) -> Option<PortLock> {
+        if order.rank > 0
+            || !order.launch.listening.as_ref()?.is_closed
+            || !self.preparer.isolator.closes_ports()
+        {
+            return None;
+        }
+        // Without its account, the attempt does not start.
+        Some(PortLock::new(self.preparer.account(order).ok()??.uid))
+    }
+
+    /// Closes the port of an attempt that has a lock.
+    ///
+    /// # Errors
+    /// Why the replica must not start.
+    pub(super) fn close_port(&mut self, token: u64) -> Result<(), String> {
+        let Some(more) = self.attempts.get(&token).map(|local| &local.more) else { return Ok(()) };
+        let (Some(lock), Some((_, port))) = (&more.port_lock, &more.replica) else { return Ok(()) };
+        let filter = self.preparer.isolator.closed_port(*port, &lock.pass, lock.uid);
+        // Without an agent, the shim stops the replica at the end of its lease.
+        let life = Duration::from_millis(more.lease_ms + more.grace_ms) + FILTER_MARGIN;
+        self.closed_ports.close(token, filter, life)
+    }
+
+    /// No process of the attempt listens any more.
+    pub fn open_port(&mut self, token: u64) {
+        let Some(more) = self.attempts.get_mut(&token).map(|local| &mut local.more) else { return };
+        if let (Some(_), Some((_, port))) = (more.port_lock.take(), &more.replica) {
+            self.closed_ports.open(token, *port);
+        }
     }
 
     /// Adds the variables of a replica to its order.
@@ -43,7 +84,7 @@ impl ActionRunner {
 
     /// Begins the health checks of an attempt that has started, if it is rank 0 of a replica.
     pub(super) fn check_health(&mut self, token: u64) {
-        let Some(local) = self.attempts.get_mut(&token) else { return };
+        let Some(local) = self.attempts.get(&token) else { return };
         let (Some((listening, port)), Some(pid), Some(started)) =
             (&local.more.replica, local.pid, local.started)
         else {
@@ -52,19 +93,41 @@ impl ActionRunner {
         if local.kept.rank > 0 || local.watching.is_some() || !matches!(local.phase, Phase::Launched) {
             return;
         }
-        let (address, root) = (self.ports.address(*port), self.preparer.dirs.of(token).root);
+        let lock = local.more.port_lock.as_ref();
+        let advertised = self.ports.address(*port);
+        let address = if lock.is_some() { self.ports.own_address(*port) } else { advertised.clone() };
+        let (ways, relay) = lock.map(|lock| self.access_to(token, lock, &address)).unzip();
+        let root = self.preparer.dirs.of(token).root;
         let processes = local.saver.whose.processes.clone();
         let replica =
             Replica { listening: listening.clone(), port: *port, address, pid, started, processes, root };
         let internal = self.internal.clone();
-        let tell = move |health| {
+        let tell = move |mut health: Health| {
+            if let Health::Ready { address, access, .. } = &mut health {
+                address.clone_from(&advertised);
+                *access = ways.clone().map(Box::new);
+            }
             let input = Input::Health { token: Token(token), health };
             let _ = internal.send(Internal::Watched { token, input });
         };
-        let watching = supervise::spawn_restarting("replica_health", replica, move |replica| {
-            replica.watch(Box::new(tell.clone()))
+        let inputs = (replica, relay.flatten());
+        let watching = supervise::spawn_restarting("replica_health", inputs, move |(replica, relay)| {
+            watch_and_relay(replica, relay, Box::new(tell.clone()))
         });
-        local.watching = Some(AbortOnDropHandle::new(watching));
+        if let Some(local) = self.attempts.get_mut(&token) {
+            local.watching = Some(AbortOnDropHandle::new(watching));
+        }
+    }
+
+    /// What gateways and Prometheus need for the closed port at `address`.
+    fn access_to(&self, token: u64, lock: &PortLock, address: &str) -> (PortAccess, Option<MetricsRelay>) {
+        let (listener, metrics) = self.ports.listen(token, &self.taken_ports()).unzip();
+        let relay = listener.map(|listener| MetricsRelay {
+            listener: Arc::new(listener),
+            replica: address.to_owned(),
+            pass: lock.pass.clone(),
+        });
+        (PortAccess { pass: lock.pass.clone(), metrics }, relay)
     }
 
     /// Replaces the health checks of a replica by the wait for its connections.
@@ -90,5 +153,15 @@ impl ActionRunner {
         drop(self.attempts.get_mut(&token)?.watching.take()?);
         let health = Health::Unhealthy { detail: "its process has ended".to_owned(), is_refusing: false };
         Some(Input::Health { token: Token(token), health })
+    }
+}
+
+/// Checks the replica until it has failed, and passes on the requests for its metrics meanwhile.
+async fn watch_and_relay(replica: Replica, relay: Option<MetricsRelay>, tell: Box<dyn Fn(Health) + Send>) {
+    let watch = replica.watch(tell);
+    let Some(relay) = relay else { return watch.await };
+    tokio::select! {
+        () = watch => {}
+        () = relay.serve() => {}
     }
 }

@@ -6,6 +6,7 @@ use muster_model::access::owner::{Act, ObjectKind};
 use muster_model::access::secret::{SecretId, SecretValue};
 use muster_model::ids::{IndexRef, Token};
 use muster_model::reply::Rejection;
+use muster_model::services::access::{AUTHORITY_VARIABLE, KEY_VARIABLE};
 use muster_node::error::ApiError;
 use muster_node::secret_source::{SecretsConfig, SourceError};
 use muster_state::State;
@@ -52,6 +53,19 @@ impl Secrets {
         // Programs may take a while, so they run at the same time.
         let values = try_join_all(ids.into_iter().map(|id| self.value(id))).await?;
         Ok(names.into_iter().zip(values).map(|(name, (_, value))| (name, value)).collect())
+    }
+
+    /// The variables with which the attempt calls the services of its job. Empty if it has none.
+    #[must_use]
+    pub fn for_services(&self, token: Token, worker: &str) -> Vec<(String, SecretValue)> {
+        let job = self.forward.read(|state| {
+            let job = state.job(index_of(state, token, worker)?.job)?;
+            (!state.scope_of_job_key(job).is_empty()).then_some(job.id)
+        });
+        let key = job.map(|job| (KEY_VARIABLE, self.gate.secret().job_key(job)));
+        let authority = job.and(self.authority.get()).map(|it| (AUTHORITY_VARIABLE, it.pem()));
+        let both = key.into_iter().chain(authority);
+        both.map(|(name, text)| (name.to_owned(), SecretValue::new(text.into_bytes()))).collect()
     }
 
     pub(crate) async fn value(&self, id: SecretId) -> Result<(String, SecretValue), ApiError> {

@@ -5,6 +5,7 @@ use crate::apply::Apply;
 use crate::jobs::job::{Job, Phase};
 use muster_model::access::owner::{Act, ObjectKind};
 use muster_model::artifacts::task_artifacts::PinnedInput;
+use muster_model::compat::new_settings::NEW_WORKER;
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::job::IndexState;
@@ -12,7 +13,8 @@ use muster_model::jobs::job_change::{JobNote, NOTES_MAX};
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon, TaskSpec, TriggerRule};
 use muster_model::reply::Rejection;
 use muster_model::services::service::{
-    REVISIONS_KEPT, ReplicaOf, Revision, RevisionOutcome, SERVICES_MAX, Service, ServiceId, ServiceSpec,
+    Listening, REVISIONS_KEPT, ReplicaOf, Revision, RevisionOutcome, SERVICES_MAX, Service, ServiceId,
+    ServiceSpec,
 };
 use muster_model::services::service_rows::ServiceFault;
 use muster_model::values::name::NAME_MAX;
@@ -111,7 +113,9 @@ impl Apply<'_> {
             return Ok(());
         }
         let number = self.state.revisions(&id).next_back().map_or(1, |(last, _)| last.saturating_add(1));
-        let of = ReplicaOf { service: id.clone(), revision: number, listening: spec.listening.clone() };
+        let is_closed = spec.traffic.needs_key && self.state.rules().services_are_closed();
+        let listening = Listening { is_closed, ..spec.listening.clone() };
+        let of = ReplicaOf { service: id.clone(), revision: number, listening };
         let template = replica_job(job, no, of).map_err(failed)?;
         let (user, is_first_start) = (job.user.clone(), job.started.is_none());
         if let Some(held) = self.state.ownership(&object) {
@@ -247,6 +251,10 @@ fn replica_job(job: &Job, no: TaskNo, of: ReplicaOf) -> Result<JobSpec, String> 
     (common.deploy, common.approval, common.reuse.kept_from) = (None, None, None);
     common.process.has_no_end = true;
     common.inherit_late();
+    // An older worker would leave the port open.
+    if of.listening.is_closed && !common.constraints.iter().any(|text| text == NEW_WORKER) {
+        common.constraints.push(NEW_WORKER.to_owned());
+    }
     let mut labels = spec.labels.clone();
     labels.insert("service".to_owned(), of.service.name.clone());
     labels.insert("revision".to_owned(), of.revision.to_string());
