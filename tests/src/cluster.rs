@@ -103,8 +103,23 @@ impl Cluster {
         cluster
     }
 
+    /// Starts one member and no worker in a new directory below `parent`. A sandbox hides the usual one.
+    ///
+    /// # Panics
+    /// As [`Self::start`].
+    #[must_use]
+    pub fn start_below(parent: &Path) -> Self {
+        let mut cluster = Self::empty_below(parent, Vec::new());
+        cluster.add_member(0);
+        cluster
+    }
+
     fn empty(worker_env: Vec<(String, String)>) -> Self {
-        let dir = tempfile::Builder::new().prefix("mu").tempdir().expect("a temporary directory");
+        Self::empty_below(&std::env::temp_dir(), worker_env)
+    }
+
+    fn empty_below(parent: &Path, worker_env: Vec<(String, String)>) -> Self {
+        let dir = tempfile::Builder::new().prefix("mu").tempdir_in(parent).expect("a temporary directory");
         let cli = Cli { config_dir: dir.path().join("config") };
         let (members, workers) = (Vec::new(), Vec::new());
         Self { dir, cli, program: binary(), members, workers, worker_env, member_config: None }

@@ -1,16 +1,13 @@
 //! Every call of the table, as each role of a namespace, on an object of the caller, of a teammate and of
 //! another namespace, over REST, gRPC and the dashboard. The manual's table of roles gives the expected result.
-//! Requests are filled by the names of their fields, so a new call is tested without a change here.
 
+use super::any_call::{Fill, Requests, text};
 use super::teams::{User, cluster_with};
 use muster_calls::{Effect, Needs, Rule};
 use muster_model::access::grants::Role;
 use muster_model::access::owner::ObjectKind;
-use muster_model::artifacts::blob::BlobId;
 use muster_tests::{Cluster, Http};
-use prost::Message;
-use protox::prost_reflect::{DescriptorPool, DynamicMessage, Kind, Value as Field};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use std::time::Duration;
 
 const MANUAL: &str = include_str!("../../../../docs/src/operations/users-and-audit.md");
@@ -89,14 +86,6 @@ impl Objects {
         all
     }
 
-    fn file(&self) -> Value {
-        json!({"name": self.name, "queue": self.name, "tasks": {"t": {"approve": {}}}})
-    }
-
-    fn route(&self) -> Value {
-        json!({"name": self.name, "tiers": [{"service": self.name}]})
-    }
-
     /// Creates an object, or takes it back after a call has deleted or replaced it.
     fn create(&self, kind: ObjectKind) {
         let (Some(owner), name, namespace, mut file) = (&self.owner, &self.name, self.namespace, self.file())
@@ -124,8 +113,17 @@ impl Objects {
         };
         assert!(answer.status < 300 || kind == ObjectKind::Key, "{kind:?}: {}", answer.text());
     }
+}
 
-    /// The value for a field of a request.
+impl Fill for Objects {
+    fn file(&self) -> Value {
+        json!({"name": self.name, "queue": self.name, "tasks": {"t": {"approve": {}}}})
+    }
+
+    fn route(&self) -> Value {
+        json!({"name": self.name, "tiers": [{"service": self.name}]})
+    }
+
     fn value(&self, call: &str, field: &str) -> Option<Value> {
         let (name, id) = (&self.name, self.job.to_string());
         Some(match field {
@@ -141,6 +139,7 @@ impl Objects {
             }
             "name" => json!(name),
             "namespace" => json!(self.namespace),
+            "manifest" => json!(self.hash),
             "id" | "target" | "job" => json!(id),
             "ids" | "targets" if call.contains("/jobs/") || call == "Api/Change" => json!([id]),
             "scope" => json!(format!("queue:{name}")),
@@ -156,84 +155,13 @@ impl Objects {
     }
 }
 
-fn text(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
-}
-
 struct Caller<'a> {
     user: User,
     session: (String, String),
-    openapi: &'a Value,
-    descriptors: &'a DescriptorPool,
+    requests: &'a Requests,
 }
 
 impl Caller<'_> {
-    /// The names in the path, the query and the body of a route.
-    fn parts(&self, route: &str, of: &Objects) -> (Vec<(String, String)>, String, String) {
-        let (method, path) = route.split_once(' ').unwrap();
-        let operation = &self.openapi["paths"][path][method.to_lowercase()];
-        let (mut names, mut query) = (Vec::new(), Vec::new());
-        for parameter in operation["parameters"].as_array().into_iter().flatten() {
-            let name = parameter["name"].as_str().unwrap_or_default();
-            match (parameter["in"].as_str(), of.value(route, name).as_ref().map(text)) {
-                (Some("path"), value) => names.push((format!("{{{name}}}"), value.unwrap_or("x".into()))),
-                (Some("query"), Some(value)) if route != "GET /v1/jobs" => {
-                    query.push(format!("{name}={value}"))
-                }
-                _ => {}
-            }
-        }
-        let schema = &operation["requestBody"]["content"]["application/json"]["schema"];
-        let schema = schema["$ref"].as_str().and_then(|at| self.openapi.pointer(&at[1..])).unwrap_or(schema);
-        let fields = schema["properties"].as_object().into_iter().flat_map(Map::keys);
-        let body = match route {
-            "POST /v1/jobs" | "POST /v1/plan" | "POST /v1/definitions" => of.file(),
-            "POST /v1/routes" => of.route(),
-            _ => fields.filter_map(|name| Some((name.clone(), of.value(route, name)?))).collect(),
-        };
-        (
-            names,
-            query.join("&"),
-            if operation["requestBody"].is_null() { String::new() } else { body.to_string() },
-        )
-    }
-
-    fn message(&self, rule: &Rule, call: &str, of: &Objects) -> Vec<u8> {
-        let (service, method) = call.split_once('/').unwrap();
-        if service == "Calls" {
-            let (names, query, body) = self.parts(rule.calls[0], of);
-            let names = names.into_iter().map(|(_, value)| value).collect();
-            return muster_proto::api::CallRequest { names, query, body, ..Default::default() }
-                .encode_to_vec();
-        }
-        let service = self.descriptors.services().find(|it| it.name() == service).expect(call);
-        let input = service.methods().find(|it| it.name() == method).expect(call).input();
-        let mut message = DynamicMessage::new(input.clone());
-        for field in input.fields() {
-            let value = match (field.name(), field.kind(), of.value(call, field.name())) {
-                ("job", Kind::Bytes, _) => Field::Bytes(of.file().to_string().into()),
-                ("job", ..) if call == "Definitions/Put" => Field::String(of.file().to_string()),
-                ("route", Kind::Bytes, _) => Field::Bytes(of.route().to_string().into()),
-                ("route", ..) => Field::String(of.route().to_string()),
-                ("manifest", ..) => {
-                    Field::Bytes(of.hash.parse().unwrap_or(BlobId([0; 32])).0.to_vec().into())
-                }
-                (.., None) => continue,
-                (.., Some(Value::Array(all))) => {
-                    Field::List(all.iter().map(text).map(Field::String).collect())
-                }
-                (_, Kind::Bool, _) => Field::Bool(true),
-                (_, Kind::Bytes, Some(value)) => Field::Bytes(text(&value).into()),
-                (_, Kind::Uint32, Some(value)) => Field::U32(text(&value).parse().unwrap()),
-                (_, Kind::Uint64, Some(value)) => Field::U64(text(&value).parse().unwrap()),
-                (_, Kind::Double, Some(value)) => Field::F64(value.as_f64().unwrap()),
-                (.., Some(value)) => Field::String(text(&value)),
-            };
-            message.set_field(&field, value);
-        }
-        message.encode_to_vec()
-    }
-
     /// The status as in REST, and the text of the answer.
     fn ask(&self, rule: &Rule, call: &str, of: &Objects) -> (u16, String) {
         let request = match call.split_once(' ') {
@@ -253,17 +181,7 @@ impl Caller<'_> {
                     request.body("application/x-www-form-urlencoded", &form)
                 }
             }
-            Some((method, path)) => {
-                let (names, query, body) = self.parts(call, of);
-                let path =
-                    names.iter().fold(path.to_owned(), |path, (name, value)| path.replace(name, value));
-                self.user.request(method, &format!("{path}?{query}")).body("application/json", &body)
-            }
-            None => {
-                let message = self.message(rule, call, of);
-                let frame = [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat();
-                self.user.request("POST", &format!("/muster.api.v1.{call}")).bytes("application/grpc", &frame)
-            }
+            _ => self.requests.build(&self.user, rule, call, of),
         };
         let answer = request.send();
         let text = format!("{}{}", answer.header("grpc-message"), String::from_utf8_lossy(&answer.body));
@@ -288,8 +206,7 @@ impl Caller<'_> {
 #[test]
 fn each_role_may_do_what_the_manual_says() {
     let cluster = cluster_with("[limits]\nrate = 100000\n", &["--label", "usd_per_hour=1"]);
-    let descriptors = &DescriptorPool::decode(muster_proto::PUBLIC_DESCRIPTORS).unwrap();
-    let openapi = &User::first(&cluster).get("/openapi.json").json();
+    let requests = &Requests::of(&cluster);
     let (near, far) = (
         Objects::of(&cluster, "mate", "near", "vision"),
         Objects::of(&cluster, "outsider", "qqqq", "speech"),
@@ -306,7 +223,7 @@ fn each_role_may_do_what_the_manual_says() {
         let opened = user.request("POST", "/v1/session").send();
         let session =
             (opened.header("set-cookie").split(';').next().unwrap().to_owned(), text(&opened.json()["csrf"]));
-        let caller = Caller { user, session, openapi, descriptors };
+        let caller = Caller { user, session, requests };
         for rule in muster_calls::rules().filter(|rule| !rule.roles().is_empty()) {
             if rule.effect == Effect::Change
                 && matches!(rule.needs, Needs::InNamespace([Role::Submitter, ..]))

@@ -1,12 +1,14 @@
 //! Users with roles in a namespace, and the audit log. `coordinator/src/server/access_test.rs` makes every
 //! call with every role.
 
+mod any_call;
 pub mod cluster_secret;
 pub mod contexts;
 pub mod join_tokens;
 pub mod login;
 pub mod machine_certificates;
 mod marked_secret;
+mod markers;
 mod matrix;
 pub mod secrets;
 pub mod teams;

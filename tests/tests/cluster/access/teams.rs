@@ -52,7 +52,7 @@ impl User {
         Self { token: token.trim().to_owned(), ..Self::first(cluster) }
     }
 
-    fn run(&self, line: &str) -> Ran {
+    pub fn run(&self, line: &str) -> Ran {
         self.cli.run_in(&self.dir, &[("MUSTER_TOKEN", &self.token)], &line.split(' ').collect::<Vec<_>>())
     }
 
