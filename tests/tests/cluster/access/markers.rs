@@ -40,7 +40,7 @@ const TEAM: &str = "vision";
 fn is_granted(role: Role, row: &str) -> bool {
     let row = MANUAL.lines().find(|line| line.starts_with(row)).expect("a row of the manual");
     let name = row.split('|').nth(2).and_then(|cell| cell.split('`').nth(1));
-    role.includes(Role::ALL.into_iter().find(|role| Some(role.as_str()) == name).expect("a role"))
+    role.includes(name.and_then(Role::named).expect("a role"))
 }
 
 /// A worker with its default isolation, which the workers of `Cluster` lack.
@@ -113,7 +113,7 @@ fn plant(cluster: &Cluster, ann: &User) -> Planted {
         "checkpoint": {"dir": "saves"},
         "outputs": {NAME: {"path": "f", "publish": NAME}},
     });
-    job_file(3, task, json!({"workdir": {"path": "code", "ignore": ["!.env"]}}));
+    job_file(3, task, json!({"workdir": "code", "ignore": ["!.env"]}));
     ann.does("job put home/job.json", "");
     let ended = submit(&format!("@{NAME}"));
     for job in [ended, deployment] {
