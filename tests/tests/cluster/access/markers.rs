@@ -50,7 +50,8 @@ impl Worker {
     fn start(cluster: &Cluster) -> Self {
         let mut command =
             cluster.cli.command(&["worker", "--name", "w1", "--cpus", "64", "--notice-sources", ""]);
-        command.env_remove("MUSTER_WORKER_ISOLATION").args(["--join", &cluster.member_address(0)]);
+        command.env_remove("MUSTER_WORKER_ISOLATION").env_remove("MUSTER_ISOLATION_STRICT");
+        command.args(["--join", &cluster.member_address(0)]);
         command.arg("--data-dir").arg(cluster.dir.path().join("w1"));
         command.arg("--join-token-file").arg(cluster.dir.path().join("c1/join-token"));
         let log = std::fs::File::create(cluster.dir.path().join("w1.log")).unwrap();
