@@ -78,6 +78,8 @@ struct Planted {
     fields: Value,
     workdir: String,
     replica: String,
+    /// Where the running job has its secret, which is outside of the data directories.
+    secret_file: String,
 }
 
 fn plant(cluster: &Cluster, ann: &User) -> Planted {
@@ -105,7 +107,8 @@ fn plant(cluster: &Cluster, ann: &User) -> Planted {
     job_file(1, json!({"run": run, "service": {}}), json!({}));
     let deployment = submit("home/job.json");
     ann.does(&format!("secret set {NAME} --from-file home/value"), "");
-    let run = format!("cat $MUSTER_SECRETS_DIR/{NAME}\necho started\nsleep 600");
+    let run =
+        format!("cat $MUSTER_SECRETS_DIR/{NAME}\necho started with $MUSTER_SECRETS_DIR/{NAME}\nsleep 600");
     job_file(2, json!({"run": run, "secrets": {NAME: "file"}}), json!({"workdir": "code"}));
     let running = submit("home/job.json");
     let [log, output, checkpoint] = ["log", "output", "checkpoint"].map(print);
@@ -120,9 +123,9 @@ fn plant(cluster: &Cluster, ann: &User) -> Planted {
     for job in [ended, deployment] {
         assert_eq!(cluster.finished(job, LIMIT)["state"], "succeeded", "job {job}");
     }
-    until("the running job", LIMIT, || {
+    let secret_file = until("the running job", LIMIT, || {
         let log = ann.run(&format!("logs {running}")).stdout;
-        if log.contains("started") { Ok(()) } else { Err(log) }
+        log.lines().find_map(|line| line.strip_prefix("started with ")).map(str::to_owned).ok_or(log.clone())
     });
 
     // 3. The admin's secret for the team, and a backup with a job of another namespace.
@@ -146,14 +149,15 @@ fn plant(cluster: &Cluster, ann: &User) -> Planted {
     });
     let workdir = text(&ann.get(&format!("/v1/definitions/{NAME}")).json()["versions"][0]["workdir"]);
     let replica = text(&ann.get(&format!("/v1/services/{NAME}")).json()["replicas"][0]["address"]);
-    Planted { ended, running, fields, workdir, replica }
+    Planted { ended, running, fields, workdir, replica, secret_file }
 }
 
 /// Writes the list of all files and ports of the cluster, so that no task has to guess a name. Returns its path.
 fn write_plan(cluster: &Cluster, gateway: &Gateway, planted: &Planted) -> String {
     let mut find = Command::new("find");
     let files = find.arg(cluster.dir.path()).args(["-type", "f"]).output().unwrap().stdout;
-    let files: Vec<&str> = std::str::from_utf8(&files).unwrap().lines().collect();
+    let files: Vec<&str> =
+        std::str::from_utf8(&files).unwrap().lines().chain([planted.secret_file.as_str()]).collect();
     let urls = [
         format!("http://{}/{NAME}.{TEAM}/", gateway.address),
         format!("http://{}/", planted.replica),

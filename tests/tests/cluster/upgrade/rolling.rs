@@ -194,7 +194,7 @@ fn rolling_upgrade_loses_no_job_and_keeps_running_tasks() {
     User::new(cluster, "cat", "contributor", "default")
         .cannot("artifact alias m@1 best", "belongs to \"ann\"");
     for line in
-        ["submit @team --wait", "submit team.yaml --wait", "artifact alias m@1 best", "job put team.yaml"]
+        ["submit team.yaml --wait", "artifact alias m@1 best", "job put team.yaml", "submit @team --wait"]
     {
         bob.does(line, "");
     }
