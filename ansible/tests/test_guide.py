@@ -226,7 +226,8 @@ class Guide(unittest.TestCase):
         settings = {"muster_prometheus_install": False, "muster_prometheus_check": "test -s %s"}
         self.site.write_inventory({"gateways": ["login"], "monitoring": ["login"]}, **settings)
         self.play("site --tags gateways,monitoring")
-        ready = f"import urllib.request as u; u.urlopen('http://{login.address}:8080/-/ready')"
+        tls = f"ssl.create_default_context(cadata={login.shell('cat /etc/muster/ca.pem')!r})"
+        ready = f"import ssl, urllib.request as u; u.urlopen('https://{login.address}:8080/-/ready', context={tls})"
         self.until("the gateway is ready", lambda: self.site["c4"].ssh("python3 -", input=ready).returncode == 0)
         again = self.play("site --tags gateways,monitoring")
         self.assertEqual(again.changed, {}, again.changes())

@@ -142,7 +142,8 @@ class Cluster:
         """Deploys the backend, and returns the state in which the job ends."""
         conf = NGINX_CONF.format(processes="master_process off;", servers=BACKEND.format(answer=answer))
         run = f'cat >nginx.conf <<END\n{conf}END\nexec {NGINX} -e stderr -p "$PWD" -c nginx.conf'
-        task = {"run": run, "service": {"health": {"path": "/health"}, **service}, "deploy": deploy or {}}
+        fields = {"auth": "none", "health": {"path": "/health"}, **service}
+        task = {"run": run, "service": fields, "deploy": deploy or {}}
         (self.top / "job.json").write_text(json.dumps({"name": name, "tasks": {"serve": task}}))
         job = self.muster("submit", str(self.top / "job.json")).strip()
         self.muster("wait", job, check=False)

@@ -67,9 +67,10 @@ async def announce(sales: pd.DataFrame, source: Path) -> None:
         await broker.jetstream().publish("sales.new")
 
 
-def ask(gateway: str, houses: pd.DataFrame) -> None:
+def ask(gateway: str, key: str, houses: pd.DataFrame) -> None:
     body = houses[["district", "area"]].to_json(orient="records").encode()
-    request = urllib.request.Request(f"http://{gateway}/houses/", body, {"Content-Type": "application/json"})
+    headers = {"Content-Type": "application/json", "Authorization": f"Bearer {key}"}
+    request = urllib.request.Request(f"http://{gateway}/houses/", body, headers)
     with urllib.request.urlopen(request, timeout=60) as response:
         answer = json.load(response)
     error = abs(houses.price - answer["prices"]).mean()
@@ -93,6 +94,7 @@ def watch(name: str, number: int, task: str, expected: str = "succeeded") -> Non
 
 
 def story(source: Path, gateway: str) -> None:
+    key = muster("key", "create", "shop").strip()
     print("\n# 1. A message announces sales without areas. The contract stops them.")
     asyncio.run(announce(market.sales(1).assign(area=0), source))
     watch("train", 1, "fetch", expected="failed")
@@ -109,12 +111,12 @@ def story(source: Path, gateway: str) -> None:
 
     print("\n# 4. Houses get larger, and no message says so. The drift of the requests starts a training.")
     market.sales(3, typical_area=160).to_csv(source, index=False)
-    ask(gateway, market.sales(4, typical_area=160))
+    ask(gateway, key, market.sales(4, typical_area=160))
     watch("monitor", 1, "compare")
     watch("train", 4, "train")
 
     print("\n# 5. The same requests fit the new model.")
-    ask(gateway, market.sales(4, typical_area=160))
+    ask(gateway, key, market.sales(4, typical_area=160))
     watch("monitor", 2, "compare")
 
     print("\n# 6. muster lineage models/houses@prod")

@@ -7,6 +7,7 @@ check     fails unless the better model answers
 import itertools
 import json
 import os
+import ssl
 import sys
 import time
 import urllib.error
@@ -17,12 +18,17 @@ from typing import Any
 
 mode, gateway = sys.argv[1:]
 rows = Path(os.environ["MUSTER_INPUT_ROWS"]).read_text().splitlines()
-opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+tls = ssl.create_default_context()
+if "MUSTER_GATEWAY_CA" in os.environ:
+    tls.load_verify_locations(cadata=os.environ["MUSTER_GATEWAY_CA"])
+opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=tls))
 
 
 def call(path: str, row: str = "") -> dict[str, Any]:
     request = urllib.request.Request(f"{gateway}/digits{path}", row.encode() or None)
     request.add_header("content-type", "application/json")
+    # The tasks of a job have a key for the service that it deploys.
+    request.add_header("authorization", f"Bearer {os.environ['MUSTER_SERVICE_KEY']}")
     try:
         with opener.open(request, timeout=60) as response:
             return dict(json.load(response))

@@ -13,7 +13,8 @@ from websockets.sync.client import connect
 
 class Streams(Serving):
     def test_websocket_and_events_of_uvicorn_outlast_a_rollout(self) -> None:
-        task = {"run": UVICORN.format("streams"), "service": {"health": {"every": "200ms"}, "drain": "5m"}}
+        service = {"auth": "none", "health": {"every": "200ms"}, "drain": "5m"}
+        task = {"run": UVICORN.format("streams"), "service": service}
         self.promoted(self.deploy("web", {**task, "env": {"VERSION": "v1"}}))
         url = f"ws://{self.address}/web/echo"
 
@@ -35,7 +36,7 @@ class Streams(Serving):
         self.wait_replicas("web", "ready")
 
     def test_grpc_calls_and_streams_outlast_a_rollout(self) -> None:
-        service = {"protocol": "grpc", "health": {"path": "test.Echo", "every": "200ms"}, "drain": "5m"}
+        service = {"auth": "none", "protocol": "grpc", "health": {"path": "test.Echo", "every": "200ms"}, "drain": "5m"}
         task = {"run": "python3 echo_grpc.py", "service": service}
         self.promoted(self.deploy("echo", {**task, "env": {"VERSION": "v1"}}))
         channel = self.enterContext(grpc.insecure_channel(self.address, [("grpc.enable_http_proxy", 0)]))

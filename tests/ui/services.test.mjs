@@ -7,7 +7,7 @@ import { Cluster, until } from "./cluster.mjs";
 
 const MARKUP = "<img src=x id=added>";
 const run = "exec python3 -m http.server --bind $MUSTER_HOST $MUSTER_PORT";
-const web = (deploy) => ({ name: "web", tasks: { serve: { run, service: {}, deploy: { settle: "100ms", ...deploy } } } });
+const web = (deploy) => ({ name: "web", tasks: { serve: { run, service: { auth: "none" }, deploy: { settle: "100ms", ...deploy } } } });
 
 test("each page of services shows traffic, and follows a rollout", async (t) => {
   const cluster = new Cluster();

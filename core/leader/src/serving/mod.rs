@@ -2,6 +2,8 @@
 //! rollout goes on, and which replicas get requests. Out of scope: applying the steps (`state`), placement
 //! (`scheduler`), and when the leader decides (`leader/services.rs`).
 
+#[cfg(test)]
+mod access_test;
 pub mod load;
 pub mod open_services;
 mod replicas;

@@ -137,7 +137,7 @@ pub fn key_doc(state: &State, id: &ServiceId, key: &ClientKey, month: Month) -> 
         };
         match is_closed {
             None => Some(format!("namespace {} has no service or route {name}", id.namespace)),
-            Some(false) => Some(format!("{name} also answers without a key; set `auth: key` in its file")),
+            Some(false) => Some(format!("{name} also answers without a key; deploy it without `auth: none`")),
             Some(true) => None,
         }
     };

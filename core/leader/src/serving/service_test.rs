@@ -23,7 +23,7 @@ use muster_model::time::Tick;
 use muster_scheduler::Reasons;
 use muster_state::test_state::{TestState, at, whole};
 
-const PLAIN: &str = "tasks: {s: {run: x, service: {}}}";
+const PLAIN: &str = "tasks: {s: {run: x, service: {auth: none}}}";
 
 fn id() -> ServiceId {
     ServiceId { namespace: "default".to_owned(), name: "digits".to_owned() }

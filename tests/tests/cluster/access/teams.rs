@@ -206,7 +206,7 @@ fn replaced_object_names_and_notifies_its_owner() {
     ann.does("job delete a", "was that of user bob");
 
     let file = |service| json!({"name": "api", "tasks": {"t": idle_service(&service)}});
-    cluster.file("open.json", &file(json!({})).to_string());
+    cluster.file("open.json", &file(json!({"auth": "none"})).to_string());
     cat.does("submit open.json --hold", "");
     ann.submit(&file(json!({"auth": "key"})));
     cat.does("release 1", "");

@@ -1,5 +1,6 @@
 //! Services and their routes.
 
+pub mod access;
 pub mod answers;
 pub mod routes;
 pub mod service_commands;

@@ -41,7 +41,10 @@ fn service_verbs_show_scale_roll_back_and_delete() {
 
     // 1. A deployment ends with the address, or with the step that gives it one.
     let text = |answer: &str| {
-        format!("name: m\ntasks: {{t: {{run: '{}', service: {{{HEALTH}}}}}}}\n", server(&cluster, answer))
+        format!(
+            "name: m\ntasks: {{t: {{run: '{}', service: {{auth: none, {HEALTH}}}}}}}\n",
+            server(&cluster, answer)
+        )
     };
     assert_says(
         &cluster.cli.run(&["submit", "--wait", &cluster.file("1.yaml", &text("one"))]),
@@ -244,7 +247,7 @@ fn service_deployment_warns_that_it_ends_the_range_of_scale() {
     let shown = || cluster.cli.run(&["service", "show", "m"]);
     assert!(!shown().stderr.contains(warning));
 
-    let task = format!("run: '{}', service: {{{HEALTH}}}", server(&cluster, "two"));
+    let task = format!("run: '{}', service: {{auth: none, {HEALTH}}}", server(&cluster, "two"));
     let text = format!("name: m\ntasks: {{t: {{{task}, deploy: {{canary: {{weight: 10, for: 1h}}}}}}}}\n");
     assert_says(&cluster.cli.run(&["submit", &cluster.file("2.yaml", &text)]), 0, warning);
     assert_says(&shown(), 0, warning);

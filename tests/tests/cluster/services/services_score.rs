@@ -81,7 +81,6 @@ fn service_score_with_its_own_replicas_needs_no_client_and_leaves_none() {
     deploy(&cluster, "web", &format!("v1 --log {log}-$MUSTER_TASK"), "auth: key", "");
     let rows: Vec<String> = (0..50).map(|n| json!({"n": n}).to_string()).collect();
     let input = cluster.file("rows.jsonl", &rows.join("\n"));
-    assert!(score(&cluster, &input, &[]).stderr.contains("needs a key"));
 
     let job: u64 = score(&cluster, &input, &["--replicas", "3", "--detach"]).ok().trim().parse().unwrap();
 

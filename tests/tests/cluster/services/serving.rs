@@ -30,7 +30,7 @@ pub fn server(cluster: &Cluster, args: &str) -> String {
 
 /// Submits a deployment of `server.py` as the service `name`, and returns the job. `service` has the fields
 /// of `service` and `task` further fields of the task, both in the flow style of YAML and possibly empty.
-/// The service gets [`HEALTH`] unless it has a `health`, and a short `settle` unless it has one.
+/// The service gets [`HEALTH`], `auth: none` and a short `settle`, unless it has these fields.
 pub fn begin_deployment(cluster: &Cluster, name: &str, args: &str, service: &str, task: &str) -> u64 {
     let health = if service.contains("health:") { "" } else { HEALTH };
     let join = |a: &str, b: &str| [a, b].into_iter().filter(|s| !s.is_empty()).collect::<Vec<_>>().join(", ");
@@ -39,7 +39,9 @@ pub fn begin_deployment(cluster: &Cluster, name: &str, args: &str, service: &str
         _ if task.contains("deploy: {") => task.replace("deploy: {", "deploy: {settle: 100ms, "),
         _ => join(task, "deploy: {settle: 100ms}"),
     };
-    let fields = format!("run: '{}', service: {{{}}}", server(cluster, args), join(health, service));
+    let auth = if service.contains("auth:") { "" } else { "auth: none" };
+    let service = join(&join(health, auth), service);
+    let fields = format!("run: '{}', service: {{{service}}}", server(cluster, args));
     let text = format!("name: {name}\ntasks:\n  serve: {{{}}}\n", join(&fields, task));
     cluster.submit(&cluster.file(&format!("{name}.yaml"), &text))
 }
@@ -76,6 +78,11 @@ impl Gateway {
         let address = format!("127.0.0.1:{port}");
         let log = cluster.dir.path().join(format!("gateway-{port}.log"));
         let process = cluster.cli.daemon(&[&["gateway", "--listen", address.as_str()], more].concat(), &log);
+        Self::ready(address, process, log)
+    }
+
+    /// Waits until the gateway in this process is ready.
+    pub fn ready(address: String, process: Child, log: PathBuf) -> Self {
         let gateway = Self { address, process, log };
         until("a ready gateway", LIMIT, || {
             TcpStream::connect(&gateway.address).map_err(|_| gateway.log())?;
