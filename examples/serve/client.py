@@ -19,8 +19,8 @@ from typing import Any
 mode, gateway = sys.argv[1:]
 rows = Path(os.environ["MUSTER_INPUT_ROWS"]).read_text().splitlines()
 tls = ssl.create_default_context()
-if "MUSTER_GATEWAY_CA" in os.environ:
-    tls.load_verify_locations(cadata=os.environ["MUSTER_GATEWAY_CA"])
+if "MUSTER_SERVICE_CA" in os.environ:
+    tls.load_verify_locations(cadata=os.environ["MUSTER_SERVICE_CA"])
 opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=tls))
 
 

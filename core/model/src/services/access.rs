@@ -11,7 +11,7 @@ pub const TICKET_PARAMETER: &str = "muster_ticket";
 /// The variable of a task with the key of its job.
 pub const KEY_VARIABLE: &str = "MUSTER_SERVICE_KEY";
 /// The variable of such a task with the certificates of the cluster's CA, PEM.
-pub const AUTHORITY_VARIABLE: &str = "MUSTER_GATEWAY_CA";
+pub const AUTHORITY_VARIABLE: &str = "MUSTER_SERVICE_CA";
 /// The name of all keys of jobs, in the ledger and for replicas. No key of a user can have it.
 pub const JOB_KEY_NAME: &str = "(jobs)";
 /// The label of a job of `muster score` with the name of its service.

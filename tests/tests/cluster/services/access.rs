@@ -2,7 +2,8 @@
 
 use crate::services::serving::{Gateway, HEALTH, LIMIT, WORKER, deploy, server, wait_service};
 use crate::workers::isolation::isolated;
-use muster_tests::{Cluster, Http, binary, free_port, until};
+use muster_tests::process::binary;
+use muster_tests::{Cluster, Http, free_port, until};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::os::fd::AsRawFd;
@@ -14,7 +15,7 @@ const CLIENT: &str = r#"
 import os, pathlib, ssl, sys, urllib.request as web
 key = os.environ["MUSTER_SERVICE_KEY"]
 pathlib.Path(sys.argv[2]).write_text(key)
-tls = web.HTTPSHandler(context=ssl.create_default_context(cadata=os.environ["MUSTER_GATEWAY_CA"]))
+tls = web.HTTPSHandler(context=ssl.create_default_context(cadata=os.environ["MUSTER_SERVICE_CA"]))
 request = web.Request(sys.argv[1], headers={"Authorization": "Bearer " + key})
 print(web.build_opener(web.ProxyHandler({}), tls).open(request).read().decode())
 "#;
@@ -93,7 +94,7 @@ fn replica_port_admits_gateways_and_prometheus_but_no_task() {
     let task_connects = |cluster: &Cluster, name: &str| {
         let doc =
             wait_service(cluster, name, "a ready replica", |doc| doc["replicas"][0]["state"] == "ready");
-        let address = doc["replicas"][0]["detail"].as_str().unwrap().replace(':', "/");
+        let address = doc["replicas"][0]["address"].as_str().unwrap().replace(':', "/");
         let text = format!("if (exec 3<>/dev/tcp/{address}) 2>/dev/null; then echo yes; else echo no; fi");
         cluster.cli.run(&["run", "--", "bash", "-c", &text]).ok().trim() == "yes"
     };
