@@ -314,13 +314,17 @@ async fn private_image_serves_only_namespaces_that_the_registry_has_accepted() {
 async fn apptainer_runs_what_the_tag_meant_at_the_first_start_of_each_job() {
     let digest = Arc::new(Mutex::new(None::<String>));
     let told = digest.clone();
-    let answer = move || async move {
-        let digest = told.lock().clone();
-        digest.map(|digest| [("docker-content-digest", digest)]).ok_or(axum::http::StatusCode::BAD_GATEWAY)
-    };
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let name = format!("{}/x", listener.local_addr().unwrap());
-    tokio::spawn(axum::serve(listener, axum::Router::new().fallback(answer)).into_future());
+    std::thread::spawn(move || {
+        use std::io::{BufRead, BufReader, Write};
+        for mut stream in listener.incoming().flatten() {
+            BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty).unwrap();
+            let found =
+                told.lock().as_ref().map(|digest| format!("200 OK\r\ndocker-content-digest: {digest}"));
+            write!(stream, "HTTP/1.1 {}\r\n\r\n", found.as_deref().unwrap_or("502 Away")).unwrap();
+        }
+    });
     let top = tempfile::tempdir().unwrap();
     let store = Store::open(&format!("file://{}/store", top.path().display())).unwrap();
     // The file of an image has the name under which it was pulled.
