@@ -248,8 +248,9 @@ impl<'a> Packer<'a> {
 impl Bin<'_> {
     /// Whether these are machines of this pool and source that nothing needs, and that any task may use.
     fn is_empty(&self, pool: usize, source: Source) -> bool {
-        let (_, gpus_out, reservations) = self.ability;
-        self.pool == pool && self.source == source && self.fresh && gpus_out.is_empty() && reservations == 0
+        let (_, gpus_out, reservations, user) = self.ability;
+        let is_for_all = gpus_out.is_empty() && reservations == 0 && user.is_none();
+        self.pool == pool && self.source == source && self.fresh && is_for_all
     }
 }
 
