@@ -381,7 +381,7 @@ def main() -> None:
             with account.rights():
                 if is_served and ensure(account, cluster, params["tokens"].get(name)):
                     need_token.append(name)
-                recorded |= written_tokens(account)
+                recorded = written_tokens(account) | recorded
                 if is_removal:
                     remove(account, cluster.addresses)
         except (OSError, AccountError) as error:
