@@ -7,11 +7,9 @@ use rustix::net::SendFlags;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::Range;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, AsRawFd};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{LazyLock, Once};
-use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
 use tokio::net::{TcpSocket, TcpStream};
 
 /// The default of Linux for outgoing connections. The gateway chooses by itself, because the kernel would give it
@@ -102,5 +100,5 @@ async fn knock(socket: TcpSocket, to: SocketAddr, pass: &str) -> io::Result<()> 
     // If the SYN is accepted after all, the close must free the port at once.
     rustix::net::sockopt::set_socket_linger(&socket, Some(std::time::Duration::ZERO))?;
     rustix::net::sendto(&socket, pass.as_bytes(), SendFlags::from_bits_retain(MSG_FASTOPEN), &to)?;
-    AsyncFd::with_interest(socket, Interest::WRITABLE)?.writable().await.map(drop)
+    TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?.writable().await
 }
