@@ -137,6 +137,15 @@ pub fn returns_answer(statement: &Statement<'_>) -> bool {
         && last.next().is_some_and(is_question)
 }
 
+/// Whether a question has a code of its own for a file that it cannot read, and the text does not expect that.
+pub fn reports_errors(pipeline: &Pipeline<'_>) -> bool {
+    pipeline.commands.last().is_some_and(|it| match acts_as(it) {
+        _ if hides_errors(it) => false,
+        "grep" => !it.has_option("s") && it.program() != "find",
+        name => matches!(name, "diff" | "cmp"),
+    })
+}
+
 /// Whether a function runs nothing but questions, so that its `return 1` is an answer too.
 fn is_predicate(body: &Command<'_>) -> bool {
     let mut only_asks = true;

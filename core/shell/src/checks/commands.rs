@@ -134,6 +134,9 @@ impl<'a> Writer<'a> {
         self.insert(command.span.start, "");
         let opening = self.edits.len() - 1;
         let outer_has_try = std::mem::take(&mut self.has_try);
+        if context.is_checked {
+            self.tries.extend(self.loops.tries(command, self.text));
+        }
         self.list(condition, context.unchecked());
         self.list(body, context);
         if let Some(last) = body.last()

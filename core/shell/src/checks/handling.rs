@@ -61,7 +61,7 @@ fn pauses_or_breaks(statement: &Statement<'_>, at: usize) -> bool {
 }
 
 /// The command that runs last, also in `{ …; }`.
-fn final_command<'t, 'a>(pipeline: &'t Pipeline<'a>) -> Option<&'t Command<'a>> {
+pub fn final_command<'t, 'a>(pipeline: &'t Pipeline<'a>) -> Option<&'t Command<'a>> {
     let command = pipeline.commands.last()?;
     match &command.kind {
         Kind::Group(list) => final_command(list.last()?.pipelines.last()?),

@@ -2,7 +2,8 @@
 //!
 //! Code map: `answers` exit codes that are no failure · `questions` the programs that have them · `handling` where
 //! the text handles a failure itself · `statements` and `commands` the walk that inserts the calls · `expansions`
-//! errors of the shell itself · `numbers` substitutions in conditions · `writer` the edits.
+//! errors of the shell itself · `numbers` substitutions in conditions · `retries` loops that repeat a program ·
+//! `writer` the edits.
 
 mod answers;
 mod commands;
@@ -10,6 +11,7 @@ mod expansions;
 mod handling;
 mod numbers;
 mod questions;
+mod retries;
 mod statements;
 mod writer;
 

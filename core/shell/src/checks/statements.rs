@@ -1,6 +1,6 @@
 //! Decides for each pipeline who looks at its exit code, and inserts its check.
 
-use super::answers::{Usage, returns_answer};
+use super::answers::{Usage, reports_errors, returns_answer};
 use super::handling::{Fate, Reading, fate, reading};
 use super::questions::{acts_as, is_denial, is_question, switch};
 use super::writer::{Dialect, Habit, Writer};
@@ -116,16 +116,26 @@ impl<'a> Writer<'a> {
             // A check is a list, which needs braces between `&&` and `||`.
             self.insert(pipeline.span.start, "");
             let opening = self.edits.len() - 1;
-            let mut is_list = self.pipeline(pipeline, own);
             let asks = pipeline.is_negated || pipeline.commands.last().is_some_and(is_question);
-            if fate == Fate::Tried && context.is_checked && !asks {
-                let site = self.site(&pipeline.span);
-                let value = switch(pipeline).unwrap_or("-");
-                let call = self.call(Part::Retries, &format!("_muster_tried {site} {value}"));
-                self.insert(pipeline.span.end, format!("; {call}"));
-                (is_list, self.has_try) = (true, true);
+            let is_try = self.tries.contains(&pipeline.span.start)
+                || (fate == Fate::Tried && context.is_checked && !asks);
+            let is_assertion = fate == Fate::Last && context.end == End::Checked && is_denial(pipeline);
+            let own_check = if is_try {
+                Some(self.tried(pipeline))
+            } else {
+                (is_assertion && reports_errors(pipeline)).then(|| self.check(&pipeline.span, 1))
+            };
+            // It needs the exit code from before a `!`.
+            let is_braced = own_check.is_some() && pipeline.is_negated;
+            if is_braced {
+                self.insert(pipeline.commands[0].span.start, "{ ");
             }
-            if fate == Fate::Last && context.end == End::Checked && is_denial(pipeline) {
+            let mut is_list = self.pipeline(pipeline, own);
+            if let Some(check) = own_check {
+                self.insert(pipeline.span.end, format!("; {check}{}", if is_braced { "; }" } else { "" }));
+                is_list = true;
+            }
+            if is_assertion {
                 let check = self.check(&pipeline.span, 0);
                 self.insert(pipeline.span.end, format!("; {check}"));
                 is_list = true;
@@ -135,6 +145,13 @@ impl<'a> Writer<'a> {
                 self.insert(pipeline.span.end, "; }");
             }
         }
+    }
+
+    /// The call that keeps the exit code of a try for the end of its loop.
+    fn tried(&mut self, pipeline: &Pipeline<'_>) -> String {
+        self.has_try = true;
+        let site = self.site(&pipeline.span);
+        self.call(Part::Retries, &format!("_muster_tried {site} {}", switch(pipeline).unwrap_or("-")))
     }
 
     /// A statement in the background, whose `&` ends at `end`.

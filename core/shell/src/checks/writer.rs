@@ -1,6 +1,7 @@
 //! The edits of a text, and what they need from the runtime.
 
 use super::answers::{Answers, Usage};
+use super::retries::Loops;
 use super::statements::{Context, End};
 use crate::failures::excerpt;
 use crate::invocation::Shell;
@@ -65,7 +66,10 @@ pub(super) struct Writer<'a> {
     pub edits: Vec<(Span, String)>,
     /// The positions of the substitutions that were moved before their command.
     pub hoisted: BTreeSet<usize>,
-    /// Whether the current loop has a `… && break`.
+    pub loops: Loops,
+    /// The positions of the pipelines that a checked loop repeats until they succeed.
+    pub tries: BTreeSet<usize>,
+    /// Whether the current loop has a try.
     pub has_try: bool,
     /// Whether the current substitution is quoted for `eval`. Each further level would triple its quotes.
     pub is_in_eval: bool,
@@ -119,6 +123,8 @@ impl<'a> Writer<'a> {
             parts,
             edits,
             hoisted: BTreeSet::new(),
+            loops: Loops::of(&tree.list),
+            tries: BTreeSet::new(),
             has_try: false,
             is_in_eval: false,
             lines,

@@ -1,5 +1,5 @@
 # shellcheck shell=sh
-# SITE [VALUE]: after the program of `PROGRAM && break`. VALUE is that of a program which is only a variable.
+# SITE [VALUE]: after a program that a loop retries. VALUE is that of a program which is only a variable.
 _muster_tried() {
   set -- "$?" "$1" "${2-}"
   _muster_try="$1 $2"

@@ -68,14 +68,48 @@ fn retry_that_only_pauses_fails_after_its_last_round() {
 }
 
 #[test]
+fn retry_in_any_form_fails_after_its_last_round() {
+    let retries = [
+        "for i in 1 2; do TRY && exit 0; sleep 0; done; echo gave up",
+        "for i in 1 2; do TRY && { echo ok; exit; } || sleep 0; done",
+        "retry() { for i in 1 2; do TRY && return 0; sleep 0; done; }; retry; echo after",
+        "for i in 1 2; do if TRY; then echo ok; break; fi; sleep 0; done; echo after",
+        "for i in 1 2; do if ! TRY; then sleep 0; else break; fi; done; python a",
+        "for i in 1 2; do if ! TRY; then sleep 0; continue; fi; break; done; python a",
+        "for i in 1 2; do TRY || { sleep 0; continue; }; break; done; python a",
+        "i=1; until TRY; do i=$((i + 1)); [ $i -gt 2 ] && break; sleep 0; done; python a",
+        "i=1; while [ $i -le 2 ] && ! TRY; do i=$((i + 1)); done; python a",
+    ];
+    for retry in retries {
+        assert_failures(&[(&retry.replace("TRY", "crash"), 3, 1)]);
+        assert_as_in_a_terminal(&[&retry.replace("TRY", "crash $((2 - i))")]);
+    }
+}
+
+#[test]
+fn loop_that_handles_its_last_round_goes_on() {
+    assert_as_in_a_terminal(&[
+        "for i in 1 2; do crash && exit 0; done; python fallback",
+        "for i in 1 2; do python a; if crash; then break; fi; done; echo",
+        "for i in 1 2; do if crash; then ok=1; break; fi; done; echo $ok",
+        "for i in 1 2; do if crash; then break; fi; done; [ -e missing ] || python fallback",
+        "for i in 1 2; do crash || continue; python a; done; while crash; do sleep 0; done; echo",
+        "for i in 1 2; do if crash; then break; fi; done || true; echo",
+        "retry() { for i in 1 2; do crash && return; sleep 0; done; }; retry || true; echo",
+    ]);
+}
+
+#[test]
 fn negated_question_on_its_own_is_an_assertion() {
     assert_failures(&[
         ("! grep -q a list.txt\necho late", 1, 1),
+        ("! grep -q a missing\necho late", 2, 1),
         ("cd . && ! cat list.txt | grep a\necho late", 1, 1),
         ("clean() { ! [ -e list.txt ]; }\nclean\necho late", 1, 2),
     ]);
     assert_as_in_a_terminal(&[
         "! grep -q x list.txt; ! grep -q a list.txt && echo no; ! grep -q a list.txt || echo yes",
+        "! grep -qs a missing; ! grep -q a missing 2>/dev/null; echo",
         "! python a; i=1; ! ((i++)); clean() { ! [ -e list.txt ]; }; clean && echo no; echo",
     ]);
 }
