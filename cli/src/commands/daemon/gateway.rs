@@ -23,7 +23,7 @@ use std::time::Duration;
 /// of gateways can run at the same time. Without `--members` it uses the current context.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  muster gateway\n  muster gateway --config /etc/muster/gateway.toml\nthen:\n  curl http://127.0.0.1:8080/digits/health"
+    after_help = "Examples:\n  muster gateway\n  muster gateway --config /etc/muster/gateway.toml\nthen, with a key from `muster key create`:\n  curl -H \"Authorization: Bearer $KEY\" http://127.0.0.1:8080/digits/health"
 )]
 pub struct Args {
     #[command(flatten)]

@@ -112,7 +112,7 @@ fn replica_port_admits_gateways_and_prometheus_but_no_task() {
 
     cluster.kill_agent("w1");
     wait_status(&gateway, "/web/", key.trim(), 200);
-    cluster.start_worker_with("w1", &["--isolation", "user", "--cpus", "16", "--notice-sources", ""]);
+    cluster.start_worker("w1");
     assert!(!task_connects(&cluster, "web"));
     wait_status(&gateway, "/web/", key.trim(), 200);
     for name in ["web", "open"] {
