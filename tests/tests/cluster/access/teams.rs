@@ -394,6 +394,9 @@ fn namespace_limits_its_queues_and_keeps_priorities_within() {
     admin.does("namespace set default --limit cpus=3", "default cpus=3 - off");
     assert!(!admin.does("cluster secure", "").contains("priorities"));
     admin.cannot("run --cpus 4 -- true", "the limit of its namespace");
+    admin.cannot("run --queue a -- true", "jobs create no queues");
+    admin.does("queue set a --weight 1", "");
+    admin.does("queue set b --weight 1", "");
     admin.does("run --queue a --cpus 3 --detach -- sleep 600", "");
     admin.sees("explain 1", "is running");
     admin.does("run --queue b --cpus 1 --detach -- true", "");
