@@ -433,6 +433,8 @@ impl Cluster {
         let mut command = self.daemon_command("worker", &name);
         // Figures must not depend on the isolation that a machine allows. A flag in `more` overrides this.
         command.args(["--name", &name]).env("MUSTER_WORKER_ISOLATION", "none");
+        // A scenario that asks for a level is left out if the machine allows only a lower one.
+        command.env("MUSTER_ISOLATION_STRICT", "false");
         command
             .args(["--join", &self.target.addresses.join(",")])
             .arg("--join-token-file")

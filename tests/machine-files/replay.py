@@ -62,9 +62,11 @@ class Replay:
         self.start("member", [BINARY, "coordinator", "--bootstrap", "--ballast", "0", "--data-dir", member,
                               "--listen", self.address])
         until("the member", lambda: (member / "join-token").exists() and self.muster("workers").returncode == 0)
+        # The checks of a sandbox are skipped if the machine allows only a lower level.
+        variables = ["MUSTER_ISOLATION_STRICT=false", *self.worker_variables()]
         for name in workers:
             self.start(name, [
-                *self._own_dev(name), "env", *self.worker_variables(), BINARY, "worker", "--name", name,
+                *self._own_dev(name), "env", *variables, BINARY, "worker", "--name", name,
                 "--data-dir", self.top / name, "--join", self.address, "--join-token-file", member / "join-token",
                 "--notice-sources", "", "--peer-port", "0", "--cpus", "4", "--label", "containers=none",
                 "--isolation", "sandbox" if self.has_own_dev else "none",

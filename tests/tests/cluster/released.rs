@@ -313,7 +313,7 @@ fn released_cluster_is_secured_step_by_step() {
     // Connections on loopback need no certificate.
     check_dev_data(&V0_1, &copy);
 
-    // The steps do not change how tasks run, not even on a worker that joins afterwards.
+    // A worker that joins isolates its tasks as far as its machine allows, as in a new cluster.
     let (data, token) = (copy.path("w3"), copy.path("token"));
     let _ = copy.cli.run(&["worker", "token", "--token-file", &token]).ok();
     // `cluster status` has the address of the released member.
@@ -328,7 +328,7 @@ fn released_cluster_is_secured_step_by_step() {
     let worker = until("the new worker", WITHIN, || {
         copy.cli.json(&["worker", "show", "w3"]).map_err(|error| error + &copy.logs())
     });
-    assert_eq!(worker["task_isolation_reason"], "not configured", "{worker}");
+    assert!(!worker["task_isolation_reason"].as_str().unwrap().ends_with("configured"), "{worker}");
 }
 
 #[test]

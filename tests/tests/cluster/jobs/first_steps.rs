@@ -58,6 +58,7 @@ fn task_environment_contains_only_documented_variables() {
         "TORCHINDUCTOR_CACHE_DIR",
         "TRITON_CACHE_DIR",
         "JAX_COMPILATION_CACHE_DIR",
+        "TMUX_TMPDIR",
     ];
     let leaks: Vec<&str> = env
         .lines()
