@@ -16,7 +16,7 @@ from .test_cluster import BINARY, SOON, cluster, write
 
 SEEDS = int(os.environ.get("MUSTER_TEST_SEEDS", "6"))
 FOLDERS = ["data", "src", "out", "a b"]
-FILES = ["a.py", "b.log", "c.json", "1.txt", "keep.log", "#x", ":y", "[z]", "ä.bin", "data.csv"]
+FILES = ["a.py", "b.log", "c.json", "1.txt", "keep.log", "#x", ":y", "[z]", "ä.bin", "data.csv", "id_rsa.pub"]
 RULES = [
     *["*.log", "*.json", "data/", "/data", "out", "out/*", "src/**", "**/src/a.py", "*/c.json", "a b/", "?.py"],
     *["!keep.log", "!*.json", "!data/", "!/out/", "!a.py", "!*/", "*.*", "[[:digit:]].txt", "*.{py,bin}", "[!a].*"],
@@ -25,6 +25,9 @@ RULES = [
 # These stay behind whatever git says.
 PRIVATE = [".env", ".env.local", ".envrc", ".venv/pyvenv.cfg", "py/pyvenv.cfg"]
 PRIVATE_ENDS = tuple(f"/{name}" for name in PRIVATE)
+# These stay behind unless git tracks them.
+KEYS = ["id_ed25519", "service-account.json", ".npmrc", ".kube/config", ".streamlit/secrets.toml"]
+KEY_ENDS = tuple(f"/{name}" for name in KEYS)
 LISTING = ["find", ".", "!", "-type", "d"]
 
 
@@ -34,12 +37,13 @@ def git(folder: Path, *words: str) -> str:
 
 
 def kept_by_git(folder: Path) -> set[str]:
-    """The files that git tracks or would add, also in submodules and clones."""
+    """The files that git tracks or would add, also in submodules and clones. Of the keys, only tracked ones."""
     kept = set()
+    tracked = set(git(folder, "ls-files", "-z", "--cached").split("\0"))
     for name in git(folder, "ls-files", "-z", "--cached", "--others", "--exclude-standard").split("\0")[:-1]:
         if (folder / name).is_dir():
             kept |= {f"{name.rstrip('/')}/{inner}" for inner in kept_by_git(folder / name)}
-        else:
+        elif name in tracked or not f"/{name}".endswith(KEY_ENDS):
             kept.add(name)
     return kept
 
@@ -58,7 +62,7 @@ class Project:
         files = {}
         for _ in range(8):
             folder = Path(*self.random.choices(FOLDERS, k=self.random.randint(0, 3)))
-            names = [*self.random.sample(FILES, 4), self.random.choice(PRIVATE)]
+            names = [*self.random.sample(FILES, 4), self.random.choice(PRIVATE), self.random.choice(KEYS)]
             files.update({str(folder / name): "text" for name in names})
             if self.random.random() < 0.4:
                 files[str(folder / ".gitignore")] = self.rules()

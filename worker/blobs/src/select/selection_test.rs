@@ -214,6 +214,42 @@ fn credentials_stay_behind_until_a_pattern_names_them() {
 }
 
 #[test]
+fn credentials_of_programs_stay_behind_and_are_named_unless_git_tracks_them() {
+    let keys = [
+        ".aws/credentials",
+        ".docker/config.json",
+        ".huggingface/token",
+        ".kaggle/kaggle.json",
+        ".kube/config",
+        ".npmrc",
+        ".s3cfg",
+        "app/.streamlit/secrets.toml",
+        "deploy/id_ed25519",
+        "service-account.json",
+    ];
+    let harmless =
+        [".aws/config", "app/.streamlit/config.toml", "deploy/id_ed25519.pub", "tests/id_rsa", "web/.npmrc"];
+    let top = directory(&[&keys[..], &harmless[..]].concat());
+    for line in ["init", "add .aws/config tests web"] {
+        git(top.path(), line);
+    }
+    for ignore in [&[][..], &["!*"], &["!/deploy/", "!*.json"]] {
+        assert_eq!(sent(top.path(), ignore), harmless, "{ignore:?}");
+    }
+    let workdir = Workdir { dir: top.path(), ignore: &[], gitignore: true, times: false };
+    let named = workdir.select().unwrap().private_paths();
+    assert_eq!(named.iter().map(|one| one.shown.as_str()).collect::<Vec<_>>(), keys);
+    let patterns: Vec<&str> = named.iter().flat_map(|one| &one.shipping).map(String::as_str).collect();
+    assert_eq!(sent(top.path(), &patterns).len(), keys.len() + harmless.len());
+}
+
+#[test]
+fn pattern_for_a_folder_of_credentials_sends_its_keys() {
+    let top = directory(&[".ssh/id_rsa", "id_rsa"]);
+    assert_eq!(sent(top.path(), &["!.ssh"]), [".ssh/id_rsa"]);
+}
+
+#[test]
 fn target_of_a_link_with_the_name_of_credentials_stays_behind() {
     let top = directory(&["a-secrets", "conf/keys/b", "setup.sh", "z/train.py"]);
     for line in ["init", "add setup.sh"] {

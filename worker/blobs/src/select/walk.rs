@@ -36,6 +36,8 @@ struct Rules {
     git: GitRules,
     /// The files `.musterignore`.
     own: RuleFiles,
+    /// A pattern such as `!.ssh` names this folder or one above it, and so asks for the keys in it.
+    are_keys_wanted: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -138,15 +140,18 @@ impl Walk<'_> {
         Ok(rules)
     }
 
-    /// The rules in a folder that is sent. `is_wanted`: a pattern with `!` matches it.
+    /// The rules in a folder that is sent. `wish` is that for the folder.
     fn rules_in(
         &mut self,
         real: &Path,
         above: &Rules,
         view: GitView,
-        is_wanted: bool,
+        wish: Option<Wish>,
     ) -> Result<Rules, BlobError> {
-        self.read_rules(Rules { git: above.git.below(view, is_wanted), own: above.own.clone() }, real)
+        let git = above.git.below(view, wish.is_some());
+        let are_keys_wanted =
+            above.are_keys_wanted || (wish == Some(Wish::SendByName) && has_credentials(real, false));
+        self.read_rules(Rules { git, own: above.own.clone(), are_keys_wanted }, real)
     }
 
     fn add_content(&mut self, name: &Path, real: &Path, rules: &Rules) -> Result<(), BlobError> {
@@ -246,7 +251,7 @@ impl Walk<'_> {
         rules: &Rules,
     ) -> Result<(), BlobError> {
         if found.kind.is_dir() {
-            return self.add_folder(found, view, wish.is_some(), rules);
+            return self.add_folder(found, view, wish, rules);
         }
         self.selection.has_new_file |= rules.git.is_watched() && !view.is_tracked && !view.is_ignored;
         if found.kind.is_symlink() && self.leads_out(found)? {
@@ -271,7 +276,7 @@ impl Walk<'_> {
         &mut self,
         found: &Found,
         view: GitView,
-        is_wanted: bool,
+        wish: Option<Wish>,
         above: &Rules,
     ) -> Result<(), BlobError> {
         if above.git.is_submodule(&found.real)
@@ -280,7 +285,7 @@ impl Walk<'_> {
             let path = self.place(&found.real);
             self.selection.warnings.push(Warning::Submodule { path });
         }
-        let rules = self.rules_in(&found.real, above, view, is_wanted)?;
+        let rules = self.rules_in(&found.real, above, view, wish)?;
         self.push(found);
         let count = self.selection.entries.len();
         self.add_content(&found.name, &found.real, &rules)?;
@@ -292,7 +297,7 @@ impl Walk<'_> {
                 .is_some_and(|glob| glob.from() == Some(&file) && !glob.is_whitelist())
         };
         if self.selection.entries.len() == count
-            && !is_wanted
+            && wish.is_none()
             && (hides_itself(&rules.git.files, ".gitignore") || hides_itself(&rules.own, ".musterignore"))
         {
             self.selection.entries.pop();
@@ -339,7 +344,7 @@ impl Walk<'_> {
                 }
                 return self.add(&found, view, wish, &rules);
             }
-            rules = self.rules_in(real, &rules, view, wish.is_some())?;
+            rules = self.rules_in(real, &rules, view, wish)?;
         }
         Ok(())
     }
@@ -408,7 +413,8 @@ fn verdict(found: &Found, view: GitView, wish: Option<Wish>, rules: &Rules, secr
         return if is_ignored { Verdict::LeftOut } else { Verdict::DataDirectory };
     }
     let is_secret = !view.is_tracked && secrets.iter().any(|secret| found.real.starts_with(secret));
-    let private = Private::of(&found.real, is_dir, view.is_tracked).or(is_secret.then_some(Private::Notable));
+    let is_chosen = view.is_tracked || rules.are_keys_wanted;
+    let private = Private::of(&found.real, is_dir, is_chosen).or(is_secret.then_some(Private::Notable));
     let private = private.filter(|_| wish != Some(Wish::SendByName));
     match private {
         Some(Private::Usual) => Verdict::LeftOut,
