@@ -53,7 +53,7 @@ pub fn in_environment(path: &str) -> Failure {
 ///
 /// # Errors
 /// The job lacks the folder in which it starts, its list of packages or its workspace, or names its own files by
-/// absolute paths.
+/// absolute paths, also through a parameter.
 pub fn check(job: &JobFile, dir: &Path) -> Result<(), Failure> {
     let top = dir.canonicalize().map_err(|error| Failure::io("read", dir, &error))?;
     let ignore = job.ignore_globs();
@@ -77,14 +77,23 @@ pub fn check(job: &JobFile, dir: &Path) -> Result<(), Failure> {
         }
         check_list(&path, &top.join(&start), &top)?;
     }
+    let with_params = job.param_inserter();
     for (_, task) in &job.tasks.0 {
         let saves =
             task.checkpoint.as_deref().or(job.defaults.as_ref().and_then(|it| it.checkpoint.as_ref()));
-        let shared = saves.and_then(|saves| shared_folder(saves.dir.as_deref()?, &top));
+        let shared = saves.and_then(|saves| shared_folder(&with_params(saves.dir.as_deref()?), &top));
         for run in task.run.iter().chain(saves.and_then(|saves| saves.resume.as_ref())) {
-            let mut paths = paths_in(run, &top);
+            let (filled, written) = match run {
+                RunFile::Shell(text) => (RunFile::Shell(with_params(text)), text.clone()),
+                RunFile::Exec(words) => {
+                    (RunFile::Exec(words.iter().map(|word| with_params(word)).collect()), words.join(" "))
+                }
+            };
+            let mut paths = paths_in(&filled, &top);
             paths.retain(|own| shared.as_ref().is_none_or(|shared| !own.below.starts_with(shared)));
-            paths.iter().try_for_each(|own| check_in_command(own, &start, &files))?;
+            paths.iter().try_for_each(|own| {
+                check_in_command(own, &start, &files).map_err(|failure| with_origin(failure, own, &written))
+            })?;
         }
     }
     if let Some(warning) = super::outer_project::warning(&files) {
@@ -96,7 +105,7 @@ pub fn check(job: &JobFile, dir: &Path) -> Result<(), Failure> {
 /// `dir`: the workdir of the job.
 ///
 /// # Errors
-/// A variable names the sent code or an environment in it by an absolute path.
+/// A variable names the sent code or an environment in it by an absolute path, also through a parameter.
 pub fn check_variables(job: &JobFile, dir: &Path) -> Result<(), Failure> {
     let top = dir.canonicalize().map_err(|error| Failure::io("read", dir, &error))?;
     let ignore = job.ignore_globs();
@@ -105,17 +114,30 @@ pub fn check_variables(job: &JobFile, dir: &Path) -> Result<(), Failure> {
     let tasks = || job.tasks.0.iter().map(|(_, task)| task);
     let saves = tasks().filter_map(|task| task.checkpoint.as_deref());
     let saves = saves.chain(job.defaults.as_ref().and_then(|it| it.checkpoint.as_ref()));
-    let shared: Vec<PathBuf> = saves.filter_map(|saves| shared_folder(saves.dir.as_deref()?, &top)).collect();
+    let with_params = job.param_inserter();
+    let shared: Vec<PathBuf> =
+        saves.filter_map(|saves| shared_folder(&with_params(saves.dir.as_deref()?), &top)).collect();
     let tables = tasks().map(|task| &task.env).chain(job.defaults.iter().map(|defaults| &defaults.env));
-    for (name, value) in tables.chain([&job.env]).flatten() {
+    for (name, written) in tables.chain([&job.env]).flatten() {
+        let value = with_params(written);
         // In another variable, a colon can follow the name of a machine.
         let parts = value.split(|c: char| c == ':' && name.ends_with("PATH"));
         let mut paths: Vec<OwnPath<'_>> = parts.filter_map(|part| own_paths::in_word(part, &top)).collect();
-        paths.extend(own_paths::in_text(value, &top));
+        paths.extend(own_paths::in_text(&value, &top));
         paths.retain(|own| !shared.iter().any(|folder| own.below.starts_with(folder)));
-        paths.iter().try_for_each(|own| check_in_variable(name, own, &start, &files))?;
+        paths.iter().try_for_each(|own| {
+            check_in_variable(name, own, &start, &files).map_err(|failure| with_origin(failure, own, written))
+        })?;
     }
     Ok(())
+}
+
+/// Adds to the refusal of a path where it comes from, if the text that the user has `written` does not show it.
+fn with_origin(mut failure: Failure, own: &OwnPath<'_>, written: &str) -> Failure {
+    if !written.contains(own.written) {
+        failure.message.push_str("; the path comes from a parameter");
+    }
+    failure
 }
 
 fn check_in_variable(
@@ -336,6 +358,22 @@ mod tests {
             let said = refusal(job, &[("src/a.py", "")]);
             assert_eq!(said.is_some(), advice.is_some(), "{job}: {said:?}");
             assert!(said.unwrap_or_default().contains(advice.unwrap_or_default()), "{job}");
+        }
+    }
+
+    #[test]
+    fn sent_code_is_not_named_by_its_absolute_path_in_a_parameter() {
+        for (task, advice) in [
+            ("run: x, env: {PYTHONPATH: '{{ params.root }}/src'}", Some("a parameter; write `src`,")),
+            ("run: 'python {{ params.root }}/train.py {{ index }}'", Some("a parameter; write `train.py`,")),
+            ("run: ['{{ params.all[0] }}/bin/python']", Some("a parameter; write `python`")),
+            ("run: 'x {{ params.root }}/data', env: {OUT: '{{ params.root }}/new'}", None),
+            ("run: 'x {{ params.root }}/out', checkpoint: {dir: '{{ params.root }}/out'}", None),
+        ] {
+            let job = format!("params: {{root: TOP, all: [TOP/env]}}\ntasks: {{a: {{{task}}}}}");
+            let said = refusal(&job, &[("src/a.py", ""), ("out/a.pt", "")]);
+            assert_eq!(said.is_some(), advice.is_some(), "{task}: {said:?}");
+            assert!(said.unwrap_or_default().contains(advice.unwrap_or_default()), "{task}");
         }
     }
 

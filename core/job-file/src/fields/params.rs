@@ -3,6 +3,7 @@
 use super::param_file::ParamFile;
 use crate::error::{SpecCode, SpecError, SpecErrors};
 use crate::file::JobFile;
+use muster_expr::template::Checker;
 use muster_model::jobs::limits;
 
 /// Filters for lists that also accept a text, and then work on its characters.
@@ -59,6 +60,26 @@ impl JobFile {
         }
         if errors.is_empty() { Ok(()) } else { Err(SpecErrors(errors)) }
     }
+
+    /// A function that puts the values of the parameters into a text of this job. An expression stays as it is if it
+    /// has no parameter, or needs more, such as the index of an array.
+    pub fn param_inserter(&self) -> impl Fn(&str) -> String {
+        let params = self.params.iter().map(|(name, value)| (name, &value.0));
+        let templates = Checker::new(self.name.as_deref().unwrap_or("job"), params);
+        move |text: &str| text.split_inclusive("}}").map(|part| with_value(part, &templates)).collect()
+    }
+}
+
+/// A `part` of a template that ends with its only expression, with the value of that if parameters decide it.
+fn with_value(part: &str, templates: &Checker<'_>) -> String {
+    let (before, expression) = part.split_at(part.find("{{").unwrap_or(part.len()));
+    if !expression.contains("params") {
+        return part.to_owned();
+    }
+    // The check of the job reports an invalid expression.
+    templates
+        .render("run", expression, None)
+        .map_or_else(|_| part.to_owned(), |value| format!("{before}{value}"))
 }
 
 /// Whether `job`, as JSON, uses the elements or the length of a parameter. A job that only inserts the
@@ -170,6 +191,18 @@ mod tests {
             "echo {{ params.lst }} params.lst[0]",
         ] {
             set(&json!({"run": run}), "lst=1,2,3").expect(run);
+        }
+    }
+
+    #[test]
+    fn param_inserter_leaves_other_expressions() {
+        let mut job = JobFile::default();
+        job.params.insert("root".into(), json!("/a").into());
+        job.set_params(&["root=/b"]).expect("known");
+        let insert = job.param_inserter();
+        assert_eq!(insert("x {{ params.root }}/{{ params['root'] ~ '/c' }} y"), "x /b//b/c y");
+        for text in ["params }}", "{{ job.id }}", "{{ params.other }}", "{{ params.root"] {
+            assert_eq!(insert(text), text);
         }
     }
 
