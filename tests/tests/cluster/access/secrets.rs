@@ -183,14 +183,18 @@ tasks:
     cluster.start_worker("w1");
 
     let ended = cluster.finished(job, SOON).to_string();
-    assert!(ended.contains("exited with code 3: ************") && !ended.contains("canary"), "{ended}");
+    assert!(ended.contains("the check exited with code 3"), "{ended}");
+    assert!(ended.contains(": ************") && !ended.contains("canary"), "{ended}");
     let logs = cli.run(&["logs", &id]);
     let all = logs.stdout + &logs.stderr;
     assert!(
         all.contains("key ************\n") && all.contains("last cana") && !all.contains("canary"),
         "{all}"
     );
-    assert!(ended.contains("0.625"), "{ended}");
+    until("the metric", SOON, || {
+        let usage = cli.json(&["show", &id, "--usage"])?.to_string();
+        if usage.contains("0.625") { Ok(()) } else { Err(usage) }
+    });
 }
 
 #[test]
