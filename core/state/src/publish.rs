@@ -1,6 +1,7 @@
 //! Publishes versions, and deletes those that the limits of their collection no longer keep.
 
 use crate::artifacts::catalog::Readers;
+use crate::artifacts::dates::DateOrder;
 use crate::jobs::job::Job;
 use crate::store::State;
 use muster_model::access::owner::{Act, Object, ObjectKind};
@@ -12,7 +13,6 @@ use muster_model::artifacts::catalog::{
 use muster_model::artifacts::late;
 use muster_model::artifacts::task_artifacts::PinnedInput;
 use muster_model::automation::definition::{Reason, Trigger};
-use muster_model::automation::run_facts::date_of;
 use muster_model::event::Event;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::job::IndexState;
@@ -124,7 +124,7 @@ impl State {
         }
     }
 
-    /// As [`Self::why_alias_stays`], but between two jobs their dates decide before the order of their submissions.
+    /// As [`Self::why_alias_stays`], but dates decide before the order of the submissions.
     fn why_alias_is_withheld(
         &self,
         job: &Job,
@@ -134,14 +134,13 @@ impl State {
     ) -> Option<String> {
         if self.later_choice(job.id, id, alias, manifest).is_none()
             && let Some(facts) = job.spec.run.as_deref()
-            && let Some((holder, date)) = self.dated_holder(id, alias, facts.date())
-            && holder.manifest != manifest
         {
-            if date > facts.time.as_str() {
-                return Some(format!("{}@{alias} has a result for a later date, {date}", id.name));
-            }
-            if !holder.is_undated && date_of(date) < facts.date() {
-                return None;
+            match self.order_at_alias(facts, id, alias, manifest) {
+                DateOrder::Earlier(other) => {
+                    return Some(format!("{}@{alias} has a result {other}", id.name));
+                }
+                DateOrder::Later => return None,
+                DateOrder::Undecided => {}
             }
         }
         self.why_alias_stays(job.id, id, alias, manifest)

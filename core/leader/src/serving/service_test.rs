@@ -19,7 +19,7 @@ use muster_model::services::service::{
     Doubt, Health, Phase, REVISIONS_KEPT, Revision, RevisionOutcome, Service, ServiceChange, ServiceId, Step,
 };
 use muster_model::services::service_rows::ServiceFault;
-use muster_model::time::Tick;
+use muster_model::time::{Tick, Wall};
 use muster_scheduler::Reasons;
 use muster_state::test_state::{TestState, at, whole};
 
@@ -459,6 +459,44 @@ fn deployment_of_an_older_job_displaces_no_newer_one() {
             assert_eq!(test.0.job_state(old), "succeeded");
         }
     }
+}
+
+#[test]
+fn deployment_for_an_earlier_date_displaces_no_later_one() {
+    for (live, date, why) in [
+        ("date: 2026-12-01", "2026-06-01", Some("for a later date, 2026-12-01")),
+        ("date: 2026-12-01", "2026-12-01", None),
+        ("", "2026-06-01", Some("made at 2027-01-05")),
+        ("", "2027-01-05", None),
+    ] {
+        let mut test = Test::new();
+        // 2027-01-05
+        test.0.wall = Wall(1_799_107_200_000);
+        test.submit(&format!("{live}\n{PLAIN}"));
+        test.step(Step::Promote);
+
+        let job = test.submit(&format!("date: {date}\n{PLAIN}"));
+
+        assert_eq!(test.service().rollout.is_none(), why.is_some(), "{live} {date}");
+        if let Some(why) = why {
+            let note = &test.0.state.job(JobId(job)).expect("a job").notes[0].text;
+            assert!(note.starts_with(&format!("2.s is not deployed: service digits has revision 1 {why}")));
+        }
+    }
+}
+
+#[test]
+fn deployment_for_a_later_date_displaces_that_of_a_newer_job() {
+    let mut test = Test::new();
+    let tasks = "tasks: {t: {run: x}, s: {run: x, needs: [t], service: {auth: none}}}";
+    let december = test.submit(&format!("date: 2026-12-01\n{tasks}"));
+    let token = test.0.place(at(december, 0, 0), &[]).expect("placed");
+    test.submit(&format!("date: 2026-06-01\n{PLAIN}"));
+    test.step(Step::Promote);
+
+    test.0.end(token, at(december, 0, 0), Outcome::Exit(0));
+
+    assert_eq!(test.revision(2).job, JobId(december));
 }
 
 #[test]

@@ -19,7 +19,7 @@ use muster_model::jobs::job_spec::JobSpec;
 use muster_model::jobs::placement::Seat;
 use muster_model::jobs::spec_bytes::SpecBytes;
 use muster_model::reply::Reply;
-use muster_model::time::Tick;
+use muster_model::time::{Tick, Wall};
 use muster_model::training::first_failure::{FailureKind, RankFailure};
 
 const INGEST: &str = "params: {day: d1}
@@ -330,6 +330,28 @@ fn alias_stays_with_the_later_date_in_any_order_of_the_jobs() {
 }
 
 #[test]
+fn backfill_leaves_the_alias_on_a_hotfix_and_on_a_rollback() {
+    let run_for = |test: &mut TestState, day: &str, content: u8| {
+        let job = submit(test, &format!("date: {day}\n{INGEST}"), &[]);
+        run(test, at(job, 0, 0), content);
+        test.state.job(JobId(job)).expect("a job").notes.len()
+    };
+    for (chosen, old_days) in [(3, ["2026-07-01", "2026-12-20"]), (1, ["2026-05-01", "2026-07-01"])] {
+        let mut test = TestState::with_worker(0);
+        // 2027-01-05
+        test.wall = Wall(1_799_107_200_000);
+        run_for(&mut test, "2026-06-01", 1);
+        run_for(&mut test, "2026-12-01", 2);
+        put(&mut test, 3, None);
+        change(&mut test, CatalogChange::SetAlias { alias: "d1".into(), to: Selector::Number(chosen) });
+        for (day, content) in old_days.into_iter().zip([4, 5]) {
+            assert_eq!((run_for(&mut test, day, content), alias(&test, "d1")), (1, chosen), "{day}");
+        }
+        assert_eq!((run_for(&mut test, "2027-01-05", 6), alias(&test, "d1")), (0, 6));
+    }
+}
+
+#[test]
 fn input_that_is_pinned_too_early_and_alias_of_an_array_get_a_warning() {
     let mut test = TestState::with_worker(0);
     put(&mut test, 1, Some("d1"));
@@ -351,19 +373,25 @@ fn input_that_is_pinned_too_early_and_alias_of_an_array_get_a_warning() {
 }
 
 #[test]
-fn date_far_in_the_future_is_refused() {
+fn date_after_tomorrow_is_refused() {
     let test = TestState::new();
     // 2027-01-05
     let now_ms = 1_799_107_200_000;
-    for (date, is_valid) in
-        [("2072-01-04", false), ("2027-12-30", false), ("2027-02-01", true), ("2026-06-01", true)]
-    {
+    for (date, is_valid) in [
+        ("2072-01-04", false),
+        ("2027-06-05", false),
+        ("2027-01-07", false),
+        ("2027-01-06", true),
+        ("2026-06-01", true),
+    ] {
         let dated = pinned(&test, &format!("date: {date}\n{INGEST}"), &[]);
         let named = pinned(&test, &INGEST.replace("{{ params.day }}", date), &[]);
         for spec in [dated, named] {
             assert_eq!(crate::State::check_dates(&spec, now_ms).is_ok(), is_valid, "{date}");
         }
     }
+    // At noon in UTC, the 6th has begun in New Zealand.
+    assert_eq!(crate::State::check_date("2027-01-07T23:00", now_ms + 12 * 3_600_000), Ok(()));
     assert_eq!(crate::State::check_date("for-2072-01-04", now_ms), Ok(()));
 }
 

@@ -4,15 +4,62 @@
 use crate::store::State;
 use muster_model::artifacts::artifact_fault::ArtifactFault;
 use muster_model::artifacts::artifact_name::{LATEST_DATE, Selector, publication};
+use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::catalog::{CollectionId, Version};
+use muster_model::automation::definition::Reason;
 use muster_model::automation::run_facts::{RunFacts, date_of};
 use muster_model::jobs::job_spec::JobSpec;
-use muster_model::values::rfc3339::rfc3339;
+use muster_model::time::Wall;
+use muster_model::values::rfc3339::{parse_rfc3339, rfc3339};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// How far a date may be in the future. Forecasts are nearer, and a mistyped year is further.
-const AHEAD_DAYS_MAX: i64 = 180;
+/// The last valid day is tomorrow in the time zone that is furthest ahead, UTC+14. A result for a later day would
+/// keep out those of all days before it.
+const AHEAD_MS_MAX: i64 = (24 + 14) * 3_600_000;
+
+/// The time that a version or a revision stands for.
+#[derive(Clone, Copy)]
+pub(crate) enum ResultTime<'a> {
+    /// Its logical day or time.
+    For(&'a str),
+    /// It has no logical date, and was made then.
+    Made(Wall),
+}
+
+/// Whether the result of a job with a date takes the place of another result.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum DateOrder {
+    /// The job is for an earlier date. The text describes the other result, as in `for a later date, 2026-12-01`.
+    Earlier(String),
+    /// The order of the submissions decides.
+    Undecided,
+    /// The job is for a later day.
+    Later,
+}
+
+impl DateOrder {
+    pub(crate) fn of(run: &RunFacts, other: ResultTime<'_>) -> Self {
+        match other {
+            ResultTime::For(date) if date > run.time.as_str() => {
+                Self::Earlier(format!("for a later date, {date}"))
+            }
+            ResultTime::For(date) if date_of(date) < run.date() => Self::Later,
+            ResultTime::For(_) => Self::Undecided,
+            ResultTime::Made(made) => {
+                let time = rfc3339(made.0);
+                // `--date` with the same day means midnight, and still is a current run.
+                let is_old = run.date() < date_of(&time) || run.trigger == Reason::Backfill.as_str();
+                // West of UTC, a current run can have an earlier day.
+                if is_old && parse_rfc3339(&run.time).is_ok_and(|own| own < made.0) {
+                    Self::Earlier(format!("made at {time}, after the job's date {}", run.date()))
+                } else {
+                    Self::Undecided
+                }
+            }
+        }
+    }
+}
 
 /// Whether a valid alias is a day, or a time with one.
 pub(super) fn is_date(alias: &str) -> bool {
@@ -102,16 +149,39 @@ impl State {
         newest
     }
 
-    /// The version of an alias that moves from date to date, such as `prod`, with the date of that version. `None`
-    /// for an alias that belongs to one date, as to the `day` of a publication.
-    pub(crate) fn dated_holder(&self, id: &CollectionId, alias: &str, day: &str) -> Option<(&Version, &str)> {
-        if is_date(alias) || alias.contains(day) {
-            return None;
+    /// The order of a job and the other content of an alias that moves from date to date, such as `prod`. An alias
+    /// that a user has set yields to no date before the newest one of its collection.
+    pub(crate) fn order_at_alias(
+        &self,
+        run: &RunFacts,
+        id: &CollectionId,
+        alias: &str,
+        new: BlobId,
+    ) -> DateOrder {
+        if is_date(alias) || alias.contains(run.date()) {
+            return DateOrder::Undecided;
         }
-        let number = *self.catalog.aliases.get(&(id.clone(), alias.to_owned()))?;
-        let version: &Version = self.catalog.versions.get(&(id.clone(), number))?;
-        let date = version.date.as_deref()?;
-        Some((version, if version.is_undated { date_of(date) } else { date }))
+        let number = self.catalog.aliases.get(&(id.clone(), alias.to_owned()));
+        let holder = number.and_then(|number| self.catalog.versions.get(&(id.clone(), *number)));
+        let Some(holder) = holder.filter(|holder| holder.manifest != new) else {
+            return DateOrder::Undecided;
+        };
+        let time = match holder.date.as_deref() {
+            Some(date) if !holder.is_undated => ResultTime::For(date),
+            Some(date) => ResultTime::Made(parse_rfc3339(date).map_or(holder.created.wall, Wall)),
+            None => ResultTime::Made(holder.created.wall),
+        };
+        if holder.chosen.iter().any(|(chosen, _)| chosen == alias)
+            && let Some(newest) = self.newest(id).dated
+            && date_of(newest.date) > run.date()
+        {
+            let day = date_of(newest.date);
+            return DateOrder::Earlier(format!(
+                "that a user has chosen, and {} has a later date, {day}",
+                id.name
+            ));
+        }
+        DateOrder::of(run, time)
     }
 
     /// All versions but the last one, in the order in which limits delete them: by date, if any has one.
@@ -166,17 +236,16 @@ impl State {
     /// Refuses a logical date or an alias that would keep `@latest` from following new versions.
     ///
     /// # Errors
-    /// `text` is a date far after `now_ms`.
+    /// `text` is a date after tomorrow.
     pub fn check_date(text: &str, now_ms: i64) -> Result<(), ArtifactFault> {
-        if !is_date(text) || text <= rfc3339(now_ms + AHEAD_DAYS_MAX * 86_400_000).as_str() {
+        let day = date_of(text);
+        if !is_date(text) || day <= date_of(&rfc3339(now_ms + AHEAD_MS_MAX)) {
             return Ok(());
         }
-        let day = date_of(text);
-        let message = format!(
-            "the date {day} is more than {AHEAD_DAYS_MAX} days ahead, so its results would stay `latest`"
-        );
+        let message =
+            format!("the date {day} is after tomorrow, so its results would stay `latest` until then");
         let hint = format!(
-            "correct the year; if the day is right, pass it as a parameter, or use an alias such as for-{day}"
+            "correct the date; if it is right, pass it as a parameter, or use an alias such as for-{day}"
         );
         Err(ArtifactFault::invalid(message, hint))
     }
@@ -184,12 +253,32 @@ impl State {
     /// The same for the logical date of a job, and for the aliases that it publishes.
     ///
     /// # Errors
-    /// One of them is a date far after `now_ms`.
+    /// One of them is a date after tomorrow.
     pub fn check_dates(spec: &JobSpec, now_ms: i64) -> Result<(), ArtifactFault> {
         let all = spec.commons.iter().filter_map(|common| common.artifacts.as_deref());
         let names = all.flat_map(|wanted| &wanted.outputs).flat_map(|output| &output.names);
         let aliases = names.filter_map(|name| publication(name).ok()?.1);
         let own = spec.run.as_deref().map(RunFacts::date);
         own.into_iter().chain(aliases).try_for_each(|text| Self::check_date(text, now_ms))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn result_without_a_date_keeps_out_only_runs_for_the_past() {
+        let made = ResultTime::Made(Wall(parse_rfc3339("2027-01-06T02:00:00Z").expect("a time")));
+        for (time, trigger, is_earlier) in [
+            ("2027-01-05", "manual", true),
+            ("2027-01-06", "manual", false),
+            ("2027-01-06T01:00:00Z", "backfill", true),
+            ("2027-01-06T03:00:00Z", "backfill", false),
+            ("2027-01-05T20:00:00-08:00", "schedule", false),
+        ] {
+            let run = RunFacts { trigger: trigger.to_owned(), ..RunFacts::parse(time).expect("a time") };
+            assert_eq!(DateOrder::of(&run, made) != DateOrder::Undecided, is_earlier, "{time} {trigger}");
+        }
     }
 }

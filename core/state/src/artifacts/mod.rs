@@ -7,7 +7,7 @@ pub(crate) mod catalog;
 mod catalog_test;
 mod choices;
 mod compat;
-mod dates;
+pub(crate) mod dates;
 pub(crate) mod late;
 pub mod lineage;
 mod warnings;

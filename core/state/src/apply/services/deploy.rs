@@ -2,6 +2,7 @@
 
 use crate::State;
 use crate::apply::Apply;
+use crate::artifacts::dates::{DateOrder, ResultTime};
 use crate::jobs::job::{Job, Phase};
 use muster_model::access::owner::{Act, ObjectKind};
 use muster_model::artifacts::task_artifacts::PinnedInput;
@@ -104,11 +105,9 @@ impl Apply<'_> {
         if let Some(why) = self.state.refusal_of_job(job, Act::Change, &object) {
             return Err(failed(why));
         }
-        if let Some((number, newer)) = self.deployed_by_newer(&id, job_id) {
+        if let Some(newer) = self.newer_revision(&id, job) {
             let (task, name) = (&job.spec.tasks[no.0 as usize].name, &id.name);
-            let text = format!(
-                "{job_id}.{task} is not deployed: service {name} has revision {number} of the newer job {newer}"
-            );
+            let text = format!("{job_id}.{task} is not deployed: service {name} has {newer}");
             self.skip_deployment(job_id, no, &text);
             return Ok(());
         }
@@ -160,13 +159,25 @@ impl Apply<'_> {
         Ok(())
     }
 
-    /// The revision that is stable or being rolled out, and its job, if that was submitted after `job`.
-    fn deployed_by_newer(&self, id: &ServiceId, job: JobId) -> Option<(u32, JobId)> {
+    /// Describes the revision that is stable or being rolled out, if `job` must not replace it. Dates decide before
+    /// the order of the submissions, as they do for an alias.
+    fn newer_revision(&self, id: &ServiceId, job: &Job) -> Option<String> {
         let service = self.state.service(id)?;
+        let run = job.spec.run.as_deref().filter(|_| self.state.rules().names_are_stable());
         let mut numbers = service.stable.into_iter().chain(service.rollout.as_ref().map(|it| it.to));
         numbers.find_map(|number| {
             let revision = self.state.revision(id, number)?;
-            (revision.job > job).then_some((number, revision.job))
+            let time = match self.state.revision_job(id, number).and_then(|spec| spec.run.as_deref()) {
+                Some(facts) => ResultTime::For(&facts.time),
+                None => ResultTime::Made(revision.created.wall),
+            };
+            match run.map_or(DateOrder::Undecided, |run| DateOrder::of(run, time)) {
+                DateOrder::Earlier(other) => Some(format!("revision {number} {other}")),
+                DateOrder::Undecided if revision.job > job.id => {
+                    Some(format!("revision {number} of the newer job {}", revision.job))
+                }
+                DateOrder::Undecided | DateOrder::Later => None,
+            }
         })
     }
 
