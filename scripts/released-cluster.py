@@ -197,6 +197,7 @@ class Cluster:
             self.wait_for(f"member {number}", lambda wanted=number: self.voters() == wanted)
         for name in WORKERS:
             self.start(name, "worker", "--data-dir", name, "--name", name, "--cpus", "4", "--gpus", "4xH100-80GB",
+                       "--label", "usd_per_hour=4",
                        "--notice-sources", "", "--join", ",".join(self.addresses), "--join-token-file", token)
         self.wait_for("the workers", lambda: self.ready() == len(WORKERS))
 
