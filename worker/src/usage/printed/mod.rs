@@ -6,6 +6,7 @@ mod loose;
 
 use super::metrics::records::value_of;
 use super::{METRICS_FILE, copying};
+use crate::secrets::masking::Masking;
 use crate::shim::client::logs;
 use loose::Patterns;
 use muster_model::jobs::process::PATTERN_COMPILED_MAX;
@@ -88,11 +89,12 @@ impl Progress {
         let Some(mut out) = copying::open_metrics(&root.join(METRICS_FILE), is_last)? else { return Ok(()) };
         let before = out.metadata()?.modified()?;
         let mut printed = None;
+        let masking = Masking::of(root);
         for (stream, (path, end)) in paths.iter().zip(ends).enumerate() {
             while self.offsets[stream] < end {
                 let piece = self.piece(path, self.offsets[stream])?;
                 let mut lines = String::new();
-                let used = self.search(&pattern, &piece, is_last, &mut lines);
+                let used = self.search(&pattern, &masking, &piece, is_last, &mut lines);
                 out.write_all(lines.as_bytes())?;
                 if !lines.is_empty() {
                     printed = printed.max(path.metadata().and_then(|log| log.modified()).ok());
@@ -130,7 +132,14 @@ impl Progress {
     }
 
     /// Adds the lines for the metrics file to `out`. Returns how many bytes need no further search.
-    fn search(&mut self, pattern: &Patterns, piece: &logs::Chunk, is_last: bool, out: &mut String) -> usize {
+    fn search(
+        &mut self,
+        pattern: &Patterns,
+        masking: &Masking,
+        piece: &logs::Chunk,
+        is_last: bool,
+        out: &mut String,
+    ) -> usize {
         let bytes = piece.bytes.as_slice();
         if piece.skipped > 0 {
             // The reader takes the metrics that an unreadable line names as stale.
@@ -142,19 +151,26 @@ impl Progress {
         let whole = match bytes.iter().rposition(is_end) {
             Some(at) => at + 1,
             None if bytes.len() == PIECE => {
-                self.add_line(pattern, bytes, PIECE - OVERLAP / 2, out);
+                self.add_line(pattern, masking, bytes, PIECE - OVERLAP / 2, out);
                 return PIECE - OVERLAP;
             }
             None if is_last => bytes.len(),
             None => 0,
         };
         for text in bytes[..whole].split(is_end).filter(|it| !it.is_empty() && !it.starts_with(b"[muster")) {
-            self.add_line(pattern, text, usize::MAX, out);
+            self.add_line(pattern, masking, text, usize::MAX, out);
         }
         whole
     }
 
-    fn add_line(&mut self, pattern: &Patterns, text: &[u8], until: usize, out: &mut String) {
+    fn add_line(
+        &mut self,
+        pattern: &Patterns,
+        masking: &Masking,
+        text: &[u8],
+        until: usize,
+        out: &mut String,
+    ) {
         let mut object = Map::new();
         for (name, value) in pattern.values(text, until, &self.valued) {
             self.has_matched = true;
@@ -166,7 +182,11 @@ impl Progress {
                     self.valued.insert(name.to_owned());
                     object.insert(name.to_owned(), value_of(number));
                 }
-                None => *out += &format!("metrics.pattern has found no number in \"{name}\": {value}\n"),
+                None => {
+                    // Viewers see this line as the reason of a missing value.
+                    let value = masking.quote(value);
+                    *out += &format!("metrics.pattern has found no number in \"{name}\": {value}\n");
+                }
             }
         }
         if !object.is_empty() {
@@ -227,6 +247,20 @@ mod tests {
         let points: Vec<_> = file.docs().0[0].points.iter().map(|it| (it.step, it.value)).collect();
         assert_eq!(points, [(1.0, 0.5)]);
         assert!(file.unread().is_some_and(|text| text.contains("a line of output")));
+    }
+
+    #[test]
+    fn pattern_quotes_no_secret() {
+        let top = tempfile::tempdir().unwrap();
+        let root = top.path();
+        let value = muster_model::access::secret::SecretValue::new(b"made-up-token".to_vec());
+        crate::secrets::masking::remember(root, &vec![("KEY".to_owned(), value)]).unwrap();
+        prepare(root, r"loss=(?P<loss>\S+)", 64 << 20, 0).unwrap();
+        std::fs::write(root.join(STREAMS[0]), "loss=0.5\nloss=made-up-token\n").unwrap();
+        copy(root, true);
+        crate::secrets::masking::forget(root).unwrap();
+        let lines = std::fs::read_to_string(root.join(METRICS_FILE)).unwrap();
+        assert!(lines.ends_with(": *************\n"), "{lines}");
     }
 
     #[test]
