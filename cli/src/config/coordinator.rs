@@ -221,7 +221,9 @@ const CLUSTER: Section = Section {
 const QUEUES: Section = Section {
     heading: None,
     settings: &[switch("queues.create", NO_FLAG)
-        .help("Whether a job creates a queue that does not exist, unless `muster queue set` decides it. Default: until the cluster has a budget or a quota")],
+        .example("true")
+        .default_is("`true` until the cluster has a budget or a quota")
+        .help("Whether a job creates a queue that does not exist, unless `muster queue set` decides it")],
 };
 
 const AUDIT: Section = Section {
