@@ -213,7 +213,7 @@ class Guide(unittest.TestCase):
         self.site.start("firewalld", c4="10.0.0.4", gpu03="10.0.0.67", gpu04="10.0.0.68")
         self.site.write_inventory({"members": ["c4"], "workers": ["gpu03"]})
         summary = self.type(example("muster.cluster.restore", MANUAL)).summary
-        self.assert_has(summary, "Members: c4 leader", "these are valid, even if they were revoked")
+        self.assert_has(summary, "Members: c4 leader", "the store has the revocations up to")
         self.assertIn("gang", login.shell("muster ps", user="ana"))
         self.assertEqual(login.shell("muster context show --token", user="ana"), token)
         self.assertEqual([it["name"] for it in self.muster("context list", "login", "ana")["contexts"]], ["default"])

@@ -163,6 +163,8 @@ class Tokens(unittest.TestCase):
         known = [token("ana", "submitter", **aged(0))]
         self.assertEqual(self.plan(known), {"former_roles": [{"user": "ana", "role": "submitter"}], "create": ["ana"]})
         self.assertEqual(self.plan(known, elsewhere="submitter"), {"create": ["ana"]})
+        expired = [token("ana", "submitter", state="expired", **aged(91))]
+        self.assertEqual(self.plan(expired, need_token=["ana"]), self.plan(known))
 
     def test_only_recorded_tokens_of_accounts_that_no_host_lists_are_revoked(self) -> None:
         known = [token("ben"), token("ben", id="old", state="expired"), token("eva"), token("ci"), token("bot")]

@@ -25,7 +25,7 @@ def token_plan(
     former_roles = []
     for user, role in roles.items():
         token = recorded.get(written["in_use"].get(user))
-        if not token or token["state"] != "valid":
+        if not token:
             continue
         if token["role"] not in listed[user] and user != FIRST_USER:
             former_roles.append({"user": user, "role": token["role"]})
