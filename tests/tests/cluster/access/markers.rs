@@ -19,6 +19,8 @@ use std::process::{Child, Command, Stdio};
 const MANUAL: &str = include_str!("../../../../docs/src/operations/users-and-audit.md");
 /// A marker is this text and its kind. Others see ann's commands, so these print their markers in two parts.
 const MARKER: &str = "marker-of-";
+/// The marker for backups. It shares no text with the others, because their compression replaces repetitions.
+const BACKUP_MARKER: &str = "Q7XZJ9KWV4HY";
 /// The kinds of markers, each with the start of its row in the manual.
 const KINDS: [(&str, &str); 9] = [
     ("log", "| logs, outputs"),
@@ -35,6 +37,10 @@ const KINDS: [(&str, &str); 9] = [
 const NAME: &str = "private";
 /// ann's namespace. Each namespace has a queue with its name.
 const TEAM: &str = "vision";
+
+fn marker(kind: &str) -> String {
+    if kind == "backup" { BACKUP_MARKER.to_owned() } else { format!("{MARKER}{kind}") }
+}
 
 /// Whether the manual lets this role in ann's namespace read a marker of hers.
 fn is_granted(role: Role, row: &str) -> bool {
@@ -131,7 +137,7 @@ fn plant(cluster: &Cluster, ann: &User) -> Planted {
     // 3. The admin's secret for the team, and a backup with a job of another namespace.
     let admin = User::first(cluster);
     admin.does(&format!("secret set of_admin --namespace {TEAM} --from-file home/value"), "");
-    admin.does(&format!("run --detach -- true {MARKER}backup"), "");
+    admin.does(&format!("run --detach -- true {BACKUP_MARKER}"), "");
     admin.does("cluster backup cluster.backup", "");
 
     // 4. Numbers and hashes are no secrets, so all users get them.
@@ -226,7 +232,7 @@ impl Searcher {
     }
 
     fn search(&mut self, place: &str, content: &str) {
-        for (kind, _) in KINDS.iter().filter(|(kind, _)| content.contains(&format!("{MARKER}{kind}"))) {
+        for (kind, _) in KINDS.iter().filter(|(kind, _)| content.contains(&marker(kind))) {
             self.found.entry((*kind).to_owned()).or_default().insert(place.to_owned());
         }
     }
@@ -361,7 +367,7 @@ fn assert_root_finds_all(cluster: &Cluster, script: &str, plan: &str) {
         assert!(printed.lines().any(is_in_cluster), "no {kind} in {printed}");
     }
     let backup = User::first(cluster).request("POST", "/v1/backups").send().text();
-    assert!(backup.contains(&format!("{MARKER}backup")));
+    assert!(backup.contains(BACKUP_MARKER));
 }
 
 #[test]

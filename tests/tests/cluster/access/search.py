@@ -8,19 +8,21 @@ import contextlib
 import http.client
 import json
 import os
-import re
 import sys
 import urllib.parse
 from pathlib import Path
 
-MARKER = re.compile(rb"marker-of-([a-z]+)")
+KINDS = ["log", "output", "checkpoint", "answer", "secret", "variable", "code", "dotenv"]
+# In parts, because this file is searched too.
+MARKERS = {kind: f"marker-of-{kind}" for kind in KINDS} | {"backup": "Q7XZJ9" + "KWV4HY"}
 # Only the ballast of a daemon is larger.
 BYTES_MAX = 4 << 20
 
 
 def search(place: str, content: bytes) -> None:
-    for kind in set(MARKER.findall(content)):
-        print("found", kind.decode(), place)
+    for kind, marker in MARKERS.items():
+        if marker.encode() in content:
+            print("found", kind, place)
 
 
 def search_file(path: Path) -> None:
