@@ -145,8 +145,8 @@ impl NanWatch {
         let file = self.file.lock();
         let onsets = file.onsets.as_ref().filter(|onsets| onsets.guarded().is_none())?;
         onsets.diverged_loss(self.rank).or_else(|| {
-            let metric = file.null_loss()?.to_owned();
-            Some(Divergence { metric, step: None, rank: self.rank, course: Course::Lasting })
+            let (metric, course) = file.null_loss()?;
+            Some(Divergence { metric: metric.to_owned(), step: None, rank: self.rank, course })
         })
     }
 
@@ -258,6 +258,12 @@ mod tests {
     }
 
     #[test]
+    fn guard_cannot_judge_a_loss_that_is_always_null() {
+        let flaws = flaws_of("{\"loss\": null}\n", None, Some("loss"));
+        assert!(matches!(flaws[..], [Flaw::BlindGuard { .. }]), "{flaws:?}");
+    }
+
+    #[test]
     fn null_at_the_end_of_the_loss_is_nan_except_in_the_row_of_an_evaluation() {
         let (number, null) = (r#"{"loss": 1, "lr": 1}"#, r#"{"loss": null, "lr": 1}"#);
         let (evaluation, side) = (r#"{"loss": null, "val_loss": 1}"#, r#"{"loss": 1, "lr": null}"#);
@@ -267,6 +273,11 @@ mod tests {
             ([number, null, number], false),
             ([number, number, evaluation], false),
             ([number, number, side], false),
+            ([null, null, null], true),
+            ([null, null, evaluation], true),
+            ([null, null, number], false),
+            ([evaluation; 3], false),
+            ([r#"{"loss": 1, "train_loss": null, "val_loss": null}"#; 3], false),
         ] {
             let flaws = flaws_of(&(lines.join("\n") + "\n"), None, None);
             assert_eq!(

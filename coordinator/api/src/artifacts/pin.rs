@@ -14,7 +14,9 @@ use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
 use muster_model::reply::{Rejection, Reply};
 use muster_model::stored::constraints::{WORKER_0_3, WORKER_0_6, add_if_missing};
 use muster_model::training::checkpoint_name::CheckpointInput;
+use muster_model::training::guard::Divergence;
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use muster_node::store::retention::renew;
 use muster_proto::convert::TargetName;
 use muster_security::access::call;
@@ -33,6 +35,8 @@ struct SourcePin {
     reference: String,
     digest: String,
     checkpoint: Option<Box<CheckpointInput>>,
+    /// The loss of the task that has made it, if that has ended as NaN.
+    diverged: Option<Divergence>,
 }
 
 impl SourcePin {
@@ -41,12 +45,12 @@ impl SourcePin {
         let reference = input.reference.clone();
         match input.checkpoint.as_deref() {
             Some(named) => Self::of_checkpoint(reference, CheckpointInput { files: None, ..named.clone() }),
-            None => Self { reference, digest: input.digest.clone(), checkpoint: None },
+            None => Self { reference, digest: input.digest.clone(), checkpoint: None, diverged: None },
         }
     }
 
     fn of_checkpoint(reference: String, named: CheckpointInput) -> Self {
-        Self { reference, digest: String::new(), checkpoint: Some(Box::new(named)) }
+        Self { reference, digest: String::new(), checkpoint: Some(Box::new(named)), diverged: None }
     }
 }
 
@@ -103,7 +107,12 @@ impl Service {
                     })?;
                     pins.insert(input.source.clone(), pin);
                 }
-                let SourcePin { reference, digest, checkpoint } = pins[&input.source].clone();
+                let SourcePin { reference, digest, checkpoint, diverged } = pins[&input.source].clone();
+                if let Some(found) = diverged.filter(|_| spec.reaches_publication(*no)) {
+                    let message = format!("{reference} would be published or deployed, but its {found}");
+                    let hint = "train it again, or write `strict: false` to use it as it is";
+                    refuse_if_strict(message, hint, spec.is_strict()).map_err(|fault| fault.at(&place))?;
+                }
                 input.reference = reference;
                 input.digest = digest;
                 input.checkpoint = checkpoint;
@@ -158,18 +167,24 @@ impl Service {
                 Ok((reference, version.manifest.to_string()))
             }),
             ArtifactName::Output { job, task, index, output } => {
-                self.pin_output(
-                    namespace,
-                    TargetName { job, task: Some(task), index, attempt: None },
-                    &output,
-                    is_strict,
-                )
-                .await
+                let name = TargetName { job, task: Some(task), index, attempt: None };
+                let (reference, digest) =
+                    self.pin_output(namespace, name.clone(), &output, is_strict).await?;
+                let diverged = Box::pin(self.final_divergence(name)).await?;
+                return Ok(SourcePin { reference, digest, checkpoint: None, diverged });
             }
             ArtifactName::Outside(name) => Box::pin(self.pin_outside(request, task, &name, deadline)).await,
             ArtifactName::Object(object) => Ok((object.url(), format!("sha256:{}", object.sha256))),
         }?;
-        Ok(SourcePin { reference, digest, checkpoint: None })
+        Ok(SourcePin { reference, digest, checkpoint: None, diverged: None })
+    }
+
+    async fn final_divergence(&self, name: TargetName) -> Result<Option<Divergence>, ApiError> {
+        let (id, history) = (JobId(name.job), self.history.clone());
+        let found = self.find_named(name).await?;
+        let (no, i) = (found.target.task.unwrap_or_default(), found.target.index.unwrap_or(0));
+        let attempts = on_thread(move || history.all(id, Some(no), Some(i))).await??;
+        self.forward.read(|state| Ok(found.job(state)?.final_divergence(no, i, attempts.last())))
     }
 
     /// The namespace of the job decides, and not the roles of the caller: a schedule has no caller, and all users
@@ -220,11 +235,12 @@ impl Service {
 fn check_complete(reference: &str, lacks: Option<&str>, is_strict: bool) -> Result<(), ArtifactFault> {
     let Some(lacks) = lacks else { return Ok(()) };
     let message = format!("{reference} is incomplete: it lacks {lacks}");
+    refuse_if_strict(message, "make it again, or write `strict: false` to read it as it is", is_strict)
+}
+
+fn refuse_if_strict(message: String, hint: &'static str, is_strict: bool) -> Result<(), ArtifactFault> {
     if is_strict {
-        return Err(ArtifactFault::invalid(
-            message,
-            "make it again, or write `strict: false` to read it as it is",
-        ));
+        return Err(ArtifactFault::invalid(message, hint));
     }
     call::warn(format!("input {message}"));
     Ok(())

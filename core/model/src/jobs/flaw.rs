@@ -356,6 +356,11 @@ impl fmt::Display for DiskShortage {
 
 impl Remnant {
     #[must_use]
+    pub fn flaw(&self) -> Option<&Flaw> {
+        if let Self::Flaw(flaw) = self { Some(flaw) } else { None }
+    }
+
+    #[must_use]
     pub fn failed_line(&self) -> Option<&FailedLine> {
         if let Self::FailedLine(line) = self { Some(line) } else { None }
     }

@@ -164,6 +164,51 @@ fn nan_at_the_end_rejects_only_a_result_that_would_be_published() {
 }
 
 #[test]
+fn later_job_does_not_publish_a_result_whose_loss_has_ended_as_nan() {
+    let cluster = start();
+    let train = |loss: &str| {
+        format!(
+            r#"run: 'echo "{{\"loss\": {loss}}}" >> $MUSTER_METRICS_FILE; echo 1 > m', outputs: {{m: {{path: m}}}}"#
+        )
+    };
+    let (nan, nulls, good) = (train("NaN"), train("null"), train("1"));
+    let tasks = format!(
+        "
+  diverged: {{{nan}}}
+  nulls: {{{nulls}}}
+  sweep: {{{nan}, array: 0-5}}
+  allowed: {{{nan}, guard: none}}
+  good: {{{good}}}
+"
+    );
+    assert_eq!(states(&run(&cluster, true, &tasks).1), ["succeeded"; 5]);
+    for (source, strict, publish, is_refused) in [
+        ("1.diverged.m", true, ", publish: m@prod", true),
+        ("1.nulls.m", true, ", publish: m@prod", true),
+        ("1.sweep[5].m", true, ", publish: m@prod", true),
+        ("1.diverged.m", true, "", false),
+        ("1.diverged.m", false, ", publish: m@prod", false),
+        ("1.allowed.m", true, ", publish: m@prod", false),
+        ("1.good.m", true, ", publish: m@prod", false),
+    ] {
+        let text = format!(
+            "strict: {strict}
+tasks:
+  look: {{run: 'true', inputs: {{m: '{source}'}}}}
+  convert: {{run: echo 1 > m, inputs: {{m: '{source}'}}, outputs: {{m: {{path: m}}}}}}
+  export: {{run: echo 1 > m, inputs: {{m: convert.m}}, outputs: {{m: {{path: m{publish}}}}}}}
+"
+        );
+        let ran = cluster.cli.run(&["submit", "--wait", &cluster.file("later.yaml", &text)]);
+        assert_eq!(ran.code != Some(0), is_refused, "{text} {ran:?}");
+        assert!(
+            !is_refused || (ran.stderr.contains("NaN") && ran.stderr.contains("strict: false")),
+            "{ran:?}"
+        );
+    }
+}
+
+#[test]
 fn missing_index_fails_its_reader_unless_the_input_is_optional() {
     let tasks = r"
   parts: {array: 0-1, run: 'echo 1 > p; exit $MUSTER_INDEX', outputs: {p: {path: p}}}

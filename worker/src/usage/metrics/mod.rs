@@ -18,6 +18,7 @@ use muster_documents::metric_order::main_losses;
 use muster_documents::{MeasuredDoc, MetricPointDoc, TaskMetricDoc, ThinnedCurve};
 use muster_model::jobs::flaw::Flaw;
 use muster_model::search::{table::Search, trial::Scores};
+use muster_model::training::guard::Course;
 use records::Record;
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -353,13 +354,17 @@ impl MetricsFile {
 
     /// The metrics on which no decision may rest, each with the reason.
     pub fn unusable(&self) -> BTreeMap<String, String> {
-        self.doubts.stale.clone().into_iter().chain(self.folders.withdrawn()).collect()
+        let why = "it has only been null, which can be NaN";
+        let null = self.nulls.null_only_loss().map(|name| (name.to_owned(), why.to_owned()));
+        self.doubts.stale.clone().into_iter().chain(null).chain(self.folders.withdrawn()).collect()
     }
 
-    /// The loss among `last_values`, if it has ended as a null that means NaN.
-    pub fn null_loss(&self) -> Option<&str> {
+    /// The loss, if it has ended as a null that means NaN.
+    pub fn null_loss(&self) -> Option<(&str, Course)> {
         let losses = main_losses(self.last_values.keys().map(String::as_str));
-        losses.into_iter().find(|name| self.nulls.is_nan(name))
+        let lasting = losses.into_iter().find(|name| self.nulls.is_nan(name));
+        let never_finite = self.nulls.null_only_loss().map(|name| (name, Course::NeverFinite));
+        never_finite.or(lasting.map(|name| (name, Course::Lasting)))
     }
 
     /// The number of unreadable lines, and the first of them.

@@ -1,5 +1,6 @@
 //! Tells a `null` that stands for NaN, as jq writes it, from one in a line without an evaluation. No I/O.
 
+use muster_documents::metric_order::main_losses;
 use std::collections::BTreeMap;
 
 const NAMES_MAX: usize = 4 * super::METRICS_MAX;
@@ -12,6 +13,8 @@ struct Counts {
     gaps: u64,
     /// A null after the last number has taken the place of a value in a usual line.
     is_nan: bool,
+    /// Also in a file that was replaced.
+    has_number: bool,
 }
 
 #[derive(Debug, Default)]
@@ -33,7 +36,7 @@ impl NullCounts {
         if let Some(counts) = self.of(name) {
             counts.numbers += 1;
             counts.gaps = counts.nulls;
-            counts.is_nan = false;
+            (counts.is_nan, counts.has_number) = (false, true);
         }
     }
 
@@ -67,11 +70,22 @@ impl NullCounts {
         self.all.get(name).is_some_and(|counts| counts.is_nan)
     }
 
+    /// The loss, if it has only been null. If another loss has as many numbers, the lines are of an evaluation.
+    pub fn null_only_loss(&self) -> Option<&str> {
+        let losses = main_losses(self.all.keys().map(String::as_str));
+        if losses.iter().any(|name| self.all[*name].has_number) {
+            return None;
+        }
+        let all_losses = self.all.iter().filter(|(name, _)| !main_losses([name.as_str()]).is_empty());
+        let numbers = all_losses.map(|(_, counts)| counts.numbers).max()?;
+        losses.into_iter().find(|name| self.all[*name].nulls > numbers)
+    }
+
     /// For a replaced file. It may repeat the lines, and a repeated null is no gap.
     pub fn restarted(mut self) -> Self {
         for counts in self.all.values_mut() {
             let numbers = u64::from(counts.numbers > 2 * counts.gaps);
-            *counts = Counts { numbers, is_nan: counts.is_nan, ..Counts::default() };
+            *counts = Counts { numbers, nulls: 0, gaps: 0, ..*counts };
         }
         self
     }

@@ -4,16 +4,15 @@
 use super::task_transitions::waits;
 use crate::apply::Apply;
 use crate::jobs::job::Job;
+use crate::rows::History;
 use muster_documents::metric_order::main_losses;
 use muster_model::artifacts::late::LastMetrics;
 use muster_model::ids::{IndexRef, TaskNo};
 use muster_model::jobs::attempt::Cause;
 use muster_model::jobs::cause_kind::BadOutput;
-use muster_model::jobs::flaw::Flaw;
+use muster_model::jobs::flaw::{Flaw, Remnant};
 use muster_model::jobs::job::{IndexState, TaskOutcome};
-use muster_model::jobs::job_spec::JobSpec;
 use muster_model::training::guard::{Course, Divergence};
-use std::collections::BTreeSet;
 
 impl Apply<'_> {
     /// The cause that replaces the success of an index with the `flaws` of all its ranks and these last `metrics`.
@@ -24,15 +23,13 @@ impl Apply<'_> {
         metrics: &LastMetrics,
     ) -> Option<Cause> {
         let job = self.state.jobs.get(&at.job)?;
-        let common = job.common(at.task);
-        let has_other_metric = common.process.guard.is_some() || job.search(at.task).is_some();
-        let is_judged = self.state.rules().results_are_checked() && common.process.is_strict;
-        if !is_judged || has_other_metric || common.allows_divergence {
+        let is_judged = self.state.rules().results_are_checked() && job.common(at.task).process.is_strict;
+        if !is_judged || !job.is_judged_by_loss(at.task) {
             return None;
         }
         let found = diverged_loss(flaws, metrics)?;
         let cause = Cause::Contract(BadOutput::Flawed(Box::new(Flaw::NotFinite(found))));
-        reaches_publication(&job.spec, at.task).then_some(cause)
+        job.spec.reaches_publication(at.task).then_some(cause)
     }
 }
 
@@ -54,25 +51,30 @@ fn diverged_loss<'f>(flaws: impl Iterator<Item = &'f Flaw>, metrics: &LastMetric
     })
 }
 
-/// Whether a task publishes an output, or one that reads its outputs publishes or deploys, also through further tasks.
-fn reaches_publication(spec: &JobSpec, no: TaskNo) -> bool {
-    let publishers = (0..).map(TaskNo).zip(&spec.tasks).filter(|(_, task)| {
-        let common = spec.common(task);
-        common.deploy.is_some()
-            || common.artifacts.as_ref().is_some_and(|artifacts| !artifacts.outputs.is_empty())
-    });
-    let mut work: Vec<TaskNo> = publishers.map(|(publisher, _)| publisher).collect();
-    let mut sources: BTreeSet<TaskNo> = work.iter().copied().collect();
-    while !sources.contains(&no)
-        && let Some(reader) = work.pop()
-    {
-        let producers = spec.tasks[reader.0 as usize].inputs().iter().map(|input| input.task);
-        work.extend(producers.filter(|producer| sources.insert(*producer)));
-    }
-    sources.contains(&no)
-}
-
 impl Job {
+    fn is_judged_by_loss(&self, no: TaskNo) -> bool {
+        let common = self.common(no);
+        common.process.guard.is_none() && self.search(no).is_none() && !common.allows_divergence
+    }
+
+    /// The loss of an index that has succeeded, if it has ended as NaN or infinite. The row of a job has the flaws of
+    /// only a few indices, so those of the `last` attempt count, unless the result is a reused one.
+    #[must_use]
+    pub fn final_divergence(&self, no: TaskNo, i: u32, last: Option<&History>) -> Option<Divergence> {
+        let mut metrics = self.index_metrics(no, i);
+        if metrics.is_empty() && self.spec.task(no)?.array().is_some() {
+            // Its metrics are not kept. It may have had a finite training loss, so no other loss counts.
+            metrics.insert("loss".to_owned(), String::new());
+        }
+        let found = if let Some(attempt) = last.filter(|attempt| attempt.cause == Cause::Exit(0)) {
+            diverged_loss(attempt.remnants.iter().filter_map(Remnant::flaw), &metrics)
+        } else {
+            let own = self.flaws.iter().filter(|one| one.task == no && one.index == Some(i));
+            diverged_loss(own.map(|one| &one.flaw), &metrics)
+        };
+        found.filter(|_| self.is_judged_by_loss(no))
+    }
+
     /// Whether an index that fails with this cause leaves its sweep a success.
     pub(crate) fn tolerates(&self, no: TaskNo, cause: &Cause) -> bool {
         cause.is_final_divergence() && self.spec.tasks[no.0 as usize].array().is_some()
@@ -142,7 +144,7 @@ mod tests {
     use muster_model::command::{Command, Report, ReportKind};
     use muster_model::ids::{JobId, Token};
     use muster_model::jobs::attempt::Outcome;
-    use muster_model::jobs::flaw::Remnant;
+    use muster_model::jobs::job_spec::JobSpec;
     use muster_model::jobs::spec_bytes::SpecBytes;
 
     fn spec_of(file: &str) -> JobSpec {
@@ -158,7 +160,7 @@ mod tests {
   b: {{run: x, inputs: {{m: a.m}}, outputs: {{m: {{path: m}}}}}}
   c: {{run: x, inputs: {{m: b.m}}{reader}}}"
             ));
-            assert_eq!(reaches_publication(&spec, TaskNo(0)), expected, "{reader}");
+            assert_eq!(spec.reaches_publication(TaskNo(0)), expected, "{reader}");
         }
     }
 
