@@ -20,13 +20,15 @@ pub struct PortLock {
     pub pass: String,
     /// The user of the replica.
     pub uid: u32,
+    /// 0 if none was free.
+    pub port: u16,
 }
 
 impl PortLock {
     /// With a new pass.
     #[must_use]
-    pub fn new(uid: u32) -> Self {
-        Self { pass: Alphanumeric.sample_string(&mut rand::rng(), PASS_BYTES), uid }
+    pub fn new(uid: u32, port: u16) -> Self {
+        Self { pass: Alphanumeric.sample_string(&mut rand::rng(), PASS_BYTES), uid, port }
     }
 }
 

@@ -172,6 +172,11 @@ impl KeptMore {
         }
     }
 
+    /// The port of its replica, or of the server of a scoring task.
+    pub fn port(&self) -> Option<u16> {
+        self.replica.as_ref().map(|it| it.1).or(self.port_lock.as_ref().map(|lock| lock.port))
+    }
+
     /// When this worker stops an attempt that started at `started`, because its timeout is over
     /// (boot time, ms). A leader does that earlier.
     pub fn overdue_at(&self, started: u64) -> Option<u64> {

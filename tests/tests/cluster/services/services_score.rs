@@ -1,10 +1,12 @@
 //! `muster score`, through a gateway and with replicas of its own.
 
 use crate::services::serving::{Gateway, LIMIT, WORKER, deploy, flag, server, serving_web, wait_file};
+use crate::workers::isolation::isolated;
 use muster_tests::cluster::pids_with;
 use muster_tests::{Cluster, Ran, until};
 use nix::sys::signal::{Signal, kill};
 use serde_json::{Value, json};
+use std::os::unix::fs::PermissionsExt;
 use std::time::Instant;
 
 fn score(cluster: &Cluster, input: &str, more: &[&str]) -> Ran {
@@ -89,6 +91,33 @@ fn service_score_with_its_own_replicas_needs_no_client_and_leaves_none() {
     assert_eq!(found.iter().map(|line| line["result"]["row"].to_string()).collect::<Vec<_>>(), rows);
     assert!(!std::path::Path::new(&format!("{log}-serve")).exists(), "the service got a request");
     assert_eq!(pids_with(&format!("{log}-replica")), []);
+}
+
+#[test]
+fn service_score_closes_its_own_replicas_to_other_jobs() {
+    let Some(cluster) = isolated("user", &[]) else { return };
+    let _gateway = Gateway::start(&cluster, &[]);
+    deploy(&cluster, "web", "v1", "auth: key", "");
+    let open = flag(&cluster, "open");
+    std::fs::create_dir(&open).unwrap();
+    std::fs::set_permissions(&open, PermissionsExt::from_mode(0o777)).unwrap();
+    let input = cluster.file("rows.jsonl", &json!({"until": format!("{open}/go")}).to_string());
+    let job = score(&cluster, &input, &["--replicas", "1", "--detach"]).ok();
+    wait_file(&format!("{open}/go.begun"));
+    let port = pids_with(&flag(&cluster, "server.py")).into_iter().find_map(|pid| {
+        let env = std::fs::read_to_string(format!("/proc/{pid}/environ")).ok()?;
+        let port = env.split('\0').find_map(|it| it.strip_prefix("MUSTER_PORT="))?;
+        env.contains("MUSTER_TASK=replica").then(|| port.to_owned())
+    });
+    let port = port.unwrap();
+
+    let text = format!("if (exec 3<>/dev/tcp/127.0.0.1/{port}) 2>/dev/null; then echo yes; else echo no; fi");
+    assert_eq!(cluster.cli.run(&["run", "--", "bash", "-c", &text]).ok(), "no\n");
+    assert!(std::net::TcpStream::connect(format!("127.0.0.1:{port}")).is_ok(), "root is admitted");
+
+    cluster.file("open/go", "");
+    assert_eq!(cluster.finished(job.trim().parse().unwrap(), LIMIT)["state"], "succeeded");
+    let _ = cluster.cli.run(&["service", "delete", "web", "--force"]).ok();
 }
 
 #[test]

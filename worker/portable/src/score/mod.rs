@@ -80,6 +80,13 @@ pub struct Settings {
     pub uses_job_key: bool,
 }
 
+/// Whether this is the command of a task that starts a server of its own. Only `rows` and `resume` have more than
+/// one argument.
+#[must_use]
+pub fn has_server(argv: &[String]) -> bool {
+    matches!(argv, [_muster, verb, _rows, _settings, _server, ..] if verb == VERB)
+}
+
 /// Runs with these arguments, and returns the exit code.
 #[must_use]
 pub fn run(args: &[String]) -> u8 {

@@ -39,7 +39,13 @@ impl Replica {
             shell.arg("-c").arg(first);
             shell
         };
-        let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
+        // A worker that separates users gives the task a port that it has closed to other jobs.
+        let address = match std::env::var("MUSTER_PORT") {
+            Ok(port) => {
+                SocketAddr::from((Ipv4Addr::LOCALHOST, port.parse::<u16>().map_err(io::Error::other)?))
+            }
+            Err(_) => TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?,
+        };
         server.args(rest).env("MUSTER_HOST", "127.0.0.1").env("MUSTER_PORT", address.port().to_string());
         let process =
             server.spawn().map_err(|error| io::Error::other(format!("cannot start {first}: {error}")))?;

@@ -124,7 +124,7 @@ impl ActionRunner {
             let alone = held.iter().filter(|device| !device.shared).map(|device| device.uuid.clone());
             self.devices.granted(&alone.collect::<Vec<_>>());
             let replica = order.and_then(|order| self.choose_port(order));
-            let port_lock = order.and_then(|order| self.choose_lock(order));
+            let port_lock = order.and_then(|order| self.choose_lock(order, replica.as_ref().map(|it| it.1)));
             let kept = (
                 Kept::new(journaled, order, held),
                 KeptMore { replica, port_lock, checked: self.check_variables(order), ..KeptMore::new(order) },

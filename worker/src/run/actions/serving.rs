@@ -7,6 +7,7 @@ use muster_agent::{Input, StartOrder};
 use muster_model::ids::Token;
 use muster_model::services::access::PortAccess;
 use muster_model::services::service::{Health, Listening};
+use muster_portable::score;
 use muster_proto::supervise;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,19 +25,21 @@ impl ActionRunner {
     }
 
     fn taken_ports(&self) -> Vec<u16> {
-        self.attempts.values().filter_map(|local| Some(local.more.replica.as_ref()?.1)).collect()
+        self.attempts.values().filter_map(|local| local.more.port()).collect()
     }
 
-    /// `None` unless the order is for the port of a replica that needs a key, and this worker closes such ports.
-    pub(super) fn choose_lock(&self, order: &StartOrder) -> Option<PortLock> {
-        if order.rank > 0
-            || !order.launch.listening.as_ref()?.is_closed
-            || !self.preparer.isolator.closes_ports()
-        {
+    /// `None` unless this worker closes ports, and the order is for a replica that needs a key and has `port`, or
+    /// for a scoring task with its own server, which gets a port here.
+    pub(super) fn choose_lock(&self, order: &StartOrder, port: Option<u16>) -> Option<PortLock> {
+        let what = &order.launch;
+        let is_closed =
+            what.listening.as_ref().is_some_and(|it| it.is_closed) || score::has_server(&what.argv);
+        if order.rank > 0 || !is_closed || !self.preparer.isolator.closes_ports() {
             return None;
         }
+        let port = port.or_else(|| self.ports.free(order.token.0, &self.taken_ports()));
         // Without its account, the attempt does not start.
-        Some(PortLock::new(self.preparer.account(order).ok()??.uid))
+        Some(PortLock::new(self.preparer.account(order).ok()??.uid, port.unwrap_or(0)))
     }
 
     /// Closes the port of an attempt that has a lock.
@@ -45,8 +48,8 @@ impl ActionRunner {
     /// Why the replica must not start.
     pub(super) fn close_port(&mut self, token: u64) -> Result<(), String> {
         let Some(more) = self.attempts.get(&token).map(|local| &local.more) else { return Ok(()) };
-        let (Some(lock), Some((_, port))) = (&more.port_lock, &more.replica) else { return Ok(()) };
-        let filter = self.preparer.isolator.closed_port(*port, &lock.pass, lock.uid);
+        let Some(lock) = &more.port_lock else { return Ok(()) };
+        let filter = self.preparer.isolator.closed_port(lock.port, &lock.pass, lock.uid);
         // Without an agent, the shim stops the replica at the end of its lease.
         let life = Duration::from_millis(more.lease_ms + more.grace_ms) + FILTER_MARGIN;
         self.closed_ports.close(token, filter, life)
@@ -55,8 +58,8 @@ impl ActionRunner {
     /// No process of the attempt listens any more.
     pub fn open_port(&mut self, token: u64) {
         let Some(more) = self.attempts.get_mut(&token).map(|local| &mut local.more) else { return };
-        if let (Some(_), Some((_, port))) = (more.port_lock.take(), &more.replica) {
-            self.closed_ports.open(token, *port);
+        if let Some(lock) = more.port_lock.take() {
+            self.closed_ports.open(token, lock.port);
         }
     }
 
@@ -66,7 +69,7 @@ impl ActionRunner {
     /// Why the replica cannot listen.
     pub(super) fn give_port(&self, order: &mut StartOrder) -> Result<(), String> {
         let local = self.attempts.get(&order.token.0);
-        let Some(&(_, port)) = local.and_then(|local| local.more.replica.as_ref()) else { return Ok(()) };
+        let Some(port) = local.and_then(|local| local.more.port()) else { return Ok(()) };
         if port == 0 {
             return Err("the worker has no free port for the replica".to_owned());
         }
