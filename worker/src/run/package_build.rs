@@ -73,7 +73,11 @@ impl Preparer {
         // 1. Create the files. The name is new, because the build of a killed agent may still be writing.
         let dirs = AttemptDirs::below(std::path::absolute(entry).map_err(unwritten)?, rand::random());
         let order = self.furnish(recipe, &dirs, pins.as_deref().unwrap_or_default()).await?;
-        fs::set_permissions(entry, Permissions::from_mode(0o711)).map_err(unwritten)?;
+        let builder = self.account(&order)?.map(|account| account.uid);
+        // Tasks with the worker's user need no way for others. One that changes its user opens the entry.
+        if builder.is_some() {
+            fs::set_permissions(entry, Permissions::from_mode(0o711)).map_err(unwritten)?;
+        }
         self.copy_workdir(&order, &dirs.work(), recipe.cancel).await?;
         let of_build = dirs.clone();
         let snapshot = blocking(move || Snapshot::take(&of_build.work(), of_build.root.join(SCRIPT))).await?;
@@ -91,7 +95,6 @@ impl Preparer {
         cleanup.container.take();
         drop(cleanup);
         // 3. Take the result.
-        let builder = self.account(&order)?.map(|account| account.uid);
         let traits = &recipe.content.traits;
         let keeps_work = traits.contains("compiled");
         let counts_reads = traits.contains("dynamic") && !keeps_work;

@@ -62,6 +62,31 @@ fn packages_are_built_once_and_errors_are_causes() {
 }
 
 #[test]
+fn packages_are_closed_to_other_accounts_until_a_task_opens_them() {
+    if !nix::unistd::geteuid().is_root() {
+        muster_tests::skip("only root can change to another user");
+        return;
+    }
+    let mut cluster = Cluster::start(1, 0, &[]);
+    std::fs::set_permissions(cluster.dir.path(), PermissionsExt::from_mode(0o711)).unwrap();
+    if !add_worker(&mut cluster, "w1", "none") {
+        return;
+    }
+    cluster.wait_workers(1);
+    let dir = cluster.dir.path().join("p");
+    publish(&dir.join("wheels"), "1");
+    std::fs::write(dir.join("r.txt"), "--no-index\n-f wheels\ntiny\n").unwrap();
+    let script = r#"look() {
+  if setpriv --reuid 65534 --regid 65534 --clear-groups test -r "$MUSTER_PACKAGES/pyvenv.cfg"
+  then echo open; else echo closed; fi
+}
+python -m tiny; look; chmod o+x "$MUSTER_PACKAGES/../../.."; look"#;
+    let options = ["run", "--workdir", dir.to_str().unwrap(), "--packages", "r.txt"];
+    let ran = cluster.cli.run(&[&options[..], &["--", "sh", "-c", script]].concat());
+    assert_eq!(ran.ok(), "1\nclosed\nopen\n");
+}
+
+#[test]
 fn packages_have_the_same_versions_on_all_ranks() {
     let mut cluster = Cluster::start(1, 0, &[]);
     let (dir, index) = (cluster.dir.path().join("p"), cluster.dir.path().join("index"));
