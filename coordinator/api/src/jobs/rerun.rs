@@ -197,7 +197,7 @@ impl Service {
             // The new job counts as a run of the stored job, also for triggers.
             let stored =
                 job.spec.run.as_ref().and_then(|run| run.definition.split('@').next()).unwrap_or_default();
-            rights::check(state, Act::Change, &ObjectKind::StoredJob.of(state.namespace_of_job(job), stored))
+            rights::check(state, Act::Change, &ObjectKind::StoredJob.of(state.namespace_of_job(&job), stored))
         })?;
         job.check_has_queue()?;
         if job.spec.tasks.iter().any(|task| task.run.shown() != task.run.typed()) {
