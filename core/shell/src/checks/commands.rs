@@ -253,8 +253,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// A script in a file is checked only as the whole text, which then equals a list. Among other commands, it is
-    /// a program with an exit code of its own, such as an installer that goes on after failures.
+    /// A script in a file is a program with an exit code of its own. It may go on after failures on purpose.
     fn nested_shell(&mut self, command: &Command<'_>, context: Context) {
         let Some(muster) = self.setting.muster.filter(|_| context.is_checked) else { return };
         let words: Vec<&str> = command.words.iter().map(Word::unquoted).collect();
@@ -263,7 +262,7 @@ impl<'a> Writer<'a> {
         let mut operators = command.redirections.iter().map(|it| it.operator);
         let is_checked = match source {
             Source::Argument => true,
-            Source::File => purpose != Purpose::Nested,
+            Source::File => false,
             Source::Input => operators.any(|it| it.starts_with("<<")),
         };
         if is_checked {

@@ -166,12 +166,12 @@ fn text_without_bash_gets_the_same_decisions() {
 }
 
 #[test]
-fn shell_with_a_document_or_as_the_only_command_gets_the_verb() {
+fn shell_with_a_document_gets_the_verb_and_a_script_keeps_its_rules() {
     let starter = Starter { purpose: Purpose::Task, muster: Some("m"), script: "unused" };
     for (text, expected) in [
         ("bash <<END\na\nEND", Some("task bash <<END")),
         ("a\nenv A=1 sh -es -- b <<< c", Some("nested sh -es -- b <<< c")),
-        ("exec bash train.sh --fast > log", Some("task bash train.sh")),
+        ("exec bash train.sh --fast > log", None),
         ("bash install.sh\ntrain", None),
         ("a\nbash read.sh <<END\nb\nEND", None),
         ("bash <<END || true\na\nEND", None),
