@@ -44,6 +44,7 @@ impl Case {
             last_failure: None,
             failed_replica: None,
             judged: None,
+            is_passed_over: false,
             start_ms: None,
         };
         let (stable, wanted_because) = (Some(1), String::new());

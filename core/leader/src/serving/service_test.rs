@@ -486,6 +486,49 @@ fn deployment_for_an_earlier_date_displaces_no_later_one() {
 }
 
 #[test]
+fn rollback_of_a_user_stays_until_a_newer_date() {
+    let back = || ServiceChange::RollBack { revision: None, reason: "bad".to_owned() };
+    let to = |number| ServiceChange::RollOut { revision: Some(number) };
+    for (changes, head, stays) in [
+        (vec![back()], "date: 2027-01-04", true),
+        (vec![back()], "date: 2027-01-03", true),
+        (vec![to(1)], "date: 2027-01-04", true),
+        (vec![back()], "date: 2027-01-05", false),
+        (vec![back()], "", false),
+        (vec![back(), to(2)], "date: 2027-01-04", false),
+    ] {
+        let mut test = Test::new();
+        for day in ["2027-01-03", "2027-01-04"] {
+            test.submit(&format!("date: {day}\n{PLAIN}"));
+            test.step(Step::Promote);
+        }
+        for change in changes {
+            assert_eq!(test.change(change), Reply::Done);
+            test.step(Step::Promote);
+        }
+
+        let job = test.submit(&format!("{head}\n{PLAIN}"));
+
+        let notes = &test.0.state.job(JobId(job)).expect("a job").notes;
+        let is_told = notes.iter().any(|note| note.text.contains("a user's rollback of revision 2"));
+        assert_eq!((test.service().rollout.is_none(), is_told), (stays, stays), "{head}");
+    }
+}
+
+#[test]
+fn date_deploys_again_after_an_automatic_rollback() {
+    let mut test = Test::new();
+    test.submit(&format!("date: 2027-01-03\n{PLAIN}"));
+    test.step(Step::Promote);
+    test.submit(&format!("date: 2027-01-04\n{PLAIN}"));
+    test.step(Step::RollBack { reason: "no replica".to_owned() });
+
+    let job = test.submit(&format!("date: 2027-01-04\n{PLAIN}"));
+
+    assert_eq!(test.revision(3).job, JobId(job));
+}
+
+#[test]
 fn deployment_for_a_later_date_displaces_that_of_a_newer_job() {
     let mut test = Test::new();
     let tasks = "tasks: {t: {run: x}, s: {run: x, needs: [t], service: {auth: none}}}";

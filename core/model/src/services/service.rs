@@ -319,6 +319,9 @@ pub struct Revision {
     /// Number of its requests when it last replaced another revision.
     #[serde(skip)]
     pub judged: Option<u64>,
+    /// A user has chosen an older revision, so no job for its date or an earlier one deploys.
+    #[serde(skip)]
+    pub is_passed_over: bool,
 }
 
 /// The part of a rollout.

@@ -329,13 +329,52 @@ fn alias_stays_with_the_later_date_in_any_order_of_the_jobs() {
     }
 }
 
+/// Runs a job for this day that publishes as `name`. Returns the number of its notes.
+fn publish_for(test: &mut TestState, name: &str, day: &str, content: u8) -> usize {
+    let file = INGEST.replace("raw@{{ params.day }}", name);
+    let job = submit(test, &format!("date: {day}\n{file}"), &[]);
+    run(test, at(job, 0, 0), content);
+    test.state.job(JobId(job)).expect("a job").notes.len()
+}
+
+#[test]
+fn rollback_of_an_alias_stays_until_a_newer_date() {
+    let mut test = TestState::with_worker(0);
+    publish_for(&mut test, "raw@prod", "2027-01-03", 1);
+    publish_for(&mut test, "raw@prod", "2027-01-04", 2);
+    change(&mut test, CatalogChange::SetAlias { alias: "prod".into(), to: Selector::Number(1) });
+    change(&mut test, CatalogChange::Keep(Retention { versions: Some(1), ..Retention::default() }));
+    for content in [2, 3] {
+        assert_eq!((publish_for(&mut test, "raw@prod", "2027-01-04", content), alias(&test, "prod")), (1, 1));
+    }
+    publish_for(&mut test, "raw@staging", "2027-01-05", 4);
+    assert_eq!((publish_for(&mut test, "raw@prod", "2027-01-05", 4), alias(&test, "prod")), (0, 6));
+}
+
+#[test]
+fn latest_stays_on_a_hotfix_until_a_newer_date() {
+    for (name, hotfix, days) in [
+        ("raw@prod", Some("prod"), ["2027-01-04", "2027-01-05"]),
+        ("raw", None, ["2027-01-04", "2027-01-04"]),
+    ] {
+        let mut test = TestState::with_worker(0);
+        // 2027-01-06
+        test.wall = Wall(1_799_193_600_000);
+        publish_for(&mut test, name, "2027-01-04", 1);
+        put(&mut test, 2, hotfix);
+        change(&mut test, CatalogChange::Keep(Retention { versions: Some(1), ..Retention::default() }));
+        for (day, content) in days.into_iter().zip([3, 4]) {
+            publish_for(&mut test, name, day, content);
+            assert_eq!(latest(&test), 2, "{name} {day}");
+        }
+        publish_for(&mut test, name, "2027-01-06", 5);
+        assert_eq!(latest(&test), 5, "{name}");
+    }
+}
+
 #[test]
 fn backfill_leaves_the_alias_on_a_hotfix_and_on_a_rollback() {
-    let run_for = |test: &mut TestState, day: &str, content: u8| {
-        let job = submit(test, &format!("date: {day}\n{INGEST}"), &[]);
-        run(test, at(job, 0, 0), content);
-        test.state.job(JobId(job)).expect("a job").notes.len()
-    };
+    let run_for = |test: &mut TestState, day: &str, content: u8| publish_for(test, "raw@d1", day, content);
     for (chosen, old_days) in [(3, ["2026-07-01", "2026-12-20"]), (1, ["2026-05-01", "2026-07-01"])] {
         let mut test = TestState::with_worker(0);
         // 2027-01-05

@@ -27,6 +27,18 @@ pub(crate) enum ResultTime<'a> {
     Made(Wall),
 }
 
+impl ResultTime<'_> {
+    /// Whether a job is for this time or an earlier one, and so must not undo a user's rollback of this result.
+    pub(crate) fn covers(self, run: &RunFacts) -> bool {
+        match self {
+            // A backfill has the hour of its schedule, and `--date` means midnight.
+            Self::For(date) if run.trigger == Reason::Backfill.as_str() => date_of(date) >= run.date(),
+            Self::For(date) => date >= run.time.as_str(),
+            Self::Made(_) => matches!(DateOrder::of(run, self), DateOrder::Earlier(_)),
+        }
+    }
+}
+
 /// Whether the result of a job with a date takes the place of another result.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum DateOrder {
@@ -125,10 +137,12 @@ impl State {
         aliases.map(|(alias, number)| (number, alias)).collect()
     }
 
-    /// Each version becomes `@latest` in its turn, unless it is for an earlier date than one before it.
+    /// Each version becomes `@latest` in its turn, unless it is for an earlier date than one before it. An
+    /// upload without a date yields to a job's date only if that is new, and the job has got its alias.
     fn newest(&self, id: &CollectionId) -> Newest<'_> {
         let aliases = self.date_aliases(id);
         let mut newest = Newest::default();
+        let mut is_upload = false;
         for (number, version) in self.catalog.versions_of(id) {
             let alias = aliases.get(&number).copied();
             let date = match (alias, version.date.as_deref()) {
@@ -141,8 +155,15 @@ impl State {
             };
             let dated = date.map(|date| Dated { date, has_alias: alias.is_some(), number });
             let is_undated = dated.is_none() || (version.is_undated && alias.is_none());
-            if is_undated || dated > newest.dated {
+            let follows_upload = is_upload && !is_undated && version.origin.is_some();
+            if follows_upload && date <= newest.dated.map(|it| it.date) {
+                // The first version of the date stays the one that limits spare.
+                continue;
+            }
+            let is_withheld = follows_upload && version.withheld_alias.is_some();
+            if is_undated || (dated > newest.dated && !is_withheld) {
                 newest.latest = Some(number);
+                is_upload = is_undated && version.origin.is_none();
             }
             newest.dated = newest.dated.max(dated);
         }
@@ -150,7 +171,7 @@ impl State {
     }
 
     /// The order of a job and the other content of an alias that moves from date to date, such as `prod`. An alias
-    /// that a user has set yields to no date before the newest one of its collection.
+    /// that a user has set yields to no date before the newest one of its collection, nor to one that had run then.
     pub(crate) fn order_at_alias(
         &self,
         run: &RunFacts,
@@ -171,8 +192,10 @@ impl State {
             Some(date) => ResultTime::Made(parse_rfc3339(date).map_or(holder.created.wall, Wall)),
             None => ResultTime::Made(holder.created.wall),
         };
-        if holder.chosen.iter().any(|(chosen, _)| chosen == alias)
-            && let Some(newest) = self.newest(id).dated
+        let Some((_, last_job)) = holder.chosen.iter().find(|(chosen, _)| chosen == alias) else {
+            return DateOrder::of(run, time);
+        };
+        if let Some(newest) = self.newest(id).dated
             && date_of(newest.date) > run.date()
         {
             let day = date_of(newest.date);
@@ -180,6 +203,19 @@ impl State {
                 "that a user has chosen, and {} has a later date, {day}",
                 id.name
             ));
+        }
+        // A new date may have published under another name already, which the user has not passed over.
+        let is_passed_over = |version: &Version| {
+            version.withheld_alias.as_deref() == Some(alias)
+                || version.origin.as_ref().is_some_and(|origin| origin.job <= *last_job)
+        };
+        let has_run = self.catalog.versions_of(id).any(|(_, version)| {
+            !version.is_undated
+                && is_passed_over(version)
+                && version.date.as_deref().is_some_and(|date| ResultTime::For(date).covers(run))
+        });
+        if has_run {
+            return DateOrder::Earlier(format!("that a user has chosen, and {} has run before", run.date()));
         }
         DateOrder::of(run, time)
     }

@@ -119,6 +119,7 @@ fn rows() -> [ServiceRow; 3] {
         last_failure: Some((stamp(3_156), text("oom"))),
         failed_replica: None,
         judged: None,
+        is_passed_over: false,
         start_ms: Some(3_158),
     };
     [ServiceRow::Head(head), ServiceRow::Revision(Box::new(revision)), replica_row()]

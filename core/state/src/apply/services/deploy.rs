@@ -146,6 +146,7 @@ impl Apply<'_> {
             last_failure: None,
             failed_replica: None,
             judged: None,
+            is_passed_over: false,
             start_ms: None,
         };
         services.revisions.insert((id.clone(), number), revision);
@@ -159,18 +160,15 @@ impl Apply<'_> {
         Ok(())
     }
 
-    /// Describes the revision that is stable or being rolled out, if `job` must not replace it. Dates decide before
-    /// the order of the submissions, as they do for an alias.
+    /// Describes the revision that keeps `job` from deploying: the stable one, that of the rollout, or one that a user
+    /// has rolled back. Dates decide before the order of the submissions, as they do for an alias.
     fn newer_revision(&self, id: &ServiceId, job: &Job) -> Option<String> {
         let service = self.state.service(id)?;
         let run = job.spec.run.as_deref().filter(|_| self.state.rules().names_are_stable());
         let mut numbers = service.stable.into_iter().chain(service.rollout.as_ref().map(|it| it.to));
-        numbers.find_map(|number| {
+        let live = numbers.find_map(|number| {
             let revision = self.state.revision(id, number)?;
-            let time = match self.state.revision_job(id, number).and_then(|spec| spec.run.as_deref()) {
-                Some(facts) => ResultTime::For(&facts.time),
-                None => ResultTime::Made(revision.created.wall),
-            };
+            let time = self.revision_time(id, number, revision);
             match run.map_or(DateOrder::Undecided, |run| DateOrder::of(run, time)) {
                 DateOrder::Earlier(other) => Some(format!("revision {number} {other}")),
                 DateOrder::Undecided if revision.job > job.id => {
@@ -178,7 +176,22 @@ impl Apply<'_> {
                 }
                 DateOrder::Undecided | DateOrder::Later => None,
             }
+        });
+        live.or_else(|| {
+            let run = run?;
+            let (number, _) = self
+                .state
+                .revisions(id)
+                .rfind(|(number, it)| it.is_passed_over && self.revision_time(id, *number, it).covers(run))?;
+            Some(format!("a user's rollback of revision {number}, and {} is no newer date", run.date()))
         })
+    }
+
+    fn revision_time(&self, id: &ServiceId, number: u32, revision: &Revision) -> ResultTime<'_> {
+        match self.state.revision_job(id, number).and_then(|spec| spec.run.as_deref()) {
+            Some(facts) => ResultTime::For(&facts.time),
+            None => ResultTime::Made(revision.created.wall),
+        }
     }
 
     /// The task succeeds without a revision, as one does whose output a newer job has superseded.

@@ -28,8 +28,23 @@ fn refused(why: String, hint: String) -> Result<(), ServiceFault> {
 impl Apply<'_> {
     pub(crate) fn change_service(&mut self, id: &ServiceId, change: &ServiceChange) -> Answer {
         self.changed_service(id, change).map_err(Rejection::Service)?;
+        let is_choice = matches!(change, ServiceChange::RollBack { .. } | ServiceChange::RollOut { .. });
+        if is_choice && self.state.rules().names_are_stable() {
+            self.note_chosen_revision(id);
+        }
         self.touch(id);
         Ok(Reply::Done)
+    }
+
+    /// Records that a user prefers the revision that is being rolled out, or else the stable one, to all newer ones.
+    fn note_chosen_revision(&mut self, id: &ServiceId) {
+        let Some(service) = self.state.service(id) else { return };
+        let Some(chosen) = service.rollout.as_ref().map(|it| it.to).or(service.stable) else { return };
+        for number in self.state.revisions(id).map(|(number, _)| number).collect::<Vec<u32>>() {
+            if let Some(revision) = self.revision_mut(id, number) {
+                revision.is_passed_over = number > chosen;
+            }
+        }
     }
 
     fn changed_service(&mut self, id: &ServiceId, change: &ServiceChange) -> Result<(), ServiceFault> {
