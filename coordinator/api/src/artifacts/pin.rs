@@ -14,13 +14,13 @@ use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
 use muster_model::reply::{Rejection, Reply};
 use muster_model::stored::constraints::{WORKER_0_3, WORKER_0_6, add_if_missing};
 use muster_model::training::checkpoint_name::CheckpointInput;
-use muster_model::training::guard::Divergence;
 use muster_node::error::ApiError;
 use muster_node::limits::on_thread;
 use muster_node::store::retention::renew;
 use muster_proto::convert::TargetName;
 use muster_security::access::call;
 use muster_state::State;
+use muster_state::artifacts::ancestry::{Ancestry, Diverged, Wanted};
 use muster_storage::util::clock::wall_ms;
 use muster_store::limits::RENEW_AFTER;
 use std::collections::BTreeMap;
@@ -35,8 +35,6 @@ struct SourcePin {
     reference: String,
     digest: String,
     checkpoint: Option<Box<CheckpointInput>>,
-    /// The loss of the task that has made it, if that has ended as NaN.
-    diverged: Option<Divergence>,
 }
 
 impl SourcePin {
@@ -45,12 +43,12 @@ impl SourcePin {
         let reference = input.reference.clone();
         match input.checkpoint.as_deref() {
             Some(named) => Self::of_checkpoint(reference, CheckpointInput { files: None, ..named.clone() }),
-            None => Self { reference, digest: input.digest.clone(), checkpoint: None, diverged: None },
+            None => Self { reference, digest: input.digest.clone(), checkpoint: None },
         }
     }
 
     fn of_checkpoint(reference: String, named: CheckpointInput) -> Self {
-        Self { reference, digest: String::new(), checkpoint: Some(Box::new(named)), diverged: None }
+        Self { reference, digest: String::new(), checkpoint: Some(Box::new(named)) }
     }
 }
 
@@ -89,6 +87,8 @@ impl Service {
         });
         let mut all = render_artifacts(spec, &namespace)?;
         let deadline = tokio::time::Instant::now() + super::pin_outside::LIST_WITHIN;
+        let (is_repeated, publishing) = (!pins.is_empty(), spec.tasks_reaching_publication());
+        let mut ancestry = Ancestry::new(&namespace);
         for (no, artifacts) in &mut all {
             for input in &mut artifacts.inputs {
                 let place = format!("input {:?} of task {:?}", input.name, spec.tasks[no.0 as usize].name);
@@ -107,9 +107,15 @@ impl Service {
                     })?;
                     pins.insert(input.source.clone(), pin);
                 }
-                let SourcePin { reference, digest, checkpoint, diverged } = pins[&input.source].clone();
-                if let Some(found) = diverged.filter(|_| spec.reaches_publication(*no)) {
-                    let message = format!("{reference} would be published or deployed, but its {found}");
+                let SourcePin { reference, digest, checkpoint } = pins[&input.source].clone();
+                if !is_repeated
+                    && publishing.contains(&*no)
+                    && let Some(Diverged { task, loss }) =
+                        Box::pin(self.diverged(&mut ancestry, &reference)).await?
+                {
+                    let message = format!(
+                        "{reference} would be published or deployed, but comes from {task}, whose {loss}"
+                    );
                     let hint = "train it again, or write `strict: false` to use it as it is";
                     refuse_if_strict(message, hint, spec.is_strict()).map_err(|fault| fault.at(&place))?;
                 }
@@ -168,23 +174,27 @@ impl Service {
             }),
             ArtifactName::Output { job, task, index, output } => {
                 let name = TargetName { job, task: Some(task), index, attempt: None };
-                let (reference, digest) =
-                    self.pin_output(namespace, name.clone(), &output, is_strict).await?;
-                let diverged = Box::pin(self.final_divergence(name)).await?;
-                return Ok(SourcePin { reference, digest, checkpoint: None, diverged });
+                self.pin_output(namespace, name, &output, is_strict).await
             }
             ArtifactName::Outside(name) => Box::pin(self.pin_outside(request, task, &name, deadline)).await,
             ArtifactName::Object(object) => Ok((object.url(), format!("sha256:{}", object.sha256))),
         }?;
-        Ok(SourcePin { reference, digest, checkpoint: None, diverged: None })
+        Ok(SourcePin { reference, digest, checkpoint: None })
     }
 
-    async fn final_divergence(&self, name: TargetName) -> Result<Option<Divergence>, ApiError> {
-        let (id, history) = (JobId(name.job), self.history.clone());
-        let found = self.find_named(name).await?;
-        let (no, i) = (found.target.task.unwrap_or_default(), found.target.index.unwrap_or(0));
-        let attempts = on_thread(move || history.all(id, Some(no), Some(i))).await??;
-        self.forward.read(|state| Ok(found.job(state)?.final_divergence(no, i, attempts.last())))
+    async fn diverged(&self, ancestry: &mut Ancestry, reference: &str) -> Result<Option<Diverged>, ApiError> {
+        loop {
+            match self.forward.read(|state| ancestry.find_diverged(state, reference)) {
+                Ok(found) => return Ok(found),
+                Err(Wanted::ArchivedJob(id)) => ancestry.add_job(id, self.archived(id).await?),
+                Err(Wanted::LastAttempt(at)) => {
+                    let history = self.history.clone();
+                    let mut attempts =
+                        on_thread(move || history.all(at.job, Some(at.task), Some(at.index))).await??;
+                    ancestry.add_attempt(at, attempts.pop());
+                }
+            }
+        }
     }
 
     /// The namespace of the job decides, and not the roles of the caller: a schedule has no caller, and all users

@@ -32,6 +32,12 @@ impl JobSpec {
     /// Whether a task publishes an output, or one that reads its outputs publishes or deploys, also through further tasks.
     #[must_use]
     pub fn reaches_publication(&self, no: TaskNo) -> bool {
+        self.tasks_reaching_publication().contains(&no)
+    }
+
+    /// All tasks for which [`Self::reaches_publication`] holds.
+    #[must_use]
+    pub fn tasks_reaching_publication(&self) -> BTreeSet<TaskNo> {
         let publishers = (0..).map(TaskNo).zip(&self.tasks).filter(|(_, task)| {
             let common = self.common(task);
             common.deploy.is_some()
@@ -39,12 +45,10 @@ impl JobSpec {
         });
         let mut work: Vec<TaskNo> = publishers.map(|(publisher, _)| publisher).collect();
         let mut sources: BTreeSet<TaskNo> = work.iter().copied().collect();
-        while !sources.contains(&no)
-            && let Some(reader) = work.pop()
-        {
+        while let Some(reader) = work.pop() {
             let producers = self.tasks[reader.0 as usize].inputs().iter().map(|input| input.task);
             work.extend(producers.filter(|producer| sources.insert(*producer)));
         }
-        sources.contains(&no)
+        sources
     }
 }

@@ -1,5 +1,6 @@
 //! The state of artifacts, outputs and cached results.
 
+pub mod ancestry;
 pub(crate) mod cache;
 mod cache_context;
 pub(crate) mod catalog;

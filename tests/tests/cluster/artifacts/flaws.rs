@@ -172,6 +172,20 @@ fn later_job_does_not_publish_a_result_whose_loss_has_ended_as_nan() {
         )
     };
     let (nan, nulls, good) = (train("NaN"), train("null"), train("1"));
+    let mixed = train("$(echo $MUSTER_INDEX | sed s/0/NaN/)");
+    let copy =
+        |source: &str| format!("run: echo 1 > m, inputs: {{m: {source}}}, outputs: {{m: {{path: m}}}}");
+    let [conv, conv_good, of_sweep, of_mixed, each, of_each, fan, of_fan] = [
+        "diverged.m",
+        "good.m",
+        "sweep.m",
+        "mixed.m",
+        "{from: mixed.m, own: true}",
+        "each.m",
+        "conv.m",
+        "fan.m",
+    ]
+    .map(copy);
     let tasks = format!(
         "
   diverged: {{{nan}}}
@@ -179,9 +193,22 @@ fn later_job_does_not_publish_a_result_whose_loss_has_ended_as_nan() {
   sweep: {{{nan}, array: 0-5}}
   allowed: {{{nan}, guard: none}}
   good: {{{good}}}
+  mixed: {{{mixed}, array: 0-1}}
+  conv: {{{conv}}}
+  conv_good: {{{conv_good}}}
+  of_sweep: {{{of_sweep}}}
+  of_mixed: {{{of_mixed}}}
+  each: {{{each}, array: 0-1}}
+  of_each: {{{of_each}}}
+  fan: {{{fan}, array: 0-1}}
+  of_fan: {{{of_fan}}}
 "
     );
-    assert_eq!(states(&run(&cluster, true, &tasks).1), ["succeeded"; 5]);
+    assert_eq!(states(&run(&cluster, true, &tasks).1), ["succeeded"; 14]);
+    for (bad, good) in [("'1.diverged.m'", "'1.of_mixed.m'"), ("'2.bad.m'", "'2.good.m'")] {
+        let tasks = format!("\n  bad: {{{}}}\n  good: {{{}}}\n", copy(bad), copy(good));
+        assert_eq!(states(&run(&cluster, true, &tasks).1), ["succeeded"; 2]);
+    }
     for (source, strict, publish, is_refused) in [
         ("1.diverged.m", true, ", publish: m@prod", true),
         ("1.nulls.m", true, ", publish: m@prod", true),
@@ -190,6 +217,18 @@ fn later_job_does_not_publish_a_result_whose_loss_has_ended_as_nan() {
         ("1.diverged.m", false, ", publish: m@prod", false),
         ("1.allowed.m", true, ", publish: m@prod", false),
         ("1.good.m", true, ", publish: m@prod", false),
+        ("1.conv.m", true, ", publish: m@prod", true),
+        ("1.conv_good.m", true, ", publish: m@prod", false),
+        ("1.of_sweep.m", true, ", publish: m@prod", true),
+        ("1.of_mixed.m", true, ", publish: m@prod", false),
+        ("1.each[0].m", true, ", publish: m@prod", true),
+        ("1.each[1].m", true, ", publish: m@prod", false),
+        ("1.of_each.m", true, ", publish: m@prod", false),
+        ("1.of_fan.m", true, ", publish: m@prod", true),
+        ("2.bad.m", true, ", publish: m@prod", true),
+        ("3.bad.m", true, ", publish: m@prod", true),
+        ("3.good.m", true, ", publish: m@prod", false),
+        ("3.bad.m", false, ", publish: m@prod", false),
     ] {
         let text = format!(
             "strict: {strict}
