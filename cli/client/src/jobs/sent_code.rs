@@ -12,7 +12,7 @@ use muster_model::jobs::packages::Kind;
 use muster_model::values::text_file;
 use muster_portable::project::at;
 use muster_portable::workspace::{Member, path_dependencies};
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 
 /// The tables of `pyproject.toml` that can name the path of a package.
@@ -24,6 +24,10 @@ const REQUIREMENTS: [&str; 6] = [
     "tool.poetry.dependencies",
     "tool.poetry.group",
 ];
+
+const SCRIPT_ENDINGS: [&str; 9] = ["py", "ipynb", "sh", "bash", "R", "jl", "js", "pl", "lua"];
+/// Maximum number of entries of a folder among which a script is searched.
+const SEARCHED_MAX: usize = 1_000;
 
 /// The text of a file that describes a project. `None` if there is none, or if it is no such file, which
 /// [`check`] reports.
@@ -130,6 +134,70 @@ pub fn check_variables(job: &JobFile, dir: &Path) -> Result<(), Failure> {
         })?;
     }
     Ok(())
+}
+
+/// Whether the value of a parameter has an absolute path, and so needs [`check_params`].
+#[must_use]
+pub fn has_absolute_path(value: &str) -> bool {
+    !own_paths::in_text(value, Path::new("/")).is_empty()
+}
+
+/// Checks new `params` for a job whose files the cluster has already. `texts` are its known commands and variables.
+///
+/// `files.dir`, an absolute path without links, is only presumed to be the origin of these files, and could be a
+/// folder of data. So a folder counts if it has scripts, and another file than a script only in a project.
+///
+/// # Errors
+/// A parameter makes the job name this code or an environment in it by an absolute path.
+pub fn check_params<'a>(
+    params: impl IntoIterator<Item = (&'a str, &'a str)>,
+    texts: &[&str],
+    files: &Workdir<'_>,
+    start: &Path,
+) -> Result<(), Failure> {
+    let top = files.dir;
+    let is_project =
+        top.ancestors().any(|dir| dir.join(".git").exists() || dir.join("pyproject.toml").exists());
+    for (name, value) in params {
+        let mut job = JobFile::default();
+        job.params.insert(name.to_owned(), serde_json::json!(value).into());
+        let with_param = job.param_inserter();
+        let filled = texts.iter().map(|text| (with_param(text), *text));
+        let mut uses: Vec<(String, &str)> = filled.filter(|(filled, written)| filled != written).collect();
+        // In an unknown use, the top can also be the beginning of a path to data.
+        if uses.is_empty() && Path::new(value).canonicalize().ok().as_deref() != Some(top) {
+            uses.push((value.to_owned(), ""));
+        }
+        for (filled, written) in &uses {
+            for own in own_paths::in_word(filled, top).into_iter().chain(own_paths::in_text(filled, top)) {
+                if written.contains(own.written) {
+                    continue;
+                }
+                let Err(failure) = check_in_command(&own, start, files) else { continue };
+                let path = top.join(&own.below);
+                let is_code = (is_project && path.is_file()) || has_script(&path);
+                if is_code || Fate::of(&own.below, files) == Fate::Environment {
+                    return Err(with_origin(failure, &own, written));
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Whether `path` is a script, or a folder with one among its uppermost entries.
+fn has_script(path: &Path) -> bool {
+    let mut open = VecDeque::from([path.to_owned()]);
+    let mut left = SEARCHED_MAX;
+    while let Some(path) = open.pop_front() {
+        if path.extension().is_some_and(|end| SCRIPT_ENDINGS.iter().any(|known| end == *known)) {
+            return true;
+        }
+        let before = open.len();
+        open.extend(path.read_dir().into_iter().flatten().flatten().take(left).map(|entry| entry.path()));
+        left -= open.len() - before;
+    }
+    false
 }
 
 /// Adds to the refusal of a path where it comes from, if the text that the user has `written` does not show it.
@@ -375,6 +443,40 @@ mod tests {
             assert_eq!(said.is_some(), advice.is_some(), "{task}: {said:?}");
             assert!(said.unwrap_or_default().contains(advice.unwrap_or_default()), "{task}");
         }
+    }
+
+    #[test]
+    fn stored_code_is_not_named_by_its_absolute_path_in_a_parameter() {
+        let top = tempfile::tempdir().unwrap();
+        let top = top.path().canonicalize().unwrap();
+        for name in ["tool.py", "src/lib/a.py", "env/pyvenv.cfg", "runs/a.py", "out/a.pt", "a.csv"] {
+            std::fs::create_dir_all(top.join(name).parent().unwrap()).unwrap();
+            std::fs::write(top.join(name), "").unwrap();
+        }
+        std::fs::write(top.join(".gitignore"), "runs").unwrap();
+        let files = Workdir { dir: &top, ignore: &[], gitignore: true, times: false };
+        let hint = |text: &str, value: &str| {
+            let value = value.replace("TOP", top.to_str().unwrap());
+            check_params([("s", value.as_str())], &[text], &files, Path::new("")).err().and_then(|it| it.hint)
+        };
+        for (text, value, advice) in [
+            ("python {{ params.s }}", "TOP/tool.py", Some("write `tool.py`,")),
+            ("python {{ params.s }}/tool.py", "TOP", Some("write `tool.py`,")),
+            ("{{ params.s }} tool.py", "TOP/env/bin/python", Some("write `python`")),
+            ("x", "TOP/src", Some("write `src`,")),
+            ("x", "TOP", None),
+            ("x {{ params.s }}/runs", "TOP", None),
+            ("x {{ params.s }}", "TOP/out", None),
+            ("x {{ params.s }}", "TOP/new.py", None),
+            ("x {{ params.s }}", "TOP/a.csv", None),
+            ("x {{ params.s }}", "/data/train.csv", None),
+        ] {
+            let said = hint(text, value);
+            assert_eq!(said.is_some(), advice.is_some(), "{text} with {value}: {said:?}");
+            assert!(said.unwrap_or_default().contains(advice.unwrap_or_default()), "{text} with {value}");
+        }
+        std::fs::write(top.join("pyproject.toml"), "").unwrap();
+        assert!(hint("x {{ params.s }}", "TOP/a.csv").is_some());
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! `muster rerun ID --from TASK`: submits a job again with changes, and keeps the results that they do not
 //! affect.
 
+use super::init::place::presumed_workdir;
 use muster_client::change::keeps_times;
 use muster_client::failure::Failure;
 use muster_client::global::Global;
@@ -8,13 +9,13 @@ use muster_client::job_input::ignored::{PatternPlace, checked_warning};
 use muster_client::jobs::job_name::resolve_target;
 use muster_client::jobs::job_page::fetch;
 use muster_client::jobs::mutate::MutateArgs;
-use muster_client::jobs::ship;
+use muster_client::jobs::{sent_code, ship};
 use muster_client::{Client, output, parse, request_id, user};
 use muster_documents::{AffectedDoc, RerunDoc};
 use muster_leader::rerun::UNLESS_CACHED;
 use muster_proto::api::JobPageRequest;
 use muster_proto::api::RerunFromRequest;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Maximum number of tasks that are named in each list.
 const TASKS_MAX: usize = 10;
@@ -69,6 +70,7 @@ impl Changes {
             }
             Some(text) => (Some(step_of(text)?), None),
         };
+        self.check_params(&mut client, target.job).await?;
         let given = args.request_id.as_deref();
         let mut workdir = Vec::new();
         let mut commit = None;
@@ -106,6 +108,25 @@ impl Changes {
         lines(&doc).iter().for_each(|line| output::talk(line));
         Ok(doc.job)
     }
+
+    /// Refuses a parameter that names the original of the job's code.
+    async fn check_params(&self, client: &mut Client, job: u64) -> Result<(), Failure> {
+        let mut params: Vec<(&str, &str)> =
+            self.params.iter().filter_map(|text| text.split_once('=')).collect();
+        params.retain(|(_, value)| sent_code::has_absolute_path(value));
+        if params.is_empty() {
+            return Ok(());
+        }
+        let (_, job) = super::get(client, job).await?;
+        let start = Path::new(job.code.as_ref().and_then(|code| code.start.as_deref()).unwrap_or_default());
+        let here = self.workdir.as_deref().or(job.has_workdir.then_some(Path::new(".")));
+        let Some(dir) = here.and_then(|here| presumed_workdir(here, start)) else { return Ok(()) };
+        let gitignore = job.code.as_ref().is_none_or(|code| code.gitignore);
+        let files = ship::Workdir { dir: &dir, ignore: &job.ignore, gitignore, times: false };
+        let commands = job.tasks.iter().flat_map(|task| task.resume.iter().chain([&task.run]));
+        let texts: Vec<&str> = commands.map(String::as_str).collect();
+        sent_code::check_params(params, &texts, &files, start)
+    }
 }
 
 fn step_of(text: &str) -> Result<u64, Failure> {
@@ -116,7 +137,7 @@ fn step_of(text: &str) -> Result<u64, Failure> {
 }
 
 /// The folder to send for a job that starts in the folder `start` of its workdir. Users name that one too, as `.`.
-fn with_start(dir: &std::path::Path, start: Option<&str>) -> Result<PathBuf, Failure> {
+fn with_start(dir: &Path, start: Option<&str>) -> Result<PathBuf, Failure> {
     let Some(start) = start else { return Ok(dir.to_owned()) };
     let real = dir.canonicalize().map_err(|error| Failure::io("read", dir, &error))?;
     let above = real.ancestors().find(|above| above.join(start) == real);

@@ -1,5 +1,6 @@
 //! `muster submit FILE…`: checks a job with the server's code, ships its workdir and submits it.
 
+use super::init::place::presumed_workdir;
 use super::overrides::Overrides;
 use super::reuse;
 use crate::commands::automation::definition::put;
@@ -12,15 +13,18 @@ use muster_client::job_input::definition::Storable;
 use muster_client::job_input::{self, InputArgs};
 use muster_client::jobs::cause::{Printed, print_cause};
 use muster_client::jobs::flaws::print_warnings;
-use muster_client::jobs::ship::ship_job;
-use muster_client::jobs::{submit, waiting, watch};
+use muster_client::jobs::ship::{Workdir, ship_job};
+use muster_client::jobs::{sent_code, submit, waiting, watch};
 use muster_client::logs::follow;
 use muster_client::output::plural::plural;
 use muster_client::output::status::StatusLine;
 use muster_client::output::{self, OutputArgs};
 use muster_client::{Client, request_id};
-use muster_proto::api::{LogsRequest, SubmitDefinitionRequest};
-use serde_json::json;
+use muster_documents::DefinitionDetailsDoc;
+use muster_job_file::Format;
+use muster_proto::api::{GetDefinitionRequest, LogsRequest, SubmitDefinitionRequest};
+use serde_json::{Value, json};
+use std::path::{Path, PathBuf};
 
 /// Submits job files (.yaml, .toml, .json) or scripts with #MUSTER directives.
 ///
@@ -75,6 +79,35 @@ fn alone(failure: Failure, file: &str, request_id: &str) -> Failure {
     ))
 }
 
+/// Refuses a parameter that names the original of a definition's code.
+async fn check_params(client: &mut Client, request: &SubmitDefinitionRequest) -> Result<(), Failure> {
+    if !request.params.values().any(|value| sent_code::has_absolute_path(value)) {
+        return Ok(());
+    }
+    let get = GetDefinitionRequest { name: request.name.clone(), namespace: request.namespace.clone() };
+    let json = client.call(async |api| api.definitions.get(get.clone()).await).await?.json;
+    let stored: DefinitionDetailsDoc = muster_client::parse(&json)?;
+    let job = muster_job_file::parse(stored.file.as_bytes(), Format::Json, &request.name)?;
+    let Some(path) = job.workdir_path().map(Path::new) else { return Ok(()) };
+    // The path is relative to the job file, which can be anywhere.
+    let here = if path.is_dir() && !path.starts_with("..") { path } else { Path::new(".") };
+    let start = PathBuf::from(job.start_folder().unwrap_or_default());
+    let Some(dir) = presumed_workdir(here, &start) else { return Ok(()) };
+    let ignore = job.ignore_globs();
+    let files = Workdir { dir: &dir, ignore: &ignore, gitignore: job.gitignore(), times: false };
+    let file: Value = muster_client::parse(&stored.file)?;
+    let params = request.params.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    sent_code::check_params(params, &texts_in(&file), &files, &start)
+}
+
+fn texts_in(value: &Value) -> Vec<&str> {
+    match value {
+        Value::Array(items) => items.iter().flat_map(texts_in).collect(),
+        Value::Object(fields) => fields.values().flat_map(texts_in).collect(),
+        other => other.as_str().into_iter().collect(),
+    }
+}
+
 impl Args {
     /// # Errors
     /// A file is unreadable or invalid, the server rejects the job, or no coordinator is reachable.
@@ -96,6 +129,11 @@ impl Args {
         // all of them.
         let loaded = self.files.iter().map(|file| self.load(file)).collect::<Result<Vec<_>, _>>()?;
         let mut client = Client::new(global)?;
+        for source in &loaded {
+            if let Source::Definition(request) = source {
+                check_params(&mut client, request).await?;
+            }
+        }
         let mut jobs = Vec::with_capacity(loaded.len());
         for (file, source) in self.files.iter().zip(loaded) {
             let id = request_id(self.request_id.as_deref());

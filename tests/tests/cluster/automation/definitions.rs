@@ -58,6 +58,25 @@ fn definition_keeps_its_versions_with_their_files_and_imports() {
 }
 
 #[test]
+fn parameter_of_a_stored_job_or_a_rerun_does_not_name_the_original_code() {
+    let cluster = Cluster::start(1, 1, &WORKER);
+    let code = cluster.dir.path().join("code");
+    std::fs::create_dir(&code).expect("a directory");
+    let param = format!("s={}", cluster.file("code/tool.sh", "true"));
+    let (code, job) = (code.display().to_string(), "params: {s: tool.sh}\nrun: sh {{ params.s }}");
+    put(&cluster, "sent", &format!("workdir: {code}\n{job}"));
+    put(&cluster, "bare", job);
+    let id = cluster.cli.run(&["submit", "@sent", "--wait"]).ok().trim().to_owned();
+    for args in
+        [&["submit", "@sent", "-p", &param][..], &["rerun", &id, "--workdir", &code, "--param", &param]]
+    {
+        let refused = cluster.cli.run(args);
+        assert!(refused.code != Some(0) && refused.stderr.contains("write `tool.sh`,"), "{refused:?}");
+    }
+    let _ = cluster.cli.run(&["submit", "@bare", "-p", &param]).ok();
+}
+
+#[test]
 fn backfill_and_its_triggers_fire_once_over_the_death_of_the_leader() {
     let mut cluster = Cluster::start(3, 1, &WORKER);
     let ingest = "schedule: {cron: '30 2 * * *', timezone: Europe/Madrid, overlap: allow}

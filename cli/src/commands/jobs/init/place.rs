@@ -91,6 +91,13 @@ fn with_dependencies(mut root: PathBuf, dir: &Path) -> PathBuf {
     root
 }
 
+/// The folder from which a job of the cluster presumably has its files, if the user now works in `dir`. The tasks
+/// start in the folder `start` of these files. `None` if no folder fits.
+pub fn presumed_workdir(dir: &Path, start: &Path) -> Option<PathBuf> {
+    let dir = dir.canonicalize().ok()?;
+    dir.ancestors().find(|top| top.join(start).is_dir()).filter(|top| !is_too_wide(top)).map(Path::to_owned)
+}
+
 /// Whether a folder has all of the user's keys and settings.
 pub fn is_too_wide(dir: &Path) -> bool {
     let home = std::env::var_os("HOME").and_then(|home| Path::new(&home).canonicalize().ok());
