@@ -105,13 +105,29 @@ pub fn reading(next: &Statement<'_>, text: &str) -> Reading {
 
 /// Whether the rest of the text tests this variable, or exits with it.
 fn is_decisive(name: &str, rest: &str) -> bool {
+    decisions(name, rest) > 0
+}
+
+/// Whether it does so before it saves another exit code there.
+pub fn is_decisive_as_it_is(name: &str, rest: &str) -> bool {
+    let end = searched(rest).find(&format!("{name}=$?")).unwrap_or(rest.len());
+    is_decisive(name, &rest[..end])
+}
+
+/// The number of commands that test this variable, or exit with it.
+pub fn decisions(name: &str, text: &str) -> usize {
     let is_part_of_name = |c: char| c.is_ascii_alphanumeric() || c == '_';
-    rest[..rest.floor_char_boundary(BYTES_SEARCHED)].split(['\n', ';', '&', '|']).any(|command| {
+    let decides = |command: &&str| {
         let mut words = command.split_whitespace().skip_while(|word| {
             matches!(*word, "if" | "elif" | "then" | "else" | "while" | "until" | "do" | "{" | "!")
         });
         let is_test = |word: &str| matches!(word, "[" | "[[" | "test" | "case" | "exit" | "return");
         words.next().is_some_and(|word| is_test(word) || word.starts_with("(("))
             && command.split(|c| !is_part_of_name(c)).any(|word| word == name)
-    })
+    };
+    searched(text).split(['\n', ';', '&', '|']).filter(decides).count()
+}
+
+fn searched(text: &str) -> &str {
+    &text[..text.floor_char_boundary(BYTES_SEARCHED)]
 }

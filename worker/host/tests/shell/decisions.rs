@@ -79,11 +79,21 @@ fn retry_in_any_form_fails_after_its_last_round() {
         "for i in 1 2; do TRY || { sleep 0; continue; }; break; done; python a",
         "i=1; until TRY; do i=$((i + 1)); [ $i -gt 2 ] && break; sleep 0; done; python a",
         "i=1; while [ $i -le 2 ] && ! TRY; do i=$((i + 1)); done; python a",
+        "for i in 1 2; do TRY && break || echo \"try $i failed in $(date +%Y)\"; done; echo after",
+        "for i in 1 2; do TRY && break || { rm -f part.tmp; sleep 0; }; done; echo after",
+        "for i in 1 2; do if TRY; then break; fi; rm -f part.tmp; sleep 0; done; echo after",
+        "for i in 1 2; do TRY; [ $? -eq 0 ] && break; sleep 0; done; echo after",
+        "for i in 1 2; do TRY; [ $? -ne 0 ] || break; rm -f part.tmp; done; echo after",
+        "for i in 1 2; do TRY; if [ $? -eq 0 ]; then break; fi; sleep 0; done; echo after",
+        "for i in 1 2; do TRY; code=$?; [ \"$code\" = 0 ] && break || sleep 0; done; echo after",
+        "for i in 1 2; do TRY; code=$?; if ((code != 0)); then echo $code; else break; fi; done; python a",
+        "i=1 c=1; while [ $c -ne 0 ] && [ $i -le 2 ]; do TRY; c=$?; i=$((i + 1)); done; python a",
     ];
     for retry in retries {
         assert_failures(&[(&retry.replace("TRY", "crash"), 3, 1)]);
         assert_as_in_a_terminal(&[&retry.replace("TRY", "crash $((2 - i))")]);
     }
+    assert_failures(&[("for i in 1 2; do if rm missing; then break; fi; done; echo late", 1, 1)]);
 }
 
 #[test]
@@ -95,6 +105,15 @@ fn loop_that_handles_its_last_round_goes_on() {
         "for i in 1 2; do if crash; then break; fi; done; [ -e missing ] || python fallback",
         "for i in 1 2; do crash || continue; python a; done; while crash; do sleep 0; done; echo",
         "for i in 1 2; do if crash; then break; fi; done || true; echo",
+        "for i in 1 2; do crash && break || rm -f part.tmp; done; [ -e missing ] || python fallback",
+        "for i in 1 2; do crash && break || { rm -f part.tmp; python fallback; }; done; echo",
+        "for i in 1 2; do python a; if crash; then break; fi; rm -f part.tmp; done; echo",
+        "for i in 1 2; do python a; crash && break || rm -f part.tmp; done; echo",
+        "for i in 1 2; do python a; crash; [ $? -eq 0 ] && break; done; echo",
+        "for i in 1 2; do crash; [ $? -eq 0 ] && break; done; [ -e missing ] || python fallback",
+        "for i in 1 2; do crash; [ $? -ne 0 ] && break; done; for i in 1; do crash; [ $? = 3 ] && break; done; echo",
+        "for i in 1 2; do crash; c=$?; [ $c = 0 ] && break; [ $c = 3 ] && break; done; echo",
+        "for i in 1 2; do crash; c=$?; [ $c = 0 ] && break; done; python a; [ $c = 0 ] || python fallback",
         "retry() { for i in 1 2; do crash && return; sleep 0; done; }; retry || true; echo",
     ]);
 }
