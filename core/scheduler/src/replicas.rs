@@ -1,6 +1,6 @@
 //! Placement of the replicas of services. A worker takes one replica for each fixed port. Among the workers
-//! with room, a replica prefers those where its revision has not just failed, then the zone and then the
-//! worker with the fewest replicas of its revision.
+//! with room, a replica prefers those where its revision has not just failed, then those that close its
+//! port if it needs a key, then the zone and then the worker with the fewest replicas of its revision.
 //!
 //! Other revisions do not count, because a rollout removes them.
 
@@ -19,9 +19,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The label of workers over whose values replicas are spread.
 const ZONE_LABEL: &str = "zone";
 
-/// How bad a worker is for a replica: whether its revision has failed there, and the replicas in its zone and
-/// on itself.
-type Crowding = (bool, u32, u32);
+/// How bad a worker is for a replica: whether its revision has failed there, whether it leaves a port open
+/// that others close, and the replicas in its zone and on itself.
+type Crowding = (bool, bool, u32, u32);
 
 fn key(of: &ReplicaOf) -> Key {
     (of.service.clone(), of.revision)
@@ -53,12 +53,16 @@ struct Spread {
     zones: BTreeMap<String, u32>,
     workers: BTreeMap<WorkerId, u32>,
     failed: BTreeSet<WorkerId>,
+    /// Whether the revision needs a key, and some worker closes ports.
+    seeks_closed_port: bool,
 }
 
 impl Spread {
     fn crowding(&self, view: &View, worker: WorkerId) -> Crowding {
         let in_zone = self.zones.get(zone(view, worker)).copied().unwrap_or(0);
-        (self.failed.contains(&worker), in_zone, self.workers.get(&worker).copied().unwrap_or(0))
+        let is_open = self.seeks_closed_port
+            && view.workers.get(&worker).is_some_and(|row| !row.worker.spec.closes_ports());
+        (self.failed.contains(&worker), is_open, in_zone, self.workers.get(&worker).copied().unwrap_or(0))
     }
 }
 
@@ -66,6 +70,8 @@ impl Spread {
 #[derive(Debug, Default)]
 pub(crate) struct Replicas {
     is_read: bool,
+    /// Whether some worker closes ports.
+    can_close: bool,
     spreads: BTreeMap<Key, Spread>,
     /// The workers on which a fixed port is taken.
     ports: BTreeMap<u16, BTreeSet<WorkerId>>,
@@ -80,6 +86,7 @@ impl Replicas {
         if std::mem::replace(&mut self.is_read, true) {
             return;
         }
+        self.can_close = view.workers.iter().any(|(_, row)| row.worker.spec.closes_ports());
         for token in &view.replicas.live {
             if let (Some(of), Some(live)) = (view.replica_of(*token), view.live.get(token)) {
                 self.add(view, of, &live.attempt.seats, live.attempt.stop.is_none());
@@ -111,6 +118,9 @@ impl Replicas {
     /// Sets the replica that is being placed.
     pub fn set_current(&mut self, of: Option<&ReplicaOf>) {
         self.current = of.map(key);
+        if let Some(of) = of.filter(|of| of.listening.is_closed && self.can_close) {
+            self.spreads.entry(key(of)).or_default().seeks_closed_port = true;
+        }
     }
 
     fn spread(&self) -> Option<&Spread> {
@@ -120,10 +130,16 @@ impl Replicas {
     /// The candidates of a gang that it tries before all of them, the best ones first.
     pub fn preferred(&self, view: &View, candidates: &[WorkerId]) -> Vec<Vec<WorkerId>> {
         let Some(spread) = self.spread() else { return Vec::new() };
-        let is_empty_zone = |id: &WorkerId| spread.crowding(view, *id) == Crowding::default();
-        let is_empty = |id: &WorkerId| matches!(spread.crowding(view, *id), (false, _, 0));
-        let all = || candidates.iter().copied();
-        vec![all().filter(is_empty_zone).collect(), all().filter(is_empty).collect()]
+        let those = |fits: fn(Crowding) -> bool| -> Vec<WorkerId> {
+            candidates.iter().copied().filter(|id| fits(spread.crowding(view, *id))).collect()
+        };
+        let mut tiers =
+            vec![those(|it| it == Crowding::default()), those(|it| matches!(it, (false, false, _, 0)))];
+        if spread.seeks_closed_port {
+            tiers.push(those(|it| matches!(it, (false, false, _, _))));
+            tiers.push(those(|it| matches!(it, (false, _, _, 0))));
+        }
+        tiers
     }
 }
 
@@ -167,8 +183,10 @@ impl Cycle {
             self.looks += view.workers.len();
             let facts = &mut self.facts;
             let is_better = |id: WorkerId| {
-                spread.crowding(view, id) < crowding
-                    && (!spares_gpus || spec(id).devices.is_empty())
+                let other = spread.crowding(view, id);
+                let closes_port = crowding.1 && !other.1;
+                other < crowding
+                    && (!spares_gpus || closes_port || spec(id).devices.is_empty())
                     && facts.hold(ask, id, spec(id))
             };
             let Some(better) = board.choose_among(ask, is_better) else { return choice };
@@ -207,8 +225,12 @@ mod tests {
 
     /// The view in which the first jobs are replicas with this port.
     fn view(test: &TestState, replicas: usize, port: Option<u16>) -> View {
+        view_with_keys(test, replicas, port, false)
+    }
+
+    fn view_with_keys(test: &TestState, replicas: usize, port: Option<u16>, is_closed: bool) -> View {
         let health = HealthCheck { path: None, every_ms: 1, start_ms: 1, timeout_ms: 1, failures: 1 };
-        let listening = Listening { port, protocol: Protocol::Http, health, drain_ms: 0, is_closed: false };
+        let listening = Listening { port, protocol: Protocol::Http, health, drain_ms: 0, is_closed };
         let service = ServiceId { namespace: String::new(), name: "s".to_owned() };
         let of = Box::new(ReplicaOf { service, revision: 1, listening });
         let mut delta = test.state.full_delta();
@@ -231,6 +253,18 @@ mod tests {
         let mut test = cluster(4);
         test.place_on(1, at(1, 0, 0), &[]).expect("placed");
         assert_eq!(planned(view(&test, 4, None)), [(2, 3), (3, 2), (4, 3)]);
+    }
+
+    #[test]
+    fn replica_that_needs_a_key_prefers_a_worker_that_closes_its_port() {
+        let mut test = cluster(9);
+        test.register_with_isolation("w4", "a", "cgroup2 sandbox");
+        let on_w4 = |is_closed: bool| {
+            let planned = planned(view_with_keys(&test, 9, None, is_closed));
+            assert_eq!(planned.len(), 9);
+            planned.iter().filter(|(_, worker)| *worker == 4).count()
+        };
+        assert_eq!((on_w4(true), on_w4(false)), (8, 3));
     }
 
     #[test]

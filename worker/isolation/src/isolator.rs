@@ -149,7 +149,13 @@ impl Isolator {
     /// Whether the ports of replicas that need a key are closed to all but gateways.
     #[must_use]
     pub fn closes_ports(&self) -> bool {
-        self.level > Level::None && self.replica_clients().all(|network| network.prefix_len() > 0)
+        self.level > Level::None && !self.admits_all_clients()
+    }
+
+    /// Whether the operator has opened those ports to every address.
+    #[must_use]
+    pub fn admits_all_clients(&self) -> bool {
+        self.replica_clients().any(|network| network.prefix_len() == 0)
     }
 
     /// The filter for the port of a replica with this pass and user.

@@ -75,6 +75,7 @@ use muster_isolation::Level;
 use muster_model::ids::Token;
 use muster_model::jobs::container::RUNTIMES_LABEL;
 use muster_model::jobs::directory::{ACCOUNTS_LABEL, SHARED_LABEL};
+use muster_model::services::access::OPEN_PORTS_LABEL;
 use muster_model::workers::notice::Notice;
 use muster_model::workers::task_paths::PATHS_LABEL;
 use muster_model::workers::worker::{ARCH_LABEL, INSTANCE_LABEL, UNMET_ISOLATION_LABEL, WorkerSpec};
@@ -240,6 +241,7 @@ async fn run_worker(
     devices::announce_selection(&mut config, &inventory, is_idle)?;
     let unmet = config.isolation.filter(|wanted| *wanted > isolator.level());
     config.labels.extend(unmet.map(|wanted| (UNMET_ISOLATION_LABEL.to_owned(), wanted.to_string())));
+    config.labels.extend(isolator.admits_all_clients().then(|| (OPEN_PORTS_LABEL.to_owned(), "true".into())));
     start::make_shared_attempts(&config)?;
     let paths = index_paths::IndexPaths::new(&config, dirs.worker_dir(), isolator.level());
     // A task that uses MPS has no sandbox.

@@ -11,6 +11,7 @@ use muster_documents::services::service::{
 };
 use muster_expr::stop_if::{BASELINE, plain};
 use muster_leader::serving::load::{Loads, Measured};
+use muster_leader::serving::open_services;
 use muster_leader::serving::verdict::why_missing;
 use muster_model::access::grants::DEFAULT_NAMESPACE;
 use muster_model::access::owner::ObjectKind;
@@ -78,7 +79,7 @@ impl Service {
             }
             let revisions = state.revisions(id).rev();
             let mut service = service_doc(state, now, id, head, loads.as_ref());
-            service.warnings.extend(crowding(state, &replicas).filter(|_| head.rollout.is_none()));
+            service.warnings.extend(crowding(state, id, &replicas).filter(|_| head.rollout.is_none()));
             Ok(ServiceDetailsDoc {
                 service,
                 revisions: revisions.map(|(number, it)| revision_doc(state, id, head, number, it)).collect(),
@@ -131,6 +132,7 @@ pub(crate) fn service_doc(
     let (word, summary) = condition(state, id, &doc, revision);
     (doc.state, doc.summary) = (word.to_owned(), summary);
     doc.warnings.extend(state.orphaned(&ObjectKind::Service.of(&id.namespace, &id.name)));
+    doc.warnings.extend(open_services::warning(state, id));
     for (job, trouble) in measured.troubles.iter().take(TROUBLES_MAX) {
         let name = &id.name;
         doc.warnings.push(format!("replica {job} of service {name}: {trouble}; see `muster logs {job}`"));
@@ -390,12 +392,16 @@ fn why_leaving(state: &State, job: JobId) -> Option<String> {
 }
 
 /// The warning if several replicas share one worker, and another worker takes work.
-fn crowding(state: &State, replicas: &[ServiceReplicaDoc]) -> Option<String> {
+fn crowding(state: &State, id: &ServiceId, replicas: &[ServiceReplicaDoc]) -> Option<String> {
     let placed = || replicas.iter().filter(|it| it.worker.is_some() && it.state != "draining");
     let (last, count) = (placed().next_back()?, placed().count());
     let name = last.worker.as_ref()?;
     let is_crowded = count > 1 && !last.leaving && placed().all(|it| it.worker == last.worker);
-    (is_crowded && state.workers().any(|it| it.takes_work() && it.spec.name != *name)).then(|| {
+    // A replica does not leave a closed port for an open one.
+    let is_closed =
+        state.needs_key(id) && state.workers().any(|it| it.spec.name == *name && it.spec.closes_ports());
+    let mut others = state.workers().filter(|it| it.takes_work() && it.spec.name != *name);
+    (is_crowded && others.any(|it| !is_closed || it.spec.closes_ports())).then(|| {
         format!(
             "all {count} replicas are on worker {name}, so its loss interrupts the service; if another worker \
              has room for one, `muster cancel {}` moves it there",

@@ -114,6 +114,44 @@ fn service_task_waits_for_its_rollout_and_succeeds_with_it() {
 }
 
 #[test]
+fn open_port_of_a_replica_with_keys_is_told_and_is_a_fault_unless_chosen() {
+    use muster_model::services::access::{OPEN_PORTS_LABEL, PortAccess};
+    let (not_root, chosen) = ("cgroup2 none not root", "cgroup2 none as configured");
+    let text = "service digits needs a key, but its port on worker w1 is open";
+    for (isolation, admits_all, auth, address, expected) in [
+        (not_root, false, "key", "127.0.0.1:8000", (true, true)),
+        (not_root, true, "key", "w1:8000", (true, false)),
+        (not_root, false, "none", "w1:8000", (false, false)),
+        (chosen, false, "key", "w1:8000", (true, false)),
+        (chosen, false, "key", "127.0.0.1:8000", (false, false)),
+        ("cgroup2 sandbox", true, "key", "w1:8000", (true, false)),
+        ("cgroup2 sandbox", false, "key", "w1:8000", (false, false)),
+    ] {
+        let mut test = Test(TestState::new());
+        let mut spec = Box::new(muster_state::test_state::worker_spec("w1", 8, 0));
+        spec.isolation = isolation.to_owned();
+        spec.labels.extend(admits_all.then(|| (OPEN_PORTS_LABEL.to_owned(), "true".to_owned())));
+        let access =
+            spec.closes_ports().then(|| Box::new(PortAccess { pass: "p".to_owned(), metrics: None }));
+        let incarnation = muster_model::workers::worker::Incarnation("a".to_owned());
+        test.0.apply(Command::Register { spec, incarnation, held: Vec::new() });
+        test.submit(&PLAIN.replace("none", auth));
+        test.step(Step::Start { revision: 1, count: 1 });
+        let replica = at(test.0.state.last_job().0, 0, 0);
+        let token = Token(test.0.place(replica, &[]).expect("placed"));
+        let kind = ReportKind::Health(Health::Ready { address: address.to_owned(), doubt: None, access });
+        test.0.report(1, Report { token, rank: 0, at: replica, kind });
+        test.step(Step::Promote);
+
+        let warning = super::open_services::warning(&test.0.state, &id());
+        let faults = super::open_services::faults(&test.0.state, &|_| true);
+
+        assert_eq!((warning.is_some(), !faults.is_empty()), expected, "{isolation} {auth} {address}");
+        assert!(warning.iter().all(|it| it.starts_with(text)) && faults.iter().all(|it| it.text == text));
+    }
+}
+
+#[test]
 fn stop_of_a_lost_replica_is_stale_once_its_worker_is_back() {
     let mut test = Test::new();
     test.promote();

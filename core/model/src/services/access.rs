@@ -2,6 +2,7 @@
 //! port of a replica, and tasks through a gateway. The keys of other clients are in `route`.
 
 use crate::jobs::job_spec::{JobSpec, TaskCommon};
+use crate::workers::worker::WorkerSpec;
 use muster_format::Stored;
 
 /// Length of a pass, which the packet filter compares in one step.
@@ -16,6 +17,8 @@ pub const AUTHORITY_VARIABLE: &str = "MUSTER_SERVICE_CA";
 pub const JOB_KEY_NAME: &str = "(jobs)";
 /// The label of a job of `muster score` with the name of its service.
 pub const SCORES_LABEL: &str = "scores";
+/// The label of a worker whose `isolation.replica_clients` admits every address.
+pub const OPEN_PORTS_LABEL: &str = "muster_open_ports";
 
 /// The ways to the closed port of one attempt of a replica.
 #[derive(Debug, Clone, PartialEq, Eq, Stored)]
@@ -30,6 +33,20 @@ pub struct PortAccess {
 #[must_use]
 pub fn metrics_ticket(pass: &str) -> blake3::Hash {
     blake3::derive_key("muster 2027-01 metrics of a replica v1", pass.as_bytes()).into()
+}
+
+impl WorkerSpec {
+    /// Whether it closes the ports of replicas that need a key.
+    #[must_use]
+    pub fn closes_ports(&self) -> bool {
+        self.task_isolation().0 != "none" && !self.labels.contains_key(OPEN_PORTS_LABEL)
+    }
+
+    /// Whether it leaves them open, and no operator has chosen that.
+    #[must_use]
+    pub fn fails_to_close_ports(&self) -> bool {
+        self.lacks_isolation() && !self.labels.contains_key(OPEN_PORTS_LABEL)
+    }
 }
 
 impl JobSpec {
