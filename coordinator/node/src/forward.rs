@@ -42,6 +42,9 @@ const HEARD_WITHIN: Duration = Duration::from_millis(400);
 
 /// How long the answer to a revocation waits for the store.
 const RECORDED_WITHIN: Duration = Duration::from_secs(3);
+/// The warning in that answer if the store has failed.
+const UNRECORDED: &str = "the change is in force, but not yet recorded in the store; until the store works again, a \
+                          restore of an earlier backup would undo it";
 
 /// The result of a proposal that is bound to a term.
 pub enum InTerm {
@@ -234,8 +237,9 @@ impl Forward {
         Box::pin(async move {
             let revokes = commands.iter().any(withdraws);
             let replies = self.propose_audited(commands).await?;
-            if revokes {
-                self.record_credentials().await;
+            let is_unrecorded = revokes && !self.record_credentials().await;
+            if is_unrecorded && !replies.iter().all(|reply| matches!(reply, Reply::Rejected(_))) {
+                access::call::warn(UNRECORDED.to_owned());
             }
             Ok(replies)
         })
@@ -260,10 +264,10 @@ impl Forward {
     }
 
     /// Records in the store which credentials are in force. A failure is repeated later, because an outage of the
-    /// store must prevent neither a revocation nor a backup.
-    pub async fn record_credentials(&self) {
+    /// store must prevent neither a revocation nor a backup. Returns whether the store has the record.
+    pub async fn record_credentials(&self) -> bool {
         let reason = match tokio::time::timeout(RECORDED_WITHIN, self.write_credentials()).await {
-            Ok(Ok(())) => return,
+            Ok(Ok(())) => return true,
             Ok(Err(error)) => error.to_string(),
             Err(_) => "no answer in time".to_owned(),
         };
@@ -271,6 +275,7 @@ impl Forward {
             reason,
             "the store lacks the latest revocations; the write is repeated; until then, restore with --revoke-tokens"
         );
+        false
     }
 
     pub(crate) fn write_credentials(&self) -> BoxFuture<'_, Result<(), ApiError>> {

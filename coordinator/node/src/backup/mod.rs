@@ -7,7 +7,7 @@
 //! - [`recording()`]: the work that a backup records, for a replay
 //! - `recovery`: whether a recovery key opens a backup
 //! - [`restore()`]: creation of a data directory
-//! - `credentials`, `revocations`: what a restore revokes
+//! - `credentials`, `revocations`, `sharing`: what a restore revokes
 //!
 //! Neither the file nor a restore includes the object store (blobs, artifacts, logs), the cluster's
 //! secret, or tokens, which depend on the secret.
@@ -24,6 +24,7 @@ pub mod recording;
 mod recovery;
 pub mod restore;
 mod revocations;
+mod sharing;
 
 pub use credentials::{Credentials, TokenPolicy};
 pub use error::BackupError;
@@ -33,3 +34,4 @@ pub use read::{Verified, verify};
 pub use recording::recording;
 pub use restore::{Restore, Restored, check_rows, restore};
 pub use revocations::Revocations;
+pub use sharing::Withdrawn;

@@ -4,6 +4,7 @@
 //! The first user always becomes an admin. Its token is a new one, and may be the only one that is left.
 
 use super::credentials::{Credentials, TokenPolicy};
+use super::sharing::Withdrawn;
 use crate::credentials::{Found, Gap, InForce};
 use muster_model::access::grants::{AccessChange, EXPIRED_KEPT_MS, FIRST_USER, Grant, Role, UserToken};
 use muster_model::access::identity::{IdentityChange, ProviderAccount};
@@ -24,6 +25,7 @@ pub struct Revocations {
     pub roles: Vec<(String, Grant)>,
     /// The users who have lost an account of an identity provider.
     pub unlinked: Vec<String>,
+    pub objects: Withdrawn,
 }
 
 /// Decides what the state of a backup loses. Returns that, and the commands for the new cluster `cluster`.
@@ -77,6 +79,9 @@ pub(super) fn plan(
     changes.extend(roles.iter().flat_map(|(user, grant)| lowered(user, grant, later)));
     let accounts = remaining_accounts(state, later);
 
+    // 4. Secrets, protected objects and open services.
+    let objects = Withdrawn::find(state, &later.sharing, known_until.is_ok());
+
     let access = changes.into_iter().enumerate().map(|(number, change)| {
         let request = Request { id: format!("restore-{cluster}-{number}"), user: FIRST_USER.to_owned() };
         Command::ChangeAccess { request, change: Box::new(change) }
@@ -85,9 +90,10 @@ pub(super) fn plan(
     let commands = access
         .chain(keys.map(|change| Command::ChangeRouting { request: None, change }))
         .chain(accounts.iter().flat_map(|(user, left)| relinked(user, left)))
+        .chain(objects.commands(state, cluster))
         .collect();
     let unlinked = accounts.into_iter().map(|(user, _)| user).collect();
-    (Revocations { known_until, are_all, revoked, roles, unlinked }, commands)
+    (Revocations { known_until, are_all, revoked, roles, unlinked, objects }, commands)
 }
 
 fn is_covered(grant: &Grant, by: &[Grant]) -> bool {

@@ -4,10 +4,14 @@
 //! Out of scope: the credentials of machines and of the first user. They follow from the secret of the cluster, so
 //! none of them outlasts a restore.
 
+use super::sharing::Sharing;
 use muster_model::access::grants::{AccessChange, Grant, Role};
 use muster_model::access::identity::{IdentityChange, Person, ProviderAccount};
+use muster_model::access::owner::SharingChange;
+use muster_model::access::secret::SecretChange;
 use muster_model::command::Command;
 use muster_model::services::route::RoutingChange;
+use muster_model::services::service::ServiceChange;
 use muster_state::State;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +24,7 @@ pub(crate) struct InForce {
     /// The hashes of keys, because a new key can have the name of a revoked one.
     pub keys: BTreeSet<String>,
     pub removed_users: BTreeSet<String>,
+    pub sharing: Sharing,
     /// Name and namespace of each role, by user.
     roles: BTreeMap<String, Vec<(String, Option<String>)>>,
     /// Issuer and subject of each account of an identity provider, by user.
@@ -39,6 +44,7 @@ impl InForce {
             tokens: state.access().tokens().keys().cloned().collect(),
             keys: state.routing().client_keys().values().map(|key| key.hash.clone()).collect(),
             removed_users: state.removed_users().keys().cloned().collect(),
+            sharing: Sharing::of(state),
             roles: users.map(|(user, grants)| (user.to_owned(), roles(grants))).collect(),
             accounts: state.persons().iter().map(|(user, person)| (user.clone(), accounts(person))).collect(),
         }
@@ -73,7 +79,19 @@ pub(crate) fn withdraws(command: &Command) -> bool {
         Command::ChangeIdentity { change, .. } => {
             matches!(change, IdentityChange::RevokeFirstToken | IdentityChange::Link { replaces: true, .. })
         }
-        Command::ChangeRouting { change, .. } => matches!(**change, RoutingChange::RevokeKey { .. }),
+        Command::ChangeRouting { change, .. } => match &**change {
+            RoutingChange::RevokeKey { .. } | RoutingChange::DeleteRoute { .. } => true,
+            RoutingChange::PutRoute { spec, .. } => spec.needs_key != Some(false),
+            _ => false,
+        },
+        Command::ChangeSharing { change, .. } => {
+            matches!(
+                **change,
+                SharingChange::Protect { is_protected: true, .. } | SharingChange::HandOver { .. }
+            )
+        }
+        Command::ChangeSecret { change, .. } => matches!(**change, SecretChange::Delete { .. }),
+        Command::ChangeService { change, .. } => matches!(**change, ServiceChange::Delete),
         _ => false,
     }
 }

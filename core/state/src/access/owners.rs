@@ -139,6 +139,11 @@ impl State {
         rows.take_while(move |object| object.kind == kind && object.name.starts_with(&first.name))
     }
 
+    /// The objects that are protected themselves.
+    pub fn protected(&self) -> impl Iterator<Item = (&Object, &Ownership)> {
+        self.sharing.owners.iter().filter(|(_, held)| held.is_protected)
+    }
+
     /// The published names that a copy with this name would change: itself, and those above and below it.
     #[must_use]
     pub fn published_around(&self, name: &str) -> Vec<&Object> {

@@ -415,6 +415,51 @@ fn restore_keeps_later_revocations_and_revokes_all_with_a_copy_of_the_store() {
 }
 
 #[test]
+fn revocation_warns_while_the_store_cannot_record_it() {
+    let cluster = Cluster::start(1, 0, &[]);
+    let dir = cluster.dir.path();
+    let revoke = |name: &str| {
+        let _ = cluster.cli.run(&["key", "create", name]).ok();
+        let revoked = cluster.cli.run(&["key", "revoke", name]);
+        assert_eq!(revoked.code, Some(0), "{}", revoked.stderr);
+        revoked.stderr
+    };
+    assert!(!revoke("shop").contains("not yet recorded"));
+
+    std::fs::rename(dir.join("store"), dir.join("store.away")).unwrap();
+
+    let stderr = revoke("app");
+    assert!(stderr.contains("not yet recorded"), "{stderr}");
+}
+
+#[test]
+fn restore_stops_an_open_service_that_was_deleted_since() {
+    let mut old = Cluster::start(1, 0, &[]);
+    let dir = old.dir.path().to_owned();
+    let path = |name: &str| dir.join(name).display().to_string();
+    for name in ["gone", "stays"] {
+        let job = format!("name: {name}\ntasks: {{t: {{run: 'sleep 600', service: {{auth: none}}}}}}");
+        let _ = old.cli.run(&["submit", &old.file("open.yaml", &job)]).ok();
+        until("the service", WITHIN, || old.cli.json(&["service", "show", name]));
+    }
+    let (backup, data) = (path("b.backup"), path("n1"));
+    let _ = old.cli.run(&["cluster", "backup", &backup]).ok();
+    let _ = old.cli.run(&["service", "delete", "gone", "--force"]).ok();
+    old.kill_member(0);
+
+    let cli = Cli { config_dir: dir.join("config2") };
+    let address = format!("127.0.0.1:{}", free_port());
+    let restore =
+        ["cluster", "restore", &backup, "--take-over-store", "--data-dir", &data, "--listen", &address];
+    let made = cli.json(&restore).unwrap();
+
+    assert_eq!(
+        made["access"]["closed"],
+        serde_json::json!([{"object": "service:gone", "namespace": "default"}])
+    );
+}
+
+#[test]
 fn restore_adopts_later_checkpoints_skips_job_ids_and_holds() {
     let mut old = Cluster::start(1, 1, &["--cpus", "4", "--notice-sources", ""]);
     let dir = old.dir.path().to_owned();
