@@ -178,6 +178,12 @@ pub(crate) fn admit(state: &State, spec: &mut JobSpec, user: &str) -> Result<(),
     Ok(())
 }
 
+/// Checks that `user` may use those secrets of a job that exist.
+pub(crate) fn check_secret_use(state: &State, spec: &JobSpec, user: &str) -> Result<(), ApiError> {
+    let mut all = spec.commons.iter().flat_map(|task| state.secrets_of(&spec.queue, task));
+    all.try_for_each(|id| check_as(state, Act::Use, &ObjectKind::Secret.of(&id.namespace, &id.name), user))
+}
+
 /// Whether `user` can submit to the queue with these secrets.
 pub(crate) fn may_use(
     state: &State,

@@ -10,6 +10,8 @@ use muster_state::{Job, State};
 
 /// Stands for an attempt of a namespace that the caller may not see.
 const HIDDEN: &str = "(other namespace)";
+/// Maximum number of queues that a hint names.
+const NAMED_QUEUES_MAX: usize = 10;
 
 /// Whether the caller may see this queue. That says nothing about its ended jobs.
 pub(crate) fn sees_queue(state: &State, queue: &str) -> bool {
@@ -51,7 +53,16 @@ pub(crate) fn check_queue(state: &State, queue: &str) -> Result<(), ApiError> {
         return Err(forbidden(queue, namespace));
     }
     // The same for a queue of another namespace, and for one that the caller may not create.
-    let hint = "choose another queue: `muster queue list` lists those that you may see; an admin adds one with `muster queue set`";
+    let open = state.queues_open_to(&call::caller().user);
+    let own: Vec<&str> = open.into_iter().filter(|it| call::may(state.access().namespace_of(it))).collect();
+    let hint = match own.len() {
+        0 => {
+            "`muster queue list` lists the queues that you may see; an admin adds one with `muster queue set`"
+                .to_owned()
+        }
+        1..=NAMED_QUEUES_MAX => format!("name a queue that you may use, as with --queue: {}", own.join(", ")),
+        _ => format!("name a queue of `muster queue list`, such as {}", own[..NAMED_QUEUES_MAX].join(", ")),
+    };
     Err(denied(format!("your namespaces have no queue {queue:?} that you may use"), hint))
 }
 

@@ -122,19 +122,6 @@ fn fit_priority(state: &State, job: &mut JobSpec) {
     }
 }
 
-/// Rejects the job of a definition whose queue has left the namespace of the definition.
-fn check_namespace(state: &State, queue: &str, namespace: &str) -> Result<(), DefinitionFault> {
-    let now = state.access().namespace_of(queue);
-    if now == namespace {
-        return Ok(());
-    }
-    let message = format!("queue {queue:?} has moved from namespace {namespace:?} to {now:?}");
-    Err(DefinitionFault::invalid(
-        message,
-        "store the job again with `muster job put`, and delete this definition",
-    ))
-}
-
 impl Service {
     /// Creates a job. The same request ID always returns the same job.
     ///
@@ -175,7 +162,7 @@ impl Service {
         let (Checked { mut spec, warnings: file_warnings }, of_batch) =
             self.resolve_job(turn.during(check), &request).await?;
         if let Some(of) = &of {
-            self.forward.read(|state| check_namespace(state, &spec.queue, &of.namespace))?;
+            self.forward.read(|state| state.check_stored_queue(&spec.queue, &of.namespace))?;
         }
         spec.commons.iter_mut().for_each(|task| task.reuse.set_refresh(no_cache));
         let mut borrowed = None;

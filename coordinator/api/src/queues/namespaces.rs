@@ -97,12 +97,14 @@ pub(crate) fn warn_if_empty(state: &State, name: &str) {
 /// The warning about the jobs that move with a queue.
 ///
 /// # Errors
-/// Its ended jobs would move too, because the upgrade is not finished.
+/// A service or a secret holds the queue, or its ended jobs would move too because the upgrade is not finished.
 fn check_move(state: &State, queue: &str, to: &str) -> Result<Option<String>, ApiError> {
     let from = state.access().namespace_of(queue);
     if from == to {
         return Ok(None);
     }
+    // During an upgrade, `apply` does not look at secrets.
+    state.check_no_service(queue).and_then(|()| state.check_no_secrets(queue, to))?;
     let jobs = || state.jobs().filter(|job| job.spec.queue == queue);
     let has_ended_jobs =
         || jobs().any(|job| job.ended.is_some()) || state.archived().values().any(|job| job.queue == queue);
@@ -115,7 +117,8 @@ fn check_move(state: &State, queue: &str, to: &str) -> Result<Option<String>, Ap
     Ok((unfinished > 0).then(|| {
         format!(
             "the unfinished jobs of the queue ({unfinished}) have moved to namespace {to}, whose users can read their \
-             logs; ended jobs stay in {from}; to undo this: muster queue set {queue} --namespace {from}"
+             logs, and whose admins their variables and workdirs; ended jobs stay in {from}; to undo this: \
+             muster queue set {queue} --namespace {from}"
         )
     }))
 }
@@ -134,8 +137,9 @@ impl Service {
         };
         self.forward.catch_up().await?;
         let warning = self.forward.read(|state| check_move(state, queue, namespace))?;
+        let of_stored = self.warning_of_stored_jobs(queue, namespace).await?;
         let reply = self.forward.one(Command::ChangeAccess { request, change: Box::new(change) }).await?;
-        warning.into_iter().for_each(call::warn);
+        warning.into_iter().chain(of_stored).for_each(call::warn);
         // The queue has moved, whether this member can learn it or not.
         let _ = self.forward.catch_up().await;
         self.forward.read(|state| {

@@ -75,6 +75,12 @@ impl Rules {
         self.0 >= ClusterVersion(7)
     }
 
+    /// A queue does not move while its unfinished jobs use secrets.
+    #[must_use]
+    pub fn secrets_hold_their_queue(self) -> bool {
+        self.0 >= ClusterVersion(7)
+    }
+
     /// The state records that the owner of a secret has opened it.
     #[must_use]
     pub fn opened_secrets_are_recorded(self) -> bool {

@@ -1,11 +1,15 @@
 //! The namespace of a job, an event and a cost. It is that of the queue, but what has ended stays in its namespace
-//! when the queue leaves. Out of scope: who sees a namespace.
+//! when the queue leaves. Services and secrets keep a queue from leaving. Out of scope: who sees a namespace.
 
 use crate::{Job, State};
+use muster_model::automation::definition::DefinitionFault;
 use muster_model::automation::notify::{JobEvent, Message};
 use muster_model::cost::accounting::{Account, Owner};
 use muster_model::ids::JobId;
 use muster_model::reply::Rejection;
+
+/// Maximum number of jobs that the refusal of a move names.
+const NAMED_JOBS_MAX: usize = 20;
 
 impl State {
     /// The namespace of a job, also of one that was read from the archive.
@@ -51,6 +55,65 @@ impl State {
     /// The namespace of cost that is not booked yet. Empty for unused capacity.
     pub(crate) fn namespace_of_owner(&self, owner: &Owner<'_>) -> &str {
         if owner.queue.is_empty() { "" } else { self.access.namespace_of(owner.queue) }
+    }
+
+    /// Checks that no service keeps a queue from moving.
+    ///
+    /// # Errors
+    /// A service stays in its namespace, whose submitters would go on to control jobs of this queue.
+    pub fn check_no_service(&self, queue: &str) -> Result<(), Rejection> {
+        let Some(((id, _), _)) = self.services.templates.iter().find(|(_, job)| job.queue == queue) else {
+            return Ok(());
+        };
+        Err(Rejection::Unchangeable {
+            why: format!(
+                "a revision of service {} in namespace {} uses queue {queue}",
+                id.name, id.namespace
+            ),
+            hint: "delete the service with `muster service delete`, move the queue, and deploy it again"
+                .to_owned(),
+        })
+    }
+
+    /// Checks that no secret keeps a queue from moving to the namespace `to`.
+    ///
+    /// # Errors
+    /// The admins of `to` could enter an unfinished job, and read the secrets of another namespace.
+    pub fn check_no_secrets(&self, queue: &str, to: &str) -> Result<(), Rejection> {
+        let has_secrets = |job: &&Job| {
+            job.spec.commons.iter().any(|task| self.secrets_of(queue, task).any(|id| id.namespace != to))
+        };
+        let unfinished = self.jobs().filter(|job| job.ended.is_none() && job.spec.queue == queue);
+        let ids: Vec<String> = unfinished.filter(has_secrets).map(|job| job.id.to_string()).collect();
+        if ids.is_empty() {
+            return Ok(());
+        }
+        let (named, others) = ids.split_at(ids.len().min(NAMED_JOBS_MAX));
+        let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+        Err(Rejection::Unchangeable {
+            why: format!(
+                "unfinished jobs of queue {queue} use secrets that namespace {to} must not get: {}{more}",
+                named.join(", ")
+            ),
+            hint: "wait until they have ended, or cancel them with `muster cancel ID`; then move the queue"
+                .to_owned(),
+        })
+    }
+
+    /// Checks that the queue of a stored job is still in the namespace of that job.
+    ///
+    /// # Errors
+    /// The queue has moved.
+    pub fn check_stored_queue(&self, queue: &str, namespace: &str) -> Result<(), DefinitionFault> {
+        let now = self.access.namespace_of(queue);
+        if now == namespace {
+            return Ok(());
+        }
+        let message = format!("queue {queue:?} has moved from namespace {namespace:?} to {now:?}");
+        Err(DefinitionFault::invalid(
+            message,
+            "store the job again with `muster job put`, and delete this definition",
+        ))
     }
 
     /// Leaves the ended jobs and the cost of a queue in its namespace, before it moves to another one.

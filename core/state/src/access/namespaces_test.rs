@@ -5,6 +5,7 @@ use crate::cost::report::Query;
 use crate::rows::Changes;
 use crate::test_state::{TestJob, TestState, at, whole, worker_spec};
 use muster_model::access::grants::AccessChange;
+use muster_model::access::secret::{SecretId, SecretUse};
 use muster_model::command::Command;
 use muster_model::compat::version::{BASELINE, CURRENT, ClusterVersion};
 use muster_model::cost::budget::{Budget, OnExceed, Scope};
@@ -123,4 +124,48 @@ fn ended_job_moves_with_its_queue_in_the_last_release() {
     move_to(&mut test, "vision");
     assert_eq!(namespaces(&test.state), ["vision"; 2]);
     assert!(test.state.ledger().accounts().all(|account| account.kept_by.is_none()));
+}
+
+/// Submits job 3, with a secret of the namespace `default`.
+fn submit_with_secret(test: &mut TestState) {
+    test.submit(&TestJob::new().queue("lab").task(&[]).with_common(|task| {
+        task.process.secrets.insert("KEY".to_owned(), SecretUse::File);
+        task.process.secrets_namespace = Some("default".to_owned());
+    }));
+}
+
+fn gets_secret(state: &State) -> bool {
+    let id = SecretId { namespace: "default".to_owned(), name: "KEY".to_owned() };
+    state.refusal_of_secret(state.job(JobId(3)).expect("a job"), &id).is_none()
+}
+
+#[test]
+fn queue_stays_until_its_jobs_with_secrets_have_ended() {
+    let mut test = lab(CURRENT);
+    submit_with_secret(&mut test);
+    move_to(&mut test, "vision");
+    assert_eq!(namespaces(&test.state), ["default"; 2]);
+    let request = test.request();
+    test.apply(Command::Cancel { request, target: whole(3) });
+    move_to(&mut test, "vision");
+    assert_eq!(namespaces(&test.state), ["default", "vision"]);
+}
+
+#[test]
+fn job_that_a_move_has_overtaken_gets_no_secret_until_its_queue_returns() {
+    let mut test = lab(CURRENT);
+    move_to(&mut test, "vision");
+    submit_with_secret(&mut test);
+    assert!(!gets_secret(&test.state));
+    move_to(&mut test, "default");
+    assert!(gets_secret(&test.state));
+}
+
+#[test]
+fn job_moves_without_its_secrets_in_the_last_release() {
+    let mut test = lab(BASELINE);
+    submit_with_secret(&mut test);
+    move_to(&mut test, "vision");
+    assert_eq!(test.state.namespace_of_id(JobId(3)), Some("vision"));
+    assert!(!gets_secret(&test.state));
 }

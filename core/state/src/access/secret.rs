@@ -1,7 +1,8 @@
 //! The table of secrets with their key, and its queries. `apply/secret.rs` changes it.
 
+use crate::Job;
 use crate::store::State;
-use muster_model::access::owner::ObjectKind;
+use muster_model::access::owner::{Act, ObjectKind};
 use muster_model::access::secret::{Secret, SecretId, SecretsKey};
 use muster_model::change_tracking::{Single, Table};
 use muster_model::jobs::job_spec::TaskCommon;
@@ -66,6 +67,20 @@ impl State {
             let name = task.process.secret_sources.get(name).unwrap_or(name).clone();
             SecretId { namespace: namespace.clone(), name }
         })
+    }
+
+    /// Why a job does not get a secret now, and the next step. A job is outside the namespace of its secrets if
+    /// its queue has moved during its submission, or in an earlier release.
+    #[must_use]
+    pub fn refusal_of_secret(&self, job: &Job, id: &SecretId) -> Option<(String, &'static str)> {
+        let (SecretId { namespace, name }, now) = (id, self.namespace_of_job(job));
+        if namespace != now {
+            let why =
+                format!("secret {name:?} is in namespace {namespace:?}, and the job has moved to {now:?}");
+            return Some((why, "submit its job file again"));
+        }
+        let why = self.refusal_of_job(job, Act::Use, &ObjectKind::Secret.of(namespace, name))?;
+        Some((why, "its owner can share it with `muster owner set --users`"))
     }
 
     /// The numbers of the unfinished jobs that use each secret.

@@ -3,7 +3,8 @@
 
 use crate::State;
 use muster_model::cost::budget::Scope;
-use muster_model::queues::queue::{ALL_QUEUES, QueueFault};
+use muster_model::queues::queue::{ALL_QUEUES, QueueFault, QueueSpec};
+use std::collections::BTreeSet;
 
 impl State {
     /// Whether an admin or an operator has set up a queue. Jobs create the others.
@@ -16,6 +17,15 @@ impl State {
         queue == "default"
             || self.queues.specs().contains_key(queue)
             || self.access.namespaces().contains_key(queue)
+    }
+
+    /// The queues with settings whose `submitters` do not exclude a user, in all namespaces.
+    #[must_use]
+    pub fn queues_open_to(&self, user: &str) -> BTreeSet<&str> {
+        let specs = self.queues.specs();
+        let admits = |spec: &QueueSpec| (!spec.submitters.is_empty()).then(|| spec.submitters.contains(user));
+        let all = specs.keys().chain(self.access.namespaces().keys()).map(String::as_str).chain(["default"]);
+        all.filter(|queue| *queue != ALL_QUEUES && specs.inherited(queue, admits) != Some(false)).collect()
     }
 
     /// Whether a queue is set up, or has jobs or a service.

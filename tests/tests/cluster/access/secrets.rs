@@ -207,15 +207,14 @@ fn secrets_come_from_the_program_of_the_operator() {
     let cli = &cluster.cli;
     let print = ["run", "--secret", "HF_TOKEN=env", "--", "sh", "-c", "echo $HF_TOKEN | tr / :"];
     assert_eq!(cli.run(&print).ok(), "default:HF_TOKEN\n");
-    // A job keeps its secrets when its queue moves to another namespace.
+    // These secrets also keep a queue from moving to another namespace.
     let text = "tasks: {a: {secrets: {HF_TOKEN: env}, run: 'echo $HF_TOKEN | tr / :'}}\n";
     let moved = cli.run(&["submit", "--hold", &cluster.file("moved.yaml", text)]).ok().trim().to_owned();
-    let _ = cli.run(&["queue", "set", "default", "--namespace", "vision"]).ok();
+    let move_queue = || cli.run(&["queue", "set", "default", "--namespace", "vision"]);
+    assert!(move_queue().stderr.contains("use secrets"));
     let _ = cli.run(&["release", &moved]).ok();
-    until("the output", SOON, || {
-        let output = cli.run(&["logs", &moved, "--task", "a"]).stdout;
-        if output == "default:HF_TOKEN\n" { Ok(()) } else { Err(output) }
-    });
+    let _ = cluster.finished(moved.parse().expect("an ID"), SOON);
+    let _ = move_queue().ok();
     assert_eq!(cli.run(&print).ok(), "vision:HF_TOKEN\n");
     // The reason of a failure has the exit code.
     let job = cli.run(&["run", "--detach", "--secret", "lost", "--", "true"]).ok().trim().to_owned();

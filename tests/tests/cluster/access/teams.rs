@@ -195,6 +195,50 @@ fn secret_is_limited_to_its_users_also_for_earlier_jobs() {
 }
 
 #[test]
+fn queue_moves_without_secrets_and_names_the_stored_jobs_that_it_leaves() {
+    let cluster = Cluster::start(1, 0, &[]);
+    let (admin, [ann, ..]) = (User::first(&cluster), team(&cluster));
+    cluster.file("smv.yaml", "queue: qm\nschedule: '0 0 1 1 *'\ntasks: {t: {secrets: [KEY], run: 'true'}}");
+    for line in ["secret set KEY --from-file value", "submit smv.yaml --hold", "job put smv.yaml"] {
+        ann.does(line, "");
+    }
+    admin.cannot("queue set qm --namespace speech", "must not get: 1");
+    ann.does("cancel 1", "");
+    admin.does("queue set qm --namespace speech", "another queue: smv");
+    let faults = || {
+        let Ran { stdout, stderr, .. } = admin.run("cluster check");
+        stdout + &stderr
+    };
+    assert!(faults().contains("stored job smv"), "{}", faults());
+    ann.cannot("backfill smv --from 2024-01-01 --to 2024-01-02", "has moved");
+    User::new(&cluster, "eva", "contributor", "speech").cannot("run -- true", "--queue: qm");
+    admin.does("queue set qm --namespace default", "");
+    assert!(!faults().contains("smv"));
+}
+
+#[test]
+fn stored_job_is_replaced_and_backfilled_only_by_users_of_its_secrets() {
+    let cluster = Cluster::start(1, 0, &[]);
+    let [ann, bob, _] = team(&cluster);
+    cluster.file("nightly.yaml", "schedule: '0 0 1 1 *'\ntasks: {t: {secrets: [KEY], run: 'true'}}");
+    bob.does("job put nightly.yaml", "needs secret");
+    ann.does("job put nightly.yaml", "needs secret");
+    ann.does("secret set KEY --from-file value", "");
+    let lines = ["job put nightly.yaml", "backfill nightly --from 2024-01-01 --to 2024-01-02"];
+    for line in lines {
+        // Runs have at most the rights of a submitter.
+        for user in [&bob, &User::first(&cluster)] {
+            user.cannot(line, "belongs to \"ann\" and is protected");
+        }
+    }
+    ann.does("owner list --user ann", "stored-job:nightly default ann");
+    ann.does("owner set secret:KEY --users bob", "");
+    for line in lines {
+        bob.does(line, "");
+    }
+}
+
+#[test]
 fn replaced_object_names_and_notifies_its_owner() {
     let cluster = cluster_with("", &[]);
     let [ann, bob, cat] = team(&cluster);

@@ -2,7 +2,6 @@
 
 use super::{Secrets, missing};
 use futures::future::try_join_all;
-use muster_model::access::owner::{Act, ObjectKind};
 use muster_model::access::secret::{SecretId, SecretValue};
 use muster_model::ids::{IndexRef, Token};
 use muster_model::reply::Rejection;
@@ -40,15 +39,10 @@ impl Secrets {
         let (at, ids, names) = found.ok_or(Rejection::Fenced { token })?;
         let refusal = self.forward.read(|state| {
             let job = state.job(at.job)?;
-            ids.iter().find_map(|id| {
-                state.refusal_of_job(job, Act::Use, &ObjectKind::Secret.of(&id.namespace, &id.name))
-            })
+            ids.iter().find_map(|id| state.refusal_of_secret(job, id))
         });
-        if let Some(message) = refusal {
-            return Err(ApiError::NoSecret {
-                message,
-                hint: "its owner can share it with `muster owner set --users`".to_owned(),
-            });
+        if let Some((message, hint)) = refusal {
+            return Err(ApiError::NoSecret { message, hint: hint.to_owned() });
         }
         // Programs may take a while, so they run at the same time.
         let values = try_join_all(ids.into_iter().map(|id| self.value(id))).await?;

@@ -92,7 +92,8 @@ impl Service {
     /// `muster job put`.
     ///
     /// # Errors
-    /// The file is invalid, could never run or closes a cycle of triggers, or there is no leader.
+    /// The file is invalid, could never run or closes a cycle of triggers, it would replace a job with secrets that
+    /// its author may not use, or there is no leader.
     pub async fn put_definition(
         &self,
         request: Request,
@@ -152,9 +153,15 @@ impl Service {
                 spec.set_artifacts(&all);
             }
             let admitted = call::within(as_run, async {
-                self.forward.read(|state| rights::admit(state, &mut spec, &owner.user))
+                self.forward.read(|state| {
+                    // The author becomes the owner, so the runs of a working job would end.
+                    if before.is_some() && state.answer_to(&request).is_none() {
+                        rights::check_secret_use(state, &spec, &owner.user)?;
+                    }
+                    Ok::<_, ApiError>(rights::admit(state, &mut spec, &owner.user))
+                })
             });
-            let admitted = admitted.await;
+            let admitted = admitted.await?;
             let refusal = admitted.and(self.check_stored(spec, &request).await).err();
             warnings.extend(
                 refusal.map(|error| format!("its runs are refused: {}", super::firings::reason(&error))),
@@ -269,7 +276,7 @@ impl Service {
     /// `muster backfill`.
     ///
     /// # Errors
-    /// The definition does not exist, the range is invalid, or there is no leader.
+    /// The definition does not exist, the range is invalid, its runs would be refused, or there is no leader.
     pub async fn backfill(
         &self,
         request: Request,
@@ -324,7 +331,7 @@ impl Service {
             // Each run would be refused if an input or a parameter has no value.
             muster_job_file::check_without_event(&file)?;
             let file = parse(file.as_bytes(), Format::Json, "job").map_err(ApiError::Spec)?;
-            muster_job_file::check(&file, None).map_err(ApiError::Spec)?;
+            let spec = muster_job_file::check(&file, None).map_err(ApiError::Spec)?.spec;
             let calendar = Calendar::of(schedule.as_ref())?;
             let mut times = calendar.range(&from, to.as_deref(), Wall(wall_ms()))?;
             if times.is_empty() {
@@ -338,9 +345,14 @@ impl Service {
                 times.reverse();
             }
             let times = calendar.with_days(&times);
-            Ok::<_, ApiError>((calendar, times))
+            Ok::<_, ApiError>((calendar, times, Box::new(spec)))
         });
-        let (calendar, times) = dates.await??;
+        let (calendar, times, mut spec) = dates.await??;
+        self.forward.read(|state| state.check_stored_queue(&spec.queue, &id.namespace))?;
+        let as_run =
+            self.forward.read(|state| super::firings::call_of(state, &owner, &id.namespace, String::new()));
+        let admit = async { self.forward.read(|state| rights::admit(state, &mut spec, &owner.user)) };
+        call::within(as_run, admit).await?;
         let dates: Vec<BackfillDateDoc> = self.forward.read(|state| {
             let plan = times.iter().zip(state.definitions().backfill_plan(&id, &times, reprocess));
             plan.map(|(date, (runs, earlier))| {

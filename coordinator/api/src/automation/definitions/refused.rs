@@ -86,6 +86,10 @@ impl Verdict {
     fn refusal(&self, state: &State, id: &DefinitionId, creates_queues: Option<bool>) -> Option<Refusal> {
         match self {
             Self::Valid { queue, batch, has_budget } => {
+                if let Err(fault) = state.check_stored_queue(queue, &id.namespace) {
+                    let correction = format!("delete it, or give it a queue of namespace {}", id.namespace);
+                    return Some(Refusal { reason: fault.to_string(), correction: Some(correction) });
+                }
                 if let Err(fault) = state.check_created(queue, creates_queues) {
                     return Some(Refusal { reason: fault.to_string(), correction: fault.hint() });
                 }
@@ -137,6 +141,30 @@ impl Service {
                     verdict.refusal(state, id, self.creates_queues).map(|why| (id.clone(), why))
                 })
                 .collect()
+        }))
+    }
+
+    /// The warning about the stored jobs that a queue leaves behind if it moves to the namespace `to`.
+    pub(crate) async fn warning_of_stored_jobs(
+        &self,
+        queue: &str,
+        to: &str,
+    ) -> Result<Option<String>, ApiError> {
+        let from = self.forward.read(|state| state.access().namespace_of(queue).to_owned());
+        let stays = |id: &DefinitionId| id.namespace == from && from != to;
+        // This gives each of them a verdict.
+        self.refused_definitions(stays).await?;
+        let checked = self.checked_definitions.0.lock().await;
+        let left = checked.iter().filter(|(id, (_, verdict))| {
+            stays(id) && matches!(verdict, Verdict::Valid { queue: own, .. } if own == queue)
+        });
+        let names: Vec<&str> = left.map(|(id, _)| id.name.as_str()).collect();
+        Ok((!names.is_empty()).then(|| {
+            format!(
+                "the runs of these stored jobs of namespace {from} are refused until `muster job put` gives them \
+                 another queue: {}",
+                names.join(", ")
+            )
         }))
     }
 

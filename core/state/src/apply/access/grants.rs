@@ -201,16 +201,9 @@ impl Apply<'_> {
         if self.state.access.namespace_of(queue) == namespace {
             return Ok(0);
         }
-        // A service stays in its namespace, whose submitters would go on to control jobs of this queue.
-        if let Some(((id, _), _)) = self.state.services.templates.iter().find(|(_, job)| job.queue == queue) {
-            return Err(Rejection::Unchangeable {
-                why: format!(
-                    "a revision of service {} in namespace {} uses queue {queue}",
-                    id.name, id.namespace
-                ),
-                hint: "delete the service with `muster service delete`, move the queue, and deploy it again"
-                    .to_owned(),
-            });
+        self.state.check_no_service(queue)?;
+        if self.state.rules().secrets_hold_their_queue() {
+            self.state.check_no_secrets(queue, namespace)?;
         }
         if self.state.rules().ended_jobs_keep_their_namespace() {
             self.state.leave_past_behind(queue, namespace);
