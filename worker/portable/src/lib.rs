@@ -19,6 +19,7 @@ mod last_error_test;
 mod line_kind;
 pub mod log_tail;
 pub mod mask;
+mod mask_forms;
 pub mod peer_messages;
 pub mod project;
 pub mod rank_output;

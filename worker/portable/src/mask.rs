@@ -1,14 +1,20 @@
 //! Hides the values of secrets in the output of a task. Each byte becomes a `*`, so the offsets of a log stay
-//! valid. Out of scope: where the values and the output come from, and encoded forms of a value.
+//! valid. Out of scope: where the values and the output come from, and the forms of a value (`mask_forms`).
 
+use crate::mask_forms::{forms, is_line_end};
 use aho_corasick::{AhoCorasick, Input, MatchKind};
 use muster_model::access::secret::MASKED_BYTES_MIN;
+use serde_json::{Map, Value};
+use std::borrow::Cow;
 use std::io;
 use std::ops::Range;
 
 /// A longer value is searched in pieces of this size. A reader of a part of a log therefore needs only this many
 /// bytes on each side of it.
 pub const PIECE_BYTES: usize = 128;
+/// How the remarks begin that the worker appends to the output of an ended task, and the bytes that they take.
+const REMARKS: [&[u8]; 2] = [b"[muster", b"muster: "];
+const REMARKS_BYTES: usize = 1 << 10;
 
 /// Whether more output can follow a text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,27 +38,57 @@ impl Mask {
     /// # Errors
     /// The values are too large for a search.
     pub fn of<'a>(values: impl IntoIterator<Item = &'a [u8]>) -> io::Result<Self> {
+        let forms: Vec<Vec<u8>> = values.into_iter().flat_map(forms).collect();
         let mut pieces: Vec<Vec<u8>> =
-            values.into_iter().flat_map(forms).flat_map(pieces).map(<[u8]>::to_vec).collect();
+            forms.iter().map(Vec::as_slice).flat_map(pieces).map(<[u8]>::to_vec).collect();
         pieces.sort_unstable();
         pieces.dedup();
         let finder = AhoCorasick::builder().match_kind(MatchKind::LeftmostLongest).build(&pieces);
         Ok(Self { finder: finder.map_err(io::Error::other)?, pieces })
     }
 
-    /// Hides the values in `text`, also where they overlap.
+    /// Hides the values in `text`, also where they overlap, and the beginning of one with which the output ends.
     pub fn hide(&self, text: &mut [u8]) {
-        for range in self.values_in(text) {
+        for range in self.secrets_in(text) {
             blank(&mut text[range]);
+        }
+    }
+
+    /// As [`Self::hide`]. It copies only a text that has something to hide.
+    #[must_use]
+    pub fn hidden<'t>(&self, text: &'t [u8]) -> Cow<'t, [u8]> {
+        let mut hidden = Cow::Borrowed(text);
+        for range in self.secrets_in(text) {
+            blank(&mut hidden.to_mut()[range]);
+        }
+        hidden
+    }
+
+    /// Hides the values in the keys and strings of `object`. Numbers stay, and so do the texts that are `needed`.
+    pub fn hide_in_object(&self, object: &mut Map<String, Value>, needed: &dyn Fn(&str) -> bool) {
+        let hidden = |text: String| {
+            if needed(&text) || text.parse::<f64>().is_ok() {
+                return text;
+            }
+            let bytes = self.hidden(text.as_bytes());
+            String::from_utf8_lossy(&bytes).into_owned()
+        };
+        for (key, mut field) in std::mem::take(object) {
+            match &mut field {
+                Value::String(text) => *text = hidden(std::mem::take(text)),
+                Value::Object(inner) => self.hide_in_object(inner, needed),
+                _ => {}
+            }
+            object.insert(hidden(key), field);
         }
     }
 
     /// As [`Self::hide`], for a text that was cut out of a longer one. A cut can go through a value.
     pub fn hide_in_excerpt(&self, text: &mut [u8]) {
-        let mut found = self.values_in(text);
+        let mut found = self.secrets_in(text);
         let ellipsis = "…".as_bytes();
-        let cuts = (0..=text.len()).filter(|at| *at == text.len() || text[*at..].starts_with(ellipsis));
-        let beginnings = cuts.map(|at| at - self.undecided(&text[..at], Writing::Active)..at);
+        let cuts = (0..text.len()).filter(|at| text[*at..].starts_with(ellipsis));
+        let beginnings = cuts.map(|at| self.beginning_at_end(&text[..at]));
         let parts = beginnings.chain(std::iter::once(0..self.rest_at_start(text)));
         found.extend(parts.filter(|part| part.len() >= MASKED_BYTES_MIN));
         for range in found {
@@ -82,6 +118,21 @@ impl Mask {
         (1..=text.len().min(PIECE_BYTES)).rfind(is_undecided).unwrap_or(0)
     }
 
+    /// The values, and the beginning of one where the output ends: at the end of `text`, or at a remark near it.
+    fn secrets_in(&self, text: &[u8]) -> Vec<Range<usize>> {
+        let last = text.len().saturating_sub(REMARKS_BYTES)..text.len();
+        let remarks = last.filter(|at| REMARKS.iter().any(|start| text[*at..].starts_with(start)));
+        let outputs = remarks.map(|at| text[..at].trim_ascii_end()).chain([text]);
+        let beginnings = outputs.map(|output| self.beginning_at_end(output));
+        let mut all = self.values_in(text);
+        all.extend(beginnings.filter(|beginning| beginning.len() >= MASKED_BYTES_MIN));
+        all
+    }
+
+    fn beginning_at_end(&self, text: &[u8]) -> Range<usize> {
+        text.len() - self.undecided(text, Writing::Active)..text.len()
+    }
+
     fn values_in(&self, text: &[u8]) -> Vec<Range<usize>> {
         let mut all: Vec<Range<usize>> = Vec::new();
         let mut from = 0;
@@ -102,21 +153,9 @@ impl Mask {
     }
 }
 
-/// The texts that reveal a value: itself, and each of its lines, because programs indent, prefix or escape them.
-fn forms(value: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let trimmed = value.trim_ascii();
-    let whole = if trimmed.len() < MASKED_BYTES_MIN { value } else { trimmed };
-    let lines = value.split(|byte| is_line_end(*byte)).map(<[u8]>::trim_ascii);
-    lines.chain([whole]).filter(|form| form.len() >= MASKED_BYTES_MIN)
-}
-
 /// The last piece overlaps the one before, so that it is not short.
 fn pieces(form: &[u8]) -> impl Iterator<Item = &[u8]> {
     form.chunks_exact(PIECE_BYTES).chain([&form[form.len().saturating_sub(PIECE_BYTES)..]])
-}
-
-fn is_line_end(byte: u8) -> bool {
-    matches!(byte, b'\n' | b'\r')
 }
 
 /// The lines of the log stay as they are.
@@ -145,7 +184,7 @@ mod tests {
             (&[key], key, "**********\n*************\n***\n"),
             (&[key], "1: first line\r\n2: second line\r\n", "1: **********\r\n2: ***********\r\n"),
             (&["ann\nabc\nxyz"], "ann\nabc\nxyz ann", "***\n***\n*** ann"),
-            (&["abcdefgh", "abcdefghij"], "abcdefghij abcdefghi", "********** ********i"),
+            (&["abcdefgh", "abcdefghij"], "abcdefghij abcdefghi.", "********** ********i."),
             (&["abcdefgh", "efghijkl"], "abcdefghijkl.", "************."),
             (&[], "text", "text"),
         ];
@@ -154,6 +193,30 @@ mod tests {
             mask(values).hide(&mut bytes);
             assert_eq!(String::from_utf8_lossy(&bytes), expected, "{values:?}");
         }
+    }
+
+    #[test]
+    fn mask_hides_the_beginning_of_a_value_with_which_the_output_ends() {
+        let mask = mask(&["made-up-token"]);
+        for (text, expected) in [
+            ("got made-up-t", "got *********"),
+            ("got made-up-t\n[muster] stopped\n", "got *********\n[muster] stopped\n"),
+            ("got made-up", "got made-up"),
+            ("made-up-tale\n", "made-up-tale\n"),
+        ] {
+            assert_eq!(String::from_utf8_lossy(&mask.hidden(text.as_bytes())), expected);
+        }
+    }
+
+    #[test]
+    fn mask_hides_names_in_json_but_no_number_and_no_needed_name() {
+        let mut json = serde_json::json!({"a": {"made-up-token": "0.12345678"}, "accuracy": "made-up-token"});
+        mask(&["made-up-token", "12345678", "accuracy"])
+            .hide_in_object(json.as_object_mut().unwrap(), &|name| name == "accuracy");
+        assert_eq!(
+            json,
+            serde_json::json!({"a": {"*************": "0.12345678"}, "accuracy": "*************"})
+        );
     }
 
     #[test]

@@ -59,6 +59,7 @@ fn xor(bytes: &[u8], pad: &[u8]) -> Vec<u8> {
 }
 
 /// The mask of one attempt, which is read when it is first needed.
+#[derive(Default)]
 pub struct Masking {
     dir: PathBuf,
     /// With the time of its file, because a repeated preparation can get newer values.

@@ -19,10 +19,15 @@ pub struct Doubts {
 pub struct BadLine<'a> {
     pub number: u64,
     pub bytes: &'a [u8],
+    /// False if the secrets that it may have are lost.
+    pub is_quotable: bool,
 }
 
 impl BadLine<'_> {
     pub fn shown(&self) -> String {
+        if !self.is_quotable {
+            return format!("line {}", self.number);
+        }
         let text = String::from_utf8_lossy(&self.bytes[..self.bytes.len().min(8 * SHOWN_MAX)]);
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
         let plain: String =

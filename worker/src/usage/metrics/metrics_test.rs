@@ -31,6 +31,20 @@ fn metrics_wait_for_the_end_of_a_torn_line() {
 }
 
 #[test]
+fn metrics_show_no_secret_in_a_quote_or_a_name() {
+    let (top, mut file) = new();
+    let value = muster_model::access::secret::SecretValue::new(b"made-up-token".to_vec());
+    crate::secrets::masking::remember(top.path(), &vec![("KEY".to_owned(), value)]).unwrap();
+    append(&mut file, "key: made-up-token\n{\"made-up-token\": 1}\n");
+    crate::secrets::masking::forget(top.path()).unwrap();
+    assert_eq!(file.unread().unwrap(), "1; the first is line 1: key: *************");
+    assert_eq!(last(&file)[0].0, "*************");
+    let mut after_reboot = MetricsFile::new(file.path.clone());
+    after_reboot.read(true);
+    assert_eq!(after_reboot.unread().unwrap(), "1; the first is line 1");
+}
+
+#[test]
 fn metrics_that_are_not_finite_have_no_value_and_keep_their_line() {
     let (_top, mut file) = new();
     append(&mut file, "{\"a\": 1}\n{\"a\": NaN, \"b\": -Infinity, \"c \\\" NaN\": 2, \"d\": null}\n");

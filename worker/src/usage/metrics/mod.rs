@@ -12,6 +12,7 @@ mod nulls;
 pub mod records;
 
 use super::onsets::Onsets;
+use crate::secrets::masking::Masking;
 use doubts::{BadLine, Doubts};
 use folders::{Claim, EARLIER_KEY, FOLDER_KEY, Folders};
 use muster_documents::metric_order::main_losses;
@@ -19,12 +20,13 @@ use muster_documents::{MeasuredDoc, MetricPointDoc, TaskMetricDoc, ThinnedCurve}
 use muster_model::jobs::flaw::Flaw;
 use muster_model::search::{table::Search, trial::Scores};
 use muster_model::training::guard::Course;
+use muster_portable::mask::Mask;
 use records::Record;
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Maximum number of bytes in memory. If too many are new, only this many of the newest are read.
 const READ_MAX: u64 = 16 << 20;
@@ -68,6 +70,7 @@ impl Series {
 #[derive(Debug, Default)]
 pub struct MetricsFile {
     path: PathBuf,
+    masking: Masking,
     offset: u64,
     /// The last bytes before `offset`.
     seen: Vec<u8>,
@@ -103,7 +106,7 @@ pub struct MetricsFile {
 
 impl MetricsFile {
     pub fn new(path: PathBuf) -> Self {
-        Self { path, ..Self::default() }
+        Self { masking: Masking::of(path.parent().unwrap_or(Path::new(""))), path, ..Self::default() }
     }
 
     /// Reads the new lines, and returns the revision. An object without its end is unreadable if `is_last`.
@@ -162,7 +165,8 @@ impl MetricsFile {
 
     /// Adds the whole records at `offset`, and moves it behind them.
     fn add_all(&mut self, mut rest: &[u8], is_last: bool) {
-        while let Some(length) = self.add_first(rest, is_last) {
+        let mask = self.masking.mask();
+        while let Some(length) = self.add_first(rest, is_last, mask.as_ref().map(Option::as_deref)) {
             self.lines += rest[..length].iter().filter(|byte| **byte == b'\n').count() as u64;
             self.has_record &= rest[length - 1] != b'\n';
             self.offset += length as u64;
@@ -170,15 +174,22 @@ impl MetricsFile {
         }
     }
 
-    /// Adds the first record, and returns its length.
-    fn add_first(&mut self, bytes: &[u8], is_last: bool) -> Option<usize> {
+    /// Adds the first record, and returns its length. All names and quotes are masked here.
+    fn add_first(
+        &mut self,
+        bytes: &[u8],
+        is_last: bool,
+        mask: Result<Option<&Mask>, &std::io::Error>,
+    ) -> Option<usize> {
         if self.is_in_line && !bytes.is_empty() {
             let end = records::end_of_line(bytes);
             self.is_in_line = end.is_none();
             return Some(end.unwrap_or(bytes.len()));
         }
-        let (record, length) = records::first(bytes, is_last)?;
-        let line = BadLine { number: self.lines + 1, bytes: &bytes[..length] };
+        let (mut record, length) = records::first(bytes, is_last)?;
+        let (bytes, is_quotable, mask) = (&bytes[..length], mask.is_ok(), mask.ok().flatten());
+        let hidden = mask.map_or(bytes.into(), |mask| mask.hidden(bytes));
+        let line = BadLine { number: self.lines + 1, bytes: &hidden, is_quotable };
         if record == Record::Blank {
             // With `metrics.pattern`, the worker has written the first empty line.
             let is_own = self.offset == 0 && self.path.with_file_name(super::printed::FILE).exists();
@@ -188,7 +199,10 @@ impl MetricsFile {
         self.position += 1;
         self.revision += 1;
         self.has_record = true;
-        if let Record::Object(object) = &record {
+        if let Record::Object(object) = &mut record {
+            if let Some(mask) = mask.filter(|_| line.bytes != bytes) {
+                mask.hide_in_object(object, &|part| self.known.iter().any(|name| name.contains(part)));
+            }
             self.add_object(object, &line);
             return Some(length);
         }

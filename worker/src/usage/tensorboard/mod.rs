@@ -9,6 +9,7 @@ mod scalars;
 
 use super::METRICS_FILE;
 use super::copying::{self, open};
+use crate::secrets::masking::Masking;
 use crate::training::step_clock::{StepBatch, StepClock};
 use backlog::Backlog;
 use muster_host::environ::Environ;
@@ -127,7 +128,8 @@ pub fn notes(root: &Path) -> Vec<String> {
         progress.has_too_many.then(|| format!("{dir} has too many files; name the directory of one run")),
         progress.error.clone(),
     ];
-    all.into_iter().flatten().map(|note| format!("metrics.tensorboard: {note}")).collect()
+    let masking = Masking::of(root);
+    all.into_iter().flatten().map(|note| format!("metrics.tensorboard: {}", masking.quote(note))).collect()
 }
 
 fn update(root: &Path, change: impl FnOnce(&mut Progress) -> io::Result<()>) {
