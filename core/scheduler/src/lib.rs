@@ -67,6 +67,7 @@ pub use batch::{check_directory, check_partition_times, resolve_batch};
 pub use batch_partitions::check_partitions;
 pub use explain::by_group::ByGroup;
 pub use explain::checkpoint::{advice, shortened_interval};
+pub use explain::excluded::tenancy_faults;
 pub use explain::findings::ReasonFindings;
 pub use explain::pool_order::{add_pool_state, awaited_pool};
 pub use explain::reason::Reasons;

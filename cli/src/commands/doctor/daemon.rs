@@ -3,7 +3,7 @@
 use super::disk::{self, Full};
 use super::finding::Finding;
 use super::unit::UnitEnvironment;
-use super::{isolation, limits, store};
+use super::{isolation, limits, owner, store};
 use crate::commands::daemon::coordinator::own_token;
 use crate::config::coordinator::CoordinatorFile;
 use crate::config::flags::{Flags, Settings};
@@ -141,9 +141,13 @@ impl Daemon {
                 Full { percent: config.disk_full_at, bytes: config.ballast.bytes() }
             }
             Self::Worker(config) => {
-                findings.push(isolation::check(config));
+                let skipped = owner::skipped("isolation", self.process());
+                findings.push(skipped.unwrap_or_else(|| isolation::check(config)));
                 findings.extend(isolation::accounts_of(config));
-                findings.extend(super::containers::check(config).await);
+                match owner::skipped("containers", self.process()) {
+                    Some(skipped) => findings.push(skipped),
+                    None => findings.extend(super::containers::check(config).await),
+                }
                 Full { percent: 100, bytes: WORKER_ROOM }
             }
         };

@@ -219,7 +219,9 @@ async fn machine(
     });
     findings.extend(network::check(worker.map(|config| (&config.devices, config.data_dir.as_path()))));
     findings.extend(host_name::check(worker));
-    findings.push(cgroups::check());
+    let running = daemons.iter().find(|(_, daemon)| matches!(daemon, Daemon::Worker(_)));
+    let running = running.and_then(|(_, daemon)| daemon.process());
+    findings.push(owner::skipped("cgroups", running).unwrap_or_else(cgroups::check));
     findings.push(logind::check().await);
     if let Some(config) = worker {
         findings.extend(config.checks.iter().filter_map(|it| unusable_check(&it.name, it.run.first()?)));

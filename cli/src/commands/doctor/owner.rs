@@ -27,6 +27,27 @@ pub fn of(data_dir: &Path) -> Option<User> {
     User::from_uid(owner).ok().flatten()
 }
 
+/// What replaces a check whose result depends on the user, if the worker runs as another one than this process.
+pub fn skipped(check: &str, worker: Option<u32>) -> Option<Finding> {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", worker?)).ok()?;
+    skipped_for(check, &status, geteuid().as_raw())
+}
+
+fn skipped_for(check: &str, status: &str, own: u32) -> Option<Finding> {
+    let effective = |key: &str| -> Option<u32> {
+        status.lines().find_map(|line| line.strip_prefix(key))?.split_whitespace().nth(1)?.parse().ok()
+    };
+    let (uid, gid) = (effective("Uid:").filter(|uid| *uid != own)?, effective("Gid:")?);
+    // `sudo` refuses an ID without an account.
+    let switch = User::from_uid(Uid::from_raw(uid)).ok().flatten().map_or_else(
+        || format!("setpriv --reuid {uid} --regid {gid} --clear-groups"),
+        |user| format!("sudo -u {}", user.name),
+    );
+    let result =
+        format!("the worker runs as uid {uid}; to check as that user, repeat the command after `{switch}`");
+    Some(Finding::skipped(check, result))
+}
+
 /// Checks the daemon of this configuration file in another process, as `user` and with the variables of its unit.
 pub async fn check(file: &Path, user: Option<&User>, environment: Option<&UnitEnvironment>) -> Vec<Finding> {
     let failed = |why: String| {
@@ -87,5 +108,15 @@ mod tests {
         std::fs::create_dir(&own).unwrap();
         assert!(of(&own).is_none());
         std::fs::remove_dir(&own).unwrap();
+    }
+
+    #[test]
+    fn check_is_skipped_for_a_worker_of_another_user() {
+        let status = "Name:\tmuster\nUid:\t64999\t64999\t64999\t64999\nGid:\t7\t7\t7\t7\n";
+        let found = skipped_for("isolation", status, 0).unwrap();
+        assert_eq!(found.state, super::super::finding::State::Skipped);
+        assert!(found.result.ends_with("`setpriv --reuid 64999 --regid 7 --clear-groups`"), "{found:?}");
+        assert_eq!(skipped_for("isolation", status, 64_999), None);
+        assert_eq!(skipped("isolation", Some(std::process::id())), None);
     }
 }

@@ -20,6 +20,7 @@ use muster_model::reply::Rejection;
 use muster_model::services::route::RoutingChange;
 use muster_model::services::service::{ServiceChange, ServiceId};
 use muster_model::time::Wall;
+use muster_model::workers::tenancy::removed_owner;
 use muster_node::error::ApiError;
 use muster_security::access::call;
 use muster_state::State;
@@ -115,7 +116,8 @@ fn row(state: &State, object: &Object) -> OwnedObject {
     }
 }
 
-/// For admins: the tokens that a user has created and so has seen, and the subscriptions for others.
+/// For admins: the tokens that a user has created and so has seen, the subscriptions for others, and the
+/// workers that have the files of that user.
 fn made_for_others(state: &State, user: &str) -> Vec<OwnedObject> {
     let (access, now, mut all) = (state.access(), Wall(wall_ms()), Vec::new());
     let mut add = |object: String, namespace: Option<&str>, owner: &str, active: bool| {
@@ -136,6 +138,12 @@ fn made_for_others(state: &State, user: &str) -> Vec<OwnedObject> {
         let namespace =
             if let Subscriber::Queue(queue) = of { Some(access.namespace_of(queue)) } else { None };
         add(format!("subscription:{name}"), namespace, user, !one.subscription.grants.is_empty());
+    }
+    let removed = removed_owner(user);
+    for worker in state.workers() {
+        if let Some(owner) = worker.owner().filter(|owner| *owner == user || *owner == removed) {
+            add(format!("worker:{}", worker.spec.name), None, owner, owner == user);
+        }
     }
     all
 }

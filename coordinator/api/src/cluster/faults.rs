@@ -11,6 +11,7 @@ use muster_model::ids::TaskNo;
 use muster_model::jobs::job::IndexState;
 use muster_model::training::group::GroupId;
 use muster_node::error::ApiError;
+use muster_scheduler::tenancy_faults;
 use muster_security::access::{call, rule_of};
 use muster_state::{Job, State};
 use muster_storage::util::clock::wall_ms;
@@ -51,6 +52,7 @@ impl Service {
         let mut all = cluster.faults();
         all.extend(of_workers.finish());
         all.extend(self.forward.read(of_jobs));
+        all.extend(self.forward.read(|state| tenancy_faults(state, &|job| sees_job(state, job))));
         all.extend(self.forward.read(|state| open_services::faults(state, &call::sees)));
         all.extend(self.forward.read(crate::access::secrets::open_secrets));
         all.extend(pools.pools.iter().flat_map(PoolDoc::faults));

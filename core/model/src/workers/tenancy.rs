@@ -6,8 +6,16 @@ use muster_format::Stored;
 
 /// The reason that a worker registers with a level of isolation that an operator has chosen.
 pub const AS_CONFIGURED: &str = "as configured";
+/// Follows the name of an owner who was removed. The name of a user has no space.
+const REMOVED: &str = " (removed)";
 
-/// The state of a worker that serves one user: unclaimed → owned.
+/// The owner of the workers that a removed user leaves behind. No user can have that name.
+#[must_use]
+pub fn removed_owner(user: &str) -> String {
+    format!("{user}{REMOVED}")
+}
+
+/// The state of a worker that serves one user: unclaimed → owned → owned by a [`removed_owner`].
 #[derive(Debug, Clone, PartialEq, Eq, Stored)]
 pub enum Tenancy {
     /// The user of its first task gets it.
@@ -43,6 +51,12 @@ impl Worker {
     #[must_use]
     pub fn is_unclaimed(&self) -> bool {
         self.tenancy == Some(Tenancy::Unclaimed)
+    }
+
+    /// Whether it serves nobody, because it has the files of a removed user.
+    #[must_use]
+    pub fn is_abandoned(&self) -> bool {
+        self.owner().is_some_and(|owner| owner.ends_with(REMOVED))
     }
 
     /// Whether it belongs to another user than this one.

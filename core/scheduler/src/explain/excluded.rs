@@ -4,19 +4,87 @@
 use super::avoided_worker::{has_failed, is_avoided};
 use super::blocker::{Obstacle, taken_port};
 use super::reserved::Reserved;
+use super::{NAMED_MAX, away, needed, pool_order};
 use crate::exclusions::{Exclusion, Exclusions, KnownCluster, may_wait_for_another_worker};
 use crate::workers::facts::Facts;
-use muster_model::ids::{IndexRef, TaskNo, WorkerId};
+use muster_documents::faults::{ClusterFaultDoc, FaultKind};
+use muster_expr::expr::Expressions;
+use muster_model::ids::{IndexRef, JobId, TaskNo, WorkerId};
+use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
 use muster_model::queues::reservation::Reservation;
 use muster_model::time::Tick;
 use muster_model::workers::reboot_wait::{RebootAdmission, SHORT_LIMIT};
-use muster_model::workers::worker::{Worker, WorkerSpec};
+use muster_model::workers::worker::{Worker, WorkerSpec, WorkerState};
 use muster_state::{Job, State};
+use std::collections::BTreeMap;
 
 /// It names no user, who can be of another team.
-const OF_OTHER_USER: &str = "the worker cannot separate users, and belongs to the first one that ran a task on it; \
-                             an operator can run it as root, or share it with `isolation = \"none\"`";
+pub(super) const OF_OTHER_USER: &str = "the worker cannot separate users, and belongs to another one";
+/// What ends the wait for such a worker.
+pub(super) const WAYS_PAST_AN_OWNER: &str = "an operator can add another worker, run this one as root, share it with \
+                                      `isolation = \"none\"`, or let it join with an empty data directory";
+
+/// The first few names of these workers.
+pub(super) fn worker_names(workers: &[&Worker]) -> String {
+    let names: Vec<&str> = workers.iter().take(NAMED_MAX).map(|worker| worker.spec.name.as_str()).collect();
+    let more = workers.len() - names.len();
+    names.join(", ") + &if more > 0 { format!(" and {more} more") } else { String::new() }
+}
+
+/// The workers that removed users have left behind, and the jobs among those that the caller `sees` that wait
+/// only because workers belong to other users.
+#[must_use]
+pub fn tenancy_faults(state: &State, sees: &dyn Fn(JobId) -> bool) -> Vec<ClusterFaultDoc> {
+    let owned =
+        state.workers().filter(|worker| worker.owner().is_some() && worker.state != WorkerState::Lost);
+    if owned.clone().next().is_none() {
+        return Vec::new();
+    }
+    let fault = |text: String, workers: &[&Worker], hint: &str| ClusterFaultDoc {
+        workers: workers.iter().take(NAMED_MAX).map(|worker| worker.spec.name.clone()).collect(),
+        ..ClusterFaultDoc::new(FaultKind::Isolation, format!("{text} {}", worker_names(workers)))
+            .with_hint(hint)
+    };
+    let mut all = Vec::new();
+    let abandoned: Vec<&Worker> = owned.filter(|worker| worker.is_abandoned()).collect();
+    if !abandoned.is_empty() {
+        let hint = "let each of these workers join with an empty data directory";
+        all.push(fault("the files of a removed user keep all tasks from".to_owned(), &abandoned, hint));
+    }
+    // A verdict reads all workers, and many jobs have equal requests.
+    let mut verdicts = BTreeMap::new();
+    for job in state.jobs().filter(|job| job.ended.is_none() && !job.held && sees(job.id)) {
+        let tasks = (0..).map(TaskNo).take(job.spec.tasks.len());
+        for no in tasks.filter(|no| job.task(*no).indices.count(IndexState::Pending) > 0) {
+            let common = job.common(no);
+            let request = (job.user.as_str(), needed(common), &common.resources, &common.constraints);
+            let workers =
+                verdicts.entry(request).or_insert_with(|| withheld_by_owners(state, &job.user, common));
+            if !workers.is_empty() {
+                let text = format!("job {} waits only for workers of other users:", job.id);
+                all.push(ClusterFaultDoc {
+                    job: Some(job.id.0),
+                    ..fault(text, workers.as_slice(), WAYS_PAST_AN_OWNER)
+                });
+                break;
+            }
+        }
+    }
+    all
+}
+
+/// The workers of other users that fit the task. Empty if it can start without them, or not even with them.
+fn withheld_by_owners<'a>(state: &'a State, user: &str, common: &TaskCommon) -> Vec<&'a Worker> {
+    let mut expressions = Expressions::new();
+    let present = state.workers().filter(|worker| worker.state != WorkerState::Lost);
+    let fitting = present.filter(|worker| away::fits(worker, common, &mut expressions));
+    let (withheld, open): (Vec<&Worker>, Vec<&Worker>) =
+        fitting.partition(|worker| worker.refuses_user(user));
+    let missing = needed(common).saturating_sub(open.len() as u64);
+    let is_cause = (1..=withheld.len() as u64).contains(&missing);
+    if is_cause && pool_order::candidate(state, common).is_none() { withheld } else { Vec::new() }
+}
 
 struct KnownState<'a> {
     state: &'a State,

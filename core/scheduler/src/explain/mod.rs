@@ -12,7 +12,7 @@ pub(crate) mod checkpoint;
 mod checkpoint_test;
 pub(crate) mod deadline;
 mod deadlock;
-mod excluded;
+pub(crate) mod excluded;
 #[cfg(test)]
 mod explain_test;
 pub(crate) mod findings;
@@ -46,6 +46,7 @@ use crate::unit::part::UnitPart;
 use crate::workers::avoided::WORKERS_MAX;
 use blocker::{Obstacle, obstacle, taken_port};
 use checkpoint::advice;
+use excluded::{OF_OTHER_USER, WAYS_PAST_AN_OWNER, worker_names};
 use gang::of_gang;
 use holders::{
     awaits_slice, endless, jobs_in_the_way, later_preemption, own_preemption, past_preemption, preemption_off,
@@ -459,9 +460,14 @@ fn of_workers(state: &State, obstacle: &Obstacle, ids: &[WorkerId], task: Option
             holders.extend(jobs_in_the_way(state, worker, task));
         }
     }
+    let mut reason = obstacle.text();
+    if reason == OF_OTHER_USER {
+        let workers: Vec<_> = ids.iter().filter_map(|id| state.worker(*id)).collect();
+        reason = format!("{reason} ({}); {WAYS_PAST_AN_OWNER}", worker_names(&workers));
+    }
     Blocker {
         holders: holders.into_iter().take(NAMED_MAX).collect(),
-        ..Blocker::new(obstacle.text(), ids.len() as u64)
+        ..Blocker::new(reason, ids.len() as u64)
     }
 }
 

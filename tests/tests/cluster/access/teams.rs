@@ -153,6 +153,24 @@ fn contributor_keeps_to_its_own_jobs_queues_and_priorities() {
 }
 
 #[test]
+fn admin_of_a_namespace_gets_no_token_for_a_name_of_another_team() {
+    let cluster = cluster_with("", &[]);
+    User::new(&cluster, "stu", "contributor", "vision");
+    let eva = User::new(&cluster, "eva", "admin", "speech");
+    let create = |user: &str| format!("token create --user {user} --role contributor --namespace speech");
+    eva.cannot(&create("stu"), "outside the namespaces");
+    eva.does("role grant stu contributor --namespace speech", "");
+    eva.cannot(&create("stu"), "outside the namespaces");
+    for _ in 0..2 {
+        eva.does(&create("tom"), "");
+    }
+    let listed: Value = serde_json::from_str(&eva.run("user list --output json").ok()).unwrap();
+    let users = listed["users"].as_array().unwrap().iter();
+    let tokens: Vec<Value> = users.map(|user| json!([user["name"], user["tokens"]])).collect();
+    assert_eq!(tokens, [json!(["eva", 1]), json!(["stu", 0]), json!(["tom", 2])]);
+}
+
+#[test]
 fn secret_is_limited_to_its_users_also_for_earlier_jobs() {
     let cluster = cluster_with("", &[]);
     let [ann, bob, cat] = team(&cluster);

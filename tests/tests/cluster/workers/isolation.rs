@@ -248,9 +248,22 @@ fn worker_without_isolation_belongs_to_its_first_user_until_an_operator_shares_i
     run_as(&cluster, &ann, &["submit", &job]);
     assert_eq!(cluster.finished(3, SOON)["state"], "succeeded");
     let explained = run_as(&cluster, &bob, &["explain", "2"]);
-    assert!(explained.contains("cannot separate users"), "{explained}");
+    let explained = explained.split_whitespace().collect::<Vec<_>>().join(" ");
+    for part in ["cannot separate users", "(w1)", "an empty data directory"] {
+        assert!(explained.contains(part), "{explained}");
+    }
+    let checked = cluster.cli.run(&["cluster", "check"]).stderr;
+    assert!(checked.contains("job 2 waits only for workers of other users: w1"), "{checked}");
     assert!(run_as(&cluster, &bob, &["worker", "show", "w1"]).contains("; only for another user"));
     assert_eq!(cluster.cli.json(&["worker", "show", "w1"]).unwrap()["owner"], "ann");
+
+    let removed = cluster.cli.run(&["user", "remove", "ann"]).stderr;
+    assert!(removed.contains("worker:w1") && removed.contains("empty data directory"), "{removed}");
+    let checked = cluster.cli.run(&["cluster", "check"]).stderr;
+    assert!(checked.contains("files of a removed user keep all tasks from w1"), "{checked}");
+    let new_ann = cluster.cli.run(&["token", "create", "--user", "ann", "--role", "contributor"]).ok();
+    run_as(&cluster, &new_ann, &["submit", &job]);
+    assert!(run_as(&cluster, &new_ann, &["explain", "4"]).contains("cannot separate users"));
 
     cluster.kill_agent("w1");
     cluster.start_worker_with("w1", &["--isolation", "none"]);

@@ -76,7 +76,7 @@ fn hints(name: &str, left: &OwnedDoc, has_acted: bool) -> impl Iterator<Item = S
     };
     let all = [
         (
-            !has_acted && !left.objects.is_empty(),
+            !has_acted && left.objects.iter().any(|it| !it.object.starts_with("worker:")),
             "jobs, services and keys go on, and runs of stored jobs are refused; repeat the command with \
              --stop, --hand-over USER or both"
                 .to_owned(),
@@ -92,6 +92,12 @@ fn hints(name: &str, left: &OwnedDoc, has_acted: bool) -> impl Iterator<Item = S
         (
             has("token:", true),
             format!("{name} has seen the tokens; replace them: `muster token create`, `muster token revoke`"),
+        ),
+        (
+            has("worker:", false) || has("worker:", true),
+            format!(
+                "the workers have the files of {name}, and get no tasks until they join with an empty data directory"
+            ),
         ),
         (
             has("subscription:", false),

@@ -1,5 +1,6 @@
 //! Users and their roles.
 
+use super::tokens::is_visible;
 use super::{check_governs, checked_user, governed};
 use crate::service::{Service, changed};
 use crate::views::time;
@@ -63,6 +64,7 @@ fn users(state: &State, now: Wall) -> Vec<UserDoc> {
     let access = state.access();
     let tokens = |name: &str| {
         let tokens = access.tokens().iter().filter(|(_, token)| token.user == name);
+        let tokens = tokens.filter(|(id, token)| is_visible(access, id, token, "", now));
         tokens.filter(|(id, _)| !access.grants_of_token(id, now).is_empty()).count() as u64
     };
     let doc = |name: &str| UserDoc {

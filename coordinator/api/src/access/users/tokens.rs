@@ -46,6 +46,10 @@ impl Service {
             let message = format!("a token cannot be valid for {} s; use 1 s to 10 years", ms / 1_000);
             return Err(ApiError::BadRequest(message));
         }
+        if user != request.user && !call::has(Role::Admin, None) {
+            self.forward.catch_up().await?;
+            self.forward.read(|state| check_governs_name(state.access(), &user))?;
+        }
         let token = NewToken::create(&self.gate.secret(), &user, &format!("{}/{}", request.user, request.id));
         let (id, hash) = (token.id.clone(), token.hash);
         let change = Box::new(AccessChange::AddToken { id, user, grant, hash, ttl_ms });
@@ -128,6 +132,26 @@ impl Service {
     }
 }
 
+/// Rejects a name with roles or tokens that the caller does not govern. Workers and Unix accounts belong to a
+/// name in all namespaces, so a token for it would reach the files of another team.
+fn check_governs_name(access: &Access, user: &str) -> Result<(), Rejection> {
+    let mut grants = access.grants_of(user);
+    for (id, token) in access.tokens().iter().filter(|(_, token)| token.user == user) {
+        match access.login(id) {
+            Some(login) => grants.extend(login.grants.iter().cloned()),
+            None => _ = grants.insert(token.grant.clone()),
+        }
+    }
+    if grants.iter().all(|grant| call::has(Role::Admin, grant.namespace.as_deref())) {
+        return Ok(());
+    }
+    Err(Rejection::Unchangeable {
+        why: format!("user {user:?} has roles or tokens outside the namespaces that you administer"),
+        hint: "choose another name for another person; for the same one, ask an admin of the whole cluster"
+            .to_owned(),
+    })
+}
+
 /// What a token allows as long as its user has the role. A login has the roles of this moment, and none after
 /// its end.
 fn roles_of(access: &Access, id: &str, token: &UserToken, now: Wall) -> BTreeSet<Grant> {
@@ -138,8 +162,8 @@ fn roles_of(access: &Access, id: &str, token: &UserToken, now: Wall) -> BTreeSet
 }
 
 /// Whether the caller may list and revoke a token. The name of its user is not enough: an admin of a
-/// namespace can create tokens there for every user.
-fn is_visible(access: &Access, id: &str, token: &UserToken, user: &str, now: Wall) -> bool {
+/// namespace can have created a token for it before it got other roles.
+pub(super) fn is_visible(access: &Access, id: &str, token: &UserToken, user: &str, now: Wall) -> bool {
     let roles = roles_of(access, id, token, now);
     let has = |grant: &Grant, role: Role| call::has(role, grant.namespace.as_deref());
     let is_own = token.user == user && roles.iter().all(|grant| has(grant, grant.role));

@@ -73,11 +73,16 @@ impl Apply<'_> {
         match change {
             AccessChange::RemoveUser { user } => {
                 self.disown(user);
+                self.abandon_workers(user);
                 self.state.sharing.removed.insert(user.clone(), self.stamp.wall);
             }
             AccessChange::AddToken { user, .. }
             | AccessChange::AddLogin { user, .. }
             | AccessChange::GrantRole { user, .. } => {
+                // The jobs of the removed user may have claimed further workers.
+                if self.state.sharing.removed.contains_key(user) {
+                    self.abandon_workers(user);
+                }
                 self.state.sharing.removed.remove(user);
             }
             _ => {}
@@ -185,7 +190,7 @@ impl Apply<'_> {
         let grants = self.state.access.grants_of(user);
         let tokens = self.state.access.tokens.iter().filter(|(_, token)| token.user == user);
         let tokens: Vec<String> = tokens.map(|(id, _)| id.clone()).collect();
-        if grants.is_empty() && tokens.is_empty() && !self.is_author(user) {
+        if grants.is_empty() && tokens.is_empty() && !self.is_author(user) && !self.owns_worker(user) {
             return Err(Rejection::NoUser(user.to_owned()));
         }
         for id in &tokens {

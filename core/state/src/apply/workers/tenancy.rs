@@ -4,8 +4,8 @@ use crate::apply::Apply;
 use muster_model::command::Placement;
 use muster_model::event::Event;
 use muster_model::ids::{JobId, Token, WorkerId};
-use muster_model::workers::tenancy::Tenancy;
-use muster_model::workers::worker::{Incarnation, Worker, WorkerSpec};
+use muster_model::workers::tenancy::{Tenancy, removed_owner};
+use muster_model::workers::worker::{Incarnation, RemovedWorker, Worker, WorkerSpec};
 
 impl Apply<'_> {
     /// The tenancy of a worker that registers. `old` is its row so far.
@@ -59,12 +59,37 @@ impl Apply<'_> {
         }
         self.events.push(Event::WorkerChanged { worker: id });
     }
+
+    /// Whether [`Self::abandon_workers`] would change something.
+    pub(crate) fn owns_worker(&self, user: &str) -> bool {
+        self.state.workers().any(|worker| worker.owner() == Some(user))
+            || self.state.removed_workers.iter().any(|(_, row)| row.owner.as_deref() == Some(user))
+    }
+
+    /// Keeps all tasks from the workers of a removed user, and from the disks of that user's ended instances.
+    pub(crate) fn abandon_workers(&mut self, user: &str) {
+        let owned = self.state.workers().filter(|worker| worker.owner() == Some(user));
+        let owned: Vec<WorkerId> = owned.map(|worker| worker.id).collect();
+        for id in owned {
+            if let Some(worker) = self.state.workers.get_mut(&id) {
+                worker.tenancy = Some(Tenancy::OwnedBy(removed_owner(user)));
+            }
+            self.events.push(Event::WorkerChanged { worker: id });
+        }
+        let ended = self.state.removed_workers.iter().filter(|(_, row)| row.owner.as_deref() == Some(user));
+        let ended: Vec<(String, RemovedWorker)> =
+            ended.map(|(key, row)| (key.clone(), row.clone())).collect();
+        for (key, row) in ended {
+            self.state.removed_workers.insert(key, RemovedWorker { owner: Some(removed_owner(user)), ..row });
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::test_state::{TestJob, TestState, at};
+    use muster_model::access::grants::{AccessChange, Grant, Role};
     use muster_model::command::Command;
     use muster_model::compat::version::{BASELINE, CURRENT};
     use muster_model::jobs::attempt::Outcome;
@@ -164,5 +189,52 @@ mod tests {
         assert_eq!(tenancy(&test), None);
         test.register_with_isolation("w1", EMPTIED, NOT_ROOT);
         assert_eq!(tenancy(&test), Some(Tenancy::Unclaimed));
+    }
+
+    fn change_access(test: &mut TestState, change: AccessChange) {
+        let request = test.request();
+        let reply = test.apply(Command::ChangeAccess { request, change: Box::new(change) }).reply;
+        assert!(matches!(reply, Reply::Changed { .. }), "{reply:?}");
+    }
+
+    fn add_ann(test: &mut TestState) {
+        let grant = Grant::everywhere(Role::Contributor);
+        change_access(test, AccessChange::GrantRole { user: "ann".to_owned(), grant });
+    }
+
+    fn remove_ann(test: &mut TestState) {
+        change_access(test, AccessChange::RemoveUser { user: "ann".to_owned() });
+    }
+
+    #[test]
+    fn tenancy_of_a_removed_user_passes_to_nobody() {
+        for has_ended in [false, true] {
+            let mut test = used(NOT_ROOT);
+            test.lose(FIRST);
+            if has_ended {
+                test.apply(Command::Forget { request: None, worker: WorkerId(1), incarnation: None });
+            }
+            remove_ann(&mut test);
+            add_ann(&mut test);
+            test.register_with_isolation("w1", REBOOTED, NOT_ROOT);
+            assert!(test.state.workers().all(|it| it.is_abandoned() && it.refuses_user("ann")));
+            assert_eq!(tenancy(&test), Some(Tenancy::OwnedBy(removed_owner("ann"))));
+            test.lose(REBOOTED);
+            test.register_with_isolation("w1", EMPTIED, NOT_ROOT);
+            assert_eq!(tenancy(&test), Some(Tenancy::Unclaimed));
+        }
+    }
+
+    #[test]
+    fn tenancy_by_a_job_that_outlasts_its_user_ends_when_the_name_returns() {
+        let mut test = TestState::new();
+        test.register_with_isolation("w1", FIRST, NOT_ROOT);
+        add_ann(&mut test);
+        let job = test.submit(&TestJob::new().task(&[]));
+        remove_ann(&mut test);
+        test.run(at(job, 0, 0), Outcome::Exit(0));
+        assert_eq!(tenancy(&test), Some(of_ann()));
+        add_ann(&mut test);
+        assert_eq!(tenancy(&test), Some(Tenancy::OwnedBy(removed_owner("ann"))));
     }
 }
