@@ -114,7 +114,7 @@ mod tests {
                 } else {
                     format!("401 No\r\nconnection: close\r\nwww-authenticate: {challenge}\r\n\r\n")
                 };
-                stream.write_all(answer.as_bytes()).unwrap();
+                write!(stream, "HTTP/1.1 {answer}").unwrap();
             }
         });
         address.to_string()

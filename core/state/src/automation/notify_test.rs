@@ -153,7 +153,7 @@ fn approval_ends_only_when_a_rerun_changes_its_inputs() {
 fn approval_link_needs_the_role_of_the_gate() {
     let mut test = TestState::with_worker(0);
     subscribe(&mut test, Subscriber::Queue("default".to_owned()), "team", Role::Operator, "default");
-    submit(&mut test, "notify: [{program: own}]\ntasks: {a: {approve: {by: operator}}}");
+    submit(&mut test, "notify: [{program: own}]\ntasks: {a: {approve: {by: operator, login: false}}}");
     assert_eq!(deliver(&mut test), ["approval", "approval link"]);
 }
 
@@ -197,7 +197,7 @@ fn subscribe_eva(test: &mut TestState) {
 
 /// What a new job with an approval and these subscriptions causes.
 fn ask(test: &mut TestState, own: &[Subscription]) -> Vec<String> {
-    let text = b"tasks: {a: {approve: {by: operator}}}";
+    let text = b"tasks: {a: {approve: {by: operator, login: false}}}";
     let mut spec = load(text, Format::Yaml, "x.yaml", &[] as &[&str]).expect("a job").1.spec;
     spec.subscriptions = own.to_vec();
     let (request, spec) = (test.request(), SpecBytes::encode(&spec));

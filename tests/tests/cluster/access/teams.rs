@@ -216,7 +216,10 @@ fn secret_is_limited_to_its_users_also_for_earlier_jobs() {
 fn queue_moves_without_secrets_and_names_the_stored_jobs_that_it_leaves() {
     let cluster = Cluster::start(1, 0, &[]);
     let (admin, [ann, ..]) = (User::first(&cluster), team(&cluster));
-    cluster.file("smv.yaml", "queue: qm\nschedule: '0 0 1 1 *'\ntasks: {t: {secrets: [KEY], run: 'true'}}");
+    cluster.file(
+        "smv.yaml",
+        "queue: qm\nschedule: {cron: '0 0 1 1 *'}\ntasks: {t: {secrets: [KEY], run: 'true'}}",
+    );
     for line in ["secret set KEY --from-file value", "submit smv.yaml --hold", "job put smv.yaml"] {
         ann.does(line, "");
     }
@@ -238,7 +241,7 @@ fn queue_moves_without_secrets_and_names_the_stored_jobs_that_it_leaves() {
 fn stored_job_is_replaced_and_backfilled_only_by_users_of_its_secrets() {
     let cluster = Cluster::start(1, 0, &[]);
     let [ann, bob, _] = team(&cluster);
-    cluster.file("nightly.yaml", "schedule: '0 0 1 1 *'\ntasks: {t: {secrets: [KEY], run: 'true'}}");
+    cluster.file("nightly.yaml", "schedule: {cron: '0 0 1 1 *'}\ntasks: {t: {secrets: [KEY], run: 'true'}}");
     bob.does("job put nightly.yaml", "needs secret");
     ann.does("job put nightly.yaml", "needs secret");
     ann.does("secret set KEY --from-file value", "");
@@ -396,7 +399,8 @@ fn stored_job_with_files_or_variables_runs_only_for_its_users() {
     std::fs::create_dir(cluster.dir.path().join("code")).unwrap();
     cluster.file("code/private", "private");
     for (name, field) in [("files", "workdir: code"), ("vars", "env: {A: private}"), ("plain", "")] {
-        cluster.file(&format!("{name}.yaml"), &format!("schedule: '0 0 1 1 *'\nrun: 'true'\n{field}"));
+        cluster
+            .file(&format!("{name}.yaml"), &format!("schedule: {{cron: '0 0 1 1 *'}}\nrun: 'true'\n{field}"));
         ann.does(&format!("job put {name}.yaml"), "");
     }
     let refusal = "only its owner and admins may use its workdir and its variables";

@@ -42,8 +42,8 @@ fn task_that_changes_its_user_can_use_its_directories_only() {
     // A temporary directory is private.
     std::fs::set_permissions(cluster.dir.path(), PermissionsExt::from_mode(0o711)).unwrap();
     let script = r#"mkdir own && chown 65534 own
-setpriv --reuid 65534 --regid 65534 --clear-groups test -e "$PWD/own" && echo "it was open"
-chmod o+x "$MUSTER_ATTEMPT_DIR"
+if setpriv --reuid 65534 --regid 65534 --clear-groups test -e "$PWD/own"; then echo "it was open"; fi
+chmod o+x "$MUSTER_SCRATCH_DIR/.."
 exec setpriv --reuid 65534 --regid 65534 --clear-groups /bin/sh -c '
   cd "$MUSTER_SCRATCH_DIR/own" && echo mine > file && cat file
   data=$MUSTER_SCRATCH_DIR/../../..

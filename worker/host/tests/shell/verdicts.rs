@@ -113,7 +113,7 @@ fn harmless_forms_behave_as_in_a_terminal() {
         "x=$(cat <<END | tr a b\na\nEND\necho c; cat <<END && echo e\nd\nEND\n); echo $x",
         "server & p=$!; (kill $p) & wait; echo",
         "python a & p=$!; wait; kill $p 2>/dev/null; echo",
-        "python a & python b & wait -n; wait; crash >/dev/null & disown; wait",
+        "python a & python b & wait -n; wait; crash >/dev/null & disown -a; wait",
         "x=$(<list.txt); echo $x $(< list.txt); echo `echo \\`echo a\\``; echo $(case a in a) echo b ;; esac)",
         "IFS=:; set -Cfu; python a & wait; echo a | cat; echo é \\é $'a\\'b' ${x:-'}'} $((1 << 2)) $( (echo a) )",
         "f() { echo a | cat; crash; }; export -f f; bash -c f || echo $?; echo",
