@@ -243,6 +243,7 @@ class AttemptUsageDoc(TypedDict):
     """The measurements of one rank of an attempt."""
 
     attempt: str
+    diverged: NotRequired[bool]
     index: int | None
     matrix: dict[str, str]
     measured: MeasuredDoc
@@ -765,6 +766,7 @@ class ComparedMetricDoc(TypedDict):
 class ComparedRunDoc(TypedDict):
     """A task or an index, with all of its attempts."""
 
+    diverged: NotRequired[bool]
     gpu_seconds: float
     has_outputs: bool
     id: str
@@ -3688,11 +3690,13 @@ class WorkerDoc(TypedDict):
     notice_seconds: float | None
     notice_sources: list[str]
     off_since: str | None
+    owner: str | None
     pool: str
     ports: list[NetworkPortDoc]
     repair: NotRequired[RepairDoc | None]
     revoked: bool
     shim_hangs: bool
+    single_user: bool
     spare_of: NotRequired[str | None]
     spot: bool
     state: str
