@@ -273,15 +273,8 @@ impl Service {
                 commands.push(change("claim", SharingChange::Claim(object.clone())));
             }
             if let Some(is_protected) = protect {
-                let kept = state.ownership(&object).filter(|_| is_protected).unwrap_or_default().users;
-                commands.push(change(
-                    "protect",
-                    SharingChange::Protect {
-                        object: object.clone(),
-                        is_protected,
-                        users: users.unwrap_or(kept),
-                    },
-                ));
+                let (object, users) = (object.clone(), users.unwrap_or_default());
+                commands.push(change("protect", SharingChange::Protect { object, is_protected, users }));
             }
             if let Some(heir) = &asked.to {
                 // Its code would run with the secrets and the account of the new owner.

@@ -176,6 +176,14 @@ impl State {
         all
     }
 
+    /// Whether a removed user owns a private secret, or is named by one. A new user of that name would get it.
+    #[must_use]
+    pub fn has_left_secrets(&self, user: &str) -> bool {
+        let mut secrets = self.protected().filter(|(object, _)| object.kind == ObjectKind::Secret);
+        self.sharing.removed.contains_key(user)
+            && secrets.any(|(_, held)| held.owner == user || held.users.contains(user))
+    }
+
     /// A warning if an object goes on for a user who was removed, and has not returned.
     #[must_use]
     pub fn orphaned(&self, object: &Object) -> Option<String> {

@@ -201,6 +201,8 @@ fn secret_is_limited_to_its_users_also_for_earlier_jobs() {
     cat.cannot("owner set secret:KEY --to ann", "role admin");
     cat.does("owner set secret:KEY --users ann,bbo", "\"bbo\" is no contributor");
     ann.does("submit a.yaml --wait", "");
+    cat.does("owner set secret:KEY --protect", "");
+    ann.cannot("submit a.yaml", "belongs to \"cat\" and is protected");
 
     // The protection ends with the object.
     cat.does("secret delete KEY --force", "");
@@ -285,6 +287,21 @@ fn replaced_object_names_and_notifies_its_owner() {
     assert!(bob.does("submit open.json", "replaces service api of ann").contains("removes `auth: key`"));
     bob.does("owner set service:api --protect", "");
     ann.cannot("submit open.json", "is protected");
+}
+
+#[test]
+fn wait_says_that_an_alias_stays_where_a_person_has_set_it() {
+    let cluster = cluster_with("", &[]);
+    let [ann, bob, _] = team(&cluster);
+    cluster.file(
+        "a.yaml",
+        "tasks: {t: {run: 'echo 3 > $MUSTER_OUTPUT_DIR/f', outputs: {f: {path: f, publish: m@prod}}}}",
+    );
+    bob.does("submit a.yaml --hold", "");
+    assert!(ann.put_artifact("m@prod", "1").status < 300);
+    bob.does("release 1", "");
+    assert!(bob.does("wait 1", "note: ").contains("prod"));
+    assert_eq!(bob.get("/v1/artifacts/content?name=m@prod").text(), "1");
 }
 
 #[test]
@@ -576,6 +593,24 @@ fn removed_user_leaves_a_list_that_can_be_handed_over_or_stopped() {
     assert!(!admin.does("user remove cat --stop", "service:api default cat no").contains("cat yes"));
     assert_eq!(admin.get("/v1/keys").json()["keys"], json!([]));
     assert_eq!(cluster.finished(2, SOON)["state"], "cancelled");
+}
+
+#[test]
+fn name_of_a_removed_user_opens_no_secret_to_another_person() {
+    let cluster = cluster_with("", &[]);
+    let (admin, [ann, _, _]) = (User::first(&cluster), team(&cluster));
+    ann.does("secret set KEY --from-file value", "");
+    ann.does("owner set secret:KEY --users bob", "");
+    for user in ["ann", "bob"] {
+        admin.does(&format!("user remove {user}"), "");
+        admin.cannot(&format!("token create --user {user} --role contributor"), "opens private secrets");
+        admin.cannot(&format!("role grant {user} contributor"), "opens private secrets");
+    }
+    admin.does("owner set secret:KEY --to cat --users none", "");
+    cluster.file("a.yaml", "tasks: {t: {secrets: [KEY], run: 'true'}}");
+    for user in ["ann", "bob"] {
+        User::new(&cluster, user, "contributor", "default").cannot("submit a.yaml", "is protected");
+    }
 }
 
 #[test]

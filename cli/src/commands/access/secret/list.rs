@@ -9,7 +9,7 @@ use muster_client::view;
 use muster_documents::{SecretDoc, SecretsDoc};
 use muster_proto::api::ListSecretsRequest;
 
-/// Lists the secrets that you may use. No command shows their values.
+/// Lists the secrets of your namespaces. No command shows their values.
 ///
 /// VERSION counts the values that were set. JOBS are the services and unfinished jobs that use the secret.
 #[derive(Debug, clap::Args)]

@@ -7,6 +7,7 @@ use crate::views::time;
 use muster_documents::{GrantDoc, UserDoc, UsersDoc};
 use muster_model::access::grants::{AccessChange, Grant};
 use muster_model::command::{Command, Request};
+use muster_model::reply::Rejection;
 use muster_model::time::Wall;
 use muster_node::error::ApiError;
 use muster_state::State;
@@ -28,6 +29,7 @@ impl Service {
     /// An argument is invalid, the caller does not govern the namespace, or there is no leader.
     pub async fn grant_role(&self, request: Request, user: &str, grant: Grant) -> Result<u64, ApiError> {
         check_governs(&request.user, grant.namespace.as_deref())?;
+        self.check_name_is_free(user).await?;
         let change = AccessChange::GrantRole { user: checked_user(user)?, grant };
         self.change_access(request, change).await
     }
@@ -48,6 +50,20 @@ impl Service {
     /// The user does not exist or is the last admin, or there is no leader.
     pub async fn remove_user(&self, request: Request, user: &str) -> Result<u64, ApiError> {
         self.change_access(request, AccessChange::RemoveUser { user: checked_user(user)? }).await
+    }
+
+    /// Rejects the name of a removed user while it opens private secrets, because it may go to another person.
+    pub(super) async fn check_name_is_free(&self, user: &str) -> Result<(), ApiError> {
+        self.forward.catch_up().await?;
+        if !self.forward.read(|state| state.has_left_secrets(user)) {
+            return Ok(());
+        }
+        Err(ApiError::Rejected(Rejection::Unchangeable {
+            why: format!("user {user:?} was removed, and that name still opens private secrets"),
+            hint: "choose another name; or find them with `muster owner list`, and change them with \
+                   `muster owner set`, by --to or --users"
+                .to_owned(),
+        }))
     }
 
     pub(super) async fn change_access(

@@ -46,8 +46,8 @@ impl Service {
             let message = format!("a token cannot be valid for {} s; use 1 s to 10 years", ms / 1_000);
             return Err(ApiError::BadRequest(message));
         }
+        self.check_name_is_free(&user).await?;
         if user != request.user && !call::has(Role::Admin, None) {
-            self.forward.catch_up().await?;
             self.forward.read(|state| check_governs_name(state.access(), &user))?;
         }
         let token = NewToken::create(&self.gate.secret(), &user, &format!("{}/{}", request.user, request.id));
