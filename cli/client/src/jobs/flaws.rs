@@ -39,6 +39,10 @@ pub async fn print_warnings(client: &mut Client, job: u64) -> Option<JobDoc> {
         for line in warnings(&page.job, None).iter().filter(|line| !printed.contains(line)) {
             output::talk(line);
         }
+        // Else its success would suggest that an alias or a service has its result.
+        for held_back in page.job.timeline.iter().filter(|it| it.event == "superseded") {
+            output::talk(&format!("note: {}", visible(&held_back.text)));
+        }
     }
     Some(brief)
 }
