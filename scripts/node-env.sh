@@ -16,7 +16,7 @@ oidc)
     ;;
 typescript)
     package=tests/clients/typescript/package.json
-    what="openapi-typescript, openapi-fetch and tsx"
+    what="openapi-typescript, openapi-fetch and typescript"
     ;;
 ui)
     package=tests/ui/package.json
@@ -29,7 +29,7 @@ ui)
     ;;
 esac
 if ! command -v npm >/dev/null 2>&1; then
-    echo "node: $what is not installed, because npm is missing (apt-get install npm)" >&2
+    echo "node: $what is not installed, because npm is missing (install Node.js 26)" >&2
     exit 1
 fi
 mkdir -p "$MUSTER_CACHE"
@@ -43,10 +43,10 @@ if [ "$(cat "$folder/.stamp" 2>/dev/null)" != "$stamp" ]; then
     rm -rf "$folder"
     mkdir -p "$folder"
     cp "$package" "$folder"
-    if ! npm install --prefix "$folder" --silent --no-audit --no-fund --no-package-lock >&2; then
+    if ! npm install --prefix "$folder" --engine-strict --loglevel error --no-audit --no-fund --no-package-lock >&2; then
         rm -rf "$folder"
         echo "error: npm could not install the packages of $package" >&2
-        echo "hint: if this machine is offline, set npm_config_registry to a mirror" >&2
+        echo "hint: they need Node.js 26; if this machine is offline, set npm_config_registry to a mirror" >&2
         exit 1
     fi
     echo "$stamp" >"$folder/.stamp"

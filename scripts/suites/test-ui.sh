@@ -26,7 +26,6 @@ skip() {
 has_program chromium || install_packages "the tests of the dashboard are skipped" chromium fonts-liberation pngquant \
     || exit 0
 MUSTER_UI_MODULES=$(scripts/node-env.sh ui) || skip "playwright-core and axe-core are missing"
-[ "$(node -p 'parseInt(process.versions.node)')" -ge 20 ] || skip "playwright-core needs Node.js 20 or later"
 MUSTER_CHROMIUM=$(command -v chromium)
 use_program
 export MUSTER_UI_MODULES MUSTER_CHROMIUM

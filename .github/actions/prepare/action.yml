@@ -1,5 +1,5 @@
 name: Prepare the runner
-description: Makes room for the build, and installs the version of Rust that Cargo.toml names.
+description: Makes room for the build, and installs Node.js and the version of Rust that Cargo.toml names.
 
 runs:
   using: composite
@@ -15,3 +15,6 @@ runs:
         version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
         rustup toolchain install "$version" --profile minimal --component clippy,rustfmt --no-self-update
         rustup default "$version"
+    - name: Install Node.js
+      shell: bash
+      run: sudo npx --yes n 26
