@@ -31,7 +31,7 @@ pub type Api = ApiClient<InterceptedService<Channel, Bearer>>;
 /// The address is unreachable.
 pub async fn connect_to(target: &Target, address: &str) -> Result<Api> {
     if target.tls.is_some() {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        muster_crypto::install();
     }
     let channel = dial(address, target.tls.as_ref()).await?;
     Ok(ApiClient::with_interceptor(channel, Bearer::new(&target.token))

@@ -54,8 +54,7 @@ pub(crate) struct Answer {
 impl Http {
     /// Creates a client without a network call.
     pub fn new(what: &str, way: Way) -> Result<Self, DriverError> {
-        // Fails if a provider is already installed. Any provider works.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        muster_crypto::install();
         let builder = Client::builder()
             .connect_timeout(CONNECT_WITHIN)
             .redirect(reqwest::redirect::Policy::none())

@@ -90,7 +90,7 @@ fn parse(files: &[PathBuf; 2], contents: &[Vec<u8>; 2]) -> Result<Arc<ServerConf
     let chain = CertificateDer::pem_slice_iter(&contents[0]).collect::<Result<Vec<_>, _>>();
     let chain = chain.ok().filter(|chain| !chain.is_empty()).ok_or_else(|| lacks(0, "certificate"))?;
     let key = PrivateKeyDer::from_pem_slice(&contents[1]).map_err(|_| lacks(1, "private key"))?;
-    let mut config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let mut config = ServerConfig::builder_with_provider(Arc::new(muster_crypto::provider()))
         .with_safe_default_protocol_versions()
         .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))
         .map_err(|cause| TlsError::Unusable { path: files[0].clone(), cause })?;

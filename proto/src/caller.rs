@@ -175,7 +175,7 @@ impl Caller {
     #[must_use]
     pub fn new(addresses: Vec<String>, token: String, tls: Option<Tls>) -> Self {
         if tls.is_some() {
-            let _ = rustls::crypto::ring::default_provider().install_default();
+            muster_crypto::install();
         }
         Self {
             addresses,

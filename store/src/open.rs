@@ -58,8 +58,7 @@ pub(crate) fn open(
         Address::File(path) => return Ok((Backend::Local(Local::new(path)), Key::default())),
         Address::Cloud { cloud, bucket, prefix, options } => (cloud, bucket, prefix, options),
     };
-    // This fails if a provider is already installed. Any provider works.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    muster_crypto::install();
     let client = match cloud {
         Cloud::S3 => s3_client(bucket, options, environment),
         Cloud::Google => Client::of(|time| google(bucket, options, environment, time)),
@@ -219,8 +218,7 @@ mod tests {
 
     #[test]
     fn completion_of_an_upload_may_take_longer_than_other_requests() {
-        // Fails if a provider is already installed. Any provider works.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        muster_crypto::install();
         let (options, times) = (StoreOptions::default(), RefCell::new(Vec::new()));
         let client = Client::of(|time| {
             times.borrow_mut().push(time);

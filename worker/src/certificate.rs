@@ -8,7 +8,7 @@ use muster_proto::supervise;
 use muster_proto::tls::{Certificates, MachineKey, Validity, refresh};
 use muster_proto::worker::RenewRequest;
 use muster_proto::worker::worker_api_client::WorkerApiClient;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 use std::fmt;
 use std::path::{Path, PathBuf};

@@ -12,7 +12,7 @@ use muster_proto::channel::{Bearer, ChannelError, Tls, dial};
 use muster_proto::tls::{AuthorityHash, Fault, MachineKey, refresh};
 use muster_proto::worker::JoinRequest;
 use muster_proto::worker::worker_api_client::WorkerApiClient;
-use rand::Rng;
+use rand::RngExt;
 use serde::{Deserialize, Serialize};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;

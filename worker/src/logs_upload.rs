@@ -104,7 +104,7 @@ impl AttemptLogs {
     /// Notes on disk that the store lacks these logs, so that [`Self::unsent`] finds them.
     pub fn note(&self, whose: (IndexRef, u32, u32)) {
         let note = self.streams[0].0.path.with_file_name(UNSENT);
-        let noted = std::fs::write(&note, postcard::to_stdvec(&whose).unwrap_or_default());
+        let noted = std::fs::write(&note, postcard::to_vec(&whose).unwrap_or_default());
         if let Err(error) = noted {
             tracing::warn!(file = %note.display(), %error, "cannot note that task logs are not stored yet");
         }

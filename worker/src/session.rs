@@ -28,7 +28,7 @@ use muster_proto::worker::{
     self as wire, MemberMessage, Refused, Register, Registered, VitalsMessage, WorkerMessage,
 };
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -57,7 +57,7 @@ impl Load {
         pace.spawn(async move {
             let mut calls = JoinSet::new();
             let mut beats = tokio::time::interval(every);
-            for first in 0.. {
+            for first in 0..=usize::MAX {
                 beats.tick().await;
                 while calls.try_join_next().is_some() {}
                 calls.spawn(submit(apis.clone(), first, job.clone(), counts.clone()));

@@ -21,7 +21,7 @@ pub async fn measure(cluster: &Cluster, prefix: &str, record: &mut Recorder) -> 
         return Ok(());
     }
     // The client needs one, although it does not use TLS.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    muster_crypto::install();
     for (name, view) in VIEWS {
         if view == "/" {
             tokio::time::sleep(SHARED_FOR).await;

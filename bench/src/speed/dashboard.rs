@@ -85,7 +85,7 @@ pub async fn run(args: DashboardArgs, env: &Env<'_>, record: &mut Recorder) -> R
         ids.push(client::submit(&mut api, &long, false).await?.job);
     }
     // The client needs one, although it does not use TLS.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    muster_crypto::install();
     let (address, token) = (cluster.target().addresses[0].clone(), cluster.target().token.clone());
     let browser = Browser { http: reqwest::Client::builder().no_proxy().build()?, address, token };
 

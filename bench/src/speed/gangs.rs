@@ -23,7 +23,7 @@ use muster_model::workers::worker::{Incarnation, WorkerSpec};
 use muster_scheduler::{Policy, View, plan};
 use muster_state::{Entry, State};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;

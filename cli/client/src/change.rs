@@ -4,7 +4,7 @@
 
 use crate::failure::{Failure, UNREACHABLE};
 use crate::{Api, Client};
-use rand::Rng;
+use rand::RngExt;
 use tonic::{Response, Status};
 
 /// Beginning of the request IDs that this program generates. Such an ID in `--request-id` continues an

@@ -4,6 +4,7 @@
 //! The hash is the checksum of the entry, and the hash chain reveals replaced or missing entries.
 //! Each member chains its own log: after a snapshot, a log starts with [`NO_HASH`].
 
+use muster_format::stored::WriteError;
 use std::path::Path;
 
 use openraft::EntryPayload;
@@ -39,7 +40,7 @@ pub fn index_of(key: &[u8]) -> Option<u64> {
 ///
 /// # Errors
 /// Those of postcard.
-pub fn encode(entry: &Entry, before: &Hash) -> Result<(Vec<u8>, Hash), postcard::Error> {
+pub fn encode(entry: &Entry, before: &Hash) -> Result<(Vec<u8>, Hash), WriteError> {
     let batch = if let EntryPayload::Normal(blob) = &entry.payload { blob.0.len() } else { 0 };
     let mut record = Vec::with_capacity(HEAD_BYTES + HASH_BYTES + 128 + batch);
     record.push(VERSION);

@@ -4,6 +4,7 @@
 //! An append is one bidirectional stream with many requests in flight. Every message contains the
 //! cluster and the receiving member.
 
+use muster_format::stored::WriteError;
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::future::Future;
@@ -124,7 +125,7 @@ impl Caller {
         [&self.cluster, suffix].concat()
     }
 
-    fn message<T: Encoded>(&self, to: u64, value: &T) -> Result<RaftMessage, postcard::Error> {
+    fn message<T: Encoded>(&self, to: u64, value: &T) -> Result<RaftMessage, WriteError> {
         let payload = layout::encode(value)?.into();
         Ok(RaftMessage { cluster_id: self.cluster_id(), member: self.member, payload, to, format: NEWEST })
     }

@@ -10,7 +10,7 @@ use axum::extract::Request;
 use axum::http::header::LOCATION;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_api::change::Wanted;
 use muster_api::jobs::job_change;
 use muster_api::service::{Verb, request};
@@ -80,12 +80,12 @@ impl Action {
     }
 
     /// The button that leads to the confirmation for one object.
-    pub fn button(self, visit: &Visit, id: &str) -> Markup {
+    pub fn button(self, visit: &Visit, id: &str) -> Html {
         self.button_back_to(&visit.with(&[]), id)
     }
 
     /// As [`Action::button`], for an action after which the user continues on the page `back`.
-    pub fn button_back_to(self, back: &str, id: &str) -> Markup {
+    pub fn button_back_to(self, back: &str, id: &str) -> Html {
         let (name, label, _) = self.row();
         html! { a.button href=(link(&format!("actions/{name}"), &[("id", id), ("back", back)])) { (label) } }
     }
@@ -172,7 +172,7 @@ fn targets(action: Action, fields: &Fields) -> Result<Vec<String>, Problem> {
     }
 }
 
-fn jobs_table(ids: &[String], jobs: &[JobDoc]) -> Markup {
+fn jobs_table(ids: &[String], jobs: &[JobDoc]) -> Html {
     html! {
         ul.rows {
             @for (id, job) in ids.iter().zip(jobs) {
@@ -190,7 +190,7 @@ fn jobs_table(ids: &[String], jobs: &[JobDoc]) -> Markup {
     }
 }
 
-fn worker_facts(worker: &WorkerDoc) -> Markup {
+fn worker_facts(worker: &WorkerDoc) -> Html {
     html! {
         p {
             strong { (worker.name) } " " (worker_state(&worker.state))
@@ -199,7 +199,7 @@ fn worker_facts(worker: &WorkerDoc) -> Markup {
     }
 }
 
-async fn confirmation(visit: &Visit, action: Action) -> Result<(String, Markup), Problem> {
+async fn confirmation(visit: &Visit, action: Action) -> Result<(String, Html), Problem> {
     let (service, ids) = (&visit.service, targets(action, &visit.fields)?);
     let (name, label, call) = action.row();
     // A user without the role gets the error now, not after the confirmation.

@@ -7,14 +7,14 @@ use crate::visit::Visit;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 use muster_http::rest::Problem;
 use muster_model::values::rfc3339::rfc3339;
 use muster_node::stale;
 use muster_storage::util::clock::wall_ms;
 
 /// A whole document. All links of pages are relative to its `base`, so they work behind a proxy.
-fn document(status: StatusCode, prefix: &str, title: &str, body: &Markup) -> Response {
+fn document(status: StatusCode, prefix: &str, title: &str, body: &Html) -> Response {
     let markup = html! {
         (DOCTYPE)
         html lang="en" {
@@ -36,18 +36,18 @@ fn document(status: StatusCode, prefix: &str, title: &str, body: &Markup) -> Res
     (status, [(CONTENT_TYPE, "text/html; charset=utf-8")], markup.into_string()).into_response()
 }
 
-fn brand() -> Markup {
+fn brand() -> Html {
     html! {
         a.brand href="./" { img src=(assets::address("icon.svg")) alt="" width="20" height="20"; "Muster" }
     }
 }
 
 /// A page for a browser that is not signed in.
-pub fn plain(status: StatusCode, prefix: &str, title: &str, content: &Markup) -> Response {
+pub fn plain(status: StatusCode, prefix: &str, title: &str, content: &Html) -> Response {
     document(status, prefix, title, &html! { header.top { (brand()) } main { (content) } })
 }
 
-fn signed_in(visit: &Visit, status: StatusCode, title: &str, content: &Markup, is_live: bool) -> Response {
+fn signed_in(visit: &Visit, status: StatusCode, title: &str, content: &Html, is_live: bool) -> Response {
     let first = visit.path().split('/').next().unwrap_or_default();
     let body = html! {
         header.top {
@@ -94,7 +94,7 @@ pub fn as_of() -> String {
 }
 
 /// The part of a page that updates replace.
-pub fn content(page: &Page) -> Markup {
+pub fn content(page: &Page) -> Html {
     html! {
         @if let Some(mark) = stale::current() {
             p.banner id="stale" {
@@ -113,12 +113,12 @@ pub fn live_page(visit: &Visit, page: &Page) -> Response {
 }
 
 /// A page without updates, such as a confirmation.
-pub fn still_page(visit: &Visit, status: StatusCode, title: &str, content: &Markup) -> Response {
+pub fn still_page(visit: &Visit, status: StatusCode, title: &str, content: &Html) -> Response {
     signed_in(visit, status, title, content, false)
 }
 
 /// What failed, and the next step.
-pub fn explained(problem: &Problem) -> Markup {
+pub fn explained(problem: &Problem) -> Html {
     let doc = problem.doc();
     html! {
         div.dialog {

@@ -2,7 +2,7 @@
 
 use crate::visit::{Visit, link};
 use crate::words::{self, AttemptId, segment};
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_documents::{
     CountsDoc, DeviceDoc, ExplainDoc, JobSummary, ShownJobState, TaskDoc, WorkerStateWord, figures,
 };
@@ -25,26 +25,26 @@ pub fn tone(state: &str) -> &'static str {
     }
 }
 
-pub fn badge(tone: &str, text: &str) -> Markup {
+pub fn badge(tone: &str, text: &str) -> Html {
     html! { span class={ "badge " (tone) } { (text) } }
 }
 
-pub fn state(state: &str) -> Markup {
+pub fn state(state: &str) -> Html {
     badge(tone(state), state)
 }
 
 /// A job that is `waiting` makes no progress, but a task that is `waiting` only follows others.
-fn job_state(state: &ShownJobState) -> Markup {
+fn job_state(state: &ShownJobState) -> Html {
     badge(if *state == ShownJobState::Waiting { "warn" } else { tone(state.as_str()) }, state.as_str())
 }
 
 /// The state of a job with these counts. A job that makes no progress is not shown as running.
-pub fn job_badge(shown: &ShownJobState, counts: &CountsDoc) -> Markup {
+pub fn job_badge(shown: &ShownJobState, counts: &CountsDoc) -> Html {
     counts.stall_word().map_or_else(|| job_state(shown), state)
 }
 
 /// As [`job_badge`], for a task.
-pub fn task_badge(task: &TaskDoc) -> Markup {
+pub fn task_badge(task: &TaskDoc) -> Html {
     state(task.counts.stall_word().unwrap_or(task.state.as_str()))
 }
 
@@ -59,19 +59,19 @@ pub fn gpu_name(device: &DeviceDoc) -> String {
 }
 
 /// A worker that is `ready` works, but a task that is `ready` waits.
-pub fn worker_state(state: &WorkerStateWord) -> Markup {
+pub fn worker_state(state: &WorkerStateWord) -> Html {
     badge(if *state == WorkerStateWord::Ready { "good" } else { tone(state.as_str()) }, state.as_str())
 }
 
 /// A time in UTC. The script changes it to the time zone of the browser.
-pub fn time(text: &str) -> Markup {
+pub fn time(text: &str) -> Html {
     // Dates of schedules have the offset of their time zone.
     let utc = words::ms(text).map_or_else(|| text.to_owned(), rfc3339);
     html! { time datetime=(utc) { (utc.get(..19).unwrap_or(&utc).replace('T', " ")) " UTC" } }
 }
 
 /// A sentence of the API, with its commands as code and its times in the zone of the browser.
-pub fn sentence(text: &str) -> Markup {
+pub fn sentence(text: &str) -> Html {
     sentence_with(text, |word| {
         let bare = word.trim_end_matches([' ', ',', ':', ';', ')']);
         let is_time = bare.ends_with('Z') && words::ms(bare).is_some();
@@ -81,7 +81,7 @@ pub fn sentence(text: &str) -> Markup {
 
 /// The parts in backticks as code, and each other word as `render` writes it. A backtick without a partner is
 /// output of a program, unless the text was shortened.
-pub fn sentence_with(text: &str, render: impl Fn(&str) -> Markup) -> Markup {
+pub fn sentence_with(text: &str, render: impl Fn(&str) -> Html) -> Html {
     let has_code = text.matches('`').count().is_multiple_of(2) || text.ends_with('…');
     let parts: Vec<&str> = if has_code { text.split('`').collect() } else { vec![text] };
     html! {
@@ -93,17 +93,17 @@ pub fn sentence_with(text: &str, render: impl Fn(&str) -> Markup) -> Markup {
     }
 }
 
-pub fn job_link(id: u64, name: &str) -> Markup {
+pub fn job_link(id: u64, name: &str) -> Html {
     html! { a href={ "jobs/" (id) } { span.id { (id) } " " (name) } }
 }
 
 /// The command of a job without a name of its own, for a list.
-pub fn job_command(job: &JobSummary) -> Markup {
+pub fn job_command(job: &JobSummary) -> Html {
     html! { @if let Some(command) = &job.command { code.chip { (command) } " " } }
 }
 
 /// A worker of an attempt. A removed one has no page.
-pub fn attempt_worker(attempt: &muster_documents::AttemptDoc, name: &str) -> Markup {
+pub fn attempt_worker(attempt: &muster_documents::AttemptDoc, name: &str) -> Html {
     if attempt.worker_removed {
         html! { (name) }
     } else {
@@ -111,7 +111,7 @@ pub fn attempt_worker(attempt: &muster_documents::AttemptDoc, name: &str) -> Mar
     }
 }
 
-pub fn worker_link(name: &str) -> Markup {
+pub fn worker_link(name: &str) -> Html {
     html! {
         @if name.ends_with("(removed)") { (name) } @else { a href={ "workers/" (segment(name)) } { (name) } }
     }
@@ -135,12 +135,12 @@ pub fn attempt_address(id: &str) -> Option<String> {
 }
 
 /// A link to an attempt. Text for one of another namespace.
-pub fn attempt_link(id: &str) -> Markup {
+pub fn attempt_link(id: &str) -> Html {
     html! { @if let Some(address) = attempt_address(id) { a href=(address) { (id) } } @else { (id) } }
 }
 
 /// A link to the outputs of a run, such as `42.train[7]`.
-pub fn outputs_link(id: &str) -> Markup {
+pub fn outputs_link(id: &str) -> Html {
     html! { @if let Some(address) = attempt_address(id) {
         a href={ (address) "#artifacts" } aria-label={ "Outputs of " (id) } { "Outputs" }
     } }
@@ -151,17 +151,17 @@ fn slug(title: &str) -> String {
 }
 
 /// A section with a heading. Its ID lets an update find it again.
-pub fn card(title: &str, content: Markup) -> Markup {
+pub fn card(title: &str, content: Html) -> Html {
     card_with(title, html! {}, content)
 }
 
 /// A section with links or controls beside its heading.
-pub fn card_with(title: &str, beside: Markup, content: Markup) -> Markup {
+pub fn card_with(title: &str, beside: Html, content: Html) -> Html {
     html! { section.card id=(slug(title)) { div.card-head { h2 { (title) } (beside) } (content) } }
 }
 
 /// A table that scrolls sideways on a phone. A heading that begins with `>` is that of numbers.
-pub fn table(name: &str, headings: &[&str], rows: Markup) -> Markup {
+pub fn table(name: &str, headings: &[&str], rows: Html) -> Html {
     html! {
         div.scroll role="group" aria-label=(name) tabindex="0" {
             table {
@@ -176,12 +176,12 @@ pub fn table(name: &str, headings: &[&str], rows: Markup) -> Markup {
     }
 }
 
-pub fn empty(text: &str) -> Markup {
+pub fn empty(text: &str) -> Html {
     html! { p.empty { (text) } }
 }
 
 /// A large number with its name and a remark.
-pub fn tile(name: &str, value: &str, remark: &str, address: Option<&str>) -> Markup {
+pub fn tile(name: &str, value: &str, remark: &str, address: Option<&str>) -> Html {
     let content = html! { span.name { (name) } " " strong { (value) } " " span.sub { (remark) } };
     html! {
         @if let Some(address) = address {
@@ -191,7 +191,7 @@ pub fn tile(name: &str, value: &str, remark: &str, address: Option<&str>) -> Mar
 }
 
 /// Links that set one field of the page. Each option has a value and a label. Lists begin again.
-pub fn tabs(visit: &Visit, name: &str, field: &str, chosen: &str, options: &[(&str, &str)]) -> Markup {
+pub fn tabs(visit: &Visit, name: &str, field: &str, chosen: &str, options: &[(&str, &str)]) -> Html {
     tabs_in("", visit, name, field, chosen, options)
 }
 
@@ -203,7 +203,7 @@ pub fn tabs_in(
     field: &str,
     chosen: &str,
     options: &[(&str, &str)],
-) -> Markup {
+) -> Html {
     html! {
         div.tabs role="group" aria-label=(name) {
             @for (value, label) in options {
@@ -215,7 +215,7 @@ pub fn tabs_in(
 }
 
 /// Names with values, such as labels or parameters.
-pub fn pairs(pairs: &BTreeMap<String, String>) -> Markup {
+pub fn pairs(pairs: &BTreeMap<String, String>) -> Html {
     html! { @for (name, value) in pairs { code.chip { (name) "=" (words::shortened(value, 200)) } " " } }
 }
 
@@ -225,14 +225,14 @@ pub fn axes(first: Option<&BTreeMap<String, String>>) -> Vec<&str> {
 }
 
 /// The cells of one index in these columns.
-pub fn matrix_cells(axes: &[&str], matrix: &BTreeMap<String, String>) -> Markup {
+pub fn matrix_cells(axes: &[&str], matrix: &BTreeMap<String, String>) -> Html {
     html! {
         @for axis in axes { td { @if let Some(value) = matrix.get(*axis) { (words::shortened(value, 60)) } } }
     }
 }
 
 /// When a waiting job or task is expected to start, or why that is unknown.
-pub fn expected_start(doc: &ExplainDoc, now: i64) -> Markup {
+pub fn expected_start(doc: &ExplainDoc, now: i64) -> Html {
     html! {
         @if let Some(start) = &doc.estimated_start {
             @let wait = words::ms(start).map_or(0, |start| start - now);
@@ -254,6 +254,11 @@ pub fn expected_start(doc: &ExplainDoc, now: i64) -> Markup {
     }
 }
 
+/// Whether a part shows anything.
+pub fn has_content(part: &Html) -> bool {
+    !part.clone().into_string().is_empty()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -266,7 +271,8 @@ mod tests {
         for part in
             [job_link(1, text), worker_link(text), attempt_link(&id), state(text), time(text), pairs(&labels)]
         {
-            assert!(!part.0.contains("<b"), "{}", part.0);
+            let part = part.into_string();
+            assert!(!part.contains("<b"), "{part}");
         }
     }
 }

@@ -44,7 +44,7 @@ fn unset_added_field_changes_neither_bytes_nor_hashes() {
     for bytes in [encode(&old), stored::append(vec![Kind::Row as u8], &old)] {
         assert_eq!(decode(Kind::Row, &bytes).as_ref(), Ok(&new));
     }
-    assert_eq!(stored::hashed(&new), postcard::to_extend(&old, Vec::new()).unwrap());
+    assert_eq!(stored::hashed(&new), postcard::to_vec(&old).unwrap());
 }
 
 #[test]

@@ -4,13 +4,20 @@
 
 use crate::{Encode, Writer};
 use serde::Serialize;
+use std::convert::Infallible;
+
+/// Why postcard cannot write a value into memory.
+pub type WriteError = postcard::SerializerError<Infallible, Infallible>;
+/// Why postcard cannot read a value from memory.
+pub type ReadError = postcard::DeserializerError<postcard::UnexpectedEnd, Infallible>;
 
 /// Appends a value without its added fields.
 ///
 /// # Panics
 /// The value has an added variant. The cluster version keeps those from this format.
-pub fn append<T: Serialize + ?Sized>(bytes: Vec<u8>, value: &T) -> Vec<u8> {
-    postcard::to_extend(value, bytes).expect("a released variant")
+pub fn append<T: Serialize + ?Sized>(mut bytes: Vec<u8>, value: &T) -> Vec<u8> {
+    postcard::to_extend(value, &mut bytes).expect("a released variant");
+    bytes
 }
 
 /// The bytes from which a stored hash is computed. They are those of 0.2.0 until an added field is set.

@@ -53,8 +53,7 @@ impl MailServer {
             .write_to_vec()
             .map_err(|error| SendError::lasting(error.to_string()))?;
         let message = Message::empty().from(mail.from).to(mail.to).body(body);
-        // Fails if a provider is already installed. Any provider works.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        muster_crypto::install();
         let client = SmtpClientBuilder::new(self.host, self.port).map_err(SendError::passing)?;
         let mut client = client.implicit_tls(self.tls == MailTls::Tls).timeout(SEND_WITHIN);
         if let Some(login) = self.login {

@@ -53,8 +53,7 @@ impl Webhooks {
     /// # Errors
     /// The certificates of this machine cannot be used.
     pub fn new(allows_loopback: bool) -> Result<Self, SendError> {
-        // Fails if a provider is already installed. Any provider works.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        muster_crypto::install();
         let client = Client::builder()
             .no_proxy()
             .dns_resolver(Guarded { allows_loopback })

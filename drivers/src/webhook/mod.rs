@@ -56,8 +56,7 @@ impl Webhook {
         let secret = config.secret().map_err(|error| unusable(error.to_string()))?;
         let within = config.within().map_err(|error| unusable(error.to_string()))?;
         let authorities = config.authorities().map_err(|error| unusable(error.to_string()))?;
-        // Fails if a provider is already installed. Any provider works.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        muster_crypto::install();
         let mut builder = Client::builder()
             .redirect(reqwest::redirect::Policy::none())
             .user_agent(concat!("muster/", env!("CARGO_PKG_VERSION")))

@@ -203,12 +203,15 @@ async fn unreachable_webhook_is_transient() {
 
 #[tokio::test]
 async fn webhook_tls_accepts_only_the_configured_ca() {
-    let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
     let own = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-    let config = ServerConfig::builder().with_no_client_auth().with_single_cert(
-        vec![own.cert.der().clone()],
-        PrivateKeyDer::Pkcs8(own.signing_key.serialize_der().into()),
-    );
+    let config = ServerConfig::builder_with_provider(muster_crypto::provider().into())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(
+            vec![own.cert.der().clone()],
+            PrivateKeyDer::Pkcs8(own.signing_key.serialize_der().into()),
+        );
     let acceptor = TlsAcceptor::from(Arc::new(config.unwrap()));
     let receiver = Receiver::start_tls(Answer::new(204, ""), acceptor).await;
     let port = receiver.address.rsplit_once(':').unwrap().1;

@@ -6,7 +6,7 @@ use crate::channel::ChannelError;
 use crate::hanging::{self, Check};
 use crate::tls::Fault;
 use muster_model::values::backoff::Backoff;
-use rand::Rng;
+use rand::RngExt;
 use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::time::{Duration, Instant};

@@ -8,7 +8,7 @@ use super::verify::{Clients, RENEWED_WITHIN, Servers};
 use crate::channel::Tls;
 use muster_model::values::figures::span_of_seconds;
 use rustls::client::{Resumption, danger::ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier, danger::ClientCertVerifier};
@@ -196,7 +196,7 @@ impl Certificates {
     /// # Errors
     /// As for [`Certificates::of`].
     pub fn read(files: &Tls) -> Result<Self, CertificateError> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(muster_crypto::provider());
         let (mut own, mut contents) = (Own::default(), Vec::new());
         let (mut roots, mut cluster) = (RootCertStore::empty(), RootCertStore::empty());
         // 1. The files of the operator.

@@ -6,7 +6,6 @@ use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType, date_time_ymd,
 };
 use rustls::client::danger::ServerCertVerifier;
-use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
@@ -47,7 +46,7 @@ fn roots(issuers: &[&Issuer]) -> RootCertStore {
 }
 
 fn verifier(issuers: &[&Issuer]) -> Arc<dyn ClientCertVerifier> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(muster_crypto::provider());
     WebPkiClientVerifier::builder_with_provider(Arc::new(roots(issuers)), provider).build().unwrap()
 }
 
@@ -82,7 +81,7 @@ fn expired_machine_certificate_opens_a_connection_for_30_days() {
 fn clock_that_is_an_hour_off_accepts_machine_certificates() {
     let cluster = authority("cluster");
     let clients = Clients { all: verifier(&[&cluster]), machines: Some(verifier(&[&cluster])) };
-    let algorithms = ring::default_provider().signature_verification_algorithms;
+    let algorithms = muster_crypto::provider().signature_verification_algorithms;
     let servers = Servers::new(Arc::new(roots(&[&cluster])), roots(&[&cluster]), None, algorithms);
     let (worker, member) = (issue(&cluster, "worker"), issue(&cluster, "member"));
     let name = ServerName::try_from("node1").unwrap();

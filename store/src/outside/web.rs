@@ -77,8 +77,7 @@ pub(super) struct Web {
 
 impl Web {
     pub(super) fn open(reach: Reach, token: Option<String>, hint: &'static str) -> Result<Self> {
-        // This fails if a provider is already installed. Any provider works.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        muster_crypto::install();
         // The library would send the token again when another host redirects to itself.
         let redirects = redirect::Policy::none();
         // With HTTP/2, all parts would share one connection.

@@ -32,7 +32,7 @@ impl Rig {
     /// `None` if the S3-compatible server is not installed.
     pub async fn new() -> Option<Self> {
         // The HTTP clients of the tests need a provider too. A store installs one itself.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        muster_crypto::install();
         let moto = Moto::start()?;
         let server = Server::start(Some(moto.address)).await;
         let made =

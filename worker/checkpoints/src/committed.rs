@@ -109,8 +109,8 @@ pub fn forget_older(root: &Path, keep: u32) {
 fn rows(root: &Path) -> Vec<(String, String, u64)> {
     let text = std::fs::read_to_string(root.join(FILE)).unwrap_or_default();
     let fields: Vec<&str> = text.split('\0').collect();
-    let row = |row: &[&str]| Some((row[0].to_owned(), row[1].to_owned(), row[2].parse::<u64>().ok()?));
-    fields.chunks_exact(3).filter_map(row).collect()
+    let row = |row: &[&str; 3]| Some((row[0].to_owned(), row[1].to_owned(), row[2].parse::<u64>().ok()?));
+    fields.as_chunks().0.iter().filter_map(row).collect()
 }
 
 /// The committed paths whose content has not changed since. `dir`: the checkpoint directory.

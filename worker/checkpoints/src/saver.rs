@@ -226,7 +226,7 @@ impl Saver {
         }
         if self.whose.spec.dir.is_some() {
             self.folder.resumes(resume.step, resume.doubt.as_ref());
-            *self.folder_base.lock() = Some(base.clone()).filter(|_| !self.whose.spec.is_local);
+            *self.folder_base.lock() = (!self.whose.spec.is_local).then(|| base.clone());
         }
         *self.resumed.lock() = Some(base);
     }

@@ -340,7 +340,7 @@ impl Shared {
         state.hand_over(&self.place);
         state.unreported.extend(merged.awaiting_reset.iter().map(|uuid| reset_required(uuid)));
         let has_gpus = !inventory.devices.is_empty();
-        state.nvml = Some(nvml).filter(|_| has_gpus);
+        state.nvml = has_gpus.then_some(nvml);
         drop(state);
         let known = Known::new(&self.place.boot, inventory.driver.clone(), inventory.devices.clone());
         if known != *last {

@@ -143,6 +143,6 @@ impl Grader {
     /// The newest complete save of this attempt.
     #[must_use]
     pub fn last_save(&self) -> Option<&SaveFacts> {
-        Some(&self.last.facts).filter(|_| self.last.round > 0)
+        (self.last.round > 0).then_some(&self.last.facts)
     }
 }

@@ -179,8 +179,8 @@ mod tests {
     #[test]
     fn environ_has_the_encoding_of_a_list_of_pairs() {
         let pairs = vec![("B", "x=y"), ("", ""), ("A=", "é\0"), ("B", "again")];
-        let (env, bytes) = (Environ::from_iter(pairs.clone()), postcard::to_stdvec(&pairs).unwrap());
-        assert_eq!(postcard::to_stdvec(&env).unwrap(), bytes);
+        let (env, bytes) = (Environ::from_iter(pairs.clone()), postcard::to_vec(&pairs).unwrap());
+        assert_eq!(postcard::to_vec(&env).unwrap(), bytes);
         assert_eq!(postcard::from_bytes::<Environ>(&bytes).unwrap(), env);
         assert!(postcard::from_bytes::<Environ>(&bytes[..bytes.len() - 1]).is_err());
     }

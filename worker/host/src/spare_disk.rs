@@ -75,7 +75,7 @@ impl SpareDisk {
     pub fn claim(&self, bytes: u64, purpose: DownloadPurpose) -> Result<DiskClaim, u64> {
         let spare = self.bytes(purpose);
         let add = |claimed: u64| (bytes <= spare.saturating_sub(claimed)).then(|| claimed + bytes);
-        match self.0.claimed.fetch_update(Relaxed, Relaxed, add) {
+        match self.0.claimed.try_update(Relaxed, Relaxed, add) {
             Ok(_) => Ok(DiskClaim { disk: self.clone(), bytes }),
             Err(claimed) => Err(claimed.saturating_add(bytes) - spare),
         }

@@ -191,11 +191,11 @@ impl Sandbox {
         let mut bytes = Vec::new();
         // The end of the pipe, or an error because nothing more is there.
         let _ = self.messages.read_to_end(&mut bytes);
-        let read = |message: &[u8]| {
+        let read = |message: &[u8; SIZE]| {
             // SAFETY: the message has the size of the structure, which is valid with all bytes.
             unsafe { message.as_ptr().cast::<Adopted>().read_unaligned() }
         };
-        bytes.chunks_exact(SIZE).map(read).collect()
+        bytes.as_chunks().0.iter().map(read).collect()
     }
 }
 

@@ -147,8 +147,8 @@ fn root_cause(error: &reqwest::Error) -> &dyn Error {
 /// proxy must not be used: a metadata service answers for the machine that sends the request, and
 /// the proxy would see the session token.
 fn client() -> reqwest::Result<Client> {
-    // reqwest requires a TLS provider even for plain HTTP. An error means that one is installed already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    // reqwest requires a TLS provider even for plain HTTP.
+    muster_crypto::install();
     Client::builder()
         .no_proxy()
         .redirect(Policy::none())

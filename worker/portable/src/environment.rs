@@ -44,7 +44,7 @@ fn cipher(key: &blake3::Hash) -> Option<(LessSafeKey, Nonce)> {
 /// # Errors
 /// They are too large. The message has no value.
 pub fn seal(variables: &[(String, String)], request_id: &str) -> Result<(Vec<u8>, String), String> {
-    let mut bytes = postcard::to_extend(variables, Vec::new()).map_err(|error| error.to_string())?;
+    let mut bytes = postcard::to_vec(variables).map_err(|error| error.to_string())?;
     let largest = variables.iter().max_by_key(|(_, value)| value.len());
     if let Some((name, value)) = largest
         .filter(|(name, value)| bytes.len() > ENVIRONMENT_BYTES || name.len() + value.len() + 2 > 128 << 10)

@@ -155,7 +155,8 @@ impl Mask {
 
 /// The last piece overlaps the one before, so that it is not short.
 fn pieces(form: &[u8]) -> impl Iterator<Item = &[u8]> {
-    form.chunks_exact(PIECE_BYTES).chain([&form[form.len().saturating_sub(PIECE_BYTES)..]])
+    let whole = form.as_chunks::<PIECE_BYTES>().0.iter().map(|piece| piece.as_slice());
+    whole.chain([&form[form.len().saturating_sub(PIECE_BYTES)..]])
 }
 
 /// The lines of the log stay as they are.

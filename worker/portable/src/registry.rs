@@ -24,8 +24,8 @@ struct Grant {
 /// The registry is away, refuses, or names no digest.
 pub async fn digest_of(name: &str, login: Option<&str>) -> io::Result<String> {
     let url = manifest_url(name)?;
-    // reqwest requires a TLS provider even for plain HTTP. An error means that one is installed already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    // reqwest requires a TLS provider even for plain HTTP.
+    muster_crypto::install();
     // A registry names the server of its tokens, and must not send the worker to a plain service of its machine.
     let client = Client::builder().https_only(url.scheme() == "https").build().map_err(io::Error::other)?;
     let question = || client.head(url.clone()).header(ACCEPT, MANIFEST_TYPES);

@@ -116,7 +116,7 @@ impl<'a> Rules<'a> {
         let Mismatch { path, value, reason, .. } = mismatch;
         let what =
             value.as_ref().map_or_else(|| reason.clone(), |value| format!("{} {reason}", shown(value)));
-        self.of_row(Some(path.join(".")).filter(|_| !path.is_empty()).as_deref(), what)
+        self.of_row((!path.is_empty()).then(|| path.join(".")).as_deref(), what)
     }
 
     /// Checks that a file with these columns has those of the contract, each once.

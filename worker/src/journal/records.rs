@@ -83,7 +83,7 @@ impl Head {
 /// Appends length, checksum and body of a record.
 pub fn put(out: &mut Vec<u8>, value: &impl Serialize) {
     // Encoding plain data into memory cannot fail.
-    let Ok(body) = postcard::to_stdvec(value) else { return };
+    let Ok(body) = postcard::to_vec(value) else { return };
     out.extend_from_slice(&u32::try_from(body.len()).unwrap_or(u32::MAX).to_le_bytes());
     out.extend_from_slice(&blake3::hash(&body).as_bytes()[..8]);
     out.extend_from_slice(&body);

@@ -407,7 +407,7 @@ fn limits(of_task: Limits) -> Limits {
 /// [`TaskEnv::open_files`].
 pub(super) fn ulimits(wanted_files: u64) -> [(&'static str, i64, i64); 3] {
     let number = |limit: u64| i64::try_from(limit).unwrap_or(-1);
-    let of = |resource| getrlimit(resource).map_or((1_024, 1_024), |(soft, hard)| (soft, hard));
+    let of = |resource| getrlimit(resource).unwrap_or((1_024, 1_024));
     let (files, files_hard) = of(Resource::RLIMIT_NOFILE);
     let ids =
         std::fs::read_to_string("/proc/sys/kernel/pid_max").ok().and_then(|text| text.trim().parse().ok());

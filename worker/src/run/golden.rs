@@ -50,7 +50,7 @@ fn result() -> Result3 {
 /// number, so the test writes the record itself.
 fn head() -> Vec<u8> {
     let incarnation = Incarnation { boot: "boot-1".to_owned(), journal: 321 };
-    let body = postcard::to_stdvec(&(1_u16, incarnation, 322_u64, 323_u64)).expect("encodes");
+    let body = postcard::to_vec(&(1_u16, incarnation, 322_u64, 323_u64)).expect("encodes");
     let length = u32::try_from(body.len()).expect("short").to_le_bytes();
     [&length[..], &blake3::hash(&body).as_bytes()[..8], &body].concat()
 }

@@ -10,7 +10,7 @@ use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::cause_kind::Unstarted;
 pub use muster_portable::variables::DIR_VARIABLE;
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
-use rand::Rng;
+use rand::RngExt;
 use std::fs::{DirBuilder, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, symlink};

@@ -36,7 +36,7 @@ pub fn remember(root: &Path, values: &Values) -> Result<(), Unstarted> {
     };
     let dir = root.join(DIR);
     let values: Vec<&[u8]> = values.iter().map(|(_, value)| value.bytes()).collect();
-    let plain = SecretValue::new(postcard::to_stdvec(&values).map_err(io::Error::other).map_err(failed)?);
+    let plain = SecretValue::new(postcard::to_vec(&values).map_err(io::Error::other).map_err(failed)?);
     let pad: Vec<u8> = iter::repeat_with(rand::random).take(plain.bytes().len()).collect();
     let encrypted = xor(plain.bytes(), &pad);
     DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(failed)?;

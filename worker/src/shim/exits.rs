@@ -193,7 +193,7 @@ fn read(bytes: &[u8], boot: &str) -> (BTreeMap<Token, Exit>, u64) {
 
 fn append(out: &mut Vec<u8>, record: &Record) {
     // Records are plain data, so encoding them into memory cannot fail.
-    let Ok(body) = postcard::to_stdvec(record) else { return };
+    let Ok(body) = postcard::to_vec(record) else { return };
     out.extend_from_slice(&u32::try_from(body.len()).unwrap_or(u32::MAX).to_le_bytes());
     out.extend_from_slice(&checksum(&body));
     out.extend_from_slice(&body);

@@ -350,7 +350,9 @@ pub enum FrameError {
     TooLong(usize),
     /// The frame does not match the protocol version.
     #[error("invalid frame")]
-    Malformed(#[from] postcard::Error),
+    Malformed(#[from] muster_format::stored::ReadError),
+    #[error("the frame cannot be written")]
+    Unwritable(#[source] muster_format::stored::WriteError),
 }
 
 /// The newest version that both sides support. `None` if there is none.
@@ -367,21 +369,11 @@ pub fn shared_version(newest: u16, oldest: u16) -> Option<u16> {
 pub fn write_frame<T: Serialize>(out: &mut Vec<u8>, value: &T) -> Result<(), FrameError> {
     let start = out.len();
     out.extend_from_slice(&[0; 4]);
-    struct Tail<'a>(&'a mut Vec<u8>);
-    impl std::io::Write for Tail<'_> {
-        fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-            self.0.extend_from_slice(bytes);
-            Ok(bytes.len())
-        }
-        fn flush(&mut self) -> std::io::Result<()> {
-            Ok(())
-        }
-    }
-    let written = postcard::to_io(value, Tail(out)).map(|_| ());
+    let written = postcard::to_extend(value, out);
     let length = out.len() - start - 4;
     if written.is_err() || length > FRAME_MAX {
         out.truncate(start);
-        return Err(written.err().map_or(FrameError::TooLong(length), FrameError::Malformed));
+        return Err(written.err().map_or(FrameError::TooLong(length), FrameError::Unwritable));
     }
     out[start..start + 4].copy_from_slice(&u32::try_from(length).unwrap_or(u32::MAX).to_le_bytes());
     Ok(())

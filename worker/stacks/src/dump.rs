@@ -175,7 +175,7 @@ fn parse(bytes: &[u8], process: u32) -> Result<Dump, DumpError> {
 /// The groups of the process with their members, by name.
 fn configured(pickle: &Pickle<'_>, top: Value) -> Result<BTreeMap<String, Known>, PickleError> {
     let (mut groups, mut size) = (BTreeMap::new(), 0);
-    for (count, pair) in pickle.items(pickle.get(top, "pg_config")).chunks_exact(2).enumerate() {
+    for (count, pair) in pickle.items(pickle.get(top, "pg_config")).as_chunks::<2>().0.iter().enumerate() {
         let ranks = pickle.text(pickle.get(pair[1], "ranks"));
         size += ranks.len();
         let members: Vec<u32> =
@@ -191,7 +191,7 @@ fn configured(pickle: &Pickle<'_>, top: Value) -> Result<BTreeMap<String, Known>
 /// Fills in the groups without entries: a dump may have only the open operations. The counters are listed
 /// by the number of the group within the process, which rises with its name.
 fn add_counters(pickle: &Pickle<'_>, top: Value, groups: &mut BTreeMap<String, Known>) {
-    let pairs = pickle.items(pickle.get(top, "pg_status")).chunks_exact(2).take(GROUPS_MAX);
+    let pairs = pickle.items(pickle.get(top, "pg_status")).as_chunks::<2>().0.iter().take(GROUPS_MAX);
     let counters: BTreeMap<u64, Value> =
         pairs.filter_map(|pair| Some((pickle.number(pair[0])?, pair[1]))).collect();
     let count = groups.len();

@@ -83,7 +83,7 @@ impl<'a> Pickle<'a> {
     }
 
     pub fn get(&self, dictionary: Value, key: &str) -> Value {
-        let mut pairs = self.items(dictionary).chunks_exact(2).take(KEYS_MAX);
+        let mut pairs = self.items(dictionary).as_chunks::<2>().0.iter().take(KEYS_MAX);
         pairs.find(|pair| self.text(pair[0]) == key.as_bytes()).map_or(Value::Other, |pair| pair[1])
     }
 

@@ -108,6 +108,7 @@ fn entries(text: &str) -> Result<Vec<TopologyEntry>, Failure> {
         alias_limits: serde_saphyr::alias_limits! {
             max_total_replayed_events: NODES_MAX,
         },
+        coerce_quoted_scalars: true,
         emit_comments: false,
         with_snippet: false,
     };

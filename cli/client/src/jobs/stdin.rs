@@ -6,7 +6,7 @@ use crate::Client;
 use crate::failure::Failure;
 use muster_model::artifacts::blob::BlobId;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use rand::Rng;
+use rand::RngExt;
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Seek};
 use std::os::fd::AsFd;

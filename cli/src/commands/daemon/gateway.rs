@@ -201,7 +201,7 @@ fn claims(settings: &GatewaySection) -> Result<Claims, Failure> {
 }
 
 fn tls(settings: &GatewaySection) -> Result<Option<Tls>, Failure> {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    muster_crypto::install();
     match (&settings.tls_certificate, &settings.tls_key) {
         (None, None) => Ok(None),
         _ if settings.tls == Some(false) => {

@@ -51,7 +51,7 @@ pub struct ConfigArgs {
 /// The daemon fails, or the system cannot start threads.
 pub fn block_on(daemon: impl Future<Output = Done>) -> Done {
     crate::allocator::for_daemon();
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    muster_crypto::install();
     // Databases and connections need more open files than the usual limit of 1,024.
     // Tasks get the old limit.
     open_files::raise(1 << 16);

@@ -90,7 +90,7 @@ impl Args {
     /// # Errors
     /// stdout is closed.
     pub async fn run(self, global: &Global) -> Done {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        muster_crypto::install();
         if let Some(is_real) = self.gpu_task {
             output::data(&json!(gpu_task::run(is_real)).to_string())?;
             return Ok(muster_client::failure::DONE);

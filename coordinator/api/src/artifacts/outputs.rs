@@ -233,7 +233,6 @@ fn known(artifacts: &[Artifact]) -> String {
 
 impl StoredOutput {
     /// Reads the content. `range`: a part of a file. An archive is always complete.
-    #[must_use]
     pub fn read(self, range: Range<u64>) -> Download {
         match self.content {
             Content::File(chunks) => read_parts(self.store, parts_of_file(chunks, &range).into_iter()),
@@ -245,7 +244,6 @@ impl StoredOutput {
     }
 
     /// Reads the content as members of a larger archive, which has no end yet.
-    #[must_use]
     pub fn read_into_folder(self, folder: &str) -> Download {
         self.read_members(format!("{folder}/"))
     }

@@ -109,7 +109,7 @@ impl Service {
                 }
                 let SourcePin { reference, digest, checkpoint } = pins[&input.source].clone();
                 if !is_repeated
-                    && publishing.contains(&*no)
+                    && publishing.contains(no)
                     && let Some(Diverged { task, loss }) =
                         Box::pin(self.diverged(&mut ancestry, &reference)).await?
                 {

@@ -381,7 +381,8 @@ mod tests {
     /// The same archive with correct checksums, so that damaged headers are read too.
     fn with_checksums(bytes: &[u8]) -> Vec<u8> {
         let mut bytes = bytes.to_vec();
-        for header in bytes.chunks_exact_mut(BLOCK).filter(|block| block[257..262] == *b"ustar") {
+        for header in bytes.as_chunks_mut::<BLOCK>().0.iter_mut().filter(|block| block[257..262] == *b"ustar")
+        {
             header[148..156].fill(b' ');
             let sum: u64 = header.iter().map(|byte| u64::from(*byte)).sum();
             header[148..154].copy_from_slice(format!("{sum:06o}").as_bytes());

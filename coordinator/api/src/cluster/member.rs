@@ -113,7 +113,7 @@ impl Members {
 
 /// The CA for a new member, which can decrypt it with the secret of the cluster.
 fn encoded(authority: &Authority) -> Vec<u8> {
-    postcard::to_extend(authority, Vec::new()).unwrap_or_default()
+    postcard::to_vec(authority).unwrap_or_default()
 }
 
 impl MemberApi for Members {

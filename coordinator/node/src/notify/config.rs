@@ -30,7 +30,7 @@ impl NotifyConfig {
     /// Host and port of the SMTP server.
     pub(super) fn smtp(&self) -> Option<(&str, u16)> {
         let (host, port) = self.smtp_server.as_deref()?.rsplit_once(':')?;
-        Some((host, port.parse().ok()?)).filter(|_| !host.is_empty())
+        (!host.is_empty()).then_some((host, port.parse().ok()?))
     }
 
     /// All invalid settings.

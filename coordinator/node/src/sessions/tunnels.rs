@@ -64,7 +64,6 @@ pub fn piece(data: Bytes) -> TunnelPiece {
 }
 
 /// The bytes of a call.
-#[must_use]
 pub fn data_of(pieces: Streaming<TunnelPiece>) -> Data {
     pieces.map(|piece| piece.map(|piece| piece.data)).boxed()
 }

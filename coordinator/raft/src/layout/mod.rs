@@ -15,6 +15,7 @@ mod tests;
 mod transfer;
 mod vote;
 
+use muster_format::stored::WriteError;
 use openraft::errors::MembershipError;
 use openraft::vote::leader_id_std::CommittedLeaderId;
 use serde::Serialize;
@@ -46,7 +47,7 @@ pub trait Encoded: Sized {
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
     #[error(transparent)]
-    Postcard(#[from] postcard::Error),
+    Postcard(#[from] muster_format::stored::ReadError),
     #[error("a vote has no candidate")]
     NoCandidate,
     #[error("invalid membership: {0}")]
@@ -57,16 +58,17 @@ pub enum DecodeError {
 ///
 /// # Errors
 /// Those of postcard.
-pub fn encode<T: Encoded>(value: &T) -> Result<Vec<u8>, postcard::Error> {
-    postcard::to_stdvec(&value.to_layout())
+pub fn encode<T: Encoded>(value: &T) -> Result<Vec<u8>, WriteError> {
+    postcard::to_vec(&value.to_layout())
 }
 
 /// Adds the bytes of a value to `bytes`.
 ///
 /// # Errors
 /// Those of postcard.
-pub fn append_to<T: Encoded>(bytes: Vec<u8>, value: &T) -> Result<Vec<u8>, postcard::Error> {
-    postcard::to_extend(&value.to_layout(), bytes)
+pub fn append_to<T: Encoded>(mut bytes: Vec<u8>, value: &T) -> Result<Vec<u8>, WriteError> {
+    postcard::to_extend(&value.to_layout(), &mut bytes)?;
+    Ok(bytes)
 }
 
 /// Reads a value.

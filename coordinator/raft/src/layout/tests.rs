@@ -38,11 +38,11 @@ fn vote(number: u64, committed: bool) -> Vote {
 /// Both encodings are equal, and nothing is lost on the way back. The values are compared by their
 /// bytes, because not every type can be compared.
 fn compare<T: Encoded + Serialize>(value: &T) {
-    let theirs = postcard::to_stdvec(value).expect("openraft's type encodes");
+    let theirs = postcard::to_vec(value).expect("openraft's type encodes");
     let ours = encode(value).expect("the layout encodes");
     assert_eq!(ours, theirs, "layout of {}", type_name::<T>());
     let read: T = decode(&ours).expect("the layout decodes");
-    assert_eq!(postcard::to_stdvec(&read).expect("encodes"), theirs, "value of {}", type_name::<T>());
+    assert_eq!(postcard::to_vec(&read).expect("encodes"), theirs, "value of {}", type_name::<T>());
 }
 
 #[test]
@@ -134,13 +134,13 @@ fn layout_of_a_snapshot_head_equals_openraft() {
 
 #[test]
 fn vote_without_a_candidate_is_refused() {
-    let bytes = postcard::to_stdvec(&(5_u64, None::<u64>, true)).expect("encodes");
+    let bytes = postcard::to_vec(&(5_u64, None::<u64>, true)).expect("encodes");
     assert!(matches!(decode::<Vote>(&bytes), Err(DecodeError::NoCandidate)));
 }
 
 #[test]
 fn membership_with_an_unknown_voter_is_refused() {
     let (voters, nodes) = (vec![BTreeSet::from([5_u64])], BTreeMap::<u64, String>::new());
-    let bytes = postcard::to_stdvec(&(voters, nodes)).expect("encodes");
+    let bytes = postcard::to_vec(&(voters, nodes)).expect("encodes");
     assert!(matches!(decode::<Members>(&bytes), Err(DecodeError::Membership(_))));
 }

@@ -67,7 +67,7 @@ impl Files {
     /// # Errors
     /// Disk errors.
     pub fn store(&self, authority: &Authority) -> Result<(), SecretError> {
-        let bytes = postcard::to_extend(authority.record(), Vec::new()).unwrap_or_default();
+        let bytes = postcard::to_vec(authority.record()).unwrap_or_default();
         write_private(&self.authority(), &format!("{FORMAT} {}", STANDARD.encode(bytes)))?;
         let path = self.ca();
         write_file(&path, &authority.pem(), 0o644).map_err(|error| SecretError::Io { path, error })

@@ -36,8 +36,7 @@ pub enum WebError {
 impl WebClient {
     /// Creates a client without a network call. Fails if the certificates of this machine cannot be used.
     pub fn new() -> Result<Self, WebError> {
-        // Fails if a provider is already installed. Any provider works.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        muster_crypto::install();
         let builder = Client::builder()
             .connect_timeout(CONNECT_WITHIN)
             .redirect(reqwest::redirect::Policy::none())

@@ -2,7 +2,7 @@
 
 use super::percent;
 use crate::words;
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_documents::{ClassesDoc, CountsDoc};
 
 /// The smallest width of a part that is not empty. One failure among 100,000 tasks stays visible.
@@ -22,7 +22,7 @@ fn spans(values: &[f64], whole: f64) -> Vec<(f64, f64)> {
 }
 
 /// The rectangles of parts with a class and a value, for a place inside another chart.
-pub fn rectangles(parts: &[(&str, f64)], whole: f64) -> Markup {
+pub fn rectangles(parts: &[(&str, f64)], whole: f64) -> Html {
     let values: Vec<f64> = parts.iter().map(|(_, value)| *value).collect();
     html! {
         @for ((class, _), (begin, width)) in parts.iter().zip(spans(&values, whole)) {
@@ -31,7 +31,7 @@ pub fn rectangles(parts: &[(&str, f64)], whole: f64) -> Markup {
     }
 }
 
-pub fn bar(label: &str, parts: &[(&str, f64)], whole: f64) -> Markup {
+pub fn bar(label: &str, parts: &[(&str, f64)], whole: f64) -> Html {
     html! { svg.bar role="img" aria-label=(label) { (rectangles(parts, whole)) } }
 }
 
@@ -48,7 +48,7 @@ pub fn parts_of(counts: &CountsDoc) -> [(&'static str, f64); 5] {
 }
 
 /// The progress of a job or a task.
-pub fn progress(counts: &CountsDoc) -> Markup {
+pub fn progress(counts: &CountsDoc) -> Html {
     html! {
         div.progress title=(words::counts(counts)) {
             (bar(&words::counts(counts), &parts_of(counts), counts.total as f64))
@@ -64,7 +64,7 @@ pub fn progress(counts: &CountsDoc) -> Markup {
 }
 
 /// As [`progress`], with the step of a running training. One running task has no bar, which would be full.
-pub fn progress_at(counts: &CountsDoc, step: Option<u64>) -> Markup {
+pub fn progress_at(counts: &CountsDoc, step: Option<u64>) -> Html {
     let is_only_running = counts.total == 1 && counts.live() == 1;
     html! {
         @if !is_only_running { (progress(counts)) }
@@ -77,7 +77,7 @@ pub fn progress_at(counts: &CountsDoc, step: Option<u64>) -> Markup {
 }
 
 /// What the colours of a chart mean: a class and a text for each.
-pub fn legend<T: AsRef<str>>(entries: &[(&str, T)]) -> Markup {
+pub fn legend<T: AsRef<str>>(entries: &[(&str, T)]) -> Html {
     html! { ul.legend { @for (class, text) in entries { li class=(class) { (text.as_ref()) } } } }
 }
 
@@ -96,7 +96,7 @@ pub fn classes(doc: &ClassesDoc) -> [(&'static str, &'static str, f64); 7] {
 }
 
 /// GPU time by class, as a part of `whole` seconds.
-pub fn classes_bar(seconds: &ClassesDoc, whole: f64) -> Markup {
+pub fn classes_bar(seconds: &ClassesDoc, whole: f64) -> Html {
     let named = classes(seconds).into_iter().filter(|(_, _, value)| *value > 0.0);
     let label: Vec<String> =
         named.map(|(_, name, value)| format!("{} h {name}", words::hours(value))).collect();
@@ -104,7 +104,7 @@ pub fn classes_bar(seconds: &ClassesDoc, whole: f64) -> Markup {
     bar(&label, &classes(seconds).map(|(class, _, value)| (class, value)), whole)
 }
 
-pub fn classes_legend(seconds: &ClassesDoc) -> Markup {
+pub fn classes_legend(seconds: &ClassesDoc) -> Html {
     let named = classes(seconds).into_iter().filter(|(_, _, value)| *value > 0.0);
     let entry = |(class, name, value): (&'static str, &str, f64)| {
         (class, format!("{name} {} h ({:.0} %)", words::hours(value), value / seconds.total * 100.0))

@@ -5,7 +5,7 @@ use super::percent;
 use super::scale::{CurveView, Scale};
 use super::ticks::{Extent, step_label};
 use crate::parts::time;
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_documents::MetricPointDoc;
 use muster_documents::figures::number;
 use muster_model::values::rfc3339::rfc3339;
@@ -42,7 +42,7 @@ pub enum Axis {
 pub struct Chart<'a> {
     pub name: &'a str,
     /// The most important value, beside the name.
-    pub summary: Markup,
+    pub summary: Html,
     pub lines: Vec<Line>,
     pub axis: Axis,
     /// The top of the scale if it is fixed, as 100 % is. The scale then begins at 0, and is linear.
@@ -147,7 +147,7 @@ impl Frame {
         path
     }
 
-    fn line(&self, position: usize, line: &Line, smoothing: f64, text: fn(f64) -> String) -> Markup {
+    fn line(&self, position: usize, line: &Line, smoothing: f64, text: fn(f64) -> String) -> Html {
         let points = &line.points;
         let detail = Detail::of(line, self.across);
         let trend = trend(points, smoothing);
@@ -176,7 +176,7 @@ impl Frame {
         format!("M{:.1} 0V{SIZE}H{:.1}V0z", self.x(gap.low), self.x(gap.high))
     }
 
-    fn step_labels(&self, ticks: &[f64]) -> Markup {
+    fn step_labels(&self, ticks: &[f64]) -> Html {
         let anchor = |part: f64| match part {
             ..0.04 => "start",
             0.96.. => "end",
@@ -194,7 +194,7 @@ impl Frame {
 
 impl<'a> Chart<'a> {
     /// The chart of a metric.
-    pub fn over_steps(name: &'a str, summary: Markup, lines: Vec<Line>) -> Self {
+    pub fn over_steps(name: &'a str, summary: Html, lines: Vec<Line>) -> Self {
         Self { name, summary, lines, axis: Axis::Steps(None), top: None, value: number }
     }
 
@@ -219,12 +219,12 @@ impl<'a> Chart<'a> {
     }
 
     /// Nothing without a point.
-    pub fn draw(&self) -> Markup {
+    pub fn draw(&self) -> Html {
         self.draw_with(&CurveView::default(), &[])
     }
 
     /// With a dashed line at each of `marks`. A chart with a value that has no logarithm stays linear.
-    pub fn draw_with(&self, view: &CurveView, marks: &[f64]) -> Markup {
+    pub fn draw_with(&self, view: &CurveView, marks: &[f64]) -> Html {
         let Some(across) = self.across(view) else { return html! {} };
         let Some(own) = self.values_in(across) else { return html! {} };
         let wanted = if self.top.is_some() { Scale::Linear } else { view.scale };
@@ -341,7 +341,7 @@ mod tests {
     fn dashboard_curve_fits_its_scale_to_the_chosen_steps() {
         let steps = StepRange { from: Some(1.0), to: None };
         let page = chart(&[90.0, 2.0, 1.0]).draw_with(&CurveView { steps, ..CurveView::default() }, &[]);
-        assert!(page.0.contains("loss from 1 to 2"), "{}", page.0);
+        assert!(page.clone().into_string().contains("loss from 1 to 2"), "{page:?}");
     }
 
     #[test]

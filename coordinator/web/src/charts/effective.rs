@@ -4,7 +4,7 @@ use super::bars::legend;
 use super::percent;
 use crate::parts::{card_with, table, time};
 use crate::words;
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_documents::figures::span_of_seconds;
 use muster_documents::{EffectiveTimeDoc, GroupDoc, TaskDoc, TimePartDoc};
 
@@ -25,7 +25,7 @@ fn label(part: &TimePartDoc) -> String {
     part.usd.map_or_else(|| text.clone(), |usd| format!("{text} ({})", words::usd(usd)))
 }
 
-fn timeline(parts: &[TimePartDoc], name: &str) -> Markup {
+fn timeline(parts: &[TimePartDoc], name: &str) -> Html {
     let whole: f64 = parts.iter().map(|part| part.seconds).sum();
     let mut begin = 0.0;
     let mut placed = Vec::new();
@@ -43,12 +43,12 @@ fn timeline(parts: &[TimePartDoc], name: &str) -> Markup {
 }
 
 /// Nothing if the task is no training.
-pub fn card(task: &TaskDoc) -> Markup {
+pub fn card(task: &TaskDoc) -> Html {
     let Some(doc) = task.effective_time.as_deref() else { return html! {} };
     time_card(&task.name, doc, &html! {})
 }
 
-pub fn group_card(group: &GroupDoc) -> Markup {
+pub fn group_card(group: &GroupDoc) -> Html {
     let tasks = html! { p.muted { "Tasks: " (group.summary()) } };
     match &group.effective_time {
         Some(doc) => time_card(&format!("group {}", group.name), doc, &tasks),
@@ -56,7 +56,7 @@ pub fn group_card(group: &GroupDoc) -> Markup {
     }
 }
 
-fn time_card(name: &str, doc: &EffectiveTimeDoc, introduction: &Markup) -> Markup {
+fn time_card(name: &str, doc: &EffectiveTimeDoc, introduction: &Html) -> Html {
     let sums: Vec<(&str, String)> = doc.parts.iter().map(|part| (colour(part), label(part))).collect();
     let rows = html! {
         @for it in doc.interruptions.iter().rev() {

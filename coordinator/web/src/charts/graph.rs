@@ -4,7 +4,7 @@ use super::bars;
 use super::layout::{self, Edges, NODE_HEIGHT, Point};
 use crate::parts::{task_address, tone};
 use crate::words::{self, shortened};
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_documents::{CountsDoc, TaskDoc};
 use std::collections::BTreeMap;
 
@@ -44,7 +44,7 @@ fn path(points: &[Point]) -> String {
     text + "m-6-4l6 4l-6 4"
 }
 
-fn draw_node(node: &Node, at: Point) -> Markup {
+fn draw_node(node: &Node, at: Point) -> Html {
     let place = format!("translate({:.0} {:.0})", left(at), at.1 - NODE_HEIGHT / 2.0);
     html! {
         g class={ "node " (node.tone) @if node.is_chosen { " chosen" } } transform=(place) {
@@ -64,7 +64,7 @@ fn draw_node(node: &Node, at: Point) -> Markup {
 }
 
 /// `None` if the graph is too large for a picture.
-pub fn draw(name: &str, nodes: &[Node], edges: Edges) -> Option<Markup> {
+pub fn draw(name: &str, nodes: &[Node], edges: Edges) -> Option<Html> {
     if nodes.is_empty() || nodes.len() > NODES_MAX {
         return None;
     }
@@ -150,7 +150,7 @@ fn node_of(job: u64, name: String, tasks: &[&TaskDoc]) -> Node {
 
 /// The graph of all tasks of a job. An array is one node. If there are too many, so are all tasks whose names
 /// differ only in numbers.
-pub fn of_tasks(job: u64, tasks: &[TaskDoc]) -> Option<Markup> {
+pub fn of_tasks(job: u64, tasks: &[TaskDoc]) -> Option<Html> {
     let name_of = |task: &TaskDoc| if tasks.len() > NODES_MAX { stem(&task.name) } else { task.name.clone() };
     let mut groups: Vec<(String, Vec<&TaskDoc>)> = Vec::new();
     let mut positions: BTreeMap<&str, usize> = BTreeMap::new();

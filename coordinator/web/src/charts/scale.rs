@@ -3,7 +3,7 @@
 
 use crate::parts::tabs_in;
 use crate::visit::Visit;
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_documents::StepRange;
 use muster_http::rest::Problem;
 
@@ -46,7 +46,7 @@ pub struct CurveView {
     /// The weight of earlier values in the moving average. 0 for none.
     pub smoothing: f64,
     pub steps: StepRange,
-    pub controls: Markup,
+    pub controls: Html,
 }
 
 fn decimal(visit: &Visit, name: &str) -> Result<Option<f64>, Problem> {
@@ -109,7 +109,7 @@ impl CurveView {
 }
 
 /// How to read and zoom the charts above it.
-pub fn help() -> Markup {
+pub fn help() -> Html {
     html! {
         p.muted.scripted {
             "Point at a chart for its values, and drag across it to zoom. "

@@ -3,7 +3,7 @@
 use super::{bars, percent};
 use crate::parts::{task_address, time, tone};
 use crate::words::ms;
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_documents::{AttemptDoc, AttemptStateWord, JobDoc, TaskDoc, figures};
 use muster_model::sort::Order;
 
@@ -54,7 +54,7 @@ fn ready_at(job: &JobDoc, task: &TaskDoc, submitted: i64) -> i64 {
     ends.max().and_then(ms).unwrap_or(submitted)
 }
 
-fn row(attempts: &[AttemptDoc], mut ready: i64, (begin, end): (i64, i64), now: i64) -> Markup {
+fn row(attempts: &[AttemptDoc], mut ready: i64, (begin, end): (i64, i64), now: i64) -> Html {
     let part = |time: i64| (time - begin) as f64 / (end - begin).max(1) as f64;
     let mut drawn = Vec::new();
     for attempt in attempts {
@@ -84,7 +84,7 @@ fn row(attempts: &[AttemptDoc], mut ready: i64, (begin, end): (i64, i64), now: i
 }
 
 /// `None` before the first attempt.
-pub fn draw(job: &JobDoc, now: i64) -> Option<Markup> {
+pub fn draw(job: &JobDoc, now: i64) -> Option<Html> {
     let submitted = ms(&job.submitted)?;
     let end = job.ended.as_deref().and_then(ms).unwrap_or(now);
     let mut rows: Vec<(usize, &TaskDoc, &[AttemptDoc])> = Vec::new();

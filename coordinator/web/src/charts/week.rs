@@ -4,7 +4,7 @@
 use super::{bars, percent};
 use crate::parts::time;
 use crate::words;
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_documents::{GpuHistoryDoc, GpuHourDoc, figures};
 use muster_model::values::rfc3339::rfc3339;
 
@@ -41,7 +41,7 @@ fn hours_ago(hour: &GpuHourDoc, now: i64) -> Option<i64> {
 }
 
 /// `hours`: the number of columns of the chart.
-fn column(hour: &GpuHourDoc, most: f64, hours: i64, now: i64) -> Option<Markup> {
+fn column(hour: &GpuHourDoc, most: f64, hours: i64, now: i64) -> Option<Html> {
     let x = percent((hours - 1 - hours_ago(hour, now)?) as f64 / hours as f64);
     let width = percent(1.0 / hours as f64);
     let mut top = 1.0;
@@ -58,7 +58,7 @@ fn column(hour: &GpuHourDoc, most: f64, hours: i64, now: i64) -> Option<Markup> 
 }
 
 /// The chart and its means. The history must have an hour.
-pub fn chart(doc: &GpuHistoryDoc, now: i64) -> Markup {
+pub fn chart(doc: &GpuHistoryDoc, now: i64) -> Html {
     let most = doc.hours.iter().map(total).fold(1.0, f64::max).round();
     let means = LAYERS.map(|layer| (layer.class, mean(&layer, &doc.hours)));
     let oldest = doc.hours.iter().filter_map(|hour| hours_ago(hour, now)).max().unwrap_or(0);

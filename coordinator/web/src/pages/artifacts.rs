@@ -6,7 +6,7 @@ use crate::charts::layout::Edges;
 use crate::parts::{artifact_address, badge, card, empty, job_link, table, task_address, time, tone};
 use crate::visit::Visit;
 use crate::words::AttemptId;
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_api::artifacts::{ArtifactPage, Named};
 use muster_documents::{ArtifactDoc, ArtifactsDoc, LineageDoc, LineageNodeDoc, figures};
 use muster_http::rest::Problem;
@@ -19,11 +19,11 @@ fn field(visit: &Visit, name: &str) -> Option<String> {
     Some(visit.fields.text(name).to_owned()).filter(|text| !text.is_empty())
 }
 
-fn aliases(artifact: &ArtifactDoc) -> Markup {
+fn aliases(artifact: &ArtifactDoc) -> Html {
     html! { @for alias in &artifact.aliases { " " code.chip { (alias) } } }
 }
 
-fn maker(artifact: &ArtifactDoc) -> Markup {
+fn maker(artifact: &ArtifactDoc) -> Html {
     html! {
         @if let Some(origin) = &artifact.origin {
             (job_link(origin.job, &origin.job_name)) " / "
@@ -35,7 +35,7 @@ fn maker(artifact: &ArtifactDoc) -> Markup {
 }
 
 /// Versions of one collection, or the newest one of each.
-fn list(visit: &Visit, doc: &ArtifactsDoc, of_one: bool) -> Markup {
+fn list(visit: &Visit, doc: &ArtifactsDoc, of_one: bool) -> Html {
     let rows = html! {
         @for artifact in &doc.artifacts {
             tr {
@@ -102,7 +102,7 @@ fn node(lineage: &LineageDoc, node: &LineageNodeDoc) -> Node {
 }
 
 /// The graph, or a list if it is too large for a picture.
-fn lineage(doc: &LineageDoc) -> Markup {
+fn lineage(doc: &LineageDoc) -> Html {
     let nodes: Vec<Node> = doc.nodes.iter().map(|one| node(doc, one)).collect();
     let position = |id: &str| doc.nodes.iter().take(graph::NODES_MAX).position(|node| node.id == id);
     let edges: Edges =
@@ -125,7 +125,7 @@ fn lineage(doc: &LineageDoc) -> Markup {
     }
 }
 
-fn facts(artifact: &ArtifactDoc) -> Markup {
+fn facts(artifact: &ArtifactDoc) -> Html {
     html! {
         dl {
             dt { "Made by" } dd { (maker(artifact)) }

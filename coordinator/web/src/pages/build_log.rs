@@ -3,7 +3,7 @@
 use super::log::Log;
 use crate::parts::card_with;
 use crate::visit::Visit;
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_documents::{AttemptDoc, JobDoc, TaskDoc};
 use muster_model::jobs::cause_kind::CauseKind;
 use serde::Serialize;
@@ -47,7 +47,7 @@ impl BuildLog {
         Self::of_attempt(visit, job.id, task, attempt).await
     }
 
-    pub fn card(&self) -> Markup {
+    pub fn card(&self) -> Html {
         let content = html! {
             @if let Some(line) = explaining_line(&self.log).filter(|_| self.has_failed) {
                 p { code { mark { (line) } } }

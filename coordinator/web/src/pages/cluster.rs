@@ -9,7 +9,7 @@ use crate::parts::{
 };
 use crate::visit::Visit;
 use crate::words::{self, count, number};
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_api::cluster::events::EventFilter;
 use muster_api::views::JobFilter;
 use muster_documents::faults::FaultKind;
@@ -44,13 +44,7 @@ fn total(doc: &JobsDoc) -> u64 {
     doc.jobs.len() as u64 + doc.omitted.unwrap_or(0)
 }
 
-fn list(
-    title: &str,
-    address: &str,
-    doc: &JobsDoc,
-    none: &str,
-    detail: impl Fn(&JobSummary) -> Markup,
-) -> Markup {
+fn list(title: &str, address: &str, doc: &JobsDoc, none: &str, detail: impl Fn(&JobSummary) -> Html) -> Html {
     let all =
         html! { @if total(doc) > doc.jobs.len() as u64 { a href=(address) { "All " (number(total(doc))) } } };
     let content = html! {
@@ -71,7 +65,7 @@ fn list(
     card_with(title, all, content)
 }
 
-fn members(cluster: &ClusterDoc) -> Markup {
+fn members(cluster: &ClusterDoc) -> Html {
     html! {
         ul.rows { @for member in &cluster.members {
             li.spread {
@@ -82,7 +76,7 @@ fn members(cluster: &ClusterDoc) -> Markup {
     }
 }
 
-fn events(doc: &EventsDoc) -> Markup {
+fn events(doc: &EventsDoc) -> Html {
     html! {
         ul.events {
             @for event in doc.events.iter().rev() { li { (time(&event.time)) span { (event.text) } } }

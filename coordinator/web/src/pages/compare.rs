@@ -6,7 +6,7 @@ use crate::charts::scale::{self, CurveView};
 use crate::parts::{attempt_link, card_with, empty, tabs};
 use crate::visit::Visit;
 use crate::words;
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_calls::jobs::Compared;
 use muster_documents::{ComparedRunDoc, ComparisonDoc, figures};
 use muster_http::rest::Problem;
@@ -17,7 +17,7 @@ const CHARTS_MAX: usize = 12;
 /// Values that are too long for a legend, or that tell its reader little.
 const NOT_IN_LEGEND: [&str; 2] = ["command", "code.hash"];
 
-fn chart(runs: &[&ComparedRunDoc], name: &str, view: &CurveView) -> Markup {
+fn chart(runs: &[&ComparedRunDoc], name: &str, view: &CurveView) -> Html {
     let line = |run: &&ComparedRunDoc| Line {
         name: run.title(),
         points: run.metric(name).map(|metric| metric.points.clone()).unwrap_or_default(),
@@ -25,7 +25,7 @@ fn chart(runs: &[&ComparedRunDoc], name: &str, view: &CurveView) -> Markup {
     Chart::over_steps(name, html! {}, runs.iter().map(line).collect()).draw_with(view, &[])
 }
 
-fn legend(runs: &[&ComparedRunDoc], metric: &str) -> Markup {
+fn legend(runs: &[&ComparedRunDoc], metric: &str) -> Html {
     let values = |run: &ComparedRunDoc| {
         let mut values = run.values.clone();
         values.retain(|name, _| !NOT_IN_LEGEND.contains(&name.as_str()));
@@ -43,7 +43,7 @@ fn legend(runs: &[&ComparedRunDoc], metric: &str) -> Markup {
     }
 }
 
-fn curves(doc: &ComparisonDoc, view: &CurveView) -> Markup {
+fn curves(doc: &ComparisonDoc, view: &CurveView) -> Html {
     let drawn: Vec<&ComparedRunDoc> = doc.runs.iter().filter(|run| run.has_curves()).collect();
     let (Some((main, others)), false) = (doc.metrics.split_first(), drawn.is_empty()) else {
         return html! {};
@@ -79,7 +79,7 @@ async fn find_runs(visit: &Visit, query: &Compared) -> Result<FoundRuns, ApiErro
     }
 }
 
-fn known_metrics(visit: &Visit, doc: &ComparisonDoc, refusal: &str) -> Markup {
+fn known_metrics(visit: &Visit, doc: &ComparisonDoc, refusal: &str) -> Html {
     html! {
         div.callout.bad id="unknown-metric" {
             p { "Cannot sort: " (words::shortened(refusal, 400)) }

@@ -4,7 +4,7 @@
 use crate::parts::{attempt_link, badge, card_with, live_word, outputs_link, state};
 use crate::visit::Visit;
 use crate::words;
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_documents::{ComparedRunDoc, ComparisonDoc, figures};
 use muster_http::rest::Problem;
 use muster_model::sort::Order;
@@ -95,7 +95,7 @@ impl<'a> RowOrder<'a> {
         })
     }
 
-    fn heading(&self, text: &str, address: &str, is_chosen: bool, is_number: bool) -> Markup {
+    fn heading(&self, text: &str, address: &str, is_chosen: bool, is_number: bool) -> Html {
         let (order, arrow) = if self.is_ascending { ("ascending", " ↑") } else { ("descending", " ↓") };
         html! {
             th.num[is_number] scope="col" aria-sort=[is_chosen.then_some(order)] {
@@ -105,7 +105,7 @@ impl<'a> RowOrder<'a> {
     }
 
     /// The first click puts the best value first, and the next one turns the order.
-    fn metric_heading(&self, visit: &Visit, text: &str, name: &str, is_first: bool) -> Markup {
+    fn metric_heading(&self, visit: &Visit, text: &str, name: &str, is_first: bool) -> Html {
         let is_chosen = is_first && self.column.is_none();
         let goal = match (is_chosen, self.is_ascending) {
             (false, _) => "",
@@ -116,7 +116,7 @@ impl<'a> RowOrder<'a> {
         self.heading(text, &address, is_chosen, true)
     }
 
-    fn column_heading(&self, visit: &Visit, text: &str, column: Column<'_>) -> Markup {
+    fn column_heading(&self, visit: &Visit, text: &str, column: Column<'_>) -> Html {
         let key = column.key();
         let is_chosen = self.column.is_some_and(|chosen| chosen.key() == key);
         let order = if is_chosen && self.is_ascending { "descending" } else { "" };
@@ -126,7 +126,7 @@ impl<'a> RowOrder<'a> {
 }
 
 /// `first`: what the first run by the metric is called.
-fn row(doc: &ComparisonDoc, run: &ComparedRunDoc, first: &str) -> Markup {
+fn row(doc: &ComparisonDoc, run: &ComparedRunDoc, first: &str) -> Html {
     let is_best = doc.runs.len() > 1 && doc.best_run().is_some_and(|best| best.id == run.id);
     html! {
         tr id={ "run-" (run.id) } {
@@ -152,7 +152,7 @@ fn row(doc: &ComparisonDoc, run: &ComparedRunDoc, first: &str) -> Markup {
 ///
 /// # Errors
 /// The address has an invalid order.
-pub fn card(visit: &Visit, doc: &ComparisonDoc, is_choice_valid: bool) -> Result<Markup, Problem> {
+pub fn card(visit: &Visit, doc: &ComparisonDoc, is_choice_valid: bool) -> Result<Html, Problem> {
     let order = RowOrder::of(visit, doc)?;
     let mut runs: Vec<&ComparedRunDoc> = doc.runs.iter().collect();
     if let Some(column) = order.column {

@@ -5,7 +5,7 @@ use crate::charts::bars;
 use crate::parts::{card, card_with, empty, job_link, table, tabs, tile};
 use crate::visit::Visit;
 use crate::words::{self, hours, usd};
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_documents::{BudgetDoc, ClassesDoc, CostDoc, CostRowDoc};
 use muster_http::rest::Problem;
 use muster_model::sort::Order;
@@ -50,7 +50,7 @@ fn in_cents(amounts: [(&'static str, f64); 4]) -> [(&'static str, f64); 4] {
     })
 }
 
-fn rows(doc: &CostDoc) -> Markup {
+fn rows(doc: &CostDoc) -> Html {
     let most = doc.rows.iter().map(|row| row.gpu_seconds.total).fold(0.0, f64::max);
     let rows = html! {
         @for row in &doc.rows {
@@ -75,7 +75,7 @@ fn rows(doc: &CostDoc) -> Markup {
     }
 }
 
-fn budgets(all: &[BudgetDoc]) -> Markup {
+fn budgets(all: &[BudgetDoc]) -> Html {
     html! {
         @if all.is_empty() { (empty("There is no budget. Set one with: muster budget set")) } @else {
             ul.rows { @for budget in all.iter().take(LISTED) {
@@ -101,7 +101,7 @@ fn budgets(all: &[BudgetDoc]) -> Markup {
     }
 }
 
-fn over_time(visit: &Visit, past: &[(String, CostRowDoc)]) -> Markup {
+fn over_time(visit: &Visit, past: &[(String, CostRowDoc)]) -> Html {
     let most = past.iter().map(|(_, total)| total.gpu_seconds.total).fold(0.0, f64::max);
     let rows = html! {
         @for (month, total) in past {

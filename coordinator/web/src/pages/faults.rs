@@ -5,7 +5,7 @@ use crate::addresses::{Subject, worker_history};
 use crate::parts::{card, card_with, empty, sentence, sentence_with, time, worker_link};
 use crate::visit::Visit;
 use crate::words::{self, AttemptId, number, segment};
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_documents::faults::{ClusterFaultDoc, ClusterFaultsDoc, FaultKind, FaultLevel};
 use muster_http::rest::Problem;
 use serde_json::json;
@@ -26,7 +26,7 @@ pub fn tone(fault: &ClusterFaultDoc) -> &'static str {
 }
 
 /// A word of a text, as a link if it names a worker or the job of the fault.
-fn linked(fault: &ClusterFaultDoc, word: &str) -> Markup {
+fn linked(fault: &ClusterFaultDoc, word: &str) -> Html {
     let name = word.trim_end_matches([' ', ',', ':', ';']);
     let named_job = AttemptId::parse(name).map(|id| id.job).or_else(|| name.parse().ok());
     let job = fault.job.filter(|job| named_job == Some(*job));
@@ -91,7 +91,7 @@ fn needs_terminal(kind: &FaultKind) -> bool {
 }
 
 /// `more`: the number of further faults of its kind that the list leaves out.
-fn entry(fault: &ClusterFaultDoc, more: u64, is_brief: bool) -> Markup {
+fn entry(fault: &ClusterFaultDoc, more: u64, is_brief: bool) -> Html {
     let text = words::shortened(&fault.text, if is_brief { BRIEF_LENGTH } else { usize::MAX });
     let links = links(fault);
     html! {
@@ -107,7 +107,7 @@ fn entry(fault: &ClusterFaultDoc, more: u64, is_brief: bool) -> Markup {
 }
 
 /// Each kind has an entry, so that many equal faults hide no other one.
-fn list(doc: &ClusterFaultsDoc, is_brief: bool) -> Markup {
+fn list(doc: &ClusterFaultsDoc, is_brief: bool) -> Html {
     let of_kind = if is_brief { (BRIEF_ENTRIES / doc.counts.len().max(1)).max(1) } else { usize::MAX };
     let mut entries = Vec::new();
     for alike in doc.by_kind() {
@@ -121,13 +121,13 @@ fn list(doc: &ClusterFaultsDoc, is_brief: bool) -> Markup {
 }
 
 /// The card of the first page. Nothing without faults.
-pub fn brief_card(doc: &ClusterFaultsDoc) -> Markup {
+pub fn brief_card(doc: &ClusterFaultsDoc) -> Html {
     let all = html! { a href="faults" { "All " (number(doc.counts.values().sum())) ", with next steps" } };
     html! { @if !doc.faults.is_empty() { (card_with(TITLE, all, list(doc, true))) } }
 }
 
 /// The card with all entries. Nothing without faults.
-pub fn full_card(doc: &ClusterFaultsDoc) -> Markup {
+pub fn full_card(doc: &ClusterFaultsDoc) -> Html {
     html! { @if !doc.faults.is_empty() { (card(TITLE, list(doc, false))) } }
 }
 

@@ -3,7 +3,7 @@
 use crate::addresses::Subject;
 use crate::parts::{artifact_address, badge, card, card_with, table, time};
 use crate::visit::Visit;
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_api::views::OutputPage;
 use muster_documents::{CheckpointDoc, OutputDoc, figures};
 use muster_http::rest::Problem;
@@ -37,7 +37,7 @@ pub async fn outputs_of(
     Ok((outputs, has_more))
 }
 
-pub fn outputs_card(job: u64, outputs: &[OutputDoc], has_more: bool) -> Markup {
+pub fn outputs_card(job: u64, outputs: &[OutputDoc], has_more: bool) -> Html {
     let list = html! {
         ul.rows { @for output in outputs {
             li.spread {
@@ -56,7 +56,7 @@ pub fn outputs_card(job: u64, outputs: &[OutputDoc], has_more: bool) -> Markup {
 }
 
 /// The newest checkpoints of a task or an index.
-pub fn checkpoints_card(subject: &Subject, all: &[CheckpointDoc]) -> Markup {
+pub fn checkpoints_card(subject: &Subject, all: &[CheckpointDoc]) -> Html {
     let listed = || all.iter().rev().take(CHECKPOINTS_LISTED);
     let has_remarks = listed().any(|one| !one.remarks().is_empty());
     let rows = html! {

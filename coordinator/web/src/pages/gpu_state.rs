@@ -2,7 +2,7 @@
 
 use crate::charts::bars;
 use crate::words::number;
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_documents::{GpuDoc, WorkerDoc, WorkerRowDoc, WorkerStateWord};
 use muster_model::workers::foreign_memory::is_taken;
 
@@ -123,7 +123,7 @@ impl Tally {
     }
 
     /// A bar of all GPUs, and their numbers.
-    pub fn chart(&self) -> Markup {
+    pub fn chart(&self) -> Html {
         let parts = GpuState::ALL.map(|state| (state.class(), self.count(state) as f64));
         let shown =
             GpuState::ALL.into_iter().filter(|state| self.count(*state) > 0 || *state == GpuState::Free);

@@ -6,7 +6,7 @@ use crate::charts::{bars, week};
 use crate::parts::{attempt_link, card, card_with, empty, table, tabs, worker_link, worker_state};
 use crate::visit::Visit;
 use crate::words::{AttemptId, count, number};
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_documents::{GpuDoc, GpuHistoryDoc, JobSummary, WorkerDoc, WorkerStateWord};
 use muster_http::rest::Problem;
 use muster_model::ids::JobId;
@@ -71,7 +71,7 @@ impl Map<'_> {
         OWNER_CLASSES[self.owners.iter().position(|known| *known == user).unwrap_or(0) % OWNER_CLASSES.len()]
     }
 
-    fn cell(&self, worker: &WorkerDoc, position: usize, gpu: &GpuDoc) -> Markup {
+    fn cell(&self, worker: &WorkerDoc, position: usize, gpu: &GpuDoc) -> Html {
         let (state, job) = (GpuState::of(worker, gpu), job_of(self.jobs, gpu));
         let [load, memory, degrees] = measured(gpu);
         let shown = |value: Option<u64>| {
@@ -110,7 +110,7 @@ impl Map<'_> {
         }
     }
 
-    fn worker(&self, worker: &WorkerDoc) -> Markup {
+    fn worker(&self, worker: &WorkerDoc) -> Html {
         html! {
             div.machine id={ "worker-" (worker.id) } {
                 div.spread {
@@ -128,7 +128,7 @@ impl Map<'_> {
         }
     }
 
-    fn legend(&self) -> Markup {
+    fn legend(&self) -> Html {
         let mut entries: Vec<(&str, &str)> = match self.value {
             "health" => vec![("fine", "healthy")],
             "temperature" => vec![
@@ -157,7 +157,7 @@ impl Map<'_> {
 }
 
 /// The card of the idle or of the stalled GPUs, by attempt and worker.
-fn unused(wanted: GpuState, workers: &[WorkerDoc], jobs: &Jobs) -> Markup {
+fn unused(wanted: GpuState, workers: &[WorkerDoc], jobs: &Jobs) -> Html {
     let (title, remark) = if wanted == GpuState::Stalled {
         ("Stalled", "The attempts on these GPUs make no progress.")
     } else {
@@ -197,7 +197,7 @@ pub async fn history(visit: &Visit) -> Result<GpuHistoryDoc, Problem> {
 }
 
 /// The chart of the last week. Nothing if the cluster had no GPUs.
-pub fn week_card(doc: &GpuHistoryDoc) -> Markup {
+pub fn week_card(doc: &GpuHistoryDoc) -> Html {
     html! { @if !doc.hours.is_empty() { (card("GPUs over the last week", week::chart(doc, wall_ms()))) } }
 }
 

@@ -6,7 +6,7 @@ use crate::addresses;
 use crate::parts::{attempt_link, card, empty, gpu_name, state, table, time, worker_link};
 use crate::visit::Visit;
 use crate::words::{self, count};
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_api::calls::worker_history;
 use muster_documents::DeviceDoc;
 use muster_http::rest::Problem;
@@ -15,7 +15,7 @@ use serde_json::json;
 /// Number of events of a worker on its page.
 const EVENTS_LISTED: usize = 500;
 
-fn gpu_facts(device: &DeviceDoc) -> Markup {
+fn gpu_facts(device: &DeviceDoc) -> Html {
     let ends: Vec<String> = device.ends.iter().map(|(end, number)| format!("{number} {end}")).collect();
     html! {
         dl {
@@ -37,7 +37,7 @@ fn gpu_facts(device: &DeviceDoc) -> Markup {
     }
 }
 
-fn gpu_events(device: &DeviceDoc) -> Markup {
+fn gpu_events(device: &DeviceDoc) -> Html {
     if device.history.is_empty() {
         return empty("This GPU has had no fault.");
     }

@@ -14,7 +14,7 @@ use crate::parts::{
 };
 use crate::visit::{Visit, link};
 use crate::words::{self, number};
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_api::service::Verb;
 use muster_api::training::steps::LiveSteps;
 use muster_api::views::TaskPage;
@@ -41,7 +41,7 @@ const STATES: [(&str, &str); 5] = [
 ];
 
 /// The buttons for a job, a task or an index with these counts, apart from those in the summary of `job`.
-pub fn buttons(visit: &Visit, job: &JobDoc, id: &str, counts: &CountsDoc, is_held: bool) -> Markup {
+pub fn buttons(visit: &Visit, job: &JobDoc, id: &str, counts: &CountsDoc, is_held: bool) -> Html {
     let is_open = counts.finished() < counts.total;
     let can_rerun = counts.failed + counts.cancelled > 0;
     let offered = [
@@ -56,7 +56,7 @@ pub fn buttons(visit: &Visit, job: &JobDoc, id: &str, counts: &CountsDoc, is_hel
     }
 }
 
-fn tiles(job: &JobDoc, cost: Option<&CostRowDoc>, step: Option<u64>, now: i64) -> Markup {
+fn tiles(job: &JobDoc, cost: Option<&CostRowDoc>, step: Option<u64>, now: i64) -> Html {
     let done = format!("{}/{}", number(job.counts.done()), number(job.counts.total));
     let name = if job.counts.pruned.is_some() { "Tasks done" } else { "Tasks succeeded" };
     let waited = words::took(Some(&job.submitted), job.started.as_deref().or(job.ended.as_deref()), now);
@@ -86,7 +86,7 @@ fn tasks(
     chosen: &str,
     next: Option<u32>,
     is_explained: bool,
-) -> Markup {
+) -> Html {
     let mut reasons = FirstReasons::default();
     let rows = html! {
         @for task in &job.tasks {
@@ -184,10 +184,11 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     }
     let reasons = match &explained {
         Some(doc) if approvals.is_empty() || job.counts.ready > 0 => job_cards::waits(doc, now),
-        _ => Markup::default(),
+        _ => Html::default(),
     };
     let stored = outputs.as_ref().map_or(&[][..], |found| found.0.as_slice());
-    let context = StepContext::new(&visit, &job, Subject::of_job(number), stored, !reasons.0.is_empty());
+    let context =
+        StepContext::new(&visit, &job, Subject::of_job(number), stored, crate::parts::has_content(&reasons));
 
     let nodes = all.as_ref().map_or(&job.tasks, |all| &all.tasks);
     let picture = if is_drawn { graph::of_tasks(number, nodes) } else { None };

@@ -8,7 +8,7 @@ use crate::charts::bars;
 use crate::parts::{attempt_link, attempt_worker, card, expected_start, time};
 use crate::visit::Visit;
 use crate::words::{self, AttemptId, count};
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_api::jobs::logs::LogQuery;
 use muster_api::names_on_page;
 use muster_documents::{
@@ -67,7 +67,7 @@ pub async fn last_lines(visit: &Visit, job: &JobDoc, explained: Option<&ExplainD
 }
 
 /// The culprit of a gang.
-fn culprit(job: &JobDoc, end: &EndDoc) -> Markup {
+fn culprit(job: &JobDoc, end: &EndDoc) -> Html {
     html! {
         @if let Some(attempt) = attempt_of(job, end).filter(|attempt| attempt.ranks.len() > 1) {
             @if let Some((rank, worker)) = attempt.failed_rank.zip(attempt.failed_on()) {
@@ -82,7 +82,7 @@ fn is_in_summary(job: &JobDoc, end: &EndDoc) -> bool {
 }
 
 /// The details of the failures that the summary names, with links to their attempts.
-pub fn failures(doc: &ExplainDoc, job: &JobDoc, last_lines: Option<&Log>) -> Markup {
+pub fn failures(doc: &ExplainDoc, job: &JobDoc, last_lines: Option<&Log>) -> Html {
     let unstarted: Vec<_> =
         doc.ends_without_attempt.iter().filter(|end| end.cause_kind != Some(CauseKind::Cancelled)).collect();
     html! {
@@ -118,7 +118,7 @@ pub fn failures(doc: &ExplainDoc, job: &JobDoc, last_lines: Option<&Log>) -> Mar
 }
 
 /// The scheduler's reasons why tasks wait, and when they start. The summary has the next step.
-pub fn waits(doc: &ExplainDoc, now: i64) -> Markup {
+pub fn waits(doc: &ExplainDoc, now: i64) -> Html {
     // A task that waits only for its parents needs no explanation while others are ready.
     let has_ready =
         doc.tasks.iter().any(|task| task.state != TaskStateWord::Waiting && !task.blockers.is_empty());
@@ -157,7 +157,7 @@ pub fn waits(doc: &ExplainDoc, now: i64) -> Markup {
     }
 }
 
-pub fn gpu_time(cost: &CostRowDoc, pruned: Option<u64>) -> Markup {
+pub fn gpu_time(cost: &CostRowDoc, pruned: Option<u64>) -> Html {
     let seconds = &cost.gpu_seconds;
     card(
         "GPU time",
@@ -171,7 +171,7 @@ pub fn gpu_time(cost: &CostRowDoc, pruned: Option<u64>) -> Markup {
     )
 }
 
-pub fn parameters(params: &BTreeMap<String, String>) -> Markup {
+pub fn parameters(params: &BTreeMap<String, String>) -> Html {
     html! {
         dl {
             @for (name, value) in params.iter().take(100) {
@@ -182,7 +182,7 @@ pub fn parameters(params: &BTreeMap<String, String>) -> Markup {
 }
 
 /// Which results a task has from earlier jobs.
-pub fn reused(task: &TaskDoc) -> Markup {
+pub fn reused(task: &TaskDoc) -> Html {
     html! {
         "Reused " (count(task.reused, "result")) " of job"
         @for job in &task.reused_from { " " a href={ "jobs/" (job) } { (job) } }
@@ -190,7 +190,7 @@ pub fn reused(task: &TaskDoc) -> Markup {
 }
 
 /// The tasks that wait for approval, with the buttons for a user who may answer.
-pub fn approvals(visit: &Visit, all: &[ApprovalDoc]) -> Markup {
+pub fn approvals(visit: &Visit, all: &[ApprovalDoc]) -> Html {
     html! {
         @for approval in all.iter().take(DESCRIBED) {
             @let id = format!("{}.{}", approval.job, approval.task);
@@ -220,7 +220,7 @@ fn event_text(job: &JobDoc, event: &TimelineDoc) -> String {
 }
 
 /// The newest events, newest first.
-pub fn events(job: &JobDoc) -> Markup {
+pub fn events(job: &JobDoc) -> Html {
     let newest: Vec<&TimelineDoc> = job.timeline.iter().rev().take(EVENTS_MAX).collect();
     let (open, folded) = newest.split_at(newest.len().min(EVENTS_OPEN));
     let list = |events: &[&TimelineDoc]| {

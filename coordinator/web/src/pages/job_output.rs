@@ -7,7 +7,7 @@ use crate::charts::scale::CurveView;
 use crate::parts::{card_with, task_address};
 use crate::visit::Visit;
 use crate::words;
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_api::jobs::logs::LogQuery;
 use muster_documents::{AttemptDoc, JobDoc, MeasuredDoc, RanksDoc, TaskDoc, UsageDoc};
 use muster_http::rest::Problem;
@@ -119,7 +119,7 @@ impl JobOutput {
         Ok(Some(found))
     }
 
-    pub fn cards(&self, visit: &Visit, job: &JobDoc) -> Markup {
+    pub fn cards(&self, visit: &Visit, job: &JobDoc) -> Html {
         let Some(task) = job.tasks.iter().find(|task| task.name == self.task) else { return html! {} };
         let attempt = shown_attempt(task);
         let index = attempt.and_then(|attempt| attempt.index);
@@ -136,18 +136,18 @@ impl JobOutput {
         }
     }
 
-    pub fn curves(&self, job: &JobDoc, choice: &CurveView) -> Markup {
+    pub fn curves(&self, job: &JobDoc, choice: &CurveView) -> Html {
         let task = job.tasks.iter().find(|task| task.name == self.task);
         html! { @if let Some((task, doc)) = task.zip(self.usage.as_ref()) {
             (training::card(doc, &task.watched_metrics, choice))
         } }
     }
 
-    pub fn resources(&self) -> Markup {
+    pub fn resources(&self) -> Html {
         html! { @if let Some(doc) = &self.usage { (usage::resources(doc)) } }
     }
 
-    fn task_choice(&self, visit: &Visit, index: Option<u32>) -> Markup {
+    fn task_choice(&self, visit: &Visit, index: Option<u32>) -> Html {
         html! {
             div.tabs role="group" aria-label="Task" { @for name in &self.offered {
                 @let is_chosen = *name == self.task;
@@ -159,7 +159,7 @@ impl JobOutput {
         }
     }
 
-    fn content(&self, task: &TaskDoc) -> Markup {
+    fn content(&self, task: &TaskDoc) -> Html {
         html! {
             pre.command role="group" aria-label="Command" tabindex="0" { (words::shortened(&task.run, 4_000)) }
             @if let Some(resume) = &task.resume {
@@ -178,7 +178,7 @@ impl JobOutput {
 }
 
 /// Where the files of the last attempt are that will be deleted. The summary has the rest.
-fn kept_files(task: &TaskDoc) -> Markup {
+fn kept_files(task: &TaskDoc) -> Html {
     let all = shown_attempt(task).map_or(&[][..], |attempt| attempt.kept.as_slice());
     html! {
         @for kept in all.iter().take(5) {

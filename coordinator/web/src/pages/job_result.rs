@@ -7,7 +7,7 @@ use crate::charts::scale::CurveView;
 use crate::parts::{card_with, task_address};
 use crate::visit::Visit;
 use crate::words;
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_documents::{AttemptUsageDoc, JobDoc, SearchDoc, TaskDoc, UsageDoc, figures};
 use muster_http::rest::Problem;
 use muster_model::sort::Order;
@@ -66,7 +66,7 @@ impl JobResult {
         Ok(Self { usage })
     }
 
-    pub fn cards(&self, visit: &Visit, job: &JobDoc, scale: &CurveView) -> Markup {
+    pub fn cards(&self, visit: &Visit, job: &JobDoc, scale: &CurveView) -> Html {
         html! {
             @for (position, (task, search)) in searches(job).take(ARRAYS_MAX).enumerate() {
                 @let trials = self.usage.as_ref().filter(|_| position == 0);
@@ -87,7 +87,7 @@ pub fn winner(
     search: &SearchDoc,
     trials: Option<&UsageDoc>,
     scale: &CurveView,
-) -> Markup {
+) -> Html {
     let is_over = task.counts.finished() == task.counts.total;
     let link = html! { a href=(task_address(job, &task.name, None)) { (words::counts(&task.counts)) } };
     let content = html! {
@@ -112,7 +112,7 @@ pub fn winner(
 }
 
 /// The curves of the winner and of the first other trials.
-fn trial_curves(doc: &UsageDoc, search: &SearchDoc, choice: &CurveView) -> Markup {
+fn trial_curves(doc: &UsageDoc, search: &SearchDoc, choice: &CurveView) -> Html {
     let name = search.metric.as_str();
     let mut drawn: Vec<&AttemptUsageDoc> =
         doc.attempts.iter().filter(|trial| trial.measured.metric(name).is_some()).collect();

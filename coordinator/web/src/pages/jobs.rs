@@ -7,7 +7,7 @@ use crate::parts::{
 };
 use crate::visit::Visit;
 use crate::words::{self, AttemptId, count};
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_api::jobs::usage::main_metric::MainMetric;
 use muster_api::views::{JobFilter, NameParts};
 use muster_documents::{CostRowDoc, JobSummary, StateCriterion};
@@ -70,7 +70,7 @@ fn filter(visit: &Visit, states: &str) -> Result<JobFilter, Problem> {
     })
 }
 
-fn form(visit: &Visit, state: &str) -> Markup {
+fn form(visit: &Visit, state: &str) -> Html {
     let fields = &visit.fields;
     html! {
         form.filters id="filters" action="jobs" role="search" {
@@ -84,7 +84,7 @@ fn form(visit: &Visit, state: &str) -> Markup {
 }
 
 /// The value, which leads to its run. A sweep also names that run, which is its best one.
-fn main_metric(metric: &MainMetric) -> Markup {
+fn main_metric(metric: &MainMetric) -> Html {
     let index = AttemptId::parse(&metric.run).filter(|run| !run.index.is_empty());
     html! {
         a.plain href=[attempt_address(&metric.run)] {
@@ -110,7 +110,7 @@ struct RowFigures<'a> {
     metric: Option<&'a MainMetric>,
 }
 
-fn row(visit: &Visit, job: &JobSummary, figures: &RowFigures<'_>, has_metrics: bool, now: i64) -> Markup {
+fn row(visit: &Visit, job: &JobSummary, figures: &RowFigures<'_>, has_metrics: bool, now: i64) -> Html {
     let RowFigures { cost, step, metric } = *figures;
     let only = |field: &str, value: &str| visit.with(&[(field, value), ("before", "")]);
     html! {

@@ -3,7 +3,7 @@
 use crate::visit::Visit;
 use crate::words::shortened;
 use anstream::adapter::strip_str;
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_api::jobs::logs::{LogItem, LogQuery, Piece};
 use muster_http::rest::Problem;
 use serde::Serialize;
@@ -93,7 +93,7 @@ impl Log {
     }
 
     /// The lines, with the searched text marked.
-    pub fn markup(&self, wanted: &str) -> Markup {
+    pub fn markup(&self, wanted: &str) -> Html {
         let wanted = wanted.to_ascii_lowercase();
         html! {
             @for line in &self.lines {

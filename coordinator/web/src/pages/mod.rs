@@ -34,7 +34,7 @@ mod workers;
 use crate::visit::Visit;
 use axum::http::StatusCode;
 use futures::future::BoxFuture;
-use maud::Markup;
+use maud::Html;
 use muster_http::rest::Problem;
 use serde_json::Value;
 
@@ -66,7 +66,7 @@ pub enum Pace {
 
 pub struct Page {
     pub title: String,
-    pub body: Markup,
+    pub body: Html,
     /// The documents of the page, as a JSON object.
     pub data: Box<dyn FnOnce() -> Value + Send>,
     pub pace: Pace,
@@ -75,7 +75,7 @@ pub struct Page {
 }
 
 impl Page {
-    fn new(title: impl Into<String>, body: Markup, data: impl FnOnce() -> Value + Send + 'static) -> Self {
+    fn new(title: impl Into<String>, body: Html, data: impl FnOnce() -> Value + Send + 'static) -> Self {
         Self { title: title.into(), body, data: Box::new(data), pace: Pace::Changes, csv: None }
     }
 

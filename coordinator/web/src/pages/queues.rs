@@ -5,13 +5,13 @@ use crate::charts::bars;
 use crate::parts::{badge, card, empty, table};
 use crate::visit::{Visit, link};
 use crate::words::{self, number};
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_documents::{PoolDoc, QueueDoc, QueueLimitDoc, figures};
 use muster_http::rest::Problem;
 use muster_model::values::duration::Millis;
 use serde_json::json;
 
-fn limit(limit: &QueueLimitDoc) -> Markup {
+fn limit(limit: &QueueLimitDoc) -> Html {
     let amount = |value: f64| {
         if limit.resource == "memory" { figures::size(value as u64) } else { figures::number(value) }
     };
@@ -34,7 +34,7 @@ fn limit(limit: &QueueLimitDoc) -> Markup {
     }
 }
 
-fn queue(queue: &QueueDoc) -> Markup {
+fn queue(queue: &QueueDoc) -> Html {
     let share = format!("{:.0} %", queue.share * 100.0);
     html! {
         tr id={ "queue-" (queue.name) } {
@@ -74,7 +74,7 @@ fn queue(queue: &QueueDoc) -> Markup {
     }
 }
 
-fn pool(pool: &PoolDoc) -> Markup {
+fn pool(pool: &PoolDoc) -> Html {
     let signal = pool.signal.as_ref();
     html! {
         tr id={ "pool-" (pool.name) } {

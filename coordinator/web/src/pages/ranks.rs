@@ -3,7 +3,7 @@
 use crate::parts::{attempt_worker, card, live_word, state, table, tabs_in, time};
 use crate::visit::Visit;
 use crate::words::{self, count, number};
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_api::training::steps::LiveSteps;
 use muster_documents::{AttemptDoc, RankProgressDoc, RanksDoc, figures};
 use muster_http::rest::Problem;
@@ -30,7 +30,7 @@ pub fn chosen(asked: Option<u32>, attempt: &AttemptDoc) -> Result<Option<u32>, P
 }
 
 /// Links to the output of the first ranks and of the culprit. The table has links to the others.
-pub fn choice(visit: &Visit, attempt: &AttemptDoc, chosen: Option<u32>) -> Markup {
+pub fn choice(visit: &Visit, attempt: &AttemptDoc, chosen: Option<u32>) -> Html {
     if attempt.ranks.len() < 2 {
         return html! {};
     }
@@ -58,7 +58,7 @@ pub async fn steps(visit: &Visit, jobs: &[u64]) -> Result<LiveSteps, Problem> {
     visit.read(GET, async { Ok(visit.service.live_steps(jobs).await) }).await
 }
 
-fn row(visit: &Visit, attempt: &AttemptDoc, rank: &RankProgressDoc) -> Markup {
+fn row(visit: &Visit, attempt: &AttemptDoc, rank: &RankProgressDoc) -> Html {
     let name = rank.rank.to_string();
     let devices = attempt.ranks.get(rank.rank as usize).map_or(&[][..], |own| own.devices.as_slice());
     html! {
@@ -78,7 +78,7 @@ fn row(visit: &Visit, attempt: &AttemptDoc, rank: &RankProgressDoc) -> Markup {
 }
 
 /// The ranks with their workers, suspects first.
-pub fn table_card(visit: &Visit, attempt: &AttemptDoc, doc: &RanksDoc) -> Markup {
+pub fn table_card(visit: &Visit, attempt: &AttemptDoc, doc: &RanksDoc) -> Html {
     let mut ranks: Vec<&RankProgressDoc> = doc.ranks.iter().collect();
     ranks.order_by_key(|rank| (rank.suspect.is_none(), rank.rank));
     let rows = html! { @for rank in ranks.iter().take(ROWS_MAX) { (row(visit, attempt, rank)) } };

@@ -4,7 +4,7 @@ use super::Page;
 use crate::parts::{badge, card, empty, state, table, time};
 use crate::visit::{Visit, link};
 use crate::words::{number, segment};
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_api::automation::definitions::Named;
 use muster_documents::{DefinitionDoc, DefinitionRunDoc};
 use muster_http::rest::Problem;
@@ -12,7 +12,7 @@ use serde_json::json;
 
 const RUNS_LISTED: usize = 100;
 
-fn starts(definition: &DefinitionDoc) -> Markup {
+fn starts(definition: &DefinitionDoc) -> Html {
     html! {
         @if let Some(schedule) = &definition.schedule {
             div { code { (schedule.cron) } " " span.muted { (schedule.timezone) } }
@@ -22,11 +22,11 @@ fn starts(definition: &DefinitionDoc) -> Markup {
     }
 }
 
-fn job_of(run: &DefinitionRunDoc) -> Markup {
+fn job_of(run: &DefinitionRunDoc) -> Html {
     html! { @if let Some(job) = run.job { a href={ "jobs/" (job) } { "job " (job) } } }
 }
 
-fn row(one: &DefinitionDoc) -> Markup {
+fn row(one: &DefinitionDoc) -> Html {
     let address =
         link(&format!("schedules/{}", segment(&one.name)), &[("namespace", one.namespace.as_str())]);
     html! {

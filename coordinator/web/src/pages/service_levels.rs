@@ -3,7 +3,7 @@
 use crate::charts::bars;
 use crate::parts::{card, state, table, time};
 use crate::visit::Visit;
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_documents::SloDoc;
 use muster_http::rest::Problem;
 use muster_model::sort::Order;
@@ -21,7 +21,7 @@ pub async fn read(visit: &Visit) -> Result<Vec<SloDoc>, Problem> {
     Ok(all)
 }
 
-fn burn(burn: f64) -> Markup {
+fn burn(burn: f64) -> Html {
     let text = format!("{:.0} %", burn * 100.0);
     let class = match burn {
         ..0.8 => "good",
@@ -32,7 +32,7 @@ fn burn(burn: f64) -> Markup {
 }
 
 /// Nothing without an objective.
-pub fn list(all: &[SloDoc]) -> Markup {
+pub fn list(all: &[SloDoc]) -> Html {
     let rows = html! {
         @for slo in all.iter().take(LISTED) {
             tr {

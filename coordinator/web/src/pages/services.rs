@@ -4,7 +4,7 @@ use super::{Pace, Page};
 use crate::parts::{badge, card, empty, pairs, table, tile, time, tone, worker_link};
 use crate::visit::{Visit, link};
 use crate::words::{self, count, hours, number, segment};
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_api::services::ServiceName;
 use muster_documents::services::service::{
     ServiceCanaryDoc, ServiceDoc, ServiceFiguresDoc, ServiceReplicaDoc, ServiceRevisionDoc, ServiceRolloutDoc,
@@ -17,7 +17,7 @@ use serde_json::json;
 const NONE: &str = "–";
 
 /// The state of a service, a replica or a revision.
-fn state(word: &str) -> Markup {
+fn state(word: &str) -> Html {
     let colour = match word {
         "ready" | "stable" => "good",
         "rolling_out" | "canary" | "shadow" | "rolling" => "busy",
@@ -37,7 +37,7 @@ fn texts(of: &ServiceFiguresDoc) -> [String; 5] {
     [share(of.error_rate), share(of.client_error_rate), ms(of.p50_ms), ms(of.p95_ms), ms(of.p99_ms)]
 }
 
-fn row(one: &ServiceDoc) -> Markup {
+fn row(one: &ServiceDoc) -> Html {
     let address = link(&format!("services/{}", segment(&one.name)), &[("namespace", one.namespace.as_str())]);
     let traffic = one.traffic.clone().unwrap_or_default();
     let [errors, _, _, p95, _] = texts(&traffic.figures);
@@ -76,7 +76,7 @@ pub async fn list(visit: Visit) -> Result<Page, Problem> {
     Ok(Page::new("Services", body, move || json!(doc)).at(Pace::Always))
 }
 
-fn tiles(doc: &ServiceDoc, cost: Option<&CostRowDoc>) -> Markup {
+fn tiles(doc: &ServiceDoc, cost: Option<&CostRowDoc>) -> Html {
     let calls = doc.traffic.clone().unwrap_or_default().figures;
     let [errors, refused, p50, p95, p99] = texts(&calls);
     let (ready, range) =
@@ -93,14 +93,14 @@ fn tiles(doc: &ServiceDoc, cost: Option<&CostRowDoc>) -> Markup {
     }
 }
 
-fn cost_tile(cost: &CostRowDoc) -> Markup {
+fn cost_tile(cost: &CostRowDoc) -> Html {
     let (gpu, cpu) = (hours(cost.gpu_seconds.total), hours(cost.cpu_seconds));
     let unpriced = if cost.unpriced_seconds > 0.0 { "; prices are missing" } else { "" };
     let remark = format!("{gpu} GPU-hours, {cpu} CPU-hours{unpriced}");
     tile("Cost this month", &words::cost(cost, cost.usd.total), &remark, Some("cost?by=label:service"))
 }
 
-fn comparison(canary: &ServiceCanaryDoc) -> Markup {
+fn comparison(canary: &ServiceCanaryDoc) -> Html {
     let (new, old) = (&canary.figures, &canary.baseline);
     let line = |name: &str, new: String, old: String| html! { tr { td { (name) } td.num { (new) } td.num { (old) } } };
     let names = ["error_rate", "client_error_rate", "p50", "p95", "p99"];
@@ -114,7 +114,7 @@ fn comparison(canary: &ServiceCanaryDoc) -> Markup {
     table("Comparison", &["Figure", ">New revision", ">Baseline"], rows)
 }
 
-fn rollout(doc: &ServiceRolloutDoc) -> Markup {
+fn rollout(doc: &ServiceRolloutDoc) -> Html {
     let is_compared = matches!(doc.phase.as_str(), "canary" | "shadow");
     html! {
         dl {
@@ -131,7 +131,7 @@ fn rollout(doc: &ServiceRolloutDoc) -> Markup {
     }
 }
 
-fn replicas(all: &[ServiceReplicaDoc]) -> Markup {
+fn replicas(all: &[ServiceReplicaDoc]) -> Html {
     let rows = html! {
         @for one in all {
             tr {
@@ -150,7 +150,7 @@ fn replicas(all: &[ServiceReplicaDoc]) -> Markup {
     if all.is_empty() { empty("No replica runs.") } else { table("Replicas", &headings, rows) }
 }
 
-fn revisions(all: &[ServiceRevisionDoc]) -> Markup {
+fn revisions(all: &[ServiceRevisionDoc]) -> Html {
     let rows = html! {
         @for one in all {
             tr {
@@ -165,7 +165,7 @@ fn revisions(all: &[ServiceRevisionDoc]) -> Markup {
     table("Revisions", &[">Revision", "Verdict", "Deployed by", "Inputs", "Created"], rows)
 }
 
-fn facts(doc: &ServiceDoc) -> Markup {
+fn facts(doc: &ServiceDoc) -> Html {
     html! {
         dl {
             dt { "Now" } dd { (doc.summary) }

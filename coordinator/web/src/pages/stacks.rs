@@ -5,7 +5,7 @@ use crate::actions::Action;
 use crate::addresses::Subject;
 use crate::parts::{badge, empty, job_link, sentence, state, time, worker_link};
 use crate::visit::Visit;
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_api::views::TaskPage;
 use muster_documents::{JobDoc, ProcessStackDoc, RankProgressDoc, RanksDoc, StacksDoc, rank_names};
 use muster_http::rest::Problem;
@@ -37,7 +37,7 @@ fn by_ranks(doc: &StacksDoc) -> Vec<AlikeRanks<'_>> {
     all
 }
 
-fn process(doc: &ProcessStackDoc) -> Markup {
+fn process(doc: &ProcessStackDoc) -> Html {
     html! {
         p { code { (doc.name) } " " span.muted { (doc.state) } }
         @if !doc.frames.is_empty() {
@@ -48,7 +48,7 @@ fn process(doc: &ProcessStackDoc) -> Markup {
     }
 }
 
-fn group_card(attempt: &Subject, alike: &AlikeRanks<'_>, doc: &RanksDoc) -> Markup {
+fn group_card(attempt: &Subject, alike: &AlikeRanks<'_>, doc: &RanksDoc) -> Html {
     let ranks: Vec<&RankProgressDoc> =
         doc.ranks.iter().filter(|rank| alike.ranks.binary_search(&rank.rank).is_ok()).collect();
     let is_suspected = !ranks.is_empty() && ranks.iter().all(|rank| rank.suspect.is_some());

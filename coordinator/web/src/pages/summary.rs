@@ -5,7 +5,7 @@ use super::next_steps::{NextStep, StepContext};
 use crate::parts::{sentence, time, tone};
 use crate::visit::Visit;
 use crate::words::{self, count};
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_documents::{ActionKind, FigureKind, JobDoc, SummaryLineDoc, SummaryLineKind as Kind};
 use muster_http::rest::Problem;
 
@@ -120,7 +120,7 @@ fn shown_lines<'a>(lines: &'a [SummaryLineDoc], context: &StepContext) -> Vec<Sh
 }
 
 /// `back` is the page to which a change returns. A command is no button.
-fn buttons<'a>(steps: impl Iterator<Item = &'a NextStep>, back: &str) -> Markup {
+fn buttons<'a>(steps: impl Iterator<Item = &'a NextStep>, back: &str) -> Html {
     html! {
         div.actions { @for step in steps { @match step {
             NextStep::Link { label, address } => { a.button href=(address) { (label) } },
@@ -136,7 +136,7 @@ impl ShownLine<'_> {
         matches!(self.line.kind, Kind::Fault | Kind::Next)
     }
 
-    fn links(&self, back: &str) -> Markup {
+    fn links(&self, back: &str) -> Html {
         html! {
             @for step in &self.steps { @match step {
                 NextStep::Link { label, address } => { " " a.step href=(address) { (label) } },
@@ -147,7 +147,7 @@ impl ShownLine<'_> {
     }
 
     /// The statement, and the commands for what no page can do. Nothing if the line has only buttons.
-    fn paragraph(&self, back: &str) -> Markup {
+    fn paragraph(&self, back: &str) -> Html {
         let mut parts: Vec<&str> = vec![self.line.statement()];
         for step in &self.steps {
             if let NextStep::Command { sentence: command, .. } = step {
@@ -155,9 +155,9 @@ impl ShownLine<'_> {
             }
         }
         parts.retain(|part| !part.is_empty());
-        let links = if self.has_buttons() { Markup::default() } else { self.links(back) };
+        let links = if self.has_buttons() { Html::default() } else { self.links(back) };
         html! {
-            @if !parts.is_empty() || !links.0.is_empty() {
+            @if !parts.is_empty() || crate::parts::has_content(&links) {
                 p class=(weight(self.line.kind)) {
                     @if let Some(at) = &self.line.time { span.muted { (time(at)) } " " }
                     @if self.line.kind == Kind::Next { strong { "Next step: " } }
@@ -171,7 +171,7 @@ impl ShownLine<'_> {
     }
 }
 
-fn tiles(line: &SummaryLineDoc) -> Markup {
+fn tiles(line: &SummaryLineDoc) -> Html {
     html! {
         ul.key-figures { @for figure in &line.figures {
             li { span { (words::shortened(&figure.label, 40)) } " " strong { (figure.text) } }
@@ -179,7 +179,7 @@ fn tiles(line: &SummaryLineDoc) -> Markup {
     }
 }
 
-fn callout(lines: &[SummaryLineDoc], state: &str, heading: &Markup, context: &StepContext) -> Markup {
+fn callout(lines: &[SummaryLineDoc], state: &str, heading: &Html, context: &StepContext) -> Html {
     let colour = lines.iter().find_map(tone_of).unwrap_or_else(|| tone(state));
     let back = context.subject.page();
     let (next, told): (Vec<_>, Vec<_>) =
@@ -205,7 +205,7 @@ fn callout(lines: &[SummaryLineDoc], state: &str, heading: &Markup, context: &St
     }
 }
 
-pub fn of_job(job: &JobDoc, context: &StepContext) -> Markup {
+pub fn of_job(job: &JobDoc, context: &StepContext) -> Html {
     let Some(summary) = &job.summary else { return html! {} };
     let state = job.shown_state();
     let heading = html! { h2 { (state.as_str()) " " (sentence(&summary.headline)) } };
@@ -213,9 +213,9 @@ pub fn of_job(job: &JobDoc, context: &StepContext) -> Markup {
 }
 
 /// For a document of one task or index with this state. The headline is about the whole job.
-pub fn of_task(job: &JobDoc, state: &str, context: &StepContext) -> Markup {
+pub fn of_task(job: &JobDoc, state: &str, context: &StepContext) -> Html {
     let lines = lines_of(job);
-    html! { @if !lines.is_empty() { (callout(lines, state, &Markup::default(), context)) } }
+    html! { @if !lines.is_empty() { (callout(lines, state, &Html::default(), context)) } }
 }
 
 #[cfg(test)]
@@ -235,7 +235,7 @@ mod tests {
             may_see_gpus: true,
             has_reasons: false,
         };
-        callout(lines, "running", &Markup::default(), &context).into_string()
+        callout(lines, "running", &Html::default(), &context).into_string()
     }
 
     fn action(kind: ActionKind) -> ActionDoc {

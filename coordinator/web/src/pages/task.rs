@@ -14,7 +14,7 @@ use crate::parts::{
 };
 use crate::visit::{Visit, link};
 use crate::words::{self, count, ms};
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_api::jobs::logs::LogQuery;
 use muster_api::views::{IndexPage, TaskPage};
 use muster_documents::{
@@ -39,7 +39,7 @@ const STATES: [(&str, &str); 5] = [
 ];
 
 /// How an attempt ended, or where it runs.
-fn sentence(attempt: &AttemptDoc) -> Markup {
+fn sentence(attempt: &AttemptDoc) -> Html {
     html! {
         "Attempt " (attempt.number) " on " (attempt_worker(attempt, attempt.failed_on().unwrap_or(&attempt.worker)))
         @if let Some(cause) = &attempt.cause_text { ": " strong { (cause) } } @else {
@@ -49,7 +49,7 @@ fn sentence(attempt: &AttemptDoc) -> Markup {
     }
 }
 
-fn attempts(visit: &Visit, all: &[AttemptDoc], shown: u32, now: i64) -> Markup {
+fn attempts(visit: &Visit, all: &[AttemptDoc], shown: u32, now: i64) -> Html {
     let step = |step: Option<u64>, source: Option<&str>| match (step, muster_documents::step_remark(source)) {
         (None, _) => "–".to_owned(),
         (Some(step), None) => format!("step {step}"),
@@ -104,14 +104,7 @@ fn attempts(visit: &Visit, all: &[AttemptDoc], shown: u32, now: i64) -> Markup {
     }
 }
 
-fn output(
-    visit: &Visit,
-    job: u64,
-    attempt: &AttemptDoc,
-    rank: Option<u32>,
-    stream: &str,
-    log: &Log,
-) -> Markup {
+fn output(visit: &Visit, job: u64, attempt: &AttemptDoc, rank: Option<u32>, stream: &str, log: &Log) -> Html {
     let (fields, number) = (&visit.fields, attempt.number.to_string());
     let wanted = fields.text("q");
     let which = [
@@ -156,7 +149,7 @@ fn output(
     card_with("Output", controls, content)
 }
 
-fn environment(job: &JobDoc, task: &TaskDoc, attempt: Option<&AttemptDoc>) -> Markup {
+fn environment(job: &JobDoc, task: &TaskDoc, attempt: Option<&AttemptDoc>) -> Html {
     let run = task.selected.as_ref().map_or(&task.run, |index| &index.run);
     let resume = task.selected.as_ref().map_or(&task.resume, |index| &index.resume);
     card(
@@ -215,7 +208,7 @@ fn indices(
     (doc, has_more): (&IndicesDoc, bool),
     chosen: &str,
     now: i64,
-) -> Markup {
+) -> Html {
     let names = axes(doc.indices.first().map(|one| &one.matrix));
     let headings =
         [&["Index", "State"][..], &names[..], &[">Attempts", "Worker", ">Run time", "End"][..]].concat();
@@ -345,7 +338,8 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let outputs = files::outputs_of(&visit, &subject, files::OUTPUTS_LISTED).await.ok();
     let reasons = explained.as_ref().map(|doc| job_cards::waits(doc, now)).unwrap_or_default();
     let stored = outputs.as_ref().map_or(&[][..], |found| found.0.as_slice());
-    let context = StepContext::new(&visit, &job, subject.clone(), stored, !reasons.0.is_empty());
+    let context =
+        StepContext::new(&visit, &job, subject.clone(), stored, crate::parts::has_content(&reasons));
     // The summary is about the last attempt.
     if attempt != all.last() {
         job.summary = None;

@@ -7,7 +7,7 @@ use crate::charts::scale::{self, CurveView};
 use crate::charts::ticks::Extent;
 use crate::parts::card_with;
 use crate::words;
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_documents::figures::number;
 use muster_documents::metric_order::ranked_metrics;
 use muster_documents::{
@@ -33,7 +33,7 @@ fn shared_steps(main: &TaskMetricDoc, all: &[&TaskMetricDoc]) -> Option<Extent> 
     Extent::of(alike.flat_map(|steps| [steps.low, steps.high]).chain([own.low, own.high]))
 }
 
-fn curve(own: &MeasuredDoc, metric: &TaskMetricDoc, shared: Option<Extent>, view: &CurveView) -> Markup {
+fn curve(own: &MeasuredDoc, metric: &TaskMetricDoc, shared: Option<Extent>, view: &CurveView) -> Html {
     let summary =
         html! { "last " strong { (usage::marked_last(own, metric)) } " at step " (number(metric.step)) };
     let line = Line { name: String::new(), points: metric.points.clone() };
@@ -67,7 +67,7 @@ fn step_at(samples: &[UsagePointDoc], unix_ms: i64) -> Option<f64> {
 }
 
 /// The use of the GPUs of each rank over the steps of `own`.
-fn load(ranks: &[AttemptUsageDoc], own: &MeasuredDoc, steps: Option<Extent>, view: &CurveView) -> Markup {
+fn load(ranks: &[AttemptUsageDoc], own: &MeasuredDoc, steps: Option<Extent>, view: &CurveView) -> Html {
     let point = |sample: &UsagePointDoc| {
         Some(MetricPointDoc::new(step_at(&own.points, sample.unix_ms)?, sample.gpu_permille? as f64))
     };
@@ -87,7 +87,7 @@ fn load(ranks: &[AttemptUsageDoc], own: &MeasuredDoc, steps: Option<Extent>, vie
 }
 
 /// The card with the metrics of the first rank that reports any. `watched`: those of `guard` and `search`.
-pub fn card(doc: &UsageDoc, watched: &[String], view: &CurveView) -> Markup {
+pub fn card(doc: &UsageDoc, watched: &[String], view: &CurveView) -> Html {
     let mut ranks = doc.attempts.iter().map(|rank| &rank.measured);
     let Some(own) = ranks.find(|measured| !measured.metrics.is_empty()) else { return html! {} };
     let watched: Vec<&str> = watched.iter().map(String::as_str).collect();

@@ -6,7 +6,7 @@ use crate::charts::scale::chosen_steps;
 use crate::parts::{axes, badge, card, live_word, matrix_cells, state, task_address};
 use crate::visit::{Visit, link};
 use crate::words;
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_api::jobs::usage::UsageQuery;
 use muster_documents::metric_order::{judging_metrics, ranked_metrics};
 use muster_documents::{
@@ -51,7 +51,7 @@ const CPUS: Quantity =
 const CPU_USE: Quantity = Quantity { name: "CPU use", ..GPU_USE };
 const MEMORY: Quantity = Quantity { name: "Host memory", ..GPU_MEMORY };
 
-fn over_time(quantity: Quantity, summary: &str, lines: Vec<Line>) -> Markup {
+fn over_time(quantity: Quantity, summary: &str, lines: Vec<Line>) -> Html {
     let Quantity { name, top, text } = quantity;
     Chart { name, summary: html! { (summary) }, lines, axis: Axis::Time, top: Some(top), value: text }.draw()
 }
@@ -70,7 +70,7 @@ fn used(
     quantity: Quantity,
     of_point: fn(&UsagePointDoc) -> Option<u64>,
     of_summary: fn(&UsageSummaryDoc) -> Option<&MeanPeakDoc>,
-) -> Markup {
+) -> Html {
     let point = |point: &UsagePointDoc| Some(at_time(point.unix_ms, of_point(point)? as f64));
     let lines = ranks.iter().map(|rank| Line {
         name: rank_name(rank),
@@ -83,7 +83,7 @@ fn used(
 }
 
 /// Explains a peak of memory that is above its curve.
-fn memory_peak(ranks: &[AttemptUsageDoc]) -> Markup {
+fn memory_peak(ranks: &[AttemptUsageDoc]) -> Html {
     let sampled = ranks.iter().flat_map(|rank| &rank.measured.points).filter_map(|point| point.memory).max();
     let peak = ranks.iter().filter_map(|rank| rank.measured.summary.memory).map(|memory| memory.peak).max();
     html! {
@@ -97,18 +97,18 @@ fn memory_peak(ranks: &[AttemptUsageDoc]) -> Markup {
     }
 }
 
-pub fn last(metric: &TaskMetricDoc) -> Markup {
+pub fn last(metric: &TaskMetricDoc) -> Html {
     html! { @if let Some(value) = metric.last { (figures::number(value)) } @else { (badge("bad", NOT_FINITE)) } }
 }
 
 /// The last value of a metric of `measured`, with a mark if a newer one may be missing.
-pub fn marked_last(measured: &MeasuredDoc, metric: &TaskMetricDoc) -> Markup {
+pub fn marked_last(measured: &MeasuredDoc, metric: &TaskMetricDoc) -> Html {
     let is_stale = measured.unusable.contains_key(&metric.name);
     html! { (last(metric)) @if is_stale { " " (badge("bad", "stale")) } }
 }
 
 /// A warning about the metrics of any rank whose last value is not finite. The attempt can succeed with them.
-pub fn diverged(doc: &UsageDoc) -> Markup {
+pub fn diverged(doc: &UsageDoc) -> Html {
     let all = doc.attempts.iter().flat_map(|rank| &rank.measured.metrics);
     let names: BTreeSet<&str> =
         all.filter(|metric| metric.last.is_none()).map(|metric| metric.name.as_str()).collect();
@@ -132,7 +132,7 @@ pub async fn of_attempt(visit: &Visit, id: String) -> Option<UsageDoc> {
 }
 
 /// What an attempt has used over time, with a line for each rank.
-pub fn resources(doc: &UsageDoc) -> Markup {
+pub fn resources(doc: &UsageDoc) -> Html {
     let ranks = &doc.attempts;
     let gpus = ranks.first().map_or(&[][..], |rank| rank.measured.summary.gpus.as_slice());
     let capacity: u64 = gpus.iter().map(|gpu| gpu.memory_total).sum();
@@ -213,7 +213,7 @@ pub async fn of_array(visit: &Visit, id: String, search: Option<&SearchDoc>) -> 
     Ok(visit.read(GET, visit.service.usage(&query)).await.unwrap_or_default())
 }
 
-fn heading(visit: &Visit, metric: &str, chosen: &ResultOrder<'_>) -> Markup {
+fn heading(visit: &Visit, metric: &str, chosen: &ResultOrder<'_>) -> Html {
     let (is_chosen, is_lowest) = (chosen.metric == metric, chosen.is_lowest);
     let (order, arrow) = if is_lowest { ("ascending", " ↑") } else { ("descending", " ↓") };
     // The first click puts the best value first, as `muster show --best` does.
@@ -227,7 +227,7 @@ fn heading(visit: &Visit, metric: &str, chosen: &ResultOrder<'_>) -> Markup {
 }
 
 /// The buttons that compare runs. The comparison keeps the order of the table, or else that of the best run.
-fn compare_actions(job: u64, doc: &UsageDoc, order: &ResultOrder<'_>, search: Option<&SearchDoc>) -> Markup {
+fn compare_actions(job: u64, doc: &UsageDoc, order: &ResultOrder<'_>, search: Option<&SearchDoc>) -> Html {
     let judging = judging_metrics(ranked_metrics(doc.metrics.iter().map(String::as_str), &[]), &[]);
     let metric =
         if order.metric.is_empty() { judging.first().copied().unwrap_or_default() } else { order.metric };
@@ -250,7 +250,7 @@ fn compare_actions(job: u64, doc: &UsageDoc, order: &ResultOrder<'_>, search: Op
 }
 
 /// The last value of each metric for each index. A heading sorts all indices by its metric.
-pub fn results(visit: &Visit, job: u64, doc: &UsageDoc, search: Option<&SearchDoc>) -> Markup {
+pub fn results(visit: &Visit, job: u64, doc: &UsageDoc, search: Option<&SearchDoc>) -> Html {
     let order = ResultOrder::of(visit, search);
     let mut metrics: Vec<&str> = doc.metrics.iter().map(String::as_str).collect();
     metrics.order_by_key(|name| search.is_none_or(|search| search.metric != *name));
@@ -296,7 +296,7 @@ pub fn results(visit: &Visit, job: u64, doc: &UsageDoc, search: Option<&SearchDo
 }
 
 /// The last 30 minutes of a worker, with a line for each GPU.
-pub fn of_worker(doc: &WorkerSamplesDoc) -> Markup {
+pub fn of_worker(doc: &WorkerSamplesDoc) -> Html {
     let gpus = |quantity: Quantity, value: fn(&GpuPointDoc) -> Option<f64>| {
         let point = |point: &GpuPointDoc| Some(at_time(point.unix_ms, value(point)?));
         let lines = doc.gpus.iter().map(|gpu| Line {

@@ -10,7 +10,7 @@ use crate::parts::{
 };
 use crate::visit::Visit;
 use crate::words;
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_api::cluster::faults::list_for_caller;
 use muster_documents::{WorkerDoc, WorkerStateWord, figures};
 use muster_http::rest::Problem;
@@ -19,7 +19,7 @@ use serde_json::json;
 
 const ATTEMPTS_LISTED: usize = 200;
 
-fn gpus(worker: &WorkerDoc) -> Markup {
+fn gpus(worker: &WorkerDoc) -> Html {
     let shown = |value: Option<u64>, unit: &str| {
         value.map_or_else(|| "–".to_owned(), |value| format!("{value} {unit}"))
     };
@@ -52,12 +52,12 @@ fn gpus(worker: &WorkerDoc) -> Markup {
     table("GPUs", &headings, rows)
 }
 
-fn ports(worker: &WorkerDoc) -> Markup {
+fn ports(worker: &WorkerDoc) -> Html {
     let rows = html! { @for port in &worker.ports { tr { @for cell in port.cells() { td { (cell) } } } } };
     table("Network ports", &["Port", "Link", "State", "Rate", "Errors"], rows)
 }
 
-fn facts(worker: &WorkerDoc) -> Markup {
+fn facts(worker: &WorkerDoc) -> Html {
     html! {
         dl {
             dt { "Host" } dd { (worker.host) }

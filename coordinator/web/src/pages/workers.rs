@@ -5,7 +5,7 @@ use super::{Page, faults};
 use crate::parts::{badge, card, empty, sentence, table, tabs, worker_link, worker_state};
 use crate::visit::Visit;
 use crate::words::{self, count, number};
-use maud::{Markup, html};
+use maud::{Html, html};
 use muster_api::views::Detail;
 use muster_documents::faults::{ClusterFaultDoc, FaultLevel};
 use muster_documents::{WorkerCriterion, WorkerDoc, name_key};
@@ -53,7 +53,7 @@ impl Row {
         wanted.to_lowercase().split_whitespace().all(|word| text.contains(word))
     }
 
-    fn markup(&self) -> Markup {
+    fn markup(&self) -> Html {
         let worker = &self.worker;
         let gpus = Tally::of([worker]);
         let word = worker.state_word();

@@ -54,7 +54,7 @@ fn percent(field: &str, text: &str) -> Result<u32, Box<SpecError>> {
     let read = || {
         let number = text.strip_suffix('%')?.trim_end();
         let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-        let digits = Some(format!("{whole}{fraction:0<2}")).filter(|_| fraction.len() <= 2)?;
+        let digits = (fraction.len() <= 2).then(|| format!("{whole}{fraction:0<2}"))?;
         digits.parse().ok().filter(|target| (1..=ALL_RUNS).contains(target))
     };
     let hint = "write up to 100% with at most two decimals, as in 99.5%";

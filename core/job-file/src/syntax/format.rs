@@ -67,7 +67,9 @@ pub(crate) fn yaml_options(len: usize) -> serde_saphyr::Options {
         duplicate_keys: serde_saphyr::DuplicateKeyPolicy::Error,
         strict_booleans: true,
         leading_zero_numbers_as_strings: true,
-        underscored_numbers_as_strings: true,
+        allow_numeric_underscores: false,
+        // Templates and generators write `"2"` for a number.
+        coerce_quoted_scalars: true,
         with_snippet: false,
     }
 }

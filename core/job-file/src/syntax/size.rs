@@ -118,12 +118,12 @@ impl Count {
     fn yaml(&mut self, text: &str) -> Result<(), SpecError> {
         for (event, _) in Parser::new_from_str(text).map_while(Result::ok) {
             match event {
-                Event::Scalar(word, ..) => self.word(word.as_bytes())?,
-                Event::Alias(_) => self.word(b"")?,
-                Event::SequenceStart(..) => self.begin(false)?,
-                Event::MappingStart(..) => self.begin(true)?,
-                Event::SequenceEnd | Event::MappingEnd => drop(self.open.pop()),
-                Event::DocumentEnd => break,
+                Event::Scalar { value: word, .. } => self.word(word.as_bytes())?,
+                Event::Alias { .. } => self.word(b"")?,
+                Event::SequenceStart { .. } => self.begin(false)?,
+                Event::MappingStart { .. } => self.begin(true)?,
+                Event::SequenceEnd { .. } | Event::MappingEnd { .. } => drop(self.open.pop()),
+                Event::DocumentEnd { .. } => break,
                 _ => {}
             }
         }

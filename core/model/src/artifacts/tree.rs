@@ -70,7 +70,7 @@ pub enum BadTree {
     #[error("manifest format {0} is newer than {FORMAT}: upgrade this program")]
     Newer(u8),
     #[error("the manifest cannot be read: {0}")]
-    Unreadable(postcard::Error),
+    Unreadable(muster_format::stored::ReadError),
     #[error("path {0:?} is outside the tree or not normalized")]
     Path(String),
     #[error("path {0:?} is a duplicate or out of order")]
@@ -96,7 +96,7 @@ impl Tree {
     /// [`BadTree`] if the tree is unsafe to unpack or too large.
     pub fn encode(&self) -> Result<Vec<u8>, BadTree> {
         self.check()?;
-        let bytes = postcard::to_extend(self, vec![FORMAT]).map_err(BadTree::Unreadable)?;
+        let bytes = muster_format::stored::append(vec![FORMAT], self);
         if bytes.len() > LIST_BYTES_MAX {
             return Err(BadTree::TooLarge { entries: self.entries.len(), bytes: bytes.len() });
         }

@@ -103,8 +103,8 @@ mod tests {
         for list in [vec![], vec![""], vec!["a b", "", "\0", "é", "--x=1"]] {
             let words: Words = list.iter().collect();
             assert_eq!(words.iter().collect::<Vec<_>>(), list);
-            let bytes = postcard::to_stdvec(&words).expect("encodes");
-            assert_eq!(bytes, postcard::to_stdvec(&list).expect("encodes"));
+            let bytes = postcard::to_vec(&words).expect("encodes");
+            assert_eq!(bytes, postcard::to_vec(&list).expect("encodes"));
             assert_eq!(postcard::from_bytes::<Words>(&bytes).expect("decodes"), words);
         }
         assert_eq!(["echo", "hi there"].into_iter().collect::<Words>().join(" "), "echo hi there");

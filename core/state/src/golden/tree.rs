@@ -37,7 +37,7 @@ fn manifest_encoding_is_stable() {
     let parts = Codec::<Manifest> {
         encode: |manifest| match manifest {
             Manifest::Whole(tree) => tree.encode().expect("the sample is a sound tree"),
-            Manifest::Parts(ids) => postcard::to_extend(ids, vec![2]).expect("it is plain data"),
+            Manifest::Parts(ids) => postcard::to_vec(&(2_u8, ids)).expect("it is plain data"),
         },
         decode: |bytes| Manifest::decode(bytes).map_err(|error| error.to_string()),
     };

@@ -59,7 +59,7 @@ impl Golden {
         };
         self.coded(&format!("{name}@3"), sample, &tagged);
         // An added variant has no positional form.
-        if let Ok(bytes) = postcard::to_stdvec(sample) {
+        if let Ok(bytes) = postcard::to_vec(sample) {
             self.positional(name, sample);
             let read = (tagged.decode)(&(tagged.encode)(sample));
             assert_eq!(read.map(|read| encode(&read)), Ok(bytes), "{name} changes in the tagged format");
@@ -207,7 +207,7 @@ fn lines<'a, T>(kind: &str, named: &'a [(impl AsRef<str>, T)]) -> impl Iterator<
 }
 
 fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("a sample encodes")
+    postcard::to_vec(value).expect("a sample encodes")
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {

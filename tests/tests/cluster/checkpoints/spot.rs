@@ -6,7 +6,7 @@ use muster_cloud_metadata::Emulator;
 use muster_tests::cluster::kill_all_under;
 use muster_tests::{Cli, Cluster, ScriptedTask, free_port, in_checkout, until};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::time::Duration;

@@ -80,6 +80,6 @@ pub(super) fn read(entry: &Path) -> io::Result<HashMap<u64, u64>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(HashMap::new()),
         bytes => bytes?,
     };
-    let pairs = bytes.as_chunks::<8>().0.chunks_exact(2);
+    let pairs = bytes.as_chunks::<8>().0.as_chunks::<2>().0.iter();
     Ok(pairs.map(|pair| (u64::from_le_bytes(pair[0]), u64::from_le_bytes(pair[1]))).collect())
 }

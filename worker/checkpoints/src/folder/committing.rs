@@ -373,7 +373,7 @@ impl Saver {
             }
             if is_complete {
                 status.complete_step = Some(step);
-                status.saved = Some(snapshot.made).filter(|_| !placement.is_amendment).or(status.saved);
+                status.saved = (!placement.is_amendment).then_some(snapshot.made).or(status.saved);
             }
             newest
         };

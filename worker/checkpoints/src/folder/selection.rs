@@ -168,7 +168,7 @@ impl FolderListing {
         for files in series.values() {
             // The files of an earlier agent have no round.
             let order = |(path, node): &(&String, &Node)| match grader.round_of(path) {
-                0 => (0, number_of(path), Some(node.modified).filter(|_| number_of(path).is_none())),
+                0 => (0, number_of(path), number_of(path).is_none().then_some(node.modified)),
                 round => (round, None, None),
             };
             let newest = files.iter().map(order).max();

@@ -20,7 +20,6 @@ use tokio::fs::File;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
@@ -105,7 +104,7 @@ pub(super) struct Link(Box<TlsStream<TcpStream>>);
 impl Link {
     pub async fn dial(key: &PeerKey, peer: &Peer, hello: Hello) -> io::Result<Self> {
         let (chain, secret) = key.pair();
-        let config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+        let config = ClientConfig::builder_with_provider(Arc::new(muster_crypto::provider()))
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?
             .with_root_certificates(trusted(peer)?)
@@ -123,7 +122,7 @@ impl Link {
     }
 
     pub async fn accept(key: &PeerKey, peer: &Peer, stream: TcpStream) -> io::Result<Self> {
-        let ((chain, secret), provider) = (key.pair(), Arc::new(default_provider()));
+        let ((chain, secret), provider) = (key.pair(), Arc::new(muster_crypto::provider()));
         let verifier = WebPkiClientVerifier::builder_with_provider(trusted(peer)?, provider.clone()).build();
         let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()

@@ -254,8 +254,8 @@ mod tests {
         match address {
             IpAddr::V4(address) => context[1] = u32::from_ne_bytes(address.octets()),
             IpAddr::V6(address) => {
-                for (part, octets) in context[2..6].iter_mut().zip(address.octets().chunks_exact(4)) {
-                    *part = u32::from_ne_bytes(octets.try_into().unwrap());
+                for (part, octets) in context[2..6].iter_mut().zip(address.octets().as_chunks().0) {
+                    *part = u32::from_ne_bytes(*octets);
                 }
             }
         }

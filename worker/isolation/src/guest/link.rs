@@ -38,7 +38,7 @@ impl Link {
     /// # Errors
     /// The other side has gone.
     pub fn send<T: Serialize>(&self, message: &T, payload: &[u8]) -> io::Result<()> {
-        let message = postcard::to_stdvec(message).map_err(io::Error::other)?;
+        let message = postcard::to_vec(message).map_err(io::Error::other)?;
         let length = |bytes: &[u8]| u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_le_bytes();
         let frame = [&length(&message)[..], &length(payload)[..], &message[..], payload].concat();
         let _turn = self.0.sending.lock();

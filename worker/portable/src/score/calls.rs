@@ -66,8 +66,8 @@ impl Caller {
         if settings.urls.is_empty() {
             return Err(io::Error::other("the service has no address"));
         }
-        // reqwest requires a TLS provider even for plain HTTP. An error means that one is installed already.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        // reqwest requires a TLS provider even for plain HTTP.
+        muster_crypto::install();
         let mut builder = Client::builder()
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())

@@ -47,7 +47,7 @@ impl Pool {
 
     fn proven(&self) -> HashSet<[u8; 32]> {
         let all = fs::read(self.path(self.reader)).unwrap_or_default();
-        all.chunks_exact(32).filter_map(|id| id.try_into().ok()).collect()
+        all.as_chunks().0.iter().copied().collect()
     }
 
     fn consent(&self) -> PathBuf {

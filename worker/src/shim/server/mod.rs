@@ -290,7 +290,7 @@ impl Server {
         let mut child = false;
         let mut records = [0u8; RECORD * 8];
         while let Ok(n) = rustix::io::read(&self.signals, &mut records) {
-            for record in records[..n].chunks_exact(RECORD) {
+            for record in records[..n].as_chunks::<RECORD>().0 {
                 // The first field of a record is the signal number.
                 match i32::from_ne_bytes([record[0], record[1], record[2], record[3]]) {
                     libc::SIGCHLD => child = true,

@@ -5,7 +5,7 @@ use muster_client::context::env;
 use muster_client::failure::Failure;
 use muster_client::{Client, output, request_id};
 use muster_proto::api::{BeginLoginRequest, FinishLoginReply, FinishLoginRequest};
-use rand::Rng;
+use rand::RngExt;
 use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
 use std::time::Duration;

@@ -9,7 +9,7 @@ use muster_security::access::rule_of;
 use muster_state::{Entry, State};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::sync::Arc;
 
 const SEEDS: u64 = 200;

@@ -95,7 +95,7 @@ impl fmt::Display for Cursor {
         };
         let rows: Vec<(u64, u64, u64, u64)> = self.open.iter().map(row).collect();
         // Plain numbers always serialize.
-        let bytes = postcard::to_extend(&(self.request, self.until, rows), vec![FORMAT]).unwrap_or_default();
+        let bytes = postcard::to_vec(&(FORMAT, (self.request, self.until, rows))).unwrap_or_default();
         f.write_str(&URL_SAFE_NO_PAD.encode(bytes))
     }
 }
@@ -103,7 +103,7 @@ impl fmt::Display for Cursor {
 /// A short hash of what was requested.
 fn request(scope: &Scope, streams: [bool; 2]) -> u32 {
     let Scope { job, task, position, attempt, rank } = scope;
-    let bytes = postcard::to_extend(&(job, task, position, attempt, rank, streams), Vec::new());
+    let bytes = postcard::to_vec(&(job, task, position, attempt, rank, streams));
     let [a, b, c, d, ..] = *blake3::hash(&bytes.unwrap_or_default()).as_bytes();
     u32::from_le_bytes([a, b, c, d])
 }

@@ -206,7 +206,7 @@ mod tests {
     use super::*;
     use bytes::Bytes;
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     fn piece(stderr: bool, offset: u64, bytes: &[u8], times: Vec<LogTime>) -> Item {
         let bytes = Bytes::copy_from_slice(bytes);

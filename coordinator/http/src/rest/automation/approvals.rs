@@ -8,7 +8,7 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY};
 use axum::response::{IntoResponse, Response};
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 use muster_api::guard::address;
 use muster_api::service::Service;
 use muster_calls::operation::Operation;
@@ -43,7 +43,7 @@ fn ended() -> Problem {
         .hint("`muster show ID` shows the answer")
 }
 
-fn page(title: &str, content: &Markup) -> Response {
+fn page(title: &str, content: &Html) -> Response {
     let page = html! {
         (DOCTYPE)
         html lang="en" {

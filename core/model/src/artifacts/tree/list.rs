@@ -49,7 +49,7 @@ impl Tree {
         }
         let parts: Vec<Vec<u8>> = list.chunks(part_bytes).map(<[u8]>::to_vec).collect();
         let ids: Vec<BlobId> = parts.iter().map(|part| BlobId::of(part)).collect();
-        let manifest = postcard::to_extend(&ids, vec![FORMAT_PARTS]).map_err(BadTree::Unreadable)?;
+        let manifest = muster_format::stored::append(vec![FORMAT_PARTS], &ids);
         Ok((manifest, parts))
     }
 }

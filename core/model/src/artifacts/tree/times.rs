@@ -28,7 +28,7 @@ pub struct Times {
 
 impl Times {
     pub fn encode(&self) -> Option<Vec<u8>> {
-        postcard::to_extend(self, vec![FORMAT_TIMES]).ok()
+        postcard::to_vec(&(FORMAT_TIMES, self)).ok()
     }
 
     pub fn decode(bytes: &[u8]) -> Option<Self> {
@@ -89,7 +89,7 @@ impl Tree {
     }
 
     fn hash(&self) -> Option<BlobId> {
-        Some(BlobId::of(&postcard::to_extend(self, vec![FORMAT]).ok()?))
+        Some(BlobId::of(&postcard::to_vec(&(FORMAT, self)).ok()?))
     }
 }
 

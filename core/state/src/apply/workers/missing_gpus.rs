@@ -21,7 +21,7 @@ impl Apply<'_> {
             let uncounted = old.filter(|old| old.spec.gpu_counts.iter().all(|it| it.maker != count.maker));
             let devices = uncounted.map_or(&[][..], |old| &old.spec.devices);
             let before = known.unwrap_or_else(|| GpuTally::of_devices(count.maker, devices));
-            let after = Some(before.after(*count)).filter(|_| !count.is_unused);
+            let after = (!count.is_unused).then(|| before.after(*count));
             tallies.extend(after.filter(|after| known.is_some() || after.expected > 0));
             let name = &new.spec.name;
             match after.and_then(|after| after.warning()) {

@@ -20,7 +20,7 @@ mod tracer;
 mod transfer;
 
 use muster_host::attempt_processes::AttemptProcesses;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RecursiveRwLock};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -30,7 +30,7 @@ use std::time::{Duration, Instant};
 /// How often an agent of this process has ended. `muster dev` has several.
 static AGENT_ENDS: AtomicU64 = AtomicU64::new(0);
 /// Each tracer holds this for reading.
-static TRACING: RwLock<()> = RwLock::new(());
+static TRACING: RecursiveRwLock<()> = RecursiveRwLock::new(());
 /// An ending agent waits this long for the tracers, which poll every 10 ms.
 const ENDING_MAX: Duration = Duration::from_secs(1);
 
@@ -79,7 +79,7 @@ impl Pauser {
         let turns = self.turn.clone();
         let trace = move || {
             let agent_ends = AGENT_ENDS.load(Ordering::Relaxed);
-            let _tracing = TRACING.read_recursive();
+            let _tracing = TRACING.read();
             let turn = turns.lock();
             let mut tracer = tracer::Tracer::default();
             let is_whole = tracer.stop_all(&attempt, writers, deadline);

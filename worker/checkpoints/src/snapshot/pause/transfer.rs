@@ -200,11 +200,11 @@ fn is_stream(thread: i32, link: &str, inode: u64) -> bool {
 /// The buffers of an array of `iovec` in the memory of a thread.
 fn buffers(thread: i32, vector: u64, count: u64) -> Option<Vec<Buffer>> {
     let words = words(thread, vector, usize::try_from(count.min(BUFFERS_MAX)).ok()? * 2)?;
-    Some(words.chunks_exact(2).map(|pair| Buffer { address: pair[0], length: pair[1] }).collect())
+    Some(words.as_chunks().0.iter().map(|&[address, length]| Buffer { address, length }).collect())
 }
 
 fn words(thread: i32, address: u64, count: usize) -> Option<Vec<u64>> {
     let mut bytes = vec![0; count * size_of::<u64>()];
     File::open(format!("/proc/{thread}/mem")).ok()?.read_exact_at(&mut bytes, address).ok()?;
-    bytes.chunks_exact(size_of::<u64>()).map(|word| word.try_into().ok().map(u64::from_ne_bytes)).collect()
+    Some(bytes.as_chunks().0.iter().copied().map(u64::from_ne_bytes).collect())
 }
