@@ -20,8 +20,7 @@ restore)
 save)
     cd target/debug
     # The format keeps the fractions of seconds, which Cargo compares.
-    tar --create --format posix --file "$archive.$$" --exclude '*muster*' --exclude '*librocksdb?sys*' \
-        .fingerprint build deps/lib*
+    tar --create --format posix --file "$archive.$$" --exclude '*muster*' --exclude '*librocksdb?sys*' build
     mv "$archive.$$" "$archive"
     ;;
 *)

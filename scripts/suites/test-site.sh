@@ -23,7 +23,7 @@ use_program
 # With the targets of the gate, so that nothing is compiled twice.
 # shellcheck disable=SC2086  # the flags must be split into words
 tests=$(cargo test ${MUSTER_CARGO_FLAGS:-} --workspace --test cluster --no-run --message-format json \
-    | sed -n 's/.*"executable":"\([^"]*\/deps\/cluster-[^"]*\)".*/\1/p')
+    | sed -n 's/.*"executable":"\([^"]*\/cluster-[^"]*\)".*/\1/p')
 export MUSTER_SCALE=${MUSTER_SCALE:-gate} PYTHONDONTWRITEBYTECODE=1
 
 on() { # on FILE_SYSTEM [NAME…]

@@ -48,15 +48,14 @@ impl Installed {
     }
 }
 
-/// Finds the built library. Cargo puts it next to the tests, or one directory higher if it was
-/// requested by name.
+/// Finds the newest build of the library. Cargo keeps each in `build/PACKAGE/HASH/out`, as it does the tests.
 fn built() -> io::Result<PathBuf> {
     let exe = std::env::current_exe()?;
-    let found = exe.ancestors().skip(1).take(3).map(|dir| dir.join("libmuster_fake_nvml.so"));
-    found.into_iter().find(|path| path.exists()).ok_or_else(|| {
-        io::Error::new(
-            io::ErrorKind::NotFound,
-            "libmuster_fake_nvml.so is not beside the test: cargo build -p muster-fake-nvml",
-        )
+    let builds = exe.ancestors().flat_map(|dir| std::fs::read_dir(dir.join("build/muster-fake-nvml")));
+    let files = builds.flatten().flatten().map(|build| build.path().join("out/libmuster_fake_nvml.so"));
+    let dated = files.filter_map(|file| Some((file.metadata().ok()?.modified().ok()?, file)));
+    dated.max().map(|(_, file)| file).ok_or_else(|| {
+        let text = "libmuster_fake_nvml.so is not built: cargo build -p muster-fake-nvml";
+        io::Error::new(io::ErrorKind::NotFound, text)
     })
 }
