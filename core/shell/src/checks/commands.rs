@@ -138,7 +138,10 @@ impl<'a> Writer<'a> {
             self.tries.extend(self.loops.tries(command, self.text));
         }
         self.list(condition, context.unchecked());
+        let head = condition.last().map_or("", |last| &self.text[command.span.start..last.span.end]);
+        let outer_head = std::mem::replace(&mut self.loop_head, head);
         self.list(body, context);
+        self.loop_head = outer_head;
         if let Some(last) = body.last()
             && context.is_checked
             && self.answers.of_list(body, context.usage()) > 0

@@ -31,7 +31,7 @@ impl<'a> Writer<'a> {
             let (Some(first), Some(last)) = (line.first(), line.last()) else { continue };
             let next = lines.peek().and_then(|next| next.first());
             let with_documents = &text[first.span.start..next.map_or(text.len(), |next| next.span.start)];
-            let is_handled = next.is_some_and(|next| reading(next, text) != Reading::None);
+            let is_handled = next.is_some_and(|next| reading(next, text, "") != Reading::None);
             if is_handled || !(has_failglob || self.may_drop(line, with_documents)) {
                 continue;
             }

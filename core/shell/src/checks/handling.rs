@@ -78,7 +78,8 @@ pub enum Reading {
     PipeStatus,
 }
 
-pub fn reading(next: &Statement<'_>, text: &str) -> Reading {
+/// `loop_head`: the condition of the loop around it, which tests a saved code before the next round.
+pub fn reading(next: &Statement<'_>, text: &str, loop_head: &str) -> Reading {
     let Some(mut first) = next.commands().next() else { return Reading::None };
     if let Kind::Choice { conditions, .. } = &first.kind
         && let Some(condition) = conditions.iter().flatten().flat_map(Statement::commands).next()
@@ -91,7 +92,9 @@ pub fn reading(next: &Statement<'_>, text: &str) -> Reading {
     };
     let decides = match (&first.kind, first.program()) {
         (Kind::Simple, "" | "local" | "declare" | "export") => {
-            word.split_once('=').is_some_and(|(name, _)| is_decisive(name, &text[first.span.end..]))
+            let rest = &text[first.span.end..];
+            word.split_once('=')
+                .is_some_and(|(name, _)| is_decisive(name, rest) || is_decisive(name, loop_head))
         }
         (Kind::Simple, name) => matches!(name, "[" | "test" | "exit" | "return"),
         _ => true,

@@ -86,7 +86,10 @@ impl<'a> Writer<'a> {
             let next_program = next.and_then(|it| it.commands().next()).map_or("", Command::program);
             let mut own = if next.is_some() { context.inner() } else { context };
             own.waits_again |= next_program == "wait";
-            match (statement.background, next.map_or(Reading::None, |next| reading(next, self.text))) {
+            match (
+                statement.background,
+                next.map_or(Reading::None, |next| reading(next, self.text, self.loop_head)),
+            ) {
                 (Some(_), _) if next_program == "disown" => self.statement(statement, own.unchecked()),
                 (Some(end), _) => self.job(statement, end, context.inner()),
                 (None, Reading::None) => self.statement(statement, own),

@@ -71,6 +71,8 @@ pub(super) struct Writer<'a> {
     pub tries: BTreeSet<usize>,
     /// Whether the current loop has a try.
     pub has_try: bool,
+    /// The condition of the current loop.
+    pub loop_head: &'a str,
     /// Whether the current substitution is quoted for `eval`. Each further level would triple its quotes.
     pub is_in_eval: bool,
     /// The start of each line.
@@ -126,6 +128,7 @@ impl<'a> Writer<'a> {
             loops: Loops::of(&tree.list),
             tries: BTreeSet::new(),
             has_try: false,
+            loop_head: "",
             is_in_eval: false,
             lines,
             sites,
