@@ -184,7 +184,7 @@ async fn admin_of_a_namespace_revokes_no_tokens_outside_of_it() {
     let (speech, _) = create_in(&mut admin, "speech", "operator", Role::Viewer).await;
     let (_, eva) = create_in(&mut admin, "vision", "eva", Role::Admin).await;
     let mut eva = access(&member, &eva);
-    let (vision, as_operator) = create_in(&mut eva, "vision", "operator", Role::Viewer).await;
+    let (vision, as_operator) = create_in(&mut admin, "vision", "operator", Role::Viewer).await;
     let mut as_operator = access(&member, &as_operator);
 
     let revoke = |id: &String| RevokeTokenRequest { request_id: String::new(), id: id.clone() };

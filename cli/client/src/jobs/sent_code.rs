@@ -169,7 +169,7 @@ pub fn check_params<'a>(
             uses.push((value.to_owned(), ""));
         }
         for (filled, written) in &uses {
-            for own in own_paths::in_word(filled, top).into_iter().chain(own_paths::in_text(filled, top)) {
+            for own in own_paths::in_text(filled, top).into_iter().chain(own_paths::in_word(filled, top)) {
                 if written.contains(own.written) {
                     continue;
                 }
