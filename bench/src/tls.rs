@@ -15,12 +15,12 @@ pub fn certify(dir: &Path) -> Result<Tls> {
     let mut authority = CertificateParams::new(Vec::<String>::new())?;
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     authority.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let ca = authority.self_signed(&key)?.pem();
     let issuer = Issuer::new(authority, key);
     let mut node = CertificateParams::new(vec!["127.0.0.1".to_owned(), "localhost".to_owned()])?;
     node.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    let node_key = KeyPair::generate()?;
+    let node_key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let certificate = node.signed_by(&node_key, &issuer)?.pem();
     let tls = Tls {
         ca: dir.join("ca.pem"),

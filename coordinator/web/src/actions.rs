@@ -136,7 +136,7 @@ pub fn call_of(path: &str) -> &'static str {
 
 /// Sends the browser to a path of this host. Behind the guard, the status has to be one of success.
 pub fn go_to(status: StatusCode, path: &str) -> Response {
-    let location = HeaderValue::try_from(path).unwrap_or(HeaderValue::from_static("/"));
+    let location = HeaderValue::from_bytes(path.as_bytes()).unwrap_or(HeaderValue::from_static("/"));
     (status, [(LOCATION, location)]).into_response()
 }
 

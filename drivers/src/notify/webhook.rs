@@ -80,7 +80,7 @@ impl Webhooks {
         }
         let mut request = self.client.post(url).body(body);
         for (name, value) in headers {
-            request = request.header(name, value);
+            request = request.header(name, value.as_bytes());
         }
         let answer = request.send().await.map_err(failed)?;
         let status = answer.status();

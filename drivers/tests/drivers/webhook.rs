@@ -293,7 +293,7 @@ async fn documented_webhook_receiver_accepts_only_valid_signatures() {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs();
     let send = async |header: String| {
         let request = reqwest::Client::new().post(format!("http://{address}/")).body(body);
-        request.header("Muster-Signature", header).send().await.unwrap().status().as_u16()
+        request.header("Muster-Signature", header.into_bytes()).send().await.unwrap().status().as_u16()
     };
     assert_eq!(send(signature(now, body)).await, 204);
     assert_eq!(send(signature(now - 3600, body)).await, 401);

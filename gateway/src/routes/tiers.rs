@@ -60,7 +60,7 @@ fn with_hold(service: &Service, hold: Duration) -> Service {
 }
 
 fn label(response: &mut Response, name: &'static str, value: &str) {
-    if let Ok(value) = HeaderValue::from_str(value) {
+    if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
         response.headers_mut().insert(name, value);
     }
 }
@@ -168,7 +168,7 @@ impl Way<'_> {
         let mut call = self.call(CLASSIFIER);
         call.price.request = classifier.price;
         let mut request = self.request(self.body.clone());
-        let path = HeaderValue::from_str(self.head.uri.path_and_query()?.as_str()).ok()?;
+        let path = HeaderValue::from_bytes(self.head.uri.path_and_query()?.as_str().as_bytes()).ok()?;
         request.headers_mut().insert("muster-path", path);
         request.headers_mut().remove(UPGRADE);
         request.extensions_mut().remove::<hyper::upgrade::OnUpgrade>();

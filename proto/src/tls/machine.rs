@@ -121,7 +121,8 @@ impl MachineKey {
     /// # Errors
     /// The system has no random numbers.
     pub fn generate() -> io::Result<Self> {
-        let pair = rcgen::KeyPair::generate().map_err(|error| io::Error::other(error.to_string()))?;
+        let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+            .map_err(|error| io::Error::other(error.to_string()))?;
         Ok(Self { pem: pair.serialize_pem(), public: pair.public_key_raw().to_vec() })
     }
 

@@ -252,8 +252,11 @@ fn yaml(message: &str, line: &str, column: usize) -> Option<Advice> {
         return advice(format!("a value that begins with `{character}` needs quotes"), quoted);
     }
     // Only aliases can reach these limits, see `yaml_options`.
-    let is_of_aliases =
-        |limit: &str| ["Events", "Nodes", "Aliases", "RecordedAnchor"].iter().any(|of| limit.starts_with(of));
+    let is_of_aliases = |limit: &str| {
+        ["YAML event count", "YAML node count", "Aliases", "RecordedAnchor"]
+            .iter()
+            .any(|of| limit.starts_with(of))
+    };
     if message.starts_with("alias ") || message.strip_prefix("budget breached: ").is_some_and(is_of_aliases) {
         return advice(
             "the aliases (`*name`) expand to too many values",

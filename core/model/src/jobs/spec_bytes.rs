@@ -65,9 +65,7 @@ impl SpecBytes {
         }
         let (size, data) =
             lz4_flex::block::uncompressed_size(rest).map_err(|_| SpecBytesError::Compression)?;
-        // lz4 compresses by at most 255 to 1. This check prevents a large allocation for a small
-        // message.
-        if size > DECODED_BYTES || size / 256 > data.len() {
+        if size > DECODED_BYTES {
             return Err(SpecBytesError::TooLarge(size));
         }
         let plain = lz4_flex::block::decompress(data, size).map_err(|_| SpecBytesError::Compression)?;
@@ -131,6 +129,9 @@ mod tests {
         let mut bomb = vec![1];
         bomb.extend(u32::MAX.to_le_bytes());
         bomb.extend([0; 8]);
+        assert_eq!(SpecBytes(bomb.clone()).decode(), Err(SpecBytesError::Compression));
+        // Enough bytes for that size.
+        bomb.resize(17 << 20, 0);
         assert!(matches!(SpecBytes(bomb).decode(), Err(SpecBytesError::TooLarge(_))));
         let mut noise = vec![1];
         noise.extend(lz4_flex::block::compress_prepend_size(&[255; 40]));

@@ -45,7 +45,11 @@ impl PeerKey {
     /// # Errors
     /// The system has no random numbers.
     pub fn generate() -> io::Result<Self> {
-        rcgen::generate_simple_self_signed(vec![WORKER_NAME.to_owned()]).map(Self).map_err(io::Error::other)
+        let signing_key =
+            rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(io::Error::other)?;
+        let params = rcgen::CertificateParams::new([WORKER_NAME.to_owned()]).map_err(io::Error::other)?;
+        let cert = params.self_signed(&signing_key).map_err(io::Error::other)?;
+        Ok(Self(rcgen::CertifiedKey { cert, signing_key }))
     }
 
     /// The certificate for the registration, PEM.

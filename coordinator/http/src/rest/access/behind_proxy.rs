@@ -41,7 +41,7 @@ pub async fn on_request(request: Request, next: Next) -> Response {
             let value = headers.get(&name).and_then(|value| value.to_str().ok());
             let Some(path) = value.and_then(|value| value.strip_prefix(before)) else { continue };
             let begin = before.trim_end_matches('/');
-            if let Ok(value) = HeaderValue::try_from(format!("{begin}{prefix}/{path}")) {
+            if let Ok(value) = HeaderValue::try_from(format!("{begin}{prefix}/{path}").into_bytes()) {
                 headers.insert(name, value);
             }
         }

@@ -161,7 +161,7 @@ pub(crate) async fn send(
 /// Adds headers. Their values have only valid characters.
 fn with(mut response: Response, headers: &[(HeaderName, String)]) -> Response {
     for (name, value) in headers {
-        if let Ok(value) = HeaderValue::try_from(value) {
+        if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
             response.headers_mut().insert(name, value);
         }
     }

@@ -200,7 +200,7 @@ fn notes_header(notes: &[String]) -> Option<HeaderValue> {
         more => format!("{text}; {more} more"),
     };
     // A line break would end the header.
-    HeaderValue::try_from(text.replace(char::is_control, " ")).ok()
+    HeaderValue::from_bytes(text.replace(char::is_control, " ").as_bytes()).ok()
 }
 
 /// All output so far, or until the job is final.
