@@ -65,7 +65,9 @@ impl SpecBytes {
         }
         let (size, data) =
             lz4_flex::block::uncompressed_size(rest).map_err(|_| SpecBytesError::Compression)?;
-        if size > DECODED_BYTES {
+        // lz4 compresses by at most 255 to 1. This check prevents a large allocation for a small
+        // message.
+        if size > DECODED_BYTES || size / 256 > data.len() {
             return Err(SpecBytesError::TooLarge(size));
         }
         let plain = lz4_flex::block::decompress(data, size).map_err(|_| SpecBytesError::Compression)?;
@@ -121,6 +123,14 @@ mod as_bytes {
 mod tests {
     use super::*;
 
+    /// Members of different releases compress the same job, and compare the results.
+    #[test]
+    fn compression_gives_the_bytes_of_the_last_release() {
+        let plain: String = (0..300).map(|number| format!("task-{} ", number * number % 97)).collect();
+        let hash = blake3::hash(&SpecBytes::compressed(2, plain.as_bytes()).0);
+        assert_eq!(hash.to_string(), "92a976bdea5f4e3fc557c5708a826e216d9fbb0a9639861699c67c9518124da7");
+    }
+
     #[test]
     fn spec_bytes_reject_invalid_data() {
         assert_eq!(SpecBytes(vec![]).decode(), Err(SpecBytesError::Empty));
@@ -129,9 +139,6 @@ mod tests {
         let mut bomb = vec![1];
         bomb.extend(u32::MAX.to_le_bytes());
         bomb.extend([0; 8]);
-        assert_eq!(SpecBytes(bomb.clone()).decode(), Err(SpecBytesError::Compression));
-        // Enough bytes for that size.
-        bomb.resize(17 << 20, 0);
         assert!(matches!(SpecBytes(bomb).decode(), Err(SpecBytesError::TooLarge(_))));
         let mut noise = vec![1];
         noise.extend(lz4_flex::block::compress_prepend_size(&[255; 40]));

@@ -222,7 +222,7 @@ fn queue_moves_without_secrets_and_names_the_stored_jobs_that_it_leaves() {
         "smv.yaml",
         "queue: qm\nschedule: {cron: '0 0 1 1 *'}\ntasks: {t: {secrets: [KEY], run: 'true'}}",
     );
-    for line in ["secret set KEY --from-file value", "submit smv.yaml --hold", "job put smv.yaml"] {
+    for line in ["secret set KEY --from-file value", "job put smv.yaml", "submit @smv --hold"] {
         ann.does(line, "");
     }
     admin.cannot("queue set qm --namespace speech", "must not get: 1");
