@@ -99,9 +99,7 @@ mod tests {
         }
         assert!(line(Some("sh -c 'a $B'"), &[], true).ends_with("exec '/m' checked-shell task sh -c 'a $B'"));
         assert_eq!(line(None, &["bash", "train.sh"], true), "/m checked-shell task bash train.sh");
-        assert!(
-            line(Some("bash train.sh"), &[], true).ends_with("exec '/m' checked-shell task bash train.sh")
-        );
+        assert!(line(Some("bash train.sh"), &[], true).ends_with("exec bash train.sh"));
     }
 
     #[test]
