@@ -4,6 +4,8 @@ It searches its own variables and files. PLAN is `-`, or a JSON file with the `f
 cluster. Each URL is called without a key and with KEY.
 """
 
+from __future__ import annotations
+
 import contextlib
 import http.client
 import json
