@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 pub const VARIABLE: &str = "TMUX_TMPDIR";
 /// The variables with which a process finds a tmux. They are only valid for the task in which they were set.
 pub const VARIABLES: [&str; 3] = [VARIABLE, "TMUX", "TMUX_PANE"];
-/// The beginning of the names of the directory that tmux creates in an attempt, and of [`LINK`].
+/// The beginning of the names of the directory that tmux creates in an attempt, and of `LINK`.
 pub const PREFIX: &str = "tmux-";
 /// The link in an attempt to its directory in `/tmp`.
 const LINK: &str = "tmux-sockets";

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 use std::{fmt, iter};
 
-/// In the directory of the attempt. It has [`VALUES`], and the link to the directory with [`PAD`].
+/// In the directory of the attempt. It has `VALUES`, and the link to the directory with `PAD`.
 pub const DIR: &str = "masking";
 const VALUES: &str = "values";
 const PAD: &str = "pad";

@@ -80,7 +80,7 @@ state_words! {
         SharedWorkers = "shared_workers",
         /// A secret of an earlier release that its whole namespace can use, although its owner has not opened it.
         OpenSecret = "open_secret",
-        /// A service, or the port of a replica, answers without a key, and nobody has chosen that.
+        /// A service, or the port of a replica, answers without a key, and no user has chosen that.
         ServiceOpen = "service_open",
         Settings = "settings",
         PoolWarning = "pool_warning",

@@ -1,6 +1,7 @@
-//! Services that answer without a key although nobody has chosen that: they keep the access of an earlier
+//! Services that answer without a key although no user has chosen that: they keep the access of an earlier
 //! release, or the worker of a replica cannot close its port.
 
+use core::net::SocketAddr;
 use muster_documents::faults::{ClusterFaultDoc, FaultKind};
 use muster_model::access::grants::DEFAULT_NAMESPACE;
 use muster_model::services::service::{Health, ServiceId};
@@ -8,7 +9,6 @@ use muster_model::workers::tenancy::AS_CONFIGURED;
 use muster_model::workers::worker::WorkerSpec;
 use muster_state::State;
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 
 /// Number of workers that a message names.
 const NAMED_MAX: usize = 5;

@@ -1,4 +1,4 @@
-//! The user to whom a worker belongs if it cannot separate users. Its tasks can read all of its files, also those
+//! The user that owns a worker if it cannot separate users. Its tasks can read all of its files, also those
 //! that earlier tasks have left, so it serves one user for the life of its data directory.
 
 use super::worker::{Worker, WorkerSpec};
@@ -53,7 +53,7 @@ impl Worker {
         self.tenancy == Some(Tenancy::Unclaimed)
     }
 
-    /// Whether it serves nobody, because it has the files of a removed user.
+    /// Whether it serves no user, because it has the files of a removed user.
     #[must_use]
     pub fn is_abandoned(&self) -> bool {
         self.owner().is_some_and(|owner| owner.ends_with(REMOVED))

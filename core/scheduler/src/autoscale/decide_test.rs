@@ -54,7 +54,7 @@ pub(crate) struct Scene {
     /// The reservations of all workers, and those that do not admit the waiting tasks.
     reservations: ReservationSet,
     refused_by: ReservationSet,
-    /// The user to whom all workers belong, and that of the waiting tasks.
+    /// The user that owns all workers, and that of the waiting tasks.
     owner: Option<&'static str>,
     user: Option<&'static str>,
     images: BTreeMap<u64, String>,

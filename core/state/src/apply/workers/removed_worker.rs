@@ -46,7 +46,7 @@ impl Apply<'_> {
         Ok(reply)
     }
 
-    /// The user to whom this data directory belonged when its instance ended.
+    /// The user that owned this data directory when its instance ended.
     pub(super) fn former_owner(&self, name: &str, incarnation: &Incarnation) -> Option<&str> {
         self.state.removed_workers.get(&key(name, incarnation))?.owner.as_deref()
     }
