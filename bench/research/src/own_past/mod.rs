@@ -54,8 +54,17 @@ pub fn compare(recording: Recording, changes: &[Change]) -> Result<Document> {
     // These settings reject submissions, and all recorded ones were accepted.
     for (_, settings) in &mut queues {
         settings.retain(|setting| {
-            use QueueSetting::{Create, Priorities, Submitters, UserJobs};
-            !matches!(setting, Create(_) | Priorities(_) | Submitters(_) | UserJobs(_))
+            use QueueSetting::{Create, MaxGrace, MaxTime, Priorities, Require, Submitters, UserJobs};
+            !matches!(
+                setting,
+                Create(_)
+                    | Priorities(_)
+                    | Submitters(_)
+                    | UserJobs(_)
+                    | MaxTime(_)
+                    | MaxGrace(_)
+                    | Require(_)
+            )
         });
     }
     let setup = Setup { workers, queues, ..Setup::default() };
@@ -177,6 +186,15 @@ mod tests {
     fn compared(policy: &str) -> Result<Document> {
         let changes: Result<Vec<Change>, String> = policy.split(',').map(str::parse).collect();
         compare(recording(), &changes.map_err(anyhow::Error::msg)?)
+    }
+
+    #[test]
+    fn own_past_has_settings_of_all_releases() {
+        let settings = vec![QueueSetting::PreemptionAuto, QueueSetting::MaxTime(Some(1))];
+        let written = Recording { queues: vec![(ALL_QUEUES.to_owned(), settings)], ..recording() };
+        let read: Recording = serde_json::from_str(&serde_json::to_string(&written).unwrap()).unwrap();
+        assert_eq!(read, written);
+        assert_eq!(compare(read, &[]).expect("a replay").runs, 2);
     }
 
     #[test]

@@ -94,7 +94,9 @@ impl Args {
             let name = format!("muster-history-{}-{}", std::process::id(), time::now_ms());
             let recording =
                 backup::recording(&self.file, &std::env::temp_dir().join(name)).map_err(refused)?;
-            output::data(&serde_json::to_string(&recording).unwrap_or_default())?;
+            let json = serde_json::to_string(&recording)
+                .map_err(|error| Failure::new("INTERNAL", format!("cannot write the history: {error}")))?;
+            output::data(&json)?;
             return Ok(DONE);
         }
         if self.verify_only {

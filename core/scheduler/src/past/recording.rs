@@ -18,12 +18,27 @@ use std::collections::BTreeMap;
 pub struct Recording {
     pub workers: Vec<WorkerSpec>,
     /// Settings by queue, parents first.
+    #[serde(with = "as_stored")]
     pub queues: Vec<(String, Vec<QueueSetting>)>,
     pub runs: Vec<Run>,
     /// Indices without any attempt. Their run time is unknown.
     pub never_placed: u64,
     /// Jobs that the cluster had deleted.
     pub deleted_jobs: u64,
+}
+
+/// A value as its stored bytes. Serde knows only the variants of the first format, and refuses all later ones.
+mod as_stored {
+    use muster_format::{Decode, Encode, Reader, Writer};
+    use serde::{Deserialize, Deserializer, Serializer, de};
+
+    pub fn serialize<S: Serializer>(value: &impl Encode, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_bytes(&Writer::append(Vec::new(), value))
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>, T: Decode>(from: D) -> Result<T, D::Error> {
+        Reader::whole(&Vec::deserialize(from)?).map_err(de::Error::custom)
+    }
 }
 
 /// One index from the time when it could run to its result. Each rerun is another one. Times are in ms,
