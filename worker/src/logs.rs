@@ -77,15 +77,15 @@ impl LogFile {
         let before = self.unmasked(start..chunk.offset)?.bytes;
         let end = self.end()?.min(chunk.next() + CONTEXT);
         let after = self.unmasked(chunk.next()..end)?.bytes;
-        let mut text = [before.as_slice(), chunk.bytes.as_slice(), after.as_slice()].concat();
-        // The cap has removed output next to it.
-        if start + (text.len() as u64) < end {
-            mask.hide_in_excerpt(&mut text);
-        } else {
-            mask.hide(&mut text);
-        }
         let length = chunk.bytes.len();
-        chunk.bytes.copy_from_slice(&text[before.len()..][..length]);
+        // The cap has removed output next to it.
+        if start + ((before.len() + length + after.len()) as u64) < end {
+            let mut text = [before.as_slice(), chunk.bytes.as_slice(), after.as_slice()].concat();
+            mask.hide_in_excerpt(&mut text);
+            chunk.bytes.copy_from_slice(&text[before.len()..][..length]);
+        } else {
+            mask.hide_between(&before, &mut chunk.bytes, &after);
+        }
         Ok(chunk)
     }
 

@@ -54,6 +54,27 @@ impl Mask {
         }
     }
 
+    /// As [`Self::hide`], for the part of an output between `before` and `after`. It copies only the edges, because
+    /// a copy of the part takes longer than the search.
+    pub fn hide_between(&self, before: &[u8], part: &mut [u8], after: &[u8]) {
+        let length = part.len();
+        let head = [before, &part[..length.min(PIECE_BYTES)]].concat();
+        let from = length.saturating_sub(2 * REMARKS_BYTES);
+        let lead = if from == 0 { before } else { &[] };
+        let tail = [lead, &part[from..], after].concat();
+        let found = [
+            (self.values_in(&head), before.len(), 0),
+            (self.values_in(part), 0, 0),
+            (self.secrets_in(&tail), lead.len(), from),
+        ];
+        for (ranges, outside, start) in found {
+            let in_part = |at: usize| (start + at.saturating_sub(outside)).min(length);
+            for range in ranges {
+                blank(&mut part[in_part(range.start)..in_part(range.end)]);
+            }
+        }
+    }
+
     /// As [`Self::hide`]. It copies only a text that has something to hide.
     #[must_use]
     pub fn hidden<'t>(&self, text: &'t [u8]) -> Cow<'t, [u8]> {
@@ -172,6 +193,24 @@ mod tests {
 
     fn mask(values: &[&str]) -> Mask {
         Mask::of(values.iter().map(|value| value.as_bytes())).expect("small values")
+    }
+
+    #[test]
+    fn part_is_hidden_as_in_the_whole_output() {
+        let mask = mask(&["made-up-token-1"]);
+        let plain = ".".repeat(3_000);
+        let text = format!("a made-up-token-1 {plain} made-up-token-1 {plain} made-up-token-1 made-up-tok");
+        let text = text.as_bytes();
+        let whole = mask.hidden(text);
+        let cuts: Vec<usize> = (0..20).chain(3_015..3_040).chain(text.len() - 30..=text.len()).collect();
+        for (number, &start) in cuts.iter().enumerate() {
+            for &end in cuts[number..].iter().step_by(3) {
+                let mut part = text[start..end].to_vec();
+                let after = &text[end..text.len().min(end + PIECE_BYTES)];
+                mask.hide_between(&text[start.saturating_sub(PIECE_BYTES)..start], &mut part, after);
+                assert_eq!(part, whole[start..end], "{start}..{end}");
+            }
+        }
     }
 
     #[test]
