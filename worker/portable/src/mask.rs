@@ -47,14 +47,7 @@ impl Mask {
         Ok(Self { finder: finder.map_err(io::Error::other)?, pieces })
     }
 
-    /// Hides the values in `text`, also where they overlap, and the beginning of one with which the output ends.
-    pub fn hide(&self, text: &mut [u8]) {
-        for range in self.secrets_in(text) {
-            blank(&mut text[range]);
-        }
-    }
-
-    /// As [`Self::hide`], for the part of an output between `before` and `after`. It copies only the edges, because
+    /// As [`Self::hidden`], for the part of an output between `before` and `after`. It copies only the edges, because
     /// a copy of the part takes longer than the search.
     pub fn hide_between(&self, before: &[u8], part: &mut [u8], after: &[u8]) {
         let length = part.len();
@@ -75,7 +68,8 @@ impl Mask {
         }
     }
 
-    /// As [`Self::hide`]. It copies only a text that has something to hide.
+    /// Hides the values in `text`, also where they overlap, and the beginning of one with which the output ends.
+    /// It copies only a text that has something to hide.
     #[must_use]
     pub fn hidden<'t>(&self, text: &'t [u8]) -> Cow<'t, [u8]> {
         let mut hidden = Cow::Borrowed(text);
@@ -104,7 +98,7 @@ impl Mask {
         }
     }
 
-    /// As [`Self::hide`], for a text that was cut out of a longer one. A cut can go through a value.
+    /// As [`Self::hidden`], for a text that was cut out of a longer one. A cut can go through a value.
     pub fn hide_in_excerpt(&self, text: &mut [u8]) {
         let mut found = self.secrets_in(text);
         let ellipsis = "…".as_bytes();
@@ -230,7 +224,7 @@ mod tests {
         ];
         for (values, text, expected) in cases {
             let mut bytes = text.as_bytes().to_vec();
-            mask(values).hide(&mut bytes);
+            mask(values).hide_between(&[], &mut bytes, &[]);
             assert_eq!(String::from_utf8_lossy(&bytes), expected, "{values:?}");
         }
     }

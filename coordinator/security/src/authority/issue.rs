@@ -112,7 +112,8 @@ impl Authority {
         recovery: &Key,
         is_required: bool,
     ) -> Result<Self, AuthorityError> {
-        let (pair, data) = (KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?, Key::generate());
+        let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
+        let data = Key::generate();
         let params = params();
         let record = Record {
             certificate: params.self_signed(&pair)?.der().to_vec(),
@@ -188,10 +189,8 @@ impl Authority {
     /// # Errors
     /// The CA belongs to another cluster.
     pub fn with_next(known: &Record, secret: &ClusterSecret) -> Result<Record, AuthorityError> {
-        let (data, pair) = (
-            Key::of_cluster(secret).unwrap(&known.by_secret)?,
-            KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?,
-        );
+        let data = Key::of_cluster(secret).unwrap(&known.by_secret)?;
+        let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let certificate = params().self_signed(&pair)?.der().to_vec();
         let next = OtherAuthority::Next { certificate, key: data.seal(PURPOSE, pair.serialized_der())? };
         Ok(Record { other: Some(next), ..known.clone() })
