@@ -146,6 +146,12 @@ impl Rules {
     pub fn addresses_stay_reserved(self) -> bool {
         self.0 >= ClusterVersion(7)
     }
+
+    /// Outputs and checkpoints stay until a person removes them or sets a limit.
+    #[must_use]
+    pub fn results_are_kept(self) -> bool {
+        self.0 >= ClusterVersion(7)
+    }
 }
 
 impl ClusterVersion {
