@@ -1,29 +1,15 @@
 //! The environments of tasks with `packages`. The agent never runs a resolver: a shim runs `build.sh` like a
 //! task, with its user, sandbox and container, while the attempt is still being prepared.
 //!
-//! Code map: `content` what an environment depends on · `choice` its extras and groups · `settings` what a
-//! build gets from the worker · `downloads` what builds share · `shim` its processes · `traces` what it reads
-//! and writes · `handover`, `built` its result · `changes` writes to it · `lock` outdated lock files ·
-//! `failure` causes and hints · `client` the package `muster` of all tasks · `task_indexes` the indexes of a
-//! task's own installs. `run::packages` has the steps.
+//! Code map: `shim` the processes of builds · `client` the package `muster` of all tasks. `run::packages` has
+//! the steps, and `muster_packages` the contents and results of builds.
 
-pub mod built;
-pub mod changes;
-pub mod choice;
 pub mod client;
-pub mod content;
-pub mod downloads;
-pub mod failure;
-pub mod handover;
-pub mod index_fault;
-mod lock;
-pub mod settings;
 pub mod shim;
-pub mod task_indexes;
-pub mod traces;
 
 use muster_model::artifacts::blob::BlobId;
 use muster_model::jobs::cause_kind::Unstarted;
+use muster_packages::{changes, content};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::path::Path;

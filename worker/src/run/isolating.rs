@@ -21,7 +21,7 @@ impl Preparer {
                 Outcome::Launch(CauseKind::Launch.because(format!("cannot isolate the task: {error}")))
             })?;
         if let Some(account) = &mut account {
-            account.groups.extend(crate::packages::built::group_of(&order.launch));
+            account.groups.extend(muster_packages::built::group_of(&order.launch));
         }
         Ok(account)
     }

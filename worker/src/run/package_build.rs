@@ -5,20 +5,20 @@ use super::ahead::stand_in::is_ahead;
 use super::packages::{Recipe, blocking, failed, unwritten};
 use super::prepare::Preparer;
 use crate::container::leftovers;
-use crate::packages::built::{Finished, Inputs};
-use crate::packages::downloads::{self, Loan};
-use crate::packages::handover::Handover;
-use crate::packages::index_fault::IndexFault;
-use crate::packages::traces::Snapshot;
-use crate::packages::{failure, settings};
 use crate::secrets;
-use crate::shim::client::{AttemptDirs, ExitStatus, Launch};
+use crate::shim::client::{AttemptDirs, ExitStatus, Launch, logs};
 use muster_agent::StartOrder;
 use muster_blobs::DiskUse;
 use muster_model::artifacts::blob::BlobId;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::{CauseKind, Unstarted};
 use muster_model::jobs::packages::builds_key;
+use muster_packages::built::{Finished, Inputs};
+use muster_packages::downloads::{self, Loan};
+use muster_packages::handover::Handover;
+use muster_packages::index_fault::IndexFault;
+use muster_packages::traces::Snapshot;
+use muster_packages::{SCRIPTS, failure, settings};
 use muster_portable::mask::Mask;
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, Permissions};
@@ -127,12 +127,7 @@ impl Preparer {
         for dir in [&dirs.scratch, &dirs.out, &tools] {
             DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(unwritten)?;
         }
-        for (name, text) in [
-            ("build.sh", include_str!("../packages/build.sh")),
-            ("clone.py", include_str!("../packages/clone.py")),
-            ("finish.py", include_str!("../packages/finish.py")),
-            ("from_poetry.py", include_str!("../packages/from_poetry.py")),
-            ("guard.py", include_str!("../packages/guard.py")),
+        for (name, text) in SCRIPTS.into_iter().chain([
             ("pins", pins),
             ("folder", content.folder.as_str()),
             ("script.toml", content.script_settings.as_str()),
@@ -140,7 +135,7 @@ impl Preparer {
             ("dependencies", content.dependencies.as_str()),
             ("options", choice.options.join("\n").as_str()),
             ("choice.json", choice.for_guard(recipe.file, recipe.kind, &content.project).as_str()),
-        ] {
+        ]) {
             fs::write(tools.join(name), text).map_err(unwritten)?;
         }
         let mut order = recipe.order.clone();
@@ -192,7 +187,7 @@ impl Preparer {
         let key = log_key(order);
         let mask = Mask::of(secrets.iter().map(|(_, value)| value.bytes())).map_err(unwritten)?;
         let store = || async {
-            let log = mask.quote(&failure::end_of_log(dirs, self.log_cap, u16::MAX));
+            let log = mask.quote(&end_of_log(dirs, self.log_cap, u16::MAX));
             let sizes =
                 [dirs.stdout(), dirs.stderr()].map(|path| fs::metadata(path).map_or(0, |it| it.len()));
             recipe.printed.store(sizes.iter().sum(), Relaxed);
@@ -250,4 +245,11 @@ impl Preparer {
             (outcome, _) => outcome,
         })
     }
+}
+
+/// The last `bytes` of stderr. `cap`: the maximum size of the log.
+fn end_of_log(dirs: &AttemptDirs, cap: u64, bytes: u16) -> String {
+    let log = dirs.stderr();
+    let read = logs::tail(&log, cap, bytes.into()).and_then(|from| logs::read(&log, cap, from, bytes.into()));
+    read.map(|chunk| String::from_utf8_lossy(&chunk.bytes).into_owned()).unwrap_or_default()
 }

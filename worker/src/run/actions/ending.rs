@@ -66,7 +66,7 @@ impl ActionRunner {
             let error = rank_failure::fatal_lines(code, &exit, &local.logs, &dirs.root).join("\n");
             local.remark = isolated::remark(&dirs, &error)
                 .or_else(|| super::mlflow_hints::remark(&error))
-                .or_else(|| crate::packages::failure::remark(&dirs, &error));
+                .or_else(|| muster_packages::failure::remark(&dirs.root, &dirs.work(), &error));
         }
         if !is_untouched {
             failed_line::note(local, &dirs, &ended, exit.stopped);

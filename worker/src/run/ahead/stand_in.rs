@@ -1,8 +1,6 @@
 //! The start order with which a preparation runs, and what it leaves out. Only the worker of an attempt gets
 //! secrets, so each part that may need one waits for the attempt.
 
-use crate::packages::content::Content;
-use crate::packages::settings::is_for_build;
 use muster_agent::StartOrder;
 use muster_model::access::secret::SecretUse;
 use muster_model::artifacts::blob::BlobId;
@@ -10,6 +8,8 @@ use muster_model::ids::Token;
 use muster_model::jobs::process::ProcessSpec;
 use muster_model::training::restoring::RestoreOrder;
 use muster_model::workers::instruction::{LaunchOrder, NextAttempt, PrepareOrder};
+use muster_packages::content::Content;
+use muster_packages::settings::is_for_build;
 use muster_store::outside::is_credential;
 
 /// The tokens of stand-ins begin here, beyond those of any cluster. They name directories and containers.

@@ -18,6 +18,7 @@ use muster_host::environ::Environ;
 use muster_host::surroundings;
 use muster_host::task_paths::ROOT_VARIABLE;
 use muster_model::jobs::slurm::ALLOCATED_GPUS;
+use muster_packages::PACKAGES_VARIABLE;
 use muster_srun::{OWN_STARTUP, SlurmEnv};
 
 /// Variables that are always passed on from the worker.
@@ -28,9 +29,6 @@ const CPU_DEFAULT: u32 = 1000;
 
 /// The directory in which a job for Slurm was submitted, and in which its script starts.
 const SLURM_DIR: &str = "SLURM_SUBMIT_DIR";
-
-/// The environment that the worker has built from `packages`.
-pub const PACKAGES_VARIABLE: &str = "MUSTER_PACKAGES";
 
 /// `PATH` if the worker itself has none.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";

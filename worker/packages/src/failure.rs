@@ -1,7 +1,6 @@
 //! Texts for users: how far a build is, why it has failed, and the hint for a task that lacks a module.
 //! Installers have one exit code for all errors, so only their output shows whether another try can help.
 
-use crate::shim::client::{AttemptDirs, logs};
 use std::path::Path;
 
 /// The file in the directory of an attempt that has an environment. It has the hint for a missing module.
@@ -26,13 +25,6 @@ const PASSING: &str = "error sending request|request failed after|failed to fetc
     too many open files|failed: no such file or directory|python.h: no such file|cuda_home|\
     can't find rust compiler|git executable not found|permission denied (os|__cuda|__glibc|\
     for the current platform";
-
-/// The last `bytes` of stderr. `cap`: the maximum size of the log.
-pub fn end_of_log(dirs: &AttemptDirs, cap: u64, bytes: u16) -> String {
-    let log = dirs.stderr();
-    let read = logs::tail(&log, cap, bytes.into()).and_then(|from| logs::read(&log, cap, from, bytes.into()));
-    read.map(|chunk| String::from_utf8_lossy(&chunk.bytes).into_owned()).unwrap_or_default()
-}
 
 /// A text of the build in `root` as one line of limited length, without the paths of the worker.
 pub fn one_line(text: &str, root: &Path) -> String {
@@ -129,8 +121,9 @@ fn is_exception(line: &str) -> bool {
     !name.contains(' ') && (name.ends_with("Error") || name.ends_with("Exception"))
 }
 
-/// A line for the log of a failed attempt, if its fatal `error` is the lack of a module.
-pub fn remark(dirs: &AttemptDirs, error: &str) -> Option<String> {
+/// A line for the log of a failed attempt, if its fatal `error` is the lack of a module. `root` is the
+/// directory of the attempt, and `work` its working directory.
+pub fn remark(root: &Path, work: &Path, error: &str) -> Option<String> {
     let module =
         error.rsplit_once("No module named ")?.1.split_whitespace().next()?.trim_matches(['\'', ')']);
     let hint = if module == "muster" {
@@ -139,25 +132,25 @@ pub fn remark(dirs: &AttemptDirs, error: &str) -> Option<String> {
             .to_owned()
     } else if module.starts_with("muster.") {
         "the module does not exist, or the task's own package `muster` hides that of Muster".to_owned()
-    } else if let Ok(hint) = read_mark(dirs) {
+    } else if let Ok(hint) = read_mark(root) {
         // A package with the name of a project's file is a stranger's code.
         format!(
             "if `{module}` is your own code, check that `code` lists it, that it is not ignored, and that it is on \
              PYTHONPATH; only if it is from a package: {hint}"
         )
     } else {
-        let file = FILES.iter().find(|file| dirs.work().join(file).exists())?;
+        let file = FILES.iter().find(|file| work.join(file).exists())?;
         format!("`--packages {file}` (`packages: {file}` in a task) installs what this file lists")
     };
     Some(format!("[muster] hint: {hint}"))
 }
 
 /// A task in a container without isolation can replace the file.
-fn read_mark(dirs: &AttemptDirs) -> std::io::Result<String> {
+fn read_mark(root: &Path) -> std::io::Result<String> {
     use std::io::Read;
     use std::os::unix::fs::OpenOptionsExt;
     let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK;
-    let file = std::fs::File::options().read(true).custom_flags(flags).open(dirs.root.join(MARK))?;
+    let file = std::fs::File::options().read(true).custom_flags(flags).open(root.join(MARK))?;
     let hint = shortened(&std::io::read_to_string(file.take(4_096))?);
     // The mark of an agent of 0.3.0 is empty.
     Ok(if hint.is_empty() {
@@ -202,19 +195,24 @@ mod tests {
     #[test]
     fn packages_are_suggested_for_a_missing_module() {
         let top = tempfile::tempdir().unwrap();
-        let dirs = AttemptDirs::below(top.path(), 7);
-        std::fs::create_dir_all(dirs.work()).unwrap();
+        let root = top.path();
+        let work = root.join("work");
+        std::fs::create_dir_all(&work).unwrap();
         let missing = "ModuleNotFoundError: No module named 'a'";
-        assert_eq!(remark(&dirs, missing), None);
-        std::fs::write(dirs.work().join("uv.lock"), "").unwrap();
-        assert!(remark(&dirs, missing).unwrap().contains("--packages uv.lock"));
-        assert_eq!(remark(&dirs, "KeyError: 'a'"), None);
-        std::fs::write(dirs.root.join(MARK), "").unwrap();
+        assert_eq!(remark(root, &work, missing), None);
+        std::fs::write(work.join("uv.lock"), "").unwrap();
+        assert!(remark(root, &work, missing).unwrap().contains("--packages uv.lock"));
+        assert_eq!(remark(root, &work, "KeyError: 'a'"), None);
+        std::fs::write(root.join(MARK), "").unwrap();
         assert!(
-            remark(&dirs, missing).unwrap().contains("if `a` is your own code, check that `code` lists it")
+            remark(root, &work, missing)
+                .unwrap()
+                .contains("if `a` is your own code, check that `code` lists it")
         );
         assert!(
-            remark(&dirs, "ModuleNotFoundError: No module named 'muster'").unwrap().contains("PYTHONPATH")
+            remark(root, &work, "ModuleNotFoundError: No module named 'muster'")
+                .unwrap()
+                .contains("PYTHONPATH")
         );
     }
 }

@@ -5,7 +5,7 @@ use super::changes::{Changes, digest};
 use super::failure;
 use super::handover::{Handover, count};
 use super::traces::Snapshot;
-use crate::shim::client::environment::PACKAGES_VARIABLE;
+use crate::PACKAGES_VARIABLE;
 use muster_blobs::DiskUse;
 use muster_model::jobs::packages::Kind;
 use muster_model::workers::instruction::LaunchOrder;
