@@ -18,6 +18,7 @@ mod jobs;
 pub mod metric_order;
 mod queues;
 pub mod services;
+mod spelling;
 mod state_words;
 mod training;
 mod workers;
@@ -95,6 +96,7 @@ pub use jobs::usage::{
 pub use muster_model::values::figures;
 pub use queues::queue::{BorrowedDoc, QueueChangeDoc, QueueDoc, QueueLimitDoc, QueueRuleDoc, QueuesDoc};
 pub use queues::reservation::{ReservationDoc, ReservationsDoc};
+pub use spelling::{removed_worker, time, user_index};
 pub use training::ranks::{RankProcessDoc, RankProgressDoc, RanksDoc};
 pub use training::stacks::{FrameDoc, ProcessStackDoc, RankStacksDoc, StackGroupDoc, StacksDoc, rank_names};
 pub use workers::certificate;

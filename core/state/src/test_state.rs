@@ -26,6 +26,36 @@ use muster_model::workers::resources::{GpuAmount, GpuLink, GpuRequest};
 use muster_model::workers::worker::{Device, Incarnation, WorkerSpec};
 use std::collections::BTreeMap;
 
+/// A group whose head `t0` runs on `w1`. Its replica `t1` on `w2` has just crashed.
+pub struct CrashedGroup {
+    pub test: TestState,
+    pub ended: Vec<crate::History>,
+}
+
+impl CrashedGroup {
+    pub fn new(attempts: u32) -> Self {
+        let mut test = TestState::with_worker(0);
+        test.register("w2", 0, "a", &[]);
+        let job = TestJob::new().task(&[]).lease(60_000).task(&[]).retry(attempts, 0);
+        test.submit(&job.group(&[0, 1], Some(1), &[1]));
+        let replica = at(1, 1, 0);
+        let placements = vec![
+            Placement::single(at(1, 0, 0), Seat::whole(WorkerId(1), &[])),
+            Placement::single(replica, Seat::whole(WorkerId(2), &[])),
+        ];
+        test.apply(Command::ApplyPlan { placements });
+        let token = test.state.attempt_of(replica).expect("live").token;
+        test.start(2, token.0, replica);
+        test.tick += 60_000;
+        let outcome = Outcome::Exit(1);
+        let kind = ReportKind::Ended { outcome, artifacts: Vec::new(), ran_ms: 60_000, remnants: Vec::new() };
+        let reports = vec![Report { token, rank: 0, at: replica, kind }];
+        let incarnation = Incarnation("a".to_owned());
+        let applied = test.apply(Command::Reports { worker: WorkerId(2), incarnation, reports });
+        Self { test, ended: applied.changes.history }
+    }
+}
+
 /// A state with its log index and clock.
 pub struct TestState {
     pub state: State,

@@ -81,8 +81,8 @@ fn of_task(state: &State, spec: &JobSpec, task: &TaskSpec) -> Vec<Ignored> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::jobs::silent_peer::tests::CrashedGroup;
     use muster_model::ids::JobId;
+    use muster_state::test_state::CrashedGroup;
 
     #[test]
     fn group_replacement_without_a_retry_has_a_warning() {

@@ -2,11 +2,12 @@
 
 use super::checkpoints::source_name;
 use super::convert::{attempt_state, devices, time, user_index};
-use super::untimed::{UntimedWork, end_of_work};
 use crate::workers::topology::used_domains_doc;
 use muster_documents::{AttemptDoc, EndFacts, LISTED_MAX, MoveDoc, RankDoc, TaskDoc};
-use muster_documents::{AttemptStateWord, DiskShortageKind};
-use muster_model::ids::{IndexRef, TaskNo, WorkerId};
+use muster_documents::{AttemptStateWord, DiskShortageKind, removed_worker};
+use muster_effective_time::index::was_pruned;
+use muster_effective_time::untimed::{UntimedWork, end_of_work};
+use muster_model::ids::{IndexRef, TaskNo};
 use muster_model::jobs::attempt::Cause;
 use muster_model::jobs::attempt::{Attempt, RankState};
 use muster_model::jobs::cause_kind::CauseKind;
@@ -113,19 +114,13 @@ pub(super) fn omit_extra(doc: &mut TaskDoc, limit: usize) {
     doc.attempts_omitted += omitted.len() as u64;
 }
 
-/// The text for a worker that no longer exists. Older histories have only its number, which alone would
-/// look like a name.
-pub(super) fn removed(worker: WorkerId) -> String {
-    format!("worker {worker} (removed)")
-}
-
 /// The ranks of an attempt. Exactly one if it is not a gang.
 pub(crate) fn ranks(state: &State, seats: &[Seat], is: impl Fn(u32) -> RankState) -> Vec<RankDoc> {
     let doc = |(rank, seat): (u32, &Seat)| {
         let worker = state.worker(seat.worker);
         RankDoc {
             rank,
-            worker: worker.map_or_else(|| removed(seat.worker), |w| w.spec.name.clone()),
+            worker: worker.map_or_else(|| removed_worker(seat.worker), |w| w.spec.name.clone()),
             devices: devices(worker, &seat.devices),
             state: match is(rank) {
                 RankState::Starting => "starting",
@@ -183,10 +178,6 @@ fn sharing_workers(ended: &History, ranks: &[RankDoc]) -> Option<String> {
         [_, _, ..] if is_shared => Some("several of its workers".to_owned()),
         _ => None,
     }
-}
-
-pub(super) fn was_pruned(state: &State, ended: &History) -> bool {
-    state.job(ended.at.job).is_some_and(|job| job.has_pruned(ended.at, ended.number, &ended.cause))
 }
 
 /// Why an index has failed without a start of its program.
@@ -411,6 +402,7 @@ fn lost_gpu_ms(ended: &History) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use muster_model::ids::WorkerId;
     use muster_model::ids::{JobId, Token};
     use muster_model::jobs::attempt::{Cause, StopReason};
     use muster_model::jobs::cause_kind::Unstarted;

@@ -6,13 +6,9 @@ use muster_model::jobs::attempt::{Attempt, AttemptState};
 use muster_model::jobs::job::Counts;
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::jobs::placement::Share;
-use muster_model::time::Stamp;
-use muster_model::values::rfc3339::rfc3339;
 use muster_model::workers::worker::Worker;
 
-pub(crate) fn time(stamp: Stamp) -> String {
-    rfc3339(stamp.wall.0)
-}
+pub(crate) use muster_documents::{time, user_index};
 
 pub(super) fn counts(counts: &Counts) -> CountsDoc {
     CountsDoc {
@@ -75,10 +71,6 @@ pub(super) fn devices(worker: Option<&Worker>, shares: &[Share]) -> Vec<String> 
             .map_or_else(|| format!("#{}", share.device), |d| d.uuid.clone())
     };
     shares.iter().map(uuid).collect()
-}
-
-pub(super) fn user_index(spec: &JobSpec, task: TaskNo, position: u32) -> Option<u32> {
-    spec.task(task)?.array()?.index(position)
 }
 
 /// The full name of an attempt, for example `42.train[7]#2`.

@@ -206,7 +206,7 @@ fn of_attempt(
             Some("evicted(group)") if attempt.state == AttemptStateWord::Succeeded => {
                 ("stop_asked", ", unless it had already exited: another index of its group had failed")
             }
-            _ if attempt.cause_text.as_deref() == Some(super::groups::FINISHED) => {
+            _ if attempt.cause_text.as_deref() == Some(muster_effective_time::groups::FINISHED) => {
                 reason_of(Some("stopped(group ended)"))
             }
             other => reason_of(other),

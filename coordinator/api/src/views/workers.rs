@@ -383,13 +383,13 @@ impl Service {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::jobs::silent_peer::tests::CrashedGroup;
     use muster_model::access::grants::{Grant, Role};
     use muster_model::command::{Command, Request};
     use muster_model::workers::worker::{Incarnation, WorkerSpec};
     use muster_security::access::call::{Call, Identity, within};
     use muster_security::access::rule_of;
     use muster_state::Entry;
+    use muster_state::test_state::CrashedGroup;
     use std::sync::Arc;
 
     #[tokio::test]

@@ -7,12 +7,13 @@ use crate::jobs::barrier::BarrierTexts;
 use crate::jobs::silent_peer::{self, GroupSilences, LateWorkers};
 use crate::views::attempts::{LaunchFailure, Listed, ended_doc};
 use crate::views::fit::{LIST_BYTES_MAX, fit_task};
-use crate::views::groups::{self, GroupAttempts, GroupHistory};
-use crate::views::silences::PastSilences;
+use crate::views::partial_outputs;
 use crate::views::task_page::{Part, TASKS_MAX, TaskPage, ends, parts};
 use crate::views::timeline::Timeline;
-use crate::views::{effective, partial_outputs};
 use muster_documents::{AttemptDoc, GroupDoc, JobDoc, TaskDoc};
+use muster_effective_time::groups::{self, GroupAttempts, GroupHistory};
+use muster_effective_time::index::of_task;
+use muster_effective_time::silences::PastSilences;
 use muster_model::ids::{IndexRef, TaskNo};
 use muster_model::jobs::job::Counts;
 use muster_model::jobs::job_spec::JobSpec;
@@ -164,7 +165,7 @@ impl JobDraft {
             // 3. What its peers add.
             let number = job.spec.role_of(no).map(|role| role.number);
             if number.is_none() {
-                doc.effective_time = effective::of_task(state, job, no, (listed, query.wanted), now);
+                doc.effective_time = of_task(state, job, no, listed.iter(), query.wanted, now);
             } else if let Some(number) = number
                 && let Some(group_doc) = self.groups.get_mut(&number)
             {

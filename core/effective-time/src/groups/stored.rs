@@ -3,9 +3,8 @@
 
 use super::GroupAttempts;
 use super::interruptions::{Interruption, NeededAttempt, add_cost, has_crashed};
-use crate::views::convert::time;
-use crate::views::silences::PastSilence;
-use muster_documents::InterruptionDoc;
+use crate::silences::PastSilence;
+use muster_documents::{InterruptionDoc, time};
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::{Cause, StopReason};
 use muster_model::time::Tick;
@@ -199,7 +198,7 @@ fn by_cause(all: Vec<Interruption<'_>>) -> Vec<InterruptionDoc> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::jobs::silent_peer::tests::CrashedGroup;
+    use muster_state::test_state::CrashedGroup;
 
     #[test]
     fn group_success_explains_a_crash_unless_it_long_awaited_a_replacement() {

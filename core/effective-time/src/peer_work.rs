@@ -1,7 +1,7 @@
 //! What the other attempts of a group mean for the time of one: whether they have kept its unsaved work, and how
 //! long it has waited for them.
 
-use super::silences::PastSilences;
+use crate::silences::PastSilences;
 use muster_model::ids::Token;
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::time::Tick;

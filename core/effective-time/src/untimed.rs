@@ -8,7 +8,7 @@ use muster_state::History;
 const NOTICED_MS: u64 = 2_000;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct UntimedWork {
+pub struct UntimedWork {
     pub kept_ms: u64,
     pub lost_ms: u64,
 }
@@ -31,7 +31,7 @@ impl UntimedWork {
 }
 
 /// The request to stop, or else the end of the program.
-pub(super) fn end_of_work(ended: &History) -> Stamp {
+pub fn end_of_work(ended: &History) -> Stamp {
     let ends = ended.asked.into_iter().chain(ended.verdicts.program_ended());
     ends.min_by_key(|at| at.tick).unwrap_or(ended.ended)
 }

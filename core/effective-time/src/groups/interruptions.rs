@@ -1,11 +1,10 @@
 //! The interruptions of a group, by the verdicts that the state has stored. Out of scope: the time and the cost
-//! of one attempt (`views::effective`), and rows without verdicts (`stored`).
+//! of one attempt (`index`), and rows without verdicts (`stored`).
 
 use super::{FINISHED, GroupAttempts};
-use crate::views::convert::time;
-use crate::views::effective::rounded;
-use crate::views::silences::PastSilence;
-use muster_documents::{AttemptStateWord, InterruptionDoc, TaskDoc};
+use crate::index::rounded;
+use crate::silences::PastSilence;
+use muster_documents::{AttemptStateWord, InterruptionDoc, TaskDoc, time};
 use muster_model::ids::{IndexRef, TaskNo, Token};
 use muster_model::jobs::attempt::{Cause, EXIT_SAVED, StopReason};
 use muster_model::time::Tick;
@@ -236,12 +235,12 @@ pub(super) fn add_cost(doc: &mut InterruptionDoc, other: &InterruptionDoc) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::jobs::silent_peer::tests::CrashedGroup;
-    use crate::views::groups::GroupHistory;
-    use crate::views::silences::PastSilences;
+    use crate::groups::GroupHistory;
+    use crate::silences::PastSilences;
     use muster_model::cluster_event::{ClusterEvent, ClusterEventKind as Kind, Happened};
     use muster_model::ids::JobId;
     use muster_model::time::Stamp;
+    use muster_state::test_state::CrashedGroup;
 
     fn silence_of_head(lost: Tick, returned: Tick) -> PastSilences {
         let mut silences = PastSilences::default();

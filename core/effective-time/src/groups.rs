@@ -4,22 +4,17 @@ mod interruptions;
 mod stored;
 
 use self::interruptions::{Interruption, has_crashed};
-use super::convert::user_index;
-use super::effective::{IndexAttempts, SHOWN_MAX, rounded, sums};
-use super::peer_work::PeerWork;
-use super::silences::PastSilences;
-use crate::service::Service;
-use muster_documents::{EffectiveTimeDoc, GroupDoc, InterruptionDoc, TaskDoc, TimePartDoc};
-use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
+use crate::index::{IndexAttempts, SHOWN_MAX, rounded, sums};
+use crate::peer_work::PeerWork;
+use crate::silences::PastSilences;
+use muster_documents::{EffectiveTimeDoc, GroupDoc, InterruptionDoc, TaskDoc, TimePartDoc, user_index};
+use muster_model::ids::{IndexRef, TaskNo, Token};
 use muster_model::jobs::attempt::{Cause, StopReason};
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::queues::InUse;
 use muster_model::time::Tick;
 use muster_model::training::group::{RELATED_MS, TaskGroup};
-use muster_node::error::ApiError;
-use muster_node::limits::on_thread;
-use muster_node::membership::record::fold_events;
 use muster_state::{History, Job, State};
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,58 +22,24 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Maximum number of groups in a document.
 const GROUPS_MAX: usize = 20;
 /// The cause of an attempt that was stopped while its group succeeded.
-pub(super) const FINISHED: &str = "stopped because its group had finished";
+pub const FINISHED: &str = "stopped because its group had finished";
 
 /// All ended attempts of some groups. The lists of their tasks can have gaps.
-pub(super) type GroupHistory = BTreeMap<IndexRef, Vec<History>>;
+pub type GroupHistory = BTreeMap<IndexRef, Vec<History>>;
 
 /// The numbers of the groups that a document with these tasks has.
-pub(super) fn listed(spec: &JobSpec, tasks: &[TaskNo]) -> Vec<u32> {
+pub fn listed(spec: &JobSpec, tasks: &[TaskNo]) -> Vec<u32> {
     let numbers: BTreeSet<u32> = tasks.iter().filter_map(|no| Some(spec.role_of(*no)?.number)).collect();
     numbers.into_iter().take(GROUPS_MAX).collect()
 }
 
-impl Service {
-    pub(super) async fn group_history(
-        &self,
-        id: JobId,
-        groups: &[TaskGroup],
-    ) -> Result<GroupHistory, ApiError> {
-        let mut all = GroupHistory::new();
-        if groups.is_empty() {
-            return Ok(all);
-        }
-        let tasks: Vec<TaskNo> = groups.iter().flat_map(|group| &group.tasks).copied().collect();
-        let history = self.history.clone();
-        let read = on_thread(move || {
-            // One look saves a scan for each task of a job that has no ended attempt.
-            let mut has_ended = false;
-            history.visit(id, None, None, &mut |_| {
-                has_ended = true;
-                false
-            })?;
-            for no in tasks.into_iter().filter(|_| has_ended) {
-                history.visit(id, Some(no), None, &mut |ended| {
-                    all.entry(ended.at).or_default().push(ended);
-                    true
-                })?;
-            }
-            Ok::<_, std::io::Error>(all)
-        });
-        Ok(read.await??)
-    }
-
-    /// The list of events is long, so it is only read if there is an interruption to explain or to price.
-    pub(super) async fn past_silences(&self, history: &GroupHistory) -> Result<PastSilences, ApiError> {
-        if !history.values().flatten().any(|it| has_crashed(it) || it.cause.is_interruption()) {
-            return Ok(PastSilences::default());
-        }
-        fold_events(&self.forward, PastSilences::default(), PastSilences::learn).await
-    }
+/// Whether there is an interruption to explain or to price.
+pub fn has_interruption(history: &GroupHistory) -> bool {
+    history.values().flatten().any(|it| has_crashed(it) || it.cause.is_interruption())
 }
 
 /// The attempts of all indices of a group.
-pub(super) struct GroupAttempts<'a> {
+pub struct GroupAttempts<'a> {
     state: &'a State,
     job: &'a Job,
     group: &'a TaskGroup,

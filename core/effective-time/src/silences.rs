@@ -1,5 +1,5 @@
 //! The silences of workers that have returned. An attempt that continues keeps no record of one, so they come
-//! from the events of the cluster. Out of scope: a silence that lasts (`jobs::silent_peer`).
+//! from the events of the cluster. Out of scope: a silence that lasts (`silent_peer` in `api`).
 
 use muster_model::cluster_event::{ClusterEvent, ClusterEventKind as Kind};
 use muster_model::time::{Stamp, Tick, Wall};
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 /// The time for which a worker was lost.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct PastSilence {
+pub struct PastSilence {
     pub lost: Stamp,
     pub returned: Tick,
 }
@@ -23,7 +23,7 @@ impl PastSilence {
 
 /// The silences by the name of their worker.
 #[derive(Debug, Clone, Default)]
-pub(super) struct PastSilences {
+pub struct PastSilences {
     lost: BTreeMap<String, Stamp>,
     ended: BTreeMap<String, Vec<PastSilence>>,
 }

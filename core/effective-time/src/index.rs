@@ -1,10 +1,8 @@
 //! The document of a training's effective time, from the attempts of one index.
 
-use super::attempts::{Listed, removed};
-use super::convert::time;
-use super::peer_work::PeerWork;
-use super::untimed::UntimedWork;
-use muster_documents::{EffectiveTimeDoc, InterruptionDoc, TimePartDoc};
+use crate::peer_work::PeerWork;
+use crate::untimed::UntimedWork;
+use muster_documents::{EffectiveTimeDoc, InterruptionDoc, TimePartDoc, removed_worker, time};
 use muster_model::ids::{IndexRef, TaskNo, Token};
 use muster_model::jobs::attempt::{Attempt, Cause, StopReason};
 use muster_model::jobs::job::IndexState;
@@ -138,7 +136,7 @@ impl<'a> Row<'a> {
             placed: ended.placed.tick,
             started: ended.started.map(|started| started.tick),
             until: ended.ended.tick,
-            is_whole: is_success || is_kept || super::attempts::was_pruned(state, ended),
+            is_whole: is_success || is_kept || was_pruned(state, ended),
             verdicts: &ended.verdicts,
             sheet: sheet(state, ended.at, &ended.seats, stored, step)?,
         };
@@ -295,7 +293,7 @@ impl<'a> Row<'a> {
         let id = self.seats.get(rank)?.worker;
         let kept = self.names.get(rank).filter(|name| !name.is_empty());
         let name = kept.or_else(|| state.worker(id).map(|worker| &worker.spec.name));
-        Some(name.cloned().unwrap_or_else(|| removed(id)))
+        Some(name.cloned().unwrap_or_else(|| removed_worker(id)))
     }
 
     /// The cost that the ledger has booked, if `next` has come with a move.
@@ -382,19 +380,25 @@ fn interrupts_gang(ranks: usize, cause: &Cause) -> bool {
     ranks > 1 && !matches!(cause, Cause::Exit(0) | Cause::Cancelled)
 }
 
+/// Whether `stop_early` has ended the attempt, whose work then counts as whole.
+pub fn was_pruned(state: &State, ended: &History) -> bool {
+    state.job(ended.at.job).is_some_and(|job| job.has_pruned(ended.at, ended.number, &ended.cause))
+}
+
 /// The document of a task outside of groups, or of the `wanted` index of an array. `None` if it is no training.
-pub(super) fn of_task(
-    state: &State,
+pub fn of_task<'a>(
+    state: &'a State,
     job: &Job,
     no: TaskNo,
-    (listed, wanted): (&Listed, Option<IndexRef>),
+    ended: impl Iterator<Item = &'a History>,
+    wanted: Option<IndexRef>,
     now: Tick,
 ) -> Option<Box<EffectiveTimeDoc>> {
     let at = match job.spec.task(no)?.array() {
         Some(_) => wanted.filter(|at| at.task == no)?,
         None => IndexRef::new(job.id, no, 0),
     };
-    let index = IndexAttempts::new(state, at, listed.iter());
+    let index = IndexAttempts::new(state, at, ended);
     let is_replica = job.spec.replica.is_some();
     let counts =
         |it: &&History| it.timesheet.is_some() || (!is_replica && interrupts_gang(it.seats.len(), &it.cause));
