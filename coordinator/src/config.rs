@@ -31,7 +31,7 @@ const DAY_MS: u64 = 24 * 3_600_000;
 const CERTIFICATE_LIFE: RangeInclusive<u64> = 10_000..=90 * DAY_MS;
 
 /// The shortest time for which finished jobs are kept.
-const KEEP_JOBS_MIN: Millis = Millis::from_secs(3_600);
+const KEEP_JOBS_MIN: Millis = Millis::from_secs(1);
 
 /// Default time for which entries of the audit log are kept.
 const AUDIT_KEEP: Millis = Millis(365 * DAY_MS);
@@ -188,7 +188,7 @@ pub enum ConfigError {
     UnspecifiedAdvertise(String),
     #[error("disk_full_at is {0}; it must be a percentage from 1 to 100")]
     BadFullAt(u8),
-    #[error("keep_jobs is {0}; finished jobs are kept for at least 1 h")]
+    #[error("keep_jobs is {0}; finished jobs are kept for at least 1 s")]
     ShortKeepJobs(Millis),
     #[error("audit_keep is {0}; entries of the audit log are kept for at least 1 d")]
     ShortAuditKeep(Millis),

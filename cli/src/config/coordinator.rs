@@ -199,7 +199,7 @@ const COORDINATOR: Section = Section {
             .help("Reject new jobs when the disk is this full, in percent"),
         text("coordinator.keep_jobs", "--keep-jobs TIME")
             .default("7d")
-            .help("Time for which finished jobs are kept; those that failed are kept four times as long"),
+            .help("Time for which finished jobs are listed and can run again, four times as long after a failure; their results stay until store.keep"),
         text("coordinator.certificate_life", "--certificate-life TIME")
             .default("24h")
             .help("Lifetime of the certificates that members issue to themselves and to workers"),

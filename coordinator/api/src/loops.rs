@@ -24,9 +24,7 @@ use muster_node::membership::{absences, leaderless, own_events, unreachable};
 use muster_node::notify::MlflowConfig;
 use muster_node::sessions::certificates::{self, Certificates};
 use muster_node::sessions::registry::Sessions;
-use muster_node::store::{
-    Store, cache_retention, checkpoint_gc, events, marker, milestones, outage, retention,
-};
+use muster_node::store::{Store, cache_retention, downloads, events, marker, milestones, outage, retention};
 use muster_node::{disk_handover, disk_report};
 use muster_proto::supervise::{self, Task};
 use muster_raft::Role;
@@ -57,8 +55,8 @@ impl Loops {
 
     pub fn start_store(&self, store: &Store, keep: Option<Millis>, policy: XidPolicy) {
         let keep = keep.map(|keep| Duration::from_millis(keep.0));
-        self.start_with("checkpoint_gc", store.clone(), |forward, store| {
-            checkpoint_gc::run(forward.node().clone(), store)
+        self.start_with("unused_downloads", store.clone(), |forward, store| {
+            downloads::run(forward.node().clone(), store)
         });
         self.start_with("older_checkpoints", store.clone(), milestones::run);
         self.start_with("store_marker", store.clone(), |forward, store| {

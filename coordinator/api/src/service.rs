@@ -63,6 +63,7 @@ pub struct Parts {
     pub store: Store,
     pub hub: Arc<Hub>,
     pub history: HistoryReader,
+    pub recent_jobs: Arc<crate::jobs::archived::RecentJobs>,
     pub sessions: Sessions,
     pub cluster_id: Arc<str>,
     pub gate: Gate,
@@ -226,7 +227,10 @@ impl Service {
     ) -> Result<u64, ApiError> {
         let verb = change.verb;
         self.forward.catch_up().await?;
-        let target = self.find_target(change, &request, target)?;
+        let target = match self.find_target(change, &request, target) {
+            Ok(target) => target,
+            Err(error) => return Err(self.or_removed(error).await),
+        };
         if verb == Verb::Rerun {
             self.check_rerun(&target, &request).await?;
         }

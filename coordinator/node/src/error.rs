@@ -30,9 +30,12 @@ pub enum ApiError {
     Target(#[from] BadTarget),
     #[error("no job {0}")]
     NoJob(u64),
-    /// A finished job that was removed, even from disk.
-    #[error("job {0} ended and was deleted (at most 100,000 are kept, for `coordinator.keep_jobs`)")]
+    /// A finished job of which only the record is left.
+    #[error("job {0} has ended and was removed (`coordinator.keep_jobs`), so it cannot change or run again")]
     Forgotten(u64),
+    /// A removed job whose rows the store does not have.
+    #[error("job {0} ended and was deleted: it was pruned, or removed before the upgrade to 0.7.0")]
+    NotRecorded(u64),
     #[error("job {job} has no task {task:?}")]
     NoTask { job: u64, task: String, known: Vec<String> },
     /// `valid` describes the existing indices, such as `its indices are 0 to 7`.
@@ -200,7 +203,7 @@ impl ApiError {
             Self::Rejected(rejection) => rejection.code(),
             Self::Spec(errors) => errors.0.first().map_or("BAD_SPEC", |error| error.code.as_str()),
             Self::Target(_) => "BAD_TARGET",
-            Self::NoJob(_) | Self::Forgotten(_) => "JOB_NOT_FOUND",
+            Self::NoJob(_) | Self::Forgotten(_) | Self::NotRecorded(_) => "JOB_NOT_FOUND",
             Self::NoTask { .. } => "TASK_NOT_FOUND",
             Self::NoIndex { .. } => "INDEX_NOT_FOUND",
             Self::NothingToChange { .. } | Self::WouldBeSkipped { .. } | Self::SignalUnconfirmed { .. } => {
@@ -284,6 +287,11 @@ impl ApiError {
             Self::Login(error) => return Some(error.hint()),
             Self::NoJob(_) | Self::Rejected(Rejection::NoJob(_)) => "`muster ps` lists the jobs",
             Self::Forgotten(job) => {
+                return Some(format!(
+                    "`muster show {job}` finds its results, which stay until `store.keep` or a prune"
+                ));
+            }
+            Self::NotRecorded(job) => {
                 return Some(format!(
                     "`muster logs {job}` prints its output while that is in the object store"
                 ));
@@ -474,6 +482,7 @@ impl ApiError {
             )
             | Self::NoJob(_)
             | Self::Forgotten(_)
+            | Self::NotRecorded(_)
             | Self::NoTask { .. }
             | Self::NoIndex { .. }
             | Self::NoAttempt { .. }

@@ -6,11 +6,9 @@ use muster_model::access::audit::AuditRow;
 use muster_model::automation::notify::JobEvent;
 use muster_model::cluster_event::ClusterEvent;
 use muster_model::ids::{JobId, TaskNo};
-use muster_model::jobs::checkpoint::Checkpoint;
 use muster_raft::Rows;
-use muster_state::jobs::archive::{archived_checkpoints, unarchive};
+use muster_state::History;
 use muster_state::jobs::archived_job::Archive;
-use muster_state::{History, Job};
 use muster_storage::{keys, rows};
 use serde::de::DeserializeOwned;
 use std::io;
@@ -112,28 +110,14 @@ impl HistoryReader {
         Ok(found)
     }
 
-    /// An archived job. `None` if it has no rows. Blocks during disk reads.
+    /// The rows of an archived job. `None` if it has none. Blocks during disk reads.
     ///
     /// # Errors
     /// Disk errors, or unreadable rows.
-    pub fn archived(&self, job: JobId) -> io::Result<Option<Job>> {
+    pub fn archive(&self, job: JobId) -> io::Result<Option<Archive>> {
         let Some(bytes) = self.0.get(&keys::archive(job))? else { return Ok(None) };
         let bad = |reason: String| io::Error::other(format!("cannot read archived job {job}: {reason}"));
-        let rows: Archive = rows::decode(&bytes).map_err(bad)?;
-        unarchive(job, rows).map(Some).map_err(|error| bad(error.to_string()))
-    }
-
-    /// The checkpoints of an archived job.
-    ///
-    /// # Errors
-    /// Disk errors, or unreadable rows.
-    pub fn archived_checkpoints(
-        &self,
-        job: JobId,
-    ) -> io::Result<Vec<(muster_model::ids::IndexRef, Checkpoint)>> {
-        let Some(bytes) = self.0.get(&keys::archive(job))? else { return Ok(Vec::new()) };
-        let rows: Archive = rows::decode(&bytes).map_err(io::Error::other)?;
-        Ok(archived_checkpoints(rows))
+        rows::decode(&bytes).map(Some).map_err(bad)
     }
 }
 
@@ -184,8 +168,10 @@ mod tests {
         restarted.restore(&rows, 1).expect("restored");
         assert_eq!(restarted.state().digest(), first.state().digest());
         let reader = HistoryReader::new(Arc::new(rows));
-        let job = reader.archived(JobId(1)).expect("read").expect("archived");
+        let rows = reader.archive(JobId(1)).expect("read").expect("archived");
+        let past = muster_state::PastJob::new(JobId(1), "default", rows).expect("a job");
+        let job = past.job();
         assert_eq!((job.spec.name.as_str(), job.state()), ("fit", JobState::Cancelled));
-        assert!(reader.archived(JobId(2)).expect("read").is_none());
+        assert!(reader.archive(JobId(2)).expect("read").is_none());
     }
 }

@@ -433,6 +433,7 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
         store: store.clone(),
         hub,
         history: HistoryReader::new(node.rows()),
+        recent_jobs: Arc::default(),
         sessions: sessions.clone(),
         cluster_id: secrets.cluster_id.as_str().into(),
         gate: gate.clone(),

@@ -55,6 +55,7 @@ const SECRET: u8 = 0x2d;
 const SERVICE: u8 = 0x2e;
 const FABRIC: u8 = 0x1c;
 const WAITING_RECORD: u8 = 0x1d;
+const RECORDS_KEY: u8 = 0x2b;
 const TRIAL: u8 = 0x1e;
 const SHARING: u8 = 0x1f;
 const ROUTING: u8 = 0x32;
@@ -137,6 +138,7 @@ pub fn encode(key: &Key) -> Vec<u8> {
         Key::Pool(name) => Bytes::of(POOL).text(name),
         Key::Fleet => Bytes::of(FLEET),
         Key::Fabric => Bytes::of(FABRIC),
+        Key::RecordsKey => Bytes::of(RECORDS_KEY),
         Key::Scale(pool) => Bytes::of(SCALE).text(pool),
         Key::Ledger => Bytes::of(LEDGER),
         Key::Account(number) => Bytes::of(ACCOUNT).long(*number),
@@ -242,6 +244,7 @@ pub fn decode(bytes: &[u8]) -> Option<Key> {
         POOL => Key::Pool(text(rest)?),
         FLEET => Key::Fleet,
         FABRIC => Key::Fabric,
+        RECORDS_KEY => Key::RecordsKey,
         REMOVED_WORKER => Key::RemovedWorker(text(rest)?),
         COLLECTION | ARTIFACT_VERSION | ARTIFACT_ALIAS => {
             let mut parts = rest.splitn(3, |byte| *byte == 0);
@@ -417,6 +420,7 @@ mod tests {
             Key::Version,
             Key::Events,
             Key::Fabric,
+            Key::RecordsKey,
             Key::RemovedWorker("w1/00000001".into()),
             Key::Catalog(CatalogKey::Collection(CollectionId::new("vision", "a/b"))),
             Key::Catalog(CatalogKey::Version(CollectionId::new("vision", "a/b"), 256)),

@@ -219,7 +219,8 @@ impl Leader {
     /// This member was elected, and the first entry of its term is applied.
     fn on_elected(&mut self, now: u64, term: u64, mut state: Delta) {
         let sessions = std::mem::take(&mut self.sessions).next_term();
-        *self = Self { term: Some(term), sessions, timers: Timers::new(now), ..self.next_term() };
+        *self =
+            Self { term: Some(term), sessions, timers: Timers::new(now, self.keep_jobs), ..self.next_term() };
         self.services.on_listening(now);
         let known = std::mem::take(&mut state.unrenewed);
         self.on_delta(now, state);

@@ -8,7 +8,7 @@ use muster_model::workers::spot::LOOK_MS;
 
 /// Time between two checks of reservations and deadlines, ms.
 const CHECK_EVERY_MS: u64 = 1_000;
-/// Time between two retirements of finished jobs, ms.
+/// Longest time between two retirements of finished jobs, ms.
 const RETIRE_EVERY_MS: u64 = 60_000;
 /// Finished jobs are kept for this long by default, ms: a week.
 pub const KEEP_JOBS_MS: u64 = 7 * 24 * 3600 * 1000;
@@ -40,8 +40,12 @@ pub(crate) struct Timers {
 impl Timers {
     /// The timers after an election. Workers have one period to connect before the spot workers are
     /// evaluated.
-    pub fn new(now: u64) -> Self {
-        Self { next_retirement: now + RETIRE_EVERY_MS, next_spot_check: now + LOOK_MS, ..Self::default() }
+    pub fn new(now: u64, keep: KeepJobs) -> Self {
+        Self {
+            next_retirement: now + RETIRE_EVERY_MS.min(keep.0),
+            next_spot_check: now + LOOK_MS,
+            ..Self::default()
+        }
     }
 
     /// Retires finished jobs.
@@ -49,7 +53,7 @@ impl Timers {
         if now < self.next_retirement {
             return Vec::new();
         }
-        self.next_retirement = now + RETIRE_EVERY_MS;
+        self.next_retirement = now + RETIRE_EVERY_MS.min(keep.0);
         let before = Tick(tick.0.saturating_sub(keep.0));
         vec![Command::Retire { before }, Command::Settle]
     }
@@ -93,7 +97,10 @@ impl Leader {
             commands.extend(self.due_questions(tick));
         }
         commands.extend(self.view.due_spares(tick));
-        commands.extend(self.timers.retire(now, tick, self.keep_jobs));
+        // Until an upgrade has ended, the store gets no rows of jobs, so their results would lose their names.
+        let keep =
+            if self.view.version.rules().results_are_kept() { self.keep_jobs } else { KeepJobs(u64::MAX) };
+        commands.extend(self.timers.retire(now, tick, keep));
         if self.timers.wake.is_some_and(|wake| wake <= tick) {
             // The proposal may be lost.
             self.timers.wake = Some(tick.plus(1_000));

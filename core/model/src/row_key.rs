@@ -111,4 +111,7 @@ pub enum Key {
     /// The tree of the fabric. Absent without one.
     #[serde(skip)]
     Fabric,
+    /// The key that encrypts the rows of ended jobs in the store. Absent until the leader has made it.
+    #[serde(skip)]
+    RecordsKey,
 }

@@ -142,7 +142,7 @@ fn budget_alerts_once_and_holds_job_with_grace_period() {
     assert_eq!(settle(&mut test, 9_000), [50, 80, 100]);
     test.end(token, at(1, 0, 0), Outcome::Signal(15));
     assert_eq!(test.job_state(1), "cancelled");
-    test.apply(Command::Retire { before: Tick(10_000) });
+    test.retire(Tick(10_000));
     assert!(test.state.ledger().budgets().is_empty());
 }
 

@@ -46,6 +46,7 @@ pub use cluster_events::ended_attempts;
 pub use delta::{Delta, JobDelta, LiveDelta, ServiceDelta, TaskDelta, WhenDelta};
 pub use jobs::after::index_state;
 pub use jobs::job::{Job, Phase, TaskRun, indices};
+pub use jobs::past_job::{PastJob, RecordedJob};
 pub use jobs::server_questions::OpenQuestion;
 pub use jobs::server_waits::{AWAITED_HOURS, ServerProbe};
 pub use jobs::unit::{RunLimit, Unit};

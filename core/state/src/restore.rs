@@ -92,6 +92,7 @@ impl State {
             Key::Budget(scope) => {
                 self.ledger.budgets.get(scope).map(|row| Row::Budget(Box::new(row.clone())))
             }
+            Key::RecordsKey => self.records_key.map(Row::RecordsKey),
             Key::Version => self.version.map(Row::Version),
             Key::RemovedWorker(key) => self.removed_workers.get(key).cloned().map(Row::RemovedWorker),
             Key::Events => (*self.events != EventsRow::default()).then(|| Row::Events(*self.events)),
@@ -238,6 +239,7 @@ impl State {
             (Key::RemovedWorker(key), Row::RemovedWorker(row)) => {
                 self.removed_workers.insert(key, row);
             }
+            (Key::RecordsKey, Row::RecordsKey(secret)) => *self.records_key.edit() = Some(secret),
             (Key::Events, Row::Events(row)) => *self.events.edit() = row,
             (Key::Archived(id), Row::Archived(job)) => self.insert_archived(id, *job),
             (Key::Identity(inner), Row::Identity(row)) => {

@@ -113,6 +113,8 @@ pub enum Row {
     WaitingRecord(muster_model::cost::record::WaitingRecord),
     #[serde(skip)]
     Fabric(std::sync::Arc<muster_model::fabric::FabricTree>),
+    #[serde(skip)]
+    RecordsKey([u8; 32]),
 }
 
 /// What is known about the cluster's events. The events themselves are rows of the history.

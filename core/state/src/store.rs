@@ -70,6 +70,7 @@ pub struct State {
     /// Numbers of the cluster's events.
     pub(crate) events: Single<EventsRow>,
     pub(crate) archived: Table<JobId, ArchivedJob>,
+    pub(crate) records_key: Single<Option<[u8; 32]>>,
     pub(crate) identities: Identities,
     pub(crate) access: Access,
     pub(crate) audit: Audit,
@@ -423,6 +424,7 @@ impl State {
         keys.extend(self.removed_workers.keys().cloned().map(Key::RemovedWorker));
         keys.extend((*self.events != EventsRow::default()).then_some(Key::Events));
         keys.extend(self.archived.keys().map(|id| Key::Archived(*id)));
+        keys.extend(self.records_key.map(|_| Key::RecordsKey));
         keys.extend(self.identities.keys().map(Key::Identity));
         keys.extend(self.access.keys());
         keys.extend(self.notify.keys().into_iter().map(Key::Notify));
@@ -467,6 +469,7 @@ impl State {
         self.removed_workers.collect_changed(keys, Key::RemovedWorker);
         self.events.collect_changed(keys, || Key::Events);
         self.archived.collect_changed(keys, Key::Archived);
+        self.records_key.collect_changed(keys, || Key::RecordsKey);
         self.identities.collect_changed(keys);
         self.access.collect_changed(keys);
         self.notify.collect_changed(keys);

@@ -499,6 +499,12 @@ impl TestState {
         applied
     }
 
+    /// Removes the jobs that ended before this tick, after the leader has written their records.
+    pub fn retire(&mut self, before: Tick) -> Applied {
+        self.apply(self.state.all_records_written());
+        self.apply(Command::Retire { before })
+    }
+
     /// Like [`Self::apply`], without the check, which takes long in a large state.
     pub fn apply_unchecked(&mut self, command: &Command) -> Applied {
         self.index += 1;

@@ -231,7 +231,8 @@ impl World {
         let Some(leader) = self.cluster.leader else { return };
         let tick = self.members[leader].state.tick().0;
         let before = Tick(tick.saturating_sub(2_000));
-        self.propose(leader, vec![Command::Retire { before }], Origin::NoCaller);
+        let written = self.members[leader].state.all_records_written();
+        self.propose(leader, vec![written, Command::Retire { before }], Origin::NoCaller);
     }
 
     /// Sometimes plans a rerun of a cancelled job.

@@ -29,7 +29,11 @@ pub(crate) fn sees_job(state: &State, id: JobId) -> bool {
 /// # Errors
 /// The caller may only see the job, or not even that.
 pub(crate) fn check_job(state: &State, id: JobId, queue: &str) -> Result<(), ApiError> {
-    let namespace = state.namespace_of_id(id).ok_or(ApiError::NoJob(id.0))?;
+    check_namespace_of(id, queue, state.namespace_of_id(id).ok_or(ApiError::NoJob(id.0))?)
+}
+
+/// The same for a job whose namespace is known.
+pub(crate) fn check_namespace_of(id: JobId, queue: &str, namespace: &str) -> Result<(), ApiError> {
     if call::may(namespace) {
         call::concerns(id, namespace);
         return Ok(());

@@ -1,6 +1,7 @@
 //! Finds the checkpoints that a submission names: its start (`from_checkpoint`) and its inputs. `apply` then keeps
 //! them for the job.
 
+use crate::jobs::archived::Found;
 use crate::jobs::checkpoints::check_pick;
 use crate::service::Service;
 use muster_model::artifacts::artifact_fault::ArtifactFault;
@@ -9,6 +10,7 @@ use muster_model::ids::{IndexRef, JobId, TaskNo};
 use muster_model::jobs::checkpoint::Checkpoint;
 use muster_model::jobs::job_spec::{CheckpointSpec, JobSpec, TaskSpec};
 use muster_model::reply::Reply;
+use muster_model::sort::Order;
 use muster_model::stored::constraints::{WORKER_0_4, WORKER_0_6, add_if_missing};
 use muster_model::training::checkpoint_name::{CheckpointInput, CheckpointName, SavePick};
 use muster_model::training::guard::Continued;
@@ -21,6 +23,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of steps in an error.
 const STEPS_MAX: usize = 30;
+
+/// Checkpoints of jobs that have left memory.
+pub(super) type PastCheckpoints = Vec<(IndexRef, Checkpoint)>;
 
 /// The checkpoints of one step, in each index of the named target that has it.
 struct NamedSaves<'a> {
@@ -37,10 +42,11 @@ impl Service {
         &self,
         namespace: &str,
         name: &CheckpointName,
-    ) -> Result<(String, CheckpointInput), ApiError> {
-        let target = self.readable_target(namespace, name).await?;
+    ) -> Result<(String, CheckpointInput, PastCheckpoints), ApiError> {
+        let found = self.readable_target(namespace, name).await?;
         self.forward.read(|state| {
-            let named = NamedSaves::find(state, &target, name)?;
+            let state = found.rows(state);
+            let named = NamedSaves::find(state, &found.target, name)?;
             let at = named.only_index(name)?;
             let origin = state.named_checkpoint(at, named.step, named.pick).and_then(|it| it.origin);
             if let Some(origin) = origin.filter(|_| name.step.is_none()) {
@@ -53,6 +59,7 @@ impl Service {
             Ok((
                 named.name_of(at).url(),
                 CheckpointInput { at, step: named.step, files: None, pick: named.pick },
+                named.of_past_job(&found),
             ))
         })
     }
@@ -68,10 +75,11 @@ impl Service {
             name = earlier;
         }
         let namespace = self.forward.read(|state| state.access().namespace_of(&spec.queue).to_owned());
-        let target = self.readable_target(&namespace, &name).await?;
+        let found = self.readable_target(&namespace, &name).await?;
         self.forward.read(|state| {
-            let named = NamedSaves::find(state, &target, &name)?;
-            let starts = named.starts_in(spec, &target)?;
+            let named = NamedSaves::find(found.rows(state), &found.target, &name)?;
+            let starts = named.starts_in(spec, &found.target)?;
+            bring_along(state, request, spec, named.of_past_job(&found));
             let dirs = named.inherited_dirs(spec, &starts)?;
             let without_dir = starts.keys().filter(|no| !dirs.contains_key(*no));
             let unused = without_dir.filter_map(|no| unused_start(spec, &spec.tasks[no.0 as usize]));
@@ -97,20 +105,31 @@ impl Service {
 
     /// The caller must see the job, as for a download. All users of the new job's namespace can read what that job
     /// gets, so the checkpoint must be of this namespace too.
-    async fn readable_target(&self, namespace: &str, name: &CheckpointName) -> Result<Target, ApiError> {
-        self.check_own_namespace(namespace, JobId(name.job))?;
+    async fn readable_target(&self, namespace: &str, name: &CheckpointName) -> Result<Found, ApiError> {
+        self.check_own_namespace(namespace, JobId(name.job)).await?;
         let found = self.find(&name.target()).await?;
-        if found.archived.is_some() {
-            let hint = format!(
-                "download it with `muster checkpoint get {}`; `muster checkpoint pin` keeps a job from the archive",
-                name.target()
-            );
-            let message = format!("job {} is archived, so no job can name its checkpoints", name.job);
+        if found.past.is_some() && !self.forward.read(|state| state.rules().results_are_kept()) {
+            let message =
+                format!("job {} is archived, and the upgrade of the cluster has not ended", name.job);
+            let hint = format!("finish the upgrade, or use `muster checkpoint get {}`", name.target());
             return Err(ArtifactFault::invalid(message, hint).into());
         }
         call::reads(format!("checkpoint {name}"));
-        Ok(found.target)
+        Ok(found)
     }
+}
+
+/// Adds checkpoints to the job that `apply` cannot look up. A repeated request keeps those of its job.
+pub(super) fn bring_along(state: &State, request: &Request, spec: &mut JobSpec, past: PastCheckpoints) {
+    if let Some(Reply::Submitted { job, .. }) = state.answer_to(request)
+        && let Some(earlier) = state.job(*job)
+    {
+        spec.past_checkpoints.clone_from(&earlier.spec.past_checkpoints);
+        return;
+    }
+    spec.past_checkpoints.extend(past);
+    spec.past_checkpoints.order_by_key(|(at, it)| (*at, it.token, it.id()));
+    spec.past_checkpoints.dedup();
 }
 
 fn earlier_name(state: &State, request: &Request) -> Option<CheckpointName> {
@@ -218,6 +237,14 @@ impl<'a> NamedSaves<'a> {
             }
         }
         if named.indices.is_empty() { Err(missing()) } else { Ok(named) }
+    }
+
+    /// These checkpoints, if their job has left memory.
+    fn of_past_job(&self, found: &Found) -> PastCheckpoints {
+        let Some(past) = &found.past else { return Vec::new() };
+        let of_index =
+            |at: &IndexRef| Some((*at, past.state().named_checkpoint(*at, self.step, self.pick)?.clone()));
+        self.indices.iter().filter_map(of_index).collect()
     }
 
     fn doubts(&self, at: IndexRef, checkpoint: &Checkpoint) -> Vec<String> {

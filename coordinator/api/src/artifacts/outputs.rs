@@ -87,7 +87,7 @@ impl Service {
         let no = found.target.task.unwrap_or_default();
         self.forward.read(|state| {
             let job = found.job(state)?;
-            rights::check_job(state, job.id, &job.spec.queue)?;
+            rights::check_job(found.rows(state), job.id, &job.spec.queue)?;
             if index.is_none() && job.spec.task(no).is_some_and(|task| task.array().is_some()) {
                 let message =
                     format!("task {task:?} of job {} is an array; add the parameter `index`", job.id);

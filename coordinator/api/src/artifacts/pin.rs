@@ -1,6 +1,7 @@
 //! Pins the inputs of a submission: each name is replaced by the content that it means now. Every attempt of
 //! the job then reads the same files, whatever happens to an alias.
 
+use super::checkpoints::{PastCheckpoints, bring_along};
 use crate::service::Service;
 use muster_job_file::render_artifacts;
 use muster_model::artifacts::artifact_fault::ArtifactFault;
@@ -35,6 +36,8 @@ struct SourcePin {
     reference: String,
     digest: String,
     checkpoint: Option<Box<CheckpointInput>>,
+    /// The checkpoint itself, if its job has left memory.
+    past: PastCheckpoints,
 }
 
 impl SourcePin {
@@ -43,12 +46,12 @@ impl SourcePin {
         let reference = input.reference.clone();
         match input.checkpoint.as_deref() {
             Some(named) => Self::of_checkpoint(reference, CheckpointInput { files: None, ..named.clone() }),
-            None => Self { reference, digest: input.digest.clone(), checkpoint: None },
+            None => Self { reference, digest: input.digest.clone(), checkpoint: None, past: Vec::new() },
         }
     }
 
     fn of_checkpoint(reference: String, named: CheckpointInput) -> Self {
-        Self { reference, digest: String::new(), checkpoint: Some(Box::new(named)) }
+        Self { reference, digest: String::new(), checkpoint: Some(Box::new(named)), past: Vec::new() }
     }
 }
 
@@ -107,7 +110,7 @@ impl Service {
                     })?;
                     pins.insert(input.source.clone(), pin);
                 }
-                let SourcePin { reference, digest, checkpoint } = pins[&input.source].clone();
+                let SourcePin { reference, digest, checkpoint, .. } = pins[&input.source].clone();
                 if !is_repeated
                     && publishing.contains(no)
                     && let Some(Diverged { task, loss }) =
@@ -125,6 +128,8 @@ impl Service {
             }
         }
         spec.set_artifacts(&all);
+        let past = pins.into_values().flat_map(|pin| pin.past).collect();
+        self.forward.read(|state| bring_along(state, request, spec, past));
         State::check_dates(spec, wall_ms())?;
         // Only a job with conditions can wait as a whole. This one always holds.
         if spec.after.is_empty() && spec.commons.iter().any(TaskCommon::has_refused_input) {
@@ -162,8 +167,8 @@ impl Service {
         let is_strict = task.0.is_strict();
         let (reference, digest) = match ArtifactName::parse(source)? {
             ArtifactName::Checkpoint(name) => {
-                let (reference, named) = Box::pin(self.pin_checkpoint(namespace, &name)).await?;
-                return Ok(SourcePin::of_checkpoint(reference, named));
+                let (reference, named, past) = Box::pin(self.pin_checkpoint(namespace, &name)).await?;
+                return Ok(SourcePin { past, ..SourcePin::of_checkpoint(reference, named) });
             }
             ArtifactName::Version { collection, selector } => self.forward.read(|state| {
                 let id = CollectionId::new(namespace, &collection);
@@ -179,14 +184,14 @@ impl Service {
             ArtifactName::Outside(name) => Box::pin(self.pin_outside(request, task, &name, deadline)).await,
             ArtifactName::Object(object) => Ok((object.url(), format!("sha256:{}", object.sha256))),
         }?;
-        Ok(SourcePin { reference, digest, checkpoint: None })
+        Ok(SourcePin { reference, digest, checkpoint: None, past: Vec::new() })
     }
 
     async fn diverged(&self, ancestry: &mut Ancestry, reference: &str) -> Result<Option<Diverged>, ApiError> {
         loop {
             match self.forward.read(|state| ancestry.find_diverged(state, reference)) {
                 Ok(found) => return Ok(found),
-                Err(Wanted::ArchivedJob(id)) => ancestry.add_job(id, self.archived(id).await?),
+                Err(Wanted::ArchivedJob(id)) => ancestry.add_job(id, self.past_job(id).await?),
                 Err(Wanted::LastAttempt(at)) => {
                     let history = self.history.clone();
                     let mut attempts =
@@ -199,8 +204,11 @@ impl Service {
 
     /// The namespace of the job decides, and not the roles of the caller: a schedule has no caller, and all users
     /// of the namespace can read what the job gets.
-    pub(super) fn check_own_namespace(&self, namespace: &str, id: JobId) -> Result<(), ApiError> {
-        let is_own = self.forward.read(|state| state.namespace_of_id(id) == Some(namespace));
+    pub(super) async fn check_own_namespace(&self, namespace: &str, id: JobId) -> Result<(), ApiError> {
+        let is_own = match self.forward.read(|state| state.namespace_of_id(id).map(|its| its == namespace)) {
+            Some(is_own) => is_own,
+            None => Box::pin(self.past_job(id)).await?.is_some_and(|past| past.namespace() == namespace),
+        };
         if !is_own {
             let hint = "a job reads only artifacts of its own namespace; `muster ps` lists the jobs";
             return Err(
@@ -218,7 +226,7 @@ impl Service {
         is_strict: bool,
     ) -> Result<(String, String), ApiError> {
         let id = JobId(name.job);
-        self.check_own_namespace(namespace, id)?;
+        self.check_own_namespace(namespace, id).await?;
         let found = self.locate_output(name, output).await?;
         let reference = found.doc.id;
         if found.doc.rejected {

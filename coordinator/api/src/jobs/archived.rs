@@ -1,21 +1,29 @@
-//! Jobs that are not in memory: archived ones are read from disk, and forgotten ones have an error
-//! that says so.
+//! Jobs that are not in memory: archived ones are read from disk, and removed ones from the store.
 
-use crate::access::visible::check_job;
+use crate::access::visible::{check_job, check_namespace_of};
 use crate::service::{Service, find_in};
 use muster_model::command::Target;
 use muster_model::ids::JobId;
 use muster_node::error::ApiError;
 use muster_node::limits::on_thread;
+use muster_node::store::StoreError;
+use muster_node::store::past_jobs::{self, Expiry};
 use muster_proto::convert::TargetName;
 use muster_security::access::call;
-use muster_state::{Job, State};
+use muster_state::{Job, PastJob, RecordedJob, State};
+use parking_lot::Mutex;
+use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-/// The target of a read, and its job if that is archived.
+/// How many removed jobs a member remembers, and for how long. A page or a download looks its job up many times.
+const RECENT_MAX: usize = 8;
+const RECENT_FOR: Duration = Duration::from_secs(3);
+
+/// The target of a read, and its job if that has left memory.
 pub(crate) struct Found {
     pub target: Target,
-    pub archived: Option<Arc<Job>>,
+    pub past: Option<Arc<PastJob>>,
 }
 
 impl Found {
@@ -25,12 +33,35 @@ impl Found {
     /// The job was removed from memory in the meantime.
     pub fn job<'a>(&'a self, state: &'a State) -> Result<&'a Job, ApiError> {
         let id = self.target.job;
-        self.archived.as_deref().or_else(|| state.job(id)).ok_or_else(|| missing(state, id))
+        self.rows(state).job(id).ok_or_else(|| missing(state, id))
+    }
+
+    /// The state that has the job's checkpoints, its cost and its owner.
+    pub fn rows<'a>(&'a self, state: &'a State) -> &'a State {
+        self.past.as_deref().map_or(state, PastJob::state)
+    }
+}
+
+/// The removed jobs that were read last.
+#[derive(Default)]
+pub struct RecentJobs(Mutex<VecDeque<(Instant, Arc<PastJob>)>>);
+
+impl RecentJobs {
+    fn get(&self, id: JobId) -> Option<Arc<PastJob>> {
+        let mut all = self.0.lock();
+        all.retain(|(read, _)| read.elapsed() < RECENT_FOR);
+        all.iter().find(|(_, past)| past.job().id == id).map(|(_, past)| past.clone())
+    }
+
+    fn add(&self, past: Arc<PastJob>) {
+        let mut all = self.0.lock();
+        all.push_front((Instant::now(), past));
+        all.truncate(RECENT_MAX);
     }
 }
 
 impl Service {
-    /// Finds the job, task or index with the name `text`, in memory or on disk. First waits until
+    /// Finds the job, task or index with the name `text`, in memory, on disk or in the store. First waits until
     /// this member knows everything that was acknowledged.
     ///
     /// # Errors
@@ -52,30 +83,97 @@ impl Service {
             Some(check_job(state, id, &job.spec.queue).and_then(|()| find_in(job, name.clone())))
         });
         if let Some(target) = in_memory {
-            return Ok(Found { target: target?, archived: None });
+            return Ok(Found { target: target?, past: None });
         }
-        match self.archived(id).await? {
-            Some(job) => {
-                self.forward.read(|state| check_job(state, id, &job.spec.queue))?;
-                Ok(Found { target: find_in(&job, name)?, archived: Some(job) })
-            }
-            None => Err(self.forward.read(|state| missing(state, id))),
+        let Some(past) = Box::pin(self.past_job(id)).await? else {
+            return Err(match self.forward.read(|state| missing(state, id)) {
+                ApiError::Forgotten(id) => ApiError::NotRecorded(id),
+                error => error,
+            });
+        };
+        check_namespace_of(id, &past.job().spec.queue, past.namespace())?;
+        Ok(Found { target: find_in(past.job(), name)?, past: Some(past) })
+    }
+
+    /// A job that is not in memory, whatever the caller may see. `None` if nothing is left of it.
+    ///
+    /// # Errors
+    /// The disk or the store cannot be read, or there is no leader.
+    pub(crate) async fn past_job(&self, id: JobId) -> Result<Option<Arc<PastJob>>, ApiError> {
+        if let Some(past) = self.archived(id).await? {
+            return Ok(Some(Arc::new(self.without_expired(past).await?)));
         }
+        let is_removed = self.forward.read(|state| id <= state.last_job() && state.job(id).is_none());
+        if !is_removed {
+            return Ok(None);
+        }
+        if let Some(past) = self.recent_jobs.get(id) {
+            return Ok(Some(past));
+        }
+        let Some(secret) = self.forward.read(State::records_key) else { return Ok(None) };
+        // A read would wait for the store.
+        if let Some(outage) = self.store.outages().current().filter(|outage| !outage.is_full) {
+            return Err(StoreError::Unreachable { key: past_jobs::key_of(id), reason: outage.reason }.into());
+        }
+        let Some(past) = past_jobs::read(&self.store, secret, id).await? else { return Ok(None) };
+        let past = Arc::new(self.without_expired(past).await?);
+        self.recent_jobs.add(past.clone());
+        Ok(Some(past))
+    }
+
+    /// The job without its older checkpoints, if the leader has deleted them.
+    async fn without_expired(&self, mut past: PastJob) -> Result<PastJob, ApiError> {
+        let is_waiting = self.forward.read(|state| state.waiting_records().contains_key(&past.job().id));
+        let is_store_away = self.store.outages().current().is_some_and(|outage| !outage.is_full);
+        if is_waiting || is_store_away || past.with_expiring_files().is_empty() {
+            return Ok(past);
+        }
+        if !self.store.exists_at(&Expiry::of(&past).key()).await? {
+            past.expire_older_checkpoints();
+        }
+        Ok(past)
     }
 
     /// Reads a job from disk. `None` if it is not archived.
     ///
     /// # Errors
     /// The disk cannot be read, or there is no leader.
-    pub(crate) async fn archived(&self, id: JobId) -> Result<Option<Arc<Job>>, ApiError> {
-        if !self.forward.read(|state| state.archived().contains_key(&id)) {
+    pub(crate) async fn archived(&self, id: JobId) -> Result<Option<PastJob>, ApiError> {
+        let Some(RecordedJob { namespace, rows, .. }) = self.archived_rows(id).await? else {
             return Ok(None);
-        }
+        };
+        let restored = on_thread(move || PastJob::new(id, &namespace, rows)).await?;
+        Ok(Some(
+            restored
+                .map_err(|error| std::io::Error::other(format!("cannot read archived job {id}: {error}")))?,
+        ))
+    }
+
+    /// The rows of an archived job, without its attempts.
+    pub(crate) async fn archived_rows(&self, id: JobId) -> Result<Option<RecordedJob>, ApiError> {
+        let in_memory = self.forward.read(|state| {
+            state.archived().get(&id)?;
+            let owners = state.owner_keys(id).filter_map(|key| Some((key.clone(), state.row(&key)?)));
+            Some((state.namespace_of_id(id)?.to_owned(), owners.collect::<Vec<_>>()))
+        });
+        let Some((namespace, owners)) = in_memory else { return Ok(None) };
         // The rows are written shortly after the state has changed.
         self.forward.catch_up().await?;
         let history = self.history.clone();
-        let read = on_thread(move || history.archived(id));
-        Ok(read.await??.map(Arc::new))
+        let Some(mut rows) = on_thread(move || history.archive(id)).await?? else { return Ok(None) };
+        rows.extend(owners);
+        Ok(Some(RecordedJob { namespace, rows, attempts: Vec::new() }))
+    }
+
+    /// The error of a change that has not found its job in the state. Only the store knows whether a removed job
+    /// is one that the caller may see.
+    pub(crate) async fn or_removed(&self, error: ApiError) -> ApiError {
+        let (ApiError::NoJob(id) | ApiError::Forgotten(id)) = error else { return error };
+        match Box::pin(self.past_job(JobId(id))).await {
+            Ok(Some(past)) if call::sees(past.namespace()) => ApiError::Forgotten(id),
+            Ok(None) if matches!(error, ApiError::Forgotten(_)) => ApiError::NotRecorded(id),
+            _ => error,
+        }
     }
 
     /// Whether attempts of a forgotten job are still in the history, so that their output may be in
@@ -94,7 +192,7 @@ impl Service {
     }
 }
 
-/// The error for a job that is neither in memory nor archived. The namespace of a forgotten job is unknown.
+/// The error for a job that is neither in memory nor archived. The state does not know its namespace.
 pub(crate) fn missing(state: &State, id: JobId) -> ApiError {
     let is_forgotten = (1..=state.last_job().0).contains(&id.0) && call::sees_all();
     if is_forgotten { ApiError::Forgotten(id.0) } else { ApiError::NoJob(id.0) }
@@ -106,8 +204,7 @@ mod tests {
     use muster_job_file::{Format, load};
     use muster_model::command::{Command, Request};
     use muster_model::jobs::spec_bytes::SpecBytes;
-    use muster_model::time::{Stamp, Tick};
-    use muster_state::Entry;
+    use muster_model::time::Tick;
 
     #[test]
     fn forgotten_job_is_told_from_one_that_never_existed() {
@@ -125,13 +222,15 @@ mod tests {
                 request: request("r2"),
                 target: Target { job: JobId(1), task: None, index: None },
             },
-            Command::Retire { before: Tick(1) },
         ];
-        let mut state = State::new();
-        for (index, command) in (1..).zip(&commands) {
-            state.apply(Entry { index, stamp: Stamp::default(), command });
+        let mut test = muster_state::test_state::TestState::new();
+        for command in commands {
+            test.apply(command);
         }
-        assert!(missing(&state, JobId(1)).to_string().starts_with("job 1 ended and was deleted"));
+        test.tick += 1;
+        test.retire(Tick(test.tick));
+        let state = test.state;
+        assert!(missing(&state, JobId(1)).to_string().starts_with("job 1 has ended and was removed"));
         assert_eq!(missing(&state, JobId(2)).to_string(), "no job 2");
         assert_eq!(missing(&state, JobId(0)).to_string(), "no job 0");
     }

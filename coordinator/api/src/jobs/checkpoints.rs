@@ -1,7 +1,6 @@
 //! Use cases about checkpoints: pins, downloads, saves that a worker cannot commit, and what a rerun leaves
 //! behind. Their list is in `views`.
 
-use super::archived::Found;
 use crate::service::Service;
 use bytes::Bytes;
 use futures::StreamExt;
@@ -18,7 +17,6 @@ use muster_model::training::checkpoint_name::{SavePick, step_suffix};
 use muster_model::training::lineage::{Quality, named, pick_of};
 use muster_node::error::ApiError;
 use muster_node::forward::Forward;
-use muster_node::limits::on_thread;
 use muster_node::store::StoreError;
 use muster_proto::api::ReadCheckpointRequest;
 use muster_security::access::call;
@@ -97,18 +95,6 @@ impl Service {
         Ok(Some((step, pick)))
     }
 
-    /// The checkpoints of a job if it is archived.
-    pub(crate) async fn archived_checkpoints(
-        &self,
-        found: &Found,
-    ) -> Result<Vec<(IndexRef, Checkpoint)>, ApiError> {
-        if found.archived.is_none() {
-            return Ok(Vec::new());
-        }
-        let (history, job) = (self.history.clone(), found.target.job);
-        Ok(on_thread(move || history.archived_checkpoints(job)).await??)
-    }
-
     /// The manifest of a rank, or a file of the same index.
     ///
     /// # Errors
@@ -126,11 +112,9 @@ impl Service {
             let hint = format!("a newer one may have replaced it; see `muster checkpoint list {id}`");
             ArtifactFault::unknown(format!("checkpoint {step} of {id} has no such part or file"), hint).into()
         };
-        let archived = self.archived_checkpoints(&found).await?;
         let kept = self.forward.read(|state| {
-            let on_disk = archived.iter().filter(|(of, _)| *of == at).map(|(_, kept)| kept);
             // An earlier revision that is pinned or read precedes the current one.
-            let all = state.checkpoints(at).iter().chain(on_disk);
+            let all = found.rows(state).checkpoints(at).iter();
             let mut all = all.filter(|kept| revision.is_none_or(|wanted| wanted == kept.id().revision));
             all.rfind(|kept| (kept.token, kept.step) == (Token(token), step)).cloned()
         });

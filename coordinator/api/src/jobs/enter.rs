@@ -37,7 +37,7 @@ impl Service {
             Some(name) => self.find_named(name).await?,
             None => self.find(target).await?,
         };
-        self.forward.read(|state| check_owner(state, found.job(state)?))?;
+        self.forward.read(|state| check_owner(found.rows(state), found.job(state)?))?;
         if reads_files && let Some(tunnel) = self.open_kept(&found, target, number, rank).await? {
             return Ok(tunnel);
         }
@@ -64,7 +64,6 @@ fn name_of(job: &Job, attempt: &Attempt) -> String {
     attempt_name(&job.spec, job.id, attempt.at.task, attempt.at.index, attempt.number)
 }
 
-/// The state has no ownership of an archived job.
 fn owner_of(state: &State, job: &Job) -> String {
     let held = state.ownership(&state.job_object(job.id, &job.spec.queue));
     held.map_or_else(|| job.user.clone(), |held| held.owner)

@@ -70,9 +70,11 @@ impl Service {
         for holder in holders {
             let owner = match self.forward.read(|state| state.job(holder).map(Owner::of)) {
                 Some(owner) => owner,
-                None => {
-                    self.archived(holder).await?.as_deref().map(Owner::of).ok_or_else(|| deleted(time))?
-                }
+                None => self
+                    .archived(holder)
+                    .await?
+                    .map(|past| Owner::of(past.job()))
+                    .ok_or_else(|| deleted(time))?,
             };
             if !self.forward.read(|state| sees_job(state, holder)) {
                 hidden.insert(holder);

@@ -104,7 +104,10 @@ impl Service {
     ) -> Result<u64, ApiError> {
         let name: TargetName = name.parse()?;
         self.forward.catch_up().await?;
-        let target = self.forward.read(|state| unfinished(state, name, &change))?;
+        let target = match self.forward.read(|state| unfinished(state, name, &change)) {
+            Ok(target) => target,
+            Err(error) => return Err(self.or_removed(error).await),
+        };
         if let JobChange::Update(update) = &mut change {
             update.may_extend = self.forward.read(|state| admission::is_extension(state, &target, update));
         }

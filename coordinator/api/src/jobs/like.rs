@@ -51,7 +51,7 @@ impl Service {
         let found = self.find(name).await?;
         let inputs = self.forward.read(|state| -> Result<BorrowedInputs, ApiError> {
             let job = found.job(state)?;
-            check_owner(state, job)?;
+            check_owner(found.rows(state), job)?;
             let at = only_index(job, &found.target)?;
             choose_queue(state, job, file, spec)?;
             copy_task(job, at, file, spec)?;

@@ -187,9 +187,12 @@ impl Service {
     /// A copy of a job in memory that has ended.
     async fn ended_job(&self, id: u64) -> Result<Job, ApiError> {
         let found = self.find(&id.to_string()).await?;
-        if found.archived.is_some() {
+        if found.past.is_some() {
             let hint = "submit its job file again; tasks with `cache: true` reuse their results".to_owned();
-            return Err(refused(format!("job {id} is archived, so it cannot run again"), hint));
+            return Err(refused(
+                format!("job {id} has left the members' memory, so it cannot run again"),
+                hint,
+            ));
         }
         let job = self.forward.read(|state| found.job(state).cloned())?;
         self.forward.read(|state| {

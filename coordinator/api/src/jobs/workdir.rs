@@ -121,7 +121,7 @@ impl Service {
         let found = self.find(&job.to_string()).await?;
         let workdir = self.forward.read(|state| {
             let job = found.job(state)?;
-            super::enter::check_reuse(state, job).map(|()| job.spec.workdir)
+            super::enter::check_reuse(found.rows(state), job).map(|()| job.spec.workdir)
         })?;
         match workdir {
             Some(id) if !is_complete(&self.store, id).await? => Err(ApiError::NoWorkdir),

@@ -1,8 +1,10 @@
 //! The loop in which the leader writes records. It remembers nothing that matters: a record waits in the
 //! state until the store has it, and a repeated write changes nothing.
 
+use super::rows::Reading;
 use crate::automation::definitions::firings::next_look;
 use crate::service::Service;
+use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use muster_failpoint::{Point, pass};
 use muster_model::command::Command;
@@ -13,6 +15,7 @@ use muster_model::ids::JobId;
 use muster_model::time::{Stamp, Tick, Wall};
 use muster_model::values::rfc3339::rfc3339;
 use muster_node::error::ApiError;
+use muster_node::store::past_jobs;
 use muster_node::store::records::{StagedFile, fence};
 use muster_records::JobRecord;
 use muster_records::files::{JOBS_PER_FILE, JobIdentity, RecordFile, first_of};
@@ -32,6 +35,8 @@ const MEASURED_WITHIN_MS: u64 = 60_000;
 const LATE_MS: u64 = 300_000;
 /// Number of jobs whose details are read in parallel.
 const AT_ONCE: usize = 8;
+/// Number of staged jobs that get their names in parallel. In a bucket, each needs two requests.
+const RENAMES_AT_ONCE: usize = 64;
 
 /// The number of records that have waited for too long. `None` if there is none.
 pub(crate) fn late_records(state: &State, now: Tick) -> Option<u64> {
@@ -69,6 +74,7 @@ pub async fn run(service: Service) {
 struct DueJob {
     written: WrittenRecord,
     since: Tick,
+    is_booked: bool,
 }
 
 /// One pass over the records that are due.
@@ -83,6 +89,16 @@ struct Round<'a> {
 
 impl Round<'_> {
     async fn write_all(&mut self, is_new_month: bool) -> Result<(), ApiError> {
+        if self
+            .service
+            .forward
+            .read(|state| state.rules().results_are_kept() && state.records_key().is_none())
+        {
+            self.service
+                .forward
+                .one_in(self.term, Command::NoteRecords(RecordNews::Key(rand::random())))
+                .await?;
+        }
         let mut from = 0;
         while let Some(job) = self.next_waiting(from) {
             self.write_waiting(first_of(job)).await?;
@@ -109,10 +125,11 @@ impl Round<'_> {
                 .map(|(job, it)| DueJob {
                     written: WrittenRecord { job: *job, revision: it.revision },
                     since: it.since,
+                    is_booked: it.is_booked,
                 })
                 .collect()
         });
-        let ids: Vec<JobId> = due.iter().map(|it| it.written.job).collect();
+        let ids: Vec<JobId> = due.iter().filter(|it| !it.is_booked).map(|it| it.written.job).collect();
         let jobs = self.facts(&ids);
         let reads: Vec<_> = jobs.iter().map(|(id, facts)| service.detailed_records(*id, facts)).collect();
         let detailed: Vec<_> = futures::stream::iter(reads).buffered(AT_ONCE).try_collect().await?;
@@ -129,10 +146,54 @@ impl Round<'_> {
             !unmeasured.contains(&it.written.job)
                 || now.since(it.since.max(self.last_failure)) > MEASURED_WITHIN_MS
         });
+        // 4. Write their rows. A job that has left memory meanwhile waits for the next round.
+        let moved = self.write_rows(due.iter().map(|it| it.written.job).collect()).await?;
+        due.retain(|it| !moved.contains(&it.written.job));
         if !due.is_empty() {
             let news = RecordNews::Written(due.iter().map(|it| it.written).collect());
             // If the term is over, the next leader finds the same records waiting.
             service.forward.one_in(self.term, Command::NoteRecords(news)).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes the rows of the ended ones among these jobs. Returns those that have to be read again.
+    async fn write_rows(&self, ids: Vec<JobId>) -> Result<BTreeSet<JobId>, ApiError> {
+        let service = self.service;
+        let Some(secret) = service.forward.read(State::records_key) else {
+            // The key comes in the next round, unless the upgrade has not ended.
+            let has_rows = service.forward.read(|state| state.rules().results_are_kept());
+            return Ok(if has_rows { ids.into_iter().collect() } else { BTreeSet::new() });
+        };
+        let mut moved = BTreeSet::new();
+        let mut objects = Vec::new();
+        let mut expiries = Vec::new();
+        for id in ids {
+            match service.sealed_rows(id, secret).await? {
+                Reading::Sealed { bytes, expiry } => {
+                    objects.push((past_jobs::key_of(id), bytes));
+                    expiries.extend(expiry.map(|it| (it.key(), Bytes::new())));
+                }
+                Reading::Moved => _ = moved.insert(id),
+                Reading::Nothing => {}
+            }
+        }
+        if objects.is_empty() {
+            return Ok(moved);
+        }
+        service.store.put_all(expiries).await?;
+        let staged = StagedFile::write_all(&service.store, objects).await?;
+        self.confirm_term().await?;
+        let renames: Vec<_> = staged.into_iter().map(|it| it.publish(&service.store)).collect();
+        futures::stream::iter(renames).buffer_unordered(RENAMES_AT_ONCE).try_collect::<()>().await?;
+        Ok(moved)
+    }
+
+    /// A majority confirms the leader after a file was staged, so a later leader finds and deletes that file.
+    async fn confirm_term(&self) -> Result<(), ApiError> {
+        self.service.forward.catch_up().await?;
+        if self.service.forward.led_term() != Some(self.term) {
+            return Err(ApiError::Stopped("another member leads now".to_owned()));
         }
         Ok(())
     }
@@ -197,11 +258,7 @@ impl Round<'_> {
             return Ok(());
         };
         pass(Point::RecordsStaged);
-        // A majority confirms the leader after the file was staged, so a later leader finds and deletes it.
-        service.forward.catch_up().await?;
-        if service.forward.led_term() != Some(self.term) {
-            return Err(ApiError::Stopped("another member leads now".to_owned()));
-        }
+        self.confirm_term().await?;
         self.bytes += staged.size;
         Ok(staged.publish(&service.store).await?)
     }

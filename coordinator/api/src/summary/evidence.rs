@@ -124,7 +124,7 @@ impl Service {
 
     async fn evidence_of_state(&self, doc: &JobDoc) -> Reading<JobEvidence> {
         let found = self.find(&doc.id.to_string()).await.or(Err(ReadFailure))?;
-        Ok(self.forward.read(|state| Some(read_state(state, found.job(state).ok()?, doc))))
+        Ok(self.forward.read(|state| Some(read_state(found.rows(state), found.job(state).ok()?, doc))))
     }
 
     async fn explanation_if_idle(&self, doc: &JobDoc) -> Reading<ExplainDoc> {

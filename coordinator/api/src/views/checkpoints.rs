@@ -83,8 +83,6 @@ impl Service {
             Ok::<_, std::io::Error>((began, onsets))
         });
         let (mut began, mut onsets) = ended.await??;
-        let mut archived = self.archived_checkpoints(&found).await?;
-        archived.sort_by_key(|(at, _)| *at);
         // 2. Read the checkpoints and the live attempts from the state.
         self.forward.read(|state| {
             let job = found.job(state)?;
@@ -99,19 +97,15 @@ impl Service {
                     began.entry((attempt.at, step)).or_default().insert(attempt.token, resumer);
                 }
             }
-            let on_disk = archived.iter().map(|(at, checkpoint)| (*at, checkpoint));
-            let on_disk = on_disk.filter(|(at, _)| task.is_none_or(|no| at.task == no));
-            let kept = state
-                .checkpoints_of(id, task)
-                .chain(on_disk)
-                .filter(|(at, _)| index.is_none_or(|i| at.index == i));
+            let rows = found.rows(state);
+            let kept = rows.checkpoints_of(id, task).filter(|(at, _)| index.is_none_or(|i| at.index == i));
             let mut doc = CheckpointsDoc::default();
             for (at, checkpoint) in kept {
                 if doc.checkpoints.len() < CHECKPOINTS_MAX {
                     let by = began.get(&(at, checkpoint.step));
                     let by = by.map_or_else(Vec::new, |all| resumed_from(checkpoint, all));
-                    let mut row = checkpoint_doc(state, job, at, checkpoint, &by);
-                    add_names(&mut row, &of_step(state, &archived, at, checkpoint.step), checkpoint);
+                    let mut row = checkpoint_doc(rows, job, at, checkpoint, &by);
+                    add_names(&mut row, rows.checkpoints(at), checkpoint);
                     doc.checkpoints.push(row);
                 } else {
                     doc.omitted += 1;
@@ -125,19 +119,12 @@ impl Service {
     }
 }
 
-/// The saves of a step that an index keeps. `archived`: the checkpoints of its job on disk, sorted by index.
-fn of_step(state: &State, archived: &[(IndexRef, Checkpoint)], at: IndexRef, step: u64) -> Vec<Checkpoint> {
-    let first = archived.partition_point(|(of, _)| *of < at);
-    let on_disk = archived[first..].iter().take_while(|(of, _)| *of == at).map(|(_, kept)| kept);
-    state.checkpoints(at).iter().chain(on_disk).filter(|kept| kept.step == step).cloned().collect()
-}
-
-/// Adds what tells `one` from the other saves `of_step`.
-fn add_names(row: &mut CheckpointDoc, of_step: &[Checkpoint], one: &Checkpoint) {
+/// Adds what tells `one` from the other `kept` saves of its step.
+fn add_names(row: &mut CheckpointDoc, kept: &[Checkpoint], one: &Checkpoint) {
     let task = Some(row.task.clone());
-    let pick = Some(pick_of(of_step, one));
+    let pick = Some(pick_of(kept, one));
     row.id = CheckpointName { job: row.job, task, index: row.index, step: Some(one.step), pick }.to_string();
-    row.shadowed = named(of_step, one.step, None) != Some(one);
+    row.shadowed = named(kept, one.step, None) != Some(one);
 }
 
 /// Whether an attempt with this cause has started its program, which then resumed.

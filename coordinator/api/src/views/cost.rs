@@ -27,6 +27,18 @@ impl Service {
         self.forward.read_now(|state, tick| state.cost_of_jobs(ids, Stamp { wall, tick }, &call::sees))
     }
 
+    /// The row of one job, also after it has left memory.
+    ///
+    /// # Errors
+    /// The job does not exist, or there is no leader.
+    pub async fn cost_of_job(&self, id: u64) -> Result<Option<CostRowDoc>, ApiError> {
+        let found = self.find(&id.to_string()).await?;
+        let wall = Wall(wall_ms());
+        Ok(self.forward.read_now(|state, tick| {
+            found.rows(state).cost_of_jobs(&[id], Stamp { wall, tick }, &call::sees).pop()
+        }))
+    }
+
     /// `muster cost report`. Running attempts are counted until now, based on this member's clock
     /// since the last log entry.
     ///

@@ -289,6 +289,18 @@ impl Service {
         Ok(doc)
     }
 
+    /// As [`Self::peek`], also for a removed job. The caller's right to see it must have been checked.
+    ///
+    /// # Errors
+    /// Nothing is left of the job, or the store cannot be read.
+    pub async fn summary_of(&self, id: JobId) -> Result<(JobSummary, Option<i32>), ApiError> {
+        if let Some(known) = self.peek(id) {
+            return Ok(known);
+        }
+        let past = Box::pin(self.past_job(id)).await?.ok_or(ApiError::NotRecorded(id.0))?;
+        Ok((self.forward.read(|state| summary(state, past.job())), past.job().exit_code()))
+    }
+
     /// The summary of a job and its exit code, as this member currently knows them.
     #[must_use]
     pub fn peek(&self, id: JobId) -> Option<(JobSummary, Option<i32>)> {

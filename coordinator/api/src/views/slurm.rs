@@ -131,7 +131,7 @@ impl Service {
         };
         let found = match self.forward.read_stored(|state| state.job(id).map(|job| look(state, job))).await? {
             Some(found) => Some(found),
-            None => self.archived(id).await?.map(|job| self.forward.read(|state| look(state, &job))),
+            None => self.archived(id).await?.map(|past| self.forward.read(|state| look(state, past.job()))),
         };
         let Some((mut doc, spec, Rows { mut rows, ended, next, job_ended, .. })) = found else {
             return Ok(None);

@@ -24,7 +24,11 @@ pub async fn watch(
     // Unsupervised: it serves one call.
     tokio::spawn(async move {
         let mut last = None;
-        while let Some((summary, code)) = service.peek(job) {
+        let error = loop {
+            let (summary, code) = match service.summary_of(job).await {
+                Ok(known) => known,
+                Err(error) => break error,
+            };
             let terminal = code.is_some();
             if last.as_ref() != Some(&summary) {
                 let event = WatchEvent {
@@ -54,8 +58,8 @@ pub async fn watch(
             }
             // Several changes result in one message.
             while watcher.try_next().is_some() {}
-        }
-        let _ = sink.send(Err(ApiError::Forgotten(job.0).into())).await;
+        };
+        let _ = sink.send(Err(error.into())).await;
     });
     Ok(ReceiverStream::new(events))
 }

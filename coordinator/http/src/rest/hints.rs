@@ -53,7 +53,7 @@ mod tests {
         ] {
             assert_eq!(for_rest(&error.hint().expect("a hint")), hint);
         }
-        let forgotten = for_rest(&ApiError::Forgotten(7).hint().expect("a hint"));
+        let forgotten = for_rest(&ApiError::NotRecorded(7).hint().expect("a hint"));
         assert!(forgotten.starts_with("`GET /v1/jobs/7/logs` "), "{forgotten}");
         let param = for_rest("pass --param a=VALUE, or set a default in the job file");
         assert_eq!(param, "pass the query parameter `param` with a=VALUE, or set a default in the job file");

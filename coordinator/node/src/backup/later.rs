@@ -4,7 +4,7 @@
 
 use super::later_records::LaterRecords;
 use crate::core_machine::CoreMachine;
-use crate::store::checkpoint_gc::kept_mark;
+use crate::store::removed_jobs::kept_mark;
 use bytes::Bytes;
 use muster_model::command::Command;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};

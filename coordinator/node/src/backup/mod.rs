@@ -18,6 +18,7 @@ mod credentials;
 mod error;
 mod format;
 mod later;
+mod later_attempts;
 mod later_records;
 mod read;
 pub mod recording;

@@ -12,7 +12,7 @@ use muster_model::values::rfc3339::parse_rfc3339;
 use muster_raft::Machine;
 use muster_raft::state_machine::DiskRows;
 use muster_scheduler::past::{Recording, Span};
-use muster_state::{Job, State};
+use muster_state::{Job, PastJob, State};
 use muster_storage::{Kind, RocksDisk};
 use std::path::Path;
 use std::sync::Arc;
@@ -52,8 +52,8 @@ fn record(state: &State, history: &HistoryReader, now: Wall) -> io::Result<Recor
         Ok(())
     };
     for id in state.archived().keys() {
-        if let Some(job) = history.archived(*id)? {
-            add(&job)?;
+        if let Some((rows, namespace)) = history.archive(*id)?.zip(state.namespace_of_id(*id)) {
+            add(PastJob::new(*id, namespace, rows).map_err(io::Error::other)?.job())?;
         }
     }
     state.jobs().try_for_each(add)?;

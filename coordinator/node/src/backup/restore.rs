@@ -8,6 +8,7 @@ use super::credentials::{Credentials, TokenPolicy, find_record};
 use super::error::BackupError;
 use super::format::Head;
 use super::later::Later;
+use super::later_attempts::LaterAttempts;
 use super::read::{Verified, unpack};
 use super::recovery;
 use super::revocations::{self, Revocations};
@@ -271,7 +272,10 @@ async fn fill(
     let credentials = Credentials::of(machine.read().state(), stamp.wall);
     let revocations = revoke(&node, wanted, &backup.head, &secrets.cluster_id, stamp).await?;
     let later = match marked_store(&store_url, &backup.head, staging).await {
-        Some(store) => Some(Later::find(&store, &machine, &backup.head.created).await?),
+        Some(store) => {
+            add_later_attempts(&node, &store, staging).await?;
+            Some(Later::find(&store, &machine, &backup.head.created).await?)
+        }
         None => None,
     };
     let mut commands = later.as_ref().map(Later::commands).unwrap_or_default();
@@ -316,6 +320,18 @@ async fn fill(
         later,
         services,
     })
+}
+
+/// No decision reads the history, and other members get it with their first snapshot, so it needs no log entry.
+async fn add_later_attempts(
+    node: &Node<CoreMachine>,
+    store: &muster_store::Store,
+    dir: &Path,
+) -> Result<(), BackupError> {
+    let Some(later) = LaterAttempts::of(node.machine().read().state()) else { return Ok(()) };
+    let rows = later.rows(store).await?;
+    let [state, _] = node.disks();
+    state.write(rows).and_then(|()| state.sync()).map_err(BackupError::io(dir))
 }
 
 /// Withdraws what the old cluster has revoked since the backup, or may have revoked.

@@ -56,6 +56,7 @@ fn samples() -> Vec<Key> {
         Key::SecretsKey,
         Key::Secret(SecretId { namespace: text("vision"), name: text("HF_TOKEN") }),
         Key::Fabric,
+        Key::RecordsKey,
         Key::WaitingRecord(JobId(3_304)),
         Key::Trial(JobId(3_301), TaskNo(3_302), 3_303),
         Key::Sharing(Box::new(SharingKey::Owner(ObjectKind::Published.of("vision", "models")))),

@@ -1,19 +1,27 @@
 //! Drops the older checkpoints of jobs that have ended long ago, and all of them if the store is full. Also removes
-//! the files of dropped checkpoints, because workers only do that after a commit.
+//! the files of dropped checkpoints, because workers only do that after a commit. A job that has left memory
+//! has an [`Expiry`] in the store in place of rows in the state.
 
 use crate::error::ApiError;
 use crate::forward::Forward;
+use crate::store::past_jobs::{self, Expiry};
 use crate::store::{Store, StoreError};
 use muster_model::command::Command;
 use muster_model::ids::IndexRef;
 use muster_model::jobs::checkpoint::{Checkpoint, ObjectOrigin, manifest_key, prefix};
+use muster_model::training::milestones::AFTER_END_MS;
 use muster_raft::Role;
+use muster_state::State;
+use muster_storage::util::clock::wall_ms;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// Interval between rounds. While the store is full, tasks lose saves.
 const EVERY: Duration = Duration::from_secs(10);
+/// Interval between lists of the jobs that have left memory, while the store has room.
+const PAST_EVERY: Duration = Duration::from_secs(10 * 60);
 /// Maximum number of indices in one command.
 const INDICES_MAX: usize = 1_000;
 
@@ -31,17 +39,18 @@ struct FileRow {
 /// Tidies up while this member leads, until it stops.
 pub async fn run(forward: Forward, store: Store) {
     let role = || forward.node().status().borrow().role;
+    let mut past_due = Instant::now();
     while role() != Role::Stopped {
         tokio::time::sleep(EVERY).await;
         if forward.node().leads_undisputed()
-            && let Err(error) = tidy(&forward, &store).await
+            && let Err(error) = tidy(&forward, &store, &mut past_due).await
         {
             tracing::warn!(%error, "cannot remove older checkpoints; retrying");
         }
     }
 }
 
-async fn tidy(forward: &Forward, store: &Store) -> Result<(), ApiError> {
+async fn tidy(forward: &Forward, store: &Store, past_due: &mut Instant) -> Result<(), ApiError> {
     let outage = store.outages().current();
     let is_full = outage.as_ref().is_some_and(|outage| outage.is_full);
     if outage.is_some() && !is_full {
@@ -58,7 +67,7 @@ async fn tidy(forward: &Forward, store: &Store) -> Result<(), ApiError> {
         }
         forward.one(Command::TidyCheckpoints { expired, swept: Vec::new() }).await?;
     }
-    let mut swept = forward.read(muster_state::State::unswept_checkpoints);
+    let mut swept = forward.read(State::unswept_checkpoints);
     swept.truncate(INDICES_MAX);
     for at in &swept {
         let kept = forward.read(|state| state.checkpoints(*at).to_vec());
@@ -71,7 +80,44 @@ async fn tidy(forward: &Forward, store: &Store) -> Result<(), ApiError> {
     if !swept.is_empty() {
         forward.one(Command::TidyCheckpoints { expired: Vec::new(), swept }).await?;
     }
+    if is_full || Instant::now() >= *past_due {
+        *past_due = Instant::now() + PAST_EVERY;
+        tidy_past_jobs(forward, store, is_full).await?;
+    }
     Ok(())
+}
+
+async fn tidy_past_jobs(forward: &Forward, store: &Store, is_full: bool) -> Result<(), ApiError> {
+    let Some(secret) = forward.read(State::records_key) else { return Ok(()) };
+    let mut due = Expiry::all(store).await?;
+    due.retain(|it| is_full || wall_ms().saturating_sub(it.ended.0) > AFTER_END_MS.cast_signed());
+    for expiry in due {
+        if forward.read(|state| state.frees_older_checkpoints_of(expiry.job)) {
+            expire(store, secret, expiry).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes the older checkpoints of a job that has left memory, and then its `expiry`.
+async fn expire(store: &Store, secret: [u8; 32], expiry: Expiry) -> Result<(), StoreError> {
+    let past = match past_jobs::read(store, secret, expiry.job).await {
+        // Its files stay until a prune, because it is unknown which of them are needed.
+        Err(StoreError::Damaged { .. }) => None,
+        read => read?,
+    };
+    // A job that has run again has a later end, with an expiry of its own.
+    if let Some(mut past) = past.filter(|past| Expiry::of(past) == expiry) {
+        let indices = past.with_expiring_files();
+        past.expire_older_checkpoints();
+        for at in indices {
+            match sweep(store, at, past.state().checkpoints(at)).await {
+                Err(error) if error.is_lost() => tracing::debug!(%error, "older checkpoints are not removed"),
+                other => other?,
+            }
+        }
+    }
+    store.delete([expiry.key()]).await
 }
 
 /// Removes the objects of an index that no `kept` checkpoint needs, by the rule in `muster_model::jobs::checkpoint`.

@@ -2,15 +2,17 @@
 //! ended attempts.
 
 pub mod cache_retention;
-pub mod checkpoint_gc;
+pub mod downloads;
 pub mod events;
 pub mod marker;
 pub mod milestones;
 pub mod outage;
+pub mod past_jobs;
 pub mod patience;
 pub mod pruned_logs;
 pub mod records;
 mod references;
+pub(crate) mod removed_jobs;
 pub mod retention;
 
 use crate::store::outage::Outages;

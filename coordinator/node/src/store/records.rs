@@ -61,12 +61,28 @@ pub async fn fence(store: &Store) -> Result<(), StoreError> {
 /// The new content of a file, which readers do not see yet.
 #[derive(Debug)]
 pub struct StagedFile {
-    file: RecordFile,
+    target: String,
     key: String,
     pub size: usize,
 }
 
 impl StagedFile {
+    fn new(target: String, size: usize) -> Self {
+        Self { target, key: format!("{STAGED}/{:016x}", rand::random::<u64>()), size }
+    }
+
+    /// Stages the new content of each of these keys.
+    ///
+    /// # Errors
+    /// An error of the store.
+    pub async fn write_all(store: &Store, objects: Vec<(String, Bytes)>) -> Result<Vec<Self>, StoreError> {
+        let staged: Vec<Self> =
+            objects.iter().map(|(key, bytes)| Self::new(key.clone(), bytes.len())).collect();
+        let contents = objects.into_iter().map(|(_, bytes)| bytes);
+        store.put_all(staged.iter().map(|it| it.key.clone()).zip(contents).collect()).await?;
+        Ok(staged)
+    }
+
     /// Stages the file in which `records` replace all lines of `jobs`. `None` if that changes nothing.
     ///
     /// # Errors
@@ -85,7 +101,7 @@ impl StagedFile {
         if old == new {
             return Ok(None);
         }
-        let staged = Self { file, key: format!("{STAGED}/{:016x}", rand::random::<u64>()), size: new.len() };
+        let staged = Self::new(file.key(), new.len());
         store.put_at(&staged.key, new.into()).await?;
         Ok(Some(staged))
     }
@@ -95,7 +111,7 @@ impl StagedFile {
     /// # Errors
     /// [`StoreError::Missing`] after a [`fence`], or another error of the store.
     pub async fn publish(self, store: &Store) -> Result<(), StoreError> {
-        store.rename(&self.key, &self.file.key()).await
+        store.rename(&self.key, &self.target).await
     }
 }
 

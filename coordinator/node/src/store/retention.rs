@@ -1,4 +1,4 @@
-//! Deletes old output, job directories and artifacts from the object store. The leader does this once a day
+//! Deletes the results of old jobs from the object store. The leader does this once a day
 //! if `store.keep` is set, and any member for `muster store prune`.
 //!
 //! An object is deleted only if it is older than the limit and no job needs it. Jobs that have not ended,
@@ -9,16 +9,18 @@
 //! is no longer old. Attempts that still store their results are respected in the same way: no blob is
 //! deleted that could have been written or renewed since the oldest live attempt was placed.
 //!
-//! Out of scope: checkpoints, which [`crate::store::checkpoint_gc`] deletes with their job.
+//! Checkpoints only go once the members have removed their job; see `removed_jobs`.
 
 use crate::core_machine::CoreMachine;
 use crate::store::pruned_logs::{PrunedLogs, Pruner};
 use crate::store::references::{manifests, of_spec};
-use crate::store::{Store, StoreError};
+use crate::store::removed_jobs::{self, CHECKPOINTS};
+use crate::store::{Store, StoreError, past_jobs};
 use futures::StreamExt;
 use muster_documents::{StoreKindDoc, StorePruneDoc};
 use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::tree::{Manifest, Tree};
+use muster_model::ids::JobId;
 use muster_raft::{Node, Role};
 use muster_state::State;
 use muster_store::Listed;
@@ -34,7 +36,7 @@ const EVERY: Duration = Duration::from_secs(24 * 3_600);
 /// Interval between checks whether a run is due and this member leads, and between looks at the jobs.
 const LOOK: Duration = Duration::from_secs(1);
 /// Manifests that are read, and objects that are checked, in parallel.
-const AT_ONCE: usize = 16;
+pub(super) const AT_ONCE: usize = 16;
 /// Objects that are deleted together. Blobs are checked again just before.
 const BATCH: usize = 100;
 /// Tolerated difference between the clocks of the members, the workers and the store.
@@ -69,9 +71,16 @@ pub async fn run(node: Node<CoreMachine>, store: Store, keep: Option<Duration>) 
 pub struct Needed {
     last_job: u64,
     /// Jobs whose output stays.
-    jobs: BTreeSet<u64>,
+    pub(super) jobs: BTreeSet<u64>,
+    /// Jobs in memory or in the archive.
+    known: BTreeSet<JobId>,
+    /// Jobs whose rows and checkpoints stay after their removal.
+    pub(super) named: BTreeSet<JobId>,
+    /// Jobs with the files of checkpoints that removed jobs list.
+    pub(super) lenders: BTreeSet<JobId>,
+    pub(super) records_key: Option<[u8; 32]>,
     /// Manifests whose blobs stay.
-    manifests: BTreeSet<BlobId>,
+    pub(super) manifests: BTreeSet<BlobId>,
     /// Blobs that were written or renewed since then may be needed without being in `manifests`: those
     /// of live attempts and of archived jobs.
     unlisted_since: Option<SystemTime>,
@@ -92,7 +101,13 @@ impl Needed {
         let needed = state.jobs().filter(|job| {
             !job.state().is_terminal() || job.ended.is_none_or(|ended| time(ended.wall.0) >= limit)
         });
-        let mut all = Self { last_job: state.last_job().0, ..Self::default() };
+        let mut all = Self {
+            last_job: state.last_job().0,
+            known: state.jobs().map(|job| job.id).chain(state.archived().keys().copied()).collect(),
+            named: state.lenders().collect(),
+            records_key: state.records_key(),
+            ..Self::default()
+        };
         for job in needed {
             all.jobs.insert(job.id.0);
             all.manifests.extend(manifests(job));
@@ -123,6 +138,19 @@ impl Needed {
         all
     }
 
+    /// A member that lags behind knows nothing about newer jobs.
+    pub(super) fn is_removed(&self, job: JobId) -> bool {
+        job.0 <= self.last_job && !self.known.contains(&job)
+    }
+
+    fn frees_checkpoints_of(&self, job: JobId) -> bool {
+        self.is_removed(job) && !self.named.contains(&job) && !self.lenders.contains(&job)
+    }
+
+    fn keeps_output_of(&self, job: u64) -> bool {
+        job > self.last_job || self.jobs.contains(&job)
+    }
+
     fn keep_since(&mut self, begun: SystemTime) {
         self.unlisted_since = Some(self.unlisted_since.map_or(begun, |since| since.min(begun)));
     }
@@ -135,7 +163,7 @@ impl Needed {
     }
 }
 
-fn time(wall_ms: i64) -> SystemTime {
+pub(super) fn time(wall_ms: i64) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_millis(u64::try_from(wall_ms).unwrap_or_default())
 }
 
@@ -151,16 +179,26 @@ pub async fn prune(
     look: impl Fn(SystemTime) -> Needed,
 ) -> Result<StorePruneDoc, StoreError> {
     let limit = SystemTime::now().checked_sub(age).unwrap_or(SystemTime::UNIX_EPOCH);
-    // 1. Output. Its keys have the number of the job.
-    let mut logs = StoreKindDoc { kind: "logs".to_owned(), ..StoreKindDoc::default() };
-    let (mut looked, mut needed) = (Instant::now(), look(limit));
+    let tally = |kind: &str| StoreKindDoc { kind: kind.to_owned(), ..StoreKindDoc::default() };
+    // 1. Removed jobs. A job that is removed from now on is not among them, so the first look counts to the end.
+    let mut first = look(limit);
+    let mut old_rows = removed_jobs::old_rows(store, &mut first, limit).await?;
+    let mut latest = LatestLook { look: &look, limit, looked: Instant::now(), needed: look(limit) };
+    old_rows.retain(|(job, _)| first.frees_checkpoints_of(*job) && latest.needed.frees_checkpoints_of(*job));
+    let mut rows = tally(past_jobs::FOLDER);
+    remove(store, old_rows.into_iter().map(|(_, object)| object).collect(), dry_run, &mut rows).await?;
+    // 2. Their checkpoints, which have no names any more.
+    let mut checkpoints = tally(CHECKPOINTS);
+    for job in store.folders(CHECKPOINTS).await?.iter().filter_map(|name| name.parse().ok()).map(JobId) {
+        if first.frees_checkpoints_of(job) && latest.get().frees_checkpoints_of(job) {
+            removed_jobs::remove_checkpoints(store, job, limit, dry_run, &mut checkpoints).await?;
+        }
+    }
+    // 3. Output. Its keys have the number of the job.
+    let mut logs = tally("logs");
     for name in store.folders("logs").await? {
         let Ok(job) = name.parse::<u64>() else { continue };
-        // Not for each job, because a look visits all jobs.
-        if looked.elapsed() >= LOOK {
-            (looked, needed) = (Instant::now(), look(limit));
-        }
-        if job > needed.last_job || needed.jobs.contains(&job) {
+        if first.keeps_output_of(job) || latest.get().keeps_output_of(job) {
             continue;
         }
         let old = store.list_dated(&format!("logs/{name}")).await?.into_iter().filter(|o| o.modified < limit);
@@ -172,16 +210,17 @@ pub async fn prune(
             PrunedLogs::now(pruner, age).write(store, job).await;
         }
     }
-    // 2. Blobs, folder by folder.
-    let mut blobs = StoreKindDoc { kind: "blobs".to_owned(), ..StoreKindDoc::default() };
+    // 4. Blobs, folder by folder.
+    let mut blobs = tally("blobs");
     let mut kept = Kept::default();
+    kept.add(store, &first.manifests).await?;
     for name in store.folders("blobs").await? {
         let listed = store.list_dated(&format!("blobs/{name}")).await?;
         // An old job may have been run again since the last folder.
         let needed = look(limit);
 
         kept.add(store, &needed.manifests).await?;
-        let blob_limit = needed.blob_limit(limit);
+        let blob_limit = needed.blob_limit(first.blob_limit(limit));
         let is_old = |blob: &Listed| blob.modified < blob_limit && kept.allows_removal(&blob.key);
         let old: Vec<Listed> = listed.into_iter().filter(is_old).collect();
         for batch in old.chunks(BATCH) {
@@ -189,10 +228,28 @@ pub async fn prune(
             remove(store, batch, dry_run, &mut blobs).await?;
         }
     }
-    Ok(StorePruneDoc { dry_run, kinds: vec![blobs, logs], blobs_kept: None })
+    Ok(StorePruneDoc { dry_run, kinds: vec![blobs, logs, checkpoints, rows], blobs_kept: None })
 }
 
-async fn remove(
+/// What the jobs need, at most [`LOOK`] ago. It is not asked for each job, because a look visits all jobs.
+struct LatestLook<'a, F> {
+    look: &'a F,
+    limit: SystemTime,
+    looked: Instant,
+    needed: Needed,
+}
+
+impl<F: Fn(SystemTime) -> Needed> LatestLook<'_, F> {
+    fn get(&mut self) -> &Needed {
+        if self.looked.elapsed() >= LOOK {
+            self.needed = (self.look)(self.limit);
+            self.looked = Instant::now();
+        }
+        &self.needed
+    }
+}
+
+pub(super) async fn remove(
     store: &Store,
     objects: Vec<Listed>,
     dry_run: bool,
@@ -324,7 +381,6 @@ mod tests {
     use super::*;
     use bytes::Bytes;
     use muster_model::artifacts::tree::{Entry, EntryKind};
-    use muster_model::ids::JobId;
     use muster_model::jobs::job::JobState;
     use muster_model::row_key::Key;
     use muster_model::time::{Stamp, Tick, Wall};
@@ -390,6 +446,60 @@ mod tests {
         for (id, stays) in [(shared, true), (needed, true), (young, true), (alone, false), (forgotten, false)]
         {
             assert_eq!(rig.has(id).await, stays, "{id}");
+        }
+    }
+
+    #[tokio::test]
+    async fn retention_deletes_only_the_results_of_old_removed_jobs_that_nothing_names() {
+        use crate::store::past_jobs::tests::{SECRET, record};
+        use muster_model::jobs::attempt::Outcome;
+        use muster_state::test_state::{TestJob, TestState, at};
+        let rig = Rig::new();
+        let mut test = TestState::with_worker(0);
+        let mut workdirs = Vec::new();
+        // Jobs 1 to 5 are old. 2 is named, 3 is still known, 4 is kept by a restore, and 5 is damaged.
+        for job in 1..=7 {
+            let workdir = rig.tree(rig.blob(&job.to_string(), 100).await, 1, 100).await;
+            let mut spec = TestJob::new().task(&[]).bytes().decode().expect("a job");
+            spec.workdir = Some(workdir);
+            workdirs.push(workdir);
+            let spec = muster_model::jobs::spec_bytes::SpecBytes::encode(&spec);
+            let request = test.request();
+            test.wall = Wall(if job <= 5 { 0 } else { muster_storage::util::clock::wall_ms() });
+            test.apply(muster_model::command::Command::Submit {
+                request,
+                spec,
+                parts: 0,
+                forecast_micro_usd: None,
+            });
+            test.run(at(job, 0, 0), Outcome::Exit(0));
+            record(&rig.store, &test, job).await;
+            for key in [format!("checkpoints/{job}/0/0/1/5/a"), format!("logs/{job}/0/0/1.stdout")] {
+                rig.put(&key, "text", 100).await;
+            }
+        }
+        rig.put(&removed_jobs::kept_mark(JobId(4)), "", 100).await;
+        rig.put(&past_jobs::key_of(JobId(5)), "damaged", 100).await;
+        let look = |_| Needed {
+            last_job: 6,
+            known: [JobId(3)].into(),
+            named: [JobId(2)].into(),
+            records_key: Some(SECRET),
+            ..Needed::default()
+        };
+
+        let dry = prune(&rig.store, Pruner::Command, DAY * 90, true, look).await.expect("dry run");
+        let done = prune(&rig.store, Pruner::Command, DAY * 90, false, look).await.expect("pruned");
+
+        assert_eq!(dry.kinds, done.kinds);
+        let left = |key: fn(u64) -> String| -> Vec<u64> {
+            (1..=7).filter(|job| rig.dir.path().join(key(*job)).exists()).collect()
+        };
+        assert_eq!(left(|job| past_jobs::key_of(JobId(job))), [2, 3, 4, 6, 7]);
+        assert_eq!(left(|job| format!("checkpoints/{job}")), [2, 3, 4, 6, 7]);
+        assert_eq!(left(|job| format!("logs/{job}/0/0/1.stdout")), [2, 4, 6, 7]);
+        for (job, stays) in [(1, false), (2, true), (4, true), (6, true)] {
+            assert_eq!(rig.has(workdirs[job - 1]).await, stays, "job {job}");
         }
     }
 

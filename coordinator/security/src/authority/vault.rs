@@ -27,6 +27,12 @@ impl fmt::Debug for Key {
     }
 }
 
+impl From<[u8; 32]> for Key {
+    fn from(bytes: [u8; 32]) -> Self {
+        Self(bytes)
+    }
+}
+
 impl Key {
     /// Generates a key with the operating system's random generator.
     #[must_use]

@@ -175,7 +175,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let scale = CurveView::of(&visit, "#metrics")?;
     let steps = ranks::steps(&visit, &[number]).await?;
     let is_explained = total == 1 && explained.as_ref().is_some_and(|doc| !doc.ends.is_empty());
-    let cost = visit.read("GET /v1/cost", async { Ok(service.cost_of_jobs(&[number]).pop()) }).await?;
+    let cost = visit.read("GET /v1/cost", service.cost_of_job(number)).await?;
     let outputs = files::outputs_of(&visit, &Subject::of_job(number), files::OUTPUTS_LISTED).await.ok();
     let mut approvals = Vec::new();
     if job.ended.is_none() {

@@ -49,7 +49,7 @@ pub struct StoreJobDoc {
 pub struct StorePruneDoc {
     /// Whether nothing was deleted.
     pub dry_run: bool,
-    /// What was deleted, or would be, by kind: `blobs` and `logs`.
+    /// What was deleted, or would be, by kind: `blobs`, `logs`, `checkpoints` and `jobs`.
     pub kinds: Vec<StoreKindDoc>,
     /// Why no blobs were deleted. `null` if they were checked.
     pub blobs_kept: Option<String>,

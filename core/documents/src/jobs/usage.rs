@@ -271,7 +271,7 @@ pub struct UsageDoc {
     pub metrics: Vec<String>,
     /// Whether the limit has left attempts out.
     pub more: bool,
-    /// The GPU time and the cost of all attempts. `null` for a part of a job, and for an archived job.
+    /// The GPU time and the cost of all attempts. `null` for a part of a job.
     #[serde(default)]
     pub cost: Option<CostRowDoc>,
     /// The cluster had no leader for a part of a live attempt. `cost` lacks that time until the attempt ends.

@@ -229,7 +229,7 @@ fn replica_has_its_inputs_and_templates_after_the_deploying_job_is_removed() {
     test.0.report(1, Report { token: Token(token), rank: 0, at: at(job, 0, 0), kind });
     test.step(Step::Promote);
     test.0.tick = 10;
-    test.0.apply(Command::Retire { before: Tick(5) });
+    test.0.retire(Tick(5));
     assert!(test.0.state.job(JobId(job)).is_none());
 
     let (replica, _) = test.replica();

@@ -137,6 +137,8 @@ pub struct WaitingRecord {
     pub revision: u64,
     /// `None` while the state has the job itself.
     pub facts: Option<Box<RecordFacts>>,
+    /// The store has its cost already, and lacks only its rows.
+    pub is_booked: bool,
 }
 
 /// A record that the store has.
@@ -163,4 +165,6 @@ pub enum RecordNews {
     Written(Vec<WrittenRecord>),
     /// Follows a restore.
     Found(Vec<RecordedCost>),
+    /// The key for the rows of ended jobs. Only the first one counts.
+    Key([u8; 32]),
 }

@@ -111,6 +111,10 @@ pub struct JobSpec {
     /// Whether the range of a queue or another user has lowered its priority. From cluster version 7 on.
     #[serde(skip)]
     pub has_imposed_priority: bool,
+    /// The checkpoints that it names of jobs which have left memory, where `apply` cannot look them up. Sorted
+    /// by index, oldest first.
+    #[serde(skip)]
+    pub past_checkpoints: Vec<(crate::ids::IndexRef, crate::jobs::checkpoint::Checkpoint)>,
 }
 
 /// One task of the DAG: one command with one or many indices.

@@ -12,10 +12,10 @@ use muster_model::reply::Rejection;
 const NAMED_JOBS_MAX: usize = 20;
 
 impl State {
-    /// The namespace of a job, also of one that was read from the archive.
+    /// The namespace of a job, also of one that has left memory.
     #[must_use]
-    pub fn namespace_of_job(&self, job: &Job) -> &str {
-        self.namespace_of_id(job.id).unwrap_or_else(|| self.access.namespace_of(&job.spec.queue))
+    pub fn namespace_of_job<'a>(&'a self, job: &'a Job) -> &'a str {
+        job.kept_by.as_deref().unwrap_or_else(|| self.access.namespace_of(&job.spec.queue))
     }
 
     /// The namespace of the job with this ID. `None` if it is neither in memory nor archived.

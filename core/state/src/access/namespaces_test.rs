@@ -112,7 +112,7 @@ fn event_of_a_removed_job_stays_in_its_namespace() {
     let mut test = lab(CURRENT);
     let request = test.request();
     let event = test.apply(Command::Cancel { request, target: whole(2) }).changes.job_events.remove(0);
-    test.apply(Command::Retire { before: Tick(test.tick + 1) });
+    test.retire(Tick(test.tick + 1));
     move_to(&mut test, "vision");
     assert_eq!(test.state.namespace_of_id(JobId(2)), None);
     assert_eq!(test.state.namespace_of_event(&event), Some("default"));

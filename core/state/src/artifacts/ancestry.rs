@@ -1,7 +1,7 @@
 //! Whether an output of an earlier job is made of a result whose loss has ended as NaN. The search follows the inputs
 //! inside a job, and the pinned outputs of other jobs that still exist. It asks its caller for what is on disk.
 
-use crate::{History, Job, State};
+use crate::{History, Job, PastJob, State};
 use muster_model::artifacts::artifact_name::ArtifactName;
 use muster_model::ids::{IndexRef, JobId};
 use muster_model::jobs::job::IndexState;
@@ -36,7 +36,7 @@ type Verdict = Result<Option<Diverged>, Wanted>;
 #[derive(Default)]
 pub struct Ancestry {
     namespace: String,
-    archived: BTreeMap<JobId, Option<Arc<Job>>>,
+    archived: BTreeMap<JobId, Option<Arc<PastJob>>>,
     attempts: BTreeMap<IndexRef, Option<History>>,
     verdicts: BTreeMap<IndexRef, Option<Diverged>>,
     /// The number of indices that were read for the current output.
@@ -59,7 +59,7 @@ impl Ancestry {
         Ok(found)
     }
 
-    pub fn add_job(&mut self, id: JobId, job: Option<Arc<Job>>) {
+    pub fn add_job(&mut self, id: JobId, job: Option<Arc<PastJob>>) {
         self.archived.insert(id, job);
     }
 
@@ -73,15 +73,15 @@ impl Ancestry {
             return Ok(None);
         };
         let id = JobId(job);
-        if state.namespace_of_id(id) != Some(self.namespace.as_str()) {
-            return Ok(None);
-        }
         let archived = match state.job(id) {
             Some(_) => None,
             None if self.is_beyond_limits(depth) => self.archived.get(&id).cloned().flatten(),
             None => self.archived.get(&id).ok_or(Wanted::ArchivedJob(id))?.clone(),
         };
-        let Some(job) = archived.as_deref().or_else(|| state.job(id)) else { return Ok(None) };
+        let job = archived.as_deref().map(PastJob::job).or_else(|| state.job(id));
+        let Some(job) = job.filter(|job| state.namespace_of_job(job) == self.namespace) else {
+            return Ok(None);
+        };
         let Some(no) = job.spec.find(&task) else { return Ok(None) };
         let array = job.spec.tasks[no.0 as usize].array();
         let Some(position) = array.map_or(Some(0), |array| array.position(index?)) else { return Ok(None) };

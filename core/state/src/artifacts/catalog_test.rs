@@ -164,7 +164,7 @@ fn publication_needs_the_current_token_and_outlives_its_job() {
     assert!(succeed(&mut test, stale, index, 1).is_empty() && numbers(&test).is_empty());
     assert_eq!(succeed(&mut test, current, index, 2), [1]);
     test.tick = 10;
-    test.apply(Command::Retire { before: Tick(10) });
+    test.retire(Tick(10));
     assert!(test.state.job(JobId(1)).is_none());
     let (_, version) = test.state.catalog().select(&id("raw"), &Selector::Latest).expect("a version");
     let origin = version.origin.as_ref().expect("an origin");
@@ -189,7 +189,7 @@ fn retention_spares_aliases_inputs_of_live_jobs_and_the_newest_version() {
     assert_eq!(numbers(&test), [1, 2, 4]);
     let request = test.request();
     test.apply(Command::Cancel { request, target: whole(job) });
-    test.apply(Command::Retire { before: Tick(0) });
+    test.retire(Tick(0));
     assert_eq!(numbers(&test), [1, 4]);
     change(&mut test, CatalogChange::SetAlias { alias: "prod".into(), to: Selector::Latest });
     assert_eq!(numbers(&test), [4]);
@@ -205,7 +205,7 @@ fn retention_by_size_and_age_deletes_the_oldest_versions() {
     change(&mut test, CatalogChange::Keep(Retention { bytes: Some(30), age_ms: Some(250), versions: None }));
     assert_eq!(numbers(&test), [2, 3, 4]);
     test.tick = 500;
-    test.apply(Command::Retire { before: Tick(0) });
+    test.retire(Tick(0));
     assert_eq!(numbers(&test), [3, 4]);
 }
 
@@ -230,7 +230,7 @@ fn lineage_leads_through_jobs_that_are_forgotten() {
     let chain = ["1.a", "1.a.out", "raw@1", "2.clean", "2.clean.out", "2.fit", "2.fit.out", "model@1"];
     for before in [0, 10] {
         test.tick = before;
-        test.apply(Command::Retire { before: Tick(before) });
+        test.retire(Tick(before));
         let doc = Sources::of(&test.state, "default").lineage(&Root::Version("raw@1".into()));
         let nodes: Vec<(&str, i32)> = doc.nodes.iter().map(|node| (&*node.id, node.depth)).collect();
         assert_eq!(nodes, chain.into_iter().zip(-2..).collect::<Vec<_>>());
@@ -252,7 +252,7 @@ fn lineage_of_a_version_has_the_readers_of_its_output() {
     run(&mut test, at(job, 1, 0), 2);
     for before in [0, 10] {
         test.tick = before;
-        test.apply(Command::Retire { before: Tick(before) });
+        test.retire(Tick(before));
         for (root, other, depth) in [("raw@1", "model@1", 3), ("model@1", "raw@1", -3)] {
             let doc = Sources::of(&test.state, "default").lineage(&Root::Version(root.into()));
             assert_eq!(doc.nodes.iter().find(|node| node.id == other).map(|node| node.depth), Some(depth));
@@ -275,7 +275,7 @@ fn lineage_links_an_output_to_the_version_that_it_repeats() {
     }
     for before in [0, 10] {
         test.tick = before;
-        test.apply(Command::Retire { before: Tick(before) });
+        test.retire(Tick(before));
         let found = |root: &str, prefix: &str| {
             let doc = Sources::of(&test.state, "default").lineage(&Root::Version(root.into()));
             doc.nodes.iter().filter(|node| node.id.starts_with(prefix)).count()

@@ -207,7 +207,7 @@ fn retention_spares_versions_whose_trigger_waits() {
     }
     assert_eq!(test.0.state.catalog().versions().len(), 3);
     assert_eq!(test.fire("a"), 3);
-    test.0.apply(Command::Retire { before: Tick(0) });
+    test.0.retire(Tick(0));
     assert_eq!(test.0.state.catalog().versions().len(), 1);
 }
 

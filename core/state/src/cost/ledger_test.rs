@@ -377,10 +377,7 @@ fn ledger_keeps_the_sum_of_retired_jobs() {
     test.tick = 1_300;
     test.end(token, at(1, 0, 0), Outcome::Exit(0));
     let before = counted(&test);
-    assert!(matches!(
-        test.apply(Command::Retire { before: Tick(2_000) }).reply,
-        Reply::Changed { indices: 1 }
-    ));
+    assert!(matches!(test.retire(Tick(2_000)).reply, Reply::Changed { indices: 1 }));
     assert_eq!(test.state.ledger().job(JobId(1)), Default::default());
     assert_eq!(counted(&test), before);
 }

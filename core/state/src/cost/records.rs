@@ -4,8 +4,12 @@
 use crate::jobs::archived_job::ArchivedJob;
 use crate::rows::sort_keys;
 use crate::{Job, State};
+use muster_model::access::owner::{ObjectKind, SharingKey};
+use muster_model::command::Command;
 use muster_model::cost::accounting::{Amount, Amounts};
-use muster_model::cost::record::{AttemptSize, MonthBooks, RecordFacts, WaitingRecord};
+use muster_model::cost::record::{
+    AttemptSize, MonthBooks, RecordFacts, RecordNews, WaitingRecord, WrittenRecord,
+};
 use muster_model::ids::JobId;
 use muster_model::jobs::job_spec::TaskCommon;
 use muster_model::row_key::Key;
@@ -101,13 +105,33 @@ impl State {
         }
     }
 
-    /// Marks the finished jobs whose result or cost is among the changed `keys`, and adds the marks to them.
+    /// The command with which a leader without a store, as in a simulation, confirms all waiting records.
+    #[must_use]
+    pub fn all_records_written(&self) -> Command {
+        let all =
+            self.waiting_records().iter().map(|(job, it)| WrittenRecord { job: *job, revision: it.revision });
+        Command::NoteRecords(RecordNews::Written(all.collect()))
+    }
+
+    /// The key that encrypts the rows of ended jobs in the store.
+    #[must_use]
+    pub fn records_key(&self) -> Option<[u8; 32]> {
+        *self.records_key
+    }
+
+    /// Marks the finished jobs whose record has one of the changed `keys`, and adds the marks to them.
     pub(crate) fn await_changed_records(&mut self, index: u64, keys: &mut Vec<Key>) {
+        let has_rows = self.rules().results_are_kept();
         for key in keys.iter() {
-            if let Key::Job(id) | Key::Spent(id) = key
-                && self.job(*id).is_some_and(|job| job.ended.is_some())
-            {
-                self.await_record(*id, index);
+            match key {
+                Key::Job(id) | Key::Spent(id) if self.has_ended(*id) => self.await_record(*id, index),
+                _ if has_rows => {
+                    let is_finished = |id: &JobId| self.has_ended(*id) || self.archived.contains_key(id);
+                    if let Some(id) = job_of_row(key).filter(is_finished) {
+                        self.await_rows(id, index);
+                    }
+                }
+                _ => {}
             }
         }
         let count = keys.len();
@@ -119,7 +143,19 @@ impl State {
 
     pub(crate) fn await_record(&mut self, id: JobId, index: u64) {
         let new = WaitingRecord { since: self.tick(), ..WaitingRecord::default() };
+        let waiting = self.ledger.waiting_records.entry(id).or_insert(new);
+        waiting.revision = index;
+        waiting.is_booked = false;
+    }
+
+    /// Marks a job whose rows have changed, but not its result or its cost.
+    pub(crate) fn await_rows(&mut self, id: JobId, index: u64) {
+        let new = WaitingRecord { since: self.tick(), is_booked: true, ..WaitingRecord::default() };
         self.ledger.waiting_records.entry(id).or_insert(new).revision = index;
+    }
+
+    fn has_ended(&self, id: JobId) -> bool {
+        self.job(id).is_some_and(|job| job.ended.is_some())
     }
 
     /// Copies the facts of a job that is about to be archived or removed, if its record still waits.
@@ -149,6 +185,21 @@ impl State {
             }
         }
         Ok(())
+    }
+}
+
+/// The job of a row that can change after the job's end.
+fn job_of_row(key: &Key) -> Option<JobId> {
+    match key {
+        Key::Task(id, _) | Key::Block(id, ..) | Key::Artifacts(id, ..) | Key::Trial(id, ..) => Some(*id),
+        Key::Checkpoints(at) => Some(at.job),
+        Key::Sharing(key) => match &**key {
+            SharingKey::Owner(object) if object.kind == ObjectKind::Job => {
+                object.name.parse().ok().map(JobId)
+            }
+            _ => None,
+        },
+        _ => None,
     }
 }
 

@@ -59,16 +59,57 @@ fn job_record_has_the_same_months_before_and_after_the_booking() {
 }
 
 #[test]
-fn job_record_outlasts_its_job_while_the_store_is_away() {
+fn job_stays_until_the_store_has_its_record() {
+    for is_archived in [false, true] {
+        let mut test = failed();
+        let at_end = facts(&test);
+        if is_archived {
+            test.state.archive_now(JOB, &mut Changes::default());
+        }
+        test.tick = 86_400_000;
+        let retire = Command::Retire { before: Tick(test.tick) };
+        test.apply(retire.clone());
+        assert_eq!((test.state.namespace_of_id(JOB), facts(&test)), (Some("default"), at_end));
+        test.apply(written(&test));
+        test.apply(retire);
+        assert_eq!(test.state.namespace_of_id(JOB), None);
+    }
+}
+
+#[test]
+fn job_record_outlasts_its_job_under_the_rules_of_the_last_release() {
     let mut test = failed();
+    *test.state.version.edit() = Some(muster_model::compat::version::BASELINE);
     let at_end = facts(&test);
-    test.state.archive_now(JOB, &mut Changes::default());
     test.tick = 86_400_000;
     test.apply(Command::Retire { before: Tick(test.tick) });
-    assert!(test.state.archived().is_empty());
-    assert_eq!(facts(&test), at_end);
+    assert_eq!((test.state.namespace_of_id(JOB), facts(&test)), (None, at_end));
+}
+
+#[test]
+fn job_record_is_written_again_after_a_change_of_its_checkpoints() {
+    let mut test = TestState::with_worker(0);
+    test.submit(&TestJob::new().task(&[]).keep(2));
+    let token = test.place(at(1, 0, 0), &[]).expect("placed");
+    assert!(test.save(1, token, 0, at(1, 0, 0), crate::test_state::stored(10, 1)));
+    assert!(test.state.waiting_records().is_empty(), "a running job has no record");
+    test.end(token, at(1, 0, 0), Outcome::Exit(0));
+    assert!(!test.state.waiting_records()[&JOB].is_booked);
     test.apply(written(&test));
-    assert!(test.state.record_facts(&[JOB], new_year(&test)).is_empty());
+
+    let request = test.request();
+    test.apply(Command::ChangeJob { request, target: whole(1), change: Box::new(JobChange::Pin(None)) });
+
+    assert!(test.state.waiting_records().contains_key(&JOB));
+}
+
+#[test]
+fn records_key_is_never_replaced() {
+    let mut test = TestState::new();
+    for byte in [1, 2] {
+        test.apply(Command::NoteRecords(RecordNews::Key([byte; 32])));
+    }
+    assert_eq!(test.state.records_key(), Some([1; 32]));
 }
 
 #[test]

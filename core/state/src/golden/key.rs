@@ -51,6 +51,7 @@ pub fn keys() -> Vec<(String, Key)> {
         Key::SecretsKey,
         Key::Secret(super::secret::id()),
         Key::Fabric,
+        Key::RecordsKey,
         Key::WaitingRecord(JobId(3_304)),
         Key::Trial(JobId(3_301), TaskNo(3_302), 3_303),
         Key::Sharing(Box::new(SharingKey::Owner(ObjectKind::Published.of("vision", "models")))),

@@ -121,7 +121,7 @@ pub fn waiting_record() -> WaitingRecord {
         months: vec![month_books()],
         is_partial: true,
     };
-    WaitingRecord { since: Tick(429), revision: 430, facts: Some(Box::new(facts)) }
+    WaitingRecord { since: Tick(429), revision: 430, facts: Some(Box::new(facts)), is_booked: false }
 }
 
 pub fn written_records() -> RecordNews {
@@ -188,6 +188,15 @@ fn ledger_encoding_is_stable() {
     golden.value("job_books_with_energy", &JobBooks { months, ..job_books() });
     let found = RecordNews::Found(vec![RecordedCost { gpu_joules: 444, ..RecordedCost::default() }]);
     golden.value("found_energy", &muster_model::command::Command::NoteRecords(found));
+    golden.value("records_key", &muster_model::command::Command::NoteRecords(RecordNews::Key([7; 32])));
+    let booked = WaitingRecord { is_booked: true, ..waiting_record() };
+    golden.value("booked_record", &crate::Row::WaitingRecord(booked));
+    let rows = vec![(
+        muster_model::row_key::Key::Spent(muster_model::ids::JobId(445)),
+        crate::Row::Spent(Box::new(job_books())),
+    )];
+    let attempts = vec![super::attempt::history()];
+    golden.value("recorded_job", &crate::RecordedJob { namespace: "vision".to_owned(), rows, attempts });
     golden.value("found_records", &muster_model::command::Command::NoteRecords(found_records()));
     golden.finish();
 }

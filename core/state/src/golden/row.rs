@@ -92,6 +92,7 @@ fn rows() -> Vec<(String, Row)> {
             vec![JobNote { number: 931, at: stamp(932), verb: "requeue".to_owned(), text: "ada".to_owned() }],
         ),
         Row::Fabric(pool::fabric().into()),
+        Row::RecordsKey([7; 32]),
         Row::WaitingRecord(super::ledger::waiting_record()),
         Row::Trial(Box::new(super::flaw::trial())),
         Row::Sharing(Box::new(SharingRow::Owner(Ownership::of("ann")))),

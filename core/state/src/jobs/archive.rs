@@ -3,14 +3,12 @@
 //! Only jobs in memory can run again.
 
 use super::job::Job;
-use crate::jobs::archived_job::{Archive, ArchivedJob};
-use crate::restore::RestoreError;
-use crate::rows::{Changes, Row};
+use crate::jobs::archived_job::ArchivedJob;
+use crate::rows::Changes;
 use crate::store::State;
-use muster_model::access::owner::ObjectKind;
+use muster_model::access::owner::{Object, ObjectKind, SharingKey};
 use muster_model::cost::budget::Scope;
 use muster_model::ids::{IndexRef, JobId, TaskNo};
-use muster_model::jobs::checkpoint::Checkpoint;
 use muster_model::row_key::Key;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -80,13 +78,34 @@ impl State {
         let Some((job, row)) = self.jobs.get(&id).and_then(|job| Some((job, ArchivedJob::of(job)?))) else {
             return;
         };
-        let mut keys: Vec<Key> = job.keys().collect();
-        keys.extend(self.checkpoints_of(id, None).map(|(at, _)| Key::Checkpoints(at)));
-        keys.dedup();
+        let mut keys = self.keys_of_job(job);
+        // Members of the last release archive a job without these.
+        keys.retain(|key| self.rules().results_are_kept() || !matches!(key, Key::Spent(_) | Key::Sharing(_)));
         let rows = keys.into_iter().filter_map(|key| self.row(&key).map(|row| (key, row))).collect();
         changes.archives.insert(id, Some(rows));
         self.remove_job(id);
         self.insert_archived(id, row);
+    }
+
+    /// The rows from which [`crate::PastJob`] restores a job. Not each of them has to exist.
+    #[must_use]
+    pub fn keys_of_job(&self, job: &Job) -> Vec<Key> {
+        let mut keys: Vec<Key> = job.keys().collect();
+        keys.extend(self.checkpoints_of(job.id, None).map(|(at, _)| Key::Checkpoints(at)));
+        keys.dedup();
+        keys.push(Key::Spent(job.id));
+        keys.extend(self.owner_keys(job.id));
+        keys
+    }
+
+    /// The rows that name another owner of a job than its submitter. An archived job can get one too.
+    pub fn owner_keys(&self, id: JobId) -> impl Iterator<Item = Key> + use<> {
+        self.owned_as(id).into_iter().map(|object| Key::Sharing(Box::new(SharingKey::Owner(object))))
+    }
+
+    fn owned_as(&self, id: JobId) -> Vec<Object> {
+        let name = id.to_string();
+        self.recorded(ObjectKind::Job, &name).take_while(|it| it.name == name).cloned().collect()
     }
 
     pub(crate) fn insert_archived(&mut self, id: JobId, row: ArchivedJob) {
@@ -112,37 +131,10 @@ impl State {
         }
         self.ledger.jobs.remove(&id);
         self.ledger.budgets.remove(&Scope::Job(id));
-        let name = id.to_string();
-        for object in self
-            .recorded(ObjectKind::Job, &name)
-            .take_while(|it| it.name == name)
-            .cloned()
-            .collect::<Vec<_>>()
-        {
+        for object in self.owned_as(id) {
             self.sharing.owners.remove(&object);
         }
         self.jobs.remove(id);
         self.finished.set(id, None);
     }
-}
-
-/// Restores an archived job from its rows.
-///
-/// # Errors
-/// The rows are not those of a job.
-pub fn unarchive(id: JobId, archive: Archive) -> Result<Job, RestoreError> {
-    let state = State::restore(archive.into_iter())?;
-    state.job(id).cloned().ok_or(RestoreError::NoJob { key: Key::Job(id), job: id })
-}
-
-/// The checkpoints among the rows of an archived job, by index and oldest first.
-#[must_use]
-pub fn archived_checkpoints(archive: Archive) -> Vec<(IndexRef, Checkpoint)> {
-    let mut all = Vec::new();
-    for row in archive {
-        if let (Key::Checkpoints(at), Row::Checkpoints(kept)) = row {
-            all.extend(kept.into_iter().map(|checkpoint| (at, checkpoint)));
-        }
-    }
-    all
 }

@@ -1,6 +1,7 @@
 //! Tests of archived jobs: which jobs leave memory, and how long they are kept.
 
-use super::archive::{IN_MEMORY_MAX, unarchive};
+use super::archive::IN_MEMORY_MAX;
+use crate::PastJob;
 use crate::rows::Changes;
 use crate::test_state::{TestJob, TestState, whole};
 use muster_model::command::{Command, Target};
@@ -40,9 +41,11 @@ fn archived_job_keeps_its_result_and_all_rows() {
     assert_eq!((row.name.as_str(), row.state, row.exit_code), ("fit", JobState::Failed, 7));
     assert_eq!((row.total, row.failed, row.cancelled, row.skipped), (3, 1, 1, 0));
     let rows = changes.archives.remove(&JobId(job)).flatten().expect("its rows");
-    let back = unarchive(JobId(job), rows).expect("a job");
+    let past = PastJob::new(JobId(job), "vision", rows).expect("a job");
+    let back = past.job();
+    assert_eq!([past.namespace(), test.state.namespace_of_job(back)], ["vision"; 2]);
     let result = |job: &crate::Job| (job.state(), job.exit_code(), job.counts(), job.ended);
-    assert_eq!(result(&back), result(&before));
+    assert_eq!(result(back), result(&before));
     assert_eq!(back.task(TaskNo(0)).indices.state(1), Some(IndexState::Failed));
 }
 
@@ -63,7 +66,7 @@ fn archived_jobs_that_failed_are_kept_longer() {
         test.tick = hours * HOUR;
         // Jobs are kept for 10 hours.
         let before = Tick(test.tick.saturating_sub(10 * HOUR));
-        let applied = test.apply(Command::Retire { before });
+        let applied = test.retire(before);
         let archives: Vec<u64> = applied.changes.archives.keys().map(|id| id.0).collect();
         (test.state.archived().len(), test.state.jobs().count(), archives)
     };
@@ -83,7 +86,7 @@ fn archived_job_is_never_one_that_has_just_ended() {
     }
     assert_eq!(test.state.next_to_archive(), Some(JobId(1)), "the other job has just ended");
     test.tick = 2 * HOUR;
-    test.apply(Command::Retire { before: Tick(0) });
+    test.retire(Tick(0));
     assert_eq!(test.state.next_to_archive(), Some(JobId(2)), "the other job failed");
 }
 
@@ -125,6 +128,31 @@ fn archived_job_keeps_its_checkpoints() {
 
     let rows = archive(&mut test, job).archives.remove(&JobId(job)).flatten().expect("its rows");
 
-    assert_eq!(super::archive::archived_checkpoints(rows.clone()), [(index, newest)]);
-    assert!(unarchive(JobId(job), rows).is_ok());
+    let past = PastJob::new(JobId(job), "default", rows).expect("a job");
+    assert_eq!(past.state().checkpoints(index), [newest]);
+}
+
+#[test]
+fn past_job_loses_only_its_older_checkpoints() {
+    let mut test = TestState::with_worker(0);
+    let job = test.submit(&TestJob::new().task(&[]).keep(3));
+    let index = IndexRef::new(JobId(job), TaskNo(0), 0);
+    let token = test.place(index, &[]).expect("placed");
+    for step in [10, 20, 30] {
+        assert!(test.save(1, token, 0, index, crate::test_state::stored(step, 1)));
+    }
+    test.end(token, index, Outcome::Exit(0));
+    let kept = test.state.checkpoints.get_mut(&index).expect("saved");
+    kept[0].protection.is_milestone = true;
+    kept[1].protection.is_milestone = true;
+    kept[1].protection.is_pinned = true;
+    let keys = test.state.keys_of_job(test.state.job(JobId(job)).expect("a job"));
+    let rows = keys.into_iter().filter_map(|key| Some((key.clone(), test.state.row(&key)?))).collect();
+    let mut past = PastJob::new(JobId(job), "default", rows).expect("a job");
+    assert_eq!(past.with_expiring_files(), [index].into());
+
+    past.expire_older_checkpoints();
+
+    assert_eq!(past.state().checkpoints(index).iter().map(|it| it.step).collect::<Vec<_>>(), [20, 30]);
+    assert!(past.with_expiring_files().is_empty());
 }

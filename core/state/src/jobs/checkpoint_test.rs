@@ -317,7 +317,7 @@ fn checkpoints_are_removed_with_their_job() {
     test.save(1, token, 0, AT, stored(10, 1));
     test.end(token, AT, Outcome::Exit(0));
     test.tick = 10;
-    let retired = test.apply(Command::Retire { before: Tick(10) });
+    let retired = test.retire(Tick(10));
     assert_eq!(retired.reply, Reply::Changed { indices: 1 });
     assert!(retired.changes.keys.contains(&muster_model::row_key::Key::Checkpoints(AT)));
     assert_eq!(test.state.checkpoints(AT), []);

@@ -17,6 +17,7 @@ pub mod job;
 #[cfg(test)]
 mod job_change_test;
 mod own_share;
+pub mod past_job;
 #[cfg(test)]
 mod rerun_test;
 mod search_variables;

@@ -134,7 +134,7 @@ fn past_use_is_booked_with_each_change() {
     assert_eq!((past.cpu, past.gpu), (2_000 * 60_000, 1_000 * 60_000));
 
     // An hour of a GPU matters for a while, and a minute does not.
-    test.apply(Command::Retire { before: muster_model::time::Tick(0) });
+    test.retire(muster_model::time::Tick(0));
     assert!(test.state.queue_settings().past().is_empty());
     assert!(test.state.job(JobId(job)).is_some());
 }

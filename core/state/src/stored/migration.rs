@@ -44,6 +44,9 @@ impl Apply<'_> {
         if !from.rules().automation_is_exact() {
             self.keep_dates_of_schedules();
         }
+        if !from.rules().results_are_kept() {
+            self.await_rows_of_finished_jobs();
+        }
     }
 }
 
@@ -72,13 +75,13 @@ mod tests {
     }
 
     #[test]
-    fn migration_rewrites_all_rows_and_gives_records_only_to_jobs_from_before_them() {
-        for (version, gets_record) in [(1, true), (3, true), (4, false), (5, false)] {
+    fn migration_rewrites_all_rows_and_books_only_jobs_from_before_the_records() {
+        for (version, is_booked) in [(1, false), (3, false), (4, true), (6, true)] {
             let mut state = old_state(version);
             let applied = state.migrate(9, Wall(1_000));
             assert_eq!(state.version(), CURRENT);
             assert_eq!(applied.changes.rewritten, Vec::from_iter(state.keys()));
-            assert_eq!(state.keys().contains(&Key::WaitingRecord(JobId(1))), gets_record, "{version}");
+            assert_eq!(state.waiting_records()[&JobId(1)].is_booked, is_booked, "{version}");
         }
     }
 

@@ -10,9 +10,10 @@ use muster_documents::StorePruneDoc;
 use muster_model::values::duration::Millis;
 use muster_proto::api::PruneStoreRequest;
 
-/// Deletes old output, job directories and artifacts from the object store.
+/// Deletes the logs, workdirs, outputs and checkpoints of old jobs from the object store.
 ///
-/// Only data of jobs that ended before that time is deleted. Checkpoints are deleted with their job.
+/// Only data of jobs that ended before that time is deleted. Checkpoints stay while they are pinned or named, and
+/// while `muster ps` lists their job.
 /// `store.keep` of the members does the same once a day.
 #[derive(Debug, clap::Args)]
 #[command(

@@ -54,7 +54,7 @@ pub(super) async fn send(
         Some(_) => "KILLED",
     };
     let mut data = match describe(service, at, run).await {
-        Err(ApiError::Forgotten(_) | ApiError::NoJob(_)) => {
+        Err(ApiError::Forgotten(_) | ApiError::NotRecorded(_) | ApiError::NoJob(_)) => {
             if let Some(ids) = &run.ids {
                 if let Some(child) = &ids.child {
                     client.set_status(&child.run, status, end_ms).await?;

@@ -123,7 +123,7 @@ impl Service {
             }
         };
         let found = self.find(&name).await;
-        let is_forgotten = matches!(found, Err(ApiError::Forgotten(_))) && query.task.is_none();
+        let is_forgotten = matches!(found, Err(ApiError::NotRecorded(_))) && query.task.is_none();
         let target = if is_forgotten && self.has_history(query.job).await? {
             // Its output may still be in the store, but its tasks have no names any more.
             Target { job: query.job, task: None, index: None }

@@ -264,7 +264,7 @@ impl Service {
         while let Some(done) = pumps.join_next().await {
             done.map_err(|error| ApiError::Stopped(error.to_string()))??;
         }
-        let (job, code) = self.peek(scope.job).ok_or(ApiError::Forgotten(scope.job.0))?;
+        let (job, code) = self.summary_of(scope.job).await?;
         let _ = sink.send(Ok(LogItem::End { state: job.state.into(), exit_code: code.unwrap_or(125) })).await;
         Ok(())
     }

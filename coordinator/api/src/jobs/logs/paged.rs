@@ -121,9 +121,9 @@ impl PagedLog {
     }
 
     /// The state of the job and its exit code, once it has ended.
-    #[must_use]
-    pub fn outcome(&self) -> Option<(String, i32)> {
-        let (job, code) = self.service.peek(self.scope.job)?;
+    pub async fn outcome(&self) -> Option<(String, i32)> {
+        // The log is whole also if the state of its job is no longer known.
+        let (job, code) = self.service.summary_of(self.scope.job).await.ok()?;
         Some((job.state.into(), code?))
     }
 

@@ -263,9 +263,9 @@ impl Service {
         room: &mut usize,
     ) -> Result<Vec<Run>, ApiError> {
         let found = self.find_named(id.parse()?).await?;
-        let (spec, is_open) = self
-            .forward
-            .read(|state| found.job(state).map(|job| (job.spec.clone(), may_enter(state, job))))?;
+        let (spec, is_open) = self.forward.read(|state| {
+            found.job(state).map(|job| (job.spec.clone(), may_enter(found.rows(state), job)))
+        })?;
         let ran = self.ran(found.target.clone(), *room + 1).await?;
         let indices: Vec<&[Ran]> = ran.chunk_by(|a, b| a.at == b.at).collect();
         *room = room.checked_sub(indices.len()).ok_or_else(|| {

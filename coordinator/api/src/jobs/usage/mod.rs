@@ -126,7 +126,7 @@ impl Service {
         let wanted = name.attempt;
         let found = self.find_named(name).await?;
         let spec = self.forward.read(|state| found.job(state).map(|job| job.spec.clone()))?;
-        let target = found.target;
+        let target = found.target.clone();
         let most = if query.curves { CURVES_MAX } else { LIMIT_MAX };
         let limit = (if query.limit == 0 { LIMIT } else { query.limit.min(most) }) as usize;
         let is_sorted = !query.sort.is_empty();
@@ -148,7 +148,7 @@ impl Service {
             ran.may_be_unsent = ran.ended.is_some_and(|ended| outages.contain(ended));
         }
         self.forward.read(|state| {
-            let is_pruned = |at: IndexRef| state.job(at.job).is_some_and(|job| job.is_pruned(at));
+            let is_pruned = |at: IndexRef| found.job(state).is_ok_and(|job| job.is_pruned(at));
             ran.iter_mut().filter(|it| it.continues && is_pruned(it.at)).for_each(|it| it.state = "pruned");
         });
         let mut ranks = ranks_of(&ran);
@@ -218,8 +218,9 @@ impl Service {
         let metrics = metric_names(read.iter().map(|(_, measured)| measured));
         let attempts = read.into_iter().map(|((ran, rank), measured)| row(&spec, &ran, rank, measured));
         let wall = Wall(muster_storage::util::clock::wall_ms());
-        let of_job =
-            |state: &State, tick| state.cost_of_jobs(&[target.job.0], Stamp { wall, tick }, &|_| true);
+        let of_job = |state: &State, tick| {
+            found.rows(state).cost_of_jobs(&[target.job.0], Stamp { wall, tick }, &|_| true)
+        };
         let cost = if target.task.is_none() { self.forward.read_now(of_job).pop() } else { None };
         let cost_lacks_outage = cost.is_some() && self.runs_since_outage(target.job, wall);
         Ok(UsageDoc {

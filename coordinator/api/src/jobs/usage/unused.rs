@@ -69,7 +69,7 @@ impl Service {
         let (spec, user) = match self.forward.read(|state| state.job(id).map(facts)) {
             Some(known) => known,
             None => match self.archived(id).await? {
-                Some(job) => facts(&job),
+                Some(past) => facts(past.job()),
                 None => return Ok(0),
             },
         };

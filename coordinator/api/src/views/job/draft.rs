@@ -21,7 +21,7 @@ use muster_model::time::Tick;
 use muster_model::training::group::TaskGroup;
 use muster_node::holds::{DOCUMENT_ROWS, Slice};
 use muster_scheduler::{KeptReservation, ReasonFindings, Reasons};
-use muster_state::{Job, State};
+use muster_state::{Job, PastJob, State};
 use muster_storage::util::clock::wall_ms;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -35,6 +35,8 @@ pub(super) struct JobQuery<'a> {
     pub wanted: Option<IndexRef>,
     pub kept: &'a [KeptReservation],
     pub outage: Option<String>,
+    /// The job, if it has left memory.
+    pub past: Option<&'a PastJob>,
 }
 
 impl JobQuery<'_> {
@@ -133,7 +135,11 @@ impl JobDraft {
     ) {
         if self.head.is_none() {
             self.head = Some(head(state, job));
-            self.timeline = if query.is_brief() { Timeline::default() } else { Timeline::of_job(state, job) };
+            self.timeline = if query.is_brief() {
+                Timeline::default()
+            } else {
+                Timeline::of_job(query.past.map_or(state, PastJob::state), job)
+            };
         }
         let mut slice = Slice::default();
         let mut reasons = Reasons::new(state, now)

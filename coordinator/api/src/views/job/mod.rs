@@ -110,6 +110,7 @@ impl Service {
             task: target.task,
             wanted: target.task.zip(target.index).map(|(task, index)| IndexRef::new(target.job, task, index)),
             kept: &kept,
+            past: found.past.as_deref(),
             outage: self.store.outages().current().map(|outage| outage.to_string()),
         };
         // 1. The head and the tasks.

@@ -93,7 +93,7 @@ pub(crate) async fn follow(
             return Some((Ok::<_, Infallible>(frame), (Some((log, None)), timestamps)));
         };
         let is_last = page.is_last;
-        let text = frame(page, timestamps, &log);
+        let text = frame(page, timestamps, &log).await;
         Some((Ok(text.into()), ((!is_last).then_some((log, None)), timestamps)))
     });
     // A client that reconnects after the end learns that its token is not valid.
@@ -107,14 +107,14 @@ pub(crate) async fn follow(
 }
 
 /// The events for a page. A comment if there is no output.
-fn frame(page: LogPage, timestamps: bool, log: &PagedLog) -> String {
+async fn frame(page: LogPage, timestamps: bool, log: &PagedLog) -> String {
     let LogPage { items, next, is_last } = page;
     let mut text = String::new();
     if !items.is_empty() {
         text = event(&next, "output", &output(items, timestamps));
     }
     if is_last {
-        let (state, exit_code) = log.outcome().unzip();
+        let (state, exit_code) = log.outcome().await.unzip();
         text += &event(END, "end", &EndDoc { state, exit_code });
     } else if text.is_empty() {
         ": keep-alive\n\n".clone_into(&mut text);

@@ -14,6 +14,8 @@ impl Apply<'_> {
         match news {
             RecordNews::Written(all) => all.iter().for_each(|written| self.end_record_wait(*written)),
             RecordNews::Found(all) => all.iter().for_each(|cost| self.book_recorded(cost)),
+            RecordNews::Key(_) if self.state.records_key.is_some() => {}
+            RecordNews::Key(key) => *self.state.records_key.edit() = Some(*key),
         }
         Reply::Done
     }
@@ -77,6 +79,15 @@ impl Apply<'_> {
             state.await_record(id, self.index);
         }
         self.await_all_records();
+    }
+
+    /// Has the rows of all finished jobs written, because their records from the last release lack them.
+    pub(crate) fn await_rows_of_finished_jobs(&mut self) {
+        let state = &mut *self.state;
+        let in_memory = state.jobs().filter(|job| job.ended.is_some()).map(|job| job.id);
+        for id in in_memory.chain(state.archived.keys().copied()).collect::<Vec<JobId>>() {
+            state.await_rows(id, self.index);
+        }
     }
 
     /// Has the records of all finished jobs in memory written.

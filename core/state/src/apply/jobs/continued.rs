@@ -9,7 +9,7 @@ use muster_model::jobs::checkpoint::{Checkpoint, stored_at};
 use muster_model::jobs::job::JobState;
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
 use muster_model::reply::Rejection;
-use muster_model::training::checkpoint_name::{CheckpointFiles, CheckpointInput};
+use muster_model::training::checkpoint_name::{CheckpointFiles, CheckpointInput, SavePick};
 use muster_model::training::copies::Copies;
 use muster_model::training::guard::Continued;
 use muster_model::training::protection::Protection;
@@ -35,12 +35,31 @@ fn not_kept(job: JobId, step: u64) -> Rejection {
 }
 
 impl State {
-    /// Whether another job still lists or reads a checkpoint whose files belong to this one.
-    #[must_use]
-    pub fn lends_checkpoints(&self, job: JobId) -> bool {
-        let mut read = self.jobs.values().flat_map(|reader| inputs_of(&reader.spec));
-        self.checkpoints.iter().any(|(_, kept)| kept.iter().any(|it| it.origin == Some(job)))
-            || read.any(|input| input.files.as_ref().is_some_and(|files| files.stored_at.job == job))
+    /// The jobs with files of checkpoints that other jobs still list or read, some of them several times.
+    pub fn lenders(&self) -> impl Iterator<Item = JobId> {
+        let listed = self.checkpoints.values().flatten().filter_map(|it| it.origin);
+        let specs = || self.jobs.values().map(|reader| &*reader.spec);
+        let read = specs().flat_map(inputs_of).filter_map(|input| Some(input.files.as_ref()?.stored_at.job));
+        // A rerun starts from these again.
+        let past = specs().flat_map(|spec| &spec.past_checkpoints).map(|(at, it)| it.stored_at(*at).job);
+        listed.chain(read).chain(past)
+    }
+
+    /// The checkpoint that a job names. If its lender has left memory, the job has brought it along.
+    fn lent_checkpoint<'a>(
+        &'a self,
+        past: &'a [(IndexRef, Checkpoint)],
+        lender: IndexRef,
+        step: u64,
+        pick: Option<SavePick>,
+    ) -> Option<&'a Checkpoint> {
+        if self.job(lender.job).is_some() {
+            return self.named_checkpoint(lender, step, pick);
+        }
+        let of_lender =
+            past.partition_point(|(at, _)| *at < lender)..past.partition_point(|(at, _)| *at <= lender);
+        let is_picked = |it: &Checkpoint| pick.is_none_or(|pick| pick.allows(it.attempt, it.id().revision));
+        past.get(of_lender)?.iter().map(|(_, it)| it).rfind(|it| it.step == step && is_picked(it))
     }
 
     /// Whether the job can still start an attempt with this checkpoint, or lists it as one of its own.
@@ -53,15 +72,21 @@ impl State {
     }
 
     /// The files that an input names. A rerun has them already, and must not get those of another save.
-    fn files_of_input(&self, input: &CheckpointInput) -> Result<CheckpointFiles, Rejection> {
+    fn files_of_input(
+        &self,
+        past: &[(IndexRef, Checkpoint)],
+        input: &CheckpointInput,
+    ) -> Result<CheckpointFiles, Rejection> {
         let CheckpointInput { at, step, files, pick } = input;
         let kept = self.checkpoints(*at);
         let found = match files {
             None => self
-                .named_checkpoint(*at, *step, *pick)
+                .lent_checkpoint(past, *at, *step, *pick)
                 .filter(|it| it.is_stored())
                 .map(|it| CheckpointFiles::of(*at, it)),
-            Some(files) if self.job(at.job).is_none() && self.lends_checkpoints(files.stored_at.job) => {
+            Some(files)
+                if self.job(at.job).is_none() && self.lenders().any(|job| job == files.stored_at.job) =>
+            {
                 Some(files.clone())
             }
             Some(files) => kept.iter().map(|it| CheckpointFiles::of(*at, it)).find(|it| it == files),
@@ -77,7 +102,7 @@ impl State {
         let artifacts = spec.commons.iter_mut().filter_map(|common| common.artifacts.as_deref_mut());
         for PinnedInput { checkpoint, digest, .. } in artifacts.flat_map(|all| &mut all.inputs) {
             let Some(input) = checkpoint else { continue };
-            let files = self.files_of_input(input)?;
+            let files = self.files_of_input(&spec.past_checkpoints, input)?;
             *digest = files.digest();
             input.files = Some(files);
         }
@@ -88,6 +113,7 @@ impl State {
 impl Apply<'_> {
     /// The checkpoints from which a job continues.
     pub(super) fn borrowed(&self, spec: &JobSpec) -> Result<Vec<BorrowedCheckpoint>, Rejection> {
+        let past = &spec.past_checkpoints;
         let mut all = Vec::new();
         for (no, task) in (0..).map(TaskNo).zip(&spec.tasks) {
             let Some(Continued { job, step, task: source, position, pick }) =
@@ -98,10 +124,10 @@ impl Apply<'_> {
             let before = all.len();
             for own in 0..task.count() {
                 let lender = IndexRef::new(job, source.unwrap_or(no), position.unwrap_or(own));
-                let mut found = self.state.named_checkpoint(lender, step, pick);
+                let mut found = self.state.lent_checkpoint(past, lender, step, pick);
                 // A rerun names the save of one index, and the others continue from their own of that step.
                 if found.is_none() && source.is_none() {
-                    found = self.state.named_checkpoint(lender, step, None);
+                    found = self.state.lent_checkpoint(past, lender, step, None);
                 }
                 let Some(checkpoint) = found else { continue };
                 all.push(BorrowedCheckpoint {

@@ -133,8 +133,8 @@ fn pin_outlasts_the_rotation_an_amendment_and_the_retention_of_its_job() {
     training.save(3..=5);
     training.test.end(training.token, at(1, 0, 0), Outcome::Exit(0));
     training.test.tick += 1;
-    let retire = Command::Retire { before: Tick(training.test.tick) };
-    training.test.apply(retire.clone());
+    let now = Tick(training.test.tick);
+    training.test.retire(now);
     assert_eq!(training.kept(), [2, 5]);
 
     assert!(matches!(training.change(JobChange::Unpin(Some(5))), Reply::Rejected(_)));
@@ -142,7 +142,7 @@ fn pin_outlasts_the_rotation_an_amendment_and_the_retention_of_its_job() {
     assert_eq!(training.kept(), [5]);
     let notes = &training.test.state.job(JobId(1)).expect("a job").notes;
     assert_eq!(notes[1].text, "ann unpinned checkpoint 2 of job 1");
-    training.test.apply(retire);
+    training.test.retire(now);
     assert!(training.test.state.job(JobId(1)).is_none());
 }
 
@@ -183,7 +183,7 @@ fn input_keeps_its_revision_of_a_checkpoint_until_its_job_succeeds() {
     training.save(2..=4);
     let kept = training.test.state.checkpoints(at(1, 0, 0));
     assert_eq!(kept.iter().map(|it| (it.step, it.id().revision)).collect::<Vec<_>>(), [(1, 0), (4, 0)]);
-    assert!(training.test.state.lends_checkpoints(JobId(1)));
+    assert!(training.test.state.lenders().any(|job| job == JobId(1)));
 
     training.test.run(at(2, 0, 0), Outcome::Exit(0));
     training.save(5..=5);

@@ -1,6 +1,5 @@
-//! Removes old data: finished jobs with their checkpoints and requests, and uploaded parts without a
-//! submission. History rows stay on disk. The coordinator deletes the files of checkpoints: it
-//! compares the jobs in the object store with those in the state.
+//! Removes old data: finished jobs with their requests, and uploaded parts without a submission. A job only
+//! goes once the store has its record, through which its results stay readable. History rows stay on disk.
 
 use crate::apply::{Answer, Apply};
 use crate::jobs::archive::FAILED_FACTOR;
@@ -16,7 +15,7 @@ pub const PART_MS: u64 = 10 * 60 * 1000;
 pub const FINISHED_MAX: usize = 100_000;
 /// Jobs that ended less than this long ago, ms, are not removed for their number.
 pub const FINISHED_MIN_MS: u64 = 3600 * 1000;
-/// Maximum number of finished jobs in any case. They take about 300 MB of memory.
+/// Maximum number of finished jobs while the store works. They take about 300 MB of memory.
 pub const FINISHED_CAP: usize = 500_000;
 
 impl Apply<'_> {
@@ -59,6 +58,10 @@ impl Apply<'_> {
         Ok(Reply::Changed { indices: gone.len() as u64 })
     }
 
+    fn is_recorded(&self, id: JobId) -> bool {
+        !self.state.rules().results_are_kept() || !self.state.waiting_records().contains_key(&id)
+    }
+
     /// The jobs to remove. Those that failed are kept longer, and are the last to be removed for the
     /// number of jobs.
     fn old_finished(&self, before: Tick) -> Vec<JobId> {
@@ -74,7 +77,10 @@ impl Apply<'_> {
             // Archived jobs are older than those in memory.
             for (ended, id) in archived.of(is_failed).chain(finished.of(is_failed)) {
                 let is_surplus = gone.len() < surplus && ended < ago(FINISHED_MIN_MS);
-                if (ended < limit || is_surplus || gone.len() < beyond) && !self.state.has_pins(id) {
+                if (ended < limit || is_surplus || gone.len() < beyond)
+                    && !self.state.has_pins(id)
+                    && self.is_recorded(id)
+                {
                     gone.push(id);
                 }
             }
