@@ -20,7 +20,7 @@ use muster_node::error::ApiError;
 use muster_node::store::{Store, StoreError};
 use muster_proto::convert::TargetName;
 use muster_security::access::call;
-pub use publish::{FOLDER as PUBLISHED, Published, is_readable};
+pub use publish::{Published, is_readable};
 use std::collections::BTreeMap;
 use std::ops::Range;
 

@@ -14,6 +14,7 @@ pub mod records;
 mod references;
 pub(crate) mod removed_jobs;
 pub mod retention;
+pub mod usage;
 
 use crate::store::outage::Outages;
 use crate::store::patience::{deadline, patiently};

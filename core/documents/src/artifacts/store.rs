@@ -44,6 +44,14 @@ pub struct StoreJobDoc {
     pub artifacts: u64,
 }
 
+impl StoreJobDoc {
+    /// All its bytes.
+    #[must_use]
+    pub fn size(&self) -> u64 {
+        self.checkpoints + self.logs + self.artifacts
+    }
+}
+
 /// Output of `muster store prune`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct StorePruneDoc {

@@ -13,14 +13,13 @@ use muster_model::artifacts::tree::{Entry, EntryKind};
 use muster_model::command::Command;
 use muster_model::reply::Rejection;
 use muster_node::error::ApiError;
+use muster_node::store::usage::PUBLISHED;
 use muster_node::store::{Store, StoreError};
 use muster_security::access::call;
 use std::io;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-/// The folder of the copies.
-pub const FOLDER: &str = "published";
 /// Maximum length of a name in bytes. The keys of most stores have at most 1,024.
 const NAME_MAX: usize = 512;
 /// Outputs that are copied at the same time. Others wait, because each copy needs a thread.
@@ -59,7 +58,7 @@ impl Service {
         let single = tree.single_name().map(str::to_owned);
         let (entries, _) = self.dated(tree).await.map_err(lost)?;
         let name = to.unwrap_or_else(|| default_name(&accepted.job_name, wanted, single.as_deref()));
-        let key = format!("{FOLDER}/{name}");
+        let key = format!("{PUBLISHED}/{name}");
         // The semaphore is never closed.
         let _permit = COPIES.acquire().await.ok();
         let claim = self.claim(&accepted.namespace, &name)?;
