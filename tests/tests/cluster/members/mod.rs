@@ -13,5 +13,6 @@ pub mod job_records;
 pub mod majority;
 pub mod operations;
 pub mod panics;
+mod removed_jobs;
 pub mod size;
 pub mod systemd;
