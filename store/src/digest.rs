@@ -4,11 +4,11 @@
 use crate::StoreError;
 use crate::copy::{CopyError, copy_out};
 use crate::parallel::hash_file;
+use crate::stoppable;
 use muster_model::artifacts::blob::BlobId;
 use muster_model::jobs::checkpoint::Sha256;
 use std::fs::File;
 use std::io::{self, Seek};
-use std::sync::atomic::AtomicBool;
 
 /// The hashes that an upload computes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,13 +43,13 @@ impl Digest {
     /// Whether a file has this content and size. Blocks.
     ///
     /// # Errors
-    /// The file cannot be read.
+    /// The file cannot be read, or the work of this thread is [stopped](stoppable).
     pub fn matches(self, mut file: &File, size: u64) -> io::Result<bool> {
         let found = match self {
             Self::Blake3(_) => hash_file(file, size).map(Self::Blake3),
             Self::Sha256(_) => {
                 file.rewind()?;
-                copy_out(&mut file, &mut io::sink(), size, &AtomicBool::new(false)).map(Self::Sha256)
+                copy_out(&mut file, &mut io::sink(), size, &stoppable::flag()).map(Self::Sha256)
             }
         };
         match found {

@@ -11,7 +11,7 @@
 //! `marker`, `owned` to which cluster a store belongs · `private` who can read it · `staged` durable files of a directory, one or
 //! many · `disk` one sync for many · `reuse` blobs that exist · `digest`, `segments` hashes of files · `pace` parallel requests and their memory ·
 //! `foreign`, `outside` inputs of users · `target` a file that appears atomically · `calls` metrics · `error` ·
-//! `limits` all constants.
+//! `stoppable` blocking work that ends with its caller · `limits` all constants.
 //!
 //! Out of scope: the keys and their meaning; failpoints, which each user of the store has itself.
 
@@ -37,6 +37,7 @@ mod private;
 mod reuse;
 mod segments;
 mod staged;
+pub mod stoppable;
 mod store;
 mod target;
 mod upload;

@@ -10,6 +10,7 @@ use crate::marker::{self, MARKER, Marker};
 use crate::parallel::fetch_file;
 use crate::private;
 use crate::staged::{Staged, write_all};
+use crate::stoppable;
 use crate::target::Target;
 use bytes::Bytes;
 use object_store::ObjectStore;
@@ -18,8 +19,8 @@ use object_store::path::Path as Key;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
+use std::sync::atomic::AtomicBool;
 use std::time::SystemTime;
 
 pub(crate) struct Local {
@@ -251,15 +252,7 @@ fn stopped(key: &str) -> StoreError {
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce(&AtomicBool) -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {
-    struct Waits(Arc<AtomicBool>);
-    impl Drop for Waits {
-        fn drop(&mut self) {
-            self.0.store(true, Ordering::Relaxed);
-        }
-    }
-    let waits = Waits(Arc::default());
-    let stop = waits.0.clone();
-    match tokio::task::spawn_blocking(move || work(&stop)).await {
+    match stoppable::blocking(move || work(&stoppable::flag())).await {
         Ok(done) => done,
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
         Err(_) => Err(stopped("a file")),

@@ -55,7 +55,7 @@ pub(crate) fn fetch_file(from: &File, to: &File, size: u64, stop: &AtomicBool) -
 
 /// The hash of a file, which must have exactly `size` bytes.
 pub(crate) fn hash_file(file: &File, size: u64) -> Result<BlobId, CopyError> {
-    let stop = AtomicBool::new(false);
+    let stop = crate::stoppable::flag();
     Pass { from: OpenFile::cached(file), to: None, size, stop: &stop }.run()
 }
 

@@ -228,6 +228,9 @@ impl Packer<'_> {
 
     /// Adds the entry at `path` as `name`. Returns whether the tree has it.
     fn add(&mut self, path: &Path, name: &str) -> Result<bool, BlobError> {
+        if muster_store::stoppable::is_stopped() {
+            return Err(BlobError::Stopped);
+        }
         let meta = std::fs::symlink_metadata(path).map_err(BlobError::file("read", path))?;
         if times::is_left(path, name, &meta) {
             return Ok(false);

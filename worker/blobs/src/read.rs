@@ -10,6 +10,7 @@ use bytes::Bytes;
 use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::tree::CHUNK_BYTES;
 use muster_model::artifacts::tree::times::Modified;
+use muster_store::stoppable::is_stopped;
 use std::fs::{File, Metadata};
 use std::io::{self, Read};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
@@ -104,7 +105,8 @@ impl Reader {
     /// Reads the regular file at `path`.
     ///
     /// # Errors
-    /// [`BlobError::Absent`] if it no longer exists, or it cannot be read.
+    /// [`BlobError::Absent`] if it no longer exists, or it cannot be read. [`BlobError::Stopped`] if nothing waits
+    /// for it any more.
     pub fn read(&mut self, path: &Path) -> Result<Content, BlobError> {
         let meta = |file: &File| file.metadata().map_err(BlobError::file("read", path));
         for reads in 1..=READS_MAX {
@@ -138,6 +140,9 @@ impl Reader {
         let in_memory = meta.len() <= SMALL && self.in_memory + meta.len() <= MEMORY_MAX;
         let (mut size, mut chunks, mut buffer) = (0, Vec::new(), Vec::new());
         while size < meta.len() {
+            if is_stopped() {
+                return Err(BlobError::Stopped);
+            }
             buffer.clear();
             let wanted = (meta.len() - size).min(CHUNK_BYTES as u64);
             // Else a small file takes several reads.
@@ -197,7 +202,7 @@ fn begins_with(file: &File, content: &Content) -> bool {
     content.chunks.iter().all(|(id, source)| {
         let at = offset;
         offset += source.length() as u64;
-        read_at(file, at, source.length()).is_ok_and(|bytes| BlobId::of(&bytes) == *id)
+        !is_stopped() && read_at(file, at, source.length()).is_ok_and(|bytes| BlobId::of(&bytes) == *id)
     })
 }
 

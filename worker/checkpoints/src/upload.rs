@@ -377,9 +377,9 @@ fn now_ms() -> i64 {
     i64::try_from(wall_ms()).unwrap_or(i64::MAX)
 }
 
-/// Runs file operations on a thread that may block.
+/// Runs file operations on a thread that may block. A comparison of contents ends with the commit.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, CommitError> + Send + 'static,
 ) -> Result<T, CommitError> {
-    tokio::task::spawn_blocking(work).await.unwrap_or(Err(CommitError::Over))
+    muster_store::stoppable::blocking(work).await.unwrap_or(Err(CommitError::Over))
 }

@@ -148,7 +148,7 @@ async fn packed(
             })
         })
     };
-    match muster_proto::tasks::blocking(pack).await {
+    match muster_store::stoppable::blocking(pack).await {
         Ok(Ok(packed)) => Ok(packed),
         Ok(Err(None)) => Err(Outcome::ContractOutput(BadOutput::Missing { output: name.to_owned() })),
         Ok(Err(Some(reason))) => {

@@ -168,7 +168,7 @@ impl CopyDirectory {
         while left > 0 {
             let copied = io::copy(&mut from.take(left.min(PIECE)), &mut copy)?;
             left -= copied;
-            if copied == 0 || (left > 0 && !is_wanted()) {
+            if copied == 0 || (left > 0 && (muster_store::stoppable::is_stopped() || !is_wanted())) {
                 return Err(changed());
             }
         }
