@@ -257,6 +257,8 @@ impl Session {
                 | Instruction::SaveStacks { .. }
                 | Instruction::ExtendDrain { .. }
                 | Instruction::LimitStoring { .. }
+                | Instruction::AwaitSave { .. }
+                | Instruction::DiscardResults { .. }
                 | Instruction::Drill(_) => {}
             }
         }

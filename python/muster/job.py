@@ -66,8 +66,9 @@ class Job:
             raise JobFailed(f"JOB_{state.upper()}", message, f"`muster explain {self.id}` shows why")
         return job
 
-    def cancel(self) -> None:
-        self._change("cancel")
+    def cancel(self, *, discard_results: bool = False) -> None:
+        """Stops the job. It ends when its last saves and results are stored, unless `discard_results` is set."""
+        self._change("cancel", {"discard_results": "true"} if discard_results else None)
 
     def release(self) -> None:
         """Starts a job that is on hold."""
@@ -145,12 +146,12 @@ class Job:
             raise MusterError("BAD_REQUEST", f"the result of {result.task} is a path", "name its place: to=PATH")
         return cast(T, self.download(result.task, OUTPUT, to))
 
-    def _change(self, verb: str) -> None:
+    def _change(self, verb: str, query: dict[str, str] | None = None) -> None:
         # As in the program: names such as `train` are common, so they only read the jobs of other users.
         if self._other_owner is not None:
             message = f"job {self.id} belongs to {self._other_owner}, and was found by its name"
             raise MusterError("NOT_FOUND", message, f"name it by its number: client.job({self.id}).{verb}()")
-        self._transport.json(Call("POST", f"{self._path}/{verb}"))
+        self._transport.json(Call("POST", f"{self._path}/{verb}", query or {}))
 
     def _output(self, task: str, output: str, index: int | None) -> Call:
         return Call("GET", f"{self._path}/outputs/{quote(task)}/{quote(output)}", {"index": index})

@@ -218,7 +218,7 @@ class Dev(unittest.TestCase):
         self.assertEqual(failing.wait(check=False)["exit_code"], 3)
         held = self.client.submit({"labels": {"kind": "error"}, "tasks": {"t": {"run": "true"}}}, hold=True)
         self.assertRaises(TimeoutError, held.wait, 0)
-        held.cancel()
+        held.cancel(discard_results=True)
         self.assertRaisesRegex(muster.JobFailed, "JOB_CANCELLED", held.wait, SOON)
         self.assertEqual([job["id"] for job in self.client.jobs(label="kind=error", limit=1)], [held.id, failing.id])
         self.assertEqual([job["id"] for job in self.client.jobs(label={"kind": "error"})], [held.id, failing.id])

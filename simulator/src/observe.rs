@@ -158,7 +158,10 @@ impl World {
         invariants::i13_scale_in::on_applied(self, command, applied);
         let repeated = self.oracle.reference.applied(command, &applied.reply);
         self.oracle.forget(&repeated);
-        if let (Command::Cancel { target, .. }, Reply::Changed { .. }) = (command, &applied.reply)
+        if let (
+            Command::Cancel { target, .. } | Command::CancelAndDiscard { target, .. },
+            Reply::Changed { .. },
+        ) = (command, &applied.reply)
             && (!applied.events.is_empty() || !applied.changes.reread.is_empty())
         {
             let concerned = indices_of(&self.members[m].state, target, |s| {

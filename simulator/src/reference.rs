@@ -480,6 +480,7 @@ impl Reference {
             Command::Submit { request, .. }
             | Command::SubmitHeld { request, .. }
             | Command::Cancel { request, .. }
+            | Command::CancelAndDiscard { request, .. }
             | Command::ChangeJob { request, .. }
             | Command::Rerun { request, .. } => request,
             Command::ResolveWhen { job, task, run, reason } => {
@@ -503,7 +504,7 @@ impl Reference {
                     self.jobs.insert(*job, Job::new(spec.clone()));
                 }
             }
-            (Command::Cancel { target, .. }, _) => {
+            (Command::Cancel { target, .. } | Command::CancelAndDiscard { target, .. }, _) => {
                 if let Some(job) = self.jobs.get_mut(&target.job) {
                     job.cancel(target);
                 }

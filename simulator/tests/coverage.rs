@@ -10,6 +10,7 @@ fn workload_reaches_every_command_and_cause() {
         "Submit",
         "SubmitHeld",
         "Cancel",
+        "CancelAndDiscard",
         "Hold",
         "Release",
         "Rerun",

@@ -9,6 +9,7 @@ use muster_documents::StateCriterion;
 use muster_model::command::{Command, Request, Target};
 use muster_model::jobs::job::JobState;
 use muster_model::reply::Reply;
+use muster_node::compat::versions::check_raised;
 use muster_node::error::ApiError;
 use muster_security::access::call;
 use muster_state::{Job, State};
@@ -52,6 +53,7 @@ impl Service {
         wanted: Wanted,
     ) -> Result<Vec<Outcome>, ApiError> {
         let change: Change = change.into();
+        self.check_options(change).await?;
         let verb = change.verb;
         // 1. Find the targets in one state.
         self.forward.catch_up().await?;
@@ -90,7 +92,7 @@ impl Service {
             .iter()
             .zip(&found)
             .filter_map(|(name, target)| {
-                Some(verb.command(part(request, name), target.as_ref().ok()?.clone()))
+                Some(change.command(part(request, name), target.as_ref().ok()?.clone()))
             })
             .collect();
         let mut replies = Vec::with_capacity(commands.len());
@@ -113,6 +115,20 @@ impl Service {
             names.into_iter().zip(found).map(outcome).collect()
         });
         Ok(outcomes)
+    }
+
+    /// Refuses an option that the verb or the version of the cluster lacks.
+    pub(crate) async fn check_options(&self, change: Change) -> Result<(), ApiError> {
+        if !change.discard_results {
+            return Ok(());
+        }
+        if change.verb != Verb::Cancel {
+            let verb = change.verb.as_str();
+            return Err(ApiError::BadRequest(format!(
+                "`discard_results` is an option of cancel, not of {verb}"
+            )));
+        }
+        check_raised(&self.forward, "no cancel can discard results").await
     }
 }
 

@@ -123,15 +123,6 @@ impl Verb {
             Self::Rerun => "rerun",
         }
     }
-
-    pub(crate) fn command(self, request: Request, target: Target) -> Command {
-        match self {
-            Self::Cancel => Command::Cancel { request, target },
-            Self::Hold => Command::Hold { request, target },
-            Self::Release => Command::Release { request, target },
-            Self::Rerun => Command::Rerun { request, target },
-        }
-    }
 }
 
 /// A verb with its options.
@@ -140,11 +131,25 @@ pub struct Change {
     pub verb: Verb,
     /// Whether a rerun may read inputs whose names have newer versions.
     pub old_inputs: bool,
+    /// Whether a cancel gives up what its attempts have not stored yet.
+    pub discard_results: bool,
+}
+
+impl Change {
+    pub(crate) fn command(self, request: Request, target: Target) -> Command {
+        match self.verb {
+            Verb::Cancel if self.discard_results => Command::CancelAndDiscard { request, target },
+            Verb::Cancel => Command::Cancel { request, target },
+            Verb::Hold => Command::Hold { request, target },
+            Verb::Release => Command::Release { request, target },
+            Verb::Rerun => Command::Rerun { request, target },
+        }
+    }
 }
 
 impl From<Verb> for Change {
     fn from(verb: Verb) -> Self {
-        Self { verb, old_inputs: false }
+        Self { verb, old_inputs: false, discard_results: false }
     }
 }
 
@@ -193,6 +198,7 @@ impl Service {
         target: &str,
     ) -> Result<u64, ApiError> {
         let change: Change = change.into();
+        Box::pin(self.check_options(change)).await?;
         let verb = change.verb;
         let mut is_open = false;
         // The log confirms a change. An error of the search, or the store, needs a confirmed read.
@@ -200,7 +206,7 @@ impl Service {
             && let Some(term) = self.forward.led_term()
             && let Ok(found) = self.find_target(change, &request, target)
         {
-            match self.forward.one_in(term, verb.command(request.clone(), found.clone())).await? {
+            match self.forward.one_in(term, change.command(request.clone(), found.clone())).await? {
                 InTerm::Replied(Reply::Rejected(rejection)) => {
                     return Err(self.forward.read(|state| explained(state, verb, &found, rejection)));
                 }
@@ -237,7 +243,7 @@ impl Service {
         if verb == Verb::Rerun && self.lacks_workdir(target.job).await {
             return Err(ApiError::NoWorkdir);
         }
-        match self.forward.one(verb.command(request, target.clone())).await {
+        match self.forward.one(change.command(request, target.clone())).await {
             Ok(reply) => Ok(changed(&reply)),
             Err(ApiError::Rejected(rejection)) => {
                 Err(self.forward.read(|state| explained(state, verb, &target, rejection)))

@@ -93,8 +93,8 @@ impl Action {
     fn effect(self) -> &'static str {
         match self {
             Self::Job(Verb::Cancel) => {
-                "Running attempts are stopped, and waiting tasks never start. Work since the last checkpoint \
-                is lost. Tasks that have ended keep their results."
+                "Running attempts are stopped, and waiting tasks never start. Work since the last save \
+                is lost. The cancel waits until that save and the results are stored."
             }
             Self::Job(Verb::Hold) => {
                 "No further task starts until you release it. Running attempts continue."

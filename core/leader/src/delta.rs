@@ -101,7 +101,8 @@ impl Leader {
                 let is_smaller = !new.ranks.is_empty()
                     || new.progress != old.progress
                     || new.verdicts.readiness != old.verdicts.readiness;
-                if is_smaller && (new.state, new.stop) == (old.state, old.stop) {
+                let is_discarded = new.verdicts.is_discarded() != old.verdicts.is_discarded();
+                if is_smaller && !is_discarded && (new.state, new.stop) == (old.state, old.stop) {
                     changes.same.insert(*token);
                 }
                 if new.open_save_request() != old.open_save_request() {

@@ -85,6 +85,8 @@ fn told(rig: &mut Rig) -> Vec<(u64, String)> {
             | Instruction::SaveStacks { .. }
             | Instruction::ExtendDrain { .. }
             | Instruction::LimitStoring { .. }
+            | Instruction::AwaitSave { .. }
+            | Instruction::DiscardResults { .. }
             | Instruction::Drill(_) => return None,
         };
         Some((session, text))

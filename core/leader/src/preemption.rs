@@ -168,18 +168,21 @@ pub(crate) fn send_current(
 
 /// What becomes of the last save of a cancelled attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LastSave {
+enum LastSave {
+    /// Nothing waits for it. Only the last release has this rule and the next.
     Dropped,
-    /// It is stored unless the store is down. Only the last release has this rule.
+    /// It is stored unless the store is down.
     Tried,
     /// It waits for the store.
     Awaited,
 }
 
-pub(crate) fn last_save_after_cancel(view: &View, attempt: &Attempt) -> LastSave {
+fn last_save_after_cancel(view: &View, attempt: &Attempt) -> LastSave {
     let Some(job) = view.job(attempt.at.job) else { return LastSave::Dropped };
     let task = job.spec.common(&job.spec.tasks[attempt.at.task.0 as usize]);
-    if !attempt.may_save(task) {
+    if view.version.rules().results_are_kept() {
+        LastSave::Awaited
+    } else if !attempt.may_save(task) {
         LastSave::Dropped
     } else if view.version.rules().has_common_rules(task.process.is_strict && task.checkpoint.is_some()) {
         LastSave::Awaited
@@ -188,9 +191,28 @@ pub(crate) fn last_save_after_cancel(view: &View, attempt: &Attempt) -> LastSave
     }
 }
 
+/// What the workers of a cancelled attempt have to know beside its stop. `None` for any other attempt.
+pub(crate) fn instruction_after_cancel(view: &View, attempt: &Attempt) -> Option<Instruction> {
+    let token = attempt.token;
+    if attempt.verdicts.is_discarded() {
+        return Some(Instruction::DiscardResults { token });
+    }
+    if attempt.stop != Some(StopReason::Cancel) {
+        return None;
+    }
+    if view.version.rules().results_are_kept() {
+        return Some(Instruction::AwaitSave { token });
+    }
+    let is_tried = attempt.is_kept() && last_save_after_cancel(view, attempt) == LastSave::Tried;
+    is_tried.then(|| Instruction::LimitStoring { token, keeps_outputs: !attempt.stores_after_cancel() })
+}
+
 /// How long the attempt may take to save and stop, ms. `None` if nothing limits it. In a gang the first
 /// deadline of a worker counts for all ranks.
 pub(crate) fn time_left(view: &View, attempt: &Attempt, tick: Tick) -> Option<u64> {
+    if attempt.verdicts.is_discarded() {
+        return Some(0);
+    }
     if attempt.is_kept() && last_save_after_cancel(view, attempt) == LastSave::Dropped {
         // Its outputs are stored nevertheless, but no attempt resumes from its last checkpoint.
         return Some(0);

@@ -159,14 +159,17 @@ fn drain_stops_attempts_in_time_for_its_deadline() {
 }
 
 #[test]
-fn cancel_of_a_finished_attempt_does_not_wait_for_its_last_checkpoint() {
+fn cancel_of_a_finished_attempt_waits_for_its_last_checkpoint() {
     let (mut rig, token, index) = running();
     let report = Report { token: Token(token), rank: 0, at: index, kind: ReportKind::Storing };
     rig.step(Input::Reports { session: SessionId(1), reports: vec![report] });
     told(&mut rig);
     let request = rig.test.request();
     rig.apply(Command::Cancel { request, target: whole(1) });
-    assert_eq!(told(&mut rig), [stop(token, Some(0))]);
+    assert_eq!(told(&mut rig), [Instruction::AwaitSave { token: Token(token) }, stop(token, None)]);
+    let request = rig.test.request();
+    rig.apply(Command::CancelAndDiscard { request, target: whole(1) });
+    assert_eq!(told(&mut rig), [Instruction::Kill { token: Token(token) }]);
 }
 
 #[test]
@@ -189,12 +192,16 @@ fn preemption_notice_of_one_worker_stops_all_ranks_of_a_gang() {
 }
 
 #[test]
-fn stop_forbids_to_wait_for_a_save_from_which_no_attempt_resumes() {
+fn cancel_waits_for_a_save_in_progress_unless_it_discards_the_results() {
     let (mut rig, token, _) = running_job(Rig::new(), &TestJob::new().task(&[]).watch());
     rig.apply(Command::Stop { tokens: vec![Token(token)], reason: StopReason::Hold });
     assert_eq!(told(&mut rig), [stop(token, None)]);
     let request = rig.test.request();
     rig.apply(Command::Cancel { request, target: whole(1) });
-    let now = Instruction::StopNow { token: Token(token), signal: 15, grace_ms: 10_000, within_ms: None };
-    assert_eq!(told(&mut rig), [now]);
+    assert_eq!(told(&mut rig), [Instruction::AwaitSave { token: Token(token) }, stop(token, None)]);
+    let request = rig.test.request();
+    rig.apply(Command::CancelAndDiscard { request, target: whole(1) });
+    let token = Token(token);
+    let now = Instruction::Stop { token, signal: 15, grace_ms: 0, within_ms: Some(0) };
+    assert_eq!(told(&mut rig), [Instruction::DiscardResults { token }, now]);
 }

@@ -171,6 +171,7 @@ impl Leader {
                 let broken = (is_replica && attempt.stop.is_none()).then_some(BROKEN_REPLICA_MS);
                 let within_ms = within_ms.into_iter().chain(broken).min();
                 let (signal, grace_ms) = match attempt.stop {
+                    _ if attempt.verdicts.is_discarded() => (15, 0),
                     None if common.restarts_quickly() => (15, common.stop.grace_ms.min(QUICK_GRACE_MS)),
                     // Another rank of its gang has failed, and a checkpoint without that rank is useless.
                     None => (15, common.stop.grace_ms.min(PEER_GRACE_MS)),
@@ -181,7 +182,9 @@ impl Leader {
                 };
                 let is_watched = common.checkpoint.as_deref().is_some_and(|spec| spec.is_watched());
                 let is_single = common.checkpoint.as_deref().is_some_and(|spec| spec.is_single);
-                let is_useless = attempt.stop.is_none_or(|reason| reason == StopReason::Cancel)
+                let awaits_cancelled = self.view.version.rules().results_are_kept();
+                let is_useless = attempt.stop.is_none()
+                    || (attempt.stop == Some(StopReason::Cancel) && !awaits_cancelled)
                     || attempt.stop == Some(StopReason::Stalled)
                     || attempt.is_outdated()
                     || (!is_single && *shared.lacks_part.get_or_init(|| lacks_part(attempt)));
@@ -195,12 +198,12 @@ impl Leader {
         if self.view.live.get(&token).is_some_and(|live| live.attempt.saves_stacks()) {
             self.sessions.send(session, Instruction::SaveStacks { token });
         }
-        if let Some(attempt) = self.view.live.get(&token).map(|live| &live.attempt).filter(|it| it.is_kept())
-            && *shared.last_save.get_or_init(|| preemption::last_save_after_cancel(&self.view, attempt))
-                == preemption::LastSave::Tried
+        if let Some(live) = self.view.live.get(&token)
+            && let Some(first) = shared
+                .after_cancel
+                .get_or_init(|| preemption::instruction_after_cancel(&self.view, &live.attempt))
         {
-            let keeps_outputs = !attempt.stores_after_cancel();
-            self.sessions.send(session, Instruction::LimitStoring { token, keeps_outputs });
+            self.sessions.send(session, first.clone());
         }
         if let Some(drain_ms) = self.view.live.get(&token).and_then(|live| live.finish_ms) {
             self.sessions.send(session, Instruction::ExtendDrain { token, drain_ms });

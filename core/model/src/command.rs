@@ -609,4 +609,10 @@ pub enum Command {
     /// of the others.
     #[serde(skip)]
     CompareStates,
+    /// Like `Cancel`, and gives up what the attempts have not stored yet. Since cluster version 7.
+    #[serde(skip)]
+    CancelAndDiscard {
+        request: Request,
+        target: Target,
+    },
 }

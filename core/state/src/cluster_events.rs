@@ -342,6 +342,7 @@ fn user_of(command: &Command) -> &str {
     match command {
         Command::Drain { request, .. }
         | Command::Cancel { request, .. }
+        | Command::CancelAndDiscard { request, .. }
         | Command::Hold { request, .. }
         | Command::Release { request, .. }
         | Command::Rerun { request, .. }

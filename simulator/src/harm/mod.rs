@@ -99,6 +99,7 @@ struct Eviction {
 pub(crate) fn changed_job(command: &Command) -> Option<JobId> {
     match command {
         Command::Cancel { target, .. }
+        | Command::CancelAndDiscard { target, .. }
         | Command::Hold { target, .. }
         | Command::Release { target, .. }
         | Command::Rerun { target, .. }

@@ -86,8 +86,14 @@ fn call_of(world: &World, command: &Command) -> Option<(JobCall, String)> {
         Command::Submit { request, .. } | Command::SubmitHeld { request, .. } => {
             Some((JobCall::Submit, request.id.clone()))
         }
-        Command::Cancel { target, .. } if target.task.is_none() => of(JobCall::Cancel, target),
-        Command::Cancel { target, .. } => of(JobCall::CancelPart, target),
+        Command::Cancel { target, .. } | Command::CancelAndDiscard { target, .. }
+            if target.task.is_none() =>
+        {
+            of(JobCall::Cancel, target)
+        }
+        Command::Cancel { target, .. } | Command::CancelAndDiscard { target, .. } => {
+            of(JobCall::CancelPart, target)
+        }
         Command::Rerun { target, .. } => of(JobCall::Rerun, target),
         Command::Hold { target, .. } => of(JobCall::Hold, target),
         Command::Release { target, .. } => of(JobCall::Release, target),

@@ -203,7 +203,10 @@ impl World {
                     self.plan_looks(&request, 400);
                 }
             }
-            (Command::Cancel { target, .. }, Reply::Changed { .. }) => {
+            (
+                Command::Cancel { target, .. } | Command::CancelAndDiscard { target, .. },
+                Reply::Changed { .. },
+            ) => {
                 let target = target.clone();
                 self.look_after(&target);
                 self.plan_rerun(target.job);

@@ -157,6 +157,9 @@ impl World {
             let delay = self.clients.rng.range(1, 30_000);
             let request = self.clients.request();
             match self.clients.rng.below(6) {
+                1 if delay.is_multiple_of(2) => {
+                    self.plan_op(delay, Command::CancelAndDiscard { request, target }, false);
+                }
                 0 | 1 => self.plan_op(delay, Command::Cancel { request, target }, false),
                 2 | 3 => {
                     self.plan_op(delay, Command::Hold { request, target: target.clone() }, false);

@@ -223,6 +223,8 @@ impl Agent {
             Instruction::TimeLimit { .. }
             | Instruction::SaveStacks { .. }
             | Instruction::LimitStoring { .. }
+            | Instruction::AwaitSave { .. }
+            | Instruction::DiscardResults { .. }
             | Instruction::PrepareAll { .. }
             | Instruction::Peers { .. }
             | Instruction::Proceed { .. }

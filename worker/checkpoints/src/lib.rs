@@ -12,6 +12,7 @@
 //! when a task is asked to save or to stop (`muster_agent`).
 
 mod as_input;
+mod awaited;
 mod collect;
 pub mod committed;
 pub mod deadline;

@@ -29,6 +29,24 @@ struct Limits {
     asked: Option<Instant>,
     /// An upload waits for the store.
     lacks_store: bool,
+    is_uploading: bool,
+    /// The attempt is cancelled, so the time of an upload does not count.
+    is_awaited: bool,
+}
+
+/// An upload in progress. It waits for the store no longer when this is dropped.
+pub(crate) struct Uploading<'a>(&'a Patience);
+
+impl Drop for Uploading<'_> {
+    fn drop(&mut self) {
+        self.0.change(|limits| {
+            if limits.is_suspended() {
+                limits.renew();
+            }
+            limits.is_uploading = false;
+            limits.lacks_store = false;
+        });
+    }
 }
 
 impl Limits {
@@ -36,9 +54,22 @@ impl Limits {
     /// waits for the attempt while the coordinators are away, because only they can start the next
     /// one. An outage of the store has no limit either, as for outputs.
     fn end(&self) -> Option<Instant> {
-        let last = self.last.filter(|_| !self.lacks_store).map(|(_, end)| end);
+        if self.is_suspended() {
+            return self.gone_at;
+        }
+        let last = self.last.map(|(_, end)| end);
         let last = last.filter(|end| self.asked.is_none_or(|asked| *end < asked + AWAY));
         last.into_iter().chain(self.gone_at).min()
+    }
+
+    /// Whether the time does not count.
+    fn is_suspended(&self) -> bool {
+        self.lacks_store || (self.is_awaited && self.is_uploading)
+    }
+
+    /// The commits have the whole time again.
+    fn renew(&mut self) {
+        self.last = self.last.map(|(within, _)| (within, Instant::now() + within));
     }
 }
 
@@ -64,7 +95,7 @@ impl Patience {
     pub fn answered(&self) {
         self.change(|limits| {
             if limits.asked.take().is_some_and(|asked| asked.elapsed() >= AWAY) {
-                limits.last = limits.last.map(|(within, _)| (within, Instant::now() + within));
+                limits.renew();
             }
         });
     }
@@ -73,9 +104,23 @@ impl Patience {
     pub fn set_lacks_store(&self, lacks_store: bool) {
         self.change(|limits| {
             if std::mem::replace(&mut limits.lacks_store, lacks_store) {
-                limits.last = limits.last.map(|(within, _)| (within, Instant::now() + within));
+                limits.renew();
             }
         });
+    }
+
+    pub fn uploading(&self) -> Uploading<'_> {
+        self.change(|limits| limits.is_uploading = true);
+        Uploading(self)
+    }
+
+    /// Records the cancel of the attempt. Returns whether that is new.
+    pub fn set_awaited(&self) -> bool {
+        self.0.send_if_modified(|limits| !std::mem::replace(&mut limits.is_awaited, true))
+    }
+
+    pub fn is_awaited(&self) -> bool {
+        self.0.borrow().is_awaited
     }
 
     /// Waits for the timeout of a commit. It has none after the end of the attempt, whose program
@@ -209,6 +254,26 @@ mod tests {
         let notice = async { patience.set_gone_at(Some(began + Duration::from_secs(9))) };
         tokio::join!(biased; patience.pause(pause, end), notice);
         assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn upload_deadline_is_suspended_only_for_a_cancelled_attempt() {
+        for (is_cancelled, expected_s) in [(false, 600), (true, 3_600 + 600)] {
+            let patience = Patience::new();
+            let began = Instant::now();
+            let upload = async {
+                let uploading = patience.uploading();
+                assert!(!is_cancelled || patience.set_awaited());
+                tokio::time::sleep(Duration::from_secs(3_600)).await;
+                drop(uploading);
+                until(None).await;
+            };
+            tokio::select! {
+                () = patience.over(Duration::from_secs(600)) => {}
+                () = upload => {}
+            }
+            assert_eq!(began.elapsed().as_secs(), expected_s);
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -126,6 +126,8 @@ pub struct Saver {
     pub(crate) looks: Mutex<Looks>,
     /// Cancelled when the attempt ends: no commit starts or waits any more.
     pub(crate) over: CancellationToken,
+    /// The same for the threads that copy its files.
+    pub(crate) is_over: Arc<AtomicBool>,
     /// The attempt has begun to take the files of its checkpoint.
     pub(crate) has_restored: AtomicBool,
     /// Cancelled when the stash has the files of the ended attempt, or will not get them.
@@ -144,7 +146,7 @@ pub struct Saver {
     /// Boot time (ms) of the last commit. 0 before the first.
     saved_at: AtomicU64,
     pub(crate) rhythm: Mutex<Rhythm>,
-    patience: Patience,
+    pub(crate) patience: Patience,
     /// Set while the machine has a notice.
     precedence: Precedence,
     /// What the log of the task still has to say about its resume.
@@ -198,6 +200,7 @@ impl Saver {
             has_asked: AtomicBool::new(false),
             looks: Mutex::default(),
             over: CancellationToken::new(),
+            is_over: Arc::default(),
             has_restored: AtomicBool::new(false),
             stashed: CancellationToken::new(),
             unwatched: CancellationToken::new(),
@@ -283,6 +286,7 @@ impl Saver {
 
     /// Ends all commits, because the attempt's checkpoints are no longer needed.
     pub fn end(&self) {
+        self.is_over.store(true, Ordering::Relaxed);
         self.over.cancel();
         self.unwatched.cancel();
     }
@@ -428,8 +432,9 @@ impl Saver {
         // 3. Store the checkpoint, however long that takes.
         self.patience.answered();
         self.is_adding.store(found.is_some_and(|found| !found.is_save), Ordering::Relaxed);
+        let uploading = self.patience.uploading();
         let stored = self.store(state, ask, found, end).await;
-        self.patience.set_lacks_store(false);
+        drop(uploading);
         let (stored, took_ms) = stored?;
         let mark = stored.mark;
         *self.warnings.lock() = (step, stored.warnings);
@@ -535,7 +540,7 @@ impl Saver {
                 None => store_checkpoint(&self.store, what, Have { sent: &state.sent, bases }).await,
             };
             match stored {
-                Err(error) if error.is_transient() => {
+                Err(error) if self.outlasts(&error) => {
                     tracing::warn!(%token, step = ask.step, %error,
                         "cannot upload a checkpoint to the store; retrying");
                     self.wait_for(&error.to_string());

@@ -258,6 +258,8 @@ pub struct Local {
     pub guarding: Guarding,
     /// Ends the wait of a cancelled attempt for a store that is down.
     pub store_watch: Option<AbortOnDropHandle<()>>,
+    /// Cancelled when a user gives up its results. Nothing more is stored then, except its logs.
+    pub discarded: CancellationToken,
 }
 
 /// The time in which a program that was asked to stop can save.
@@ -345,6 +347,7 @@ impl Local {
             failed_line: None,
             watching: None,
             store_watch: None,
+            discarded: CancellationToken::new(),
             guarding: Guarding::default(),
             is_untouched: false,
         }

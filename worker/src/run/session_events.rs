@@ -157,7 +157,7 @@ impl Worker {
                             self.going.heard();
                         }
                         self.runner.save_stacks(&instructions);
-                        self.runner.limit_storing(&instructions);
+                        self.runner.follow_cancels(&instructions);
                         self.runner.update_limits(&instructions);
                         self.runner.follow_peers(&instructions);
                         self.runner.prepare_ahead(&instructions);

@@ -66,6 +66,9 @@ pub struct MutateArgs {
     /// `rerun --old-inputs`.
     #[arg(skip)]
     pub old_inputs: bool,
+    /// `cancel --discard-results`.
+    #[arg(skip)]
+    pub discard_results: bool,
 }
 
 /// The parser of `--state` for all verbs that select jobs.
@@ -167,6 +170,7 @@ pub async fn mutate_and_list(
     let request = request_id(args.request_id.as_deref());
     let outcomes = if let [id] = args.ids.as_slice()
         && !args.old_inputs
+        && !args.discard_results
     {
         vec![one(&mut Client::new(global)?, verb, id, request).await?]
     } else {
@@ -194,9 +198,15 @@ async fn many(
         verb: verb.name().to_owned(),
         targets: args.ids.clone(),
         old_inputs: args.old_inputs,
+        discard_results: args.discard_results,
         selection: selection.cloned(),
     };
     let reply = client.change(async |api| api.change(request.clone()).await).await?;
+    if args.discard_results && !reply.has_discarded {
+        let message = "the coordinator has made a plain cancel, because it is too old to discard results";
+        return Err(Failure::new("CLUSTER_TOO_OLD", message)
+            .hint("upgrade the running members and workers first, then try again"));
+    }
     let outcome = |result: muster_proto::api::ChangeResult| {
         let failure = (!result.code.is_empty()).then(|| {
             let failure = Failure::new(result.code, result.message);

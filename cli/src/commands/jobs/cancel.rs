@@ -10,20 +10,24 @@ use muster_client::{Client, output};
 use muster_documents::{AttemptDoc, AttemptStateWord, JobDoc, TaskDoc, TaskStateWord};
 use muster_proto::api::JobPageRequest;
 
-/// Up to this number of targets, the tasks that had finished are named.
+/// Up to this number of targets, the tasks that the cancel waits for are named.
 const TARGETS_MAX: usize = 10;
 /// Maximum number of these tasks for each target.
 const TASKS_MAX: u32 = 10;
+const DISCARD_HINT: &str = "hint: the cancel waits for that; `--discard-results` gives it up";
 
 /// Cancels jobs, tasks or indices.
 ///
 /// Running attempts are stopped, and waiting tasks never start. What has already ended is named and is
-/// no error. The results of a finished task are still stored.
+/// no error. An attempt ends when its last save and its results are stored, also after a second cancel.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  muster cancel 42 43.train '44.train[7]'\n  muster cancel --mine --state pending\n  muster cancel --queue research --label sweep=lr"
+    after_help = "Examples:\n  muster cancel 42 43.train '44.train[7]'\n  muster cancel --discard-results 42.train\n  muster cancel --mine --state pending\n  muster cancel --queue research --label sweep=lr"
 )]
 pub struct Args {
+    /// Stop at once, and give up the last save and the results that are not stored yet. Committed checkpoints stay.
+    #[arg(long)]
+    discard_results: bool,
     #[command(flatten)]
     mutate: MutateArgs,
 }
@@ -31,38 +35,47 @@ pub struct Args {
 impl Args {
     /// # Errors
     /// As for [`mutate_and_list`].
-    pub async fn run(self, global: &Global) -> Done {
+    pub async fn run(mut self, global: &Global) -> Done {
+        self.mutate.discard_results = self.discard_results;
         let mut ids = Vec::new();
         let done = mutate_and_list(self.mutate, global, Verb::Cancel, &mut ids).await?;
         // The change has been made, whether this can be read or not.
-        for line in finished(global, &ids).await.unwrap_or_default() {
+        for line in remarks(global, &ids, self.discard_results).await.unwrap_or_default() {
             output::talk(&line);
         }
         Ok(done)
     }
 }
 
-/// Names the tasks that had finished before the cancel, and whose results are still being stored, and
-/// the replicas that will be replaced.
-async fn finished(global: &Global, ids: &[String]) -> Result<Vec<String>, Failure> {
+/// Names what the cancel waits for, the cleanups, and the replicas that will be replaced.
+async fn remarks(global: &Global, ids: &[String], is_discarding: bool) -> Result<Vec<String>, Failure> {
     let mut found = Vec::new();
     if ids.is_empty() || ids.len() > TARGETS_MAX {
         return Ok(found);
     }
     let mut client = Client::new(global)?;
+    let mut waits = false;
     for id in ids {
         let states = vec!["running".to_owned()];
         let request =
             JobPageRequest { id: id.clone(), states, limit: TASKS_MAX, ..JobPageRequest::default() };
         // A job that does not exist was reported before.
         if let Ok(page) = fetch(&mut client, &request).await {
-            found.extend(page.job.tasks.iter().filter_map(|task| line(&page.job, task)));
+            if !is_discarding {
+                let before = found.len();
+                found.extend(page.job.tasks.iter().filter_map(|task| finished_line(&page.job, task)));
+                found.extend(page.job.tasks.iter().filter_map(|task| interrupted_line(&page.job, task)));
+                waits |= found.len() > before;
+            }
             found.extend(services::replacement_note(&page.job));
             if page.job.counts.total > 1 && page.job.started.is_some() && !id.contains('.') {
                 let all = JobPageRequest { id: id.clone(), brief: true, ..JobPageRequest::default() };
                 found.extend(cleanups(&fetch(&mut client, &all).await?.job));
             }
         }
+    }
+    if waits {
+        found.push(DISCARD_HINT.to_owned());
     }
     Ok(found)
 }
@@ -86,16 +99,41 @@ fn cleanups(job: &JobDoc) -> Vec<String> {
     lines.take(TASKS_MAX as usize).collect()
 }
 
-fn line(job: &JobDoc, task: &TaskDoc) -> Option<String> {
+/// The attempts of the task, or of its index if the cancel has named one.
+fn attempts(task: &TaskDoc) -> impl Iterator<Item = &AttemptDoc> {
+    let index = task.selected.as_ref().map(|selected| selected.index);
+    task.attempts.iter().filter(move |attempt| index.is_none() || attempt.index == index)
+}
+
+/// Names the interrupted attempts that store something, or are known to make saves.
+fn interrupted_line(job: &JobDoc, task: &TaskDoc) -> Option<String> {
+    let is_awaited = |attempt: &&AttemptDoc| match attempt.state {
+        AttemptStateWord::Storing => attempt.asked_to_stop.is_some(),
+        AttemptStateWord::Stopping => attempt.checkpoint_step.or(attempt.resumed_step).is_some(),
+        _ => false,
+    };
+    let awaited: Vec<&AttemptDoc> = attempts(task).filter(is_awaited).collect();
+    let name = format!("{}.{}", job.id, task.name);
+    match awaited.as_slice() {
+        [] => None,
+        [attempt] => {
+            let index = attempt.index.map_or_else(String::new, |index| format!("[{index}]"));
+            Some(format!("{name}{index} ends when {} has stored its last save and results", attempt.worker))
+        }
+        all => Some(format!(
+            "{} of {name} end when their last saves and results are stored",
+            plural(all.len() as u64, "index")
+        )),
+    }
+}
+
+/// Names the attempts that had finished before the cancel, and whose results are still being stored.
+fn finished_line(job: &JobDoc, task: &TaskDoc) -> Option<String> {
     // The document of an attempt has its exit status only after the upload.
     const UNLESS: &str = " (unless the program had failed)";
-    let index = task.selected.as_ref().map(|selected| selected.index);
-    let is_kept = |attempt: &&AttemptDoc| {
-        attempt.state == AttemptStateWord::Storing
-            && attempt.asked_to_stop.is_none()
-            && (index.is_none() || attempt.index == index)
-    };
-    let kept: Vec<&AttemptDoc> = task.attempts.iter().filter(is_kept).collect();
+    let is_kept =
+        |attempt: &&AttemptDoc| attempt.state == AttemptStateWord::Storing && attempt.asked_to_stop.is_none();
+    let kept: Vec<&AttemptDoc> = attempts(task).filter(is_kept).collect();
     let name = format!("{}.{}", job.id, task.name);
     match kept.as_slice() {
         [] => None,
@@ -127,7 +165,7 @@ mod tests {
         };
         let text = |attempts| {
             let task = TaskDoc { name: "fit".into(), attempts, ..TaskDoc::default() };
-            line(&JobDoc { id: 4, ..JobDoc::default() }, &task)
+            finished_line(&JobDoc { id: 4, ..JobDoc::default() }, &task)
         };
         let one = "4.fit had finished and is not cancelled; w1 still stores its results \
                    (unless the program had failed)";
@@ -139,5 +177,24 @@ mod tests {
         assert_eq!(text(attempts).as_deref(), Some(two));
         let evicted = AttemptDoc { asked_to_stop: Some("now".into()), ..attempt(None, "storing") };
         assert_eq!(text(vec![evicted]), None);
+    }
+
+    #[test]
+    fn cancel_names_the_last_save_that_it_waits_for() {
+        let awaited = Some("4.fit ends when w1 has stored its last save and results");
+        for (state, checkpoint_step, expected) in
+            [("storing", None, awaited), ("stopping", Some(7), awaited), ("stopping", None, None)]
+        {
+            let attempt = AttemptDoc {
+                state: state.into(),
+                worker: "w1".into(),
+                asked_to_stop: Some("now".into()),
+                checkpoint_step,
+                ..AttemptDoc::default()
+            };
+            let task = TaskDoc { name: "fit".into(), attempts: vec![attempt], ..TaskDoc::default() };
+            let line = interrupted_line(&JobDoc { id: 4, ..JobDoc::default() }, &task);
+            assert_eq!(line.as_deref(), expected, "{state} {checkpoint_step:?}");
+        }
     }
 }

@@ -566,6 +566,10 @@ async fn cancel(
         _ = interrupts.signal() => {
             if is_accepted.get() {
                 output::talk(&format!("the cancel of job {job} was accepted; its tasks are being stopped"));
+                output::talk(&format!(
+                    "hint: their last saves and results are still stored; `muster cancel --discard-results {job}` \
+                     gives them up"
+                ));
             } else {
                 output::talk(&format!("the cancel was not confirmed: {not_cancelled}"));
             }

@@ -12,7 +12,7 @@ use crate::access::visible::sees_job;
 use crate::automation::mlflow::notes::awaits_run;
 use crate::cluster::unreachable;
 use crate::service::{Service, word_for};
-use crate::views::{TaskPage, attempt_name, attempt_state, busy_worker, image, stored, time};
+use crate::views::{TaskPage, attempt_name, attempt_state, busy_worker, image, stored, time, wait_of_cancel};
 use crate::workers::lease_ends::LeaseEnds;
 use muster_documents::{ActionDoc, ActionKind, ActionTarget, AttemptDoc, EXPLAINED_MAX, Remedy, TaskEndDoc};
 use muster_documents::{BlockerDoc, EndDoc, ExplainDoc, JobDoc, RunningDoc, TaskDoc, TaskExplainDoc};
@@ -518,7 +518,8 @@ fn transfer(state: &State, now: Tick, job: &Job, attempt: &Attempt, outage: Opti
     };
     let id = attempt_name(&job.spec, job.id, attempt.at.task, attempt.at.index, attempt.number);
     let cause = outage.unwrap_or(&hint);
-    Some(format!("{id}: worker {worker} {what} ({since}); {cause}"))
+    let wait = wait_of_cancel(job, attempt).unwrap_or_default();
+    Some(format!("{id}: worker {worker} {what} ({since}); {cause}{wait}"))
 }
 
 /// A skipped task has a blocker like a waiting one, but it stays.

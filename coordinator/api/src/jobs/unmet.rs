@@ -43,7 +43,7 @@ pub(crate) fn why_skipped(job: &Job, no: TaskNo) -> Option<String> {
 /// The name does not exist, or the results of the task's parents would skip the task again.
 pub(crate) fn find_to_change(
     state: &State,
-    Change { verb, old_inputs }: Change,
+    Change { verb, old_inputs, .. }: Change,
     request: &Request,
     name: &str,
     rerun: &mut Rerun,

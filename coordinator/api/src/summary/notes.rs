@@ -69,6 +69,7 @@ pub(super) fn lines(job: &JobDoc, evidence: &JobEvidence, now_ms: i64) -> Vec<Su
     let mut lines = of_tasks(job, evidence);
     let others = lines.split_off(lines.len().min(NOTES_MAX));
     lines.extend(further(job, SummaryLineKind::Note, others.len()));
+    lines.extend(of_discarded(job));
     lines.extend(of_events(job));
     lines.extend(of_kept_files(job, now_ms));
     lines
@@ -89,6 +90,14 @@ fn of_tasks(job: &JobDoc, evidence: &JobEvidence) -> Vec<SummaryLineDoc> {
         note(format!("{}: {}", listed_names(job, &shared.tasks), shared.text)).about(names)
     };
     SharedNote::all(own.chain(of_metrics)).iter().map(line).collect()
+}
+
+/// The attempts that have given up their results, unless another one has followed.
+fn of_discarded(job: &JobDoc) -> Option<SummaryLineDoc> {
+    let mut all = attempts::all(job).filter(|it| it.attempt.results_discarded && it.next.is_none());
+    let name = all.next()?.name();
+    let others = if all.next().is_some() { " and others" } else { "" };
+    Some(note(format!("the unstored results of {name}{others} were discarded")).about([name]))
 }
 
 /// The newest events that no other line describes.
@@ -136,7 +145,7 @@ fn of_kept_files(job: &JobDoc, now_ms: i64) -> Vec<SummaryLineDoc> {
         lines.push(kept_note(text).with_action(details(job)));
     }
     let Some((first, kept)) = named.first() else { return lines };
-    // A cancellation does not wait for the worker's check of the last save.
+    // The cancellation may have interrupted a save.
     if first.attempt.state == AttemptStateWord::Cancelled && first.attempt.last_save().is_some() {
         let complete = ActionDoc::new(ActionKind::DownloadCheckpoint, first.index_target(job.id));
         let doubt = kept_note("a save among them may be incomplete".to_owned());

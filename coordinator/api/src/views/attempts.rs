@@ -260,6 +260,10 @@ pub(super) fn ended_doc(
     };
     let is_pruned = was_pruned(state, ended);
     let cause_text = if is_pruned { PRUNED.to_owned() } else { cause_text };
+    // A rerun can end the cancel, and the attempt may then have stored everything in time.
+    let is_discarded = ended.verdicts.is_discarded() && ended.cause != Cause::Exit(0);
+    let cause_text =
+        if is_discarded { format!("{cause_text}; its unstored results were discarded") } else { cause_text };
     let shortage = ended.remnants.iter().find_map(Remnant::disk_shortage);
     let cause_text = match shortage {
         Some(shortage) => format!("{cause_text}; {shortage}"),
@@ -293,6 +297,7 @@ pub(super) fn ended_doc(
         flaws: super::flaws::of_attempt(spec, ended),
         kept: super::flaws::kept(ended),
         pruned: is_pruned,
+        results_discarded: is_discarded,
         worker_removed: ended.seats.iter().any(|seat| state.worker(seat.worker).is_none()),
         ..with_save_facts(&ended.verdicts)
     };

@@ -42,5 +42,5 @@ pub use outputs::OutputPage;
 pub use slurm::SlurmFilter;
 pub(crate) use slurm::result_row;
 pub use task_page::TaskPage;
-pub(crate) use transfer::{busy_worker, image, stored};
+pub(crate) use transfer::{busy_worker, image, stored, wait_of_cancel};
 pub use workers::Detail;

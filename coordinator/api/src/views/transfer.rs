@@ -1,6 +1,7 @@
 //! What a task does while none of its programs runs: its workers fetch files or store results.
 
 use crate::jobs::barrier::is_at_barrier;
+use muster_documents::user_index;
 use muster_model::ids::TaskNo;
 use muster_model::jobs::attempt::{Attempt, AttemptState, Cause, RankState, StopReason};
 use muster_state::{Job, State};
@@ -8,11 +9,27 @@ use muster_state::{Job, State};
 /// The reason for a task that waits for the store, with the current `outage`. Without one, only for a
 /// task of which no program runs.
 pub(super) fn transfers(state: &State, job: &Job, no: TaskNo, outage: Option<&str>) -> Option<String> {
-    match (standing(state, job, no), outage) {
-        (Some(reason), Some(outage)) => Some(format!("{reason}; {outage}")),
-        (None, Some(outage)) => held_up(state, state.live_of_task(job.id, no), outage),
-        (reason, None) => reason,
+    let reason = match (standing(state, job, no), outage) {
+        (Some(reason), Some(outage)) => format!("{reason}; {outage}"),
+        (None, Some(outage)) => held_up(state, state.live_of_task(job.id, no), outage)?,
+        (reason, None) => reason?,
+    };
+    let wait = state.live_of_task(job.id, no).find_map(|attempt| wait_of_cancel(job, attempt));
+    Some(reason + &wait.unwrap_or_default())
+}
+
+/// The end of a reason, if a cancel waits for what this attempt stores. The command in it ends nothing that is not
+/// cancelled already, and no cleanup.
+pub(crate) fn wait_of_cancel(job: &Job, attempt: &Attempt) -> Option<String> {
+    if !attempt.is_kept() {
+        return None;
     }
+    let task = format!("{}.{}", job.id, job.spec.task(attempt.at.task)?.name);
+    let target = match user_index(&job.spec, attempt.at.task, attempt.at.index) {
+        Some(index) if !job.cancels(attempt.at.task) => format!("'{task}[{index}]'"),
+        _ => task,
+    };
+    Some(format!("; the cancel waits for that, and `muster cancel --discard-results {target}` gives it up"))
 }
 
 /// The reason for a task whose live attempts all fetch files or store results, as in `w1 fetches its
@@ -86,9 +103,9 @@ fn how_cut(stop: Option<StopReason>, failed: Option<&Cause>) -> &'static str {
     }
 }
 
-/// What a worker stores after the end of the attempt's processes. Outputs count only after a success.
+/// What a worker stores after the end of the attempt's processes.
 pub(crate) fn stored(attempt: &Attempt) -> &'static str {
-    if attempt.is_cut() { "checkpoint and logs" } else { "results" }
+    if attempt.is_cut() { "last save and results" } else { "results" }
 }
 
 fn is_transfer(state: AttemptState) -> bool {

@@ -17,7 +17,8 @@ pub async fn change(
     service: &Service,
     call: Request<ChangeRequest>,
 ) -> Result<Response<ChangeReply>, Status> {
-    let ChangeRequest { request_id, user, verb, targets, selection, old_inputs } = call.into_inner();
+    let ChangeRequest { request_id, user, verb, targets, selection, old_inputs, discard_results } =
+        call.into_inner();
     let verb = Verb::named(&verb).ok_or_else(|| {
         ApiError::BadRequest(format!("{verb:?} is not a change; use cancel, hold, release or rerun"))
     })?;
@@ -38,7 +39,7 @@ pub async fn change(
         }
         None => Wanted::Targets(targets),
     };
-    let outcomes = service.change(Change { verb, old_inputs }, &request, wanted).await?;
+    let outcomes = service.change(Change { verb, old_inputs, discard_results }, &request, wanted).await?;
     let results = outcomes.into_iter().map(|outcome| match outcome.indices {
         Ok(indices) => ChangeResult { target: outcome.target, indices, ..ChangeResult::default() },
         Err(error) => ChangeResult {
@@ -49,5 +50,5 @@ pub async fn change(
             hint: error.hint().unwrap_or_default(),
         },
     });
-    Ok(Response::new(ChangeReply { results: results.collect() }))
+    Ok(Response::new(ChangeReply { results: results.collect(), has_discarded: discard_results }))
 }

@@ -36,6 +36,9 @@ fn object(state: &State, command: &Command) -> Option<String> {
         | Command::Hold { target, .. }
         | Command::Release { target, .. }
         | Command::Rerun { target, .. } => target_name(state, target),
+        Command::CancelAndDiscard { target, .. } => {
+            format!("{}, discard results", target_name(state, target))
+        }
         Command::ChangeJob { target, change, .. } => match &**change {
             JobChange::Update(update) => format!("{}, {}", target_name(state, target), update.text()),
             JobChange::Requeue | JobChange::Pin(None) | JobChange::Unpin(None) => target_name(state, target),

@@ -177,6 +177,14 @@ pub async fn check_admission(forward: &Forward) -> Result<(), ApiError> {
 /// # Errors
 /// [`ApiError::UpgradeUnderWay`] with the name of an outdated member or worker, or there is no leader.
 pub async fn check_new_setting(forward: &Forward) -> Result<(), ApiError> {
+    check_raised(forward, "no job can have `workdir.start` or `guard: none`").await
+}
+
+/// Refuses a call that the last release lacks, until the cluster version has risen. `refusal` begins the message.
+///
+/// # Errors
+/// As for [`check_new_setting`].
+pub async fn check_raised(forward: &Forward, refusal: &str) -> Result<(), ApiError> {
     let is_raised = || forward.read(|state| state.version()) >= CURRENT;
     if !is_raised() {
         // This member may not have applied the entry that raised the version.
@@ -187,9 +195,7 @@ pub async fn check_new_setting(forward: &Forward) -> Result<(), ApiError> {
     }
     let oldest = holding_back(forward).await.into_iter().next();
     let reason = oldest.map_or_else(|| "it is not finished".to_owned(), |one| one.to_string());
-    Err(ApiError::UpgradeUnderWay(format!(
-        "no job can have `workdir.start` or `guard: none` during this upgrade: {reason}"
-    )))
+    Err(ApiError::UpgradeUnderWay(format!("{refusal} during this upgrade: {reason}")))
 }
 
 #[cfg(test)]

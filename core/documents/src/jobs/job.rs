@@ -423,6 +423,9 @@ pub struct AttemptDoc {
     /// Whether a search has stopped it early. Its state is then `cancelled`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub pruned: bool,
+    /// Whether a cancel has given up the last save and the results that it had not stored yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub results_discarded: bool,
     /// Whether the program is known to have read the checkpoint of `resumed_step`. Otherwise it was only restored.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub resume_opened: bool,

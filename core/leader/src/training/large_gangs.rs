@@ -7,7 +7,7 @@ use crate::step::Leader;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, AttemptState};
 use muster_model::jobs::gang::SMALL_MAX;
-use muster_model::workers::instruction::GangOrder;
+use muster_model::workers::instruction::{GangOrder, Instruction};
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -39,7 +39,7 @@ pub(crate) struct Shared {
     pub components: OnceCell<Vec<(String, String)>>,
     pub mtbf_ms: OnceCell<Option<u64>>,
     pub within_ms: OnceCell<Option<u64>>,
-    pub last_save: OnceCell<crate::preemption::LastSave>,
+    pub after_cancel: OnceCell<Option<Instruction>>,
     pub lacks_part: OnceCell<bool>,
     pub part_totals: OnceCell<muster_model::jobs::checkpoint::PartTotals>,
 }

@@ -125,8 +125,8 @@ impl RankState {
     }
 }
 
-/// Marks a cancelled attempt that still stores its last save. No result makes it a success (I10), and a
-/// rerun queues its index again.
+/// Marks a cancelled attempt that still stores its last save and its results. None makes it a success (I10),
+/// and a rerun queues its index again.
 pub const INTERRUPTED: Cause = Cause::Evicted(StopReason::Hold);
 
 /// A live attempt: the lease of its workers on the index, its devices and its resources.
@@ -275,7 +275,7 @@ impl Attempt {
         task.checkpoint.is_some() || self.progress.step().is_some() || !self.progress.offers.is_empty()
     }
 
-    /// Whether a cancel has interrupted its work, and it only stores its last save.
+    /// Whether a cancel has interrupted its work, and it only stores its last save and its results.
     #[must_use]
     pub fn stores_after_cancel(&self) -> bool {
         self.is_kept() && self.failed == Some(INTERRUPTED)

@@ -17,6 +17,16 @@ pub struct EndVerdict {
     pub of_group: Vec<GroupBlame>,
     /// The eviction that a cancel has replaced. It is the cause again if a rerun ends that cancel.
     pub before_cancel: Option<StopReason>,
+    /// A user has given up what the attempt had not stored yet.
+    pub is_discarded: bool,
+}
+
+impl super::stall::AttemptFacts {
+    /// See [`EndVerdict::is_discarded`].
+    #[must_use]
+    pub fn is_discarded(&self) -> bool {
+        self.end.as_ref().is_some_and(|end| end.is_discarded)
+    }
 }
 
 /// Where an interruption began.

@@ -98,6 +98,13 @@ pub enum Instruction {
     /// The order for an attempt that comes stays in the list until the attempt has started.
     #[serde(skip)]
     PrepareAll { orders: Vec<PrepareOrder> },
+    /// The attempt is cancelled, so its last save waits for the store without a limit. Since cluster version 7, as
+    /// is the next.
+    #[serde(skip)]
+    AwaitSave { token: Token },
+    /// A user has given up the results of the attempt: stop their uploads, and begin no others.
+    #[serde(skip)]
+    DiscardResults { token: Token },
 }
 
 /// Number of renewals after which an order is over if the leader has not repeated it. A new leader does not know

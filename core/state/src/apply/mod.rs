@@ -156,6 +156,9 @@ impl Apply<'_> {
             Command::Cancel { request, target } => {
                 self.once(request, command, |a| a.act(UserAct::Cancel, target, &request.user))
             }
+            Command::CancelAndDiscard { request, target } => {
+                self.once(request, command, |a| a.act(UserAct::CancelAndDiscard, target, &request.user))
+            }
             Command::Hold { request, target } => {
                 self.once(request, command, |a| a.act(UserAct::Hold, target, &request.user))
             }

@@ -156,6 +156,7 @@ fn of_jobs() -> Vec<Command> {
         Command::SetVersion { version: ClusterVersion(1_033) },
         Command::Bootstrap { version: ClusterVersion(1_036) },
         Command::CompareStates,
+        Command::CancelAndDiscard { request: request(), target: target() },
         Command::SubmitHeld {
             request: request(),
             spec: SpecBytes(vec![7, 8, 9]),

@@ -106,6 +106,8 @@ fn instructions() -> Vec<(String, Instruction)> {
         Instruction::SaveStacks { token: Token(1_190) },
         Instruction::ExtendDrain { token: Token(1_195), drain_ms: 1_196 },
         Instruction::LimitStoring { token: Token(1_197), keeps_outputs: true },
+        Instruction::AwaitSave { token: Token(1_198) },
+        Instruction::DiscardResults { token: Token(1_199) },
     ];
     let verdicts = checkpoint::verdicts().into_iter();
     samples.extend(verdicts.map(|(_, verdict)| Instruction::Checkpoint {

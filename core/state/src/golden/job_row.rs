@@ -289,7 +289,7 @@ fn golden_groups() {
     ];
     let of_group = causes.map(|cause| GroupBlame { cause, excused: vec![Token(14)] }).to_vec();
     let culprit = Some(Culprit { rank: 2, gpu: Some("GPU-a".to_owned()) });
-    history.verdicts.end = Some(Box::new(EndVerdict { culprit, of_group, before_cancel: None }));
+    history.verdicts.end = Some(Box::new(EndVerdict { culprit, of_group, ..EndVerdict::default() }));
     history.verdicts.exited = Some(Tick(15));
     golden.value("verdict", &history);
     // An empty verdict differs from none: it marks a row that the state has judged.
@@ -298,6 +298,8 @@ fn golden_groups() {
     let before_cancel = Some(muster_model::jobs::attempt::StopReason::Slice);
     history.verdicts.end = Some(Box::new(EndVerdict { before_cancel, ..EndVerdict::default() }));
     golden.value("before_cancel", &history);
+    history.verdicts.end = Some(Box::new(EndVerdict { is_discarded: true, ..EndVerdict::default() }));
+    golden.value("discarded", &history);
     let inherited = vec![SavedWork { account: 11, amount: Default::default() }];
     golden.value("tab", &Tab { inherited, ..Tab::default() });
     golden.finish();

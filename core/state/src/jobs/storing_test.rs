@@ -1,8 +1,8 @@
 //! Tests of attempts that store their results after their processes have ended.
 
 use crate::test_state::{TestJob, TestState, at, whole};
-use muster_model::command::{Command, Report, ReportKind};
-use muster_model::ids::{IndexRef, Token, WorkerId};
+use muster_model::command::{Command, Report, ReportKind, Target};
+use muster_model::ids::{IndexRef, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::{AttemptState, Cause, Outcome, StopReason};
 use muster_model::jobs::job::IndexState;
 use muster_model::reply::Reply;
@@ -118,14 +118,72 @@ fn cancel_stops_the_other_tasks_of_a_job_with_a_finished_one() {
 }
 
 #[test]
-fn cancel_of_an_evicted_task_does_not_wait_for_its_checkpoint() {
-    let mut test = TestState::with_worker(0);
-    let job = test.submit(&TestJob::new().task(&[]));
-    let token = test.place(at(job, 0, 0), &[]).expect("placed");
-    test.apply(Command::Stop { tokens: vec![Token(token)], reason: StopReason::Notice });
-    stores(&mut test, 1, token, 0, at(job, 0, 0));
-    assert_eq!(cancel(&mut test, job), Reply::Changed { indices: 1 });
+fn cancel_waits_for_an_interrupted_attempt_also_if_it_is_repeated() {
+    for reason in [StopReason::Notice, StopReason::Timeout, StopReason::Cancel] {
+        let mut test = TestState::with_worker(0);
+        let job = test.submit(&TestJob::new().task(&[]));
+        let index = at(job, 0, 0);
+        let token = test.place(index, &[]).expect("placed");
+        test.apply(Command::Stop { tokens: vec![Token(token)], reason });
+        stores(&mut test, 1, token, 0, index);
+        for _ in 0..3 {
+            cancel(&mut test, job);
+            assert_eq!(state(&test, token), Some(AttemptState::Storing), "{reason:?}");
+        }
+        // The program has no settings for checkpoints, and this is its first commit.
+        assert!(test.save(1, token, 0, index, crate::test_state::stored(10, 1)));
+        assert_eq!(test.end(token, index, Outcome::Exit(0)), Some(Cause::Cancelled));
+    }
+}
+
+fn discard(test: &mut TestState, target: Target) -> Reply {
+    let request = test.request();
+    test.apply(Command::CancelAndDiscard { request, target }).reply
+}
+
+#[test]
+fn discard_ends_a_storing_attempt_and_its_drain_also_after_a_cancel() {
+    for is_cancelled in [false, true] {
+        let (mut test, index, token) = storing();
+        let job = index.job.0;
+        let request = test.request();
+        test.apply(Command::Drain { request, worker: WorkerId(1), deadline_ms: None, reason: String::new() });
+        if is_cancelled {
+            cancel(&mut test, job);
+        }
+        assert_eq!(discard(&mut test, whole(job)), Reply::Changed { indices: 1 });
+        assert_eq!((state(&test, token), test.job_state(job)), (None, "cancelled"));
+        assert_eq!(test.state.worker(WorkerId(1)).map(|worker| worker.state), Some(WorkerState::Drained));
+    }
+}
+
+#[test]
+fn discard_keeps_checkpoints_and_holds_the_gpu_until_the_program_has_ended() {
+    let mut test = TestState::with_worker(1);
+    let job = test.submit(&TestJob::new().task(&[]).gpus(1).saves_on_signal());
+    let index = at(job, 0, 0);
+    let token = test.place(index, &[0]).expect("placed");
+    assert!(test.save(1, token, 0, index, crate::test_state::stored(10, 1)));
+    cancel(&mut test, job);
+    for indices in [1, 0] {
+        assert_eq!(discard(&mut test, whole(job)), Reply::Changed { indices });
+    }
+    assert_eq!(state(&test, token), Some(AttemptState::Stopping));
+    stores(&mut test, 1, token, 0, index);
     assert_eq!((state(&test, token), test.job_state(job)), (None, "cancelled"));
+    assert_eq!(test.state.checkpoints(index).len(), 1);
+}
+
+#[test]
+fn discard_of_one_task_leaves_the_results_of_the_others() {
+    let mut test = TestState::with_worker(0);
+    let job = test.submit(&TestJob::new().task(&[]).task(&[]));
+    let [first, second] = [0, 1].map(|task| test.place(at(job, task, 0), &[]).expect("placed"));
+    stores(&mut test, 1, first, 0, at(job, 0, 0));
+    stores(&mut test, 1, second, 0, at(job, 1, 0));
+    discard(&mut test, Target { task: Some(TaskNo(0)), ..whole(job) });
+    assert_eq!(test.index_state(at(job, 0, 0)), IndexState::Cancelled);
+    assert_eq!(test.end(second, at(job, 1, 0), Outcome::Exit(0)), Some(Cause::Exit(0)));
 }
 
 #[test]

@@ -205,6 +205,8 @@ fn grpc_change_of_every_job_needs_all() {
             ..ChangeRequest::default()
         };
         assert_eq!(api.change(cancel(false)).await.unwrap_err().code(), Code::InvalidArgument);
+        let hold = ChangeRequest { verb: "hold".to_owned(), discard_results: true, ..cancel(true) };
+        assert_eq!(api.change(hold).await.unwrap_err().code(), Code::InvalidArgument);
         // The job is still there to be cancelled.
         let results = api.change(cancel(true)).await.unwrap().into_inner().results;
         assert_eq!((results.len(), results[0].target.as_str(), results[0].indices), (1, "1", 1));

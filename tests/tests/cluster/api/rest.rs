@@ -117,7 +117,7 @@ fn rest_api_submits_shows_and_changes_jobs_on_any_member() {
     assert!(why["blockers"].as_array().is_some_and(|blockers| !blockers.is_empty()), "{why}");
     assert_eq!(act(".then", "release").status, 200);
     assert_eq!(then(), "waiting");
-    assert_eq!(act("", "cancel").json(), json!({ "changed": 2 }));
+    assert_eq!(act("", "cancel?discard_results=true").json(), json!({ "changed": 2 }));
     assert_eq!(rest.ended(long)["state"], "cancelled");
     let refused = act("", "hold");
     assert_eq!(refused.problem(), (409, "WRONG_STATE".to_owned()));

@@ -1,6 +1,7 @@
 //! Artifacts: outputs and inputs of tasks on different workers.
 
 pub mod cache;
+mod cancels;
 pub mod collections;
 pub mod contracts;
 pub mod flaws;
@@ -190,7 +191,8 @@ tasks:
     let expected = format!(
         "cancelled job {job} (1 index)\n\
          {job}.make had finished and is not cancelled; w1 still stores its results \
-         (unless the program had failed)\n"
+         (unless the program had failed)\n\
+         hint: the cancel waits for that; `--discard-results` gives it up\n"
     );
     assert_eq!((ran.code, ran.stderr.as_str()), (Some(0), expected.as_str()));
     wait_for(["storing", "cancelled"]);

@@ -42,6 +42,8 @@ struct Follower {
     /// That of the last proposal for which it has stored a part, and the save that it has announced after its end.
     rotation: Rotation,
     announced: Option<UnpairedSave>,
+    /// When the store last took a note after the end of the rank.
+    probed: Option<Instant>,
     has_warned: bool,
     has_warned_of_lag: bool,
 }
@@ -84,6 +86,10 @@ impl Saver {
                 pause = PAUSE_MIN;
                 continue;
             }
+            if active.is_some() && !is_over && self.outlast_outage(&mut follower).await {
+                active = Some(Instant::now());
+                continue;
+            }
             if let Some(active) = active {
                 let rank = self.view_of(&follower).await;
                 if !is_over {
@@ -102,6 +108,25 @@ impl Saver {
             }
             pause = PAUSE_MIN;
         }
+    }
+
+    /// Lets an ended rank of a cancelled gang wait while the store takes nothing: no proposal can reach it then, and
+    /// the last save needs its part. Returns whether it has waited.
+    async fn outlast_outage(&self, follower: &mut Follower) -> bool {
+        let is_due = follower.probed.is_none_or(|at| at.elapsed() >= PAUSE_MAX);
+        // Local checkpoints need no store.
+        if !is_due || self.whose.spec.is_local || !self.is_awaited() {
+            return false;
+        }
+        let probe = format!("{} ended", self.whose.rank);
+        let began = Instant::now();
+        self.patience.set_lacks_store(true);
+        while !self.write_note(&probe, &()).await {
+            sleep(PAUSE_MAX).await;
+        }
+        self.patience.set_lacks_store(false);
+        follower.probed = Some(Instant::now());
+        began.elapsed() >= PAUSE_MAX
     }
 
     async fn view_of(&self, follower: &Follower) -> RankView {

@@ -13,6 +13,7 @@ use crate::snapshot::scan::now_ms;
 use muster_grading::{Candidate, CandidateKind, End, Manner, Scope, Weight};
 use muster_host::file_system::FileSystem;
 use muster_model::training::grade::DoubtKind;
+use muster_store::stoppable::with_flag;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -68,7 +69,8 @@ impl Saver {
             }
             pause
         };
-        muster_proto::tasks::blocking(scan).await.unwrap_or_else(|error| {
+        let is_over = self.is_over.clone();
+        muster_proto::tasks::blocking(move || with_flag(is_over, scan)).await.unwrap_or_else(|error| {
             let why = format!("the check of the saves could not run: {error}");
             self.folder.status.lock().unsaved = Some(UnsavedWork::Unreadable(why));
             AFTER_ERROR
@@ -342,7 +344,9 @@ impl Saver {
             present.is_urgent = true;
             Ok(saver.take(watcher, &present, true)?.map(Arc::new))
         };
-        muster_proto::tasks::blocking(take).await.unwrap_or_else(|error| Err(io::Error::other(error)))
+        let is_over = self.is_over.clone();
+        let taken = muster_proto::tasks::blocking(move || with_flag(is_over, take)).await;
+        taken.unwrap_or_else(|error| Err(io::Error::other(error)))
     }
 }
 

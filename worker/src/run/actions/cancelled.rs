@@ -1,5 +1,4 @@
-//! Lets a cancelled attempt end while the store is down. As long as the store answers, its last save may take
-//! its time.
+//! What a cancel does to the last save and the results of an attempt. Out of scope: the stop of its program.
 
 use super::ActionRunner;
 use crate::run::attempt::Phase;
@@ -20,28 +19,53 @@ const OUTAGE_MAX: Duration = Duration::from_secs(5);
 const END_WITHIN: Duration = Duration::from_secs(15);
 
 impl ActionRunner {
-    /// Starts to watch the store for the attempts that the instructions name, once for each.
-    pub fn limit_storing(&mut self, instructions: &[Instruction]) {
+    /// Handles the instructions for cancelled attempts. The leader repeats them.
+    pub fn follow_cancels(&mut self, instructions: &[Instruction]) {
         for instruction in instructions {
-            let Instruction::LimitStoring { token, keeps_outputs } = *instruction else { continue };
-            let Some(local) = self.attempts.get_mut(&token.0).filter(|it| it.store_watch.is_none()) else {
-                continue;
-            };
-            let Phase::Finishing { give_up } = &local.phase else { continue };
-            let give_up = give_up.clone();
-            let saver = local.saver.clone();
-            let store = self.store.clone();
-            let key = format!("{}/probe", prefix(local.kept.at));
-            local.store_watch = Some(AbortOnDropHandle::new(tokio::spawn(async move {
-                outage(&store, &key).await;
-                saver.set_gone_at(Some(boot_ms()));
-                sleep(END_WITHIN).await;
-                saver.end();
-                if !keeps_outputs {
-                    give_up.cancel();
+            match *instruction {
+                Instruction::AwaitSave { token } => self.await_last_save(token.0),
+                Instruction::DiscardResults { token } => self.discard_results(token.0),
+                Instruction::LimitStoring { token, keeps_outputs } => {
+                    self.limit_storing(token.0, keeps_outputs)
                 }
-            })));
+                _ => {}
+            }
         }
+    }
+
+    fn await_last_save(&self, token: u64) {
+        if let Some(local) = self.attempts.get(&token)
+            && matches!(local.phase, Phase::Launched | Phase::Finishing { .. })
+        {
+            local.saver.set_awaited();
+        }
+    }
+
+    /// Ends the uploads of the attempt, also if its program has not ended yet.
+    fn discard_results(&self, token: u64) {
+        if let Some(local) = self.attempts.get(&token) {
+            local.saver.end();
+            local.discarded.cancel();
+        }
+    }
+
+    /// Lets the attempt end while the store is down. Only a cluster with the rules of the last release asks for this.
+    fn limit_storing(&mut self, token: u64, keeps_outputs: bool) {
+        let Some(local) = self.attempts.get_mut(&token).filter(|it| it.store_watch.is_none()) else { return };
+        let Phase::Finishing { give_up } = &local.phase else { return };
+        let give_up = give_up.clone();
+        let saver = local.saver.clone();
+        let store = self.store.clone();
+        let key = format!("{}/probe", prefix(local.kept.at));
+        local.store_watch = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+            outage(&store, &key).await;
+            saver.set_gone_at(Some(boot_ms()));
+            sleep(END_WITHIN).await;
+            saver.end();
+            if !keeps_outputs {
+                give_up.cancel();
+            }
+        })));
     }
 }
 

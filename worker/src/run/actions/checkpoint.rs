@@ -18,6 +18,7 @@ use tokio::sync::watch;
 /// Maximum time that the end of an attempt waits for a commit in progress. An outage of the store
 /// does not count. The attempt uses no GPU meanwhile.
 const LAST_PATIENCE: Duration = Duration::from_secs(600);
+const DISCARDED: &str = "nothing more is stored, because of `muster cancel --discard-results`";
 /// Minimum age of an attempt whose saves are looked for, ms. Most attempts end earlier.
 const HINT_AFTER_MS: u64 = 2_000;
 /// A shell adds this to the number of the signal that ended its command.
@@ -138,6 +139,7 @@ pub(super) fn last_of(local: &Local, exit: &Exit) -> impl Future<Output = ()> + 
     let log = local.logs.file(true).clone();
     let advice = local.more.failure_cover.and_then(FailureCover::advice);
     let is_done = exit.status == ExitStatus::Code(0) && (!exit.stopped || local.more.exit_zero_is_done);
+    let discarded = local.discarded.clone();
     async move {
         let manner = match manner {
             Some(manner) => manner,
@@ -155,6 +157,7 @@ pub(super) fn last_of(local: &Local, exit: &Exit) -> impl Future<Output = ()> + 
         } else {
             saver.why_late()
         };
+        let why = if discarded.is_cancelled() { Some(DISCARDED.to_owned()) } else { why };
         let gap = advice.and_then(|advice| saver.gap_note(advice));
         let lines = saver.take_resume_note().into_iter().chain(saver.lacks()).chain(gap).chain(why);
         let lines: Vec<String> = lines.map(|line| format!("[muster] {line}")).collect();

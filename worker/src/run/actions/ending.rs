@@ -18,7 +18,6 @@ use muster_model::ids::Token;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::flaw::Remnant;
 use muster_proto::supervise;
-use tokio_util::sync::CancellationToken;
 
 impl ActionRunner {
     /// Handles an attempt that the shim could not start.
@@ -148,7 +147,7 @@ impl ActionRunner {
                 remnants,
             });
         }
-        let give_up = CancellationToken::new();
+        let give_up = local.discarded.child_token();
         local.phase = Phase::Finishing { give_up: give_up.clone() };
         let results = Results {
             wanted: local.more.wanted.clone(),

@@ -260,7 +260,7 @@ pub(super) async fn store(
                 if let Some((preparer, name)) = left.clone() {
                     let _ = tokio::task::spawn_blocking(move || preparer.stored(token, &name, &[])).await;
                 }
-                // The attempt has ended in the log, so this is never reported.
+                // The log has ended or cancelled the attempt, so this is not its cause.
                 ((Outcome::Evicted, Vec::new()), Vec::new())
             }
         }

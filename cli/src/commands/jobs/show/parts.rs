@@ -146,7 +146,7 @@ pub fn kept_text(job: u64, tasks: &[TaskDoc], now_ms: i64) -> String {
              they stay in {place} (a folder of {size}) at most until {} {zone}",
             zone.time(&kept.until)
         );
-        // A cancellation does not wait for the worker's check of the last save.
+        // The cancellation may have interrupted a save.
         if attempt.state == AttemptStateWord::Cancelled
             && attempt.checkpoint_step.or(attempt.resumed_step).is_some()
         {

@@ -97,11 +97,15 @@ struct TargetsDoc {
     #[serde(default, deserialize_with = "null_is_absent")]
     #[schemars(with = "Option<bool>")]
     old_inputs: bool,
+    /// For a cancel: give up the last saves and the results that are not stored yet.
+    #[serde(default, deserialize_with = "null_is_absent")]
+    #[schemars(with = "Option<bool>")]
+    discard_results: bool,
 }
 
 impl TargetsDoc {
     fn wanted(self) -> Result<Wanted, Problem> {
-        let Self { ids, state, queue, user, label, name, all, old_inputs: _ } = self;
+        let Self { ids, state, queue, user, label, name, all, old_inputs: _, discard_results: _ } = self;
         // A script whose variable is not set must not change the jobs of everyone.
         // A label without a value would select all values.
         if let Some(key) = label.iter().find(|label| !label.contains('=')) {
@@ -186,7 +190,7 @@ async fn change(
     Mutation(call): Mutation,
     body: TargetsDoc,
 ) -> Result<Doc<ChangesDoc>, Problem> {
-    let change = Change { verb, old_inputs: body.old_inputs };
+    let change = Change { verb, old_inputs: body.old_inputs, discard_results: body.discard_results };
     let outcomes = service.change(change, &call, body.wanted()?).await?;
     let results = outcomes.into_iter().map(|outcome| match outcome.indices {
         Ok(changed) => ChangeDoc { id: outcome.target, changed, code: None, detail: None, state: None },

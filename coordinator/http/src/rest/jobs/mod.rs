@@ -161,6 +161,15 @@ struct Explained {
     at: Option<String>,
 }
 
+/// The query of a cancel.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct CancelQuery {
+    /// Give up the last saves and the results that are not stored yet. Otherwise the cancel waits for them.
+    #[serde(default)]
+    discard_results: bool,
+}
+
 /// The query of a rerun.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -292,7 +301,8 @@ pub(super) fn routes(api: Api) -> Api {
     api.post(
         "/v1/jobs/{id}/cancel",
         cancel,
-        changed("cancel", "Cancel a job, a task or an index.\nStops running tasks; waiting tasks never run."),
+        changed("cancel", "Cancel a job, a task or an index.\nStops running tasks; waiting tasks never run.")
+            .query::<CancelQuery>(),
     )
     .post(
         "/v1/jobs/{id}/hold",
@@ -555,8 +565,13 @@ async fn explain_target(
     }))
 }
 
-async fn cancel(State(service): State<Service>, Id(id): Id, call: Mutation) -> Result<Doc<Changed>, Problem> {
-    mutate(&service, Verb::Cancel, &id, call).await
+async fn cancel(
+    State(service): State<Service>,
+    Id(id): Id,
+    Query(CancelQuery { discard_results }): Query<CancelQuery>,
+    call: Mutation,
+) -> Result<Doc<Changed>, Problem> {
+    mutate(&service, Change { discard_results, ..Verb::Cancel.into() }, &id, call).await
 }
 
 async fn hold(State(service): State<Service>, Id(id): Id, call: Mutation) -> Result<Doc<Changed>, Problem> {
@@ -577,7 +592,7 @@ async fn rerun(
     Query(Repeated { old_inputs }): Query<Repeated>,
     call: Mutation,
 ) -> Result<Doc<Changed>, Problem> {
-    mutate(&service, Change { verb: Verb::Rerun, old_inputs }, &id, call).await
+    mutate(&service, Change { old_inputs, ..Verb::Rerun.into() }, &id, call).await
 }
 
 async fn mutate(

@@ -1,6 +1,7 @@
 //! From dates and events to jobs. An event becomes a waiting run in the entry in which it occurs, and a
 //! run gets its job in one command. So each of them fires once, whichever member leads.
 
+use crate::apply::jobs::job_actions::Unstored;
 use crate::apply::{Answer, Apply};
 use muster_model::artifacts::catalog::CollectionId;
 use muster_model::automation::definition::{
@@ -112,7 +113,7 @@ impl Apply<'_> {
         }
         for job in replaced {
             // A job that ends by itself at this moment needs no cancel.
-            let _ = self.cancel_with_cleanup(&Target { job, task: None, index: None });
+            let _ = self.cancel_with_cleanup(&Target { job, task: None, index: None }, Unstored::Awaited);
         }
         Ok(reply)
     }

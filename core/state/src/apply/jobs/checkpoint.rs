@@ -324,12 +324,13 @@ impl Apply<'_> {
         Reply::Done
     }
 
-    /// Whether a cancellation waits until the last save of this attempt is stored.
+    /// Whether a cancellation waits until the last save and the results of this attempt are stored.
     pub(crate) fn keeps_last_save(&self, attempt: &Attempt) -> bool {
-        let Some(job) = self.state.jobs.get(&attempt.at.job).filter(|_| !attempt.is_outdated()) else {
+        if attempt.is_outdated() || attempt.verdicts.is_discarded() {
             return false;
-        };
-        attempt.may_save(job.common(attempt.at.task))
+        }
+        let Some(job) = self.state.jobs.get(&attempt.at.job) else { return false };
+        self.state.rules().results_are_kept() || attempt.may_save(job.common(attempt.at.task))
     }
 
     /// Lets an attempt whose processes have ended store its last save, and end as cancelled then.

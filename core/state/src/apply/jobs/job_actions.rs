@@ -8,6 +8,14 @@ use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::attempt::StopReason;
 use muster_model::jobs::job::IndexState;
 use muster_model::reply::{Rejection, Reply};
+use std::collections::BTreeSet;
+
+/// What a cancel does with the last save and the results that an attempt has not stored yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Unstored {
+    Awaited,
+    Discarded,
+}
 
 impl Apply<'_> {
     /// The tasks that a target includes.
@@ -46,16 +54,16 @@ impl Apply<'_> {
     /// later does not override it (I10). Only what had finished before stays finished, although its
     /// results may still be on their way to the store.
     pub(crate) fn cancel(&mut self, target: &Target) -> Answer {
-        self.cancel_tasks(target, false)
+        self.cancel_tasks(target, false, Unstored::Awaited)
     }
 
     /// The same, but the first cancel of a whole job that has started leaves its tasks with `after_cancel`.
     /// It ends a hold of the job for them, except that of a spent budget.
-    pub(crate) fn cancel_with_cleanup(&mut self, target: &Target) -> Answer {
+    pub(crate) fn cancel_with_cleanup(&mut self, target: &Target, unstored: Unstored) -> Answer {
         let has_begun = |job: &Job| job.started.is_some() || job.live > 0;
         let job = self.state.jobs.get(&target.job).filter(|_| target.task.is_none());
         let spares = job.is_some_and(|job| has_begun(job) && !job.cancelled && !self.is_held_by_budget(job));
-        self.cancel_tasks(target, spares)
+        self.cancel_tasks(target, spares, unstored)
     }
 
     fn is_held_by_budget(&self, job: &Job) -> bool {
@@ -70,7 +78,7 @@ impl Apply<'_> {
             && (holds(&Scope::Job(job.id)) || self.state.budget_scopes(&job.spec.queue).iter().any(holds))
     }
 
-    fn cancel_tasks(&mut self, target: &Target, spares: bool) -> Answer {
+    fn cancel_tasks(&mut self, target: &Target, spares: bool, unstored: Unstored) -> Answer {
         let mut tasks = self.tasks_of(target)?;
         self.refuse_finished(target, "cancelled")?;
         let mut indices = 0;
@@ -80,6 +88,10 @@ impl Apply<'_> {
         tasks.retain(|no| !is_spared(*no));
         let mut live = self.live_of(target);
         live.retain(|token| self.state.live.get(token).is_none_or(|it| !is_spared(it.at.task)));
+        let mut discarded = BTreeSet::new();
+        if unstored == Unstored::Discarded {
+            discarded.extend(live.iter().copied().filter(|token| self.discard_results(*token)));
+        }
         if target.task.is_none() && !self.has_finished(target.job, &live) {
             self.job_mut(target.job).facts_mut().cancelled = true;
         }
@@ -91,7 +103,7 @@ impl Apply<'_> {
             self.changes.reread(target.job, no);
         }
         for token in live {
-            indices += u64::from(self.stop_attempt(token, StopReason::Cancel));
+            indices += u64::from(self.stop_attempt(token, StopReason::Cancel) || discarded.contains(&token));
         }
         for no in tasks {
             let job = self.job_mut(target.job);
@@ -108,6 +120,12 @@ impl Apply<'_> {
             self.close_if_done(target.job, no);
         }
         Ok(Reply::Changed { indices })
+    }
+
+    /// Gives up what the attempt has not stored yet. Returns whether that is new.
+    fn discard_results(&mut self, token: Token) -> bool {
+        let Some(attempt) = self.state.live.get_mut(&token) else { return false };
+        !std::mem::replace(&mut attempt.verdicts.end.get_or_insert_default().is_discarded, true)
     }
 
     /// Whether nothing of the job is left to cancel, because its live attempts only store their

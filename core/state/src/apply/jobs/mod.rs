@@ -9,7 +9,7 @@ mod finish;
 mod flaws;
 pub(super) mod gang;
 mod guard;
-mod job_actions;
+pub(super) mod job_actions;
 mod job_change;
 mod late_values;
 mod next_state;

@@ -231,8 +231,8 @@ impl Apply<'_> {
     }
 
     /// Asks an attempt to stop. One whose processes have ended finishes storing its results, unless
-    /// its inputs have changed, the deadline of a drain is over, or it is cancelled after it was
-    /// evicted. It then ends at once.
+    /// its inputs have changed, the deadline of a drain is over, or a cancel discards them. It then
+    /// ends at once.
     pub(crate) fn stop_attempt(&mut self, token: Token, reason: StopReason) -> bool {
         if reason == StopReason::Cancel {
             self.keep_eviction(token);
@@ -287,7 +287,9 @@ impl Apply<'_> {
             attempt.stop != Some(StopReason::Stalled)
                 && job.is_some_and(|job| job.common(attempt.at.task).process.exit_zero_is_done())
         };
-        attempt.is_storing() && (!attempt.is_cut() || attempt.failed.is_none() && is_done())
+        attempt.is_storing()
+            && !attempt.verdicts.is_discarded()
+            && (!attempt.is_cut() || attempt.failed.is_none() && is_done())
     }
 
     /// Whether the deadline of a drain leaves no more time to store the results of this attempt.

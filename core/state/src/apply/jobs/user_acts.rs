@@ -1,5 +1,6 @@
 //! Records who has acted on a job, for its timeline and the events of the cluster. Out of scope: the acts.
 
+use super::job_actions::Unstored;
 use super::job_change::name_of;
 use crate::apply::{Answer, Apply};
 use muster_model::cluster_event::{ClusterEventKind, Happened};
@@ -9,6 +10,7 @@ use muster_model::ids::JobId;
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum UserAct {
     Cancel,
+    CancelAndDiscard,
     Hold,
     Release,
     Rerun,
@@ -17,7 +19,7 @@ pub(crate) enum UserAct {
 impl UserAct {
     fn verb(self) -> &'static str {
         match self {
-            Self::Cancel => "cancel",
+            Self::Cancel | Self::CancelAndDiscard => "cancel",
             Self::Hold => "hold",
             Self::Release => "release",
             Self::Rerun => "rerun",
@@ -26,7 +28,7 @@ impl UserAct {
 
     fn past_tense(self) -> &'static str {
         match self {
-            Self::Cancel => "cancelled",
+            Self::Cancel | Self::CancelAndDiscard => "cancelled",
             Self::Hold => "held",
             Self::Release => "released",
             Self::Rerun => "reran",
@@ -37,12 +39,15 @@ impl UserAct {
 impl Apply<'_> {
     pub(crate) fn act(&mut self, act: UserAct, target: &Target, user: &str) -> Answer {
         let reply = match act {
-            UserAct::Cancel => self.cancel_with_cleanup(target),
+            UserAct::Cancel => self.cancel_with_cleanup(target, Unstored::Awaited),
+            UserAct::CancelAndDiscard => self.cancel_with_cleanup(target, Unstored::Discarded),
             UserAct::Hold => self.hold(target),
             UserAct::Release => self.release(target),
             UserAct::Rerun => self.rerun(target),
         }?;
-        let text = format!("{user} {} {}", act.past_tense(), name_of(&self.state.jobs[&target.job], target));
+        let name = name_of(&self.state.jobs[&target.job], target);
+        let option = if matches!(act, UserAct::CancelAndDiscard) { " with --discard-results" } else { "" };
+        let text = format!("{user} {} {name}{option}", act.past_tense());
         self.announce_act(target.job, &text);
         self.add_job_note(target.job, act.verb(), text);
         Ok(reply)

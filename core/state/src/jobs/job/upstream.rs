@@ -36,7 +36,8 @@ impl Job {
     }
 
     /// Whether the cancellation of the whole job keeps this task from starting.
-    pub(crate) fn cancels(&self, no: TaskNo) -> bool {
+    #[must_use]
+    pub fn cancels(&self, no: TaskNo) -> bool {
         self.cancelled && !self.spec.task(no).is_some_and(|task| self.spec.common(task).runs_after_cancel)
     }
 }
