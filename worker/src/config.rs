@@ -94,7 +94,7 @@ pub struct WorkerConfig {
     pub cache: Size,
     /// The memory for transfers to and from a cloud. Default: an eighth of the memory, from 128MiB to 4GiB.
     pub transfer_memory: Option<Size>,
-    /// Maximum size of each log on this machine. Default: 64MiB.
+    /// Maximum size of each log on this machine, which bounds what waits for the store. Default: 64MiB.
     pub log_cap: Size,
     /// Maximum size of the container images that the worker has pulled. Default: 100GiB.
     pub image_cache: Size,

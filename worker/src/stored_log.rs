@@ -1,4 +1,4 @@
-//! A log as it is in the object store: one object with the output, and one with its times.
+//! A log that is one object in the store, with another one for its times. `logs_upload::parts` has longer ones.
 
 use crate::logs::LogFile;
 use muster_blobs::{BlobError, Store};

@@ -139,6 +139,9 @@ pub struct KeptMore {
     /// Set while the port of a replica is closed to all but gateways.
     #[serde(skip)]
     pub port_lock: Option<crate::replica::PortLock>,
+    /// Whether the members read logs in parts.
+    #[serde(skip)]
+    pub has_whole_logs: bool,
 }
 
 impl KeptMore {
@@ -154,6 +157,7 @@ impl KeptMore {
             disk: order.map_or(0, |order| order.launch.disk),
             devices: order.map(|order| order.devices.clone()).unwrap_or_default(),
             reports_line: order.is_some_and(|order| order.launch.rules().failures_name_their_line()),
+            has_whole_logs: order.is_some_and(|order| order.launch.rules().results_are_kept()),
             failure_cover: order.map(|order| FailureCover::of(&order.launch)),
             highest_kept: order.and_then(|order| order.launch.highest_kept),
             shared: order
@@ -312,7 +316,8 @@ impl Local {
         savers: &Savers,
     ) -> Self {
         let dirs = dirs.of(token);
-        let logs = Arc::new(AttemptLogs::new(kept.at, kept.number, kept.rank, &dirs, log_cap));
+        let whose = (kept.at, kept.number, kept.rank);
+        let logs = Arc::new(AttemptLogs::new(whose, &dirs, log_cap, more.has_whole_logs));
         let saver = savers.add(Whose {
             at: kept.at,
             attempt: kept.number,

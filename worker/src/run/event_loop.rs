@@ -129,6 +129,7 @@ impl Worker {
                         self.runner.guard(boot_ms());
                         self.runner.stop_overdue(boot_ms());
                         self.runner.check_disk_use();
+                        self.runner.upload_pressing();
                         self.runner.free_reserved_disk(boot_ms());
                         self.runner.tend_preparations(boot_ms());
                         self.runner.report_vitals(boot_ms(), self.session.as_ref().map(|it| &it.outbox));

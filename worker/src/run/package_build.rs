@@ -7,6 +7,7 @@ use super::prepare::Preparer;
 use crate::container::leftovers;
 use crate::secrets;
 use crate::shim::client::{AttemptDirs, ExitStatus, Launch, logs};
+use crate::shim::log_backlog;
 use muster_agent::StartOrder;
 use muster_blobs::DiskUse;
 use muster_model::artifacts::blob::BlobId;
@@ -185,6 +186,10 @@ impl Preparer {
         let Recipe { order, file, .. } = recipe;
         let job = order.at.job.0;
         let key = log_key(order);
+        // Only the end of the log is stored.
+        for log in [dirs.stdout(), dirs.stderr()] {
+            log_backlog::release(&log, log_backlog::ALL).map_err(unwritten)?;
+        }
         let mask = Mask::of(secrets.iter().map(|(_, value)| value.bytes())).map_err(unwritten)?;
         let store = || async {
             let log = mask.quote(&end_of_log(dirs, self.log_cap, u16::MAX));

@@ -2,7 +2,8 @@
 //!
 //! On disk, `stdout.log` takes the first half of the cap and is never rotated. Later output is
 //! written to `stdout.log.1`, `stdout.log.2` … with a quarter of the cap each. Only the newest two
-//! of them are kept. The beginning and the end of the output therefore survive, and `cat` in this
+//! of them are kept, and `log_backlog` makes the task wait until the store has an older one. The
+//! beginning and the end of the output therefore survive an outage of the store, and `cat` in this
 //! order reads correctly. When an old file is removed for the first time, the line [`CUT_MARK`] is
 //! appended to `stdout.log`, where the gap is. The logical offsets of the stream follow from file
 //! names and sizes alone (`shim::client::logs` reads them). A task without output has no log file.
@@ -24,6 +25,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
 
+use super::log_backlog::{UploadWait, released};
 use super::log_times::{TimesWriter, times_path};
 use muster_host::ballast;
 use muster_host::clock::wall_us;
@@ -35,6 +37,9 @@ pub const CUT_MARK: &str = "\n[muster] output cut here: the log reached its cap,
 pub const RATE_BYTES_PER_S: u64 = 32 << 20;
 /// Burst size: the amount that a stream may write before the rate limit applies.
 pub const BURST_BYTES: u64 = 16 << 20;
+
+/// Time between two looks of a stream that waits for its upload, ms.
+const UPLOAD_POLL_MS: u64 = 10;
 
 /// How much output of a stream stays in memory while it cannot be written.
 const HELD_MAX: usize = 64 << 10;
@@ -82,7 +87,7 @@ pub enum Pumped {
     More,
     /// The pipe is empty.
     Dry,
-    /// The stream is over its rate. Call `pump` again after this many milliseconds.
+    /// The stream is over its rate, or ahead of its upload. Call `pump` again after this many milliseconds.
     Wait(u64),
     /// All write ends are closed.
     End,
@@ -119,11 +124,15 @@ impl Stream {
         if self.budget < want {
             return Pumped::Wait((want - self.budget) / (RATE_BYTES_PER_S / 1_000) + 1);
         }
+        if !self.log.trim(now_ms) {
+            return Pumped::Wait(UPLOAD_POLL_MS);
+        }
         match rustix::io::read(&self.pipe, &mut *buffer) {
             Ok(0) => Pumped::End,
             Ok(n) => {
                 self.budget -= n as u64;
                 self.log.write(&buffer[..n]);
+                self.log.trim(now_ms);
                 if n < buffer.len() { Pumped::Dry } else { Pumped::More }
             }
             Err(Errno::AGAIN | Errno::INTR) => Pumped::Dry,
@@ -191,7 +200,9 @@ struct Log {
     number: u64,
     /// Remaining bytes of the current file.
     room: u64,
-    marked: bool,
+    /// The first of the later files that still exists.
+    oldest: u64,
+    upload: UploadWait,
     /// Whether `room` accounts for the lines that the agent wrote before the start.
     has_begun: bool,
     /// The last byte was not the end of a line.
@@ -217,7 +228,8 @@ impl Log {
             file: None,
             number: 0,
             room: head_bytes(cap),
-            marked: false,
+            oldest: 1,
+            upload: UploadWait::default(),
             has_begun: false,
             in_line: false,
             file_in_line: false,
@@ -344,22 +356,32 @@ impl Log {
         self.room = segment_bytes(self.cap);
         self.file = None;
         self.times.rotate();
-        if self.number > 2 {
-            let _ = std::fs::remove_file(segment_path(&self.path, self.number - 2));
-            let _ = std::fs::remove_file(times_path(&self.path, self.number - 2));
-            if !self.marked {
-                self.marked = true;
-                if let Ok(mut head) = OpenOptions::new().append(true).open(segment_path(&self.path, 0)) {
-                    let _ = head.write_all(CUT_MARK.as_bytes());
-                }
+    }
+
+    /// Removes the files beyond the cap. Returns false if one of them still waits for its upload.
+    fn trim(&mut self, now_ms: u64) -> bool {
+        while self.oldest + 2 <= self.number {
+            let end = start_of_segment(self.cap, self.oldest + 1);
+            if !self.upload.is_over(released(Path::new(&self.path)), end, now_ms) {
+                return false;
             }
+            let _ = std::fs::remove_file(segment_path(&self.path, self.oldest));
+            let _ = std::fs::remove_file(times_path(&self.path, self.oldest));
+            if self.oldest == 1
+                && let Ok(mut head) = OpenOptions::new().append(true).open(segment_path(&self.path, 0))
+            {
+                let _ = head.write_all(CUT_MARK.as_bytes());
+            }
+            self.oldest += 1;
         }
+        true
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::shim::log_backlog::{ALL, PATIENCE_MS, release};
     use rustix::pipe::{PipeFlags, pipe_with};
 
     /// The log files, without their times.
@@ -381,6 +403,8 @@ mod tests {
         for byte in *b"abcdefg" {
             log.write(&vec![byte; 1024]);
         }
+        assert!(!log.trim(0) && files(dir.path()).len() == 6, "nothing is stored yet");
+        assert!(log.trim(PATIENCE_MS));
         let (c, d) = ("f".repeat(1024), "g".repeat(1024));
         let head = "a".repeat(1024) + &"b".repeat(1024) + CUT_MARK;
         assert_eq!(
@@ -397,6 +421,8 @@ mod tests {
         for _ in 0..7 {
             log.write(&[b'a'; 1024]);
         }
+        release(Path::new(&path), ALL).unwrap();
+        assert!(log.trim(0));
         let existing: Vec<u64> = (0..9).filter(|number| times_path(&path, *number).exists()).collect();
         assert_eq!(existing, [0, 4, 5]);
         let start = start_of_segment(CAP_MIN, 4);
@@ -463,7 +489,7 @@ mod tests {
     fn log_stream_over_its_rate_limit_waits() {
         let dir = tempfile::tempdir().unwrap();
         let (read, write) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK).unwrap();
-        let mut stream = Stream::new(read, dir.path().join("o").to_str().unwrap().to_owned(), 1 << 20, 0);
+        let mut stream = Stream::new(read, dir.path().join("o").to_str().unwrap().to_owned(), 1 << 30, 0);
         let mut buffer = vec![0u8; 64 << 10];
         let mut passed = 0;
         let waited = loop {

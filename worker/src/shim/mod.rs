@@ -22,6 +22,7 @@ pub mod exits;
 #[cfg(test)]
 mod golden;
 pub mod lock;
+pub mod log_backlog;
 pub mod log_times;
 pub mod logs;
 pub mod open_files;

@@ -18,6 +18,7 @@ use muster_host::clock::boot_ms;
 use muster_isolation::cgroup::devices::Node;
 use muster_isolation::cgroup::{Kind, Limits};
 use muster_worker::shim::client::{ExitStatus, LaunchFailure, ShimEvent};
+use muster_worker::shim::log_backlog;
 
 type Case = fn(Kind) -> std::pin::Pin<Box<dyn Future<Output = ()>>>;
 
@@ -199,6 +200,7 @@ async fn a_flood_stays_under_the_cap_and_leaves_timers_alone(kind: Kind) {
     flood.deadline_boot_ms = boot_ms() + 3_000;
     let deadline = flood.deadline_boot_ms;
     let cap = flood.log_cap;
+    log_backlog::release(flood.stdout.as_ref(), log_backlog::ALL).unwrap();
     let exit = shims.run(flood).await;
     assert!(
         exit.fenced && exit.ended_boot_ms <= deadline,
@@ -212,7 +214,8 @@ async fn a_flood_stays_under_the_cap_and_leaves_timers_alone(kind: Kind) {
         .filter(|e| !e.file_name().to_str().unwrap().ends_with(".times"))
         .map(|e| e.metadata().unwrap().len())
         .sum();
-    assert!(size > cap / 2 && size <= cap + 200, "{size} bytes under a cap of {cap}");
+    // The rest of the pipe is read at the end, and removes no file.
+    assert!(size > cap / 2 && size <= cap + (256 << 10), "{size} bytes under a cap of {cap}");
     let head = std::fs::read(dir.join("1.stdout.log")).unwrap();
     assert!(head.ends_with(muster_worker::shim::logs::CUT_MARK.as_bytes()));
 }

@@ -73,8 +73,7 @@ impl Service {
 
     /// The end of a log. `None` if the store does not have it.
     async fn end_of_log(&self, key: &str) -> Option<String> {
-        let size = self.store.look_at(key).await.ok()??.size;
-        let end = self.store.read_from(key, size.saturating_sub(END_BYTES)).await.ok()??;
+        let end = self.stored_log_end(key, END_BYTES).await.ok()??;
         Some(String::from_utf8_lossy(&end).into_owned())
     }
 }

@@ -28,7 +28,7 @@ tasks:
     let job = cluster.submit(&cluster.file("late.yaml", &file.replace("AWAY", away.to_str().unwrap())));
     let (logs, best) = (["logs", "1"], ["show", "1", "--best", "loss"]);
     assert!(!until_said(&cluster, &best, "loss: 9").contains("incomplete"));
-    until("the first copy", WITHIN, || std::fs::read(store.join("logs/1/0/0/1.stdout")));
+    until("the first copy", WITHIN, || std::fs::read_dir(store.join("logs/1/0/0/1.stdout.parts")).map(drop));
     std::fs::rename(&store, &away).unwrap();
     assert_eq!(cluster.finished(job, WITHIN)["state"], "succeeded");
     cluster.kill_agent("w1");
@@ -40,11 +40,4 @@ tasks:
     assert!(!until_said(&cluster, &best, "loss: 2").contains("incomplete"));
     cluster.kill_agent("w1");
     assert!(!until_said(&cluster, &logs, "last-words").contains("incomplete"));
-}
-
-#[test]
-fn dropped_middle_of_a_log_is_named_while_its_task_runs() {
-    let cluster = Cluster::start(1, 1, &["--log-cap", "64KiB", "--notice-sources", ""]);
-    let job = cluster.submit(&cluster.file("j.yaml", "name: j\ntasks: {t: {run: 'seq 50000; sleep 600'}}\n"));
-    until_said(&cluster, &["logs", &job.to_string()], "--log-cap");
 }

@@ -25,6 +25,7 @@ pub mod task_environment;
 mod task_paths;
 pub mod views;
 mod waiting;
+mod whole_logs;
 pub mod workdirs;
 
 use muster_tests::{Cluster, until};

@@ -37,14 +37,30 @@ impl ActionRunner {
         });
     }
 
+    /// Copies the logs that grow too fast to wait for the next round.
+    pub fn upload_pressing(&self) {
+        let launched = self.attempts.values().filter(|local| matches!(local.phase, Phase::Launched));
+        let all: Vec<_> = launched.map(|local| local.logs.clone()).collect();
+        if all.is_empty() {
+            return;
+        }
+        let store = self.store.clone();
+        // Unsupervised: it is one look, which the next one repeats.
+        tokio::spawn(async move {
+            let pressing = all.iter().filter(|logs| logs.is_pressing());
+            let uploads = pressing.map(|logs| supervise::caught("log_upload", logs.upload_pressing(&store)));
+            futures::future::join_all(uploads.collect::<Vec<_>>()).await;
+        });
+    }
+
     /// Notes the logs of the attempts that the last boot of the machine has ended. Nothing else is
     /// known about them any more.
     pub(super) fn note_logs_of_last_boot(&self) {
         for (token, attempt) in last_boot::unfinished(self.journal.last_records()) {
-            let Ok((kept, _)) = read_kept(attempt) else { continue };
+            let Ok((kept, more)) = read_kept(attempt) else { continue };
             let whose = (kept.at, kept.number, kept.rank);
             let dirs = self.preparer.dirs.of(token);
-            let logs = AttemptLogs::new(whose.0, whose.1, whose.2, &dirs, self.preparer.log_cap);
+            let logs = AttemptLogs::new(whose, &dirs, self.preparer.log_cap, more.has_whole_logs);
             let has_metrics = usage::has_metrics(&dirs.root);
             if has_metrics {
                 usage::unsent::note(&dirs.root, &[]);

@@ -9,6 +9,7 @@ mod merge;
 mod missing;
 mod out;
 mod paged;
+mod parts;
 mod silent;
 mod stored;
 mod stream;

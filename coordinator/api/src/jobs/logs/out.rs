@@ -3,6 +3,7 @@
 use super::waits::Waits;
 use super::{LogItem, Piece, Sink};
 use bytes::Bytes;
+use muster_model::jobs::log_parts::{END_BYTES, HEAD_BYTES};
 use muster_model::jobs::log_times::{LogTime, within};
 use muster_node::error::ApiError;
 use std::sync::Arc;
@@ -26,6 +27,8 @@ pub(super) struct Out<'a> {
     pub tail: Option<(u64, Vec<u8>)>,
     /// The times of the buffer for the last lines.
     pub times: Vec<LogTime>,
+    /// Where output begins to be missing right before the buffer for the last lines.
+    pub gap: Option<u64>,
     /// Whether the times are read from the store.
     pub has_times: bool,
     pub waits: Waits,
@@ -41,31 +44,86 @@ impl Out<'_> {
             let known = usize::try_from(self.offset - offset).unwrap_or(usize::MAX).min(bytes.len());
             bytes = bytes.slice(known..);
         }
-        if offset > self.offset && self.tail.is_none() {
-            let (stream, dropped) = (if self.stderr { "stderr" } else { "stdout" }, offset - self.offset);
-            let index = self.index.map_or_else(String::new, |index| format!("[{index}]"));
-            let note = format!(
-                "{dropped} bytes of {stream} of {}{index} were dropped here; a worker with a larger \
-                 `--log-cap` keeps whole logs",
-                self.task
-            );
-            self.note(note).await;
-        }
+        self.pass_dropped(offset).await;
         let from = offset.max(self.offset);
         self.offset = from + bytes.len() as u64;
         match &mut self.tail {
             Some((_, kept)) => {
                 kept.extend_from_slice(&bytes);
-                let extra = kept.len().saturating_sub(TAIL_BYTES);
-                kept.drain(..extra);
                 self.times.extend(within(times, from, self.offset));
-                if extra > 0 {
+                // Moving the buffer for each piece would take seconds.
+                if kept.len() > TAIL_BYTES + TAIL_BYTES / 8 {
+                    kept.drain(..kept.len() - TAIL_BYTES);
+                    self.gap = None;
                     self.times = within(&self.times, self.offset - TAIL_BYTES as u64, self.offset);
                 }
                 Ok(())
             }
             None => self.send(from, bytes, times).await,
         }
+    }
+
+    /// Continues at `offset`, if that is later. The output before it is missing.
+    pub async fn pass_dropped(&mut self, offset: u64) {
+        let from = self.offset;
+        if offset <= from {
+            return;
+        }
+        self.skip_to(offset);
+        if self.tail.is_some() {
+            self.gap = Some(from);
+        } else {
+            self.note_dropped(&format!("{} bytes", offset - from), from).await;
+        }
+    }
+
+    /// Continues at `offset`, if that is later. The output before it is not needed.
+    pub fn skip_to(&mut self, offset: u64) {
+        if offset > self.offset {
+            self.restart_at(offset);
+        }
+    }
+
+    /// Begins again with the output that can have the last lines, if a gap has left too few of them. Returns
+    /// whether it did.
+    pub fn rewind_over_gap(&mut self) -> bool {
+        let lacks_lines = self.gap_in_tail().is_some();
+        if lacks_lines {
+            self.restart_at(self.offset.saturating_sub(TAIL_BYTES as u64));
+        }
+        lacks_lines
+    }
+
+    fn restart_at(&mut self, offset: u64) {
+        self.offset = offset;
+        self.gap = None;
+        self.times.clear();
+        if let Some((_, kept)) = &mut self.tail {
+            kept.clear();
+        }
+    }
+
+    /// The start of a gap into which the requested last lines reach.
+    fn gap_in_tail(&self) -> Option<u64> {
+        let gap = self.gap?;
+        let (lines, kept) = self.tail.as_ref()?;
+        (*lines > 0 && last_lines(kept, *lines) == 0).then_some(gap)
+    }
+
+    /// `from`: the offset of the first byte that is missing.
+    async fn note_dropped(&self, what: &str, from: u64) {
+        let stream = if self.stderr { "stderr" } else { "stdout" };
+        let index = self.index.map_or_else(String::new, |index| format!("[{index}]"));
+        let why = if from >= HEAD_BYTES {
+            format!(
+                "the store keeps the first {} GiB of a stream and its last {} MiB",
+                HEAD_BYTES >> 30,
+                END_BYTES >> 20
+            )
+        } else {
+            "they exceeded the `--log-cap` of the worker while it could not store them".to_owned()
+        };
+        self.note(format!("{what} of {stream} of {}{index} were dropped here: {why}", self.task)).await;
     }
 
     async fn send(&mut self, mut offset: u64, mut bytes: Bytes, times: &[LogTime]) -> Result<(), ApiError> {
@@ -95,6 +153,9 @@ impl Out<'_> {
     }
 
     pub async fn finish_tail(&mut self) -> Result<(), ApiError> {
+        if let Some(from) = self.gap_in_tail() {
+            self.note_dropped("lines", from).await;
+        }
         let Some((lines, kept)) = self.tail.take() else { return Ok(()) };
         let from = last_lines(&kept, lines);
         let at = self.offset - (kept.len() - from) as u64;
@@ -165,6 +226,7 @@ mod tests {
             offset: 0,
             tail: Some((2, Vec::new())),
             times: Vec::new(),
+            gap: None,
             has_times: true,
             waits: Waits::default(),
             is_in_line: None,
@@ -174,6 +236,44 @@ mod tests {
         out.finish().await.expect("sent");
         let Some(Ok(LogItem::Piece(piece))) = items.recv().await else { panic!("nothing was sent") };
         assert_eq!((&piece.bytes[..], piece.times), (&b"b\nc\n"[..], vec![time(2, 2), time(4, 3)]));
+    }
+
+    #[tokio::test]
+    async fn dropped_output_is_named_with_its_reason_if_the_reader_needs_it() {
+        for (offset, tail, expected) in [
+            (0, None, Some("9 bytes of stdout of t were dropped here: they exceeded the `--log-cap`")),
+            (
+                HEAD_BYTES,
+                None,
+                Some("9 bytes of stdout of t were dropped here: the store keeps the first 10 GiB"),
+            ),
+            (0, Some(5), Some("lines of stdout of t were dropped here: they exceeded")),
+            (0, Some(1), None),
+        ] {
+            let (sink, mut items) = mpsc::channel(8);
+            let mut out = Out {
+                sink: &sink,
+                task: "t".into(),
+                index: None,
+                attempt: 1,
+                rank: None,
+                stderr: false,
+                offset,
+                tail: tail.map(|lines| (lines, Vec::new())),
+                times: Vec::new(),
+                gap: None,
+                has_times: false,
+                waits: Waits::default(),
+                is_in_line: None,
+            };
+            out.take(offset + 9, Bytes::from_static(b"a\nb\n"), &[]).await.expect("taken");
+            out.finish().await.expect("sent");
+            match (items.recv().await, expected) {
+                (Some(Ok(LogItem::Note(note))), Some(start)) => assert!(note.starts_with(start), "{note}"),
+                (Some(Ok(LogItem::Piece(piece))), None) => assert_eq!(&piece.bytes[..], b"b\n"),
+                other => panic!("{other:?}"),
+            }
+        }
     }
 
     #[tokio::test]
@@ -189,6 +289,7 @@ mod tests {
             offset: 0,
             tail: None,
             times: Vec::new(),
+            gap: None,
             has_times: true,
             waits: Waits::default(),
             is_in_line: None,
@@ -221,6 +322,7 @@ mod tests {
                 offset: 0,
                 tail: None,
                 times: Vec::new(),
+                gap: None,
                 has_times: false,
                 waits: Waits::default(),
                 is_in_line,

@@ -7,14 +7,14 @@ use super::waits::Waits;
 use super::{LogItem, LogQuery, Sink};
 use crate::service::Service;
 use crate::views::attempt_name;
-use muster_model::jobs::log_parts::{open_key, part_key};
+use muster_model::jobs::log_parts::{continuation_key, open_key};
 use muster_model::jobs::log_times::{decode, log_times_key};
 use muster_node::error::ApiError;
 use muster_node::store::StoreError;
 use muster_node::store::events::past_outages;
 use muster_storage::util::clock::wall_ms;
 
-/// Maximum size of one read. A log under the default cap needs only one.
+/// Maximum size of one read of a log that is one object. Under the default cap, it needs only one.
 const READ_BYTES: u64 = 80 << 20;
 
 /// How much of the output was sent. Of two streams, the later variant counts.
@@ -40,7 +40,7 @@ impl Service {
         past_outages(&self.forward, &self.store).await.is_ok_and(|outages| outages.contain(ended))
     }
 
-    /// Sends what the store has, with the parts of a log that `is_open`. Returns whether it has the stream.
+    /// Sends what the store has, with the continuations of a log that `is_open`. Returns whether it has the stream.
     pub(super) async fn send_stored(
         &self,
         one: One,
@@ -49,6 +49,13 @@ impl Service {
     ) -> Result<bool, ApiError> {
         let key = key(one, out.stderr);
         let Some(mut end) = out.waits.ask(|| self.store.size_at(&key)).await? else { return Ok(false) };
+        if end == 0 {
+            self.send_parts(&key, None, out).await?;
+            // At the end of a short log, one object replaces its parts.
+            let whole = if is_open { out.waits.ask(|| self.store.size_at(&key)).await? } else { None };
+            let Some(size @ 1..) = whole else { return Ok(true) };
+            end = size;
+        }
         let mut times = Vec::new();
         if out.has_times && out.offset < end {
             let key = log_times_key(&key);
@@ -56,7 +63,7 @@ impl Service {
         }
         let (mut object, mut start) = (key.clone(), 0);
         if out.tail.is_some() {
-            out.offset = out.offset.max(end.saturating_sub(TAIL_BYTES as u64));
+            out.skip_to(end.saturating_sub(TAIL_BYTES as u64));
         }
         loop {
             while out.offset < end {
@@ -64,16 +71,23 @@ impl Service {
                 let read = out.waits.ask(|| self.store.read_range(&object, from, to)).await;
                 match read {
                     Ok(bytes) if !bytes.is_empty() => out.take(out.offset, bytes, &times).await?,
-                    // The worker has just replaced the parts.
+                    // The worker has just replaced the continuations.
                     Ok(_) | Err(StoreError::Missing { .. }) => return Ok(true),
                     Err(error) => return Err(error.into()),
                 }
             }
-            (object, start) = (part_key(&key, end), end);
+            (object, start) = (continuation_key(&key, end), end);
             let size = if is_open { out.waits.ask(|| self.store.size_at(&object)).await? } else { None };
             let Some(size @ 1..) = size else { return Ok(true) };
             end += size;
         }
+    }
+
+    /// Sends the output before `until`, which the worker has removed from its disk.
+    pub(super) async fn fill_gap(&self, one: One, until: u64, out: &mut Out<'_>) -> Result<(), ApiError> {
+        self.send_parts(&key(one, out.stderr), Some(until), out).await?;
+        out.pass_dropped(until).await;
+        Ok(())
     }
 
     /// Ends a stream that its worker cannot send with what the store has.

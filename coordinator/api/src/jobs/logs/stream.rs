@@ -1,5 +1,5 @@
 //! Reads one stream of one attempt: from the worker, through the member to which it is connected,
-//! or from the object store.
+//! or from the object store. The middle of a long log is only in the store, also while it runs.
 //!
 //! A reader that pauses holds no stream open. The rest is requested when the reader goes on.
 
@@ -51,6 +51,7 @@ impl Service {
             offset: one.from[usize::from(stderr)],
             tail: query.tail.map(|lines| (lines, Vec::new())),
             times: Vec::new(),
+            gap: None,
             has_times: query.timestamps || (query.stdout && query.stderr),
             waits: query.waits.clone(),
             is_in_line: query.tells_waits.then_some(false),
@@ -58,6 +59,8 @@ impl Service {
         let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
         let mut was_connected = false;
         let mut missing_since: Option<Instant> = None;
+        // The last lines rarely need the store, so they first do without it.
+        let mut fills_gaps = query.tail.is_none();
         loop {
             let before = out.offset;
             let is_live = self.lives(one);
@@ -73,7 +76,17 @@ impl Service {
             let source = self.open_source(one, stderr, out.offset, follows && query.tail.is_none()).await;
             was_connected |= source.is_some();
             if let Some(source) = source {
-                match pump(source, &mut out).await? {
+                let pumped = pump(source, &mut out, fills_gaps).await?;
+                if pumped == Pumped::All && !fills_gaps && out.rewind_over_gap() {
+                    fills_gaps = true;
+                    continue;
+                }
+                match pumped {
+                    Pumped::Gap { until } => {
+                        self.fill_gap(one, until, &mut out).await?;
+                        missing_since = None;
+                        continue;
+                    }
                     Pumped::All if follows && query.tail.is_some() => {
                         // The last lines were sent. From here on, everything is sent.
                         out.finish_tail().await?;
@@ -92,6 +105,10 @@ impl Service {
                     }
                     Pumped::Part | Pumped::Failed => {}
                 }
+            }
+            // The store may have what the worker has skipped.
+            if !fills_gaps && out.rewind_over_gap() {
+                fills_gaps = true;
             }
             if !self.lives(one) {
                 return self.finish_stored(one, was_connected, out).await;
@@ -116,7 +133,11 @@ impl Service {
         loop {
             let before = out.offset;
             if let Some(source) = self.open_source(one, stderr, out.offset, true).await {
-                match pump(source, &mut out).await? {
+                match pump(source, &mut out, true).await? {
+                    Pumped::Gap { until } => {
+                        self.fill_gap(one, until, &mut out).await?;
+                        continue;
+                    }
                     Pumped::All => return out.finish().await.map(|()| Reach::All),
                     Pumped::Part if out.offset > before => continue,
                     Pumped::Part | Pumped::Failed => {}
@@ -163,14 +184,19 @@ enum Pumped {
     All,
     /// It was closed because the reader paused, or it ended early.
     Part,
+    /// It was closed because the worker no longer has the output before this offset.
+    Gap { until: u64 },
     /// The worker cannot read the log.
     Failed,
 }
 
 /// Sends the output of a source to the reader.
-async fn pump(mut source: Source, out: &mut Out<'_>) -> Result<Pumped, ApiError> {
+async fn pump(mut source: Source, out: &mut Out<'_>, stops_at_gap: bool) -> Result<Pumped, ApiError> {
     while let Some(part) = source.next().await {
         match part {
+            LogPart::Bytes { offset, .. } if stops_at_gap && offset > out.offset => {
+                return Ok(Pumped::Gap { until: offset });
+            }
             LogPart::Bytes { offset, bytes, times } => {
                 match send_part(source, out, offset, bytes, &decode(&times)).await? {
                     Some(open) => source = open,
@@ -321,6 +347,7 @@ mod tests {
             offset: 0,
             tail: None,
             times: Vec::new(),
+            gap: None,
             has_times: true,
             waits: LogQuery::default().waits,
             is_in_line: None,
@@ -335,7 +362,7 @@ mod tests {
                 );
             }
         };
-        let (pumped, ()) = tokio::join!(pump(Source::Here(reader), &mut out), reading);
+        let (pumped, ()) = tokio::join!(pump(Source::Here(reader), &mut out, true), reading);
         assert_eq!((pumped.expect("the reader is there"), out.offset), (Pumped::Part, 3));
     }
 }
