@@ -21,6 +21,7 @@ use muster_documents::{StoreKindDoc, StorePruneDoc};
 use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::tree::{Manifest, Tree};
 use muster_model::ids::JobId;
+use muster_model::jobs::log_parts::whole_key;
 use muster_raft::{Node, Role};
 use muster_state::State;
 use muster_store::Listed;
@@ -201,8 +202,7 @@ pub async fn prune(
         if first.keeps_output_of(job) || latest.get().keeps_output_of(job) {
             continue;
         }
-        let old = store.list_dated(&format!("logs/{name}")).await?.into_iter().filter(|o| o.modified < limit);
-        let old: Vec<Listed> = old.collect();
+        let old = old_output(store.list_dated(&format!("logs/{name}")).await?, limit);
         for batch in old.chunks(BATCH) {
             remove(store, batch.to_vec(), dry_run, &mut logs).await?;
         }
@@ -374,6 +374,14 @@ fn unless_lost<T>(read: Result<T, StoreError>) -> Result<Option<T>, StoreError> 
         Err(error) if error.is_lost() => Ok(None),
         Err(error) => Err(error),
     }
+}
+
+/// The objects from before `limit`. A log is as old as its newest part, so it never loses only its beginning.
+fn old_output(mut listed: Vec<Listed>, limit: SystemTime) -> Vec<Listed> {
+    let recent = listed.iter().filter(|object| object.modified >= limit);
+    let recent: HashSet<String> = recent.map(|object| whole_key(&object.key).to_owned()).collect();
+    listed.retain(|object| !recent.contains(whole_key(&object.key)));
+    listed
 }
 
 #[cfg(test)]
@@ -591,6 +599,18 @@ mod tests {
         let id = BlobId::of(&manifest);
         rig.store.put_at(&id.store_key(), manifest.into()).await.expect("put");
         assert!(!is_complete(&rig.store, id).await.expect("read"));
+    }
+
+    #[tokio::test]
+    async fn retention_keeps_all_parts_of_a_log_with_a_recent_end() {
+        let rig = Rig::new();
+        for (key, days) in
+            [("stdout", 100), ("stdout.parts/0-4", 100), ("stdout.parts/4-8", 1), ("stderr", 100)]
+        {
+            rig.put(&format!("logs/1/0/0/1.{key}"), "text", days).await;
+        }
+        let old = old_output(rig.store.list_dated("logs").await.expect("list"), SystemTime::now() - DAY * 90);
+        assert_eq!(old.iter().map(|object| object.key.as_str()).collect::<Vec<_>>(), ["logs/1/0/0/1.stderr"]);
     }
 
     #[tokio::test]
