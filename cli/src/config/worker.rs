@@ -132,7 +132,7 @@ const WORKER: Section = Section {
             .help("Memory for transfers to and from a cloud; each parallel upload needs 8MiB"),
         text("worker.log_cap", "--log-cap SIZE")
             .default("64MiB")
-            .help("Maximum size of each output stream on this machine; the store gets the whole log"),
+            .help("Disk space for each output stream; the store gets the whole log"),
         list("worker.container_mounts", NO_FLAG)
             .example("/etc/nccl.conf:ro")
             .help("Files and directories of the machine that all containers get"),
