@@ -1,7 +1,8 @@
-"""Directories as tar archives, for uploads and downloads."""
+"""Directories as tar archives, and the way of a download to its place, by the rules of the program."""
 
 from __future__ import annotations
 
+import filecmp
 import http.client
 import os
 import shutil
@@ -17,6 +18,8 @@ from .errors import MusterError
 
 # Files that identify the data directories of `muster dev`, of a coordinator and of a worker.
 _OWN_FILES = (("member/member.toml", "workers"), ("member.toml", "state"), ("worker.toml", "journal"))
+# The begin of the name of a download's temporary folder.
+_TEMPORARY = ".muster-download-"
 
 
 def _entries(folder: Path, prefix: str) -> Iterator[tuple[Path, str]]:
@@ -54,14 +57,22 @@ def pack(folder: Path, *, times: bool = True) -> IO[bytes]:
     return archive
 
 
-def save(response: http.client.HTTPResponse, to: Path) -> Path:
-    """Stores a download. `to` appears only when it is complete; a directory that has files is not replaced."""
+def save(response: http.client.HTTPResponse, to: Path, *, force: bool) -> Path:
+    """Stores a download. Nothing changes before it is complete, and other content is only replaced with `force`."""
     is_dir = response.headers.get_content_type() == "application/x-tar"
-    if to.exists() and (not to.is_dir() or any(to.iterdir()) if is_dir else to.is_dir()):
-        raise MusterError("EXISTS", f"{to} already exists", "remove it, or name another place")
-    new_folders = [folder for folder in to.parents if not folder.exists()]
-    to.parent.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(dir=to.parent, prefix=".muster-") as temporary:
+    # The caller has named this link. Those below it can come from an earlier download.
+    place = to.resolve() if is_dir and to.is_symlink() and to.is_dir() else to
+    # Unless a file may be equal, it is refused before its transfer.
+    if not is_dir and not (place.is_file() and response.length in (None, place.stat().st_size)):
+        _check_file(place, force)
+    above = next(folder for folder in place.absolute().parents if os.path.lexists(folder))
+    if not above.is_dir():
+        raise MusterError("EXISTS", f"{above} exists, and is no directory", "move it away, or name another place")
+    new_folders = [folder for folder in place.parents if not folder.exists()]
+    place.parent.mkdir(parents=True, exist_ok=True)
+    is_mixed = _is_folder(place) and is_taken(place)
+    # An existing folder can be a mount point.
+    with tempfile.TemporaryDirectory(dir=place if _is_folder(place) else place.parent, prefix=_TEMPORARY) as temporary:
         part = Path(temporary, "part")
         if is_dir:
             _unpack(response, part)
@@ -72,9 +83,66 @@ def save(response: http.client.HTTPResponse, to: Path) -> Path:
         response.read()
         if response.length:
             raise http.client.IncompleteRead(b"", response.length)
-        part.replace(to)
-    mark(to, new_folders)
+        moves = list(_moves(part, place, force))
+        # A program would read the download and the other files as one result.
+        if moves and is_mixed and not force:
+            raise _differs(place)
+        for new, old in moves:
+            if _is_folder(new) and os.path.lexists(old):
+                old.unlink()
+            new.replace(old)
+    # Git must still see the user's own files.
+    if not is_mixed and (moves or is_dir):
+        mark(place, new_folders)
     return to
+
+
+def is_taken(path: Path) -> bool:
+    """Whether a download finds anything there but an empty folder."""
+    if _is_folder(path):
+        return any(not entry.name.startswith(_TEMPORARY) for entry in path.iterdir())
+    return os.path.lexists(path)
+
+
+def _is_folder(path: Path) -> bool:
+    return path.is_dir() and not path.is_symlink()
+
+
+def _differs(path: Path) -> MusterError:
+    hint = "pass force=True to replace the files that differ, or name another place"
+    return MusterError("EXISTS", f"{path} exists, and differs from the download", hint)
+
+
+def _check_file(to: Path, force: bool) -> None:
+    """Refuses a file whose content `to` lacks."""
+    if _is_folder(to):
+        message = f"{to} exists, and is a directory in the place of a file"
+        raise MusterError("EXISTS", message, "move it away, or name another place")
+    # An empty file, as from `tempfile`, has nothing to lose.
+    is_empty = to.is_file() and not to.is_symlink() and to.stat().st_size == 0
+    if os.path.lexists(to) and not is_empty and not force:
+        raise _differs(to)
+
+
+def _is_same(new: Path, old: Path) -> bool:
+    if new.is_symlink():
+        return old.is_symlink() and old.readlink() == new.readlink()
+    return old.is_file() and os.access(old, os.R_OK) and filecmp.cmp(new, old, shallow=False)
+
+
+def _moves(new: Path, old: Path, force: bool) -> Iterator[tuple[Path, Path]]:
+    """The renames that bring `new` to `old`. A link there is replaced, and nothing is written through it."""
+    if not _is_folder(new):
+        if not _is_same(new, old):
+            _check_file(old, force)
+            yield new, old
+    elif _is_folder(old):
+        for entry in sorted(new.iterdir()):
+            yield from _moves(entry, old / entry.name, force)
+    elif os.path.lexists(old) and not force:
+        raise _differs(old)
+    else:
+        yield new, old
 
 
 def _unpack(stream: http.client.HTTPResponse, root: Path) -> None:

@@ -192,13 +192,15 @@ class Client:
         """An artifact such as `models/digits@prod` or `42.train.model`, and what made it."""
         return cast("ArtifactDoc", self.call("GET", "/v1/artifacts/info", name=name, namespace=namespace))
 
-    def download(self, name: str, to: str | os.PathLike[str], *, namespace: str | None = None) -> Path:
-        """Stores an artifact as the file or the directory `to`."""
+    def download(
+        self, name: str, to: str | os.PathLike[str], *, namespace: str | None = None, force: bool = False
+    ) -> Path:
+        """Stores an artifact as the file or the directory `to`. Only `force` replaces files with other content."""
         call = Call("GET", "/v1/artifacts/content", {"name": name, "namespace": namespace})
         with self._transport.stream(call) as response:
             if response.headers.get("Muster-Rejected"):
                 warnings.warn(f"{name} broke its contract, and is kept only for inspection", stacklevel=2)
-            return save(response, Path(to))
+            return save(response, Path(to), force=force)
 
     def upload(
         self, path: str | os.PathLike[str], name: str, *, namespace: str | None = None, request_id: str | None = None

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar, cast
 
-from ._files import save
+from ._files import is_taken, save
 from ._transport import SILENCE_SECONDS, Call, Transport, quote
 from .errors import JobFailed, MusterError
 from .pipeline import OUTPUT, Result
@@ -112,12 +112,14 @@ class Job:
         """The stored outputs, of all tasks or of one."""
         return self._transport.pages(self._path + "/outputs", "outputs", {"task": task, "limit": 1000})
 
-    def download(self, task: str, output: str, to: str | os.PathLike[str], *, index: int | None = None) -> Path:
-        """Stores an output as the file or the directory `to`."""
+    def download(
+        self, task: str, output: str, to: str | os.PathLike[str], *, index: int | None = None, force: bool = False
+    ) -> Path:
+        """Stores an output as the file or the directory `to`. Only `force` replaces files with other content."""
         with self._transport.stream(self._output(task, output, index)) as response:
-            return save(response, Path(to))
+            return save(response, Path(to), force=force)
 
-    def download_all(self, to: str | os.PathLike[str], *, task: str | None = None) -> list[Path]:
+    def download_all(self, to: str | os.PathLike[str], *, task: str | None = None, force: bool = False) -> list[Path]:
         """Stores each output as `to/TASK/OUTPUT`, in an array as `to/TASK/INDEX/OUTPUT`, and returns these paths."""
         # The state is read first, so that `succeeded` means that the list is complete.
         state, outputs = self.state, list(self.outputs(task))
@@ -134,17 +136,20 @@ class Job:
             if lacks := output.get("incomplete"):
                 warnings.warn(f"{output['id']} is incomplete: it lacks {lacks}", stacklevel=2)
             index = output["index"]
-            path = Path(to, output["task"], "" if index is None else str(index), output["name"])
-            paths.append(self.download(output["task"], output["name"], path, index=index))
+            paths.append(Path(to, output["task"], "" if index is None else str(index), output["name"]))
+        # Taken places come first, so that a refusal precedes each change.
+        for number in sorted(range(len(paths)), key=lambda number: not is_taken(paths[number])):
+            output = outputs[number]
+            self.download(output["task"], output["name"], paths[number], index=output["index"], force=force)
         return paths
 
-    def result(self, result: Result[T], to: str | os.PathLike[str] | None = None) -> T:
+    def result(self, result: Result[T], to: str | os.PathLike[str] | None = None, *, force: bool = False) -> T:
         """What a function of a pipeline returned. If that is a `Path`, it is stored at `to`."""
         if not result.is_path:
             return cast(T, json.loads(self._transport.read(self._output(result.task, OUTPUT, None))[0]))
         if to is None:
             raise MusterError("BAD_REQUEST", f"the result of {result.task} is a path", "name its place: to=PATH")
-        return cast(T, self.download(result.task, OUTPUT, to))
+        return cast(T, self.download(result.task, OUTPUT, to, force=force))
 
     def _change(self, verb: str, query: dict[str, str] | None = None) -> None:
         # As in the program: names such as `train` are common, so they only read the jobs of other users.

@@ -187,6 +187,12 @@ class Dev(unittest.TestCase):
         self.assertEqual((job.metrics("plot"), [it["task"] for it in job.outputs("plot")]), ({}, ["plot"]))
         self.assertEqual(job.download_all(to), [to / "fit/0/o", to / "fit/1/o", to / "plot/o"])
         self.assertEqual([(to / name).read_text() for name in ("fit/1/o", "plot/o/file")], ["1", "2\n"])
+        (to / "fit/0/o").unlink()
+        (to / "plot/o/file").write_text("mine")
+        self.assertRaisesRegex(muster.MusterError, "EXISTS", job.download_all, to)
+        self.assertFalse((to / "fit/0/o").exists())
+        job.download_all(to, force=True)
+        self.assertEqual([(to / name).read_text() for name in ("fit/0/o", "plot/o/file")], ["0", "2\n"])
 
     def test_job_is_found_by_its_name(self) -> None:
         named = self.client.submit({"name": "found", "tasks": {"t": {"run": "true"}}}, hold=True)
@@ -246,7 +252,17 @@ class Dev(unittest.TestCase):
         copy = self.client.download("sets/a@prod", self.top / "copy")
         self.assertEqual(sorted(path.name for path in copy.iterdir()), ["empty", "link", "tool"])
         self.assertTrue((copy / "link").is_symlink() and os.access(copy / "tool", os.X_OK))
-        self.assertRaisesRegex(muster.MusterError, "EXISTS", self.client.download, "sets/a@prod", copy)
+        self.assertEqual(self.client.download("sets/a@prod", copy), copy)
+        (copy / "tool").write_text("#!/bin/me")
+        for name, to in (("sets/a@prod", copy), ("sets/a@file", copy / "tool"), ("sets/a@file", copy / "link")):
+            self.assertRaisesRegex(muster.MusterError, "(?s)EXISTS.*force=True", self.client.download, name, to)
+        self.assertRaisesRegex(muster.MusterError, "a directory", self.client.download, "sets/a@file", copy, force=True)
+        self.client.download("sets/a@file", copy / "link", force=True)
+        self.assertEqual([(copy / name).read_text() for name in ("link", "tool")], ["#!/bin/sh", "#!/bin/me"])
+        (copy / "own").touch()
+        self.client.download("sets/a@prod", copy, force=True)
+        self.assertEqual(sorted(path.name for path in copy.iterdir()), ["empty", "link", "own", "tool"])
+        self.assertEqual(((copy / "tool").read_text(), (copy / "link").is_symlink()), ("#!/bin/sh", True))
         self.assertEqual(self.client.download("sets/a@file", self.top / "tool").read_text(), "#!/bin/sh")
 
     def test_pipeline_passes_results_and_resumes_from_a_checkpoint(self) -> None:

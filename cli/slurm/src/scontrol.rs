@@ -101,6 +101,14 @@ async fn write_script(cluster: &mut Cluster, words: &[String]) -> Done {
         output::bytes(script.as_bytes())?;
         return Ok(DONE);
     }
+    // Slurm would replace the file, which may be a script that the user has edited since.
+    if Path::new(&file).is_file()
+        && !std::fs::read(&file).is_ok_and(|old| old.is_empty() || old == script.as_bytes())
+    {
+        let hint =
+            format!("name another file, or replace it with `scontrol write batch_script {id} - > FILE`");
+        return Err(Failure::new("EXISTS", format!("{file} exists, and has other content")).hint(hint));
+    }
     std::fs::write(&file, script).map_err(|cause| Failure::io("write", Path::new(&file), &cause))?;
     output::data(&format!("batch script for job {id} written to {file}")).map(|()| DONE)
 }

@@ -2,13 +2,14 @@
 //! result appears only when it is complete. `job_outputs` downloads several.
 
 use super::job_outputs;
+use super::local::{check_free, is_equal};
 use bytes::Bytes;
 use clap::builder::NonEmptyStringValueParser;
 use muster_blobs::{BlobError, unpack_from};
 use muster_client::failure::{DONE, Done, Failure};
 use muster_client::global::Global;
 use muster_client::interrupt::Interrupts;
-use muster_client::jobs::download::{self, Destination};
+use muster_client::jobs::download::{self, Destination, Staged};
 use muster_client::jobs::job_name;
 use muster_client::output::time::size_cell;
 use muster_client::output::{self, OutputArgs, progress};
@@ -28,8 +29,8 @@ const WAITING: usize = 16;
 
 /// Downloads an artifact, or all outputs of a job, and prints where they are.
 ///
-/// A file is written to PATH, or into PATH if that is a directory. A directory becomes PATH, which must be
-/// empty or missing. An alias that moves during the download does not affect it.
+/// A file is written to PATH, or into PATH if that is a directory. A directory becomes PATH. If PATH has
+/// other content, nothing is changed without --force. An alias that moves during the download does not affect it.
 ///
 /// The outputs of a job, a task or an index go into the folder PATH, by default job-ID, with a folder for each
 /// task and index if there can be several. What is there already is kept, so the command can be repeated.
@@ -45,7 +46,7 @@ pub struct Args {
     /// Where to write it; `-` is stdout, for a single file [default: the name of the file, the output or the collection].
     #[arg(value_name = "PATH")]
     path: Option<PathBuf>,
-    /// Replaces a file that exists.
+    /// Replaces files with other content. Further files in a directory stay.
     #[arg(long)]
     force: bool,
     /// Namespace of the collection [default: your only one, else `default`].
@@ -79,15 +80,18 @@ impl Args {
             }
             return Ok(DONE);
         }
-        let to = destination(self.path.as_deref(), &doc, tree.single_name(), self.force)?;
-        let place = Destination::new(&to);
-        blobs.unpack(tree, to.clone()).await?;
-        download::mark(place);
+        let to = destination(self.path.as_deref(), &doc, tree.single_name());
+        let is_there = is_equal(&tree, &to);
+        if !is_there {
+            check_free(&tree, &to, self.force)?;
+            blobs.save(tree, &to, self.force).await?;
+        }
         if self.output.is_json() {
             let result = serde_json::json!({ "path": to.display().to_string(), "artifact": doc });
             output::document(&result.to_string())?;
         } else {
-            output::talk(&format!("downloaded {}, {}", doc.id, size_cell(doc.size)));
+            let verb = if is_there { "already here:" } else { "downloaded" };
+            output::talk(&format!("{verb} {}, {}", doc.id, size_cell(doc.size)));
             output::data(&to.display().to_string())?;
         }
         Ok(DONE)
@@ -183,35 +187,15 @@ fn printed_chunks<'a>(tree: &'a Tree, id: &str, is_json: bool) -> Result<&'a [Bl
 }
 
 /// The path of the result. `file` is the name of an artifact that is a single file.
-fn destination(
-    given: Option<&Path>,
-    doc: &ArtifactDoc,
-    file: Option<&str>,
-    force: bool,
-) -> Result<PathBuf, Failure> {
+fn destination(given: Option<&Path>, doc: &ArtifactDoc, file: Option<&str>) -> PathBuf {
     let name = doc.collection.as_deref().unwrap_or(&doc.id).rsplit(['/', '.']).next().unwrap_or_default();
-    let to = match (given, file) {
+    match (given, file) {
         (Some(dir), Some(file)) if dir.is_dir() || dir.to_string_lossy().ends_with('/') => {
             dir.join(on_disk(file))
         }
-        (Some(path), _) => path.components().collect(),
+        (Some(path), _) => download::named_folder(path),
         (None, file) => on_disk(file.unwrap_or(name)),
-    };
-    check_free(&to, file, force)?;
-    Ok(to)
-}
-
-/// Fails if a download to this path would replace something. `file` is as for [`destination`].
-pub(super) fn check_free(to: &Path, file: Option<&str>, force: bool) -> Result<(), Failure> {
-    let Ok(found) = std::fs::symlink_metadata(to) else { return Ok(()) };
-    let is_empty = || to.file_name().is_some() && to.read_dir().is_ok_and(|mut all| all.next().is_none());
-    let hint = match file {
-        Some(_) if force && !found.is_dir() => return Ok(()),
-        None if found.is_dir() && is_empty() => return Ok(()),
-        Some(_) if !found.is_dir() => "replace it with --force, or give another path",
-        _ => "give a path that does not exist yet",
-    };
-    Err(Failure::new("EXISTS", format!("{} exists", to.display())).hint(hint))
+    }
 }
 
 fn damaged(cause: impl std::fmt::Display) -> Failure {
@@ -265,7 +249,7 @@ impl Blobs<'_> {
     }
 
     /// Writes the files on a thread of their own, so that the connection stays alive with a slow disk.
-    pub(super) async fn unpack(&mut self, tree: Tree, to: PathBuf) -> Result<(), Failure> {
+    pub(super) async fn save(&mut self, tree: Tree, to: &Path, force: bool) -> Result<(), Failure> {
         let mut ids = Vec::new();
         for entry in &tree.entries {
             if let EntryKind::File { chunks, .. } = &entry.kind {
@@ -274,8 +258,12 @@ impl Blobs<'_> {
         }
         let bar = progress::bar("artifact", tree.size());
         let mut interrupts = Interrupts::listen();
+        // Git must still see the user's own files in a folder.
+        let place = (!download::has_entries(to)).then(|| Destination::new(to));
+        let staged = Staged::with_parents(to)?;
+        let part = staged.path();
         let (sender, mut waiting) = tokio::sync::mpsc::channel(WAITING);
-        let write = move || unpack_from(&tree, &to, || waiting.blocking_recv().ok_or(BlobError::Stopped));
+        let write = move || unpack_from(&tree, &part, || waiting.blocking_recv().ok_or(BlobError::Stopped));
         let written = tokio::task::spawn_blocking(write);
         let received = async {
             let sender = sender;
@@ -292,11 +280,19 @@ impl Blobs<'_> {
             received = received => Ok(received),
             interrupt = interrupts.signal() => Err(interrupt),
         };
-        // The thread removes what it has written if blobs are missing.
         let written = written.await.unwrap_or(Err(BlobError::Stopped));
         bar.finish_and_clear();
-        received.map_err(|interrupt| Failure::silent(interrupt.end_process()))??;
-        written.map_err(|error| Failure::new("IO", error.to_string()))
+        match received {
+            Ok(received) => received?,
+            Err(interrupt) => {
+                drop(staged);
+                return Err(Failure::silent(interrupt.end_process()));
+            }
+        }
+        written.map_err(|error| Failure::new("IO", error.to_string()))?;
+        staged.finish(force)?;
+        place.into_iter().for_each(download::mark);
+        Ok(())
     }
 }
 

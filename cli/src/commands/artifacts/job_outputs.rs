@@ -1,7 +1,8 @@
 //! `muster artifact get JOB`: all outputs of a job, a task or an index, in one folder. Nothing is written before
 //! each of them has a free place. Out of scope: the transfer, which `get` has.
 
-use super::get::{check_free, open, warn_of_flaws};
+use super::get::{open, warn_of_flaws};
+use super::local::{check_free, is_equal};
 use super::{list, other_sources};
 use muster_client::Client;
 use muster_client::failure::{DONE, Done, Failure};
@@ -13,14 +14,12 @@ use muster_client::output::time::size_cell;
 use muster_client::output::visible::visible;
 use muster_client::output::{self, OutputArgs};
 use muster_documents::{ArtifactDoc, JobDoc, JobStateWord};
-use muster_model::artifacts::blob::BlobId;
+use muster_model::artifacts::tree::Tree;
 use muster_model::artifacts::tree::names::on_disk;
-use muster_model::artifacts::tree::{CHUNK_BYTES, EntryKind, Tree, times};
 use muster_model::values::shell::quoted;
 use muster_proto::api::{JobPageRequest, ListArtifactsRequest};
 use muster_proto::convert::TargetName;
 use std::collections::BTreeMap;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 /// Smaller outputs are probably logs and tables.
@@ -104,11 +103,8 @@ impl JobOutputs {
         for (one, to) in listed.iter().zip(&places) {
             let is_there = is_equal(&one.tree, to);
             if !is_there {
-                check_free(to, one.tree.single_name(), force).map_err(|failure| Failure {
-                    message: format!(
-                        "{}, and differs from {}; nothing was downloaded",
-                        failure.message, one.doc.id
-                    ),
+                check_free(&one.tree, to, force).map_err(|failure| Failure {
+                    message: format!("{}: {}; nothing was downloaded", one.doc.id, failure.message),
                     ..failure
                 })?;
             }
@@ -126,7 +122,7 @@ impl JobOutputs {
         let mut documents = Vec::new();
         for ((one, to), is_there) in listed.iter().zip(places).zip(are_there) {
             warn_of_flaws(one.doc);
-            let fetched = if is_there { Ok(()) } else { fetch(client, one.doc, &to).await };
+            let fetched = if is_there { Ok(()) } else { fetch(client, one.doc, &to, force).await };
             match fetched {
                 Err(failure) if is_loss(&failure) => {
                     losses.push(failure);
@@ -194,15 +190,9 @@ fn plain_name(name: &str) -> String {
     name.replace(['/', '.'], "_")
 }
 
-async fn fetch(client: &mut Client, doc: &ArtifactDoc, to: &Path) -> Result<(), Failure> {
+async fn fetch(client: &mut Client, doc: &ArtifactDoc, to: &Path, force: bool) -> Result<(), Failure> {
     let (tree, mut blobs) = open(client, doc).await?;
-    let place = Destination::new(to);
-    if let Some(folder) = to.parent() {
-        std::fs::create_dir_all(folder).map_err(|error| Failure::io("create", folder, &error))?;
-    }
-    blobs.unpack(tree, to.to_owned()).await?;
-    download::mark(place);
-    Ok(())
+    blobs.save(tree, to, force).await
 }
 
 /// A directory has the name of its output, and a file its own. A file whose name is not unique, as with one for
@@ -224,30 +214,4 @@ fn places(all: &[ListedOutput<'_>]) -> Vec<PathBuf> {
         None => by_output(one),
     };
     all.iter().map(place).collect()
-}
-
-/// Whether `to` has all files of the tree with their content. What cannot be read counts as different.
-fn is_equal(tree: &Tree, to: &Path) -> bool {
-    let is_of_times = |path: &str| tree.has_times() && path == times::NAME;
-    let mut entries = tree.entries.iter().filter(|entry| !is_of_times(&entry.path));
-    to.exists()
-        && entries.all(|entry| {
-            let path = if tree.single { to.to_owned() } else { to.join(on_disk(&entry.path)) };
-            match &entry.kind {
-                EntryKind::File { size, chunks } => has_content(&path, *size, chunks),
-                EntryKind::Dir => path.is_dir(),
-                EntryKind::Symlink { .. } => path.is_symlink(),
-            }
-        })
-}
-
-fn has_content(path: &Path, size: u64, chunks: &[BlobId]) -> bool {
-    if !path.metadata().is_ok_and(|found| found.is_file() && found.len() == size) {
-        return false;
-    }
-    let Ok(file) = std::fs::File::open(path) else { return false };
-    chunks.iter().all(|id| {
-        let mut bytes = Vec::new();
-        (&file).take(CHUNK_BYTES as u64).read_to_end(&mut bytes).is_ok() && BlobId::of(&bytes) == *id
-    })
 }

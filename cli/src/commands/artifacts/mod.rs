@@ -5,6 +5,7 @@ pub mod get;
 mod job_outputs;
 pub mod lineage;
 pub mod list;
+mod local;
 pub mod other_sources;
 pub mod put;
 mod show;

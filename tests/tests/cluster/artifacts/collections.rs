@@ -85,6 +85,8 @@ fn collections_are_published_pinned_kept_and_survive_a_restart() {
     succeeds(&cluster, train);
     let _ = muster(&cluster, "artifact get 3.train.model model").ok();
     assert_eq!(read(&cluster, "model"), "one\none\n");
+    assert!(muster(&cluster, "artifact get models/digits model").stderr.contains("already here"));
+    cluster.file("model", "mine");
     refused(&cluster, "artifact get models/digits model", "--force");
 
     // 3. Versions, aliases and lineage are durable.

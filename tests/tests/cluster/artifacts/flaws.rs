@@ -350,6 +350,14 @@ fn cp_fetches_kept_files_and_follows_no_link() {
     let read = |name: &str| std::fs::read_to_string(path(name)).unwrap();
     assert_eq!(["all/workdir/r", "r", "o"].map(read), ["1\n", "1\n", "2\n"]);
     assert!(path("all/workdir/link").is_symlink());
+    let _ = cp("1.a:", "all").ok();
+    let refused = cp("1.a:r", "o");
+    assert!(
+        refused.code == Some(1) && refused.stderr.contains("--force") && read("o") == "2\n",
+        "{refused:?}"
+    );
+    let _ = cluster.cli.run(&["cp", "--force", "1.a:r", path("o").to_str().unwrap()]).ok();
+    assert_eq!(read("o"), "1\n");
     for from in ["1:r", "1.a:link", "1.a:up/output", "1.a:..", &format!("1.a:{outside}")] {
         assert!(cp(from, "none").code != Some(0) && !path("none").exists(), "{from}");
     }

@@ -46,8 +46,13 @@ fn artifact_get_fetches_all_outputs_of_a_job_and_replaces_nothing() {
     let refused = run(&["artifact", "get", "digits"]);
     assert!(refused.code == Some(1) && refused.stderr.contains("w.bin exists, and differs"), "{refused:?}");
     assert_eq!(read("job-1/train/w.bin"), "x\n");
+    for name in ["p", "own"] {
+        std::fs::write(dir.join("job-1/train/plots").join(name), "x\n").unwrap();
+    }
+    assert!(run(&["artifact", "get", "1.train.plots", "job-1/train/plots"]).stderr.contains("--force"));
     let _ = run(&["artifact", "get", "1", "--force"]).ok();
-    assert_eq!(read("job-1/train/w.bin"), "w\n");
+    let names = ["w.bin", "plots/p", "plots/own"];
+    assert_eq!(names.map(|name| read(&format!("job-1/train/{name}"))), ["w\n", "1\n", "x\n"]);
 
     let _ = run(&["artifact", "put", "digits", "job.yaml"]).ok();
     assert_eq!(run(&["artifact", "get", "digits", "-"]).ok(), JOB, "the collection wins");

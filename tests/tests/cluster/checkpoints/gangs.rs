@@ -49,7 +49,11 @@ fn resume_all_and_checkpoint_get_have_the_parts_of_all_ranks() {
     let _ = get("100").ok();
     let read = |name: &str| std::fs::read_to_string(to.join(name)).unwrap();
     assert_eq!(["shard-0", "shard-1", "by-rank/1/rng"].map(read), ["s0\n", "s1\n", "r1\n"]);
-    assert!(get("100").stderr.contains("exists"));
+    assert!(get("100").stderr.contains("already here"));
+    std::fs::write(to.join("shard-0"), "me\n").unwrap();
+    assert!(get("100").stderr.contains("--force") && read("shard-0") == "me\n");
+    let _ = cluster.cli.run(&["checkpoint", "get", "1@100", to.to_str().unwrap(), "--force"]).ok();
+    assert_eq!(read("shard-0"), "s0\n");
     let rest = |query: &str| {
         let call = Http::new(&cluster.member_address(0), "GET", &format!("/v1/checkpoints{query}"));
         call.header("authorization", &format!("Bearer {}", cluster.user_token())).send()

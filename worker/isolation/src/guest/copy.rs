@@ -117,28 +117,43 @@ fn send_entry(link: &Link, path: &Path, entry: &Metadata, copied: &mut Copied) -
     }
 }
 
+/// Where a copy to `path` goes. If `path` is a directory, the copy gets `name` in there.
+#[must_use]
+pub fn place_of(path: &Path, name: Option<&str>) -> PathBuf {
+    match name {
+        Some(name) if path.is_dir() => path.join(name),
+        // The user has named this path, so a link is followed.
+        _ => path.canonicalize().unwrap_or_else(|_| path.to_owned()),
+    }
+}
+
+/// Whether `path` is written as a directory, but is none. It cannot take a file then.
+#[must_use]
+pub fn lacks_directory(path: &Path) -> bool {
+    path.as_os_str().as_bytes().ends_with(b"/") && !path.is_dir()
+}
+
+/// Whether `path` takes bytes without being a file, as `/dev/stdout` does.
+#[must_use]
+pub fn is_device(path: &Path) -> bool {
+    std::fs::metadata(path).is_ok_and(|found| !found.is_file() && !found.is_dir())
+}
+
 /// Receives what [`send`] sends, as `path`. If `path` is a directory, the copy gets `name` in there.
 ///
 /// # Errors
 /// The sender has failed or gone, or a file cannot be written.
 pub fn receive(link: &Link, path: &Path, name: Option<&str>) -> io::Result<Copied> {
     let (part, _) = next(link)?;
-    let place = match name {
-        Some(name) if path.is_dir() => path.join(name),
-        _ if path.as_os_str().as_bytes().ends_with(b"/") && matches!(part, Part::File { .. }) => {
-            return Err(io::Error::other(format!("there is no directory {}", path.display())));
-        }
-        // The user has named this path, so a link is followed.
-        _ => path.canonicalize().unwrap_or_else(|_| path.to_owned()),
-    };
+    if lacks_directory(path) && matches!(part, Part::File { .. }) {
+        return Err(io::Error::other(format!("there is no directory {}", path.display())));
+    }
+    let place = place_of(path, name);
     if !matches!(part, Part::File { .. } | Part::Directory { .. }) {
         return Err(unexpected());
     }
     let mut copied = Copied::default();
-    let is_device = place == path.canonicalize().unwrap_or_else(|_| path.to_owned())
-        && std::fs::metadata(&place).is_ok_and(|found| !found.is_file() && !found.is_dir());
-    if is_device && matches!(part, Part::File { .. }) {
-        // As in `/dev/stdout`.
+    if is_device(path) && matches!(part, Part::File { .. }) {
         let mut device = File::options().write(true).open(&place).map_err(cannot("write", &place))?;
         fill(link, &mut device, &place, &mut copied)?;
     } else {

@@ -1,11 +1,11 @@
 //! `muster checkpoint get ID [PATH]`: downloads a checkpoint. The result appears only when it is complete
 //! and verified.
 
-use muster_checkpoints::download::Download;
+use muster_checkpoints::download::{Download, MergedEntry, MergedKind, merged_entries};
 use muster_client::failure::{DONE, Done, Failure};
 use muster_client::global::Global;
 use muster_client::interrupt::Interrupts;
-use muster_client::jobs::download::{Destination, mark};
+use muster_client::jobs::download::{Destination, Staged, check_folder, has_entries, mark, named_folder};
 use muster_client::output::{self, OutputArgs, progress, time};
 use muster_client::{Client, is_transient};
 use muster_documents::{CheckpointDoc, CheckpointsDoc, preferred_checkpoint};
@@ -32,12 +32,15 @@ pub struct Args {
     /// names a step, and 42.train#3@500 the save of attempt 3.
     #[arg(value_name = "ID")]
     id: String,
-    /// A directory that is empty or missing [default: checkpoint-STEP].
+    /// The directory. If it has other content, nothing is changed without --force [default: checkpoint-STEP].
     #[arg(value_name = "PATH")]
     path: Option<PathBuf>,
     /// Step of the checkpoint [default: the newest that is not doubtful].
     #[arg(long, value_name = "N")]
     step: Option<u64>,
+    /// Replaces files with other content. Further files in the directory stay.
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -65,22 +68,14 @@ impl Args {
         {
             output::talk(&note);
         }
-        let to: PathBuf = self
-            .path
-            .map_or_else(|| format!("checkpoint-{}", doc.step).into(), |path| path.components().collect());
-        let is_empty = to.file_name().is_some() && to.read_dir().is_ok_and(|mut all| all.next().is_none());
-        if to.symlink_metadata().is_ok_and(|there| !there.is_dir() || !is_empty) {
-            let failure = Failure::new("EXISTS", format!("{} exists", to.display()));
-            return Err(failure.hint("give a path that does not exist yet"));
-        }
-        let place = Destination::new(&to);
+        let to =
+            self.path.map_or_else(|| format!("checkpoint-{}", doc.step).into(), |path| named_folder(&path));
         let mut interrupts = Interrupts::listen();
         let done = tokio::select! {
-            done = download_newest_revision(&mut client, doc.clone(), &to) => Ok(done),
+            done = download_newest_revision(&mut client, doc.clone(), &to, self.force) => Ok(done),
             interrupt = interrupts.signal() => Err(interrupt),
         };
-        let doc = &done.map_err(|interrupt| Failure::silent(interrupt.end_process()))??;
-        mark(place);
+        let (doc, transfer) = &done.map_err(|interrupt| Failure::silent(interrupt.end_process()))??;
         if let Some(doubt) = &doc.doubt {
             output::talk(&format!("warning: checkpoint {} is doubtful, because {doubt}", doc.step));
         }
@@ -88,8 +83,12 @@ impl Args {
         if self.output.is_json() {
             output::document(&serde_json::json!({ "path": path, "checkpoint": doc }).to_string())?;
         } else {
+            let verb = match transfer {
+                Transfer::Done => "downloaded",
+                Transfer::NotNeeded => "already here:",
+            };
             output::talk(&format!(
-                "downloaded checkpoint {} of {}, {}",
+                "{verb} checkpoint {} of {}, {}",
                 doc.step,
                 name(doc),
                 time::size(doc.size)
@@ -173,15 +172,41 @@ async fn revised(client: &mut Client, doc: &CheckpointDoc) -> Result<Option<Chec
     Ok(if is_kept { None } else { same.pop() })
 }
 
+enum Transfer {
+    Done,
+    /// The directory has all files of the checkpoint.
+    NotNeeded,
+}
+
+/// Whether `to` has all entries with their content. What cannot be read counts as different.
+fn is_equal(entries: &[MergedEntry], to: &Path) -> bool {
+    let is_there = |entry: &MergedEntry| {
+        let path = to.join(&entry.path);
+        match &entry.kind {
+            MergedKind::Dir => path.is_dir(),
+            MergedKind::Link { to } => path.read_link().is_ok_and(|found| found == Path::new(to)),
+            MergedKind::File { size, digest, .. } => {
+                path.metadata().is_ok_and(|found| found.is_file() && found.len() == *size)
+                    && File::open(&path).and_then(|file| digest.matches(&file, *size)).is_ok_and(|is| is)
+            }
+        }
+    };
+    to.is_dir() && entries.iter().all(is_there)
+}
+
 /// Downloads a checkpoint, and begins again if a revision replaces it meanwhile. Returns what was downloaded.
 async fn download_newest_revision(
     client: &mut Client,
     mut doc: CheckpointDoc,
     to: &Path,
-) -> Result<CheckpointDoc, Failure> {
+    force: bool,
+) -> Result<(CheckpointDoc, Transfer), Failure> {
     let mut restarts = 0;
     loop {
-        let Err(failure) = download(client, &doc, to).await else { return Ok(doc) };
+        let failure = match download(client, &doc, to, force).await {
+            Ok(transfer) => return Ok((doc, transfer)),
+            Err(failure) => failure,
+        };
         match revised(client, &doc).await {
             Ok(Some(newer)) if restarts < RESTARTS => doc = newer,
             // The first failure tells more than that of the list.
@@ -191,7 +216,12 @@ async fn download_newest_revision(
     }
 }
 
-async fn download(client: &mut Client, doc: &CheckpointDoc, to: &Path) -> Result<(), Failure> {
+async fn download(
+    client: &mut Client,
+    doc: &CheckpointDoc,
+    to: &Path,
+    force: bool,
+) -> Result<Transfer, Failure> {
     let request = |rank: u32, key: Option<String>| ReadCheckpointRequest {
         id: name(doc),
         token: doc.token,
@@ -211,11 +241,14 @@ async fn download(client: &mut Client, doc: &CheckpointDoc, to: &Path) -> Result
     if revised(client, doc).await?.is_some() {
         return Err(unwritten("the task keeps replacing it").hint("choose an older step, or try again"));
     }
-    if let Some(parent) = to.parent() {
-        std::fs::create_dir_all(parent).map_err(unwritten)?;
+    if is_equal(&merged_entries(&manifests).map_err(unwritten)?, to) {
+        return Ok(Transfer::NotNeeded);
     }
-    let temporary = to.with_file_name(format!(".muster-checkpoint-{}", std::process::id()));
-    let files = Download::begin(&manifests, temporary).map_err(unwritten)?;
+    check_folder(to, force)?;
+    // Git must still see the user's own files in a folder.
+    let place = (!has_entries(to)).then(|| Destination::new(to));
+    let staged = Staged::with_parents(to)?;
+    let files = Download::begin(&manifests, staged.path().with_extension("new")).map_err(unwritten)?;
     let bar = progress::bar("checkpoint", files.size());
     // What a revision has changed is likely to change again, and its object is removed then.
     let (changing, lasting): (Vec<_>, Vec<_>) = files.files().partition(|(key, _)| key.contains(".v"));
@@ -228,7 +261,10 @@ async fn download(client: &mut Client, doc: &CheckpointDoc, to: &Path) -> Result
         read(client, request(0, Some(key.to_owned())), write).await?;
     }
     bar.finish_and_clear();
-    files.finish(to).map_err(unwritten)
+    files.finish(&staged.path()).map_err(unwritten)?;
+    staged.finish(force)?;
+    place.into_iter().for_each(mark);
+    Ok(Transfer::Done)
 }
 
 /// Passes the bytes of an object to `write`. If a member stops, the next one continues.

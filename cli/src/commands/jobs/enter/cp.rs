@@ -6,6 +6,8 @@ use muster_client::Client;
 use muster_client::enter::tunnel::{Tunnel, begin, expect, failure};
 use muster_client::failure::{DONE, Done, Failure};
 use muster_client::global::Global;
+use muster_client::interrupt::Interrupts;
+use muster_client::jobs::download::Staged;
 use muster_client::jobs::job_name;
 use muster_client::output::plural::plural;
 use muster_client::output::{self, OutputArgs};
@@ -14,13 +16,15 @@ use muster_isolation::guest::copy::{self, Copied};
 use muster_isolation::guest::protocol::{News, Open};
 use serde_json::json;
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Copies a file or a directory from or to a task.
 ///
 /// One of the two paths is ID:PATH. It is read or written with the rights of the task, and relative to its working
 /// directory. As with `cp -r`, a copy goes into TO if that is a directory, and DIR/. is the content of DIR. Only
 /// for the owner of the job and for admins.
+///
+/// A copy to this machine changes nothing if it would replace a file with other content, unless it has --force.
 ///
 /// After the end of the task, PATH can be a kept file as `muster show` lists it, and `ID:` is all of them.
 #[derive(Debug, clap::Args)]
@@ -35,6 +39,9 @@ pub struct Args {
     /// Has no effect: a directory is always copied with its content.
     #[arg(short = 'r', long = "recursive")]
     _recursive: bool,
+    /// Replaces files on this machine that have other content.
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     rank: RankArgs,
     #[command(flatten)]
@@ -66,10 +73,9 @@ impl Args {
         let mut client = Client::new(global)?;
         let target = job_name::resolve(&mut client, id).await?;
         let wanted = from.clone();
-        let copy =
-            move |link: &Link| if is_upload { upload(link, &from, to) } else { download(link, from, &to) };
         let copied = match Tunnel::open_for(&mut client, &target, self.rank.rank, !is_upload).await {
-            Ok(tunnel) => tunnel.with(copy).await,
+            Ok(tunnel) if is_upload => tunnel.with(move |link| upload(link, &from, to)).await,
+            Ok(tunnel) => download(tunnel, from, Path::new(&to), self.force).await,
             Err(failure) => Err(failure),
         };
         let Copied { files, bytes, skipped } = match copied {
@@ -97,10 +103,32 @@ fn may_be_elsewhere(failure: &Failure) -> bool {
     matches!(failure.code.as_str(), "TASK_NOT_RUNNING" | "FAILED_IN_TASK" | "CANNOT_ENTER")
 }
 
-fn download(link: &Link, from: String, to: &str) -> Result<Copied, Failure> {
-    let name = copy::name_of(&from);
-    begin(link, &Open::Send(from))?;
-    copy::receive(link, Path::new(to), name.as_deref()).map_err(|error| failure(&error))
+async fn download(tunnel: Tunnel, from: String, to: &Path, force: bool) -> Result<Copied, Failure> {
+    if copy::is_device(to) {
+        return receive(tunnel, from, to.to_owned()).await;
+    }
+    let mut interrupts = Interrupts::listen();
+    let staged = Staged::new(&copy::place_of(to, copy::name_of(&from).as_deref()))?;
+    let copied = tokio::select! {
+        copied = receive(tunnel, from, staged.path()) => copied?,
+        interrupt = interrupts.signal() => {
+            drop(staged);
+            return Err(Failure::silent(interrupt.end_process()));
+        }
+    };
+    if copy::lacks_directory(to) && !staged.path().is_dir() {
+        return Err(Failure::new("IO", format!("there is no directory {}", to.display())));
+    }
+    staged.finish(force)?;
+    Ok(copied)
+}
+
+async fn receive(tunnel: Tunnel, from: String, to: PathBuf) -> Result<Copied, Failure> {
+    let work = move |link: &Link| {
+        begin(link, &Open::Send(from))?;
+        copy::receive(link, &to, None).map_err(|error| failure(&error))
+    };
+    tunnel.with(work).await
 }
 
 fn upload(link: &Link, from: &str, to: String) -> Result<Copied, Failure> {
