@@ -1,8 +1,7 @@
-//! Finds out whether the store accepts writes. A directory that is almost full takes a probe but no result,
+//! Finds out whether the store accepts writes. A store that is almost full takes a probe but no result,
 //! so a daemon whose write found no space leaves a small note for the others.
 
 use crate::marker::PROBES;
-use crate::open::Backend;
 use crate::{Store, StoreError};
 use bytes::Bytes;
 use object_store::PutOptions;
@@ -29,7 +28,7 @@ impl Store {
         let Some(note) = self.look_at(NOTE).await? else { return Ok(()) };
         // Both times are from the clock of the store.
         if self.look_at(probe).await?.is_some_and(|now| now.modified < note.modified + FULL_FOR) {
-            let reason = "its file system is almost full".to_owned();
+            let reason = "it is almost full".to_owned();
             return Err(StoreError::Full { key: "a recent upload".to_owned(), reason });
         }
         Ok(())
@@ -37,7 +36,7 @@ impl Store {
 
     /// Notes that `key` did not fit. If the note does not fit either, neither does a probe.
     pub(crate) fn note_full(&self, key: &str) {
-        if key.starts_with(PROBES) || !matches!(self.0.backend, Backend::Local(_)) {
+        if key.starts_with(PROBES) {
             return;
         }
         let store = self.clone();

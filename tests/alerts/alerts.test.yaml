@@ -194,6 +194,7 @@ tests:
       - {series: 'muster_accepting_jobs{job="muster", instance="a1"}', values: 0x60}
       - {series: 'muster_store_up{job="muster", instance="a1"}', values: 0x60}
       - {series: 'muster_store_up{job="muster", instance="a2"}', values: 1x60}
+      - {series: 'muster_store_fills{job="muster", instance="a1"}', values: 1x60}
       # Each member reports the same lost workers.
       - {series: 'muster_workers{job="muster", instance="a1", pool="h100", state="lost"}', values: 2x60}
       - {series: 'muster_workers{job="muster", instance="a2", pool="h100", state="lost"}', values: 2x60}
@@ -219,6 +220,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="MusterDiskFull"}', value: 1}
           - {labels: '{alertname="MusterStoreDown"}', value: 1}
+          - {labels: '{alertname="MusterStoreFills"}', value: 1}
           - {labels: '{alertname="MusterWorkersLost"}', value: 1}
           - {labels: '{alertname="MusterGpusUnhealthy"}', value: 1}
           - {labels: '{alertname="MusterPoolProviderFails"}', value: 1}

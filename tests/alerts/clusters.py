@@ -33,6 +33,7 @@ MEMBER = [
     ("muster_disk_free_bytes", "", 50e9, 5e9),
     ("muster_disk_size_bytes", "", 100e9, 100e9),
     ("muster_store_up", "", 1, 0),
+    ("muster_store_fills", "", 0, 1),
     ("muster_store_errors_total", 'error="denied"', 3, "+2"),
     ("muster_store_seconds_sum", 'operation="look"', "+1", "+20"),
     ("muster_store_seconds_count", 'operation="look"', "+10", "+10"),

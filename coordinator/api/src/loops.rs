@@ -6,6 +6,7 @@
 //! Out of scope: the loops that a part starts for itself, such as those of Raft and the leader's thread.
 
 use crate::access::users::accounts;
+use crate::artifacts::store_room;
 use crate::automation::definitions::firings;
 use crate::automation::mlflow;
 use crate::guard::Uses;
@@ -137,6 +138,8 @@ impl Loops {
 
     pub fn start_use_cases(&self, service: &Service, config: MlflowConfig) {
         self.until_stopped(supervise::restarting("schedules", service.clone(), firings::run));
+        self.until_stopped(supervise::restarting("store_count", service.clone(), store_room::keep_counted));
+        self.until_stopped(supervise::restarting("store_room", service.clone(), store_room::keep_listed));
         self.until_stopped(supervise::restarting("replica_metrics", service.clone(), replica_metrics::run));
         self.start_with("gpu_history", service.gpu_history.clone(), |forward, history| history.keep(forward));
         self.until_stopped(supervise::restarting(

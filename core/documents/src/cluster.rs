@@ -1,5 +1,6 @@
 //! API document for the members of the Raft group.
 
+use crate::StoreRoomDoc;
 use crate::state_words::state_words;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -49,6 +50,9 @@ pub struct ClusterDoc {
     /// The jobs with an attempt or a start that is reported as stalled.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stalled_jobs: Vec<u64>,
+    /// Absent unless the store fills or is full.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub store_room: Option<StoreRoomDoc>,
     /// Absent without `mlflow.url`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mlflow: Option<MlflowServerDoc>,

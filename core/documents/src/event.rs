@@ -25,6 +25,7 @@ pub struct EventDoc {
     /// `drain_ended`, `preemption_announced`, `preemption_withdrawn`, `gpu_quarantined`,
     /// `gpu_returned`, `pools_changed`, `breaker_opened`, `breaker_closed`, `version_raised`,
     /// `cluster_restored`, `no_majority`, `store_failed`, `store_returned`, `results_given_up`,
+    /// `store_fills`, `store_has_room`,
     /// `member_silent`, `member_answers`, `pool_warning`, `worker_replaced`, `worker_disk_full`,
     /// `worker_disk_free`, `shim_ended`, `agent_started`, `worker_rejected`, `member_started`,
     /// `leader_leaves`, `member_disk_full`, `member_disk_free`, `deadline_missed`,

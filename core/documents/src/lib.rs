@@ -36,7 +36,9 @@ pub use artifacts::artifact::{
 };
 pub use artifacts::cache::{AffectedDoc, RerunDoc, ReuseDoc};
 pub use artifacts::output::{OutputDoc, OutputsDoc};
-pub use artifacts::store::{StoreJobDoc, StoreKindDoc, StorePruneDoc, StoreUsageDoc};
+pub use artifacts::store::{
+    StoreContentDoc, StoreGainDoc, StoreJobDoc, StoreKindDoc, StorePruneDoc, StoreRoomDoc, StoreUsageDoc,
+};
 pub use automation::definition::{
     BackfillDateDoc, BackfillDoc, DefinitionChangedDoc, DefinitionDetailsDoc, DefinitionDoc,
     DefinitionRunDoc, DefinitionScheduleDoc, DefinitionVersionDoc, DefinitionsDoc,

@@ -137,6 +137,11 @@ pub enum ClusterEventKind {
     /// A user has cancelled, held, released, requeued or changed a job. The subject is its ID.
     #[serde(skip)]
     JobChanged,
+    /// The store has little room left, or will soon have none.
+    #[serde(skip)]
+    StoreFills,
+    #[serde(skip)]
+    StoreHasRoom,
 }
 
 impl ClusterEventKind {
@@ -207,6 +212,8 @@ impl ClusterEvent {
             Kind::ClusterRestored => "the cluster was restored from a backup".to_owned(),
             Kind::StoreFailed => "the object store cannot be used".to_owned(),
             Kind::StoreReturned => "the object store can be used again".to_owned(),
+            Kind::StoreFills => "the object store is filling up".to_owned(),
+            Kind::StoreHasRoom => "the object store has enough room again".to_owned(),
             Kind::ResultsGivenUp => {
                 "checkpoints or logs were lost, because a worker could not use the store".to_owned()
             }

@@ -50,6 +50,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot use the store. Run muster cluster check."
+      - alert: MusterStoreFills
+        expr: max by (job) (muster_store_fills) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The store of {{ $labels.job }} is filling up. muster cluster check says what would free most."
       - alert: MusterStoreErrors
         expr: sum by (job, instance) (increase(muster_store_errors_total[10m])) > 10
         labels: {severity: warning}

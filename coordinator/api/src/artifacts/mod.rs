@@ -12,6 +12,7 @@ mod pin;
 mod pin_outside;
 mod receipts;
 pub mod store;
+pub(crate) mod store_room;
 pub mod tar;
 pub mod tar_head;
 mod views;

@@ -6,11 +6,10 @@ use muster_model::ids::JobId;
 use muster_node::error::ApiError;
 use muster_node::store::pruned_logs::Pruner;
 use muster_node::store::retention::{Needed, is_complete, prune};
+use muster_node::store::room::space_of;
 use muster_node::store::usage::{self, Usage};
-use muster_storage::disk_space::Space;
 use muster_storage::util::clock::wall_ms;
 use muster_store::limits::REMOVE_AFTER_MIN;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// Maximum number of jobs in the document.
@@ -25,16 +24,20 @@ impl Service {
         self.forward.catch_up().await?;
         // 1. Check that the store works, and measure how fast.
         let begun = Instant::now();
-        self.store.check().await?;
+        let full = match self.store.check().await {
+            Ok(()) => false,
+            // Then the list is needed most.
+            Err(error) if error.is_full() => true,
+            Err(error) => return Err(error.into()),
+        };
         let check_seconds = begun.elapsed().as_secs_f64();
         let url = self.store.url().to_owned();
-        let free = url.strip_prefix("file://").and_then(|path| Space::of(Path::new(path)).ok());
+        let free = space_of(&url).await.map(|space| space.available);
         // 2. Count the objects.
         let Usage { kinds, mut jobs } = usage::count(&self.forward, &self.store, |_| {}).await?;
         let omitted = jobs.len().saturating_sub(JOBS_MAX) as u64;
         jobs.truncate(JOBS_MAX);
-        let free = free.map(|space| space.available);
-        Ok(StoreUsageDoc { url, check_seconds, free, kinds, jobs, omitted })
+        Ok(StoreUsageDoc { url, check_seconds, full, free, kinds, jobs, omitted })
     }
 
     /// Deletes objects that are older than `age` and that no job needs. With `dry_run`, only counts them.

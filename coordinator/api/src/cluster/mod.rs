@@ -94,6 +94,11 @@ impl Service {
                 stalled.map(|attempt| id_of(state, attempt.at.job)).collect();
             jobs.into_iter().filter(|id| *id != 0).collect()
         });
+        let of_leader = asked.iter().find(|(member, _)| doc.leader == Some(member.id));
+        if let Some((_, Some(leader))) = of_leader {
+            doc.store_room =
+                self.forward.read(|state| crate::artifacts::store_room::for_caller(state, leader));
+        }
         doc.mlflow = self.forward.read(crate::automation::mlflow::notes::server);
         doc.late_job_records = self.forward.read_now(crate::records::late_records);
         doc.last_backup = backup.map(|wall| rfc3339(wall.0));

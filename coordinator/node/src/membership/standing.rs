@@ -57,6 +57,7 @@ pub fn own(forward: &Forward, store: &Store) -> StandingReply {
         store_fault_s: outage.as_ref().map(Outage::seconds),
         store_is_foreign: outage.as_ref().map(|outage| outage.is_foreign),
         store_fault: outage.map(|outage| outage.reason).unwrap_or_default(),
+        store_room: store.room().document().map(|doc| serde_json::json!(doc).to_string()).unwrap_or_default(),
         certificate_ends: ends_first(),
         certificate_ending: is_ending(),
         started_ms: Some(started_ms()),

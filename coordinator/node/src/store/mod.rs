@@ -14,10 +14,12 @@ pub mod records;
 mod references;
 pub(crate) mod removed_jobs;
 pub mod retention;
+pub mod room;
 pub mod usage;
 
 use crate::store::outage::Outages;
 use crate::store::patience::{deadline, patiently};
+use crate::store::room::StoreRoom;
 use bytes::Bytes;
 use muster_failpoint::{Point, pass};
 use muster_model::artifacts::blob::BlobId;
@@ -30,6 +32,7 @@ use std::path::Path;
 pub struct Store {
     objects: muster_store::Store,
     outages: Outages,
+    room: StoreRoom,
 }
 
 impl Deref for Store {
@@ -46,7 +49,11 @@ impl Store {
     /// # Errors
     /// The URL is invalid, or the directory cannot be created.
     pub fn open(url: &str) -> Result<Self, StoreError> {
-        Ok(Self { objects: muster_store::Store::open(url)?, outages: Outages::default() })
+        Ok(Self {
+            objects: muster_store::Store::open(url)?,
+            outages: Outages::default(),
+            room: StoreRoom::default(),
+        })
     }
 
     /// Opens the store of the member of `cluster` with this data directory. Does not create it,
@@ -56,13 +63,19 @@ impl Store {
     /// The URL is invalid.
     pub fn open_for(url: &str, cluster: &str, data_dir: &Path) -> Result<Self, StoreError> {
         let objects = muster_store::Store::open_for(url, cluster, data_dir)?;
-        Ok(Self { objects, outages: Outages::default() })
+        Ok(Self { objects, outages: Outages::default(), room: StoreRoom::default() })
     }
 
     /// What this member knows about failures of the store.
     #[must_use]
     pub fn outages(&self) -> &Outages {
         &self.outages
+    }
+
+    /// What this member knows about the free space of the store.
+    #[must_use]
+    pub fn room(&self) -> &StoreRoom {
+        &self.room
     }
 
     /// Stores blobs, whose bytes the caller has hashed. Existing ones are not written again. All are

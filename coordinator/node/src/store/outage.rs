@@ -1,7 +1,8 @@
 //! Checks regularly whether this member can write to the store. The result is part of its standing,
 //! `/readyz` and `/metrics`, and each change is logged once. [`crate::store::events`] adds the outages to the
-//! events of the cluster.
+//! events of the cluster. Each check also gives [`crate::store::room`] its sample.
 
+use crate::store::room::space_of;
 use crate::store::{Store, StoreError};
 use muster_model::values::figures::span_of_seconds;
 use muster_raft::{Role, Status};
@@ -146,7 +147,13 @@ async fn check(store: &Store) {
         // A file system that hangs blocks a thread for each call, so there is only one call at a time.
         let mut look = Box::pin(async {
             store.look().await?;
-            store.check_writable().await
+            let written = store.check_writable().await;
+            let is_full = written.as_ref().is_err_and(StoreError::is_full);
+            // After another error, the space may be that of the disk below a mount point.
+            if written.is_ok() || is_full {
+                store.room().record(space_of(store.url()).await, is_full, Instant::now());
+            }
+            written
         });
         let found = match tokio::time::timeout(ANSWER_WITHIN, &mut look).await {
             Ok(found) => found,

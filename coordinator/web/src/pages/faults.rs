@@ -88,6 +88,7 @@ fn links(fault: &ClusterFaultDoc) -> Vec<FaultLink> {
 fn needs_terminal(kind: &FaultKind) -> bool {
     use FaultKind::{BudgetLow, BudgetSpent, NeedsRepair, PoolFails, StoredJobRefused, WorkerLost};
     matches!(kind, BudgetLow | BudgetSpent | NeedsRepair | PoolFails | StoredJobRefused | WorkerLost)
+        || *kind == FaultKind::StoreFills
 }
 
 /// `more`: the number of further faults of its kind that the list leaves out.

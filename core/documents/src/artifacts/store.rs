@@ -10,6 +10,9 @@ pub struct StoreUsageDoc {
     pub url: String,
     /// Duration of writing, reading and deleting a small object, in seconds.
     pub check_seconds: f64,
+    /// Whether the store had no room for that object.
+    #[serde(default)]
+    pub full: bool,
     /// Free space of a directory in bytes, as the answering member sees it. `null` for a bucket.
     pub free: Option<u64>,
     /// Objects by kind: `blobs` (job directories and artifacts), `checkpoints`, `logs`,
@@ -50,6 +53,40 @@ impl StoreJobDoc {
     pub fn size(&self) -> u64 {
         self.checkpoints + self.logs + self.artifacts
     }
+}
+
+/// A store that fills or is full, as the leader sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct StoreRoomDoc {
+    /// Whether it refuses writes.
+    pub full: bool,
+    /// Free bytes of its file system. `null` for a bucket.
+    pub free: Option<u64>,
+    /// Usable bytes of its file system. `null` for a bucket.
+    pub size: Option<u64>,
+    /// When its recent growth would fill it. `null` without such a growth.
+    pub full_in_seconds: Option<u64>,
+    /// `null` until the leader has counted it.
+    pub content: Option<StoreContentDoc>,
+}
+
+/// What takes the space in a store that fills, and what would free it.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct StoreContentDoc {
+    /// The largest first.
+    pub kinds: Vec<StoreKindDoc>,
+    /// Those of the largest jobs that the caller may see, the largest first.
+    pub jobs: Vec<StoreJobDoc>,
+    /// The prunes that would free space, the one that deletes least first.
+    pub prunes: Vec<StoreGainDoc>,
+}
+
+/// What `muster store prune` would free.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct StoreGainDoc {
+    pub older_than_days: u32,
+    /// In bytes.
+    pub size: u64,
 }
 
 /// Output of `muster store prune`.

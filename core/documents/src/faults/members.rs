@@ -3,7 +3,7 @@
 use super::{ClusterFaultDoc, FaultKind};
 use crate::certificate::{EXPIRING, date};
 use crate::figures::span_of_seconds;
-use crate::{ClusterDoc, MemberDoc, MemberFaultKind, StoreFaultKind};
+use crate::{ClusterDoc, MemberDoc, MemberFaultKind, StoreFaultKind, StoreRoomDoc};
 use muster_model::values::rfc3339::parse_rfc3339;
 use std::collections::BTreeMap;
 
@@ -28,7 +28,13 @@ impl ClusterDoc {
         }
         let mut all: Vec<ClusterFaultDoc> =
             self.members.iter().flat_map(|member| of_member(member, self.leader)).collect();
-        all.extend(store_outages(&self.members));
+        let mut outages = store_outages(&self.members);
+        if self.store_room.as_ref().is_some_and(|room| room.full) {
+            // The fault of its room has the next step.
+            outages.iter_mut().for_each(|outage| outage.hint = None);
+        }
+        all.extend(outages);
+        all.extend(self.store_room.as_ref().map(StoreRoomDoc::fault));
         all.extend(mlflow_outage(self));
         all.extend(self.late_job_records.map(late_records));
         for line in &self.different_settings {

@@ -6,6 +6,7 @@ mod compared;
 #[cfg(test)]
 mod faults_test;
 mod members;
+mod store_room;
 mod work;
 mod workers;
 
@@ -50,6 +51,8 @@ state_words! {
         NeedsRepair = "needs_repair",
         MachineReplaced = "machine_replaced",
         CertificateExpired = "certificate_expired",
+        /// The store has little room left, or none.
+        StoreFills = "store_fills",
         Stall = "stall",
         Deadlock = "deadlock",
         /// The folder of a task changes without a complete checkpoint.
@@ -120,6 +123,7 @@ impl FaultKind {
     fn needs_operator(&self) -> bool {
         self.level() == FaultLevel::Degraded
             || matches!(self, Self::GpuOutOfService | Self::WorkerGone | Self::PoolFails | Self::Settings)
+            || matches!(self, Self::StoreFills)
             || matches!(self, Self::StateMigrated | Self::StateReplaced | Self::WorkerUnpriced)
     }
 

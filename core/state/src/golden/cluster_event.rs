@@ -73,6 +73,8 @@ fn kinds() -> Vec<(String, Kind)> {
         Kind::JobAtRisk,
         Kind::JobIdle,
         Kind::JobChanged,
+        Kind::StoreFills,
+        Kind::StoreHasRoom,
     ])
 }
 

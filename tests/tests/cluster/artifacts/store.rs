@@ -1,6 +1,7 @@
 //! The object store of a cluster of real processes: its marker, its size, and the deletion of old objects.
 
-use muster_tests::{Cli, Cluster, free_port, until};
+use crate::members::disk::{Mount, fill};
+use muster_tests::{Cli, Cluster, Http, free_port, until};
 use std::fs::File;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -51,6 +52,72 @@ fn store_prune_deletes_old_blobs_and_keeps_the_output_of_a_recent_job() {
     let _ = cluster.cli.run(&prune).ok();
     assert!(!blob.exists());
     assert_eq!(cluster.cli.run(&["logs", &job.to_string()]).ok(), "hello\n");
+}
+
+#[test]
+fn store_that_fills_is_a_fault_with_what_would_free_most() {
+    // 1. A store of 16 MiB, with the output of a job and an old blob.
+    let mut cluster = Cluster::start(1, 1, &["--cpus", "4", "--notice-sources", ""]);
+    let job =
+        "{name: vision, run: 'head -c 1048576 /dev/urandom > $MUSTER_OUTPUT_DIR/m', outputs: {m: {path: m}}}";
+    let job = cluster.submit(&cluster.file("j.yaml", job));
+    assert_eq!(cluster.finished(job, WITHIN)["state"], "succeeded");
+    let other = cluster
+        .cli
+        .run(&["token", "create", "--user", "bob", "--role", "viewer", "--namespace", "speech"])
+        .ok();
+    let [store, moved] = ["store", "moved"].map(|name| cluster.dir.path().join(name));
+    assert_eq!(cluster.stop_member(0), Some(0));
+    std::fs::rename(&store, &moved).unwrap();
+    let Some(_disk) = Mount::tmpfs(&store, 16) else { return };
+    let copied = std::process::Command::new("cp").arg("-a").arg(moved.join(".")).arg(&store).status();
+    assert!(copied.unwrap().success());
+    let blob = store.join("blobs/ab").join("ab".repeat(32));
+    std::fs::create_dir_all(blob.parent().unwrap()).unwrap();
+    std::fs::write(&blob, vec![7; 12 << 20]).unwrap();
+    File::open(&blob).unwrap().set_modified(SystemTime::now() - DAY * 100).unwrap();
+    let check = |cluster: &Cluster, code: i32, part: &str| {
+        until(part, WITHIN, || {
+            let ran = cluster.cli.run(&["cluster", "check"]);
+            if ran.code == Some(code) && ran.stderr.contains(part) { Ok(ran.stderr) } else { Err(ran.stderr) }
+        })
+    };
+    let has_event = |cluster: &Cluster, kind: &str| {
+        until(kind, WITHIN, || {
+            let events = cluster.cli.json(&["events"])?.to_string();
+            events.contains(kind).then_some(()).ok_or(events)
+        });
+    };
+    let gain = "`muster store prune --older-than 90d` frees 12 MiB";
+
+    // 2. It fills. A member checks the store at its start, and then only every 10 s.
+    cluster.restart_member(0);
+    let said = check(&cluster, 0, gain);
+    assert!(said.contains("warning: the store is filling up") && said.contains("1 (vision) 1 MiB"), "{said}");
+    has_event(&cluster, "store_fills");
+    let get = |token: &str, path: &str| {
+        let call = Http::new(&cluster.member_address(0), "GET", path);
+        call.header("authorization", &format!("Bearer {}", token.trim())).send().text()
+    };
+    for path in ["/v1/cluster", "/v1/faults"] {
+        let hidden = get(&other, path);
+        assert!(hidden.contains("store_") && hidden.contains("90") && !hidden.contains("vision"), "{hidden}");
+    }
+    assert!(get(&cluster.user_token(), "/metrics").contains("\nmuster_store_fills 1\n"));
+
+    // 3. It is full, and the commands of the hint work.
+    assert_eq!(cluster.stop_member(0), Some(0));
+    fill(&store, 0);
+    cluster.restart_member(0);
+    assert!(check(&cluster, 4, gain).contains("the store is full"));
+    assert_eq!(cluster.cli.json(&["store", "usage"]).unwrap()["full"], true);
+    let _ = cluster.cli.run(&["store", "prune", "--older-than", "90d"]).ok();
+    assert_eq!(cluster.stop_member(0), Some(0));
+    // A failed upload has left this note, which counts for 45 s.
+    let _ = std::fs::remove_file(store.join(".muster-full"));
+    cluster.restart_member(0);
+    has_event(&cluster, "store_has_room");
+    assert!(!check(&cluster, 0, "").contains("store"));
 }
 
 #[test]

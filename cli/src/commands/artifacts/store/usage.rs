@@ -36,7 +36,8 @@ impl Args {
             return Ok(DONE);
         }
         let free = doc.free.map(|bytes| format!(", {} free", time::size(bytes))).unwrap_or_default();
-        output::talk(&format!("{}: works, checked in {:.2} s{free}", doc.url, doc.check_seconds));
+        let state = if doc.full { "is full" } else { "works" };
+        output::talk(&format!("{}: {state}, checked in {:.2} s{free}", doc.url, doc.check_seconds));
         output::data(&kinds(&doc.kinds))?;
         let shown = &doc.jobs[..doc.jobs.len().min(self.jobs)];
         if !shown.is_empty() {

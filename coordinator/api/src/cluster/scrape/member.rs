@@ -3,6 +3,7 @@
 use muster_documents::StateVerdict;
 use muster_metrics::{Exposition, Kind};
 use muster_node::limits::Limits;
+use muster_node::store::room::StoreRoom;
 use muster_proto::member::StandingReply;
 use muster_raft::{Role, Status};
 use muster_storage::WriteStall;
@@ -53,6 +54,20 @@ pub fn write_disk(all: &mut Exposition, space: Space) {
     all.family(Kind::Gauge, "muster_disk_free_bytes", help).count(&[], space.available);
     let help = "Usable size of the disk with the data directory of this member.";
     all.family(Kind::Gauge, "muster_disk_size_bytes", help).count(&[], space.total);
+}
+
+/// Writes the space of a store that is a directory, and the verdict of the leader.
+pub fn write_store_room(all: &mut Exposition, room: &StoreRoom, leads: bool) {
+    if let Some(space) = room.space() {
+        let help = "Free space on the file system of the store.";
+        all.family(Kind::Gauge, "muster_store_free_bytes", help).count(&[], space.available);
+        let help = "Usable size of the file system of the store.";
+        all.family(Kind::Gauge, "muster_store_size_bytes", help).count(&[], space.total);
+    }
+    if leads {
+        let help = "1 while the store fills or is full, else 0. Only on the leader.";
+        all.family(Kind::Gauge, "muster_store_fills", help).count(&[], u64::from(room.document().is_some()));
+    }
 }
 
 /// Writes whether the databases `state/` and `log/` of this member hold writes back.

@@ -85,6 +85,7 @@ impl Service {
         member::write_databases(&mut all, node.disks().map(|disk| disk.write_stall()));
         all.family(Kind::Gauge, "muster_store_up", "1 while this member can use the store, else 0.")
             .count(&[], u64::from(self.store.outages().current().is_none()));
+        member::write_store_room(&mut all, self.store.room(), status.role == Role::Leader);
         self.store.calls().write(&mut all);
         member::write_requests(&mut all, &self.requests);
         member::write_limits(&mut all, self.guard.limits());
