@@ -255,6 +255,7 @@ impl Session {
                 | Instruction::SignalPart { .. }
                 | Instruction::TimeLimit { .. }
                 | Instruction::SaveStacks { .. }
+                | Instruction::StoreResults { .. }
                 | Instruction::ExtendDrain { .. }
                 | Instruction::LimitStoring { .. }
                 | Instruction::AwaitSave { .. }

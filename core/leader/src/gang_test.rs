@@ -83,6 +83,7 @@ fn told(rig: &mut Rig) -> Vec<(u64, String)> {
             | Instruction::SignalPart { .. }
             | Instruction::TimeLimit { .. }
             | Instruction::SaveStacks { .. }
+            | Instruction::StoreResults { .. }
             | Instruction::ExtendDrain { .. }
             | Instruction::LimitStoring { .. }
             | Instruction::AwaitSave { .. }

@@ -205,6 +205,9 @@ impl Leader {
         {
             self.sessions.send(session, first.clone());
         }
+        if self.view.live.get(&token).is_some_and(|live| live.is_stopped_for_good) {
+            self.sessions.send(session, Instruction::StoreResults { token });
+        }
         if let Some(drain_ms) = self.view.live.get(&token).and_then(|live| live.finish_ms) {
             self.sessions.send(session, Instruction::ExtendDrain { token, drain_ms });
         }

@@ -139,6 +139,7 @@ impl Leader {
             ignores_checks: matches!(worker, Some(it) if it.ignores_defects()),
             overruled_checks: worker.map(|it| it.faults.overruled_checks()).unwrap_or_default(),
             version: Some(self.view.version),
+            retries_left: live.retries_left.clone(),
             has_service_key: self.view.version.rules().services_are_closed()
                 && spec.called_services().next().is_some(),
             ..launch

@@ -142,6 +142,10 @@ pub struct LiveDelta {
     pub tracking: Tracking,
     /// How long it may finish its requests as a surplus replica.
     pub finish_ms: Option<u64>,
+    /// The retry policy, with the attempts that are left.
+    pub retries_left: Option<Box<muster_model::jobs::retry::RetryPolicy>>,
+    /// It is stopped, and no other attempt follows.
+    pub is_stopped_for_good: bool,
 }
 
 /// A service of which something has changed, with its revisions and replicas.
@@ -447,6 +451,8 @@ impl State {
             missing,
             kept: self.checkpoints(attempt.at).to_vec(),
             tracking: self.notify.tracking(attempt.at),
+            retries_left: self.retries_left(attempt),
+            is_stopped_for_good: self.is_stopped_for_good(attempt),
             finish_ms: attempt.stop.and_then(|_| self.finish_ms(attempt.at.job)),
         }
     }

@@ -222,6 +222,7 @@ impl Agent {
             // The runner executes these, and there is nothing to decide.
             Instruction::TimeLimit { .. }
             | Instruction::SaveStacks { .. }
+            | Instruction::StoreResults { .. }
             | Instruction::LimitStoring { .. }
             | Instruction::AwaitSave { .. }
             | Instruction::DiscardResults { .. }

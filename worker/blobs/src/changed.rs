@@ -1,12 +1,13 @@
-//! The output that consists of whatever a task has written: the new and changed files of its working directory,
-//! and those in its output directory. Caches, environments and credentials do not count.
+//! An output whose files are not declared by name: all of the output directory, and the new and changed files in
+//! the working directory or in a folder of it. Only there, certain caches, environments and credentials do not count.
 
-use crate::ignored::is_of_tool;
 use crate::links::Root;
-use crate::pack::pack_entries;
+use crate::pack::{Part, pack_parts};
 use crate::select::credentials::{has_credentials, target_of};
-use crate::{BlobError, Packed, Warning};
-use std::collections::{BTreeMap, BTreeSet};
+use crate::{BlobError, OutsideTarget, Packed, Warning, is_environment};
+use std::cell::LazyCell;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -28,74 +29,124 @@ pub struct ChangedFiles {
     pub start: PathBuf,
     /// The workdir, if `start` is a folder in it.
     pub above: Option<PathBuf>,
+    /// The part of these two whose files count. `None` for no part.
+    pub within: Option<PathBuf>,
     /// The output directory.
     pub out: PathBuf,
     /// The `ctime` from which on a file in `start` is not a shipped one.
     pub since: (i64, i64),
     /// Files and folders in these directories that are stored in another way.
-    pub except: Vec<PathBuf>,
+    pub except: HashSet<PathBuf>,
 }
 
 impl ChangedFiles {
-    /// Packs the files, of which there may be none. Those that changed after `changing_since` are copied.
+    /// Packs the files, of which there may be none. Those that changed after `changing_since` are copied. A warning
+    /// names those beyond the limit, and they are not read. `outside` decides on links out of the attempt.
     ///
     /// # Errors
-    /// The tree is too large.
-    pub fn pack(&self, changing_since: Option<SystemTime>) -> Result<Packed, BlobError> {
-        let mut all = self.select(&self.start, self.since);
-        let of_out = self.select(&self.out, (0, 0));
-        let is_taken = of_out.keys().any(|name| all.contains_key(name));
-        let folder = Path::new(if is_taken { OF_OUTPUT_DIR } else { "" });
-        all.extend(is_taken.then(|| (folder.to_owned(), self.out.clone())));
-        // The targets of links are judged by their place in `start`.
-        let files = of_out.into_iter().filter(|(_, place)| !place.is_symlink());
-        all.extend(files.map(|(name, place)| (folder.join(name), place)));
-        all.extend(self.select_above());
+    /// The files have grown beyond the limit while they were read.
+    pub fn pack(
+        &self,
+        changing_since: Option<SystemTime>,
+        outside: OutsideTarget<'_>,
+    ) -> Result<Packed, BlobError> {
+        let mut written = self.select(&self.start);
+        written.extend(self.select_above());
+        let withheld = remove_credentials(&mut written);
         let own = self.out.parent().unwrap_or(&self.out);
-        let withheld = remove_credentials(&mut all);
-        let mut packed = pack_entries(Root::within(&self.start, own), &all, changing_since)?;
+        let start = Root::within(&self.start, own);
+        let of_out = self.select_out();
+        let of_out = if of_out.keys().any(|name| written.contains_key(name)) {
+            let mut root = start.clone();
+            root.copied(OF_OUTPUT_DIR, self.out.canonicalize().unwrap_or_else(|_| self.out.clone()));
+            Part { root, entries: in_order(&below(OF_OUTPUT_DIR, &self.out, of_out)) }
+        } else {
+            Part { root: Root::within(&self.out, own), entries: in_order(&of_out) }
+        };
+        let parts = vec![of_out, Part { root: start, entries: in_order(&written) }];
+        let mut packed = pack_parts(parts, changing_since, outside)?;
+        // The user has not asked for the targets of these links, and loggers often create one to a cache.
+        packed.warnings.retain(|warning| !matches!(warning, Warning::LeadsOut { .. }));
         packed.warnings.extend(withheld.into_iter().map(|path| Warning::Credentials { path }));
         Ok(packed)
     }
 
-    /// The entries that have nothing of value once the output is stored. Together, they cover all but `except`.
+    /// The entries that have nothing of value once the output is stored with these `warnings`.
     #[must_use]
-    pub fn covered(&self) -> Vec<PathBuf> {
+    pub fn covered(&self, warnings: &[Warning]) -> Vec<PathBuf> {
+        // A link to a folder is packed by the folder's real path.
+        let own = self.out.parent().unwrap_or(&self.out);
+        let real = own.canonicalize().unwrap_or_else(|_| own.to_owned());
+        let lost = warnings.iter().flat_map(Warning::lost);
+        let lost =
+            lost.map(|path| path.strip_prefix(&real).map_or_else(|_| path.clone(), |below| own.join(below)));
+        let others: HashSet<PathBuf> = self.except.iter().cloned().chain(lost).collect();
+        let mixed: HashSet<&Path> = others.iter().flat_map(|path| path.ancestors()).collect();
         let mut all = Vec::new();
         let mut open = vec![self.above.as_ref().unwrap_or(&self.start).clone(), self.out.clone()];
         while let Some(dir) = open.pop() {
+            if others.contains(&dir) || !(dir.starts_with(&self.out) || self.reaches(&dir)) {
+                continue;
+            }
             let entries = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
-            for path in entries.filter(|path| !path.is_symlink() && !self.except.contains(path)) {
-                let has_exception = self.except.iter().any(|other| other.starts_with(&path));
-                if has_exception { open.push(path) } else { all.push(path) }
+            for path in entries.filter(|path| !path.is_symlink()) {
+                let counts = path.starts_with(&self.out) || self.is_within(&path);
+                if counts && !mixed.contains(path.as_path()) { all.push(path) } else { open.push(path) }
             }
         }
         all
+    }
+
+    fn is_within(&self, path: &Path) -> bool {
+        self.within.as_ref().is_some_and(|within| path.starts_with(within))
+    }
+
+    /// Whether files that count can be at or below this path of the workdir.
+    fn reaches(&self, path: &Path) -> bool {
+        self.is_within(path) || self.within.as_ref().is_some_and(|within| within.starts_with(path))
+    }
+
+    /// The files and links of the output directory, and their folders. A link to a declared output adds nothing.
+    fn select_out(&self) -> Selection {
+        let declared = LazyCell::new(|| {
+            self.except.iter().filter_map(|path| path.canonicalize().ok()).collect::<HashSet<_>>()
+        });
+        let is_declared = |link: &Path| {
+            link.canonicalize().is_ok_and(|to| to.ancestors().any(|above| declared.contains(above)))
+        };
+        let walk = WalkDir::new(&self.out).follow_root_links(false).into_iter();
+        let found =
+            walk.filter_entry(|entry| !self.except.contains(entry.path())).filter_map(|entry| match entry {
+                Ok(entry) if entry.file_type().is_file() => Some(entry.into_path()),
+                Ok(entry) if entry.path_is_symlink() && !is_declared(entry.path()) => Some(entry.into_path()),
+                Ok(_) => None,
+                // The packer warns of a folder that it cannot read.
+                Err(error) => error.path().map(Path::to_owned),
+            });
+        let names = found.flat_map(|path| with_folders(&self.out, &path));
+        names.map(|name| (name.clone(), self.out.join(name))).collect()
     }
 
     /// The new files of the workdir that are not in `start`, and their folders.
     fn select_above(&self) -> Selection {
         let Some(workdir) = &self.above else { return Selection::new() };
         let mut rest = self.clone();
-        rest.except.push(self.start.clone());
-        let files = rest.select(workdir, self.since).into_iter().filter(|(_, place)| !place.is_symlink());
-        let mut all: Selection =
-            files.map(|(name, place)| (Path::new(OF_WORKDIR).join(name), place)).collect();
-        if !all.is_empty() {
-            all.insert(OF_WORKDIR.into(), workdir.clone());
-        }
-        all
+        rest.except.insert(self.start.clone());
+        let mut files = rest.select(workdir);
+        files.retain(|_, place| !place.is_symlink());
+        below(OF_WORKDIR, workdir, files)
     }
 
     /// The new files below `top`, the links to them, and their folders. Another link has nothing that the task
     /// has written, and loggers often create one to a cache.
-    fn select(&self, top: &Path, since: (i64, i64)) -> Selection {
+    fn select(&self, top: &Path) -> Selection {
         let counts = |entry: &DirEntry| {
-            entry.depth() == 0 || !(is_of_tool(entry) || self.except.iter().any(|path| path == entry.path()))
+            let is_tool = entry.depth() > 0 && is_cache_or_environment(entry);
+            self.reaches(entry.path()) && !is_tool && !self.except.contains(entry.path())
         };
         // Unlike the time of modification, this one is also new for files that were unpacked or moved.
         let is_new = |entry: &DirEntry| {
-            entry.metadata().is_ok_and(|found| (found.ctime(), found.ctime_nsec()) >= since)
+            entry.metadata().is_ok_and(|found| (found.ctime(), found.ctime_nsec()) >= self.since)
         };
         let mut files = Vec::new();
         let mut links = Vec::new();
@@ -108,18 +159,60 @@ impl ChangedFiles {
                 Err(error) => files.extend(error.path().map(Path::to_owned)),
             }
         }
-        let with_folders = |path: &PathBuf| -> Vec<PathBuf> {
-            let below = path.strip_prefix(top).unwrap_or(Path::new(""));
-            below.ancestors().filter(|name| !name.as_os_str().is_empty()).map(Path::to_owned).collect()
-        };
-        let mut names: BTreeSet<PathBuf> = files.iter().flat_map(with_folders).collect();
+        let mut names: BTreeSet<PathBuf> = files.iter().flat_map(|path| with_folders(top, path)).collect();
         let real_top = top.canonicalize().unwrap_or_else(|_| top.to_owned());
         links.retain(|link| {
             link.canonicalize().is_ok_and(|to| to.strip_prefix(&real_top).is_ok_and(|to| names.contains(to)))
         });
-        names.extend(links.iter().flat_map(with_folders));
+        names.extend(links.iter().flat_map(|path| with_folders(top, path)));
         names.into_iter().map(|name| (name.clone(), top.join(name))).collect()
     }
+}
+
+/// Whether a folder certainly has no results. A name such as `venv`, `.cache` or `case1.o` does not prove that.
+fn is_cache_or_environment(entry: &DirEntry) -> bool {
+    entry.file_type().is_dir()
+        && (entry.file_name() == "__pycache__"
+            || entry.path().join("CACHEDIR.TAG").exists()
+            || is_environment(entry.path()))
+}
+
+/// The path of an entry below `top`, and those of its folders.
+fn with_folders(top: &Path, path: &Path) -> Vec<PathBuf> {
+    let below = path.strip_prefix(top).unwrap_or(Path::new(""));
+    below.ancestors().filter(|name| !name.as_os_str().is_empty()).map(Path::to_owned).collect()
+}
+
+/// The entries of the directory `top` in a folder of the output.
+fn below(folder: &str, top: &Path, entries: Selection) -> Selection {
+    let mut all: Selection =
+        entries.into_iter().map(|(name, place)| (Path::new(folder).join(name), place)).collect();
+    if !all.is_empty() {
+        all.insert(folder.into(), top.to_owned());
+    }
+    all
+}
+
+/// The order in which entries get room in the output, each after its folders. A folder with very many files is rather
+/// a data set than the result, and a model is usually among the largest files.
+fn in_order(all: &Selection) -> Vec<(PathBuf, PathBuf)> {
+    let mut counts = BTreeMap::new();
+    for name in all.keys() {
+        *counts.entry(name.iter().next()).or_insert(0_usize) += 1;
+    }
+    let mut names: Vec<&PathBuf> = all.keys().collect();
+    names.sort_by_cached_key(|name| {
+        let size = all[*name].symlink_metadata().map_or(0, |found| found.len());
+        (counts[&name.iter().next()], Reverse(size))
+    });
+    let mut seen = HashSet::new();
+    let mut ordered = Vec::new();
+    for name in names {
+        let new: Vec<&Path> = name.ancestors().take_while(|path| seen.insert(*path)).collect();
+        ordered
+            .extend(new.into_iter().rev().filter_map(|path| Some((path.to_owned(), all.get(path)?.clone()))));
+    }
+    ordered
 }
 
 /// Removes the entries with credentials, their targets, and the links to these, because more users can read an output
@@ -147,7 +240,8 @@ mod tests {
     fn changed(top: &Path, since: (i64, i64)) -> ChangedFiles {
         let start = top.join("work");
         ChangedFiles {
-            except: vec![start.join("runs/saves")],
+            except: [start.join("runs/saves")].into(),
+            within: Some(start.clone()),
             start,
             above: None,
             out: top.join("out"),
@@ -166,7 +260,7 @@ mod tests {
         let files =
             ChangedFiles { start: work.join("app"), above: Some(work), ..changed(top.path(), (0, 0)) };
         assert_eq!(
-            names(&files.pack(None).unwrap()),
+            names(&files.pack(None, &|_| None).unwrap()),
             ["MUSTER_WORKDIR", "MUSTER_WORKDIR/runs", "MUSTER_WORKDIR/runs/log.txt", "model.pt", "report"]
         );
     }
@@ -186,39 +280,84 @@ mod tests {
         symlink("model.pt", files.start.join("best")).unwrap();
         symlink(top.path().join("in"), files.start.join("data")).unwrap();
         symlink("/etc/hosts", files.start.join("runs/debug.log")).unwrap();
-        let packed = files.pack(None).unwrap();
+        let packed = files.pack(None, &|_| None).unwrap();
         assert_eq!(names(&packed), ["best", "model.pt", "report", "runs", "runs/log.txt"]);
         assert_eq!(packed.warnings, []);
-        let covered = files.covered();
+        let covered = files.covered(&[]);
         assert!(
             covered.contains(&files.start.join("runs/log.txt")) && covered.contains(&files.start.join("env"))
         );
-        assert!(covered.iter().all(|path| !files.except[0].starts_with(path)), "{covered:?}");
+        assert!(covered.iter().all(|path| !files.start.join("runs/saves").starts_with(path)), "{covered:?}");
     }
 
     #[test]
     fn changed_files_have_no_credentials() {
         let top =
-            directory(&["work/.env", "work/.env.example", "work/.envs/a", "work/token", "out/prod.env"]);
+            directory(&["work/.env", "work/.env.example", "work/.envs/a", "work/token", "work/prod.env"]);
         let files = changed(top.path(), (0, 0));
         symlink("token", files.start.join(".envrc")).unwrap();
         symlink(".env", files.start.join("settings")).unwrap();
-        let packed = files.pack(None).unwrap();
+        let packed = files.pack(None, &|_| None).unwrap();
         assert_eq!(names(&packed), [".env.example"]);
         let withheld = [".env", ".envrc", ".envs", "prod.env"];
         assert_eq!(packed.warnings, withheld.map(|name| Warning::Credentials { path: name.into() }));
     }
 
     #[test]
+    fn changed_files_are_not_judged_by_their_names() {
+        let top = directory(&[
+            "work/case1.o",
+            "work/model.pt~",
+            "work/.cache/features.npy",
+            "work/venv/score.txt",
+            "work/target/CACHEDIR.TAG",
+            "work/conda/conda-meta/history",
+            "out/__pycache__/a.pyc",
+            "out/prod.env",
+        ]);
+        let files = changed(top.path(), (0, 0));
+        symlink("/etc/hosts", files.out.join("hosts")).unwrap();
+        let packed = files.pack(None, &|_| None).unwrap();
+        let expected = ".cache .cache/features.npy __pycache__ __pycache__/a.pyc case1.o hosts model.pt~ prod.env \
+                        venv venv/score.txt";
+        assert_eq!((names(&packed).join(" ").as_str(), &packed.warnings[..]), (expected, &[][..]));
+    }
+
+    #[test]
+    fn changed_files_of_one_folder_leave_the_rest_of_the_workdir_uncovered() {
+        let top =
+            directory(&["work/runs/a/saved", "work/runs/a/new", "work/runs/other", "out/model", "out/rest"]);
+        let all = changed(top.path(), (0, 0));
+        let folder = all.start.join("runs/a");
+        let except = [folder.join("saved"), all.out.join("model")].into();
+        let files = ChangedFiles { within: Some(folder.clone()), except, ..all };
+        symlink("model", files.out.join("best")).unwrap();
+        assert_eq!(names(&files.pack(None, &|_| None).unwrap()), ["rest", "runs", "runs/a", "runs/a/new"]);
+        assert_eq!(files.covered(&[]), [files.out.join("rest"), folder.join("new")]);
+    }
+
+    #[test]
+    fn changed_files_beyond_the_limit_are_named_and_not_covered() {
+        let top = directory(&["work/maps/small"]);
+        let files = changed(top.path(), (0, 0));
+        std::fs::File::create(files.start.join("maps/huge")).unwrap().set_len(6 << 40).unwrap();
+        let packed = files.pack(None, &|_| None).unwrap();
+        assert_eq!(names(&packed), ["maps", "maps/small"]);
+        let paths = vec![files.start.join("maps/huge")];
+        assert_eq!(packed.warnings, [Warning::BeyondLimit { names: "maps/huge".into(), paths }]);
+        assert_eq!(files.covered(&packed.warnings), [files.start.join("maps/small")]);
+    }
+
+    #[test]
     fn changed_files_can_be_none() {
         let top = directory(&["work/train.py"]);
-        assert!(names(&changed(top.path(), (i64::MAX, 0)).pack(None).unwrap()).is_empty());
+        assert!(names(&changed(top.path(), (i64::MAX, 0)).pack(None, &|_| None).unwrap()).is_empty());
     }
 
     #[test]
     fn changed_files_of_both_directories_with_one_name_are_both_stored() {
         let top = directory(&["work/a", "out/a"]);
-        let packed = changed(top.path(), (0, 0)).pack(None).unwrap();
+        let packed = changed(top.path(), (0, 0)).pack(None, &|_| None).unwrap();
         assert_eq!(names(&packed), ["MUSTER_OUTPUT_DIR", "MUSTER_OUTPUT_DIR/a", "a"]);
     }
 }

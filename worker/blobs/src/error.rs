@@ -1,6 +1,7 @@
 //! Errors of packing, storing and downloading files.
 
-use muster_model::artifacts::tree::BadTree;
+use muster_model::artifacts::tree::{BadTree, LIMIT_TEXT};
+use muster_model::values::figures;
 use muster_store::StoreError;
 use std::io;
 use std::path::PathBuf;
@@ -37,6 +38,8 @@ pub enum BlobError {
     LinkOut { path: PathBuf, to: PathBuf, fault: LinkFault },
     #[error(transparent)]
     Tree(#[from] BadTree),
+    #[error("{name} ({}) exceeds the limit of {LIMIT_TEXT} for all files together", figures::size(*bytes))]
+    Limit { path: PathBuf, name: String, bytes: u64 },
     #[error("the store has no {key}")]
     Missing { key: String },
     #[error(transparent)]
@@ -138,7 +141,7 @@ impl BlobError {
     pub fn hint(&self) -> &'static str {
         match self {
             Self::File { .. } => "leave it out with `ignore:` in the job file, or `muster run --ignore`",
-            Self::Tree(BadTree::TooLarge { .. }) => {
+            Self::Tree(BadTree::TooLarge { .. }) | Self::Limit { .. } => {
                 "leave directories out with `ignore:` in the job file, or `muster run --ignore`"
             }
             Self::Pattern { .. } | Self::PatternFile { .. } => "patterns have the syntax of .gitignore",

@@ -138,6 +138,11 @@ pub fn escaped(path: &Path) -> String {
     text.chars().flat_map(|c| "\\*?[]{}".contains(c).then_some('\\').into_iter().chain([c])).collect()
 }
 
+/// Whether a path of a tree has a name that tools use for their own files.
+pub(crate) fn is_in_folder_of_tool(path: &str) -> bool {
+    path.split('/').any(|name| TOOL_NAMES.contains(&name))
+}
+
 pub(crate) fn is_of_tool(entry: &DirEntry) -> bool {
     let name = entry.file_name().to_string_lossy();
     let is_marked = || TOOL_MARKS.iter().any(|mark| entry.path().join(mark).exists());

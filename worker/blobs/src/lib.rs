@@ -40,7 +40,7 @@ pub use error::{BlobError, LinkFault, Trouble};
 pub use given_up::GivenUp;
 pub use ignored::{IgnoredPath, content_pattern, escaped};
 pub use merged::{MergedTree, RankTree, merge};
-pub use output::{OutsideTarget, pack_output, pack_output_in};
+pub use output::{OutsideTarget, check_output, pack_output, pack_output_in};
 pub use pack::{Workdir, pack};
 pub use packed::Packed;
 pub use read::Source;

@@ -1,8 +1,10 @@
 //! Merges what the ranks of a gang have stored for one output, as if they had written to a shared file system.
 //!
 //! As in a checkpoint, the lowest rank keeps a name under which the ranks differ, and the content of each rank is
-//! also at `by-rank/RANK/NAME`. That is a conflict, unless the file is a log. Out of scope: how ranks find each other.
+//! also at `by-rank/RANK/NAME`. That is a conflict, unless the file is a log, or in a folder such as `.cache`.
+//! Out of scope: how ranks find each other.
 
+use crate::ignored::is_in_folder_of_tool;
 use crate::log_names::is_log;
 use crate::{BlobError, Packed, Store};
 use muster_model::artifacts::blob::BlobId;
@@ -121,7 +123,11 @@ pub fn merge(parts: &[RankTree]) -> Result<(MergedTree, Vec<String>), BadTree> {
     }
     let (mut all, differing) = first_of_each_name(parts);
     add_by_rank(&mut all, parts, &differing);
-    let conflicts = differing.into_iter().filter(|path| !is_log(path)).map(str::to_owned).collect();
+    let conflicts = differing
+        .into_iter()
+        .filter(|path| !is_log(path) && !is_in_folder_of_tool(path))
+        .map(str::to_owned)
+        .collect();
     if all == parts[0].entries {
         return Ok((MergedTree::Part(0), conflicts));
     }

@@ -2,7 +2,7 @@
 //! so nothing that lies in an output discards it.
 
 use crate::links::Root;
-use crate::pack::pack_root;
+use crate::pack::{check_root, pack_root};
 use crate::{BlobError, Packed, Warning};
 use std::path::{Component, Path, PathBuf};
 use std::time::SystemTime;
@@ -36,21 +36,40 @@ pub fn pack_output_in(
     changing_since: Option<SystemTime>,
     outside: OutsideTarget<'_>,
 ) -> Result<Packed, BlobError> {
+    let (real, own) = locate(out, dir, below)?;
+    let mut packed = pack_root(&real, Root::within(&real, &own), changing_since, outside)?;
+    if !real.starts_with(own) && !dir.canonicalize().is_ok_and(|top| real.starts_with(top)) {
+        packed.warnings.insert(0, Warning::Followed { path: dir.join(below), to: real });
+    }
+    Ok(packed)
+}
+
+/// Checks that [`pack_output_in`] finds the output, and that it is within the limits. No file is read.
+///
+/// # Errors
+/// As [`pack_output`], or [`BlobError::Limit`].
+pub fn check_output(
+    out: &Path,
+    dir: &Path,
+    below: &str,
+    outside: OutsideTarget<'_>,
+) -> Result<(), BlobError> {
+    let (real, own) = locate(out, dir, below)?;
+    check_root(&real, Root::within(&real, &own), outside)
+}
+
+/// The paths of an output and of the directory of its attempt, without links.
+fn locate(out: &Path, dir: &Path, below: &str) -> Result<(PathBuf, PathBuf), BlobError> {
     let path = dir.join(below);
     let absent = |_| BlobError::Absent { path: path.clone() };
-    let (top, real) = (dir.canonicalize().map_err(absent)?, path.canonicalize().map_err(absent)?);
-    let is_outside = !real.starts_with(&top);
+    let top = dir.canonicalize().map_err(absent)?;
+    let real = path.canonicalize().map_err(absent)?;
     let is_up = |part| !matches!(part, Component::Normal(_) | Component::CurDir);
-    if is_outside && Path::new(below).components().any(is_up) {
+    if !real.starts_with(&top) && Path::new(below).components().any(is_up) {
         return Err(BlobError::Link { path, to: real });
     }
     let out = out.canonicalize().map_err(absent)?;
-    let own = out.parent().unwrap_or(&out);
-    let mut packed = pack_root(&real, Root::within(&real, own), changing_since, outside)?;
-    if is_outside && !real.starts_with(own) {
-        packed.warnings.insert(0, Warning::Followed { path, to: real });
-    }
-    Ok(packed)
+    Ok((real, out.parent().unwrap_or(&out).to_owned()))
 }
 
 #[cfg(test)]
@@ -138,6 +157,20 @@ mod tests {
         assert!(above.to_string().contains("points outside"), "{above}");
         let absolute = pack_output(&top.path().join("out"), "/etc");
         assert!(matches!(absolute, Err(BlobError::Link { .. })));
+    }
+
+    #[test]
+    fn output_beyond_the_limit_is_refused_without_a_read() {
+        let top = tempfile::tempdir().unwrap();
+        std::fs::create_dir(top.path().join("maps")).unwrap();
+        // Each of them fits.
+        for name in ["maps/a", "maps/b"] {
+            std::fs::File::create(top.path().join(name)).unwrap().set_len(3 << 39).unwrap();
+        }
+        let check = |below| check_output(top.path(), top.path(), below, &|_| None);
+        assert!(check("maps/a").is_ok());
+        let refused = check("maps").unwrap_err().to_string();
+        assert!(refused.contains("exceeds the limit of about 2 TiB"), "{refused}");
     }
 
     #[test]

@@ -9,7 +9,8 @@ use crate::{BlobError, Packed, Source, Warning, times};
 use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::tree::names::stored;
 use muster_model::artifacts::tree::times::Modified;
-use muster_model::artifacts::tree::{Entry, EntryKind, Tree};
+use muster_model::artifacts::tree::{Entry, EntryKind, LIST_BYTES_MAX, Tree};
+use muster_model::jobs::flaw::listed;
 use std::collections::{BTreeMap, HashSet};
 use std::fs::Metadata;
 use std::io;
@@ -21,6 +22,9 @@ use walkdir::WalkDir;
 /// The first line of a file that stands for a large one of Git LFS, and the maximum size of such a file.
 const LFS_POINTER: &[u8] = b"version https://git-lfs.github.com/spec/v1\n";
 const LFS_POINTER_MAX: u64 = 1024;
+
+/// The part of the list that the entries can take, bytes. The rest is for its head and the file of times.
+const ENTRIES_BYTES_MAX: u64 = LIST_BYTES_MAX as u64 - 4_096;
 
 /// The working directory of a job.
 #[derive(Debug, Clone, Copy)]
@@ -85,41 +89,57 @@ pub(crate) fn pack_root(
     changing_since: Option<SystemTime>,
     outside: OutsideTarget<'_>,
 ) -> Result<Packed, BlobError> {
-    let kind = std::fs::symlink_metadata(path).map_err(BlobError::file("read", path))?.file_type();
     let mut packer = Packer::new(root, true, changing_since);
     packer.outside = Some(outside);
-    if kind.is_dir() {
-        // An output that cannot be read at all is not an empty one.
-        drop(std::fs::read_dir(path).map_err(BlobError::file("read", path))?);
-        packer.walk(path, "")?;
-        while let Some((name, dir)) = packer.copied.pop() {
-            packer.walk(&dir, &name)?;
-        }
-        return packer.finish(false);
-    }
-    if !kind.is_file() {
-        return Err(BlobError::Special { path: path.to_owned() });
-    }
-    packer.file(path, &stored(Path::new(path.file_name().unwrap_or_default())))?;
-    packer.finish(true)
+    let is_single = packer.add_root(path)?;
+    packer.finish(is_single)
 }
 
-/// Packs these places of an attempt under these paths, without the content of folders. Entries that cannot be read
-/// are left out.
-pub(crate) fn pack_entries(
-    root: Root,
-    entries: &BTreeMap<PathBuf, PathBuf>,
+/// Finds the errors of [`pack_root`] that names and sizes show. No file is read.
+pub(crate) fn check_root(path: &Path, root: Root, outside: OutsideTarget<'_>) -> Result<(), BlobError> {
+    let mut packer = Packer::new(root, true, None);
+    packer.outside = Some(outside);
+    packer.only_measures = true;
+    packer.add_root(path).map(drop)
+}
+
+/// Entries of one directory of an attempt.
+pub(crate) struct Part {
+    pub root: Root,
+    /// Paths in the tree with their places on the disk. Each folder precedes its entries.
+    pub entries: Vec<(PathBuf, PathBuf)>,
+}
+
+/// Packs these entries in their order, without the content of folders. Those that cannot be read, or for which the
+/// tree has no room, are left out.
+pub(crate) fn pack_parts(
+    parts: Vec<Part>,
     changing_since: Option<SystemTime>,
+    outside: OutsideTarget<'_>,
 ) -> Result<Packed, BlobError> {
-    let mut packer = Packer::new(root, true, changing_since);
-    for (name, place) in entries {
-        let added = packer.add(place, &stored(name)).and_then(|_| {
-            if place.is_dir() && !place.is_symlink() {
-                drop(std::fs::read_dir(place).map_err(BlobError::file("read", place))?);
+    let mut packer = Packer::new(Root::default(), true, changing_since);
+    packer.outside = Some(outside);
+    packer.beyond_limit = Some(Vec::new());
+    let mut missing = HashSet::new();
+    for Part { root, entries } in parts {
+        packer.root = root;
+        for (name, place) in entries {
+            // The warning about its folder covers it.
+            if name.ancestors().any(|folder| missing.contains(folder)) {
+                continue;
             }
-            Ok(())
-        });
-        packer.tolerate(added)?;
+            let is_folder = place.is_dir() && !place.is_symlink();
+            let added = packer.add(&place, &stored(&name));
+            if is_folder && !matches!(added, Ok(true)) {
+                missing.insert(name);
+            }
+            packer.tolerate(added.map(drop))?;
+            if is_folder {
+                packer
+                    .tolerate(std::fs::read_dir(&place).map(drop).map_err(BlobError::file("read", &place)))?;
+            }
+        }
+        packer.walk_copied()?;
     }
     packer.finish(false)
 }
@@ -132,6 +152,12 @@ struct Packer<'a> {
     lenient: bool,
     /// Whether modification times are kept.
     times: bool,
+    /// Whether only names and sizes are of interest.
+    only_measures: bool,
+    /// The bytes that the entries take in the list.
+    listed: u64,
+    /// The paths and places of the entries without room in the list. `None` if such an entry is an error.
+    beyond_limit: Option<Vec<(String, PathBuf)>>,
     reader: Reader,
     entries: Vec<(Entry, Modified)>,
     blobs: BTreeMap<BlobId, Source>,
@@ -151,6 +177,9 @@ impl Packer<'_> {
             outside: None,
             lenient,
             times: true,
+            only_measures: false,
+            listed: 0,
+            beyond_limit: None,
             reader: Reader::new(changing_since),
             entries: Vec::new(),
             blobs: BTreeMap::new(),
@@ -159,6 +188,43 @@ impl Packer<'_> {
             links: Vec::new(),
             lfs_pointers: Vec::new(),
         }
+    }
+
+    /// Adds a directory, or a file as its own tree. Returns whether it is a file.
+    fn add_root(&mut self, path: &Path) -> Result<bool, BlobError> {
+        let meta = std::fs::symlink_metadata(path).map_err(BlobError::file("read", path))?;
+        if meta.is_dir() {
+            // An output that cannot be read at all is not an empty one.
+            drop(std::fs::read_dir(path).map_err(BlobError::file("read", path))?);
+            self.walk(path, "")?;
+            self.walk_copied()?;
+        } else if meta.is_file() {
+            self.file(path, &stored(Path::new(path.file_name().unwrap_or_default())), &meta)?;
+        } else {
+            return Err(BlobError::Special { path: path.to_owned() });
+        }
+        Ok(meta.is_file())
+    }
+
+    fn walk_copied(&mut self) -> Result<(), BlobError> {
+        while let Some((name, dir)) = self.copied.pop() {
+            self.walk(&dir, &name)?;
+        }
+        Ok(())
+    }
+
+    /// Takes room in the list for the entry at `path`.
+    fn reserve(&mut self, entry: &Entry, path: &Path) -> Result<(), BlobError> {
+        let listed = self.listed + entry.listed_bytes();
+        if listed > ENTRIES_BYTES_MAX {
+            return Err(BlobError::Limit {
+                path: path.to_owned(),
+                name: entry.path.clone(),
+                bytes: entry.size(),
+            });
+        }
+        self.listed = listed;
+        Ok(())
     }
 
     /// Adds everything below `dir` at the path `at` of the tree.
@@ -221,6 +287,9 @@ impl Packer<'_> {
                 let reason = "it is replaced all the time".to_owned();
                 self.warnings.push(Warning::Unreadable { path, reason });
             }
+            Err(BlobError::Limit { path, name, .. }) if let Some(beyond) = &mut self.beyond_limit => {
+                beyond.push((name, path));
+            }
             Err(error) => return Err(error),
         }
         Ok(())
@@ -237,11 +306,11 @@ impl Packer<'_> {
         }
         let kind = meta.file_type();
         if kind.is_dir() {
-            self.dir(name, &meta);
+            self.dir(path, name, &meta)?;
         } else if kind.is_symlink() {
             return self.link(path, name, &meta);
         } else if kind.is_file() {
-            self.file(path, name)?;
+            self.file(path, name, &meta)?;
         } else {
             self.warnings.push(Warning::Special { path: path.to_owned() });
             return Ok(false);
@@ -281,6 +350,7 @@ impl Packer<'_> {
             self.warnings.push(Warning::Target { path });
             return Ok(false);
         };
+        self.reserve(&entry, &path)?;
         self.entries.push((entry, modified(meta)));
         match warning {
             Some(warning) => self.warnings.push(warning),
@@ -290,12 +360,20 @@ impl Packer<'_> {
         Ok(true)
     }
 
-    fn dir(&mut self, name: &str, meta: &Metadata) {
-        let mode = meta.permissions().mode() & 0o777;
-        self.entries.push((Entry { path: name.to_owned(), mode, kind: EntryKind::Dir }, modified(meta)));
+    fn dir(&mut self, path: &Path, name: &str, meta: &Metadata) -> Result<(), BlobError> {
+        let entry =
+            Entry { path: name.to_owned(), mode: meta.permissions().mode() & 0o777, kind: EntryKind::Dir };
+        self.reserve(&entry, path)?;
+        self.entries.push((entry, modified(meta)));
+        Ok(())
     }
 
-    fn file(&mut self, path: &Path, name: &str) -> Result<(), BlobError> {
+    fn file(&mut self, path: &Path, name: &str, meta: &Metadata) -> Result<(), BlobError> {
+        let kind = EntryKind::File { size: meta.len(), chunks: Vec::new() };
+        self.reserve(&Entry { path: name.to_owned(), mode: meta.permissions().mode() & 0o777, kind }, path)?;
+        if self.only_measures {
+            return Ok(());
+        }
         let content = self.reader.read(path)?;
         if !self.lenient
             && content.size <= LFS_POINTER_MAX
@@ -325,6 +403,10 @@ impl Packer<'_> {
             if !has_target(&entries, &name) {
                 self.warnings.push(Warning::LeftOut { path, to });
             }
+        }
+        if let Some(beyond) = self.beyond_limit.filter(|beyond| !beyond.is_empty()) {
+            let (names, paths): (Vec<String>, _) = beyond.into_iter().unzip();
+            self.warnings.insert(0, Warning::BeyondLimit { names: listed(names.into_iter()), paths });
         }
         Ok(Packed::new(Tree { single, entries }, times, self.blobs, self.warnings)?)
     }

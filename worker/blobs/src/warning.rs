@@ -1,6 +1,7 @@
 //! What a packed directory lacks, or has in another form than on the disk.
 
 use crate::error::GIT_HINT;
+use muster_model::artifacts::tree::LIMIT_TEXT;
 use std::path::PathBuf;
 
 /// Each message names the entry and what happens to it.
@@ -50,6 +51,9 @@ pub enum Warning {
          versions of files"
     )]
     History { path: PathBuf },
+    /// `names` has the first ones as paths of the tree, and `paths` has all on the disk.
+    #[error("files beyond the limit of {LIMIT_TEXT} are left out: {names}")]
+    BeyondLimit { names: String, paths: Vec<PathBuf> },
 }
 
 fn and_more(count: usize) -> String {
@@ -60,7 +64,17 @@ impl Warning {
     /// Whether a file is left out that may exist nowhere else.
     #[must_use]
     pub fn is_loss(&self) -> bool {
-        matches!(self, Self::Name { .. } | Self::Unreadable { .. })
+        !self.lost().is_empty()
+    }
+
+    /// Those files and folders.
+    #[must_use]
+    pub fn lost(&self) -> &[PathBuf] {
+        match self {
+            Self::Name { path } | Self::Unreadable { path, .. } => std::slice::from_ref(path),
+            Self::BeyondLimit { paths, .. } => paths,
+            _ => &[],
+        }
     }
 
     /// The next step for the user. Empty if there is none.

@@ -29,6 +29,8 @@ use std::sync::Arc;
 
 /// Maximum number of files, directories and links in one checkpoint.
 pub const FILES_MAX: usize = 100_000;
+/// Maximum size of a file in bytes, which is that of an object of S3.
+const FILE_BYTES_MAX: u64 = 5 << 40;
 /// Maximum length of a path in bytes.
 pub const PATH_MAX: usize = 4_096;
 
@@ -356,6 +358,10 @@ impl Listing {
             FileType::Symlink => self.link(&path)?,
             _ => self.kind(&path, stat),
         };
+        if let Some(Kind::File { stamp, .. }) = &kind {
+            check_size(&path, stamp.size)
+                .map_err(|source| CommitError::Read { path: self.shown.clone(), source })?;
+        }
         let is_dir = matches!(kind, Some(Kind::Dir { .. }));
         self.entries.extend(kind.map(|kind| Entry { path, kind }));
         Ok(is_dir)
@@ -455,6 +461,15 @@ pub(crate) fn open_below(root: BorrowedFd<'_>, path: &str, how: OFlags) -> Resul
     }
     let last = if last.is_empty() { "." } else { last };
     openat(at.as_ref().map_or(root, AsFd::as_fd), last, how, Mode::empty())
+}
+
+/// Refuses a file that no store takes, before hours are spent to read it.
+pub(crate) fn check_size(path: &str, bytes: u64) -> std::io::Result<()> {
+    if bytes <= FILE_BYTES_MAX {
+        return Ok(());
+    }
+    let [found, most] = [bytes, FILE_BYTES_MAX].map(muster_model::values::figures::size);
+    Err(std::io::Error::other(format!("{path:?} has {found}, and the limit for a file is {most}")))
 }
 
 #[cfg(test)]

@@ -10,27 +10,29 @@ pub(crate) mod items;
 mod outside_links;
 pub(crate) mod places;
 pub(crate) mod ranks;
+pub(crate) mod remainder;
 mod remarks;
 pub(crate) mod remnants;
 pub(crate) mod task_links;
 
 use crate::container::program::Record;
 use crate::logs::LogFile;
-use muster_blobs::{BlobError, Packed, Store, Trouble, Warning, pack_output_in, upload};
+use muster_blobs::{BlobError, Packed, Store, Trouble, Warning, check_output, pack_output_in, upload};
 use muster_failpoint::{Point, pass};
 use muster_isolation::with_rights_of;
 use muster_model::artifacts::artifact::Artifact;
 use muster_model::artifacts::reuse::WITHOUT_TIMES;
+use muster_model::artifacts::tree::EntryKind;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::BadOutput;
 use muster_model::jobs::cause_kind::CauseKind;
-use muster_model::jobs::flaw::Remnant;
+use muster_model::jobs::flaw::{Flaw, Remnant};
 use muster_model::values::backoff::Backoff;
 use outside_links::TaskView;
 use places::Places;
 use remarks::Remarks;
 use std::path::Path;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::Semaphore;
 
 /// How often an output is packed if its files change while they are uploaded.
@@ -53,6 +55,91 @@ pub struct Collected {
     pub contents: Vec<Remnant>,
     /// The entries of each artifact.
     pub trees: Vec<muster_model::artifacts::tree::Tree>,
+    pub flaws: Vec<Flaw>,
+}
+
+/// Where the outputs of an attempt go. See [`collect`].
+#[derive(Clone, Copy)]
+pub(crate) struct Destination<'a> {
+    pub attempt: &'a str,
+    pub store: &'a Store,
+    pub uploads: &'a Semaphore,
+    pub stderr: &'a LogFile,
+    /// How long an upload may fail before it is given up. `None` for no limit.
+    pub patience: Option<Duration>,
+    /// Whether a folder without files makes no output.
+    pub skips_empty: bool,
+}
+
+impl<'a> Destination<'a> {
+    pub fn new(attempt: &'a str, store: &'a Store, uploads: &'a Semaphore, stderr: &'a LogFile) -> Self {
+        Self { attempt, store, uploads, stderr, patience: None, skips_empty: false }
+    }
+
+    /// Packs and stores one output, and adds it to `all`.
+    async fn store(
+        &self,
+        places: &Places,
+        (name, path): &(String, String),
+        remarks: &mut Remarks<'_>,
+        all: &mut Collected,
+    ) -> Result<(), Outcome> {
+        let started = SystemTime::now() - COARSE;
+        let mut stored = packed(name, places, path, None).await?;
+        let is_skipped = self.skips_empty && stored.tree.entries.iter().all(|it| it.kind == EntryKind::Dir);
+        let mut packs = 1;
+        while !is_skipped && let Err(error) = self.upload_until_stored(name, &stored).await {
+            // A process that the task left behind may still write.
+            if !error.is_change() || packs == PACKS_MAX {
+                return Err(Outcome::Launch(
+                    CauseKind::Launch.because(format!("cannot store output {name}: {error}")).by(&error),
+                ));
+            }
+            packs += 1;
+            stored = packed(name, places, path, Some(started)).await?;
+        }
+        remarks.add(name, &stored.warnings);
+        if let Some(changed) = places.changed_files(path) {
+            let covered = with_rights_of(&places.out, || changed.covered(&stored.warnings));
+            all.whole.extend(covered.iter().map(|path| path.display().to_string()));
+        } else if !stored.warnings.iter().any(Warning::is_loss) {
+            let in_start = places.is_in_start(path).then(|| places.path(path).display().to_string());
+            all.whole.push(in_start.unwrap_or_else(|| plain(path).to_owned()));
+        }
+        if let Some(Warning::BeyondLimit { names, .. }) = stored.warnings.first() {
+            all.flaws.push(Flaw::BeyondLimit { output: name.clone(), files: names.clone() });
+        }
+        if is_skipped {
+            return Ok(());
+        }
+        let (manifest, size) = (stored.manifest, stored.tree.size());
+        let lacks = remnants::lacks(places.top(path), &stored.warnings);
+        all.artifacts.push(Artifact { name: name.clone(), manifest, size, lacks, items: None });
+        all.contents.extend(remnants::content(name, 0, &stored, places.is_in_start(path)));
+        all.trees.push(std::mem::take(&mut stored.tree));
+        Ok(())
+    }
+
+    /// Repeats the upload until the store has the output.
+    ///
+    /// # Errors
+    /// The output cannot be read from this machine's disk any more, or the patience is over.
+    async fn upload_until_stored(&self, name: &str, packed: &Packed) -> Result<(), BlobError> {
+        let mut backoff = Backoff::new(PAUSE_FIRST, PAUSE_LAST);
+        let wait = self.store.waiting().output(self.attempt, name);
+        let mut first_failure = None;
+        loop {
+            let permit = self.uploads.acquire().await;
+            let Err(error) = upload(packed, self.store).await else { return Ok(()) };
+            let waited = first_failure.get_or_insert_with(Instant::now).elapsed();
+            if error.trouble() == Trouble::Local || self.patience.is_some_and(|patience| waited >= patience) {
+                return Err(error);
+            }
+            drop(permit);
+            wait.failed(&error);
+            tokio::time::sleep(backoff.next_pause()).await;
+        }
+    }
 }
 
 /// Packs and stores `outputs` (name, path in `places`) of this `attempt`. `uploads` limits the
@@ -70,40 +157,27 @@ pub async fn collect(
     uploads: &Semaphore,
     stderr: &LogFile,
 ) -> Result<Collected, Outcome> {
+    // No byte is read before all outputs are known to be within the limits.
+    for (name, path) in outputs.iter().filter(|(_, path)| places.changed_files(path).is_none()) {
+        check(name, places, path).await?;
+    }
+    let to = Destination::new(attempt, store, uploads, stderr);
     let mut collected = Collected::default();
     let mut remarks = Remarks::new(stderr);
-    for (name, path) in outputs {
+    for output in outputs {
         pass(Point::CollectBefore);
-        let started = SystemTime::now() - COARSE;
-        let mut stored = packed(name, places, path, None).await?;
-        let mut packs = 1;
-        while let Err(error) = upload_until_stored((attempt, name), &stored, store, uploads).await {
-            // A process that the task left behind may still write.
-            if !error.is_change() || packs == PACKS_MAX {
-                return Err(Outcome::Launch(
-                    CauseKind::Launch.because(format!("cannot store output {name}: {error}")).by(&error),
-                ));
-            }
-            packs += 1;
-            stored = packed(name, places, path, Some(started)).await?;
-        }
-        remarks.add(name, &stored.warnings);
+        to.store(places, output, &mut remarks, &mut collected).await?;
         pass(Point::CollectAfter);
-        let is_whole = !stored.warnings.iter().any(Warning::is_loss);
-        if is_whole && let Some(changed) = places.changed_files(path) {
-            let covered = with_rights_of(&places.out, || changed.covered());
-            collected.whole.extend(covered.iter().map(|path| path.display().to_string()));
-        } else if is_whole {
-            let in_start = places.is_in_start(path).then(|| places.path(path).display().to_string());
-            collected.whole.push(in_start.unwrap_or_else(|| plain(path).to_owned()));
-        }
-        let (manifest, size) = (stored.manifest, stored.tree.size());
-        let lacks = remnants::lacks(places.top(path), &stored.warnings);
-        collected.artifacts.push(Artifact { name: name.clone(), manifest, size, lacks, items: None });
-        collected.contents.extend(remnants::content(name, 0, &stored, places.is_in_start(path)));
-        collected.trees.push(std::mem::take(&mut stored.tree));
     }
     Ok(collected)
+}
+
+/// Checks that a declared output exists, and is within the limits.
+async fn check(name: &str, places: &Places, below: &str) -> Result<(), Outcome> {
+    let check = |places: &Places, path: &str, view: &TaskView<'_>| {
+        check_output(&places.out, places.top(path), path, &|link| view.target(link))
+    };
+    as_task(name, places, below, check).await
 }
 
 /// Packs an output. `changing_since` is the start of the first try, if its files have changed.
@@ -113,9 +187,28 @@ async fn packed(
     below: &str,
     changing_since: Option<SystemTime>,
 ) -> Result<Packed, Outcome> {
+    let has_times = plain(below) == below;
+    let pack = move |places: &Places, path: &str, view: &TaskView<'_>| {
+        let packed = match places.changed_files(path) {
+            Some(changed) => changed.pack(changing_since, &|link| view.in_own_tmp(link)),
+            None => {
+                pack_output_in(&places.out, places.top(path), path, changing_since, &|link| view.target(link))
+            }
+        }?;
+        if has_times { Ok(packed) } else { Ok(packed.without_times()?) }
+    };
+    as_task(name, places, below, pack).await
+}
+
+/// Runs `work` on an output with the rights and the view of its task.
+async fn as_task<T: Send + 'static>(
+    name: &str,
+    places: &Places,
+    below: &str,
+    work: impl FnOnce(&Places, &str, &TaskView<'_>) -> Result<T, BlobError> + Send + 'static,
+) -> Result<T, Outcome> {
     let places = places.clone();
     let path = plain(below).to_owned();
-    let has_times = path == below;
     // An output can be a link to any place. The bytes that are read later must have the same hash.
     let pack = move || {
         with_rights_of(&places.out, || {
@@ -135,21 +228,14 @@ async fn packed(
                     places.shown(&path, Path::new(&path))
                 )));
             }
-            let packed = match places.changed_files(&path) {
-                Some(changed) => changed.pack(changing_since),
-                None => pack_output_in(&places.out, places.top(&path), &path, changing_since, &|link| {
-                    view.target(link)
-                }),
-            };
-            let packed = if has_times { packed } else { packed.and_then(|all| Ok(all.without_times()?)) };
-            packed.map_err(|error| match error {
+            work(&places, &path, &view).map_err(|error| match error {
                 BlobError::Absent { .. } => broken_link(&places, &path),
                 error => Some(error.to_string()),
             })
         })
     };
     match muster_store::stoppable::blocking(pack).await {
-        Ok(Ok(packed)) => Ok(packed),
+        Ok(Ok(done)) => Ok(done),
         Ok(Err(None)) => Err(Outcome::ContractOutput(BadOutput::Missing { output: name.to_owned() })),
         Ok(Err(Some(reason))) => {
             Err(Outcome::ContractOutput(BadOutput::Unstored { output: name.to_owned(), reason }))
@@ -170,31 +256,6 @@ fn broken_link(places: &Places, below: &str) -> Option<String> {
         let target = std::fs::read_link(&link).ok().filter(|_| !link.exists())?;
         Some(format!("{} is a broken link to {}", places.shown(below, part), target.display()))
     })
-}
-
-/// Repeats the upload until the store has the output.
-///
-/// # Errors
-/// The output cannot be read from this machine's disk any more.
-async fn upload_until_stored(
-    (attempt, name): (&str, &str),
-    packed: &Packed,
-    store: &Store,
-    uploads: &Semaphore,
-) -> Result<(), BlobError> {
-    let mut backoff = Backoff::new(PAUSE_FIRST, PAUSE_LAST);
-    let wait = store.waiting().output(attempt, name);
-    loop {
-        let permit = uploads.acquire().await;
-        let error = match upload(packed, store).await {
-            Ok(()) => return Ok(()),
-            Err(error) if error.trouble() == Trouble::Local => return Err(error),
-            Err(error) => error,
-        };
-        drop(permit);
-        wait.failed(&error);
-        tokio::time::sleep(backoff.next_pause()).await;
-    }
 }
 
 #[cfg(test)]

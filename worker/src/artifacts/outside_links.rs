@@ -51,7 +51,8 @@ impl<'a> TaskView<'a> {
         self.shown.iter().any(|dir| path.starts_with(dir))
     }
 
-    fn in_own_tmp(&self, link: &Path) -> Option<PathBuf> {
+    /// The target of a link into `/tmp` of an isolated task, which is deleted with the attempt. Blocks.
+    pub fn in_own_tmp(&self, link: &Path) -> Option<PathBuf> {
         let to = link.read_link().ok().filter(|to| self.is_confined && !self.is_shown(to))?;
         let below = TEMPORARY.iter().find_map(|dir| to.strip_prefix(dir).ok())?;
         let tmp = self.root.join(ROOM).join("tmp");

@@ -5,7 +5,7 @@
 use super::earlier::{EarlierFiles, files_of};
 use super::plain;
 use crate::shim::client::AttemptDirs;
-use crate::shim::client::launch::{placed_at, restored_at, restored_folder};
+use crate::shim::client::launch::{placed_at, restored_at, restored_folder, stored_paths};
 use muster_blobs::ChangedFiles;
 use muster_checkpoints::folder::{self, restored_files};
 use muster_format::Stored;
@@ -56,6 +56,8 @@ pub struct Places {
     in_start: BTreeSet<String>,
     /// Set if an output consists of the changed files.
     changed: Option<ChangedFiles>,
+    /// Whether they include those of `checkpoint.dir` that no checkpoint has.
+    has_unsaved: bool,
 }
 
 impl Places {
@@ -75,21 +77,70 @@ impl Places {
             *path == CHANGED_FILES || is_in_start(&dirs.root, &dirs.out.join(path), &start, path)
         };
         let paths = outputs.iter().map(|(_, path)| plain(path));
-        let changed = paths.clone().any(|path| path == CHANGED_FILES).then(|| {
-            let named = paths.clone().filter(|path| *path != CHANGED_FILES);
-            let named = named.flat_map(|path| [start.join(path), dirs.out.join(path)]);
-            let except = named.chain(folder::path_of(&dirs.root)).collect();
-            let above = Some(dirs.work()).filter(|work| start != *work && start.starts_with(work));
-            ChangedFiles {
-                above,
-                start: start.clone(),
-                out: dirs.out.clone(),
-                since: placed_at(&dirs.root),
-                except,
+        let in_start =
+            with_rights_of(&dirs.out, || paths.clone().filter(is_there).map(str::to_owned).collect());
+        let mut places = Self { start, in_start, ..Self::only(&dirs.out) };
+        if paths.clone().any(|path| path == CHANGED_FILES) {
+            let mut files = places.files_besides(dirs, &places.start, paths);
+            files.within = Some(files.above.as_ref().unwrap_or(&files.start).clone());
+            files.except.extend(folder::path_of(&dirs.root));
+            places.changed = Some(files);
+        }
+        places
+    }
+
+    /// The files of the output directory that the outputs at these `paths` leave, for a program that has started in
+    /// `start`. An output that is a link has its target too. Blocks.
+    fn files_besides<'a>(
+        &self,
+        dirs: &AttemptDirs,
+        start: &Path,
+        paths: impl Iterator<Item = &'a str>,
+    ) -> ChangedFiles {
+        let named: Vec<&str> = paths.filter(|path| *path != CHANGED_FILES).collect();
+        let in_out = named.iter().copied().filter(|path| !self.is_in_start(path));
+        let targets = with_rights_of(&dirs.out, || stored_paths(&dirs.out, in_out));
+        ChangedFiles {
+            above: Some(dirs.work()).filter(|work| start != work && start.starts_with(work)),
+            start: start.to_owned(),
+            within: None,
+            out: dirs.out.clone(),
+            since: placed_at(&dirs.root),
+            except: named.iter().map(|path| self.path(path)).chain(targets).collect(),
+        }
+    }
+
+    pub fn has_changed_files(&self) -> bool {
+        self.changed.is_some()
+    }
+
+    /// Lets the changed files include what the last checkpoint lacks of its folder. Blocks.
+    pub fn with_unsaved(mut self, root: &Path) -> Self {
+        if let (Some(changed), Some(saves)) = (&mut self.changed, folder::own_path_of(root)) {
+            // The folder can be a declared output too.
+            if !self.in_start.iter().any(|path| *path != CHANGED_FILES && self.start.join(path) == saves) {
+                changed.except.remove(&saves);
             }
-        });
-        let in_start = with_rights_of(&dirs.out, || paths.filter(is_there).map(str::to_owned).collect());
-        Self { out: dirs.out.clone(), shown: Vec::new(), start, in_start, changed }
+            changed.except.extend(folder::committed_files(root));
+            self.has_unsaved = true;
+        }
+        self
+    }
+
+    /// The places of an output at [`CHANGED_FILES`] that has what the outputs at these `paths` leave of the output
+    /// directory, and `with_saves` of `checkpoint.dir`. `None` if they leave nothing. Blocks.
+    pub fn of_undeclared(&self, dirs: &AttemptDirs, paths: &[String], with_saves: bool) -> Option<Self> {
+        let mut files = self.files_besides(dirs, &dirs.start(), paths.iter().map(String::as_str));
+        if with_saves && !self.has_unsaved {
+            files.within = folder::own_path_of(&dirs.root);
+        }
+        let is_empty = || std::fs::read_dir(&dirs.out).is_ok_and(|mut entries| entries.next().is_none());
+        if paths.iter().any(|path| path == CHANGED_FILES) || with_rights_of(&dirs.out, is_empty) {
+            files.within.as_ref()?;
+            files.except.insert(dirs.out.clone());
+        }
+        files.except.extend(folder::committed_files(&dirs.root));
+        Some(Self { shown: self.shown.clone(), changed: Some(files), ..Self::only(&dirs.out) })
     }
 
     /// The files of the output with this path, if it consists of the changed ones.

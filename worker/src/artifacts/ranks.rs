@@ -134,6 +134,11 @@ impl RankOutputs<'_> {
         if part.trees.iter().all(|tree| !tree.single) && !self.merging.checked.contains(name) {
             collected.whole.append(&mut part.whole);
         }
+        collected.flaws.append(&mut part.flaws);
+        // If another rank fails, nothing is merged.
+        collected
+            .artifacts
+            .extend(part.artifacts.iter().filter(|it| it.size > 0).cloned().map(Artifact::rejected));
         items::list(&mut part, self.places, one, self.listed).await;
         for mut content in part.contents {
             if let Remnant::Content { rank, .. } = &mut content {

@@ -60,6 +60,7 @@ pub(super) fn content(output: &str, rank: u32, packed: &Packed, is_in_workdir: b
 pub(super) fn lacks(out: &Path, warnings: &[Warning]) -> Option<String> {
     let entries = warnings.iter().filter_map(|warning| {
         let (path, why) = match warning {
+            Warning::BeyondLimit { names, .. } => return Some(format!("{names} (beyond the limit)")),
             Warning::Unreadable { path, .. } => (path, "unreadable"),
             Warning::Special { path } => (path, "a socket, a pipe or a device"),
             Warning::LeadsOut { path, .. } | Warning::Target { path } => (path, "the target of this link"),

@@ -142,6 +142,9 @@ pub struct KeptMore {
     /// Whether the members read logs in parts.
     #[serde(skip)]
     pub has_whole_logs: bool,
+    /// Set if the worker stores undeclared results, and those of a last failure.
+    #[serde(skip)]
+    pub retries_left: Option<Box<muster_model::jobs::retry::RetryPolicy>>,
 }
 
 impl KeptMore {
@@ -154,6 +157,7 @@ impl KeptMore {
             grace_ms: order.map_or(0, |order| order.launch.grace_ms),
             replica: None,
             port_lock: None,
+            retries_left: order.and_then(|order| order.launch.retries_left.clone()),
             disk: order.map_or(0, |order| order.launch.disk),
             devices: order.map(|order| order.devices.clone()).unwrap_or_default(),
             reports_line: order.is_some_and(|order| order.launch.rules().failures_name_their_line()),
@@ -249,6 +253,8 @@ pub struct Local {
     pub renewed: u64,
     /// This worker stopped the attempt because of its timeout.
     pub timed_out: bool,
+    /// The leader stops the attempt, and no other one follows.
+    pub is_stopped_for_good: bool,
     /// Why this worker ended the attempt, for the log of its task.
     pub remark: Option<String>,
     /// Set if this worker has ended the attempt for its use of the disk.
@@ -347,6 +353,7 @@ impl Local {
             can_save: None,
             renewed: 0,
             timed_out: false,
+            is_stopped_for_good: false,
             remark: None,
             disk_shortage: None,
             failed_line: None,

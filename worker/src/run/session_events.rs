@@ -157,6 +157,7 @@ impl Worker {
                             self.going.heard();
                         }
                         self.runner.save_stacks(&instructions);
+                        self.runner.note_last_stops(&instructions);
                         self.runner.follow_cancels(&instructions);
                         self.runner.update_limits(&instructions);
                         self.runner.follow_peers(&instructions);

@@ -22,6 +22,9 @@ pub struct KeptPaths {
     index: Option<u32>,
     /// (name, path)
     outputs: Vec<(String, String)>,
+    /// What the job has stored besides: results that it does not declare, and those of a failure.
+    has_undeclared: bool,
+    has_rejected: bool,
 }
 
 impl KeptPaths {
@@ -29,18 +32,21 @@ impl KeptPaths {
     pub fn of(spec: &JobSpec) -> Self {
         let Some(task) = spec.tasks.first() else { return Self::default() };
         let outputs = task.outputs().iter().map(|it| (it.name.to_string(), it.path.to_string())).collect();
-        Self { task: task.name.to_string(), index: task.array().and_then(|array| array.index(0)), outputs }
+        let index = task.array().and_then(|array| array.index(0));
+        Self { task: task.name.to_string(), index, outputs, ..Self::default() }
     }
 
-    /// Drops the output of `--here` if the job has written nothing besides its checkpoints. Without an answer, it
-    /// stays.
-    pub async fn forget_empty(&mut self, client: &mut Client, job: u64) {
-        let Some(at) = self.outputs.iter().position(|(_, path)| path == CHANGED_FILES) else { return };
+    /// Learns what the ended job has stored. Drops the output of `--here` if the job has written nothing besides its
+    /// checkpoints. Without an answer, the declared outputs count.
+    pub async fn read_stored(&mut self, client: &mut Client, job: u64) {
         let request = ListArtifactsRequest { job: Some(job), ..ListArtifactsRequest::default() };
         let listed =
             client.document::<ArtifactsDoc>(async |api| api.artifacts.list(request.clone()).await).await;
-        if self.index.is_none() && listed.is_ok_and(|(_, doc)| doc.artifacts.iter().all(|it| it.size == 0)) {
-            self.outputs.remove(at);
+        let Ok((_, ArtifactsDoc { artifacts, .. })) = listed else { return };
+        self.has_undeclared = artifacts.iter().any(|it| it.undeclared && !it.rejected);
+        self.has_rejected = artifacts.iter().any(|it| it.rejected);
+        if self.index.is_none() && artifacts.iter().all(|it| it.size == 0) {
+            self.outputs.retain(|(_, path)| path != CHANGED_FILES);
         }
     }
 
@@ -55,12 +61,20 @@ impl KeptPaths {
         let succeeded = attempts.iter().filter(|attempt| attempt.state == AttemptStateWord::Succeeded);
         let stored = succeeded.map(|attempt| attempt.index).min();
         let mut lines = stored.map(|index| self.downloads(job.id, index, "is")).unwrap_or_default();
+        let download = format!("download them with `muster artifact get {}`", job.id);
+        if self.has_undeclared {
+            lines.push(format!("results that no output declares are stored; {download}"));
+        }
+        if self.has_rejected {
+            lines.push(format!("the results of the failure are stored as rejected; {download}"));
+        }
+        let downloads = lines.len();
         let mut left = attempts.iter().rev().flat_map(|it| it.kept.iter().map(move |kept| (*it, kept)));
         lines.extend(left.by_ref().take(LEFT_MAX).map(|(attempt, kept)| self.left(job.id, attempt, kept)));
         if left.next().is_some() {
             lines.push(format!("note: more attempts left files; `muster show {} --full` lists them", job.id));
         }
-        if self.outputs.is_empty() && stored.is_some() && !lines.is_empty() {
+        if self.outputs.is_empty() && stored.is_some() && lines.len() > downloads {
             lines.push("hint: `muster run --keep PATH` stores a file or folder as a result".to_owned());
         }
         lines.iter().for_each(|line| output::talk(line));

@@ -142,7 +142,7 @@ pub(super) fn warn_of_flaws(doc: &ArtifactDoc) {
         output::talk(&format!("warning: {} is incomplete: it lacks {lacks}", doc.id));
     }
     if doc.rejected {
-        output::talk(&format!("warning: {} is rejected: its task failed a check of the result", doc.id));
+        output::talk(&format!("warning: {} is rejected: its task has failed", doc.id));
     }
 }
 

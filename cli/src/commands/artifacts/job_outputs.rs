@@ -19,7 +19,7 @@ use muster_model::artifacts::tree::names::on_disk;
 use muster_model::values::shell::quoted;
 use muster_proto::api::{JobPageRequest, ListArtifactsRequest};
 use muster_proto::convert::TargetName;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// Smaller outputs are probably logs and tables.
@@ -41,6 +41,13 @@ struct ListedOutput<'a> {
     folder: PathBuf,
 }
 
+impl ListedOutput<'_> {
+    /// The folder with the name of the output.
+    fn own_folder(&self) -> PathBuf {
+        self.folder.join(plain_name(self.doc.origin.as_ref().map_or("output", |origin| &origin.output)))
+    }
+}
+
 /// The stored outputs of a job, a task or an index.
 pub(super) async fn stored(client: &mut Client, name: &TargetName) -> Result<Vec<ArtifactDoc>, Failure> {
     let request = ListArtifactsRequest { job: Some(name.job), ..ListArtifactsRequest::default() };
@@ -58,7 +65,8 @@ impl JobOutputs {
     /// `id` begins with the number of a job.
     pub async fn of(client: &mut Client, id: &str) -> Result<Self, Failure> {
         let name = target(id)?;
-        let all = stored(client, &name).await?;
+        let mut all = stored(client, &name).await?;
+        all.sort_by_key(|doc| doc.undeclared);
         if all.is_empty() {
             return Err(other_sources::no_outputs(client, id).await);
         }
@@ -68,9 +76,14 @@ impl JobOutputs {
         Ok(Self { id: id.to_owned(), name, job, all })
     }
 
+    /// Whether an output only adds undeclared results to declared ones. A script expects just the latter.
+    fn is_extra(&self, doc: &ArtifactDoc) -> bool {
+        doc.undeclared && self.all.first().is_some_and(|first| !first.undeclared)
+    }
+
     /// The output for stdout.
     pub fn into_only(mut self) -> Result<ArtifactDoc, Failure> {
-        if self.all.len() == 1 {
+        if self.all.iter().filter(|doc| !self.is_extra(doc)).count() == 1 {
             return Ok(self.all.remove(0));
         }
         let message = format!("{} has {} outputs, and stdout takes only one file", self.id, self.all.len());
@@ -98,7 +111,9 @@ impl JobOutputs {
             }
         }
         // 2. Find those that are there already, and refuse to replace anything else.
-        let places = places(&listed);
+        let extras = listed.extract_if(.., |one| self.is_extra(one.doc)).collect();
+        let mut places = places(&listed);
+        add_extras(extras, &mut listed, &mut places);
         let mut are_there = Vec::new();
         for (one, to) in listed.iter().zip(&places) {
             let is_there = is_equal(&one.tree, to);
@@ -134,7 +149,12 @@ impl JobOutputs {
             if !format.is_json() {
                 let verb = if is_there { "already here:" } else { "downloaded" };
                 output::talk(&format!("{verb} {}, {}", one.doc.id, size_cell(one.doc.size)));
-                output::data(&visible(&to.display().to_string()))?;
+                let shown = visible(&to.display().to_string());
+                if self.is_extra(one.doc) {
+                    output::talk(&format!("note: the results that no output declares are in {shown}"));
+                } else {
+                    output::data(&shown)?;
+                }
             }
         }
         if !losses.is_empty() {
@@ -181,6 +201,24 @@ impl JobOutputs {
     }
 }
 
+/// Adds the undeclared results that have a free place. The others do not hold back the declared outputs.
+fn add_extras<'a>(extras: Vec<ListedOutput<'a>>, all: &mut Vec<ListedOutput<'a>>, places: &mut Vec<PathBuf>) {
+    let taken: BTreeSet<PathBuf> = places.iter().cloned().collect();
+    for one in extras {
+        let to = one.own_folder();
+        if taken.contains(&to) || (to.symlink_metadata().is_ok() && !is_equal(&one.tree, &to)) {
+            let command = format!("muster artifact get {} PATH", quoted(&one.doc.id));
+            let place = visible(&to.display().to_string());
+            output::talk(&format!(
+                "note: {place} is taken; `{command}` fetches the results that no output declares"
+            ));
+        } else {
+            places.push(to);
+            all.push(one);
+        }
+    }
+}
+
 fn is_loss(failure: &Failure) -> bool {
     failure.code == "ARTIFACT_NOT_FOUND"
 }
@@ -198,20 +236,17 @@ async fn fetch(client: &mut Client, doc: &ArtifactDoc, to: &Path, force: bool) -
 /// A directory has the name of its output, and a file its own. A file whose name is not unique, as with one for
 /// each rank, gets a folder with the name of its output.
 fn places(all: &[ListedOutput<'_>]) -> Vec<PathBuf> {
-    let by_output = |one: &ListedOutput<'_>| {
-        one.folder.join(plain_name(one.doc.origin.as_ref().map_or("output", |origin| &origin.output)))
-    };
     let mut claims: BTreeMap<PathBuf, usize> = BTreeMap::new();
     for one in all {
         let by_file = one.tree.single_name().map(|file| one.folder.join(on_disk(file)));
-        for path in by_file.into_iter().filter(|path| *path != by_output(one)).chain([by_output(one)]) {
+        for path in by_file.into_iter().filter(|path| *path != one.own_folder()).chain([one.own_folder()]) {
             *claims.entry(path).or_default() += 1;
         }
     }
     let place = |one: &ListedOutput<'_>| match one.tree.single_name().map(on_disk) {
         Some(file) if claims[&one.folder.join(&file)] == 1 => one.folder.join(file),
-        Some(file) => by_output(one).join(file),
-        None => by_output(one),
+        Some(file) => one.own_folder().join(file),
+        None => one.own_folder(),
     };
     all.iter().map(place).collect()
 }

@@ -361,7 +361,7 @@ impl Args {
                 return Ok(cancel(global, (job, stays), interrupt, &mut interrupts, Some(&mut printer)).await);
             }
         };
-        kept.forget_empty(&mut client, job).await;
+        kept.read_stored(&mut client, job).await;
         match print_warnings_with_attempts(&mut client, job).await {
             Some(doc) => kept.print_results(&doc),
             None if ended.code == 0 => kept.print_expected(job),

@@ -230,10 +230,12 @@ impl Service {
         let found = self.locate_output(name, output).await?;
         let reference = found.doc.id;
         if found.doc.rejected {
-            let hint = format!("`muster show {id}` names the violation");
-            return Err(
-                ArtifactFault::invalid(format!("{reference} was rejected by a contract"), hint).into()
-            );
+            let hint = format!("`muster show {id}` names the cause");
+            return Err(ArtifactFault::invalid(
+                format!("{reference} is rejected, because its task has failed"),
+                hint,
+            )
+            .into());
         }
         check_complete(&reference, found.doc.incomplete.as_deref(), is_strict)?;
         // Retention spares the outputs of recent jobs. Older ones must not be deleted before the new job

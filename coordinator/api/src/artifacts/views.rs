@@ -93,7 +93,11 @@ impl Service {
         let attempts = read.await??;
         let rejected = doc.rejected;
         let made_it = |cause: &Cause| {
-            if rejected { matches!(cause, Cause::Contract(_)) } else { *cause == Cause::Exit(0) }
+            if rejected {
+                cause.is_charged() || matches!(cause, Cause::Contract(_))
+            } else {
+                *cause == Cause::Exit(0)
+            }
         };
         if let Some(attempt) = attempts.iter().rfind(|attempt| made_it(&attempt.cause)) {
             doc.created = Some(rfc3339(attempt.ended.wall.0));
@@ -222,6 +226,7 @@ pub(super) fn of_output(state: &State, job: &Job, at: IndexRef, artifact: &Artif
         hash: artifact.manifest.to_string(),
         user: job.user.clone(),
         rejected: artifact.is_rejected(),
+        undeclared: job.spec.task(at.task).is_some_and(|task| !task.declares(artifact)),
         origin: Some(of_origin(&origin)),
         ..ArtifactDoc::default()
     }

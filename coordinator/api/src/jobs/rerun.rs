@@ -245,7 +245,8 @@ impl Service {
         let mut lost = BTreeSet::new();
         for (no, task) in (0..).zip(job.tasks()) {
             let artifacts = task.indices.with_artifacts().flat_map(|i| task.indices.artifacts(i));
-            let manifests: Vec<BlobId> = artifacts.map(|artifact| artifact.manifest).collect();
+            let manifests: Vec<BlobId> =
+                artifacts.filter(|it| !it.is_rejected()).map(|it| it.manifest).collect();
             for manifest in manifests {
                 if !is_complete(&self.store, manifest).await? {
                     lost.insert(TaskNo(no));

@@ -32,7 +32,7 @@ pub(super) struct JobEvidence {
     pub stalled: u64,
     /// Fetches the files of the winner of a search.
     pub winner_action: Option<ActionDoc>,
-    /// Fetch the results of a job that has succeeded.
+    /// Fetch the results of a job that has succeeded, or the rejected ones of a failure.
     pub result_actions: Vec<ActionDoc>,
     /// Of failed indices, as in `lr=0 seed=1`.
     pub parameters: BTreeMap<u64, String>,
@@ -174,6 +174,8 @@ fn read_state(state: &State, job: &Job, doc: &JobDoc) -> JobEvidence {
     };
     if doc.state == JobStateWord::Succeeded {
         evidence.result_actions = results::of_success(state, job, doc);
+    } else {
+        evidence.result_actions.extend(results::of_failure(job, doc));
     }
     for listed in attempts::failed(doc).into_iter().filter(|it| it.task.array).take(LISTED_MAX) {
         let Some(at) = index_ref(job, listed) else { continue };
@@ -206,7 +208,7 @@ fn read_state(state: &State, job: &Job, doc: &JobDoc) -> JobEvidence {
     evidence
 }
 
-fn index_ref(job: &Job, listed: ListedAttempt<'_>) -> Option<IndexRef> {
+pub(super) fn index_ref(job: &Job, listed: ListedAttempt<'_>) -> Option<IndexRef> {
     let no = job.spec.find(&listed.task.name)?;
     let position = match listed.attempt.index {
         Some(index) => job.spec.task(no)?.array()?.position(index)?,

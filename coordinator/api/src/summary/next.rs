@@ -35,13 +35,18 @@ pub(super) fn on_short_lines(step: SummaryLineDoc) -> Vec<SummaryLineDoc> {
 fn after_end(job: &JobDoc, evidence: &JobEvidence) -> Vec<SummaryLineDoc> {
     let mut steps: Vec<SummaryLineDoc> =
         evidence.winner_action.clone().map(SummaryLineDoc::step).into_iter().collect();
-    if !evidence.result_actions.is_empty() {
-        steps.push(evidence.result_actions.iter().cloned().fold(advice(""), SummaryLineDoc::with_action));
+    let has_succeeded = job.state == muster_documents::JobStateWord::Succeeded;
+    let mut results = (!evidence.result_actions.is_empty())
+        .then(|| evidence.result_actions.iter().cloned().fold(advice(""), SummaryLineDoc::with_action));
+    // After a failure, its correction comes first.
+    if has_succeeded {
+        steps.extend(results.take());
     }
     if let Some(failure) = attempts::failed(job).first().copied() {
         steps.push(about_end(job, failure, evidence));
         steps.extend(correction(job, failure, evidence));
     }
+    steps.extend(results);
     steps
 }
 

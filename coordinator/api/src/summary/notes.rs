@@ -140,6 +140,8 @@ fn of_kept_files(job: &JobDoc, now_ms: i64) -> Vec<SummaryLineDoc> {
     let named: Vec<_> =
         all.iter().rev().filter(|(it, _)| tasks.insert(&it.task.name)).take(KEPT_MAX).collect();
     let mut lines: Vec<SummaryLineDoc> = named.iter().map(|(it, kept)| kept_line(*it, kept)).collect();
+    let reasons = named.iter().filter_map(|(_, kept)| kept.reason.clone());
+    lines.extend(reasons.take(1).map(kept_note));
     if all.len() > named.len() {
         let text = format!("the same holds for {} more", all.len() - named.len());
         lines.push(kept_note(text).with_action(details(job)));

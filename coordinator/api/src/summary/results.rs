@@ -1,7 +1,7 @@
 //! What a job has produced, and the actions that fetch it.
 
 use super::attempts::{self, ListedAttempt};
-use super::evidence::JobEvidence;
+use super::evidence::{JobEvidence, index_ref};
 use super::{listed_names, progress, shortened};
 use muster_documents::metric_order::judging_metrics;
 use muster_documents::{
@@ -11,6 +11,7 @@ use muster_documents::{
 use muster_model::artifacts::artifact::Artifact;
 use muster_model::artifacts::shipped_code::CHANGED_FILES;
 use muster_model::ids::{IndexRef, TaskNo};
+use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::job_spec::TaskSpec;
 use muster_model::training::lineage::newest_save;
 use muster_model::values::rfc3339::parse_rfc3339;
@@ -95,6 +96,8 @@ pub(super) fn of_winner(
         ActionDoc::new(ActionKind::Download, index.named(&output.name))
     } else if has_own_save(state, at) {
         ActionDoc::new(ActionKind::DownloadCheckpoint, index)
+    } else if let Some(undeclared) = stored.iter().find(|it| !task.declares(it)) {
+        ActionDoc::new(ActionKind::Download, index.named(undeclared.output()))
     } else if listed
         .attempt
         .kept
@@ -113,10 +116,23 @@ pub(super) fn of_success(state: &State, job: &Job, doc: &JobDoc) -> Vec<ActionDo
     let mut actions = of_outputs(job);
     // The output of `muster run --here` leaves out the saves, which often are the only model.
     let lacks_saves = job.spec.tasks.iter().flat_map(TaskSpec::outputs).any(|it| &*it.path == CHANGED_FILES);
-    if actions.is_empty() || lacks_saves {
+    let declares_none = job.spec.tasks.iter().all(|task| task.outputs().is_empty());
+    if actions.is_empty() || lacks_saves || declares_none {
         actions.extend(of_checkpoint(state, job, doc));
     }
     actions
+}
+
+/// Fetches what the first failed index has stored. The cause of a violated contract names its output already.
+pub(super) fn of_failure(job: &Job, doc: &JobDoc) -> Option<ActionDoc> {
+    let failed = attempts::failed(doc).first().copied()?;
+    let at = index_ref(job, failed)?;
+    let stored = job.tasks().get(at.task.0 as usize)?.indices.artifacts(at.index);
+    if failed.attempt.kind().0 == CauseKind::Contract || !stored.iter().any(Artifact::is_rejected) {
+        return None;
+    }
+    let download = ActionDoc::new(ActionKind::Download, failed.index_target(job.id.0));
+    Some(download.which("fetches what it has written, as rejected outputs"))
 }
 
 /// Whether it is the output of `muster run --here`, and the task has written nothing to it.
@@ -128,7 +144,9 @@ fn is_unchanged(task: &TaskSpec, artifact: &Artifact) -> bool {
 fn of_outputs(job: &Job) -> Vec<ActionDoc> {
     let mut names = Vec::new();
     for (task, run) in job.spec.tasks.iter().zip(job.tasks()) {
-        let filled = |index| run.indices.artifacts(index).iter().filter(move |it| !is_unchanged(task, it));
+        let filled = |index| {
+            run.indices.artifacts(index).iter().filter(move |it| !it.is_rejected() && !is_unchanged(task, it))
+        };
         let mut positions = run.indices.with_artifacts().take(LISTED_MAX);
         let Some(first) = positions.find(|index| filled(*index).next().is_some()) else { continue };
         let indices = if task.array().is_some() { "[*]" } else { "" };

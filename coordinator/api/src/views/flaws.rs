@@ -45,7 +45,14 @@ pub(super) fn kept(ended: &History) -> Vec<KeptFilesDoc> {
         let Remnant::Kept(kept) = remnant.clone() else { return None };
         let until = ended.ended.wall.0.saturating_add_unsigned(kept.hours.saturating_mul(3_600_000));
         let (size, until) = (kept.bytes, rfc3339(until));
-        Some(KeptFilesDoc { worker: kept.worker, path: kept.path, files: kept.files, size, until })
+        Some(KeptFilesDoc {
+            worker: kept.worker,
+            path: kept.path,
+            files: kept.files,
+            size,
+            until,
+            reason: kept.reason,
+        })
     });
     kept.collect()
 }

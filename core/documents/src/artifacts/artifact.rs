@@ -32,7 +32,7 @@ pub struct ArtifactDoc {
     pub created: Option<String>,
     /// The user who uploaded it, or who submitted its job.
     pub user: String,
-    /// Whether it is kept only for inspection, because an output of its task broke its contract.
+    /// Whether it is kept only for inspection, because its task has failed.
     pub rejected: bool,
     /// What made it. `null` for an upload.
     pub origin: Option<ArtifactOriginDoc>,
@@ -49,6 +49,9 @@ pub struct ArtifactDoc {
     /// Whether the store lacks some of its files. Only a list of the outputs of a job checks that, by samples.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lost: bool,
+    /// Whether it has the results that no output of its task declares.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub undeclared: bool,
 }
 
 /// The task that made an artifact.

@@ -9,7 +9,7 @@ pub struct OutputsDoc {
     pub outputs: Vec<OutputDoc>,
 }
 
-/// An output of a task or an index that succeeded, or that violated a contract.
+/// An output of a task or an index that succeeded, or a rejected one after a failure.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct OutputDoc {
     /// Task, index and name, as in `train.model` or `train[7].model`.
@@ -17,7 +17,7 @@ pub struct OutputDoc {
     pub task: String,
     /// Index of the array. `null` for a task without an array.
     pub index: Option<u32>,
-    /// Name in the job file.
+    /// Name in the job file. The results that it does not declare are `output`.
     pub name: String,
     /// Total size of the files in bytes.
     pub size: u64,
@@ -26,7 +26,7 @@ pub struct OutputDoc {
     /// Path of the download, for example `/v1/jobs/42/outputs/train/model`. The same token is valid
     /// for it.
     pub url: String,
-    /// The attempt has violated a contract. The output is kept only for inspection.
+    /// The attempt has failed. The output is kept only for inspection.
     #[serde(default)]
     pub rejected: bool,
     /// What its task has written and it lacks. Absent if it is complete.

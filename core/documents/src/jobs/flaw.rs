@@ -69,4 +69,7 @@ pub struct KeptFilesDoc {
     /// When they are deleted, unless the worker needs the space or is terminated earlier. RFC 3339, UTC.
     #[schemars(extend("format" = "date-time"))]
     pub until: String,
+    /// Why no checkpoint has the saves among them. Absent if the worker knows no reason.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
 }

@@ -154,7 +154,9 @@ fn advice(kind: CauseKind) -> &'static str {
         CauseKind::Background => {
             "remove `&`, or add `wait $!`, so that the output is complete when the program ends"
         }
-        CauseKind::OutputUndeclared => "name them in `outputs` or `muster run --keep`",
+        CauseKind::OutputUndeclared => {
+            "make them readable, or name parts in `outputs` or `muster run --keep`; each output has its own limit"
+        }
         CauseKind::OutputAbandoned => {
             "$MUSTER_OUTPUT_DIR starts empty in each attempt; put such files into the checkpoint"
         }

@@ -135,8 +135,14 @@ mod tests {
         test.apply(Command::SetFleet { fleet: Box::new(Fleet { pools, ..Fleet::default() }) });
         let at = at(test.submit(&TestJob::new().task(&[])), 0, 0);
         let token = Token(test.place_on(1, at, &[]).expect("placed"));
-        let files =
-            KeptFiles { worker: "w1".into(), path: "k".into(), files: "a".into(), bytes: 1, hours: 1 };
+        let files = KeptFiles {
+            worker: "w1".into(),
+            path: "k".into(),
+            files: "a".into(),
+            bytes: 1,
+            hours: 1,
+            reason: None,
+        };
         let remnants = vec![Remnant::Kept(files)];
         let kind =
             ReportKind::Ended { outcome: Outcome::Exit(0), artifacts: Vec::new(), ran_ms: 5, remnants };

@@ -41,10 +41,16 @@ impl Artifact {
         self.name.strip_prefix(output)?.strip_prefix(OF_RANK)?.parse().ok()
     }
 
-    /// The same artifact, of an attempt that has violated a contract. It is kept only for inspection.
+    /// The same artifact, of an attempt that has failed. It is kept only for inspection.
     #[must_use]
     pub fn rejected(self) -> Self {
-        Self { name: self.name + REJECTED, ..self }
+        Self { name: format!("{}{REJECTED}", self.output()), ..self }
+    }
+
+    /// The same artifact, of an attempt that has succeeded.
+    #[must_use]
+    pub fn accepted(self) -> Self {
+        Self { name: self.output().to_owned(), ..self }
     }
 
     #[must_use]

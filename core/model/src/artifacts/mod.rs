@@ -14,3 +14,4 @@ pub mod reuse;
 pub mod shipped_code;
 pub mod task_artifacts;
 pub mod tree;
+pub mod undeclared;

@@ -22,6 +22,8 @@ use std::collections::BTreeSet;
 pub const CHUNK_BYTES: usize = 1 << 20;
 /// Maximum size of the encoded list of files in bytes. Enough for about 800,000 files.
 pub const LIST_BYTES_MAX: usize = 64 << 20;
+/// The same limit for users. Each chunk takes 32 bytes of the list.
+pub const LIMIT_TEXT: &str = "about 2 TiB or 800,000 files";
 /// The format that this version writes: the first byte of a list.
 const FORMAT: u8 = 1;
 /// Beginning of the stored target of a link that leads out of the tree, see [`Entry::link`].
@@ -179,6 +181,22 @@ impl Tree {
 }
 
 impl Entry {
+    /// The most bytes that the entry takes in the list. A file need not have its chunks yet.
+    #[must_use]
+    pub fn listed_bytes(&self) -> u64 {
+        let number = |value: u64| u64::from(value.max(1).ilog2() / 7 + 1);
+        let text = |text: &str| number(text.len() as u64) + text.len() as u64;
+        let content = match &self.kind {
+            EntryKind::Dir => 0,
+            EntryKind::Symlink { to } => text(to),
+            EntryKind::File { size, .. } => {
+                let chunks = size.div_ceil(CHUNK_BYTES as u64);
+                number(*size) + number(chunks) + chunks * size_of::<BlobId>() as u64
+            }
+        };
+        text(&self.path) + number(self.mode.into()) + 1 + content
+    }
+
     /// A link at `path` to `to`. `None` if the target is too long.
     ///
     /// Released workers reject a tree that has a link to a place outside. Such a link gets mode 0
@@ -307,5 +325,16 @@ mod tests {
         assert_eq!(Tree { single: true, entries: vec![dir("a")] }.encode(), Err(BadTree::Single));
         assert_eq!(Tree::decode(&[]), Err(BadTree::Empty));
         assert_eq!(Tree::decode(&[9]), Err(BadTree::Newer(9)));
+    }
+
+    #[test]
+    fn tree_size_is_known_before_its_files_are_read() {
+        let large = EntryKind::File { size: 200 << 20, chunks: vec![BlobId::of(b"x"); 200] };
+        let empty = EntryKind::File { size: 0, chunks: Vec::new() };
+        let length = |entries| Tree { single: false, entries }.encode().unwrap().len() as u64;
+        for kind in [large, empty, EntryKind::Dir, EntryKind::Symlink { to: "b".into() }] {
+            let entry = Entry { path: "a".repeat(130), mode: 0o644, kind };
+            assert_eq!(entry.listed_bytes() + length(Vec::new()), length(vec![entry]));
+        }
     }
 }

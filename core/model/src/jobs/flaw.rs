@@ -6,6 +6,7 @@ use super::strict::FailedLine;
 use crate::artifacts::artifact::Artifact;
 use crate::artifacts::blob::BlobId;
 use crate::artifacts::shipped_code::CHANGED_FILES;
+use crate::artifacts::tree::LIMIT_TEXT;
 use crate::ids::TaskNo;
 use crate::training::first_failure::RankFailure;
 use crate::training::guard::Divergence;
@@ -113,6 +114,11 @@ pub enum Flaw {
         output: String,
         files: String,
     },
+    /// An output whose files are not declared by name has no room for these. Since cluster version 7.
+    BeyondLimit {
+        output: String,
+        files: String,
+    },
 }
 
 impl Flaw {
@@ -125,7 +131,7 @@ impl Flaw {
             Self::MissingInput { .. } => CauseKind::InputMissing,
             Self::Unpublished { .. } => CauseKind::OutputUnpublished,
             Self::Replaced { .. } => CauseKind::AliasReplaced,
-            Self::Undeclared { .. } => CauseKind::OutputUndeclared,
+            Self::Undeclared { .. } | Self::BeyondLimit { .. } => CauseKind::OutputUndeclared,
             Self::Abandoned { .. } | Self::Partial { .. } => CauseKind::OutputAbandoned,
             Self::Misplaced { .. } => CauseKind::CheckpointMisplaced,
             Self::Uncommitted { .. } => CauseKind::CheckpointMissing,
@@ -147,6 +153,7 @@ impl Flaw {
         matches!(
             self,
             Self::Undeclared { .. }
+                | Self::BeyondLimit { .. }
                 | Self::Abandoned { .. }
                 | Self::Partial { .. }
                 | Self::Misplaced { .. }
@@ -177,7 +184,10 @@ impl Flaw {
             | Self::BlindGuard { metric, .. }
             | Self::Unscored { metric, .. } => metric,
             Self::MissingInput { input, .. } => input,
-            Self::Undeclared { files } | Self::Misplaced { files } | Self::Uncommitted { files } => files,
+            Self::Undeclared { files }
+            | Self::BeyondLimit { files, .. }
+            | Self::Misplaced { files }
+            | Self::Uncommitted { files } => files,
             Self::Abandoned { files } => files.first().map_or("", String::as_str),
             Self::BestMissing { name } => name,
             Self::CrashedPeer { last } => last,
@@ -245,6 +255,12 @@ impl fmt::Display for Flaw {
             Self::Unpublished { output, why } => write!(f, "output \"{output}\" is not published: {why}"),
             Self::Undeclared { files } => {
                 write!(f, "files in $MUSTER_OUTPUT_DIR are in no output, and not stored: {files}")
+            }
+            Self::BeyondLimit { output, files } => {
+                write!(
+                    f,
+                    "files beyond the limit of output \"{output}\", {LIMIT_TEXT}, are not stored: {files}"
+                )
             }
             Self::Abandoned { files } => {
                 write!(
@@ -386,6 +402,8 @@ pub struct KeptFiles {
     pub bytes: u64,
     /// How long they stay at most after the end of the attempt.
     pub hours: u64,
+    /// Why no checkpoint has the saves among them, for users. Since cluster version 7.
+    pub reason: Option<String>,
 }
 
 /// The first names as one line. Tasks choose them, so their length is limited.

@@ -105,6 +105,10 @@ pub enum Instruction {
     /// A user has given up the results of the attempt: stop their uploads, and begin no others.
     #[serde(skip)]
     DiscardResults { token: Token },
+    /// No other attempt follows the stop that comes next, so the worker stores the results, as rejected ones.
+    /// Since cluster version 7.
+    #[serde(skip)]
+    StoreResults { token: Token },
 }
 
 /// Number of renewals after which an order is over if the leader has not repeated it. A new leader does not know
@@ -249,6 +253,10 @@ pub struct LaunchOrder {
     /// Whether a member has a key for the services of the job, which the worker gets with the secrets.
     #[serde(skip)]
     pub has_service_key: bool,
+    /// The retry policy, whose `attempts` count from this one. With it, the worker also stores undeclared results,
+    /// and those of a last failure. Since cluster version 7.
+    #[serde(skip)]
+    pub retries_left: Option<Box<crate::jobs::retry::RetryPolicy>>,
 }
 
 /// What a worker enforces by itself while it has no leader.

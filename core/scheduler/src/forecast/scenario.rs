@@ -162,6 +162,8 @@ impl Scenario<'_> {
             let live = LiveDelta {
                 tracking: Default::default(),
                 finish_ms: None,
+                retries_left: None,
+                is_stopped_for_good: false,
                 attempt,
                 inputs: Vec::new(),
                 kept: Vec::new(),

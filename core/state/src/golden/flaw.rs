@@ -122,6 +122,7 @@ fn golden_merged_outputs() {
 
 #[test]
 fn golden_flaws() {
+    let beyond_limit = Flaw::BeyondLimit { output: "y".into(), files: "z".into() };
     let flaws = every_variant([
         Flaw::Incomplete { output: "a".into(), lacks: "b".into() },
         Flaw::OtherRank { output: "c".into(), rank: 1, files: "d".into() },
@@ -144,10 +145,19 @@ fn golden_flaws() {
         blind_guard(),
         Flaw::CrashedPeer { last: "x".into() },
         rank_conflict(),
+        beyond_limit.clone(),
     ]);
     // The bytes of this sample are those of 0.3.0. Later flaws have samples of their own.
     let flaws = flaws.into_iter().take(13);
-    let kept = KeptFiles { worker: "j".into(), path: "k".into(), files: "l".into(), bytes: 2, hours: 24 };
+    let kept = KeptFiles {
+        worker: "j".into(),
+        path: "k".into(),
+        files: "l".into(),
+        bytes: 2,
+        hours: 24,
+        reason: None,
+    };
+    let explained = Remnant::Kept(KeptFiles { reason: Some("y".into()), ..kept.clone() });
     let content = Remnant::Content {
         output: "m".into(),
         rank: 3,
@@ -251,5 +261,8 @@ fn golden_flaws() {
     saves.done = Some("step-*/DONE".into());
     saves.resume = Some(Box::new(muster_model::jobs::job_spec::Run::Shell("train --resume".into())));
     golden.value("resume", &trial);
+    let remnants = vec![Remnant::Flaw(beyond_limit), explained];
+    let ended = ReportKind::Ended { outcome: Outcome::Exit(0), artifacts: Vec::new(), ran_ms: 5, remnants };
+    golden.value("beyond_limit", &ended);
     golden.finish();
 }

@@ -98,6 +98,7 @@ fn instructions() -> Vec<(String, Instruction)> {
             }],
         },
         Instruction::AcceptCopies,
+        Instruction::StoreResults { token: Token(1_189) },
         Instruction::Peers { token: Token(1_197), table: std::sync::Arc::default() },
         Instruction::Proceed { token: Token(1_198) },
         Instruction::Repair(Box::new(super::worker::repair_order())),

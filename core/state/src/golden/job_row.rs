@@ -276,6 +276,8 @@ fn golden_groups() {
     golden.value("peers", &Instruction::Peers { token: Token(8), table: table.into() });
     let group = GroupOrder { master: Some(endpoint), free_ports: vec![9], has_barrier: true };
     golden.value("order", &LaunchOrder { group: Some(Box::new(group)), ..LaunchOrder::default() });
+    let retries_left = Some(Box::default());
+    golden.value("retries_left", &LaunchOrder { retries_left, ..LaunchOrder::default() });
     golden.value("barrier", &LaunchOrder { has_barrier: true, ..LaunchOrder::default() });
     let overruled_checks = vec!["mount".to_owned()];
     golden.value("overruled_checks", &LaunchOrder { overruled_checks, ..LaunchOrder::default() });

@@ -8,6 +8,7 @@ pub mod flaws;
 mod job_outputs;
 mod outside;
 pub mod store;
+mod undeclared;
 mod working_directory;
 
 use crate::scaled;

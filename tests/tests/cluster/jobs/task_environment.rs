@@ -98,7 +98,7 @@ name: kept
 tasks:
   fit:
     run: |
-      cd $MUSTER_OUTPUT_DIR
+      echo 1 > loss.csv && cd $MUSTER_OUTPUT_DIR
       echo weights > model.pt && echo 1 > loss.csv
       test $MUSTER_INDEX = 0 || sleep 600
     array: '0-1'
@@ -113,7 +113,7 @@ tasks:
             std::fs::read_to_string(&file).map_err(|error| format!("{}: {error}", file.display()))
         })
     };
-    assert_eq!(kept(&format!("{id}.fit.0-1/output/loss.csv")), "1\n");
+    assert_eq!(kept(&format!("{id}.fit.0-1/workdir/loss.csv")), "1\n");
     let stored = format!("w1/kept/{id}.fit.0-1/output/model.pt");
     assert!(!cluster.dir.path().join(stored).exists(), "the store has it");
     until("the second index to write", within, || {

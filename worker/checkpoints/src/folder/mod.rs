@@ -38,7 +38,7 @@ mod unpaired;
 mod watcher;
 
 pub use place::{
-    ForeignFiles, RECORDS, User, committed_files, foreign_files, path_of, restored_files, stored,
+    ForeignFiles, RECORDS, User, committed_files, foreign_files, own_path_of, path_of, restored_files, stored,
 };
 
 use crate::saver::Saver;

@@ -195,6 +195,12 @@ pub fn path_of(root: &Path) -> Option<PathBuf> {
     Start::read(root).ok().map(|start| start.place.path)
 }
 
+/// As [`path_of`], unless the folder is on a shared file system, where its files outlast the attempt.
+#[must_use]
+pub fn own_path_of(root: &Path) -> Option<PathBuf> {
+    Start::read(root).ok().filter(|start| !start.place.is_shared).map(|start| start.place.path)
+}
+
 /// The files in the folder of the attempt in `root` that are as its last checkpoint has them, or as they were
 /// before the program started. Blocks.
 #[must_use]

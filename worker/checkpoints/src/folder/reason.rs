@@ -139,6 +139,14 @@ impl Saver {
         Some(UnsavedWork::Nothing(why))
     }
 
+    /// The limit or the error that has kept the last save of the ended task out of a checkpoint.
+    pub fn commit_failure(&self) -> Option<String> {
+        match &self.folder.status.lock().unsaved {
+            Some(unsaved @ (UnsavedWork::Unreadable(_) | UnsavedWork::Failed { .. })) => Some(unsaved.line()),
+            _ => None,
+        }
+    }
+
     /// What the log of the ended task should say about its last save. `None` if a complete checkpoint has it.
     /// `grace`: the grace period ended before the task.
     pub fn why_not_committed(&self, grace: Option<GraceOver>) -> Option<String> {

@@ -8,7 +8,7 @@ use super::place::{Place, SavesRecord, Start, mark_stored};
 use super::scans::Moment;
 use super::selection::FolderListing;
 use super::sharing::SharedFolder;
-use crate::listing::{Kind, Stamp};
+use crate::listing::{Kind, Stamp, check_size};
 use crate::saver::Whose;
 use crate::snapshot::changes::{Differ, ScanTime, changed};
 use crate::snapshot::held::open_original;
@@ -187,7 +187,13 @@ impl Watcher {
             (Ok(real), Some((root, below))) if real != root.join(below) && !self.place.is_shared => {
                 Err(io::Error::other("the program has made a link of it; name the folder in which it saves"))
             }
-            _ => scan(path).map(FolderListing::whole),
+            _ => {
+                let found = scan(path)?;
+                if !self.place.is_shared {
+                    found.tree.iter().try_for_each(|(name, node)| check_size(name, node.size()))?;
+                }
+                Ok(FolderListing::whole(found))
+            }
         }
     }
 

@@ -3,7 +3,7 @@
 use super::disk_use::DiskSuspicion;
 use super::storing::Results;
 use super::{
-    ActionRunner, checkpoint, contained, contract, failed_line, guarding, isolated, leases, storing,
+    ActionRunner, checkpoint, contained, contract, failed_line, guarding, isolated, keeping, leases, storing,
     unstarted,
 };
 use crate::artifacts::remnants::in_background;
@@ -93,7 +93,9 @@ impl ActionRunner {
             if is_untouched { None } else { self.preparer.keep_compiled(token, local, has_succeeded) };
         let may_leave = !is_untouched && self.preparer.dirs.ended(token, &local.more.name);
         let ran_ms = exit.ended_boot_ms.saturating_sub(exit.started_boot_ms);
-        let is_stored = ended == Outcome::Exit(0) || contract::is_violation(&ended);
+        let keeping = keeping::of(local, exit, &ended);
+        let is_last_failure = keeping.as_ref().is_some_and(|keeping| keeping.is_last_failure);
+        let is_stored = has_succeeded || is_last_failure || contract::is_violation(&ended);
         let outputs = if is_stored { local.kept.outputs.clone() } else { Vec::new() };
         let may_have_flaws = ended == Outcome::Exit(0) && !is_untouched;
         // The other ranks need to know that this one has no files.
@@ -159,12 +161,13 @@ impl ActionRunner {
             dirs: self.preparer.dirs.of(token),
             shared: local.more.shared.clone(),
             outputs,
-            compared: if may_have_flaws || merging.is_some() {
+            compared: if may_have_flaws || merging.is_some() || is_last_failure {
                 local.more.compared.clone()
             } else {
                 Vec::new()
             },
             merging,
+            keeping,
             shown: self.preparer.isolator.shared().0.to_vec(),
             remnants,
             disk,

@@ -14,6 +14,7 @@ mod forgetting;
 pub(super) mod guarding;
 mod isolated;
 mod journaling;
+mod keeping;
 mod leases;
 mod measuring;
 mod mlflow_hints;

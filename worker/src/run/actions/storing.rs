@@ -6,8 +6,9 @@
 use super::{Internal, internal_error};
 use crate::artifacts::places::{Places, SharedDirectory};
 use crate::artifacts::ranks::{Merging, RankOutputs};
+use crate::artifacts::remainder::{Keeping, Remainder};
 use crate::artifacts::remnants::unstored;
-use crate::artifacts::{Collected, collect, task_links};
+use crate::artifacts::{Collected, Destination, collect, task_links};
 use crate::checks::{Checks, Variables};
 use crate::contract::changed_output;
 use crate::logs::LogFile;
@@ -21,7 +22,6 @@ use futures::FutureExt;
 use futures::future::OptionFuture;
 use muster_blobs::Store;
 use muster_devices::Devices;
-use muster_model::artifacts::artifact::Artifact;
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::flaw::Remnant;
@@ -71,6 +71,7 @@ pub(super) struct Results {
     /// The outputs of a gang that have the files of all its ranks. Without `merging`, only rank 0 stores them.
     pub compared: Vec<(String, String)>,
     pub merging: Option<Box<Merging>>,
+    pub keeping: Option<Keeping>,
     /// See [`Places::shown`].
     pub shown: Vec<std::path::PathBuf>,
     pub remnants: Vec<Remnant>,
@@ -103,6 +104,7 @@ pub(super) async fn store(
         outputs,
         compared,
         merging,
+        keeping,
         shown,
         mut remnants,
         left,
@@ -165,8 +167,21 @@ pub(super) async fn store(
                 Err(error) => return ((internal_error(&error), Vec::new()), remnants),
             }
         }
+        // The changed files of a single rank include what its last checkpoint lacks.
+        if keeping.is_some()
+            && outcome == Outcome::Exit(0)
+            && compared.is_empty()
+            && places.has_changed_files()
+        {
+            saved.clone().await;
+            let root = dirs.root.clone();
+            match tokio::task::spawn_blocking(move || places.with_unsaved(&root)).await {
+                Ok(found) => places = found,
+                Err(error) => return ((internal_error(&error), Vec::new()), remnants),
+            }
+        }
         let collecting = async {
-            if !super::contract::is_violation(&outcome) {
+            if outcome == Outcome::Exit(0) {
                 let mut all = collect(&attempt, &places, &outputs, &store, &uploads, file).await?;
                 let listed = wanted.as_ref().map_or(&[][..], |wanted| &wanted.listed[..]);
                 crate::artifacts::items::list(&mut all, &places, &outputs, listed).await;
@@ -191,27 +206,34 @@ pub(super) async fn store(
                 }
                 return Ok(all);
             }
-            // The violation stays the cause, also if another output is missing.
-            let mut all = Collected::default();
-            for output in outputs.chunks(1) {
-                let one =
-                    collect(&attempt, &places, output, &store, &uploads, file).await.unwrap_or_default();
-                all.artifacts.extend(one.artifacts.into_iter().map(Artifact::rejected));
-                all.whole.extend(one.whole);
-            }
-            Ok::<_, Outcome>(all)
+            Err(outcome.clone())
         };
         // What the last checkpoint contains is not left.
         let (collected, ()) = tokio::join!(collecting, saved.clone());
-        let (collected, whole) = match collected {
-            Ok(Collected { artifacts, whole, contents, .. }) => {
-                if !compared.is_empty() {
-                    remnants.extend(contents);
+        // A rank above 0 stores its part of a common output, unless a success has nothing to merge.
+        let has_parts = whose.2 > 0 && (merging.is_some() || (keeping.is_some() && collected.is_err()));
+        let declared = [&outputs[..], if has_parts { &compared[..] } else { &[] }].concat();
+        let to = Destination::new(&attempt, &store, &uploads, file);
+        let rest =
+            Remainder { to, keeping: keeping.as_ref(), dirs: &dirs, places: &places, declared: &declared };
+        let (ended, all) = match collected {
+            Ok(mut all) => {
+                if left.is_some() {
+                    Box::pin(rest.add_undeclared(&mut all)).await;
                 }
-                ((outcome.clone(), artifacts), whole)
+                (outcome.clone(), all)
             }
-            Err(broken) => ((broken, Vec::new()), Vec::new()),
+            Err(failure) => {
+                let all = Box::pin(rest.rejected(&failure, super::contract::is_violation(&failure))).await;
+                (failure, all)
+            }
         };
+        let Collected { artifacts, whole, contents, flaws, .. } = all;
+        remnants.extend(flaws.into_iter().map(Remnant::Flaw));
+        if !compared.is_empty() {
+            remnants.extend(contents);
+        }
+        let collected = (ended, artifacts);
         if let Some((preparer, name)) = left.clone() {
             let declared = (collected.0 == Outcome::Exit(0)).then(|| [&outputs[..], &compared[..]].concat());
             let most = match (whose.2, &declared) {
@@ -221,12 +243,17 @@ pub(super) async fn store(
             };
             let told = tokio::task::spawn_blocking(move || {
                 let dirs = preparer.dirs.of(token);
-                let mut all = declared.map(|declared| stray::flaws(&dirs, &declared)).unwrap_or_default();
+                let mut all =
+                    declared.map(|declared| stray::flaws(&dirs, &declared, &whole)).unwrap_or_default();
                 all.extend(stray::written(&dirs.out, most));
-                all.extend(preparer.stored(token, &name, &whole).map(Remnant::Kept));
-                all
+                (all, preparer.stored(token, &name, &whole))
             });
-            remnants.extend(told.await.unwrap_or_default());
+            let (flaws, kept) = told.await.unwrap_or_default();
+            let kept = kept.map(|kept| match &keeping {
+                Some(keeping) if collected.0 != Outcome::Exit(0) => keeping.explained(kept),
+                _ => kept,
+            });
+            remnants.extend(flaws.into_iter().chain(kept.map(Remnant::Kept)));
         }
         let trial = nan_watch.clone().filter(|_| wanted.is_some());
         remnants.extend(super::guarding::remnants(nan_watch.clone(), &logs).await);
@@ -274,7 +301,7 @@ pub(super) async fn store(
         }
         () = &mut freed => stopped.await,
     };
-    let has_outputs = !outputs.is_empty() || !compared.is_empty();
+    let has_outputs = !outputs.is_empty() || !compared.is_empty() || !artifacts.is_empty();
     if let Some(stashing) = left.as_ref().and_then(|(preparer, _)| stash_saves(preparer, token, has_outputs))
     {
         // After a panic, the next attempt downloads the files.

@@ -103,7 +103,10 @@ pub(super) fn routes(api: Api) -> Api {
         .file("The artifact", ARCHIVE)
         .answer_header("Muster-Artifact", "The artifact that the name meant, as in `models/digits@3`")
         .answer_header("Muster-Incomplete", "`true` if the artifact lacks files that its task has written")
-        .answer_header("Muster-Rejected", "`true` if the output is kept only because it broke a contract")
+        .answer_header(
+            "Muster-Rejected",
+            "`true` if the output is kept only for inspection, because its task has failed",
+        )
         .refuses(&[206, 304, 416]);
     let about = "Upload a new version.\nThe body is a tar archive, which may be compressed with gzip, or with \
         `file` one file. Content that the name has already adds no version.";

@@ -225,7 +225,11 @@ fn unless_lost(found: Found, artifacts: &[Artifact], lost: &BTreeSet<BlobId>) ->
 fn is_inherited(flaw: &Flaw) -> bool {
     matches!(
         flaw,
-        Flaw::Background { .. } | Flaw::Abandoned { .. } | Flaw::Partial { .. } | Flaw::NotFinite(_)
+        Flaw::Background { .. }
+            | Flaw::Abandoned { .. }
+            | Flaw::Partial { .. }
+            | Flaw::NotFinite(_)
+            | Flaw::BeyondLimit { .. }
     )
 }
 
@@ -285,7 +289,9 @@ impl<'a> Search<'a> {
         let Some(old) = self.source else { return Vec::new() };
         let indices = &old.task(self.no).indices;
         let artifacts = indices.with_artifacts().flat_map(|i| indices.artifacts(i));
-        artifacts.map(|artifact| artifact.manifest).collect()
+        let keeps_results = self.state.rules().results_are_kept();
+        let results = artifacts.filter(|artifact| !(keeps_results && artifact.is_rejected()));
+        results.map(|artifact| artifact.manifest).collect()
     }
 
     fn can_keep_all(&self, lost: &BTreeSet<BlobId>) -> bool {

@@ -1,6 +1,7 @@
 //! The effects of the end of an attempt, and its history row. Out of scope: its cause (`final_cause`), and whether
 //! another attempt follows (`next_state`).
 
+use super::failed_results::rejected_results;
 use super::next_state::{Ending, Next, count_and_decide};
 use crate::apply::Apply;
 use crate::jobs::job::Phase;
@@ -169,6 +170,7 @@ impl Apply<'_> {
         artifacts: &[Artifact],
     ) {
         let at = attempt.at;
+        let keeps_results = self.state.rules().results_are_kept();
         let Some(job) = self.state.jobs.get_mut(at.job) else { return };
         if cause.is_lost() || retried {
             let facts = job.facts_mut();
@@ -182,12 +184,13 @@ impl Apply<'_> {
         if let Some(reason) = &next.reason {
             job.task_mut(at.task).reason = Some(reason.as_str().into());
         }
-        if matches!(cause, Cause::Contract(_)) && artifacts.iter().any(Artifact::is_rejected) {
-            job.set_artifacts(
-                at.task,
-                at.index,
-                artifacts.iter().filter(|a| a.is_rejected()).cloned().collect(),
-            );
+        let rejected = match cause {
+            _ if keeps_results => rejected_results(next.state, artifacts),
+            Cause::Contract(_) => artifacts.iter().filter(|it| it.is_rejected()).cloned().collect(),
+            _ => Vec::new(),
+        };
+        if !rejected.is_empty() {
+            job.set_artifacts(at.task, at.index, rejected);
         }
         match next.state {
             IndexState::Succeeded => {
@@ -196,7 +199,8 @@ impl Apply<'_> {
                     // A rerun of a parent may run the index again, with the next number.
                     job.remember(at.task, at.index).attempts = attempt.number;
                 }
-                if !artifacts.is_empty() {
+                let has_earlier = keeps_results && !job.task(at.task).indices.artifacts(at.index).is_empty();
+                if has_earlier || !artifacts.is_empty() {
                     job.set_artifacts(at.task, at.index, artifacts.to_vec());
                 }
             }

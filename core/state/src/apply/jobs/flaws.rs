@@ -39,10 +39,22 @@ impl Apply<'_> {
         }
         let task = self.state.jobs.get(&report.at.job).and_then(|job| job.spec.task(report.at.task));
         let mut parts = Vec::new();
-        for output in task.into_iter().flat_map(|task| task.outputs()).filter(|output| output.is_per_rank) {
-            if let Some(part) = artifacts.to_mut().iter_mut().find(|part| *part.output() == *output.name) {
+        if report.rank > 0 && self.state.rules().results_are_kept() {
+            // The ranks that have run the steps of a batch script are stopped after its success.
+            let has_succeeded =
+                self.state.attempt(report.token).is_some_and(|it| it.failed == Some(Cause::Exit(0)));
+            for part in artifacts.to_mut() {
                 part.set_rank(report.rank);
-                parts.extend((report.rank > 0).then(|| part.clone()));
+                parts.push(if has_succeeded { part.clone().accepted() } else { part.clone() });
+            }
+        } else {
+            for output in task.into_iter().flat_map(|task| task.outputs()).filter(|output| output.is_per_rank)
+            {
+                if let Some(part) = artifacts.to_mut().iter_mut().find(|part| *part.output() == *output.name)
+                {
+                    part.set_rank(report.rank);
+                    parts.extend((report.rank > 0).then(|| part.clone()));
+                }
             }
         }
         if let Some(attempt) = self.state.live.get_mut(&report.token) {
@@ -138,7 +150,8 @@ impl Apply<'_> {
             let is_named = |output: &str| {
                 flaws.iter().any(|flaw| flaw.kind() == CauseKind::OutputDropped && flaw.subject() == output)
             };
-            let more: Vec<Flaw> = incomplete(&artifacts).filter(|flaw| !is_named(flaw.subject())).collect();
+            let mut more = self.incomplete(at, &artifacts, &flaws);
+            more.retain(|flaw| !is_named(flaw.subject()));
             flaws.extend(more.into_iter().chain(self.unpublished(at, &artifacts)));
         }
         let failure = self.judge_flaws(at, &flaws).or(diverged);
@@ -208,7 +221,8 @@ impl Apply<'_> {
         is_kept: bool,
     ) -> bool {
         let unpublished = if is_kept { Vec::new() } else { self.unpublished(at, artifacts) };
-        flaws.extend(incomplete(artifacts).chain(unpublished));
+        let incomplete = self.incomplete(at, artifacts, &flaws);
+        flaws.extend(incomplete.into_iter().chain(unpublished));
         let diverged = self.divergence_cause(at, flaws.iter(), metrics);
         let Some(cause) = self.judge_flaws(at, &flaws).or(diverged) else { return false };
         if !self.job_mut(at.job).tolerates(at.task, &cause) {
@@ -267,6 +281,26 @@ impl Apply<'_> {
         None
     }
 
+    /// The outputs that lack files for which the job has asked. It has not asked for undeclared ones, nor for changed
+    /// files beyond the limit unless it passes their output on. Other `flaws` name those.
+    fn incomplete(&self, at: IndexRef, artifacts: &[Artifact], flaws: &[Flaw]) -> Vec<Flaw> {
+        let Some(job) = self.state.jobs.get(&at.job) else { return Vec::new() };
+        let is_declared = |artifact: &Artifact| {
+            !self.state.rules().results_are_kept()
+                || job.spec.task(at.task).is_some_and(|task| task.declares(artifact))
+        };
+        let is_full = |name: &str| {
+            flaws.iter().any(|flaw| matches!(flaw, Flaw::BeyondLimit { output, .. } if output == name))
+        };
+        let incomplete = artifacts.iter().filter_map(|artifact| {
+            let lacks = artifact.lacks.clone()?;
+            let is_spare = is_full(&artifact.name) && !job.passes_on(at.task, &artifact.name);
+            (is_declared(artifact) && !is_spare)
+                .then(|| Flaw::Incomplete { lacks, output: artifact.name.clone() })
+        });
+        incomplete.collect()
+    }
+
     /// The outputs with `publish` that these artifacts would not publish now.
     fn unpublished(&self, at: IndexRef, artifacts: &[Artifact]) -> Vec<Flaw> {
         let Some(job) = self.state.jobs.get(&at.job) else { return Vec::new() };
@@ -299,12 +333,6 @@ fn is_equally_grave(one: &Flaw, other: &Flaw) -> bool {
         (Flaw::StartedOver(one), Flaw::StartedOver(other)) => one.loses_work() == other.loses_work(),
         _ => one.is_like(other) && course(one) == course(other),
     }
-}
-
-fn incomplete(artifacts: &[Artifact]) -> impl Iterator<Item = Flaw> {
-    artifacts
-        .iter()
-        .filter_map(|it| Some(Flaw::Incomplete { lacks: it.lacks.clone()?, output: it.name.clone() }))
 }
 
 /// The flaws that the ranks have reported, and the outputs in which a rank differs from rank 0. Each is there
@@ -345,6 +373,13 @@ fn of_ranks(remnants: &[Remnant]) -> Vec<Flaw> {
 }
 
 impl Job {
+    /// Whether the job publishes this output of a task, or another task reads it.
+    fn passes_on(&self, no: TaskNo, output: &str) -> bool {
+        let mut published = self.common(no).artifacts.iter().flat_map(|all| &all.outputs);
+        let mut inputs = self.spec.tasks.iter().flat_map(|task| task.inputs());
+        published.any(|it| it.output == output) || inputs.any(|it| it.task == no && *it.output == *output)
+    }
+
     /// Whether this flaw is new, and the row has room for it.
     pub(crate) fn takes_flaw(&self, task: TaskNo, index: Option<u32>, flaw: &Flaw) -> bool {
         // A file that is written again is no longer abandoned, but may be partial. So one cannot stand for the other.

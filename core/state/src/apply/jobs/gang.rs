@@ -43,6 +43,7 @@ impl Apply<'_> {
     ) {
         let job = self.state.live.get(&token).and_then(|attempt| self.state.jobs.get(&attempt.at.job));
         let is_batch = job.is_some_and(|job| job.spec.is_batch());
+        let keeps_results = self.state.rules().results_are_kept();
         let Some(attempt) = self.state.live.get_mut(&token) else { return };
         let Some(state) = attempt.ranks.get_mut(rank as usize) else {
             return self.end(token, cause, artifacts, ran_ms);
@@ -114,6 +115,10 @@ impl Apply<'_> {
             Cause::Exit(0) => super::rank_outputs::take_merged(&attempt.remnants, &mut artifacts),
             failure => failure,
         };
+        if keeps_results && cause == Cause::Exit(0) {
+            // The merged outputs have what the ranks have reported in case of a failure.
+            artifacts.retain(|artifact| !artifact.is_rejected());
+        }
         if !may_be_of_victim(&cause) || left_early(&attempt.remnants).is_none() {
             attempt.remnants.retain(|it| !has_left(it));
         }

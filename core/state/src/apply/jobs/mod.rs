@@ -4,6 +4,7 @@ mod after;
 mod checkpoint;
 mod continued;
 mod diverged;
+mod failed_results;
 mod final_cause;
 mod finish;
 mod flaws;

@@ -1,6 +1,6 @@
 //! Keeps the files that attempts leave, for a while and as long as the disk has space.
 //!
-//! Many programs save their results where they were started, and only declared outputs and
+//! Many programs save their results where they were started, and only outputs and
 //! checkpoints are stored. The files stay on the worker, and the attempt's stderr names the place.
 
 use super::AttemptDirs;
@@ -86,6 +86,7 @@ impl Kept {
             files: left.names(),
             bytes,
             hours: HOURS,
+            reason: None,
         })
     }
 

@@ -356,7 +356,7 @@ fn at_home(dirs: &AttemptDirs) -> Vec<(String, PathBuf)> {
 
 /// The places of stored outputs, or of committed checkpoints, below `out`. If one is a link to
 /// another place there, this is stored too.
-pub(super) fn stored_paths<'a>(out: &Path, outputs: impl Iterator<Item = &'a str>) -> Vec<PathBuf> {
+pub(crate) fn stored_paths<'a>(out: &Path, outputs: impl Iterator<Item = &'a str>) -> Vec<PathBuf> {
     let top = std::fs::canonicalize(out).unwrap_or_else(|_| out.to_owned());
     // These paths are removed later, so they must not lead out through a link.
     let below = |real: PathBuf| real.strip_prefix(&top).ok().map(|below| out.join(below));

@@ -4,6 +4,7 @@ use super::AttemptDirs;
 use super::left::RESUMED;
 use muster_checkpoints::{RESUME_ALL, committed};
 use muster_model::jobs::flaw::{Flaw, Remnant, listed};
+use std::collections::HashSet;
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -11,9 +12,10 @@ use walkdir::{DirEntry, WalkDir};
 
 /// The files below `dir`, with their relative names. Hidden entries are caches and temporary files.
 fn files(dir: PathBuf, except: Vec<PathBuf>) -> impl Iterator<Item = (String, Metadata)> {
+    let except: HashSet<PathBuf> = except.into_iter().collect();
     let counts = move |entry: &DirEntry| {
         let name = entry.file_name().to_string_lossy();
-        !(name.starts_with('.') || name == "__pycache__" || except.iter().any(|path| path == entry.path()))
+        !(name.starts_with('.') || name == "__pycache__" || except.contains(entry.path()))
     };
     let walk = WalkDir::new(&dir).follow_root_links(false).sort_by_file_name();
     walk.into_iter().filter_entry(counts).flatten().filter_map(move |entry| {
@@ -45,13 +47,17 @@ pub(super) fn misplaced(dirs: &AttemptDirs) -> Vec<(&'static str, String)> {
     copies.filter(|(_, names)| !names.is_empty()).collect()
 }
 
-/// The flaws of a rank that has succeeded. `outputs`: the names and paths of all declared outputs.
-pub(crate) fn flaws(dirs: &AttemptDirs, outputs: &[(String, String)]) -> Vec<Remnant> {
+/// The flaws of a rank that has succeeded. `outputs`: the names and paths of all declared outputs. `stored`: the
+/// paths of all that the store has.
+pub(crate) fn flaws(dirs: &AttemptDirs, outputs: &[(String, String)], stored: &[String]) -> Vec<Remnant> {
     let names = |dir: PathBuf, except: Vec<PathBuf>| {
         let full = files(dir, except).filter(|(_, found)| found.len() > 0);
         Some(listed(full.map(|(name, _)| name))).filter(|text| !text.is_empty())
     };
-    let declared = super::left::stored_paths(&dirs.out, outputs.iter().map(|(_, path)| path.as_str()));
+    let declared = super::left::stored_paths(
+        &dirs.out,
+        outputs.iter().map(|(_, path)| path).chain(stored).map(String::as_str),
+    );
     let mut all = Vec::new();
     all.extend(names(dirs.out.clone(), declared).map(|files| Flaw::Undeclared { files }));
     all.extend(misplaced(dirs).into_iter().map(|(_, files)| Flaw::Misplaced { files }));
