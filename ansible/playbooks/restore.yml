@@ -2,7 +2,8 @@
 # Creates a new cluster from a backup. Only if a majority of the members is lost for good; otherwise
 # use replace_member. The data of the old cluster on the hosts of the inventory is moved aside. With
 # -e workers_are_off=true, tasks start again at once: only if the machines of all old workers are off.
-#   ansible-playbook muster.cluster.restore -e backup=FILE -e recovery_key=FILE
+#   ansible-playbook muster.cluster.restore -e recovery_key=FILE
+# It takes the newest backup in the store, or the file of -e backup=FILE.
 # It fails if the old cluster has used the store in the last 10 minutes. -e take_over_store=true
 # skips this check: only if the old cluster does not run any more.
 # It stops before the start if muster_store is not the old store or a copy, unless it has
@@ -35,9 +36,10 @@
         tasks_from: find
     - name: Require a lost cluster and a backup
       ansible.builtin.assert:
-        that: restore_backup != '' and coordinator_admin == ''
+        that: (restore_backup != '' or restore_key != '') and coordinator_admin == ''
         fail_msg: >-
-          {{ 'Name the backup with -e backup=FILE.' if restore_backup == '' else
+          {{ 'Name the key of the backups in the store with -e recovery_key=FILE, or a backup with -e backup=FILE.'
+             if restore_backup == '' and restore_key == '' else
              'The cluster works: ' ~ coordinator_admin ~ ' answers. Replace lost members with the playbook replace_member.' }}
         quiet: true
     - name: Require the files
@@ -56,6 +58,10 @@
   roles:
     - muster.cluster.common
   tasks:
+    - name: Prepare the store, which has the backup
+      ansible.builtin.include_role:
+        name: muster.cluster.store
+      when: restore_backup == ''
     - name: Copy and check the backup
       ansible.builtin.include_role:
         name: muster.cluster.coordinator
@@ -119,6 +125,7 @@
         name: muster.cluster.coordinator
         tasks_from: restore
       vars:
+        coordinator_backup: "{{ restore_backup }}"
         coordinator_recovery_key: "{{ restore_key }}"
 
 - name: Start the other members and the workers

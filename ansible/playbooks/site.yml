@@ -119,6 +119,18 @@
         name: muster.cluster.worker
         tasks_from: restart
 
+# After the workers, because an upgrade ends with the last of them.
+- name: Fetch the recovery key
+  hosts: muster_members
+  tags: daemons
+  become: true
+  gather_facts: false
+  tasks:
+    - name: Copy the key to the control machine
+      ansible.builtin.include_role:
+        name: muster.cluster.coordinator
+        tasks_from: fetch_key
+
 - name: Import the topology
   hosts: muster_members
   tags: topology

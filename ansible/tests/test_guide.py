@@ -95,12 +95,13 @@ class Guide(unittest.TestCase):
         self.assertLessEqual(len(summary.splitlines()), 24)
 
     def test_11_step_1_moves_the_key_and_opens_the_firewall(self) -> None:
-        self.type(example("-m fetch"))
-        self.assertEqual((self.site.clone / "recovery-key").stat().st_mode & 0o777, 0o600)
+        (key,) = (self.site.clone / "recovery-keys").glob("[!.]*")
+        self.assertEqual(key.stat().st_mode & 0o777, 0o600)
+        self.type(example("recovery-key state=absent"))
         self.type(example("ufw allow"))
         played = self.type(example("muster.cluster.check"))
         self.assert_has(played.summary, "all 2 tested between workers are open", "2 x H100", "host name")
-        self.assertNotIn("recovery-key", played.summary)
+        self.assertNotRegex(played.summary, "recovery.key")
         # `muster cluster secure` advises to remove that user.
         self.assertIn("hint: keep the user `admin`", played.summary)
         self.assertEqual(played.changed, {})
@@ -212,7 +213,9 @@ class Guide(unittest.TestCase):
         token = login.shell("muster context show --token", user="ana")
         self.site.start("firewalld", c4="10.0.0.4", gpu03="10.0.0.67", gpu04="10.0.0.68")
         self.site.write_inventory({"members": ["c4"], "workers": ["gpu03"]})
-        summary = self.type(example("muster.cluster.restore", MANUAL)).summary
+        # The backup in the store is from before the users and their jobs.
+        restore = example("muster.cluster.restore", MANUAL).rstrip() + " -e backup=$(ls backups/*)"
+        summary = self.type(restore).summary
         self.assert_has(summary, "Members: c4 leader", "the store has the revocations up to")
         self.assertIn("gang", login.shell("muster ps", user="ana"))
         self.assertEqual(login.shell("muster context show --token", user="ana"), token)

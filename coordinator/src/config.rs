@@ -94,6 +94,10 @@ pub struct CoordinatorConfig {
     /// value for all members.
     #[serde(skip)]
     pub staging: bool,
+    /// Whether the leader writes a backup into the store each day. Only `muster dev` does not, because its store is
+    /// lost with its member.
+    #[serde(skip)]
+    pub backs_up: bool,
     /// Whether a job can create its queue; if unset, until there is a budget or a quota. Use the same value for all members.
     #[serde(skip)]
     pub creates_queues: Option<bool>,
@@ -158,6 +162,7 @@ impl Default for CoordinatorConfig {
             audit_reads: false,
             cors_origins: Vec::new(),
             staging: false,
+            backs_up: true,
             creates_queues: None,
             tls: None,
             certificate_life: Millis(DAY_MS),

@@ -392,6 +392,11 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
     );
     loops.start_own_events(last_end);
     let gate = shared_secret.gate().clone();
+    if config.backs_up {
+        loops.start_with("daily_backup", (store.clone(), gate.clone()), |forward, (store, gate)| {
+            muster_node::backup::daily::run(forward, store, gate)
+        });
+    }
     let uses = Uses::read(&dir);
     let denials = Denials::default();
     loops.start_access(&uses, &denials, &config.oidc, config.audit_keep);

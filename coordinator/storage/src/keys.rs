@@ -70,6 +70,7 @@ const JOIN_TOKEN: u8 = 0x3a;
 const SHARED_SECRET: u8 = 0x3b;
 const FIRST_TOKEN: u8 = 0x2f;
 const PERSON: u8 = 0x31;
+const KEY_COPY: u8 = 0x30;
 const USED_PROOF: u8 = 0x3c;
 const QUEUE: u8 = 0x3d;
 const PAST_USE: u8 = 0x3e;
@@ -158,6 +159,7 @@ pub fn encode(key: &Key) -> Vec<u8> {
         Key::Identity(IdentityKey::UsedProof(id)) => Bytes::of(USED_PROOF).text(id),
         Key::Identity(IdentityKey::FirstTokenRevoked) => Bytes::of(FIRST_TOKEN),
         Key::Identity(IdentityKey::Person(user)) => Bytes::of(PERSON).text(user),
+        Key::Identity(IdentityKey::KeyCopy) => Bytes::of(KEY_COPY),
         Key::Catalog(CatalogKey::Collection(id)) => Bytes::of(COLLECTION).collection(id),
         Key::Catalog(CatalogKey::Version(id, n)) => Bytes::of(ARTIFACT_VERSION).collection(id).long(*n),
         Key::Catalog(CatalogKey::Alias(id, alias)) => Bytes::of(ARTIFACT_ALIAS).collection(id).text(alias),
@@ -200,7 +202,7 @@ pub fn decode(bytes: &[u8]) -> Option<Key> {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).ok();
     let wanted = match *kind {
         META | MEMBERS | FLEET | LEDGER | VERSION | EVENTS | AUDIT | AUTHORITY | SECRETS_KEY
-        | FIRST_TOKEN | SHARED_SECRET => 0,
+        | FIRST_TOKEN | SHARED_SECRET | KEY_COPY => 0,
         SPEC | JOB | WORKER | LIVE | BREAKER_OF_WORKER | BREAKER_OF_COMMAND | ACCOUNT | METER | TAB
         | SPENT | WAITING_RECORD | ARCHIVED => 8,
         TASK => 12,
@@ -293,6 +295,7 @@ pub fn decode(bytes: &[u8]) -> Option<Key> {
         JOIN_TOKEN => Key::Identity(IdentityKey::JoinToken(text(rest)?)),
         SHARED_SECRET => Key::Identity(IdentityKey::Secret),
         FIRST_TOKEN => Key::Identity(IdentityKey::FirstTokenRevoked),
+        KEY_COPY => Key::Identity(IdentityKey::KeyCopy),
         PERSON => Key::Identity(IdentityKey::Person(text(rest)?)),
         USED_PROOF => Key::Identity(IdentityKey::UsedProof(text(rest)?)),
         BUDGET => Key::Budget(Scope::parse(&text(rest)?)?),

@@ -41,6 +41,14 @@ pub struct ClusterDoc {
     #[serde(default)]
     #[schemars(extend("format" = "date-time"))]
     pub last_backup: Option<String>,
+    /// Why the store has no current backup that would survive the members. Absent if the leader knows no reason.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing_backup: Option<String>,
+    /// `copied` if a copy outside the members was confirmed, else `unconfirmed` or `missing`. Absent in `muster dev`
+    /// and during an upgrade.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub recovery_key: Option<RecoveryKeyState>,
     /// A sentence for each setting that differs between members, although it has to be equal.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub different_settings: Vec<String>,
@@ -190,6 +198,16 @@ state_words! {
         CertificateExpired = "certificate_expired",
         /// Any other fault of TLS.
         Handshake = "handshake",
+    }
+}
+
+state_words! {
+    /// What the cluster knows about its recovery key.
+    RecoveryKeyState {
+        /// A cluster from before it had a CA.
+        Missing = "missing",
+        Unconfirmed = "unconfirmed",
+        Copied = "copied",
     }
 }
 

@@ -49,7 +49,8 @@ pub use automation::notify::{
 };
 pub use automation::slo::{SloDoc, SlosDoc};
 pub use cluster::{
-    ClusterDoc, MemberDoc, MemberFaultKind, MlflowServerDoc, NoMajority, StateVerdict, StoreFaultKind,
+    ClusterDoc, MemberDoc, MemberFaultKind, MlflowServerDoc, NoMajority, RecoveryKeyState, StateVerdict,
+    StoreFaultKind,
 };
 pub use cost::{BudgetDoc, BudgetsDoc, ClassesDoc, CostDoc, CostRowDoc};
 pub use event::{EventDoc, EventsDoc};

@@ -137,7 +137,8 @@ inputs! {
     /// A step of `GET /v1/security`.
     pub struct SecurityStep {
         pub step: String,
-        /// 64 random hexadecimal digits, for the steps that need a key. Store it first.
+        /// 64 random hexadecimal digits, for the steps that need a key. Store it first. The step `key-copy` takes
+        /// the current key, from a copy outside the members.
         pub recovery_key: Option<String>,
     }
 }

@@ -11,3 +11,6 @@ muster_coordinator_timeout: 10m
 # A topology.conf or the output of ibnetdiscover, as text on the control machine. Empty keeps the
 # cluster's tree.
 muster_topology_file: ""
+
+# Where the control machine keeps the recovery key, in a file with the ID of the cluster as its name.
+muster_recovery_key_directory: "{{ settings_inventory | default('.', true) }}/recovery-keys"

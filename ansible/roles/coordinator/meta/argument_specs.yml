@@ -16,6 +16,9 @@ argument_specs:
       muster_topology_file:
         description: A topology.conf or the output of ibnetdiscover, on the control machine.
         type: str
+      muster_recovery_key_directory:
+        description: Where the control machine keeps the recovery key.
+        type: str
   configure:
     short_description: Write the files of a member
     options: *member

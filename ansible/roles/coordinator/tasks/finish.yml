@@ -24,17 +24,6 @@
   until: coordinator_healthy.rc != 3
   retries: 60
   delay: 1
-- name: Look for the recovery key, which the first member has written
-  ansible.builtin.stat:
-    path: "{{ coordinator_data }}/recovery-key"
-    get_checksum: false
-  register: coordinator_key_file
-- name: Name the recovery key
-  ansible.builtin.debug:
-    msg: >-
-      Move {{ coordinator_data }}/recovery-key to a place outside the cluster. A cluster that is restored from a backup
-      keeps its CA only with this key.
-  when: coordinator_key_file.stat.exists
 # These steps are last, because configure.yml recognises an interrupted start by their files.
 - name: Delete the settings of the first start
   ansible.builtin.file:

@@ -1,5 +1,5 @@
 ---
-# Creates the data directory of the first member from the backup that verify.yml has copied. The
+# Creates the data directory of the first member from the backup that verify.yml has checked. The
 # playbook site starts it afterwards.
 - name: Keep an old recovery key
   ansible.builtin.import_tasks: old_key.yml
@@ -10,7 +10,7 @@
       muster.cluster.command:
         cmd: >-
           {{ settings_credentials }}
-          umask 002 && muster cluster restore /var/lib/muster/restore/state.backup --output json
+          umask 002 && muster cluster restore {{ coordinator_backup_source }} --output json
           --data-dir {{ coordinator_data }} --listen {{ coordinator_listen }} --advertise {{ coordinator_address }}
           --store-url {{ coordinator_store_url | quote }}
           {{ '--recovery-key /var/lib/muster/restore/recovery-key' if coordinator_recovery_key else '' }}

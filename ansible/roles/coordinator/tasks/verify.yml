@@ -14,6 +14,7 @@
     src: "{{ coordinator_backup | muster.cluster.local_file(settings_inventory) }}"
     dest: /var/lib/muster/restore/state.backup
     mode: "0600"
+  when: coordinator_backup != ''
 - name: Copy the recovery key
   ansible.builtin.copy:
     src: "{{ coordinator_recovery_key | muster.cluster.local_file(settings_inventory) }}"
@@ -26,8 +27,10 @@
     - name: Check the backup
       muster.cluster.command:
         cmd: >-
-          muster cluster restore /var/lib/muster/restore/state.backup --verify-only
+          {{ '' if coordinator_backup else settings_credentials }}
+          muster cluster restore {{ coordinator_backup_source }} --verify-only
           {{ '--recovery-key /var/lib/muster/restore/recovery-key' if coordinator_recovery_key else '' }}
+        shell: true
       environment:
         MUSTER_CONFIG_DIR: /var/lib/muster/restore
       register: coordinator_verified
@@ -44,5 +47,5 @@
     - name: Report the reason
       ansible.builtin.fail:
         msg: >-
-          {{ coordinator_backup }} cannot be restored. The data of the old cluster is unchanged.
+          {{ coordinator_backup or 'The backups in the store' }} cannot be restored. The data of the old cluster is unchanged.
           {{ coordinator_verified.stderr | default('') }}

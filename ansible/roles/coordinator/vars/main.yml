@@ -15,6 +15,8 @@ coordinator_store_url: >-
 coordinator_seeds: >-
   {{ coordinator_status.members | default([]) | rejectattr('role', 'equalto', 'unreachable') | map(attribute='address') | join(',') }}
 # The options of the playbook restore.
+coordinator_backup_source: >-
+  {{ '/var/lib/muster/restore/state.backup' if coordinator_backup else '--from-store ' ~ coordinator_store_url | quote }}
 coordinator_take_over_store: "{{ muster_take_over_store | default(take_over_store) | default(false) | bool }}"
 coordinator_workers_are_off: "{{ muster_workers_are_off | default(workers_are_off) | default(false) | bool }}"
 coordinator_other_store: "{{ muster_other_store | default(other_store) | default(false) | bool }}"

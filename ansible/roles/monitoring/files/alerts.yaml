@@ -217,7 +217,7 @@ groups:
         for: 26h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }} has no backup. Run muster cluster backup every night."
+          summary: "{{ $labels.job }} has no backup. Run muster cluster check."
       - alert: MusterRunMissed
         expr: max by (job, namespace, name, result) (increase(muster_runs_missed_total[30m])) > 0
         labels: {severity: warning}

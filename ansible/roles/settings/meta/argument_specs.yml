@@ -63,7 +63,7 @@ argument_specs:
         description: Where the playbook backup puts its copy.
         type: str
       muster_backup:
-        description: The file for restore.
+        description: The file for restore, instead of the newest backup in the store.
         type: str
       muster_recovery_key:
         description: File with the recovery key, for restore.

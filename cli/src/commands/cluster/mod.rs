@@ -7,6 +7,7 @@ pub mod check;
 mod complete;
 #[cfg(feature = "server")]
 pub mod init;
+mod key_copy;
 #[cfg(feature = "server")]
 mod partial;
 mod releases;
@@ -15,6 +16,8 @@ pub mod restart;
 pub mod restart_order;
 #[cfg(feature = "server")]
 pub mod restore;
+#[cfg(feature = "server")]
+mod restore_source;
 #[cfg(feature = "server")]
 mod restored_context;
 #[cfg(feature = "server")]

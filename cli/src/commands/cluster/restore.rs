@@ -1,7 +1,8 @@
-//! `muster cluster restore FILE`: creates a cluster of one member from a backup, offline.
+//! `muster cluster restore`: creates a cluster of one member from a backup in a file or in the store, offline.
 
 use super::backup::{describe, refused};
-use super::{restored_context, restored_credentials};
+use super::key_copy::read_key;
+use super::{restore_source, restored_context, restored_credentials};
 use crate::commands::daemon::block_on;
 use crate::commands::daemon::member_context::Learned;
 use crate::config::coordinator::socket;
@@ -11,7 +12,7 @@ use muster_client::global::Global;
 use muster_client::output::plural::plural;
 use muster_client::output::progress::bar;
 use muster_client::output::{self, OutputArgs, time};
-use muster_node::backup::{self, Restore, Restored, TokenPolicy};
+use muster_node::backup::{self, Fetched, Restore, Restored, TokenPolicy};
 use muster_proto::channel::Tls;
 use muster_security::authority::Files;
 use muster_security::authority::vault::Key;
@@ -31,12 +32,19 @@ use std::path::{Path, PathBuf};
 /// answer. --context sets its name.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  muster cluster restore muster.backup --data-dir c1 --listen 127.0.0.1:7070\n  muster cluster restore muster.backup --verify-only"
+    after_help = "Examples:\n  muster cluster restore --from-store s3://training/muster --recovery-key recovery-key --data-dir c1\n  muster cluster restore muster.backup --data-dir c1 --listen 127.0.0.1:7070\n  muster cluster restore muster.backup --verify-only"
 )]
 pub struct Args {
     /// File written by `muster cluster backup`.
-    #[arg(value_name = "FILE")]
-    file: PathBuf,
+    #[arg(value_name = "FILE", required_unless_present = "from_store")]
+    file: Option<PathBuf>,
+    /// Take the newest daily backup in this store that verifies, instead of a file. The new cluster uses
+    /// this store. Needs disk space for two copies in the temporary directory.
+    #[arg(long, value_name = "URL", conflicts_with = "file", requires = "recovery_key")]
+    from_store: Option<String>,
+    /// With --from-store: take this backup instead of the newest, by its name in the folder `backups`.
+    #[arg(long, value_name = "NAME", conflicts_with = "file")]
+    backup: Option<String>,
     /// Directory of the new member's log, state and secrets; missing or empty.
     #[arg(long, value_name = "DIR", required_unless_present_any = ["verify_only", "print_history"])]
     data_dir: Option<PathBuf>,
@@ -46,7 +54,7 @@ pub struct Args {
     /// Address at which others reach the member, host:port [default: --listen].
     #[arg(long, value_name = "ADDR")]
     advertise: Option<String>,
-    /// Current URL of the store, as in file:///path [default: the URL in the backup].
+    /// Current URL of the store, as in file:///path [default: --from-store, or the URL in the backup].
     #[arg(long, value_name = "URL")]
     store_url: Option<String>,
     /// Take over the store even if the old cluster has just used it. Only if that cluster is gone.
@@ -88,12 +96,27 @@ impl Args {
     /// # Errors
     /// The file is not a complete backup, or the directory is not empty.
     pub fn run(self, global: &Global) -> Done {
-        let bytes =
-            std::fs::metadata(&self.file).map_err(|error| Failure::io("read", &self.file, &error))?.len();
+        let key = self.recovery_key.as_deref().map(read_key).transpose()?;
+        let (Some(url), Some(recovery)) = (&self.from_store, &key) else {
+            let file =
+                self.file.as_deref().ok_or_else(|| Failure::usage("name a backup, or --from-store"))?;
+            return self.run_on(global, file, None, key);
+        };
+        let mut fetched = None;
+        block_on(async {
+            fetched = Some(restore_source::fetch(url, recovery, self.backup.as_deref()).await?);
+            Ok(DONE)
+        })?;
+        let fetched = fetched.ok_or_else(|| Failure::new("INTERNAL", "no backup was fetched"))?;
+        self.run_on(global, &fetched.file(), Some(&fetched), key)
+    }
+
+    /// `fetched`: the backup of the store that `file` has.
+    fn run_on(&self, global: &Global, file: &Path, fetched: Option<&Fetched>, key: Option<Key>) -> Done {
+        let bytes = std::fs::metadata(file).map_err(|error| Failure::io("read", file, &error))?.len();
         if self.print_history {
             let name = format!("muster-history-{}-{}", std::process::id(), time::now_ms());
-            let recording =
-                backup::recording(&self.file, &std::env::temp_dir().join(name)).map_err(refused)?;
+            let recording = backup::recording(file, &std::env::temp_dir().join(name)).map_err(refused)?;
             let json = serde_json::to_string(&recording)
                 .map_err(|error| Failure::new("INTERNAL", format!("cannot write the history: {error}")))?;
             output::data(&json)?;
@@ -101,9 +124,10 @@ impl Args {
         }
         if self.verify_only {
             let shown = bar("checking", bytes);
-            let key = self.recovery_key.as_deref().map(read_key).transpose()?;
-            let checked =
-                backup::check_rows(&self.file, &self.file, key.as_ref(), |at| shown.set_position(at));
+            let checked = match fetched {
+                Some(fetched) => Ok((fetched.verified.clone(), true)),
+                None => backup::check_rows(file, file, key.as_ref(), |at| shown.set_position(at)),
+            };
             shown.finish_and_clear();
             let (verified, has_authority) = checked.map_err(refused)?;
             if self.output.is_json() {
@@ -113,7 +137,7 @@ impl Args {
             }
             output::talk(&format!(
                 "{} is a valid backup: cluster {} up to log entry {}, created {}",
-                self.file.display(),
+                fetched.map_or_else(|| file.display().to_string(), |it| it.name.clone()),
                 verified.head.cluster_id,
                 verified.head.index,
                 verified.head.created
@@ -135,15 +159,15 @@ impl Args {
         }
         let address = self.advertise.clone().unwrap_or_else(|| listen.to_string());
         let wanted = Restore {
-            file: self.file.clone(),
+            file: file.to_owned(),
             data_dir: data_dir.clone(),
             address: address.clone(),
-            store_url: self.store_url.clone(),
+            store_url: self.store_url.clone().or_else(|| self.from_store.clone()),
             take_over_store: self.take_over_store,
             workers_are_off: self.workers_are_off,
             tokens: self.token_policy(),
             hold: self.hold,
-            recovery_key: self.recovery_key.as_deref().map(read_key).transpose()?,
+            recovery_key: key,
         };
         let named = global.context.clone();
         let tls = self.tls.files()?;
@@ -225,7 +249,8 @@ impl Args {
         }
         output::talk(&context.line());
         output::talk(&format!("join token, valid for 1 hour: {}", restored.join_token_file.display()));
-        output::talk(&store_text(restored, self.store_url.is_some()));
+        let is_named = self.store_url.is_some() || restored.store_url != head.store_url;
+        output::talk(&store_text(restored, is_named));
         for line in later_lines(restored.later.as_ref()) {
             output::talk(&line);
         }
@@ -261,7 +286,7 @@ impl Args {
             output::talk("hint: stop the old cluster first, if it still runs");
         }
         // The selected cluster answers, so this is a test beside it.
-        let is_test = self.store_url.is_some() && context.current.as_ref() != Some(&context.name);
+        let is_test = is_named && context.current.as_ref() != Some(&context.name);
         let seconds = if is_test && self.hold { 0 } else { restored.old_tasks_run_for_s };
         for line in old_tasks(seconds, is_test.then_some(context.name.as_str())) {
             output::talk(&line);
@@ -334,15 +359,6 @@ fn store_text(restored: &Restored, is_named: bool) -> String {
             restored.backup.head.cluster_id
         ),
     }
-}
-
-/// Reads the recovery key that the first member of the old cluster wrote.
-fn read_key(file: &Path) -> Result<Key, Failure> {
-    let text = std::fs::read_to_string(file).map_err(|error| Failure::io("read", file, &error))?;
-    Key::from_hex(&text).ok_or_else(|| {
-        Failure::new("BAD_KEY", format!("{} contains no recovery key", file.display()))
-            .hint("the first member wrote it to `recovery-key` in its data directory")
-    })
 }
 
 /// What a restore without the recovery key has lost, and the next step.

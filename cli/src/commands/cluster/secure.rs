@@ -1,6 +1,7 @@
 //! `muster cluster secure`: lists what is open, adds what an upgraded cluster lacks, and replaces secrets
 //! after a leak.
 
+use super::key_copy;
 use muster_client::failure::{DONE, Done, Failure};
 use muster_client::global::Global;
 use muster_client::output::table::Table;
@@ -22,21 +23,22 @@ const WITH_KEY: [&str; 3] = ["authority", "recovery-key", "cluster-secret"];
 /// earlier version gets them with this command, one after another.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  muster cluster secure\n  muster cluster secure authority --recovery-key recovery-key\n  muster cluster secure certificates\n  muster cluster secure cluster-secret --recovery-key new-recovery-key"
+    after_help = "Examples:\n  muster cluster secure\n  muster cluster secure authority --recovery-key recovery-key\n  muster cluster secure certificates\n  muster cluster secure cluster-secret --recovery-key new-recovery-key\n  muster cluster secure key-copy --recovery-key recovery-key"
 )]
 pub struct Args {
     /// The protection to add, or the secret to replace: `recovery-key` or `cluster-secret`, which
-    /// stays valid until the step `previous-secret`. `next-ca` begins to replace the CA.
+    /// stays valid until the step `previous-secret`. `next-ca` begins to replace the CA. `key-copy`
+    /// confirms a copy of the recovery key outside the members.
     #[arg(
         value_name = "STEP",
         value_parser = [
             "authority", "certificates", "recovery-key", "cluster-secret", "previous-secret", "next-ca",
-            "switch-ca", "previous-ca",
+            "switch-ca", "previous-ca", "key-copy",
         ]
     )]
     step: Option<String>,
-    /// New file for the recovery key, which `muster cluster restore` needs to keep the CA. For the
-    /// steps authority, recovery-key and cluster-secret.
+    /// New file for the recovery key, which `muster cluster restore` needs. For the steps authority,
+    /// recovery-key and cluster-secret. For key-copy, the file with the copy, or - for stdin.
     #[arg(long, value_name = "FILE", requires = "step")]
     recovery_key: Option<PathBuf>,
     #[command(flatten)]
@@ -49,8 +51,19 @@ impl Args {
     /// reachable.
     pub async fn run(self, global: &Global) -> Done {
         let mut client = Client::new(global)?;
-        if let Some(step) = &self.step {
-            take(&mut client, step, self.recovery_key.as_deref()).await?;
+        match (self.step.as_deref(), self.recovery_key.as_deref()) {
+            (Some(key_copy::STEP), Some(file)) => {
+                key_copy::confirm(&mut client, file).await?;
+                output::talk(
+                    "the copy is the current recovery key; keep it outside the members and the store",
+                );
+            }
+            (Some(key_copy::STEP), None) => {
+                return Err(Failure::usage("the step key-copy needs the copy of the recovery key")
+                    .hint("muster cluster secure key-copy --recovery-key FILE"));
+            }
+            (Some(step), file) => take(&mut client, step, file).await?,
+            (None, _) => {}
         }
         let (_, known) =
             client.document::<SecurityDoc>(async |api| api.get_security(ListRequest {}).await).await?;
@@ -131,6 +144,7 @@ async fn take(client: &mut Client, step: &str, file: Option<&Path>) -> Result<()
                  muster cluster backup FILE",
             );
         }
+        key_copy::confirm_new(client, file).await;
     }
     Ok(())
 }

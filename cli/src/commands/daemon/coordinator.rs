@@ -219,7 +219,7 @@ pub fn introduce(running: &Running, name: &str, create: bool) -> Result<(), Fail
     }
     if let Some(file) = running.recovery_key_file() {
         output::talk(&format!(
-            "recovery key: {}; move it to a safe place, because it opens the keys in a backup",
+            "recovery key: {}; move it to another machine, because a restore needs it",
             file.display()
         ));
     }

@@ -146,6 +146,7 @@ impl Args {
             listen,
             bootstrap: true,
             staging: true,
+            backs_up: false,
             notify: NotifyConfig { allow_loopback: true, ..NotifyConfig::default() },
             mlflow: mlflow()?,
             cors_origins: self.cors_origins.clone(),

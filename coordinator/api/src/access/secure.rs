@@ -7,6 +7,7 @@ use crate::service::Service;
 use muster_documents::{SecurityDoc, SecurityStepDoc};
 use muster_model::access::identity::{Authority as Record, IdentityChange, OtherAuthority, SharedSecret};
 use muster_model::command::{Command, Request};
+use muster_node::backup::key_copy;
 use muster_node::error::ApiError;
 use muster_security::access::call;
 use muster_security::authority::Authority;
@@ -34,10 +35,12 @@ pub enum Step {
     SwitchCa,
     /// Ends the trust in the CA that was replaced.
     PreviousCa,
+    /// Confirms a copy of the recovery key outside the members. Not listed, because a fault asks for it.
+    KeyCopy,
 }
 
 impl Step {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::Authority,
         Self::Certificates,
         Self::RecoveryKey,
@@ -46,6 +49,7 @@ impl Step {
         Self::NextCa,
         Self::SwitchCa,
         Self::PreviousCa,
+        Self::KeyCopy,
     ];
 
     /// The next step in the replacement of this CA.
@@ -67,6 +71,7 @@ impl Step {
             Self::NextCa => "next-ca",
             Self::SwitchCa => "switch-ca",
             Self::PreviousCa => "previous-ca",
+            Self::KeyCopy => "key-copy",
         }
     }
 
@@ -90,6 +95,7 @@ impl Step {
             Self::PreviousSecret => has_previous,
             // Listed only during a replacement.
             Self::NextCa | Self::SwitchCa | Self::PreviousCa => false,
+            Self::KeyCopy => false,
         };
         Self::ALL.into_iter().filter(is_known).map(|step| step.document(authority)).collect()
     }
@@ -98,7 +104,7 @@ impl Step {
         let is_open = match self {
             Self::Authority => authority.is_none(),
             Self::Certificates => authority.is_none_or(|authority| !authority.is_required),
-            Self::RecoveryKey | Self::ClusterSecret | Self::NextCa => false,
+            Self::RecoveryKey | Self::ClusterSecret | Self::NextCa | Self::KeyCopy => false,
             Self::PreviousSecret | Self::SwitchCa | Self::PreviousCa => true,
         };
         // Short enough for a line of a terminal.
@@ -107,7 +113,9 @@ impl Step {
             (Self::Authority, false) => "its CA issues and renews the machines' certificates",
             (Self::Certificates, true) => "a copied member or worker token works on any machine",
             (Self::Certificates, false) => "other machines need their certificate and their token",
-            (Self::RecoveryKey, _) => "opens the CA in a backup; replace it if lost or copied",
+            (Self::RecoveryKey | Self::KeyCopy, _) => {
+                "opens the CA in a backup; replace it if lost or copied"
+            }
             (Self::ClusterSecret, _) => "signs the tokens of machines; replace it after a leak",
             (Self::PreviousSecret, _) => "tokens that follow from the replaced secret are valid",
             (Self::NextCa | Self::SwitchCa, _) => "the next CA does not issue the certificates yet",
@@ -188,6 +196,9 @@ impl Service {
             (Step::Certificates, Some(_)) => IdentityChange::RequireCertificates(true),
             (Step::RecoveryKey, Some(_)) => {
                 return self.replace_recovery_key(&recovery_key(recovery)?).await;
+            }
+            (Step::KeyCopy, Some(_)) => {
+                return key_copy::confirm(&self.forward, request, &recovery_key(recovery)?).await;
             }
             (Step::ClusterSecret, Some(_)) => {
                 return self.replace_cluster_secret(request, &recovery_key(recovery)?).await;
@@ -294,7 +305,7 @@ mod tests {
         }
         let error = Step::named("all").expect_err("no such step").to_string();
         let steps = "authority, certificates, recovery-key, cluster-secret, previous-secret, next-ca, \
-                     switch-ca, previous-ca";
+                     switch-ca, previous-ca, key-copy";
         assert_eq!(error, format!("no step \"all\"; the steps are {steps}"));
     }
 

@@ -102,6 +102,10 @@ impl Service {
         doc.mlflow = self.forward.read(crate::automation::mlflow::notes::server);
         doc.late_job_records = self.forward.read_now(crate::records::late_records);
         doc.last_backup = backup.map(|wall| rfc3339(wall.0));
+        doc.missing_backup = asked.iter().find_map(|(_, reply)| reply.as_ref()?.missing_backup.clone());
+        if self.store.daily_backup().is_on() {
+            doc.recovery_key = self.forward.read(muster_node::backup::key_copy::state_of);
+        }
         doc
     }
 

@@ -156,6 +156,7 @@ fn changed_identity(change: &IdentityChange) -> String {
         IdentityChange::ReplaceRecoveryKey(_) | IdentityChange::ReplaceDataKey { .. } => {
             "the recovery key".to_owned()
         }
+        IdentityChange::ConfirmKeyCopy { .. } => "a copy of the recovery key".to_owned(),
         IdentityChange::ReplaceSecret { .. } => "the secret of the cluster".to_owned(),
         IdentityChange::EndPreviousSecret => "the previous secret of the cluster".to_owned(),
         IdentityChange::UseProof { .. } => "an identity token".to_owned(),

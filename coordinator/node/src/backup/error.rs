@@ -26,6 +26,8 @@ pub enum BackupError {
     Unpack { path: PathBuf, reason: String },
     #[error("the recovery key does not open {path}, which was made at {created}")]
     RecoveryKey { path: PathBuf, created: String },
+    #[error("{0} has no backup that this recovery key opens and that verifies")]
+    NoneInStore(String),
     #[error("{0} is not empty")]
     NotEmpty(PathBuf),
     #[error(
@@ -58,7 +60,7 @@ impl BackupError {
             Self::Io { .. } => {
                 "check that the file and the directory exist, belong to you, and that the disk has space"
             }
-            Self::NotABackup { .. } => "use a file that `muster cluster backup` wrote",
+            Self::NotABackup { .. } => "use a file that `muster cluster backup` wrote, or --from-store",
             Self::NewerFormat { .. } => "use a `muster` at least as new as the one that wrote it",
             Self::Damaged { .. } | Self::Cut { .. } | Self::Trailing { .. } | Self::Unpack { .. } => {
                 "use another copy of the file, or an earlier backup; nothing was restored from this one"
@@ -66,6 +68,9 @@ impl BackupError {
             Self::RecoveryKey { .. } => {
                 "use the recovery key that the cluster had at that time; without one, the new cluster gets another \
                  CA, and the secrets of tasks are lost"
+            }
+            Self::NoneInStore(_) => {
+                "check the URL and its mount, and use the recovery key that the cluster had at that time"
             }
             Self::NotEmpty(_) => "a restore creates a new cluster; use a directory that does not exist yet",
             Self::MountPoint(_) => "use a directory inside it that does not exist yet",

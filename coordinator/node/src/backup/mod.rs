@@ -2,6 +2,10 @@
 //! a file.
 //!
 //! - [`format`]: the file format, in which a chain of checksums covers every byte
+//! - [`StateCopy`]: the bytes of a new backup
+//! - [`daily`]: the leader's backups in the store; `sealed` encrypts them, `stored` has the calls of the store, and
+//!   [`fetch()`] takes one for a restore
+//! - [`key_copy`]: whether the recovery key exists outside the members
 //! - `later`: what the store got after the backup
 //! - `read`: verification and unpacking
 //! - [`recording()`]: the work that a backup records, for a replay
@@ -15,8 +19,11 @@
 #[cfg(test)]
 mod backup_test;
 mod credentials;
+pub mod daily;
 mod error;
+mod fetch;
 mod format;
+pub mod key_copy;
 mod later;
 mod later_attempts;
 mod later_records;
@@ -25,14 +32,22 @@ pub mod recording;
 mod recovery;
 pub mod restore;
 mod revocations;
+mod sealed;
 mod sharing;
+mod stored;
+#[cfg(test)]
+mod stored_test;
+mod stream;
 
 pub use credentials::{Credentials, TokenPolicy};
 pub use error::BackupError;
+pub use fetch::{Fetched, fetch};
 pub use format::{FORMAT, Head, write};
 pub use later::Later;
 pub use read::{Verified, verify};
 pub use recording::recording;
 pub use restore::{Restore, Restored, check_rows, restore};
 pub use revocations::Revocations;
+pub use sealed::Unusable;
 pub use sharing::Withdrawn;
+pub use stream::{Chunks, StateCopy};

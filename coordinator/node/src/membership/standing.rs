@@ -66,6 +66,7 @@ pub fn own(forward: &Forward, store: &Store) -> StandingReply {
         settings: std::collections::HashMap::new(),
         boot: BOOT.clone(),
         served_sessions: None,
+        missing_backup: store.daily_backup().missing(),
         state_verdict: state_verdict(node.verdict()).into(),
         replaced_state: node.replaced_state().map(|path| path.display().to_string()).unwrap_or_default(),
     }

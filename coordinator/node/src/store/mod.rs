@@ -2,6 +2,7 @@
 //! ended attempts.
 
 pub mod cache_retention;
+pub mod daily_backup;
 pub mod downloads;
 pub mod events;
 pub mod marker;
@@ -17,6 +18,7 @@ pub mod retention;
 pub mod room;
 pub mod usage;
 
+use crate::store::daily_backup::DailyBackup;
 use crate::store::outage::Outages;
 use crate::store::patience::{deadline, patiently};
 use crate::store::room::StoreRoom;
@@ -33,6 +35,7 @@ pub struct Store {
     objects: muster_store::Store,
     outages: Outages,
     room: StoreRoom,
+    daily_backup: DailyBackup,
 }
 
 impl Deref for Store {
@@ -49,11 +52,7 @@ impl Store {
     /// # Errors
     /// The URL is invalid, or the directory cannot be created.
     pub fn open(url: &str) -> Result<Self, StoreError> {
-        Ok(Self {
-            objects: muster_store::Store::open(url)?,
-            outages: Outages::default(),
-            room: StoreRoom::default(),
-        })
+        muster_store::Store::open(url).map(Self::of)
     }
 
     /// Opens the store of the member of `cluster` with this data directory. Does not create it,
@@ -62,8 +61,22 @@ impl Store {
     /// # Errors
     /// The URL is invalid.
     pub fn open_for(url: &str, cluster: &str, data_dir: &Path) -> Result<Self, StoreError> {
-        let objects = muster_store::Store::open_for(url, cluster, data_dir)?;
-        Ok(Self { objects, outages: Outages::default(), room: StoreRoom::default() })
+        muster_store::Store::open_for(url, cluster, data_dir).map(Self::of)
+    }
+
+    fn of(objects: muster_store::Store) -> Self {
+        Self {
+            objects,
+            outages: Outages::default(),
+            room: StoreRoom::default(),
+            daily_backup: DailyBackup::default(),
+        }
+    }
+
+    /// What this member knows about the backups in the store.
+    #[must_use]
+    pub fn daily_backup(&self) -> &DailyBackup {
+        &self.daily_backup
     }
 
     /// What this member knows about failures of the store.

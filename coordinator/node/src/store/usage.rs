@@ -1,7 +1,7 @@
 //! Counts what the store contains, by kind and by job. Out of scope: whether its room is enough.
 
 use crate::forward::Forward;
-use crate::store::{Store, StoreError};
+use crate::store::{Store, StoreError, daily_backup};
 use muster_documents::{StoreJobDoc, StoreKindDoc};
 use muster_model::ids::JobId;
 use muster_model::sort::Order;
@@ -31,6 +31,7 @@ const KINDS: &[(&str, Layout)] = &[
     (PUBLISHED, Layout::Whole),
     ("downloads", Layout::Subfolders),
     (muster_records::files::FOLDER, Layout::Subfolders),
+    (daily_backup::FOLDER, Layout::Whole),
 ];
 
 /// What the store contains.

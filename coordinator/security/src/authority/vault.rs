@@ -4,13 +4,16 @@
 //! therefore reveals nothing.
 
 use crate::ClusterSecret;
-use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce, UnboundKey};
 use std::fmt;
 
 /// What the key from the secret of the cluster is for.
 const OF_CLUSTER: &str = "muster 2026-12 data key v1";
 /// Authenticated with the encrypted data key.
 const DATA_KEY: &str = "data key";
+
+/// How much longer a text becomes by [`Key::seal`]: its nonce and its tag.
+pub const OVERHEAD_BYTES: u64 = (NONCE_LEN + MAX_TAG_LEN) as u64;
 
 /// The text cannot be encrypted, or the key does not open it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

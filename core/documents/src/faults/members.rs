@@ -35,6 +35,7 @@ impl ClusterDoc {
         }
         all.extend(outages);
         all.extend(self.store_room.as_ref().map(StoreRoomDoc::fault));
+        all.extend(self.backup_faults());
         all.extend(mlflow_outage(self));
         all.extend(self.late_job_records.map(late_records));
         for line in &self.different_settings {

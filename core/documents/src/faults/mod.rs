@@ -2,6 +2,7 @@
 //!
 //! A member builds the list. Out of scope: faults that only the state shows (`cluster::faults` in `api`).
 
+mod backups;
 mod compared;
 #[cfg(test)]
 mod faults_test;
@@ -85,6 +86,10 @@ state_words! {
         OpenSecret = "open_secret",
         /// A service, or the port of a replica, answers without a key, and no user has chosen that.
         ServiceOpen = "service_open",
+        /// No current backup would survive the loss of the members.
+        BackupMissing = "backup_missing",
+        /// No copy of the recovery key is known outside the members.
+        RecoveryKey = "recovery_key",
         Settings = "settings",
         PoolWarning = "pool_warning",
         Approval = "approval",
@@ -123,7 +128,7 @@ impl FaultKind {
     fn needs_operator(&self) -> bool {
         self.level() == FaultLevel::Degraded
             || matches!(self, Self::GpuOutOfService | Self::WorkerGone | Self::PoolFails | Self::Settings)
-            || matches!(self, Self::StoreFills)
+            || matches!(self, Self::StoreFills | Self::BackupMissing | Self::RecoveryKey)
             || matches!(self, Self::StateMigrated | Self::StateReplaced | Self::WorkerUnpriced)
     }
 

@@ -233,6 +233,11 @@ pub enum IdentityChange {
         known: Box<Authority>,
         next: Box<Authority>,
     },
+    /// Records that an operator has the recovery key of this [`Authority::by_recovery`] outside the members.
+    #[serde(skip)]
+    ConfirmKeyCopy {
+        by_recovery: Vec<u8>,
+    },
 }
 
 /// Key of a row about identities.
@@ -254,6 +259,9 @@ pub enum IdentityKey {
     /// By the name of the user.
     #[serde(skip)]
     Person(String),
+    /// Absent until a copy of the recovery key is confirmed.
+    #[serde(skip)]
+    KeyCopy,
 }
 
 /// The value of such a row.
@@ -270,6 +278,9 @@ pub enum IdentityRow {
     FirstTokenRevoked,
     #[serde(skip)]
     Person(Person),
+    /// [`Authority::by_recovery`] at the time of the confirmation.
+    #[serde(skip)]
+    KeyCopy(Vec<u8>),
 }
 
 /// Why a join token is rejected.

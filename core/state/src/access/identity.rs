@@ -23,6 +23,9 @@ pub(crate) struct Identities {
     pub is_first_token_revoked: Single<bool>,
     /// By the name of the user.
     pub persons: Table<String, Person>,
+    /// `by_recovery` of the CA when a copy of the recovery key was last confirmed. A restore keeps it, and another
+    /// key does not match it.
+    pub key_copy: Single<Vec<u8>>,
 }
 
 impl Identities {
@@ -36,7 +39,15 @@ impl Identities {
         let proofs = self.proofs.keys().cloned().map(IdentityKey::UsedProof);
         let first = self.is_first_token_revoked.then_some(IdentityKey::FirstTokenRevoked);
         let persons = self.persons.keys().cloned().map(IdentityKey::Person);
-        authority.chain(revoked).chain(tokens).chain(secret).chain(proofs).chain(first).chain(persons)
+        let copy = self.row(&IdentityKey::KeyCopy).map(|_| IdentityKey::KeyCopy);
+        authority
+            .chain(revoked)
+            .chain(tokens)
+            .chain(secret)
+            .chain(proofs)
+            .chain(first)
+            .chain(persons)
+            .chain(copy)
     }
 
     /// Adds the rows that may have changed since the last call.
@@ -48,6 +59,7 @@ impl Identities {
         self.proofs.collect_changed(keys, |id| Key::Identity(IdentityKey::UsedProof(id)));
         self.is_first_token_revoked.collect_changed(keys, || Key::Identity(IdentityKey::FirstTokenRevoked));
         self.persons.collect_changed(keys, |user| Key::Identity(IdentityKey::Person(user)));
+        self.key_copy.collect_changed(keys, || Key::Identity(IdentityKey::KeyCopy));
     }
 
     /// The value of a row. `None` if it does not exist.
@@ -70,6 +82,9 @@ impl Identities {
                 self.is_first_token_revoked.then_some(IdentityRow::FirstTokenRevoked)
             }
             IdentityKey::Person(user) => self.persons.get(user).cloned().map(IdentityRow::Person),
+            IdentityKey::KeyCopy => {
+                (!self.key_copy.is_empty()).then(|| IdentityRow::KeyCopy(self.key_copy.to_vec()))
+            }
         }
     }
 
@@ -95,6 +110,7 @@ impl Identities {
             (IdentityKey::Person(user), IdentityRow::Person(person)) => {
                 self.persons.insert(user, person);
             }
+            (IdentityKey::KeyCopy, IdentityRow::KeyCopy(by_recovery)) => *self.key_copy.edit() = by_recovery,
             _ => return false,
         }
         true
@@ -106,6 +122,12 @@ impl State {
     #[must_use]
     pub fn has_first_token(&self) -> bool {
         !*self.identities.is_first_token_revoked
+    }
+
+    /// Whether an operator has confirmed a copy of the current recovery key.
+    #[must_use]
+    pub fn has_recovery_key_copy(&self) -> bool {
+        self.authority().is_some_and(|known| known.by_recovery == *self.identities.key_copy)
     }
 
     /// The users who log in with an identity provider, by name.

@@ -89,6 +89,7 @@ fn changes() -> Vec<(String, IdentityChange)> {
             known: replacing(OtherAuthority::Next { certificate: vec![11], key: vec![12] }),
             next: replacing(OtherAuthority::Previous { certificate: vec![13] }),
         },
+        IdentityChange::ConfirmKeyCopy { by_recovery: vec![7, 8] },
     ])
 }
 
@@ -117,6 +118,7 @@ fn keys() -> Vec<(String, IdentityKey)> {
         IdentityKey::UsedProof("9b1d".to_owned()),
         IdentityKey::FirstTokenRevoked,
         IdentityKey::Person("ada".to_owned()),
+        IdentityKey::KeyCopy,
     ])
 }
 
@@ -133,6 +135,7 @@ fn rows() -> Vec<(String, IdentityRow)> {
             provider: "company".to_owned(),
             last_login: Wall(1_114),
         }),
+        IdentityRow::KeyCopy(vec![7, 8]),
     ])
 }
 

@@ -15,4 +15,5 @@ pub mod operations;
 pub mod panics;
 mod removed_jobs;
 pub mod size;
+pub mod stored_backups;
 pub mod systemd;

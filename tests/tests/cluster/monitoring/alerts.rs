@@ -70,6 +70,7 @@ fn alerts_fire_when_their_faults_are_injected() {
     let tls = "[tls]\non_loopback = true\n";
     let mut cluster = Cluster::start_configured(1, tls);
     let full = Cluster::start_configured(1, "[coordinator]\ndisk_full_at = 1\n");
+    std::fs::write(full.dir.path().join("store/backups"), "").expect("a file in the way of its daily backup");
     let token = cluster.dir.path().join("metrics-token").display().to_string();
     let _ = cluster.cli.run(&["token", "create", "--role", "metrics", "--token-file", &token]).ok();
     let metrics = format!("127.0.0.1:{}", free_port());

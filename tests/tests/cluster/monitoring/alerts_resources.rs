@@ -157,6 +157,8 @@ fn limit_open_files(cluster: &Cluster) {
 fn alerts_fire_for_a_slow_store_an_old_backup_much_memory_and_many_open_files() {
     let Some(program) = program() else { return };
     let cluster = Cluster::start(1, 0, &[]);
+    std::fs::write(cluster.dir.path().join("store/backups"), "")
+        .expect("a file in the way of the daily backup");
     // This submission creates the series. Its duration does not count, because Prometheus starts later.
     let submission = submission_with_workdir(&cluster);
     let first = submission.send();

@@ -93,6 +93,7 @@ impl Apply<'_> {
             }
             IdentityChange::Link { user, account, replaces } => self.link_account(user, account, *replaces),
             IdentityChange::EndRoles { provider, before } => self.end_roles(provider, *before),
+            IdentityChange::ConfirmKeyCopy { by_recovery } => self.confirm_key_copy(by_recovery)?,
             IdentityChange::ReplaceAuthority { known, next } => {
                 if self.state.authority() != Some(&**known) {
                     return Err(SecretFault::Outdated.into());
@@ -106,6 +107,14 @@ impl Apply<'_> {
             }
         }
         Ok(Reply::Done)
+    }
+
+    fn confirm_key_copy(&mut self, by_recovery: &[u8]) -> Result<(), Rejection> {
+        if self.state.authority().is_none_or(|known| known.by_recovery != by_recovery) {
+            return Err(SecretFault::Outdated.into());
+        }
+        *self.state.identities.key_copy.edit() = by_recovery.to_vec();
+        Ok(())
     }
 
     /// A new token without limits.
@@ -327,6 +336,26 @@ mod tests {
         };
         let fault = JoinTokenFault::OtherRole { of: JoinRole::Worker, asked: JoinRole::Member };
         assert_eq!(test.apply(command).reply, Reply::Rejected(fault.into()));
+    }
+
+    #[test]
+    fn stored_backup_key_copy_counts_for_its_key_also_after_a_restore() {
+        let mut test = TestState::new();
+        let create = |key: u8| {
+            let authority =
+                Authority { certificate: vec![1], by_recovery: vec![key], ..Authority::default() };
+            IdentityChange::CreateAuthority(Box::new(authority))
+        };
+        let confirm = |key: u8| IdentityChange::ConfirmKeyCopy { by_recovery: vec![key] };
+        change(&mut test, create(1));
+        assert_eq!(change(&mut test, confirm(2)), Reply::Rejected(SecretFault::Outdated.into()));
+        assert!(!test.state.has_recovery_key_copy());
+        assert_eq!(change(&mut test, confirm(1)), Reply::Done);
+        for (key, has_copy) in [(1, true), (2, false)] {
+            test.apply(Command::Restored);
+            change(&mut test, create(key));
+            assert_eq!(test.state.has_recovery_key_copy(), has_copy);
+        }
     }
 
     #[test]
