@@ -125,7 +125,7 @@ class Job:
         state, outputs = self.state, list(self.outputs(task))
         if not outputs:
             subject = f"job {self.id}" if task is None else f"task {task} of job {self.id}"
-            hint = "a task stores its `outputs` when it succeeds; `wait()` waits for that"
+            hint = "a task stores its `outputs` when it ends; `wait()` waits for that"
             raise MusterError("NOT_FOUND", f"{subject} has no outputs; the state of the job is {state}", hint)
         if state != "succeeded" and task is None:
             warnings.warn(f"the state of job {self.id} is {state}, so outputs can be missing", stacklevel=2)

@@ -15,7 +15,7 @@ const TRIAL = `awk -v trial=$MUSTER_INDEX 'BEGIN {
 }' >> $MUSTER_METRICS_FILE
 [ $MUSTER_INDEX != 2 ] || sleep 600`;
 const TRAIN = `for step in 1 2 3 4; do echo "{\\"step\\": $step, \\"accuracy\\": 0.9$step}"; done > $MUSTER_METRICS_FILE
-seq 40; echo weights > $MUSTER_OUTPUT_DIR/model.pt; echo 'trained ${MARKUP}'`;
+seq 40; echo weights > model.pt; echo 'trained ${MARKUP}'`;
 const RANK = `[ $MUSTER_RANK = 1 ] || exec sleep 600; seq 20 >&2; echo 'ValueError: bad shard ${MARKUP}' >&2; exit 3`;
 const cluster = new Cluster();
 const jobs = {};

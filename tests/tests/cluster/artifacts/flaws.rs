@@ -37,13 +37,13 @@ fn flaws_of_attempts_warn_or_fail_a_strict_task() {
     outputs: {rows: {path: rows}}
   equal:
     workers: 2
-    run: cd $MUSTER_OUTPUT_DIR; echo same > model; touch log$MUSTER_RANK
+    run: echo same > $MUSTER_OUTPUT_DIR/model; touch log$MUSTER_RANK
     outputs: {model: {path: model}}
 "#;
     let (said, job) = run(&cluster, false, tasks);
     assert!(job["state"] == "succeeded" && job["flaws"].as_array().map(Vec::len) == Some(3), "{job:#}");
     let shown = cluster.cli.run(&["show", "1"]).ok();
-    assert!(shown.contains("(output/log0)") && shown.contains(" until "), "{shown}");
+    assert!(shown.contains("(workdir/log0)") && shown.contains(" until "), "{shown}");
     for text in [said, shown, cluster.cli.run(&["wait", "1"]).stderr] {
         for part in ["it lacks d/bad", "different content to x", "still writing rows"] {
             assert_eq!(text.matches(part).count(), 1, "{part}: {text}");
@@ -339,12 +339,11 @@ fn names_that_are_not_utf8_reach_inputs_and_downloads() {
 fn cp_fetches_kept_files_and_follows_no_link() {
     let cluster = start();
     let outside = cluster.file("outside", "other");
-    let line =
-        format!("echo 1 > r; echo 2 > $MUSTER_OUTPUT_DIR/o; ln -s {outside} link; ln -s .. up; exit 1");
+    let line = format!("echo 1 > r; echo 2 > o; ln -s {outside} link; ln -s .. up; exit 1");
     run(&cluster, false, &format!("\n  a: {{run: '{line}'}}\n  b: {{run: touch b}}"));
     let path = |name: &str| cluster.dir.path().join(name);
     let cp = |from: &str, to: &str| cluster.cli.run(&["cp", from, path(to).to_str().unwrap()]);
-    for (from, to) in [("1.a:", "all"), ("1.a:r", "r"), ("1.a#1:output/o", "o")] {
+    for (from, to) in [("1.a:", "all"), ("1.a:r", "r"), ("1.a#1:workdir/o", "o")] {
         let _ = cp(from, to).ok();
     }
     let read = |name: &str| std::fs::read_to_string(path(name)).unwrap();
@@ -358,7 +357,7 @@ fn cp_fetches_kept_files_and_follows_no_link() {
     );
     let _ = cluster.cli.run(&["cp", "--force", "1.a:r", path("o").to_str().unwrap()]).ok();
     assert_eq!(read("o"), "1\n");
-    for from in ["1:r", "1.a:link", "1.a:up/output", "1.a:..", &format!("1.a:{outside}")] {
+    for from in ["1:r", "1.a:link", "1.a:up/workdir", "1.a:..", &format!("1.a:{outside}")] {
         assert!(cp(from, "none").code != Some(0) && !path("none").exists(), "{from}");
     }
     assert!(cluster.cli.run(&["cp", &outside, "1.a:"]).stderr.contains("has ended"));
@@ -384,15 +383,15 @@ fn files_that_a_success_leaves_behind_warn_once_and_can_be_fetched() {
     checkpoint: {watch: "*.pt", settle: 1s}
   gang:
     workers: 2
-    run: echo x > $MUSTER_OUTPUT_DIR/extra; [ $RANK = 1 ] || echo 1 > $MUSTER_CHECKPOINT_DIR/step-1.pt
+    run: echo x > extra; [ $RANK = 1 ] || echo 1 > $MUSTER_CHECKPOINT_DIR/step-1.pt
     checkpoint: {watch: "*.pt", settle: 1s}
   superseded:
     run: cd $MUSTER_CHECKPOINT_DIR; echo 1 > step-1.pt; echo 2 > step-2.pt
     checkpoint: {watch: "*.pt", settle: 1s, keep: 1}
 "#;
     let (said, job) = run(&cluster, true, tasks);
-    assert!(job["state"] == "succeeded" && job["flaws"].as_array().map(Vec::len) == Some(4), "{job:#}");
-    for part in ["stored: m/p1\n", "committed: resume/2.pt\n", "stored: extra\n", "a rank saved step-1.pt"] {
+    assert!(job["state"] == "succeeded" && job["flaws"].as_array().map(Vec::len) == Some(3), "{job:#}");
+    for part in ["stored: m/p1\n", "committed: resume/2.pt\n", "a rank saved step-1.pt"] {
         assert_eq!(said.matches(part).count(), 1, "{part}: {said}");
     }
     let cp = |from: &str| cluster.cli.run(&["cp", from, cluster.dir.path().to_str().unwrap()]);

@@ -64,13 +64,13 @@ pub(crate) fn kept_files_are_all_that_a_task_wrote_and_did_not_store() {
     let project = project.display().to_string();
     for (options, script, file) in [
         (vec![], "echo A > r.txt", "workdir/r.txt"),
-        (vec![], "echo A > $MUSTER_OUTPUT_DIR/r.txt", "output/r.txt"),
         (vec!["--workdir", &project], "echo A > r.txt", "workdir/r.txt"),
         (vec!["--workdir", &project], "echo A > data; exit 3", "workdir/data"),
         (vec![], "echo A > $MUSTER_CHECKPOINT_DIR/final.pt", "checkpoints/final.pt"),
         (vec!["--workdir", &project], "mkdir ../runs; echo A > ../runs/m.pt", "other/runs/m.pt"),
         // These tasks leave nothing.
         (vec![], "echo A", ""),
+        (vec![], "echo A > $MUSTER_OUTPUT_DIR/r.txt", ""),
         (vec!["--workdir", &project], "echo A > $MUSTER_SCRATCH_DIR/tmp", ""),
     ] {
         let ran = cluster.cli.run(&[&["run"][..], &options, &["--", "/bin/sh", "-c", script]].concat());
