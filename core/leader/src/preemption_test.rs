@@ -44,6 +44,12 @@ fn told(rig: &mut Rig) -> Vec<Instruction> {
     told.filter(|i| !matches!(i, Instruction::Renewed { .. } | Instruction::Heard { .. })).collect()
 }
 
+fn cancelled(token: u64) -> [Instruction; 3] {
+    let last = stop(token, None);
+    let token = Token(token);
+    [Instruction::AwaitSave { token }, Instruction::StoreResults { token }, last]
+}
+
 fn stop(token: u64, within_ms: Option<u64>) -> Instruction {
     Instruction::Stop { token: Token(token), signal: 15, grace_ms: 10_000, within_ms }
 }
@@ -166,7 +172,7 @@ fn cancel_of_a_finished_attempt_waits_for_its_last_checkpoint() {
     told(&mut rig);
     let request = rig.test.request();
     rig.apply(Command::Cancel { request, target: whole(1) });
-    assert_eq!(told(&mut rig), [Instruction::AwaitSave { token: Token(token) }, stop(token, None)]);
+    assert_eq!(told(&mut rig), cancelled(token));
     let request = rig.test.request();
     rig.apply(Command::CancelAndDiscard { request, target: whole(1) });
     assert_eq!(told(&mut rig), [Instruction::Kill { token: Token(token) }]);
@@ -198,7 +204,7 @@ fn cancel_waits_for_a_save_in_progress_unless_it_discards_the_results() {
     assert_eq!(told(&mut rig), [stop(token, None)]);
     let request = rig.test.request();
     rig.apply(Command::Cancel { request, target: whole(1) });
-    assert_eq!(told(&mut rig), [Instruction::AwaitSave { token: Token(token) }, stop(token, None)]);
+    assert_eq!(told(&mut rig), cancelled(token));
     let request = rig.test.request();
     rig.apply(Command::CancelAndDiscard { request, target: whole(1) });
     let token = Token(token);

@@ -16,6 +16,9 @@ use muster_model::jobs::retry::{ChargedEnd, RetryPolicy};
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Marks an attempt that the leader stops for good. A restarted agent finds the end of its program before it hears
+/// from the leader.
+pub(crate) const LAST_STOP: &str = "last-stop";
 /// The other ranks are stopped only after the report of a failure, so its results wait no longer for a store that
 /// is away.
 const PEERS_PATIENCE: Duration = Duration::from_secs(30);
@@ -27,7 +30,8 @@ pub(crate) struct Keeping {
     pub retries_left: Box<RetryPolicy>,
     /// The attempt has failed, and no other one follows.
     pub is_last_failure: bool,
-    pub has_peers: bool,
+    /// Other ranks run on until this one has reported its end.
+    pub has_running_peers: bool,
     /// The name of the output with the undeclared files.
     pub name: String,
     pub saver: Arc<Saver>,
@@ -87,7 +91,7 @@ impl Remainder<'_> {
         if !is_violation && !self.keeping.is_some_and(is_last) {
             return all;
         }
-        let has_peers = self.keeping.is_some_and(|keeping| keeping.has_peers);
+        let has_peers = self.keeping.is_some_and(|keeping| keeping.has_running_peers);
         let patience = has_peers.then_some(PEERS_PATIENCE);
         let to = Destination { patience, skips_empty: !is_violation, ..self.to };
         let mut remarks = Remarks::new(to.stderr);

@@ -61,14 +61,14 @@ fn discard_stops_the_hash_of_a_huge_output_that_a_cancel_waits_for() {
 }
 
 #[test]
-fn cancel_of_a_gang_keeps_its_last_save_through_an_outage_of_the_store() {
+fn cancel_of_a_gang_keeps_its_last_save_and_results_through_an_outage_of_the_store() {
     // Without the cancel, an ended rank waits 5 s for a proposal of rank 0.
     let outage = Duration::from_secs(6);
     let cluster = Cluster::start(1, 2, &WORKER);
     let [store, away, go] = ["store", "away", "go"].map(|name| cluster.dir.path().join(name));
     let run = format!(
         "until test -e {go}; do sleep 0.05; done; mkdir -p out/step-2; echo $RANK > out/step-2/rank$RANK.pt; \
-         touch {go}$RANK; exec sleep 600",
+         echo $RANK > $MUSTER_OUTPUT_DIR/rows; touch {go}$RANK; exec sleep 600",
         go = go.display()
     );
     let job = submit(&cluster, "workers: 2, checkpoint: {dir: out, settle: 300ms}", &run);
@@ -94,4 +94,6 @@ fn cancel_of_a_gang_keeps_its_last_save_through_an_outage_of_the_store() {
     let kept = cluster.cli.json(&["checkpoint", "list", "1"]).unwrap();
     let newest = kept["checkpoints"].as_array().and_then(|all| all.last()).expect("a checkpoint");
     assert_eq!((newest["step"].as_u64(), newest["ranks"].as_u64()), (Some(2), Some(2)), "{kept:#}");
+    let outputs = cluster.cli.json(&["artifact", "list", "1"]).unwrap().to_string();
+    assert_eq!(outputs.matches("\"rejected\":true").count(), 2, "{outputs}");
 }

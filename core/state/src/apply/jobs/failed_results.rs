@@ -33,6 +33,7 @@ impl State {
         };
         let has_total_timeout = job.common(attempt.at.task).total_timeout_ms.is_some();
         let end = match (attempt.stop, &attempt.failed) {
+            (Some(StopReason::Cancel), _) => return stores_results_after_cancel(job, attempt),
             (Some(StopReason::Timeout), _) if has_total_timeout => return true,
             (Some(StopReason::Timeout | StopReason::IdleTooLong), _) => ChargedEnd::Timeout,
             (Some(StopReason::Stalled), _) => {
@@ -50,6 +51,14 @@ impl State {
     }
 }
 
+/// Whether a cancelled attempt stores its results. Those of a replica or a pruned trial have no use.
+fn stores_results_after_cancel(job: &Job, attempt: &Attempt) -> bool {
+    let is_given_up = attempt.verdicts.is_discarded() || attempt.is_outdated();
+    !is_given_up
+        && job.spec.replica.is_none()
+        && !job.has_pruned(attempt.at, attempt.number, &Cause::Cancelled)
+}
+
 /// The number of earlier failures that count for `retry.attempts`.
 fn charged(job: &Job, attempt: &Attempt) -> u32 {
     job.task(attempt.at.task).indices.memory(attempt.at.index).map_or(0, |memory| memory.charged)
@@ -60,7 +69,7 @@ fn charged(job: &Job, attempt: &Attempt) -> u32 {
 pub(super) fn rejected_results(state: IndexState, artifacts: &[Artifact]) -> Vec<Artifact> {
     let are_kept = match state {
         IndexState::Succeeded => false,
-        IndexState::Failed => true,
+        IndexState::Failed | IndexState::Cancelled => true,
         _ => artifacts.iter().any(Artifact::is_rejected),
     };
     if are_kept { artifacts.iter().cloned().map(Artifact::rejected).collect() } else { Vec::new() }
@@ -69,9 +78,9 @@ pub(super) fn rejected_results(state: IndexState, artifacts: &[Artifact]) -> Vec
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::test_state::{TestJob, TestState, at};
+    use crate::test_state::{TestJob, TestState, at, whole};
     use muster_model::artifacts::blob::BlobId;
-    use muster_model::command::{Report, ReportKind};
+    use muster_model::command::{Command, Report, ReportKind};
     use muster_model::ids::{JobId, TaskNo, Token};
     use muster_model::jobs::attempt::Outcome;
 
@@ -123,6 +132,18 @@ mod tests {
         end(&mut test, token, 1, 1, &[artifact("output").rejected()]);
         assert!(test.state.is_stopped_for_good(test.state.attempt(Token(token)).expect("live")));
         end(&mut test, token, 0, 0, &[artifact("output")]);
+        assert_eq!(names(&test), ["output!rejected", "output-rank1!rejected"]);
+    }
+
+    #[test]
+    fn rejected_results_of_a_cancelled_gang_include_those_of_a_rank_that_exits_with_0() {
+        let (mut test, token) = gang(&TestJob::new().task(&[]).workers(2, 2).retry(2, 0));
+        let request = test.request();
+        test.apply(Command::Cancel { request, target: whole(1) });
+        assert!(test.state.is_stopped_for_good(test.state.attempt(Token(token)).expect("live")));
+        end(&mut test, token, 0, 0, &[artifact("output")]);
+        end(&mut test, token, 1, 143, &[artifact("output").rejected()]);
+        assert_eq!(test.job_state(1), "cancelled");
         assert_eq!(names(&test), ["output!rejected", "output-rank1!rejected"]);
     }
 

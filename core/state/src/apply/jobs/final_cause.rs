@@ -32,8 +32,8 @@ impl Apply<'_> {
         let is_rejected = was_success && cause != Cause::Exit(0) && self.state.rules().results_are_checked();
         // 4. Only what is still a success can have flaws.
         let (cause, accepted) = self.judge_end(token, cause, accepted);
-        let has_rejected =
-            self.state.rules().results_are_kept() && artifacts.iter().any(Artifact::is_rejected);
+        let has_rejected = self.state.rules().results_are_kept()
+            && (cause == Cause::Cancelled || artifacts.iter().any(Artifact::is_rejected));
         if is_rejected || (has_rejected && cause != Cause::Exit(0)) {
             return (cause, artifacts.iter().cloned().map(Artifact::rejected).collect());
         }

@@ -71,7 +71,9 @@ impl Apply<'_> {
                 }
             }
         } else {
-            if rank == 0 && artifacts.iter().any(Artifact::is_rejected) {
+            // A cancel overrides the success of a rank.
+            let is_cancelled = keeps_results && cause == Cause::Cancelled;
+            if rank == 0 && (is_cancelled || artifacts.iter().any(Artifact::is_rejected)) {
                 attempt.artifacts.extend_from_slice(artifacts);
             }
             // The first rank that fails determines the cause. There is one exception: if a machine

@@ -75,6 +75,7 @@ const OWN: &[&str] = &[
     crate::training::vitals::LEARNED_FILE,
     crate::training::first_end::FIRST_END_FILE,
     crate::artifacts::earlier::FILE,
+    crate::artifacts::remainder::LAST_STOP,
     PLACED,
     RESTORED,
     LEFT,
