@@ -161,6 +161,7 @@ fn saved(step: u64) -> ReportKind {
         took_ms: 1,
         mark: Default::default(),
         grade: Default::default(),
+        scores: None,
     })
 }
 

@@ -84,6 +84,7 @@ impl Tasks {
                 took_ms: 1,
                 mark: Mark::default(),
                 grade: Grade::default(),
+                scores: None,
             };
             inputs.push(Input::Saved { token: *token, saved });
         }

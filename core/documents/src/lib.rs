@@ -59,7 +59,7 @@ pub use jobs::alike::{AlikeTasks, FirstReasons, SharedNote, task_names};
 pub use jobs::batch::BatchDoc;
 pub use jobs::builds::BuildsDoc;
 pub use jobs::checkpoint::{
-    CheckpointDoc, CheckpointsDoc, marked_step, preferred_checkpoint, save_name, step_remark,
+    CheckpointDoc, CheckpointsDoc, ValidationDoc, marked_step, preferred_checkpoint, save_name, step_remark,
 };
 pub use jobs::code::CodeDoc;
 pub use jobs::comparison::{ComparedMetricDoc, ComparedRunDoc, ComparisonDoc};

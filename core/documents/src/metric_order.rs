@@ -110,6 +110,12 @@ pub fn judging_metrics<'a>(mut ranked: Vec<&'a str>, searched: &[&str]) -> Vec<&
     ranked
 }
 
+/// Whether the metric can tell which checkpoint of a run is the best one. A training loss cannot.
+#[must_use]
+pub fn is_validation(name: &str, searched: &[&str]) -> bool {
+    judging_role(name, searched) != JudgingRole::Other
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

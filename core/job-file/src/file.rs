@@ -69,7 +69,7 @@ pub struct JobFile {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub directory: Option<String>,
     /// The checkpoint of another job from which this one starts, as in `2.main@120`. Without a step, it is the
-    /// newest one.
+    /// newest one, and `2.main@best` is the best one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from_checkpoint: Option<String>,
     /// Other jobs and times that the job waits for.

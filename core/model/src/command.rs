@@ -469,11 +469,12 @@ pub enum Command {
         why: String,
     },
     /// Follows `Restored` with what the store got after the backup: its highest job ID, and checkpoints,
-    /// oldest first.
+    /// oldest first. `missing` are the checkpoints of the backup that the store no longer has.
     #[serde(skip)]
     AdoptStored {
         last_job: JobId,
         checkpoints: Vec<(IndexRef, crate::jobs::checkpoint::Checkpoint)>,
+        missing: Vec<(IndexRef, crate::jobs::checkpoint::ObjectOrigin)>,
     },
     /// Follows `Restored`: holds all jobs, and pauses all definitions and deliveries.
     #[serde(skip)]
@@ -614,5 +615,11 @@ pub enum Command {
     CancelAndDiscard {
         request: Request,
         target: Target,
+    },
+    /// A rank has reported its validation metric after a save.
+    #[serde(skip)]
+    NoteScores {
+        token: Token,
+        scores: Box<crate::training::best::SaveScores>,
     },
 }

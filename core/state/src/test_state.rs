@@ -428,7 +428,15 @@ pub fn at(job: u64, task: u32, index: u32) -> IndexRef {
 /// A stored part with this step, and a manifest digest that consists of `manifest`.
 pub fn stored(step: u64, manifest: u8) -> Saved {
     let part = Part { manifest: Sha256([manifest; 32]), size: 7, files: 1, ..Part::default() };
-    Saved { step, part, single: false, took_ms: step, mark: Default::default(), grade: Default::default() }
+    Saved {
+        step,
+        part,
+        single: false,
+        took_ms: step,
+        mark: Default::default(),
+        grade: Default::default(),
+        scores: None,
+    }
 }
 
 pub fn worker_spec(name: &str, cpus: u64, gpus: usize) -> WorkerSpec {

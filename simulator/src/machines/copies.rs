@@ -87,6 +87,7 @@ impl World {
             took_ms: upload.took_ms,
             mark: Mark::default(),
             grade: Default::default(),
+            scores: None,
         };
         self.step_agent(w, Input::Saved { token, saved });
         Some(())

@@ -136,6 +136,7 @@ impl World {
             took_ms: upload.took_ms,
             mark: self.mark_of(upload),
             grade: self.grade_of(upload),
+            scores: None,
         };
         self.report_save(w, token, saved);
     }

@@ -354,7 +354,15 @@ fn device_event_is_reported_until_settled() {
 
 fn stored(step: u64) -> Saved {
     let part = Part { manifest: Sha256([1; 32]), size: 7, files: 1, ..Part::default() };
-    Saved { step, part, single: false, took_ms: 3, mark: Default::default(), grade: Default::default() }
+    Saved {
+        step,
+        part,
+        single: false,
+        took_ms: 3,
+        mark: Default::default(),
+        grade: Default::default(),
+        scores: None,
+    }
 }
 
 fn saved_report(token: u64, step: u64) -> Report {

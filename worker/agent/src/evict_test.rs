@@ -64,6 +64,7 @@ fn saved(token: u64, took_ms: u64) -> Input {
         took_ms,
         mark: Default::default(),
         grade: Default::default(),
+        scores: None,
     };
     Input::Saved { token: Token(token), saved }
 }

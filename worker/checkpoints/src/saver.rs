@@ -456,6 +456,7 @@ impl Saver {
             took_ms,
             mark: Mark { lag_ms: found.map_or(0, |found| self.lag_ms(found)), ..Mark::default() },
             grade: found.map_or(stated, |found| found.grade.clone()),
+            scores: None,
         };
         (self.tell)(self.whose.token, saved);
         loop {

@@ -309,6 +309,7 @@ impl Cluster {
             took_ms: 0,
             mark: Default::default(),
             grade: Default::default(),
+            scores: None,
         };
         self.report(token, &run, &ReportKind::Saved(saved));
     }

@@ -1,6 +1,8 @@
 //! API documents for committed checkpoints.
 
-use muster_model::training::checkpoint_name::{SavePick, step_suffix};
+use muster_model::artifacts::artifact_fault::ArtifactFault;
+use muster_model::training::checkpoint_name::{CheckpointName, SavePick, step_suffix};
+use muster_model::values::figures;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -97,6 +99,63 @@ pub struct CheckpointDoc {
     /// The job that has saved it, if that is another one. This job has only started from it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inherited_from: Option<u64>,
+    /// It has the best `validation` of its index, and `JOB.TASK@best` names it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub best: bool,
+    /// Its value of the validation metric. Absent if it has none, or no finite one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub validation: Option<ValidationDoc>,
+    /// The stored jobs that name it. It stays until they are replaced or deleted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stored_jobs: Vec<String>,
+    /// A restore has pinned it, because the old cluster had kept it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pinned_by_restore: bool,
+}
+
+/// The validation of a checkpoint.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct ValidationDoc {
+    pub metric: String,
+    pub value: f64,
+    /// The lowest value is the best one.
+    pub lowest: bool,
+}
+
+impl CheckpointsDoc {
+    /// The name with a step that `@best` means, if this is the list of `target`.
+    ///
+    /// # Errors
+    /// No task or index of the list has a best checkpoint, or several have one.
+    pub fn best_name(&self, target: &str) -> Result<CheckpointName, ArtifactFault> {
+        let all: Vec<&CheckpointDoc> = self.checkpoints.iter().filter(|doc| doc.best).collect();
+        let loss = |doc: &CheckpointDoc| {
+            doc.validation.as_ref().map_or(f64::INFINITY, |it| if it.lowest { it.value } else { -it.value })
+        };
+        let of_first_task = all.iter().filter(|doc| doc.task == all[0].task);
+        let Some(found) = of_first_task.min_by(|a, b| loss(a).total_cmp(&loss(b))) else {
+            let message =
+                format!("{target} has no best checkpoint, because none has a value of a validation metric");
+            let hint = format!(
+                "report a metric such as `val_loss` with each save, or name a step from `muster checkpoint list \
+                 '{target}'`"
+            );
+            return Err(ArtifactFault::unknown(message, hint));
+        };
+        let name = CheckpointName {
+            job: found.job,
+            task: Some(found.task.clone()),
+            index: found.index,
+            step: Some(found.step),
+            pick: found.shadowed.then(|| found.pick()),
+            is_best: false,
+        };
+        if all.len() > 1 || self.omitted > 0 {
+            let message = format!("each task or index of {target} has its own best checkpoint");
+            return Err(ArtifactFault::invalid(message, format!("name one, as in '{}@best'", name.target())));
+        }
+        Ok(name)
+    }
 }
 
 /// The words for a step with this source if it is not the program's own.
@@ -177,13 +236,22 @@ impl CheckpointDoc {
         }
         all.extend(self.inherited_from.map(|job| format!("saved by job {job}")));
         all.extend(self.skipped.then(|| "skipped".to_owned()));
-        if self.pinned {
+        if self.best
+            && let Some(ValidationDoc { metric, value, lowest }) = &self.validation
+        {
+            let end = if *lowest { "lowest" } else { "highest" };
+            all.push(format!("best: {end} {metric} {}", figures::metric(*value)));
+        }
+        if self.pinned_by_restore {
+            all.push("pinned by a restore".to_owned());
+        } else if self.pinned {
             all.push("pinned".to_owned());
-        } else if self.older {
+        } else if self.older && !self.best {
             all.push("older".to_owned());
         }
-        if !self.kept_for.is_empty() {
-            let jobs: Vec<String> = self.kept_for.iter().map(|job| format!("job {job}")).collect();
+        let stored = self.stored_jobs.iter().map(|name| format!("stored job {name}"));
+        let jobs: Vec<String> = self.kept_for.iter().map(|job| format!("job {job}")).chain(stored).collect();
+        if !jobs.is_empty() {
             all.push(format!("kept for {}", crate::task_names(&jobs)));
         }
         all.extend(step_remark(self.step_source.as_deref()).map(|remark| format!("step {remark}")));
@@ -226,5 +294,24 @@ mod tests {
         let start = [CheckpointDoc { inherited_from: Some(1), ..doc("2.a#0@30", 0, 0, false) }];
         assert_eq!(preferred_checkpoint(&start, None, None), None);
         assert_eq!(preferred_checkpoint(&start, Some(30), None), Some(&start[0]));
+    }
+
+    #[test]
+    fn best_checkpoint_has_a_name_if_only_one_index_has_one() {
+        let doc = |index, value, best| CheckpointDoc {
+            job: 2,
+            task: "fit".to_owned(),
+            index: Some(index),
+            step: 30,
+            best,
+            validation: Some(ValidationDoc { metric: "val_acc".to_owned(), value, lowest: false }),
+            ..CheckpointDoc::default()
+        };
+        let name = |checkpoints| CheckpointsDoc { checkpoints, omitted: 0 }.best_name("2");
+        assert_eq!(name(vec![doc(0, 0.5, true), doc(0, 0.4, false)]).unwrap().to_string(), "2.fit[0]@30");
+        assert!(name(vec![doc(0, 0.5, false)]).unwrap_err().is_unknown());
+        let several = name(vec![doc(0, 0.5, true), doc(1, 0.7, true)]).unwrap_err();
+        assert_eq!(several.hint, "name one, as in '2.fit[1]@best'");
+        assert_eq!(doc(0, 0.5, true).remarks(), "best: highest val_acc 0.5");
     }
 }

@@ -198,6 +198,7 @@ impl JobFile {
             triggers: self.on.iter().filter_map(|trigger| trigger.resolve().ok()).collect(),
             publishes,
             reads_previous: self.reads_previous(),
+            checkpoints: Vec::new(),
         }
     }
 

@@ -37,6 +37,7 @@ fn saved(step: u64) -> ReportKind {
         took_ms: 1,
         mark: Mark::default(),
         grade: Default::default(),
+        scores: None,
     })
 }
 

@@ -6,6 +6,7 @@ use crate::artifacts::shipped_code::GitCommit;
 use crate::automation::notify::Subscription;
 use crate::ids::JobId;
 use crate::time::Wall;
+use crate::training::checkpoint_name::CheckpointName;
 use muster_format::Stored;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -155,6 +156,10 @@ pub struct Automation {
     pub publishes: Vec<String>,
     /// Whether a date reads what the date before it publishes. The dates then run one after the other.
     pub reads_previous: bool,
+    /// The checkpoints that it names with a step, and so holds. A put has only those of templates, because `apply`
+    /// finds the others in the file. Since cluster version 7.
+    #[serde(skip)]
+    pub checkpoints: Vec<CheckpointName>,
 }
 
 /// A definition without its versions and runs.
@@ -318,6 +323,7 @@ pub struct BackfillDate {
 
 /// What a user changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
+#[allow(clippy::large_enum_variant, reason = "the whole change is in a box")]
 pub enum DefinitionChange {
     /// Stores a version, unless it equals the newest one. `backfill` has the dates of
     /// [`Schedule::backfill`].

@@ -20,8 +20,10 @@
 
 use super::attempt::{Attempt, Cause};
 use crate::artifacts::blob::BlobId;
+use crate::automation::definition::DefinitionId;
 use crate::ids::{IndexRef, JobId, Token};
 use crate::time::{Stamp, Tick};
+use crate::training::best::{SaveScores, Validation};
 use crate::training::copies::Copies;
 use crate::training::grade::Grade;
 use crate::training::guard::Divergence;
@@ -124,6 +126,9 @@ pub struct Saved {
     pub mark: Mark,
     #[serde(skip)]
     pub grade: Grade,
+    /// Of this save and the last ones. Since cluster version 7.
+    #[serde(skip)]
+    pub scores: Option<Box<SaveScores>>,
 }
 
 impl Saved {
@@ -175,6 +180,11 @@ pub struct Checkpoint {
     /// The index of `origin` that has its files, if that has another position than this one.
     #[serde(skip)]
     pub origin_index: Option<IndexRef>,
+    /// The stored jobs that name it.
+    #[serde(skip)]
+    pub stored_jobs: Vec<DefinitionId>,
+    #[serde(skip)]
+    pub validation: Option<Box<Validation>>,
 }
 
 /// What the newest save of an index means for its next attempt.
@@ -410,7 +420,7 @@ pub fn manifest_key(at: IndexRef, token: Token, step: u64, rank: u32, revision: 
 }
 
 /// The checkpoint under which an object was stored. Later ones are greater.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Stored)]
 pub struct ObjectOrigin {
     pub token: Token,
     pub step: u64,

@@ -338,6 +338,8 @@ pub enum Remnant {
     Unwritten(String),
     /// Only from a rank that has failed. Since cluster version 7.
     FailedLine(FailedLine),
+    /// Only from a rank with a validation metric. Since cluster version 7.
+    SaveScores(Box<crate::training::best::SaveScores>),
 }
 
 /// What the worker knows about the disk when a rank fails. Sizes are in bytes.

@@ -2,7 +2,7 @@
 //! scope: whether it exists.
 //!
 //! An index can keep several saves of one step. `2.main#3@120` is that of attempt 3, and `2.main#3@120.1` its first
-//! revision.
+//! revision. `2.main@best` is the one with the best validation metric.
 
 use crate::artifacts::artifact_fault::ArtifactFault;
 use crate::artifacts::blob::BlobId;
@@ -14,7 +14,10 @@ use std::fmt;
 /// The scheme of an input that is a checkpoint.
 pub const SCHEME: &str = "checkpoint";
 const FORMS: &str = "write JOB.TASK@STEP with the number of the job, as in 2.main@120, 2.fit[3]@120 or, for \
-                     the save of one attempt, 2.main#3@120; without @STEP, it is the newest checkpoint";
+                     the save of one attempt, 2.main#3@120; without @STEP, it is the newest checkpoint, and \
+                     2.main@best is the one with the best validation metric";
+/// The end of the name of the best checkpoint.
+pub const BEST: &str = "@best";
 
 /// Selects one of the saves of a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Stored)]
@@ -42,7 +45,7 @@ pub fn step_suffix(step: u64, pick: Option<SavePick>) -> String {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Stored)]
 pub struct CheckpointName {
     pub job: u64,
     pub task: Option<String>,
@@ -50,8 +53,10 @@ pub struct CheckpointName {
     pub index: Option<u32>,
     /// `None` for the newest one.
     pub step: Option<u64>,
-    /// Only with a step. `None` for the pinned save of that step, or else the best one.
+    /// Only with a step. `None` for the pinned save of that step, or else the least doubtful one.
     pub pick: Option<SavePick>,
+    /// Only without a step: it means the best checkpoint, and not the newest one.
+    pub is_best: bool,
 }
 
 impl CheckpointName {
@@ -68,9 +73,9 @@ impl CheckpointName {
     }
 
     fn read(text: &str) -> Option<Self> {
-        let (target, step, pick) = split_step(text)?;
+        let (target, end) = Self::split_end(text)?;
         let Some((job, task)) = target.split_once('.') else {
-            return Some(Self { job: number(target)?, task: None, index: None, step, pick });
+            return Some(Self { job: number(target)?, ..end });
         };
         let (task, index) = match task.split_once('[') {
             Some((task, index)) => (task, Some(u32::try_from(number(index.strip_suffix(']')?)?).ok()?)),
@@ -79,7 +84,18 @@ impl CheckpointName {
         if task.is_empty() || !task.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_') {
             return None;
         }
-        Some(Self { job: number(job)?, task: Some(task.to_owned()), index, step, pick })
+        Some(Self { job: number(job)?, task: Some(task.to_owned()), index, ..end })
+    }
+
+    /// The job, task or index of a name as text, and a name with only the rest. `None` if that is invalid.
+    #[must_use]
+    pub fn split_end(text: &str) -> Option<(&str, Self)> {
+        let rest = text.strip_suffix(BEST);
+        let (target, step, pick) = split_step(rest.unwrap_or(text))?;
+        if rest.is_some() && step.is_some() {
+            return None;
+        }
+        Some((target, Self { step, pick, is_best: rest.is_some(), ..Self::default() }))
     }
 
     /// The job, the task or the index, as commands take it.
@@ -101,7 +117,11 @@ impl CheckpointName {
 impl fmt::Display for CheckpointName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.target())?;
-        self.step.map_or(Ok(()), |step| f.write_str(&step_suffix(step, self.pick)))
+        match self.step {
+            Some(step) => f.write_str(&step_suffix(step, self.pick)),
+            None if self.is_best => f.write_str(BEST),
+            None => Ok(()),
+        }
     }
 }
 
@@ -117,8 +137,7 @@ pub fn without_scheme(text: &str) -> &str {
 }
 
 /// The job, task or index of a name, its step, and the save of that step. `None` if one of these is no number.
-#[must_use]
-pub fn split_step(text: &str) -> Option<(&str, Option<u64>, Option<SavePick>)> {
+fn split_step(text: &str) -> Option<(&str, Option<u64>, Option<SavePick>)> {
     let Some((target, step)) = text.split_once('@') else {
         return (!text.contains('#')).then_some((text, None, None));
     };
@@ -133,6 +152,21 @@ pub fn split_step(text: &str) -> Option<(&str, Option<u64>, Option<SavePick>)> {
         None => (step, None),
     };
     Some((target, Some(number(step)?), Some(SavePick { attempt: small(attempt)?, revision })))
+}
+
+/// The names with a step in a stored job, whose file is JSON. A template is none.
+#[must_use]
+pub fn steps_named_in(file: &str) -> Vec<CheckpointName> {
+    // A file without the word names none, and most are such.
+    if !file.contains(SCHEME) {
+        return Vec::new();
+    }
+    let Ok(file) = serde_json::from_str::<serde_json::Value>(file) else { return Vec::new() };
+    let tasks = file["tasks"].as_object().into_iter().flat_map(|tasks| tasks.values());
+    let inputs = tasks.filter_map(|task| task["inputs"].as_object()).flat_map(|inputs| inputs.values());
+    let sources = inputs.filter_map(|input| input.as_str().or(input["from"].as_str()));
+    let texts = sources.filter(|source| is_checkpoint_url(source)).chain(file["from_checkpoint"].as_str());
+    texts.filter_map(|text| CheckpointName::parse(text).ok()).filter(|name| name.step.is_some()).collect()
 }
 
 fn number(text: &str) -> Option<u64> {
@@ -188,21 +222,44 @@ mod tests {
 
     #[test]
     fn checkpoint_name_has_a_job_and_optional_task_index_and_step() {
-        for text in
-            ["2", "2@0", "2.main", "2.main@120", "2.fit-a_b[3]", "2.fit[3]@120", "2.fit[3]#0@120", "2#3@5.1"]
-        {
+        for text in [
+            "2",
+            "2@0",
+            "2.main",
+            "2.main@120",
+            "2.fit-a_b[3]",
+            "2.fit[3]@120",
+            "2.fit[3]#0@120",
+            "2#3@5.1",
+            "2.main@best",
+        ] {
             assert_eq!(CheckpointName::parse(text).expect(text).to_string(), text);
         }
         let name = CheckpointName::parse("checkpoint://2.fit[3]@~7").expect("a name");
-        let expected =
-            CheckpointName { job: 2, task: Some("fit".into()), index: Some(3), step: Some(7), pick: None };
+        let expected = CheckpointName {
+            job: 2,
+            task: Some("fit".into()),
+            index: Some(3),
+            step: Some(7),
+            ..CheckpointName::default()
+        };
         assert_eq!(name, expected);
         assert_eq!(name.url(), "checkpoint://2.fit[3]@7");
         for text in [
-            "", "main", "2.", "2.a.b", "2.a[", "2.a[-1]", "2@", "2@+1", "2@best", "2.a#1", "+2", "2#@1",
-            "2@1.1",
+            "", "main", "2.", "2.a.b", "2.a[", "2.a[-1]", "2@", "2@+1", "2@1@best", "2#1@best", "2.a#1",
+            "+2", "2#@1", "2@1.1",
         ] {
             assert!(CheckpointName::parse(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn stored_job_names_steps_in_its_start_and_its_inputs() {
+        let inputs = r#"{"a": "checkpoint://2@5", "b": {"from": "checkpoint://3.t@6"}, "c": "checkpoint://4@best",
+            "d": "checkpoint://5@{{ params.step }}", "e": "6@7"}"#;
+        let file =
+            format!(r#"{{"from_checkpoint": "1.t@4", "tasks": {{"t": {{"inputs": {inputs}}}, "u": {{}}}}}}"#);
+        let names: Vec<String> = steps_named_in(&file).iter().map(ToString::to_string).collect();
+        assert_eq!(names, ["2@5", "3.t@6", "1.t@4"]);
     }
 }

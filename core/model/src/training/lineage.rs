@@ -80,14 +80,16 @@ pub fn at_step(kept: &[Checkpoint], step: u64) -> Option<&Checkpoint> {
     kept.iter().filter(|it| it.step == step).max_by_key(|it| it.quality())
 }
 
-/// The checkpoint that a name means. A pinned one keeps its name; otherwise it is as with [`at_step`].
+/// The checkpoint that a name means. One that a user has pinned keeps its name, and next one that a stored job
+/// holds. Otherwise it is as with [`at_step`].
 #[must_use]
 pub fn named(kept: &[Checkpoint], step: u64, pick: Option<SavePick>) -> Option<&Checkpoint> {
     let is_meant = |it: &&Checkpoint| pick.is_none_or(|pick| pick.allows(it.attempt, it.id().revision));
     let all = kept.iter().filter(|it| it.step == step).filter(is_meant);
-    let pinned = all.clone().filter(|it| it.protection.is_pinned);
+    let pinned = all.clone().filter(|it| it.protection.is_pinned && !it.protection.is_pin_of_restore);
     let first_pin = pinned.min_by_key(|it| (!it.protection.is_first_pin, it.attempt, it.id().revision));
-    first_pin.or_else(|| all.max_by_key(|it| it.quality()))
+    let held = all.clone().rfind(|it| !it.stored_jobs.is_empty());
+    first_pin.or(held).or_else(|| all.max_by_key(|it| it.quality()))
 }
 
 /// The shortest pick that selects one of the `kept` checkpoints.
@@ -107,8 +109,7 @@ pub fn needed_pick(kept: &[Checkpoint], one: &Checkpoint) -> Option<SavePick> {
 }
 
 /// Sets aside what the attempt with this token has skipped when it resumed from the step `resumed`.
-pub fn set_skipped_aside(kept: &mut Vec<Checkpoint>, token: Token, resumed: Option<u64>) {
-    kept.retain(|it| it.quality() > Quality::OnlyLogs || it.is_named());
+pub fn set_skipped_aside(kept: &mut [Checkpoint], token: Token, resumed: Option<u64>) {
     for checkpoint in kept.iter_mut() {
         let is_skipped = checkpoint.saver() != token && Some(checkpoint.step) > resumed;
         if is_skipped || checkpoint.protection.is_set_aside {
@@ -118,50 +119,36 @@ pub fn set_skipped_aside(kept: &mut Vec<Checkpoint>, token: Token, resumed: Opti
     kept.order_by_key(|checkpoint| !checkpoint.protection.is_set_aside);
 }
 
-/// Drops the checkpoints from this position on, of which the task has no use. Those that are pinned or that
-/// another job reads stay, out of the line.
-pub fn retire_from(kept: &mut Vec<Checkpoint>, position: usize) {
-    for mut dropped in kept.split_off(position) {
-        if dropped.protection.is_pinned || !dropped.readers.is_empty() {
-            dropped.protection.set_aside();
-            dropped.protection.is_milestone = false;
-            dropped.protection.is_retired = true;
-            kept.push(dropped);
-        }
-    }
-    kept.order_by_key(|checkpoint| !checkpoint.protection.is_set_aside);
-}
-
 /// Keeps the files of a checkpoint for its pin and for the jobs that read it, before a revision replaces them.
 pub fn release_for_revision(kept: &mut Vec<Checkpoint>, token: Token, step: u64) {
     let Some(old) = kept.iter_mut().rfind(|it| (it.token, it.step) == (token, step)) else { return };
-    if !old.protection.is_pinned && old.readers.is_empty() {
+    if !old.holds_its_job() && old.readers.is_empty() {
         return;
     }
     let mut named = old.clone();
     old.readers.clear();
+    old.stored_jobs.clear();
     named.protection = Protection {
         is_retired: true,
         is_pinned: std::mem::take(&mut old.protection.is_pinned),
         is_first_pin: std::mem::take(&mut old.protection.is_first_pin),
+        is_pin_of_restore: std::mem::take(&mut old.protection.is_pin_of_restore),
         ..Protection::default()
     };
-    if named.protection.is_pinned {
+    if named.holds_its_job() {
         named.protection.mark = old.protection.mark;
     }
     named.protection.set_aside();
     kept.insert(0, named);
 }
 
-/// Adds a new checkpoint. It replaces one of its step that is no better, and one that has only logs. Worse ones
-/// that are neither set aside nor protected are no longer needed.
-pub fn add(kept: &mut Vec<Checkpoint>, new: Checkpoint) {
-    kept.retain(|old| {
-        let is_replaced = old.step == new.step && old.quality() <= new.quality();
-        let is_superseded = old.quality() < new.quality() && !old.is_protected();
-        old.is_named() || !(is_replaced || is_superseded || old.quality() == Quality::OnlyLogs)
-    });
-    kept.push(new);
+/// Whether a `new` checkpoint makes an `old` one needless. It replaces one of its step that is no better, and one
+/// that has only logs. Worse ones that are neither set aside nor protected are no longer needed.
+#[must_use]
+pub fn supersedes(new: &Checkpoint, old: &Checkpoint) -> bool {
+    let is_replaced = old.step == new.step && old.quality() <= new.quality();
+    let is_worse = old.quality() < new.quality() && !old.is_protected();
+    is_replaced || is_worse || old.quality() == Quality::OnlyLogs
 }
 
 /// For each kept checkpoint: whether it stays besides `keep`, or `None` if the rotation decides.
@@ -203,4 +190,67 @@ fn skipped_stays(kept: &[Checkpoint], place: usize, rotated: Option<&Checkpoint>
     alike.order_by_key(|other| Reverse((kept[*other].worked_ms, *other)));
     let most = if own.quality() == Quality::Complete { SKIPPED_MAX } else { DOUBTFUL_MAX };
     !is_passed && (own.protection.is_furthest || alike.iter().take(most).any(|other| *other == place))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::automation::definition::DefinitionId;
+    use crate::ids::JobId;
+    use crate::training::grade::{Doubt, DoubtKind};
+
+    fn save(step: u64, doubt: Option<DoubtKind>) -> Checkpoint {
+        let mut one = Checkpoint { step, ..Checkpoint::default() };
+        one.grade.doubt = doubt.map(|kind| Doubt { kind, file: String::new() });
+        one
+    }
+
+    fn hold(checkpoint: &mut Checkpoint) {
+        checkpoint.stored_jobs = vec![DefinitionId { namespace: "n".into(), name: "a".into() }];
+    }
+
+    #[test]
+    fn checkpoint_supersedes_its_step_worse_ones_and_logs() {
+        let (torn, logs) = (Some(DoubtKind::Torn), Some(DoubtKind::NoSave));
+        let mut protected = save(1, torn);
+        protected.protection.is_held = true;
+        for (new, old, expected) in [
+            (save(2, None), save(1, None), false),
+            (save(2, None), save(2, None), true),
+            (save(2, torn), save(2, None), false),
+            (save(2, torn), save(1, torn), false),
+            (save(2, None), save(1, torn), true),
+            (save(2, None), protected, false),
+            (save(2, logs), save(1, logs), true),
+        ] {
+            assert_eq!(supersedes(&new, &old), expected, "{new:?} {old:?}");
+        }
+    }
+
+    #[test]
+    fn checkpoint_name_goes_to_a_pin_of_a_user_and_then_to_a_stored_job() {
+        let mut kept = [1, 2, 3, 4].map(|attempt| Checkpoint { attempt, ..save(5, None) });
+        let meant = |kept: &[Checkpoint]| named(kept, 5, None).map(|it| it.attempt);
+        kept[0].protection.is_pinned = true;
+        kept[0].protection.is_pin_of_restore = true;
+        assert_eq!(meant(&kept), Some(4));
+        hold(&mut kept[2]);
+        assert_eq!(meant(&kept), Some(3));
+        kept[1].protection.is_pinned = true;
+        assert_eq!(meant(&kept), Some(2));
+    }
+
+    #[test]
+    fn checkpoint_revision_leaves_the_old_files_to_each_name() {
+        let names: [fn(&mut Checkpoint); 3] =
+            [hold, |it| it.protection.is_pinned = true, |it| it.readers = vec![JobId(2)]];
+        for name in names {
+            let mut kept = vec![save(5, None)];
+            release_for_revision(&mut kept, Token::default(), 5);
+            name(&mut kept[0]);
+            release_for_revision(&mut kept, Token::default(), 5);
+            let all: Vec<_> = kept.iter().map(|it| (it.is_named(), it.protection.is_retired)).collect();
+            assert_eq!(all, [(true, true), (false, false)]);
+        }
+    }
 }

@@ -1,6 +1,7 @@
 //! The older checkpoints that stay besides the newest `keep`, so that a user can go back behind a spike of the
 //! loss that was noticed late. No attempt resumes from a milestone by itself.
 
+use super::best::{best_position, contenders};
 use super::lineage::Quality;
 use crate::jobs::checkpoint::Checkpoint;
 use crate::sort::Order;
@@ -8,7 +9,7 @@ use std::cmp::Reverse;
 
 /// Maximum number of milestones of an index.
 pub const MILESTONES_MAX: usize = 3;
-/// How long they stay after their job was cancelled or has failed, ms.
+/// How long they stay after the end of their job, ms.
 pub const AFTER_END_MS: u64 = 7 * 24 * 3_600_000;
 
 /// Whether a checkpoint that the rotation removes is worth going back to.
@@ -22,32 +23,40 @@ pub fn may_become_milestone(checkpoint: &Checkpoint) -> bool {
         && !checkpoint.protection.mark.is_spoiled
 }
 
-/// Removes milestones until [`MILESTONES_MAX`] are left. One that a user or a job names does not count.
-pub fn thin_out(kept: &mut Vec<Checkpoint>) {
+/// The positions of the milestones that are not among the [`MILESTONES_MAX`] most useful ones. One that is named, or
+/// may be the best checkpoint, does not count.
+#[must_use]
+pub fn surplus(kept: &[Checkpoint]) -> Vec<usize> {
     let in_line = || kept.iter().filter(|it| !it.protection.is_set_aside).map(|it| it.worked_ms);
-    let Some(newest_ms) = in_line().max() else { return };
+    let Some(newest_ms) = in_line().max() else { return Vec::new() };
+    let contenders = contenders(kept);
+    let mut places = spare(kept);
+    places.retain(|place| !contenders.contains(place));
+    // The youngest first. The later one in the list is the younger one of two with the same time.
+    places.reverse();
+    places.order_by_key(|place| Reverse(kept[*place].worked_ms));
     // A pinned or protected checkpoint stays in line, and can be older than the milestones.
-    let youngest_ms = kept.iter().filter(|it| is_spare(it)).map(|it| it.worked_ms).max();
+    let youngest_ms = places.first().map(|place| kept[*place].worked_ms);
     let edge_ms = in_line().filter(|ms| Some(*ms) >= youngest_ms).min().unwrap_or(newest_ms);
-    loop {
-        let mut places: Vec<usize> = (0..kept.len()).filter(|place| is_spare(&kept[*place])).collect();
-        if places.len() <= MILESTONES_MAX {
-            return;
-        }
-        // The youngest first. The later one in the list is the younger one of two with the same time.
-        places.reverse();
-        places.order_by_key(|place| Reverse(kept[*place].worked_ms));
+    let mut surplus = Vec::new();
+    while places.len() > MILESTONES_MAX {
         let times = places.iter().map(|place| kept[*place].worked_ms);
         let points = [edge_ms].into_iter().chain(times).chain([0]);
         let ages: Vec<u64> = points.map(|ms| newest_ms.saturating_sub(ms) + 1).collect();
-        kept.remove(places[least_missed(&ages)]);
+        surplus.push(places.remove(least_missed(&ages)));
     }
+    surplus
 }
 
-/// Whether only its age keeps a checkpoint.
+/// The positions of the checkpoints that only their age keeps. They go a week after the end of their job, and
+/// when the store is full.
 #[must_use]
-pub fn is_spare(checkpoint: &Checkpoint) -> bool {
-    checkpoint.protection.is_milestone && !checkpoint.is_named()
+pub fn spare(kept: &[Checkpoint]) -> Vec<usize> {
+    let best = best_position(kept);
+    let is_spare = |place: &usize| {
+        kept[*place].protection.is_milestone && !kept[*place].is_named() && Some(*place) != best
+    };
+    (0..kept.len()).filter(is_spare).collect()
 }
 
 /// The milestone whose removal costs least. A user needs it if the mistake lies between it and its younger
@@ -64,6 +73,8 @@ fn least_missed(ages: &[u64]) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::search::curve::Real;
+    use crate::training::best::{Score, Validation};
 
     /// The ages of the milestones after this number of saves, in saves, with three in line.
     fn ages_after(saves: u64) -> Vec<u64> {
@@ -74,9 +85,11 @@ mod tests {
                 rotated.protection.set_aside();
                 rotated.protection.is_milestone = true;
             }
-            thin_out(&mut kept);
+            if let [place] = surplus(&kept)[..] {
+                kept.remove(place);
+            }
         }
-        kept.iter().rev().filter(|it| is_spare(it)).map(|it| saves - it.step).collect()
+        spare(&kept).into_iter().rev().map(|place| saves - kept[place].step).collect()
     }
 
     #[test]
@@ -89,5 +102,23 @@ mod tests {
             assert!(ages[1] * 5 >= saves, "one is between: {saves} {ages:?}");
             assert!(ages[0] * 5 <= saves * 2, "one is near: {saves} {ages:?}");
         }
+    }
+
+    #[test]
+    fn milestones_that_are_named_or_the_best_are_neither_spare_nor_surplus() {
+        let save = |step| Checkpoint { step, worked_ms: step * 60_000, ..Checkpoint::default() };
+        let mut kept: Vec<Checkpoint> = (1..=7).map(save).collect();
+        for older in &mut kept[..6] {
+            older.protection.set_aside();
+            older.protection.is_milestone = true;
+        }
+        assert_eq!((spare(&kept).len(), surplus(&kept).len()), (6, 3));
+        kept[0].protection.is_pinned = true;
+        // The second one is beaten only by a value that is not final.
+        for (place, value) in [(1, 0.5), (2, 0.1)] {
+            let score = Score { value: Real::of(value), is_final: false };
+            kept[place].validation = Some(Box::new(Validation { score, ..Validation::default() }));
+        }
+        assert_eq!((spare(&kept), surplus(&kept)), (vec![1, 3, 4, 5], vec![]));
     }
 }

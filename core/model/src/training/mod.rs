@@ -1,6 +1,7 @@
 //! What keeps a training running: its measurements, the verdicts about it, and the settings for both.
 
 pub mod bearing;
+pub mod best;
 pub mod checkpoint_name;
 pub mod collectives;
 pub mod components;

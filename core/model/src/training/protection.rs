@@ -117,6 +117,8 @@ pub struct Protection {
     pub has_garbage_before: bool,
     /// Another save of its step was pinned after this one, which keeps the name of the step.
     pub is_first_pin: bool,
+    /// A restore has set the pin, because the old cluster had kept the checkpoint for a reason that is lost.
+    pub is_pin_of_restore: bool,
 }
 
 impl Protection {
@@ -134,10 +136,16 @@ impl Protection {
 }
 
 impl Checkpoint {
-    /// Whether a user or another job needs it. Nothing but its damage removes it then.
+    /// Whether a user, another job or a stored job needs it. It then stays as long as its files exist.
     #[must_use]
     pub fn is_named(&self) -> bool {
-        self.protection.is_lent || self.protection.is_pinned || !self.readers.is_empty()
+        self.protection.is_lent || self.holds_its_job() || !self.readers.is_empty()
+    }
+
+    /// Whether a pin or a stored job keeps it. Its job then stays in the state, whatever its age.
+    #[must_use]
+    pub fn holds_its_job(&self) -> bool {
+        self.protection.is_pinned || !self.stored_jobs.is_empty()
     }
 
     /// Whether the rotation leaves it alone.

@@ -16,6 +16,8 @@ mod training;
 mod version;
 mod workers;
 
+pub(crate) use training::checkpoint_removal::Removal;
+
 use crate::cluster_events::spent_budget;
 use crate::request_key::RequestKey;
 use crate::rows::{Admission, Changes, RequestRow};
@@ -245,7 +247,9 @@ impl Apply<'_> {
                 None => self.forget_ended(*worker, incarnation.as_ref()),
             },
             Command::Restored => self.restored(),
-            Command::AdoptStored { last_job, checkpoints } => Ok(self.adopt_stored(*last_job, checkpoints)),
+            Command::AdoptStored { last_job, checkpoints, missing } => {
+                Ok(self.adopt_stored(*last_job, checkpoints, missing))
+            }
             Command::HoldRestored => Ok(self.hold_restored()),
             Command::SetBudget { request, scope, budget } => {
                 self.once(request, command, |a| a.set_budget(scope, *budget))
@@ -272,6 +276,7 @@ impl Apply<'_> {
             Command::NoteDivergence { token, found } => Ok(self.note_divergence(*token, found)),
             Command::Move(step) => Ok(self.step_moves(step)),
             Command::NoteResume { token, news } => Ok(self.note_resume(*token, news)),
+            Command::NoteScores { token, scores } => Ok(self.note_scores(*token, scores)),
             Command::NoteRisk { token, warning } => Ok(self.note_risk(*token, warning)),
             Command::TidyCheckpoints { expired, swept } => Ok(self.tidy_checkpoints(expired, swept)),
             Command::BookEnergy { claims } => Ok(self.book_energy(claims)),

@@ -114,7 +114,17 @@ impl Sources {
             Some(_) => source.map(|source| source.name.to_string()),
             None => Some(task.name.to_string()),
         };
-        Some(CheckpointName { job: from.job.0, task, index, step: Some(from.step), pick: from.pick }.url())
+        Some(
+            CheckpointName {
+                job: from.job.0,
+                task,
+                index,
+                step: Some(from.step),
+                pick: from.pick,
+                is_best: false,
+            }
+            .url(),
+        )
     }
 
     /// The graph of all versions, of the job `root`, and of the jobs that are connected with others.

@@ -4,10 +4,13 @@ use super::basic::stamp;
 use crate::History;
 use muster_golden::every_variant;
 use muster_model::artifacts::task_artifacts::PinnedInput;
+use muster_model::automation::definition::Automation;
+use muster_model::automation::definition::DefinitionId;
 use muster_model::command::Command;
 use muster_model::ids::JobId;
 use muster_model::ids::Token;
 use muster_model::ids::WorkerId;
+use muster_model::jobs::checkpoint::ObjectOrigin;
 use muster_model::jobs::checkpoint::{
     Checkpoint, Part, PartTotals, Progress, SaveAnswer, SaveId, Saved, Sha256,
 };
@@ -15,6 +18,9 @@ use muster_model::jobs::container::Container;
 use muster_model::jobs::flaw::DiskShortage;
 use muster_model::jobs::flaw::Remnant;
 use muster_model::jobs::strict::FailedLine;
+use muster_model::search::curve::Real;
+use muster_model::training::best::{Goal, SaveScores, Score, Validation};
+use muster_model::training::checkpoint_name::CheckpointName;
 use muster_model::training::checkpoint_name::{CheckpointFiles, CheckpointInput, SavePick};
 use muster_model::training::copies::{
     Answer, Copies, Duty, Fallback, Holder, News, PartId, Peer, PeerPort, Question,
@@ -73,6 +79,7 @@ pub fn saved() -> Saved {
         took_ms: 1_501,
         mark: Default::default(),
         grade: Default::default(),
+        scores: None,
     }
 }
 
@@ -328,5 +335,35 @@ fn checkpoint_encoding_is_stable() {
     golden.variants("verdict", &verdicts());
     golden.value("copies_answer", &answer());
     golden.variants("copies_question", &questions());
+    golden.finish();
+}
+
+pub fn save_scores() -> SaveScores {
+    let goal = Goal { metric: "val_acc".to_owned(), is_max: true, rank: 31 };
+    let score = Score { value: Real::of(0.5), is_final: true };
+    SaveScores { goal, scores: vec![(32, score)], has_metric_steps: true }
+}
+
+#[test]
+fn golden_best_and_held_checkpoints() {
+    let mut golden = super::open("best_checkpoint");
+    let scores = Box::new(save_scores());
+    let mut held = checkpoint();
+    held.validation = Some(Box::new(Validation { goal: scores.goal.clone(), score: scores.scores[0].1 }));
+    held.stored_jobs = vec![DefinitionId { namespace: "a".to_owned(), name: "b".to_owned() }];
+    held.protection.is_pin_of_restore = true;
+    golden.value("checkpoint", &held);
+    golden.value("saved", &Saved { scores: Some(scores.clone()), ..saved() });
+    let remnants = vec![Remnant::SaveScores(scores)];
+    let outcome = muster_model::jobs::attempt::Outcome::Exit(0);
+    golden.value(
+        "ended",
+        &muster_model::command::ReportKind::Ended { outcome, artifacts: Vec::new(), ran_ms: 5, remnants },
+    );
+    let checkpoints =
+        ["2.fit[3]#4@5.6", "7@best"].map(|name| CheckpointName::parse(name).expect("a name")).into();
+    golden.value("automation", &Automation { checkpoints, ..Automation::default() });
+    let missing = vec![(part_id().at, ObjectOrigin { token: Token(33), step: 34, revision: 35 })];
+    golden.value("missing", &Command::AdoptStored { last_job: JobId(36), checkpoints: Vec::new(), missing });
     golden.finish();
 }

@@ -99,6 +99,7 @@ fn of_jobs() -> Vec<Command> {
             why: muster_model::training::moves::MoveFailure::Needless,
         })),
         Command::NoteResume { token: Token(1_099), news: Box::new(super::flaw::resume_news()) },
+        Command::NoteScores { token: Token(1_088), scores: Box::new(checkpoint::save_scores()) },
         Command::NoteRisk { token: Token(1_089), warning: Box::new(checkpoint::risk_warning()) },
         Command::JudgeIdle {
             verdicts: vec![IdleVerdict { token: Token(1_086), idleness: Some(super::attempt::idleness()) }],
@@ -220,7 +221,11 @@ fn of_the_cluster() -> Vec<Command> {
             reason: "idle".to_owned(),
         },
         Command::Restored,
-        Command::AdoptStored { last_job: muster_model::ids::JobId(1_090), checkpoints: Vec::new() },
+        Command::AdoptStored {
+            last_job: muster_model::ids::JobId(1_090),
+            checkpoints: Vec::new(),
+            missing: Vec::new(),
+        },
         Command::HoldRestored,
         Command::NoteRecords(super::ledger::written_records()),
         Command::AskServer {

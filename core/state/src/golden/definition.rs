@@ -39,7 +39,13 @@ fn automation() -> Automation {
     };
     let job = Trigger::Job { name: text("ingest"), succeeded: Some(false), is_stored: false, user: None };
     let triggers = vec![Trigger::Artifact(text("raw")), job, Trigger::Webhook(text("hook"))];
-    Automation { schedule: Some(schedule), triggers, publishes: vec![text("model")], reads_previous: true }
+    Automation {
+        schedule: Some(schedule),
+        triggers,
+        publishes: vec![text("model")],
+        reads_previous: true,
+        checkpoints: Vec::new(),
+    }
 }
 
 pub fn head() -> DefinitionRow {

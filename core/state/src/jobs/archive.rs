@@ -8,7 +8,7 @@ use crate::rows::Changes;
 use crate::store::State;
 use muster_model::access::owner::{Object, ObjectKind, SharingKey};
 use muster_model::cost::budget::Scope;
-use muster_model::ids::{IndexRef, JobId, TaskNo};
+use muster_model::ids::JobId;
 use muster_model::row_key::Key;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -51,7 +51,7 @@ impl State {
     pub(crate) fn next_to_archive(&self) -> Option<JobId> {
         let now = self.tick();
         let oldest = |failed: bool, factor: u64| {
-            let (ended, id) = self.finished.of(failed).find(|(_, id)| !self.has_pins(*id))?;
+            let (ended, id) = self.finished.of(failed).find(|(_, id)| !self.holds_checkpoints_of(*id))?;
             Some((now.since(ended) / factor, Reverse(id)))
         };
         oldest(false, 1).max(oldest(true, FAILED_FACTOR)).map(|(_, Reverse(id))| id)
@@ -124,11 +124,7 @@ impl State {
     /// Removes a job from memory, with its checkpoints and its costs.
     pub(crate) fn remove_job(&mut self, id: JobId) {
         self.keep_record_facts(id);
-        let of_job = IndexRef::new(id, TaskNo(0), 0)..=IndexRef::new(id, TaskNo(u32::MAX), u32::MAX);
-        let saved: Vec<IndexRef> = self.checkpoints.range(of_job).map(|(at, _)| *at).collect();
-        for at in saved {
-            self.checkpoints.remove(&at);
-        }
+        self.unload_checkpoints_of(id);
         self.ledger.jobs.remove(&id);
         self.ledger.budgets.remove(&Scope::Job(id));
         for object in self.owned_as(id) {

@@ -3,6 +3,7 @@
 
 use super::archived_job::Archive;
 use super::job::Job;
+use crate::apply::Removal;
 use crate::restore::RestoreError;
 use crate::rows::{History, Row};
 use crate::store::State;
@@ -11,7 +12,7 @@ use muster_model::ids::{IndexRef, JobId};
 use muster_model::jobs::checkpoint::Checkpoint;
 use muster_model::row_key::Key;
 use muster_model::time::Wall;
-use muster_model::training::milestones::is_spare;
+use muster_model::training::milestones::spare;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -29,7 +30,7 @@ impl RecordedJob {
     /// Whether [`PastJob::with_expiring_files`] has any index.
     #[must_use]
     pub fn has_expiring_files(&self) -> bool {
-        self.rows.iter().any(|(_, row)| matches!(row, Row::Checkpoints(kept) if kept.iter().any(expires)))
+        self.rows.iter().any(|(_, row)| matches!(row, Row::Checkpoints(kept) if has_expiring(kept)))
     }
 }
 
@@ -43,8 +44,8 @@ impl State {
     }
 }
 
-fn expires(checkpoint: &Checkpoint) -> bool {
-    is_spare(checkpoint) || checkpoint.protection.has_garbage_before
+fn has_expiring(kept: &[Checkpoint]) -> bool {
+    !spare(kept).is_empty() || kept.iter().any(|it| it.protection.has_garbage_before)
 }
 
 /// A job with its checkpoints, its cost and its owner.
@@ -92,16 +93,13 @@ impl PastJob {
     /// of checkpoints that are no longer listed.
     #[must_use]
     pub fn with_expiring_files(&self) -> BTreeSet<IndexRef> {
-        let all = self.state.checkpoints_of(self.id, None);
-        all.filter(|(_, it)| expires(it)).map(|(at, _)| at).collect()
+        self.state.checkpoints.iter().filter(|(_, kept)| has_expiring(kept)).map(|(at, _)| *at).collect()
     }
 
     /// Stops listing the older checkpoints.
     pub fn expire_older_checkpoints(&mut self) {
         for at in self.with_expiring_files() {
-            if let Some(kept) = self.state.checkpoints.get_mut(&at) {
-                kept.retain(|it| !is_spare(it));
-            }
+            self.state.remove_checkpoints(at, Removal::Expired, |_, it| it.protection.is_milestone);
         }
     }
 }

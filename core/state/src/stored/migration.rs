@@ -45,6 +45,10 @@ impl Apply<'_> {
             self.keep_dates_of_schedules();
         }
         if !from.rules().results_are_kept() {
+            self.drop_empty_checkpoint_lists();
+            self.hold_for_stored_jobs();
+        }
+        if !from.rules().results_are_kept() {
             self.await_rows_of_finished_jobs();
         }
     }

@@ -20,4 +20,6 @@ mod risk_test;
 #[cfg(test)]
 mod setback_test;
 #[cfg(test)]
+pub(crate) mod test_training;
+#[cfg(test)]
 mod verdict_test;

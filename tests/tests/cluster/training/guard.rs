@@ -29,7 +29,7 @@ fn kept(cluster: &Cluster, job: &str) -> Vec<u64> {
 #[test]
 fn nan_keeps_the_checkpoint_from_which_a_rerun_continues() {
     let cluster = Cluster::start(1, 1, &[]);
-    let job = cluster.submit(&cluster.file("job.yaml", TRAINING));
+    let job = cluster.submit(&cluster.file("job.yaml", &format!("{TRAINING}    checkpoint: {{keep: 3}}\n")));
     assert_eq!(cluster.finished(job, SOON)["state"], "succeeded");
     assert_eq!(kept(&cluster, "1"), [2, 5, 6, 7]);
     let waited = cluster.cli.run(&["wait", "1"]);

@@ -274,6 +274,7 @@ impl Cluster {
                     took_ms,
                     mark: Default::default(),
                     grade: Default::default(),
+                    scores: None,
                 };
                 self.step(machine, AgentInput::Saved { token, saved });
             }

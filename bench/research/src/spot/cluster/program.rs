@@ -233,6 +233,7 @@ impl Process {
             took_ms,
             mark: Mark { lag_ms, ..Mark::default() },
             grade: Grade { step_source: StepSource::Program, ..Grade::default() },
+            scores: None,
         };
         ProcessNews::ForAgent(Box::new(AgentInput::Saved { token: self.token, saved }))
     }

@@ -60,6 +60,7 @@ impl Apply<'_> {
             && old.owner == *owner
             && all.version(id, old.version).is_some_and(|last| last.file == file && last.workdir == workdir)
         {
+            self.renew_holds(id, &automation.checkpoints, &old.automation.checkpoints);
             return Ok(u64::from(old.version));
         }
         let hint = "delete those that are not used any more: muster job delete NAME";
@@ -90,6 +91,7 @@ impl Apply<'_> {
             head.cursor = restarted(head.cursor, self.stamp.wall);
         }
         head.version = head.version.saturating_add(1);
+        let named_before = std::mem::take(&mut head.automation.checkpoints);
         (head.owner, head.automation) = (owner.clone(), automation.clone());
         // Waiting dates run the new version, which must not get the name and account of another user.
         if let Some((asker, _)) = &mut head.backfill {
@@ -102,6 +104,7 @@ impl Apply<'_> {
         all.versions.insert((id.clone(), number), version);
         all.versions.remove(&(id.clone(), number.saturating_sub(VERSIONS_KEPT)));
         all.heads.insert(id.clone(), head);
+        self.renew_holds(id, &automation.checkpoints, &named_before);
         if automation.schedule.is_none() {
             self.drop_waiting(id, Reason::Schedule);
         }
@@ -160,7 +163,9 @@ impl Apply<'_> {
         for number in all.versions(id).map(|(number, _)| number).collect::<Vec<_>>() {
             all.versions.remove(&(id.clone(), number));
         }
-        u64::from(all.heads.remove(id).is_some())
+        let Some(head) = all.heads.remove(id) else { return 0 };
+        self.renew_holds(id, &[], &head.automation.checkpoints);
+        1
     }
 
     fn pause_definition(&mut self, id: &DefinitionId, paused: bool) -> u64 {

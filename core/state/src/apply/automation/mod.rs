@@ -3,6 +3,7 @@
 mod approval;
 mod definition;
 mod firing;
+mod held_checkpoints;
 mod missed;
 mod mlflow;
 mod notify;

@@ -3,10 +3,10 @@
 //! its grace period is meant for that.
 //!
 //! Checkpoints stay after every end of their index, so that a later attempt resumes from the newest
-//! one. They are removed with their job.
+//! one. Only `checkpoint_removal` takes them off the list.
 
-use crate::apply::Apply;
 use crate::apply::training::grades::Amendment;
+use crate::apply::{Apply, Removal};
 use muster_model::command::Report;
 use muster_model::compat::version::Rules;
 use muster_model::event::Event;
@@ -18,10 +18,11 @@ use muster_model::jobs::saving::{known, revised, whole};
 use muster_model::reply::Reply;
 use muster_model::sort::Order;
 use muster_model::time::Tick;
+use muster_model::training::best::SaveScores;
 use muster_model::training::copies::pinned;
 use muster_model::training::grade::Grade;
 use muster_model::training::lineage::{self, DOUBTFUL_MAX, Quality};
-use muster_model::training::milestones::{may_become_milestone, thin_out};
+use muster_model::training::milestones::{may_become_milestone, surplus};
 use muster_model::training::protection::{Mark, Protection, hold, protect};
 use muster_model::training::risk::RiskFacts;
 use std::borrow::Cow;
@@ -124,7 +125,12 @@ impl Apply<'_> {
         let grade = of_parts.fold(first.grade.clone(), |all, (_, offer)| all.with(&offer.grade));
         self.note_use_of_restored(token, &mark.bearing);
         self.change_save_facts(token, |facts| facts.delay_ms = facts.delay_ms.saturating_add(grade.delay_ms));
-        // 3. Amend or commit.
+        let scores: Vec<&SaveScores> =
+            offers.iter().filter_map(|(_, offer)| offer.scores.as_deref()).collect();
+        // 3. Amend or commit. The values come first, because the best checkpoint is not replaced.
+        for of_rank in &scores {
+            self.note_scores(token, of_rank);
+        }
         let at = report.at;
         let is_pinned =
             replaced.is_some_and(|stored_by| self.release_for_revision(at, stored_by, saved.step));
@@ -139,17 +145,20 @@ impl Apply<'_> {
                 self.note_amended_work(token, saved.step, mark.lag_ms);
             }
         } else {
-            self.commit_checkpoint(Checkpoint {
-                step: saved.step,
-                token,
-                attempt: number,
-                parts,
-                committed: self.stamp,
-                took_ms,
-                protection: Protection { mark, is_pinned, ..Protection::default() },
-                grade: Grade { is_amendment: false, amends_work: false, ..grade },
-                ..Checkpoint::default()
-            });
+            self.commit_checkpoint(
+                Checkpoint {
+                    step: saved.step,
+                    token,
+                    attempt: number,
+                    parts,
+                    committed: self.stamp,
+                    took_ms,
+                    protection: Protection { mark, is_pinned, ..Protection::default() },
+                    grade: Grade { is_amendment: false, amends_work: false, ..grade },
+                    ..Checkpoint::default()
+                },
+                &scores,
+            );
         }
         if let Some(attempt) = self.state.live.get_mut(&token) {
             attempt.progress.taken = Some(saved.id());
@@ -167,7 +176,7 @@ impl Apply<'_> {
     }
 
     /// Adds a checkpoint. It is saved work only if the next attempt would resume from it.
-    fn commit_checkpoint(&mut self, mut new: Checkpoint) {
+    fn commit_checkpoint(&mut self, mut new: Checkpoint, scores: &[&SaveScores]) {
         let Checkpoint { token, step, attempt: number, .. } = new;
         self.judge_bearing(token, &new.protection.mark.bearing, new.quality() > Quality::OnlyLogs);
         let Some(attempt) = self.state.live.get(&token) else { return };
@@ -195,13 +204,18 @@ impl Apply<'_> {
             let amended_work = attempt.safe_until(self.state.checkpoints(at));
             risk = Some(Box::new(RiskFacts { amended_work, ..RiskFacts::default() }));
         }
-        let kept = self.state.checkpoints.entry(at).or_default();
-        let is_saved_work =
-            new.quality() > Quality::OnlyLogs && Some(new.quality()) >= lineage::best_quality(kept);
+        let is_saved_work = new.quality() > Quality::OnlyLogs
+            && Some(new.quality()) >= lineage::best_quality(self.state.checkpoints(at));
         if is_saved_work {
-            lineage::set_skipped_aside(kept, token, resumed);
+            self.state.remove_checkpoints(at, Removal::Superseded, |_, it| it.quality() == Quality::OnlyLogs);
+            if let Some(kept) = self.state.checkpoints.get_mut(&at) {
+                lineage::set_skipped_aside(kept, token, resumed);
+            }
         }
-        lineage::add(kept, new);
+        self.add_checkpoint(at, new);
+        for of_rank in scores {
+            self.note_scores(token, of_rank);
+        }
         if is_saved_work {
             if let Some(attempt) = self.state.live.get_mut(&token) {
                 attempt.progress.committed = Some(step);
@@ -229,8 +243,21 @@ impl Apply<'_> {
         }
     }
 
+    /// Lists a new checkpoint in place of those that it makes needless.
+    fn add_checkpoint(&mut self, at: IndexRef, mut new: Checkpoint) {
+        // A revision is the same save, so it takes over the value.
+        let mut kept = self.state.checkpoints.get_mut(&at).into_iter().flatten();
+        if let Some(revised) = kept.rfind(|it| (it.token, it.step) == (new.token, new.step)) {
+            new.validation = revised.validation.take();
+        }
+        self.state.remove_checkpoints(at, Removal::Superseded, |_, old| lineage::supersedes(&new, old));
+        let step = new.step;
+        self.state.checkpoints.entry(at).or_default().push(new);
+        self.hold_new_step(at, step);
+    }
+
     /// `checkpoint.keep` of an index.
-    fn keep_of(&self, at: IndexRef) -> usize {
+    pub(crate) fn keep_of(&self, at: IndexRef) -> usize {
         let spec = self.state.jobs.get(&at.job).and_then(|job| job.common(at.task).checkpoint.as_deref());
         spec.map_or(CheckpointSpec::default().keep, |spec| spec.keep) as usize
     }
@@ -261,6 +288,7 @@ impl Apply<'_> {
         let is_doubtful = lineage::best_quality(self.state.checkpoints(at)) == Some(Quality::Doubtful);
         let keep = self.keep_of(at).max(if is_doubtful { DOUBTFUL_MAX } else { 1 });
         let has_milestones = self.has_milestones(at);
+        let is_open = self.state.job(at.job).is_some_and(|job| job.ended.is_none());
         self.release_unread(at);
         let Some(kept) = self.state.checkpoints.get_mut(&at) else { return };
         let besides = lineage::stay_besides(kept, keep);
@@ -270,21 +298,24 @@ impl Apply<'_> {
             kept.iter().zip(&besides).filter(|(_, stays)| stays.is_none()).map(|(it, _)| it.clone()).collect()
         };
         let mut survivors = survivors(&rotating, keep).into_iter();
-        let mut stays = besides.into_iter().map(|stays| stays.or_else(|| survivors.next()) == Some(true));
-        kept.retain_mut(|it| {
-            if stays.next() == Some(true) {
-                return true;
+        let stays = besides.into_iter().map(|stays| stays.or_else(|| survivors.next()) == Some(true));
+        let mut unwanted = Vec::new();
+        for (checkpoint, stays) in kept.iter_mut().zip(stays) {
+            if !stays && has_milestones && is_open && may_become_milestone(checkpoint) {
+                checkpoint.protection.set_aside();
+                checkpoint.protection.is_milestone = true;
             }
-            if !has_milestones || !may_become_milestone(it) {
-                return false;
-            }
-            it.protection.set_aside();
-            it.protection.is_milestone = true;
-            true
-        });
-        if has_milestones {
+            // A task with `keep` has a milestone only while that is its best checkpoint.
+            unwanted.push(if checkpoint.protection.is_milestone { !has_milestones } else { !stays });
+        }
+        self.state.remove_checkpoints(at, Removal::Superseded, |place, _| unwanted[place]);
+        if has_milestones
+            && is_open
+            && let Some(kept) = self.state.checkpoints.get_mut(&at)
+        {
             kept.order_by_key(|it| !it.protection.is_set_aside);
-            thin_out(kept);
+            let surplus = surplus(kept);
+            self.state.remove_checkpoints(at, Removal::Superseded, |place, _| surplus.contains(&place));
         }
     }
 
@@ -292,8 +323,7 @@ impl Apply<'_> {
     fn has_milestones(&self, at: IndexRef) -> bool {
         let Some(job) = self.state.job(at.job) else { return false };
         let common = job.common(at.task);
-        job.ended.is_none()
-            && !common.checkpoint.as_deref().is_some_and(CheckpointSpec::limits_kept)
+        !common.checkpoint.as_deref().is_some_and(CheckpointSpec::limits_kept)
             && !job.spec.saves_in_shared_folder(common)
     }
 
@@ -357,13 +387,8 @@ impl Apply<'_> {
         let lost = self.state.checkpoints(at).iter().filter(|kept| self.state.is_checkpoint_lost(at, kept));
         let bad = lost.chain(self.state.restored_checkpoint(attempt));
         let bad: Vec<(Token, u64)> = bad.map(|kept| (kept.token, kept.step)).collect();
-        if let Some(kept) = self.state.checkpoints.get_mut(&at) {
-            // Another rank of the gang may have reported the checkpoint first.
-            kept.retain(|checkpoint| !bad.contains(&(checkpoint.token, checkpoint.step)));
-            if kept.is_empty() {
-                self.state.checkpoints.remove(&at);
-            }
-        }
+        // Another rank of the gang may have reported the checkpoint first.
+        self.state.remove_checkpoints(at, Removal::Damaged, |_, it| bad.contains(&(it.token, it.step)));
         stop.is_none().then(|| Cause::BadCheckpoint { step: *step, reason: reason.clone() })
     }
 }

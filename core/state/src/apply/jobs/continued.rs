@@ -160,6 +160,8 @@ impl Apply<'_> {
                 attempt: 0,
                 protection,
                 readers: Vec::new(),
+                stored_jobs: Vec::new(),
+                validation: None,
                 ..checkpoint
             };
             for part in &mut own.parts {

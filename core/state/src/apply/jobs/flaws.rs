@@ -74,6 +74,8 @@ impl Apply<'_> {
                 self.note_kept(report, files.hours);
             } else if let Remnant::Pace(pace) = remnant {
                 self.note_pace(report.token, **pace);
+            } else if let Remnant::SaveScores(scores) = remnant {
+                self.note_scores(report.token, scores);
             }
         }
         artifacts
@@ -357,6 +359,7 @@ fn of_ranks(remnants: &[Remnant]) -> Vec<Flaw> {
             | Remnant::Failure(_)
             | Remnant::LastMetrics(_)
             | Remnant::Resume(_)
+            | Remnant::SaveScores(_)
             | Remnant::Pace(_)
             | Remnant::Disk(_)
             | Remnant::FailedLine(_)

@@ -1,18 +1,17 @@
 //! Metrics that are not finite: the warning, and the rollback of a task with `guard`. The worker ends such an
 //! attempt by itself, so no stop is needed here.
 
-use crate::apply::Apply;
+use crate::apply::{Apply, Removal};
 use crate::jobs::job::Job;
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::{Attempt, Cause};
 use muster_model::jobs::cause_kind::BadOutput;
-use muster_model::jobs::checkpoint::{Checkpoint, REPEATED_MAX_MS};
+use muster_model::jobs::checkpoint::{Checkpoint, ObjectOrigin, REPEATED_MAX_MS};
 use muster_model::jobs::flaw::{Flaw, JobFlaw, Remnant};
 use muster_model::jobs::job::IndexState;
 use muster_model::reply::Reply;
 use muster_model::time::Tick;
 use muster_model::training::guard::{Course, Divergence};
-use muster_model::training::lineage::retire_from;
 use muster_model::training::protection::{Metrics, protect_before};
 
 /// Writers of event files flush every 120 s by default. A value arrives at most this long after a save, ms.
@@ -125,20 +124,24 @@ impl Apply<'_> {
         if good == kept.len() && !kept.iter().any(|it| it.protection.is_held) {
             return true;
         }
+        let before_last_good = kept[..good.saturating_sub(1)].iter();
+        let waiting: Vec<_> =
+            before_last_good.filter(|it| it.protection.is_held).map(ObjectOrigin::of).collect();
+        let may_lag = self.metrics_may_lag(at);
+        self.retire_checkpoints(at, good);
         if good == 0 {
-            self.retire_checkpoints(at, 0);
-        } else if self.metrics_may_lag(at)
-            && let Some(kept) = self.state.checkpoints.get_mut(&at)
-        {
+            return true;
+        }
+        let Some(kept) = self.state.checkpoints.get_mut(&at) else { return true };
+        kept.iter_mut().for_each(|it| it.protection.is_held = false);
+        if may_lag {
             // One of the newest may be held too. And a bad value that was never flushed shows only after a resume.
-            retire_from(kept, good);
-            kept.iter_mut().for_each(|it| it.protection.is_held = false);
             hold_last_good(kept);
             self.rotate(at);
-        } else if let Some(kept) = self.state.checkpoints.get_mut(&at) {
-            kept[good - 1].protection.is_held = false;
-            retire_from(kept, good);
-            kept.retain_mut(|it| !std::mem::take(&mut it.protection.is_held) || it.is_protected());
+        } else {
+            self.state.remove_checkpoints(at, Removal::Superseded, |_, it| {
+                waiting.contains(&ObjectOrigin::of(it)) && !it.is_protected()
+            });
         }
         true
     }

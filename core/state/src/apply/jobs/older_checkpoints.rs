@@ -2,8 +2,8 @@
 //! removal of files, which workers and the leader do.
 
 use super::job_actions::covers;
-use crate::State;
-use crate::apply::Apply;
+use crate::apply::{Apply, Removal};
+use crate::{Job, State};
 use muster_model::command::Target;
 use muster_model::ids::{IndexRef, JobId};
 use muster_model::jobs::checkpoint::Checkpoint;
@@ -11,8 +11,8 @@ use muster_model::jobs::job::JobState;
 use muster_model::reply::{Rejection, Reply};
 use muster_model::time::Tick;
 use muster_model::training::checkpoint_name::SavePick;
-use muster_model::training::lineage::{Quality, at_step, named, retire_from, saves};
-use muster_model::training::milestones::{AFTER_END_MS, is_spare};
+use muster_model::training::lineage::{Quality, at_step, named, saves};
+use muster_model::training::milestones::{AFTER_END_MS, spare};
 use std::collections::BTreeSet;
 
 /// Maximum number of pinned checkpoints of an index. Each commit writes their row again.
@@ -49,10 +49,9 @@ impl State {
         kept.iter().rposition(|it| it == wanted)
     }
 
-    /// Whether a user has pinned a checkpoint of the job. The job then stays, whatever its age.
-    #[must_use]
-    pub fn has_pins(&self, job: JobId) -> bool {
-        self.checkpoints_of(job, None).any(|(_, it)| it.protection.is_pinned)
+    /// Whether the job has lost its milestones with its success, as in the last release.
+    fn has_no_way_back(&self, job: &Job) -> bool {
+        !self.rules().results_are_kept() && job.state() == JobState::Succeeded
     }
 
     /// The indices whose milestones have to go: those of old jobs, or all if the store has no room.
@@ -61,9 +60,9 @@ impl State {
         let is_old = |job: JobId| {
             let Some(job) = self.job(job) else { return false };
             let is_over = job.ended.is_some_and(|ended| now.since(ended.tick) > AFTER_END_MS);
-            is_over || job.state() == JobState::Succeeded
+            is_over || self.has_no_way_back(job)
         };
-        let with_spare = self.checkpoints.iter().filter(|(_, kept)| kept.iter().any(is_spare));
+        let with_spare = self.checkpoints.iter().filter(|(_, kept)| !spare(kept).is_empty());
         let mut indices: Vec<IndexRef> = with_spare.map(|(at, _)| *at).collect();
         // The state of a job needs a look at each of its tasks, so it is asked once.
         let mut jobs: BTreeSet<JobId> = indices.iter().map(|at| at.job).collect();
@@ -126,6 +125,7 @@ impl Apply<'_> {
                 kept[other].protection.is_first_pin = kept[other].protection.is_pinned;
             }
             kept[place].protection.is_pinned = true;
+            kept[place].protection.is_pin_of_restore = false;
             steps.push(step);
         }
         Ok(steps)
@@ -155,28 +155,31 @@ impl Apply<'_> {
             for pinned in kept.iter_mut().filter(|it| is_meant(it)) {
                 pinned.protection.is_pinned = false;
                 pinned.protection.is_first_pin = false;
+                pinned.protection.is_pin_of_restore = false;
                 steps.push(pinned.step);
             }
-            self.rotate(at);
-            self.note_garbage(at);
+            self.rotate_released(at);
         }
         Ok(steps)
     }
 
-    /// Removes the checkpoints of an index from this position on, apart from those that are named.
-    pub(crate) fn retire_checkpoints(&mut self, at: IndexRef, position: usize) {
-        let Some(kept) = self.state.checkpoints.get_mut(&at) else { return };
-        retire_from(kept, position);
-        if kept.is_empty() {
-            self.state.checkpoints.remove(&at);
-        }
+    /// Rotates after the end of a pin or a hold. No commit may follow, so a member removes the files.
+    pub(crate) fn rotate_released(&mut self, at: IndexRef) {
+        self.rotate(at);
+        self.note_garbage(at);
     }
 
-    /// A job that has succeeded needs no way back.
+    /// Removes the checkpoints of an index from this position on, apart from those that are named.
+    pub(crate) fn retire_checkpoints(&mut self, at: IndexRef, position: usize) {
+        self.state.remove_checkpoints(at, Removal::Invalid, |place, _| place >= position);
+    }
+
+    /// Applies the rule of the last release to a job that has ended.
     pub(super) fn drop_milestones_of(&mut self, job: JobId) {
-        let with_spare = self.state.checkpoints_of(job, None).filter(|(_, it)| is_spare(it));
-        let indices: BTreeSet<IndexRef> = with_spare.map(|(at, _)| at).collect();
-        if !indices.is_empty() && self.state.jobs[&job].state() == JobState::Succeeded {
+        let milestones = self.state.checkpoints_of(job, None).filter(|(_, it)| it.protection.is_milestone);
+        let mut indices: BTreeSet<IndexRef> = milestones.map(|(at, _)| at).collect();
+        indices.retain(|at| !spare(self.state.checkpoints(*at)).is_empty());
+        if !indices.is_empty() && self.state.has_no_way_back(&self.state.jobs[&job]) {
             indices.into_iter().for_each(|at| self.drop_milestones(at));
         }
     }
@@ -193,11 +196,7 @@ impl Apply<'_> {
     }
 
     fn drop_milestones(&mut self, at: IndexRef) {
-        let Some(kept) = self.state.checkpoints.get_mut(&at) else { return };
-        kept.retain(|it| !is_spare(it));
-        if kept.is_empty() {
-            self.state.checkpoints.remove(&at);
-        }
+        self.state.remove_checkpoints(at, Removal::Expired, |_, it| it.protection.is_milestone);
         self.note_garbage(at);
     }
 

@@ -1,60 +1,18 @@
 //! Pins, milestones, and checkpoints that other jobs name.
 
-use crate::test_state::{TestJob, TestState, at, stored, whole};
+use crate::test_state::{TestJob, at, whole};
+use crate::training::test_training::Training;
 use muster_model::artifacts::task_artifacts::{PinnedInput, TaskArtifacts};
 use muster_model::command::Command;
+use muster_model::compat::version::BASELINE;
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::attempt::Outcome;
-use muster_model::jobs::checkpoint::Saved;
 use muster_model::jobs::job_change::JobChange;
 use muster_model::reply::Reply;
 use muster_model::time::Tick;
 use muster_model::training::checkpoint_name::{CheckpointInput, SavePick};
 use muster_model::training::guard::Continued;
 use muster_model::training::milestones::AFTER_END_MS;
-
-/// Job 1, whose task runs.
-struct Training {
-    test: TestState,
-    token: u64,
-}
-
-impl Training {
-    fn start(job: &TestJob) -> Self {
-        let mut test = TestState::with_worker(0);
-        test.submit(job);
-        let token = test.place(at(1, 0, 0), &[]).expect("placed");
-        test.start(1, token, at(1, 0, 0));
-        Self { test, token }
-    }
-
-    fn keeping_one() -> Self {
-        Self::start(&TestJob::new().task(&[]).keep(1))
-    }
-
-    fn save(&mut self, steps: std::ops::RangeInclusive<u64>) {
-        for step in steps {
-            self.test.tick += 1_000;
-            assert!(self.test.save(1, self.token, 0, at(1, 0, 0), stored(step, 1)));
-        }
-    }
-
-    fn amend(&mut self, step: u64) {
-        let mut saved: Saved = stored(step, 2);
-        saved.part.revision = 1;
-        saved.grade.is_amendment = true;
-        self.test.save(1, self.token, 0, at(1, 0, 0), saved);
-    }
-
-    fn change(&mut self, change: JobChange) -> Reply {
-        let request = self.test.request();
-        self.test.apply(Command::ChangeJob { request, target: whole(1), change: Box::new(change) }).reply
-    }
-
-    fn kept(&self) -> Vec<u64> {
-        self.test.kept(at(1, 0, 0))
-    }
-}
 
 fn evaluation(step: u64) -> TestJob {
     let checkpoint = Some(Box::new(CheckpointInput { at: at(1, 0, 0), step, files: None, pick: None }));
@@ -99,27 +57,60 @@ fn milestones_are_the_same_beside_an_early_pin() {
 }
 
 #[test]
-fn milestones_end_with_a_success_a_week_after_a_failure_or_with_a_full_store() {
+fn milestones_end_a_week_after_any_end_or_with_a_full_store() {
     let index = vec![at(1, 0, 0)];
-    let mut succeeded = Training::start(&TestJob::new().task(&[]));
-    succeeded.save(1..=9);
-    assert_eq!(succeeded.test.state.expired_milestones(Tick(u64::MAX), false), []);
-    assert_eq!(succeeded.test.state.expired_milestones(Tick(0), true), index);
-    succeeded.test.end(succeeded.token, at(1, 0, 0), Outcome::Exit(0));
-    assert_eq!(succeeded.kept(), [7, 8, 9]);
-    assert_eq!(succeeded.test.state.unswept_checkpoints(), index);
-    succeeded.test.apply(Command::TidyCheckpoints { expired: Vec::new(), swept: index.clone() });
-    assert_eq!(succeeded.test.state.unswept_checkpoints(), []);
+    for code in [0, 1] {
+        let mut training = Training::start(&TestJob::new().task(&[]));
+        training.save(1..=9);
+        assert_eq!(training.test.state.expired_milestones(Tick(u64::MAX), false), []);
+        assert_eq!(training.test.state.expired_milestones(Tick(0), true), index);
+        training.test.end(training.token, at(1, 0, 0), Outcome::Exit(code));
+        let week = Tick(training.test.tick + AFTER_END_MS);
+        assert_eq!(training.kept().len(), 6);
+        assert_eq!(training.test.state.expired_milestones(week, false), []);
+        assert_eq!(training.test.state.expired_milestones(week.plus(1), false), index);
+        training.test.apply(Command::TidyCheckpoints { expired: index.clone(), swept: Vec::new() });
+        assert_eq!(training.kept(), [7, 8, 9]);
+        assert_eq!(training.test.state.expired_milestones(week.plus(1), true), []);
+        assert_eq!(training.test.state.unswept_checkpoints(), index);
+        training.test.apply(Command::TidyCheckpoints { expired: Vec::new(), swept: index.clone() });
+        assert_eq!(training.test.state.unswept_checkpoints(), []);
+    }
+}
 
-    let mut failed = Training::start(&TestJob::new().task(&[]));
-    failed.save(1..=9);
-    failed.test.end(failed.token, at(1, 0, 0), Outcome::Exit(1));
-    let week = Tick(failed.test.tick + AFTER_END_MS);
-    assert_eq!(failed.kept().len(), 6);
-    assert_eq!(failed.test.state.expired_milestones(week, false), []);
-    assert_eq!(failed.test.state.expired_milestones(week.plus(1), false), index);
-    failed.test.apply(Command::TidyCheckpoints { expired: index, swept: Vec::new() });
-    assert_eq!(failed.kept(), [7, 8, 9]);
+#[test]
+fn milestones_of_an_ended_job_stay_as_they_are_at_an_unpin() {
+    let mut training = Training::start(&TestJob::new().task(&[]));
+    training.save(1..=1);
+    training.change(JobChange::Pin(None));
+    training.save(2..=6);
+    training.test.end(training.token, at(1, 0, 0), Outcome::Exit(0));
+    training.change(JobChange::Unpin(None));
+    assert_eq!(training.kept(), [2, 3, 4, 5, 6]);
+}
+
+#[test]
+fn milestones_end_with_a_success_during_an_upgrade() {
+    for (code, count) in [(0, 3), (1, 6)] {
+        let mut training = Training::start(&TestJob::new().task(&[]));
+        training.test.state.set_version(BASELINE);
+        training.save(1..=9);
+        training.test.end(training.token, at(1, 0, 0), Outcome::Exit(code));
+        assert_eq!(training.kept().len(), count);
+    }
+}
+
+#[test]
+fn checkpoint_that_is_damaged_stays_while_it_is_pinned_but_is_not_resumed() {
+    let mut training = Training::start(&TestJob::new().task(&[]).retry(3, 0));
+    training.save(1..=2);
+    training.change(JobChange::Pin(Some(2)));
+    training.test.end(training.token, at(1, 0, 0), Outcome::Exit(1));
+    training.test.run(at(1, 0, 0), Outcome::BadCheckpoint { step: 2, reason: "damaged".to_owned() });
+    assert_eq!(training.kept(), [2, 1]);
+    assert_eq!(training.test.state.next_resume(at(1, 0, 0)).map(|it| it.step), Some(1));
+    training.change(JobChange::Unpin(None));
+    assert_eq!(training.kept(), [1]);
 }
 
 #[test]

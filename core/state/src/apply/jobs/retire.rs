@@ -78,7 +78,7 @@ impl Apply<'_> {
             for (ended, id) in archived.of(is_failed).chain(finished.of(is_failed)) {
                 let is_surplus = gone.len() < surplus && ended < ago(FINISHED_MIN_MS);
                 if (ended < limit || is_surplus || gone.len() < beyond)
-                    && !self.state.has_pins(id)
+                    && !self.state.holds_checkpoints_of(id)
                     && self.is_recorded(id)
                 {
                     gone.push(id);

@@ -1,6 +1,8 @@
 //! Verdicts about trainings, and what follows from them.
 
 mod arrivals;
+mod best;
+pub(super) mod checkpoint_removal;
 mod copies;
 mod evictions;
 pub(super) mod grades;

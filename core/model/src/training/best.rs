@@ -1,0 +1,196 @@
+//! The best checkpoint of an index: the one with the best value of its validation metric. Out of scope: which
+//! metric that is, and which value belongs to a save. The worker decides both, because it sees their order.
+
+use super::lineage::Quality;
+use crate::jobs::checkpoint::Checkpoint;
+use crate::search::curve::Real;
+use muster_format::Stored;
+
+/// The validation metric of a task, as one rank reports it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Stored)]
+pub struct Goal {
+    pub metric: String,
+    pub is_max: bool,
+    pub rank: u32,
+}
+
+/// The value of the validation metric for a save.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Stored)]
+pub struct Score {
+    /// It may be NaN.
+    pub value: Real,
+    /// Otherwise the value is from before the save, and the program may still report that of the save itself.
+    pub is_final: bool,
+}
+
+/// What a checkpoint keeps of its validation.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Stored)]
+pub struct Validation {
+    pub goal: Goal,
+    pub score: Score,
+}
+
+/// A rank's report about the last saves of its attempt. A value often follows its save, so workers repeat it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Stored)]
+pub struct SaveScores {
+    pub goal: Goal,
+    /// By the step of the checkpoint.
+    pub scores: Vec<(u64, Score)>,
+    /// The rank knows no save, so the steps are those of its metrics.
+    pub has_metric_steps: bool,
+}
+
+impl Validation {
+    /// Whether it takes the place of what is `known` about its checkpoint. The lowest rank counts.
+    #[must_use]
+    pub fn replaces(&self, known: Option<&Self>) -> bool {
+        known.is_none_or(|known| {
+            let is_update = known.goal.rank == self.goal.rank && !known.score.is_final && known != self;
+            is_update || self.goal.rank < known.goal.rank
+        })
+    }
+
+    /// The value, with the sign that makes the lowest one the best.
+    #[must_use]
+    pub fn loss(&self) -> f64 {
+        if self.goal.is_max { -self.score.value.get() } else { self.score.value.get() }
+    }
+}
+
+/// The validation of a checkpoint that can be the best one.
+fn competing(checkpoint: &Checkpoint) -> Option<&Validation> {
+    let validation = checkpoint.validation.as_deref()?;
+    let mark = &checkpoint.protection.mark;
+    // A value from before the save says nothing about weights that have diverged since.
+    let is_outdated = !validation.score.is_final && !mark.turned.is_empty();
+    let is_usable = checkpoint.quality() == Quality::Complete
+        && checkpoint.is_stored()
+        && !checkpoint.protection.is_retired
+        && !mark.is_spoiled;
+    (is_usable && !is_outdated && validation.loss().is_finite()).then_some(validation)
+}
+
+/// The position of the best one by this metric. Of equal ones it is the last, which takes no extra space.
+fn best_by(kept: &[Checkpoint], metric: &str) -> Option<usize> {
+    let all = kept.iter().enumerate().filter_map(|(place, it)| Some((place, competing(it)?)));
+    let of_metric = all.filter(|(_, validation)| validation.goal.metric == metric);
+    of_metric.rev().min_by(|(_, a), (_, b)| a.loss().total_cmp(&b.loss())).map(|(place, _)| place)
+}
+
+/// The position of [`best`].
+#[must_use]
+pub fn best_position(kept: &[Checkpoint]) -> Option<usize> {
+    let newest = kept.iter().rev().find_map(competing)?;
+    best_by(kept, &newest.goal.metric)
+}
+
+/// The best of the kept checkpoints of an index, by the metric of the newest one that has a value.
+#[must_use]
+pub fn best(kept: &[Checkpoint]) -> Option<&Checkpoint> {
+    best_position(kept).map(|place| &kept[place])
+}
+
+/// The positions of the checkpoints that are the best one, or can still turn out to be: the best by the metric of
+/// an earlier attempt, and the one that the newest value has beaten, if that is not final.
+#[must_use]
+pub fn contenders(kept: &[Checkpoint]) -> Vec<usize> {
+    let mut metrics: Vec<&str> =
+        kept.iter().filter_map(competing).map(|it| it.goal.metric.as_str()).collect();
+    metrics.dedup();
+    let mut places: Vec<usize> = metrics.into_iter().filter_map(|metric| best_by(kept, metric)).collect();
+    let newest = kept.iter().enumerate().rev().find_map(|(place, it)| Some((place, competing(it)?)));
+    if let Some((place, open)) = newest.filter(|(_, it)| !it.score.is_final) {
+        places.extend(best_by(&kept[..place], &open.goal.metric));
+    }
+    places
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::jobs::checkpoint::Part;
+    use crate::training::grade::{Doubt, DoubtKind};
+    use crate::training::protection::Metrics;
+
+    fn validation(metric: &str, value: f64) -> Validation {
+        let goal = Goal { metric: metric.to_owned(), is_max: metric == "val_acc", rank: 1 };
+        Validation { goal, score: Score { value: Real::of(value), is_final: true } }
+    }
+
+    fn scored(metric: &str, value: f64) -> Checkpoint {
+        let validation = Some(Box::new(validation(metric, value)));
+        Checkpoint { validation, parts: vec![Part::default()], ..Checkpoint::default() }
+    }
+
+    fn reopen(checkpoint: &mut Checkpoint) {
+        checkpoint.validation.as_mut().expect("scored").score.is_final = false;
+    }
+
+    #[test]
+    fn best_checkpoint_has_the_best_finite_value_and_is_the_last_of_equal_ones() {
+        for (metric, values, expected) in [
+            ("val_loss", &[0.5, -0.2, 0.3][..], Some(1)),
+            ("val_acc", &[0.5, 0.9, 0.3], Some(1)),
+            ("val_acc", &[0.9, 0.9, 0.3], Some(1)),
+            ("val_acc", &[0.5, f64::NAN, f64::INFINITY], Some(0)),
+            ("val_loss", &[f64::NAN], None),
+        ] {
+            let kept: Vec<_> = values.iter().map(|value| scored(metric, *value)).collect();
+            assert_eq!(best(&kept), expected.map(|place| &kept[place]), "{metric} {values:?}");
+            assert_eq!(best_position(&kept), expected);
+        }
+        assert_eq!(best(&[Checkpoint::default()]), None);
+    }
+
+    #[test]
+    fn best_checkpoint_is_one_that_a_user_can_rely_on() {
+        let best_after = |change: fn(&mut Checkpoint)| {
+            let mut kept = [scored("val_loss", 0.5), scored("val_loss", 0.1)];
+            change(&mut kept[1]);
+            best_position(&kept)
+        };
+        assert_eq!(best_after(|it| it.parts[0].copies.is_pending = true), Some(0));
+        assert_eq!(best_after(|it| it.protection.is_retired = true), Some(0));
+        assert_eq!(best_after(|it| it.protection.mark.is_spoiled = true), Some(0));
+        assert_eq!(
+            best_after(|it| it.grade.doubt = Some(Doubt { kind: DoubtKind::NoSave, file: String::new() })),
+            Some(0)
+        );
+        assert_eq!(best_after(reopen), Some(1));
+        assert_eq!(best_after(|it| it.protection.mark.turned = Metrics::of("loss")), Some(1));
+        let diverged = |it: &mut Checkpoint| {
+            reopen(it);
+            it.protection.mark.turned = Metrics::of("loss");
+        };
+        assert_eq!(best_after(diverged), Some(0));
+    }
+
+    #[test]
+    fn best_checkpoint_has_contenders_of_another_metric_and_behind_an_open_value() {
+        let mut kept = [("val_acc", 0.9), ("val_acc", 0.8), ("val_loss", 0.4), ("val_loss", 0.3)]
+            .map(|(metric, value)| scored(metric, value));
+        assert_eq!((best_position(&kept), contenders(&kept)), (Some(3), vec![0, 3]));
+        reopen(&mut kept[3]);
+        assert_eq!(contenders(&kept), [0, 3, 2]);
+    }
+
+    #[test]
+    fn validation_is_replaced_while_it_is_open_and_by_a_lower_rank() {
+        let of = |rank, value, is_final| {
+            let mut one = validation("val_loss", value);
+            (one.goal.rank, one.score.is_final) = (rank, is_final);
+            one
+        };
+        let new = of(1, 0.2, false);
+        assert!(new.replaces(None));
+        for (known, expected) in [
+            (of(1, 0.5, false), true),
+            (of(1, 0.2, false), false),
+            (of(1, 0.5, true), false),
+            (of(0, 0.5, false), false),
+            (of(2, 0.5, true), true),
+        ] {
+            assert_eq!(new.replaces(Some(&known)), expected, "{known:?}");
+        }
+    }
+}
