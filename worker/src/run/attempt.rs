@@ -145,6 +145,9 @@ pub struct KeptMore {
     /// Set if the worker stores undeclared results, and those of a last failure.
     #[serde(skip)]
     pub retries_left: Option<Box<muster_model::jobs::retry::RetryPolicy>>,
+    /// Whether the members know the values of the validation metric for saves.
+    #[serde(skip)]
+    pub reports_scores: bool,
 }
 
 impl KeptMore {
@@ -162,6 +165,7 @@ impl KeptMore {
             devices: order.map(|order| order.devices.clone()).unwrap_or_default(),
             reports_line: order.is_some_and(|order| order.launch.rules().failures_name_their_line()),
             has_whole_logs: order.is_some_and(|order| order.launch.rules().results_are_kept()),
+            reports_scores: order.is_some_and(|order| order.launch.rules().results_are_kept()),
             failure_cover: order.map(|order| FailureCover::of(&order.launch)),
             highest_kept: order.and_then(|order| order.launch.highest_kept),
             shared: order

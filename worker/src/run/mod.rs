@@ -543,6 +543,7 @@ impl Worker {
                 certificate_ending: is_ending(),
                 resumes: self.runner.resume_news().map(|all| muster_proto::convert::pack_tagged(&all)),
                 risks: self.runner.risks(),
+                save_scores: self.runner.save_scores(),
                 unsaved: self.runner.unsaved().into_iter().collect(),
                 divergences: self.runner.divergences().map(|all| pack(&all)),
             };

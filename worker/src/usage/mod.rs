@@ -16,6 +16,7 @@ mod step_trail;
 mod tally;
 pub mod tensorboard;
 pub mod unsent;
+mod validations;
 
 pub use fraction::Fraction;
 use metrics::MetricsFile;

@@ -4,6 +4,7 @@
 use super::METRICS_FILE;
 use super::metrics::MetricsFile;
 use super::onsets::Onsets;
+use super::validations::Validations;
 use muster_checkpoints::Whose;
 use muster_documents::in_first_version;
 use muster_host::attempt_processes::AttemptProcesses;
@@ -12,6 +13,8 @@ use muster_model::artifacts::late::{LAST_METRICS_MAX, LastMetrics, UNUSABLE};
 use muster_model::jobs::flaw::Flaw;
 use muster_model::search::{table::Search, trial::Scores};
 use muster_model::training::bearing::MetricSteps;
+use muster_model::training::best::SaveScores;
+use muster_model::training::grade::StepSource;
 use muster_model::training::guard::{Course, Divergence};
 use muster_model::training::protection::Mark;
 use parking_lot::Mutex;
@@ -21,7 +24,7 @@ const LINES_MAX: usize = 8;
 /// From this age on, rank 0 is told that the metric of its guard has no value, ms.
 const UNREPORTED_AFTER_MS: u64 = 600_000;
 
-/// The watch of one rank. All methods but [`NanWatch::found`] and [`NanWatch::steps`] block.
+/// The watch of one rank. All methods block but those with a result of the last read.
 #[derive(Debug)]
 pub struct NanWatch {
     rank: u32,
@@ -31,6 +34,7 @@ pub struct NanWatch {
     file: Mutex<MetricsFile>,
     found: Mutex<Option<Divergence>>,
     steps: Mutex<Option<MetricSteps>>,
+    save_scores: Mutex<Option<SaveScores>>,
     /// The lines for the running task, and whether each has reached its stderr.
     tried: Mutex<Vec<(String, bool)>>,
 }
@@ -49,6 +53,7 @@ impl NanWatch {
             file: Mutex::new(file),
             found: Mutex::default(),
             steps: Mutex::default(),
+            save_scores: Mutex::default(),
             tried: Mutex::default(),
         }
     }
@@ -60,6 +65,31 @@ impl NanWatch {
         self.file.get_mut().known.extend(search.iter().map(|search| search.metric.clone()));
         self.file.get_mut().trial = search.map(|search| (search, scores));
         self
+    }
+
+    /// Also follows the validation metric. `resumed`: the step of the attempt's checkpoint.
+    #[must_use]
+    pub fn with_validations(mut self, resumed: Option<u64>) -> Self {
+        let file = self.file.get_mut();
+        let search = file.trial.as_ref().map(|(search, _)| search.clone());
+        file.validations = Some(Validations::new(self.rank, search, resumed));
+        self
+    }
+
+    /// Notes a save after its mark, and returns the values of the last saves.
+    pub fn score_save(&self, step: u64, source: StepSource) -> Option<SaveScores> {
+        let mut file = self.file.lock();
+        let validations = file.validations.as_mut()?;
+        validations.add_save(step, source);
+        let scores = validations.scores();
+        self.save_scores.lock().clone_from(&scores);
+        scores
+    }
+
+    /// The values of the last saves at the last read.
+    #[must_use]
+    pub fn save_scores(&self) -> Option<SaveScores> {
+        self.save_scores.lock().clone()
     }
 
     /// What a trial has reported until now.
@@ -183,6 +213,7 @@ impl NanWatch {
         super::copying::copy(&self.root, is_last);
         file.read(is_last);
         *self.steps.lock() = file.trail.steps();
+        *self.save_scores.lock() = file.validations.as_ref().and_then(Validations::scores);
         let onsets = file.onsets.get_or_insert_with(Onsets::default);
         let found = onsets.gravest(self.rank);
         *self.found.lock() = found;

@@ -190,6 +190,10 @@ impl Workers {
                             let news = unpack_tagged(news).map_err(ApiError::from)?;
                             crate::jobs::resume_news::on_resume_news(&self.forward, worker, news);
                         }
+                        if let Some(scores) = &message.save_scores {
+                            let scores = unpack_tagged(scores).map_err(ApiError::from)?;
+                            crate::training::best::on_save_scores(&self.forward, worker, scores);
+                        }
                         if let Some(risks) = &message.risks {
                             let risks = unpack_tagged(risks).map_err(ApiError::from)?;
                             crate::jobs::risk::on_risk_warnings(&self.forward, worker, risks);

@@ -31,10 +31,10 @@ pub struct Guarding {
 
 pub(super) fn watch_of(local: &mut Local) -> Arc<NanWatch> {
     let new = || {
-        Arc::new(
-            NanWatch::new(&local.saver.whose, local.more.guarded.clone())
-                .with_search(local.more.wanted.as_ref().and_then(|it| it.search.clone())),
-        )
+        let whose = &local.saver.whose;
+        let watch = NanWatch::new(whose, local.more.guarded.clone())
+            .with_search(local.more.wanted.as_ref().and_then(|it| it.search.clone()));
+        Arc::new(if local.more.reports_scores { watch.with_validations(whose.resumed) } else { watch })
     };
     local.guarding.watch.get_or_insert_with(new).clone()
 }
@@ -60,6 +60,7 @@ pub(super) async fn remnants(watch: Option<Arc<NanWatch>>, all: &AttemptLogs) ->
             .into_iter()
             .map(Remnant::Flaw)
             .chain(watch.last_metrics().map(Remnant::LastMetrics))
+            .chain(watch.save_scores().map(|scores| Remnant::SaveScores(Box::new(scores))))
             .collect::<Vec<_>>()
     });
     read.await.unwrap_or_default()
@@ -105,6 +106,7 @@ impl ActionRunner {
         let saver = local.saver.clone();
         let lag_ms = saved.mark.lag_ms;
         let is_amendment = saved.grade.is_amendment && saved.part.revision > 0;
+        let source = saved.grade.step_source;
         let mark = move || {
             // The log ignores the mark of an amendment, unless another rank has new work.
             let mut mark = if is_amendment { watch.preview_mark(step) } else { watch.mark(step) };
@@ -113,13 +115,16 @@ impl ActionRunner {
             let doubtful = good_ms.and_then(|good_ms| saver.first_guessed_since(good_ms));
             mark.step = mark.step.into_iter().chain(doubtful).min();
             let begun_outputs = dir.map_or(0, |dir| crate::artifacts::begun::outputs(&dirs, &dir, &outputs));
-            Mark { bearing: resuming.bearing(step, watch.steps()), begun_outputs, lag_ms, ..mark }
+            let mark = Mark { bearing: resuming.bearing(step, watch.steps()), begun_outputs, lag_ms, ..mark };
+            // An amendment is no new save, also not that of a resumed checkpoint.
+            let scores = if is_amendment { watch.save_scores() } else { watch.score_save(step, source) };
+            (mark, scores.map(Box::new))
         };
         let earlier = OptionFuture::from(local.guarding.reading.take());
         local.guarding.reading = Some(tokio::spawn(async move {
             let _ = earlier.await;
-            saved.mark = match spawn_blocking(mark).await {
-                Ok(mark) => mark,
+            (saved.mark, saved.scores) = match spawn_blocking(mark).await {
+                Ok(read) => read,
                 // Without its mark, a spoiled save could rotate the last good checkpoint away.
                 Err(error) => {
                     tracing::error!(%token, step, %error,
@@ -130,6 +135,15 @@ impl ActionRunner {
             let _ = internal.send(Internal::Marked { token, saved });
         }));
         None
+    }
+
+    /// The values of the validation metrics for the last saves, as tagged bytes.
+    pub fn save_scores(&self) -> Option<bytes::Bytes> {
+        let of_attempt = |(token, local): (&u64, &Local)| {
+            Some((Token(*token), local.guarding.watch.as_ref()?.save_scores()?))
+        };
+        let all: Vec<_> = self.attempts.iter().filter_map(of_attempt).collect();
+        (!all.is_empty()).then(|| muster_proto::convert::pack_tagged(&all))
     }
 
     /// What the attempts have found. `None` if there is nothing.

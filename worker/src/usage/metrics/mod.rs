@@ -100,6 +100,8 @@ pub struct MetricsFile {
     pub trial: Option<(Search, Scores)>,
     /// The steps of the metrics, beside `onsets`.
     pub trail: super::step_trail::StepTrail,
+    /// The validation metric, beside `onsets`. `None` while the members do not know best checkpoints.
+    pub validations: Option<super::validations::Validations>,
     /// The last value of each metric, beside `onsets`.
     pub last_values: BTreeMap<String, Option<f64>>,
 }
@@ -136,6 +138,7 @@ impl MetricsFile {
                 revision: self.revision,
                 onsets: self.onsets.take(),
                 trial: self.trial.take(),
+                validations: self.validations.take(),
                 trail: std::mem::take(&mut self.trail),
                 known: std::mem::take(&mut self.known),
                 doubts: std::mem::take(&mut self.doubts),
@@ -249,6 +252,9 @@ impl MetricsFile {
             }
         }
         self.nulls.end_line(&self.recent);
+        if let Some(validations) = &mut self.validations {
+            validations.end_line();
+        }
         if !garbled.is_empty() {
             self.doubts.add_line(line, garbled);
         }
@@ -274,6 +280,9 @@ impl MetricsFile {
                 }
                 if let Some(onsets) = &mut self.onsets {
                     onsets.rename(tag, &full);
+                }
+                if let Some(validations) = &mut self.validations {
+                    validations.rename(tag, &full);
                 }
                 if let Some((_, scores)) = &mut self.trial
                     && let Some(last) = scores.metrics.remove(tag)
@@ -331,6 +340,9 @@ impl MetricsFile {
             }
             if let Some(onsets) = &mut self.onsets {
                 onsets.add(name, step, value.is_some());
+            }
+            if let Some(validations) = &mut self.validations {
+                validations.add(name, step, number);
             }
         }
         if self.known.len() < 2 * METRICS_MAX && !self.known.contains(name) {
