@@ -228,6 +228,7 @@ impl Args {
                 document["store_has_later_work"] = later.has_work.into();
                 document["checkpoints"] = serde_json::json!({
                     "adopted": later.adopted.len(), "incomplete": later.incomplete, "kept": later.kept,
+                    "pinned": later.pinned, "missing": later.missing.len(),
                 });
             }
             output::data(&document.to_string())?;
@@ -322,6 +323,13 @@ fn later_lines(later: Option<&backup::Later>) -> Vec<String> {
     let count = later.adopted.len() as u64;
     let adopted =
         (count > 0).then(|| format!("adopted {} from the store", plural(count, "newer checkpoint")));
+    let count = later.missing.len() as u64;
+    let missing =
+        (count > 0).then(|| format!("the store no longer has {} of the backup", plural(count, "checkpoint")));
+    let pinned = later.pinned.iter().map(|name| {
+        format!("pinned {name}, which the old cluster had kept; `muster checkpoint unpin '{name}'` frees it")
+    });
+    let adopted = adopted.into_iter().chain(missing).chain(pinned);
     let kept = later
         .kept
         .iter()

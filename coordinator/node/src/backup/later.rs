@@ -1,4 +1,4 @@
-//! What the store got after a backup: the IDs of later jobs, and newer checkpoints. The log that confirmed
+//! What the store got after a backup: the IDs of later jobs, and newer checkpoints; and what it has lost. The log that confirmed
 //! these is lost, so a checkpoint counts if the manifests of all its ranks exist. A rank stores its
 //! manifest last, and a worker verifies the files before it resumes.
 
@@ -8,9 +8,13 @@ use crate::store::removed_jobs::kept_mark;
 use bytes::Bytes;
 use muster_model::command::Command;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
-use muster_model::jobs::checkpoint::{Checkpoint, Part, SaveId, Sha256, step_prefix};
+use muster_model::jobs::checkpoint::{
+    Checkpoint, ObjectOrigin, Part, SaveId, Sha256, manifest_key, step_prefix,
+};
 use muster_model::time::{Stamp, Wall};
+use muster_model::training::checkpoint_name::CheckpointName;
 use muster_model::training::grade::{Doubt, Grade};
+use muster_model::training::lineage::needed_pick;
 use muster_model::values::rfc3339::parse_rfc3339;
 use muster_state::State;
 use muster_store::Listed;
@@ -18,7 +22,7 @@ use muster_store::{Store, StoreError};
 use parking_lot::RwLock;
 use serde::Deserialize;
 use sha2::Digest;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 
 /// Number of checkpoints in one log entry.
@@ -34,6 +38,10 @@ pub struct Later {
     pub last_job: Option<u64>,
     /// Newer checkpoints of jobs in the backup.
     pub adopted: Vec<(IndexRef, Checkpoint)>,
+    /// Checkpoints of the backup that the old cluster has deleted since.
+    pub missing: Vec<(IndexRef, ObjectOrigin)>,
+    /// Names of the older checkpoints that the adoption has pinned.
+    pub pinned: Vec<String>,
     /// Folders of newer checkpoints that may lack a rank.
     pub incomplete: Vec<String>,
     /// Folders with the checkpoints of later jobs. The cluster never deletes them.
@@ -56,6 +64,7 @@ struct Manifest {
 struct FileRow {
     size: u64,
     sha256: Option<serde::de::IgnoredAny>,
+    key: String,
 }
 
 impl Later {
@@ -74,6 +83,7 @@ impl Later {
         let last_job =
             saved.iter().chain(&logged).chain(&records.last_job).copied().max().filter(|last| *last > known);
         let mut later = Self { last_job, records, ..Self::default() };
+        let mut manifests = BTreeSet::new();
         for job in saved {
             let folder = format!("checkpoints/{job}");
             let is_in_state = machine.read().state().job(JobId(job)).is_some();
@@ -81,33 +91,72 @@ impl Later {
                 store.put_at(&kept_mark(JobId(job)), Bytes::new()).await?;
                 later.kept.push(folder);
             } else if is_in_state {
-                later.adopt(store, machine, &folder).await?;
+                manifests.extend(later.adopt(store, machine, &folder).await?);
             }
         }
+        later.find_missing(store, machine, &manifests).await?;
         later.has_work = last_job.is_some() || has_blob_after(store, created).await?;
         Ok(later)
     }
 
+    /// Finds the checkpoints of the backup that lack a manifest. `manifests`: the keys of those of its own jobs.
+    async fn find_missing(
+        &mut self,
+        store: &Store,
+        machine: &RwLock<CoreMachine>,
+        manifests: &BTreeSet<String>,
+    ) -> Result<(), StoreError> {
+        let mut unseen = Vec::new();
+        {
+            let machine = machine.read();
+            let state = machine.state();
+            let listed = state.jobs().flat_map(|job| state.checkpoints_of(job.id, None));
+            for (at, checkpoint) in listed.filter(|(_, it)| it.is_stored()) {
+                let Checkpoint { token, step, .. } = *checkpoint;
+                let key = |(rank, part): (u32, &Part)| {
+                    manifest_key(checkpoint.stored_at(at), token, step, rank, part.revision)
+                };
+                let key = (0..).zip(&checkpoint.parts).map(key).find(|key| !manifests.contains(key));
+                unseen.extend(key.map(|key| (at, ObjectOrigin::of(checkpoint), key)));
+            }
+        }
+        // The files may be those of a job that has left the state.
+        for (at, checkpoint, key) in unseen {
+            if !store.exists_at(&key).await? {
+                self.missing.push((at, checkpoint));
+            }
+        }
+        Ok(())
+    }
+
+    /// Adopts the newer checkpoints in the folder of a job. Returns the keys of all its manifests.
     async fn adopt(
         &mut self,
         store: &Store,
         machine: &RwLock<CoreMachine>,
         folder: &str,
-    ) -> Result<(), StoreError> {
+    ) -> Result<Vec<String>, StoreError> {
         let mut attempts: BTreeMap<(IndexRef, Token), Steps> = BTreeMap::new();
-        for object in store.list_dated(folder).await? {
+        let objects = store.list_dated(folder).await?;
+        let keys: BTreeSet<String> = objects.iter().map(|object| object.key.clone()).collect();
+        for object in objects {
             if let Some((at, token, id, rank)) = manifest_of(&object.key) {
                 attempts.entry((at, token)).or_default().entry(id).or_default().insert(rank, object);
             }
         }
         let tick = machine.read().state().tick();
+        let own_files = format!("{folder}/");
         for ((at, token), steps) in attempts {
             let newest =
                 machine.read().state().checkpoints(at).iter().max_by_key(|it| (it.token, it.id())).cloned();
             let ranks = ranks_of(machine.read().state(), at, &steps);
             let worked_ms = newest.as_ref().map_or(0, |it| it.worked_ms);
             for (id, manifests) in steps {
-                if newest.as_ref().is_some_and(|it| (it.token, it.id()) >= (token, id)) {
+                // An older one that the backup does not list was dropped before it.
+                let is_uploaded = |it: &Checkpoint| (it.token, it.id()) == (token, id) && !it.is_stored();
+                if newest.as_ref().is_some_and(|it| (it.token, it.id()) >= (token, id))
+                    && !machine.read().state().checkpoints(at).iter().any(is_uploaded)
+                {
                     continue;
                 }
                 let SaveId { step, revision } = id;
@@ -117,6 +166,14 @@ impl Later {
                     let Some(object) = manifests.get(&rank) else { break };
                     let bytes = store.get_at(&object.key).await?;
                     let Ok(read) = serde_json::from_slice::<Manifest>(&bytes) else { break };
+                    // The old cluster may have stopped while it deleted the checkpoint.
+                    if read
+                        .files
+                        .iter()
+                        .any(|file| file.key.starts_with(&own_files) && !keys.contains(&file.key))
+                    {
+                        break;
+                    }
                     let size = read.files.iter().map(|file| file.size).fold(0, u64::saturating_add);
                     let manifest = Sha256(sha2::Sha256::digest(&bytes).into());
                     parts.push(Part {
@@ -152,17 +209,44 @@ impl Later {
                 ));
             }
         }
-        Ok(())
+        Ok(keys.into_iter().filter(|key| manifest_of(key).is_some()).collect())
     }
 
-    /// The commands that record the findings.
+    /// The commands that record the findings. The missing checkpoints come first, so that they do not count for `keep`.
     pub(super) fn commands(&self) -> Vec<Command> {
         let last_job = JobId(self.last_job.unwrap_or_default());
-        let lists = self.adopted.chunks(AT_ONCE).map(<[_]>::to_vec).chain(self.last_job.map(|_| Vec::new()));
-        lists
-            .map(|checkpoints| Command::AdoptStored { last_job, checkpoints })
+        let command = |checkpoints: &[_], missing: &[_]| Command::AdoptStored {
+            last_job,
+            checkpoints: checkpoints.to_vec(),
+            missing: missing.to_vec(),
+        };
+        let missing = self.missing.chunks(AT_ONCE).map(|missing| command(&[], missing));
+        let adopted = self.adopted.chunks(AT_ONCE).map(|adopted| command(adopted, &[]));
+        missing
+            .chain(adopted)
+            .chain(self.last_job.map(|_| command(&[], &[])))
             .chain(self.records.commands())
             .collect()
+    }
+
+    /// Notes what these commands have pinned.
+    pub(super) fn note_pins(&mut self, state: &State) {
+        for job in state.jobs() {
+            for (at, one) in
+                state.checkpoints_of(job.id, None).filter(|(_, it)| it.protection.is_pin_of_restore)
+            {
+                let task = job.spec.task(at.task);
+                let name = CheckpointName {
+                    job: job.id.0,
+                    task: task.map(|task| task.name.to_string()),
+                    index: task.and_then(|task| task.array()?.index(at.index)),
+                    step: Some(one.step),
+                    pick: needed_pick(state.checkpoints(at), one),
+                    is_best: false,
+                };
+                self.pinned.push(name.to_string());
+            }
+        }
     }
 }
 

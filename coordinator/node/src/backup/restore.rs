@@ -271,7 +271,7 @@ async fn fill(
         machine.read().state().services().map(|(id, _)| format!("{}/{}", id.namespace, id.name)).collect();
     let credentials = Credentials::of(machine.read().state(), stamp.wall);
     let revocations = revoke(&node, wanted, &backup.head, &secrets.cluster_id, stamp).await?;
-    let later = match marked_store(&store_url, &backup.head, staging).await {
+    let mut later = match marked_store(&store_url, &backup.head, staging).await {
         Some(store) => {
             add_later_attempts(&node, &store, staging).await?;
             Some(Later::find(&store, &machine, &backup.head.created).await?)
@@ -282,6 +282,9 @@ async fn fill(
     commands.extend(wanted.hold.then_some(Command::HoldRestored));
     for command in commands {
         node.propose(&Batch { stamp, commands: vec![command] }).await?;
+    }
+    if let Some(later) = &mut later {
+        later.note_pins(machine.read().state());
     }
     let old_tasks_run_for_s =
         if wanted.workers_are_off { 0 } else { longest_lease_s(machine.read().state()) };

@@ -487,7 +487,7 @@ fn restore_adopts_later_checkpoints_skips_job_ids_and_holds() {
     assert_eq!(made["services_not_held"], serde_json::json!([]));
     assert_eq!(
         made["checkpoints"],
-        serde_json::json!({"adopted": 1, "incomplete": [], "kept": ["checkpoints/3"]})
+        serde_json::json!({"adopted": 1, "incomplete": [], "kept": ["checkpoints/3"], "pinned": [], "missing": 0})
     );
     let _member = Daemon(cli.daemon(&[&["coordinator"][..], &place].concat(), &dir.join("n1.log")));
     assert_eq!(until("the new cluster", WITHIN, || cli.json(&["show", "2"]))["state"], "held");
