@@ -97,6 +97,9 @@ inputs! {
         /// Its `revision`, if several have that step and that attempt.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub revision: Option<u32>,
+        /// In place of a step: the one with the best validation metric.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        pub best: bool,
     }
 
     /// The query of a list of checkpoints.
@@ -164,5 +167,15 @@ inputs! {
         pub from_job: Option<u64>,
         /// Its second part.
         pub from_position: Option<u32>,
+    }
+}
+
+impl CheckpointStep {
+    /// The part of a name behind its target.
+    #[must_use]
+    pub fn of(name: &muster_model::training::checkpoint_name::CheckpointName) -> Self {
+        let attempt = name.pick.map(|it| it.attempt);
+        let revision = name.pick.and_then(|it| it.revision);
+        Self { step: name.step, attempt, revision, best: name.is_best }
     }
 }

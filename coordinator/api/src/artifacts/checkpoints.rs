@@ -43,7 +43,8 @@ impl Service {
         namespace: &str,
         name: &CheckpointName,
     ) -> Result<(String, CheckpointInput, PastCheckpoints), ApiError> {
-        let found = self.readable_target(namespace, name).await?;
+        let (name, found) = self.readable_target(namespace, name.clone()).await?;
+        let name = &name;
         self.forward.read(|state| {
             let state = found.rows(state);
             let named = NamedSaves::find(state, &found.target, name)?;
@@ -75,7 +76,7 @@ impl Service {
             name = earlier;
         }
         let namespace = self.forward.read(|state| state.access().namespace_of(&spec.queue).to_owned());
-        let found = self.readable_target(&namespace, &name).await?;
+        let (name, found) = self.readable_target(&namespace, name).await?;
         self.forward.read(|state| {
             let named = NamedSaves::find(found.rows(state), &found.target, &name)?;
             let starts = named.starts_in(spec, &found.target)?;
@@ -104,9 +105,14 @@ impl Service {
     }
 
     /// The caller must see the job, as for a download. All users of the new job's namespace can read what that job
-    /// gets, so the checkpoint must be of this namespace too.
-    async fn readable_target(&self, namespace: &str, name: &CheckpointName) -> Result<Found, ApiError> {
+    /// gets, so the checkpoint must be of this namespace too. The returned name has a step in place of `@best`.
+    async fn readable_target(
+        &self,
+        namespace: &str,
+        name: CheckpointName,
+    ) -> Result<(CheckpointName, Found), ApiError> {
         self.check_own_namespace(namespace, JobId(name.job)).await?;
+        let name = self.fix_best(name).await?;
         let found = self.find(&name.target()).await?;
         if found.past.is_some() && !self.forward.read(|state| state.rules().results_are_kept()) {
             let message =
@@ -115,7 +121,7 @@ impl Service {
             return Err(ArtifactFault::invalid(message, hint).into());
         }
         call::reads(format!("checkpoint {name}"));
-        Ok(found)
+        Ok((name, found))
     }
 }
 
@@ -271,6 +277,7 @@ impl<'a> NamedSaves<'a> {
             index: task.array().and_then(|array| array.index(at.index)),
             step: Some(self.step),
             pick: self.pick,
+            is_best: false,
         }
     }
 

@@ -57,10 +57,11 @@ impl Service {
         id: &str,
         asked: &CheckpointStep,
     ) -> Result<u64, ApiError> {
-        let picked = self.picked(asked).await?;
+        let (id, asked) = self.with_step_of_best(id, asked).await?;
+        let picked = self.picked(&asked).await?;
         let change =
             picked.map_or(JobChange::Pin(asked.step), |(step, pick)| JobChange::PinSave { step, pick });
-        self.change_job(request, id, change).await
+        self.change_job(request, &id, change).await
     }
 
     /// `muster checkpoint unpin`. Returns the number of unpinned checkpoints.
@@ -73,10 +74,27 @@ impl Service {
         id: &str,
         asked: &CheckpointStep,
     ) -> Result<u64, ApiError> {
-        let picked = self.picked(asked).await?;
+        let (id, asked) = self.with_step_of_best(id, asked).await?;
+        let picked = self.picked(&asked).await?;
         let change =
             picked.map_or(JobChange::Unpin(asked.step), |(step, pick)| JobChange::UnpinSave { step, pick });
-        self.change_job(request, id, change).await
+        self.change_job(request, &id, change).await
+    }
+
+    /// The target and the step that a request means now, if it asks for the best checkpoint.
+    async fn with_step_of_best(
+        &self,
+        id: &str,
+        asked: &CheckpointStep,
+    ) -> Result<(String, CheckpointStep), ApiError> {
+        if !asked.best {
+            return Ok((id.to_owned(), asked.clone()));
+        }
+        if asked.step.is_some() || asked.attempt.is_some() || asked.revision.is_some() {
+            return Err(ApiError::BadRequest("`best` excludes `step`, `attempt` and `revision`".to_owned()));
+        }
+        let name = Box::pin(self.list_checkpoints(id)).await?.best_name(id)?;
+        Ok((name.target(), CheckpointStep::of(&name)))
     }
 
     /// The step and the save, if a request names an attempt.

@@ -28,8 +28,8 @@ pub(super) struct StartStep {
 
 impl StartStep {
     /// From a step, or from the name of a checkpoint of `old`. `None` without both.
-    pub fn of(old: &Job, step: Option<u64>, name: Option<&str>) -> Result<Option<Self>, ApiError> {
-        let Some(name) = name.map(CheckpointName::parse).transpose()? else {
+    pub fn of(old: &Job, step: Option<u64>, name: Option<CheckpointName>) -> Result<Option<Self>, ApiError> {
+        let Some(name) = name else {
             return Ok(step.map(|step| Self { step, pick: None, task: None }));
         };
         let task = name.task.as_deref().and_then(|task| old.spec.find(task));

@@ -6,6 +6,7 @@ use crate::access::rights;
 use crate::automation::notify::{caller_as_author, has_lapsed};
 use crate::queues::admission;
 use crate::service::Service;
+use futures::future::OptionFuture;
 use muster_calls::jobs::JobUpdate as Settings;
 use muster_documents::{AffectedDoc, RerunDoc};
 use muster_job_file::with_params;
@@ -21,6 +22,7 @@ use muster_model::jobs::job::TaskOutcome;
 use muster_model::jobs::job_change::JobChange;
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::reply::{Rejection, Reply};
+use muster_model::training::checkpoint_name::CheckpointName;
 use muster_node::error::ApiError;
 use muster_node::limits::on_thread;
 use muster_node::store::StoreError;
@@ -87,7 +89,9 @@ impl Service {
             })
         };
         let mut from = asked.from.iter().map(find).collect::<Result<BTreeSet<TaskNo>, _>>()?;
-        let start = StartStep::of(&old, asked.from_step, asked.from_checkpoint.as_deref())?;
+        let named = asked.from_checkpoint.as_deref().map(CheckpointName::parse).transpose()?;
+        let named = OptionFuture::from(named.map(|name| self.fix_best(name))).await.transpose()?;
+        let start = StartStep::of(&old, asked.from_step, named)?;
         from.extend(start.and_then(|start| start.task));
         let (original, params) = (old.spec.clone(), asked.params);
         let turn = super::turn::Turn::of(params.iter().map(String::len).sum()).await;

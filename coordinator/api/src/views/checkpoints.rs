@@ -2,12 +2,13 @@
 
 use super::convert::{time, user_index};
 use crate::service::Service;
-use muster_documents::{CheckpointDoc, CheckpointsDoc};
+use muster_documents::{CheckpointDoc, CheckpointsDoc, ValidationDoc};
 use muster_model::command::Target;
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::Cause;
 use muster_model::jobs::checkpoint::Checkpoint;
 use muster_model::jobs::flaw::{Flaw, Remnant};
+use muster_model::training::best::best;
 use muster_model::training::checkpoint_name::CheckpointName;
 use muster_model::training::grade::StepSource;
 use muster_model::training::guard::{Course, Divergence};
@@ -119,12 +120,15 @@ impl Service {
     }
 }
 
-/// Adds what tells `one` from the other `kept` saves of its step.
+/// Adds the names that select `one` among the `kept` checkpoints.
 fn add_names(row: &mut CheckpointDoc, kept: &[Checkpoint], one: &Checkpoint) {
     let task = Some(row.task.clone());
     let pick = Some(pick_of(kept, one));
-    row.id = CheckpointName { job: row.job, task, index: row.index, step: Some(one.step), pick }.to_string();
+    row.id =
+        CheckpointName { job: row.job, task, index: row.index, step: Some(one.step), pick, is_best: false }
+            .to_string();
     row.shadowed = named(kept, one.step, None) != Some(one);
+    row.best = one.validation.is_some() && best(kept) == Some(one);
 }
 
 /// Whether an attempt with this cause has started its program, which then resumed.
@@ -189,6 +193,13 @@ fn checkpoint_doc(
         older: kept.protection.is_milestone || kept.protection.is_retired,
         kept_for: kept.readers.iter().filter(|job| state.can_need(**job, kept)).map(|job| job.0).collect(),
         inherited_from: kept.origin.map(|job| job.0),
+        validation: kept.validation.as_deref().filter(|it| it.loss().is_finite()).map(|it| ValidationDoc {
+            metric: it.goal.metric.clone(),
+            value: it.score.value.get(),
+            lowest: !it.goal.is_max,
+        }),
+        stored_jobs: kept.stored_jobs.iter().map(|id| id.name.clone()).collect(),
+        pinned_by_restore: kept.protection.is_pin_of_restore,
         ..CheckpointDoc::default()
     }
 }

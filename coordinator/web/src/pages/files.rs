@@ -55,9 +55,12 @@ pub fn outputs_card(job: u64, outputs: &[OutputDoc], has_more: bool) -> Html {
     html! { @if !outputs.is_empty() { (card_with("Artifacts", lineage, list)) } }
 }
 
-/// The newest checkpoints of a task or an index.
+/// The newest checkpoints of a task or an index, and the best one.
 pub fn checkpoints_card(subject: &Subject, all: &[CheckpointDoc]) -> Html {
-    let listed = || all.iter().rev().take(CHECKPOINTS_LISTED);
+    let listed = || {
+        let numbered = all.iter().rev().enumerate();
+        numbered.filter(|(place, one)| *place < CHECKPOINTS_LISTED || one.best).map(|(_, one)| one)
+    };
     let has_remarks = listed().any(|one| !one.remarks().is_empty());
     let rows = html! {
         @for one in listed() {

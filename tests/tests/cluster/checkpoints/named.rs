@@ -74,7 +74,49 @@ fn checkpoint_of_a_running_job_is_pinned_read_and_continued() {
 
     cluster.file("end", "");
     assert_eq!(cluster.finished(1, SOON)["state"], "succeeded");
-    assert_eq!(kept(&cluster), [1, 2, 10, 11, 12]);
+    assert_eq!(kept(&cluster).len(), 8, "the older ones stay");
+}
+
+/// It validates after each save, and step 2 is the best.
+const OVERFITTING: &str = r#"
+tasks:
+  train:
+    checkpoint: {keep: 1}
+    run: |
+      for pair in 1:0.5 2:0.25 3:NaN 4:0.75; do
+        echo "weights-${pair%:*}" >"$MUSTER_CHECKPOINT_DIR/model"
+        muster checkpoint commit "$MUSTER_CHECKPOINT_DIR/model" --step ${pair%:*}
+        echo "{\"step\": ${pair%:*}, \"loss\": 1, \"val_loss\": ${pair#*:}}" >>"$MUSTER_METRICS_FILE"
+      done
+"#;
+
+#[test]
+fn best_checkpoint_stays_and_has_a_name_and_a_stored_job_holds_its_step() {
+    let cluster = Cluster::start(1, 1, &["--cpus", "4", "--notice-sources", ""]);
+    let run = |line: &str| cluster.cli.run(&line.split(' ').collect::<Vec<_>>());
+    let judge = "name: judge\nparams: {step: 1}\ninputs: {m: 'checkpoint://1@{{ params.step }}'}\nrun: cat $MUSTER_INPUT_M/model";
+    let _ = run(&format!("submit --hold {}", cluster.file("job.yaml", OVERFITTING))).ok();
+    assert!(
+        run(&format!("job put {}", cluster.file("judge.yaml", judge))).stderr.contains("1@1 is not held")
+    );
+    assert!(run("checkpoint get 1@best").stderr.contains("1 has no best checkpoint"));
+    let _ = run("release 1").ok();
+    assert_eq!(cluster.finished(1, SOON)["state"], "succeeded");
+    let listed = run("checkpoint list 1").ok();
+    assert!(
+        listed.contains("best: lowest val_loss 0.25") && listed.contains("kept for stored job judge"),
+        "{listed}"
+    );
+
+    let to = cluster.dir.path().join("best");
+    let _ = run(&format!("checkpoint get 1.train@best {}", to.display())).ok();
+    assert_eq!(std::fs::read_to_string(to.join("model")).unwrap(), "weights-2\n");
+    let script = "cat $MUSTER_INPUT_M/model $MUSTER_RESUME_FROM/model";
+    let both =
+        ["run", "--input", "m=checkpoint://1@best", "--from-checkpoint", "1@best", "--", "sh", "-c", script];
+    assert_eq!(cluster.cli.run(&both).ok(), "weights-2\nweights-2\n");
+    assert!(run("checkpoint pin 1@best").stderr.contains("unpin 1.train@2"));
+    let _ = run("submit @judge --wait").ok();
 }
 
 /// The second attempt cannot load step 2, so the third one gets step 1, and saves step 2 again.

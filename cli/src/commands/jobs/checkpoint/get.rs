@@ -29,7 +29,7 @@ const RESTARTS: u32 = 10;
 )]
 pub struct Args {
     /// Task (42.train), index of an array, or a job in which only one has checkpoints. 42.train@500
-    /// names a step, and 42.train#3@500 the save of attempt 3.
+    /// names a step, 42.train#3@500 the save of attempt 3, and 42.train@best the best checkpoint.
     #[arg(value_name = "ID")]
     id: String,
     /// The directory. If it has other content, nothing is changed without --force [default: checkpoint-STEP].
@@ -50,7 +50,7 @@ impl Args {
     /// The checkpoint does not exist, the path is taken or cannot be written, or no coordinator is reachable.
     pub async fn run(self, global: &Global) -> Done {
         let mut client = Client::new(global)?;
-        let named = super::name::resolve(&mut client, &self.id).await?;
+        let named = super::name::resolve_best(&mut client, &self.id).await?;
         if named.step.is_some() && self.step.is_some_and(|step| Some(step) != named.step) {
             return Err(
                 Failure::usage(format!("{} and --step name different steps", self.id)).hint("leave one out")

@@ -5,23 +5,38 @@ use muster_client::failure::Failure;
 use muster_client::global::Global;
 use muster_client::jobs::job_name;
 use muster_client::jobs::mutate::target;
+use muster_documents::CheckpointsDoc;
 use muster_job_file::JobFile;
-use muster_model::training::checkpoint_name::{
-    CheckpointName, is_checkpoint_url, split_step, without_scheme,
-};
+use muster_model::training::checkpoint_name::{CheckpointName, is_checkpoint_url, without_scheme};
+use muster_proto::api::GetRequest;
 
 /// # Errors
 /// The text names no checkpoint, no job has its name, or no coordinator is reachable.
 pub async fn resolve(client: &mut Client, text: &str) -> Result<CheckpointName, Failure> {
     let invalid = || {
         Failure::usage(format!("{text:?} does not name a checkpoint"))
-            .hint("write JOB.TASK@STEP, as in 2.main@120, or a name from `muster checkpoint list`; without @STEP, it is the newest one")
+            .hint("write JOB.TASK@STEP, as in 2.main@120, or a name from `muster checkpoint list`; without @STEP, it is the newest one, and 2.main@best is the best one")
     };
-    let (id, step, pick) = split_step(without_scheme(text)).ok_or_else(invalid)?;
+    let (id, end) = CheckpointName::split_end(without_scheme(text)).ok_or_else(invalid)?;
     let id = job_name::resolve(client, id).await?;
     target(&id)?;
     let name = CheckpointName::parse(&id).map_err(|_| invalid())?;
-    Ok(CheckpointName { step, pick, ..name })
+    Ok(CheckpointName { step: end.step, pick: end.pick, is_best: end.is_best, ..name })
+}
+
+/// As [`resolve`], and replaces `@best` by the step that it means now.
+///
+/// # Errors
+/// Also if there is no best checkpoint, or there are several.
+pub async fn resolve_best(client: &mut Client, text: &str) -> Result<CheckpointName, Failure> {
+    let name = resolve(client, text).await?;
+    if !name.is_best {
+        return Ok(name);
+    }
+    let request = GetRequest { id: name.target() };
+    let (_, found) =
+        client.document::<CheckpointsDoc>(async |api| api.list_checkpoints(request.clone()).await).await?;
+    found.best_name(&request.id).map_err(|fault| Failure::new(fault.code(), fault.message).hint(fault.hint))
 }
 
 /// Lets a job start from the checkpoint `start`, and replaces the names of jobs in its inputs by their numbers.

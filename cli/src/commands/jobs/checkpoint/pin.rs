@@ -6,7 +6,6 @@ use muster_client::failure::{DONE, Done};
 use muster_client::global::Global;
 use muster_client::output::plural::plural;
 use muster_client::output::{self, OutputArgs};
-use muster_model::training::checkpoint_name::CheckpointName;
 use muster_model::values::shell::quoted;
 
 /// Keeps a checkpoint until it is unpinned.
@@ -15,7 +14,7 @@ use muster_model::values::shell::quoted;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  muster checkpoint pin 42.train@500\n  muster checkpoint pin last")]
 pub struct PinArgs {
-    /// JOB.TASK@STEP, or a name from `checkpoint list`. Without a step, the newest checkpoint.
+    /// JOB.TASK@STEP, JOB.TASK@best, or a name from `checkpoint list`. Without a step, the newest checkpoint.
     /// For an array, that of each index.
     #[arg(value_name = "CHECKPOINT")]
     name: String,
@@ -27,17 +26,11 @@ pub struct PinArgs {
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:\n  muster checkpoint unpin 42.train@500")]
 pub struct UnpinArgs {
-    /// JOB.TASK@STEP, or a name from `checkpoint list`. Without a step, all pinned checkpoints.
+    /// JOB.TASK@STEP, JOB.TASK@best, or a name from `checkpoint list`. Without a step, all pinned checkpoints.
     #[arg(value_name = "CHECKPOINT")]
     name: String,
     #[command(flatten)]
     output: OutputArgs,
-}
-
-fn step_of(name: &CheckpointName) -> CheckpointStep {
-    let attempt = name.pick.map(|it| it.attempt);
-    let revision = name.pick.and_then(|it| it.revision);
-    CheckpointStep { step: name.step, attempt, revision }
 }
 
 impl PinArgs {
@@ -45,8 +38,8 @@ impl PinArgs {
     /// The checkpoint is not kept, the caller may not change its job, or no coordinator is reachable.
     pub async fn run(self, global: &Global) -> Done {
         let mut client = Client::new(global)?;
-        let name = super::name::resolve(&mut client, &self.name).await?;
-        let call = PinCheckpoint { id: name.target(), body: step_of(&name) };
+        let name = super::name::resolve_best(&mut client, &self.name).await?;
+        let call = PinCheckpoint { id: name.target(), body: CheckpointStep::of(&name) };
         let (json, reply) = client.ask(call).await?;
         if self.output.is_json() {
             output::document(&json)?;
@@ -66,8 +59,8 @@ impl UnpinArgs {
     /// No such checkpoint is pinned, the caller may not change its job, or no coordinator is reachable.
     pub async fn run(self, global: &Global) -> Done {
         let mut client = Client::new(global)?;
-        let name = super::name::resolve(&mut client, &self.name).await?;
-        let call = UnpinCheckpoint { id: name.target(), body: step_of(&name) };
+        let name = super::name::resolve_best(&mut client, &self.name).await?;
+        let call = UnpinCheckpoint { id: name.target(), body: CheckpointStep::of(&name) };
         let (json, reply) = client.ask(call).await?;
         if self.output.is_json() {
             output::document(&json)?;

@@ -22,8 +22,10 @@ use muster_model::automation::definition::{
 use muster_model::automation::run_facts::RunFacts;
 use muster_model::command::{Command, Request};
 use muster_model::compat::new_settings::has_new_setting;
+use muster_model::ids::JobId;
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::time::Wall;
+use muster_model::training::checkpoint_name::{CheckpointName, is_checkpoint_url};
 use muster_node::compat::versions::check_new_setting;
 use muster_node::error::ApiError;
 use muster_node::limits::on_thread;
@@ -88,6 +90,24 @@ fn open_slo(state: &State, id: &DefinitionId) -> Option<String> {
     })
 }
 
+/// A warning for each step of a checkpoint that the stored job names, and does not hold.
+fn unheld_warnings(state: &State, id: &DefinitionId) -> Vec<String> {
+    let warning = |name: &CheckpointName| {
+        let why = if state.namespace_of_id(JobId(name.job)) == Some(id.namespace.as_str())
+            && state.job(JobId(name.job)).is_some()
+        {
+            format!("{} has no such checkpoint now; runs are refused until it saves that step", name.target())
+        } else {
+            format!(
+                "the members have no job {} of this namespace in memory; a prune can delete its files",
+                name.job
+            )
+        };
+        format!("checkpoint {name} is not held, because {why}")
+    };
+    state.unheld_checkpoints(id).into_iter().map(warning).collect()
+}
+
 impl Service {
     /// `muster job put`.
     ///
@@ -138,7 +158,7 @@ impl Service {
             let before = state.definitions().heads().get(&id).map(|head| u64::from(head.version));
             (id, owner, before)
         });
-        let automation = file.automation();
+        let mut automation = file.automation();
         let priority = file.priority.and_then(|it| u8::try_from(it).ok()).unwrap_or_default();
         let as_run = self.forward.read(|state| {
             rights::check_replace(state, &ObjectKind::StoredJob.of(&id.namespace, &id.name), &request.user)?;
@@ -151,6 +171,12 @@ impl Service {
             spec.priority = priority;
             if let Ok(all) = render_artifacts(&spec, &id.namespace) {
                 spec.set_artifacts(&all);
+                if self.forward.read(|state| state.rules().results_are_kept()) {
+                    let sources = all.values().flat_map(|it| &it.inputs).map(|input| input.source.as_str());
+                    let urls = sources.filter(|source| is_checkpoint_url(source));
+                    let names = urls.filter_map(|url| CheckpointName::parse(url).ok());
+                    automation.checkpoints = names.filter(|name| name.step.is_some()).collect();
+                }
             }
             let admitted = call::within(as_run, async {
                 self.forward.read(|state| {
@@ -183,6 +209,7 @@ impl Service {
         let mut definition = self.doc_after_change(&id).await?;
         definition.warnings.append(&mut warnings);
         definition.warnings.extend(self.forward.read(|state| state.unknown_sources(&id)));
+        definition.warnings.extend(self.forward.read(|state| unheld_warnings(state, &id)));
         Ok(DefinitionChangedDoc { definition, changed: before != Some(version) })
     }
 
