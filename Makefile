@@ -148,9 +148,11 @@ test-aws-guide: setup ## boot a virtual machine with the user data of the AWS gu
 
 SEEDS ?= 10000
 sim: FROM := $(or $(FROM),$(shell date +%s)000)
-sim: setup ## simulate the cluster with SEEDS=10000 new seeds, then hostile and mixed ones; FROM=N repeats a run
+sim: setup ## simulate the cluster with SEEDS=10000 new seeds, then the other kinds of runs; FROM=N repeats a run
 	@echo "seeds: FROM=$(FROM)"
 	@source scripts/env.sh && cargo run --release --quiet -p muster-sim -- --seeds $(FROM)..$$(($(FROM) + $(SEEDS)))
+	@source scripts/env.sh && cargo run --release --quiet -p muster-sim -- --naming \
+		--seeds $(FROM)..$$(($(FROM) + $(SEEDS)))
 	@source scripts/env.sh && cargo run --release --quiet -p muster-sim -- --hostile \
 		--seeds $(FROM)..$$(($(FROM) + ($(SEEDS) + 1) / 2))
 	@source scripts/env.sh && cargo run --release --quiet -p muster-sim -- --mixed \

@@ -21,6 +21,7 @@ pub mod linearize;
 mod linearize_test;
 mod machines;
 mod mutations;
+mod naming;
 mod network;
 mod observe;
 mod options;
@@ -52,6 +53,7 @@ pub struct Outcome {
     pub seed: u64,
     pub hostile: bool,
     pub mixed: bool,
+    pub naming: bool,
     pub plant: Option<Plant>,
     pub trace_hash: u64,
     pub stats: Stats,
@@ -70,6 +72,7 @@ impl Outcome {
         let hostile = if self.hostile { " --hostile" } else { "" };
         let kind = match self.plant {
             Some(plant) => format!(" --plant {}", plant.name()),
+            None if self.naming => " --naming".to_owned(),
             None if self.mixed => format!(" --mixed{hostile}"),
             None => hostile.to_owned(),
         };
@@ -86,19 +89,21 @@ pub fn run(seed: u64) -> Outcome {
 /// Runs a simulation with these options.
 #[must_use]
 pub fn run_with(options: Options) -> Outcome {
+    if options.naming {
+        return naming::run(&options);
+    }
     let (seed, hostile, plant) = (options.seed, options.hostile, options.plant);
     let mixed = options.mixed;
     let mut world = world::World::new(options);
     // A panic of the code under test is a failure of this seed, which must be reported.
     if let Err(panic) = catch_unwind(AssertUnwindSafe(|| world.run())) {
-        let text = panic.downcast_ref::<String>().map(String::as_str);
-        let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("unknown");
-        world.violate(format!("panic: {text}"));
+        world.violate(panic_text(&*panic));
     }
     Outcome {
         seed,
         hostile,
         mixed,
+        naming: false,
         plant,
         trace_hash: world.trace.hash(),
         stats: world.stats,
@@ -106,4 +111,9 @@ pub fn run_with(options: Options) -> Outcome {
         violations: world.violations,
         trace: world.trace.into_lines(),
     }
+}
+
+fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    format!("panic: {}", text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("unknown"))
 }

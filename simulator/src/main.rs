@@ -13,11 +13,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const USAGE: &str = "\
-usage: muster-sim --seed N [--mixed] [--hostile | --plant NAME] [--trace]
-       muster-sim --seeds A..B [--mixed] [--hostile | --plant NAME | --plants | --saves]
+usage: muster-sim --seed N [--mixed] [--hostile | --naming | --plant NAME] [--trace]
+       muster-sim --seeds A..B [--mixed] [--hostile | --naming | --plant NAME | --plants | --saves]
 
   --mixed       two teams on two racks, also judged for harm; with --plants, only the bugs that do harm
   --hostile     more faults, and longer tasks
+  --naming      users name checkpoints while the cluster removes them, and is restored from backups
   --plants      tests every planted bug until its invariant reports it; prints a table
   --saves       grades the saves of generated programs, with late scans and a stop at any point
   --plant NAME  runs with a planted bug; the run must fail:";
@@ -37,8 +38,10 @@ fn main() -> ExitCode {
     };
     let hostile = has("--hostile");
     let mixed = has("--mixed");
+    let naming = has("--naming");
     let options = move |seed| match plant {
         Some(plant) => Options::planted(seed, plant),
+        None if naming => Options::naming(seed),
         None if mixed && hostile => Options::hostile_and_mixed(seed),
         None if mixed => Options::mixed(seed),
         None if hostile => Options::hostile(seed),

@@ -85,6 +85,9 @@ pub struct Options {
     pub measured: bool,
     /// A mixed run on two pools with slow boots and bad machines, which judges orders and moves to cheaper machines.
     pub market: bool,
+    /// A run of its own kind, with pins, readers, stored jobs, removals and restores. Its only other options are the
+    /// seed, the trace and the plant.
+    pub naming: bool,
     /// Most jobs repeat an earlier one, with cached tasks.
     pub cached: bool,
     /// Jobs publish and read versions of collections, which users change.
@@ -127,6 +130,12 @@ impl Options {
             automated: false,
             ..Self::without_savings(seed)
         }
+    }
+
+    /// Options for a run that judges which checkpoints stay.
+    #[must_use]
+    pub fn naming(seed: u64) -> Self {
+        Self { naming: true, ..Self::spacious(seed) }
     }
 
     /// Options for a run with jobs and faults.
@@ -267,6 +276,7 @@ impl Options {
             contest: false,
             measured: false,
             market: false,
+            naming: false,
             hostile: false,
             plant: None,
         }
@@ -308,6 +318,9 @@ impl Options {
     /// Options for a hostile run of this seed with this planted bug.
     #[must_use]
     pub fn planted(seed: u64, plant: Plant) -> Self {
+        if plant.invariant() == "I57" {
+            return Self { plant: Some(plant), ..Self::naming(seed) };
+        }
         if plant.invariant() == "I47" {
             // Urgent jobs would take the room that a second move needs.
             return Self { plant: Some(plant), jobs: 0, ..Self::calm_and_mixed(seed) };

@@ -103,3 +103,28 @@ fn outages_of_servers_fail_a_task_only_with_the_planted_bug() {
     }
     assert!(is_reached);
 }
+
+#[test]
+fn naming_runs_keep_what_users_may_name() {
+    let mut seen = std::collections::BTreeSet::new();
+    for seed in (0..SEEDS).step_by(stride()) {
+        let outcome = run_with(Options::naming(seed));
+        assert!(outcome.violations.is_empty(), "{:?}\n  again: {}", outcome.violations, outcome.command());
+        seen.extend(outcome.seen);
+    }
+    let all = "Damaged Expired Held KeptByOldCluster Missing Pinned Read Removed Unpinned";
+    assert_eq!(Vec::from_iter(seen).join(" "), all);
+}
+
+#[test]
+fn naming_runs_find_the_losses_of_the_last_release() {
+    for (plant, reason) in [
+        (Plant::AdoptsOnlyNewest, "PinInBackup"),
+        (Plant::AdoptsOnlyNewest, "KeptByOldCluster"),
+        (Plant::ForgetsHolds, "StoredJob"),
+    ] {
+        let mut violations =
+            (0..CAUGHT_WITHIN).flat_map(|seed| run_with(Options::planted(seed, plant)).violations);
+        assert!(violations.any(|it| it.starts_with("I57: ") && it.contains(reason)), "{reason}");
+    }
+}

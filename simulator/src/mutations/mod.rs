@@ -158,6 +158,8 @@ pub enum Plant {
     OrdersWholeGang,
     MovesAtLoss,
     LowersPriorities,
+    AdoptsOnlyNewest,
+    ForgetsHolds,
 }
 
 /// Plant, name, invariant that must catch it, description.
@@ -460,6 +462,13 @@ const TABLE: &[(Plant, &str, &str, &str)] = &[
     (Plant::OrdersWholeGang, "orders-whole-gang", "I54", "a notice for one rank orders machines for all"),
     (Plant::MovesAtLoss, "moves-at-loss", "I55", "the cost of a move to spot lacks the boots"),
     (Plant::LowersPriorities, "lowers-priorities", "I56", "the log holds half of each chosen priority"),
+    (
+        Plant::AdoptsOnlyNewest,
+        "adopts-only-newest",
+        "I57",
+        "a restore cuts the checkpoints to `keep`, as in 0.6.0",
+    ),
+    (Plant::ForgetsHolds, "forgets-holds", "I57", "the state does not learn what a stored job names"),
 ];
 
 impl Plant {
