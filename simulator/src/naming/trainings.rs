@@ -144,7 +144,7 @@ impl Run {
         swept.iter().for_each(|at| self.collect(*at));
         self.apply(Command::TidyCheckpoints { expired: Vec::new(), swept });
         for (at, kept) in &mut self.removed {
-            if self.cluster.state.frees_older_checkpoints_of(at.job) {
+            if self.cluster.state.frees_older_checkpoints_of(at.job, "default") {
                 for place in spare(kept).into_iter().rev() {
                     kept.remove(place);
                 }

@@ -65,6 +65,16 @@ impl Service {
         })
     }
 
+    /// Checks that a job of this namespace could read the checkpoint now.
+    pub(crate) async fn check_checkpoint(
+        &self,
+        namespace: &str,
+        name: &CheckpointName,
+    ) -> Result<(), ApiError> {
+        let (name, found) = self.readable_target(namespace, name.clone()).await?;
+        Ok(self.forward.read(|state| NamedSaves::find(found.rows(state), &found.target, &name).map(drop))?)
+    }
+
     /// Marks the tasks that start from `from_checkpoint`. A repeated request keeps the step of its job.
     pub(crate) async fn pin_start(&self, request: &Request, spec: &mut JobSpec) -> Result<(), ApiError> {
         let Some(written) = &spec.from_checkpoint else { return Ok(()) };

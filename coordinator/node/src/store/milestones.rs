@@ -11,7 +11,7 @@ use muster_model::ids::IndexRef;
 use muster_model::jobs::checkpoint::{Checkpoint, ObjectOrigin, manifest_key, prefix};
 use muster_model::training::milestones::AFTER_END_MS;
 use muster_raft::Role;
-use muster_state::State;
+use muster_state::{PastJob, State};
 use muster_storage::util::clock::wall_ms;
 use serde::Deserialize;
 use std::collections::BTreeSet;
@@ -92,20 +92,33 @@ async fn tidy_past_jobs(forward: &Forward, store: &Store, is_full: bool) -> Resu
     let mut due = Expiry::all(store).await?;
     due.retain(|it| is_full || wall_ms().saturating_sub(it.ended.0) > AFTER_END_MS.cast_signed());
     for expiry in due {
-        if forward.read(|state| state.frees_older_checkpoints_of(expiry.job)) {
-            expire(store, secret, expiry).await?;
+        if forward.read(|state| expiry.job <= state.last_job() && state.job(expiry.job).is_none()) {
+            let is_free = |namespace: &str| {
+                forward.read(|state| state.frees_older_checkpoints_of(expiry.job, namespace))
+            };
+            expire(store, secret, expiry, is_free).await?;
         }
     }
     Ok(())
 }
 
-/// Removes the older checkpoints of a job that has left memory, and then its `expiry`.
-async fn expire(store: &Store, secret: [u8; 32], expiry: Expiry) -> Result<(), StoreError> {
+/// Removes the older checkpoints of a job that has left memory, and then its `expiry`. `is_free` gets the
+/// namespace of the job.
+async fn expire(
+    store: &Store,
+    secret: [u8; 32],
+    expiry: Expiry,
+    is_free: impl Fn(&str) -> bool,
+) -> Result<(), StoreError> {
     let past = match past_jobs::read(store, secret, expiry.job).await {
         // Its files stay until a prune, because it is unknown which of them are needed.
         Err(StoreError::Damaged { .. }) => None,
         read => read?,
     };
+    // The expiry of an archived job is written before its rows.
+    if !is_free(past.as_ref().map_or("", PastJob::namespace)) {
+        return Ok(());
+    }
     // A job that has run again has a later end, with an expiry of its own.
     if let Some(mut past) = past.filter(|past| Expiry::of(past) == expiry) {
         let indices = past.with_expiring_files();
@@ -142,6 +155,39 @@ mod tests {
     use super::*;
     use muster_model::ids::{JobId, TaskNo, Token};
     use muster_model::jobs::checkpoint::Part;
+
+    #[tokio::test]
+    async fn expiry_of_a_removed_job_deletes_only_its_older_checkpoints_once_they_are_free() {
+        use crate::store::past_jobs::tests::{SECRET, record};
+        use muster_model::jobs::attempt::Outcome;
+        use muster_state::test_state::{TestJob, TestState, at, stored};
+        let dir = tempfile::tempdir().expect("dir");
+        let store = Store::open(&format!("file://{}", dir.path().display())).expect("open");
+        let mut test = TestState::with_worker(0);
+        test.submit(&TestJob::new().task(&[]));
+        let index = at(1, 0, 0);
+        let token = test.place(index, &[]).expect("placed");
+        for step in 1..=10 {
+            test.tick += 3_600_000;
+            assert!(test.save(1, token, 0, index, stored(step, 1)));
+        }
+        test.end(token, index, Outcome::Exit(0));
+        let listed: Vec<u64> = test.state.checkpoints(index).iter().map(|it| it.step).collect();
+        let key = |step: u64| manifest_key(index, Token(token), step, 0, 0);
+        for step in &listed {
+            store.put_at(&key(*step), r#"{"files": []}"#.into()).await.expect("written");
+        }
+        record(&store, &test, 1).await;
+        let expiry = Expiry { job: JobId(1), ended: test.wall };
+        store.put_at(&expiry.key(), "".into()).await.expect("written");
+        let left = || (1..=10).filter(|step| dir.path().join(key(*step)).exists()).collect::<Vec<u64>>();
+        assert!(listed.len() > 3, "{listed:?}");
+
+        expire(&store, SECRET, expiry, |_| false).await.expect("nothing");
+        assert_eq!((left(), Expiry::all(&store).await.expect("listed")), (listed, vec![expiry]));
+        expire(&store, SECRET, expiry, |namespace| namespace == "vision").await.expect("expired");
+        assert_eq!((left(), Expiry::all(&store).await.expect("listed")), (vec![8, 9, 10], vec![]));
+    }
 
     #[tokio::test]
     async fn sweep_keeps_what_a_kept_checkpoint_names_and_what_is_newer() {

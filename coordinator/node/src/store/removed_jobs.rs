@@ -37,7 +37,10 @@ pub(super) async fn old_rows(
         while let Some((job, object, past)) = reads.try_next().await? {
             // An object is written after the end of its job.
             let ended = past.as_ref().map_or(object.modified, |past| time(past.ended().0));
-            if ended < limit && !needed.named.contains(&job) && !store.exists_at(&kept_mark(job)).await? {
+            let is_held =
+                past.as_ref().is_some_and(|past| needed.held.contains(&(job, past.namespace().to_owned())));
+            let is_named = is_held || needed.named.contains(&job);
+            if ended < limit && !is_named && !store.exists_at(&kept_mark(job)).await? {
                 old.push((job, object));
                 continue;
             }

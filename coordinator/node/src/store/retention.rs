@@ -77,6 +77,8 @@ pub struct Needed {
     known: BTreeSet<JobId>,
     /// Jobs whose rows and checkpoints stay after their removal.
     pub(super) named: BTreeSet<JobId>,
+    /// Jobs that stored jobs name, with the namespace of that name.
+    pub(super) held: BTreeSet<(JobId, String)>,
     /// Jobs with the files of checkpoints that removed jobs list.
     pub(super) lenders: BTreeSet<JobId>,
     pub(super) records_key: Option<[u8; 32]>,
@@ -99,8 +101,13 @@ impl Needed {
     /// What is needed once the results that no task has used since `limit` have left the cache.
     #[must_use]
     pub fn without_old_results(state: &State, limit: SystemTime) -> Self {
+        let held = state.named_by_stored_jobs();
+        let is_held =
+            |id: JobId| state.namespace_of_id(id).is_some_and(|its| held.contains(&(id, its.to_owned())));
         let needed = state.jobs().filter(|job| {
-            !job.state().is_terminal() || job.ended.is_none_or(|ended| time(ended.wall.0) >= limit)
+            !job.state().is_terminal()
+                || job.ended.is_none_or(|ended| time(ended.wall.0) >= limit)
+                || is_held(job.id)
         });
         let mut all = Self {
             last_job: state.last_job().0,
@@ -131,12 +138,13 @@ impl Needed {
             all.keep_since(time(attempt.placed.wall.0));
         }
         // The manifests of archived jobs are only on disk.
-        for (id, job) in state.archived().iter().filter(|(_, job)| time(job.ended.wall.0) >= limit) {
+        for (id, job) in
+            state.archived().iter().filter(|(id, job)| time(job.ended.wall.0) >= limit || is_held(**id))
+        {
             all.jobs.insert(id.0);
             all.keep_since(time(job.submitted.wall.0));
         }
-
-        all
+        Self { held, ..all }
     }
 
     /// A member that lags behind knows nothing about newer jobs.
@@ -465,15 +473,15 @@ mod tests {
         let rig = Rig::new();
         let mut test = TestState::with_worker(0);
         let mut workdirs = Vec::new();
-        // Jobs 1 to 5 are old. 2 is named, 3 is still known, 4 is kept by a restore, and 5 is damaged.
-        for job in 1..=7 {
+        // Jobs 1 to 6 are old. 2 lends, 3 is still known, 4 is kept by a restore, 5 is damaged, and 6 is held.
+        for job in 1..=8 {
             let workdir = rig.tree(rig.blob(&job.to_string(), 100).await, 1, 100).await;
             let mut spec = TestJob::new().task(&[]).bytes().decode().expect("a job");
             spec.workdir = Some(workdir);
             workdirs.push(workdir);
             let spec = muster_model::jobs::spec_bytes::SpecBytes::encode(&spec);
             let request = test.request();
-            test.wall = Wall(if job <= 5 { 0 } else { muster_storage::util::clock::wall_ms() });
+            test.wall = Wall(if job <= 6 { 0 } else { muster_storage::util::clock::wall_ms() });
             test.apply(muster_model::command::Command::Submit {
                 request,
                 spec,
@@ -489,9 +497,10 @@ mod tests {
         rig.put(&removed_jobs::kept_mark(JobId(4)), "", 100).await;
         rig.put(&past_jobs::key_of(JobId(5)), "damaged", 100).await;
         let look = |_| Needed {
-            last_job: 6,
+            last_job: 7,
             known: [JobId(3)].into(),
             named: [JobId(2)].into(),
+            held: [(JobId(1), "speech".to_owned()), (JobId(6), "vision".to_owned())].into(),
             records_key: Some(SECRET),
             ..Needed::default()
         };
@@ -501,12 +510,12 @@ mod tests {
 
         assert_eq!(dry.kinds, done.kinds);
         let left = |key: fn(u64) -> String| -> Vec<u64> {
-            (1..=7).filter(|job| rig.dir.path().join(key(*job)).exists()).collect()
+            (1..=8).filter(|job| rig.dir.path().join(key(*job)).exists()).collect()
         };
-        assert_eq!(left(|job| past_jobs::key_of(JobId(job))), [2, 3, 4, 6, 7]);
-        assert_eq!(left(|job| format!("checkpoints/{job}")), [2, 3, 4, 6, 7]);
-        assert_eq!(left(|job| format!("logs/{job}/0/0/1.stdout")), [2, 4, 6, 7]);
-        for (job, stays) in [(1, false), (2, true), (4, true), (6, true)] {
+        assert_eq!(left(|job| past_jobs::key_of(JobId(job))), [2, 3, 4, 6, 7, 8]);
+        assert_eq!(left(|job| format!("checkpoints/{job}")), [2, 3, 4, 6, 7, 8]);
+        assert_eq!(left(|job| format!("logs/{job}/0/0/1.stdout")), [2, 4, 6, 7, 8]);
+        for (job, stays) in [(1, false), (2, true), (4, true), (6, true), (7, true)] {
             assert_eq!(rig.has(workdirs[job - 1]).await, stays, "job {job}");
         }
     }

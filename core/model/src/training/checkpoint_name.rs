@@ -5,8 +5,9 @@
 //! revision. `2.main@best` is the one with the best validation metric.
 
 use crate::artifacts::artifact_fault::ArtifactFault;
+use crate::artifacts::artifact_name::ArtifactName;
 use crate::artifacts::blob::BlobId;
-use crate::ids::{IndexRef, Token};
+use crate::ids::{IndexRef, JobId, Token};
 use crate::jobs::checkpoint::{Checkpoint, PartTotals, Sha256};
 use muster_format::Stored;
 use std::fmt;
@@ -161,12 +162,36 @@ pub fn steps_named_in(file: &str) -> Vec<CheckpointName> {
     if !file.contains(SCHEME) {
         return Vec::new();
     }
+    let checkpoints = names_in(file).into_iter().filter_map(|name| match name {
+        ArtifactName::Checkpoint(name) => Some(name),
+        _ => None,
+    });
+    checkpoints.filter(|name| name.step.is_some()).collect()
+}
+
+/// The jobs whose outputs or checkpoints a stored job names.
+#[must_use]
+pub fn jobs_named_in(file: &str) -> Vec<JobId> {
+    let job = |name| match name {
+        ArtifactName::Checkpoint(CheckpointName { job, .. }) | ArtifactName::Output { job, .. } => {
+            Some(JobId(job))
+        }
+        _ => None,
+    };
+    names_in(file).into_iter().filter_map(job).collect()
+}
+
+/// The inputs and the start of a stored job.
+fn names_in(file: &str) -> Vec<ArtifactName> {
     let Ok(file) = serde_json::from_str::<serde_json::Value>(file) else { return Vec::new() };
     let tasks = file["tasks"].as_object().into_iter().flat_map(|tasks| tasks.values());
     let inputs = tasks.filter_map(|task| task["inputs"].as_object()).flat_map(|inputs| inputs.values());
     let sources = inputs.filter_map(|input| input.as_str().or(input["from"].as_str()));
-    let texts = sources.filter(|source| is_checkpoint_url(source)).chain(file["from_checkpoint"].as_str());
-    texts.filter_map(|text| CheckpointName::parse(text).ok()).filter(|name| name.step.is_some()).collect()
+    let start = file["from_checkpoint"].as_str().and_then(|text| CheckpointName::parse(text).ok());
+    sources
+        .filter_map(|source| ArtifactName::parse(source).ok())
+        .chain(start.map(ArtifactName::Checkpoint))
+        .collect()
 }
 
 fn number(text: &str) -> Option<u64> {

@@ -38,9 +38,12 @@ impl State {
     /// Whether only time keeps the older checkpoints of this job: it has left memory, its rows in the store are its
     /// last ones, and nothing names a checkpoint of it.
     #[must_use]
-    pub fn frees_older_checkpoints_of(&self, id: JobId) -> bool {
+    pub fn frees_older_checkpoints_of(&self, id: JobId, namespace: &str) -> bool {
         let has_left = id <= self.last_job() && self.job(id).is_none();
-        has_left && !self.waiting_records().contains_key(&id) && self.lenders().all(|lender| lender != id)
+        let stored = self.definitions.heads().iter().filter(|(stored, _)| stored.namespace == namespace);
+        let mut steps = stored.flat_map(|(_, head)| &head.automation.checkpoints);
+        let is_named = steps.any(|name| name.job == id.0) || self.lenders().any(|lender| lender == id);
+        has_left && !is_named && !self.waiting_records().contains_key(&id)
     }
 }
 

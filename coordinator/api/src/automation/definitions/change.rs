@@ -90,25 +90,33 @@ fn open_slo(state: &State, id: &DefinitionId) -> Option<String> {
     })
 }
 
-/// A warning for each step of a checkpoint that the stored job names, and does not hold.
-fn unheld_warnings(state: &State, id: &DefinitionId) -> Vec<String> {
-    let warning = |name: &CheckpointName| {
-        let why = if state.namespace_of_id(JobId(name.job)) == Some(id.namespace.as_str())
-            && state.job(JobId(name.job)).is_some()
-        {
-            format!("{} has no such checkpoint now; runs are refused until it saves that step", name.target())
-        } else {
-            format!(
-                "the members have no job {} of this namespace in memory; a prune can delete its files",
-                name.job
-            )
-        };
-        format!("checkpoint {name} is not held, because {why}")
-    };
-    state.unheld_checkpoints(id).into_iter().map(warning).collect()
-}
-
 impl Service {
+    /// A warning for each step of a checkpoint that the stored job names, and that does not exist.
+    async fn unheld_warnings(&self, id: &DefinitionId) -> Vec<String> {
+        let names: Vec<CheckpointName> =
+            self.forward.read(|state| state.unheld_checkpoints(id).into_iter().cloned().collect());
+        let mut warnings = Vec::new();
+        for name in names {
+            let job = JobId(name.job);
+            let is_in_memory = self
+                .forward
+                .read(|state| state.job(job).is_some_and(|job| state.namespace_of_job(job) == id.namespace));
+            let why = if is_in_memory {
+                format!(
+                    "{} has no such checkpoint now; runs are refused until it saves that step",
+                    name.target()
+                )
+            } else if let Err(error) = Box::pin(self.check_checkpoint(&id.namespace, &name)).await {
+                error.to_string()
+            } else {
+                // A job that has left memory keeps all its checkpoints while a stored job names one.
+                continue;
+            };
+            warnings.push(format!("checkpoint {name} is not held, because {why}"));
+        }
+        warnings
+    }
+
     /// `muster job put`.
     ///
     /// # Errors
@@ -209,7 +217,7 @@ impl Service {
         let mut definition = self.doc_after_change(&id).await?;
         definition.warnings.append(&mut warnings);
         definition.warnings.extend(self.forward.read(|state| state.unknown_sources(&id)));
-        definition.warnings.extend(self.forward.read(|state| unheld_warnings(state, &id)));
+        definition.warnings.extend(self.unheld_warnings(&id).await);
         Ok(DefinitionChangedDoc { definition, changed: before != Some(version) })
     }
 

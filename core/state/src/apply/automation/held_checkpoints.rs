@@ -6,7 +6,7 @@ use crate::apply::Apply;
 use muster_model::automation::definition::DefinitionId;
 use muster_model::ids::{IndexRef, JobId};
 use muster_model::jobs::checkpoint::ObjectOrigin;
-use muster_model::training::checkpoint_name::{CheckpointName, steps_named_in};
+use muster_model::training::checkpoint_name::{CheckpointName, jobs_named_in, steps_named_in};
 use muster_model::training::lineage::{Quality, named};
 use std::collections::BTreeSet;
 
@@ -42,6 +42,20 @@ impl State {
     pub fn unheld_checkpoints(&self, id: &DefinitionId) -> Vec<&CheckpointName> {
         let names = self.definitions.heads.get(id).into_iter().flat_map(|head| &head.automation.checkpoints);
         names.filter(|name| self.meant(id, name).is_empty()).collect()
+    }
+
+    /// The jobs whose results stored jobs name, each with the namespace in which that name counts. No prune deletes
+    /// their results.
+    #[must_use]
+    pub fn named_by_stored_jobs(&self) -> BTreeSet<(JobId, String)> {
+        let mut all = BTreeSet::new();
+        for (id, head) in self.definitions.heads() {
+            let version = self.definitions.version(id, head.version);
+            let written = version.map_or_else(Vec::new, |version| jobs_named_in(&version.file));
+            let rendered = head.automation.checkpoints.iter().map(|name| JobId(name.job));
+            all.extend(rendered.chain(written).map(|job| (job, id.namespace.clone())));
+        }
+        all
     }
 
     /// The stored jobs that hold this checkpoint.
@@ -175,6 +189,37 @@ mod tests {
         assert_eq!(training.kept(), [5]);
         assert!(!training.test.state.holds_checkpoints_of(JobId(1)));
         assert_eq!(training.test.state.unswept_checkpoints(), [at(1, 0, 0)]);
+    }
+
+    #[test]
+    fn stored_job_names_the_jobs_of_its_start_its_inputs_and_its_templates() {
+        let mut training = Training::keeping_one();
+        let inputs = r#"{"a": "3.fit.model", "b": {"from": "checkpoint://4.fit@best"}, "c": "models/x@5"}"#;
+        let mut stored = put("", &["6@1"]);
+        if let DefinitionChange::Put { file, .. } = &mut stored {
+            *file = format!(r#"{{"from_checkpoint": "2", "tasks": {{"t": {{"inputs": {inputs}}}}}}}"#);
+        }
+        change(&mut training, id("vision", "a"), stored);
+        let expected = [2, 3, 4, 6].map(|job| (JobId(job), "vision".to_owned()));
+        assert_eq!(training.test.state.named_by_stored_jobs(), expected.into());
+    }
+
+    #[test]
+    fn older_checkpoints_of_a_removed_job_are_free_unless_a_stored_job_names_a_step() {
+        let mut training = Training::keeping_one();
+        training.save(1..=1);
+        let is_free = |training: &Training| {
+            [1, 2].map(|job| training.test.state.frees_older_checkpoints_of(JobId(job), "default"))
+        };
+        training.test.end(training.token, at(1, 0, 0), Outcome::Exit(0));
+        training.test.apply(training.test.state.all_records_written());
+        assert_eq!(is_free(&training), [false, false], "one is in memory, and the other is unknown");
+        training.test.tick += 1;
+        training.test.retire(Tick(training.test.tick));
+        change(&mut training, id("other", "a"), put("1@1", &[]));
+        assert_eq!(is_free(&training), [true, false]);
+        change(&mut training, id("default", "a"), put("1@1", &[]));
+        assert_eq!(is_free(&training), [false, false]);
     }
 
     #[test]
