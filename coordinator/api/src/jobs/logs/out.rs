@@ -32,8 +32,10 @@ pub(super) struct Out<'a> {
     /// Whether the times are read from the store.
     pub has_times: bool,
     pub waits: Waits,
-    /// Whether the last line that was sent is unfinished. `None` if the reader is not told where it ends.
-    pub is_in_line: Option<bool>,
+    /// Whether the last line that was sent is unfinished.
+    pub is_in_line: bool,
+    /// Whether the reader is told that the stream ends within a line.
+    pub tells_end: bool,
 }
 
 impl Out<'_> {
@@ -44,7 +46,7 @@ impl Out<'_> {
             let known = usize::try_from(self.offset - offset).unwrap_or(usize::MAX).min(bytes.len());
             bytes = bytes.slice(known..);
         }
-        self.pass_dropped(offset).await;
+        self.pass_dropped(offset).await?;
         let from = offset.max(self.offset);
         self.offset = from + bytes.len() as u64;
         match &mut self.tail {
@@ -64,17 +66,22 @@ impl Out<'_> {
     }
 
     /// Continues at `offset`, if that is later. The output before it is missing.
-    pub async fn pass_dropped(&mut self, offset: u64) {
+    pub async fn pass_dropped(&mut self, offset: u64) -> Result<(), ApiError> {
         let from = self.offset;
         if offset <= from {
-            return;
+            return Ok(());
         }
         self.skip_to(offset);
         if self.tail.is_some() {
             self.gap = Some(from);
-        } else {
-            self.note_dropped(&format!("{} bytes", offset - from), from).await;
+            return Ok(());
         }
+        // The halves of two lines would look like one that the task has written.
+        if self.is_in_line {
+            self.send(offset - 1, Bytes::from_static(b"\n"), &[]).await?;
+        }
+        self.note_dropped(&format!("{} bytes", offset - from), from).await;
+        Ok(())
     }
 
     /// Continues at `offset`, if that is later. The output before it is not needed.
@@ -127,8 +134,8 @@ impl Out<'_> {
     }
 
     async fn send(&mut self, mut offset: u64, mut bytes: Bytes, times: &[LogTime]) -> Result<(), ApiError> {
-        if let (Some(is_in_line), Some(last)) = (&mut self.is_in_line, bytes.last()) {
-            *is_in_line = *last != b'\n';
+        if let Some(last) = bytes.last() {
+            self.is_in_line = *last != b'\n';
         }
         while !bytes.is_empty() {
             let part = bytes.split_to(bytes.len().min(CHUNK_BYTES));
@@ -166,7 +173,7 @@ impl Out<'_> {
     /// Ends the stream. An empty piece tells the reader that its unfinished line does not continue.
     pub async fn finish(mut self) -> Result<(), ApiError> {
         self.finish_tail().await?;
-        if self.is_in_line == Some(true) {
+        if self.is_in_line && self.tells_end {
             let end = self.piece(self.offset, Bytes::new(), Vec::new());
             self.sink.send(Ok(end)).await.map_err(|_| disconnected())?;
         }
@@ -229,7 +236,8 @@ mod tests {
             gap: None,
             has_times: true,
             waits: Waits::default(),
-            is_in_line: None,
+            is_in_line: false,
+            tells_end: false,
         };
         out.take(0, Bytes::from_static(b"a\nb\n"), &[time(0, 1), time(2, 2)]).await.expect("taken");
         out.take(4, Bytes::from_static(b"c\n"), &[time(4, 3)]).await.expect("taken");
@@ -264,7 +272,8 @@ mod tests {
                 gap: None,
                 has_times: false,
                 waits: Waits::default(),
-                is_in_line: None,
+                is_in_line: false,
+                tells_end: false,
             };
             out.take(offset + 9, Bytes::from_static(b"a\nb\n"), &[]).await.expect("taken");
             out.finish().await.expect("sent");
@@ -274,6 +283,36 @@ mod tests {
                 other => panic!("{other:?}"),
             }
         }
+    }
+
+    #[tokio::test]
+    async fn dropped_output_ends_the_line_before_it() {
+        let (sink, mut items) = mpsc::channel(8);
+        let mut out = Out {
+            sink: &sink,
+            task: "t".into(),
+            index: None,
+            attempt: 1,
+            rank: None,
+            stderr: false,
+            offset: 0,
+            tail: None,
+            times: Vec::new(),
+            gap: None,
+            has_times: false,
+            waits: Waits::default(),
+            is_in_line: false,
+            tells_end: false,
+        };
+        out.take(0, Bytes::from_static(b"1"), &[]).await.expect("taken");
+        out.take(9, Bytes::from_static(b"2"), &[]).await.expect("taken");
+        let mut text = Vec::new();
+        while let Ok(item) = items.try_recv() {
+            if let Ok(LogItem::Piece(piece)) = item {
+                text.extend_from_slice(&piece.bytes);
+            }
+        }
+        assert_eq!(text, b"1\n2");
     }
 
     #[tokio::test]
@@ -292,7 +331,8 @@ mod tests {
             gap: None,
             has_times: true,
             waits: Waits::default(),
-            is_in_line: None,
+            is_in_line: false,
+            tells_end: false,
         };
         out.take(0, Bytes::from_static(b"hello"), &[]).await.expect("taken");
         out.take(3, Bytes::from_static(b"lo world"), &[]).await.expect("taken");
@@ -308,8 +348,8 @@ mod tests {
 
     #[tokio::test]
     async fn log_that_ends_within_a_line_ends_with_an_empty_piece() {
-        for (text, is_in_line, expected) in
-            [("a\nb", Some(false), vec![3, 0]), ("a\n", Some(false), vec![2]), ("a\nb", None, vec![3])]
+        for (text, tells_end, expected) in
+            [("a\nb", true, vec![3, 0]), ("a\n", true, vec![2]), ("a\nb", false, vec![3])]
         {
             let (sink, mut items) = mpsc::channel(8);
             let mut out = Out {
@@ -325,7 +365,8 @@ mod tests {
                 gap: None,
                 has_times: false,
                 waits: Waits::default(),
-                is_in_line,
+                is_in_line: false,
+                tells_end,
             };
             out.take(0, Bytes::from_static(text.as_bytes()), &[]).await.expect("taken");
             out.finish().await.expect("sent");

@@ -86,8 +86,7 @@ impl Service {
     /// Sends the output before `until`, which the worker has removed from its disk.
     pub(super) async fn fill_gap(&self, one: One, until: u64, out: &mut Out<'_>) -> Result<(), ApiError> {
         self.send_parts(&key(one, out.stderr), Some(until), out).await?;
-        out.pass_dropped(until).await;
-        Ok(())
+        out.pass_dropped(until).await
     }
 
     /// Ends a stream that its worker cannot send with what the store has.

@@ -54,7 +54,8 @@ impl Service {
             gap: None,
             has_times: query.timestamps || (query.stdout && query.stderr),
             waits: query.waits.clone(),
-            is_in_line: query.tells_waits.then_some(false),
+            is_in_line: false,
+            tells_end: query.tells_waits,
         };
         let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
         let mut was_connected = false;
@@ -350,7 +351,8 @@ mod tests {
             gap: None,
             has_times: true,
             waits: LogQuery::default().waits,
-            is_in_line: None,
+            is_in_line: false,
+            tells_end: false,
         };
         let reading = async {
             assert!(request(&mut messages).await.cancel, "the worker is told before anything is read");
