@@ -257,7 +257,7 @@ pub struct Local {
     pub renewed: u64,
     /// This worker stopped the attempt because of its timeout.
     pub timed_out: bool,
-    /// The leader stops the attempt, and no other one follows.
+    /// The attempt is stopped as a failure, and may be the last one.
     pub is_stopped_for_good: bool,
     /// Why this worker ended the attempt, for the log of its task.
     pub remark: Option<String>,

@@ -82,6 +82,8 @@ impl ActionRunner {
             if found(local).is_some_and(|found| found.course == Course::Guarded) {
                 // A grace period would only let the program save garbage.
                 self.shim.kill(*token);
+                // Only the state knows whether a rollback follows.
+                local.is_stopped_for_good = true;
             } else if is_due && local.guarding.reading.as_ref().is_none_or(JoinHandle::is_finished) {
                 let watch = watch_of(local);
                 let resuming = local.saver.resuming.clone();
