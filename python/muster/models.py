@@ -140,6 +140,7 @@ class ArtifactDoc(TypedDict):
     rejected: bool
     size: int
     totals: CollectionDoc | None
+    undeclared: NotRequired[bool]
     url: str
     user: str
     version: int | None
@@ -224,6 +225,7 @@ class AttemptDoc(TypedDict):
     pruned: NotRequired[bool]
     rank_failures: NotRequired[list[RankFailureDoc]]
     ranks: NotRequired[list[RankDoc]]
+    results_discarded: NotRequired[bool]
     resume_opened: NotRequired[bool]
     resumed_doubt: NotRequired[str | None]
     resumed_step: int | None
@@ -577,6 +579,7 @@ class CheckpointDoc(TypedDict):
     """A committed checkpoint."""
 
     attempt: int
+    best: NotRequired[bool]
     committed: str
     copies: int
     doubt: NotRequired[str | None]
@@ -595,6 +598,7 @@ class CheckpointDoc(TypedDict):
     older: NotRequired[bool]
     only_logs: NotRequired[bool]
     pinned: NotRequired[bool]
+    pinned_by_restore: NotRequired[bool]
     ranks: int
     restored_for: NotRequired[list[int]]
     resumed_by: int | None
@@ -605,9 +609,11 @@ class CheckpointDoc(TypedDict):
     skipped: NotRequired[bool]
     step: int
     step_source: NotRequired[str | None]
+    stored_jobs: NotRequired[list[str]]
     task: str
     token: int
     took_seconds: float
+    validation: NotRequired[ValidationDoc | None]
 
 
 class CheckpointFile(TypedDict):
@@ -632,6 +638,7 @@ class CheckpointStep(TypedDict):
     """Selects a checkpoint of a job."""
 
     attempt: NotRequired[int | None]
+    best: NotRequired[bool]
     revision: NotRequired[int | None]
     step: NotRequired[int | None]
 
@@ -690,12 +697,15 @@ class ClusterDoc(TypedDict):
     late_job_records: NotRequired[int | None]
     leader: int | None
     members: list[MemberDoc]
+    missing_backup: NotRequired[str | None]
     mlflow: NotRequired[MlflowServerDoc | None]
     needed: int
     old_shims: NotRequired[list[str]]
     outdated: list[str]
+    recovery_key: NotRequired[str | None]
     staging: bool
     stalled_jobs: NotRequired[list[int]]
+    store_room: NotRequired[StoreRoomDoc | None]
     term: int
     version: str
     voters: int
@@ -1701,6 +1711,7 @@ class KeptFilesDoc(TypedDict):
 
     files: str
     path: str
+    reason: NotRequired[str | None]
     size: int
     until: str
     worker: str
@@ -2001,7 +2012,7 @@ OnExceed: TypeAlias = "Literal['hold', 'cancel', 'warn']"
 
 
 class OutputDoc(TypedDict):
-    """An output of a task or an index that succeeded, or that violated a contract."""
+    """An output of a task or an index that succeeded, or a rejected one after a failure."""
 
     hash: str
     id: str
@@ -3113,6 +3124,21 @@ class StallFile(TypedDict):
     start: NotRequired[Duration | None]
 
 
+class StoreContentDoc(TypedDict):
+    """What takes the space in a store that fills, and what would free it."""
+
+    jobs: list[StoreJobDoc]
+    kinds: list[StoreKindDoc]
+    prunes: list[StoreGainDoc]
+
+
+class StoreGainDoc(TypedDict):
+    """What `muster store prune` would free."""
+
+    older_than_days: int
+    size: int
+
+
 class StoreJobDoc(TypedDict):
     """The data of one job. Job directories are not included, because jobs share their files."""
 
@@ -3147,11 +3173,22 @@ class StorePruning(TypedDict):
     older_than_seconds: int
 
 
+class StoreRoomDoc(TypedDict):
+    """A store that fills or is full, as the leader sees it."""
+
+    content: StoreContentDoc | None
+    free: int | None
+    full: bool
+    full_in_seconds: int | None
+    size: int | None
+
+
 class StoreUsageDoc(TypedDict):
     """Output of `muster store usage`."""
 
     check_seconds: float
     free: int | None
+    full: bool
     jobs: list[StoreJobDoc]
     kinds: list[StoreKindDoc]
     omitted: int
@@ -3234,6 +3271,7 @@ class Targets(TypedDict):
     """Which jobs, tasks or indices to change: either `ids`, or all jobs that match every given property."""
 
     all: NotRequired[bool | None]
+    discard_results: NotRequired[bool | None]
     ids: NotRequired[list[Any] | None]
     label: NotRequired[list[str] | None]
     name: NotRequired[str | None]
@@ -3628,6 +3666,14 @@ class UsersDoc(TypedDict):
     """Output of `muster user list`."""
 
     users: list[UserDoc]
+
+
+class ValidationDoc(TypedDict):
+    """The validation of a checkpoint."""
+
+    lowest: bool
+    metric: str
+    value: float
 
 
 class WebhookSecretDoc(TypedDict):
