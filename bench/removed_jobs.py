@@ -70,7 +70,9 @@ class Caller:
 
 
 def run(binary: str, line: str) -> None:
-    subprocess.run([binary, *line.split()], capture_output=True, check=True)
+    ran = subprocess.run([binary, *line.split()], capture_output=True, text=True, check=False)
+    if ran.returncode != 0:
+        sys.exit(f"muster {line}: {ran.stderr}")
 
 
 def median_seconds(binary: str, caller: Caller, line: str) -> float:

@@ -32,6 +32,7 @@ const KINDS: &[(&str, Layout)] = &[
     ("downloads", Layout::Subfolders),
     (muster_records::files::FOLDER, Layout::Subfolders),
     (daily_backup::FOLDER, Layout::Whole),
+    (crate::store::past_jobs::FOLDER, Layout::Subfolders),
 ];
 
 /// What the store contains.

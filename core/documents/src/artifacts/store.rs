@@ -16,7 +16,7 @@ pub struct StoreUsageDoc {
     /// Free space of a directory in bytes, as the answering member sees it. `null` for a bucket.
     pub free: Option<u64>,
     /// Objects by kind: `blobs` (job directories and artifacts), `checkpoints`, `logs`,
-    /// `published`, `downloads`, `records`, `backups`.
+    /// `published`, `downloads`, `records`, `backups`, `jobs`.
     pub kinds: Vec<StoreKindDoc>,
     /// Jobs with data of their own, the largest first.
     pub jobs: Vec<StoreJobDoc>,
