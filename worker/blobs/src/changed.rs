@@ -5,6 +5,7 @@ use crate::links::Root;
 use crate::pack::{Part, pack_parts};
 use crate::select::credentials::{has_credentials, target_of};
 use crate::{BlobError, OutsideTarget, Packed, Warning, is_environment};
+use muster_host::task_paths;
 use std::cell::LazyCell;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -18,6 +19,28 @@ const OF_OUTPUT_DIR: &str = "MUSTER_OUTPUT_DIR";
 
 /// The folder for the files that a task has written outside of the folder of the workdir in which it has started.
 const OF_WORKDIR: &str = "MUSTER_WORKDIR";
+
+/// What venv, virtualenv, uv and conda create at the top of an environment. Other entries there are the user's.
+const OF_ENVIRONMENT: &[&str] = &[
+    ".gitignore",
+    ".lock",
+    "CACHEDIR.TAG",
+    "bin",
+    "compiler_compat",
+    "conda-meta",
+    "condabin",
+    "etc",
+    "include",
+    "lib",
+    "lib64",
+    "libexec",
+    "man",
+    "pkgs",
+    "pyvenv.cfg",
+    "sbin",
+    "share",
+    "ssl",
+];
 
 /// Places on the disk, by their paths in the output.
 type Selection = BTreeMap<PathBuf, PathBuf>;
@@ -50,8 +73,8 @@ impl ChangedFiles {
         changing_since: Option<SystemTime>,
         outside: OutsideTarget<'_>,
     ) -> Result<Packed, BlobError> {
-        let mut written = self.select(&self.start);
-        written.extend(self.select_above());
+        let mut written = self.select(&self.start, outside);
+        written.extend(self.select_above(outside));
         let withheld = remove_credentials(&mut written);
         let own = self.out.parent().unwrap_or(&self.out);
         let start = Root::within(&self.start, own);
@@ -77,7 +100,8 @@ impl ChangedFiles {
         // A link to a folder is packed by the folder's real path.
         let own = self.out.parent().unwrap_or(&self.out);
         let real = own.canonicalize().unwrap_or_else(|_| own.to_owned());
-        let lost = warnings.iter().flat_map(Warning::lost);
+        let lost = warnings.iter().flat_map(Warning::lost).cloned();
+        let lost = lost.chain(warnings.iter().flat_map(|warning| self.withheld(warning)));
         let lost =
             lost.map(|path| path.strip_prefix(&real).map_or_else(|_| path.clone(), |below| own.join(below)));
         let others: HashSet<PathBuf> = self.except.iter().cloned().chain(lost).collect();
@@ -95,6 +119,16 @@ impl ChangedFiles {
             }
         }
         all
+    }
+
+    /// The place of the credentials that a warning names, and their target.
+    fn withheld(&self, warning: &Warning) -> Vec<PathBuf> {
+        let Warning::Credentials { path } = warning else { return Vec::new() };
+        let place = match (&self.above, path.strip_prefix(OF_WORKDIR)) {
+            (Some(workdir), Ok(below)) => workdir.join(below),
+            _ => self.start.join(path),
+        };
+        target_of(&place).into_iter().chain([place]).collect()
     }
 
     fn is_within(&self, path: &Path) -> bool {
@@ -128,20 +162,20 @@ impl ChangedFiles {
     }
 
     /// The new files of the workdir that are not in `start`, and their folders.
-    fn select_above(&self) -> Selection {
+    fn select_above(&self, outside: OutsideTarget<'_>) -> Selection {
         let Some(workdir) = &self.above else { return Selection::new() };
         let mut rest = self.clone();
         rest.except.insert(self.start.clone());
-        let mut files = rest.select(workdir);
+        let mut files = rest.select(workdir, outside);
         files.retain(|_, place| !place.is_symlink());
         below(OF_WORKDIR, workdir, files)
     }
 
-    /// The new files below `top`, the links to them, and their folders. Another link has nothing that the task
-    /// has written, and loggers often create one to a cache.
-    fn select(&self, top: &Path) -> Selection {
+    /// The new files below `top`, the links to them, and their folders. A link into a temporary directory is replaced
+    /// by its target. The target of another link outlasts the attempt, and loggers often create one to a cache.
+    fn select(&self, top: &Path, outside: OutsideTarget<'_>) -> Selection {
         let counts = |entry: &DirEntry| {
-            let is_tool = entry.depth() > 0 && is_cache_or_environment(entry);
+            let is_tool = is_of_tool(entry);
             self.reaches(entry.path()) && !is_tool && !self.except.contains(entry.path())
         };
         // Unlike the time of modification, this one is also new for files that were unpacked or moved.
@@ -161,20 +195,74 @@ impl ChangedFiles {
         }
         let mut names: BTreeSet<PathBuf> = files.iter().flat_map(|path| with_folders(top, path)).collect();
         let real_top = top.canonicalize().unwrap_or_else(|_| top.to_owned());
+        let rescued: Vec<(PathBuf, PathBuf)> = links
+            .iter()
+            .filter_map(|link| Some(self.behind(link, &self.temporary_target(link, outside)?, outside)))
+            .flatten()
+            .collect();
         links.retain(|link| {
             link.canonicalize().is_ok_and(|to| to.strip_prefix(&real_top).is_ok_and(|to| names.contains(to)))
         });
         names.extend(links.iter().flat_map(|path| with_folders(top, path)));
-        names.into_iter().map(|name| (name.clone(), top.join(name))).collect()
+        names.extend(rescued.iter().flat_map(|(path, _)| with_folders(top, path)));
+        let mut all: Selection = names.into_iter().map(|name| (name.clone(), top.join(name))).collect();
+        for (path, place) in rescued {
+            all.extend(path.strip_prefix(top).ok().map(|name| (name.to_owned(), place)));
+        }
+        all
+    }
+
+    /// The target of a link, if it is deleted when the attempt ends.
+    fn temporary_target(&self, link: &Path, outside: OutsideTarget<'_>) -> Option<PathBuf> {
+        let own = self.out.parent()?;
+        let scratch = own.join("scratch");
+        let is_temporary = |to: &PathBuf| {
+            !self.start.starts_with(&scratch)
+                && own.canonicalize().is_ok_and(|real| to.starts_with(real.join("scratch")))
+        };
+        task_paths::canonicalize(link, own).ok().filter(is_temporary).or_else(|| outside(link))
+    }
+
+    /// The entries of the `target` of a link, as (path through the link, place). Links among them count if they lead
+    /// to temporary files, so there are no loops.
+    fn behind(&self, link: &Path, target: &Path, outside: OutsideTarget<'_>) -> Vec<(PathBuf, PathBuf)> {
+        let through_link = |place: &Path| match place.strip_prefix(target) {
+            Ok(below) if !below.as_os_str().is_empty() => link.join(below),
+            _ => link.to_owned(),
+        };
+        // Only the name of a link shows that it has credentials.
+        if has_credentials(link, false) {
+            return vec![(link.to_owned(), link.to_owned())];
+        }
+        let counts = |entry: &DirEntry| {
+            let is_stored =
+                self.except.contains(entry.path()) || self.except.contains(&through_link(entry.path()));
+            !is_stored && !is_of_tool(entry)
+        };
+        let mut all = Vec::new();
+        for entry in WalkDir::new(target).into_iter().filter_entry(counts).flatten() {
+            let path = entry.path();
+            let place = if entry.path_is_symlink() && !has_credentials(path, false) {
+                self.temporary_target(path, outside).filter(|to| to.is_file())
+            } else {
+                Some(path.to_owned()).filter(|path| path.is_file() || path.is_dir())
+            };
+            all.extend(place.map(|place| (through_link(path), place)));
+        }
+        all
     }
 }
 
-/// Whether a folder certainly has no results. A name such as `venv`, `.cache` or `case1.o` does not prove that.
-fn is_cache_or_environment(entry: &DirEntry) -> bool {
-    entry.file_type().is_dir()
-        && (entry.file_name() == "__pycache__"
-            || entry.path().join("CACHEDIR.TAG").exists()
-            || is_environment(entry.path()))
+/// Whether an entry below the top of a walk certainly has no results. A name such as `venv`, `.cache` or `case1.o` does
+/// not prove that. uv marks an environment as a cache too.
+fn is_of_tool(entry: &DirEntry) -> bool {
+    let path = entry.path();
+    let name = entry.file_name().to_string_lossy();
+    let is_cache = entry.depth() > 0
+        && entry.file_type().is_dir()
+        && (name == "__pycache__" || (path.join("CACHEDIR.TAG").exists() && !is_environment(path)));
+    let has_usual_name = OF_ENVIRONMENT.contains(&&*name) || name.ends_with("-linux-gnu");
+    is_cache || (entry.depth() > 1 && has_usual_name && path.parent().is_some_and(is_environment))
 }
 
 /// The path of an entry below `top`, and those of its folders.
@@ -301,6 +389,36 @@ mod tests {
         assert_eq!(names(&packed), [".env.example"]);
         let withheld = [".env", ".envrc", ".envs", "prod.env"];
         assert_eq!(packed.warnings, withheld.map(|name| Warning::Credentials { path: name.into() }));
+        assert_eq!(files.covered(&packed.warnings), [files.start.join(".env.example")]);
+    }
+
+    #[test]
+    fn changed_files_include_those_of_the_user_in_an_environment() {
+        let top = directory(&[
+            "work/exp/pyvenv.cfg",
+            "work/exp/CACHEDIR.TAG",
+            "work/exp/lib/a.py",
+            "work/exp/result.csv",
+        ]);
+        let packed = changed(top.path(), (0, 0)).pack(None, &|_| None).unwrap();
+        assert_eq!(names(&packed), ["exp", "exp/result.csv"]);
+    }
+
+    #[test]
+    fn changed_files_include_the_targets_of_links_into_the_scratch_directory() {
+        let top = directory(&[
+            "work/a",
+            "scratch/m.bin",
+            "scratch/run/w.pt",
+            "scratch/run/.env",
+            "scratch/temporary",
+        ]);
+        let files = changed(top.path(), (0, 0));
+        symlink(top.path().join("scratch/m.bin"), files.start.join("m.bin")).unwrap();
+        symlink("../scratch/run", files.start.join("best")).unwrap();
+        let packed = files.pack(None, &|_| None).unwrap();
+        assert_eq!(names(&packed), ["a", "best", "best/w.pt", "m.bin"]);
+        assert!(packed.tree.entries.iter().all(|entry| entry.target().is_none()));
     }
 
     #[test]
