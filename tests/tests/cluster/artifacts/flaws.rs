@@ -52,6 +52,8 @@ fn flaws_of_attempts_warn_or_fail_a_strict_task() {
     for name in ["1.odd.d", "odd@1", "1.shards.d"] {
         assert!(cluster.cli.run(&["artifact", "show", name]).ok().contains("incomplete"), "{name}");
     }
+    let merged = cluster.cli.run(&["artifact", "show", "1.shards.d"]).ok();
+    assert!(merged.contains("lacks a common version of x"), "{merged}");
     let (_, job) = run(&cluster, true, tasks);
     for (task, kind) in ["output_incomplete", "output_dropped", "background", "success"].iter().enumerate() {
         assert_eq!(job["tasks"][task]["attempts"][0]["cause_kind"], *kind, "{job:#}");

@@ -6,15 +6,18 @@ use muster_model::artifacts::artifact::Artifact;
 use muster_model::artifacts::artifact_name::publication;
 use muster_model::artifacts::catalog::CollectionId;
 use muster_model::artifacts::late::LastMetrics;
+use muster_model::artifacts::undeclared::free_name;
 use muster_model::command::Report;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::attempt::Cause;
 use muster_model::jobs::cause_kind::{BadOutput, CauseKind};
-use muster_model::jobs::flaw::{ABANDONED_MAX, Flaw, JobFlaw, Remnant, WRITTEN_MAX};
+use muster_model::jobs::flaw::{ABANDONED_MAX, Flaw, JobFlaw, Remnant, WRITTEN_MAX, listed};
 use muster_model::jobs::job::IndexState;
+use muster_model::jobs::job_spec::TaskSpec;
 use muster_model::training::guard::Course;
 use muster_model::workers::worker::KeptJob;
 use std::borrow::Cow;
+use std::path::Path;
 
 /// Maximum number of flaws in the row of a job. The history has those of each attempt.
 const RECORDED_MAX: usize = 100;
@@ -127,6 +130,7 @@ impl Apply<'_> {
             // The order in which the ranks end must not change the cache key of a reader.
             artifacts.sort_by(|a, b| a.name.cmp(&b.name));
         }
+        let keeps_results = self.state.rules().results_are_kept();
         let mut diverged = None;
         if cause == Cause::Exit(0) {
             let reported = attempt.remnants.iter().filter_map(|remnant| match remnant {
@@ -146,8 +150,17 @@ impl Apply<'_> {
                 if let Flaw::OtherRank { output, .. } | Flaw::RankConflict { output, .. } = flaw
                     && let Some(artifact) = artifacts.iter_mut().find(|artifact| artifact.name == *output)
                 {
-                    artifact.lacks.get_or_insert_with(|| "the files of the ranks above 0".to_owned());
+                    artifact.lacks.get_or_insert_with(|| match flaw {
+                        Flaw::RankConflict { files, .. } if keeps_results => {
+                            format!("a common version of {files}; a folder has that of each rank in by-rank/")
+                        }
+                        _ => "the files of the ranks above 0".to_owned(),
+                    });
                 }
+            }
+            let task = self.state.jobs.get(&at.job).and_then(|job| job.spec.task(at.task));
+            if keeps_results && let Some(task) = task {
+                mark_abandoned(task, &flaws, &mut artifacts);
             }
             let is_named = |output: &str| {
                 flaws.iter().any(|flaw| flaw.kind() == CauseKind::OutputDropped && flaw.subject() == output)
@@ -325,6 +338,22 @@ impl Apply<'_> {
     }
 }
 
+/// Marks the undeclared results of rank 0 as incomplete if an earlier attempt has written others.
+fn mark_abandoned(task: &TaskSpec, flaws: &[Flaw], artifacts: &mut [Artifact]) {
+    let Some(Flaw::Abandoned { files }) = flaws.iter().find(|it| matches!(it, Flaw::Abandoned { .. })) else {
+        return;
+    };
+    let is_declared = |file: &str| task.outputs().iter().any(|it| Path::new(file).starts_with(&*it.path));
+    let files = listed(files.iter().filter(|file| !is_declared(file.as_str())).cloned());
+    let declared: Vec<&str> = task.outputs().iter().map(|it| &*it.name).collect();
+    let name = free_name(&declared);
+    if !files.is_empty()
+        && let Some(artifact) = artifacts.iter_mut().find(|it| it.name == name)
+    {
+        artifact.lacks.get_or_insert_with(|| format!("{files} (written by an earlier attempt)"));
+    }
+}
+
 fn course(flaw: &Flaw) -> Option<Course> {
     if let Flaw::NotFinite(found) = flaw { Some(found.course) } else { None }
 }
@@ -443,5 +472,23 @@ impl Job {
         self.distinct_flaws().fold("succeeded".to_owned(), |text, (one, _)| {
             format!("{text}; warning: task {}: {}", self.spec.tasks[one.task.0 as usize].name, one.flaw)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_state::{TestJob, TestState};
+    use muster_model::artifacts::blob::BlobId;
+
+    #[test]
+    fn undeclared_output_lacks_the_files_of_an_earlier_attempt() {
+        let mut test = TestState::with_worker(0);
+        test.submit(&TestJob::new().task(&[]));
+        let task = &test.state.job(JobId(1)).expect("a job").spec.tasks[0];
+        let mut artifacts =
+            [Artifact { name: "output".into(), manifest: BlobId([1; 32]), size: 1, lacks: None, items: None }];
+        mark_abandoned(task, &[Flaw::Abandoned { files: vec!["a.csv".into()] }], &mut artifacts);
+        assert_eq!(artifacts[0].lacks.as_deref(), Some("a.csv (written by an earlier attempt)"));
     }
 }
