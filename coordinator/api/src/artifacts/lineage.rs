@@ -64,8 +64,14 @@ impl Service {
             let job = found.job(state)?;
             let declared =
                 found.target.task.and_then(|no| job.spec.task(no)).map_or(&[][..], |t| t.outputs());
+            let is_stored = |output: &str| {
+                let Some(no) = found.target.task else { return false };
+                let indices = &job.task(no).indices;
+                indices.with_artifacts().any(|i| indices.artifacts(i).iter().any(|it| it.output() == output))
+            };
             let root = match (task, output) {
-                (Some(task), Some(output)) if declared.iter().all(|known| *known.name != *output) => {
+                (Some(task), Some(output))
+                    if declared.iter().all(|known| *known.name != *output) && !is_stored(&output) => {
                     let message = format!("task {}.{task} has no output {output:?}", job.id);
                     let hint = format!("`muster artifact list {}` lists the outputs", job.id);
                     return Err(ArtifactFault::unknown(message, hint).into());

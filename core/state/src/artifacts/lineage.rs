@@ -73,7 +73,11 @@ impl Sources {
             Root::Task(job, task) => (format!("{job}.{task}"), Some(*job)),
             Root::Output(job, task, output) => (format!("{job}.{task}.{output}"), Some(*job)),
         };
-        let graph = self.graph(job);
+        let mut graph = self.graph(job);
+        // No specification has the undeclared results, or the part of one rank.
+        if let Root::Output(job, task, _) = root {
+            graph.add(format!("{job}.{task}"), name.clone());
+        }
         let first: Vec<String> = match root {
             Root::Job(job) => {
                 let tasks = self.jobs.get(job).into_iter().flat_map(|spec| &spec.tasks);

@@ -48,6 +48,8 @@ fn undeclared_results_are_stored_beside_the_declared_ones() {
     };
     assert_eq!((get(&["1.named", "-"]), get(&["1.named"])), ("1\n".into(), "job-1/named/m\n".into()));
     get(&["1"]);
+    let lineage = cluster.cli.json(&["lineage", "1.table.output"]).unwrap();
+    assert_eq!(lineage["edges"][0]["from"], "1.table", "{lineage:#}");
     let files = [
         "gang/output-rank1/same",
         "named/other-output/case1.o",
