@@ -39,7 +39,7 @@ const WAITING: usize = 16;
     after_help = "Examples:\n  muster artifact get last\n  muster artifact get '42.fit[3]' ./best\n  muster artifact get 42.train.model ./model\n  muster artifact get models/digits@prod"
 )]
 pub struct Args {
-    /// An output (42.train.model), a version (models/digits@prod), or a job (42), task (42.train) or index
+    /// An output (42.train.model), a rejected one of an attempt (42.train#1.model), a version (models/digits@prod), or a job (42), task (42.train) or index
     /// (42.train[7]). A job can also be named, unless a collection has that name; `last` is your newest job.
     #[arg(value_name = "NAME")]
     name: String,

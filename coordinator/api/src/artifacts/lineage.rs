@@ -71,7 +71,8 @@ impl Service {
             };
             let root = match (task, output) {
                 (Some(task), Some(output))
-                    if declared.iter().all(|known| *known.name != *output) && !is_stored(&output) => {
+                    if declared.iter().all(|known| *known.name != *output) && !is_stored(&output) =>
+                {
                     let message = format!("task {}.{task} has no output {output:?}", job.id);
                     let hint = format!("`muster artifact list {}` lists the outputs", job.id);
                     return Err(ArtifactFault::unknown(message, hint).into());

@@ -32,6 +32,7 @@ use muster_model::artifacts::catalog::CollectionId;
 use muster_model::ids::IndexRef;
 use muster_model::values::name::is_name;
 use muster_node::error::ApiError;
+use muster_node::limits::on_thread;
 use muster_proto::convert::TargetName;
 use muster_security::access::{Forbidden, call};
 
@@ -47,7 +48,7 @@ pub struct Named {
 struct Located {
     doc: ArtifactDoc,
     manifest: BlobId,
-    /// The index, if the artifact is an output of a job.
+    /// The index, if the artifact is one of its current outputs.
     at: Option<IndexRef>,
     /// When that job ended, ms since 1970.
     ended_ms: Option<i64>,
@@ -81,6 +82,12 @@ impl Service {
             let search = TargetName { job, task: Some(task.to_owned()), index: None, attempt: None };
             let index = Some(self.winner_of(search.clone()).await?);
             return self.locate_output(TargetName { index, ..search }, output).await;
+        }
+        if let Some((attempt, output)) = named.name.rsplit_once('.')
+            && let Ok(name) = TargetName::with_attempt(attempt)
+            && let Some(number) = name.attempt
+        {
+            return Box::pin(self.locate_rejected(name, number, output)).await;
         }
         match ArtifactName::parse(&named.name)? {
             ArtifactName::Version { collection, selector } => {
@@ -122,6 +129,42 @@ impl Service {
                 let hint = format!("only a search that has ended has one; see `muster show {}`", job.id);
                 ApiError::from(ArtifactFault::unknown(message, hint))
             })
+        })
+    }
+
+    /// Finds a rejected output of one attempt, as in `42.train#1.model`.
+    async fn locate_rejected(
+        &self,
+        name: TargetName,
+        number: u32,
+        output: &str,
+    ) -> Result<Located, ApiError> {
+        let found = self.find_named(name).await?;
+        let no = found.target.task.unwrap_or_default();
+        let at = IndexRef::new(found.target.job, no, found.target.index.unwrap_or(0));
+        let history = self.history.clone();
+        let attempts = on_thread(move || history.all(at.job, Some(at.task), Some(at.index))).await??;
+        let ended = attempts.iter().find(|ended| ended.number == number);
+        self.forward.read(|state| {
+            let job = found.job(state)?;
+            let task = &job.spec.tasks[no.0 as usize];
+            let task_id = format!("{}.{}", job.id, task.name);
+            if task.array().is_some() && found.target.index.is_none() {
+                let hint = format!("name one index, as in {task_id}[INDEX]#{number}.{output}");
+                return Err(ArtifactFault::invalid(format!("task {task_id} is an array"), hint).into());
+            }
+            let stored =
+                ended.and_then(|ended| Some((ended, ended.rejected().find(|it| it.output() == output)?)));
+            let Some((ended, artifact)) = stored else {
+                let message = format!("attempt {number} of {task_id} has no rejected output {output:?}");
+                let hint = format!(
+                    "name the output of a success without #{number}; `muster show {}` names rejected ones",
+                    job.id
+                );
+                return Err(ArtifactFault::unknown(message, hint).into());
+            };
+            let doc = views::of_attempt(state, job, ended, artifact);
+            Ok(Located { doc, manifest: artifact.manifest, at: None, ended_ms: None })
         })
     }
 

@@ -58,7 +58,7 @@ impl Service {
         }
         let needed = if dry_run { Needed::without_old_results } else { Needed::of };
         let look = |limit| self.forward.read(|state| needed(state, limit));
-        Ok(prune(&self.store, Pruner::Command, age, dry_run, look).await?)
+        Ok(prune(&self.store, &self.history, Pruner::Command, age, dry_run, look).await?)
     }
 
     /// Whether an ended job cannot run again, because its directory was pruned, or a part of it. The

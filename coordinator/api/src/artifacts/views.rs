@@ -13,7 +13,7 @@ use muster_model::values::rfc3339::rfc3339;
 use muster_node::error::ApiError;
 use muster_node::limits::on_thread;
 use muster_security::access::call;
-use muster_state::{Job, State};
+use muster_state::{History, Job, State};
 use std::collections::BTreeMap;
 
 /// The artifacts that a list has.
@@ -92,14 +92,14 @@ impl Service {
         let read = on_thread(move || history.all(at.job, Some(at.task), Some(at.index)));
         let attempts = read.await??;
         let rejected = doc.rejected;
-        let made_it = |cause: &Cause| {
+        let made_it = |ended: &History| {
             if rejected {
-                cause.is_charged() || matches!(cause, Cause::Contract(_))
+                ended.rejected().next().is_some() || matches!(ended.cause, Cause::Contract(_))
             } else {
-                *cause == Cause::Exit(0)
+                ended.cause == Cause::Exit(0)
             }
         };
-        if let Some(attempt) = attempts.iter().rfind(|attempt| made_it(&attempt.cause)) {
+        if let Some(attempt) = attempts.iter().rfind(|attempt| made_it(attempt)) {
             doc.created = Some(rfc3339(attempt.ended.wall.0));
             if let Some(origin) = &mut doc.origin {
                 (origin.attempt, origin.token) = (Some(attempt.number), Some(attempt.token.0));
@@ -230,6 +230,19 @@ pub(super) fn of_output(state: &State, job: &Job, at: IndexRef, artifact: &Artif
         origin: Some(of_origin(&origin)),
         ..ArtifactDoc::default()
     }
+}
+
+/// A rejected output under the name of its attempt.
+pub(super) fn of_attempt(state: &State, job: &Job, ended: &History, artifact: &Artifact) -> ArtifactDoc {
+    let mut doc = of_output(state, job, ended.at, artifact);
+    let last_dot = doc.id.len() - artifact.output().len() - 1;
+    doc.id.insert_str(last_dot, &format!("#{}", ended.number));
+    doc.url = url(&[("name", &doc.id)]);
+    doc.created = Some(rfc3339(ended.ended.wall.0));
+    if let Some(origin) = &mut doc.origin {
+        (origin.attempt, origin.token) = (Some(ended.number), Some(ended.token.0));
+    }
+    doc
 }
 
 fn of_origin(origin: &Origin) -> ArtifactOriginDoc {

@@ -9,6 +9,7 @@ use muster_documents::{
     SummaryLineKind, TaskFaultKind, TimelineDoc,
 };
 use muster_model::jobs::cause_kind::CauseKind;
+use muster_model::jobs::flaw;
 use muster_model::values::rfc3339::parse_rfc3339;
 use std::collections::BTreeSet;
 
@@ -70,6 +71,7 @@ pub(super) fn lines(job: &JobDoc, evidence: &JobEvidence, now_ms: i64) -> Vec<Su
     let others = lines.split_off(lines.len().min(NOTES_MAX));
     lines.extend(further(job, SummaryLineKind::Note, others.len()));
     lines.extend(of_discarded(job));
+    lines.extend(of_earlier_results(job));
     lines.extend(of_events(job));
     lines.extend(of_kept_files(job, now_ms));
     lines
@@ -98,6 +100,20 @@ fn of_discarded(job: &JobDoc) -> Option<SummaryLineDoc> {
     let name = all.next()?.name();
     let others = if all.next().is_some() { " and others" } else { "" };
     Some(note(format!("the unstored results of {name}{others} were discarded")).about([name]))
+}
+
+/// The rejected outputs of the newest attempt that another one has followed.
+fn of_earlier_results(job: &JobDoc) -> Option<SummaryLineDoc> {
+    let earlier: Vec<ListedAttempt<'_>> = attempts::all(job)
+        .filter(|it| it.next.is_some() && !it.attempt.rejected_outputs.is_empty())
+        .collect();
+    let newest = *earlier.last()?;
+    let outputs = &newest.attempt.rejected_outputs;
+    let download = ActionDoc::new(ActionKind::Download, newest.target(job.id).named(outputs.first()?));
+    let whose = if earlier.len() > 1 { " and other attempts have" } else { " has" };
+    let text =
+        format!("{}{whose} rejected outputs ({})", newest.name(), flaw::listed(outputs.iter().cloned()));
+    Some(note(text).about([newest.name()]).with_action(download.which("fetches one")))
 }
 
 /// The newest events that no other line describes.

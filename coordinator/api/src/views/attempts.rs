@@ -296,6 +296,7 @@ pub(super) fn ended_doc(
         lost_gpu_ms: lost_gpu_ms(ended).filter(|_| spec.replica.is_none() && !is_covered(spec, ended)),
         flaws: super::flaws::of_attempt(spec, ended),
         kept: super::flaws::kept(ended),
+        rejected_outputs: ended.rejected().map(|it| it.output().to_owned()).collect(),
         pruned: is_pruned,
         results_discarded: is_discarded,
         worker_removed: ended.seats.iter().any(|seat| state.worker(seat.worker).is_none()),

@@ -12,6 +12,8 @@
 //! Checkpoints only go once the members have removed their job; see `removed_jobs`.
 
 use crate::core_machine::CoreMachine;
+use crate::history::HistoryReader;
+use crate::limits::on_thread;
 use crate::store::pruned_logs::{PrunedLogs, Pruner};
 use crate::store::references::{manifests, of_spec};
 use crate::store::removed_jobs::{self, CHECKPOINTS};
@@ -54,7 +56,8 @@ pub async fn run(node: Node<CoreMachine>, store: Store, keep: Option<Duration>) 
         }
         due = Instant::now() + EVERY;
         let look = |limit| Needed::of(node.machine().read().state(), limit);
-        match prune(&store, Pruner::Setting, keep, false, look).await {
+        let history = HistoryReader::new(node.rows());
+        match prune(&store, &history, Pruner::Setting, keep, false, look).await {
             Ok(done) => {
                 let objects: u64 = done.kinds.iter().map(|kind| kind.objects).sum();
                 let bytes: u64 = done.kinds.iter().map(|kind| kind.size).sum();
@@ -182,6 +185,7 @@ pub(super) fn time(wall_ms: i64) -> SystemTime {
 /// An error of the store, or a manifest that this version cannot read. Some objects may be deleted.
 pub async fn prune(
     store: &Store,
+    history: &HistoryReader,
     pruner: Pruner,
     age: Duration,
     dry_run: bool,
@@ -222,6 +226,7 @@ pub async fn prune(
     let mut blobs = tally("blobs");
     let mut kept = Kept::default();
     kept.add(store, &first.manifests).await?;
+    kept.add(store, &rejected_manifests(history.clone(), first.jobs.clone()).await?).await?;
     for name in store.folders("blobs").await? {
         let listed = store.list_dated(&format!("blobs/{name}")).await?;
         // An old job may have been run again since the last folder.
@@ -237,6 +242,27 @@ pub async fn prune(
         }
     }
     Ok(StorePruneDoc { dry_run, kinds: vec![blobs, logs, checkpoints, rows], blobs_kept: None })
+}
+
+/// The manifests of the rejected outputs of all attempts of these jobs. The state has only the newest of each index.
+async fn rejected_manifests(
+    history: HistoryReader,
+    jobs: BTreeSet<u64>,
+) -> Result<BTreeSet<BlobId>, StoreError> {
+    let read = on_thread(move || {
+        let mut all = BTreeSet::new();
+        for job in jobs {
+            history.visit(JobId(job), None, None, &mut |ended| {
+                all.extend(ended.rejected().map(|artifact| artifact.manifest));
+                true
+            })?;
+        }
+        Ok::<_, std::io::Error>(all)
+    });
+    read.await.map_err(std::io::Error::other).and_then(|all| all).map_err(|error| StoreError::Damaged {
+        key: "the list of rejected outputs".to_owned(),
+        reason: format!("this member cannot read its ended attempts: {error}"),
+    })
 }
 
 /// What the jobs need, at most [`LOOK`] ago. It is not asked for each job, because a look visits all jobs.
@@ -407,6 +433,10 @@ mod tests {
 
     const DAY: Duration = Duration::from_secs(24 * 3_600);
 
+    fn no_history() -> HistoryReader {
+        HistoryReader::new(std::sync::Arc::new(crate::memory_rows::MemoryRows::default()))
+    }
+
     struct Rig {
         dir: tempfile::TempDir,
         store: Store,
@@ -455,9 +485,11 @@ mod tests {
         let (needed, forgotten) = (rig.tree(shared, 6, 100).await, rig.tree(alone, 5, 100).await);
         let young = rig.blob("young", 80).await;
         let look = |_| Needed { manifests: BTreeSet::from([needed]), ..Needed::default() };
-        let dry = prune(&rig.store, Pruner::Setting, DAY * 90, true, look).await.expect("dry run");
+        let dry =
+            prune(&rig.store, &no_history(), Pruner::Setting, DAY * 90, true, look).await.expect("dry run");
         assert!(rig.has(alone).await && rig.has(forgotten).await);
-        let done = prune(&rig.store, Pruner::Setting, DAY * 90, false, look).await.expect("pruned");
+        let done =
+            prune(&rig.store, &no_history(), Pruner::Setting, DAY * 90, false, look).await.expect("pruned");
         assert_eq!((dry.kinds[0].objects, &dry.kinds), (2, &done.kinds));
         for (id, stays) in [(shared, true), (needed, true), (young, true), (alone, false), (forgotten, false)]
         {
@@ -505,8 +537,10 @@ mod tests {
             ..Needed::default()
         };
 
-        let dry = prune(&rig.store, Pruner::Command, DAY * 90, true, look).await.expect("dry run");
-        let done = prune(&rig.store, Pruner::Command, DAY * 90, false, look).await.expect("pruned");
+        let dry =
+            prune(&rig.store, &no_history(), Pruner::Command, DAY * 90, true, look).await.expect("dry run");
+        let done =
+            prune(&rig.store, &no_history(), Pruner::Command, DAY * 90, false, look).await.expect("pruned");
 
         assert_eq!(dry.kinds, done.kinds);
         let left = |key: fn(u64) -> String| -> Vec<u64> {
@@ -528,10 +562,12 @@ mod tests {
         // An attempt that began 95 days ago may have stored blobs since then.
         let placed = Some(SystemTime::now() - DAY * 95);
         let storing = |_| Needed { unlisted_since: placed, ..Needed::default() };
-        prune(&rig.store, Pruner::Setting, DAY * 90, false, storing).await.expect("pruned");
+        prune(&rig.store, &no_history(), Pruner::Setting, DAY * 90, false, storing).await.expect("pruned");
         assert!(rig.has(renewed).await && rig.has(old).await);
 
-        prune(&rig.store, Pruner::Setting, DAY * 90, false, |_| Needed::default()).await.expect("pruned");
+        prune(&rig.store, &no_history(), Pruner::Setting, DAY * 90, false, |_| Needed::default())
+            .await
+            .expect("pruned");
         assert!(rig.has(renewed).await && !rig.has(old).await);
     }
 
@@ -590,7 +626,9 @@ mod tests {
         let workdir = rig.tree(file, 4, 100).await;
         assert!(is_complete(&rig.store, workdir).await.expect("read"));
         // The look has renewed both blobs.
-        prune(&rig.store, Pruner::Setting, DAY * 90, false, |_| Needed::default()).await.expect("pruned");
+        prune(&rig.store, &no_history(), Pruner::Setting, DAY * 90, false, |_| Needed::default())
+            .await
+            .expect("pruned");
         assert!(rig.has(file).await && rig.has(workdir).await);
         // A run that was interrupted leaves a manifest without its files.
         rig.store.delete([file.store_key()]).await.expect("deleted");
@@ -630,7 +668,8 @@ mod tests {
         }
         rig.put("logs/9/0/0/1.stdout", "of a job that this member does not know yet", 100).await;
         let look = |_| Needed { last_job: 8, jobs: BTreeSet::from([2]), ..Needed::default() };
-        let done = prune(&rig.store, Pruner::Setting, DAY * 90, false, look).await.expect("pruned");
+        let done =
+            prune(&rig.store, &no_history(), Pruner::Setting, DAY * 90, false, look).await.expect("pruned");
         assert_eq!((done.kinds[1].objects, done.kinds[1].size), (1, 4));
         let left: Vec<String> =
             rig.store.list("logs").await.expect("list").into_iter().map(|(key, _)| key).collect();

@@ -138,6 +138,13 @@ impl StepContext {
                 format!("Download {}", self.only_output.as_deref().unwrap_or("outputs")),
                 subject.outputs(""),
             ),
+            ActionKind::Download if target.attempt.is_some() => {
+                let artifact = format!("{}.{name}", target.id());
+                to(
+                    format!("Download {artifact}"),
+                    link("v1/artifacts/content", &[("name", artifact.as_str())]),
+                )
+            }
             ActionKind::Download => to(format!("Download {name}"), subject.outputs(name)),
             ActionKind::ListOutputs => to("All outputs", subject.page() + "#artifacts"),
             ActionKind::DownloadCheckpoint => to("Download checkpoint", subject.checkpoint()),

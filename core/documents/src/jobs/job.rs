@@ -461,6 +461,9 @@ pub struct AttemptDoc {
     /// With `at_risk_warning`: a value for `checkpoint.done` that fits its saves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub suggested_done: Option<String>,
+    /// The names of the outputs that it has stored as rejected. `JOB.TASK#NUMBER.OUTPUT` names such an artifact.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rejected_outputs: Vec<String>,
 }
 
 impl AttemptDoc {

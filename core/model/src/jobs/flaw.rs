@@ -340,6 +340,9 @@ pub enum Remnant {
     FailedLine(FailedLine),
     /// Only from a rank with a validation metric. Since cluster version 7.
     SaveScores(Box<crate::training::best::SaveScores>),
+    /// A rejected artifact. Only the history has it, because a later attempt replaces those of the index. Since
+    /// cluster version 7.
+    Rejected(Box<Artifact>),
 }
 
 /// What the worker knows about the disk when a rank fails. Sizes are in bytes.

@@ -264,5 +264,7 @@ fn golden_flaws() {
     let remnants = vec![Remnant::Flaw(beyond_limit), explained];
     let ended = ReportKind::Ended { outcome: Outcome::Exit(0), artifacts: Vec::new(), ran_ms: 5, remnants };
     golden.value("beyond_limit", &ended);
+    let remnants = vec![Remnant::Rejected(Box::new(super::basic::artifact().rejected()))];
+    golden.value("history_with_rejected", &crate::History { remnants, ..super::attempt::history() });
     golden.finish();
 }

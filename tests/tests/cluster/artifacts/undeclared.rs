@@ -92,3 +92,17 @@ fn rejected_results_are_those_of_the_last_failure_and_feed_nothing() {
     assert_eq!(huge["kept"][0]["files"], "workdir/map", "{huge:#}");
     assert!(saves["kept"][0]["reason"].as_str().unwrap().contains("the limit for a file"), "{saves:#}");
 }
+
+#[test]
+fn rejected_results_keep_the_name_of_their_attempt_after_a_rerun() {
+    let cluster = Cluster::start(1, 1, &["--cpus", "4", "--notice-sources", ""]);
+    let tasks = "\n  t: {run: echo $MUSTER_ATTEMPT > m; test $MUSTER_ATTEMPT = 2, outputs: {m: {path: m}}}";
+    assert_eq!(finished(&cluster, tasks)["state"], "failed");
+    let _ = cluster.cli.run(&["rerun", "1", "--failed"]).ok();
+    let _ = cluster.cli.run(&["wait", "1"]).ok();
+    let get = |name: &str| cluster.cli.run(&["artifact", "get", name, "-"]);
+    assert_eq!([get("1.t#1.m").ok(), get("1.t.m").ok()], ["1\n", "2\n"]);
+    assert_ne!(get("1.t#2.m").code, Some(0));
+    let shown = cluster.cli.run(&["show", "1"]).ok();
+    assert!(shown.contains("muster artifact get '1.t#1.m'"), "{shown}");
+}

@@ -3,9 +3,11 @@
 
 use crate::apply::training::stall;
 use crate::jobs::job::Job;
+use crate::rows::History;
 use crate::store::State;
 use muster_model::artifacts::artifact::Artifact;
 use muster_model::jobs::attempt::{Attempt, Cause, StopReason};
+use muster_model::jobs::flaw::Remnant;
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::retry::{ChargedEnd, RetryPolicy};
 
@@ -48,6 +50,16 @@ impl State {
             _ => return false,
         };
         !left.tries_again(end, 1)
+    }
+}
+
+impl History {
+    /// The artifacts that the attempt has stored without a success.
+    pub fn rejected(&self) -> impl Iterator<Item = &Artifact> {
+        self.remnants.iter().filter_map(|remnant| match remnant {
+            Remnant::Rejected(artifact) => Some(&**artifact),
+            _ => None,
+        })
     }
 }
 

@@ -13,6 +13,7 @@ use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, Cause};
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::checkpoint::next_resume;
+use muster_model::jobs::flaw::Remnant;
 use muster_model::jobs::job::IndexState;
 use muster_model::time::Stamp;
 use muster_model::training::lineage::{Quality, saves};
@@ -36,7 +37,7 @@ impl Apply<'_> {
         let artifacts = &*artifacts;
         // 2. Free what it holds.
         self.book_start_of_move(token);
-        let Some(attempt) = self.unlink_ended(token, &cause) else { return };
+        let Some(mut attempt) = self.unlink_ended(token, &cause) else { return };
         let at = attempt.at;
         // 3. Find its final cause, and the next state of its index.
         let (cause, out_of_time) = self.cause_for_index(&attempt, cause, ran_ms);
@@ -76,6 +77,12 @@ impl Apply<'_> {
         self.count_end(&attempt, &cause);
         self.weigh_end(&attempt, &cause, ran_ms);
         self.note_refusal(&attempt, &cause);
+        if rules.results_are_kept() {
+            let rejected = rejected_results(next.state, artifacts).into_iter();
+            attempt
+                .remnants
+                .extend(rejected.map(|it| Remnant::Rejected(Box::new(Artifact { items: None, ..it }))));
+        }
         let ended = self.history(attempt, cause, retried);
         self.remember_seats();
         self.record_crash();

@@ -393,6 +393,7 @@ fn of_ranks(remnants: &[Remnant]) -> Vec<Flaw> {
             | Remnant::Disk(_)
             | Remnant::FailedLine(_)
             | Remnant::Merged(_)
+            | Remnant::Rejected(_)
             | Remnant::Unwritten(_)
             | Remnant::Kept(_)
             | Remnant::Written(_) => continue,
@@ -486,8 +487,13 @@ mod tests {
         let mut test = TestState::with_worker(0);
         test.submit(&TestJob::new().task(&[]));
         let task = &test.state.job(JobId(1)).expect("a job").spec.tasks[0];
-        let mut artifacts =
-            [Artifact { name: "output".into(), manifest: BlobId([1; 32]), size: 1, lacks: None, items: None }];
+        let mut artifacts = [Artifact {
+            name: "output".into(),
+            manifest: BlobId([1; 32]),
+            size: 1,
+            lacks: None,
+            items: None,
+        }];
         mark_abandoned(task, &[Flaw::Abandoned { files: vec!["a.csv".into()] }], &mut artifacts);
         assert_eq!(artifacts[0].lacks.as_deref(), Some("a.csv (written by an earlier attempt)"));
     }
