@@ -199,7 +199,7 @@ class Client:
         call = Call("GET", "/v1/artifacts/content", {"name": name, "namespace": namespace})
         with self._transport.stream(call) as response:
             if response.headers.get("Muster-Rejected"):
-                warnings.warn(f"{name} is rejected, because its task has failed", stacklevel=2)
+                warnings.warn(f"{name} is rejected, because its attempt did not succeed", stacklevel=2)
             return save(response, Path(to), force=force)
 
     def upload(

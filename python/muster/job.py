@@ -132,7 +132,7 @@ class Job:
         paths = []
         for output in outputs:
             if output["rejected"]:
-                warnings.warn(f"{output['id']} is rejected, because its task has failed", stacklevel=2)
+                warnings.warn(f"{output['id']} is rejected, because its attempt did not succeed", stacklevel=2)
             if lacks := output.get("incomplete"):
                 warnings.warn(f"{output['id']} is incomplete: it lacks {lacks}", stacklevel=2)
             index = output["index"]

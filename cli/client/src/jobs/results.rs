@@ -66,7 +66,7 @@ impl KeptPaths {
             lines.push(format!("results that no output declares are stored; {download}"));
         }
         if self.has_rejected {
-            lines.push(format!("the results of the failure are stored as rejected; {download}"));
+            lines.push(format!("the results so far are stored as rejected; {download}"));
         }
         let downloads = lines.len();
         let mut left = attempts.iter().rev().flat_map(|it| it.kept.iter().map(move |kept| (*it, kept)));

@@ -39,8 +39,9 @@ const WAITING: usize = 16;
     after_help = "Examples:\n  muster artifact get last\n  muster artifact get '42.fit[3]' ./best\n  muster artifact get 42.train.model ./model\n  muster artifact get models/digits@prod"
 )]
 pub struct Args {
-    /// An output (42.train.model), a rejected one of an attempt (42.train#1.model), a version (models/digits@prod), or a job (42), task (42.train) or index
-    /// (42.train[7]). A job can also be named, unless a collection has that name; `last` is your newest job.
+    /// An output (42.train.model), a rejected one of an attempt (42.train#1.model), a version (models/digits@prod),
+    /// or a job (42), task (42.train) or index (42.train[7]). A job can also be named, unless a collection has that
+    /// name; `last` is your newest job.
     #[arg(value_name = "NAME")]
     name: String,
     /// Where to write it; `-` is stdout, for a single file [default: the name of the file, the output or the collection].
@@ -142,7 +143,7 @@ pub(super) fn warn_of_flaws(doc: &ArtifactDoc) {
         output::talk(&format!("warning: {} is incomplete: it lacks {lacks}", doc.id));
     }
     if doc.rejected {
-        output::talk(&format!("warning: {} is rejected: its task has failed", doc.id));
+        output::talk(&format!("warning: {} is rejected: its attempt did not succeed", doc.id));
     }
 }
 

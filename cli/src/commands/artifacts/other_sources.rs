@@ -7,7 +7,9 @@ use muster_client::Client;
 use muster_client::failure::Failure;
 use muster_client::jobs::job_page;
 use muster_client::output::time;
-use muster_documents::{CheckpointsDoc, JobDoc};
+use muster_client::output::visible::visible;
+use muster_client::output::zone::Zone;
+use muster_documents::{ActionDoc, ActionKind, ActionTarget, AttemptDoc, CheckpointsDoc, JobDoc, TaskDoc};
 use muster_model::artifacts::tree::Tree;
 use muster_model::values::rfc3339::parse_rfc3339;
 use muster_model::values::shell::quoted;
@@ -28,16 +30,19 @@ pub(super) async fn no_outputs(client: &mut Client, id: &str) -> Failure {
         Err(failure) => return failure,
     };
     let mut steps: Vec<String> = checkpoint_step(client, id).await.into_iter().collect();
-    steps.extend(kept_step(&job));
+    steps.extend(earlier_step(&job));
+    steps.extend(kept_step(job.id, job.tasks.iter()));
     if !job.state.has_ended() {
         steps.push(format!(
             "a task stores its outputs when it succeeds; `muster wait {}` waits for that",
             quoted(id)
         ));
+    } else if job.tasks.iter().flat_map(|task| &task.attempts).any(|it| it.results_discarded) {
+        steps.insert(0, "`cancel --discard-results` has given up its results".to_owned());
     } else if steps.is_empty() {
         steps.push(format!(
-            "a task stores its `outputs`, or the paths of `muster run --keep`, if it succeeds; `muster logs {}` \
-             prints what it has written",
+            "a task stores its `outputs`, the paths of `muster run --keep`, and the files in $MUSTER_OUTPUT_DIR; \
+             `muster logs {}` prints what it has written",
             quoted(id)
         ));
     }
@@ -79,12 +84,35 @@ pub(super) async fn checkpoint_step(client: &mut Client, id: &str) -> Option<Str
     Some(format!("`muster checkpoint get {id}` fetches the files of its last checkpoint"))
 }
 
-fn kept_step(job: &JobDoc) -> Option<String> {
+/// The attempts of these tasks, the newest of each first.
+fn newest_first<'a>(
+    tasks: impl Iterator<Item = &'a TaskDoc>,
+) -> impl Iterator<Item = (&'a TaskDoc, &'a AttemptDoc)> {
+    tasks.flat_map(|task| task.attempts.iter().rev().map(move |it| (task, it)))
+}
+
+/// Fetches a rejected output that a later attempt has replaced.
+fn earlier_step(job: &JobDoc) -> Option<String> {
+    let (task, attempt) = newest_first(job.tasks.iter()).find(|(_, it)| !it.rejected_outputs.is_empty())?;
+    let index = ActionTarget::index(job.id, &task.name, attempt.index);
+    let target =
+        ActionTarget { attempt: Some(attempt.number), ..index }.named(attempt.rejected_outputs.first()?);
+    Some(ActionDoc::new(ActionKind::Download, target).which("fetches a rejected output").sentence())
+}
+
+/// Names the files that the newest attempt with such files still has on its worker.
+pub fn kept_step<'a>(job: u64, tasks: impl Iterator<Item = &'a TaskDoc>) -> Option<String> {
     let now_ms = time::now_ms();
-    let mut attempts = job.tasks.iter().flat_map(|task| task.attempts.iter().rev().map(move |it| (task, it)));
-    let (task, attempt) = attempts.find(|(_, attempt)| {
-        attempt.kept.iter().any(|kept| parse_rfc3339(&kept.until).is_ok_and(|until| until > now_ms))
+    let (task, attempt, kept) = newest_first(tasks).find_map(|(task, attempt)| {
+        let kept =
+            attempt.kept.iter().find(|it| parse_rfc3339(&it.until).is_ok_and(|until| until > now_ms))?;
+        Some((task, attempt, kept))
     })?;
-    let command = crate::commands::jobs::show::kept_command(job.id, task, attempt);
-    Some(format!("`{command}` fetches the files that it has left on its worker"))
+    let command = crate::commands::jobs::show::kept_command(job, task, attempt);
+    let zone = Zone::of(&kept.until);
+    Some(format!(
+        "`{command}` fetches the files that it has left on its worker ({}), at most until {} {zone}",
+        visible(&kept.files),
+        zone.time(&kept.until)
+    ))
 }

@@ -39,7 +39,7 @@ fn text(doc: &ArtifactDoc) -> String {
     let mut lines = vec![("artifact", doc.id.clone()), ("namespace", doc.namespace.clone())];
     lines.extend(doc.incomplete.as_ref().map(|lacks| ("state", format!("incomplete: it lacks {lacks}"))));
     if doc.rejected {
-        lines.push(("state", "rejected: its task has failed; kept for inspection".to_owned()));
+        lines.push(("state", "rejected: its attempt did not succeed; kept for inspection".to_owned()));
     }
     lines.push(("aliases", doc.aliases.join(", ")));
     lines.extend([("size", time::size(doc.size)), ("hash", doc.hash.clone())]);

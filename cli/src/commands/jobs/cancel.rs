@@ -1,5 +1,6 @@
 //! `muster cancel ID…`: cancels jobs, tasks or indices that are not final.
 
+use crate::commands::artifacts::other_sources::kept_step;
 use crate::commands::services;
 use muster_client::failure::{Done, Failure};
 use muster_client::global::Global;
@@ -8,6 +9,7 @@ use muster_client::jobs::mutate::{MutateArgs, Verb, mutate_and_list};
 use muster_client::output::plural::plural;
 use muster_client::{Client, output};
 use muster_documents::{AttemptDoc, AttemptStateWord, JobDoc, TaskDoc, TaskStateWord};
+use muster_model::values::shell::quoted;
 use muster_proto::api::JobPageRequest;
 
 /// Up to this number of targets, the tasks that the cancel waits for are named.
@@ -68,6 +70,7 @@ async fn remarks(global: &Global, ids: &[String], is_discarding: bool) -> Result
                 waits |= found.len() > before;
             }
             found.extend(services::replacement_note(&page.job));
+            found.extend(results(&mut client, id, is_discarding).await);
             if page.job.counts.total > 1 && page.job.started.is_some() && !id.contains('.') {
                 let all = JobPageRequest { id: id.clone(), brief: true, ..JobPageRequest::default() };
                 found.extend(cleanups(&fetch(&mut client, &all).await?.job));
@@ -78,6 +81,33 @@ async fn remarks(global: &Global, ids: &[String], is_discarding: bool) -> Result
         found.push(DISCARD_HINT.to_owned());
     }
     Ok(found)
+}
+
+/// Says where the results of a cancelled job, task or index are. Empty if that cannot be read.
+pub(super) async fn results(client: &mut Client, id: &str, is_discarding: bool) -> Vec<String> {
+    let states = vec!["running".to_owned(), "cancelled".to_owned()];
+    let request = JobPageRequest { id: id.to_owned(), states, limit: TASKS_MAX, ..JobPageRequest::default() };
+    match fetch(client, &request).await {
+        Ok(page) => result_lines(&page.job, id, is_discarding),
+        Err(_) => Vec::new(),
+    }
+}
+
+fn result_lines(job: &JobDoc, id: &str, is_discarding: bool) -> Vec<String> {
+    // A replica stores no results.
+    if services::replacement_note(job).is_some() {
+        return Vec::new();
+    }
+    let all = || job.tasks.iter().flat_map(attempts);
+    let download = format!("`muster artifact get {}`", quoted(id));
+    let mut lines = Vec::new();
+    if !is_discarding && all().any(|it| it.asked_to_stop.is_some() && it.ended.is_none()) {
+        lines.push(format!("hint: after its end, {download} fetches any results, as rejected outputs"));
+    } else if all().any(|it| !it.rejected_outputs.is_empty()) {
+        lines.push(format!("hint: {download} fetches its results, as rejected outputs"));
+    }
+    lines.extend(kept_step(job.id, job.tasks.iter()).map(|step| format!("hint: {step}")));
+    lines
 }
 
 /// Names the cleanup tasks that the cancel of a whole job has dropped, and those that it has left.
@@ -196,5 +226,25 @@ mod tests {
             let line = interrupted_line(&JobDoc { id: 4, ..JobDoc::default() }, &task);
             assert_eq!(line.as_deref(), expected, "{state} {checkpoint_step:?}");
         }
+    }
+
+    #[test]
+    fn cancel_names_stored_results_and_kept_files() {
+        let lines = |attempt: AttemptDoc| {
+            let task = TaskDoc { name: "fit".into(), attempts: vec![attempt], ..TaskDoc::default() };
+            result_lines(&JobDoc { id: 4, tasks: vec![task], ..JobDoc::default() }, "4", false).join("\n")
+        };
+        let stored = lines(AttemptDoc { rejected_outputs: vec!["output".into()], ..AttemptDoc::default() });
+        assert_eq!(stored, "hint: `muster artifact get 4` fetches its results, as rejected outputs");
+        let files = muster_documents::KeptFilesDoc {
+            worker: "w1".into(),
+            path: "kept/4.fit-1".into(),
+            files: "output/rows.csv".into(),
+            size: 1,
+            until: "2999-01-01T00:00:00Z".into(),
+            reason: None,
+        };
+        let kept = lines(AttemptDoc { number: 1, kept: vec![files], ..AttemptDoc::default() });
+        assert!(kept.contains("'4.fit#1:'") && kept.contains("(output/rows.csv), at most until "), "{kept}");
     }
 }

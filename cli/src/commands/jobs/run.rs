@@ -543,6 +543,9 @@ async fn cancel(
         is_accepted.set(true);
         if let Some(printer) = printer {
             stream(&mut client, job, printer).await?;
+            for line in super::cancel::results(&mut client, &job.to_string(), false).await {
+                output::talk(&line);
+            }
             let request = GetRequest { id: job.to_string() };
             let (_, saved) = client
                 .document::<CheckpointsDoc>(async |api| api.list_checkpoints(request.clone()).await)

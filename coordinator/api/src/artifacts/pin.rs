@@ -232,7 +232,7 @@ impl Service {
         if found.doc.rejected {
             let hint = format!("`muster show {id}` names the cause");
             return Err(ArtifactFault::invalid(
-                format!("{reference} is rejected, because its task has failed"),
+                format!("{reference} is rejected, because its attempt did not succeed"),
                 hint,
             )
             .into());

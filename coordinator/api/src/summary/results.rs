@@ -123,9 +123,12 @@ pub(super) fn of_success(state: &State, job: &Job, doc: &JobDoc) -> Vec<ActionDo
     actions
 }
 
-/// Fetches what the first failed index has stored. The cause of a violated contract names its output already.
+/// Fetches what the first failed or cancelled index has stored. The cause of a violated contract names its output
+/// already.
 pub(super) fn of_failure(job: &Job, doc: &JobDoc) -> Option<ActionDoc> {
-    let failed = attempts::failed(doc).first().copied()?;
+    let cancelled =
+        || attempts::all(doc).find(|it| it.next.is_none() && !it.attempt.rejected_outputs.is_empty());
+    let failed = attempts::failed(doc).first().copied().or_else(cancelled)?;
     let at = index_ref(job, failed)?;
     let stored = job.tasks().get(at.task.0 as usize)?.indices.artifacts(at.index);
     if failed.attempt.kind().0 == CauseKind::Contract || !stored.iter().any(Artifact::is_rejected) {

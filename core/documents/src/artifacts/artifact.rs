@@ -32,7 +32,7 @@ pub struct ArtifactDoc {
     pub created: Option<String>,
     /// The user who uploaded it, or who submitted its job.
     pub user: String,
-    /// Whether it is kept only for inspection, because its task has failed.
+    /// Whether it is kept only for inspection, because its attempt did not succeed.
     pub rejected: bool,
     /// What made it. `null` for an upload.
     pub origin: Option<ArtifactOriginDoc>,

@@ -46,13 +46,15 @@ fn discard_stops_the_hash_of_a_huge_output_that_a_cancel_waits_for() {
 
     let ran = cluster.cli.run(&["cancel", "--discard-results", "1.t"]);
 
-    assert_eq!((ran.code, ran.stderr.as_str()), (Some(0), "cancelled task 1.t (1 index)\n"));
+    assert_eq!((ran.code, ran.stderr.lines().next()), (Some(0), Some("cancelled task 1.t (1 index)")));
     let doc = cluster.finished(job, SOON);
     assert_eq!(doc["state"], "cancelled");
     let end = "cancelled by a user; its unstored results were discarded";
     assert_eq!(doc["tasks"][0]["attempts"][0]["cause_text"], end);
     let shown = cluster.cli.run(&["show", "1"]).ok();
     assert!(shown.contains("the unstored results of t#1 were discarded"), "{shown}");
+    let none = cluster.cli.run(&["artifact", "get", "1"]).stderr;
+    assert!(none.contains("has given up its results") && none.contains("'1.t#1:'"), "{none}");
     until("the end of the hash", SOON, || (!reads_it()).then_some(()).ok_or_else(|| cluster.logs()));
     until("the entry of the audit log", SOON, || {
         let audit = cluster.cli.run(&["audit", "list"]);

@@ -195,7 +195,9 @@ tasks:
          (unless the program had failed)\n\
          hint: the cancel waits for that; `--discard-results` gives it up\n"
     );
-    assert_eq!((ran.code, ran.stderr.as_str()), (Some(0), expected.as_str()));
+    // The other task may have ended already, and then has no hint.
+    let said: String = ran.stderr.split_inclusive('\n').filter(|it| !it.contains("after its end")).collect();
+    assert_eq!((ran.code, said), (Some(0), expected));
     wait_for(["storing", "cancelled"]);
     muster_tests::cluster::bring_store_back(&away, &store);
     let number = job.parse().unwrap();

@@ -155,7 +155,8 @@ pub(crate) fn rerun_of_a_task_that_still_stops_starts_it_again_later() {
     let job = cluster.submit(&cluster.file("again.yaml", &text));
     until("the first attempt", SOON, || ready.exists().then_some(()).ok_or_else(|| cluster.logs()));
     let id = job.to_string();
-    assert_eq!(cluster.cli.run(&["cancel", &id]).stderr, format!("cancelled job {job} (1 index)\n"));
+    let said = cluster.cli.run(&["cancel", &id]).stderr;
+    assert!(said.starts_with(&format!("cancelled job {job} (1 index)\nhint: after its end, ")), "{said}");
     let ran = cluster.cli.run(&["rerun", &id, "--failed"]);
     let expected = format!(
         "rerunning job {job} (1 index)\n\

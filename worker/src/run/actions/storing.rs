@@ -284,11 +284,13 @@ pub(super) async fn store(
             () = give_up.cancelled() => {
                 // The commits have ended too.
                 let _ = tokio::time::timeout(REASON_WITHIN, saved.clone()).await;
+                let mut kept = Vec::new();
                 if let Some((preparer, name)) = left.clone() {
-                    let _ = tokio::task::spawn_blocking(move || preparer.stored(token, &name, &[])).await;
+                    let found = tokio::task::spawn_blocking(move || preparer.stored(token, &name, &[])).await;
+                    kept.extend(found.ok().flatten().map(Remnant::Kept));
                 }
                 // The log has ended or cancelled the attempt, so this is not its cause.
-                ((Outcome::Evicted, Vec::new()), Vec::new())
+                ((Outcome::Evicted, Vec::new()), kept)
             }
         }
     };

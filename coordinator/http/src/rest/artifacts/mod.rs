@@ -105,7 +105,7 @@ pub(super) fn routes(api: Api) -> Api {
         .answer_header("Muster-Incomplete", "`true` if the artifact lacks files that its task has written")
         .answer_header(
             "Muster-Rejected",
-            "`true` if the output is kept only for inspection, because its task has failed",
+            "`true` if the output is kept only for inspection, because its attempt did not succeed",
         )
         .refuses(&[206, 304, 416]);
     let about = "Upload a new version.\nThe body is a tar archive, which may be compressed with gzip, or with \
