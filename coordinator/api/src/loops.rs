@@ -25,7 +25,9 @@ use muster_node::membership::{absences, leaderless, own_events, unreachable};
 use muster_node::notify::MlflowConfig;
 use muster_node::sessions::certificates::{self, Certificates};
 use muster_node::sessions::registry::Sessions;
-use muster_node::store::{Store, cache_retention, downloads, events, marker, milestones, outage, retention};
+use muster_node::store::{
+    Store, cache_retention, checkpoint_marks, downloads, events, marker, milestones, outage, retention,
+};
 use muster_node::{disk_handover, disk_report};
 use muster_proto::supervise::{self, Task};
 use muster_raft::Role;
@@ -60,6 +62,7 @@ impl Loops {
             downloads::run(forward.node().clone(), store)
         });
         self.start_with("older_checkpoints", store.clone(), milestones::run);
+        self.start_with("checkpoint_marks", store.clone(), checkpoint_marks::run);
         self.start_with("store_marker", store.clone(), |forward, store| {
             marker::run(forward.node().clone(), store)
         });

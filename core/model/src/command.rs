@@ -469,12 +469,14 @@ pub enum Command {
         why: String,
     },
     /// Follows `Restored` with what the store got after the backup: its highest job ID, and checkpoints,
-    /// oldest first. `missing` are the checkpoints of the backup that the store no longer has.
+    /// oldest first. `missing` are the checkpoints of the backup that the store no longer has. `marks` are the
+    /// later pins, holds and best values of listed checkpoints.
     #[serde(skip)]
     AdoptStored {
         last_job: JobId,
         checkpoints: Vec<(IndexRef, crate::jobs::checkpoint::Checkpoint)>,
         missing: Vec<(IndexRef, crate::jobs::checkpoint::ObjectOrigin)>,
+        marks: Vec<crate::training::store_mark::StoreMark>,
     },
     /// Follows `Restored`: holds all jobs, and pauses all definitions and deliveries.
     #[serde(skip)]

@@ -134,6 +134,11 @@ impl State {
         self.checkpoints.get(&at).map_or(&[], Vec::as_slice)
     }
 
+    /// All indices that have checkpoints, with these.
+    pub fn checkpoint_lists(&self) -> impl Iterator<Item = (IndexRef, &[Checkpoint])> {
+        self.checkpoints.iter().map(|(at, kept)| (*at, kept.as_slice()))
+    }
+
     /// The checkpoint from which the next attempt of an index resumes.
     #[must_use]
     pub fn next_resume(&self, at: IndexRef) -> Option<&Checkpoint> {

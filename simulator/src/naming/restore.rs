@@ -46,6 +46,7 @@ impl Run {
             last_job: old.last_job(),
             checkpoints: checkpoints.clone(),
             missing,
+            marks: Vec::new(),
         });
         if self.plant == Some(Plant::AdoptsOnlyNewest) {
             self.plant_adopts_only_newest(&checkpoints);

@@ -2,6 +2,7 @@
 //! these is lost, so a checkpoint counts if the manifests of all its ranks exist. A rank stores its
 //! manifest last, and a worker verifies the files before it resumes.
 
+use super::later_marks::LaterMarks;
 use super::later_records::LaterRecords;
 use crate::core_machine::CoreMachine;
 use crate::store::removed_jobs::kept_mark;
@@ -40,15 +41,17 @@ pub struct Later {
     pub adopted: Vec<(IndexRef, Checkpoint)>,
     /// Checkpoints of the backup that the old cluster has deleted since.
     pub missing: Vec<(IndexRef, ObjectOrigin)>,
-    /// Names of the older checkpoints that the adoption has pinned.
+    /// Names of the checkpoints that the adoption has pinned.
     pub pinned: Vec<String>,
     /// Folders of newer checkpoints that may lack a rank.
     pub incomplete: Vec<String>,
-    /// Folders with the checkpoints of later jobs. The cluster never deletes them.
+    /// Folders with the checkpoints of later jobs, and of past ones that a later stored job has named. The cluster
+    /// never deletes them.
     pub kept: Vec<String>,
     /// Whether there are later jobs or files, which may have been published as versions.
     pub has_work: bool,
     pub records: LaterRecords,
+    pub marks: LaterMarks,
 }
 
 /// The fields of a manifest that the log records.
@@ -84,7 +87,7 @@ impl Later {
             saved.iter().chain(&logged).chain(&records.last_job).copied().max().filter(|last| *last > known);
         let mut later = Self { last_job, records, ..Self::default() };
         let mut manifests = BTreeSet::new();
-        for job in saved {
+        for &job in &saved {
             let folder = format!("checkpoints/{job}");
             let is_in_state = machine.read().state().job(JobId(job)).is_some();
             if job > known {
@@ -95,6 +98,13 @@ impl Later {
             }
         }
         later.find_missing(store, machine, &manifests).await?;
+        later.marks = LaterMarks::find(store, machine, &later.adopted).await?;
+        for job in saved {
+            if job <= known && later.marks.past_jobs.contains(&JobId(job)) {
+                store.put_at(&kept_mark(JobId(job)), Bytes::new()).await?;
+                later.kept.push(format!("checkpoints/{job}"));
+            }
+        }
         later.has_work = last_job.is_some() || has_blob_after(store, created).await?;
         Ok(later)
     }
@@ -213,28 +223,36 @@ impl Later {
     }
 
     /// The commands that record the findings. The missing checkpoints come first, so that they do not count for `keep`.
+    /// The marks come twice: an adoption rotates the checkpoints of the backup, and lists the later ones.
     pub(super) fn commands(&self) -> Vec<Command> {
         let last_job = JobId(self.last_job.unwrap_or_default());
-        let command = |checkpoints: &[_], missing: &[_]| Command::AdoptStored {
+        let command = |checkpoints: &[_], missing: &[_], marks: &[_]| Command::AdoptStored {
             last_job,
             checkpoints: checkpoints.to_vec(),
             missing: missing.to_vec(),
+            marks: marks.to_vec(),
         };
-        let missing = self.missing.chunks(AT_ONCE).map(|missing| command(&[], missing));
-        let adopted = self.adopted.chunks(AT_ONCE).map(|adopted| command(adopted, &[]));
+        let missing = self.missing.chunks(AT_ONCE).map(|missing| command(&[], missing, &[]));
+        let marks = self.marks.marks.chunks(AT_ONCE).map(|marks| command(&[], &[], marks));
+        let adopted = self.adopted.chunks(AT_ONCE).map(|adopted| command(adopted, &[], &[]));
         missing
+            .chain(marks.clone())
             .chain(adopted)
-            .chain(self.last_job.map(|_| command(&[], &[])))
+            .chain(marks)
+            .chain(self.last_job.map(|_| command(&[], &[], &[])))
             .chain(self.records.commands())
             .collect()
     }
 
     /// Notes what these commands have pinned.
     pub(super) fn note_pins(&mut self, state: &State) {
+        let marked = self.marks.pins();
+        let is_new = |at: IndexRef, it: &Checkpoint| {
+            it.protection.is_pin_of_restore
+                || (it.protection.is_pinned && marked.contains(&(at, ObjectOrigin::of(it))))
+        };
         for job in state.jobs() {
-            for (at, one) in
-                state.checkpoints_of(job.id, None).filter(|(_, it)| it.protection.is_pin_of_restore)
-            {
+            for (at, one) in state.checkpoints_of(job.id, None).filter(|(at, it)| is_new(*at, it)) {
                 let task = job.spec.task(at.task);
                 let name = CheckpointName {
                     job: job.id.0,

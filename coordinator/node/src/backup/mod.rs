@@ -26,6 +26,7 @@ mod format;
 pub mod key_copy;
 mod later;
 mod later_attempts;
+mod later_marks;
 mod later_records;
 mod read;
 pub mod recording;

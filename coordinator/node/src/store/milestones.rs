@@ -5,6 +5,7 @@
 use crate::error::ApiError;
 use crate::forward::Forward;
 use crate::store::past_jobs::{self, Expiry};
+use crate::store::removed_jobs::kept_mark;
 use crate::store::{Store, StoreError};
 use muster_model::command::Command;
 use muster_model::ids::IndexRef;
@@ -119,6 +120,10 @@ async fn expire(
     if !is_free(past.as_ref().map_or("", PastJob::namespace)) {
         return Ok(());
     }
+    // The old cluster may have held one of them.
+    if store.exists_at(&kept_mark(expiry.job)).await? {
+        return Ok(());
+    }
     // A job that has run again has a later end, with an expiry of its own.
     if let Some(mut past) = past.filter(|past| Expiry::of(past) == expiry) {
         let indices = past.with_expiring_files();
@@ -184,7 +189,10 @@ mod tests {
         assert!(listed.len() > 3, "{listed:?}");
 
         expire(&store, SECRET, expiry, |_| false).await.expect("nothing");
+        store.put_at(&kept_mark(JobId(1)), "".into()).await.expect("written");
+        expire(&store, SECRET, expiry, |_| true).await.expect("kept by a restore");
         assert_eq!((left(), Expiry::all(&store).await.expect("listed")), (listed, vec![expiry]));
+        store.delete([kept_mark(JobId(1))]).await.expect("deleted");
         expire(&store, SECRET, expiry, |namespace| namespace == "vision").await.expect("expired");
         assert_eq!((left(), Expiry::all(&store).await.expect("listed")), (vec![8, 9, 10], vec![]));
     }

@@ -2,6 +2,7 @@
 //! ended attempts.
 
 pub mod cache_retention;
+pub mod checkpoint_marks;
 pub mod daily_backup;
 pub mod downloads;
 pub mod events;

@@ -14,7 +14,8 @@ use std::time::SystemTime;
 /// The folder of checkpoints in the store. It has one subfolder for each job.
 pub(super) const CHECKPOINTS: &str = "checkpoints";
 
-/// The object with which a restore keeps the checkpoints of a job that its backup does not have.
+/// The object with which a restore keeps the checkpoints of a job that its backup does not have, or that a later
+/// stored job has named.
 pub(crate) fn kept_mark(job: JobId) -> String {
     format!("{CHECKPOINTS}/{job}/kept-by-restore")
 }

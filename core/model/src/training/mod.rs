@@ -27,6 +27,7 @@ pub mod seating;
 pub mod setback;
 pub mod slow_start;
 pub mod stall;
+pub mod store_mark;
 pub mod straggler;
 pub mod timesheet;
 pub mod verdict;

@@ -247,8 +247,8 @@ impl Apply<'_> {
                 None => self.forget_ended(*worker, incarnation.as_ref()),
             },
             Command::Restored => self.restored(),
-            Command::AdoptStored { last_job, checkpoints, missing } => {
-                Ok(self.adopt_stored(*last_job, checkpoints, missing))
+            Command::AdoptStored { last_job, checkpoints, missing, marks } => {
+                Ok(self.adopt_stored(*last_job, checkpoints, missing, marks))
             }
             Command::HoldRestored => Ok(self.hold_restored()),
             Command::SetBudget { request, scope, budget } => {

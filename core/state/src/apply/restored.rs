@@ -12,6 +12,7 @@ use muster_model::reply::Reply;
 use muster_model::sort::Order;
 use muster_model::time::Wall;
 use muster_model::training::lineage::{Quality, candidates};
+use muster_model::training::store_mark::StoreMark;
 use muster_model::workers::worker::WorkerState;
 use std::collections::BTreeSet;
 
@@ -80,6 +81,7 @@ impl Apply<'_> {
         last_job: JobId,
         checkpoints: &[(IndexRef, Checkpoint)],
         missing: &[(IndexRef, ObjectOrigin)],
+        marks: &[StoreMark],
     ) -> Reply {
         // 1. Continue the IDs, and forget what the old cluster has deleted.
         self.state.meta.edit().last_job = self.state.meta.last_job.max(last_job.0);
@@ -103,6 +105,7 @@ impl Apply<'_> {
             }
             adopted.insert(*at);
         }
+        marks.iter().for_each(|mark| self.restore_mark(mark));
         for at in &adopted {
             self.pin_older(*at);
         }
@@ -116,6 +119,15 @@ impl Apply<'_> {
             }
         }
         Reply::Done
+    }
+
+    /// Gives a listed checkpoint what the old cluster has marked in the store.
+    fn restore_mark(&mut self, mark: &StoreMark) {
+        let is_meant = |it: &Checkpoint| it.is_stored() && ObjectOrigin::of(it) == mark.checkpoint;
+        if let Some(place) = self.state.checkpoints(mark.at).iter().rposition(is_meant) {
+            let kept = self.state.checkpoints.get_mut(&mark.at).expect("it has that position");
+            mark.reason.restore(&mut kept[place]);
+        }
     }
 
     /// Pins the saves that the rotation of the old cluster has left in the store beyond `keep`. The reason is lost
@@ -195,7 +207,9 @@ mod tests {
     use crate::training::test_training::Training;
     use muster_model::command::Command;
     use muster_model::jobs::job_change::JobChange;
+    use muster_model::training::best::{Validation, best};
     use muster_model::training::grade::{Doubt, DoubtKind};
+    use muster_model::training::store_mark::KeptFor;
 
     /// A restored cluster with `keep: 2`, whose backup lists the steps 3 (pinned), 4 and 5.
     fn restored() -> Training {
@@ -218,7 +232,12 @@ mod tests {
             |step: &u64| (index, ObjectOrigin { token: Token(training.token), step: *step, revision: 0 });
         let missing = missing.iter().map(gone).collect();
         let checkpoints = found.iter().map(|it| (index, it.clone())).collect();
-        training.test.apply(Command::AdoptStored { last_job: JobId(1), checkpoints, missing });
+        training.test.apply(Command::AdoptStored {
+            last_job: JobId(1),
+            checkpoints,
+            missing,
+            marks: Vec::new(),
+        });
         let word = |it: &Checkpoint| match (it.protection.is_pinned, it.protection.is_pin_of_restore) {
             (true, true) => format!("{}r", it.step),
             (true, false) => format!("{}p", it.step),
@@ -240,6 +259,29 @@ mod tests {
             let found: Vec<_> = steps.iter().map(|step| found(training.token, *step)).collect();
             assert_eq!(adopt(&mut training, &found, missing), expected);
         }
+    }
+
+    #[test]
+    fn adoption_restores_the_marked_pins_holds_and_best_value() {
+        let mut training = restored();
+        let token = training.token;
+        let mark = |step, reason| StoreMark {
+            at: at(1, 0, 0),
+            checkpoint: ObjectOrigin { token: Token(token), step, revision: 0 },
+            reason,
+        };
+        let held = KeptFor { is_held: true, ..KeptFor::default() };
+        let marks = vec![
+            mark(3, held.clone()),
+            mark(4, KeptFor { is_pinned: true, ..KeptFor::default() }),
+            mark(5, held.clone()),
+            mark(5, KeptFor { validation: Some(Box::<Validation>::default()), ..KeptFor::default() }),
+            mark(9, held),
+        ];
+        let (checkpoints, missing) = (Vec::new(), Vec::new());
+        training.test.apply(Command::AdoptStored { last_job: JobId(1), checkpoints, missing, marks });
+        assert_eq!(adopt(&mut training, &[], &[]), "3p 4p 5r");
+        assert_eq!(best(training.test.state.checkpoints(at(1, 0, 0))).map(|it| it.step), Some(5));
     }
 
     #[test]

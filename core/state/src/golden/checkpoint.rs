@@ -31,6 +31,7 @@ use muster_model::training::pace::{Pace, SavePause, SavedStep, SavedSteps};
 use muster_model::training::risk::{RiskCause, RiskFacts, RiskWarning};
 use muster_model::training::setback::{Setback, Symptom};
 use muster_model::training::stall::{AttemptFacts, Finding};
+use muster_model::training::store_mark::{KeptFor, StoreMark};
 use muster_model::training::timesheet::Timesheet;
 use muster_model::workers::instruction::{Instruction, LaunchOrder, ResumeOrder};
 
@@ -364,6 +365,24 @@ fn golden_best_and_held_checkpoints() {
         ["2.fit[3]#4@5.6", "7@best"].map(|name| CheckpointName::parse(name).expect("a name")).into();
     golden.value("automation", &Automation { checkpoints, ..Automation::default() });
     let missing = vec![(part_id().at, ObjectOrigin { token: Token(33), step: 34, revision: 35 })];
-    golden.value("missing", &Command::AdoptStored { last_job: JobId(36), checkpoints: Vec::new(), missing });
+    golden.value(
+        "missing",
+        &Command::AdoptStored { last_job: JobId(36), checkpoints: Vec::new(), missing, marks: Vec::new() },
+    );
+    golden.finish();
+}
+
+#[test]
+fn golden_marks_of_a_restore() {
+    let mut golden = super::open("store_mark");
+    let scores = save_scores();
+    let validation = Some(Box::new(Validation { goal: scores.goal.clone(), score: scores.scores[0].1 }));
+    let marks = vec![StoreMark {
+        at: part_id().at,
+        checkpoint: ObjectOrigin { token: Token(33), step: 34, revision: 35 },
+        reason: KeptFor { is_pinned: true, is_held: true, validation },
+    }];
+    let (checkpoints, missing) = (Vec::new(), Vec::new());
+    golden.value("marks", &Command::AdoptStored { last_job: JobId(36), checkpoints, missing, marks });
     golden.finish();
 }

@@ -225,6 +225,7 @@ fn of_the_cluster() -> Vec<Command> {
             last_job: muster_model::ids::JobId(1_090),
             checkpoints: Vec::new(),
             missing: Vec::new(),
+            marks: Vec::new(),
         },
         Command::HoldRestored,
         Command::NoteRecords(super::ledger::written_records()),

@@ -58,6 +58,23 @@ impl State {
         all
     }
 
+    /// The steps that stored jobs name of jobs that have left memory. The namespace of a removed job is unknown, so
+    /// each name of it counts.
+    #[must_use]
+    pub fn named_steps_of_past_jobs(&self) -> BTreeSet<(JobId, u64)> {
+        let mut all = BTreeSet::new();
+        for (id, head) in self.definitions.heads() {
+            for name in &head.automation.checkpoints {
+                let job = JobId(name.job);
+                let has_left = job <= self.last_job() && self.job(job).is_none();
+                if has_left && self.namespace_of_id(job).is_none_or(|own| own == id.namespace) {
+                    all.extend(name.step.map(|step| (job, step)));
+                }
+            }
+        }
+        all
+    }
+
     /// The stored jobs that hold this checkpoint.
     fn holders_mut(&mut self, (at, which): Listed) -> &mut Vec<DefinitionId> {
         let mut kept = self.checkpoints.get_mut(&at).into_iter().flatten();
