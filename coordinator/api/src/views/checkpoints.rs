@@ -8,7 +8,7 @@ use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::Cause;
 use muster_model::jobs::checkpoint::Checkpoint;
 use muster_model::jobs::flaw::{Flaw, Remnant};
-use muster_model::training::best::best;
+use muster_model::training::best::{best, better_start};
 use muster_model::training::checkpoint_name::CheckpointName;
 use muster_model::training::grade::StepSource;
 use muster_model::training::guard::{Course, Divergence};
@@ -129,6 +129,10 @@ fn add_names(row: &mut CheckpointDoc, kept: &[Checkpoint], one: &Checkpoint) {
             .to_string();
     row.shadowed = named(kept, one.step, None) != Some(one);
     row.best = one.validation.is_some() && best(kept) == Some(one);
+    if row.best {
+        let start = better_start(kept).and_then(|place| kept[place].validation.as_deref());
+        row.better_start = start.map(|it| it.score.value.get());
+    }
 }
 
 /// Whether an attempt with this cause has started its program, which then resumed.

@@ -111,6 +111,9 @@ pub struct CheckpointDoc {
     /// A restore has pinned it, because the old cluster had kept it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub pinned_by_restore: bool,
+    /// Of the best one: the value of the checkpoint from which the job has started, if that is better.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub better_start: Option<f64>,
 }
 
 /// The validation of a checkpoint.
@@ -123,6 +126,24 @@ pub struct ValidationDoc {
 }
 
 impl CheckpointsDoc {
+    /// The warning for one of these checkpoints, if it is the best one and the start of its job was better.
+    #[must_use]
+    pub fn better_start_warning(&self, best: &CheckpointDoc) -> Option<String> {
+        let (value, own) = (best.better_start?, best.validation.as_ref()?);
+        let mut of_index =
+            self.checkpoints.iter().filter(|it| it.task == best.task && it.index == best.index);
+        let start = of_index.find(|it| it.inherited_from.is_some())?;
+        Some(format!(
+            "warning: checkpoint {} has {} {}, but the job has started from a better one with {}; if both were \
+             validated on the same data, use '{}'",
+            best.step,
+            own.metric,
+            figures::metric(own.value),
+            figures::metric(value),
+            start.full_name()
+        ))
+    }
+
     /// The name with a step that `@best` means, if this is the list of `target`.
     ///
     /// # Errors
@@ -241,6 +262,9 @@ impl CheckpointDoc {
         {
             let end = if *lowest { "lowest" } else { "highest" };
             all.push(format!("best: {end} {metric} {}", figures::metric(*value)));
+            all.extend(
+                self.better_start.map(|start| format!("the start was better: {}", figures::metric(start))),
+            );
         }
         if self.pinned_by_restore {
             all.push("pinned by a restore".to_owned());
@@ -313,5 +337,11 @@ mod tests {
         let several = name(vec![doc(0, 0.5, true), doc(1, 0.7, true)]).unwrap_err();
         assert_eq!(several.hint, "name one, as in '2.fit[1]@best'");
         assert_eq!(doc(0, 0.5, true).remarks(), "best: highest val_acc 0.5");
+
+        let best = CheckpointDoc { better_start: Some(0.9), ..doc(0, 0.5, true) };
+        assert_eq!(best.remarks(), "best: highest val_acc 0.5; the start was better: 0.9");
+        let start = CheckpointDoc { inherited_from: Some(1), step: 7, ..doc(0, 0.9, false) };
+        let list = CheckpointsDoc { checkpoints: vec![start, best.clone()], omitted: 0 };
+        assert!(list.better_start_warning(&best).unwrap().ends_with("use '2.fit[0]#0@7'"));
     }
 }

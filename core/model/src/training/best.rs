@@ -57,8 +57,15 @@ impl Validation {
     }
 }
 
-/// The validation of a checkpoint that can be the best one.
+/// The validation of a checkpoint that can be the best one. The start of a job cannot, because the job may validate
+/// on other data.
 fn competing(checkpoint: &Checkpoint) -> Option<&Validation> {
+    reliable(checkpoint).filter(|_| checkpoint.origin.is_none())
+}
+
+/// The validation of a checkpoint, if a user can rely on both.
+#[must_use]
+pub fn reliable(checkpoint: &Checkpoint) -> Option<&Validation> {
     let validation = checkpoint.validation.as_deref()?;
     let mark = &checkpoint.protection.mark;
     // A value from before the save says nothing about weights that have diverged since.
@@ -90,8 +97,19 @@ pub fn best(kept: &[Checkpoint]) -> Option<&Checkpoint> {
     best_position(kept).map(|place| &kept[place])
 }
 
+/// The position of the checkpoint from which the job has started, if that has a better value of the same metric than
+/// [`best`]. It stays as the best one does, so that users see it.
+#[must_use]
+pub fn better_start(kept: &[Checkpoint]) -> Option<usize> {
+    let place = kept.iter().position(|it| it.origin.is_some())?;
+    let start = reliable(&kept[place])?;
+    let own = competing(best(kept)?)?;
+    let is_comparable = start.goal.metric == own.goal.metric && start.goal.is_max == own.goal.is_max;
+    (is_comparable && start.loss() < own.loss()).then_some(place)
+}
+
 /// The positions of the checkpoints that are the best one, or can still turn out to be: the best by the metric of
-/// an earlier attempt, and the one that the newest value has beaten, if that is not final.
+/// an earlier attempt, and the one that the newest value has beaten, if that is not final. Also a [`better_start`].
 #[must_use]
 pub fn contenders(kept: &[Checkpoint]) -> Vec<usize> {
     let mut metrics: Vec<&str> =
@@ -102,6 +120,7 @@ pub fn contenders(kept: &[Checkpoint]) -> Vec<usize> {
     if let Some((place, open)) = newest.filter(|(_, it)| !it.score.is_final) {
         places.extend(best_by(&kept[..place], &open.goal.metric));
     }
+    places.extend(better_start(kept));
     places
 }
 
@@ -172,6 +191,19 @@ mod tests {
         assert_eq!((best_position(&kept), contenders(&kept)), (Some(3), vec![0, 3]));
         reopen(&mut kept[3]);
         assert_eq!(contenders(&kept), [0, 3, 2]);
+    }
+
+    #[test]
+    fn best_checkpoint_is_never_the_start_which_stays_while_it_is_better() {
+        for (metric, value, expected) in
+            [("val_loss", 1.5, Some(0)), ("val_loss", 0.5, None), ("dev_loss", 1.5, None)]
+        {
+            let start = Checkpoint { origin: Some(crate::ids::JobId(1)), ..scored("val_loss", 0.5) };
+            let kept = [start, scored(metric, value)];
+            assert_eq!((best_position(&kept), better_start(&kept)), (Some(1), expected));
+            assert_eq!(contenders(&kept).contains(&0), expected.is_some());
+            assert_eq!(best_position(&kept[..1]), None);
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The older checkpoints that stay besides the newest `keep`, so that a user can go back behind a spike of the
 //! loss that was noticed late. No attempt resumes from a milestone by itself.
 
-use super::best::{best_position, contenders};
+use super::best::{best_position, better_start, contenders};
 use super::lineage::Quality;
 use crate::jobs::checkpoint::Checkpoint;
 use crate::sort::Order;
@@ -52,9 +52,9 @@ pub fn surplus(kept: &[Checkpoint]) -> Vec<usize> {
 /// when the store is full.
 #[must_use]
 pub fn spare(kept: &[Checkpoint]) -> Vec<usize> {
-    let best = best_position(kept);
+    let best = [best_position(kept), better_start(kept)];
     let is_spare = |place: &usize| {
-        kept[*place].protection.is_milestone && !kept[*place].is_named() && Some(*place) != best
+        kept[*place].protection.is_milestone && !kept[*place].is_named() && !best.contains(&Some(*place))
     };
     (0..kept.len()).filter(is_spare).collect()
 }

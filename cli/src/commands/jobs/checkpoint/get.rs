@@ -68,6 +68,9 @@ impl Args {
         {
             output::talk(&note);
         }
+        if let Some(warning) = found.better_start_warning(doc) {
+            output::talk(&warning);
+        }
         let to =
             self.path.map_or_else(|| format!("checkpoint-{}", doc.step).into(), |path| named_folder(&path));
         let mut interrupts = Interrupts::listen();

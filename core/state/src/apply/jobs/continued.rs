@@ -9,6 +9,7 @@ use muster_model::jobs::checkpoint::{Checkpoint, stored_at};
 use muster_model::jobs::job::JobState;
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
 use muster_model::reply::Rejection;
+use muster_model::training::best::reliable;
 use muster_model::training::checkpoint_name::{CheckpointFiles, CheckpointInput, SavePick};
 use muster_model::training::copies::Copies;
 use muster_model::training::guard::Continued;
@@ -154,6 +155,8 @@ impl Apply<'_> {
             let mut protection = Protection::default();
             protection.mark.not_finite = checkpoint.protection.mark.not_finite;
             protection.mark.bearing = checkpoint.protection.mark.bearing;
+            let has_values = self.state.rules().results_are_kept();
+            let validation = reliable(&checkpoint).filter(|_| has_values).cloned().map(Box::new);
             let mut own = Checkpoint {
                 origin,
                 origin_index: Some(files.stored_at).filter(|stored| *stored != stored_at(at, origin)),
@@ -161,7 +164,7 @@ impl Apply<'_> {
                 protection,
                 readers: Vec::new(),
                 stored_jobs: Vec::new(),
-                validation: None,
+                validation,
                 ..checkpoint
             };
             for part in &mut own.parts {

@@ -13,7 +13,7 @@ use muster_model::compat::version::Rules;
 use muster_model::ids::{IndexRef, JobId, TaskNo};
 use muster_model::jobs::checkpoint::Checkpoint;
 use muster_model::sort::Order;
-use muster_model::training::best::{best_position, contenders};
+use muster_model::training::best::{best_position, better_start, contenders};
 
 /// Why checkpoints are no longer wanted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,8 +63,11 @@ impl State {
         is_unwanted: impl Fn(usize, &Checkpoint) -> bool,
     ) {
         let before = self.checkpoints(at);
-        let best =
-            if why == Removal::Expired { Vec::from_iter(best_position(before)) } else { contenders(before) };
+        let best: Vec<usize> = if why == Removal::Expired {
+            best_position(before).into_iter().chain(better_start(before)).collect()
+        } else {
+            contenders(before)
+        };
         let fate_of = |(place, checkpoint): (usize, &Checkpoint)| {
             if !is_unwanted(place, checkpoint) {
                 return Fate::Stays;
