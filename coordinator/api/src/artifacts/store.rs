@@ -34,9 +34,8 @@ impl Service {
         let url = self.store.url().to_owned();
         let free = space_of(&url).await.map(|space| space.available);
         // 2. Count the objects.
-        let Usage { kinds, mut jobs } = usage::count(&self.forward, &self.store, |_| {}).await?;
-        let omitted = jobs.len().saturating_sub(JOBS_MAX) as u64;
-        jobs.truncate(JOBS_MAX);
+        let Usage { kinds, jobs, omitted } =
+            Box::pin(usage::count(&self.forward, &self.store, JOBS_MAX, |_| {})).await?;
         Ok(StoreUsageDoc { url, check_seconds, full, free, kinds, jobs, omitted })
     }
 

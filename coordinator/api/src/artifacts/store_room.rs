@@ -43,16 +43,15 @@ pub(crate) async fn keep_counted(service: Service) {
 
 async fn count(service: &Service, written: &mut Written) -> Result<StoreContentDoc, ApiError> {
     let now = SystemTime::now();
-    let counting = usage::count(&service.forward, &service.store, |object| {
+    let counting = usage::count(&service.forward, &service.store, JOBS_MAX, |object| {
         for (trend, bytes) in TRENDS.iter().zip(written.iter_mut()) {
             if object.modified + trend.window >= now {
                 *bytes += object.size;
             }
         }
     });
-    let Usage { mut kinds, mut jobs } = counting.await?;
+    let Usage { mut kinds, jobs, .. } = counting.await?;
     kinds.order_by_key(|kind| u64::MAX - kind.size);
-    jobs.truncate(JOBS_MAX);
     let mut prunes: Vec<StoreGainDoc> = Vec::new();
     for older_than_days in AGES {
         let age = Duration::from_hours(24) * older_than_days;
@@ -132,7 +131,13 @@ pub(crate) fn for_caller(state: &State, leader: &StandingReply) -> Option<StoreR
     // The fault holds even if its details cannot be read.
     let mut doc: StoreRoomDoc = serde_json::from_str(&leader.store_room).unwrap_or_default();
     if let Some(content) = &mut doc.content {
-        content.jobs.retain(|row| call::sees_all() || sees_job(state, JobId(row.job)));
+        content.jobs.retain(|row| {
+            let job = JobId(row.job);
+            let is_removed = state.namespace_of_id(job).is_none();
+            call::sees_all()
+                || sees_job(state, job)
+                || (is_removed && row.namespace.as_deref().is_some_and(call::sees))
+        });
     }
     Some(doc)
 }

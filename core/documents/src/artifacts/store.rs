@@ -45,6 +45,9 @@ pub struct StoreJobDoc {
     pub checkpoints: u64,
     pub logs: u64,
     pub artifacts: u64,
+    /// Absent if the cluster no longer knows the job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
 }
 
 impl StoreJobDoc {
