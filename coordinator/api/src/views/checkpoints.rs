@@ -107,6 +107,9 @@ impl Service {
                     let by = by.map_or_else(Vec::new, |all| resumed_from(checkpoint, all));
                     let mut row = checkpoint_doc(rows, job, at, checkpoint, &by);
                     add_names(&mut row, rows.checkpoints(at), checkpoint);
+                    if found.past.is_some() {
+                        row.stored_jobs = state.stored_jobs_naming(rows, at, checkpoint);
+                    }
                     doc.checkpoints.push(row);
                 } else {
                     doc.omitted += 1;

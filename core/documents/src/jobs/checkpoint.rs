@@ -270,7 +270,7 @@ impl CheckpointDoc {
             all.push("pinned by a restore".to_owned());
         } else if self.pinned {
             all.push("pinned".to_owned());
-        } else if self.older && !self.best {
+        } else if self.older && !self.best && self.stored_jobs.is_empty() {
             all.push("older".to_owned());
         }
         let stored = self.stored_jobs.iter().map(|name| format!("stored job {name}"));
@@ -318,6 +318,13 @@ mod tests {
         let start = [CheckpointDoc { inherited_from: Some(1), ..doc("2.a#0@30", 0, 0, false) }];
         assert_eq!(preferred_checkpoint(&start, None, None), None);
         assert_eq!(preferred_checkpoint(&start, Some(30), None), Some(&start[0]));
+    }
+
+    #[test]
+    fn older_checkpoint_of_a_stored_job_is_listed_as_kept() {
+        let doc =
+            CheckpointDoc { older: true, stored_jobs: vec!["ev".to_owned()], ..CheckpointDoc::default() };
+        assert_eq!(doc.remarks(), "kept for stored job ev");
     }
 
     #[test]

@@ -5,7 +5,7 @@ use crate::State;
 use crate::apply::Apply;
 use muster_model::automation::definition::DefinitionId;
 use muster_model::ids::{IndexRef, JobId};
-use muster_model::jobs::checkpoint::ObjectOrigin;
+use muster_model::jobs::checkpoint::{Checkpoint, ObjectOrigin};
 use muster_model::training::checkpoint_name::{CheckpointName, jobs_named_in, steps_named_in};
 use muster_model::training::lineage::{Quality, named};
 use std::collections::BTreeSet;
@@ -70,6 +70,21 @@ impl State {
                 if has_left && self.namespace_of_id(job).is_none_or(|own| own == id.namespace) {
                     all.extend(name.step.map(|step| (job, step)));
                 }
+            }
+        }
+        all
+    }
+
+    /// The names of the stored jobs that name a checkpoint of a job that has left memory. `past` has its rows.
+    #[must_use]
+    pub fn stored_jobs_naming(&self, past: &Self, at: IndexRef, checkpoint: &Checkpoint) -> Vec<String> {
+        let listed = Some((at, ObjectOrigin::of(checkpoint)));
+        let mut all = Vec::new();
+        for (id, head) in self.definitions.heads() {
+            let mut names =
+                head.automation.checkpoints.iter().filter(|name| name.step == Some(checkpoint.step));
+            if names.any(|name| past.meant_at(id, name, at) == listed) {
+                all.push(id.name.clone());
             }
         }
         all
