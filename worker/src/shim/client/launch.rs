@@ -133,6 +133,8 @@ pub struct Dirs {
     sandboxed: parking_lot::Mutex<HashMap<PathBuf, JobId>>,
     next: AtomicU64,
     kept: Kept,
+    /// The attempts whose directories stay, because their files could not be moved to `kept` yet.
+    unmoved: parking_lot::Mutex<BTreeSet<Token>>,
     empties: Empties,
 }
 
@@ -167,6 +169,7 @@ impl Dirs {
             sandboxed: parking_lot::Mutex::default(),
             next: AtomicU64::new(0),
             kept: Kept::at(dir.join("kept")),
+            unmoved: parking_lot::Mutex::default(),
             empties: Empties::default(),
             is_full: AtomicBool::new(false),
             worker: dir,
@@ -321,9 +324,15 @@ impl Dirs {
     }
 
     /// Removes kept files that are too old or whose space is needed, and reserves space again that
-    /// was used on a full disk.
+    /// was used on a full disk. Repeats the moves of kept files that have failed.
     pub fn tidy(&self) {
         self.tidy_spares();
+        let unmoved = std::mem::take(&mut *self.unmoved.lock());
+        for token in unmoved {
+            if let Err(error) = self.remove(token) {
+                tracing::debug!(token, %error, "cannot remove the directories of an attempt yet");
+            }
+        }
         self.kept.tidy(SystemTime::now());
         if self.has_space() {
             self.reserve();
@@ -371,7 +380,8 @@ impl Dirs {
     /// the attempt is acknowledged and its logs and outputs are stored.
     ///
     /// # Errors
-    /// Errors of the file system. Missing directories are not an error.
+    /// Errors of the file system. Missing directories are not an error. If the files to keep cannot be
+    /// moved, the directories stay, and [`Dirs::tidy`] tries again.
     pub fn remove(&self, token: Token) -> io::Result<()> {
         let dirs = self.of(token);
         moved::move_back(&dirs.root)?;
@@ -394,7 +404,8 @@ impl Dirs {
             }
         }
         if let Err(error) = self.kept.take(&dirs, SystemTime::now()) {
-            tracing::error!(token, %error, "cannot keep the files of an attempt");
+            self.unmoved.lock().insert(token);
+            return Err(error);
         }
         match std::fs::remove_dir_all(&dirs.root) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => Err(e),
@@ -536,6 +547,24 @@ mod tests {
             assert!(all.empties.is_untouched(&fresh, SystemTime::now()), "{name}");
             std::fs::remove_dir_all(&fresh.root).unwrap();
         }
+    }
+
+    #[test]
+    fn kept_files_survive_a_failed_move_and_reach_the_announced_place() {
+        let top = tempfile::tempdir().unwrap();
+        let all = Dirs::open(top.path()).unwrap();
+        let dirs = all.prepare(1).unwrap();
+        std::fs::write(dirs.scratch.join("model.txt"), "w").unwrap();
+        assert!(all.ended(1, "1.main-1"));
+        let place = PathBuf::from(all.stored(1, "1.main-1", &[], "w1", 1 << 20).unwrap().path);
+        std::fs::write(top.path().join("kept"), "not a directory").unwrap();
+        assert!(all.remove(1).is_err());
+        all.tidy();
+        assert!(dirs.scratch.join("model.txt").exists());
+
+        std::fs::remove_file(top.path().join("kept")).unwrap();
+        all.tidy();
+        assert!(place.join("workdir/model.txt").exists() && !dirs.root.exists());
     }
 
     /// The agent and the shim may both have ended before they could remove them.

@@ -10,7 +10,7 @@ use muster_host::ballast;
 use muster_model::jobs::flaw::KeptFiles;
 use muster_model::jobs::left_save::place_line;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -30,6 +30,17 @@ pub struct Kept {
     all: Mutex<Option<All>>,
     /// The directories of the last attempts with files, and where these are now. The newest first.
     recent: Mutex<VecDeque<(PathBuf, PathBuf)>>,
+    /// The moves that have failed, by the directories of their attempts.
+    unfinished: Mutex<BTreeMap<PathBuf, Move>>,
+}
+
+/// The move of an attempt's files to the place that was announced.
+#[derive(Clone, Debug)]
+struct Move {
+    left: Left,
+    path: PathBuf,
+    /// The time of the first try.
+    since: SystemTime,
 }
 
 #[derive(Debug, Default)]
@@ -50,7 +61,7 @@ struct Entry {
 impl Kept {
     /// The directories in `dir`, which may not exist.
     pub fn at(dir: PathBuf) -> Self {
-        Self { dir, all: Mutex::default(), recent: Mutex::default() }
+        Self { dir, all: Mutex::default(), recent: Mutex::default(), unfinished: Mutex::default() }
     }
 
     /// Where this agent has moved the files of the attempt in `root`.
@@ -63,9 +74,8 @@ impl Kept {
         let left = Left::of(dirs)?;
         let path = self.place(&left.name).display().to_string();
         let (bytes, free) = (left.bytes(), free_bytes(&dirs.root));
-        let has_room = |free: u64| free >= FREE_MIN || free >= bytes;
         // Older files make room for newer ones.
-        let is_kept = has_room(free) || has_room(free.saturating_add(self.all().bytes));
+        let is_kept = has_room(free, bytes) || has_room(free.saturating_add(self.all().bytes), bytes);
         let line = if is_kept {
             place_line(HOURS, worker, &path)
         } else {
@@ -93,17 +103,46 @@ impl Kept {
     /// Takes over the files that an attempt has left, before its directories are removed.
     ///
     /// # Errors
-    /// Errors of the file system.
+    /// Files could not be moved, so the directories must stay. A later call continues the move. Like kept
+    /// files, they are given up when they are too old or their space is needed.
     pub fn take(&self, dirs: &AttemptDirs, now: SystemTime) -> io::Result<()> {
-        let Some(left) = Left::of(dirs) else { return Ok(()) };
+        let earlier = self.unfinished.lock().get(&dirs.root).cloned();
+        let is_first = earlier.is_none();
+        let left = earlier.as_ref().map(|earlier| earlier.left.clone());
+        let Some(left) = left.or_else(|| Left::of(dirs)) else { return Ok(()) };
         let mut all = self.all();
-        let path = self.place(&left.name);
+        let (path, since) = earlier.map_or_else(|| (self.place(&left.name), now), |it| (it.path, it.since));
         // A new directory may need space, and nothing is moved without it.
-        ballast::with_space(self.worker_dir(), || left.move_to(&path))?;
+        if let Err(error) = ballast::with_space(self.worker_dir(), || left.move_to(&path)) {
+            all.tidy(free_bytes(&dirs.root), now);
+            let free = free_bytes(&dirs.root).saturating_add(all.bytes);
+            if !is_expired(since, now) && has_room(free, left.bytes()) {
+                if is_first {
+                    tracing::error!(
+                        from = %dirs.root.display(), to = %path.display(), %error,
+                        "cannot move the files that a task has left; they stay, and the move is retried"
+                    );
+                }
+                // An empty directory would take the name from a restarted agent. Any other one stays.
+                let _ = std::fs::remove_dir(&path);
+                self.unfinished.lock().insert(dirs.root.clone(), Move { left, path, since });
+                return Err(error);
+            }
+            tracing::warn!(
+                dir = %dirs.root.display(), %error,
+                "the unmoved files of a task are removed; they are too old, or their space is needed"
+            );
+        }
+        self.unfinished.lock().remove(&dirs.root);
+        if !path.exists() {
+            return Ok(());
+        }
         self.recent.lock().push_front((dirs.root.clone(), path.clone()));
         self.recent.lock().truncate(RECENT_MAX);
         // A restarted agent reads the time from the directory.
-        std::fs::File::open(&path)?.set_modified(now)?;
+        if let Err(error) = std::fs::File::open(&path).and_then(|dir| dir.set_modified(now)) {
+            tracing::warn!(path = %path.display(), %error, "cannot record the age of kept files");
+        }
         all.add(Entry { bytes: size(&path, &BTreeSet::new()), path, since: now });
         all.tidy(free_bytes(&self.dir), now);
         Ok(())
@@ -135,7 +174,8 @@ impl Kept {
     /// A place that does not exist yet. An earlier cluster may have had a job with the same number.
     fn place(&self, name: &str) -> PathBuf {
         let (mut path, mut number) = (self.dir.join(name), 1);
-        while path.symlink_metadata().is_ok() {
+        let unfinished = self.unfinished.lock();
+        while path.symlink_metadata().is_ok() || unfinished.values().any(|other| other.path == path) {
             number += 1;
             path = self.dir.join(format!("{name}_{number}"));
         }
@@ -179,10 +219,18 @@ impl All {
     /// that is free without them, so that running tasks always find some.
     fn is_over(&self, free: u64, now: SystemTime) -> bool {
         let Some(oldest) = self.entries.front() else { return false };
-        let age = now.duration_since(oldest.since).unwrap_or_default();
         let is_needed = self.bytes > free && (self.entries.len() > 1 || free < FREE_MIN);
-        age >= Duration::from_secs(HOURS * 3600) || is_needed
+        is_expired(oldest.since, now) || is_needed
     }
+}
+
+fn is_expired(since: SystemTime, now: SystemTime) -> bool {
+    now.duration_since(since).unwrap_or_default() >= Duration::from_secs(HOURS * 3600)
+}
+
+/// Whether files of `bytes` may stay on a disk with this much `free` space.
+fn has_room(free: u64, bytes: u64) -> bool {
+    free >= FREE_MIN || free >= bytes
 }
 
 /// The free disk space. None if the file system can hardly take more files, however small they are.
@@ -243,6 +291,19 @@ mod tests {
         let dir = top.path().join("kept");
         assert_eq!(names(&dir), ["42.train-1", "42.train-1_2", "42.train-1_3"]);
         assert_eq!(std::fs::read_to_string(dir.join("42.train-1/workdir/r.txt")).unwrap(), "1");
+    }
+
+    #[test]
+    fn kept_files_that_cannot_be_moved_are_given_up_after_a_day() {
+        let top = tempfile::tempdir().unwrap();
+        std::fs::write(top.path().join("kept"), "not a directory").unwrap();
+        let kept = Kept::at(top.path().join("kept"));
+        let dirs = ended(top.path(), 1, "42.train-1", "r.txt");
+        let start = SystemTime::now();
+        for (hours, may_be_removed) in [(0, false), (23, false), (24, true)] {
+            let now = start + Duration::from_secs(hours * 3600);
+            assert_eq!(kept.take(&dirs, now).is_ok(), may_be_removed, "{hours}");
+        }
     }
 
     #[test]

@@ -228,7 +228,7 @@ pub(super) fn record_lost(dirs: &AttemptDirs) -> io::Result<()> {
 }
 
 /// The files of one attempt that are not stored.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Left {
     /// The name under which they are kept.
     pub name: String,
@@ -313,18 +313,30 @@ impl Left {
         self.parts.iter().map(|(_, dir)| size(dir, &self.stored)).sum()
     }
 
-    /// Moves the files into the new directory `to`.
+    /// Moves the files into the directory `to`. A part that cannot be moved does not stop the others.
     pub fn move_to(&self, to: &Path) -> io::Result<()> {
         std::fs::DirBuilder::new().recursive(true).mode(0o700).create(to)?;
-        // Another task of the same user may replace a directory on the way by a link.
-        with_rights_of(&self.out, || self.stored.iter().try_for_each(|path| remove(path)))?;
+        self.remove_stored();
+        let mut moved = Ok(());
         // An earlier call may have moved a part.
-        let mut parts = self.parts.iter().filter(|(_, path)| path.exists());
-        parts.try_for_each(|(name, path)| {
+        for (name, path) in self.parts.iter().filter(|(_, path)| path.try_exists().unwrap_or(true)) {
             let place = to.join(name);
-            std::fs::create_dir_all(place.parent().unwrap_or(to))?;
-            std::fs::rename(path, place)
-        })
+            let parent = std::fs::create_dir_all(place.parent().unwrap_or(to));
+            moved = moved.and(parent.and_then(|()| std::fs::rename(path, &place)));
+        }
+        moved
+    }
+
+    /// Removes what is stored from the parts. That only saves space, so a file that the user of the attempt
+    /// cannot remove, as in a read-only directory, is kept with the others.
+    fn remove_stored(&self) {
+        let is_in_part = |path: &&PathBuf| self.parts.iter().any(|(_, part)| path.starts_with(part));
+        for path in self.stored.iter().filter(is_in_part) {
+            // Another task of the same user may replace a directory on the way by a link.
+            if let Err(error) = with_rights_of(&self.out, || remove(path)) {
+                tracing::debug!(path = %path.display(), %error, "a stored file stays with the kept files");
+            }
+        }
     }
 }
 
@@ -495,6 +507,36 @@ mod tests {
         left.move_to(&to).unwrap();
         let files = ["checkpoints/final.pt", "other/runs/m.pt", "checkpoints/step-1", "other/deadline"];
         assert_eq!(files.map(|file| to.join(file).exists()), [true, true, false, false]);
+    }
+
+    /// The user of a sandbox can remove neither its checkpoint directory nor a file in a read-only one.
+    #[test]
+    fn left_files_are_moved_if_stored_ones_cannot_be_removed() {
+        use std::os::unix::fs::{PermissionsExt, chown};
+        if !rustix::process::geteuid().is_root() {
+            muster_skip::skip("only root can use files as another user");
+            return;
+        }
+        let top = tempfile::tempdir().unwrap();
+        std::fs::set_permissions(top.path(), PermissionsExt::from_mode(0o711)).unwrap();
+        let dirs = attempt(top.path(), 7);
+        for dir in [dirs.ckpt.clone(), dirs.root.join(ROOM), dirs.out.join("of-root")] {
+            std::fs::create_dir(dir).unwrap();
+        }
+        for name in ["ckpt/w.txt", "scratch/model.txt", "out/of-root/stored", "out/log"] {
+            std::fs::write(dirs.root.join(name), name).unwrap();
+        }
+        for dir in [&dirs.scratch, &dirs.out, &dirs.ckpt] {
+            chown(dir, Some(5_001), Some(5_001)).unwrap();
+        }
+        record(&dirs, "a", &["of-root/stored".to_owned()]).unwrap();
+        let mut left = Left::of(&dirs).unwrap();
+        // As after a commit of the whole directory.
+        left.stored.insert(dirs.ckpt.clone());
+        left.parts.retain(|(name, _)| name != "checkpoints");
+        let to = top.path().join("kept/a");
+        left.move_to(&to).unwrap();
+        assert!(to.join("workdir/model.txt").exists() && to.join("output/log").exists());
     }
 
     #[test]
