@@ -34,7 +34,9 @@ pub enum ApiError {
     #[error("job {0} has ended and was removed (`coordinator.keep_jobs`), so it cannot change or run again")]
     Forgotten(u64),
     /// A removed job whose rows the store does not have.
-    #[error("job {0} ended and was deleted: it was pruned, or removed before the upgrade to 0.7.0")]
+    #[error(
+        "job {0} has no record: it was pruned, removed before version 0.7.0, or lost by a restore before its end"
+    )]
     NotRecorded(u64),
     #[error("job {job} has no task {task:?}")]
     NoTask { job: u64, task: String, known: Vec<String> },

@@ -225,6 +225,7 @@ impl Args {
             document["held"] = self.hold.into();
             document["services_not_held"] = restored.services.clone().into();
             if let Some(later) = &restored.later {
+                document["held_jobs"] = restored.ended_jobs.iter().map(|(job, _)| job.0).collect();
                 document["store_has_later_work"] = later.has_work.into();
                 document["checkpoints"] = serde_json::json!({
                     "adopted": later.adopted.len(), "incomplete": later.incomplete, "kept": later.kept,
@@ -254,6 +255,14 @@ impl Args {
         output::talk(&store_text(restored, is_named));
         for line in later_lines(restored.later.as_ref()) {
             output::talk(&line);
+        }
+        for (job, state) in &restored.ended_jobs {
+            output::talk(&format!("held job {job}, which has ended since the backup ({})", state.as_str()));
+        }
+        if !restored.ended_jobs.is_empty() {
+            output::talk(
+                "hint: `muster artifact get ID` fetches its outputs while it is held; `muster release ID` runs it again",
+            );
         }
         if self.hold {
             output::talk(
@@ -331,7 +340,7 @@ fn later_lines(later: Option<&backup::Later>) -> Vec<String> {
     });
     let adopted = adopted.into_iter().chain(missing).chain(pinned);
     let kept = later.kept.iter().map(|it| {
-        format!("{it} is of a later job or named by one, and stays in the store until you delete it")
+        format!("{it} is of a later job or named by one, and no prune deletes it")
     });
     let incomplete = later.incomplete.iter().map(|it| {
         format!("warning: {it} may lack a rank and is not used; the task's next checkpoint deletes it")

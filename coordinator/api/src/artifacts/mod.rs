@@ -169,7 +169,7 @@ impl Service {
     }
 
     async fn locate_output(&self, name: TargetName, output: &str) -> Result<Located, ApiError> {
-        let found = self.find_named(name).await?;
+        let found = self.find_outputs(name).await?;
         let (no, position) = (found.target.task.unwrap_or_default(), found.target.index.unwrap_or(0));
         self.forward.read(|state| {
             let job = found.job(state)?;

@@ -83,7 +83,7 @@ impl Service {
     async fn accepted(&self, wanted: &OutputName) -> Result<Accepted, ApiError> {
         let OutputName { job, task, index, name, .. } = wanted;
         let target = TargetName { job: *job, task: Some(task.clone()), index: *index, attempt: None };
-        let found = self.find_named(target).await?;
+        let found = self.find_outputs(target).await?;
         let no = found.target.task.unwrap_or_default();
         self.forward.read(|state| {
             let job = found.job(state)?;

@@ -61,7 +61,7 @@ impl Service {
     async fn outputs_as_artifacts(&self, id: u64, page: &ArtifactPage) -> Result<ArtifactsDoc, ApiError> {
         let wanted = OutputPage { task: None, after: page.after.clone(), limit: page.limit };
         let (listed, has_more) = self.list_outputs(id, &wanted).await?;
-        let found = self.find(&id.to_string()).await?;
+        let found = self.find_outputs(id.to_string().parse()?).await?;
         self.forward.read(|state| {
             let job = found.job(state)?;
             // The list is in the order of the tasks.

@@ -95,6 +95,31 @@ impl Service {
         Ok(Found { target: find_in(past.job(), name)?, past: Some(past) })
     }
 
+    /// As [`Service::find_named`], for a read of outputs. A restore holds the jobs that have ended since its backup,
+    /// and only the store knows their outputs.
+    ///
+    /// # Errors
+    /// The name does not exist, the store cannot be read, or there is no leader.
+    pub(crate) async fn find_outputs(&self, name: TargetName) -> Result<Found, ApiError> {
+        let found = self.find_named(name).await?;
+        let id = found.target.job;
+        let held = self.forward.read(|state| {
+            let job = state.job(id).filter(|job| job.held && job.ended.is_none())?;
+            Some((state.records_key()?, job.submitted, indices_with_outputs(job)))
+        });
+        let Some((secret, submitted, known)) = held else { return Ok(found) };
+        if self.store.outages().current().is_some_and(|outage| !outage.is_full) {
+            return Ok(found);
+        }
+        let recorded = Box::pin(past_jobs::read(&self.store, secret, id)).await?;
+        // The rows from before a rerun have no more outputs than the job in memory.
+        let later = recorded
+            .filter(|past| past.job().submitted == submitted && indices_with_outputs(past.job()) > known);
+        let Some(past) = later else { return Ok(found) };
+        check_namespace_of(id, &past.job().spec.queue, past.namespace())?;
+        Ok(Found { past: Some(Arc::new(past)), ..found })
+    }
+
     /// A job that is not in memory, whatever the caller may see. `None` if nothing is left of it.
     ///
     /// # Errors
@@ -190,6 +215,10 @@ impl Service {
         });
         Ok(read.await??)
     }
+}
+
+fn indices_with_outputs(job: &Job) -> usize {
+    job.tasks().iter().map(|task| task.indices.with_artifacts().count()).sum()
 }
 
 /// The error for a job that is neither in memory nor archived. The state does not know its namespace.

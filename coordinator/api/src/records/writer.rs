@@ -49,10 +49,12 @@ pub async fn run(service: Service) {
     let mut continued_in = None;
     let mut last_failure = Tick(0);
     let mut is_failing = false;
+    let mut with_rows = BTreeMap::new();
     while next_look(&service).await {
         let Some(term) = service.forward.led_term() else { continue };
         let month = Month::of(Wall(wall_ms()));
-        let mut round = Round { service: &service, term, month, last_failure, bytes: 0 };
+        let mut round =
+            Round { service: &service, term, month, last_failure, with_rows: &mut with_rows, bytes: 0 };
         match round.write_all(continued_in != Some(month)).await {
             Ok(()) => {
                 continued_in = Some(month);
@@ -83,6 +85,8 @@ struct Round<'a> {
     term: u64,
     month: Month,
     last_failure: Tick,
+    /// The revisions whose rows the store has, of the jobs that still wait for their measurements.
+    with_rows: &'a mut BTreeMap<JobId, u64>,
     /// The size of the files that it has written.
     bytes: usize,
 }
@@ -141,14 +145,21 @@ impl Round<'_> {
             self.replace(RecordFile { first_job, month }, &jobs, &records).await?;
         }
         pass(Point::RecordsWritten);
+        // 4. Write their rows, which have no measurements. A job that was archived meanwhile waits for the next round.
+        let lacks_rows = |it: &&DueJob| self.with_rows.get(&it.written.job) != Some(&it.written.revision);
+        let moved = self.write_rows(due.iter().filter(lacks_rows).map(|it| it.written.job).collect()).await?;
+        due.retain(|it| !moved.contains(&it.written.job));
         let now = service.forward.read_now(|_, now| now);
         due.retain(|it| {
-            !unmeasured.contains(&it.written.job)
-                || now.since(it.since.max(self.last_failure)) > MEASURED_WITHIN_MS
+            let waits = unmeasured.contains(&it.written.job)
+                && now.since(it.since.max(self.last_failure)) <= MEASURED_WITHIN_MS;
+            if waits {
+                self.with_rows.insert(it.written.job, it.written.revision);
+            } else {
+                self.with_rows.remove(&it.written.job);
+            }
+            !waits
         });
-        // 4. Write their rows. A job that has left memory meanwhile waits for the next round.
-        let moved = self.write_rows(due.iter().map(|it| it.written.job).collect()).await?;
-        due.retain(|it| !moved.contains(&it.written.job));
         if !due.is_empty() {
             let news = RecordNews::Written(due.iter().map(|it| it.written).collect());
             // If the term is over, the next leader finds the same records waiting.

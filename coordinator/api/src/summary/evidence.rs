@@ -30,6 +30,8 @@ pub(super) struct JobEvidence {
     pub seats: Vec<UsedSeat>,
     /// Number of live attempts that make no progress.
     pub stalled: u64,
+    /// Whether the job has left memory, and so cannot run again.
+    pub is_past: bool,
     /// Fetches the files of the winner of a search.
     pub winner_action: Option<ActionDoc>,
     /// Fetch the results of a job that has succeeded, or the rejected ones of a failure.
@@ -124,7 +126,9 @@ impl Service {
 
     async fn evidence_of_state(&self, doc: &JobDoc) -> Reading<JobEvidence> {
         let found = self.find(&doc.id.to_string()).await.or(Err(ReadFailure))?;
-        Ok(self.forward.read(|state| Some(read_state(found.rows(state), found.job(state).ok()?, doc))))
+        let read =
+            self.forward.read(|state| Some(read_state(found.rows(state), found.job(state).ok()?, doc)));
+        Ok(read.map(|evidence| JobEvidence { is_past: found.past.is_some(), ..evidence }))
     }
 
     async fn explanation_if_idle(&self, doc: &JobDoc) -> Reading<ExplainDoc> {

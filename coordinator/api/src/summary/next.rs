@@ -44,7 +44,9 @@ fn after_end(job: &JobDoc, evidence: &JobEvidence) -> Vec<SummaryLineDoc> {
     }
     if let Some(failure) = attempts::failed(job).first().copied() {
         steps.push(about_end(job, failure, evidence));
-        steps.extend(correction(job, failure, evidence));
+        if !evidence.is_past {
+            steps.extend(correction(job, failure, evidence));
+        }
     }
     steps.extend(results);
     steps

@@ -39,9 +39,9 @@ impl Service {
                 Ok::<_, ApiError>(outputs(job, found.target.task, after.as_ref(), page.limit))
             })
         };
-        match look(&self.find_named(name.clone()).await?) {
+        match look(&self.find_outputs(name.clone()).await?) {
             // The job left memory between two steps, and is now archived.
-            Err(ApiError::Forgotten(_)) => look(&self.find_named(name).await?),
+            Err(ApiError::Forgotten(_)) => look(&self.find_outputs(name).await?),
             outcome => outcome,
         }
     }

@@ -25,7 +25,7 @@ mod fetch;
 mod format;
 pub mod key_copy;
 mod later;
-mod later_attempts;
+mod later_jobs;
 mod later_marks;
 mod later_records;
 mod read;

@@ -8,7 +8,7 @@ use super::credentials::{Credentials, TokenPolicy, find_record};
 use super::error::BackupError;
 use super::format::Head;
 use super::later::Later;
-use super::later_attempts::LaterAttempts;
+use super::later_jobs::LaterJobs;
 use super::read::{Verified, unpack};
 use super::recovery;
 use super::revocations::{self, Revocations};
@@ -16,8 +16,11 @@ use crate::core_machine::CoreMachine;
 use crate::store::{Store, StoreError};
 use crate::stored;
 use muster_model::access::identity::Authority as Record;
-use muster_model::command::{Batch, Command};
+use muster_model::command::{Batch, Command, Request, Target};
+use muster_model::ids::JobId;
+use muster_model::jobs::job::JobState;
 use muster_model::time::{Stamp, Wall};
+use muster_model::values::rfc3339::parse_rfc3339;
 use muster_model::workers::lease::{LEASE_MS, leader_lease_ms};
 use muster_model::workers::worker::Worker;
 use muster_raft::{MembershipError, Node, Role, adopt};
@@ -90,6 +93,8 @@ pub struct Restored {
     pub revocations: Revocations,
     /// What the store got after the backup. `None` if the store was not found.
     pub later: Option<Later>,
+    /// The jobs that are held, because they have ended with this result since the backup.
+    pub ended_jobs: Vec<(JobId, JobState)>,
     /// The services, as `NAMESPACE/NAME`. A hold does not apply to them.
     pub services: Vec<String>,
 }
@@ -271,9 +276,10 @@ async fn fill(
         machine.read().state().services().map(|(id, _)| format!("{}/{}", id.namespace, id.name)).collect();
     let credentials = Credentials::of(machine.read().state(), stamp.wall);
     let revocations = revoke(&node, wanted, &backup.head, &secrets.cluster_id, stamp).await?;
+    let mut ended_jobs = Vec::new();
     let mut later = match marked_store(&store_url, &backup.head, staging).await {
         Some(store) => {
-            add_later_attempts(&node, &store, staging).await?;
+            ended_jobs = follow_later_jobs(&node, &store, &backup.head, stamp, staging).await?;
             Some(Later::find(&store, &machine, &backup.head.created).await?)
         }
         None => None,
@@ -321,20 +327,37 @@ async fn fill(
         credentials,
         revocations,
         later,
+        ended_jobs,
         services,
     })
 }
 
-/// No decision reads the history, and other members get it with their first snapshot, so it needs no log entry.
-async fn add_later_attempts(
+/// Adds the attempts of later jobs, and holds the jobs that have ended since the backup. Returns those.
+async fn follow_later_jobs(
     node: &Node<CoreMachine>,
     store: &muster_store::Store,
+    head: &Head,
+    stamp: Stamp,
     dir: &Path,
-) -> Result<(), BackupError> {
-    let Some(later) = LaterAttempts::of(node.machine().read().state()) else { return Ok(()) };
-    let rows = later.rows(store).await?;
+) -> Result<Vec<(JobId, JobState)>, BackupError> {
+    let created = parse_rfc3339(&head.created)
+        .map_err(|error| BackupError::io(dir)(std::io::Error::other(error.to_string())))?;
+    let Some(later) = LaterJobs::of(node.machine().read().state(), Wall(created)) else {
+        return Ok(Vec::new());
+    };
+    // No decision reads the history, and other members get it with their first snapshot, so it needs no log entry.
+    let attempts = later.attempts(store).await?;
     let [state, _] = node.disks();
-    state.write(rows).and_then(|()| state.sync()).map_err(BackupError::io(dir))
+    state.write(attempts).and_then(|()| state.sync()).map_err(BackupError::io(dir))?;
+    let ended = later.ended(store).await?;
+    let hold = |(job, _): &(JobId, JobState)| Command::Hold {
+        request: Request { id: format!("{}-{job}", stamp.wall.0), user: "restore".to_owned() },
+        target: Target { job: *job, task: None, index: None },
+    };
+    if !ended.is_empty() {
+        node.propose(&Batch { stamp, commands: ended.iter().map(hold).collect() }).await?;
+    }
+    Ok(ended)
 }
 
 /// Withdraws what the old cluster has revoked since the backup, or may have revoked.

@@ -79,7 +79,7 @@ fn job_stays_until_the_store_has_its_record() {
 #[test]
 fn job_record_outlasts_its_job_under_the_rules_of_the_last_release() {
     let mut test = failed();
-    *test.state.version.edit() = Some(muster_model::compat::version::BASELINE);
+    test.state.set_version(muster_model::compat::version::BASELINE);
     let at_end = facts(&test);
     test.tick = 86_400_000;
     test.apply(Command::Retire { before: Tick(test.tick) });

@@ -136,20 +136,31 @@ fn removed_job_keeps_its_results_and_its_namespace_across_a_failover_and_a_resto
     let [own, other] = teams(&old_cli, &old.member_address(old.leader().0));
     assert_only_own_team_reads(first, &own, &other);
 
-    // 3. After the restore of a backup that lacks the second job.
+    // 3. After the restore of a backup that lacks the second job, and the end of another one.
+    let go = path("go");
+    let waiting =
+        format!("run: until test -e {go}; do sleep 0.05; done; echo late > $MUSTER_OUTPUT_DIR/result");
+    let unfinished = old.submit(&old.file("waiting.yaml", &waiting)).to_string();
     let _ = old.cli.run(&["cluster", "backup", &path("backup")]).ok();
+    std::fs::write(go, "").unwrap();
+    let rows = dir.join(format!("store/jobs/000000000000/{unfinished}"));
+    until("its rows in the store", SOON, || rows.exists().then_some(()).ok_or("none"));
     let second = own.train();
     (0..3).filter(|at| *at != dead).for_each(|at| old.kill_member(at));
     let address = format!("127.0.0.1:{}", free_port());
     let place = ["--data-dir", &path("new"), "--listen", &address];
     let restore = ["cluster", "restore", &path("backup"), "--take-over-store", "--workers-are-off"];
-    let _ = cli.run(&[&restore[..], &place].concat()).ok();
+    let restored = cli.run(&[&restore[..], &place].concat());
+    assert!(restored.stderr.contains(&format!("held job {unfinished}, which has ended")), "{restored:?}");
     let _member = Daemon(cli.daemon(&[&["coordinator"][..], &place].concat(), &dir.join("new.log")));
     until("the restored cluster", SOON, || cli.json(&["ps"]));
     let worker = ["worker", "--data-dir", &path("w2"), "--name", "w2", "--notice-sources", ""];
     let join = ["--join", &address, "--join-token-file", &path("new/join-token")];
     let _worker = Daemon(cli.daemon(&[&worker[..], &join].concat(), &dir.join("w2.log")));
     let [own, other] = teams(&cli, &address);
+    assert_eq!(cli.json(&["show", &unfinished]).unwrap()["state"], "held");
+    let _ = cli.run(&["artifact", "get", &format!("{unfinished}.main.output"), &path("late")]).ok();
+    assert_eq!(std::fs::read_to_string(path("late/result")).unwrap(), "late\n");
     for job in [first, second] {
         assert_only_own_team_reads(job, &own, &other);
     }
