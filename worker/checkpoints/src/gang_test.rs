@@ -251,7 +251,8 @@ async fn gang_commits_the_steps_that_it_saved_during_an_outage_of_the_coordinato
         let why = first.unwrap();
         assert!(why.starts_with("epoch-8.pkl was not committed: step 8 is incomplete"), "{why}");
     }
-    assert_eq!(second, None);
+    // Rank 1 knows of step 8 only if that was committed before its end.
+    assert!(second.as_ref().is_none_or(|why| why.starts_with("checkpoint 8 is doubtful")), "{second:?}");
 }
 
 #[tokio::test]

@@ -33,10 +33,10 @@ pub async fn confirm(client: &mut Client, file: &Path) -> Result<(), Failure> {
     let (_, cluster) = status::ask(client).await?;
     if let Some(place) = place_on_a_member(file, &cluster) {
         let message = format!("{} is {place}, and would be lost with it", file.display());
-        return Err(Failure::new("BAD_KEY", message).hint(format!(
-            "copy it to another machine, and run there: muster cluster secure {STEP} --recovery-key FILE; without \
-             a context there: ssh MEMBER muster cluster secure {STEP} --recovery-key - < FILE"
-        )));
+        return Err(Failure::new("BAD_KEY", message).hint(
+            "copy it to another machine, and run there: muster cluster secure key-copy --recovery-key FILE; without \
+             a context there: ssh MEMBER muster cluster secure key-copy --recovery-key - < FILE",
+        ));
     }
     let request = SecureRequest {
         request_id: request_id(None),
@@ -60,7 +60,7 @@ pub async fn confirm_new(client: &mut Client, file: &Path) {
     };
     if let Err(failure) = confirmed.await {
         output::talk(&format!("warning: the cluster knows no copy of the new key: {}", failure.message));
-        let again = format!("muster cluster secure {STEP} --recovery-key {}", file.display());
+        let again = format!("muster cluster secure key-copy --recovery-key {}", file.display());
         output::talk(&format!("hint: {}", failure.hint.unwrap_or(again)));
     }
 }

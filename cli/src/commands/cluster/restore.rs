@@ -339,9 +339,10 @@ fn later_lines(later: Option<&backup::Later>) -> Vec<String> {
         format!("pinned {name}, which the old cluster had kept; `muster checkpoint unpin '{name}'` frees it")
     });
     let adopted = adopted.into_iter().chain(missing).chain(pinned);
-    let kept = later.kept.iter().map(|it| {
-        format!("{it} is of a later job or named by one, and no prune deletes it")
-    });
+    let kept = later
+        .kept
+        .iter()
+        .map(|it| format!("{it} is of a later job or named by one, and no prune deletes it"));
     let incomplete = later.incomplete.iter().map(|it| {
         format!("warning: {it} may lack a rank and is not used; the task's next checkpoint deletes it")
     });

@@ -66,7 +66,9 @@ impl Site {
 
     /// Uploads the backup of an empty state into `store`, and returns its name.
     async fn back_up(&self, store: &Store, cluster: &str, index: u64, day: i64) -> String {
-        let disk = RocksDisk::open(&self.dir.path().join("state"), Kind::State).expect("open");
+        // A thread may still be deleting the copy of an earlier state.
+        let dir = self.dir.path().join(format!("state-{cluster}-{index}-{day}"));
+        let disk = RocksDisk::open(&dir, Kind::State).expect("open");
         let created = rfc3339(day * DAY_MS);
         let head = Head { cluster_id: cluster.to_owned(), index, created, ..Head::default() };
         let copy = StateCopy { files: disk.checkpoint().expect("a copy"), head };
