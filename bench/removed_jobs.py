@@ -20,7 +20,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from pairs import HERE
-from rows import member, wait
+from rows import member
 
 TRAINING = """
 checkpoint: {keep: 1}
@@ -40,6 +40,7 @@ COMMANDS = [
 ]
 CALLERS = 50
 BATCH = 5_000
+REMOVED_WITHIN_S = 3_600
 # A member remembers a removed job for this long, so each command is timed without that help.
 REMEMBERED_S = 3.1
 
@@ -64,9 +65,14 @@ class Caller:
     def remove_all(self) -> None:
         self.ask("POST", "/v1/jobs/cancel", {"all": True})
 
-    def lists_no_job(self) -> bool:
-        time.sleep(0.2)
-        return not json.loads(self.ask("GET", "/v1/jobs?limit=1"))["jobs"]
+    def wait_for_removal(self) -> None:
+        """The records of the jobs are written first, which takes longer than their submission."""
+        deadline = time.monotonic() + REMOVED_WITHIN_S
+        self.connection.close()
+        while json.loads(self.ask("GET", "/v1/jobs?limit=1"))["jobs"]:
+            if time.monotonic() > deadline:
+                sys.exit(f"error: the jobs were not removed within {REMOVED_WITHIN_S} s")
+            time.sleep(1)
 
 
 def run(binary: str, line: str) -> None:
@@ -105,7 +111,7 @@ def measure(binary: str, port: int, jobs: int) -> bool:
             with ThreadPoolExecutor(CALLERS) as pool:
                 list(pool.map(lambda _: Caller(port, token).submit(BATCH // CALLERS), range(CALLERS)))
             Caller(port, token).remove_all()
-        wait("removal", caller.lists_no_job)
+        caller.wait_for_removal()
         for line in [*COMMANDS, "/jobs/1"]:
             medians.setdefault(line, []).append(median_seconds(binary, caller, line))
     recorded = [path.stat().st_size for path in Path("data/store/jobs").glob("0*/*")]

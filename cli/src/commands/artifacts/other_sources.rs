@@ -38,7 +38,9 @@ pub(super) async fn no_outputs(client: &mut Client, id: &str) -> Failure {
             quoted(id)
         ));
     } else if job.tasks.iter().flat_map(|task| &task.attempts).any(|it| it.results_discarded) {
-        steps.insert(0, "`cancel --discard-results` has given up its results".to_owned());
+        // An attempt that was storing ends before its worker reports the kept files.
+        let kept = format!("`muster logs {}` names the files that stay on its worker", quoted(id));
+        steps.insert(0, format!("`cancel --discard-results` has given up its results; {kept}"));
     } else if steps.is_empty() {
         steps.push(format!(
             "a task stores its `outputs`, the paths of `muster run --keep`, and the files in $MUSTER_OUTPUT_DIR; \

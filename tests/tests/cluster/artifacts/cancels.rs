@@ -54,7 +54,7 @@ fn discard_stops_the_hash_of_a_huge_output_that_a_cancel_waits_for() {
     let shown = cluster.cli.run(&["show", "1"]).ok();
     assert!(shown.contains("the unstored results of t#1 were discarded"), "{shown}");
     let none = cluster.cli.run(&["artifact", "get", "1"]).stderr;
-    assert!(none.contains("has given up its results") && none.contains("'1.t#1:'"), "{none}");
+    assert!(none.contains("has given up its results") && none.contains("`muster logs 1`"), "{none}");
     until("the end of the hash", SOON, || (!reads_it()).then_some(()).ok_or_else(|| cluster.logs()));
     until("the entry of the audit log", SOON, || {
         let audit = cluster.cli.run(&["audit", "list"]);

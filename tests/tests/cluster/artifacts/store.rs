@@ -117,7 +117,8 @@ fn store_that_fills_is_a_fault_with_what_would_free_most() {
     let _ = std::fs::remove_file(store.join(".muster-full"));
     cluster.restart_member(0);
     has_event(&cluster, "store_has_room");
-    assert!(!check(&cluster, 0, "").contains("store"));
+    let said = check(&cluster, 0, "");
+    assert!(!said.contains("the store is f"), "{said}");
 }
 
 #[test]

@@ -122,7 +122,9 @@ tasks:
         files.any(|file| file.exists()).then_some(()).ok_or("it has not written yet")
     });
     let _ = cluster.cli.run(&["cancel", &id.to_string()]).ok();
-    assert_eq!(kept(&format!("{id}.fit.1-1/output/model.pt")), "weights\n");
+    assert_eq!(kept(&format!("{id}.fit.1-1/workdir/loss.csv")), "1\n");
+    let _ = cluster.finished(id, within);
+    assert_eq!(cluster.cli.run(&["artifact", "get", &format!("{id}.fit[1].model"), "-"]).ok(), "weights\n");
 }
 
 #[test]
