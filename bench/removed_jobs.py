@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Times the commands that read the results of a removed job, while the number of removed jobs grows.
 
-Job 1 is a real training. All others are submitted, cancelled and removed by a member with `keep_jobs = "1s"`.
+Job 1 is a real training. The others are submitted, cancelled and removed by a member with `keep_jobs = "1s"`. With
+--real, only so many are, and the store gets copies of the objects of job 1 for the rest.
 Fails if the median of a command takes longer than a second.
 """
 
@@ -39,7 +40,7 @@ COMMANDS = [
     "submit --hold reader.yaml",
 ]
 CALLERS = 50
-BATCH = 5_000
+BATCH = 1_000
 REMOVED_WITHIN_S = 3_600
 # A member remembers a removed job for this long, so each command is timed without that help.
 REMEMBERED_S = 3.1
@@ -97,7 +98,17 @@ def median_seconds(binary: str, caller: Caller, line: str) -> float:
     return statistics.median(times)
 
 
-def measure(binary: str, port: int, jobs: int) -> bool:
+def add_copies(ids: range) -> None:
+    """Gives each of these jobs rows, a log and a checkpoint in the store."""
+    store = Path("data/store")
+    rows = (store / "jobs" / f"{0:012}" / "1").read_bytes()
+    for job in ids:
+        for key in (f"jobs/{job - job % 1_000:012}/{job}", f"logs/{job}/copy", f"checkpoints/{job}/copy"):
+            (store / key).parent.mkdir(exist_ok=True)
+            (store / key).write_bytes(rows if key.startswith("jobs") else b"")
+
+
+def measure(binary: str, port: int, jobs: int, real: int) -> bool:
     """Returns whether each command has been fast enough."""
     Path("train.yaml").write_text(TRAINING)
     Path("reader.yaml").write_text(READER)
@@ -107,11 +118,12 @@ def measure(binary: str, port: int, jobs: int) -> bool:
     caller = Caller(port, token)
     medians: dict[str, list[float]] = {}
     for count in (0, jobs):
-        for _ in range(count // BATCH):
+        for _ in range(min(count, real) // BATCH):
             with ThreadPoolExecutor(CALLERS) as pool:
                 list(pool.map(lambda _: Caller(port, token).submit(BATCH // CALLERS), range(CALLERS)))
             Caller(port, token).remove_all()
         caller.wait_for_removal()
+        add_copies(range(1_000_000, 1_000_000 + count - real))
         for line in [*COMMANDS, "/jobs/1"]:
             medians.setdefault(line, []).append(median_seconds(binary, caller, line))
     recorded = [path.stat().st_size for path in Path("data/store/jobs").glob("0*/*")]
@@ -124,6 +136,7 @@ def measure(binary: str, port: int, jobs: int) -> bool:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--jobs", type=int, default=200_000)
+    parser.add_argument("--real", type=int, default=200_000)
     parser.add_argument("--ours", type=os.path.abspath, default=str(HERE.parent / "target/release/muster"))
     args = parser.parse_args()
     with socket.create_server(("127.0.0.1", 0)) as free:
@@ -141,7 +154,7 @@ def main() -> None:
             subprocess.Popen(worker, stdout=log, stderr=log) as process,
         ):
             try:
-                is_fast = measure(args.ours, port, args.jobs)
+                is_fast = measure(args.ours, port, args.jobs, args.real)
             finally:
                 process.terminate()
     sys.exit(0 if is_fast else 1)

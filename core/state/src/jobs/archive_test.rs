@@ -148,7 +148,10 @@ fn past_job_loses_only_its_older_checkpoints() {
     kept[1].protection.is_pinned = true;
     let keys = test.state.keys_of_job(test.state.job(JobId(job)).expect("a job"));
     let rows = keys.into_iter().filter_map(|key| Some((key.clone(), test.state.row(&key)?))).collect();
-    let mut past = PastJob::new(JobId(job), "default", rows).expect("a job");
+    let recorded = crate::RecordedJob { namespace: "default".to_owned(), rows, attempts: Vec::new() };
+    assert!(recorded.has_expiring_files());
+    assert!(!crate::RecordedJob { rows: Vec::new(), ..recorded.clone() }.has_expiring_files());
+    let mut past = PastJob::new(JobId(job), "default", recorded.rows).expect("a job");
     assert_eq!(past.with_expiring_files(), [index].into());
 
     past.expire_older_checkpoints();

@@ -47,7 +47,7 @@ impl Team<'_> {
         std::fs::write(self.dir.join("train.yaml"), TRAINING).unwrap();
         let job = self.run("submit train.yaml").ok().trim().parse().unwrap();
         until("the removal", SOON, || {
-            let ran = self.run(&format!("rerun {job}"));
+            let ran = self.run(&format!("rerun {job} --failed"));
             ran.stderr.contains("has ended and was removed").then_some(()).ok_or(ran)
         });
         job
@@ -92,7 +92,7 @@ fn assert_only_own_team_reads(job: u64, own: &Team<'_>, other: &Team<'_>) {
         assert!(status == 200 && text.contains(expected), "{path}: {status} {text}");
         assert_eq!(other.page(&path).0, 404, "{path}");
     }
-    assert!(other.run(&format!("rerun {job}")).stderr.contains("no job"));
+    assert!(other.run(&format!("rerun {job} --failed")).stderr.contains("no job"));
     for reader in readers_of(job) {
         let refused = other.submit(&reader);
         assert!(refused.stderr.contains("has no job"), "{refused:?}");
