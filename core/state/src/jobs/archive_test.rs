@@ -141,6 +141,7 @@ fn past_job_loses_only_its_older_checkpoints() {
     for step in [10, 20, 30] {
         assert!(test.save(1, token, 0, index, crate::test_state::stored(step, 1)));
     }
+    test.wall = muster_model::time::Wall(7_000);
     test.end(token, index, Outcome::Exit(0));
     let kept = test.state.checkpoints.get_mut(&index).expect("saved");
     kept[0].protection.is_milestone = true;
@@ -152,7 +153,7 @@ fn past_job_loses_only_its_older_checkpoints() {
     assert!(recorded.has_expiring_files());
     assert!(!crate::RecordedJob { rows: Vec::new(), ..recorded.clone() }.has_expiring_files());
     let mut past = PastJob::new(JobId(job), "default", recorded.rows).expect("a job");
-    assert_eq!(past.with_expiring_files(), [index].into());
+    assert_eq!((past.with_expiring_files(), past.ended()), ([index].into(), test.wall));
 
     past.expire_older_checkpoints();
 
