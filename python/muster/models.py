@@ -225,6 +225,7 @@ class AttemptDoc(TypedDict):
     pruned: NotRequired[bool]
     rank_failures: NotRequired[list[RankFailureDoc]]
     ranks: NotRequired[list[RankDoc]]
+    rejected_outputs: NotRequired[list[str]]
     results_discarded: NotRequired[bool]
     resume_opened: NotRequired[bool]
     resumed_doubt: NotRequired[str | None]
@@ -580,6 +581,7 @@ class CheckpointDoc(TypedDict):
 
     attempt: int
     best: NotRequired[bool]
+    better_start: NotRequired[float | None]
     committed: str
     copies: int
     doubt: NotRequired[str | None]
@@ -3147,6 +3149,7 @@ class StoreJobDoc(TypedDict):
     job: int
     logs: int
     name: str | None
+    namespace: NotRequired[str | None]
     state: str | None
 
 
