@@ -459,7 +459,7 @@ mod tests {
         for bad in [
             &[][..],
             &[JOB, 1],
-            &[0x30],
+            &[0x1b],
             &[PART, 1],
             &[META, 0],
             &history(IndexRef::new(job, task, 0), 1),

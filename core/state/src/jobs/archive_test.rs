@@ -8,7 +8,7 @@ use muster_model::command::{Command, Target};
 use muster_model::ids::{IndexRef, JobId, TaskNo};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::job::{IndexState, JobState};
-use muster_model::time::Tick;
+use muster_model::time::{Tick, Wall};
 
 const HOUR: u64 = 3_600_000;
 
@@ -135,13 +135,13 @@ fn archived_job_keeps_its_checkpoints() {
 #[test]
 fn past_job_loses_only_its_older_checkpoints() {
     let mut test = TestState::with_worker(0);
+    test.wall = Wall(7_000);
     let job = test.submit(&TestJob::new().task(&[]).keep(3));
     let index = IndexRef::new(JobId(job), TaskNo(0), 0);
     let token = test.place(index, &[]).expect("placed");
     for step in [10, 20, 30] {
         assert!(test.save(1, token, 0, index, crate::test_state::stored(step, 1)));
     }
-    test.wall = muster_model::time::Wall(7_000);
     test.end(token, index, Outcome::Exit(0));
     let kept = test.state.checkpoints.get_mut(&index).expect("saved");
     kept[0].protection.is_milestone = true;
@@ -153,7 +153,7 @@ fn past_job_loses_only_its_older_checkpoints() {
     assert!(recorded.has_expiring_files());
     assert!(!crate::RecordedJob { rows: Vec::new(), ..recorded.clone() }.has_expiring_files());
     let mut past = PastJob::new(JobId(job), "default", recorded.rows).expect("a job");
-    assert_eq!((past.with_expiring_files(), past.ended()), ([index].into(), test.wall));
+    assert_eq!((past.with_expiring_files(), past.ended()), ([index].into(), Wall(7_000)));
 
     past.expire_older_checkpoints();
 
