@@ -5,6 +5,7 @@ use super::lineage::Quality;
 use crate::jobs::checkpoint::Checkpoint;
 use crate::search::curve::Real;
 use muster_format::Stored;
+use std::cmp::Reverse;
 
 /// The validation metric of a task, as one rank reports it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Stored)]
@@ -77,11 +78,15 @@ pub fn reliable(checkpoint: &Checkpoint) -> Option<&Validation> {
     (is_usable && !is_outdated && validation.loss().is_finite()).then_some(validation)
 }
 
-/// The position of the best one by this metric. Of equal ones it is the last, which takes no extra space.
+/// The position of the best one by this metric. Of equal ones it is the newest, which takes no extra space. That
+/// need not be the last in the list, where milestones precede pinned checkpoints.
 fn best_by(kept: &[Checkpoint], metric: &str) -> Option<usize> {
     let all = kept.iter().enumerate().filter_map(|(place, it)| Some((place, competing(it)?)));
     let of_metric = all.filter(|(_, validation)| validation.goal.metric == metric);
-    of_metric.rev().min_by(|(_, a), (_, b)| a.loss().total_cmp(&b.loss())).map(|(place, _)| place)
+    let age = |place: usize| Reverse((kept[place].token, kept[place].step, place));
+    let best = of_metric
+        .min_by(|(one, a), (other, b)| a.loss().total_cmp(&b.loss()).then(age(*one).cmp(&age(*other))));
+    best.map(|(place, _)| place)
 }
 
 /// The position of [`best`].
@@ -143,6 +148,12 @@ mod tests {
 
     fn reopen(checkpoint: &mut Checkpoint) {
         checkpoint.validation.as_mut().expect("scored").score.is_final = false;
+    }
+
+    #[test]
+    fn best_checkpoint_of_equal_ones_is_the_newest_wherever_it_is_listed() {
+        let kept = [16, 1].map(|step| Checkpoint { step, ..scored("val_loss", 0.5) });
+        assert_eq!(best_position(&kept), Some(0));
     }
 
     #[test]
