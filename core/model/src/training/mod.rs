@@ -22,6 +22,7 @@ pub mod peers;
 pub mod protection;
 pub mod quiet;
 pub mod restoring;
+pub mod results;
 pub mod risk;
 pub mod seating;
 pub mod setback;
