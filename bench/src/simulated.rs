@@ -162,6 +162,7 @@ fn saved(step: u64) -> ReportKind {
         mark: Default::default(),
         grade: Default::default(),
         scores: None,
+        results: Default::default(),
     })
 }
 
@@ -261,6 +262,7 @@ impl Session {
                 | Instruction::LimitStoring { .. }
                 | Instruction::AwaitSave { .. }
                 | Instruction::DiscardResults { .. }
+                | Instruction::ResultsAnswer { .. }
                 | Instruction::Drill(_) => {}
             }
         }

@@ -85,6 +85,7 @@ impl Tasks {
                 mark: Mark::default(),
                 grade: Grade::default(),
                 scores: None,
+                results: Default::default(),
             };
             inputs.push(Input::Saved { token: *token, saved });
         }

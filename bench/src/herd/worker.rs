@@ -325,7 +325,7 @@ impl<'a> Machine<'a> {
                 // Its tasks wait for no verdict, and its machine is never reclaimed.
                 Action::Notice(_) | Action::Verdict { .. } | Action::Signal { .. } => {}
                 // It runs no services.
-                Action::Drain { .. } => {}
+                Action::Drain { .. } | Action::ResultsAnswer { .. } => {}
             }
         }
         inputs

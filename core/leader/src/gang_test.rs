@@ -88,6 +88,7 @@ fn told(rig: &mut Rig) -> Vec<(u64, String)> {
             | Instruction::LimitStoring { .. }
             | Instruction::AwaitSave { .. }
             | Instruction::DiscardResults { .. }
+            | Instruction::ResultsAnswer { .. }
             | Instruction::Drill(_) => return None,
         };
         Some((session, text))

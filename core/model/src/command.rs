@@ -112,6 +112,9 @@ pub enum ReportKind {
     Storing,
     /// The health of a replica has changed.
     Health(Health),
+    /// The results of the rank for some of its attempt's saves are stored. Since cluster version 7.
+    #[serde(skip)]
+    Results(crate::training::results::ResultsReport),
 }
 
 /// Parts of an attempt's seat on this worker that were idle for a time, oldest first.

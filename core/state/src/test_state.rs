@@ -436,6 +436,7 @@ pub fn stored(step: u64, manifest: u8) -> Saved {
         mark: Default::default(),
         grade: Default::default(),
         scores: None,
+        results: Default::default(),
     }
 }
 

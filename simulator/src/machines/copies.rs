@@ -88,6 +88,7 @@ impl World {
             mark: Mark::default(),
             grade: Default::default(),
             scores: None,
+            results: Default::default(),
         };
         self.step_agent(w, Input::Saved { token, saved });
         Some(())

@@ -137,6 +137,7 @@ impl World {
             mark: self.mark_of(upload),
             grade: self.grade_of(upload),
             scores: None,
+            results: Default::default(),
         };
         self.report_save(w, token, saved);
     }

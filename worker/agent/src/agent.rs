@@ -22,6 +22,7 @@ use muster_model::jobs::checkpoint::{SaveAnswer, SaveId, Saved};
 use muster_model::jobs::flaw::Remnant;
 use muster_model::jobs::gang::SMALL_MAX;
 use muster_model::services::service::Health;
+use muster_model::training::results::{ResultsAnswer, ResultsReport};
 use muster_model::workers::device_event::DeviceEvent;
 use muster_model::workers::lease::{LEASE_MS, RENEW_MS};
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,8 +59,7 @@ struct Held {
     phase: Phase,
     /// The attempt is being killed. Its end is not reported.
     killed: bool,
-    /// The last stored checkpoint, until the log has decided on it.
-    saving: Option<Saving>,
+    saving: Saving,
     /// Number of the last signal of a user.
     signalled: u64,
     /// A bit for each signal that users have sent.
@@ -157,6 +157,7 @@ impl Agent {
                 }
                 self.saved(now, token, saved, &mut out);
             }
+            Input::Results { token, report } => self.on_results(now, token, report, &mut out),
             Input::DeviceEvents(seen) => self.saw(now, seen, &mut out),
             Input::Health { token, health } => self.on_health(token, health, &mut out),
             Input::Drained { token } => self.drained(now, token, &mut out),
@@ -205,6 +206,7 @@ impl Agent {
             Instruction::Checkpoint { token, step, verdict, revision } => {
                 self.answered(token, SaveId { step, revision }, verdict, out);
             }
+            Instruction::ResultsAnswer { token, answer } => self.on_results_answer(token, answer, out),
             Instruction::ExtendDrain { token, drain_ms } => self.replicas.extend_drain(token, drain_ms),
             Instruction::NoticeHeard => self.evictions.heard(now),
             Instruction::Notice(notice) => out.extend(self.evictions.told(now, &notice)),
@@ -488,10 +490,30 @@ impl Agent {
             out.push(Action::Verdict { token, step: saved.step, revision: saved.part.revision, verdict });
             return;
         };
-        let saving = held.saving.insert(Saving::new(saved));
+        held.saving.on_saved(saved);
         if session && !held.killed {
-            out.push(Action::Report(vec![saving.report(token, held.rank, held.at, now)]));
+            out.push(Action::Report(held.due_of_saves(token, now)));
         }
+    }
+
+    /// Reports stored results. Those of an attempt that has ended are refused.
+    fn on_results(&mut self, now: u64, token: Token, report: ResultsReport, out: &mut Vec<Action>) {
+        let session = self.session;
+        let Some(held) = self.held.get_mut(&token).filter(|held| held.is_live() && !held.killed) else {
+            let answer = ResultsAnswer { coverage: report.coverage, kept: None };
+            out.push(Action::ResultsAnswer { token, answer });
+            return;
+        };
+        held.saving.on_results(report);
+        if session {
+            out.push(Action::Report(held.due_of_saves(token, now)));
+        }
+    }
+
+    fn on_results_answer(&mut self, token: Token, answer: ResultsAnswer, out: &mut Vec<Action>) {
+        let Some(held) = self.held.get_mut(&token) else { return };
+        held.saving.on_results_answer(answer.coverage);
+        out.push(Action::ResultsAnswer { token, answer });
     }
 
     /// Passes the verdict on a checkpoint to the task. The ranks of a gang all get it, whichever
@@ -499,7 +521,7 @@ impl Agent {
     fn answered(&mut self, token: Token, id: SaveId, verdict: SaveAnswer, out: &mut Vec<Action>) {
         let Some(held) = self.held.get_mut(&token) else { return };
         if verdict != SaveAnswer::Waits {
-            held.saving.take_if(|saving| saving.id() == id);
+            held.saving.on_verdict(id);
         }
         out.push(Action::Verdict { token, step: id.step, revision: id.revision, verdict });
     }
@@ -558,7 +580,7 @@ impl Agent {
 
 impl Held {
     fn new(at: IndexRef, number: u32, rank: u32, phase: Phase) -> Self {
-        Self { at, number, rank, phase, killed: false, saving: None, signalled: 0, signals: 0 }
+        Self { at, number, rank, phase, killed: false, saving: Saving::default(), signalled: 0, signals: 0 }
     }
 
     fn is_live(&self) -> bool {
@@ -568,7 +590,7 @@ impl Held {
     /// Whether a leader has acknowledged all that there is to report.
     fn has_no_news(&self, now: u64) -> bool {
         let Phase::Running { heard, reported } = self.phase else { return false };
-        self.saving.is_none() && (heard || reported.is_some_and(|at| at > now))
+        self.saving.is_empty() && (heard || reported.is_some_and(|at| at > now))
     }
 
     /// After a failover, these reports and their answers would be twice as many messages as the renewals that
@@ -578,37 +600,34 @@ impl Held {
         self.phase = Phase::Running { heard: false, reported: Some(now + LEASE_MS + beats * RENEW_MS) };
     }
 
-    /// All current reports of the attempt. There are none before it runs. The checkpoint precedes
-    /// the end, because nothing is committed after the end.
+    /// All current reports of the attempt. There are none before it runs. The checkpoint and the
+    /// results precede the end, because the log takes neither after the end.
     fn reports(&mut self, token: Token, now: u64) -> Vec<Report> {
         let (rank, at) = (self.rank, self.at);
-        let saved = self.saving.as_mut().map(|saving| saving.report(token, rank, at, now));
+        let saved = self.saving.all(now).into_iter().map(|kind| Report { token, rank, at, kind });
         match self.report(token, now) {
             Some(report) if self.is_live() => [report].into_iter().chain(saved).collect(),
-            report => saved.into_iter().chain(report).collect(),
+            report => saved.chain(report).collect(),
         }
     }
 
     /// The reports that were not sent within the last heartbeat interval and are not acknowledged.
     fn due(&mut self, token: Token, now: u64) -> Vec<Report> {
         let old = |reported: Option<u64>| reported.is_none_or(|at| at + RENEW_MS <= now);
-        let saved = self.saving.as_ref().is_some_and(|saving| old(saving.reported()));
+        let saved = self.saving.is_due(now);
         match self.phase {
             Phase::Running { heard: false, reported } | Phase::Storing { reported } if old(reported) => {
                 self.reports(token, now)
             }
             Phase::Ended { reported, .. } if saved || old(reported) => self.reports(token, now),
             Phase::Ended { .. } => Vec::new(),
-            Phase::Starting | Phase::Running { .. } | Phase::Storing { .. } => {
-                let (rank, at) = (self.rank, self.at);
-                self.saving
-                    .as_mut()
-                    .filter(|_| saved)
-                    .map(|s| s.report(token, rank, at, now))
-                    .into_iter()
-                    .collect()
-            }
+            Phase::Starting | Phase::Running { .. } | Phase::Storing { .. } => self.due_of_saves(token, now),
         }
+    }
+
+    fn due_of_saves(&mut self, token: Token, now: u64) -> Vec<Report> {
+        let (rank, at) = (self.rank, self.at);
+        self.saving.due(now).into_iter().map(|kind| Report { token, rank, at, kind }).collect()
     }
 
     fn report(&mut self, token: Token, now: u64) -> Option<Report> {

@@ -362,6 +362,7 @@ fn stored(step: u64) -> Saved {
         mark: Default::default(),
         grade: Default::default(),
         scores: None,
+        results: Default::default(),
     }
 }
 

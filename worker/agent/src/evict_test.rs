@@ -65,6 +65,7 @@ fn saved(token: u64, took_ms: u64) -> Input {
         mark: Default::default(),
         grade: Default::default(),
         scores: None,
+        results: Default::default(),
     };
     Input::Saved { token: Token(token), saved }
 }

@@ -7,6 +7,7 @@ use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::checkpoint::{SaveAnswer, Saved};
 use muster_model::jobs::flaw::Remnant;
 use muster_model::services::service::Health;
+use muster_model::training::results::{ResultsAnswer, ResultsReport};
 use muster_model::workers::device_event::DeviceEvent;
 use muster_model::workers::notice::Notice;
 use serde::{Deserialize, Serialize};
@@ -79,6 +80,12 @@ pub enum Input {
         token: Token,
         saved: Saved,
     },
+    /// The results of a rank for some saves are stored. This replaces an earlier report without an answer, and has
+    /// to precede [`Input::Ended`].
+    Results {
+        token: Token,
+        report: ResultsReport,
+    },
     /// The health of a running replica has changed, see [`crate::HealthWatch`]. Only for rank 0.
     Health {
         token: Token,
@@ -141,6 +148,11 @@ pub enum Action {
         step: u64,
         revision: u32,
         verdict: SaveAnswer,
+    },
+    /// Tell the attempt the answer to its [`Input::Results`]. An answer can come twice.
+    ResultsAnswer {
+        token: Token,
+        answer: ResultsAnswer,
     },
     /// Send a user's signal to the processes of the attempt.
     Signal {

@@ -457,6 +457,7 @@ impl Saver {
             mark: Mark { lag_ms: found.map_or(0, |found| self.lag_ms(found)), ..Mark::default() },
             grade: found.map_or(stated, |found| found.grade.clone()),
             scores: None,
+            results: Default::default(),
         };
         (self.tell)(self.whose.token, saved);
         loop {

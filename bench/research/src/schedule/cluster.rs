@@ -310,6 +310,7 @@ impl Cluster {
             mark: Default::default(),
             grade: Default::default(),
             scores: None,
+            results: Default::default(),
         };
         self.report(token, &run, &ReportKind::Saved(saved));
     }

@@ -38,6 +38,7 @@ fn saved(step: u64) -> ReportKind {
         mark: Mark::default(),
         grade: Default::default(),
         scores: None,
+        results: Default::default(),
     })
 }
 

@@ -147,6 +147,12 @@ impl Rules {
         self.0 >= ClusterVersion(7)
     }
 
+    /// An attempt that resumes gets the results that its index had at the save.
+    #[must_use]
+    pub fn results_travel(self) -> bool {
+        self.0 >= ClusterVersion(7)
+    }
+
     /// Outputs and checkpoints stay until a person removes them or sets a limit.
     #[must_use]
     pub fn results_are_kept(self) -> bool {

@@ -103,6 +103,8 @@ pub enum CauseKind {
     GuardBlind,
     /// A task that its group needs has failed before the success of `ends_with`. It only warns.
     PeerCrashed,
+    /// Results from before a resume did not come back, and were not written again.
+    ResultsLost,
     /// In a document of a member with another version.
     #[default]
     #[serde(other)]
@@ -193,6 +195,7 @@ impl CauseKind {
             | Self::CheckpointMisplaced
             | Self::CheckpointMissing
             | Self::PeerCrashed
+            | Self::ResultsLost
             | Self::BestMissing
             | Self::Evictions
             | Self::NotFinite

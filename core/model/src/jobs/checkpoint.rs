@@ -29,6 +29,7 @@ use crate::training::grade::Grade;
 use crate::training::guard::Divergence;
 use crate::training::lineage::{Quality, at_step, candidates};
 use crate::training::protection::{Mark, Protection};
+use crate::training::results::RankResults;
 use crate::training::setback::in_line;
 use crate::training::timesheet::Timesheet;
 use muster_format::Stored;
@@ -129,6 +130,9 @@ pub struct Saved {
     /// Of this save and the last ones. Since cluster version 7.
     #[serde(skip)]
     pub scores: Option<Box<SaveScores>>,
+    /// What the rank had written for its outputs at this save. Since cluster version 7.
+    #[serde(skip)]
+    pub results: RankResults,
 }
 
 impl Saved {

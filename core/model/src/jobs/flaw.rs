@@ -119,6 +119,12 @@ pub enum Flaw {
         output: String,
         files: String,
     },
+    /// Results that this earlier attempt had written, which the resumed one has neither got nor written again. It
+    /// fails the task, strict or not. Since cluster version 7.
+    ResultsLost {
+        files: String,
+        attempt: u32,
+    },
 }
 
 impl Flaw {
@@ -144,6 +150,7 @@ impl Flaw {
             Self::BestMissing { .. } => CauseKind::BestMissing,
             Self::Evictions { .. } => CauseKind::Evictions,
             Self::CrashedPeer { .. } => CauseKind::PeerCrashed,
+            Self::ResultsLost { .. } => CauseKind::ResultsLost,
         }
     }
 
@@ -186,6 +193,7 @@ impl Flaw {
             Self::MissingInput { input, .. } => input,
             Self::Undeclared { files }
             | Self::BeyondLimit { files, .. }
+            | Self::ResultsLost { files, .. }
             | Self::Misplaced { files }
             | Self::Uncommitted { files } => files,
             Self::Abandoned { files } => files.first().map_or("", String::as_str),
@@ -278,6 +286,11 @@ impl fmt::Display for Flaw {
                 f,
                 "output \"{output}\" lacks what attempt {attempt} wrote to {path}, unless the program wrote all \
                  of it again: only `checkpoint.dir` comes back after a resume, so save it in {dir}"
+            ),
+            Self::ResultsLost { files, attempt } => write!(
+                f,
+                "results of attempt {attempt} did not come back after the resume, and the program has not written \
+                 them again: {files}"
             ),
             Self::Misplaced { files } => {
                 write!(f, "files saved into the resumed checkpoint are not committed: {files}")

@@ -66,6 +66,14 @@ pub struct ResultsAnswer {
     pub kept: Option<Vec<ResultsId>>,
 }
 
+/// The results of one rank of an earlier attempt, for the rank that resumes from its save.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Stored)]
+pub struct RankResultsOrder {
+    pub rank: u32,
+    /// `None` if nothing is known of that rank.
+    pub results: Option<RankResults>,
+}
+
 /// Prefix of the results of all ranks of an index in the object store.
 #[must_use]
 pub fn results_prefix(at: IndexRef) -> String {

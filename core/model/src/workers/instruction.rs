@@ -15,6 +15,7 @@ use crate::jobs::{batch::Batch, process::ProcessSpec};
 use crate::services::service::Listening;
 use crate::training::grade::Doubt;
 use crate::training::peers::{GroupOrder, PeerTable};
+use crate::training::results::{RankResultsOrder, ResultsAnswer};
 use crate::workers::device_event::DeviceEvent;
 use crate::workers::notice::Notice;
 use muster_format::Stored;
@@ -109,6 +110,9 @@ pub enum Instruction {
     /// Since cluster version 7.
     #[serde(skip)]
     StoreResults { token: Token },
+    /// The answer to a report of the results that travel with saves. Since cluster version 7.
+    #[serde(skip)]
+    ResultsAnswer { token: Token, answer: ResultsAnswer },
 }
 
 /// Number of renewals after which an order is over if the leader has not repeated it. A new leader does not know
@@ -257,6 +261,10 @@ pub struct LaunchOrder {
     /// and those of a last failure. Since cluster version 7.
     #[serde(skip)]
     pub retries_left: Option<Box<crate::jobs::retry::RetryPolicy>>,
+    /// The results that travel with `resume`: those of this rank, and of the ranks that it takes over from a larger
+    /// gang. Ranks that had none are left out. Since cluster version 7.
+    #[serde(skip)]
+    pub results: Vec<RankResultsOrder>,
 }
 
 /// What a worker enforces by itself while it has no leader.

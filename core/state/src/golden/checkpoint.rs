@@ -81,6 +81,7 @@ pub fn saved() -> Saved {
         mark: Default::default(),
         grade: Default::default(),
         scores: None,
+        results: Default::default(),
     }
 }
 

@@ -275,6 +275,7 @@ impl Cluster {
                     mark: Default::default(),
                     grade: Default::default(),
                     scores: None,
+                    results: Default::default(),
                 };
                 self.step(machine, AgentInput::Saved { token, saved });
             }

@@ -38,6 +38,7 @@ impl Cluster {
             | Action::Notice(_)
             | Action::Signal { .. }
             | Action::Drain { .. }
+            | Action::ResultsAnswer { .. }
             | Action::Probe { .. } => {}
         }
     }

@@ -234,6 +234,7 @@ impl Process {
             mark: Mark { lag_ms, ..Mark::default() },
             grade: Grade { step_source: StepSource::Program, ..Grade::default() },
             scores: None,
+            results: Default::default(),
         };
         ProcessNews::ForAgent(Box::new(AgentInput::Saved { token: self.token, saved }))
     }

@@ -256,6 +256,7 @@ impl Cluster {
             | Action::DeviceEvents(_)
             | Action::Signal { .. }
             | Action::Drain { .. }
+            | Action::ResultsAnswer { .. }
             | Action::Probe { .. } => {}
         }
     }

@@ -285,9 +285,10 @@ impl Apply<'_> {
             return None;
         }
         let job = self.state.jobs.get_mut(at.job)?;
-        if job.common(at.task).process.is_strict
-            && let Some(first) = flaws.iter().find(|flaw| !flaw.only_warns())
-        {
+        let is_strict = job.common(at.task).process.is_strict;
+        // Another attempt would resume from the same save, so this flaw comes before those that allow a retry.
+        let lost = flaws.iter().find(|flaw| matches!(flaw, Flaw::ResultsLost { .. }));
+        if let Some(first) = lost.or_else(|| flaws.iter().find(|flaw| is_strict && !flaw.only_warns())) {
             return Some(Cause::Contract(BadOutput::Flawed(Box::new(first.clone()))));
         }
         for flaw in flaws {
