@@ -261,6 +261,8 @@ impl Session {
                 | Instruction::ExtendDrain { .. }
                 | Instruction::LimitStoring { .. }
                 | Instruction::AwaitSave { .. }
+                | Instruction::LimitGrace { .. }
+                | Instruction::GiveUpSave { .. }
                 | Instruction::DiscardResults { .. }
                 | Instruction::ResultsAnswer { .. }
                 | Instruction::Drill(_) => {}

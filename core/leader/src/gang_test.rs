@@ -87,6 +87,8 @@ fn told(rig: &mut Rig) -> Vec<(u64, String)> {
             | Instruction::ExtendDrain { .. }
             | Instruction::LimitStoring { .. }
             | Instruction::AwaitSave { .. }
+            | Instruction::LimitGrace { .. }
+            | Instruction::GiveUpSave { .. }
             | Instruction::DiscardResults { .. }
             | Instruction::ResultsAnswer { .. }
             | Instruction::Drill(_) => return None,

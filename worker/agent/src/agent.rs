@@ -227,6 +227,8 @@ impl Agent {
             | Instruction::StoreResults { .. }
             | Instruction::LimitStoring { .. }
             | Instruction::AwaitSave { .. }
+            | Instruction::LimitGrace { .. }
+            | Instruction::GiveUpSave { .. }
             | Instruction::DiscardResults { .. }
             | Instruction::PrepareAll { .. }
             | Instruction::Peers { .. }

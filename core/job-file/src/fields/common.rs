@@ -418,6 +418,7 @@ fn stop(file: &CheckpointFile, faults: &mut Faults) -> StopSpec {
     StopSpec {
         signal: signal.unwrap_or(default.signal),
         has_stated_sigterm: file.signal.is_some() && signal == Some(default.signal),
+        has_stated_grace: file.grace.is_some_and(|grace| grace.get() == default.grace_ms),
         grace_ms: file.grace.map_or(default.grace_ms, |g| g.get()),
     }
 }

@@ -158,6 +158,13 @@ impl Rules {
     pub fn results_are_kept(self) -> bool {
         self.0 >= ClusterVersion(7)
     }
+
+    /// A save extends the default grace, outlasts the deadline of a worker that stays, and is no saved work if it
+    /// was cut.
+    #[must_use]
+    pub fn saves_get_their_time(self) -> bool {
+        self.0 >= ClusterVersion(7)
+    }
 }
 
 impl ClusterVersion {

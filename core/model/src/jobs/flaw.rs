@@ -10,6 +10,7 @@ use crate::artifacts::tree::LIMIT_TEXT;
 use crate::ids::TaskNo;
 use crate::training::first_failure::RankFailure;
 use crate::training::guard::Divergence;
+use crate::training::last_save::UnsavedCause;
 use crate::training::setback::Setback;
 use crate::values::duration::Millis;
 use muster_format::Stored;
@@ -356,6 +357,8 @@ pub enum Remnant {
     /// A rejected artifact. Only the history has it, because a later attempt replaces those of the index. Since
     /// cluster version 7.
     Rejected(Box<Artifact>),
+    /// Only from a rank whose last save is no complete checkpoint. Since cluster version 7.
+    Unsaved(UnsavedCause),
 }
 
 /// What the worker knows about the disk when a rank fails. Sizes are in bytes.
@@ -397,6 +400,11 @@ impl Remnant {
     #[must_use]
     pub fn failed_line(&self) -> Option<&FailedLine> {
         if let Self::FailedLine(line) = self { Some(line) } else { None }
+    }
+
+    #[must_use]
+    pub fn unsaved_cause(&self) -> Option<UnsavedCause> {
+        if let Self::Unsaved(cause) = self { Some(*cause) } else { None }
     }
 
     #[must_use]

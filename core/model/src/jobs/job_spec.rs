@@ -370,6 +370,9 @@ pub struct StopSpec {
     /// The file names SIGTERM, which is also the default. So the task is known to save on it.
     #[serde(skip)]
     pub has_stated_sigterm: bool,
+    /// The file sets `grace` to its default, so that no save extends it. Since cluster version 7.
+    #[serde(skip)]
+    pub has_stated_grace: bool,
 }
 
 impl StopSpec {
@@ -383,7 +386,7 @@ impl StopSpec {
 impl Default for StopSpec {
     /// SIGTERM, then 10 s until SIGKILL.
     fn default() -> Self {
-        Self { signal: 15, grace_ms: 10_000, has_stated_sigterm: false }
+        Self { signal: 15, grace_ms: 10_000, has_stated_sigterm: false, has_stated_grace: false }
     }
 }
 

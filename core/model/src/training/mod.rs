@@ -13,6 +13,7 @@ pub mod first_failure;
 pub mod grade;
 pub mod group;
 pub mod guard;
+pub mod last_save;
 pub mod lineage;
 pub mod milestones;
 pub mod mobility;

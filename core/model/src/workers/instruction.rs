@@ -14,6 +14,7 @@ use crate::jobs::job_spec::CheckpointSpec;
 use crate::jobs::{batch::Batch, process::ProcessSpec};
 use crate::services::service::Listening;
 use crate::training::grade::Doubt;
+use crate::training::last_save::GraceLimit;
 use crate::training::peers::{GroupOrder, PeerTable};
 use crate::training::results::{RankResultsOrder, ResultsAnswer};
 use crate::workers::device_event::DeviceEvent;
@@ -113,6 +114,13 @@ pub enum Instruction {
     /// The answer to a report of the results that travel with saves. Since cluster version 7.
     #[serde(skip)]
     ResultsAnswer { token: Token, answer: ResultsAnswer },
+    /// A save extends the grace period of the stop that follows to `within_ms` after the receipt at most. Since
+    /// cluster version 7, as is the next.
+    #[serde(skip)]
+    LimitGrace { token: Token, within_ms: u64, limit: GraceLimit },
+    /// The deadline of the ended attempt is over, and the next one waits: give up the last save, and report the end.
+    #[serde(skip)]
+    GiveUpSave { token: Token },
 }
 
 /// Number of renewals after which an order is over if the leader has not repeated it. A new leader does not know
@@ -265,6 +273,9 @@ pub struct LaunchOrder {
     /// gang. Ranks that had none are left out. Since cluster version 7.
     #[serde(skip)]
     pub results: Vec<RankResultsOrder>,
+    /// Whether the grace period goes on while the task writes a save. Since cluster version 7.
+    #[serde(skip)]
+    pub extends_grace: bool,
 }
 
 /// What a worker enforces by itself while it has no leader.

@@ -268,3 +268,29 @@ fn golden_flaws() {
     golden.value("history_with_rejected", &crate::History { remnants, ..super::attempt::history() });
     golden.finish();
 }
+
+#[test]
+fn golden_last_save() {
+    use muster_model::training::last_save::{GraceLimit as Limit, UnsavedCause as Cause};
+    let causes = [
+        Cause::StoreUnreachable,
+        Cause::StoreRefuses,
+        Cause::SlowUpload,
+        Cause::CoordinatorsAway,
+        Cause::OtherRanks,
+        Cause::Cut,
+    ];
+    let limits =
+        [Limit::Longest, Limit::Deadline, Limit::MaxGrace, Limit::Reservation, Limit::Spare, Limit::Useless];
+    let mut golden = super::open("last_save");
+    let remnants = causes.map(Remnant::Unsaved).to_vec();
+    let outcome = muster_model::jobs::attempt::Outcome::Evicted;
+    let ended =
+        muster_model::command::ReportKind::Ended { outcome, artifacts: Vec::new(), ran_ms: 5, remnants };
+    golden.value("ended", &ended);
+    let token = muster_model::ids::Token(1);
+    let order =
+        |limit| muster_model::workers::instruction::Instruction::LimitGrace { token, within_ms: 2, limit };
+    golden.value("limits", &limits.map(order).to_vec());
+    golden.finish();
+}

@@ -7,6 +7,7 @@ use muster_golden::{Codec, every_variant};
 use muster_model::artifacts::artifact::InputOrder;
 use muster_model::ids::Token;
 use muster_model::jobs::batch_change::Reach;
+use muster_model::training::last_save::GraceLimit;
 use muster_model::workers::instruction::{
     DeviceOrder, GangHost, GangOrder, Instruction, LaunchOrder, ResumeOrder, StartOrder,
 };
@@ -107,6 +108,8 @@ fn instructions() -> Vec<(String, Instruction)> {
         Instruction::SaveStacks { token: Token(1_190) },
         Instruction::ExtendDrain { token: Token(1_195), drain_ms: 1_196 },
         Instruction::LimitStoring { token: Token(1_197), keeps_outputs: true },
+        Instruction::LimitGrace { token: Token(1_910), within_ms: 1_911, limit: GraceLimit::MaxGrace },
+        Instruction::GiveUpSave { token: Token(1_912) },
         Instruction::AwaitSave { token: Token(1_198) },
         Instruction::DiscardResults { token: Token(1_199) },
     ];

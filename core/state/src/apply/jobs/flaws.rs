@@ -396,6 +396,7 @@ fn of_ranks(remnants: &[Remnant]) -> Vec<Flaw> {
             | Remnant::Merged(_)
             | Remnant::Rejected(_)
             | Remnant::Unwritten(_)
+            | Remnant::Unsaved(_)
             | Remnant::Kept(_)
             | Remnant::Written(_) => continue,
         };

@@ -16,6 +16,10 @@ impl Apply<'_> {
     pub(crate) fn limited_job(&self, mut spec: JobSpec) -> Result<JobSpec, Rejection> {
         let specs = self.state.queues.specs();
         let limits = specs.time_limits(&spec.queue);
+        if !self.state.rules().saves_get_their_time() {
+            // A member of the last release drops this field.
+            spec.commons.iter_mut().for_each(|common| common.stop.has_stated_grace = false);
+        }
         fill_times(limits, &mut spec);
         limits.cut_graces(&mut spec);
         specs.fix_images(&mut spec);
