@@ -365,6 +365,7 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
         counters: leader.counters().clone(),
         telemetries: leader.telemetries().clone(),
         arrived: leader.arrived(),
+        outages: store.outages().clone(),
     };
     let thread =
         thread::spawn(inputs, effects, config.health.clone(), config.idle, config.keep_jobs.0, sides)

@@ -2,10 +2,12 @@
 //! preemption notice, which serve on until they are replaced or their time is over.
 
 use crate::attempts::{is_open, lives_on};
+use crate::training::last_saves::extends_grace;
 use muster_model::ids::Token;
 use muster_model::jobs::attempt::{STOP_SLACK_MS, TERM_TO_KILL_MS};
 use muster_model::services::replica_stop::serves_on_ms;
 use muster_model::time::Tick;
+use muster_model::workers::reboot_wait::saves_on_signal;
 use muster_model::workers::worker::{Worker, WorkerState};
 use muster_scheduler::View;
 
@@ -70,9 +72,12 @@ pub(crate) fn stop_takes(view: &View, token: Token) -> u64 {
     if view.live.get(&token).is_some_and(|live| live.attempt.is_storing()) {
         return STOP_SLACK_MS;
     }
-    let common = view.live.get(&token).and_then(|live| {
+    let grace_ms = view.live.get(&token).and_then(|live| {
         let spec = &view.job(live.attempt.at.job)?.spec;
-        Some(spec.common(spec.task(live.attempt.at.task)?))
+        let common = spec.common(spec.task(live.attempt.at.task)?);
+        // Only a task that is known to save on the signal gives up run time for a long save.
+        let needs_longest = extends_grace(view, spec, common) && saves_on_signal(common, false);
+        Some(if needs_longest { common.longest_grace_ms() } else { common.stop.grace_ms })
     });
-    common.map_or(0, |common| common.stop.grace_ms.saturating_add(TERM_TO_KILL_MS + STOP_SLACK_MS))
+    grace_ms.map_or(0, |ms| ms.saturating_add(TERM_TO_KILL_MS + STOP_SLACK_MS))
 }

@@ -107,6 +107,10 @@ pub enum Input {
     },
     /// Why the current prices of these pools cannot be read.
     PriceFaults(BTreeMap<String, String>),
+    /// Whether the last check of this member has found the store usable.
+    Store {
+        is_usable: bool,
+    },
     /// The report of a gateway. Its use for the ledger is ignored here.
     Gateway(Box<GatewayReportDoc>),
     /// What the replicas of a revision report during a rollout.

@@ -217,13 +217,18 @@ pub(crate) fn time_left(view: &View, attempt: &Attempt, tick: Tick) -> Option<u6
         // Its outputs are stored nevertheless, but no attempt resumes from its last checkpoint.
         return Some(0);
     }
+    deadline_of(view, attempt).map(|deadline| deadline.since(tick))
+}
+
+/// The first deadline of a notice or a drain that concerns the attempt.
+pub(crate) fn deadline_of(view: &View, attempt: &Attempt) -> Option<Tick> {
     let workers = attempt.seats.iter().filter_map(|seat| view.workers.get(&seat.worker));
     let deadlines = workers.flat_map(|view| {
         let is_drained = matches!(attempt.stop, Some(StopReason::Drain | StopReason::Rerun));
         let drain = view.worker.drain.as_ref().filter(|_| is_drained);
         [view.worker.goes_at(), drain.and_then(|drain| drain.deadline)]
     });
-    deadlines.flatten().min().map(|deadline| deadline.since(tick))
+    deadlines.flatten().min()
 }
 
 fn with_time_left(row: Noticed, tick: Tick) -> Notice {

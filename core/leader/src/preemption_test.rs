@@ -211,3 +211,17 @@ fn cancel_waits_for_a_save_in_progress_unless_it_discards_the_results() {
     let now = Instruction::Stop { token, signal: 15, grace_ms: 0, within_ms: Some(0) };
     assert_eq!(told(&mut rig), [Instruction::DiscardResults { token }, now]);
 }
+
+#[test]
+fn drain_leaves_five_minutes_to_a_task_that_saves_on_its_signal() {
+    let (mut rig, token, _) = running_job(Rig::new(), &TestJob::new().task(&[]).saves_on_signal());
+    let request = rig.test.request();
+    let (worker, reason) = (WorkerId(1), String::new());
+    rig.apply(Command::Drain { request, worker, deadline_ms: Some(308_000), reason });
+    let stopped = (0..10_000).step_by(1_000).find(|&ms| {
+        (rig.now, rig.test.tick) = (ms, ms);
+        rig.beat(1, &[token]);
+        rig.test.state.attempt(Token(token)).is_some_and(|it| it.stop.is_some())
+    });
+    assert_eq!(stopped, Some(5_000));
+}

@@ -7,6 +7,7 @@ use crate::preemption;
 use crate::step::Leader;
 use crate::training::group_peers::{Recipient, group_of};
 use crate::training::large_gangs::{Shared, is_large};
+use crate::training::last_saves::limit_of_grace;
 use crate::training::moves::has_saved_for_move;
 use muster_model::automation::mlflow::{AWAITED_MS, Tracking};
 use muster_model::command::{Report, ReportKind};
@@ -47,6 +48,7 @@ impl Leader {
                     let timeout_ms = crate::timeouts::timeout_ms(&self.view, &live.attempt);
                     self.sessions.send(session, Instruction::TimeLimit { token: *token, timeout_ms });
                 }
+                self.end_overdue_save(session, *token);
                 if self.view.live.get(token).is_some_and(|l| must_stop(&l.attempt)) {
                     self.instruct_on(*token, worker);
                 }
@@ -188,6 +190,11 @@ impl Leader {
                     || attempt.stop == Some(StopReason::Stalled)
                     || attempt.is_outdated()
                     || (!is_single && *shared.lacks_part.get_or_init(|| lacks_part(attempt)));
+                if grace_ms > 0
+                    && let Some(limit) = limit_of_grace(&self.view, attempt, self.tick(self.clock))
+                {
+                    self.sessions.send(session, limit);
+                }
                 if is_watched && is_useless {
                     Instruction::StopNow { token, signal, grace_ms, within_ms }
                 } else {

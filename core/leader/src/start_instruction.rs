@@ -205,6 +205,7 @@ impl Leader {
             },
             signal: common.stop.signal,
             grace_ms: common.stop.grace_ms,
+            extends_grace: crate::training::last_saves::extends_grace(&self.view, spec, common),
             process: ProcessSpec { container: rendered.container.map(Box::new), ..common.process.clone() },
             submitter: job.user.clone(),
             directory: spec.directory.clone(),

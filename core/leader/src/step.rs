@@ -64,6 +64,8 @@ pub struct Leader {
     pub(crate) must_plan: bool,
     /// No majority answers. All timers stand still, because the silence of workers has another cause.
     pub(crate) lacks_majority: bool,
+    /// This member cannot use the store.
+    pub(crate) lacks_store: bool,
     pub(crate) policy: Policy,
     pub(crate) timers: Timers,
     pub(crate) keep_jobs: KeepJobs,
@@ -177,6 +179,7 @@ impl Leader {
                 self.scaling.on_termination_accepted(now, pool, instance);
             }
             Input::PriceFaults(faults) => self.scaling.on_price_faults(faults),
+            Input::Store { is_usable } => self.lacks_store = !is_usable,
             Input::Gateway(report) => self.services.on_report(now, *report),
             Input::ReplicaMetrics { service, rollout, revision, metrics } => {
                 self.services.on_metrics(&service, rollout, revision, metrics);

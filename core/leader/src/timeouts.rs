@@ -63,7 +63,7 @@ impl Timeouts {
     }
 }
 
-fn timeout_of(view: &View, token: Token) -> Option<Tick> {
+pub(crate) fn timeout_of(view: &View, token: Token) -> Option<Tick> {
     let attempt = &view.live.get(&token)?.attempt;
     Some(attempt.started?.tick.plus(timeout_ms(view, attempt)?))
 }

@@ -9,6 +9,7 @@ use super::provider_orders::Drives;
 use super::reported::Reported;
 use super::signals::{Signals, signals_doc};
 use super::telemetry::{Looked, Telemetries};
+use crate::store::outage::Outages;
 use bytes::Bytes;
 use muster_documents::services::gateway::GatewayReportDoc;
 use muster_format::Stored;
@@ -318,6 +319,8 @@ pub struct Sides {
     pub telemetries: Telemetries,
     /// See [`LeaderHandle::arrived`].
     pub arrived: Arc<Notify>,
+    /// Whether the store can be used.
+    pub outages: Outages,
 }
 
 /// The rules of the leader, with the receivers of their outputs.
@@ -362,6 +365,7 @@ impl<H: SideEffects> Thread<H> {
             let gpu_permille = self.sides.telemetries.gpu_permille(&workers, Instant::now());
             self.step(Input::Sampled { wall: Wall(wall_ms()), gpu_permille });
         }
+        self.step(Input::Store { is_usable: self.sides.outages.current().is_none() });
         self.step(Input::Tick);
     }
 

@@ -11,6 +11,7 @@ mod groups_test;
 pub(crate) mod large_gangs;
 #[cfg(test)]
 mod large_gangs_test;
+pub(crate) mod last_saves;
 pub(crate) mod moves;
 mod peer_ports;
 pub(crate) mod preparations;

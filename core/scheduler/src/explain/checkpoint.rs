@@ -7,7 +7,7 @@ use crate::workers::feasible::fits_empty;
 use muster_expr::expr::Expressions;
 use muster_model::ids::TaskNo;
 use muster_model::jobs::attempt::TERM_TO_KILL_MS;
-use muster_model::jobs::job_spec::{CheckpointSpec, StopSpec, TaskCommon};
+use muster_model::jobs::job_spec::{CheckpointSpec, TaskCommon};
 use muster_model::time::Tick;
 use muster_model::values::figures::countdown;
 use muster_model::workers::spot::effective_every;
@@ -41,7 +41,8 @@ fn of_saves(state: &State, job: &Job, no: TaskNo, now: Tick) -> Vec<String> {
             countdown(notice_ms)
         ));
     }
-    let StopSpec { grace_ms, .. } = common.stop;
+    let grace_ms =
+        if state.rules().saves_get_their_time() { common.longest_grace_ms() } else { common.stop.grace_ms };
     // The upload of a watched save continues after the program has ended.
     let is_watched = common.checkpoint.as_deref().is_some_and(CheckpointSpec::is_watched);
     if save_ms > grace_ms && !is_watched {

@@ -46,7 +46,8 @@ fn checkpoint_advice_compares_notice_and_grace_period() {
     let mut test = TestState::new();
     spot(&mut test, "w1", 30_000);
     spot(&mut test, "w2", 120_000);
-    let job = test.submit(&TestJob::new().task(&[]).gpus(1));
+    let job =
+        test.submit(&TestJob::new().task(&[]).gpus(1).with_common(|it| it.stop.has_stated_grace = true));
     assert_eq!(advice_of(&test, job), [""; 0], "nothing was measured");
     with_save(&mut test, at(job, 0, 0), 45_000);
     assert_eq!(
