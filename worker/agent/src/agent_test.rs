@@ -281,7 +281,14 @@ fn stop_and_kill_affect_only_live_attempts() {
     let kill = |token| Instruction::Kill { token: Token(token) };
     assert_eq!(
         rig.told(2000, stop(5)),
-        vec![Action::Stop { token: Token(5), signal: 10, grace_ms: 300, deadline: None, wait_ms: None }]
+        vec![Action::Stop {
+            token: Token(5),
+            signal: 10,
+            grace_ms: 300,
+            deadline: None,
+            wait_ms: None,
+            save_until: None
+        }]
     );
     assert_eq!(rig.told(2000, stop(6)), vec![]);
     assert_eq!(rig.told(2000, stop(99)), vec![]);

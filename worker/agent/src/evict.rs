@@ -10,6 +10,8 @@
 //! A program whose checkpoints are watched may have just saved, or be saving. Its signal then waits
 //! until that save is committed, if the time is enough for this and for the whole grace period.
 //!
+//! A task without its own grace period may write a save until the deadline leaves just the time to store it.
+//!
 //! A replica of a service serves on, so that the leader can replace it first. It is stopped when the time
 //! is just enough for its drain.
 //!
@@ -42,6 +44,7 @@ const UNLIMITED: u64 = u64::MAX;
 struct Task {
     signal: i32,
     grace_ms: u64,
+    extends_grace: bool,
     /// Thousandths of GPUs and of CPUs.
     gpu_milli: u64,
     cpu_milli: u64,
@@ -73,13 +76,21 @@ struct OwnNotice {
     heard: bool,
 }
 
+/// The last stop of an attempt that was passed on. Times are of the boot-time clock, ms.
+#[derive(Debug, Clone, Copy)]
+struct PassedStop {
+    /// The end of the grace period, and of its extension for a save.
+    end: u64,
+    latest: u64,
+    deadline: Option<u64>,
+}
+
 /// Notices and evictions of one worker.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Evictions {
     own_notice: Option<OwnNotice>,
     tasks: BTreeMap<Token, Task>,
-    /// The end of the grace period of each attempt that was asked to stop (boot-time clock, ms).
-    asked: BTreeMap<Token, u64>,
+    asked: BTreeMap<Token, PassedStop>,
     /// When each replica is stopped that serves on under a notice, and its deadline (boot-time clock, ms).
     leaving: BTreeMap<Token, (u64, Option<u64>)>,
 }
@@ -92,6 +103,8 @@ struct Stop {
     grace_ms: u64,
     /// See [`Action::Stop`].
     wait_ms: Option<u64>,
+    /// For how long the deadline lets a save extend the grace period, ms.
+    save_ms: Option<u64>,
 }
 
 /// What is known about the saves of an attempt.
@@ -103,6 +116,8 @@ struct Saves {
     settle_ms: Option<u64>,
     /// The stop waits for the last watched one.
     awaited: bool,
+    /// The grace period of the task, if a save extends it, ms.
+    extended_ms: Option<u64>,
 }
 
 impl Evictions {
@@ -114,6 +129,7 @@ impl Evictions {
             Task {
                 signal: if launch.signal == 0 { SIGTERM } else { launch.signal },
                 grace_ms: launch.grace_ms,
+                extends_grace: launch.extends_grace,
                 gpu_milli: order.devices.iter().map(|share| u64::from(share.milli.min(WHOLE))).sum(),
                 cpu_milli: launch.cpu_milli,
                 saved_at: now,
@@ -134,6 +150,7 @@ impl Evictions {
             Task {
                 signal: if adopted.signal == 0 { SIGTERM } else { adopted.signal },
                 grace_ms: adopted.grace_ms,
+                extends_grace: adopted.extends_grace,
                 gpu_milli: adopted.gpus.saturating_mul(u64::from(WHOLE)),
                 cpu_milli: 0,
                 saved_at: now,
@@ -314,7 +331,8 @@ impl Evictions {
         let deadline = sooner(within, self.deadline());
         let room = room(now, deadline);
         let saves = self.tasks.get(&token).map_or_else(Saves::default, |task| task.saves(awaited));
-        let fits = saves.took_ms.is_none_or(|ms| ms <= room);
+        let fits =
+            is_under_way(self.asked.get(&token), deadline) || saves.took_ms.is_none_or(|ms| ms <= room);
         self.ask(now, stop_of(token, (signal, grace_ms), saves, room, fits), deadline)
     }
 
@@ -328,7 +346,8 @@ impl Evictions {
         within_ms: Option<u64>,
     ) -> Action {
         let within = within_ms.map(|ms| now.saturating_add(ms));
-        Action::Stop { token, signal, grace_ms, deadline: sooner(within, self.deadline()), wait_ms: None }
+        let deadline = sooner(within, self.deadline());
+        Action::Stop { token, signal, grace_ms, deadline, wait_ms: None, save_until: None }
     }
 
     /// A notice was withdrawn: passes on what is left of the deadline to the attempts that only store
@@ -342,26 +361,30 @@ impl Evictions {
             grace_ms: task.grace_ms,
             deadline,
             wait_ms: None,
+            save_until: None,
         };
         storing.map(stop).collect()
     }
 
     fn ask(&mut self, now: u64, stop: Stop, deadline: Option<u64>) -> Option<Action> {
-        let Stop { token, signal, grace_ms, wait_ms } = stop;
+        let Stop { token, signal, grace_ms, wait_ms, save_ms } = stop;
         let end = now.saturating_add(grace_ms).saturating_add(wait_ms.unwrap_or(0));
+        let save_until = save_ms.map(|ms| now.saturating_add(ms));
+        let latest = save_until.unwrap_or(end);
         let before = self.asked.get(&token).copied();
         // Without a deadline, a stop waits for a save only shortly. If it already waits for longer,
         // a notice was withdrawn, which must not interrupt the save.
         let is_limit = deadline.is_some() || wait_ms.is_none();
-        let again = |before: u64| {
-            (is_limit && end.saturating_add(SAME_MS) < before)
-                || now > before.saturating_add(TERM_TO_KILL_MS + RENEW_MS)
+        let again = |before: PassedStop| {
+            let is_earlier =
+                end.saturating_add(SAME_MS) < before.end || latest.saturating_add(SAME_MS) < before.latest;
+            (is_limit && is_earlier) || now > before.end.saturating_add(TERM_TO_KILL_MS + RENEW_MS)
         };
         if !before.is_none_or(again) {
             return None;
         }
-        self.asked.insert(token, end);
-        Some(Action::Stop { token, signal, grace_ms, deadline, wait_ms })
+        self.asked.insert(token, PassedStop { end, latest, deadline });
+        Some(Action::Stop { token, signal, grace_ms, deadline, wait_ms, save_until })
     }
 
     /// When the machine is reclaimed, according to its notice sources.
@@ -393,7 +416,8 @@ impl Evictions {
                 *leaving = (leaving.0.min(at), sooner(leaving.1, deadline));
                 continue;
             }
-            let fits = task.save_ms.is_none_or(|ms| promised.saturating_add(ms) <= room);
+            let fits = is_under_way(self.asked.get(&token), deadline)
+                || task.save_ms.is_none_or(|ms| promised.saturating_add(ms) <= room);
             promised += task.save_ms.filter(|_| fits).unwrap_or(0);
             task.evicted |= own;
             let stop = stop_of(token, (task.signal, task.grace_ms), task.saves(awaited), room, fits);
@@ -411,7 +435,8 @@ impl Task {
     }
 
     fn saves(&self, awaited: bool) -> Saves {
-        Saves { took_ms: self.save_ms, settle_ms: self.settle_ms, awaited }
+        let extended_ms = self.extends_grace.then_some(self.grace_ms);
+        Saves { took_ms: self.save_ms, settle_ms: self.settle_ms, awaited, extended_ms }
     }
 }
 
@@ -430,6 +455,12 @@ fn is_sooner(time: Option<u64>, than: Option<u64>) -> bool {
         (Some(_), None) => true,
         (None, _) => false,
     }
+}
+
+/// Whether the attempt was asked to stop by this deadline before. Its save has begun since, so it needs less time
+/// than a whole one.
+fn is_under_way(asked: Option<&PassedStop>, deadline: Option<u64>) -> bool {
+    asked.is_some_and(|asked| !is_sooner(deadline, asked.deadline))
 }
 
 /// Merges a new notice into the current one. The deadline can only become earlier, unless the
@@ -465,7 +496,7 @@ fn room(now: u64, deadline: Option<u64>) -> u64 {
 /// because the files are stored after the process has ended. What is left besides the grace period
 /// can be used to wait for the last save. Without a deadline, this takes at most `settle`.
 fn stop_of(token: Token, (signal, grace_ms): (i32, u64), saves: Saves, room: u64, fits: bool) -> Stop {
-    let Saves { took_ms, settle_ms, awaited } = saves;
+    let Saves { took_ms, settle_ms, awaited, extended_ms } = saves;
     let after = settle_ms.and(took_ms).unwrap_or(0);
     match room.saturating_sub(after) {
         left if fits && left > 0 => {
@@ -474,8 +505,11 @@ fn stop_of(token: Token, (signal, grace_ms): (i32, u64), saves: Saves, room: u64
                 most.min(SAVE_WAIT_MAX_MS)
             };
             let wait_ms = settle_ms.filter(|_| awaited).map(wait);
-            Stop { token, signal, grace_ms: grace_ms.min(left), wait_ms }
+            // A shorter period than the task's own means that its save is of no use.
+            let is_extended = grace_ms > 0 && extended_ms.is_some_and(|own_ms| own_ms <= grace_ms);
+            let save_ms = is_extended.then_some(if room == UNLIMITED { UNLIMITED } else { left });
+            Stop { token, signal, grace_ms: grace_ms.min(left), wait_ms, save_ms }
         }
-        _ => Stop { token, signal: SIGTERM, grace_ms: 0, wait_ms: None },
+        _ => Stop { token, signal: SIGTERM, grace_ms: 0, wait_ms: None, save_ms: None },
     }
 }

@@ -217,7 +217,14 @@ fn stop_waits_for_a_watched_save_of_an_adopted_attempt() {
     let at = IndexRef::new(JobId(1), TaskNo(0), 1);
     let journaled = Journaled { at, number: 1, rank: 0, token: Token(1), result: None, remnants: Vec::new() };
     let mut agent = Agent::new(vec![journaled], Token(1), 1);
-    let adopted = Adopted { token: Token(1), signal: 0, grace_ms: 60_000, gpus: 1, settle_ms: Some(5_000) };
+    let adopted = Adopted {
+        token: Token(1),
+        signal: 0,
+        grace_ms: 60_000,
+        extends_grace: false,
+        gpus: 1,
+        settle_ms: Some(5_000),
+    };
     agent.adopt(1_000, &adopted);
     agent.step(1_000, Input::Started { token: Token(1) });
     agent.step(1_000, Input::SessionOpened);
@@ -416,4 +423,63 @@ fn withdrawn_notice_removes_the_deadline_of_an_attempt_that_stores_its_results()
     agent.step(7_000, going(20_000));
     assert_eq!(deadlines(&agent.step(7_500, order(None))), [Some(27_000)]);
     assert_eq!(deadlines(&agent.step(8_000, Input::Notice(notice(NoticeKind::Withdrawn, None)))), [None]);
+}
+
+/// An agent that runs a watched task whose grace period of 60 s a save extends.
+fn extending() -> Agent {
+    let mut agent = Agent::new(vec![], Token(0), 0);
+    agent.step(1_000, Input::SessionOpened);
+    let mut order = start(1, 1, true);
+    if let Input::Instruction(Instruction::Start(order)) = &mut order {
+        order.launch.extends_grace = true;
+    }
+    agent.step(1_000, order);
+    agent.step(1_000, Input::Started { token: Token(1) });
+    agent
+}
+
+fn ordered_stop(grace_ms: u64, within_ms: Option<u64>) -> Input {
+    Input::Instruction(Instruction::Stop { token: Token(1), signal: SAVE, grace_ms, within_ms })
+}
+
+/// Until when the stops among the actions let a save go on.
+fn saves_until(actions: &[Action]) -> Vec<Option<u64>> {
+    let until = |action: &Action| match action {
+        Action::Stop { save_until, .. } => Some(*save_until),
+        _ => None,
+    };
+    actions.iter().filter_map(until).collect()
+}
+
+#[test]
+fn save_may_go_on_until_the_deadline_leaves_the_time_to_store_it() {
+    let mut agent = extending();
+    agent.step(2_000, saved(1, 20_000));
+    for (input, expected) in [
+        (going(122_500), Some(104_000)),
+        (ordered_stop(60_000, None), Some(u64::MAX)),
+        // Another rank has failed.
+        (ordered_stop(3_000, None), None),
+    ] {
+        assert_eq!(saves_until(&agent.clone().step(4_000, input)), [expected]);
+    }
+}
+
+#[test]
+fn deadline_that_only_shortens_the_extension_is_passed_on_once() {
+    let mut agent = extending();
+    agent.step(2_000, ordered_stop(60_000, None));
+    assert_eq!(saves_until(&agent.step(4_000, ordered_stop(60_000, Some(202_500)))), [Some(204_000)]);
+    assert_eq!(saves_until(&agent.step(6_000, ordered_stop(60_000, Some(200_500)))), []);
+}
+
+#[test]
+fn repeated_stop_does_not_end_a_commit_that_has_fitted() {
+    let mut agent = running(&[1]);
+    agent.step(2_000, saved(1, 20_000));
+    assert_eq!(
+        stops(&agent.step(4_000, ordered_stop(60_000, Some(32_500)))),
+        [(1, SAVE, 30_000, Some(36_500))]
+    );
+    assert_eq!(stops(&agent.step(20_000, ordered_stop(60_000, Some(16_500)))), []);
 }

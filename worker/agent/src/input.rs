@@ -37,6 +37,8 @@ pub struct Adopted {
     /// The first signal of a stop. 0 for SIGTERM.
     pub signal: i32,
     pub grace_ms: u64,
+    /// Whether the grace period goes on while the task writes a save.
+    pub extends_grace: bool,
     /// The number of its GPUs.
     pub gpus: u64,
     /// `settle`, if its checkpoint directory is watched, ms.
@@ -134,6 +136,9 @@ pub enum Action {
         /// that does not handle the signal can also have the grace period for this, because it ends
         /// at once. `None`: the signal is sent immediately.
         wait_ms: Option<u64>,
+        /// Set if the grace period goes on while the task writes a save: when the deadline leaves just the time to
+        /// store that (boot-time clock, ms). `u64::MAX` without a deadline.
+        save_until: Option<u64>,
     },
     Kill {
         token: Token,

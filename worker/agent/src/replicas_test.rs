@@ -146,7 +146,17 @@ fn replica_stays_after_a_withdrawn_notice() {
 fn replica_of_an_earlier_agent_drains_too() {
     let entry = Journaled { at: at(), number: 1, rank: 0, token: TOKEN, result: None, remnants: Vec::new() };
     let mut agent = Agent::new(vec![entry], TOKEN, 1);
-    agent.adopt(0, &Adopted { token: TOKEN, signal: 15, grace_ms: 30_000, gpus: 0, settle_ms: None });
+    agent.adopt(
+        0,
+        &Adopted {
+            token: TOKEN,
+            signal: 15,
+            grace_ms: 30_000,
+            extends_grace: false,
+            gpus: 0,
+            settle_ms: None,
+        },
+    );
     agent.adopt_replica(TOKEN, 30_000, true);
     agent.step(0, Input::Started { token: TOKEN });
     assert_eq!(step(&mut agent, 0, Input::SessionOpened), "");

@@ -57,7 +57,7 @@ mod watch_test;
 
 pub use done::newest_done;
 pub use error::CommitError;
-pub use grace::GraceOver;
+pub use grace::{GraceOver, SaveTime};
 pub use muster_grading::Manner;
 pub use restoring::ahead::CopyHold;
 pub use restoring::stash::{DIRECTORY as STASH, RestoredBytes, Stash};

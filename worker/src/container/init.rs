@@ -4,6 +4,7 @@
 //! The kernel ends all processes of a container with its first one. Without a PID namespace of its own, as
 //! with apptainer and no isolation, the shim ends what the program leaves.
 
+use muster_model::training::last_save::SAVE_GRACE_MAX_MS;
 use std::fs::File;
 use std::io::{self, Read as _, Write};
 use std::os::unix::process::CommandExt;
@@ -320,11 +321,17 @@ impl Life<'_> {
         }
     }
 
+    fn is_asked_to_stop(&self) -> bool {
+        self.program.env.iter().any(|(name, file)| name == "MUSTER_DEADLINE_FILE" && Path::new(file).exists())
+    }
+
     /// When the processes that the program has left get SIGTERM and SIGKILL, in ms after its end.
     fn rest(&self) -> (u64, u64) {
         match self.status {
             Some(status) if is_stop(status) => {
-                let term = self.program.grace_ms.max(REST_TERM_MS);
+                // A save can extend the grace period of an ordered stop, which the shim ends.
+                let least_ms = if self.is_asked_to_stop() { SAVE_GRACE_MAX_MS } else { REST_TERM_MS };
+                let term = self.program.grace_ms.max(least_ms);
                 (term, term.saturating_add(STOP_KILL_MS))
             }
             _ => (REST_TERM_MS, REST_KILL_MS),

@@ -15,7 +15,7 @@ use crate::artifacts::ranks::Merging;
 use crate::logs_upload::AttemptLogs;
 use crate::shim::client::{Dirs, Exit, ExitStatus};
 use muster_agent::{Journaled, StartOrder};
-use muster_checkpoints::{Saver, Savers, Whose};
+use muster_checkpoints::{SaveTime, Saver, Savers, Whose};
 use muster_format::Stored;
 use muster_format::Unreadable;
 use muster_host::attempt_processes::AttemptProcesses;
@@ -25,6 +25,7 @@ use muster_model::jobs::attempt::{Outcome, TERM_TO_KILL_MS};
 use muster_model::jobs::job_spec::CheckpointSpec;
 use muster_model::jobs::placement::WHOLE;
 use muster_model::services::service::Listening;
+use muster_model::training::last_save::{GraceLimit, SAVE_GRACE_MAX_MS};
 use muster_model::workers::instruction::DeviceOrder;
 use muster_model::workers::lease::{KILL_BEFORE_MS, LEASE_MS, RHO_PERCENT};
 use serde::{Deserialize, Serialize};
@@ -148,6 +149,12 @@ pub struct KeptMore {
     /// Whether the members know the values of the validation metric for saves.
     #[serde(skip)]
     pub reports_scores: bool,
+    /// Whether the grace period goes on while the task writes a save.
+    #[serde(skip)]
+    pub extends_grace: bool,
+    /// Whether only the leader gives up the last save after a deadline, and the members know the cause.
+    #[serde(skip)]
+    pub outlasts_deadline: bool,
 }
 
 impl KeptMore {
@@ -158,6 +165,8 @@ impl KeptMore {
             lease_ms: order.map_or(LEASE_MS, |order| order.launch.lease_ms()),
             timeout_ms: order.and_then(|order| order.launch.terms?.timeout_ms),
             grace_ms: order.map_or(0, |order| order.launch.grace_ms),
+            extends_grace: order.is_some_and(|order| order.launch.extends_grace),
+            outlasts_deadline: order.is_some_and(|order| order.launch.rules().saves_get_their_time()),
             replica: None,
             port_lock: None,
             retries_left: order.and_then(|order| order.launch.retries_left.clone()),
@@ -248,6 +257,12 @@ pub struct Local {
     pub gone_at: Option<u64>,
     /// The grace period, after the attempt was asked to stop. `None` if an earlier agent asked.
     pub grace: Option<Grace>,
+    /// Set from the signal on, if a save extends the grace period.
+    pub save_time: Option<SaveTime>,
+    /// The wait for the end of that time.
+    pub save_wait: Option<AbortOnDropHandle<()>>,
+    /// The leader's limit for it (boot time, ms).
+    pub grace_limit: Option<(u64, GraceLimit)>,
     /// The attempt has to stop when its last save is committed. Cancelled when it is stopped.
     pub waiting: Option<CancellationToken>,
     /// Whether a program of the attempt handled the signal of the stop. `None` inside until it is
@@ -336,6 +351,7 @@ impl Local {
             spec: kept.checkpoint.clone(),
             resumed: kept.resumed,
             highest_kept: more.highest_kept.max(kept.resumed),
+            outlasts_deadline: more.outlasts_deadline,
             root: dirs.root,
             dir: dirs.ckpt,
             processes: AttemptProcesses::default(),
@@ -353,6 +369,9 @@ impl Local {
             deadline: None,
             gone_at: None,
             grace: None,
+            save_time: None,
+            save_wait: None,
+            grace_limit: None,
             waiting: None,
             can_save: None,
             renewed: 0,
@@ -367,6 +386,13 @@ impl Local {
             guarding: Guarding::default(),
             is_untouched: false,
         }
+    }
+
+    /// The deadline for the shim, see [`KeptMore::deadline`]. A stop that waits for a save postpones that of the timeout.
+    pub fn shim_deadline(&self, lease: u64) -> u64 {
+        let awaits_save = self.more.extends_grace && (self.waiting.is_some() || self.save_time.is_some());
+        let more_ms = if awaits_save { SAVE_GRACE_MAX_MS } else { 0 };
+        self.more.deadline(lease, self.started.map(|started| started + more_ms))
     }
 }
 

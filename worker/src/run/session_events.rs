@@ -159,6 +159,7 @@ impl Worker {
                         self.runner.save_stacks(&instructions);
                         self.runner.note_last_stops(&instructions);
                         self.runner.follow_cancels(&instructions);
+                        self.runner.limit_saves(&instructions);
                         self.runner.update_limits(&instructions);
                         self.runner.follow_peers(&instructions);
                         self.runner.prepare_ahead(&instructions);

@@ -6,6 +6,7 @@ pub mod evictions;
 pub mod folders;
 pub mod gang_stops;
 pub mod gangs;
+mod last_saves;
 pub mod named;
 mod notices;
 pub mod restored_outputs;

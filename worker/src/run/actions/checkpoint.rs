@@ -7,7 +7,7 @@ use crate::run::failure_cover::FailureCover;
 use crate::shim::client::{AttemptDirs, Exit, ExitStatus, logs};
 use crate::shim::signals;
 use muster_checkpoints::Manner;
-use muster_checkpoints::{GraceOver, deadline};
+use muster_checkpoints::{GraceOver, SaveTime, deadline};
 use muster_host::attempt_processes::AttemptProcesses;
 use muster_host::clock::boot_ms;
 use muster_model::jobs::attempt::{EXIT_SAVED, TERM_TO_KILL_MS};
@@ -176,11 +176,13 @@ fn grace_over(local: &Local, exit: &Exit) -> Option<GraceOver> {
     let spec = &local.kept.checkpoint;
     let saves = spec.is_watched() || spec.every_ms.is_some() || StopSpec::can_ask(local.kept.signal);
     // A later order may have made the end earlier.
-    let grace_ms = grace.ms.min(grace.until.saturating_sub(grace.begun));
+    let plain_ms = grace.ms.min(grace.until.saturating_sub(grace.begun));
+    let grace_ms = local.save_time.map_or(plain_ms, SaveTime::lasted_ms);
     saves.then_some(GraceOver {
         grace_ms,
         wanted_ms: local.more.grace_ms,
         has_deadline: local.gone_at.is_some(),
+        limit: local.save_time.and_then(|time| time.limit),
     })
 }
 

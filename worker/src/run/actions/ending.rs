@@ -172,6 +172,7 @@ impl ActionRunner {
             remnants,
             disk,
             resumer: has_resumed.then(|| local.saver.clone()),
+            last_saver: local.more.outlasts_deadline.then(|| local.saver.clone()),
             was_stopped: exit.stopped,
             nan_watch,
             left: may_leave.then(|| (self.preparer.clone(), local.more.name.clone())),

@@ -59,6 +59,7 @@ impl ActionRunner {
                 token: Token(*token),
                 signal: kept.signal,
                 grace_ms: more.grace_ms,
+                extends_grace: more.extends_grace,
                 gpus: kept.devices.len() as u64,
                 settle_ms: kept.checkpoint.is_watched().then_some(kept.checkpoint.settle_ms),
             };

@@ -22,7 +22,7 @@ impl ActionRunner {
             match &mut local.phase {
                 Phase::Preparing { deadline, .. } => *deadline = lease.max(*deadline),
                 Phase::Launched => {
-                    let deadline = local.more.deadline(lease, local.started);
+                    let deadline = local.shim_deadline(lease);
                     launched.entry(deadline).or_default().push(*token);
                     if deadline > local.renewed {
                         local.renewed = deadline;
@@ -56,7 +56,13 @@ impl ActionRunner {
             local.timed_out = true;
             let signal = if local.kept.signal == 0 { libc::SIGTERM } else { local.kept.signal };
             // Without a leader, no save can be committed.
-            let order = StopOrder { signal, grace_ms: local.more.grace_ms, deadline: None, wait_ms: None };
+            let order = StopOrder {
+                signal,
+                grace_ms: local.more.grace_ms,
+                deadline: None,
+                wait_ms: None,
+                save_until: None,
+            };
             tracing::warn!(token, "the timeout of an attempt is over, and no leader has stopped it");
             self.stop(token, order, &mut Turn::default());
         }

@@ -116,6 +116,10 @@ pub enum Internal {
         order: StopOrder,
         can_save: CanSave,
     },
+    /// The grace period of an attempt is over, and so is its save or the time for it.
+    SaveTimeOver {
+        token: u64,
+    },
     LogServed {
         id: u64,
         token: u64,
@@ -312,8 +316,12 @@ impl ActionRunner {
                 Action::Probe { uuids } => turn.inputs.extend(self.look_again(&uuids)),
                 Action::Report(reports) => turn.reports.extend(reports),
                 Action::Renew { sent } => self.renew(sent, &mut turn),
-                Action::Stop { token, signal, grace_ms, deadline, wait_ms } => {
-                    self.stop(token.0, StopOrder { signal, grace_ms, deadline, wait_ms }, &mut turn);
+                Action::Stop { token, signal, grace_ms, deadline, wait_ms, save_until } => {
+                    self.stop(
+                        token.0,
+                        StopOrder { signal, grace_ms, deadline, wait_ms, save_until },
+                        &mut turn,
+                    );
                 }
                 Action::Notice(notice) => {
                     if let Some(outbox) = outbox {
@@ -505,6 +513,10 @@ impl ActionRunner {
             Internal::Marked { token, saved } => Some(Input::Saved { token, saved }),
             Internal::SaveAwaited { token, order, can_save } => {
                 self.save_awaited(token, order, can_save);
+                None
+            }
+            Internal::SaveTimeOver { token } => {
+                self.end_save_time(token);
                 None
             }
             Internal::LogServed { id, token } => {

@@ -1,9 +1,13 @@
 //! Stops attempts. If a program is saving a watched checkpoint, or has just done so, it runs on
-//! until this is committed, as far as the time allows.
+//! until this is committed, as far as the time allows. If a save extends the grace period, the shim gets the longest
+//! one, and the agent ends it.
 
 use super::checkpoint::{self, CanSave};
 use super::{ActionRunner, Internal, Turn};
 use crate::run::attempt::{Local, Phase};
+use crate::shim::client::AttemptDirs;
+use muster_agent::Instruction;
+use muster_checkpoints::SaveTime;
 use muster_host::clock::boot_ms;
 use muster_model::jobs::attempt::TERM_TO_KILL_MS;
 use muster_model::workers::lease::TERM_BEFORE_MS;
@@ -11,6 +15,7 @@ use muster_proto::supervise;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 /// Time that is reserved to report the end of an attempt, ms.
 const REPORT_MS: u64 = 500;
@@ -27,6 +32,7 @@ pub struct StopOrder {
     pub grace_ms: u64,
     pub deadline: Option<u64>,
     pub wait_ms: Option<u64>,
+    pub save_until: Option<u64>,
 }
 
 impl ActionRunner {
@@ -42,7 +48,10 @@ impl ActionRunner {
                 cancel.cancel();
             }
             Phase::Launched => {
-                let wait_ms = order.wait_ms.filter(|_| local.grace.is_none());
+                let dirs = self.preparer.dirs.of(token);
+                let is_signalled =
+                    local.grace.is_some() || (order.save_until.is_some() && signalled_at(&dirs).is_some());
+                let wait_ms = order.wait_ms.filter(|_| !is_signalled);
                 match wait_ms {
                     Some(wait_ms) => self.stop_after_save(token, order, wait_ms),
                     None => self.send_stop(token, order),
@@ -67,6 +76,7 @@ impl ActionRunner {
         let last = local.more.deadline(u64::MAX, local.started);
         let last = last.saturating_sub(order.grace_ms.saturating_add(TERM_TO_KILL_MS + TERM_BEFORE_MS));
         let signal = local.kept.signal;
+        let limit = local.grace_limit.map_or(u64::MAX, |(at, _)| at);
         let (saver, internal, now) = (local.saver.clone(), self.internal.clone(), boot_ms());
         let awaiting = async move {
             // 1. A program that does not handle the signal does not need its grace period.
@@ -75,8 +85,20 @@ impl ActionRunner {
                 .await
                 == Some(false);
             let more_ms = if is_free && order.deadline.is_some() { order.grace_ms } else { 0 };
-            let end = now.saturating_add(wait_ms.saturating_add(more_ms).min(WAIT_MAX_MS)).min(last);
-            let end = Instant::now() + Duration::from_millis(end.saturating_sub(boot_ms()));
+            let most_ms = wait_ms.saturating_add(more_ms).min(WAIT_MAX_MS);
+            let mut end = now.saturating_add(most_ms).min(last);
+            if let Some(until) = order.save_until.map(|until| until.min(limit)) {
+                if is_free {
+                    // The signal would end its save at once, so the extension comes before it.
+                    let latest = until.min(now + WAIT_MAX_MS);
+                    saver.await_grace(Instant::now(), instant(latest)).await;
+                    end = (boot_ms() + most_ms).min(last).min(latest);
+                } else {
+                    let reserved_ms = SaveTime::reserved_ms(until.saturating_sub(now), order.grace_ms);
+                    end = end.min(until.saturating_sub(reserved_ms));
+                }
+            }
+            let end = instant(end);
             loop {
                 // 2. Wait for the save. One that handles the signal can save after it.
                 if is_free {
@@ -123,6 +145,9 @@ impl ActionRunner {
         if let Some(waiting) = local.waiting.take() {
             waiting.cancel();
         }
+        if local.save_time.is_some() || (local.grace.is_none() && order.save_until.is_some()) {
+            return self.send_extended_stop(token, order, &dirs);
+        }
         let is_covered = local.grace.is_some_and(|grace| grace.covers(boot_ms(), grace_ms));
         checkpoint::tell_deadline(local, &dirs, grace_ms, deadline);
         if is_covered {
@@ -134,6 +159,99 @@ impl ActionRunner {
             shim.stop(token, signal, grace_ms);
         });
     }
+
+    /// Sends the signal of a stop whose grace period a save extends. Further orders only make its end earlier.
+    fn send_extended_stop(&mut self, token: u64, order: StopOrder, dirs: &AttemptDirs) {
+        let StopOrder { signal, grace_ms, deadline, save_until, .. } = order;
+        let Some(local) = self.attempts.get_mut(&token) else { return };
+        let now = boot_ms();
+        let before = local.save_time;
+        // An earlier agent may have sent the signal.
+        let signalled = before.map(|time| time.begun).or_else(|| signalled_at(dirs));
+        let mut time = before.unwrap_or_else(|| SaveTime::new(signalled.unwrap_or(now), grace_ms));
+        time.on_order(now, grace_ms, save_until, deadline.is_some());
+        if let Some((at, limit)) = local.grace_limit {
+            time.limit_to(at, limit);
+        }
+        // The file has only the time that the task gets in any case.
+        checkpoint::tell_deadline(local, dirs, grace_ms, deadline);
+        if signalled.is_none() {
+            let shim = self.shim.clone();
+            let longest_ms = time.latest.saturating_sub(now);
+            checkpoint::send_when_known(local.can_save.clone(), longest_ms, move |grace_ms| {
+                shim.stop(token, signal, grace_ms);
+            });
+        }
+        self.set_save_time(token, time);
+    }
+
+    /// Records the time, and waits for its end unless that is under way.
+    fn set_save_time(&mut self, token: u64, time: SaveTime) {
+        let Some(local) = self.attempts.get_mut(&token) else { return };
+        if let Some(grace) = &mut local.grace {
+            grace.until = time.latest;
+        }
+        if local.save_time.replace(time) == Some(time) && local.save_wait.is_some() {
+            return;
+        }
+        let (saver, internal) = (local.saver.clone(), self.internal.clone());
+        // After a panic, the shim ends the attempt.
+        local.save_wait = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+            saver.await_grace(instant(time.certain.min(time.latest)), instant(time.latest)).await;
+            let _ = internal.send(Internal::SaveTimeOver { token });
+        })));
+    }
+
+    pub(super) fn end_save_time(&mut self, token: u64) {
+        let is_running = |local: &&mut Local| matches!(local.phase, Phase::Launched);
+        let Some(local) = self.attempts.get_mut(&token).filter(is_running) else { return };
+        let (Some(time), Some(grace)) = (&mut local.save_time, &mut local.grace) else { return };
+        time.end(boot_ms());
+        grace.until = time.latest;
+        local.save_wait = None;
+        self.shim.stop(token, libc::SIGTERM, 0);
+    }
+
+    /// Handles the instructions that limit the time for a last save. The leader repeats them.
+    pub fn limit_saves(&mut self, instructions: &[Instruction]) {
+        for instruction in instructions {
+            match *instruction {
+                Instruction::LimitGrace { token, within_ms, limit } => {
+                    let Some(local) = self.attempts.get_mut(&token.0) else { continue };
+                    let at = boot_ms().saturating_add(within_ms);
+                    if local.grace_limit.is_some_and(|(known, _)| known <= at) {
+                        continue;
+                    }
+                    local.grace_limit = Some((at, limit));
+                    if let (Phase::Launched, Some(mut time)) = (&local.phase, local.save_time) {
+                        time.limit_to(at, limit);
+                        self.set_save_time(token.0, time);
+                    }
+                }
+                Instruction::GiveUpSave { token } => {
+                    if let Some(local) = self.attempts.get(&token.0)
+                        && matches!(local.phase, Phase::Finishing { .. })
+                    {
+                        local.saver.end();
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+/// The instant of a boot time (ms) that is not far ahead.
+fn instant(at: u64) -> Instant {
+    Instant::now() + Duration::from_millis(at.saturating_sub(boot_ms()))
+}
+
+/// When an agent has sent the signal of a stop (boot time, ms). The deadline file is written just before that.
+fn signalled_at(dirs: &AttemptDirs) -> Option<u64> {
+    let written = dirs.deadline_file().symlink_metadata().ok()?.modified().ok()?;
+    // The clock may have been set back.
+    let since = written.elapsed().unwrap_or_default();
+    Some(boot_ms().saturating_sub(u64::try_from(since.as_millis()).unwrap_or(u64::MAX)))
 }
 
 #[cfg(test)]

@@ -77,6 +77,8 @@ pub(super) struct Results {
     pub remnants: Vec<Remnant>,
     /// Set if the attempt has resumed from a checkpoint.
     pub resumer: Option<Arc<muster_checkpoints::Saver>>,
+    /// Set if the members know the causes of a last save that is not stored.
+    pub last_saver: Option<Arc<muster_checkpoints::Saver>>,
     pub was_stopped: bool,
     pub wanted: Option<Box<muster_model::search::table::Wanted>>,
     pub nan_watch: Option<Arc<NanWatch>>,
@@ -115,6 +117,7 @@ pub(super) async fn store(
         held,
         disk,
         resumer,
+        last_saver,
         was_stopped,
         wanted,
         nan_watch,
@@ -310,7 +313,8 @@ pub(super) async fn store(
         let _ = stashing.await;
     }
     let has_unsent_logs = !logs.is_sent().await;
-    let remnants = crate::training::rank_failure::aged(remnants, begun.elapsed());
+    let mut remnants = crate::training::rank_failure::aged(remnants, begun.elapsed());
+    remnants.extend(last_saver.and_then(|saver| saver.unsaved_cause()).map(Remnant::Unsaved));
     let _ = internal.send(Internal::Finished {
         token,
         result: (outcome, artifacts, ran_ms),

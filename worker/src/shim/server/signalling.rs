@@ -45,6 +45,12 @@ impl Server {
         self.reap();
         let Some(slot) = self.by_token.get(&token).copied() else { return };
         let Some(attempt) = &mut self.slots[slot] else { return };
+        if attempt.plan.stopped() && signal == libc::SIGTERM && grace_ms == 0 {
+            // The grace period ends now, with the same signals as at its planned end.
+            attempt.plan.stop(now, 0);
+            self.timers.insert((attempt.plan.due(), slot));
+            return;
+        }
         if let Some(sandbox) = attempt.sandbox.as_mut().filter(|_| !attempt.plan.stopped()) {
             // What ended before the stop does not count.
             sandbox.adopted();
