@@ -399,3 +399,19 @@ fn doubtful_files_do_not_rotate_the_last_exact_checkpoint_away() {
     save(&mut test, token, complete(50));
     assert_eq!(test.kept(AT), [40, 50]);
 }
+
+#[test]
+fn cut_save_leaves_all_work_before_it_lost() {
+    for (kind, expected) in
+        [(DoubtKind::Temporary, MINUTE), (DoubtKind::Open, MINUTE), (DoubtKind::Unsettled, 0)]
+    {
+        let mut test = submitted(&folder());
+        let token = begin(&mut test);
+        test.apply(Command::Stop { tokens: vec![Token(token)], reason: StopReason::Notice });
+
+        save(&mut test, token, with_doubt(1, kind));
+
+        let sheet = test.state.timesheet(attempt(&test, token)).expect("a training");
+        assert_eq!((sheet.saved_ms, sheet.lag_ms), (MINUTE, expected), "{kind:?}");
+    }
+}

@@ -20,7 +20,7 @@ use muster_model::sort::Order;
 use muster_model::time::Tick;
 use muster_model::training::best::SaveScores;
 use muster_model::training::copies::pinned;
-use muster_model::training::grade::Grade;
+use muster_model::training::grade::{DoubtKind, Grade};
 use muster_model::training::lineage::{self, DOUBTFUL_MAX, Quality};
 use muster_model::training::milestones::{may_become_milestone, surplus};
 use muster_model::training::protection::{Mark, Protection, hold, protect};
@@ -38,6 +38,23 @@ fn lacking_work_ms(lag_ms: u64, before: Option<&Checkpoint>, attempt: &Attempt, 
     lag_ms.min(unsaved_ms).saturating_sub(stalled_ms)
 }
 
+/// Whether the end of the program has interrupted the save. While the program runs on, only a temporary name shows
+/// that: some programs always keep their files open.
+fn is_cut_save(grade: &Grade, attempt: &Attempt) -> bool {
+    let is_ending = attempt.is_cut() || attempt.is_storing();
+    grade.doubt.as_ref().is_some_and(|doubt| match doubt.kind {
+        DoubtKind::Temporary => true,
+        DoubtKind::Open | DoubtKind::Torn | DoubtKind::Short | DoubtKind::Lacks | DoubtKind::DiskFull => {
+            is_ending
+        }
+        DoubtKind::Unsettled
+        | DoubtKind::Undeclared
+        | DoubtKind::Ranks
+        | DoubtKind::NoSave
+        | DoubtKind::Unobserved => false,
+    })
+}
+
 /// Completes the run time and the mark of a `new` checkpoint from the save before it.
 fn continue_from_last_save(
     new: &mut Checkpoint,
@@ -51,7 +68,12 @@ fn continue_from_last_save(
     if new.quality() > Quality::OnlyLogs {
         new.worked_ms = Checkpoint::worked(before, attempt, now);
     }
+    let is_cut = rules.saves_get_their_time() && is_cut_save(&new.grade, attempt);
     let mark = &mut new.protection.mark;
+    if is_cut {
+        // It is kept in case the program can load it, but lacks all work since the save before it.
+        mark.lag_ms = u64::MAX;
+    }
     mark.lag_ms = lacking_work_ms(mark.lag_ms, before, attempt, attempt.verdicts.ran_until(now));
     if let Some(before) = before {
         let old = before.protection.mark.bearing;
