@@ -508,7 +508,7 @@ fn transfer(state: &State, now: Tick, job: &Job, attempt: &Attempt, outage: Opti
             Some(image) => format!("is pulling image {image} or fetching its inputs and files"),
             None => "fetches its inputs and files".to_owned(),
         },
-        AttemptState::Storing => format!("stores its {}", stored(attempt)),
+        AttemptState::Storing => format!("stores its {}", stored(state, attempt)),
         AttemptState::Running | AttemptState::Stopping => return None,
     };
     let worker = busy_worker(state, attempt)?;

@@ -5,10 +5,12 @@ use muster_documents::figures::span;
 use muster_model::ids::{IndexRef, TaskNo};
 use muster_model::jobs::attempt::{Attempt, Cause, StopReason, TERM_TO_KILL_MS};
 use muster_model::jobs::checkpoint::{Checkpoint, other_ranks_note};
+use muster_model::jobs::flaw::Remnant;
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_spec::{StopSpec, TaskCommon};
 use muster_model::sort::Order;
 use muster_model::time::Tick;
+use muster_model::training::last_save::UnsavedCause;
 use muster_model::training::lineage::Quality;
 use muster_model::values::duration::Millis;
 use muster_state::{History, Job, State};
@@ -203,23 +205,34 @@ fn short_grace(
     let passed_ms = attempt.ended.tick.since(asked);
     let is_stopped = matches!(attempt.cause, Cause::Evicted(_) | Cause::Timeout | Cause::Idle);
     let saves = common.checkpoint.is_some() || common.stop.signal != StopSpec::default().signal;
-    if !is_stopped || !saves || passed_ms < common.stop.grace_ms {
+    let cause = attempt.remnants.iter().filter_map(Remnant::unsaved_cause).min_by_key(|cause| {
+        // The other ranks have only waited for the one with the real cause.
+        *cause == UnsavedCause::OtherRanks
+    });
+    let of_storing = cause.and_then(advice_for_storing);
+    if !is_stopped || (of_storing.is_none() && (!saves || passed_ms < common.stop.grace_ms)) {
         return None;
     }
     let mut own = own_saves(state, attempt).filter(|kept| kept.quality() == Quality::Complete);
     // Its checkpoints may have been removed since.
     let has_committed =
         attempt.committed.is_some() && own.next_back().is_none_or(|kept| kept.committed.tick >= asked);
-    let then = if attempt.seats.len() > 1 {
+    let then = if let Some(advice) = of_storing {
+        format!("; {advice}")
+    } else if attempt.seats.len() > 1 {
         // Only the workers know whether any rank has saved.
         format!(
             "; a checkpoint needs the same save from all ranks that save; see `muster logs {} --stderr`",
             name()
         )
-    } else if was_cut_by_deadline(attempt, common.stop, passed_ms) {
+    } else if cause == Some(UnsavedCause::Cut) && !common.has_own_grace() {
         format!(
-            "; its worker had no more time; the end of `muster logs {} --stderr` names the reason; if the upload \
-             was too slow, save less data, or use a faster store",
+            "; it was still saving; the end of `muster logs {} --stderr` names the limit of its time",
+            name()
+        )
+    } else if cause.is_none() && was_cut_by_deadline(attempt, common.stop, passed_ms) {
+        format!(
+            "; its worker had no more time; the end of `muster logs {} --stderr` names the reason",
             name()
         )
     } else {
@@ -237,6 +250,24 @@ fn short_grace(
             name(),
             passed_ms.div_ceil(1_000)
         )
+    })
+}
+
+/// The reason and the next step for a finished save that was not stored. `None` if the save itself is incomplete.
+fn advice_for_storing(cause: UnsavedCause) -> Option<&'static str> {
+    Some(match cause {
+        UnsavedCause::StoreUnreachable => {
+            "its worker could not reach the store; `muster events` lists outages of the store; without one, check \
+             the network of that worker"
+        }
+        UnsavedCause::StoreRefuses => {
+            "the store has refused the save; `muster cluster check` shows whether it is full or denies access"
+        }
+        UnsavedCause::SlowUpload => "the upload was too slow; save less data, or use a faster store",
+        UnsavedCause::CoordinatorsAway => {
+            "the save was stored, but no coordinator answered; `muster events` lists their outages"
+        }
+        UnsavedCause::OtherRanks | UnsavedCause::Cut => return None,
     })
 }
 
@@ -391,12 +422,29 @@ mod tests {
         ] {
             let note = notes_of(checkpoint, &[History { cause: Cause::Evicted(reason), ..asked(ms, None) }]);
             assert_eq!(note.contains("checkpoint.grace"), blames_grace, "{note}");
-            assert_eq!(note.contains("faster store"), !blames_grace, "{note}");
+            assert_eq!(note.contains("no more time"), !blames_grace, "{note}");
         }
         let note = notes_of("grace: 3s", &[asked(3_100, None)]);
         assert!(!note.contains("checkpoint.grace"), "it does not save on request: {note}");
         let gang = History { seats: vec![Seat::whole(WorkerId(1), &[]); 2], ..asked(3_100, None) };
         let note = notes_of(checkpoint, &[gang]);
         assert!(note.ends_with("from all ranks that save; see `muster logs 1.t#1 --stderr`"), "{note}");
+    }
+
+    #[test]
+    fn advice_for_an_unstored_save_follows_the_cause_that_the_worker_knows() {
+        for (cause, expected) in [
+            (UnsavedCause::StoreUnreachable, "could not reach the store"),
+            (UnsavedCause::StoreRefuses, "full or denies access"),
+            (UnsavedCause::SlowUpload, "save less data"),
+            (UnsavedCause::CoordinatorsAway, "no coordinator answered"),
+            (UnsavedCause::Cut, "names the limit of its time"),
+        ] {
+            let remnants = vec![Remnant::Unsaved(cause)];
+            let ended = History { asked: Some(at(90_000)), remnants, ..history(1, None, None, evicted()) };
+            let note = notes_of("dir: out", &[ended]);
+            assert!(note.contains(expected), "{note}");
+            assert_eq!(note.contains("save less data"), cause == UnsavedCause::SlowUpload, "{note}");
+        }
     }
 }

@@ -55,7 +55,7 @@ fn standing(state: &State, job: &Job, no: TaskNo) -> Option<String> {
     Some(match (first.state, is_array) {
         (AttemptState::Storing, false) => {
             let how = if first.is_cut() { how_cut(first.stop, first.failed.as_ref()) } else { "finished" };
-            format!("{how}; {worker} stores its {}", stored(first))
+            format!("{how}; {worker} stores its {}", stored(state, first))
         }
         (_, false) => match image(job, no) {
             Some(image) => format!("{worker} is pulling image {image} or fetching its files"),
@@ -63,7 +63,7 @@ fn standing(state: &State, job: &Job, no: TaskNo) -> Option<String> {
         },
         // Other indices may wait or have ended, so the task as a whole has not finished.
         (_, true) if others > 0 => format!("workers fetch files or store results of {} indices", others + 1),
-        (AttemptState::Storing, true) => format!("{worker} stores the {} of an index", stored(first)),
+        (AttemptState::Storing, true) => format!("{worker} stores the {} of an index", stored(state, first)),
         (_, true) => format!("{worker} fetches the files of an index"),
     })
 }
@@ -84,7 +84,7 @@ pub(super) fn held_up<'a>(
     let attempt = live.find(|it| is_transfer(it.state) && !is_at_barrier(it) && !state.is_unreachable(it))?;
     let worker = busy_worker(state, attempt)?;
     let what = match attempt.state {
-        AttemptState::Storing => format!("stores its {}", stored(attempt)),
+        AttemptState::Storing => format!("stores its {}", stored(state, attempt)),
         _ => "fetches its files".to_owned(),
     };
     Some(format!("{worker} {what}; {outage}"))
@@ -104,8 +104,9 @@ fn how_cut(stop: Option<StopReason>, failed: Option<&Cause>) -> &'static str {
 }
 
 /// What a worker stores after the end of the attempt's processes.
-pub(crate) fn stored(attempt: &Attempt) -> &'static str {
-    if attempt.is_cut() { "last save and results" } else { "results" }
+pub(crate) fn stored(state: &State, attempt: &Attempt) -> &'static str {
+    let may_save = state.job(attempt.at.job).is_some_and(|job| attempt.may_save(job.common(attempt.at.task)));
+    if attempt.is_cut() && may_save { "last save and results" } else { "results" }
 }
 
 fn is_transfer(state: AttemptState) -> bool {
