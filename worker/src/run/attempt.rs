@@ -265,6 +265,8 @@ pub struct Local {
     pub grace_limit: Option<(u64, GraceLimit)>,
     /// The attempt has to stop when its last save is committed. Cancelled when it is stopped.
     pub waiting: Option<CancellationToken>,
+    /// Boot time (ms) of the first order to do so.
+    pub waits_since: Option<u64>,
     /// Whether a program of the attempt handled the signal of the stop. `None` inside until it is
     /// known.
     pub can_save: Option<watch::Receiver<Option<bool>>>,
@@ -373,6 +375,7 @@ impl Local {
             save_wait: None,
             grace_limit: None,
             waiting: None,
+            waits_since: None,
             can_save: None,
             renewed: 0,
             timed_out: false,
@@ -388,7 +391,8 @@ impl Local {
         }
     }
 
-    /// The deadline for the shim, see [`KeptMore::deadline`]. A stop that waits for a save postpones that of the timeout.
+    /// The deadline for the shim, see [`KeptMore::deadline`]. A stop that waits for a save postpones that of the
+    /// timeout.
     pub fn shim_deadline(&self, lease: u64) -> u64 {
         let awaits_save = self.more.extends_grace && (self.waiting.is_some() || self.save_time.is_some());
         let more_ms = if awaits_save { SAVE_GRACE_MAX_MS } else { 0 };

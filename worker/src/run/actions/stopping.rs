@@ -78,6 +78,8 @@ impl ActionRunner {
         let signal = local.kept.signal;
         let limit = local.grace_limit.map_or(u64::MAX, |(at, _)| at);
         let (saver, internal, now) = (local.saver.clone(), self.internal.clone(), boot_ms());
+        // The agent repeats an order that has not ended the attempt, which must not start the time again.
+        let since = *local.waits_since.get_or_insert(now);
         let awaiting = async move {
             // 1. A program that does not handle the signal does not need its grace period.
             let look_max = Duration::from_millis((order.grace_ms / 2).min(LOOK_MAX_MS));
@@ -90,7 +92,7 @@ impl ActionRunner {
             if let Some(until) = order.save_until.map(|until| until.min(limit)) {
                 if is_free {
                     // The signal would end its save at once, so the extension comes before it.
-                    let latest = until.min(now + WAIT_MAX_MS);
+                    let latest = until.min(since + WAIT_MAX_MS);
                     saver.await_grace(Instant::now(), instant(latest)).await;
                     end = (boot_ms() + most_ms).min(last).min(latest);
                 } else {
