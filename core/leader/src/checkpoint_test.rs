@@ -255,3 +255,35 @@ fn checkpoint_of_a_stopped_gang_with_different_last_steps_is_given_up_at_once() 
     rig.step(Input::Reports { session: SessionId(1), reports: vec![report(token, 0, ended())] });
     assert!(rig.test.state.attempt(Token(token)).is_none(), "the next attempt can start");
 }
+
+#[test]
+fn results_are_answered_once_the_log_has_them_and_reach_the_next_attempt() {
+    use muster_model::training::results::{
+        Coverage, RankResults, RankResultsOrder, ResultsAnswer, ResultsId, ResultsReport, StoredResults,
+    };
+    let (mut rig, token) = one();
+    let id = ResultsId { token: Token(token), serial: 1 };
+    let saved = Saved { results: RankResults::Pending(id), ..stored(10, 1) };
+    let capture = StoredResults { id, manifest: saved.part.manifest, size: 1, files: 1 };
+    let coverage = Coverage::UpTo(saved.id());
+    save(&mut rig, 1, token, 0, saved);
+    let kind = ReportKind::Results(ResultsReport { coverage, stored: Some(capture) });
+    for (token, kept) in [(token, Some(vec![id])), (token, Some(vec![id])), (token + 9, None)] {
+        rig.told.clear();
+        rig.step(Input::Reports { session: SessionId(1), reports: vec![report(token, 0, kind.clone())] });
+        let answer = ResultsAnswer { coverage, kept };
+        assert_eq!(rig.told, [(1, Instruction::ResultsAnswer { token: Token(token), answer })]);
+    }
+    let outcome = Outcome::Exit(85);
+    let ended = ReportKind::Ended { outcome, artifacts: Vec::new(), ran_ms: 5, remnants: Vec::new() };
+    rig.step(Input::Reports { session: SessionId(1), reports: vec![report(token, 0, ended)] });
+    rig.beat(1, &[]);
+    let ordered = rig.told.iter().find_map(|(_, told)| match told {
+        Instruction::Start(order) => Some(order.launch.results.clone()),
+        _ => None,
+    });
+    assert_eq!(
+        ordered,
+        Some(vec![RankResultsOrder { rank: 0, results: Some(RankResults::Stored(capture)) }])
+    );
+}

@@ -156,6 +156,7 @@ fn abridge(attempt: &Attempt, kept: &mut [Checkpoint]) {
         let revision = checkpoint.id().revision;
         checkpoint.parts = vec![Part { size: checkpoint.size(), files, revision, ..Part::default() }];
         checkpoint.paths.clear();
+        checkpoint.results = None;
     }
 }
 

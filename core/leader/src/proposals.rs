@@ -147,6 +147,7 @@ impl Leader {
             if let InFlight::Rest(reports) = what {
                 for (worker, report) in self.reports.on_applied(reports) {
                     self.on_checkpoint_applied(worker, &report);
+                    self.on_results_applied(worker, &report);
                 }
             }
             return;

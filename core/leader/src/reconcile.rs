@@ -256,6 +256,7 @@ impl Leader {
             }
             match report.kind {
                 ReportKind::Saved(_) => self.on_checkpoint_stored(session, worker, report),
+                ReportKind::Results(_) => self.on_results_stored(session, worker, report),
                 ReportKind::Running if runs => heard.push(report.token),
                 // Workers repeat this until the attempt has ended. It counts once the other ranks have ended.
                 ReportKind::Storing if live && !attempt.is_some_and(|a| a.may_store(report.rank)) => {}

@@ -1,10 +1,12 @@
-//! Reports of workers that are being committed: running attempts, ended attempts and stored checkpoints.
+//! Reports of workers that are being committed: running attempts, ended attempts, and stored checkpoints and
+//! results.
 
 use crate::training::large_gangs::is_large;
 use muster_model::command::{Command, Report, ReportKind};
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::checkpoint::Saved;
 use muster_model::services::service::Health;
+use muster_model::training::results::ResultsReport;
 use muster_scheduler::View;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,6 +29,8 @@ pub(crate) struct Reports {
     storing: BTreeSet<(Token, u32)>,
     /// Checkpoints on their way into the log, by rank.
     saving: BTreeMap<(Token, u32), Saved>,
+    /// Results on their way into the log, by rank.
+    results: BTreeMap<(Token, u32), ResultsReport>,
     /// The last health of each replica that is in the log or on its way. Workers repeat it with each heartbeat.
     health: BTreeMap<Token, Health>,
 }
@@ -56,6 +60,7 @@ impl Reports {
             ReportKind::Running => !self.starting.insert(key),
             ReportKind::Storing => !self.storing.insert(key),
             ReportKind::Saved(ref saved) => self.saving.insert(key, saved.clone()).as_ref() == Some(saved),
+            ReportKind::Results(results) => self.results.insert(key, results) == Some(results),
             ReportKind::Health(ref health) => {
                 self.health.insert(report.token, health.clone()).as_ref() == Some(health)
             }
@@ -70,6 +75,14 @@ impl Reports {
         } else {
             let waiting = self.waiting.entry(worker).or_default();
             waiting.extend(self.deferred.remove(&worker).unwrap_or_default());
+            // The proposal with these results may get lost, and the log takes none after the end.
+            let results = self.results.get(&key).filter(|_| is_end).map(|it| ReportKind::Results(*it));
+            if let Some(kind) = results {
+                let again = Report { token: report.token, rank: report.rank, at: report.at, kind };
+                if !waiting.contains(&again) {
+                    waiting.push(again);
+                }
+            }
             waiting.push(report);
         }
     }
@@ -93,6 +106,7 @@ impl Reports {
         self.starting.remove(&(token, rank));
         self.storing.remove(&(token, rank));
         self.saving.remove(&(token, rank));
+        self.results.remove(&(token, rank));
         self.health.remove(&token);
         self.ending.remove(&(token, rank))
     }
@@ -128,7 +142,9 @@ impl Reports {
                     ReportKind::Running => proposed.starts.push((worker, report.clone())),
                     ReportKind::Ended { .. } => proposed.ends.push((report.token, report.rank)),
                     ReportKind::Storing => proposed.stores.push((report.token, report.rank)),
-                    ReportKind::Saved(_) => proposed.saves.push((worker, report.clone())),
+                    ReportKind::Saved(_) | ReportKind::Results(_) => {
+                        proposed.saves.push((worker, report.clone()))
+                    }
                     ReportKind::Health(_) => proposed.healths.push(report.token),
                 }
             }
@@ -138,7 +154,7 @@ impl Reports {
         proposed
     }
 
-    /// The proposal was applied. Returns its checkpoints, which the workers wait for.
+    /// The proposal was applied. Returns its checkpoints and results, which the workers wait for.
     pub fn on_applied(&mut self, proposed: Proposed) -> Vec<(WorkerId, Report)> {
         self.forget_storing(&proposed);
         proposed.saves.iter().for_each(|(_, report)| self.forget_saved(report));
@@ -176,6 +192,9 @@ impl Reports {
         let key = (report.token, report.rank);
         if matches!(&report.kind, ReportKind::Saved(saved) if self.saving.get(&key) == Some(saved)) {
             self.saving.remove(&key);
+        }
+        if matches!(&report.kind, ReportKind::Results(results) if self.results.get(&key) == Some(results)) {
+            self.results.remove(&key);
         }
     }
 }

@@ -4,6 +4,7 @@ use crate::checkpoints::{highest_kept, resume};
 use crate::step::Leader;
 use crate::training::barriers::needs_barrier;
 use crate::training::large_gangs::{Shared, is_large};
+use crate::training::results::results_order;
 use muster_model::artifacts::reuse::WITHOUT_TIMES;
 use muster_model::artifacts::shipped_code::COMMIT_VARIABLE;
 use muster_model::automation::mlflow::{EXPERIMENT_NAME, Tracking};
@@ -131,6 +132,7 @@ impl Leader {
                 .collect(),
             restart_count: attempt.number - 1,
             resume,
+            results: results_order(live, rank),
             highest_kept: highest_kept(&live.kept),
             gang: common.gang.is_some().then(|| self.gang_order(attempt, common, shared)),
             group: crate::training::group_starts::order(&self.view, attempt, rank),

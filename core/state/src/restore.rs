@@ -414,6 +414,8 @@ impl State {
         // Doubtful files pin the newest exact one.
         let has_doubtful_file = kept.iter().any(|c| !c.grade.doubtful_files.is_empty());
         let keep = keep + 2 * u32::from(is_local) + 2 * u32::from(has_empty) + u32::from(has_doubtful_file);
+        // The save before one that lacks its results stays too.
+        let keep = keep + u32::from(kept.iter().any(Checkpoint::lacks_results));
         let unprotected =
             |quality| kept.iter().filter(|c| !c.is_protected() && c.quality() == quality).count();
         let rotating = unprotected(Quality::Complete);

@@ -26,7 +26,8 @@ use muster_model::cost::accounting::{Ledger, Totals};
 use muster_model::fabric::FabricTree;
 use muster_model::ids::{IndexRef, JobId, MemberId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, AttemptState};
-use muster_model::jobs::checkpoint::{Checkpoint, next_resume};
+use muster_model::jobs::checkpoint::{Checkpoint, preferred_resume};
+use muster_model::jobs::kept_results::with_results;
 use muster_model::queues::reservation::Reservation;
 use muster_model::row_key::Key;
 use muster_model::time::Tick;
@@ -142,10 +143,15 @@ impl State {
     /// The checkpoint from which the next attempt of an index resumes.
     #[must_use]
     pub fn next_resume(&self, at: IndexRef) -> Option<&Checkpoint> {
+        self.preferred_resume(at).map(|chosen| with_results(self.checkpoints(at), chosen))
+    }
+
+    /// The one that it would be if all checkpoints had their results.
+    pub(crate) fn preferred_resume(&self, at: IndexRef) -> Option<&Checkpoint> {
         let task = self.jobs.get(&at.job).and_then(|job| job.tasks().get(at.task.0 as usize));
         let memory = task.and_then(|task| task.indices.memory(at.index));
         let cause = memory.and_then(|memory| memory.cause.as_ref());
-        next_resume(self.checkpoints(at), cause, self.has_dir(at))
+        preferred_resume(self.checkpoints(at), cause, self.has_dir(at))
     }
 
     /// Whether the task of an index has `checkpoint.dir`.

@@ -1,5 +1,5 @@
 //! I34: a task with `checkpoint.dir` never gives up its saved work. It starts without a checkpoint only if it has
-//! none that is complete, and from an older one only after a failure without a commit. It gets a doubtful one only
+//! none that is complete, and from an older one only after a failure without a commit, or for its results. It gets a doubtful one only
 //! if none is complete. If its steps go back, the attempt is
 //! marked, and the furthest checkpoint stays. I7 leaves the choice of the checkpoint to this file.
 
@@ -48,10 +48,10 @@ pub(crate) fn on_placed(world: &mut World, m: usize, at: IndexRef, token: Token)
     let from = kept.iter().find(|it| Some(it.step) == resumed);
     let newest = kept.last().map(|it| it.step);
     let is_allowed = from.is_some() || (resumed.is_none() && !has_complete);
-    if resumed != newest && (!is_allowed || !world.oracle.folders.doubted.contains(&at)) {
-        world.violate(format!(
-            "I34: token {token} of {at:?} resumes from {resumed:?}, and not from {newest:?}"
-        ));
+    let line: Vec<(u64, Token)> = kept.iter().map(|it| (it.step, it.token)).collect();
+    let due = super::i7_resume::due_resume(&line, &kept).map(|(step, _)| step);
+    if resumed != due && (!is_allowed || !world.oracle.folders.doubted.contains(&at)) {
+        world.violate(format!("I34: token {token} of {at:?} resumes from {resumed:?}, and not from {due:?}"));
     }
     if resumed != newest {
         world.oracle.folders.fallen_back.insert(at);

@@ -1,7 +1,8 @@
 //! I7: an attempt begins from the newest committed checkpoint, and steps never decrease, neither
 //! between commits nor between attempts. The newest committed checkpoints are kept, and all of them
-//! are in the store. An older checkpoint is used only if the store has lost the newer one, and none if
-//! a rerun has changed the inputs. This file keeps its own record from events alone.
+//! are in the store. An older checkpoint is used only if the store has lost the newer one, or if
+//! it is the save before the newest and only it has its results; and none if a rerun has changed the inputs. This
+//! file keeps its own record from events, and reads from the state only which checkpoints lack results.
 
 use super::i34_folders;
 use crate::machines::folders::has_dir;
@@ -12,11 +13,27 @@ use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::{Cause, Outcome};
 use muster_model::jobs::checkpoint::Checkpoint;
 use muster_model::jobs::job_spec::CheckpointSpec;
+use muster_model::training::setback::in_line;
 use std::collections::BTreeMap;
 
 /// No attempt resumes from a milestone. [`at_the_end`] checks that their files stay.
 fn names(kept: &[Checkpoint]) -> Vec<(u64, Token)> {
     kept.iter().filter(|c| !c.protection.is_milestone).map(|c| (c.step, c.token)).collect()
+}
+
+/// The one of `all` usable checkpoints from which an attempt has to resume.
+pub(super) fn due_resume(all: &[(u64, Token)], kept: &[Checkpoint]) -> Option<(u64, Token)> {
+    let lacks_results = |name: &(u64, Token)| {
+        in_line(kept).iter().find(|it| (it.step, it.token) == *name).map(Checkpoint::lacks_results)
+    };
+    match all {
+        [.., before, newest]
+            if lacks_results(newest) == Some(true) && lacks_results(before) == Some(false) =>
+        {
+            Some(*before)
+        }
+        _ => all.last().copied(),
+    }
 }
 
 pub(crate) fn on_placed(world: &mut World, m: usize, at: IndexRef, token: Token) {
@@ -25,7 +42,11 @@ pub(crate) fn on_placed(world: &mut World, m: usize, at: IndexRef, token: Token)
         world.oracle.saves.from.insert(token, from);
         return;
     }
-    let newest = world.oracle.saves.all.get(&at).and_then(|all| all.last()).copied();
+    let all = world.oracle.saves.all.get(&at).map_or(&[][..], Vec::as_slice);
+    let newest = due_resume(all, world.members[m].state.checkpoints(at));
+    if newest != all.last().copied() {
+        world.oracle.seen.insert("SaveBeforeResults".to_owned());
+    }
     world.oracle.saves.from.insert(token, newest);
     let resumed = world.members[m].state.attempt(token).and_then(|attempt| attempt.progress.resumed);
     if resumed != newest.map(|(step, _)| step) {
@@ -47,7 +68,10 @@ pub(crate) fn on_committed(world: &mut World, m: usize, at: IndexRef, token: Tok
     // Another rank of the gang may have ended because it could not use the checkpoint from which
     // this attempt began.
     forget_unusable(world, m, at, token);
+    let from = world.oracle.saves.from.get(&token).copied().flatten();
     let all = world.oracle.saves.all.entry(at).or_default();
+    // The first commit after a fallback takes the skipped checkpoint out of the line.
+    all.pop_if(|(last, saver)| *saver != token && from.is_some_and(|(resumed, _)| resumed < *last));
     let newest = all.last().copied();
     all.push((step, token));
     let all = all.clone();
@@ -62,7 +86,9 @@ pub(crate) fn on_committed(world: &mut World, m: usize, at: IndexRef, token: Tok
     let Some(spec) = world.oracle.reference.spec(at.job) else { return };
     let spec = spec.common(&spec.tasks[at.task.0 as usize]).checkpoint.as_deref();
     let keep = spec.map_or(CheckpointSpec::default().keep, |spec| spec.keep) as usize;
-    let kept = names(world.members[m].state.checkpoints(at));
+    let line = in_line(world.members[m].state.checkpoints(at));
+    let keep = if line.last().is_some_and(Checkpoint::lacks_results) { keep.max(2) } else { keep };
+    let kept = names(line);
     // I33 checks the older ones that local checkpoints pin.
     let kept = if world.saves_locally() { kept[kept.len().saturating_sub(keep)..].to_vec() } else { kept };
     // If one entry commits several checkpoints, the last commit checks what is kept.
@@ -91,10 +117,10 @@ fn forget_unusable(world: &mut World, m: usize, at: IndexRef, token: Token) {
     let kept = names(world.members[m].state.checkpoints(at));
     if let Some(all) = world.oracle.saves.all.get_mut(&at)
         && found
-        && all.last() == Some(&from)
+        && all.contains(&from)
+        && all.last().is_some_and(|(_, saver)| *saver != token)
         && !kept.contains(&from)
     {
-        all.pop();
         // Checkpoints older than all kept ones are deleted for good.
         all.retain(|saved| kept.contains(saved));
     }

@@ -520,3 +520,31 @@ fn failover_at_a_busy_member_repeats_acknowledged_starts_later() {
     assert_eq!(reported(rig.at(13_000, Input::Tick)), [2]);
     assert_eq!(reported(rig.at(17_000, Input::Tick)), [1, 2]);
 }
+
+#[test]
+fn results_are_reported_until_their_answer_and_before_the_end() {
+    use muster_model::jobs::checkpoint::SaveId;
+    use muster_model::training::results::{Coverage, ResultsAnswer, ResultsReport};
+    let token = Token(5);
+    let (first, last) = (Coverage::UpTo(SaveId { step: 10, revision: 0 }), Coverage::All);
+    let input = |coverage| Input::Results { token, report: ResultsReport { coverage, stored: None } };
+    let says = |coverage| Report {
+        kind: ReportKind::Results(ResultsReport { coverage, stored: None }),
+        ..says_running(5)
+    };
+    let mut rig = Rig::new().running(5);
+    rig.told(1003, Instruction::Heard { tokens: vec![token] });
+    assert_eq!(rig.at(1500, input(first)), vec![Action::Report(vec![says(first)])]);
+    assert_eq!(rig.at(5000, Input::Tick), vec![beat(2, &[5]), Action::Report(vec![says(first)])]);
+    // The answer to a replaced report does not settle the newer one.
+    assert_eq!(rig.at(5001, input(last)), vec![Action::Report(vec![says(last)])]);
+    let answer = ResultsAnswer { coverage: first, kept: Some(Vec::new()) };
+    let told = Instruction::ResultsAnswer { token, answer: answer.clone() };
+    assert_eq!(rig.told(5002, told), vec![Action::ResultsAnswer { token, answer }]);
+    let ended = says_ended(5, Outcome::Exit(85), 5);
+    assert_eq!(rig.at(5003, exit(5, 85)).pop(), Some(Action::Report(vec![says(last), ended.clone()])));
+    let answer = ResultsAnswer { coverage: last, kept: None };
+    rig.told(5004, Instruction::ResultsAnswer { token, answer: answer.clone() });
+    assert_eq!(rig.at(9000, Input::Tick), vec![beat(3, &[5]), Action::Report(vec![ended])]);
+    assert_eq!(rig.at(9001, input(last)), vec![Action::ResultsAnswer { token, answer }]);
+}

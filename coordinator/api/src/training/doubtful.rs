@@ -38,6 +38,7 @@ pub(crate) fn notes(
     let mut notes: Vec<String> =
         restored_note(job.id, doc, job.common(no).resume_command()).into_iter().collect();
     notes.extend(steps_back_note(job.id, doc));
+    notes.extend(older_save_note(job.id, doc));
     // The note about a restored checkpoint has its doubt already.
     let restored = doc.attempts.last().filter(|it| !doc.array && it.resumed_doubt.is_some());
     let restored_step = restored.filter(|it| it.checkpoint_step.is_none()).and_then(|it| it.resumed_step);
@@ -81,6 +82,19 @@ fn steps_back_note(job: JobId, doc: &TaskDoc) -> Option<String> {
         Some(format!(
             "{job}.{}{index}#{} has read its checkpoint, but the numbers of its saves went back {numbers}, so it \
              may repeat earlier work; check that the program also restores its step",
+            doc.name, attempt.number
+        ))
+    })
+}
+
+/// The note about the last attempt that got the save before the newest one.
+fn older_save_note(job: JobId, doc: &TaskDoc) -> Option<String> {
+    doc.attempts.iter().rev().find_map(|attempt| {
+        let (newer, step) = attempt.step_without_results.zip(attempt.resumed_step)?;
+        let index = attempt.index.map(|index| format!("[{index}]")).unwrap_or_default();
+        Some(format!(
+            "{job}.{}{index}#{} got checkpoint {step}, because the results of checkpoint {newer} were not stored \
+             in time",
             doc.name, attempt.number
         ))
     })
@@ -142,7 +156,7 @@ impl IndexSaves<'_> {
         let taken = newest_save(self.kept);
         let is_left = |it: &&Checkpoint| {
             if it.protection.is_skipped {
-                !self.has_succeeded && it.protection.was_passed_over()
+                !self.has_succeeded && it.protection.was_passed_over() && !it.lacks_results()
             } else {
                 taken.is_some_and(|taken| taken.quality() > it.quality() && taken.step < it.step)
             }

@@ -370,6 +370,7 @@ fn with_save_facts(verdicts: &AttemptFacts) -> AttemptDoc {
         program_ended: facts.program_ended.map(time),
         resume_opened: facts.is_opened,
         resumed_doubt: facts.restored_doubt.as_ref().map(ToString::to_string),
+        step_without_results: facts.step_without_results,
         steps_back: facts.steps_back.map(|(from, to)| format!("from {from} to {to}")),
         resumed_step_source: source_name(facts.restored_source),
         checkpoint_step_source: source_name(facts.committed_source),

@@ -1,6 +1,7 @@
 //! Outputs in the working directory that an earlier attempt wrote too. Only `checkpoint.dir` comes back after a
 //! resume, so a file to which the program appends has lost its beginning. The state records the outputs that had
 //! bytes at the save. This adds those that got them later, as when a program flushes its rows at its exit.
+//! It applies only before cluster version 7, with which results travel with the save.
 
 use muster_documents::{AttemptDoc, AttemptStateWord, FlawDoc, TaskDoc};
 use muster_model::jobs::cause_kind::CauseKind;

@@ -4,6 +4,7 @@
 
 use super::later_marks::LaterMarks;
 use super::later_records::LaterRecords;
+use super::later_results::{self, NamedCapture};
 use crate::core_machine::CoreMachine;
 use crate::store::removed_jobs::kept_mark;
 use bytes::Bytes;
@@ -12,6 +13,7 @@ use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::checkpoint::{
     Checkpoint, ObjectOrigin, Part, SaveId, Sha256, manifest_key, step_prefix,
 };
+use muster_model::jobs::kept_results::CheckpointResults;
 use muster_model::time::{Stamp, Wall};
 use muster_model::training::checkpoint_name::CheckpointName;
 use muster_model::training::grade::{Doubt, Grade};
@@ -61,6 +63,8 @@ struct Manifest {
     files: Vec<FileRow>,
     #[serde(default)]
     doubt: Option<Doubt>,
+    #[serde(default)]
+    results: Option<NamedCapture>,
 }
 
 #[derive(Deserialize)]
@@ -170,7 +174,7 @@ impl Later {
                     continue;
                 }
                 let SaveId { step, revision } = id;
-                let mut grade = Grade::default();
+                let (mut grade, mut captures) = (Grade::default(), Vec::new());
                 let (mut parts, mut attempt, mut written) = (Vec::new(), 0, UNIX_EPOCH);
                 for rank in 0..ranks {
                     let Some(object) = manifests.get(&rank) else { break };
@@ -194,6 +198,7 @@ impl Later {
                         lacks_sha256: read.files.iter().any(|file| file.sha256.is_none()),
                         ..Part::default()
                     });
+                    captures.push(read.results);
                     grade = grade.with(&Grade { doubt: read.doubt, ..Grade::default() });
                     (attempt, written) = (read.attempt, written.max(object.modified));
                 }
@@ -203,6 +208,7 @@ impl Later {
                 }
                 let wall = Wall(written.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64);
                 let committed = Stamp { wall, tick };
+                let results = later_results::find(store, at, &captures, &keys).await?;
                 self.adopted.push((
                     at,
                     Checkpoint {
@@ -214,6 +220,7 @@ impl Later {
                         took_ms: 0,
                         grade,
                         worked_ms,
+                        results: CheckpointResults::of(token, id, results.into_iter()),
                         ..Checkpoint::default()
                     },
                 ));

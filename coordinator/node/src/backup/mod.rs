@@ -28,6 +28,7 @@ mod later;
 mod later_jobs;
 mod later_marks;
 mod later_records;
+mod later_results;
 mod read;
 pub mod recording;
 mod recovery;

@@ -8,9 +8,10 @@ use crate::store::past_jobs::{self, Expiry};
 use crate::store::removed_jobs::kept_mark;
 use crate::store::{Store, StoreError};
 use muster_model::command::Command;
-use muster_model::ids::IndexRef;
+use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::checkpoint::{Checkpoint, ObjectOrigin, manifest_key, prefix};
 use muster_model::training::milestones::AFTER_END_MS;
+use muster_model::training::results::results_prefix;
 use muster_raft::Role;
 use muster_state::{PastJob, State};
 use muster_storage::util::clock::wall_ms;
@@ -71,7 +72,12 @@ async fn tidy(forward: &Forward, store: &Store, past_due: &mut Instant) -> Resul
     let mut swept = forward.read(State::unswept_checkpoints);
     swept.truncate(INDICES_MAX);
     for at in &swept {
-        let kept = forward.read(|state| state.checkpoints(*at).to_vec());
+        let (kept, last_token) = forward.read(|state| {
+            (state.checkpoints(*at).to_vec(), state.attempt_of(*at).is_none().then(|| state.last_token()))
+        });
+        if let Some(last_token) = last_token {
+            sweep_results(store, *at, &kept, last_token).await?;
+        }
         match sweep(store, *at, &kept).await {
             // The list is outdated, and its worker removes the files. Or they go with their job.
             Err(error) if error.is_lost() => tracing::debug!(%error, "older checkpoints are not removed"),
@@ -129,6 +135,9 @@ async fn expire(
         let indices = past.with_expiring_files();
         past.expire_older_checkpoints();
         for at in indices {
+            // The job may run again at any time, with higher tokens than those of its checkpoints.
+            let kept = past.state().checkpoints(at);
+            sweep_results(store, at, kept, kept.iter().map(|it| it.token).max().unwrap_or_default()).await?;
             match sweep(store, at, past.state().checkpoints(at)).await {
                 Err(error) if error.is_lost() => tracing::debug!(%error, "older checkpoints are not removed"),
                 other => other?,
@@ -155,11 +164,58 @@ async fn sweep(store: &Store, at: IndexRef, kept: &[Checkpoint]) -> Result<(), S
     store.delete(useless).await
 }
 
+/// Removes the results of an index without a live attempt, if no `kept` checkpoint has any. A capture shares
+/// objects with earlier ones, so anything finer is left to the ranks. Attempts after `last_token` keep theirs.
+async fn sweep_results(
+    store: &Store,
+    at: IndexRef,
+    kept: &[Checkpoint],
+    last_token: Token,
+) -> Result<(), StoreError> {
+    if kept.iter().any(|it| it.results.is_some()) {
+        return Ok(());
+    }
+    let folder = results_prefix(at);
+    let is_past = |key: &String| {
+        // Below the folder are the rank and the token.
+        let token = key.strip_prefix(&folder).and_then(|below| below.split('/').nth(2)?.parse().ok());
+        token.is_some_and(|token| Token(token) <= last_token)
+    };
+    let useless: Vec<String> =
+        store.list(&folder).await?.into_iter().map(|(key, _)| key).filter(is_past).collect();
+    store.delete(useless).await
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_model::ids::{JobId, TaskNo, Token};
+    use muster_model::ids::{JobId, TaskNo};
     use muster_model::jobs::checkpoint::Part;
+
+    #[tokio::test]
+    async fn results_are_swept_only_once_no_checkpoint_has_any() {
+        use muster_model::jobs::kept_results::CheckpointResults;
+        use muster_model::training::results::{RankResults, ResultsId};
+        let dir = tempfile::tempdir().expect("dir");
+        let store = Store::open(&format!("file://{}", dir.path().display())).expect("open");
+        let at = IndexRef::new(JobId(1), TaskNo(0), 0);
+        let ids = [5, 9].map(|token| ResultsId { token: Token(token), serial: 1 });
+        let keys = ids.map(|id| format!("{}/manifest.json", id.prefix(at, 0)));
+        for key in &keys {
+            store.put_at(key, "{}".into()).await.expect("written");
+        }
+        let left = || keys.each_ref().map(|key| dir.path().join(key).exists());
+        let plain = Checkpoint { token: Token(10), ..Checkpoint::default() };
+        let own = [Some(RankResults::Pending(ids[0]))].into_iter();
+        let named =
+            [Checkpoint { results: CheckpointResults::of(Token(5), plain.id(), own), ..plain.clone() }];
+
+        sweep(&store, at, &named).await.expect("swept");
+        sweep_results(&store, at, &named, Token(8)).await.expect("swept");
+        assert_eq!(left(), [true, true]);
+        sweep_results(&store, at, &[plain], Token(8)).await.expect("swept");
+        assert_eq!(left(), [false, true]);
+    }
 
     #[tokio::test]
     async fn expiry_of_a_removed_job_deletes_only_its_older_checkpoints_once_they_are_free() {

@@ -189,7 +189,9 @@ impl<'a> EndFacts<'a> {
             BadOutput::Flawed(flaw) if flaw.kind() == CauseKind::NotFinite => {
                 format!("exited with 0, but its {flaw}; such a result is published only with `guard: none`")
             }
-            BadOutput::Flawed(flaw) if flaw.kind() == CauseKind::Unscored => {
+            BadOutput::Flawed(flaw)
+                if matches!(flaw.kind(), CauseKind::Unscored | CauseKind::ResultsLost) =>
+            {
                 format!("exited with 0, but {flaw}")
             }
             BadOutput::Flawed(flaw) => format!("the job is strict, and its {flaw}"),

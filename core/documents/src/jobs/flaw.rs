@@ -14,6 +14,7 @@ pub struct FlawDoc {
     /// `output_incomplete`, `output_dropped`, `output_unpublished`, `input_missing`, `guard_blind`,
     /// `background` or
     /// `alias_replaced`.
+    /// `results_lost` fails any task.
     /// These fail no strict task: `output_undeclared`, `output_abandoned`, `checkpoint_misplaced`,
     /// `metrics_unread`, `peer_crashed`,
     /// `checkpoint_missing`, `not_finite`, `guard_unreported`, `started_over`, `best_missing`, `evictions`.

@@ -435,6 +435,9 @@ pub struct AttemptDoc {
     /// Why the checkpoint of `resumed_step` may be incomplete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resumed_doubt: Option<String>,
+    /// The step of a newer checkpoint that it did not get, because the results of that one were not stored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub step_without_results: Option<u64>,
     /// How the numbers of its saves went back, although it has read that checkpoint: `from 160 to 20`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub steps_back: Option<String>,

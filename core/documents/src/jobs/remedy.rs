@@ -158,7 +158,12 @@ fn advice(kind: CauseKind) -> &'static str {
             "make them readable, or name parts in `outputs` or `muster run --keep`; each output has its own limit"
         }
         CauseKind::OutputAbandoned => {
-            "$MUSTER_OUTPUT_DIR starts empty in each attempt; put such files into the checkpoint"
+            "workers of 0.6.0 do not bring results back after a resume; upgrade them, or put such files into the \
+             checkpoint"
+        }
+        CauseKind::ResultsLost => {
+            "submit the job again, so that it starts from the beginning; files in `checkpoint.dir` are a part of \
+             each save"
         }
         CauseKind::CheckpointMisplaced => {
             "save into $MUSTER_CHECKPOINT_DIR, not into $MUSTER_RESUME_FROM or $MUSTER_RESUME_ALL"

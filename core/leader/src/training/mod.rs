@@ -18,6 +18,7 @@ pub(crate) mod preparations;
 #[cfg(test)]
 mod preparations_test;
 pub(crate) mod pruning;
+pub(crate) mod results;
 mod slow_starts;
 pub(crate) mod stalls;
 #[cfg(test)]

@@ -526,6 +526,7 @@ impl fmt::Display for Cause {
             Self::Contract(what) if self.kind() == CauseKind::Unscored => write!(f, "search({what})"),
             Self::Contract(what) if self.is_final_divergence() => write!(f, "diverged({what})"),
             Self::Contract(what) if self.kind() == CauseKind::NotFinite => write!(f, "guard({what})"),
+            Self::Contract(what) if self.kind() == CauseKind::ResultsLost => write!(f, "contract({what})"),
             Self::Contract(BadOutput::Flawed(flaw)) => write!(f, "contract(strict: {flaw})"),
             Self::Contract(what) => write!(f, "contract(output: {what})"),
             Self::Cancelled => f.write_str("cancelled"),

@@ -19,6 +19,7 @@
 //!   because then its list is outdated.
 
 use super::attempt::{Attempt, Cause};
+use super::kept_results::{CheckpointResults, with_results};
 use crate::artifacts::blob::BlobId;
 use crate::automation::definition::DefinitionId;
 use crate::ids::{IndexRef, JobId, Token};
@@ -29,7 +30,7 @@ use crate::training::grade::Grade;
 use crate::training::guard::Divergence;
 use crate::training::lineage::{Quality, at_step, candidates};
 use crate::training::protection::{Mark, Protection};
-use crate::training::results::RankResults;
+use crate::training::results::{RankResults, ResultsReport};
 use crate::training::setback::in_line;
 use crate::training::timesheet::Timesheet;
 use muster_format::Stored;
@@ -189,6 +190,9 @@ pub struct Checkpoint {
     pub stored_jobs: Vec<DefinitionId>,
     #[serde(skip)]
     pub validation: Option<Box<Validation>>,
+    /// The results that travel with it. `None` if no rank had any, and once no attempt can resume from it.
+    #[serde(skip)]
+    pub results: Option<Box<CheckpointResults>>,
 }
 
 /// What the newest save of an index means for its next attempt.
@@ -280,13 +284,24 @@ pub const REPEATED_MAX_MS: u64 = 3_600_000;
 /// The reason of a bad checkpoint if the program fails without any checkpoint too.
 pub const FAILS_WITHOUT: &str = "the program also fails without it";
 
-/// The checkpoint from which the next attempt resumes, out of the kept ones (oldest first). It is
+/// The checkpoint from which the next attempt resumes: the [preferred](preferred_resume) one, or the save before
+/// it if only that has its results.
+#[must_use]
+pub fn next_resume<'a>(
+    kept: &'a [Checkpoint],
+    cause: Option<&Cause>,
+    has_dir: bool,
+) -> Option<&'a Checkpoint> {
+    preferred_resume(kept, cause, has_dir).map(|chosen| with_results(kept, chosen))
+}
+
+/// The checkpoint for the next attempt, whatever its results, out of the kept ones (oldest first). It is
 /// the newest one, unless `cause`, why the last attempt ended, names a checkpoint that is still
 /// kept. Then this one and all newer ones have failed, and it is the one before that. A task with
 /// `checkpoint.dir` (`has_dir`) never starts without its complete checkpoints. Doubtful ones count only
 /// if none is complete.
 #[must_use]
-pub fn next_resume<'a>(
+pub fn preferred_resume<'a>(
     kept: &'a [Checkpoint],
     cause: Option<&Cause>,
     has_dir: bool,
@@ -348,6 +363,12 @@ pub struct Progress {
     /// `None` if there is nothing to record.
     #[serde(skip)]
     pub risk: Option<Box<crate::training::risk::RiskFacts>>,
+    /// Reports of results, by rank, that cover saves which are not committed yet.
+    #[serde(skip)]
+    pub early_results: Vec<(u32, ResultsReport)>,
+    /// The attempt began before cluster version 7, so its ranks report no results.
+    #[serde(skip)]
+    pub predates_results: bool,
 }
 
 impl Progress {

@@ -16,6 +16,7 @@ pub mod image_version;
 pub mod job;
 pub mod job_change;
 pub mod job_spec;
+pub mod kept_results;
 pub mod left_save;
 pub mod limits;
 pub mod log_parts;

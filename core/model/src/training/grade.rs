@@ -113,6 +113,8 @@ pub struct SaveFacts {
     pub program_ended: Option<Stamp>,
     /// The numbers of its saves went back from the first to the second, although it has read a restored save.
     pub steps_back: Option<(u64, u64)>,
+    /// The step of the checkpoint that it did not get, because the results of that one were not stored.
+    pub step_without_results: Option<u64>,
 }
 
 impl Grade {

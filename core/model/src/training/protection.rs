@@ -68,6 +68,7 @@ pub struct Mark {
     pub has_metrics: bool,
     pub bearing: Bearing,
     /// The outputs that have bytes outside `checkpoint.dir`, which a resume loses. Bit 0 is the task's first one.
+    /// Only workers of 0.6.0 set it, because their results do not travel.
     pub begun_outputs: u64,
     /// How long the program ran on from the save to its report. The checkpoint lacks that work.
     pub lag_ms: u64,

@@ -11,7 +11,7 @@
 
 use crate::ids::{IndexRef, Token};
 use crate::jobs::checkpoint::{SaveId, Sha256, prefix};
-use muster_format::Stored;
+use muster_format::{Decode, Encode, Read, Reader, Stored, Writer};
 
 /// Identifies one capture of the results of a rank. Later ones are greater.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Stored)]
@@ -31,7 +31,7 @@ pub struct StoredResults {
 }
 
 /// What is known about the results that one rank had at a save.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Stored)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum RankResults {
     /// It had none.
     #[default]
@@ -39,6 +39,43 @@ pub enum RankResults {
     /// They are not stored. The store may have the list of this capture, or of an earlier one.
     Pending(ResultsId),
     Stored(StoredResults),
+}
+
+/// The stored form of [`RankResults`]. A derived enum is always written, but the saves of 0.6.0 have no results.
+#[derive(Stored)]
+enum WrittenResults {
+    Empty,
+    Pending(ResultsId),
+    Stored(StoredResults),
+}
+
+impl Encode for RankResults {
+    fn put(&self, to: &mut Writer) {
+        let written = match *self {
+            Self::Empty => WrittenResults::Empty,
+            Self::Pending(id) => WrittenResults::Pending(id),
+            Self::Stored(stored) => WrittenResults::Stored(stored),
+        };
+        written.put(to);
+    }
+
+    fn is_unset(&self) -> bool {
+        *self == Self::Empty
+    }
+}
+
+impl Decode for RankResults {
+    fn take(from: &mut Reader<'_>) -> Read<Self> {
+        Ok(match WrittenResults::take(from)? {
+            WrittenResults::Empty => Self::Empty,
+            WrittenResults::Pending(id) => Self::Pending(id),
+            WrittenResults::Stored(stored) => Self::Stored(stored),
+        })
+    }
+
+    fn unset() -> Option<Self> {
+        Some(Self::Empty)
+    }
 }
 
 /// The saves of an attempt that are no later than a capture.

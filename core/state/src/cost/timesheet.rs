@@ -28,7 +28,10 @@ impl State {
         if !is_training || job.spec.replica.is_some() {
             return None;
         }
-        let next_ms = self.next_resume(at).map_or(0, |next| next.worked_ms);
+        // The results of a live attempt are still on their way.
+        let is_saving = progress.committed.is_some() && self.live.contains_key(&attempt.token);
+        let next = if is_saving { self.preferred_resume(at) } else { self.next_resume(at) };
+        let next_ms = next.map_or(0, |next| next.worked_ms);
         let sheet = match progress.timesheet.as_deref() {
             Some(sheet) => *sheet,
             // Its commits are from a release without timesheets.

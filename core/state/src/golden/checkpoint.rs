@@ -17,6 +17,7 @@ use muster_model::jobs::checkpoint::{
 use muster_model::jobs::container::Container;
 use muster_model::jobs::flaw::DiskShortage;
 use muster_model::jobs::flaw::Remnant;
+use muster_model::jobs::kept_results::CheckpointResults;
 use muster_model::jobs::strict::FailedLine;
 use muster_model::search::curve::Real;
 use muster_model::training::best::{Goal, SaveScores, Score, Validation};
@@ -28,6 +29,9 @@ use muster_model::training::copies::{
 use muster_model::training::grade::{Doubt, DoubtKind, Grade, SaveFacts, StepSource};
 use muster_model::training::guard::Continued;
 use muster_model::training::pace::{Pace, SavePause, SavedStep, SavedSteps};
+use muster_model::training::results::{
+    Coverage, RankResults, RankResultsOrder, ResultsAnswer, ResultsId, ResultsReport, StoredResults,
+};
 use muster_model::training::risk::{RiskCause, RiskFacts, RiskWarning};
 use muster_model::training::setback::{Setback, Symptom};
 use muster_model::training::stall::{AttemptFacts, Finding};
@@ -109,8 +113,7 @@ pub fn progress() -> Progress {
         divergence: None,
         timesheet: None,
         taken: None,
-        restored_logs: None,
-        risk: None,
+        ..Progress::default()
     }
 }
 
@@ -203,6 +206,7 @@ fn golden_grades() {
         delay_ms: 7,
         program_ended: None,
         steps_back: None,
+        step_without_results: None,
     };
     let repeating = SaveFacts { steps_back: Some((120, 20)), ..SaveFacts::default() };
     let verdicts = AttemptFacts { saves: Some(Box::new(repeating)), ..AttemptFacts::default() };
@@ -385,5 +389,33 @@ fn golden_marks_of_a_restore() {
     }];
     let (checkpoints, missing) = (Vec::new(), Vec::new());
     golden.value("marks", &Command::AdoptStored { last_job: JobId(36), checkpoints, missing, marks });
+    golden.finish();
+}
+
+pub fn results_report() -> ResultsReport {
+    let id = ResultsId { token: Token(41), serial: 42 };
+    let stored = Some(StoredResults { id, manifest: Sha256([0xa8; 32]), size: 43, files: 44 });
+    ResultsReport { coverage: Coverage::UpTo(SaveId { step: 45, revision: 46 }), stored }
+}
+
+pub fn results_answer() -> ResultsAnswer {
+    ResultsAnswer { coverage: Coverage::All, kept: Some(vec![ResultsId { token: Token(47), serial: 48 }]) }
+}
+
+#[test]
+fn golden_results_that_travel() {
+    let mut golden = super::open("results");
+    let stored = results_report().stored.expect("it has some");
+    let all = [Some(RankResults::Stored(stored)), Some(RankResults::Pending(stored.id)), None];
+    let results = CheckpointResults::of(Token(49), saved().id(), all.into_iter());
+    golden.value("checkpoint", &Checkpoint { results, ..checkpoint() });
+    golden.value("saved", &Saved { results: RankResults::Pending(stored.id), ..saved() });
+    golden.value("report", &muster_model::command::ReportKind::Results(results_report()));
+    let early_results = vec![(50, results_report())];
+    golden.value("progress", &Progress { early_results, predates_results: true, ..progress() });
+    golden.value("facts", &SaveFacts { step_without_results: Some(51), ..SaveFacts::default() });
+    let results = (0..).zip(all).map(|(rank, results)| RankResultsOrder { rank, results }).collect();
+    golden.value("order", &LaunchOrder { results, ..LaunchOrder::default() });
+    golden.value("lost", &Remnant::Flaw(super::flaw::results_lost()));
     golden.finish();
 }

@@ -41,9 +41,11 @@ fn reports() -> Vec<Report> {
     }));
     kinds.push(ReportKind::Storing);
     kinds.push(ReportKind::Health(muster_model::services::service::Health::Draining));
-    let kinds = every_variant(kinds);
+    kinds.push(ReportKind::Results(checkpoint::results_report()));
+    // That one has a sample of its own.
+    let kinds = every_variant(kinds).into_iter().filter(|(_, kind)| !matches!(kind, ReportKind::Results(_)));
     let report = |(_, kind)| Report { token: Token(1_012), rank: 1_013, at: index_ref(), kind };
-    kinds.into_iter().map(report).collect()
+    kinds.map(report).collect()
 }
 
 /// Whether the released versions do not have this kind. Their list of reports stays as it is.

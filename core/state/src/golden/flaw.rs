@@ -120,6 +120,10 @@ fn golden_merged_outputs() {
     golden.finish();
 }
 
+pub fn results_lost() -> Flaw {
+    Flaw::ResultsLost { files: "a".into(), attempt: 5 }
+}
+
 #[test]
 fn golden_flaws() {
     let beyond_limit = Flaw::BeyondLimit { output: "y".into(), files: "z".into() };
@@ -146,6 +150,7 @@ fn golden_flaws() {
         Flaw::CrashedPeer { last: "x".into() },
         rank_conflict(),
         beyond_limit.clone(),
+        results_lost(),
     ]);
     // The bytes of this sample are those of 0.3.0. Later flaws have samples of their own.
     let flaws = flaws.into_iter().take(13);

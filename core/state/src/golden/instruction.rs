@@ -112,6 +112,7 @@ fn instructions() -> Vec<(String, Instruction)> {
         Instruction::GiveUpSave { token: Token(1_912) },
         Instruction::AwaitSave { token: Token(1_198) },
         Instruction::DiscardResults { token: Token(1_199) },
+        Instruction::ResultsAnswer { token: Token(1_188), answer: checkpoint::results_answer() },
     ];
     let verdicts = checkpoint::verdicts().into_iter();
     samples.extend(verdicts.map(|(_, verdict)| Instruction::Checkpoint {

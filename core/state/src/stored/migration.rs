@@ -51,6 +51,9 @@ impl Apply<'_> {
         if !from.rules().results_are_kept() {
             self.await_rows_of_finished_jobs();
         }
+        if !from.rules().results_travel() {
+            self.mark_attempts_without_results();
+        }
     }
 }
 

@@ -14,6 +14,8 @@ mod idle;
 mod moves;
 #[cfg(test)]
 mod moves_test;
+#[cfg(test)]
+mod results_test;
 mod risk;
 #[cfg(test)]
 mod risk_test;

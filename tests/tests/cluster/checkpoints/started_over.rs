@@ -57,7 +57,7 @@ fn started_over_with_a_folder_asks_for_the_option_to_resume() {
 }
 
 #[test]
-fn output_that_was_begun_outside_the_folder_is_a_warning_after_a_resume() {
+fn output_that_was_begun_outside_the_folder_is_no_warning_after_a_resume() {
     let cluster = Cluster::start(1, 1, &["--cpus", "2"]);
     let fields =
         "checkpoint: {dir: out, settle: 100ms}, outputs: {rows: {path: rows.csv}, end: {path: end.txt}}";
@@ -76,5 +76,5 @@ fn output_that_was_begun_outside_the_folder_is_a_warning_after_a_resume() {
     write(2, "rows.csv");
     write(2, "end.txt");
     let (said, _) = finish(&cluster, &task);
-    assert!(said.contains("lacks what attempt 1 wrote to rows.csv") && !said.contains("end.txt"), "{said}");
+    assert!(!said.contains("rows.csv") && !said.contains("end.txt"), "{said}");
 }

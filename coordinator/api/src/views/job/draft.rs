@@ -80,6 +80,8 @@ pub(super) struct JobDraft {
     findings: Option<ReasonFindings>,
     /// The size of the tasks, if the document has to fit in a message.
     bytes: usize,
+    /// Results come back after a resume, so no output is partial.
+    results_travel: bool,
 }
 
 impl JobDraft {
@@ -135,6 +137,7 @@ impl JobDraft {
     ) {
         if self.head.is_none() {
             self.head = Some(head(state, job));
+            self.results_travel = state.rules().results_travel();
             self.timeline = if query.is_brief() {
                 Timeline::default()
             } else {
@@ -229,7 +232,7 @@ impl JobDraft {
             // The first slice has set it, even for a page without tasks.
             ..self.head.unwrap_or_default()
         };
-        for task in &doc.tasks {
+        for task in doc.tasks.iter().filter(|_| !self.results_travel) {
             for flaw in partial_outputs::flaws(&self.spec, task) {
                 let mut known = doc.flaws.iter();
                 if !known.any(|it| it.task == flaw.task && it.kind == flaw.kind && it.subject == flaw.subject)

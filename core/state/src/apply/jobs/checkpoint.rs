@@ -14,6 +14,7 @@ use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::{Attempt, Cause, INTERRUPTED, Outcome, StopReason};
 use muster_model::jobs::checkpoint::{Checkpoint, Saved};
 use muster_model::jobs::job_spec::CheckpointSpec;
+use muster_model::jobs::kept_results::reserve_position;
 use muster_model::jobs::saving::{known, revised, whole};
 use muster_model::reply::Reply;
 use muster_model::sort::Order;
@@ -149,6 +150,7 @@ impl Apply<'_> {
         self.change_save_facts(token, |facts| facts.delay_ms = facts.delay_ms.saturating_add(grade.delay_ms));
         let scores: Vec<&SaveScores> =
             offers.iter().filter_map(|(_, offer)| offer.scores.as_deref()).collect();
+        let results = self.collect_results(token, saved.id(), &offers[..parts.len()]);
         // 3. Amend or commit. The values come first, because the best checkpoint is not replaced.
         for of_rank in &scores {
             self.note_scores(token, of_rank);
@@ -163,7 +165,9 @@ impl Apply<'_> {
                 saved.step,
                 Amendment { parts, doubtful_files: grade.doubtful_files, is_pinned },
             );
+            // New logs do not move the save, so it keeps the results of its own moment.
             if grade.amends_work {
+                self.amend_results(at, token, saved.step, results);
                 self.note_amended_work(token, saved.step, mark.lag_ms);
             }
         } else {
@@ -177,6 +181,7 @@ impl Apply<'_> {
                     took_ms,
                     protection: Protection { mark, is_pinned, ..Protection::default() },
                     grade: Grade { is_amendment: false, amends_work: false, ..grade },
+                    results,
                     ..Checkpoint::default()
                 },
                 &scores,
@@ -321,11 +326,17 @@ impl Apply<'_> {
         };
         let mut survivors = survivors(&rotating, keep).into_iter();
         let stays = besides.into_iter().map(|stays| stays.or_else(|| survivors.next()) == Some(true));
+        let reserve = reserve_position(kept);
         let mut unwanted = Vec::new();
-        for (checkpoint, stays) in kept.iter_mut().zip(stays) {
+        for (place, (checkpoint, stays)) in kept.iter_mut().zip(stays).enumerate() {
+            let stays = stays || reserve == Some(place);
             if !stays && has_milestones && is_open && may_become_milestone(checkpoint) {
                 checkpoint.protection.set_aside();
                 checkpoint.protection.is_milestone = true;
+            }
+            // No attempt resumes from it any more. Results that it lacks tell why it was skipped.
+            if checkpoint.protection.is_set_aside && !checkpoint.lacks_results() {
+                checkpoint.results = None;
             }
             // A task with `keep` has a milestone only while that is its best checkpoint.
             unwanted.push(if checkpoint.protection.is_milestone { !has_milestones } else { !stays });

@@ -165,6 +165,7 @@ impl Apply<'_> {
                 readers: Vec::new(),
                 stored_jobs: Vec::new(),
                 validation,
+                results: None,
                 ..checkpoint
             };
             for part in &mut own.parts {

@@ -63,6 +63,9 @@ impl Apply<'_> {
         if next.state == IndexState::Succeeded {
             self.store_result(&attempt, artifacts);
         }
+        if next.state == IndexState::Succeeded && !is_peer {
+            self.drop_results(at);
+        }
         // 5. Record the end for its group, its job and its workers.
         if is_peer {
             self.note_peer_end(&attempt, &cause, is_charged);

@@ -186,14 +186,15 @@ impl Apply<'_> {
         }
     }
 
-    /// Remembers the output files of an attempt from which another one will resume. Those that the last attempt
-    /// has not written again become its flaw.
+    /// Remembers the output files of an attempt from which another one will resume, unless they travel with its
+    /// save. Those that the last attempt has not written again become its flaw.
     fn track_written(&mut self, token: Token, is_success: bool) {
         let Some(attempt) = self.state.live.get(&token) else { return };
         if !is_success && attempt.progress.committed.is_none() {
             return;
         }
         let (at, has_resumed) = (attempt.at, attempt.progress.resumed.is_some());
+        let come_back = self.state.carries_results(attempt, 0);
         let written = attempt.remnants.iter().find_map(|remnant| match remnant {
             Remnant::Written(files) => Some(files.clone()),
             _ => None,
@@ -211,7 +212,7 @@ impl Apply<'_> {
         {
             files.extend(earlier.into_iter().filter(|file| !written.contains(file)));
         }
-        if !is_success {
+        if !is_success && !come_back {
             files.extend(written);
             files.truncate(ABANDONED_MAX);
         }

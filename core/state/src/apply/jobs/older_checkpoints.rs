@@ -200,7 +200,7 @@ impl Apply<'_> {
         self.note_garbage(at);
     }
 
-    fn note_garbage(&mut self, at: IndexRef) {
+    pub(crate) fn note_garbage(&mut self, at: IndexRef) {
         if let Some(newest) = self.state.checkpoints.get_mut(&at).and_then(|kept| kept.last_mut()) {
             newest.protection.has_garbage_before = true;
         }

@@ -201,6 +201,7 @@ impl Apply<'_> {
         self.note_restored(token);
         self.judge_start(token);
         self.note_partial_outputs(token);
+        self.note_unrestored_results(token);
         self.count_attempt(token);
         self.count_spares(token);
         self.events.push(Event::AttemptPlaced { at, number, token, worker });

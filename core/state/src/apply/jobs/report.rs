@@ -55,6 +55,7 @@ impl Apply<'_> {
                     self.running(report);
                     self.saved(report, saved);
                 }
+                ReportKind::Results(results) if attempt.is_some() => self.note_results(report, results),
                 ReportKind::Storing if attempt.is_some() => {
                     self.running(report);
                     self.storing(report);
@@ -66,7 +67,11 @@ impl Apply<'_> {
                         self.weigh_ready(report.token);
                     }
                 }
-                ReportKind::Running | ReportKind::Saved(_) | ReportKind::Storing | ReportKind::Health(_) => {}
+                ReportKind::Running
+                | ReportKind::Saved(_)
+                | ReportKind::Results(_)
+                | ReportKind::Storing
+                | ReportKind::Health(_) => {}
             }
         }
         Ok(Reply::Reported { settled, fenced })

@@ -3,6 +3,7 @@
 
 use crate::apply::Apply;
 use muster_model::jobs::attempt::{Attempt, Cause};
+use muster_model::jobs::kept_results::with_results;
 use muster_model::time::Stamp;
 use muster_model::training::lineage::saves;
 use muster_model::values::duration::Millis;
@@ -34,7 +35,8 @@ impl Apply<'_> {
         if !cause.is_interruption() {
             return None;
         }
-        let own = saves(self.state.checkpoints(attempt.at)).rfind(|kept| kept.saver() == attempt.token);
-        own.map(|kept| kept.committed)
+        let all = self.state.checkpoints(attempt.at);
+        let own = saves(all).rfind(|kept| kept.saver() == attempt.token).map(|kept| with_results(all, kept));
+        own.filter(|kept| kept.saver() == attempt.token).map(|kept| kept.committed)
     }
 }

@@ -191,6 +191,7 @@ impl Apply<'_> {
             job.facts_mut().ended = Some(self.stamp);
             self.events.push(Event::JobFinished { job: id });
             self.drop_milestones_of(id);
+            self.drop_results_of(id);
         }
     }
 

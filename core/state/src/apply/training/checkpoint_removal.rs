@@ -6,12 +6,15 @@
 //! | superseded | stays as it is | stays out of the line |
 //! | invalid, damaged | stays out of the line | goes |
 //! | missing | goes | goes |
+//!
+//! The save before the newest one is not superseded while the newest one lacks its results.
 
 use crate::State;
 use crate::apply::Apply;
 use muster_model::compat::version::Rules;
 use muster_model::ids::{IndexRef, JobId, TaskNo};
 use muster_model::jobs::checkpoint::Checkpoint;
+use muster_model::jobs::kept_results::reserve_position;
 use muster_model::sort::Order;
 use muster_model::training::best::{best_position, better_start, contenders};
 
@@ -68,8 +71,9 @@ impl State {
         } else {
             contenders(before)
         };
+        let reserve = reserve_position(before).filter(|_| why == Removal::Superseded);
         let fate_of = |(place, checkpoint): (usize, &Checkpoint)| {
-            if !is_unwanted(place, checkpoint) {
+            if !is_unwanted(place, checkpoint) || reserve == Some(place) {
                 return Fate::Stays;
             }
             fate(checkpoint, why, best.contains(&place), self.rules())

@@ -49,7 +49,10 @@ impl Apply<'_> {
         let attempt = self.state.live.get(&token).filter(|it| it.progress.resumed.is_some());
         let Some(restored) = attempt.and_then(|it| self.state.restored_checkpoint(it)) else { return };
         let grade = restored.grade.clone();
+        let preferred = attempt.and_then(|it| self.state.preferred_resume(it.at)).map(|it| it.step);
+        let step_without_results = preferred.filter(|step| *step != restored.step);
         self.change_save_facts(token, |facts| {
+            facts.step_without_results = step_without_results;
             facts.restored_doubt = grade.doubt;
             facts.restored_source = grade.step_source;
         });

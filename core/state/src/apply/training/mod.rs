@@ -10,6 +10,7 @@ mod growth;
 mod moves;
 mod pace;
 mod partial_outputs;
+mod results;
 mod risk;
 mod setback;
 pub(crate) mod stall;

@@ -1,5 +1,6 @@
 //! Outputs that a program had begun outside `checkpoint.dir` at the save from which it resumes. The mark of the
-//! checkpoint names them, so the worker of the earlier attempt may be lost.
+//! checkpoint names them, so the worker of the earlier attempt may be lost. Only workers of 0.6.0 report them:
+//! later ones store the results with the save.
 
 use crate::apply::Apply;
 use muster_model::ids::{IndexRef, Token};
