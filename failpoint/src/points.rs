@@ -52,6 +52,8 @@ pub enum Place {
     Worker,
     /// A worker's agent commits a checkpoint of a task.
     Checkpoint,
+    /// A worker's agent stores the results that travel with a save.
+    Results,
     /// A shim runs a task.
     Shim,
 }
@@ -183,6 +185,12 @@ points! {
         CheckpointStored = "checkpoint.stored",
         /// The log has decided on the checkpoint. The task has not been informed.
         CheckpointVerdict = "checkpoint.verdict",
+    }
+    Results: {
+        /// The results are captured. Their upload starts after this point.
+        ResultsFiles = "results.files",
+        /// Their files are in the store. The manifest is not.
+        ResultsManifest = "results.manifest",
     }
     Shim: {
         ShimLaunchBefore = "shim.launch.before",

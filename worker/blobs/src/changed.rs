@@ -121,6 +121,24 @@ impl ChangedFiles {
         all
     }
 
+    /// Whether an entry never counts: a cache, or a part of an environment. `depth` is 1 in the top directory.
+    #[must_use]
+    pub fn is_of_tool(path: &Path, depth: usize, is_dir: bool) -> bool {
+        // A name such as `venv`, `.cache` or `case1.o` proves nothing. uv marks an environment as a cache too.
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let is_cache = depth > 0
+            && is_dir
+            && (name == "__pycache__" || (path.join("CACHEDIR.TAG").exists() && !is_environment(path)));
+        let has_usual_name = OF_ENVIRONMENT.contains(&&*name) || name.ends_with("-linux-gnu");
+        is_cache || (depth > 1 && has_usual_name && path.parent().is_some_and(is_environment))
+    }
+
+    /// Whether an entry never counts, because its name shows credentials. Nor does the target of such a link.
+    #[must_use]
+    pub fn has_credentials(path: &Path) -> bool {
+        has_credentials(path, false)
+    }
+
     /// The place of the credentials that a warning names, and their target.
     fn withheld(&self, warning: &Warning) -> Vec<PathBuf> {
         let Warning::Credentials { path } = warning else { return Vec::new() };
@@ -253,16 +271,9 @@ impl ChangedFiles {
     }
 }
 
-/// Whether an entry below the top of a walk certainly has no results. A name such as `venv`, `.cache` or `case1.o` does
-/// not prove that. uv marks an environment as a cache too.
+/// Whether an entry below the top of a walk certainly has no results.
 fn is_of_tool(entry: &DirEntry) -> bool {
-    let path = entry.path();
-    let name = entry.file_name().to_string_lossy();
-    let is_cache = entry.depth() > 0
-        && entry.file_type().is_dir()
-        && (name == "__pycache__" || (path.join("CACHEDIR.TAG").exists() && !is_environment(path)));
-    let has_usual_name = OF_ENVIRONMENT.contains(&&*name) || name.ends_with("-linux-gnu");
-    is_cache || (entry.depth() > 1 && has_usual_name && path.parent().is_some_and(is_environment))
+    ChangedFiles::is_of_tool(entry.path(), entry.depth(), entry.file_type().is_dir())
 }
 
 /// The path of an entry below `top`, and those of its folders.

@@ -276,7 +276,7 @@ pub fn sha256(bytes: &[u8]) -> Sha256 {
 }
 
 /// Whether a path is relative and has no empty names, `.`, `..` or zero bytes.
-fn is_plain(path: &str) -> bool {
+pub(crate) fn is_plain(path: &str) -> bool {
     path.len() <= PATH_MAX
         && !path.contains('\0')
         && path.split('/').all(|name| !matches!(name, "" | "." | ".."))

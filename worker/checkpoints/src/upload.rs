@@ -38,13 +38,25 @@ const BATCH_FILES: usize = 1_024;
 const BATCHES_AT_ONCE: usize = 4;
 
 /// A file of the checkpoint, and stored files that may be identical to it.
-struct Wanted {
+pub(crate) struct Wanted {
     /// It has no digests yet.
     row: FileRow,
     stamp: Stamp,
     candidates: Vec<KnownFile>,
     hashes: Hashes,
 }
+
+impl Wanted {
+    /// The file at `path` of a listing, which becomes the object `key` unless it equals a candidate.
+    pub(crate) fn new(path: &str, mode: u32, stamp: Stamp, key: String, candidates: Vec<KnownFile>) -> Self {
+        let row = FileRow { path: path.to_owned(), size: stamp.size, mode, sha256: None, blake3: None, key };
+        let hashes = if stamp.size > SMALL_MAX { Hashes::Blake3 } else { Hashes::Both };
+        Self { row, stamp, candidates, hashes }
+    }
+}
+
+/// Is told of each file as soon as its upload has ended, for the next try.
+pub(crate) type OnSent<'a> = &'a (dyn Fn(&KnownFile) + Sync);
 
 /// The files to store, and the identity of the checkpoint.
 #[derive(Debug, Clone, Copy)]
@@ -115,14 +127,6 @@ pub async fn store_checkpoint(store: &Store, what: What<'_>, have: Have<'_>) -> 
         blocking(move || Ok(copies(&listing))).await?
     };
     let wanted = |path: &str, mode: u32, stamp: &Stamp, original: Option<KnownFile>| {
-        let row = FileRow {
-            path: path.to_owned(),
-            size: stamp.size,
-            mode,
-            sha256: None,
-            blake3: None,
-            key: what.of.file_key(path),
-        };
         let mut candidates: Vec<KnownFile> = Vec::new();
         if let Some(known) = &known {
             candidates.extend(known.candidates(path, stamp));
@@ -136,9 +140,9 @@ pub async fn store_checkpoint(store: &Store, what: What<'_>, have: Have<'_>) -> 
                 candidates.extend(former.filter(|file| file.size == stamp.size && named(file)).cloned());
             }
         }
-        let hashes = if stamp.size > SMALL_MAX { Hashes::Blake3 } else { Hashes::Both };
-        Wanted { row, stamp: *stamp, candidates, hashes }
+        Wanted::new(path, mode, *stamp, what.of.file_key(path), candidates)
     };
+    let on_sent = |known: &KnownFile| have.sent.lock().add(known.clone());
     let taken = known.is_some().then_some(what.of.step);
     // A batch that fails may have replaced some objects, so it has none that an earlier try has recorded.
     let (small, single): (Vec<_>, Vec<_>) = listing
@@ -160,24 +164,14 @@ pub async fn store_checkpoint(store: &Store, what: What<'_>, have: Have<'_>) -> 
             let original = copies.get(path);
             if original.is_some() == is_copy {
                 let sent = original.and_then(|it| files.binary_search_by(|(_, file)| file.path.cmp(it)).ok());
-                let file = wanted(path, mode, stamp, sent.map(|at| files[at].1.clone()));
-                sending
-                    .push((Load::of_upload(stamp.size), send_file(store, &listing, file, taken, have.sent)));
+                sending.push(wanted(path, mode, stamp, sent.map(|at| files[at].1.clone())));
             }
         }
-        files.extend(store.transfer_all(FILES_AT_ONCE, sending).await?);
+        files.extend(send_each(store, &listing, sending, taken, &on_sent).await?);
     }
-    let (mut sending, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
-    for (number, &(path, mode, stamp)) in small.iter().enumerate() {
-        bytes += stamp.size;
-        batch.push(wanted(path, mode, stamp, None));
-        if bytes >= BATCH_BYTES || batch.len() == BATCH_FILES || number + 1 == small.len() {
-            let load = Load::of_objects(batch.len(), bytes);
-            sending.push((load, send_batch(store, &listing, std::mem::take(&mut batch), taken, have.sent)));
-            bytes = 0;
-        }
-    }
-    files.extend(store.transfer_all(BATCHES_AT_ONCE, sending).await?.into_iter().flatten());
+    let small: Vec<Wanted> =
+        small.iter().map(|&(path, mode, stamp)| wanted(path, mode, stamp, None)).collect();
+    files.extend(send_batches(store, &listing, small, taken, &on_sent).await?);
     files.sort_by(|(_, a), (_, b)| a.path.cmp(&b.path));
     // 3. Check that no file has changed since the listing.
     let again = listing.clone();
@@ -261,13 +255,61 @@ fn look(
     taken.map_or(Ok((file, None)), |step| Err(CommitError::StepTaken { step }))
 }
 
+/// Uploads those of the `files` that the store lacks. Returns all, in any order.
+pub(crate) async fn send_all(
+    store: &Store,
+    listing: &Arc<Listing>,
+    files: Vec<Wanted>,
+    on_sent: OnSent<'_>,
+) -> Result<Vec<KnownFile>, CommitError> {
+    let (small, large): (Vec<_>, Vec<_>) = files.into_iter().partition(|file| file.stamp.size <= SMALL_MAX);
+    let mut sent = send_each(store, listing, large, None, on_sent).await?;
+    sent.extend(send_batches(store, listing, small, None, on_sent).await?);
+    Ok(sent.into_iter().map(|(_, file)| file).collect())
+}
+
+async fn send_each(
+    store: &Store,
+    listing: &Arc<Listing>,
+    files: Vec<Wanted>,
+    taken: Option<u64>,
+    on_sent: OnSent<'_>,
+) -> Result<Vec<(u32, KnownFile)>, CommitError> {
+    let mut sending = Vec::new();
+    for file in files {
+        sending.push((Load::of_upload(file.stamp.size), send_file(store, listing, file, taken, on_sent)));
+    }
+    store.transfer_all(FILES_AT_ONCE, sending).await
+}
+
+async fn send_batches(
+    store: &Store,
+    listing: &Arc<Listing>,
+    small: Vec<Wanted>,
+    taken: Option<u64>,
+    on_sent: OnSent<'_>,
+) -> Result<Vec<(u32, KnownFile)>, CommitError> {
+    let count = small.len();
+    let (mut sending, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for (number, file) in small.into_iter().enumerate() {
+        bytes += file.stamp.size;
+        batch.push(file);
+        if bytes >= BATCH_BYTES || batch.len() == BATCH_FILES || number + 1 == count {
+            let load = Load::of_objects(batch.len(), bytes);
+            sending.push((load, send_batch(store, listing, std::mem::take(&mut batch), taken, on_sent)));
+            bytes = 0;
+        }
+    }
+    Ok(store.transfer_all(BATCHES_AT_ONCE, sending).await?.into_iter().flatten().collect())
+}
+
 /// Uploads a file unless the store has it. Returns it with its mode.
 async fn send_file(
     store: &Store,
     listing: &Arc<Listing>,
     wanted: Wanted,
     taken: Option<u64>,
-    sent: &Mutex<Sent>,
+    on_sent: OnSent<'_>,
 ) -> Result<(u32, KnownFile), CommitError> {
     let (row, stamp, listed) = (wanted.row.clone(), wanted.stamp, listing.clone());
     let mode = row.mode;
@@ -290,7 +332,7 @@ async fn send_file(
     let listing = listing.clone();
     let known = move || KnownFile::of(&row, &file, stamp, now_ms()).map_err(|_| listing.changed(&row.path));
     let known = blocking(known).await?;
-    sent.lock().add(known.clone());
+    on_sent(&known);
     Ok((mode, known))
 }
 
@@ -300,7 +342,7 @@ async fn send_batch(
     listing: &Arc<Listing>,
     batch: Vec<Wanted>,
     taken: Option<u64>,
-    sent: &Mutex<Sent>,
+    on_sent: OnSent<'_>,
 ) -> Result<Vec<(u32, KnownFile)>, CommitError> {
     let listing = listing.clone();
     let read = blocking(move || {
@@ -330,7 +372,7 @@ async fn send_batch(
     let (mut files, new, objects) = read.await?;
     store.put_all(objects).await.map_err(BlobError::from)?;
     for (_, known) in &new {
-        sent.lock().add(known.clone());
+        on_sent(known);
     }
     files.extend(new);
     Ok(files)

@@ -23,6 +23,18 @@ pub const COMPILED: &str = ".muster-compiled";
 /// The link of an attempt whose text is the folder of the workdir in which its task starts, unless that is the top.
 pub const START: &str = "start";
 
+/// Written when the copy of the job's workdir is complete. Files of the task are not older. It contains the name
+/// under which the attempt's files are kept.
+pub const PLACED: &str = "placed";
+
+/// The `ctime` of [`PLACED`] for the attempt in `root`. Without it, the attempt has started in an empty directory.
+#[must_use]
+pub fn placed_at(root: &Path) -> (i64, i64) {
+    std::fs::metadata(root.join(PLACED))
+        .map(|placed| (placed.ctime(), placed.ctime_nsec()))
+        .unwrap_or_default()
+}
+
 /// The folder in which the task of the attempt in `root` starts, if its workdir is `workdir`.
 #[must_use]
 pub fn start_in(workdir: &Path, root: &Path) -> PathBuf {

@@ -4,9 +4,9 @@
 //! A file that the program opens for each step, as with HDF5, is consistent only between two steps. So its instant is
 //! one at which it is closed.
 
+use super::gate::{Claim, DELAY_SHARE, PAUSE_MAX, PAUSE_MIN, PauseGate, PauseTerms, Paused};
 use super::held::{CopyDirectory, HeldFile, changed, is_changed};
 use super::pass::{Check, Pass};
-use super::pause::Pauser;
 use super::scan::Node;
 use muster_host::attempt_processes::AttemptProcesses;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,12 +15,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A program is paused for at most one part in this many of its run time: 2 %.
-const DELAY_SHARE: u32 = 50;
-/// No pause is longer. Peers and health checks wait for the program meanwhile.
-const PAUSE_MAX: Duration = Duration::from_secs(5);
-/// What a pause takes besides its copy, and the speed of a copy until one is measured, bytes/s.
-const PAUSE_MIN: Duration = Duration::from_millis(5);
+/// The speed of a copy until one is measured, bytes/s.
 const SPEED: u64 = 500 << 20;
 /// Files up to this size are tried several times without a pause, bytes, with this time in between.
 const SMALL: u64 = 8 << 20;
@@ -83,9 +78,8 @@ pub(crate) type WithRights<'a> = &'a dyn Fn(&mut dyn FnMut());
 /// What the copies of one attempt have cost so far.
 #[derive(Debug)]
 pub(crate) struct BusyCopier {
-    started: Instant,
-    pauser: Pauser,
-    /// The sum of all pauses.
+    pauses: PauseGate,
+    /// The sum of its own pauses.
     pub delay: Duration,
     speed: u64,
     /// The last copy without a pause has failed.
@@ -108,15 +102,9 @@ enum PausedCopy {
 }
 
 impl BusyCopier {
-    pub fn new() -> Self {
-        Self::since(Instant::now())
-    }
-
-    /// For a program that has run since then.
-    pub(super) fn since(started: Instant) -> Self {
+    pub fn new(pauses: PauseGate) -> Self {
         Self {
-            started,
-            pauser: Pauser::default(),
+            pauses,
             delay: Duration::ZERO,
             speed: SPEED,
             is_restless: false,
@@ -155,6 +143,7 @@ impl BusyCopier {
         let bytes = pass.bytes();
         let needed = self.needed(bytes);
         let can_pause = urgency != Urgency::Doubtful && needed <= PAUSE_MAX;
+        self.pauses.reserve(if can_pause { needed } else { PAUSE_MIN });
         let has_just_missed = self.missed.is_some_and(|at| at.elapsed() < CATCH_AGAIN);
         let should_wait =
             can_pause && urgency == Urgency::Later && (needed > self.allowed() || has_just_missed);
@@ -228,27 +217,22 @@ impl BusyCopier {
         pids: Vec<i32>,
     ) -> io::Result<PausedCopy> {
         let bytes = pass.bytes();
-        let allowed = self.allowed();
-        if pids.is_empty() || self.needed(bytes) > allowed {
-            return Ok(PausedCopy::Impossible);
-        }
-        let began = Instant::now();
-        // The end of a pause takes a moment too.
-        let deadline = began + allowed.saturating_sub(PAUSE_MIN / 5);
-        let Some(pause) = self.pauser.begin(attempt, pids, deadline) else {
+        let copy = |PauseTerms { deadline, is_whole }| {
+            if !pass.accepts_open && pass.is_in_step() {
+                return Ok(PausedCopy::InStep);
+            }
+            pass.run(Check::Paused { deadline, has_all_threads: is_whole }).map(PausedCopy::Copied)
+        };
+        let Some(Paused { value: copied, took, is_late }) =
+            self.pauses.pause(Claim::Save, self.needed(bytes), attempt, pids, copy)
+        else {
             return Ok(PausedCopy::Impossible);
         };
-        let copied = if !pass.accepts_open && pass.is_in_step() {
-            Ok(PausedCopy::InStep)
-        } else {
-            pass.run(Check::Paused { deadline, has_all_threads: pause.is_whole }).map(PausedCopy::Copied)
-        };
-        let took = pause.end().saturating_duration_since(began);
         self.delay += took;
         match copied {
             Ok(PausedCopy::Copied(_)) => self.measure(bytes, took),
             // The next pause waits until there is more time for it.
-            Err(_) if Instant::now() >= deadline => self.measure(bytes, took * 2),
+            Err(_) if is_late => self.measure(bytes, took * 2),
             _ => {}
         }
         copied.or_else(|error| if is_changed(&error) { Ok(PausedCopy::Changed) } else { Err(error) })
@@ -261,7 +245,7 @@ impl BusyCopier {
 
     /// The longest pause that the program can have now.
     fn allowed(&self) -> Duration {
-        (self.started.elapsed() / DELAY_SHARE).saturating_sub(self.delay).min(PAUSE_MAX)
+        self.pauses.allowed(Claim::Save)
     }
 
     /// Keeps a quarter of the measured speed in reserve.

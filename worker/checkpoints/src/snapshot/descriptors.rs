@@ -31,12 +31,18 @@ impl<'a> WantedFiles<'a> {
 
     /// Those that a process has open for writing.
     pub fn opened_by(&self, pid: i32) -> Result<Vec<&'a str>, AccessDenied> {
-        let mut paths = Vec::new();
+        Ok(self.descriptors_of(pid)?.into_iter().map(|(path, _)| path).collect())
+    }
+
+    /// The same, each with its link in `/proc/PID/fd`.
+    pub fn descriptors_of(&self, pid: i32) -> Result<Vec<(&'a str, PathBuf)>, AccessDenied> {
+        let mut found = Vec::new();
         for link in written_descriptors(pid)? {
             let target = unless_denied(link.read_link())?;
-            paths.extend(target.and_then(|target| self.behind(&link, &target)));
+            let path = target.and_then(|target| self.behind(&link, &target));
+            found.extend(path.map(|path| (path, link)));
         }
-        Ok(paths)
+        Ok(found)
     }
 
     fn behind(&self, link: &Path, target: &Path) -> Option<&'a str> {
@@ -70,6 +76,14 @@ pub(super) fn written_descriptors(pid: i32) -> Result<Vec<PathBuf>, AccessDenied
         unless_denied(std::fs::read_dir(threads_view(pid).join("fd")))?.into_iter().flatten().flatten();
     let written = links.filter(|link| link.metadata().is_ok_and(|it| it.permissions().mode() & 0o200 != 0));
     Ok(written.map(|link| link.path()).collect())
+}
+
+/// Whether the descriptor behind a link in `/proc/PID/fd` has `O_APPEND`. `None` if it was closed meanwhile.
+pub(super) fn is_appending(link: &Path) -> Option<bool> {
+    let info = link.parent()?.with_file_name("fdinfo").join(link.file_name()?);
+    let text = std::fs::read_to_string(info).ok()?;
+    let flags = text.lines().find_map(|line| line.strip_prefix("flags:"))?;
+    Some((i32::from_str_radix(flags.trim(), 8).ok()? & libc::O_APPEND) != 0)
 }
 
 /// The directory in `/proc` that shows the files of a process. If its first thread has ended, only those of the other

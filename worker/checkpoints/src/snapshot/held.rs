@@ -13,13 +13,14 @@ use std::sync::Arc;
 
 /// The directory for the copies, in that of the attempt. Earlier releases had several with this prefix.
 const DIRECTORY: &str = ".muster-held";
+const RESULTS_DIRECTORY: &str = ".muster-held-results";
 const OWN: &str = ".muster-";
 /// A long copy looks after each piece of this size whether it is still of use, bytes.
 const PIECE: u64 = 16 << 20;
 /// The end of a line is searched in pieces of this size, bytes.
 const LINE_PIECE: u64 = 64 << 10;
 /// Copies leave this much of the disk to the program, besides the space for its next version of the file.
-const SPARE: u64 = 16 << 20;
+pub(crate) const SPARE: u64 = 16 << 20;
 
 /// Whether the worker has created a directory with this name among the files of a task.
 #[must_use]
@@ -111,6 +112,11 @@ pub(crate) struct CopyDirectory {
 impl CopyDirectory {
     pub fn new(root: &Path) -> Self {
         Self { path: root.join(DIRECTORY), dir: None, count: 0 }
+    }
+
+    /// The one for results, whose copies have another life than those of a save.
+    pub fn for_results(root: &Path) -> Self {
+        Self { path: root.join(RESULTS_DIRECTORY), dir: None, count: 0 }
     }
 
     /// Creates the directory for the user who owns `like`, unless it exists. It needs the rights of the worker.

@@ -8,6 +8,7 @@
 pub(crate) mod busy;
 pub(crate) mod changes;
 mod descriptors;
+mod gate;
 pub(crate) mod held;
 mod pass;
 pub(crate) mod pause;
@@ -18,3 +19,5 @@ mod snapshot_test;
 pub(crate) mod versions;
 pub(crate) mod writers;
 pub(crate) mod young;
+
+pub(crate) use gate::{Claim, PauseGate, PauseTerms, Paused};

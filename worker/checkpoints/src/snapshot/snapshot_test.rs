@@ -1,6 +1,7 @@
 //! Tests of copies and pauses with real processes that write a file without a rest.
 
 use super::busy::{BusyCopier, BusyCopy, BusyFile, BusyFiles, BusyWriters, Urgency};
+use super::gate::PauseGate;
 use super::held::CopyDirectory;
 use super::pause::{Pause, Pauser};
 use super::scan::Node;
@@ -136,7 +137,7 @@ fn ahead(copied: &BusyCopy) -> u64 {
 
 /// A copier whose program has run for long enough to be paused.
 fn old_copier() -> BusyCopier {
-    BusyCopier::since(Instant::now().checked_sub(Duration::from_secs(600)).unwrap())
+    BusyCopier::new(PauseGate::since(Instant::now().checked_sub(Duration::from_secs(600)).unwrap()))
 }
 
 #[test]
@@ -195,7 +196,7 @@ fn copy_of_a_map_is_of_one_instant_or_doubtful_and_its_writer_notices_nothing() 
     let top = tempfile::tempdir().unwrap();
     let file = top.path().join("map");
     let mut writer = Writer::start(&file);
-    let mut copier = BusyCopier::new();
+    let mut copier = BusyCopier::new(PauseGate::default());
     // On a busy machine the writer rests by itself, so any of the three ways may make a copy.
     for _ in 0..5 {
         let copied =

@@ -1,6 +1,6 @@
 //! Follows which processes of an attempt write which files, from search to search.
 
-use super::descriptors::{AccessDenied, WantedFiles, written_descriptors};
+use super::descriptors::{AccessDenied, WantedFiles, is_appending, written_descriptors};
 use super::scan::Node;
 use muster_host::attempt_processes::{AttemptProcesses, NoProcesses};
 use muster_host::clock::boot_ms;
@@ -152,6 +152,50 @@ impl Writers {
     pub fn open_below(&self, top: &Path) -> Vec<PathBuf> {
         let links = self.processes.visible().all.into_iter().flat_map(written_descriptors).flatten();
         links.filter_map(|link| muster_host::task_paths::opened_below(&link, top)).collect()
+    }
+}
+
+/// How a process can write a file. Of several writers, the greatest counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Access {
+    Appending,
+    Writing,
+    Mapped,
+}
+
+/// The result of one search that remembers nothing.
+#[derive(Debug, Default)]
+pub(crate) struct Accesses {
+    pub open: HashMap<String, Access>,
+    /// No writer can be hidden or have died, so the other files are closed.
+    pub is_complete: bool,
+}
+
+impl Accesses {
+    pub fn search<'a>(
+        processes: &AttemptProcesses,
+        files: impl Iterator<Item = (&'a str, &'a Node)>,
+    ) -> Self {
+        let wanted = WantedFiles::new(files);
+        let list = processes.visible();
+        let mut found = Self::default();
+        let mut is_denied = false;
+        for &pid in &list.all {
+            is_denied |= found.add(pid, &wanted).is_err() && list.programs.contains(&pid) && is_alive(pid);
+        }
+        // Last, because a process that dies closes its files.
+        found.is_complete = !is_denied && list.programs.iter().copied().any(is_alive);
+        found
+    }
+
+    fn add(&mut self, pid: i32, wanted: &WantedFiles<'_>) -> Result<(), AccessDenied> {
+        for (path, link) in wanted.descriptors_of(pid)? {
+            let access = if is_appending(&link) == Some(true) { Access::Appending } else { Access::Writing };
+            let known = self.open.entry(path.to_owned()).or_insert(access);
+            *known = access.max(*known);
+        }
+        self.open.extend(wanted.mapped_by(pid)?.into_iter().map(|path| (path.to_owned(), Access::Mapped)));
+        Ok(())
     }
 }
 

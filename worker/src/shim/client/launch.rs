@@ -14,7 +14,7 @@ pub(crate) mod stray;
 mod untouched;
 
 pub use left::{begin_preparing, end_preparing, mark, mark_resumed};
-pub(crate) use left::{mark_restored, placed_at, restored_at, restored_folder, stored_paths};
+pub(crate) use left::{mark_restored, restored_at, restored_folder, stored_paths};
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;

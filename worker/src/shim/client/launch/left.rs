@@ -12,6 +12,7 @@ use crate::shim::protocol::{CONTRACTS_FILE, VERDICT_FILE};
 use muster_checkpoints::{committed, folder, is_own_directory, writing};
 use muster_host::ballast;
 use muster_host::file_clock::{FileClock, changed_at};
+use muster_host::task_paths::{PLACED, placed_at};
 use muster_isolation::{ROOM, with_rights_of};
 use muster_model::jobs::flaw::listed;
 use std::cmp::Reverse;
@@ -22,9 +23,6 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use walkdir::{DirEntry, WalkDir};
 
-/// Written when the copy of the job's workdir is complete. Files of the task are not older. It
-/// contains the name under which the attempt's files are kept.
-const PLACED: &str = "placed";
 /// Written when the copies of the resumed checkpoint are complete.
 pub(super) const RESUMED: &str = "resumed";
 /// A link whose text is `checkpoint.dir`, if that folder has the saves of earlier attempts.
@@ -120,11 +118,6 @@ pub async fn mark(dirs: &AttemptDirs, name: &str) -> io::Result<()> {
 /// Errors of the file system.
 pub async fn mark_resumed(dirs: &AttemptDirs) -> io::Result<()> {
     write_mark(dirs.root.join(RESUMED), RESUMED).await
-}
-
-/// The time of [`mark`] for the attempt in `root`. Without a mark, the attempt has started in an empty directory.
-pub(crate) fn placed_at(root: &Path) -> (i64, i64) {
-    std::fs::metadata(root.join(PLACED)).map(|placed| time(&placed)).unwrap_or_default()
 }
 
 /// Records that the `folder` of `checkpoint.dir` has files that earlier attempts wrote.
