@@ -36,6 +36,7 @@ mod patience;
 mod peers;
 pub mod protocol;
 mod restoring;
+pub mod results;
 mod resume_all;
 mod resuming;
 mod rhythm;

@@ -1,8 +1,9 @@
-//! Finds the outputs that a running program has begun outside `checkpoint.dir`. A resume does not bring them back.
+//! Finds the outputs that a running program has begun outside `checkpoint.dir`. Before cluster version 7, a
+//! resume does not bring them back.
 
 use super::plain;
 use crate::shim::client::AttemptDirs;
-use crate::shim::client::launch::placed_at;
+use muster_host::task_paths::placed_at;
 use muster_isolation::with_rights_of;
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;

@@ -5,10 +5,11 @@
 use super::earlier::{EarlierFiles, files_of};
 use super::plain;
 use crate::shim::client::AttemptDirs;
-use crate::shim::client::launch::{placed_at, restored_at, restored_folder, stored_paths};
+use crate::shim::client::launch::{restored_at, restored_folder, stored_paths};
 use muster_blobs::ChangedFiles;
 use muster_checkpoints::folder::{self, restored_files};
 use muster_format::Stored;
+use muster_host::task_paths::placed_at;
 use muster_isolation::with_rights_of;
 use muster_model::artifacts::shipped_code::CHANGED_FILES;
 use muster_model::artifacts::tree::names::stored;
@@ -177,9 +178,18 @@ impl Places {
         }
         // The machine that has saved a restored file may have had a clock that is ahead.
         let unchanged = restored_files(root);
+        let folder = self.start.join(restored_folder(root)?);
+        let placed = placed_at(root);
+        let is_new = |path: &Path, found: &std::fs::Metadata| {
+            if path.starts_with(&folder) {
+                is_written_after(found, restored)
+            } else {
+                is_changed(found, placed)
+            }
+        };
         let is_written = |entry: &DirEntry| {
-            !unchanged.contains(entry.path())
-                && entry.path().metadata().is_ok_and(|it| is_written_after(&it, restored))
+            let path = entry.path();
+            !unchanged.contains(path) && path.metadata().is_ok_and(|it| is_new(path, &it))
         };
         let name = |entry: DirEntry| {
             let below = entry.path().strip_prefix(&output).ok().filter(|_| entry.depth() > 0);
@@ -201,13 +211,15 @@ impl Places {
         let placed = placed_at(root);
         let restored = restored_at(root).filter(|_| has_restored(root, &self.start, &output));
         let intact = restored.map(|_| restored_files(root)).unwrap_or_default();
-        let is_new = |found: std::fs::Metadata| match restored {
-            Some(restored) => is_written_after(&found, restored),
-            None => !found.is_dir() && (found.ctime(), found.ctime_nsec()) >= placed,
+        let folder = restored_folder(root).map(|folder| self.start.join(folder));
+        let is_new = |path: &Path, found: &std::fs::Metadata| match restored.zip(folder.as_ref()) {
+            Some((restored, folder)) if path.starts_with(folder) => is_written_after(found, restored),
+            _ => is_changed(found, placed),
         };
         let is_unchanged = |entry: &DirEntry| {
             let path = entry.path();
-            let is_written = [path.symlink_metadata(), path.metadata()].into_iter().flatten().any(is_new);
+            let is_written =
+                [path.symlink_metadata(), path.metadata()].into_iter().flatten().any(|it| is_new(path, &it));
             !entry.file_type().is_dir() && (intact.contains(path) || !is_written)
         };
         let name = |entry: DirEntry| entry.path().strip_prefix(&output).ok().map(stored);
@@ -229,6 +241,12 @@ impl Places {
 fn has_restored(root: &Path, start: &Path, output: &Path) -> bool {
     let Some(folder) = restored_folder(root).map(|folder| start.join(folder)) else { return false };
     output.starts_with(&folder) || (folder.starts_with(output) && folder.exists())
+}
+
+/// Whether this is a file that was not shipped. A result that has come back with a save has its old time of
+/// modification, and counts as written.
+fn is_changed(found: &std::fs::Metadata, placed: (i64, i64)) -> bool {
+    !found.is_dir() && (found.ctime(), found.ctime_nsec()) >= placed
 }
 
 /// Whether this is a file whose content is from after the time `restored`. One of its times would not show that:

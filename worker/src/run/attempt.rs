@@ -15,6 +15,7 @@ use crate::artifacts::ranks::Merging;
 use crate::logs_upload::AttemptLogs;
 use crate::shim::client::{Dirs, Exit, ExitStatus};
 use muster_agent::{Journaled, StartOrder};
+use muster_checkpoints::results::ResultPlaces;
 use muster_checkpoints::{SaveTime, Saver, Savers, Whose};
 use muster_format::Stored;
 use muster_format::Unreadable;
@@ -155,6 +156,9 @@ pub struct KeptMore {
     /// Whether only the leader gives up the last save after a deadline, and the members know the cause.
     #[serde(skip)]
     pub outlasts_deadline: bool,
+    /// Whether its results travel with its saves.
+    #[serde(skip)]
+    pub results_travel: bool,
 }
 
 impl KeptMore {
@@ -175,6 +179,7 @@ impl KeptMore {
             reports_line: order.is_some_and(|order| order.launch.rules().failures_name_their_line()),
             has_whole_logs: order.is_some_and(|order| order.launch.rules().results_are_kept()),
             reports_scores: order.is_some_and(|order| order.launch.rules().results_are_kept()),
+            results_travel: order.is_some_and(|order| ResultPlaces::travel_with(&order.launch)),
             failure_cover: order.map(|order| FailureCover::of(&order.launch)),
             highest_kept: order.and_then(|order| order.launch.highest_kept),
             shared: order
@@ -345,6 +350,8 @@ impl Local {
         let dirs = dirs.of(token);
         let whose = (kept.at, kept.number, kept.rank);
         let logs = Arc::new(AttemptLogs::new(whose, &dirs, log_cap, more.has_whole_logs));
+        let declared = kept.outputs.iter().chain(&more.compared);
+        let results = more.results_travel.then(|| ResultPlaces::new(declared, more.shared.is_none()));
         let saver = savers.add(Whose {
             at: kept.at,
             attempt: kept.number,
@@ -357,6 +364,7 @@ impl Local {
             root: dirs.root,
             dir: dirs.ckpt,
             processes: AttemptProcesses::default(),
+            results,
         });
         Self {
             kept,

@@ -30,6 +30,7 @@ mod package_build;
 mod packages;
 mod pause;
 mod prepare;
+mod results;
 mod resume_command;
 mod session_events;
 mod shim_events;

@@ -19,9 +19,10 @@ use crate::shim::client::{AttemptDirs, Dirs, GangEnv, HostEnv, Launch, TaskEnv, 
 use crate::training::recorder::with_recorder;
 use crate::usage::{printed, tensorboard};
 use crate::{batch, contract, secrets};
-use futures::future::{BoxFuture, try_join3};
+use futures::future::{BoxFuture, try_join4};
 use muster_agent::StartOrder;
 use muster_blobs::{BlobError, Cache, STORE_PATIENCE, outage_reason, patiently};
+use muster_checkpoints::results::FetchedResults;
 use muster_checkpoints::{Savers, folder};
 use muster_devices::nodes::{self, Majors};
 use muster_devices::{Device, Inventory, mps, visible};
@@ -147,7 +148,9 @@ impl Preparer {
             Box::pin(self.place_start(order, &dirs, &mut files, cancel));
         let inputs: Placing<'_, Vec<(String, PathBuf)>> = Box::pin(self.place_inputs(order, &dirs, cancel));
         let resume: Placing<'_, Option<PathBuf>> = Box::pin(self.place_resume(order, &dirs));
-        let (folder, inputs, merged) = try_join3(start, inputs, resume).await?;
+        let results: Placing<'_, Option<FetchedResults>> = Box::pin(self.fetch_results(order, &dirs));
+        let (folder, inputs, merged, results) = try_join4(start, inputs, resume, results).await?;
+        Box::pin(self.place_results(order, &dirs, folder.as_deref(), results)).await?;
         files.inputs = inputs;
         if let Some(resume) = &order.launch.resume {
             files.resume_all = folder.clone().or(merged);

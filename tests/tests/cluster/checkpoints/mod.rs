@@ -10,6 +10,7 @@ mod last_saves;
 pub mod named;
 mod notices;
 pub mod restored_outputs;
+mod results;
 pub mod resume_command;
 pub mod snapshots;
 pub mod spot;

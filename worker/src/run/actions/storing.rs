@@ -143,6 +143,14 @@ pub(super) async fn store(
         remnants.extend(disk.remnant(dirs.root.clone()).await);
         let file = logs.file(true);
         let mut outcome = outcome.clone();
+        if let Some(saver) = resumer.clone().filter(|_| outcome == Outcome::Exit(0)) {
+            let check = move || muster_checkpoints::results::lost_results(&saver.whose);
+            match tokio::task::spawn_blocking(check).await.unwrap_or_else(|error| Err(error.into())) {
+                Ok(lost) => remnants.extend(lost.map(Remnant::Flaw)),
+                // The results may be a part of the whole.
+                Err(error) => return ((internal_error(&error), Vec::new()), remnants),
+            }
+        }
         let mut places = Places::only(&dirs.out);
         let mut outputs = outputs.clone();
         if !outputs.is_empty() || !compared.is_empty() {
