@@ -148,6 +148,11 @@ impl Grader {
     }
 
     #[must_use]
+    pub fn scope(&self) -> Scope {
+        self.settings.scope
+    }
+
+    #[must_use]
     pub fn end(&self) -> Option<End> {
         self.end
     }

@@ -1,9 +1,12 @@
 //! When a state becomes a snapshot: a complete save at once, what follows it and the progress in busy files at a
 //! pace, and all else as doubtful after some patience or at the end. Also for how long a stop waits.
 
-use super::evidence::QUIET_MS;
-use super::files::Closing;
+use super::busy::Business;
+use super::evidence::{QUIET_MS, SIGNAL_MS};
+use super::files::{Closing, FileState};
+use super::rounds::Round;
 use super::{Candidate, CandidateKind, Grader, Scope, Weight};
+use crate::names::{FileClass, is_usual_save};
 use muster_model::training::grade::DoubtKind;
 
 /// The time between two snapshots for rows and other additions, ms.
@@ -14,6 +17,8 @@ const BYTES_PER_MS: u64 = 10 << 10;
 const ROWS_SETTLES: i64 = 6;
 /// A stop does not wait for an open file that has not changed for this long, ms.
 const IDLE_MS: i64 = 60_000;
+/// An unfinished save that has not changed for this long does not extend a grace period, ms.
+const STALLED_MS: i64 = 30_000;
 
 impl Grader {
     pub(crate) fn is_due(&self, present: &Candidate, now_ms: i64) -> bool {
@@ -94,6 +99,36 @@ impl Grader {
             Some(DoubtKind::Lacks | DoubtKind::Undeclared) => quiet_ms < self.patience_ms(),
             Some(_) => quiet_ms < settle_ms.max(QUIET_MS),
         }
+    }
+
+    /// Whether a program that has got the signal of a stop at `signalled_ms` is still writing a save. Logs, tables and
+    /// results do not count.
+    #[must_use]
+    pub fn is_writing_save(&self, now_ms: i64, signalled_ms: i64) -> bool {
+        // A first save that takes long looks like a file that stays open.
+        let is_slow_save = |(path, file): (&String, &FileState)| {
+            file.business == Some(Business::StaysOpen)
+                && file.closing == Closing::Open
+                && file.class == FileClass::Data
+                && now_ms - file.changed_ms < STALLED_MS
+                && (file.begun_ms >= signalled_ms - SIGNAL_MS || is_usual_save(path))
+                && !self.habits.is_busy(&file.role)
+                && !self.has_finished_sibling(path, file)
+        };
+        if self.files.iter().any(is_slow_save) {
+            return true;
+        }
+        let is_save =
+            |round: &&Round| !round.is_taken && !self.is_stream(round) && !self.is_minor_round(round);
+        let Some(round) = self.round.as_ref().filter(is_save) else { return false };
+        let pause_ms = match self.doubt(round, now_ms).map(|doubt| doubt.kind) {
+            Some(DoubtKind::Open | DoubtKind::Lacks | DoubtKind::Undeclared | DoubtKind::Temporary) => {
+                STALLED_MS
+            }
+            Some(_) => self.settings.settle_ms.max(QUIET_MS),
+            None => QUIET_MS,
+        };
+        now_ms - round.last_ms < pause_ms
     }
 
     /// Whether a round has begun that no complete snapshot has.

@@ -98,7 +98,7 @@ impl FileClass {
     }
 }
 
-pub(crate) fn extension_of(name: &str) -> &str {
+pub fn extension_of(name: &str) -> &str {
     name.rsplit_once('.').map_or("", |(_, extension)| extension)
 }
 

@@ -6,9 +6,10 @@ mod pattern;
 mod steps;
 
 pub use classes::FileClass;
-pub(crate) use classes::{extension_of, is_resume_point};
+pub(crate) use classes::is_resume_point;
 pub use classes::{
-    is_called_best, is_first_part, is_scratch_of_database, is_table, is_temporary, is_usual_save, role_of,
+    extension_of, is_called_best, is_first_part, is_scratch_of_database, is_table, is_temporary,
+    is_usual_save, role_of,
 };
 pub use pattern::Pattern;
 pub use steps::{

@@ -15,6 +15,7 @@ mod notes;
 mod own_writes;
 mod proposals;
 mod reports;
+mod rotation;
 mod shared_folder;
 mod step;
 #[cfg(test)]
@@ -25,5 +26,6 @@ pub use identity::{SaveId, SaveOrder};
 pub use notes::{Address, Participation, Proposal, UnpairedSave};
 pub use own_writes::{FileVersion, OwnWrites, WriteState, WrittenFile};
 pub use reports::{Activity, GangReports, OwnSaves, RankReport, StopTimes};
+pub use rotation::{RotatedFiles, Rotation};
 pub use shared_folder::PeerWrites;
 pub use step::{Bond, Content, Decision, Mismatch, OtherRanks, Part, Refusal, Request, pair};

@@ -39,6 +39,8 @@ pub struct RankReport {
     pub activity: Activity,
     /// A stop waits on its worker. The activity of rank 0 is then that of the gang.
     pub is_stopping: bool,
+    /// The program is writing a save in its grace period. For rank 0, that of any rank is.
+    pub is_writing_save: bool,
     /// When its worker has found this, ms since 1970.
     pub at_ms: i64,
     /// In a shared folder: what a rank above 0 is writing, and the roles that rank 0 knows to stay open.
@@ -66,7 +68,9 @@ impl RankReport {
     }
 
     fn is_repeated(&self) -> bool {
-        self.activity == Activity::Saving || (!self.files.is_empty() && self.activity != Activity::Ended)
+        self.activity == Activity::Saving
+            || self.is_writing_save
+            || (!self.files.is_empty() && self.activity != Activity::Ended)
     }
 }
 

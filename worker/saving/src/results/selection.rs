@@ -6,14 +6,39 @@
 //! task, and cannot become a wrong result.
 
 use muster_grading::names::{FileClass, extension_of, is_table, is_temporary, name_of, parent_of, role_of};
-use muster_grading::{End, Form, FormReader};
+use muster_grading::{End, Form, FormReader, Manner};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Formats to which programs cannot add.
 const WRITTEN_WHOLE: [&str; 27] = [
-    "pt", "pth", "ckpt", "safetensors", "onnx", "gguf", "keras", "pkl", "joblib", "npy", "npz", "parquet", "json",
-    "yaml", "yml", "toml", "png", "jpg", "jpeg", "svg", "pdf", "html", "md", "wav", "mp4", "zip", "msgpack",
+    "pt",
+    "pth",
+    "ckpt",
+    "safetensors",
+    "onnx",
+    "gguf",
+    "keras",
+    "pkl",
+    "joblib",
+    "npy",
+    "npz",
+    "parquet",
+    "json",
+    "yaml",
+    "yml",
+    "toml",
+    "png",
+    "jpg",
+    "jpeg",
+    "svg",
+    "pdf",
+    "html",
+    "md",
+    "wav",
+    "mp4",
+    "zip",
+    "msgpack",
 ];
 /// The times of files lag by a tick of the kernel, ms.
 const TICK_MS: i64 = 10;
@@ -21,6 +46,10 @@ const TICK_MS: i64 = 10;
 const MEASURABLE_MS: i64 = 2 * TICK_MS;
 /// This many files of one size show which size a whole one has.
 const WITNESSES: usize = 2;
+/// A file is compared with this many before it.
+const COMPARED: usize = 16;
+/// No program writes more files of one kind at once.
+const PARALLEL_MAX: usize = 256;
 
 /// Why the results are captured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,6 +124,8 @@ pub enum Treatment {
 struct Series {
     /// Those that no process is known to write, the last written one last.
     closed: Vec<Span>,
+    /// The last write to any of its files.
+    written_ms: i64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -114,5 +145,177 @@ pub fn is_written_whole(path: &str) -> bool {
 /// would need no [`Debt`], and the capture can wait for it.
 #[must_use]
 pub fn select(files: &[ResultFile], order: &CaptureOrder, forms: FormReader<'_>) -> Option<Vec<Treatment>> {
-    todo!()
+    let mut series: BTreeMap<String, Series> = BTreeMap::new();
+    let is_unsure = |file: &ResultFile| file.writer != Writer::Gone && !is_known_whole(file, order);
+    if !files.iter().any(is_unsure) {
+        return Some(vec![Treatment::Store; files.len()]);
+    }
+    let kinds: Vec<String> = files.iter().map(|file| kind_of(&file.path)).collect();
+    for (file, kind) in files.iter().zip(&kinds) {
+        let series = series.entry(kind.clone()).or_default();
+        series.written_ms = series.written_ms.max(file.written_ms);
+        if matches!(file.writer, Writer::Gone | Writer::Unknown) && file.history != History::Grown {
+            series.closed.push(Span::of(file));
+        }
+    }
+    series.values_mut().for_each(|series| series.closed.sort_unstable());
+    let treat = |(file, kind): (&ResultFile, &String)| {
+        if !is_unsure(file) {
+            return Treatment::Store;
+        }
+        let others =
+            series.iter().filter(|(other, _)| *other != kind && FileClass::of(other) != FileClass::Log);
+        let other_ms = others.map(|(_, series)| series.written_ms).max().unwrap_or(i64::MIN);
+        let doubt = Doubt { file, series: &series[kind], followed_ms: other_ms.max(order.saved_ms), order };
+        doubt.treatment(forms)
+    };
+    let treatments: Vec<Treatment> = files.iter().zip(&kinds).map(treat).collect();
+    let has_debt =
+        |it: &Treatment| matches!(it, Treatment::StoreBeginning(Some(_)) | Treatment::LeaveOut(Some(_)));
+    let can_wait = !order.is_urgent && order.end.is_none();
+    (!(can_wait && treatments.iter().any(has_debt))).then_some(treatments)
+}
+
+/// Whether a file is whole although no process shows that.
+fn is_known_whole(file: &ResultFile, order: &CaptureOrder) -> bool {
+    let is_orderly = |end: End| end.manner == Manner::Finished && end.signalled_ms.is_none();
+    file.writer == Writer::Unknown && (file.is_renamed || order.end.is_some_and(is_orderly))
+}
+
+/// What the files of one series have in common: names that differ in their numbers, or else their directory and format.
+fn kind_of(path: &str) -> String {
+    let role = role_of(path);
+    if role.contains('#') || only_grows(path) {
+        return role;
+    }
+    format!("{}/*.{}", parent_of(path), extension_of(name_of(path)))
+}
+
+fn only_grows(path: &str) -> bool {
+    FileClass::of(path).only_grows()
+}
+
+impl Span {
+    fn of(file: &ResultFile) -> Self {
+        Self {
+            written_ms: file.written_ms,
+            born_ms: file.born_ms.unwrap_or(file.written_ms),
+            size: file.size,
+        }
+    }
+
+    fn duration_ms(self) -> i64 {
+        self.written_ms - self.born_ms
+    }
+}
+
+/// A file that its writer may not have finished.
+struct Doubt<'a> {
+    file: &'a ResultFile,
+    series: &'a Series,
+    /// When the program has last written its save, or a result of another kind. Either may count this file as done.
+    followed_ms: i64,
+    order: &'a CaptureOrder,
+}
+
+impl Doubt<'_> {
+    fn treatment(&self, forms: FormReader<'_>) -> Treatment {
+        let file = self.file;
+        let form = || forms(&file.path);
+        if file.writer == Writer::Unknown && !self.may_be_cut(&form) {
+            // A table may end in the middle of a line in any case.
+            return if is_table(&file.path) { Treatment::StoreBeginning(None) } else { Treatment::Store };
+        }
+        let is_in_series = self.siblings().next().is_some()
+            || (only_grows(&file.path)
+                && role_of(name_of(&file.path)).contains('#')
+                && !file.path.contains("rank"));
+        let is_after_save = file.history == History::New
+            && file.born_ms.is_some_and(|ms| ms + TICK_MS >= self.order.saved_ms);
+        let is_appended = file.writer == Writer::Appending || only_grows(&file.path) || is_text(&file.path);
+        let is_one_piece = is_written_whole(&file.path) || file.history == History::Rewritten;
+        match FileClass::of(&file.path) {
+            FileClass::Log => Treatment::StoreBeginning(None),
+            // It recovers from any instant.
+            FileClass::Database => Treatment::Store,
+            _ if is_temporary(&file.path) && is_after_save => Treatment::LeaveOut(None),
+            _ if is_temporary(&file.path) => Treatment::StoreBeginning(None),
+            // Nothing counts a file as done while it is open. After a kill, what has followed it may.
+            _ if is_after_save && (is_in_series || !is_appended) => {
+                let may_be_counted =
+                    file.writer == Writer::Unknown && self.is_followed() && !self.looks_short();
+                Treatment::LeaveOut(may_be_counted.then_some(Debt::WriteAgain))
+            }
+            _ if is_appended && !is_one_piece => {
+                Treatment::StoreBeginning(is_in_series.then_some(Debt::Continue))
+            }
+            _ if is_in_series || is_written_whole(&file.path) => Treatment::LeaveOut(Some(Debt::WriteAgain)),
+            // A file that has stayed open through two saves is one that the program keeps adding to.
+            _ if file.history == History::New => Treatment::StoreBeginning(Some(Debt::Continue)),
+            _ => Treatment::StoreBeginning(None),
+        }
+    }
+
+    /// The other files of its series that the program has written before it, the last one first.
+    fn siblings(&self) -> impl Iterator<Item = Span> + Clone {
+        let own = Span::of(self.file);
+        let closed = &self.series.closed;
+        let earlier = &closed[..closed.partition_point(|span| span.written_ms <= own.written_ms)];
+        let position =
+            earlier.iter().rposition(|span| *span == own).filter(|_| self.file.writer == Writer::Unknown);
+        let others = earlier.iter().enumerate().rev().filter(move |(at, _)| Some(*at) != position);
+        others.map(|(_, span)| *span).take(COMPARED)
+    }
+
+    fn is_followed(&self) -> bool {
+        self.followed_ms >= self.file.written_ms
+    }
+
+    /// Whether the end of the task may have met the program in this file.
+    fn may_be_cut(&self, form: &dyn Fn() -> Form) -> bool {
+        let own = Span::of(self.file);
+        let newer = self.series.closed.len()
+            - self.series.closed.partition_point(|it| it.written_ms <= own.written_ms);
+        if newer > PARALLEL_MAX {
+            return false;
+        }
+        match form() {
+            Form::Whole => false,
+            Form::Torn => true,
+            _ if self.looks_short() => true,
+            _ if self.has_usual_size() => false,
+            // A program with one writer finishes a file before it begins the next.
+            _ => !self.is_followed() && (newer == 0 || self.has_parallel_writers()),
+        }
+    }
+
+    fn has_usual_size(&self) -> bool {
+        self.siblings().nth(WITNESSES - 1).is_some()
+            && self.siblings().all(|span| span.size == self.file.size)
+    }
+
+    /// Whether it has much less than the files before it, or was written in much less time.
+    fn looks_short(&self) -> bool {
+        let own = Span::of(self.file);
+        let (count, sizes) = (self.siblings().count(), self.siblings().map(|span| span.size));
+        let larger = sizes.clone().filter(|size| *size > own.size);
+        let most = larger.clone().max();
+        let is_below_usual =
+            count >= WITNESSES && larger.filter(|size| Some(*size) == most).count() * 2 > count;
+        let quickest_ms = self.siblings().map(Span::duration_ms).min().filter(|ms| *ms >= MEASURABLE_MS);
+        let is_hasty =
+            self.file.born_ms.is_some() && quickest_ms.is_some_and(|ms| own.duration_ms() * 2 < ms);
+        is_below_usual || (own.size == 0 && most.is_some()) || (is_hasty && sizes.min() > Some(own.size))
+    }
+
+    /// Whether one of the last files of the series was begun before the one before it was finished.
+    fn has_parallel_writers(&self) -> bool {
+        let closed = &self.series.closed;
+        let last = &closed[closed.len().saturating_sub(PARALLEL_MAX)..];
+        last.windows(2).any(|pair| pair[1].born_ms + TICK_MS < pair[0].written_ms)
+    }
+}
+
+fn is_text(path: &str) -> bool {
+    extension_of(name_of(path)).eq_ignore_ascii_case("txt")
 }

@@ -1,37 +1,30 @@
 //! Saves whose names have no step. They get that of the metrics, which may lag behind, so they can have a later
 //! state than their step says.
 
-use crate::saver::Saver;
-
 /// Maximum number of saves that are remembered. The first and the newest ones stay.
 const SAVES_MAX: usize = 1_024;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct GuessedSave {
     step: u64,
     ended_ms: i64,
 }
 
-#[derive(Debug, Default)]
-pub(super) struct GuessedSaves(Vec<GuessedSave>);
+#[derive(Debug, Clone, Default)]
+pub struct GuessedSaves(Vec<GuessedSave>);
 
 impl GuessedSaves {
-    pub fn add(&mut self, step: u64, ended_ms: i64) {
+    pub(crate) fn add(&mut self, step: u64, ended_ms: i64) {
         if self.0.len() >= SAVES_MAX {
             self.0.remove(1);
         }
         self.0.push(GuessedSave { step, ended_ms });
     }
 
-    fn first_since(&self, since_ms: i64) -> Option<u64> {
+    /// The first save that had not ended before this time, ms since 1970.
+    #[must_use]
+    pub fn first_since(&self, since_ms: i64) -> Option<u64> {
         self.0.iter().find(|save| save.ended_ms >= since_ms).map(|save| save.step)
-    }
-}
-
-impl Saver {
-    /// The first save without a step of its own that had not ended before this time, ms since 1970.
-    pub fn first_guessed_since(&self, since_ms: i64) -> Option<u64> {
-        self.folder.status.lock().guessed.first_since(since_ms)
     }
 }
 

@@ -3,16 +3,16 @@
 //! A revision replaces a checkpoint, so that what follows a save uses up neither a step of the program nor `keep`.
 //! It never replaces a better one: a complete one by a doubtful one, or an exact one by one with a doubtful file.
 
-use super::capture::Snapshot;
+use crate::Snapshot;
 use muster_grading::CandidateKind;
 use muster_grading::names::STEP_MAX;
-pub(super) use muster_grading::pairing::Address;
+pub(crate) use muster_grading::pairing::Address;
 use muster_model::training::grade::{Doubt, DoubtKind, Grade, StepSource};
 use serde::{Deserialize, Serialize};
 
 /// How well a checkpoint is known to be complete, the best last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) enum Quality {
+pub(crate) enum Quality {
     OnlyLogs,
     Doubtful,
     WithDoubtfulFile,
@@ -32,17 +32,17 @@ impl Quality {
 
 /// The newest checkpoint that this attempt has made or resumed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct NewestCommit {
+pub struct NewestCommit {
     pub address: Address,
-    pub quality: Quality,
-    pub is_resumed: bool,
+    pub(crate) quality: Quality,
+    pub(crate) is_resumed: bool,
     /// The serial of its save. The grader of the next agent knows it as 0.
     #[serde(skip)]
-    pub serial: u64,
+    pub(crate) serial: u64,
 }
 
 impl NewestCommit {
-    pub fn resumed(step: u64, doubt: Option<&Doubt>) -> Self {
+    pub(crate) fn resumed(step: u64, doubt: Option<&Doubt>) -> Self {
         Self {
             address: Address { step, revision: 0 },
             quality: Quality::of(doubt, false),
@@ -51,11 +51,11 @@ impl NewestCommit {
         }
     }
 
-    pub fn is_own_save(self) -> bool {
+    pub(crate) fn is_own_save(self) -> bool {
         !self.is_resumed && self.quality > Quality::OnlyLogs
     }
 
-    pub fn of(snapshot: &Snapshot, grade: &Grade, address: Address, is_resumed: bool) -> Self {
+    pub(crate) fn of(snapshot: &Snapshot, grade: &Grade, address: Address, is_resumed: bool) -> Self {
         let quality = Quality::of(grade.doubt.as_ref(), !grade.doubtful_files.is_empty());
         Self { address, quality, is_resumed, serial: snapshot.save.serial }
     }
@@ -63,7 +63,7 @@ impl NewestCommit {
 
 /// What decides about the place of a snapshot.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct SnapshotFacts {
+pub(crate) struct SnapshotFacts {
     pub kind: CandidateKind,
     pub quality: Quality,
     pub serial: u64,
@@ -81,7 +81,7 @@ impl SnapshotFacts {
 
 /// The steps that exist already.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct UsedSteps {
+pub(crate) struct UsedSteps {
     pub newest: Option<NewestCommit>,
     /// The highest address that is committed, or that a commit has tried.
     pub tried: Option<Address>,
@@ -91,13 +91,13 @@ pub(super) struct UsedSteps {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Placement {
+pub(crate) struct Placement {
     pub address: Address,
     pub source: StepSource,
     pub is_amendment: bool,
 }
 
-pub(super) fn place(facts: SnapshotFacts, used: UsedSteps) -> Placement {
+pub(crate) fn place(facts: SnapshotFacts, used: UsedSteps) -> Placement {
     let tried = used.tried.map(|address| address.step);
     let revise = |step: u64, is_amendment: bool| Placement {
         address: Address { step, revision: used.tried.map_or(0, |it| it.revision) + 1 },
