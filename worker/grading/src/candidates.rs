@@ -158,16 +158,18 @@ impl Grader {
         let needs_passed = !is_complete || self.settings.scope == Scope::MatchesOfGang;
         let passed = self.passed.iter().filter(|_| needs_passed);
         let mut all: Vec<Candidate> = passed.filter_map(|round| self.passed_save(round)).collect();
-        if self.end.is_some() && present.doubt.is_some() {
-            all.extend(self.stream(now_ms));
-        }
+        let cut = self.cut_results();
+        all.retain(|passed| cut.iter().all(|path| passed.left_out.contains(*path)));
         let is_due = self.is_due(&present, now_ms);
+        let wants_stream = present.doubt.is_some()
+            && (self.end.is_some() || is_due || (all.is_empty() && self.is_series_due(now_ms)));
+        let stream = if wants_stream { self.stream(now_ms) } else { None };
         let has_all = is_due && present.doubt.is_some();
         let with_unfinished = if has_all { None } else { self.with_unfinished_results(present.save.serial) };
-        match self.stream(now_ms).filter(|_| is_due && self.end.is_none() && present.doubt.is_some()) {
-            Some(stream) => all.push(stream),
-            None => all.extend(is_due.then_some(present)),
-        }
+        // While the task runs, the next snapshot of a stream has what this one leaves out.
+        let is_replaced = stream.is_some() && self.end.is_none();
+        all.extend(stream);
+        all.extend((is_due && !is_replaced).then_some(present));
         all.extend(with_unfinished);
         all
     }
@@ -175,7 +177,12 @@ impl Grader {
     /// The grade of the folder as it is now, whether or not a snapshot is due.
     #[must_use]
     pub fn present(&self, now_ms: i64) -> Candidate {
-        self.with_new_files(self.whole_folder(now_ms))
+        let mut folder = self.whole_folder(now_ms);
+        if folder.doubt.is_none() {
+            let cut = self.cut_results().pop();
+            folder.doubt = cut.map(|file| Doubt { kind: DoubtKind::Open, file: file.clone() });
+        }
+        self.with_new_files(folder)
     }
 
     fn whole_folder(&self, now_ms: i64) -> Candidate {
@@ -286,30 +293,7 @@ impl Grader {
         Some(self.with_new_files(Candidate::of_round(passed, None, save, left_out)))
     }
 
-    /// The finished files of a round that never rests, because the program adds one result after the other.
-    fn stream(&self, now_ms: i64) -> Option<Candidate> {
-        let round = self.round.as_ref().filter(|round| !round.is_taken && self.is_stream(round))?;
-        if round.last_ms - round.began_ms < self.settings.settle_ms {
-            return None;
-        }
-        let unfinished =
-            self.files_of(round).filter(|(_, it)| it.is_temporary || (it.is_unfinished() && !it.is_renamed));
-        let mut left_out = BTreeSet::new();
-        left_out.extend(unfinished.map(|(path, _)| path.clone()));
-        let save = SaveFacts { ended_ms: now_ms, ..self.facts(round) };
-        Some(self.with_new_files(Candidate {
-            kind: CandidateKind::Progress,
-            doubt: None,
-            save,
-            left_out,
-            unfinished: BTreeSet::new(),
-            weight: Weight::State,
-            is_urgent: false,
-            round: None,
-        }))
-    }
-
-    fn facts(&self, round: &Round) -> SaveFacts {
+    pub(crate) fn facts(&self, round: &Round) -> SaveFacts {
         let layout = self.layout(round);
         let has_data = layout.has_data();
         let has_only_side_files = !round.is_declared && self.has_only_side_files(&layout);

@@ -32,7 +32,7 @@ fn doubt(kind: DoubtKind, file: &str) -> Doubt {
     Doubt { kind, file: file.to_owned() }
 }
 
-fn ends_at_signal(file: &FileState, end: End) -> bool {
+pub(crate) fn ends_at_signal(file: &FileState, end: End) -> bool {
     end.signalled_ms.is_some_and(|at_ms| (0..=SIGNAL_MS).contains(&(file.changed_ms - at_ms)))
 }
 

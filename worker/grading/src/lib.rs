@@ -9,6 +9,7 @@
 //! | role | a path without its numbers, which is the same in each save | `names` |
 //! | busy | a file that no save waits for, such as a log or a database | `busy`, `new_files` |
 //! | round | a series of writes that may be one save | `rounds` |
+//! | stream | results that are added one by one, without a rest | `stream` |
 //! | pause, rest | a time without writes within a save, and between two saves | `boundaries` |
 //! | habits | the files of the last saves, and their order | `learning`, `habits`, `needs` |
 //! | candidate | a state of the folder with its grade: complete, or doubtful | `evidence`, `candidates`, `pace` |
@@ -37,6 +38,9 @@ mod rounds;
 #[cfg(test)]
 mod rules_test;
 mod scan;
+mod stream;
+#[cfg(test)]
+mod stream_test;
 
 pub use candidates::{Candidate, CandidateKind, SaveFacts, Weight};
 pub use habits::Habits;
@@ -87,6 +91,8 @@ pub struct Grader {
     /// The last step in the metrics, and since when it is the last.
     step: Option<u64>,
     stepped_ms: i64,
+    /// The time of the scan before the last one.
+    scanned_before_ms: i64,
     end: Option<End>,
 }
 
@@ -114,6 +120,7 @@ impl Grader {
             unsaved_ms: started_ms,
             step: None,
             stepped_ms: started_ms,
+            scanned_before_ms: started_ms,
             end: None,
         }
     }
@@ -136,7 +143,7 @@ impl Grader {
         self.read_forms(forms);
         self.find_busy(scan.now_ms);
         self.drop_empty_rounds();
-        self.scanned_ms = scan.now_ms;
+        self.scanned_before_ms = std::mem::replace(&mut self.scanned_ms, scan.now_ms);
         // 3. Grade.
         self.close_rested(scan.now_ms);
         self.candidates(scan.now_ms)

@@ -58,9 +58,7 @@ impl Grader {
             }
             (_, Some(_)) => now_ms - since_ms >= self.patience_ms() && has_waited(PACE_MS),
             (CandidateKind::Progress, None) if weight == Weight::State => has_waited(settle_ms),
-            (CandidateKind::Progress, None) => {
-                has_waited(PACE_MS.min(settle_ms.saturating_mul(ROWS_SETTLES)))
-            }
+            (CandidateKind::Progress, None) => has_waited(self.pace_of_rows_ms()),
             (CandidateKind::Amendment, None) if weight == Weight::Log => {
                 self.has_save_to_amend() && now_ms - since_ms >= settle_ms && has_waited(PACE_MS)
             }
@@ -68,6 +66,16 @@ impl Grader {
                 now_ms - since_ms >= settle_ms && has_waited(if self.last.is_amended { PACE_MS } else { 0 })
             }
         }
+    }
+
+    /// Results are stored at the pace of rows.
+    pub(crate) fn is_series_due(&self, now_ms: i64) -> bool {
+        let waited_ms = now_ms - self.taken_ms.max(self.unsaved_ms);
+        waited_ms >= self.pace_of_rows_ms() && self.has_series()
+    }
+
+    fn pace_of_rows_ms(&self) -> i64 {
+        PACE_MS.min(self.settings.settle_ms.saturating_mul(ROWS_SETTLES))
     }
 
     /// Whether the folder has the files of the last checkpoint. With `watch` alone, a resumed one is elsewhere.
