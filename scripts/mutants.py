@@ -34,7 +34,7 @@ WORK = ROOT / "target/mutants"
 TREE = WORK / "tree"
 RESULTS = WORK / "mutants.out"
 NEXTEST_CONFIG = WORK / "nextest.toml"
-PURE_FOLDER = re.compile(r"(core/[^/]+|worker/agent|worker/grading)/")
+PURE_FOLDER = re.compile(r"(core/[^/]+|worker/agent|worker/grading|worker/saving)/")
 # It serves the tests of other crates, so it has no `#[cfg(test)]`.
 TEST_SUPPORT = "core/state/src/test_state.rs"
 DEFAULT_COUNT = 30

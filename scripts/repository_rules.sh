@@ -16,11 +16,11 @@ code() {
         | sed -E 's#^([^:]+:[0-9]+:)[[:space:]]*//.*$#\1#; s#([^:])//.*$#\1#' | grep -vE ':[0-9]+:[[:space:]]*$'
 }
 
-# 1. `core`, `worker/agent` and `worker/grading` are pure: no runtime, network, disk, clock, randomness
-#    or unordered map. Their manifests exclude such crates; this check also covers the standard
+# 1. `core`, `worker/agent`, `worker/grading` and `worker/saving` are pure: no runtime, network, disk, clock,
+#    randomness or unordered map. Their manifests exclude such crates; this check also covers the standard
 #    library, and is faster than the compiler.
 report "core and worker/agent must be pure: no runtime, network, disk, clock, randomness or unordered map" "$(
-    code 'core/*.rs' 'worker/agent/src/*.rs' 'worker/grading/src/*.rs' \
+    code 'core/*.rs' 'worker/agent/src/*.rs' 'worker/grading/src/*.rs' 'worker/saving/src/*.rs' \
         | grep -E '\b(tokio|tonic|rocksdb|openraft)\b|SystemTime::now|Instant::now|thread_rng|std::(fs|net)\b|\bHash(Map|Set)\b'
 )"
 # 2. No unfinished code is merged.

@@ -16,9 +16,10 @@ LINES = "".join(f"line {number}\n" for number in range(20))
 
 
 class Arguments(unittest.TestCase):
-    def test_pure_crates_are_core_the_agent_and_grading(self):
+    def test_pure_crates_are_core_the_agent_grading_and_saving(self):
         core = [f"core/{manifest.parent.name}/" for manifest in quick.ROOT.glob("core/*/Cargo.toml")]
-        self.assertCountEqual([crate.folder for crate in PURE], [*core, "worker/agent/", "worker/grading/"])
+        of_worker = ["worker/agent/", "worker/grading/", "worker/saving/"]
+        self.assertCountEqual([crate.folder for crate in PURE], [*core, *of_worker])
 
     def test_crate_is_a_folder_or_a_package(self):
         for name in ("worker/grading", "worker/grading/", "./worker/grading", "muster-grading"):
