@@ -2,7 +2,7 @@
 
 use crate::cloud::Told;
 use crate::faults::Fault;
-use crate::machines::habits::Upload;
+use crate::machines::saver::Due;
 use crate::register::JobAnswer;
 use muster_model::command::{Command, Report};
 use muster_model::ids::Token;
@@ -153,11 +153,11 @@ pub enum Event {
         boot: u32,
         token: Token,
     },
-    Stored {
+    Saver {
         worker: usize,
         agent: u32,
-        upload: Upload,
-        whole: bool,
+        token: Token,
+        due: Due,
     },
     TendCopy {
         worker: usize,
@@ -320,7 +320,7 @@ impl Event {
             Self::Gone { worker, token, .. } => ("gone", *worker as u64, token.0),
             Self::Fence { worker, token, .. } => ("fence", *worker as u64, token.0),
             Self::SaveDue { worker, token, .. } => ("save", *worker as u64, token.0),
-            Self::Stored { worker, whole, .. } => ("stored", *worker as u64, u64::from(*whole)),
+            Self::Saver { worker, token, due, .. } => (due.name(), *worker as u64, token.0),
             Self::TendCopy { worker, part } => ("tend", *worker as u64, part.step),
             Self::Decay { number } => ("decay", *number, 0),
             Self::Ask { op } => ("ask", *op as u64, 0),

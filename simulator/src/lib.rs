@@ -1,6 +1,6 @@
 //! muster-sim: simulates the whole cluster in one thread, in virtual time, from one seed.
 //!
-//! Real code: `State`, `Leader`, the scheduler, the DAG, `Agent`, `Grader`. Modelled: the log (commit,
+//! Real code: `State`, `Leader`, the scheduler, the DAG, `Agent`, `Saver`, `Grader`. Modelled: the log (commit,
 //! election, proposals that are lost or that commit after their caller gave up), the network,
 //! processes, machines and clocks. A run has a phase with faults, then the heal, and then
 //! everything must finish. Properties are checked as events happen, one file each in `invariants`.

@@ -260,6 +260,7 @@ impl World {
             if let Instruction::Repair(order) = &instruction {
                 self.on_repair_order(w, order);
             }
+            self.instruct_saver(w, &instruction);
             self.step_agent(w, muster_agent::Input::Instruction(instruction));
         }
     }

@@ -9,7 +9,7 @@ use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
 
 /// Time after which an attempt that still stores its results is reported, ms.
-const REPORT_AFTER_MS: u64 = 1_000;
+pub(crate) const REPORT_AFTER_MS: u64 = 1_000;
 /// Longest outage, ms.
 const OUTAGE_MS: u64 = 90_000;
 

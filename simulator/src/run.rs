@@ -103,7 +103,7 @@ impl World {
             Event::Wake { worker, .. }
             | Event::Prepared { worker, .. }
             | Event::Noticed { worker, .. }
-            | Event::Stored { worker, .. }
+            | Event::Saver { worker, .. }
             | Event::Connect { worker, .. } => agent(*worker),
             _ => Who::NoProcess,
         }
@@ -142,7 +142,7 @@ impl World {
             Event::Fence { worker, boot, token } => self.fence(worker, boot, token),
             Event::Gone { worker, boot, token } => self.gone(worker, boot, token),
             Event::SaveDue { worker, boot, token } => self.save_due(worker, boot, token),
-            Event::Stored { worker, agent, upload, whole } => self.stored(worker, agent, &upload, whole),
+            Event::Saver { worker, agent, token, due } => self.saver_due(worker, agent, token, due),
             Event::TendCopy { worker, part } => self.tend_copy(worker, part),
             Event::Decay { number } => self.decay(number),
             Event::Look { read } => self.look(read),

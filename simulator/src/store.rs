@@ -4,6 +4,7 @@
 
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::checkpoint::{Checkpoint, Sha256};
+use muster_model::training::results::ResultsId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Identifies a manifest of an index: token, step and rank.
@@ -16,6 +17,8 @@ pub type File = (Place, u8);
 pub struct Shelf {
     pub manifests: BTreeMap<Place, BTreeSet<File>>,
     pub files: BTreeSet<File>,
+    /// The captures of results, with their ranks.
+    pub results: BTreeSet<(u32, ResultsId)>,
     /// Manifests and files that decayed.
     lost_manifests: BTreeSet<Place>,
     lost_files: BTreeSet<File>,
@@ -81,6 +84,11 @@ impl Shelf {
             let ((token, step, _), _) = *file;
             (token, step) >= newest || named.contains(file)
         });
+    }
+
+    /// Removes the results of a rank from before the `reported` ones, except the `kept` ones.
+    pub fn collect_results(&mut self, rank: u32, reported: ResultsId, kept: &[ResultsId]) {
+        self.results.retain(|(of, id)| *of != rank || *id >= reported || kept.contains(id));
     }
 
     /// A file or, without a number, the manifest itself decays.

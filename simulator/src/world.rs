@@ -175,6 +175,16 @@ impl World {
         self.due.insert(self.pushed, event);
     }
 
+    /// The number of the event that was scheduled last.
+    pub(crate) fn last_event(&self) -> u64 {
+        self.pushed
+    }
+
+    /// An event that already waits for a stopped process still happens.
+    pub(crate) fn cancel_event(&mut self, number: u64) {
+        self.due.remove(&number);
+    }
+
     /// Records a violated property.
     pub(crate) fn violate(&mut self, what: impl Into<String>) {
         if self.violations.len() < VIOLATIONS_MAX {

@@ -85,6 +85,11 @@ fn folders_reach_a_setback_and_an_older_checkpoint() {
 }
 
 #[test]
+fn attempts_resume_with_results_and_from_the_save_before_missing_ones() {
+    assert_reached(["ResumedWithResults", "SaveBeforeResults"], (0..200).map(Options::hostile));
+}
+
+#[test]
 fn pools_reach_headroom_and_consolidation() {
     let all = (0..).map(Options::new).filter(|options| options.savings);
     assert_reached(["Headroom", "Consolidated"], all.take(40));

@@ -1,8 +1,8 @@
 //! Jobs with groups. Each group fits on the two smallest machines and in every quota, but several do not.
 
+use crate::machines::habits::with_keeps;
 use crate::machines::hangs::with_stalls;
 use crate::machines::process::Fate;
-use crate::machines::saver::with_keeps;
 use crate::mutations::Plant;
 use crate::replicas::member::Origin;
 use crate::rng::Rng;

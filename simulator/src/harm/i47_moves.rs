@@ -98,7 +98,8 @@ fn reports_of(command: &Command) -> &[Report] {
 
 /// A rank may answer the request to save with its end. Then the program has stopped the gang, not the move.
 fn ends_rank(command: &Command, token: Token) -> bool {
-    let is_alive = |it: &Report| matches!(it.kind, ReportKind::Running | ReportKind::Saved(_));
+    let is_alive =
+        |it: &Report| matches!(it.kind, ReportKind::Running | ReportKind::Saved(_) | ReportKind::Results(_));
     reports_of(command).iter().any(|it| it.token == token && !is_alive(it))
 }
 

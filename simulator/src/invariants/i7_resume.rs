@@ -1,8 +1,8 @@
-//! I7: an attempt begins from the newest committed checkpoint, and steps never decrease, neither
-//! between commits nor between attempts. The newest committed checkpoints are kept, and all of them
-//! are in the store. An older checkpoint is used only if the store has lost the newer one, or if
-//! it is the save before the newest and only it has its results; and none if a rerun has changed the inputs. This
-//! file keeps its own record from events, and reads from the state only which checkpoints lack results.
+//! I7: an attempt begins from the newest committed checkpoint, and steps never decrease, neither between commits
+//! nor between attempts. The newest committed checkpoints are kept, and all of them are in the store, as are the
+//! results that an attempt gets. An older checkpoint is used only if the store has lost the newer one, or if it is
+//! the save before the newest and only it has its results; and none if a rerun has changed the inputs. This file
+//! keeps its own record from events, and reads from the state only which checkpoints lack results.
 
 use super::i34_folders;
 use crate::machines::folders::has_dir;
@@ -13,6 +13,7 @@ use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::{Cause, Outcome};
 use muster_model::jobs::checkpoint::Checkpoint;
 use muster_model::jobs::job_spec::CheckpointSpec;
+use muster_model::training::results::RankResults;
 use muster_model::training::setback::in_line;
 use std::collections::BTreeMap;
 
@@ -157,6 +158,17 @@ pub(crate) fn on_order(world: &mut World, w: usize, order: &StartOrder) {
         // checkpoint may have been deleted.
         if there == There::Torn && !resume.part.copies.is_pending && world.oracle.live.contains_key(&token) {
             world.violate(format!("I7: token {token} of {at:?} resumes from {place:?}, which is incomplete"));
+        }
+    }
+    for of_rank in &order.launch.results {
+        let Some(RankResults::Stored(stored)) = of_rank.results else { continue };
+        world.oracle.seen.insert("ResumedWithResults".to_owned());
+        let results = (of_rank.rank, stored.id);
+        let is_there = world.store.shelves.get(&at).is_some_and(|shelf| shelf.results.contains(&results));
+        if !is_there && world.oracle.live.contains_key(&token) {
+            world.violate(format!(
+                "I7: token {token} of {at:?} gets the results {results:?}, which are not stored"
+            ));
         }
     }
 }

@@ -1,7 +1,7 @@
 //! I8: a committed checkpoint is complete in the store, for every rank, and was written by the
 //! living token. No worker is told that a checkpoint is committed before it is in the log.
 
-use crate::machines::saver::is_single;
+use crate::machines::habits::is_single;
 use crate::store::{There, digest};
 use crate::world::World;
 use muster_model::ids::{IndexRef, Token};

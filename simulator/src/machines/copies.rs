@@ -3,18 +3,14 @@
 
 use crate::event::Event;
 use crate::invariants::i33_copies;
-use crate::machines::habits::Upload;
+use crate::machines::uploads::Upload;
 use crate::mutations::Plant;
 use crate::replicas::member::Origin;
 use crate::rng::mix;
-use crate::store::digest;
 use crate::world::World;
-use muster_agent::Input;
 use muster_model::command::Command;
 use muster_model::ids::Token;
-use muster_model::jobs::checkpoint::{Part, Saved};
 use muster_model::training::copies::{Answer, Copies, Duty, News, PartId, Question};
-use muster_model::training::protection::Mark;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum time until a worker acts on a copy, ms. Many tasks save more often.
@@ -56,8 +52,8 @@ impl World {
         (is_current && is_connected).then(|| (state.answer_copies(worker, question), m))
     }
 
-    /// Copies a part to a peer and reports it. `None` if it has to go to the store.
-    pub(crate) fn save_to_peer(&mut self, w: usize, upload: &Upload) -> Option<()> {
+    /// Copies a part to a peer. `None` if it has to go to the store.
+    pub(super) fn save_to_peer(&mut self, w: usize, upload: &Upload) -> Option<Copies> {
         let (token, step, rank) = upload.place;
         let id = PartId { at: upload.at, token, rank, step };
         let (answer, m) = self.ask_about_copies(w, &Question::Targets(id))?;
@@ -72,26 +68,7 @@ impl World {
             }
         }
         self.store.disks.doubled.extend((other != w).then_some(id));
-        let copies = Copies { own: Some(answer.own), peer: Some(peer), is_pending: true, fallback: None };
-        let part = Part {
-            manifest: digest(upload.at, upload.place),
-            size: step,
-            files: 2,
-            copies,
-            ..Part::default()
-        };
-        let saved = Saved {
-            step,
-            part,
-            single: upload.single,
-            took_ms: upload.took_ms,
-            mark: Mark::default(),
-            grade: Default::default(),
-            scores: None,
-            results: Default::default(),
-        };
-        self.step_agent(w, Input::Saved { token, saved });
-        Some(())
+        Some(Copies { own: Some(answer.own), peer: Some(peer), is_pending: true, fallback: None })
     }
 
     fn tend_later(&mut self, worker: usize, part: PartId) {

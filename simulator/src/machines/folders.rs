@@ -1,10 +1,12 @@
 //! Tasks with `checkpoint.dir`. Their worker commits the saves, and raises the step if the names go back.
 //! Some saves are doubtful, and some get revisions, which keep their objects in the store.
+//! No files are modelled, so this file stands in for the watch of the saver.
 
-use crate::machines::habits::{Habit, Upload};
+use crate::machines::habits::Habit;
 use crate::mutations::Plant;
 use crate::options::Options;
 use crate::rng::{Rng, mix};
+use crate::store::Place;
 use crate::world::World;
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::checkpoint::Saved;
@@ -32,7 +34,7 @@ pub(crate) fn has_dir(world: &World, at: IndexRef) -> bool {
 /// The revision that follows a committed report of a folder, if any. All ranks of a gang find the same.
 pub(crate) fn revision_of(token: Token, mut saved: Saved) -> Option<Saved> {
     let mut rng = Rng::new(token.0 ^ mix(saved.step << 8 | u64::from(saved.part.revision)), "revisions");
-    if saved.grade.step_source == StepSource::Unknown || !rng.chance(250) {
+    if !rng.chance(250) {
         return None;
     }
     saved.part.revision += rng.pick(&[1, 2]);
@@ -41,24 +43,16 @@ pub(crate) fn revision_of(token: Token, mut saved: Saved) -> Option<Saved> {
     Some(saved)
 }
 
-impl World {
-    /// The grade of a save.
-    pub(crate) fn grade_of(&self, upload: &Upload) -> Grade {
-        if !has_dir(self, upload.at) {
-            return Grade::default();
-        }
-        let (token, step, rank) = upload.place;
-        let mut rng = Rng::new(token.0 ^ mix(step << 8 | u64::from(rank)), "grades");
-        let doubt = rng.chance(200).then(|| Doubt { kind: DoubtKind::Torn, file: "model".to_owned() });
-        Grade { doubt, step_source: StepSource::Program, ..Grade::default() }
-    }
+/// The grade of a part.
+pub(crate) fn grade_of((token, step, rank): Place) -> Grade {
+    let mut rng = Rng::new(token.0 ^ mix(step << 8 | u64::from(rank)), "grades");
+    let doubt = rng.chance(200).then(|| Doubt { kind: DoubtKind::Torn, file: "model".to_owned() });
+    Grade { doubt, step_source: StepSource::Program, ..Grade::default() }
+}
 
+impl World {
     /// The mark of a save. A program that ignores its folder counts from 1 in each attempt.
-    pub(crate) fn mark_of(&mut self, upload: &Upload) -> Mark {
-        let (at, (token, step, _)) = (upload.at, upload.place);
-        if !has_dir(self, at) {
-            return Mark::default();
-        }
+    pub(crate) fn mark_of(&mut self, at: IndexRef, token: Token, step: u64) -> Mark {
         let resumed = self.oracle.saves.from.get(&token).copied().flatten().map_or(0, |(step, _)| step);
         let is_forgetful = Habit::of(&self.options, at.job, at.task).is_some_and(|habit| habit.forgetful);
         let skipped = if is_forgetful { resumed } else { 0 };

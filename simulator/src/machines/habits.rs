@@ -1,13 +1,14 @@
-//! How a program saves its checkpoints, and its saves in progress.
+//! How a program saves its checkpoints.
 
 use crate::cloud::savings;
 use crate::mutations::Plant;
 use crate::options::Options;
 use crate::rng::{Rng, mix};
-use crate::store::Place;
 use muster_agent::StartOrder;
 use muster_model::ids::{IndexRef, JobId, TaskNo};
+use muster_model::jobs::attempt::{EXIT_SAVED, Outcome};
 use muster_model::jobs::checkpoint::Saved;
+use muster_model::jobs::job_spec::{CheckpointSpec, JobSpec};
 
 /// How a task saves: the same for all its indices, attempts and ranks.
 #[derive(Debug, Clone)]
@@ -37,32 +38,34 @@ impl Habit {
         };
         saves.then_some(habit)
     }
+
+    /// The same for an attempt that starts now.
+    pub(crate) fn of_order(options: &Options, order: &StartOrder) -> Option<Self> {
+        if savings::is_long(order) && !options.market {
+            Some(Self { single: false, forgetful: false, every_ms: savings::SAVE_EVERY_MS, upload_ms: 400 })
+        } else {
+            Self::of(options, order.at.job, order.at.task)
+        }
+    }
 }
 
-/// The checkpoint state of a process.
+/// The saves of a process.
 #[derive(Debug, Clone)]
-pub struct Saver {
+pub struct SavingProgram {
     pub(crate) habit: Habit,
     /// The current step.
     pub(crate) step: u64,
     /// The step that the process wants to commit, until it is answered.
     pub(crate) asked: Option<u64>,
-    /// The report of the asked step, which a revision repeats with a higher number.
+    /// The report of that step of a folder, which a revision repeats with a higher number.
     pub(crate) reported: Option<Saved>,
-    /// The newest kept checkpoint that its worker knows.
-    pub(crate) base: Option<Place>,
     /// The process ends with a request to be run again.
-    pub exits_saved: bool,
+    exits_saved: bool,
 }
 
-impl Saver {
-    /// The saver of a rank that starts now. `None` if the rank saves nothing.
-    pub(crate) fn of(options: &Options, order: &StartOrder) -> Option<Self> {
-        let habit = if savings::is_long(order) && !options.market {
-            Habit { single: false, forgetful: false, every_ms: savings::SAVE_EVERY_MS, upload_ms: 400 }
-        } else {
-            Habit::of(options, order.at.job, order.at.task)?
-        };
+impl SavingProgram {
+    /// The program of a rank that starts now. `None` if the rank saves nothing.
+    pub(crate) fn of(options: &Options, order: &StartOrder, habit: Habit) -> Option<Self> {
         let ranks = order.launch.gang.as_ref().map_or(1, |gang| gang.hosts.len());
         if ranks > 1 && habit.single && order.rank != 0 {
             return None;
@@ -75,7 +78,6 @@ impl Saver {
                 .map_or(0, |resume| resume.step),
             asked: None,
             reported: None,
-            base: resume.map(|resume| (resume.token, resume.step, resume.rank)),
             exits_saved: rng.chance(150),
             habit,
         })
@@ -87,12 +89,24 @@ impl Saver {
     }
 }
 
-/// A part of a checkpoint during its upload.
-#[derive(Debug, Clone)]
-pub struct Upload {
-    pub(crate) at: IndexRef,
-    pub(crate) place: Place,
-    pub(crate) base: Option<Place>,
-    pub(crate) single: bool,
-    pub(crate) took_ms: u64,
+/// Whether rank 0 of the gang saves for all ranks.
+pub(crate) fn is_single(options: &Options, at: IndexRef) -> bool {
+    Habit::of(options, at.job, at.task).is_some_and(|habit| habit.single)
+}
+
+/// Some of the tasks specify how many checkpoints to keep.
+pub(crate) fn with_keeps(rng: &mut Rng, mut job: JobSpec) -> JobSpec {
+    for common in &mut job.commons {
+        let keep = rng.pick(&[1, 1, 2, 3]);
+        if rng.chance(700) {
+            common.checkpoint = Some(Box::new(CheckpointSpec { keep, ..CheckpointSpec::default() }));
+        }
+    }
+    job
+}
+
+/// The final outcome of a process: a successful one that saves may ask to be run again.
+pub(crate) fn outcome_of(outcome: Outcome, program: Option<&SavingProgram>) -> Outcome {
+    let asks = outcome == Outcome::Exit(0) && program.is_some_and(|program| program.exits_saved);
+    if asks { Outcome::Exit(EXIT_SAVED) } else { outcome }
 }

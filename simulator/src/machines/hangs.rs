@@ -39,7 +39,7 @@ impl World {
             return false;
         }
         let mut rng = Rng::new(self.options.seed ^ mix(order.token.0) ^ u64::from(order.rank), "hangs");
-        let is_plain = self.machines[w].processes.get(&order.token).is_some_and(|it| it.saver.is_none());
+        let is_plain = self.machines[w].processes.get(&order.token).is_some_and(|it| it.program.is_none());
         let hangs = is_plain && rng.chance(200);
         self.oracle.hangs.insert((order.token, w), hangs.then_some(self.now + run_ms));
         hangs

@@ -7,6 +7,8 @@ pub(crate) mod habits;
 pub(crate) mod hangs;
 mod preemptions;
 pub(crate) mod process;
+mod requests;
 pub(crate) mod saver;
 mod shim;
+mod uploads;
 pub(crate) mod workers;

@@ -1,6 +1,6 @@
 //! The process of a task, and how it will end.
 
-use crate::machines::habits::Saver;
+use crate::machines::habits::SavingProgram;
 use crate::options::Options;
 use crate::rng::{Rng, mix};
 use crate::users::servers::Server;
@@ -30,8 +30,8 @@ pub struct Process {
     pub(crate) lingers_ms: u64,
     /// Outcome and run time of the main process, while other processes of the cgroup still live.
     pub(crate) ended: Option<(Outcome, u64)>,
-    /// The checkpoint state of the process.
-    pub saver: Option<Saver>,
+    /// Set if it saves checkpoints.
+    pub program: Option<SavingProgram>,
     /// What it does as a replica of a service.
     pub server: Option<Server>,
 }

@@ -4,9 +4,9 @@
 
 use crate::cloud::savings;
 use crate::event::{Event, Notice};
-use crate::machines::habits::Saver;
+use crate::machines::habits::{Habit, SavingProgram, outcome_of};
 use crate::machines::process::{Fate, Process};
-use crate::machines::saver::outcome_of;
+use crate::machines::saver::outputs_ms;
 use crate::rng::mix;
 use crate::users::servers::{ENDLESS_MS, Server};
 use crate::world::World;
@@ -56,7 +56,9 @@ impl World {
         invariants::i3_one_process::on_start(self, w, token, order.at);
         invariants::i4_devices::on_start(self, w, token, &devices);
         invariants::i5_parents::on_start(self, w, token, order.at);
-        let saver = Saver::of(&self.options, order).filter(|_| server.is_none() && fate.run_ms < ENDLESS_MS);
+        let habit = Habit::of_order(&self.options, order).filter(|_| server.is_none());
+        let own_habit = habit.clone().filter(|_| fate.run_ms < ENDLESS_MS);
+        let program = own_habit.and_then(|habit| SavingProgram::of(&self.options, order, habit));
         let process = Process {
             at: order.at,
             rank: order.rank,
@@ -67,10 +69,10 @@ impl World {
             obeys: fate.obeys,
             fenced: false,
             stopping: false,
-            outcome: outcome_of(fate.outcome, saver.as_ref()),
+            outcome: outcome_of(fate.outcome, program.as_ref()),
             lingers_ms: fate.lingers_ms,
             ended: None,
-            saver,
+            program,
             server,
         };
         self.oracle.started.insert(token, self.now);
@@ -84,7 +86,10 @@ impl World {
         let fence = self.machines[w].when(deadline - TERM_BEFORE_MS);
         self.at_time(fence, Event::Fence { worker: w, boot, token });
         self.notice(w, token, Notice::Started, 1);
-        self.saver_begins(w, token);
+        if let Some(habit) = habit {
+            self.add_saver(w, order, &habit);
+        }
+        self.plan_save(w, token);
     }
 
     /// The deadline timer of one process. It checks the current deadline.
@@ -170,8 +175,7 @@ impl World {
         };
         self.machines[w].exits.insert(token, exit);
         self.remove_process(w, token);
-        // Outputs are stored before the agent learns of the end.
-        self.store_results(w, token, mix(token.0 ^ 7) % 300);
+        self.store_remains(w, token, outputs_ms(token));
     }
 
     pub(crate) fn remove_process(&mut self, w: usize, token: Token) {

@@ -6,6 +6,7 @@ use crate::connections::Registration;
 use crate::event::{Event, Notice, Up};
 use crate::faults::Fault;
 use crate::machines::process::{Fate, Process};
+use crate::machines::saver::AttemptSaver;
 use crate::rng::{Rng, mix};
 use crate::users::servers::DRAIN_MS;
 use crate::world::World;
@@ -24,6 +25,7 @@ use muster_model::workers::gpu_count::GpuCount;
 use muster_model::workers::instruction::DeviceOrder;
 use muster_model::workers::notice::Notice as Preemption;
 use muster_model::workers::worker::{Device, Incarnation, WorkerSpec};
+use muster_saving::Event as SaverEvent;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,6 +66,8 @@ pub struct Machine {
     /// being prepared.
     renewed: Option<u64>,
     pub processes: BTreeMap<Token, Process>,
+    /// Of the attempts whose tasks save.
+    pub(crate) savers: BTreeMap<Token, Box<AttemptSaver>>,
     /// Outcomes of ended attempts that the agent has not released yet.
     pub exits: BTreeMap<Token, (Outcome, u64)>,
     /// Running attempts that the agent has reported, with the session and the heartbeat of the
@@ -132,6 +136,7 @@ impl Machine {
             preparing: BTreeMap::new(),
             renewed: None,
             processes: BTreeMap::new(),
+            savers: BTreeMap::new(),
             exits: BTreeMap::new(),
             told: BTreeMap::new(),
             beat: 0,
@@ -261,7 +266,10 @@ impl World {
                 }
             }
             Action::Verdict { token, step, revision, verdict } => {
-                self.save_answered(w, token, SaveId { step, revision }, &verdict);
+                self.save_answered(w, token, SaveId { step, revision }, verdict);
+            }
+            Action::ResultsAnswer { token, answer } => {
+                self.step_saver(w, token, SaverEvent::ResultsVerdict(answer));
             }
             Action::Notice(notice) => {
                 if let Some(session) = machine.session {
@@ -282,6 +290,7 @@ impl World {
             }
             Action::Forget { token } => {
                 machine.journal.remove(&token);
+                machine.savers.remove(&token);
                 machine.exits.remove(&token);
                 machine.told.remove(&token);
             }
@@ -298,11 +307,12 @@ impl World {
                     process.deadline = process.deadline.max(muster_agent::deadline(sent, process.lease_ms));
                 }
             }
-            Action::Stop { token, grace_ms, .. } => {
+            Action::Stop { token, grace_ms, deadline, .. } => {
                 if machine.preparing.remove(&token).is_some() {
                     machine.exits.insert(token, (Outcome::Signal(15), 0));
                     self.notice(w, token, Notice::Ended, 1);
                 } else {
+                    self.stop_saver(w, token, deadline);
                     self.stop_process(w, token, grace_ms);
                 }
             }
@@ -313,6 +323,7 @@ impl World {
                 } else {
                     let boot = machine.boot;
                     self.at(local % 20 + 1, Event::ProcessEnds { worker: w, boot, token, killed: true });
+                    self.step_saver(w, token, SaverEvent::Abandoned);
                 }
             }
         }
@@ -430,16 +441,17 @@ impl World {
                     agent.adopt_replica(token, DRAIN_MS, true);
                 }
                 self.notice(w, token, Notice::Started, 1);
-                self.saver_asks_again(w, token);
+                self.repeat_save(w, token);
             } else if let Entry::Vacant(exit) = machine.exits.entry(token) {
                 // The agent died after writing the journal and before the launch.
                 let why = CauseKind::AgentRestarted.because("its agent ended before the launch");
                 exit.insert((Outcome::Launch(why), 0));
                 self.notice(w, token, Notice::Ended, 1);
             } else {
-                self.store_results(w, token, 1);
+                self.store_remains(w, token, 1);
             }
         }
+        self.restart_savers(w);
         self.report_notice(w);
         // The driver no longer lists these devices. The agent reports that, and registers without
         // them.
@@ -461,6 +473,7 @@ impl World {
         let machine = &mut self.machines[w];
         machine.is_on = false;
         machine.pending_notice = None;
+        machine.savers.clear();
         machine.exits.clear();
         machine.journal.clear();
         machine.highest = Token(0);

@@ -79,6 +79,11 @@ impl World {
         }
     }
 
+    /// Whether a worker forgets the step from which an attempt resumes. Otherwise it refuses lower steps itself.
+    pub(crate) fn plant_forgets_resume(&self) -> bool {
+        self.planted.is(Plant::StepsGoBack)
+    }
+
     /// Whether a worker reports a checkpoint before it is stored.
     pub(crate) fn plant_says_early(&self) -> bool {
         self.planted.is(Plant::SavesTorn)

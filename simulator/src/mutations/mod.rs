@@ -267,7 +267,7 @@ const TABLE: &[(Plant, &str, &str, &str)] = &[
         "I8",
         "a checkpoint stored with an old token is committed for the current attempt",
     ),
-    (Plant::StepsGoBack, "steps-go-back", "I7", "leader and state forget the latest step of an attempt"),
+    (Plant::StepsGoBack, "steps-go-back", "I7", "worker, leader and state forget an attempt's last step"),
     (Plant::DropsNewest, "drops-newest", "I7", "the newest checkpoint is deleted instead of the oldest"),
     (Plant::ResumesOldest, "resumes-oldest", "I7", "an attempt resumes from the oldest checkpoint"),
     (Plant::SavesTorn, "saves-torn", "I8", "a worker reports a checkpoint before it is stored"),

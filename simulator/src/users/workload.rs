@@ -3,8 +3,8 @@
 
 use crate::event::Event;
 use crate::machines::folders::with_folders;
+use crate::machines::habits::with_keeps;
 use crate::machines::hangs::with_stalls;
-use crate::machines::saver::with_keeps;
 use crate::replicas::member::Origin;
 use crate::rng::Rng;
 use crate::users::cache::Repeaters;
