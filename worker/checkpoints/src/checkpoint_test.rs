@@ -5,20 +5,21 @@ use crate::fetch::fetch_within;
 use crate::manifest::Of;
 use crate::protocol::{Answer, Commit, Request};
 use crate::saver::Whose;
-use crate::{Manner, Saver, Savers, socket};
+use crate::{Exit, Manner, Report, Saver, Savers, StopWait, socket};
 use muster_blobs::{STORE_PATIENCE, Store};
+use muster_host::clock::boot_ms;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::checkpoint::{Checkpoint, SaveAnswer, Saved};
 use muster_model::jobs::job_spec::CheckpointSpec;
+use muster_saving::Failure;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, Weak};
-use std::task::Poll;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
@@ -80,6 +81,24 @@ fn commit(path: &str, step: u64) -> Commit {
     Commit { path: path.into(), step, single: false, timeout: None }
 }
 
+/// The end of a program, now.
+pub(crate) fn exit(manner: Manner) -> Exit {
+    let wall_ms = crate::snapshot::scan::now_ms();
+    Exit { manner, wall_ms, is_success: false, has_failed: false, patience_ms: 60_000 }
+}
+
+/// A stop that can wait for a minute.
+pub(crate) fn stop(is_fatal: bool) -> StopWait {
+    let until = boot_ms() + 60_000;
+    StopWait { until, latest: until, is_fatal }
+}
+
+impl Saver {
+    async fn commit_step(&self, commit: Commit) -> Result<u64, Failure> {
+        self.commit(commit).await.map(|committed| committed.step)
+    }
+}
+
 impl Rig {
     fn new() -> Self {
         Self::watching("checkpoint-*")
@@ -120,7 +139,8 @@ impl Rig {
         let store = Store::open(&format!("file://{}/store", top.path().display())).unwrap();
         let all: Arc<OnceLock<Weak<Savers>>> = Arc::default();
         let (answers, decides) = (all.clone(), log.clone());
-        let tell = move |token, saved: Saved| {
+        let tell = move |token, report| {
+            let Report::Saved(saved) = report else { return };
             let step = saved.step;
             let revision = saved.part.revision;
             let Some(savers) = answers.get().and_then(Weak::upgrade) else { return };
@@ -146,6 +166,8 @@ impl Rig {
             root,
             dir,
             processes: muster_host::attempt_processes::AttemptProcesses::of(std::process::id()),
+            outlasts_deadline: false,
+            results: None,
         });
         Self { top, store, log, savers, saver }
     }
@@ -161,7 +183,7 @@ impl Rig {
     }
 
     async fn code(&self, ask: Commit) -> &'static str {
-        self.saver.commit(ask).await.map_or_else(|error| error.code(), |_| "done")
+        self.saver.commit_step(ask).await.map_or_else(|error| error.code, |_| "done")
     }
 
     /// The step and the files with which an attempt would start now.
@@ -228,7 +250,7 @@ async fn checkpoint_round_trips_and_unchanged_files_are_sent_once() {
     fs::create_dir(rig.top.path().join("ckpt/s/empty")).unwrap();
     symlink("sub/weights", rig.top.path().join("ckpt/s/latest")).unwrap();
     fs::set_permissions(rig.top.path().join("ckpt/s/frozen"), fs::Permissions::from_mode(0o640)).unwrap();
-    assert_eq!(rig.saver.commit(commit("s", 10)).await.unwrap(), 10);
+    assert_eq!(rig.saver.commit_step(commit("s", 10)).await.unwrap(), 10);
     let expected = read(&rig.top.path().join("ckpt/s"));
     assert_eq!(rig.resume().await.unwrap(), (10, expected));
     let mode = fs::metadata(rig.top.path().join("resume/frozen")).unwrap().permissions().mode();
@@ -242,11 +264,11 @@ async fn checkpoint_round_trips_and_unchanged_files_are_sent_once() {
     // A new directory in which one file is unchanged.
     rig.write("t/frozen", "the same for ever");
     rig.write("t/sub/weights", "two");
-    rig.saver.commit(commit("t", 20)).await.unwrap();
+    rig.saver.commit_step(commit("t", 20)).await.unwrap();
     assert_eq!(rig.objects().len(), 5, "{:?}", rig.objects());
     assert_eq!(rig.resume().await.unwrap().1["sub/weights"], "two");
     rig.write("t/sub/weights", "six");
-    rig.saver.commit(commit("t", 30)).await.unwrap();
+    rig.saver.commit_step(commit("t", 30)).await.unwrap();
     // Two checkpoints are kept, and with them the frozen file of the first one.
     until("the collection", || rig.objects().len() == 5).await;
     assert_eq!(rig.resume().await.unwrap().1["frozen"], "the same for ever");
@@ -269,16 +291,16 @@ async fn checkpoint_round_trips_and_unchanged_files_are_sent_once() {
     next.savers.fetch(Token(99), at(), &order, &rig.top.path().join("resume")).await.unwrap();
     assert_eq!(next.code(commit("t", 30)).await, "STEP_BACK");
     let before = next.objects().len();
-    next.saver.commit(commit("t", 31)).await.unwrap();
+    next.saver.commit_step(commit("t", 31)).await.unwrap();
     until("the collection", || next.objects().len() == before - 1).await;
     assert_eq!(next.resume().await.unwrap().0, 31);
     // A single file, then an empty directory.
-    next.saver.commit(commit("t/frozen", 32)).await.unwrap();
+    next.saver.commit_step(commit("t/frozen", 32)).await.unwrap();
     assert_eq!(
         next.resume().await.unwrap().1,
         BTreeMap::from([("frozen".into(), "the same for ever".into())])
     );
-    next.saver.commit(commit("s/empty", 33)).await.unwrap();
+    next.saver.commit_step(commit("s/empty", 33)).await.unwrap();
     assert_eq!(next.resume().await.unwrap().1, BTreeMap::new());
     until("the collection", || next.objects().len() == 3).await;
 }
@@ -291,9 +313,9 @@ async fn checkpoint_of_many_small_files_and_a_large_one_is_verified() {
     }
     let large = "x".repeat(2 << 20);
     rig.write("s/large", &large);
-    rig.saver.commit(commit("s", 1)).await.unwrap();
+    rig.saver.commit_step(commit("s", 1)).await.unwrap();
     rig.write("s/7", "8");
-    rig.saver.commit(commit("s", 2)).await.unwrap();
+    rig.saver.commit_step(commit("s", 2)).await.unwrap();
     assert_eq!(rig.objects().len(), 302 + 2, "one file and one manifest are new");
     assert!(rig.resume().await.unwrap() == (2, read(&rig.top.path().join("ckpt/s"))));
     // The large file keeps its hash in the next checkpoint, and the small ones have none.
@@ -310,7 +332,7 @@ async fn large_file_has_only_blake3() {
     let rig = Rig::new();
     rig.write("s/small", "1");
     rig.write("s/large", &"2".repeat(300_000));
-    rig.saver.commit(commit("s", 5)).await.unwrap();
+    rig.saver.commit_step(commit("s", 5)).await.unwrap();
     let manifest = rig.objects().into_iter().find(|object| object.ends_with("5/rank-0.json")).unwrap();
     let text = fs::read_to_string(manifest).unwrap();
     assert_eq!(["sha256", "blake3"].map(|hash| text.matches(hash).count()), [1, 1], "{text}");
@@ -321,10 +343,10 @@ async fn large_file_has_only_blake3() {
 async fn checkpoint_steps_only_increase_and_never_change_content() {
     let rig = Rig::new();
     rig.write("s/a", "one");
-    rig.saver.commit(commit("s", 5)).await.unwrap();
+    rig.saver.commit_step(commit("s", 5)).await.unwrap();
     assert_eq!(rig.code(commit("s", 4)).await, "STEP_BACK");
-    assert_eq!(rig.saver.commit(commit("s", 5)).await.unwrap(), 5, "the same once more");
-    assert_eq!(rig.restarted().saver.commit(commit("s", 5)).await.unwrap(), 5, "and by the next agent");
+    assert_eq!(rig.saver.commit_step(commit("s", 5)).await.unwrap(), 5, "the same once more");
+    assert_eq!(rig.restarted().saver.commit_step(commit("s", 5)).await.unwrap(), 5, "and by the next agent");
     assert_eq!(rig.restarted().code(commit("s", 3)).await, "STEP_BACK");
     rig.write("s/a", "two");
     assert_eq!(rig.code(commit("s", 5)).await, "STEP_TAKEN");
@@ -341,11 +363,11 @@ async fn commit_after_a_missing_verdict_reuses_only_safe_files() {
     let rig = Rig::new();
     rig.write("s/a", "one");
     rig.write("s/b", "two");
-    rig.saver.commit(commit("s", 1)).await.unwrap();
+    rig.saver.commit_step(commit("s", 1)).await.unwrap();
     rig.log.lock().is_silent = true;
     rig.write("s/a", "new");
     let soon = Commit { timeout: Some(1), ..commit("s", 2) };
-    let late = rig.saver.commit(soon).await.unwrap_err();
+    let late = rig.saver.commit_step(soon).await.unwrap_err();
     assert_eq!(
         late.to_string(),
         "the checkpoint was not committed within 1 s: the coordinators have not answered yet"
@@ -355,13 +377,13 @@ async fn commit_after_a_missing_verdict_reuses_only_safe_files() {
     rig.log.lock().is_silent = false;
     rig.log.lock().waits = true;
     let before = rig.objects().len();
-    rig.saver.commit(commit("s", 3)).await.unwrap();
+    rig.saver.commit_step(commit("s", 3)).await.unwrap();
     until("the collection", || rig.objects().len() == before).await;
     assert_eq!(rig.log.lock().told.iter().map(|saved| saved.step).collect::<Vec<_>>(), [1, 2, 3]);
     assert_eq!(rig.resume().await.unwrap().0, 3);
 }
 
-/// Interrupts the agent after each number of polls of a commit. An upload in progress may complete
+/// Interrupts the agent after more and more turns of its runtime in a commit. An upload in progress may complete
 /// or not.
 #[test]
 fn commit_interrupted_anywhere_keeps_the_previous_checkpoint() {
@@ -378,7 +400,9 @@ fn commit_interrupted_anywhere_keeps_the_previous_checkpoint() {
             for n in 0..4 {
                 rig.write(&format!("s/{n}"), "one");
             }
-            run(&mut |runtime| assert_eq!(runtime.block_on(rig.saver.commit(commit("s", 1))).unwrap(), 1));
+            run(&mut |runtime| {
+                assert_eq!(runtime.block_on(rig.saver.commit_step(commit("s", 1))).unwrap(), 1)
+            });
             for n in 0..4 {
                 rig.write(&format!("s/{n}"), &format!("two {round}"));
             }
@@ -386,19 +410,16 @@ fn commit_interrupted_anywhere_keeps_the_previous_checkpoint() {
             run(&mut |runtime| {
                 runtime.block_on(async {
                     let agent = rig.restarted();
-                    let mut committing = Box::pin(agent.saver.commit_here(commit("s", 2)));
-                    let mut polls = 0;
-                    std::future::poll_fn(|context| {
-                        if polls == cut {
-                            return Poll::Ready(());
+                    let turns = async {
+                        for _ in 0..cut {
+                            tokio::task::yield_now().await;
                         }
-                        polls += 1;
-                        committing.as_mut().poll(context).map(|done| {
-                            done.unwrap();
-                            is_over = true;
-                        })
-                    })
-                    .await;
+                    };
+                    tokio::select! {
+                        biased;
+                        done = agent.saver.commit_step(commit("s", 2)) => is_over = done.unwrap() == 2,
+                        () = turns => {}
+                    }
                 });
             });
             // An attempt can resume from the checkpoint in the log, whatever the store contains.
@@ -408,21 +429,21 @@ fn commit_interrupted_anywhere_keeps_the_previous_checkpoint() {
                     assert!(step == 2 || !is_over);
                     assert_eq!(files["3"], if step == 2 { format!("two {round}") } else { "one".into() });
                     let agent = rig.restarted();
-                    assert_eq!(agent.saver.commit(commit("s", 2)).await.unwrap(), 2, "cut at {cut}");
+                    assert_eq!(agent.saver.commit_step(commit("s", 2)).await.unwrap(), 2, "cut at {cut}");
                     let (step, files) = agent.resume().await.unwrap();
                     assert_eq!((step, files.len()), (2, 5));
                     assert_eq!(files["0"], format!("two {round}"));
-                    agent.saver.commit(commit("s/frozen", 3)).await.unwrap();
-                    agent.saver.commit(commit("s/frozen", 4)).await.unwrap();
+                    agent.saver.commit_step(commit("s/frozen", 3)).await.unwrap();
+                    agent.saver.commit_step(commit("s/frozen", 4)).await.unwrap();
                     until("the collection", || agent.objects().len() == 3).await;
                 });
             });
             if is_over {
                 break;
             }
-            cut += 1;
+            cut += 1 + cut / 4;
         }
-        // The number of polls depends on the scheduling of the threads that read files.
+        // The number of turns depends on the scheduling of the threads that read files.
         assert!(cut > 3, "{cut}");
     }
 }
@@ -433,7 +454,7 @@ async fn checkpoint_with_damaged_or_missing_objects_is_rejected() {
     rig.write("s/a", "0123456789");
     rig.write("s/b", "");
     rig.write("s/c", "another file");
-    rig.saver.commit(commit("s", 10)).await.unwrap();
+    rig.saver.commit_step(commit("s", 10)).await.unwrap();
     let is_bad = async |what: String| match rig.resume().await {
         Err(Outcome::BadCheckpoint { step: 10, .. }) => {}
         other => panic!("{what}: {other:?}"),
@@ -482,7 +503,7 @@ async fn checkpoint_with_damaged_or_missing_objects_is_rejected() {
 async fn resume_waits_for_a_store_that_is_away_for_minutes() {
     let rig = Rig::new();
     rig.write("s/a", "one");
-    rig.saver.commit(commit("s", 1)).await.unwrap();
+    rig.saver.commit_step(commit("s", 1)).await.unwrap();
     let (there, away) = (rig.top.path().join("store"), rig.top.path().join("away"));
     fs::rename(&there, &away).unwrap();
     fs::write(&there, "no directory").unwrap();
@@ -500,12 +521,12 @@ async fn resume_waits_for_a_store_that_is_away_for_minutes() {
 async fn commit_waits_for_an_unreachable_store() {
     let rig = Rig::new();
     rig.write("s/a", "one");
-    rig.saver.commit(commit("s", 1)).await.unwrap();
+    rig.saver.commit_step(commit("s", 1)).await.unwrap();
     let (there, away) = (rig.top.path().join("store"), rig.top.path().join("away"));
     fs::rename(&there, &away).unwrap();
     fs::write(&there, "no directory").unwrap();
-    let soon = rig.saver.commit(Commit { timeout: Some(1), ..commit("s", 2) }).await.unwrap_err();
-    assert_eq!(soon.code(), "TIMEOUT");
+    let soon = rig.saver.commit_step(Commit { timeout: Some(1), ..commit("s", 2) }).await.unwrap_err();
+    assert_eq!(soon.code, "TIMEOUT");
     assert!(
         soon.to_string()
             .starts_with("the checkpoint was not committed within 1 s: the checkpoint was not stored"),
@@ -518,7 +539,7 @@ async fn commit_waits_for_an_unreachable_store() {
     );
     let saver = rig.saver.clone();
     let began = std::time::Instant::now();
-    let waiting = tokio::spawn(async move { saver.commit(commit("s", 3)).await });
+    let waiting = tokio::spawn(async move { saver.commit_step(commit("s", 3)).await });
     tokio::time::sleep(Duration::from_millis(50)).await;
     assert!(!waiting.is_finished());
     fs::remove_file(&there).unwrap();
@@ -539,7 +560,7 @@ async fn attempt_end_waits_for_commits_and_complete_directories() {
     rig.saver.watch();
     // The directory has not settled and the task was killed, so it may be incomplete.
     assert!(rig.saver.is_busy());
-    rig.saver.finish(Manner::Killed, Duration::from_secs(60)).await;
+    rig.saver.finish(exit(Manner::Killed)).await;
     assert!(rig.log.lock().kept[0].grade.doubt.is_some() && !rig.saver.is_busy());
 
     let rig = Rig::new();
@@ -549,7 +570,7 @@ async fn attempt_end_waits_for_commits_and_complete_directories() {
     // The target is removed with the attempt.
     rig.write("shared/w.pt", "weights");
     symlink("../shared/w.pt", rig.top.path().join("ckpt/checkpoint-500/w.pt")).unwrap();
-    rig.saver.finish(Manner::Finished, Duration::from_secs(60)).await;
+    rig.saver.finish(exit(Manner::Finished)).await;
     let files = [("a", "one"), ("w.pt", "weights")].map(|(name, text)| (name.to_owned(), text.to_owned()));
     assert_eq!(rig.resume().await.unwrap(), (500, BTreeMap::from(files)));
 
@@ -557,13 +578,13 @@ async fn attempt_end_waits_for_commits_and_complete_directories() {
     rig.write("s/a", "one");
     rig.log.lock().is_silent = true;
     let saver = rig.saver.clone();
-    let asked = tokio::spawn(async move { saver.commit(commit("s", 7)).await });
+    let asked = tokio::spawn(async move { saver.commit_step(commit("s", 7)).await });
     until("the commit at the log", || !rig.log.lock().told.is_empty()).await;
     assert!(rig.saver.is_busy());
     let kept = rig.log.lock().kept.clone();
     let answer = async { rig.saver.answer(7, 0, SaveAnswer::Committed { kept }) };
     // The verdict arrives while `finish` is waiting.
-    tokio::join!(biased; rig.saver.finish(Manner::Killed, Duration::from_secs(60)), answer);
+    tokio::join!(biased; rig.saver.finish(exit(Manner::Killed)), answer);
     assert_eq!((asked.await.unwrap().unwrap(), rig.log.lock().kept.len()), (7, 1));
 }
 

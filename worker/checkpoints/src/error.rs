@@ -3,6 +3,7 @@
 use crate::listing::{FILES_MAX, PATH_MAX};
 use crate::manifest::{BadManifest, MANIFEST_MAX};
 use muster_blobs::{BlobError, Trouble};
+use muster_saving::{Failure, FailureKind};
 use std::io;
 use std::path::PathBuf;
 
@@ -35,8 +36,6 @@ pub enum CommitError {
     Changed { path: PathBuf },
     #[error("cannot read {path}: {source}")]
     Read { path: PathBuf, source: io::Error },
-    #[error("step {step} is not after step {newest}, the newest checkpoint")]
-    StepBack { step: u64, newest: u64 },
     #[error("step {step} is already stored with other content")]
     StepTaken { step: u64 },
     #[error("the stored files of step {step} cannot be used: {source}")]
@@ -45,10 +44,6 @@ pub enum CommitError {
     Store(#[from] BlobError),
     #[error("the checkpoint was not stored: {0}")]
     Failpoint(io::Error),
-    #[error("{0}")]
-    Refused(String),
-    #[error("the checkpoint was not committed within {seconds} s: {why}")]
-    Late { seconds: u64, why: String },
     #[error("the attempt has ended")]
     Over,
 }
@@ -80,7 +75,6 @@ impl CommitError {
             Self::LongPath { .. } | Self::TooMany { .. } | Self::LargeManifest { .. } => "TOO_LARGE",
             Self::Changed { .. } => "CHANGED",
             Self::Read { .. } => "UNREADABLE",
-            Self::StepBack { .. } => "STEP_BACK",
             Self::StepTaken { .. } | Self::Stored { .. } => "STEP_TAKEN",
             Self::Store(error) => match error.trouble() {
                 Trouble::Denied => "STORE_DENIED",
@@ -88,8 +82,6 @@ impl CommitError {
                 _ => "STORE",
             },
             Self::Failpoint(_) => "STORE",
-            Self::Refused(_) => "REFUSED",
-            Self::Late { .. } => "TIMEOUT",
             Self::Over => "OVER",
         }
     }
@@ -113,9 +105,6 @@ impl CommitError {
             Self::Changed { .. } => {
                 "write to a temporary name and rename it, or commit after the write has finished"
             }
-            Self::StepBack { .. } => {
-                "use a higher step; after a resume, continue counting from $MUSTER_RESUME_STEP"
-            }
             Self::StepTaken { .. } | Self::Stored { .. } => "commit it with a higher step",
             Self::NoAttempt(_) => {
                 "send $MUSTER_FENCING_TOKEN; a task of another worker or of an earlier attempt cannot commit here"
@@ -127,10 +116,24 @@ impl CommitError {
                 Trouble::Full => "free space in the store, or keep fewer checkpoints with `checkpoint.keep`",
                 _ => "check the store; the task can continue and commit again later",
             },
-            Self::Late { .. } => {
-                "the task can continue and commit again later; `--timeout` sets a longer wait"
-            }
             _ => "",
         }
+    }
+}
+
+impl From<CommitError> for Failure {
+    fn from(error: CommitError) -> Self {
+        let kind = match &error {
+            _ if error.is_transient() => FailureKind::StoreAway,
+            CommitError::Store(error) if matches!(error.trouble(), Trouble::Full | Trouble::Denied) => {
+                FailureKind::StoreLocked
+            }
+            CommitError::Store(_) => FailureKind::StoreError,
+            CommitError::Changed { .. } => FailureKind::Changed,
+            CommitError::StepTaken { .. } => FailureKind::StepTaken,
+            CommitError::LargeManifest { .. } | CommitError::TooMany { .. } => FailureKind::TooLarge,
+            _ => FailureKind::Other,
+        };
+        Self { kind, code: error.code(), message: error.to_string(), hint: error.hint() }
     }
 }

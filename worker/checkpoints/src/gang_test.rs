@@ -1,9 +1,9 @@
 //! Tests of the end of a gang whose ranks have saved different steps. Each rank has its own worker.
 
+use crate::checkpoint_test::{exit, stop};
 use crate::saver::Whose;
-use crate::{Manner, Savers};
+use crate::{Exit, Manner, Report, Savers};
 use muster_blobs::Store;
-use muster_host::clock::wall_ms;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::checkpoint::{Checkpoint, SaveAnswer, Saved};
 use muster_model::jobs::job_spec::CheckpointSpec;
@@ -119,7 +119,11 @@ fn start(top: &Path, name: &str, saved: &[&[u64]], settle_ms: u64) -> (Arc<Mutex
         steps.iter().for_each(|step| save(top, rank, name, *step));
         fs::write(root.join("hostfile"), "").unwrap();
         let leader = gang.clone();
-        let tell = move |_: Token, saved: Saved| leader.lock().stored(rank, saved);
+        let tell = move |_, report| {
+            if let Report::Saved(saved) = report {
+                leader.lock().stored(rank, saved);
+            }
+        };
         let savers = Arc::new(Savers::new(store.clone(), root.join("tasks.sock"), Box::new(tell)));
         let spec = CheckpointSpec { watch: Some(name.into()), settle_ms, ..CheckpointSpec::default() };
         let (at, number) = (IndexRef::new(JobId(42), TaskNo(1), 0), u32::try_from(rank).unwrap());
@@ -135,6 +139,8 @@ fn start(top: &Path, name: &str, saved: &[&[u64]], settle_ms: u64) -> (Arc<Mutex
                 root,
                 dir,
                 processes: muster_host::attempt_processes::AttemptProcesses::of(std::process::id()),
+                outlasts_deadline: false,
+                results: None,
             })
             .watch();
         gang.lock().ranks.push(Rank { savers: Arc::downgrade(&savers), offer: None, has_ended: false });
@@ -152,7 +158,7 @@ async fn resumed_after(name: &str, saved: &[&[u64]]) -> Option<u64> {
     for (rank, savers) in workers.iter().enumerate() {
         let (saver, leader) = (savers.get(TOKEN).unwrap(), gang.clone());
         ends.spawn(async move {
-            saver.finish(Manner::Finished, Duration::from_secs(600)).await;
+            saver.finish(exit(Manner::Finished)).await;
             leader.lock().ended(rank);
         });
     }
@@ -198,10 +204,7 @@ async fn gang_rank_that_has_failed_leaves_its_part_and_does_not_wait_for_the_oth
     let (gang, workers) = start(top.path(), "epoch-*.pkl", &[&[], &[]], 2_000);
     save_before(top.path(), 0, "epoch-1.pkl", 10);
     let saver = workers[0].get(TOKEN).unwrap();
-    saver.set_ended(wall_ms());
-    saver.set_failed();
-    let finished = saver.finish(Manner::Killed, Duration::from_secs(600));
-    assert_eq!(tokio::time::timeout(Duration::from_secs(60), finished).await, Ok(true));
+    assert!(saver.finish(Exit { has_failed: true, ..exit(Manner::Killed) }).await.is_in_time);
     let gang = gang.lock();
     assert_eq!(gang.ranks[0].offer.as_ref().map(|offer| offer.step), Some(1));
     assert!(gang.kept.is_empty());
@@ -218,8 +221,7 @@ async fn gang_keeps_the_save_of_a_failed_rank_and_doubts_it_if_another_rank_lack
                 save(top.path(), rank, "epoch-*", 20);
             }
             let saver = workers[rank].get(TOKEN).unwrap();
-            saver.set_failed();
-            assert!(saver.finish(Manner::Stopped, Duration::from_secs(30)).await);
+            assert!(saver.finish(Exit { has_failed: true, ..exit(Manner::Stopped) }).await.is_in_time);
             gang.lock().ended(rank);
         }
         let newest = gang.lock().kept.pop().unwrap();
@@ -239,10 +241,10 @@ async fn gang_commits_the_steps_that_it_saved_during_an_outage_of_the_coordinato
     }
     let end = async |rank: usize| {
         let saver = workers[rank].get(TOKEN).unwrap();
-        saver.set_ended(wall_ms());
-        assert!(saver.finish(Manner::Stopped, Duration::from_secs(600)).await);
+        let ending = saver.finish(exit(Manner::Stopped)).await;
+        assert!(ending.is_in_time);
         gang.lock().ended(rank);
-        saver.why_not_committed(None)
+        ending.why_not_committed(None)
     };
     let (first, second) = tokio::join!(end(0), end(1));
     let gang = gang.lock();
@@ -272,8 +274,8 @@ async fn gang_rank_that_is_not_saving_waits_for_the_save_of_another_one() {
     let (gang, workers) = start(top.path(), "epoch-*", &[&[10], &[]], 100);
     let has_stopped = AtomicBool::new(false);
     let end = Instant::now() + Duration::from_secs(60);
-    let stop = async |rank: usize| {
-        workers[rank].get(TOKEN).unwrap().await_gang(end).await;
+    let stopped = async |rank: usize| {
+        workers[rank].get(TOKEN).unwrap().await_save(stop(true)).await;
         has_stopped.store(true, Ordering::Relaxed);
     };
     // The second rank begins its save when the first one has stored its part.
@@ -284,7 +286,7 @@ async fn gang_rank_that_is_not_saving_waits_for_the_save_of_another_one() {
         assert!(!has_stopped.load(Ordering::Relaxed), "a rank was stopped before its save");
         save(top.path(), 1, "epoch-*", 10);
     };
-    tokio::join!(stop(0), stop(1), program);
+    tokio::join!(stopped(0), stopped(1), program);
     assert!(Instant::now() < end, "the stop waits only for one checkpoint");
     assert_eq!(gang.lock().kept.last().map(|newest| newest.step), Some(10));
 }

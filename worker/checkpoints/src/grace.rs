@@ -97,7 +97,8 @@ impl GraceOver {
     }
 
     /// The end of a sentence about a save that was not finished.
-    pub(crate) fn hint(self) -> String {
+    #[must_use]
+    pub fn hint(self) -> String {
         self.cut().unwrap_or_else(|| {
             let grace = Millis(self.grace_ms);
             format!("its grace period of {grace} was too short: set a longer `checkpoint.grace`")

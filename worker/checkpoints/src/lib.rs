@@ -8,11 +8,10 @@
 //! next attempt: fetch (manifest by the log's digest, files by the manifest's) ──► $MUSTER_RESUME_FROM
 //! ```
 //!
-//! Out of scope: which checkpoints are valid and which are kept (`core` decides, based on the log);
-//! when a task is asked to save or to stop (`muster_agent`).
+//! Out of scope: when to scan, commit, wait and give up (`muster_saving`); which checkpoints are valid and which are
+//! kept (`core` decides, based on the log); when a task is asked to save or to stop (`muster_agent`).
 
 mod as_input;
-mod awaited;
 mod collect;
 pub mod committed;
 pub mod deadline;
@@ -32,14 +31,12 @@ mod listing;
 pub mod local;
 mod manifest;
 mod merge;
-mod patience;
 mod peers;
 pub mod protocol;
 mod restoring;
 pub mod results;
 mod resume_all;
 mod resuming;
-mod rhythm;
 mod saver;
 mod savers;
 mod sent;
@@ -60,11 +57,12 @@ pub use done::newest_done;
 pub use error::CommitError;
 pub use grace::{GraceOver, SaveTime};
 pub use muster_grading::Manner;
+pub use muster_saving::{Ending, Exit};
 pub use restoring::ahead::CopyHold;
 pub use restoring::stash::{DIRECTORY as STASH, RestoredBytes, Stash};
 pub use resume_all::DIRECTORY as RESUME_ALL;
 pub use resuming::Resuming;
-pub use saver::{Saver, Tell, Whose};
+pub use saver::{Report, Saver, StopWait, Tell, Whose};
 pub use savers::Savers;
 pub use snapshot::held::is_own_directory;
 pub use snapshot::pause::release_traced_threads;

@@ -67,6 +67,16 @@ pub struct Manifest {
     /// Why it is doubtful. A restore from a backup has no other source for that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub doubt: Option<Doubt>,
+    /// The same for the results that go with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub results: Option<NamedCapture>,
+}
+
+/// Identifies a capture of the results of the rank.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NamedCapture {
+    pub token: u64,
+    pub serial: u64,
 }
 
 fn is_zero(revision: &u32) -> bool {
@@ -185,6 +195,7 @@ impl Manifest {
             folder: None,
             habits: None,
             doubt: None,
+            results: None,
         }
     }
 

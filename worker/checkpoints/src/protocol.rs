@@ -2,6 +2,7 @@
 //! use these types, and a program in any language can use the protocol (`docs/src/reference/checkpoints.md`).
 
 use crate::CommitError;
+use muster_saving::Failure;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -72,11 +73,15 @@ pub struct Trouble {
     pub hint: String,
 }
 
-impl From<&CommitError> for Answer {
-    fn from(error: &CommitError) -> Self {
-        let error =
-            Trouble { code: error.code().into(), message: error.to_string(), hint: error.hint().into() };
-        Self::Failed { error }
+impl From<Failure> for Answer {
+    fn from(Failure { code, message, hint, .. }: Failure) -> Self {
+        Self::Failed { error: Trouble { code: code.into(), message, hint: hint.into() } }
+    }
+}
+
+impl From<CommitError> for Answer {
+    fn from(error: CommitError) -> Self {
+        Failure::from(error).into()
     }
 }
 

@@ -19,12 +19,18 @@ use muster_store::Digest;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 /// The name of the merged copy in the directory of the attempt.
 pub const DIRECTORY: &str = "resume-all";
 const NO_SPACE: &str = "$MUSTER_RESUME_ALL does not exist, because the disk has no space for the parts of all \
                         ranks; if each rank needs only its own, set `checkpoint.resume_all: false`";
+
+/// What the log of the task still has to say about its resume.
+#[derive(Debug, Default)]
+pub(crate) struct ResumeNote {
+    pub text: Option<String>,
+    was_tried: bool,
+}
 
 impl Savers {
     /// Provides the parts of all ranks, after the rank's own part was downloaded to `own`. Returns their
@@ -55,7 +61,7 @@ impl Savers {
         }
         self.stash.close(order.at);
         if let Some(saver) = self.get(order.token) {
-            *saver.resume_note.lock() = doubt_note(resume).or(note);
+            saver.resume_note.lock().text = doubt_note(resume).or(note);
         }
         Ok((!is_unmerged).then_some(to))
     }
@@ -117,20 +123,20 @@ async fn fetch_merged(savers: &Savers, order: &RestoreOrder, own: &Path, to: &Pa
 impl Saver {
     /// Tries once to write the note about the resume to the stderr of the running task.
     pub fn give_resume_note(self: &Arc<Self>) {
-        if self.has_tried_note.swap(true, Ordering::Relaxed) {
+        if std::mem::replace(&mut self.resume_note.lock().was_tried, true) {
             return;
         }
         let Some(note) = self.take_resume_note() else { return };
         let saver = self.clone();
         tokio::task::spawn_blocking(move || {
             if running_stderr::write(&saver.whose.processes, &format!("[muster] {note}")).is_err() {
-                *saver.resume_note.lock() = Some(note);
+                saver.resume_note.lock().text = Some(note);
             }
         });
     }
 
     /// The note about the resume, unless the log of the task has it.
     pub fn take_resume_note(&self) -> Option<String> {
-        self.resume_note.lock().take()
+        self.resume_note.lock().text.take()
     }
 }

@@ -140,7 +140,7 @@ impl Resuming {
     }
 
     /// Ends the observation with what is known now, because the worker is about to read the files.
-    pub(crate) fn conclude(&self) {
+    pub fn conclude(&self) {
         let mut observation = self.observation.lock();
         // The copies of a checkpoint are no outputs, and no snapshot reads them.
         if observation.opens.as_ref().is_some_and(Opens::is_of_folder) {

@@ -14,8 +14,10 @@ use muster_host::own_job::Member;
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::checkpoint::SaveAnswer;
+use muster_model::training::results::ResultsAnswer;
 use muster_model::training::risk::RiskWarning;
 use muster_model::workers::instruction::ResumeOrder;
+use muster_saving::{Committed, Event};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -25,7 +27,7 @@ use std::sync::{Arc, OnceLock};
 pub struct Savers {
     pub(crate) store: Store,
     socket: PathBuf,
-    tell: Arc<Tell>,
+    pub(crate) tell: Arc<Tell>,
     all: Mutex<HashMap<Token, Arc<Saver>>>,
     /// Answers the other requests on the socket.
     pub member: OnceLock<Member>,
@@ -73,10 +75,7 @@ impl Savers {
     /// Adds an attempt, which may then commit checkpoints.
     pub fn add(&self, whose: Whose) -> Arc<Saver> {
         let token = whose.token;
-        let mut saver = Saver::new(whose, &self.store, self.tell.clone());
-        saver.shelf = self.shelf.get().filter(|_| saver.whose.spec.is_local).cloned();
-        saver.copy_metrics = self.copy_metrics;
-        let saver = Arc::new(saver);
+        let saver = Arc::new(Saver::new(whose, self));
         self.all.lock().insert(token, saver.clone());
         saver
     }
@@ -94,6 +93,13 @@ impl Savers {
         if let Some(saver) = self.get(token) {
             pass(Point::CheckpointVerdict);
             saver.answer(step, revision, verdict);
+        }
+    }
+
+    /// Passes the answer to a report of results to its attempt.
+    pub fn answer_results(&self, token: Token, answer: ResultsAnswer) {
+        if let Some(saver) = self.get(token) {
+            saver.tell(Event::ResultsVerdict(answer));
         }
     }
 
@@ -125,7 +131,7 @@ impl Savers {
         self.all
             .lock()
             .iter()
-            .filter_map(|(token, saver)| Some((token.0, saver.folder.obstacle()?)))
+            .filter_map(|(token, saver)| Some((token.0, saver.summary().obstacle.clone()?)))
             .collect()
     }
 
@@ -134,26 +140,22 @@ impl Savers {
     pub fn risk_warnings(&self) -> Option<Vec<(Token, RiskWarning)>> {
         let all = self.all.lock();
         let found: Vec<_> =
-            all.iter().filter_map(|(token, saver)| Some((*token, saver.risk_warning()?))).collect();
+            all.iter().filter_map(|(token, saver)| Some((*token, saver.summary().risk.clone()?))).collect();
         (!found.is_empty()).then_some(found)
     }
 
     /// Executes a task's request.
     pub async fn serve(&self, request: Request) -> Answer {
-        let token = Token(request.token);
-        let done = match self.get(token) {
-            Some(saver) => {
-                let mut commit = request.commit;
-                saver.resuming.note_commit(commit.step, &saver.whose);
-                let path = muster_host::task_paths::on_worker(commit.path.as_ref(), &saver.whose.root);
-                commit.path = path.display().to_string();
-                saver.commit(commit).await.map(|step| (step, saver.warnings(step)))
-            }
-            None => Err(CommitError::NoAttempt(request.token)),
+        let Some(saver) = self.get(Token(request.token)) else {
+            return CommitError::NoAttempt(request.token).into();
         };
-        match done {
-            Ok((step, warnings)) => Answer::Done { ok: true, step, warnings },
-            Err(error) => Answer::from(&error),
+        let mut commit = request.commit;
+        saver.resuming.note_commit(commit.step, &saver.whose);
+        let path = muster_host::task_paths::on_worker(commit.path.as_ref(), &saver.whose.root);
+        commit.path = path.display().to_string();
+        match saver.commit(commit).await {
+            Ok(Committed { step, warnings }) => Answer::Done { ok: true, step, warnings },
+            Err(failure) => failure.into(),
         }
     }
 

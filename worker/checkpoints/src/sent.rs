@@ -11,6 +11,8 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 
+const FILE: &str = "sent";
+
 /// The first line.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Head {
@@ -31,9 +33,14 @@ pub struct Sent {
 }
 
 impl Sent {
+    /// Whether the attempt in `root` has begun an upload.
+    pub fn exists(root: &Path) -> bool {
+        root.join(FILE).exists()
+    }
+
     /// Reads the file that an earlier agent left for the attempt in `root`.
     pub fn load(root: &Path) -> Self {
-        let path = root.join("sent");
+        let path = root.join(FILE);
         let mut sent = Self { file: None, head: Head::default(), files: HashMap::new(), path };
         let Ok(file) = File::open(&sent.path) else { return sent };
         let mut lines = BufReader::new(file).lines().map_while(Result::ok);

@@ -123,13 +123,13 @@ async fn converse(stream: UnixStream, savers: &Savers, peer: &Peer, on_enter: &O
             return;
         }
         let (answer, is_last) = match line {
-            Err(error) => (Answer::from(&error), true),
+            Err(error) => (Answer::from(error), true),
             Ok(line) => match parse(&line) {
                 Ok(request) if !peer.may_commit(savers, request.token) => {
-                    (Answer::from(&CommitError::NoAttempt(request.token)), false)
+                    (Answer::from(CommitError::NoAttempt(request.token)), false)
                 }
                 Ok(request) => (savers.serve(request).await, false),
-                Err(error) => (Answer::from(&error), false),
+                Err(error) => (Answer::from(error), false),
             },
         };
         if !send(&mut write, &answer).await || is_last {

@@ -5,20 +5,18 @@
 //! then be refused, and the next attempt could get files that the program does not regard as
 //! complete.
 
-use crate::committed;
 use crate::saver::Saver;
-use crate::sent::Sent;
 use crate::snapshot::scan::{ms, since_1970};
 use muster_grading::names::{FileClass, is_temporary, role_of};
 use muster_host::file_clock::FileClock;
 use muster_host::running_stderr;
 use muster_model::artifacts::tree::times::Modified;
 use muster_model::sort::Order;
+use muster_saving::Summary;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 /// Minimum and maximum time between two looks at the checkpoint directory of a running task, ms. Within
 /// these limits, the time is a quarter of the task's age.
@@ -58,7 +56,7 @@ impl Saver {
     pub fn look_for_uncommitted(self: &Arc<Self>, now: u64, started: u64) {
         let mut looks = self.looks.lock();
         let commits = self.whose.spec.is_watched() || self.whose.resumed.is_some();
-        if commits || now < looks.next || self.has_asked.load(Ordering::Relaxed) {
+        if commits || now < looks.next || self.summary().has_saves {
             return;
         }
         let pause = (now.saturating_sub(started) / 4).clamp(EVERY_MIN_MS, EVERY_MAX_MS);
@@ -86,13 +84,7 @@ impl Saver {
             looks.files = files;
             has_next || now.saturating_sub(first) >= COMMITS_WITHIN_MS
         };
-        // An earlier agent may have committed some.
-        let commits = || {
-            self.has_asked.load(Ordering::Relaxed)
-                || !committed::read(&self.whose.root).is_empty()
-                || Sent::load(&self.whose.root).committed().is_some()
-        };
-        if !is_certain || commits() {
+        if !is_certain || self.summary().has_saves || self.whose.has_committed() {
             return None;
         }
         *self.looks.lock() = Looks { next: u64::MAX, ..Looks::default() };
@@ -114,8 +106,8 @@ impl Saver {
     /// The saves of an ended task that nothing has committed, for its log. `None` if there are
     /// none, or if the program commits by itself.
     pub async fn never_committed(&self) -> Option<String> {
-        let has_asked = self.has_asked.load(Ordering::Relaxed);
-        if self.whose.spec.is_watched() || has_asked || self.newest().await.is_some() {
+        let commits = |summary: &Summary| summary.has_saves || summary.step.is_some();
+        if self.whose.spec.is_watched() || commits(&self.summary()) {
             return None;
         }
         let dir = self.whose.dir.clone();
@@ -142,6 +134,17 @@ fn saved_in(dir: &Path) -> Files {
         Some((path.to_owned(), SavedFile { ino: found.ino(), size: found.len(), created, modified }))
     };
     walkdir::WalkDir::new(dir).min_depth(1).into_iter().flatten().filter_map(saved).collect()
+}
+
+/// When a file in a checkpoint directory was last written, ms since 1970. Logs and tables do not count. Blocks.
+pub(crate) fn last_write_ms(dir: &Path) -> Option<i64> {
+    let written = |entry: walkdir::DirEntry| {
+        entry.path().strip_prefix(dir).ok()?.to_str().filter(|path| !FileClass::of(path).only_grows())?;
+        let modified =
+            since_1970(entry.metadata().ok().filter(std::fs::Metadata::is_file)?.modified().ok()?)?;
+        Some(FileClock::like(modified).latest_ms(modified))
+    };
+    walkdir::WalkDir::new(dir).min_depth(1).into_iter().flatten().filter_map(written).max()
 }
 
 fn continues(ended: Modified, begun: Modified) -> bool {
@@ -180,10 +183,10 @@ fn counted(files: usize, [one, several]: [&str; 2]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkpoint_test::{Rig, TOKEN};
+    use crate::checkpoint_test::{Rig, TOKEN, exit};
     use crate::protocol::Commit;
+    use crate::sent::Sent;
     use muster_model::jobs::job_spec::CheckpointSpec;
-    use std::time::Duration;
 
     #[tokio::test]
     async fn uncommitted_saves_are_named_unless_the_program_commits() {
@@ -195,11 +198,11 @@ mod tests {
             (1..=7).for_each(|epoch| rig.write(&format!("epoch_{epoch}.pkl"), "weights"));
             if commits {
                 let commit = Commit { path: "epoch_7.pkl".into(), step: 7, single: false, timeout: None };
-                assert_eq!(rig.saver.commit(commit).await.unwrap(), 7);
+                assert_eq!(rig.saver.commit(commit).await.unwrap().step, 7);
             }
             assert_eq!(rig.saver.uncommitted(70_000), None, "the program may be about to commit them");
             let hint = rig.saver.uncommitted(80_000);
-            assert!(rig.saver.finish(crate::Manner::Killed, Duration::from_secs(60)).await);
+            assert!(rig.saver.finish(exit(crate::Manner::Killed)).await.is_in_time);
             let (is_left, begin) = (!commits, "7 files in $MUSTER_CHECKPOINT_DIR");
             assert_eq!(hint.is_some_and(|hint| hint.starts_with(&format!("{begin} are not"))), is_left);
             let end = rig.saver.never_committed().await;

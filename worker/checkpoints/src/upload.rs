@@ -9,6 +9,7 @@ use crate::committed::mark;
 use crate::known::{Base, KnownFile, sample};
 use crate::listing::{Kind, Listing, Stamp};
 use crate::manifest::{DirRow, FileRow, LinkRow, MANIFEST_MAX, Manifest, Of, sha256};
+use crate::saver::CaptureNamer;
 use crate::sent::Sent;
 use bytes::Bytes;
 use muster_blobs::{BlobError, Store};
@@ -68,6 +69,7 @@ pub struct What<'a> {
     pub path: &'a Path,
     /// The files of a folder, in place of those at the path.
     pub held: Option<&'a Arc<Listing>>,
+    pub results: Option<&'a CaptureNamer>,
 }
 
 /// Files that the store may already have.
@@ -109,13 +111,13 @@ pub async fn store_checkpoint(store: &Store, what: What<'_>, have: Have<'_>) -> 
         Err(BlobError::Missing { .. }) => None,
         Err(error) => return Err(error.into()),
     };
-    let (known, times) = match &before {
+    let (known, earlier) = match &before {
         None => (None, None),
         Some(bytes) => {
             let step = what.of.step;
             let stored = Manifest::decode(bytes, what.of, None);
             let stored = stored.map_err(|source| CommitError::Stored { step, source })?;
-            (Some(Base::of_manifest(&stored)), Some(stored.times))
+            (Some(Base::of_manifest(&stored)), Some((stored.times, stored.results)))
         }
     };
     // 2. Upload the files. If the step was stored before, all files must already be in the store.
@@ -178,8 +180,12 @@ pub async fn store_checkpoint(store: &Store, what: What<'_>, have: Have<'_>) -> 
     blocking(move || again.check()).await?;
     // 4. Store the manifest.
     let mut manifest = manifest_of(&what, &listing, &files);
-    // The same files are the same checkpoint, even if they were written again.
-    manifest.times = times.unwrap_or(manifest.times);
+    match (earlier, what.results) {
+        // The same files are the same checkpoint, even if they were written again.
+        (Some(earlier), _) => (manifest.times, manifest.results) = earlier,
+        (None, Some(namer)) => manifest.results = namer.name().await,
+        (None, None) => {}
+    }
     let bytes = manifest.encode();
     if bytes.len() > MANIFEST_MAX {
         return Err(CommitError::LargeManifest { bytes: bytes.len() });

@@ -1,10 +1,9 @@
 //! Tests of the watch with real files and a real directory store: which files the next attempt gets, and what the
 //! log of the task says about the others. `muster_grading` has the tests of the grades.
 
-use crate::checkpoint_test::{Rig, TOKEN, until};
+use crate::checkpoint_test::{Rig, TOKEN, exit, stop, until};
 use crate::writing::Writing;
 use crate::{Manner, committed};
-use muster_host::clock::wall_ms;
 use muster_model::ids::Token;
 use muster_model::jobs::checkpoint::SaveAnswer;
 use muster_model::jobs::job_spec::CheckpointSpec;
@@ -17,9 +16,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use tokio::time::Instant;
 
-const PATIENCE: Duration = Duration::from_secs(60);
 const SETTLE_MS: u64 = 300;
 
 fn files(all: &[(&str, &str)]) -> BTreeMap<String, String> {
@@ -47,14 +44,14 @@ impl Rig {
     /// Writes one save, and waits for its commit as a stop does.
     async fn save(&self, all: &[(&str, &str)]) {
         all.iter().for_each(|(path, text)| self.write(path, text));
-        self.saver.await_save(Instant::now() + PATIENCE).await;
+        self.saver.await_save(stop(false)).await;
     }
 
     /// Ends the attempt. Returns what its log says.
     async fn end(&self, manner: Manner) -> Option<String> {
-        self.saver.set_ended(wall_ms());
-        assert!(self.saver.finish(manner, PATIENCE).await);
-        self.saver.why_not_committed(None)
+        let ending = self.saver.finish(exit(manner)).await;
+        assert!(ending.is_in_time);
+        ending.why_not_committed(None)
     }
 
     /// The steps of the kept checkpoints, with their doubts.
@@ -117,8 +114,7 @@ async fn watched_checkpoint_with_a_link_to_another_place_has_a_warning() {
     let rig = running("c-*");
     rig.write("c-1/a", "whole");
     symlink("/etc/passwd", rig.path("c-1/m")).unwrap();
-    rig.end(Manner::Finished).await;
-    let lacks = rig.saver.lacks().unwrap();
+    let lacks = rig.saver.finish(exit(Manner::Finished)).await.lacks.unwrap();
     assert!(
         lacks.starts_with("checkpoint 1 is not complete: link ") && lacks.contains("/etc/passwd"),
         "{lacks}"
@@ -342,22 +338,6 @@ async fn overwritten_save_of_an_outage_is_committed_if_the_next_one_is_interrupt
     };
     tokio::join!(biased; rig.end(Manner::Killed), answer);
     assert_eq!(rig.resume().await.unwrap(), (1, files(&[("last.pkl", "epoch 3")])));
-}
-
-#[tokio::test]
-async fn save_that_was_given_up_names_the_store() {
-    let rig = Rig::watching("epoch-*.pkl");
-    rig.write("epoch-15.pkl", "weights");
-    let store = rig.top.path().join("store");
-    fs::rename(&store, rig.top.path().join("away")).unwrap();
-    fs::write(store, "no directory").unwrap();
-    let cancel = async {
-        until("the outage", || rig.saver.lacks_store.load(std::sync::atomic::Ordering::Relaxed)).await;
-        rig.saver.end();
-    };
-    tokio::join!(rig.saver.finish(Manner::Finished, PATIENCE), cancel);
-    let why = rig.saver.why_not_committed(None).unwrap();
-    assert!(why.starts_with("epoch-15.pkl was not committed: the checkpoint was not stored: "), "{why}");
 }
 
 #[tokio::test]

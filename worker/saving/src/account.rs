@@ -74,8 +74,9 @@ pub struct Summary {
     /// The folder of the running task changes without a complete checkpoint.
     pub risk: Option<RiskWarning>,
     pub guessed: Arc<GuessedSaves>,
-    /// The results of the newest save.
+    /// The results of the newest save, and whether their capture has still to end.
     pub results: RankResults,
+    pub is_capturing: bool,
     /// Set when the attempt is over.
     pub ending: Option<Ending>,
 }
@@ -253,6 +254,7 @@ impl Rank {
             risk: self.risk.warning.clone().filter(|_| self.exited().is_none() && !self.is_abandoned),
             guessed: self.account.guessed.clone(),
             results: self.results.state(self.setup.token),
+            is_capturing: self.results.is_capturing(),
             ending: matches!(self.phase, Phase::Over(_)).then(|| self.ending()),
         }
     }

@@ -290,7 +290,7 @@ async fn run_worker(
     // 5. Start the loop.
     let (internal, internal_events) = unbounded_channel();
     let told = internal.clone();
-    let tell = move |token, saved| drop(told.send(Internal::Saved { token, saved }));
+    let tell = move |token, report| drop(told.send(Internal::Stored { token, report }));
     let mut savers = Savers::new(store.clone(), place.clone(), Box::new(tell));
     savers.copy_metrics = Some(|root| crate::usage::printed::copy(root, false));
     savers.stash = muster_checkpoints::Stash::open(&config.data_dir, cache.disk().clone());

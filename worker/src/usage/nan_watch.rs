@@ -273,6 +273,8 @@ mod tests {
             root: top.path().to_owned(),
             dir: top.path().join("ckpt"),
             processes: AttemptProcesses::default(),
+            outlasts_deadline: false,
+            results: None,
         };
         NanWatch::new(&whose, guarded.map(str::to_owned)).finish().0
     }

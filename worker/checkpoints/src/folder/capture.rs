@@ -2,7 +2,7 @@
 //! existed together. Everything here blocks.
 
 use super::filling::filling;
-use super::holding::{Capture, Capturer, CommitFacts};
+use super::holding::{Capture, Capturer, CommitFacts, SnapshotFiles};
 use super::notes::FolderNotes;
 use super::selection::SelectedEntry;
 use super::watcher::Watcher;
@@ -12,10 +12,9 @@ use crate::snapshot::busy::{BusyCopies, BusyFile, BusyFiles, BusyWriters, Urgenc
 use crate::snapshot::held::{changed, is_changed, is_full};
 use crate::snapshot::scan::{Node, Version};
 use muster_grading::names::{FileClass, ancestors, is_scratch_of_database, is_table, name_of};
-use muster_grading::pairing::SaveId;
-use muster_grading::{Candidate, CandidateKind, SaveFacts, Scope, Weight};
-use muster_model::jobs::checkpoint::Sha256;
+use muster_grading::{Candidate, CandidateKind, Scope};
 use muster_model::training::grade::{Doubt, DoubtKind};
+use muster_saving::Snapshot;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io;
 use std::path::Path;
@@ -24,72 +23,39 @@ use std::time::{Duration, Instant};
 /// The files that SQLite and DuckDB may have beside a database at the instant of a snapshot.
 const DATABASE_FILES: [&str; 5] = ["", "-journal", "-wal", "-shm", ".wal"];
 
-/// The folder at one instant.
-#[derive(Debug)]
-pub(super) struct Snapshot {
-    pub kind: CandidateKind,
-    pub doubt: Option<Doubt>,
-    pub weight: Weight,
-    pub save: SaveFacts,
-    pub id: SaveId,
-    pub content: Held,
-    /// The files that are not finished, that have changed during their copy, or that had no space for one.
-    pub doubtful_files: Vec<String>,
-    /// The files of the folder that it has whole, as they are there, with their names in it.
-    pub sources: HashMap<String, (String, Node)>,
-    /// With `watch` alone: what [`committed`] records.
-    pub marks: Vec<(String, Sha256)>,
-    /// The last scan that it has all of.
-    pub scan: u64,
-    pub made: Instant,
-    /// The size of its copies.
-    pub copied: u64,
-}
-
 impl Watcher {
-    /// Makes a snapshot of the last listing. `None` if it would be the last one again, unless it `is_needed`.
+    /// Holds the files of a snapshot of the last listing. `None` if it would be the last one again, unless it `is_needed`.
     ///
     /// # Errors
     /// [`changed`] if the program has changed the folder since the listing, or errors of the file system.
     pub fn capture(
         &self,
         candidate: &Candidate,
-        id: SaveId,
+        mut snapshot: Snapshot,
         commits: &CommitFacts,
         is_needed: bool,
-    ) -> io::Result<Option<Snapshot>> {
-        let mut snapshot = self.begin(candidate, id);
+    ) -> io::Result<Option<(Snapshot, SnapshotFiles)>> {
+        let warnings = self.listing.scan.warnings.clone();
+        snapshot.doubt = snapshot.doubt.or_else(|| self.loss_of_restored(candidate));
+        snapshot.lacks = warnings.first().map(ToString::to_string);
+        snapshot.scan =
+            if candidate.left_out.is_empty() { self.changed } else { self.changed.saturating_sub(1) };
+        let mut files =
+            SnapshotFiles { content: Held { warnings, ..Held::default() }, ..SnapshotFiles::default() };
         if self.place.is_shared {
             let shared = Some(self.place.path.display().to_string());
-            snapshot.content.notes = Some(FolderNotes { shared, ..FolderNotes::default() });
-            return Ok(Some(snapshot));
+            files.content.notes = Some(FolderNotes { shared, ..FolderNotes::default() });
+            return Ok(Some((snapshot, files)));
         }
         let capturer = &mut *self.capturer.borrow_mut();
         capturer.directory.prepare(&capturer.owned);
-        let capture = Capture { capturer, commits, snapshot, open: 0, nodes: BTreeMap::new() };
-        let (snapshot, fingerprint) = self.fill(capture, candidate)?;
+        let mut capture = Capture { capturer, commits, snapshot, files, open: 0, nodes: BTreeMap::new() };
+        let fingerprint = self.fill(&mut capture, candidate)?;
+        let Capture { capturer, snapshot, files, .. } = capture;
         let still_mapped = self.writers.open.iter().filter(|(_, it)| it.is_mapped && !self.has_ended);
         capturer.mapped = still_mapped.map(|(path, _)| path.clone()).collect();
         let is_new = capturer.fingerprint.replace(fingerprint) != Some(fingerprint);
-        Ok((is_needed || is_new).then_some(snapshot))
-    }
-
-    fn begin(&self, candidate: &Candidate, id: SaveId) -> Snapshot {
-        let doubt = candidate.doubt.clone().or_else(|| self.loss_of_restored(candidate));
-        Snapshot {
-            kind: candidate.kind,
-            doubt: doubt.clone(),
-            weight: candidate.weight,
-            save: candidate.save.clone(),
-            id,
-            content: Held { warnings: self.listing.scan.warnings.clone(), doubt, ..Held::default() },
-            doubtful_files: candidate.unfinished.iter().cloned().collect(),
-            sources: HashMap::new(),
-            marks: Vec::new(),
-            scan: if candidate.left_out.is_empty() { self.changed } else { self.changed.saturating_sub(1) },
-            made: Instant::now(),
-            copied: 0,
-        }
+        Ok((is_needed || is_new).then_some((snapshot, files)))
     }
 
     /// The doubt about an amendment that would take data from the resumed checkpoint: the program has begun an open
@@ -118,13 +84,14 @@ impl Watcher {
         now.is_some_and(|now| now * 2 < *before)
     }
 
-    fn fill(&self, mut capture: Capture<'_>, candidate: &Candidate) -> io::Result<(Snapshot, blake3::Hash)> {
+    /// Returns what identifies the snapshot.
+    fn fill(&self, capture: &mut Capture<'_>, candidate: &Candidate) -> io::Result<blake3::Hash> {
         let top = &self.place.path;
         let selected = self.place.with_rights(|| self.select(candidate));
         if self.settings.scope != Scope::Folder && (candidate.doubt.is_none() || self.has_ended) {
             let tops = self.place.with_rights(|| self.listing.tops(candidate, &self.grader, top));
             let mark = |path: &str| Some((path.to_owned(), committed::content(top, path)?));
-            capture.snapshot.marks =
+            capture.files.marks =
                 tops.into_iter().filter_map(|it| mark(if it.is_empty() { "." } else { it })).collect();
         }
         let (busy, quiet): (Vec<_>, Vec<_>) =
@@ -133,12 +100,12 @@ impl Watcher {
         self.await_tick(&quiet, candidate);
         self.verify(&quiet, candidate)?;
         // 2. Hold the files as they were then.
-        self.place.with_rights(|| quiet.iter().try_for_each(|entry| self.hold(&mut capture, *entry)))?;
+        self.place.with_rights(|| quiet.iter().try_for_each(|entry| self.hold(capture, *entry)))?;
         self.verify_young(&quiet)?;
         // 3. The busy files have their own instant, at which the others must still be the same.
         if !busy.is_empty() {
             let began = Instant::now();
-            self.hold_busy(&mut capture, &busy, candidate)?;
+            self.hold_busy(capture, &busy, candidate)?;
             if self.is_overtaken(&quiet, candidate, began.elapsed())? {
                 let doubtful = &mut capture.snapshot.doubtful_files;
                 doubtful.extend(busy.iter().map(|entry| entry.name.to_owned()));
@@ -348,10 +315,10 @@ impl Watcher {
         Ok(())
     }
 
-    /// Completes the description of the files. Also returns what identifies the snapshot.
-    fn finish(&self, capture: Capture<'_>, selected: &[SelectedEntry<'_>]) -> (Snapshot, blake3::Hash) {
-        let Capture { mut snapshot, nodes, capturer, .. } = capture;
-        let content = &mut snapshot.content;
+    /// Completes the description of the files. Returns what identifies the snapshot.
+    fn finish(&self, capture: &mut Capture<'_>, selected: &[SelectedEntry<'_>]) -> blake3::Hash {
+        let Capture { snapshot, files, nodes, capturer, .. } = capture;
+        let content = &mut files.content;
         let dirs = nodes.iter().filter(|(_, node)| node.is_dir());
         content.dir_times = dirs.map(|(name, node)| (name.clone(), node.modified)).collect();
         // The directories above a matching one do not match.
@@ -365,7 +332,7 @@ impl Watcher {
         let skipped = selected.first().map_or("", |entry| &entry.path[..entry.path.len() - entry.name.len()]);
         for entry in &mut content.entries {
             if let Kind::Link { to } = &mut entry.kind
-                && let Ok(inside) = muster_host::task_paths::on_worker(Path::new(to), &self.root)
+                && let Ok(inside) = muster_host::task_paths::on_worker(Path::new(to), &self.whose.root)
                     .strip_prefix(self.place.path.join(skipped))
             {
                 // The task has the path of its attempt, which the next one does not have.
@@ -377,7 +344,7 @@ impl Watcher {
             let has_own_save =
                 snapshot.save.serial > 0 && !snapshot.save.has_only_side_files && snapshot.doubt.is_none();
             content.notes =
-                Some(FolderNotes { is_resized: self.is_resized && !has_own_save, ..self.notes(&nodes) });
+                Some(FolderNotes { is_resized: self.is_resized && !has_own_save, ..self.notes(nodes) });
         }
         let mut identity = blake3::Hasher::new();
         identity.update(format!("{:?}", snapshot.doubt.as_ref().map(|doubt| doubt.kind)).as_bytes());
@@ -390,7 +357,7 @@ impl Watcher {
                 format!("{name:?}{:?}{:?}{:?}{digest:?}", node.kind, node.changed, node.version).as_bytes(),
             );
         }
-        (snapshot, identity.finalize())
+        identity.finalize()
     }
 
     fn notes(&self, nodes: &BTreeMap<String, Node>) -> FolderNotes {
@@ -433,14 +400,14 @@ impl Watcher {
 mod tests {
     use super::*;
     use crate::checkpoint_test::Rig;
-    use crate::folder::place::SavesRecord;
-    use crate::folder::scans::Moment;
+    use crate::snapshot::PauseGate;
+    use muster_saving::Moment;
 
     #[tokio::test]
     async fn held_save_outlasts_the_next_one_during_a_long_copy_of_busy_files() {
         let rig = Rig::watching("*.pt");
         rig.write("model.pt", "one");
-        let mut watcher = Watcher::new(&rig.saver.whose, SavesRecord::default(), None).unwrap();
+        let mut watcher = Watcher::new(&rig.saver.whose, None, PauseGate::default()).unwrap();
         watcher.scan(Moment::Running).unwrap();
         let mut save = watcher.grader.present(watcher.scanned_ms);
         save.doubt = None;
@@ -456,7 +423,7 @@ mod tests {
         for (byte, is_lost) in [("y", false), ("\0", true)] {
             let rig = Rig::watching("*.bin");
             rig.write("replay.bin", &"x".repeat(1_000));
-            let mut watcher = Watcher::new(&rig.saver.whose, SavesRecord::default(), None).unwrap();
+            let mut watcher = Watcher::new(&rig.saver.whose, None, PauseGate::default()).unwrap();
             watcher.scan(Moment::Running).unwrap();
             watcher.start = crate::folder::place::Start::entries_of(&watcher.listing.scan.tree);
             watcher.fillings = crate::folder::filling::fillings(&watcher.place.path, &watcher.start);

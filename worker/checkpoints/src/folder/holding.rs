@@ -1,15 +1,20 @@
 //! Keeps the content of one file for a snapshot: as a copy, as an open file, or by the digest under which the store
 //! has it. Everything here blocks.
 
-use super::capture::Snapshot;
+use super::place::SavesRecord;
 use super::selection::{FolderListing, SelectedEntry};
-use crate::listing::{Entry, Kind, Stamp};
+use crate::committed;
+use crate::known::Base;
+use crate::listing::{Entry, Held, Kind, Stamp};
 use crate::saver::Whose;
+use crate::snapshot::PauseGate;
 use crate::snapshot::busy::BusyCopier;
 use crate::snapshot::held::{CopyDirectory, HeldFile, changed, is_full, open_original, whole_lines};
 use crate::snapshot::scan::Node;
 use muster_grading::names::FileClass;
 use muster_host::file_system::OpenFiles;
+use muster_model::jobs::checkpoint::Sha256;
+use muster_saving::{NewestCommit, Snapshot};
 use muster_store::Digest;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
@@ -26,19 +31,52 @@ const OPEN_MAX: usize = 64;
 const OPEN_AT_END_MAX: usize = 256;
 
 /// The files of the folder that the newest checkpoint has, by path.
-pub(super) type StoredFiles = HashMap<String, StoredFile>;
+pub(crate) type StoredFiles = HashMap<String, StoredFile>;
 
 #[derive(Debug)]
-pub(super) struct StoredFile {
+pub(crate) struct StoredFile {
     pub name: String,
     pub node: Node,
     pub digest: Digest,
 }
 
-/// What a snapshot needs to know of the commits.
+/// The files of a [`Snapshot`].
 #[derive(Debug, Default)]
-pub(super) struct CommitFacts {
+pub(crate) struct SnapshotFiles {
+    pub content: Held,
+    /// The files of the folder that it has whole, as they are there, with their names in it.
+    pub(super) sources: HashMap<String, (String, Node)>,
+    /// With `watch` alone: what [`committed`] records.
+    pub(super) marks: Vec<(String, Sha256)>,
+}
+
+impl SnapshotFiles {
+    /// The files of the folder that its checkpoint has.
+    pub fn stored_in(&self, base: &Base) -> StoredFiles {
+        let stored = self.sources.iter().filter_map(|(path, (name, node))| {
+            let digest = base.file(name)?.digest();
+            Some((path.clone(), StoredFile { name: name.clone(), node: node.clone(), digest }))
+        });
+        stored.collect()
+    }
+
+    /// Records its commit in the directory of the attempt. Without that, a restarted agent commits it again.
+    pub fn record(&self, root: &Path, newest: NewestCommit, is_complete: bool) {
+        let stamps = self.sources.iter().filter_map(|(path, (_, node))| Some((path.clone(), *node.stamp()?)));
+        let files = if is_complete { stamps.collect() } else { SavesRecord::read(root).files };
+        let habits = self.content.habits.clone().unwrap_or_default();
+        SavesRecord { habits, files, newest: Some(newest) }.write(root);
+        if !self.marks.is_empty() {
+            committed::record_all(root, &self.marks, newest.address.step);
+        }
+    }
+}
+
+/// What a snapshot needs to know of the commits.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct CommitFacts {
     pub stored: Option<Arc<StoredFiles>>,
+    /// A file has changed during its upload, so each one needs a copy.
     pub copies_all: bool,
     pub open_files: OpenFiles,
     /// Cancelled when the last process of the program has ended.
@@ -81,11 +119,11 @@ pub(super) struct Capturer {
 }
 
 impl Capturer {
-    pub fn new(whose: &Whose) -> Self {
+    pub fn new(whose: &Whose, pauses: PauseGate) -> Self {
         Self {
             directory: CopyDirectory::new(&whose.root),
             owned: whose.dir.clone(),
-            copier: BusyCopier::new(),
+            copier: BusyCopier::new(pauses),
             cache: HashMap::new(),
             mapped: HashSet::new(),
             fingerprint: None,
@@ -116,6 +154,7 @@ pub(super) struct Capture<'a> {
     pub capturer: &'a mut Capturer,
     pub commits: &'a CommitFacts,
     pub snapshot: Snapshot,
+    pub files: SnapshotFiles,
     pub open: usize,
     /// The entries by their names in the checkpoint, as the folder has them.
     pub nodes: BTreeMap<String, Node>,
@@ -142,7 +181,7 @@ impl Capture<'_> {
     /// Adds an entry. A file without `held` content is the [`Self::known`] version.
     pub fn add(&mut self, entry: SelectedEntry<'_>, held: Option<Arc<HeldFile>>, is_whole: bool) {
         let SelectedEntry { path, name, node } = entry;
-        let content = &mut self.snapshot.content;
+        let content = &mut self.files.content;
         let mut kind = node.kind.clone();
         if let Kind::File { stamp, .. } = &mut kind {
             let stored = self.commits.stored.as_ref().and_then(|all| all.get(path));
@@ -159,7 +198,7 @@ impl Capture<'_> {
                 content.files.insert(name.to_owned(), held);
             }
             if is_whole {
-                self.snapshot.sources.insert(path.to_owned(), (name.to_owned(), node.clone()));
+                self.files.sources.insert(path.to_owned(), (name.to_owned(), node.clone()));
             }
         }
         content.entries.push(Entry { path: name.to_owned(), kind });

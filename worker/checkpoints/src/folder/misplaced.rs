@@ -2,13 +2,13 @@
 //! match, or on too few ranks. Everything here blocks.
 
 use super::watcher::Watcher;
-use crate::saver::Saver;
 use crate::snapshot::held::is_own_directory;
 use crate::snapshot::scan::Node;
 use muster_grading::names::{FileClass, is_temporary, is_usual_save};
 use muster_grading::{PATIENCE, Scope};
 use muster_host::file_clock::changed_at;
 use muster_model::training::grade::DoubtKind;
+use muster_saving::ScanOrder;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -47,16 +47,18 @@ fn saves_in_right_place(watcher: &Watcher) -> bool {
     is_named_by_user || (watcher.grader.habits().has_recurring_data() && is_usual_save(&save.name))
 }
 
-impl Saver {
-    pub(super) fn look_for_obstacles(&self, watcher: &mut Watcher) {
-        let pace = &mut watcher.searches;
-        if pace.next > Instant::now() || self.has_asked.load(std::sync::atomic::Ordering::Relaxed) {
-            return;
+impl Watcher {
+    /// Why the saves are not committed, if it is time to look for that.
+    pub(super) fn obstacles(&mut self, order: &ScanOrder) -> Vec<String> {
+        let mut obstacles = Vec::new();
+        let pace = &mut self.searches;
+        if pace.next > Instant::now() || order.has_asked {
+            return obstacles;
         }
         pace.next = Instant::now() + (pace.began.elapsed() / 4).clamp(EVERY_MIN, EVERY_MAX);
-        let present = watcher.grader.present(watcher.scanned_ms);
+        let present = self.grader.present(self.scanned_ms);
         let is_overdue =
-            watcher.scanned_ms - present.save.ended_ms >= watcher.settings.settle_ms.saturating_mul(PATIENCE);
+            self.scanned_ms - present.save.ended_ms >= self.settings.settle_ms.saturating_mul(PATIENCE);
         if let Some(doubt) = present.doubt.filter(|doubt| {
             doubt.kind == DoubtKind::DiskFull || (is_overdue && doubt.kind == DoubtKind::Undeclared)
         }) {
@@ -65,45 +67,45 @@ impl Saver {
             } else {
                 "name the file that the program writes last"
             };
-            self.report_obstacle(format!("the newest save is doubtful, because {doubt}; {next}"));
+            obstacles.push(format!("the newest save is doubtful, because {doubt}; {next}"));
         }
-        if watcher.searches.has_warned || saves_in_right_place(watcher) || watcher.grader.has_round() {
-            return;
+        if self.searches.has_warned || saves_in_right_place(self) || self.grader.has_round() {
+            return obstacles;
         }
-        let found = self.silent_rank(watcher).or_else(|| self.misplaced(watcher));
-        let before = std::mem::replace(&mut watcher.searches.found, found.clone());
-        if let Some(why) = found.filter(|_| before.is_some() && self.folder.obstacle().is_none()) {
-            watcher.searches.has_warned = true;
-            self.report_obstacle(why);
+        let found = self.silent_rank(order).or_else(|| self.misplaced());
+        let before = std::mem::replace(&mut self.searches.found, found.clone());
+        if let Some(why) = found.filter(|_| before.is_some() && !order.has_obstacle && obstacles.is_empty()) {
+            self.searches.has_warned = true;
+            obstacles.push(why);
         }
+        obstacles
     }
 
     /// Only its own worker can tell a rank that saves nothing from one whose upload is slow.
-    fn silent_rank(&self, watcher: &Watcher) -> Option<String> {
-        let (awaited, since) = self.folder.status.lock().awaited?;
-        let is_late =
-            since.elapsed() >= BEGINS_WITHIN.max(Duration::from_millis(self.whose.spec.settle_ms) * 2);
-        let is_empty = watcher.changed == 0 && watcher.listing.others.is_empty();
+    fn silent_rank(&self, order: &ScanOrder) -> Option<String> {
+        let (step, waited_ms) = order.awaited_step?;
+        let is_late = Duration::from_millis(waited_ms)
+            >= BEGINS_WITHIN.max(Duration::from_millis(self.whose.spec.settle_ms) * 2);
+        let is_empty = self.changed == 0 && self.listing.others.is_empty();
         let rank = self.whose.rank;
         let remedy = if rank == 0 {
             "let each rank save"
         } else {
             "if only rank 0 saves, set `checkpoint.single: true`"
         };
-        (watcher.settings.scope == Scope::MatchesOfGang && is_late && is_empty).then(|| {
+        (self.settings.scope == Scope::MatchesOfGang && is_late && is_empty).then(|| {
             format!(
-                "no checkpoint can be committed: step {} needs a part of each rank, and rank {rank} has saved \
-                 nothing; {remedy}",
-                awaited.step
+                "no checkpoint can be committed: step {step} needs a part of each rank, and rank {rank} has saved \
+                 nothing; {remedy}"
             )
         })
     }
 
     /// Says where the task has saved, if no checkpoint gets that.
-    pub(super) fn misplaced(&self, watcher: &Watcher) -> Option<String> {
+    pub(super) fn misplaced(&self) -> Option<String> {
         let spec = &self.whose.spec;
         let Some(dir) = spec.dir.as_deref() else {
-            let mut others = watcher.listing.others.keys();
+            let mut others = self.listing.others.keys();
             if let Some(path) = others.find(|path| {
                 !is_temporary(path) && matches!(FileClass::of(path), FileClass::Data | FileClass::Text)
             }) {
@@ -112,23 +114,22 @@ impl Saver {
                     spec.watch.as_deref().unwrap_or_default()
                 ));
             }
-            let pattern = watcher.settings.watch.as_ref().filter(|pattern| !pattern.is_whole())?;
-            let path = self.new_file(watcher, &self.start_dir(), &|path| {
+            let pattern = self.settings.watch.as_ref().filter(|pattern| !pattern.is_whole())?;
+            let path = self.new_file(&self.start_dir(), &|path| {
                 pattern.covers(path) && FileClass::of(path) == FileClass::Data
             })?;
             return Some(format!(
                 "the task has saved {path} in its working directory; only files in $MUSTER_CHECKPOINT_DIR are committed"
             ));
         };
-        if let Some(path) = self.new_file(watcher, &self.whose.dir, &|path| {
-            !is_own_directory(path) && !FileClass::of(path).only_grows()
-        }) {
+        if let Some(path) = self
+            .new_file(&self.whose.dir, &|path| !is_own_directory(path) && !FileClass::of(path).only_grows())
+        {
             return Some(format!(
                 "the task has saved {path:?} in $MUSTER_CHECKPOINT_DIR, and only `checkpoint.dir` is committed; let it save in {dir:?}"
             ));
         }
-        let path =
-            self.new_file(watcher, &self.start_dir(), &is_usual_save).filter(|_| self.whose.rank == 0)?;
+        let path = self.new_file(&self.start_dir(), &is_usual_save).filter(|_| self.whose.rank == 0)?;
         Some(format!(
             "the task has saved {path:?} outside of `checkpoint.dir`, which is {dir:?}, so no later attempt gets it; \
              set `checkpoint.dir` to the folder in which the program saves"
@@ -140,21 +141,20 @@ impl Saver {
     }
 
     /// A file below `top`, outside of the watched folder, that the task has written and that `is_save` selects.
-    fn new_file(&self, watcher: &Watcher, top: &Path, is_save: &dyn Fn(&str) -> bool) -> Option<String> {
+    fn new_file(&self, top: &Path, is_save: &dyn Fn(&str) -> bool) -> Option<String> {
         // The copy of the job's workdir is complete when this file exists.
         let placed = self.whose.root.join("placed").metadata().map_or((0, 0), |it| changed_at(&it));
         // A file from before the last save may be a download, or the original of that save.
-        let saved_ms =
-            watcher.grader.last_save().filter(|save| save.has_data).map_or(0, |save| save.ended_ms);
+        let saved_ms = self.grader.last_save().filter(|save| save.has_data).map_or(0, |save| save.ended_ms);
         // A shipped file has the time of modification of another machine.
         let is_new = |node: &Node| {
-            node.modified.min(node.changed) >= placed && watcher.clock.earliest_ms(node.modified) > saved_ms
+            node.modified.min(node.changed) >= placed && self.clock.earliest_ms(node.modified) > saved_ms
         };
         let is_searched = |entry: &walkdir::DirEntry| {
             let name = entry.file_name().to_string_lossy();
-            !name.starts_with('.') && !SKIPPED.contains(&&*name) && entry.path() != watcher.place.path
+            !name.starts_with('.') && !SKIPPED.contains(&&*name) && entry.path() != self.place.path
         };
-        watcher.place.with_rights(|| {
+        self.place.with_rights(|| {
             let entries =
                 walkdir::WalkDir::new(top).min_depth(1).into_iter().filter_entry(is_searched).flatten();
             entries.take(ENTRIES_MAX).filter(|entry| entry.file_type().is_file()).find_map(|entry| {

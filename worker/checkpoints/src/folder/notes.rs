@@ -148,4 +148,3 @@ pub(crate) fn retain(part: &mut Manifest, keeps: impl Fn(&str) -> bool, is_gone:
     part.dirs.retain(|row: &DirRow| keep(used.contains(&row.path) || !ancestors(&row.path).any(&is_gone)));
     part.times = kept;
 }
-

@@ -1,12 +1,12 @@
 //! `attempts/TOKEN/folder`: where the folder of an attempt is, and what it had before the program started.
 //! A restarted agent continues from this record, and from `folder-saves`.
 
-use super::numbering::NewestCommit;
 use crate::listing::Stamp;
 use crate::saver::Whose;
 use crate::snapshot::scan::{Node, Tree};
 use muster_grading::Habits;
 use muster_host::replace::replace;
+use muster_saving::{GangLayout, NewestCommit};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
@@ -115,23 +115,14 @@ impl Start {
     }
 }
 
-/// The gang of an attempt with `dir` or `watch`.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct GangRecord {
-    pub size: u32,
-    /// All ranks save in one folder.
-    pub is_shared: bool,
+/// Records the gang of an attempt with `dir` or `watch`.
+pub(super) fn write_gang(root: &Path, gang: GangLayout) -> io::Result<()> {
+    std::fs::write(root.join(GANG), serde_json::to_vec(&gang)?)
 }
 
-impl GangRecord {
-    pub fn write(self, root: &Path) -> io::Result<()> {
-        std::fs::write(root.join(GANG), serde_json::to_vec(&self)?)
-    }
-
-    /// `None` for a single rank.
-    pub(super) fn read(root: &Path) -> Option<Self> {
-        serde_json::from_slice(&std::fs::read(root.join(GANG)).ok()?).ok()
-    }
+/// `None` for a single rank.
+pub(crate) fn read_gang(root: &Path) -> Option<GangLayout> {
+    serde_json::from_slice(&std::fs::read(root.join(GANG)).ok()?).ok()
 }
 
 /// What was known at the last commit, or in the resumed checkpoint.
@@ -141,7 +132,7 @@ pub(crate) struct SavesRecord {
     pub habits: Habits,
     /// The files of the folder that the newest complete checkpoint of this attempt has.
     pub(super) files: BTreeMap<String, Stamp>,
-    pub(super) newest: Option<NewestCommit>,
+    pub newest: Option<NewestCommit>,
 }
 
 impl SavesRecord {

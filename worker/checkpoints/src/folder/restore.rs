@@ -1,6 +1,6 @@
 //! Prepares the folder before the program starts: checks its place, and puts the checkpoint there.
 
-use super::place::{GangRecord, Place, Start, User};
+use super::place::{Place, Start, User, write_gang};
 use crate::done::newest_listed;
 use crate::fetch::unwritten;
 use crate::known::{Base, KnownFile};
@@ -16,6 +16,7 @@ use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::training::guard::Guard;
 use muster_model::training::restoring::RestoreOrder;
 use muster_model::workers::instruction::StartOrder;
+use muster_saving::GangLayout;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -97,7 +98,8 @@ impl Savers {
         let hosts = launch.gang.as_ref().map_or(1, |gang| gang.hosts.len());
         let size = u32::try_from(hosts).unwrap_or(u32::MAX);
         if size > 1 && launch.checkpoint.is_watched() {
-            GangRecord { size, is_shared }.write(&saver.whose.root).map_err(|error| unwritten(&error))?;
+            write_gang(&saver.whose.root, GangLayout { size, is_shared })
+                .map_err(|error| unwritten(&error))?;
         }
         let Some(dir) = dir else { return Ok(None) };
         check_names(dir)?;
@@ -124,7 +126,7 @@ impl Savers {
             let (base, habits) = resuming.await?;
             self.stash.close(order.at);
             saver.begins_from(resume, base, habits.as_ref());
-            *saver.resume_note.lock() = doubt_note(resume);
+            saver.resume_note.lock().text = doubt_note(resume);
         }
         let (root, is_watched) = (saver.whose.root.clone(), order.rank < ranks);
         let is_amendable = launch.resume.is_some() && order.rank == 0 && !is_shared;

@@ -3,13 +3,12 @@
 use super::holding::Capturer;
 use super::metrics::reported_step;
 use super::misplaced::SearchPace;
-use super::notes::RotatedFiles;
-use super::place::{Place, SavesRecord, Start, mark_stored};
-use super::scans::Moment;
+use super::place::{Place, SavesRecord, Start, mark_stored, read_gang};
 use super::selection::FolderListing;
 use super::sharing::SharedFolder;
 use crate::listing::{Kind, Stamp, check_size};
 use crate::saver::Whose;
+use crate::snapshot::PauseGate;
 use crate::snapshot::changes::{Differ, ScanTime, changed};
 use crate::snapshot::held::open_original;
 use crate::snapshot::scan::{Node, Tree, Version, now_ms, scan, since_1970};
@@ -19,16 +18,18 @@ use crate::snapshot::young::{Review, YoungFiles};
 use crate::writing::Writing;
 use crate::{committed, formats};
 use muster_grading::names::{Pattern, parent_of};
-use muster_grading::pairing::SaveId;
+use muster_grading::pairing::{OwnWrites, RotatedFiles, SaveId};
 use muster_grading::{
     Candidate, FolderScan, Form, Grader, Manner, OpenFile, RiskTracker, SaveFacts, Scope, Settings,
 };
 use muster_host::file_clock::FileClock;
 use muster_host::file_system::FileSystem;
+use muster_saving::Moment;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// While only busy files are open, their writers are searched this often.
@@ -36,30 +37,11 @@ const SEARCH_EVERY: Duration = Duration::from_secs(1);
 /// A disk with less free space is full, bytes.
 const FREE_MIN: u64 = 1 << 20;
 
-/// What the last scan has found, for those who cannot wait for the next one.
-#[derive(Debug, Clone, Default)]
-pub(super) struct FolderView {
-    /// The size of the save in progress.
-    pub bytes: u64,
-    /// A save has begun that is not complete, and it can be complete before the pending stop.
-    pub has_round: bool,
-    pub is_saving: bool,
-    /// The newest complete save of this attempt, and its serial.
-    pub save: Option<(u64, SaveId)>,
-    /// The program has written more for that save since its snapshot.
-    pub is_save_continued: bool,
-    /// The program saves data again and again, also in earlier attempts.
-    pub has_recurring_data: bool,
-    /// It has made at least one save, also in earlier attempts.
-    pub has_saved: bool,
-    pub has_new_work: bool,
-}
-
 /// All that is known about the folder of an attempt.
 #[derive(Debug)]
 pub(super) struct Watcher {
     pub place: Place,
-    pub root: PathBuf,
+    pub whose: Arc<Whose>,
     pub settings: Settings,
     /// See [`Start`].
     pub start: BTreeMap<String, Option<Stamp>>,
@@ -82,6 +64,8 @@ pub(super) struct Watcher {
     versions: Option<Versions>,
     /// Only for rank 0 of a gang that shares its folder.
     pub shared: Option<SharedFolder>,
+    /// Only for its other ranks.
+    pub own_writes: Option<OwnWrites>,
     /// It changes during a snapshot, which reads all the rest.
     pub capturer: RefCell<Capturer>,
     copy_metrics: Option<fn(&Path)>,
@@ -110,7 +94,7 @@ fn settings(whose: &Whose) -> io::Result<Settings> {
     };
     let scope = match &spec.dir {
         Some(_) => Scope::Folder,
-        None if whose.root.join("hostfile").exists() && !spec.is_single => Scope::MatchesOfGang,
+        None if whose.has_peers() && !spec.is_single => Scope::MatchesOfGang,
         None => Scope::Matches,
     };
     Ok(Settings {
@@ -123,7 +107,9 @@ fn settings(whose: &Whose) -> io::Result<Settings> {
 }
 
 impl Watcher {
-    pub fn new(whose: &Whose, record: SavesRecord, copy_metrics: Option<fn(&Path)>) -> io::Result<Self> {
+    pub fn new(whose: &Arc<Whose>, copy_metrics: Option<fn(&Path)>, pauses: PauseGate) -> io::Result<Self> {
+        let record = SavesRecord::read(&whose.root);
+        let is_shared = read_gang(&whose.root).is_some_and(|gang| gang.is_shared);
         let Start { place, entries, own, fillings, is_resized, .. } = Start::of(whose)?;
         let settings = settings(whose)?;
         // An earlier agent may have started the task.
@@ -136,7 +122,7 @@ impl Watcher {
         }
         Ok(Self {
             risk,
-            root: whose.root.clone(),
+            whose: whose.clone(),
             start: entries,
             own,
             fillings,
@@ -151,8 +137,9 @@ impl Watcher {
             writers: Writers::new(whose.processes.clone()),
             searched: Instant::now(),
             versions: (place.ranks > 1).then(Versions::new),
-            shared: SharedFolder::of(whose, settings.settle_ms),
-            capturer: RefCell::new(Capturer::new(whose)),
+            shared: (is_shared && whose.rank == 0).then(|| SharedFolder::new(settings.settle_ms)),
+            own_writes: (is_shared && whose.rank > 0).then(|| OwnWrites::new(settings.settle_ms)),
+            capturer: RefCell::new(Capturer::new(whose, pauses)),
             copy_metrics,
             step: None,
             written: HashSet::new(),
@@ -178,11 +165,11 @@ impl Watcher {
                 pattern,
                 self.settings.done.as_ref(),
                 path,
-                &self.root,
+                &self.whose.root,
             );
         }
-        let real = muster_host::task_paths::canonicalize(path, &self.root);
-        let expected = self.root.canonicalize().ok().zip(path.strip_prefix(&self.root).ok());
+        let real = muster_host::task_paths::canonicalize(path, &self.whose.root);
+        let expected = self.whose.root.canonicalize().ok().zip(path.strip_prefix(&self.whose.root).ok());
         match (real, expected) {
             (Ok(real), Some((root, below))) if real != root.join(below) && !self.place.is_shared => {
                 Err(io::Error::other("the program has made a link of it; name the folder in which it saves"))
@@ -254,7 +241,7 @@ impl Watcher {
     /// scans, however far that clock is off.
     fn clock_of(&self, listing: &FolderListing) -> FileClock {
         if !self.place.is_shared {
-            return FileSystem::of(&self.root).clock;
+            return FileSystem::of(&self.whose.root).clock;
         }
         listing.scan.top.as_ref().map_or(FileClock::KERNEL, |top| FileClock::like(top.changed))
     }
@@ -286,7 +273,7 @@ impl Watcher {
         known.extend(adopted.iter().map(|(path, stamp)| (path.clone(), Some(*stamp))));
         // The record of the commit command also has older saves.
         let recorded: BTreeSet<String> =
-            committed::unchanged(&self.root, &self.place.path).into_iter().collect();
+            committed::unchanged(&self.whose.root, &self.place.path).into_iter().collect();
         let is_recorded =
             |path: &str| muster_grading::names::ancestors(path).any(|above| recorded.contains(above));
         known.extend(
@@ -394,8 +381,11 @@ impl Watcher {
             self.grader.has_round() || scan.changes.iter().any(|it| !self.grader.is_busy(&it.path));
         if has_save {
             // A step that the program prints reaches the metrics only now and then.
-            self.copy_metrics.iter().filter(|_| !scan.changes.is_empty()).for_each(|copy| copy(&self.root));
-            self.step = reported_step(&self.root);
+            self.copy_metrics
+                .iter()
+                .filter(|_| !scan.changes.is_empty())
+                .for_each(|copy| copy(&self.whose.root));
+            self.step = reported_step(&self.whose.root);
             let disk = rustix::fs::statvfs(&self.place.path);
             scan.is_disk_full =
                 disk.is_ok_and(|it| it.f_blocks > 0 && it.f_bavail.saturating_mul(it.f_frsize) < FREE_MIN);
@@ -403,9 +393,9 @@ impl Watcher {
         scan.step = self.step;
         // The shim records what its signals meet in the checkpoint directory, also while no agent runs.
         if has_save && self.settings.scope != Scope::Folder {
-            scan.interrupted = Writing::interrupted(&self.root, &self.place.path);
-            let signalled =
-                Writing::read(&self.root).filter(|_| scan.end.is_some_and(|it| it.manner == Manner::Killed));
+            scan.interrupted = Writing::interrupted(&self.whose.root, &self.place.path);
+            let signalled = Writing::read(&self.whose.root)
+                .filter(|_| scan.end.is_some_and(|it| it.manner == Manner::Killed));
             scan.interrupted.extend(signalled.into_iter().flat_map(|it| it.unchanged(&self.place.path)));
         }
     }
@@ -423,7 +413,7 @@ impl Watcher {
     pub fn close(&mut self, stored: Option<u64>) {
         self.capturer.get_mut().close();
         if stored >= Some(self.changed) && self.settings.scope == Scope::Folder {
-            mark_stored(&self.root, &self.place);
+            mark_stored(&self.whose.root, &self.place);
         }
     }
 }

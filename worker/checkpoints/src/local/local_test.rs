@@ -48,7 +48,7 @@ async fn saved(top: &Path, stranger: Option<u64>) -> (Vec<Arc<Shelf>>, Part) {
     std::fs::create_dir(&dir).unwrap();
     std::fs::write(dir.join("weights"), vec![7; 3_000_000]).unwrap();
     std::fs::write(dir.join("rng"), "42").unwrap();
-    let what = What { of: OF, attempt: 1, dir: &dir, path: &dir, held: None };
+    let what = What { of: OF, attempt: 1, dir: &dir, path: &dir, held: None, results: None };
     let part = shelves[0].save(what, &Mutex::new(Sent::load(top))).await.unwrap().part;
     (shelves, part)
 }

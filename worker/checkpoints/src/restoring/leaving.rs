@@ -22,7 +22,7 @@ const LEAVE_WITHIN: Duration = Duration::from_secs(2);
 
 impl Saver {
     pub(super) fn may_have_saves(&self) -> bool {
-        self.has_restored.load(Relaxed) || self.has_asked.load(Relaxed) || self.is_watched.load(Relaxed)
+        self.has_restored.load(Relaxed) || self.summary().has_saves
     }
 }
 

@@ -125,8 +125,10 @@ async fn stash_gets_the_other_shards_while_the_own_rank_runs() {
         root: gang.top.path().to_owned(),
         dir: gang.top.path().join("ckpt"),
         processes: muster_host::attempt_processes::AttemptProcesses::of(std::process::id()),
+        outlasts_deadline: false,
+        results: None,
     });
-    saver.has_asked.store(true, Relaxed);
+    saver.has_restored.store(true, Relaxed);
     let order = RestoreOrder { is_unmerged: false, ..gang.order(3) };
 
     let fetching = tokio::time::timeout(std::time::Duration::from_secs(20), gang.savers.fetch_ahead(&order));

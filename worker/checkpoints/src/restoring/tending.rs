@@ -87,7 +87,7 @@ impl Savers {
     fn is_expected(&self, at: IndexRef) -> bool {
         let is_held = self.stash.holds.lock().iter().any(|hold| hold.upgrade().is_some_and(|it| *it == at));
         let uses_stash = |saver: &Arc<crate::Saver>| {
-            !saver.stashed.is_cancelled() && (saver.whose.resumed.is_some() || saver.over.is_cancelled())
+            !saver.stashed.is_cancelled() && (saver.whose.resumed.is_some() || saver.is_over())
         };
         is_held || self.of_index(at).iter().any(uses_stash)
     }

@@ -79,6 +79,7 @@ impl Task {
             spec: CheckpointSpec::default(),
             resumed: None,
             highest_kept: None,
+            outlasts_deadline: false,
             dir: root.join("ckpt"),
             root,
             processes: AttemptProcesses::default(),

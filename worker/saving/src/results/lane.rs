@@ -91,9 +91,8 @@ impl Results {
         // An earlier agent has used smaller numbers.
         self.serial = (self.serial + 1).max(turn.now.wall_ms.unsigned_abs());
         let since_ms = self.wanted.map_or(turn.now.ms, |earlier| earlier.since_ms);
-        // A rank that has ended stays so.
-        let coverage =
-            self.newest().map(|it| it.coverage).filter(|it| *it == Coverage::All).unwrap_or(coverage);
+        // It also serves the saves of the capture that it replaces.
+        let coverage = self.newest().map_or(coverage, |earlier| earlier.coverage.max(coverage));
         self.wanted = Some(Want { serial: self.serial, coverage, saved_ms, since_ms });
         self.trouble = None;
     }
@@ -199,19 +198,17 @@ impl Rank {
 
     /// Rank 0 may still commit a save without this rank, which then cannot answer any more.
     pub fn want_last_results(&mut self, exited: Exited, turn: &Turn) {
-        let may_save = self.setup.spec.is_watched()
-            || self.steps.committed_step().is_some()
-            || exited.end.signalled_ms.is_some();
         let has_ended_with_gang = exited.exit.is_success && self.results.has_parts;
-        if self.setup.rank > 0 && may_save && !has_ended_with_gang {
+        if self.setup.rank > 0 && !has_ended_with_gang {
             self.owe(Coverage::All, turn);
         }
     }
 
-    /// The outputs of a success are stored anyway. Only a rank that other ranks go on without needs its results too.
+    /// The outputs of a success are stored anyway. Only a rank that a saving gang goes on without needs its results too.
     fn needs_upload(&self) -> bool {
+        let may_save = self.setup.spec.is_watched() || self.steps.committed_step().is_some();
         !self.exited().is_some_and(|exited| exited.exit.is_success)
-            || self.results.owed == Some(Coverage::All)
+            || (may_save && self.results.owed == Some(Coverage::All))
     }
 
     /// Whether the results that are not stored yet will be.

@@ -159,6 +159,7 @@ impl Rank {
             has_own_save: has_saved || self.steps.newest.is_some_and(NewestCommit::is_own_save),
             is_after_resume: self.setup.resumed.is_some() && !has_saved,
             awaited_step: self.steps.awaited.map(|awaited| (awaited.address.step, now.ms - awaited.since_ms)),
+            is_idle: self.queue.is_empty() && !self.queue.is_committing,
             has_obstacle: self.obstacle().is_some(),
             reports: (is_regular && self.judges_shared_folder()).then(|| self.reports.for_scan()),
             risk: if is_regular { self.risk_check(now) } else { crate::RiskCheck::default() },

@@ -52,6 +52,8 @@ pub struct ScanOrder {
     pub is_after_resume: bool,
     /// The step for which the other ranks wait, and for how long they have waited for any, ms.
     pub awaited_step: Option<(u64, u64)>,
+    /// No snapshot waits for a commit, or is in one.
+    pub is_idle: bool,
     /// The user has been told why there is no checkpoint.
     pub has_obstacle: bool,
     /// Only for rank 0 of a gang that shares its folder.

@@ -37,7 +37,7 @@ impl ActionRunner {
         if let Some(local) = self.attempts.get(&token)
             && matches!(local.phase, Phase::Launched | Phase::Finishing { .. })
         {
-            local.saver.set_awaited();
+            local.saver.set_cancelled();
         }
     }
 

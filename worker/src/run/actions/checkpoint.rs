@@ -15,9 +15,9 @@ use muster_model::jobs::job_spec::StopSpec;
 use std::time::{Duration, SystemTime};
 use tokio::sync::watch;
 
-/// Maximum time that the end of an attempt waits for a commit in progress. An outage of the store
+/// Maximum time that the end of an attempt waits for a commit in progress, ms. An outage of the store
 /// does not count. The attempt uses no GPU meanwhile.
-const LAST_PATIENCE: Duration = Duration::from_secs(600);
+const LAST_PATIENCE_MS: u64 = 600_000;
 const DISCARDED: &str = "nothing more is stored, because of `muster cancel --discard-results`";
 /// Minimum age of an attempt whose saves are looked for, ms. Most attempts end earlier.
 const HINT_AFTER_MS: u64 = 2_000;
@@ -127,14 +127,14 @@ pub(super) fn last_of(local: &Local, exit: &Exit) -> impl Future<Output = ()> + 
     let saver = local.saver.clone();
     let grace = local.grace;
     let manner = manner_of(exit, grace);
-    saver.set_ended(exit.ended_wall_ms);
+    // The worker itself reads the outputs now.
+    saver.resuming.conclude();
     // The shim or an earlier agent has stopped the task, so its exit code does not show that it is done.
     if grace.is_none() && (exit.stopped || exit.fenced) {
         saver.set_stopped(SystemTime::UNIX_EPOCH + Duration::from_millis(exit.ended_wall_ms));
     }
-    if manner != Some(Manner::Finished) && !exit.stopped && !exit.fenced {
-        saver.set_failed();
-    }
+    let has_failed = manner != Some(Manner::Finished) && !exit.stopped && !exit.fenced;
+    let wall_ms = exit.ended_wall_ms.cast_signed();
     let (can_save, over) = (local.can_save.clone(), grace_over(local, exit));
     let log = local.logs.file(true).clone();
     let advice = local.more.failure_cover.and_then(FailureCover::advice);
@@ -146,20 +146,36 @@ pub(super) fn last_of(local: &Local, exit: &Exit) -> impl Future<Output = ()> + 
             None if is_handled(can_save).await => Manner::Stopped,
             None => Manner::Killed,
         };
-        let why = if saver.finish(manner, LAST_PATIENCE).await {
+        let exit = muster_checkpoints::Exit {
+            manner,
+            wall_ms,
+            is_success: is_done,
+            has_failed,
+            patience_ms: LAST_PATIENCE_MS,
+        };
+        let ending = saver.finish(exit).await;
+        let why = if ending.is_in_time {
             // A commit after the signal shows that the time was enough.
             let over = over.filter(|_| saver.saved_at() < grace.map(|grace| grace.begun));
-            let why = saver.why_not_committed(over).or_else(|| over.map(GraceOver::without_a_save));
+            let why = ending
+                .why_not_committed(over.map(GraceOver::hint))
+                .or_else(|| over.map(GraceOver::without_a_save));
             match why {
                 None if !is_done => saver.never_committed().await,
                 why => why,
             }
         } else {
-            saver.why_late()
+            ending.why_late
         };
         let why = if discarded.is_cancelled() { Some(DISCARDED.to_owned()) } else { why };
-        let gap = advice.and_then(|advice| saver.gap_note(advice));
-        let lines = saver.take_resume_note().into_iter().chain(saver.lacks()).chain(gap).chain(why);
+        let gap = ending.gap_at_exit.zip(advice).map(|(gap, advice)| {
+            format!(
+                "the last save counts as complete because of the exit code, although {gap}; if a script has hidden a \
+                 failure of the program, use an earlier checkpoint, and {advice}"
+            )
+        });
+        let lines =
+            [saver.take_resume_note(), ending.lacks, gap, why, ending.unstored_results].into_iter().flatten();
         let lines: Vec<String> = lines.map(|line| format!("[muster] {line}")).collect();
         if !lines.is_empty() {
             let append = move || logs::append(&log.path, log.cap, &lines.join("\n"));

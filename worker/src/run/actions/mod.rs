@@ -47,6 +47,7 @@ use checkpoint::CanSave;
 use futures::future::BoxFuture;
 use muster_agent::{Action, Input, StartOrder};
 use muster_blobs::Store;
+use muster_checkpoints::Report as StoredReport;
 use muster_devices::Devices;
 use muster_failpoint::{Point, pass};
 use muster_host::clock::boot_ms;
@@ -106,9 +107,9 @@ pub enum Internal {
     LogsSent {
         token: u64,
     },
-    Saved {
+    Stored {
         token: Token,
-        saved: Saved,
+        report: StoredReport,
     },
     /// An attempt that has to stop has no save left to commit, or no time for it.
     SaveAwaited {
@@ -331,6 +332,7 @@ impl ActionRunner {
                 Action::Verdict { token, step, revision, verdict } => {
                     self.preparer.savers.answer(token, step, revision, verdict);
                 }
+                Action::ResultsAnswer { token, answer } => self.preparer.savers.answer_results(token, answer),
                 Action::Signal { token, signal, reach } => self.pass_signal(token.0, signal, reach, outbox),
                 Action::Drain { token } => self.drain(token.0),
                 Action::Kill { token } => self.kill(token.0, &mut turn),
@@ -509,7 +511,10 @@ impl ActionRunner {
             // `report_ready` has told the leader.
             Internal::Ready { .. } => None,
             Internal::Storing { token } => Some(Input::Storing { token: Token(token) }),
-            Internal::Saved { token, saved } => self.mark_save(token, saved),
+            Internal::Stored { token, report: StoredReport::Saved(saved) } => self.mark_save(token, saved),
+            Internal::Stored { token, report: StoredReport::Results(report) } => {
+                Some(Input::Results { token, report })
+            }
             Internal::Marked { token, saved } => Some(Input::Saved { token, saved }),
             Internal::SaveAwaited { token, order, can_save } => {
                 self.save_awaited(token, order, can_save);

@@ -7,13 +7,12 @@ use super::{ActionRunner, Internal, Turn};
 use crate::run::attempt::{Local, Phase};
 use crate::shim::client::AttemptDirs;
 use muster_agent::Instruction;
-use muster_checkpoints::SaveTime;
+use muster_checkpoints::{SaveTime, StopWait};
 use muster_host::clock::boot_ms;
 use muster_model::jobs::attempt::TERM_TO_KILL_MS;
 use muster_model::workers::lease::TERM_BEFORE_MS;
 use muster_proto::supervise;
 use std::time::Duration;
-use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -88,33 +87,28 @@ impl ActionRunner {
                 == Some(false);
             let more_ms = if is_free && order.deadline.is_some() { order.grace_ms } else { 0 };
             let most_ms = wait_ms.saturating_add(more_ms).min(WAIT_MAX_MS);
-            let mut end = now.saturating_add(most_ms).min(last);
-            if let Some(until) = order.save_until.map(|until| until.min(limit)) {
-                if is_free {
-                    // The signal would end its save at once, so the extension comes before it.
-                    let latest = until.min(since + WAIT_MAX_MS);
-                    saver.await_grace(Instant::now(), instant(latest)).await;
-                    end = (boot_ms() + most_ms).min(last).min(latest);
-                } else {
-                    let reserved_ms = SaveTime::reserved_ms(until.saturating_sub(now), order.grace_ms);
-                    end = end.min(until.saturating_sub(reserved_ms));
+            let until = now.saturating_add(most_ms).min(last);
+            let (until, latest) = match order.save_until.map(|at| at.min(limit)) {
+                None => (until, until),
+                // The signal would end its save at once, so the extension comes before it.
+                Some(at) if is_free => {
+                    let latest = at.min(since + WAIT_MAX_MS).min(last);
+                    (until.min(latest), latest)
                 }
-            }
-            let end = instant(end);
+                Some(at) => {
+                    let reserved_ms = SaveTime::reserved_ms(at.saturating_sub(now), order.grace_ms);
+                    let until = until.min(at.saturating_sub(reserved_ms));
+                    (until, until)
+                }
+            };
+            // 2. Wait for the save. One that handles the signal can save after it.
+            saver.await_save(StopWait { until, latest, is_fatal: is_free }).await;
+            // 3. The signal follows a look at its handlers, which takes a while on a busy machine. The program may
+            //    have begun another save meanwhile.
             loop {
-                // 2. Wait for the save. One that handles the signal can save after it.
-                if is_free {
-                    saver.await_gang(end).await;
-                } else {
-                    saver.await_save(end).await;
-                }
-                // 3. The signal follows a look at its handlers, which takes a while on a busy machine. The
-                //    program may have begun another save meanwhile.
                 let can_save = checkpoint::can_save(&saver.whose.processes, order.signal);
                 checkpoint::known(&can_save, checkpoint::LOOK_MAX).await;
-                // An upload can outlast the time.
-                let is_saving = timeout_at(end, saver.is_saving(end)).await.unwrap_or(false);
-                if !is_saving || Instant::now() >= end {
+                if !saver.await_next_save().await {
                     return can_save;
                 }
             }
@@ -199,7 +193,7 @@ impl ActionRunner {
         let (saver, internal) = (local.saver.clone(), self.internal.clone());
         // After a panic, the shim ends the attempt.
         local.save_wait = Some(AbortOnDropHandle::new(tokio::spawn(async move {
-            saver.await_grace(instant(time.certain.min(time.latest)), instant(time.latest)).await;
+            saver.await_grace(time.certain.min(time.latest), time.latest).await;
             let _ = internal.send(Internal::SaveTimeOver { token });
         })));
     }
@@ -241,11 +235,6 @@ impl ActionRunner {
             }
         }
     }
-}
-
-/// The instant of a boot time (ms) that is not far ahead.
-fn instant(at: u64) -> Instant {
-    Instant::now() + Duration::from_millis(at.saturating_sub(boot_ms()))
 }
 
 /// When an agent has sent the signal of a stop (boot time, ms). The deadline file is written just before that.
