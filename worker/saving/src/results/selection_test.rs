@@ -1,0 +1,168 @@
+use super::Debt::{Continue, WriteAgain};
+use super::Treatment::{LeaveOut, Store, StoreBeginning};
+use super::*;
+use muster_grading::{End, Form, Manner};
+
+const BEFORE: i64 = 500;
+const AFTER: i64 = 2_000;
+const RUNNING: CaptureOrder = CaptureOrder { serial: 1, saved_ms: 1_000, end: None, is_urgent: true };
+const KILLED: CaptureOrder =
+    CaptureOrder { end: Some(End { manner: Manner::Killed, signalled_ms: None }), ..RUNNING };
+
+/// A new file that was written for 100 ms.
+fn file(path: &str, born_ms: i64, writer: Writer) -> ResultFile {
+    ResultFile {
+        path: path.to_owned(),
+        size: 2_000,
+        born_ms: Some(born_ms),
+        written_ms: born_ms + 100,
+        is_renamed: false,
+        writer,
+        history: History::New,
+    }
+}
+
+/// Files of an ended task that were written one after the other.
+fn series(born_ms: i64, sizes: &[u64]) -> Vec<ResultFile> {
+    let nth = |(n, size): (i64, &u64)| ResultFile {
+        size: *size,
+        ..file(&format!("doc{n}.npy"), born_ms + n * 100, Writer::Unknown)
+    };
+    (0..).zip(sizes).map(nth).collect()
+}
+
+fn treat(files: &[ResultFile], order: CaptureOrder, form: Form) -> Vec<Treatment> {
+    select(files, &order, &|_| form).unwrap()
+}
+
+#[test]
+fn open_file_is_treated_by_its_name_its_age_and_its_history() {
+    for (path, born_ms, history, expected) in [
+        ("train.log", AFTER, History::New, StoreBeginning(None)),
+        ("study.db", AFTER, History::New, Store),
+        ("model.tmp", AFTER, History::New, LeaveOut(None)),
+        ("model.tmp", BEFORE, History::New, StoreBeginning(None)),
+        ("model.pt", AFTER, History::New, LeaveOut(None)),
+        ("model.pt", 990, History::New, LeaveOut(None)),
+        ("model.pt", 989, History::New, LeaveOut(Some(WriteAgain))),
+        ("MODEL.PT", AFTER, History::Rewritten, LeaveOut(Some(WriteAgain))),
+        ("rows.csv", AFTER, History::New, StoreBeginning(None)),
+        ("notes.txt", BEFORE, History::New, StoreBeginning(None)),
+        ("rank1.csv", AFTER, History::New, StoreBeginning(None)),
+        ("part-1.csv", AFTER, History::New, LeaveOut(None)),
+        ("part-1.csv", BEFORE, History::Grown, StoreBeginning(Some(Continue))),
+        ("part-1.csv", BEFORE, History::Rewritten, LeaveOut(Some(WriteAgain))),
+        ("frames.bin", BEFORE, History::New, StoreBeginning(Some(Continue))),
+        ("frames.bin", BEFORE, History::Grown, StoreBeginning(None)),
+    ] {
+        let open = ResultFile { history, ..file(path, born_ms, Writer::Open) };
+        assert_eq!(treat(&[open], RUNNING, Form::Unknown), [expected], "{path} {born_ms} {history:?}");
+    }
+}
+
+#[test]
+fn appended_file_comes_back_unless_its_format_is_written_whole() {
+    let files = [file("frames.bin", AFTER, Writer::Appending), file("all.json", BEFORE, Writer::Appending)];
+    assert_eq!(treat(&files, RUNNING, Form::Unknown), [StoreBeginning(None), LeaveOut(Some(WriteAgain))]);
+}
+
+#[test]
+fn open_file_after_a_finished_one_of_its_kind_has_to_be_written_again() {
+    for (first, expected) in
+        [("a/liver.bin", LeaveOut(Some(WriteAgain))), ("b/liver.bin", StoreBeginning(Some(Continue)))]
+    {
+        let files = [file(first, 0, Writer::Gone), file("a/lung.bin", BEFORE, Writer::Open)];
+        assert_eq!(treat(&files, RUNNING, Form::Unknown), [Store, expected], "{first}");
+    }
+}
+
+#[test]
+fn capture_waits_only_to_avoid_a_debt() {
+    let patient = CaptureOrder { is_urgent: false, ..RUNNING };
+    for (born_ms, writer, order, expected) in [
+        (BEFORE, Writer::Open, patient, None),
+        (AFTER, Writer::Open, patient, Some(LeaveOut(None))),
+        (BEFORE, Writer::Gone, patient, Some(Store)),
+        (
+            BEFORE,
+            Writer::Unknown,
+            CaptureOrder { is_urgent: false, ..KILLED },
+            Some(LeaveOut(Some(WriteAgain))),
+        ),
+    ] {
+        let selected = select(&[file("model.pt", born_ms, writer)], &order, &|_| Form::Torn);
+        assert_eq!(selected, expected.map(|it| vec![it]), "{born_ms} {writer:?}");
+    }
+}
+
+#[test]
+fn last_file_of_an_ended_task_needs_evidence() {
+    let finished =
+        |signalled_ms| CaptureOrder { end: Some(End { manner: Manner::Finished, signalled_ms }), ..RUNNING };
+    for (order, is_renamed, form, expected) in [
+        (KILLED, false, Form::Unknown, LeaveOut(None)),
+        (KILLED, true, Form::Unknown, Store),
+        (KILLED, false, Form::Whole, Store),
+        (finished(None), false, Form::Unknown, Store),
+        (finished(Some(AFTER)), false, Form::Unknown, LeaveOut(None)),
+    ] {
+        let last = ResultFile { is_renamed, ..file("model.pt", AFTER, Writer::Unknown) };
+        assert_eq!(treat(&[last], order, form), [expected], "{order:?} {is_renamed} {form:?}");
+    }
+}
+
+#[test]
+fn result_of_another_kind_may_count_a_file_as_done_but_a_log_does_not() {
+    for (follower, form, expected) in [
+        ("done.csv", Form::Unknown, Store),
+        ("done.csv", Form::Torn, LeaveOut(Some(WriteAgain))),
+        ("train.log", Form::Unknown, LeaveOut(None)),
+    ] {
+        let files = [file("model.pt", AFTER, Writer::Unknown), file(follower, AFTER, Writer::Gone)];
+        assert_eq!(treat(&files, KILLED, form), [expected, Store], "{follower} {form:?}");
+    }
+}
+
+#[test]
+fn table_of_an_ended_task_is_stored_up_to_its_last_line() {
+    let table = file("rows.csv", BEFORE, Writer::Unknown);
+    assert_eq!(treat(&[table], KILLED, Form::Unknown), [StoreBeginning(None)]);
+}
+
+#[test]
+fn last_file_of_a_series_is_compared_with_those_before_it() {
+    for (born_ms, sizes, expected) in [
+        (AFTER, &[2_000, 2_000, 2_000][..], Store),
+        (AFTER, &[2_000, 2_000], LeaveOut(None)),
+        (AFTER, &[2_000, 2_000, 1_000], LeaveOut(None)),
+        (AFTER, &[1_000, 2_000, 3_000], LeaveOut(None)),
+        (BEFORE, &[2_000, 3_000, 1_000], Store),
+        (BEFORE, &[2_000, 2_000, 1_000], LeaveOut(Some(WriteAgain))),
+        (BEFORE, &[2_000, 0], LeaveOut(Some(WriteAgain))),
+    ] {
+        let mut all = vec![Store; sizes.len() - 1];
+        all.push(expected);
+        assert_eq!(treat(&series(born_ms, sizes), KILLED, Form::Unknown), all, "{born_ms} {sizes:?}");
+    }
+}
+
+#[test]
+fn smaller_file_that_took_less_than_half_the_usual_time_is_cut() {
+    for (took_ms, expected) in [(49, LeaveOut(Some(WriteAgain))), (50, Store)] {
+        let mut files = series(BEFORE, &[2_000, 3_000, 1_000]);
+        files[2].written_ms += took_ms - 100;
+        assert_eq!(treat(&files, KILLED, Form::Unknown), [Store, Store, expected], "{took_ms}");
+    }
+}
+
+#[test]
+fn kill_can_meet_parallel_writers_in_each_of_the_last_files() {
+    let sizes: Vec<u64> = (1..=258).collect();
+    let mut files = series(AFTER, &sizes);
+    for file in &mut files {
+        file.born_ms = Some(AFTER);
+    }
+    let mut expected = vec![LeaveOut(None); sizes.len()];
+    expected[0] = Store;
+    assert_eq!(treat(&files, KILLED, Form::Unknown), expected);
+}
