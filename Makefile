@@ -7,7 +7,7 @@ SHELL := /bin/bash
 MAKEFLAGS += --no-print-directory
 
 SUITES := $(addprefix test-,upgrade long full counts wheel packages dist gpu real resume growth faults faults-repeated torchft tune loop docs clients serving slurm ui ansible machines aws-guide machine-files site)
-.PHONY: help setup build wheel package profile dist publish demo quick mutants test test-system test-all $(SUITES) sim sim-plants model fuzz chaos soak check check-macos fix bench bench-pairs bench-pipelines bench-resume bench-saves bench-serving docs clean
+.PHONY: help setup build wheel package profile dist publish demo quick mutants test test-system test-all $(SUITES) sim sim-plants sim-saves model fuzz chaos soak check check-macos fix bench bench-pairs bench-pipelines bench-resume bench-saves bench-serving docs clean
 
 DAILY := demo quick test check fix mutants
 DESCRIPTIONS := sed -n 's/^\([a-z-]*\):.*\#\# /  \1\t/p' Makefile | expand -t 24
@@ -162,6 +162,10 @@ sim: setup ## simulate the cluster with SEEDS=10000 new seeds, then the other ki
 
 sim-plants: setup ## check that the simulator detects every planted bug within 500 seeds
 	@source scripts/env.sh && cargo run --release --quiet -p muster-sim -- --plants --seeds 0..500
+
+sim-saves: setup ## run 100,000 generated programs with results through the machine for saves, then 10,000 of each kind
+	@source scripts/env.sh && cargo run --release --quiet -p muster-sim -- --saves --results --seeds 0..100000
+	@source scripts/env.sh && cargo run --release --quiet -p muster-sim -- --saves --seeds 0..10000
 
 DURATION ?= 10m
 chaos: setup ## inject faults into a real cluster for DURATION=10m; SEED is random by default, and printed

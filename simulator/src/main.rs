@@ -3,6 +3,7 @@
 
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
+use muster_sim::saves::{self, results};
 use muster_sim::{Caught, Options, Outcome, Plant, run_with};
 use std::ops::Range;
 use std::process::ExitCode;
@@ -14,13 +15,14 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const USAGE: &str = "\
 usage: muster-sim --seed N [--mixed] [--hostile | --naming | --plant NAME] [--trace]
-       muster-sim --seeds A..B [--mixed] [--hostile | --naming | --plant NAME | --plants | --saves]
+       muster-sim --seeds A..B [--mixed] [--hostile | --naming | --plant NAME | --plants | --saves [--results]]
 
   --mixed       two teams on two racks, also judged for harm; with --plants, only the bugs that do harm
   --hostile     more faults, and longer tasks
   --naming      users name checkpoints while the cluster removes them, and is restored from backups
   --plants      tests every planted bug until its invariant reports it; prints a table
-  --saves       grades the saves of generated programs, with late scans and a stop at any point
+  --saves       runs generated programs through the worker's machine for saves: alone, as gangs, with results
+  --results     with --saves, only the programs with results
   --plant NAME  runs with a planted bug; the run must fail:";
 
 fn main() -> ExitCode {
@@ -62,7 +64,7 @@ fn main() -> ExitCode {
             let all: Vec<Plant> = Plant::all().filter(|plant| !mixed || plant.does_harm()).collect();
             plants(&all, &(from..to))
         }
-        Some((from, to)) if has("--saves") => saves(from..to),
+        Some((from, to)) if has("--saves") => saves(from..to, has("--results")),
         Some((from, to)) => many(from..to, &options),
         None => wrong("--seed or --seeds is missing"),
     }
@@ -140,17 +142,28 @@ fn on_all_cores<T: Send>(numbers: Range<u64>, work: impl Fn(&dyn Fn() -> Option<
     })
 }
 
-fn saves(seeds: Range<u64>) -> ExitCode {
+fn saves(seeds: Range<u64>, has_only_results: bool) -> ExitCode {
+    let check = |seed| {
+        if !has_only_results
+            && let Some(fault) = saves::check(seed, None).or_else(|| saves::gangs::check(seed, None))
+        {
+            return Err(fault);
+        }
+        results::check(seed, None)
+    };
     let found = on_all_cores(seeds.clone(), |next| {
-        let check = |seed| {
-            muster_sim::saves::check(seed, None).or_else(|| muster_sim::saves::gangs::check(seed, None))
-        };
-        let faults = std::iter::from_fn(next).filter_map(|seed| Some((seed, check(seed)?)));
-        faults.inspect(|(seed, fault)| println!("seed {seed} FAILED\n  {fault}")).count()
+        let verdict =
+            |seed: u64| check(seed).inspect_err(|fault| println!("seed {seed} FAILED\n  {fault}")).ok();
+        std::iter::from_fn(next).map(verdict).collect::<Vec<_>>()
     });
-    let failed: usize = found.into_iter().sum();
-    println!("seeds {seeds:?}: {failed} failed");
-    ExitCode::from(u8::from(failed > 0))
+    let verdicts: Vec<Option<results::Verdict>> = found.into_iter().flatten().collect();
+    let failed = verdicts.iter().filter(|verdict| verdict.is_none()).count();
+    let tally = results::Tally::of(verdicts.into_iter().flatten());
+    println!("seeds {seeds:?}: {failed} failed; {tally}");
+    if !tally.are_exceptions_rare() {
+        println!("FAILED: too many tasks do not end with all their results");
+    }
+    ExitCode::from(u8::from(failed > 0 || !tally.are_exceptions_rare()))
 }
 
 /// Runs the seeds `from..to` on all cores.

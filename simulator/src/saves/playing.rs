@@ -259,6 +259,7 @@ impl<'a> Rank<'a> {
             is_open: false,
             inode: old.map_or(self.serials, |old| old.inode),
             content: self.serials,
+            born_ms: old.map_or(self.now_ms, |old| old.born_ms),
             changed_ms: self.now_ms,
             written_ms: self.now_ms,
         }

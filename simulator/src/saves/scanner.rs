@@ -1,12 +1,10 @@
-//! The worker of one rank: scans a modelled folder, in time or late, for the real grader. Formats tell nothing here,
-//! and each copy succeeds.
+//! Compares a modelled folder with its last scan, for the real grader. Also the pauses between scans, and the ways in
+//! which a run ends.
 
 use super::programs::between;
 use super::timeline::{File, Folder};
 use crate::rng::Rng;
-use muster_grading::{
-    Candidate, Change, End, FolderScan, Form, Grader, Habits, Manner, OpenFile, Removal, Settings, Writing,
-};
+use muster_grading::{Change, End, FolderScan, Grader, Habits, OpenFile, Removal, Settings, Writing};
 
 /// How a run is interrupted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,31 +18,12 @@ pub enum Stop {
 
 pub const STOPS: [Stop; 4] = [Stop::LostWorker, Stop::Kill, Stop::Error, Stop::Handler];
 
-impl Stop {
-    /// What the worker learns of a stop at this time.
-    pub fn end(self, now_ms: i64) -> Option<End> {
-        match self {
-            Self::LostWorker => None,
-            Self::Kill => Some(End { manner: Manner::Killed, signalled_ms: None }),
-            Self::Error => Some(End { manner: Manner::Failed, signalled_ms: None }),
-            Self::Handler => Some(End { manner: Manner::Finished, signalled_ms: Some(now_ms + 1) }),
-        }
-    }
-}
-
 /// A scan after this time or more is late.
 pub const LATE_MS: i64 = 300;
 
 /// The time until the next scan. `late_permille`: the share of the scans that a starved worker makes late.
 pub fn scan_pause_ms(rng: &mut Rng, late_permille: u64) -> i64 {
     if rng.chance(late_permille) { between(rng, LATE_MS, 6_000) } else { between(rng, 100, 130) }
-}
-
-/// The folder at one instant, with its grade.
-#[derive(Debug, Clone)]
-pub struct Snapshot {
-    pub candidate: Candidate,
-    pub folder: Folder,
 }
 
 #[derive(Debug, Clone)]
@@ -55,13 +34,11 @@ pub struct Scanner {
 
 impl Scanner {
     pub fn new(settings: Settings) -> Self {
-        Self { grader: Grader::new(settings, Habits::default(), 0), seen: Folder::new() }
+        Self::resumed(settings, Habits::default(), &Folder::new(), 0)
     }
 
-    /// Returns the snapshots that are due, the older one first.
-    pub fn scan(&mut self, folder: &Folder, now_ms: i64, end: Option<End>) -> Vec<Snapshot> {
-        let scan = self.compare(folder, now_ms, end);
-        self.grade(&scan, folder)
+    pub fn resumed(settings: Settings, habits: Habits, restored: &Folder, started_ms: i64) -> Self {
+        Self { grader: Grader::new(settings, habits, started_ms), seen: restored.clone() }
     }
 
     /// What has changed since the last scan.
@@ -79,21 +56,13 @@ impl Scanner {
             end,
             ..FolderScan::default()
         };
-        if !scan.changes.is_empty() || !scan.removals.is_empty() {
-            self.seen.clone_from(folder);
+        for change in &scan.changes {
+            self.seen.insert(change.path.clone(), folder[&change.path]);
+        }
+        for removal in &scan.removals {
+            self.seen.remove(&removal.path);
         }
         scan
-    }
-
-    pub fn grade(&mut self, scan: &FolderScan, folder: &Folder) -> Vec<Snapshot> {
-        let mut snapshots = Vec::new();
-        for candidate in self.grader.on_scan(scan, &|_| Form::Unknown) {
-            self.grader.taken(&candidate, scan.now_ms);
-            let mut folder = folder.clone();
-            folder.retain(|path, _| !candidate.left_out.contains(path));
-            snapshots.push(Snapshot { candidate, folder });
-        }
-        snapshots
     }
 }
 

@@ -6,7 +6,7 @@ use super::scanner::{Scanner, scan_pause_ms};
 use super::timeline::{Playback, Timeline};
 use super::{pattern, playing};
 use crate::rng::Rng;
-use muster_grading::{CandidateKind, RiskTracker, Scope, Settings, Weight};
+use muster_grading::{CandidateKind, Form, RiskTracker, Scope, Settings, Weight};
 use muster_model::training::risk::{RiskCause, RiskWarning};
 
 const MINUTE_MS: i64 = 60_000;
@@ -47,8 +47,8 @@ fn run(program: &Program, obstacle: Obstacle, seed: u64) -> Result<(), String> {
         playback.advance(now_ms);
         let scan = scanner.compare(&playback.folder, now_ms, None);
         tracker.on_scan(&scan);
-        for snapshot in scanner.grade(&scan, &playback.folder) {
-            let candidate = snapshot.candidate;
+        for candidate in scanner.grader.on_scan(&scan, &|_| Form::Unknown) {
+            scanner.grader.taken(&candidate, now_ms);
             let has_work = candidate.kind != CandidateKind::Amendment || candidate.weight > Weight::Log;
             let is_lost = matches!(obstacle, Obstacle::Hidden(since_ms) if now_ms >= since_ms);
             if candidate.doubt.is_none() && has_work && !is_lost {

@@ -24,6 +24,7 @@ pub struct File {
     pub inode: u64,
     /// Changes when the program overwrites bytes, and not when it only adds some.
     pub content: u64,
+    pub born_ms: i64,
     pub changed_ms: i64,
     pub written_ms: i64,
 }

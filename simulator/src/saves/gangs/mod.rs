@@ -1,6 +1,6 @@
 //! I8 for gangs. One to four ranks run a generated program and lag behind each other. Each has the worker's real
-//! grader, and the worker's real rules pair their saves (`commits`) and delay their stops (`stops`). The oracle knows
-//! the true saves, and demands:
+//! machine, which pairs their saves (`commits`) and delays their stops (`stops`). The oracle knows the true saves, and
+//! demands:
 //!
 //! - a complete checkpoint has the same save from each rank that saves;
 //! - the second of two regular saves becomes a complete checkpoint, if the scans are in time;
@@ -8,28 +8,43 @@
 //! - logs and files that stay open hold no stop back.
 
 mod commits;
-mod ranks;
+mod process;
 mod run;
 mod stops;
 
+use super::driver::{Attempt, Plan, ScanPace, Store};
+use super::{SavePlant, caught, spec_of};
 use crate::rng::Rng;
-use run::GangRun;
+use process::RankProcess;
+use run::{GangRun, Storage};
 
-/// A bug that the check has to find.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum GangPlant {
-    /// A rank answers each proposal with its newest save.
-    OffersNewestSave,
-    /// No rank reads the reports of the others.
-    IgnoresReports,
+/// The time from a save that is complete on all ranks to its checkpoint. It includes the wait for a rank that has never
+/// saved, for the save before it.
+const PAIRING_MS: i64 = 4_500;
+/// The checks look at a gang this often.
+const TICK_MS: i64 = 100;
+
+fn start<'a>(
+    run: &'a GangRun,
+    pace: ScanPace,
+    plant: Option<SavePlant>,
+    rng: &mut Rng,
+) -> Attempt<RankProcess<'a>> {
+    let storage = run.setup.storage;
+    let spec = spec_of(&run.program, storage == Storage::Watched);
+    let plan =
+        Plan { seed: rng.bits(), spec, is_shared: matches!(storage, Storage::Shared { .. }), pace, plant };
+    let processes = (0..run.program.ranks).map(|rank| RankProcess::new(run, rank, rng)).collect();
+    Attempt::first(&plan, Store::new(300, 500_000), processes)
 }
 
 /// Plays the gang of this seed, and returns the first violation.
 #[must_use]
-pub fn check(seed: u64, plant: Option<GangPlant>) -> Option<String> {
+pub fn check(seed: u64, plant: Option<SavePlant>) -> Option<String> {
     let rng = &mut Rng::new(seed, "gang");
     let run = GangRun::draw(seed, rng);
-    let fault = commits::check(&run, plant, rng).and_then(|()| stops::check(&run, plant, rng)).err()?;
+    let fault =
+        caught(|| commits::check(&run, plant, rng).and_then(|()| stops::check(&run, plant, rng))).err()?;
     Some(format!("I8: {fault}; {:?}; {:?}", run.setup, run.program))
 }
 
@@ -48,7 +63,7 @@ mod tests {
     #[test]
     fn gangs_check_finds_its_planted_bugs() {
         for (plant, expected) in
-            [(GangPlant::OffersNewestSave, "it mixes"), (GangPlant::IgnoresReports, "a stop cuts")]
+            [(SavePlant::OffersNewestSave, "it mixes"), (SavePlant::IgnoresReports, "a stop cuts")]
         {
             let mut faults = (80..400).filter_map(|seed| check(seed, Some(plant)));
             assert!(faults.any(|fault| fault.contains(expected)), "{plant:?}");

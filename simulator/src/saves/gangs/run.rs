@@ -231,6 +231,7 @@ fn delay(timeline: &mut Timeline, from_ms: i64, by_ms: i64) {
     for event in &mut timeline.events {
         shift(&mut event.at_ms);
         if let Some(file) = &mut event.file {
+            shift(&mut file.born_ms);
             shift(&mut file.changed_ms);
             shift(&mut file.written_ms);
         }
